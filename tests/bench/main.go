@@ -1,6 +1,9 @@
 // Command bench compares Flotilla with etcd. Both run as local processes and get the same load in short
 // alternating slices, so that background noise affects them equally. README.md describes the measurements and
 // their limits.
+//
+// Each group of scenarios has a package under internal, and internal/harness has the code that they share. To add a scenario,
+// add its flag to flags.go and a row to scenarios.
 package main
 
 import (
@@ -13,6 +16,23 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
+
+	"github.com/flotillakv/flotilla/tests/bench/internal/compaction"
+	"github.com/flotillakv/flotilla/tests/bench/internal/compare"
+	"github.com/flotillakv/flotilla/tests/bench/internal/events"
+	"github.com/flotillakv/flotilla/tests/bench/internal/fleet"
+	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
+	"github.com/flotillakv/flotilla/tests/bench/internal/kubernetes"
+	"github.com/flotillakv/flotilla/tests/bench/internal/leases"
+	"github.com/flotillakv/flotilla/tests/bench/internal/namespaces"
+	"github.com/flotillakv/flotilla/tests/bench/internal/neighbours"
+	"github.com/flotillakv/flotilla/tests/bench/internal/push"
+	"github.com/flotillakv/flotilla/tests/bench/internal/queues"
+	"github.com/flotillakv/flotilla/tests/bench/internal/regions"
+	"github.com/flotillakv/flotilla/tests/bench/internal/services"
+	"github.com/flotillakv/flotilla/tests/bench/internal/tenants"
+	"github.com/flotillakv/flotilla/tests/bench/internal/waiters"
+	"github.com/flotillakv/flotilla/tests/bench/internal/worstcase"
 )
 
 func main() {
@@ -21,16 +41,16 @@ func main() {
 	context.AfterFunc(ctx, stop)
 	var err error
 	switch {
-	case len(os.Args) == 2 && os.Args[1] == noisyCommand:
-		err = runNoisy(ctx, os.Stdin, os.Stdout)
-	case len(os.Args) == 2 && os.Args[1] == waitersCommand:
-		err = runWaiters(ctx, os.Stdin, os.Stdout)
-	case len(os.Args) > 1 && os.Args[1] == natsCommand:
-		err = serveNATS(os.Args[2:])
-	case len(os.Args) > 3 && os.Args[1] == delaySyncsCommand:
-		err = delaySyncs(os.Args[2], os.Args[3:]...)
-	case len(os.Args) == 3 && os.Args[1] == holdSyncsCommand:
-		err = holdSyncs(os.Args[2])
+	case len(os.Args) == 2 && os.Args[1] == neighbours.NoisyCommand:
+		err = neighbours.RunNoisy(ctx, os.Stdin, os.Stdout)
+	case len(os.Args) == 2 && os.Args[1] == waiters.Command:
+		err = waiters.RunClient(ctx, os.Stdin, os.Stdout)
+	case len(os.Args) > 1 && os.Args[1] == queues.NATSCommand:
+		err = queues.ServeNATS(os.Args[2:])
+	case len(os.Args) > 3 && os.Args[1] == harness.DelaySyncsCommand:
+		err = harness.DelaySyncs(os.Args[2], os.Args[3:]...)
+	case len(os.Args) == 3 && os.Args[1] == harness.HoldSyncsCommand:
+		err = harness.HoldSyncs(os.Args[2])
 	default:
 		err = run(ctx, os.Args[1:], os.Stdout, os.Stderr)
 	}
@@ -48,14 +68,14 @@ func run(ctx context.Context, args []string, out, progress io.Writer) (err error
 	if err != nil {
 		return err
 	}
-	if opts.plotsFrom != "" {
-		return drawAgain(opts.plotsFrom, opts.plotsDir)
+	if opts.PlotsFrom != "" {
+		return compare.DrawAgain(opts.PlotsFrom, opts.PlotsDir)
 	}
 	// Not a deadline: clients behave differently under a context that has one.
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer time.AfterFunc(opts.timeout, func() {
-		cancel(fmt.Errorf("not done within -timeout %s", opts.timeout))
+	defer time.AfterFunc(opts.Timeout, func() {
+		cancel(fmt.Errorf("not done within -timeout %s", opts.Timeout))
 	}).Stop()
 	defer func() {
 		if err != nil && ctx.Err() != nil {
@@ -63,127 +83,63 @@ func run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		}
 	}()
 
-	b, err := newBench(opts, out, progress)
+	b, err := harness.New(opts, out, progress)
 	if err != nil {
 		return err
 	}
-	defer b.cleanUp()
-	if err := b.build(ctx); err != nil {
+	defer b.CleanUp()
+	if err := b.Build(ctx); err != nil {
 		return err
 	}
-	if opts.pin { // after the builds, which should use all CPUs
-		if b.serverCPU, err = pinClients(); err != nil {
+	if opts.Pin { // after the builds, which should use all CPUs
+		if b.ServerCPU, err = harness.PinClients(); err != nil {
 			return err
 		}
 	}
-	if opts.idle > 0 {
-		if err := b.measureIdle(ctx); err != nil {
+	for _, s := range scenarios(b) {
+		if !s.requested {
+			continue
+		}
+		if err := s.measure(ctx); err != nil {
 			return err
 		}
 	}
-	if opts.compares() {
-		if err := b.compare(ctx); err != nil {
-			return err
-		}
-	}
-	if opts.plotsDir != "" {
-		if err := b.measurePlots(ctx); err != nil {
-			return err
-		}
-	}
-	if opts.namespaces > 0 {
-		if err := b.measureNamespaces(ctx); err != nil {
-			return err
-		}
-	}
-	if opts.tenants > 0 {
-		if err := b.measureTenants(ctx); err != nil {
-			return err
-		}
-	}
-	if opts.fleet > 0 {
-		if err := b.measureFleet(ctx); err != nil {
-			return err
-		}
-	}
-	if opts.events > 0 {
-		if err := b.measureEvents(ctx); err != nil {
-			return err
-		}
-	}
-	if opts.compaction > 0 {
-		if err := b.measureCompaction(ctx); err != nil {
-			return err
-		}
-	}
-	if opts.neighbours > 0 {
-		if err := b.measureNeighbours(ctx); err != nil {
-			return err
-		}
-	}
-	if b.opts.leases > 0 {
-		if err := b.measureLeases(ctx); err != nil {
-			return err
-		}
-	}
-	if err := b.measureTTLs(ctx); err != nil {
-		return err
-	}
-	if b.opts.waiters > 0 {
-		if err := b.measureWaiters(ctx); err != nil {
-			return err
-		}
-	}
-	if b.opts.queues {
-		if err := b.measureQueues(ctx); err != nil {
-			return err
-		}
-	}
-	if err := b.measurePush(ctx); err != nil {
-		return err
-	}
-	if b.opts.sqs {
-		if err := b.measureSQS(ctx); err != nil {
-			return err
-		}
-	}
-	if b.opts.queueDepth > 0 {
-		if err := b.measureQueueDepth(ctx); err != nil {
-			return err
-		}
-	}
-	if b.opts.services > 0 {
-		if err := b.measureServices(ctx); err != nil {
-			return err
-		}
-	}
-	if b.opts.kubernetes > 0 {
-		if err := b.measureKubernetes(ctx); err != nil {
-			return err
-		}
-	}
-	if err := b.measureClusters(ctx); err != nil {
-		return err
-	}
-	return b.report.writeJSON(opts.jsonFile)
+	return b.WriteReport(opts.JSONFile)
 }
 
-// measureClusters runs -scale, -backup, -failover, -regions and -worst-cases, if requested.
-func (b *bench) measureClusters(ctx context.Context) (err error) {
-	if b.opts.scale > 0 {
-		err = b.measureScale(ctx)
+type scenario struct {
+	requested bool
+	measure   func(context.Context) error
+}
+
+// scenarios lists all scenarios in the order in which they run.
+func scenarios(b *harness.Bench) []scenario {
+	o := &b.Opts
+	return []scenario{
+		{o.Idle > 0, compare.New(b).MeasureIdle},
+		{o.Compares(), compare.New(b).Measure},
+		{o.PlotsDir != "", compare.New(b).MeasurePlots},
+		{o.Namespaces > 0, namespaces.New(b).Measure},
+		{o.Tenants > 0, tenants.New(b).Measure},
+		{o.Fleet > 0, fleet.New(b).Measure},
+		{o.Events > 0, events.New(b).Measure},
+		{o.Compaction > 0, compaction.New(b).Measure},
+		{o.Neighbours > 0, neighbours.New(b).Measure},
+		{o.Leases > 0, leases.New(b).Measure},
+		{o.BesidePuts, leases.New(b).MeasureBesidePuts},
+		{o.TTLKeys > 0, leases.New(b).MeasureTTLKeys},
+		{o.TTLExpiry > 0, leases.New(b).MeasureMassExpiry},
+		{o.Waiters > 0, waiters.New(b).Measure},
+		{o.Queues, queues.New(b).Measure},
+		{o.Push.Steps != nil, push.New(b).Measure},
+		{o.SQS, queues.New(b).MeasureSQS},
+		{o.QueueDepth > 0, queues.New(b).MeasureQueueDepth},
+		{o.Services > 0, services.New(b).Measure},
+		{o.Kubernetes > 0, kubernetes.New(b).Measure},
+		{o.Scale > 0, fleet.New(b).MeasureScale},
+		{o.Backup > 0, fleet.New(b).MeasureBackup},
+		{o.Failover, fleet.New(b).MeasureFailover},
+		{o.Regions > 0, regions.New(b).Measure},
+		{o.WorstCases != "", worstcase.New(b).Measure},
 	}
-	if err == nil && b.opts.backup > 0 {
-		err = b.measureBackup(ctx)
-	}
-	if err == nil && b.opts.failover {
-		err = b.measureFailover(ctx)
-	}
-	if err == nil && b.opts.regions > 0 {
-		err = b.measureRegions(ctx)
-	}
-	if err == nil && b.opts.worstCases != "" {
-		err = b.measureWorstCases(ctx)
-	}
-	return err
 }

@@ -1,0 +1,25 @@
+// Package fleet measures operations on whole clusters: -fleet, -scale, -backup and -failover.
+package fleet
+
+import "github.com/flotillakv/flotilla/tests/bench/internal/harness"
+
+// Scenario runs this package's measurements.
+type Scenario struct {
+	*harness.Bench
+	report report
+}
+
+// report is this package's part of the -json output.
+type report struct {
+	Fleet    []fleetResult    `json:"fleet,omitempty"`
+	Scale    []scaleResult    `json:"scale,omitempty"`
+	Backup   *backupResult    `json:"backup,omitempty"`
+	Failover []failoverResult `json:"failover,omitempty"`
+}
+
+// New creates a Scenario whose results are included in the report of b.
+func New(b *harness.Bench) *Scenario {
+	s := &Scenario{Bench: b}
+	b.AddResults(&s.report)
+	return s
+}

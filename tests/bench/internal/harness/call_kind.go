@@ -1,0 +1,18 @@
+package harness
+
+// CallKind is what a call does.
+type CallKind int
+
+// The kinds of call, followed by their number.
+const (
+	RenewLease CallKind = iota
+	CreatePod
+	BindPod
+	ChangeStatus
+	DeletePod
+	CallKinds
+)
+
+func (k CallKind) String() string {
+	return [CallKinds]string{"renew lease", "create pod", "bind pod", "change status", "delete pod"}[k]
+}

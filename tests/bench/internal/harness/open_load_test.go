@@ -1,0 +1,103 @@
+package harness
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// runOpen makes a hundred calls a second for five seconds.
+func runOpen(t *testing.T, waitingMax int, do func(context.Context) (int64, error)) (*OpenLoad, error) {
+	t.Helper()
+	l := &OpenLoad{Began: time.Now(), During: 5 * time.Second, WaitingMax: waitingMax}
+	err := l.Run(t.Context(), func(ctx context.Context) {
+		l.Each(ctx, 100, time.Second, func(ctx context.Context, _ int, due time.Duration) {
+			_, _ = l.Call(ctx, RenewLease, due, do)
+		})
+	})
+	return l, err
+}
+
+func TestCallsAreMadeWhileEarlierOnesWait(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		// At 3 s, the next call can start before the 100 waiting calls have returned.
+		l, err := runOpen(t, 101, func(context.Context) (int64, error) {
+			if since := time.Since(began); since >= 2*time.Second && since < 3*time.Second {
+				time.Sleep(3*time.Second - since) //nolint:forbidigo // the bubble's time
+			}
+			return 1, nil
+		})
+		require.NoError(t, err)
+		require.Len(t, l.Calls, TimesDue(100, time.Second, l.During))
+		require.Equal(t, 4990*time.Millisecond, l.Ended)
+
+		stats := StatsOf(l.Calls, 0, 5*time.Second)
+		require.InDelta(t, 100, stats.Reached, 0.1)
+		require.Zero(t, stats.P50)
+		require.Equal(t, 950*time.Millisecond, stats.P99) // a fifth of them are late, evenly up to a second
+		require.Equal(t, time.Second, stats.P999)
+
+		stats = StatsOf(l.Calls, 2*time.Second, 3*time.Second)
+		require.Zero(t, stats.Reached, "they were answered later")
+		require.Equal(t, 500*time.Millisecond, stats.P50, "they count from when they were due")
+	})
+}
+
+func TestLoadEndsWhenTheServerIsBehind(t *testing.T) {
+	t.Parallel()
+	unanswered := func(ctx context.Context) (int64, error) {
+		<-ctx.Done()
+		return 0, ctx.Err()
+	}
+	synctest.Test(t, func(t *testing.T) {
+		l, err := runOpen(t, 150, unanswered)
+		require.ErrorIs(t, err, ErrBehind)
+		require.Equal(t, 1500*time.Millisecond, l.Ended, "when the 151st was due")
+		require.NoError(t, l.Failure)
+		stats := StatsOf(l.Calls, 0, time.Second)
+		require.Zero(t, stats.Reached)
+		require.Equal(t, time.Second, stats.P50, "they took at least until the end")
+	})
+	synctest.Test(t, func(t *testing.T) {
+		l, err := runOpen(t, 1000, unanswered)
+		require.ErrorIs(t, err, ErrBehind)
+		require.Equal(t, l.During+AnswerGrace, l.Ended)
+	})
+}
+
+func TestCallsThatFailTookForever(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		calls := 0
+		l, err := runOpen(t, 1, func(context.Context) (int64, error) {
+			if calls++; calls%50 == 0 {
+				return 0, errors.New("too many requests")
+			}
+			return 1, nil
+		})
+		require.NoError(t, err)
+		require.EqualError(t, l.Failure, "renew lease: too many requests")
+		stats := StatsOf(l.Calls, 0, l.During)
+		require.Zero(t, stats.P50)
+		require.Equal(t, Never, stats.P99)
+		require.InDelta(t, 98, stats.Reached, 0.1)
+	})
+}
+
+func TestLoadEndsWithTheRun(t *testing.T) {
+	t.Parallel()
+	stopped := errors.New("stopped")
+	ctx, cancel := context.WithCancelCause(t.Context())
+	cancel(stopped)
+	l := &OpenLoad{Began: time.Now(), During: time.Hour, WaitingMax: 1}
+	err := l.Run(ctx, func(ctx context.Context) {
+		l.Each(ctx, 1, time.Second, func(context.Context, int, time.Duration) { t.Error("called") })
+	})
+	require.ErrorIs(t, err, stopped)
+}

@@ -1,0 +1,85 @@
+package harness
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+const (
+	// FillKeys is how many keys a Fill writes at most: what a transaction of
+	// etcd takes by default.
+	FillKeys = 128
+	// Fillers is how many Fills run at the same time.
+	Fillers = 8
+)
+
+// Preload writes all keys.
+func Preload(ctx context.Context, s *Side, d Data, p *Progress) error {
+	p.Begin("preload "+s.Name, d.Keys, "keys")
+	err := InParallel(ctx, Fillers, (d.Keys+FillKeys-1)/FillKeys, func(ctx context.Context, batch int) error {
+		rng := rand.New(rand.NewPCG(0, uint64(batch)))
+		first := batch * FillKeys
+		pairs := make([]Pair, min(FillKeys, d.Keys-first))
+		for i := range pairs {
+			pairs[i] = Pair{KeyName(first + i), d.value(rng)}
+		}
+		if err := s.Client(batch).Fill(ctx, pairs); err != nil {
+			return err
+		}
+		p.Add(len(pairs))
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("preload %s: %w", s.Name, err)
+	}
+	p.End()
+	return nil
+}
+
+// InParallel calls do for 0 to n-1 from so many goroutines, in about this order.
+// The first error ends it.
+func InParallel(ctx context.Context, goroutines, n int, do func(context.Context, int) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var next atomic.Int64
+	var running sync.WaitGroup
+	for range goroutines {
+		running.Go(func() {
+			for ctx.Err() == nil {
+				i := int(next.Add(1)) - 1
+				if i >= n {
+					return
+				}
+				if err := do(ctx, i); err != nil {
+					cancel(err)
+				}
+			}
+		})
+	}
+	running.Wait()
+	return context.Cause(ctx)
+}
+
+// FillQueue sends many messages.
+func (b *Bench) FillQueue(ctx context.Context, q *flotilla.Queue, count int, delay time.Duration) error {
+	b.Progress.Begin("fill a queue", count, "messages")
+	defer b.Progress.End()
+	return InParallel(ctx, 4, (count+999)/1000, func(ctx context.Context, _ int) error {
+		messages := make([]flotilla.NewMessage, min(count, 1000))
+		for i := range messages {
+			messages[i] = flotilla.NewMessage{Body: RandomBytes(QueueValueBytes), SendOptions: flotilla.SendOptions{Delay: delay}}
+		}
+		_, err := q.SendAll(ctx, messages...)
+		b.Progress.Add(len(messages))
+		return err
+	})
+}
+
+// QueueValueBytes is the size of a message.
+const QueueValueBytes = 256

@@ -1,0 +1,137 @@
+package harness
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"runtime"
+	"syscall"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// Servers written in Go sync by system calls of their own, which no preloaded library
+// sees. So the kernel is asked to hold them up: a filter of system calls (seccomp) passes
+// fsync and fdatasync to another process, which lets them go on after the delay.
+const (
+	// DelaySyncsCommand is the argument with which this program becomes a server whose
+	// syncs are held up. The delay and the server's command line follow.
+	DelaySyncsCommand = "delay-syncs"
+	// HoldSyncsCommand is the argument with which it is the process that holds them up.
+	// The delay follows.
+	HoldSyncsCommand = "hold-syncs"
+	// syncCountFile is the file in the server's directory in which that process counts the syncs.
+	syncCountFile = "sync-count"
+)
+
+// DelaySyncs becomes a program whose syncs take longer by a delay.
+func DelaySyncs(delay string, program ...string) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	runtime.LockOSThread() // the filter is this thread's, and that of what it starts
+	listener, err := filterSyncs()
+	if err != nil {
+		return fmt.Errorf("hold up syncs, which needs Linux 5.19: %w", err)
+	}
+	holder := exec.Command(self, HoldSyncsCommand, delay)
+	holder.Stderr = os.Stderr
+	holder.ExtraFiles = []*os.File{listener}
+	holder.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	if err := holder.Start(); err != nil {
+		return err
+	}
+	// It was set for the process, but not for this thread, which the program is to be.
+	if err := unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(syscall.SIGKILL), 0, 0, 0); err != nil {
+		return err
+	}
+	return syscall.Exec(program[0], program, os.Environ())
+}
+
+// filterSyncs has the kernel tell the listener of each fsync and fdatasync, and wait for
+// its answer.
+func filterSyncs() (listener *os.File, err error) {
+	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil { // filters ask for it
+		return nil, err
+	}
+	filter := []unix.SockFilter{
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: 0}, // the number of the system call
+		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.SYS_FSYNC, Jt: 2},
+		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.SYS_FDATASYNC, Jt: 1},
+		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ALLOW},
+		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_USER_NOTIF},
+	}
+	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
+	fd, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER,
+		unix.SECCOMP_FILTER_FLAG_NEW_LISTENER|unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV, uintptr(unsafe.Pointer(&program)))
+	if errno != 0 {
+		return nil, errno
+	}
+	return os.NewFile(fd, "syncs"), nil
+}
+
+// syncNotice is seccomp_notif: a system call that waits.
+type syncNotice struct {
+	id         uint64
+	pid, flags uint32
+	_          [64]byte // which call it is
+}
+
+// syncAnswer is seccomp_notif_resp.
+type syncAnswer struct {
+	id    uint64
+	_     int64
+	_     int32
+	flags uint32
+}
+
+// HoldSyncs lets each sync go on after a delay. It ends with the process that syncs, and not
+// before it, whatever signals their group gets.
+func HoldSyncs(delay string) error {
+	signal.Ignore(syscall.SIGTERM, syscall.SIGINT)
+	held, err := time.ParseDuration(delay)
+	if err != nil {
+		return err
+	}
+	const listener = 3 // the first of ExtraFiles
+	counter, err := os.Create(syncCountFile)
+	if err != nil {
+		return err
+	}
+	defer counter.Close()
+	for count := uint64(0); ; {
+		var notice syncNotice
+		_, _, errno := unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_RECV, uintptr(unsafe.Pointer(&notice)))
+		if errors.Is(errno, unix.EINTR) || errors.Is(errno, unix.ENOENT) { // the caller has ended meanwhile
+			continue
+		}
+		if errno != 0 {
+			return fmt.Errorf("hold up syncs: %w", errno)
+		}
+		count++
+		if _, err := counter.WriteAt(binary.BigEndian.AppendUint64(nil, count), 0); err != nil {
+			return err
+		}
+		time.AfterFunc(held, func() {
+			answer := syncAnswer{id: notice.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
+			// It fails only if the caller has ended.
+			_, _, _ = unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&answer)))
+		})
+	}
+}
+
+// Syncs returns how often the server has called fsync or fdatasync. They are counted only if it has a syncDelay.
+func (s *Server) Syncs() uint64 {
+	count, _ := os.ReadFile(filepath.Join(s.Dir, syncCountFile))
+	if len(count) < 8 {
+		return 0
+	}
+	return binary.BigEndian.Uint64(count)
+}

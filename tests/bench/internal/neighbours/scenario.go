@@ -1,0 +1,22 @@
+// Package neighbours measures a quiet tenant next to noisy neighbors (-neighbours).
+package neighbours
+
+import "github.com/flotillakv/flotilla/tests/bench/internal/harness"
+
+// Scenario runs this package's measurements.
+type Scenario struct {
+	*harness.Bench
+	report report
+}
+
+// report is this package's part of the -json output.
+type report struct {
+	Neighbours []*neighboursResult `json:"neighbours,omitempty"`
+}
+
+// New creates a Scenario whose results are included in the report of b.
+func New(b *harness.Bench) *Scenario {
+	s := &Scenario{Bench: b}
+	b.AddResults(&s.report)
+	return s
+}

@@ -1,0 +1,22 @@
+// Package push measures push targets and triggers (-push).
+package push
+
+import "github.com/flotillakv/flotilla/tests/bench/internal/harness"
+
+// Scenario runs this package's measurements.
+type Scenario struct {
+	*harness.Bench
+	report report
+}
+
+// report is this package's part of the -json output.
+type report struct {
+	Push *pushResult `json:"push,omitempty"`
+}
+
+// New creates a Scenario whose results are included in the report of b.
+func New(b *harness.Bench) *Scenario {
+	s := &Scenario{Bench: b}
+	b.AddResults(&s.report)
+	return s
+}

@@ -1,0 +1,173 @@
+package queues
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
+)
+
+const (
+	shallowQueue = 1000
+	// depthCalls are receives that are timed at each depth, in rounds that take turns.
+	depthCalls  = 2000
+	depthRounds = 5
+	groupSlice  = 10 * time.Second
+	// groupWork is what the consumers do for each message, and groupConsumers how many there are.
+	groupWork      = 5 * time.Millisecond
+	groupConsumers = 64
+	// busyBacklog is how many messages of the busy group always wait.
+	busyBacklog = 5000
+	quietEvery  = 20 * time.Millisecond
+)
+
+// queueDepthResult is what it costs that a queue is long.
+type queueDepthResult struct {
+	Messages int `json:"messages"`
+	// ShallowP99 and DeepP99 are of receiving a message, in milliseconds, with 1,000 and with Messages.
+	ShallowP99 float64 `json:"shallow_p99_ms"`
+	DeepP99    float64 `json:"deep_p99_ms"`
+	// Empty is the server's memory before, and Delayed with as many messages more whose time has not
+	// come.
+	Empty   harness.Memory `json:"empty"`
+	Delayed harness.Memory `json:"delayed"`
+	// Waiting is that before those were sent.
+	Waiting harness.Memory `json:"waiting"`
+	// QuietP95 is how long the messages of a group wait that sends 50 a second, in milliseconds, alone
+	// and beside one that sends as much as it can.
+	QuietP95  float64 `json:"quiet_p95_ms"`
+	BesideP95 float64 `json:"beside_p95_ms"`
+}
+
+// MeasureQueueDepth measures whether a long queue, or a busy group, is noticed.
+func (b *Scenario) MeasureQueueDepth(ctx context.Context) error {
+	peer, err := newFlotillaQueue(ctx, b)
+	if err != nil {
+		return err
+	}
+	defer peer.close()
+	q, _ := peer.(*flotillaQueue)
+	r := &queueDepthResult{Messages: b.Opts.QueueDepth}
+	ns := q.namespace
+	u, err := q.side.Server.Usage()
+	if err != nil {
+		return err
+	}
+	r.Empty = u.Memory
+	if r.QuietP95, err = quietGroup(ctx, ns.Queue("quiet"), false); err != nil {
+		return err
+	}
+	if r.BesideP95, err = quietGroup(ctx, ns.Queue("noisy"), true); err != nil {
+		return err
+	}
+	shallow, deep := ns.Queue("shallow"), ns.Queue("deep")
+	if err := b.FillQueue(ctx, deep, r.Messages, 0); err != nil {
+		return err
+	}
+	if err := b.FillQueue(ctx, shallow, shallowQueue, 0); err != nil {
+		return err
+	}
+	var took [2][]time.Duration
+	for range depthRounds {
+		for i, queue := range []*flotilla.Queue{shallow, deep} {
+			for range depthCalls / depthRounds {
+				began := time.Now()
+				got, err := queue.TryReceive(ctx, nil)
+				if err != nil || len(got) != 1 {
+					return fmt.Errorf("receive one of many messages: got %d, %w", len(got), err)
+				}
+				took[i] = append(took[i], time.Since(began))
+				if err := got[0].Nack(ctx, 0); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	r.ShallowP99, r.DeepP99 = milliseconds(took[0], 99), milliseconds(took[1], 99)
+	if u, err = q.side.Server.Usage(); err != nil {
+		return err
+	}
+	r.Waiting = u.Memory
+	if err := b.FillQueue(ctx, ns.Queue("delayed"), r.Messages, time.Hour); err != nil {
+		return err
+	}
+	if u, err = q.side.Server.Usage(); err != nil {
+		return err
+	}
+	r.Delayed = u.Memory
+	b.report.QueueDepth = r
+	fmt.Fprintf(b.Out, "\nreceive one message: p99 %.2f ms with %s waiting, %.2f ms with %s (%.2fx)\n",
+		r.ShallowP99, harness.Thousands(shallowQueue), r.DeepP99, harness.Thousands(float64(r.Messages)), r.DeepP99/r.ShallowP99)
+	fmt.Fprintf(b.Out, "memory: %d MB empty, %d MB with so many waiting, %d MB with as many delayed, too\n", r.Empty.RSS>>20, r.Waiting.RSS>>20, r.Delayed.RSS>>20)
+	fmt.Fprintf(b.Out, "a quiet group's messages wait: p95 %.2f ms alone, %.2f ms beside a busy one (%.2fx)\n", r.QuietP95, r.BesideP95, r.BesideP95/r.QuietP95)
+	return nil
+}
+
+// milliseconds is a percentile of durations.
+func milliseconds(list []time.Duration, percent int) float64 {
+	slices.Sort(list)
+	return float64(harness.Percentile(list, percent)) / float64(time.Millisecond)
+}
+
+// quietGroup sends messages of a group now and then, and returns how long the slowest ones of 20 wait
+// until somebody has them; beside a group that always has busyBacklog waiting, if it is told to.
+func quietGroup(ctx context.Context, q *flotilla.Queue, busy bool) (p95 float64, err error) {
+	working, stop := context.WithTimeout(ctx, groupSlice)
+	defer stop()
+	var mu sync.Mutex
+	var waits []time.Duration
+	var left atomic.Int64 // of the busy group
+	var failed atomic.Pointer[error]
+	fail := func(err error) {
+		if err != nil && working.Err() == nil {
+			failed.CompareAndSwap(nil, &err)
+			stop()
+		}
+	}
+	var all sync.WaitGroup
+	all.Go(func() {
+		fail(q.Consume(working, func(ctx context.Context, m *flotilla.Message) error {
+			if m.Group == "quiet" {
+				sent, _ := strconv.ParseInt(string(m.Body), 10, 64)
+				mu.Lock()
+				waits = append(waits, time.Duration(time.Now().UnixNano()-sent))
+				mu.Unlock()
+			} else {
+				left.Add(-1)
+			}
+			return harness.Wait(ctx, groupWork)
+		}, &flotilla.ConsumeOptions{Concurrency: groupConsumers}))
+	})
+	if busy {
+		all.Go(func() {
+			for working.Err() == nil {
+				if left.Load() > busyBacklog {
+					_ = harness.Wait(working, time.Millisecond)
+					continue
+				}
+				messages := make([]flotilla.NewMessage, 500)
+				left.Add(int64(len(messages)))
+				for i := range messages {
+					messages[i] = flotilla.NewMessage{Body: harness.RandomBytes(harness.QueueValueBytes), SendOptions: flotilla.SendOptions{Group: "busy"}}
+				}
+				_, err := q.SendAll(working, messages...)
+				fail(err)
+			}
+		})
+	}
+	for harness.Wait(working, quietEvery) == nil {
+		_, err := q.Send(working, strconv.AppendInt(nil, time.Now().UnixNano(), 10), &flotilla.SendOptions{Group: "quiet"})
+		fail(err)
+	}
+	all.Wait()
+	if err := failed.Load(); err != nil {
+		return 0, *err
+	}
+	return milliseconds(waits, 95), nil
+}

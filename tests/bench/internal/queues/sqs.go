@@ -1,0 +1,247 @@
+package queues
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"connectrpc.com/connect"
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/sqs"
+	sqstypes "github.com/aws/aws-sdk-go-v2/service/sqs/types"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
+	"github.com/flotillakv/flotilla/tests/process"
+)
+
+// A batcher passes messages through a queue of its own, so many with each call.
+type batcher struct {
+	name string
+	send func(ctx context.Context, body string, count int) error
+	// pass receives up to so many messages, and acknowledges them. It waits a while for the first.
+	pass func(ctx context.Context, count int) (int, error)
+}
+
+// sqsResult is how many messages a second a client gets through a queue, with batches of one size.
+type sqsResult struct {
+	Name      string  `json:"name"`
+	Batch     int     `json:"batch"`
+	PerSecond float64 `json:"per_second"`
+}
+
+// MeasureSQS measures SQS's protocol beside the API, on one node and in turns.
+func (b *Scenario) MeasureSQS(ctx context.Context) error {
+	address, err := harness.FreeAddress()
+	if err != nil {
+		return err
+	}
+	s, err := b.MakeSide("sqs", b.Opts.FlotillaPath, harness.NewFlotillaSide)
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	s.Server.Args = append(s.Server.Args, "--listen-sqs", address)
+	if _, err := s.Server.Start(ctx); err != nil {
+		return err
+	}
+	client, info, err := harness.ConnectFlotilla(func() (harness.DevInfo, error) { return harness.ReadDevInfo(filepath.Join(s.Server.Dir, "data")) })
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	viaAWS, err := awsBatcher(ctx, info, "http://"+address)
+	if err != nil {
+		return err
+	}
+	batchers := []batcher{viaAWS, rpcBatcher(info), sdkBatcher(client.Namespace(info.Namespace).Queue("sdk"))}
+	fmt.Fprintf(b.Out, "\nSQS's protocol: messages a second of %d producers and as many consumers\n%-22s %6s %10s %14s\n", queueCallers, "", "batch", "messages", "SQS beside it")
+	for _, batch := range []int{10, 1} {
+		rates := make([]float64, len(batchers))
+		for range b.Opts.Rounds {
+			for i, through := range batchers {
+				b.Progress.Say("batches of %d through %s", batch, through.name)
+				rate, err := passBatches(ctx, through, batch)
+				if err != nil {
+					return fmt.Errorf("%s: %w", through.name, err)
+				}
+				rates[i] += rate / float64(b.Opts.Rounds)
+			}
+		}
+		for i, through := range batchers {
+			b.report.SQS = append(b.report.SQS, sqsResult{through.name, batch, rates[i]})
+			fmt.Fprintf(b.Out, "%-22s %6d %10s %13.2fx\n", through.name, batch, harness.Thousands(rates[i]), rates[0]/rates[i])
+		}
+	}
+	return nil
+}
+
+// passBatches has messages pass for a while, and returns how many did a second. It leaves the queue empty.
+func passBatches(ctx context.Context, through batcher, batch int) (float64, error) {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	var passed atomic.Int64
+	var producers, consumers sync.WaitGroup
+	sending, stopSending := context.WithCancel(ctx)
+	defer stopSending()
+	backlog, body := make(chan struct{}, queueBacklogMax), strings.Repeat("m", harness.QueueValueBytes)
+	var allSent atomic.Bool
+	for range queueCallers {
+		producers.Go(func() {
+			for sending.Err() == nil {
+				for range batch {
+					select {
+					case backlog <- struct{}{}:
+					case <-ctx.Done():
+					}
+				}
+				if err := through.send(ctx, body, batch); err != nil {
+					fail(err)
+				}
+			}
+		})
+		consumers.Go(func() {
+			for ctx.Err() == nil && (!allSent.Load() || len(backlog) > 0) {
+				count, err := through.pass(ctx, batch)
+				if err != nil {
+					fail(err)
+					return
+				}
+				for range count {
+					<-backlog
+				}
+				passed.Add(int64(count))
+			}
+		})
+	}
+	warm := harness.Wait(ctx, queueSlice/5)
+	before, began := passed.Load(), time.Now()
+	measured := harness.Wait(ctx, queueSlice)
+	rate := harness.PerSecond(int(passed.Load()-before), time.Since(began))
+	stopSending()
+	producers.Wait()
+	allSent.Store(true)
+	consumers.Wait()
+	return rate, cmp.Or(context.Cause(ctx), warm, measured)
+}
+
+// keepingConnections has a connection for each caller.
+func keepingConnections() *http.Client {
+	return &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 2 * queueCallers, DisableCompression: true}}
+}
+
+var errMemberRefused = errors.New("a member of a batch was refused")
+
+func awsBatcher(ctx context.Context, info harness.DevInfo, endpoint string) (batcher, error) {
+	key, err := flotillav1connect.NewTenantServiceClient(http.DefaultClient, info.APIURL, connect.WithInterceptors(process.Bearer(info.APIKey))).CreateAPIKey(ctx, &flotillav1.CreateAPIKeyRequest{Aws: true})
+	if err != nil {
+		return batcher{}, err
+	}
+	client := sqs.New(sqs.Options{
+		BaseEndpoint: &endpoint, Region: "us-east-1", HTTPClient: keepingConnections(),
+		Credentials: aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
+			return aws.Credentials{AccessKeyID: key.GetAws().GetAccessKeyId(), SecretAccessKey: key.GetAws().GetSecretAccessKey()}, nil
+		}),
+	})
+	queue, err := client.CreateQueue(ctx, &sqs.CreateQueueInput{QueueName: new("aws")})
+	if err != nil {
+		return batcher{}, err
+	}
+	return batcher{
+		name: "AWS's SDK for Go",
+		send: func(ctx context.Context, body string, count int) error {
+			in := &sqs.SendMessageBatchInput{QueueUrl: queue.QueueUrl}
+			for i := range count {
+				in.Entries = append(in.Entries, sqstypes.SendMessageBatchRequestEntry{Id: new(strconv.Itoa(i)), MessageBody: &body})
+			}
+			out, err := client.SendMessageBatch(ctx, in)
+			if err == nil && len(out.Failed) > 0 {
+				return errMemberRefused
+			}
+			return err
+		},
+		pass: func(ctx context.Context, count int) (int, error) {
+			got, err := client.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{QueueUrl: queue.QueueUrl, MaxNumberOfMessages: int32(count), WaitTimeSeconds: 1})
+			if err != nil || len(got.Messages) == 0 {
+				return 0, err
+			}
+			in := &sqs.DeleteMessageBatchInput{QueueUrl: queue.QueueUrl}
+			for i, m := range got.Messages {
+				in.Entries = append(in.Entries, sqstypes.DeleteMessageBatchRequestEntry{Id: new(strconv.Itoa(i)), ReceiptHandle: m.ReceiptHandle})
+			}
+			out, err := client.DeleteMessageBatch(ctx, in)
+			if err == nil && len(out.Failed) > 0 {
+				err = errMemberRefused
+			}
+			return len(got.Messages), err
+		},
+	}, nil
+}
+
+// rpcBatcher makes the same calls to QueueService: one request for each batch.
+func rpcBatcher(info harness.DevInfo) batcher {
+	client := flotillav1connect.NewQueueServiceClient(keepingConnections(), info.APIURL, connect.WithInterceptors(process.Bearer(info.APIKey)))
+	return batcher{
+		name: "the API, call by call",
+		send: func(ctx context.Context, body string, count int) error {
+			req := &flotillav1.SendMessagesRequest{Queue: "rpc", RequestId: rand.Text()}
+			for range count {
+				req.Messages = append(req.Messages, &flotillav1.NewMessage{Body: []byte(body)})
+			}
+			_, err := client.SendMessages(ctx, req)
+			return err
+		},
+		pass: func(ctx context.Context, count int) (int, error) {
+			got, err := client.ReceiveMessages(ctx, &flotillav1.ReceiveMessagesRequest{Queue: "rpc", RequestId: rand.Text(), Limit: uint32(count), Wait: durationpb.New(time.Second)})
+			if len(got.GetMessages()) == 0 {
+				return 0, err
+			}
+			req := &flotillav1.AckMessagesRequest{Queue: "rpc"}
+			for _, m := range got.GetMessages() {
+				req.Receipts = append(req.Receipts, m.GetReceipt())
+			}
+			_, err = client.AckMessages(ctx, req)
+			return len(req.GetReceipts()), err
+		},
+	}
+}
+
+// sdkBatcher makes them through the Go SDK, which sends the calls of all its callers together.
+func sdkBatcher(queue *flotilla.Queue) batcher {
+	return batcher{
+		name: "the Go SDK",
+		send: func(ctx context.Context, body string, count int) error {
+			messages := make([]flotilla.NewMessage, count)
+			for i := range messages {
+				messages[i].Body = []byte(body)
+			}
+			_, err := queue.SendAll(ctx, messages...)
+			return err
+		},
+		pass: func(ctx context.Context, count int) (int, error) {
+			got, err := queue.TryReceive(ctx, &flotilla.ReceiveOptions{Max: count})
+			if err == nil && len(got) == 0 { // Receive could lose an answer that comes just when its context ends
+				err = harness.Wait(ctx, time.Millisecond)
+			}
+			errs := make([]error, len(got))
+			var acking sync.WaitGroup
+			for i, m := range got {
+				acking.Go(func() { errs[i] = m.Ack(ctx) })
+			}
+			acking.Wait()
+			return len(got), cmp.Or(err, errors.Join(errs...))
+		},
+	}
+}

@@ -1,0 +1,178 @@
+package waiters
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
+)
+
+const (
+	// Min gives each process a waiter to hand the lock over to.
+	Min = 2 * waiterProcesses
+	// Max is how many can wait for one lock.
+	Max = 100_000
+	// waiterProcesses are the clients, a process each, that have the same number of
+	// waiters, or nearly.
+	waiterProcesses = 5
+	// handoversMax is how often the lock is handed over.
+	handoversMax = 5_000
+	// awaitedLock is what they wait for.
+	awaitedLock = "awaited"
+)
+
+// waitersResult is what it takes to have many wait for one lock, and how it passes on.
+type waitersResult struct {
+	Waiters       int               `json:"waiters"`
+	JoinedPerSec  float64           `json:"joined_per_second"`
+	Before        harness.Memory    `json:"before"`
+	Waiting       harness.Memory    `json:"waiting"`
+	BytesEach     int64             `json:"bytes_each"`
+	Handovers     int               `json:"handovers"`
+	HandoverTimes harness.Quantiles `json:"handover"`
+	// Killed is how many waited in the process that was killed, and GoneSeconds after
+	// how long the last of them was out of the line.
+	Killed      int     `json:"killed"`
+	GoneSeconds float64 `json:"gone_seconds"`
+	TTLSeconds  float64 `json:"ttl_seconds"`
+}
+
+// Measure has many wait for a lock, hands it over among the first of them, and
+// kills the process of the last.
+func (b *Scenario) Measure(ctx context.Context) error {
+	s, client, info, err := b.RunFlotilla(ctx, "waiters")
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	defer client.Close()
+	locks := client.Namespace(info.Namespace).Locks
+	first, err := locks.Acquire(ctx, awaitedLock, nil)
+	if err != nil {
+		return err
+	}
+	u, err := s.Server.Usage()
+	if err != nil {
+		return err
+	}
+	r := &waitersResult{Waiters: b.Opts.Waiters, Before: u.Memory, TTLSeconds: harness.LeaseTTL.Seconds()}
+	processes, err := b.lineUp(ctx, info, r)
+	defer func() {
+		for _, p := range processes {
+			_ = p.Kill() // it may have ended
+		}
+	}()
+	if err != nil {
+		return err
+	}
+	if err := harness.Wait(ctx, harness.LeaseSettle); err != nil {
+		return err
+	}
+	if u, err = s.Server.Usage(); err != nil {
+		return err
+	}
+	r.Waiting, r.BytesEach = u.Memory, (u.RSS-r.Before.RSS)/int64(r.Waiters)
+	if b.Opts.ProfileDir != "" {
+		if err := harness.FetchHeap(ctx, info, b.Opts.ProfileDir, "waiters-flotilla-heap.pprof"); err != nil {
+			return err
+		}
+	}
+
+	b.Progress.Say("hand the lock over")
+	if err := first.Release(ctx); err != nil {
+		return err
+	}
+	var handovers []time.Duration
+	if err := processes[0].Stdout.Decode(&handovers); err != nil {
+		return fmt.Errorf("hand the lock over: %w", err)
+	}
+	r.Handovers, r.HandoverTimes = len(handovers), harness.QuantilesOf(handovers)
+
+	b.Progress.Say("kill a process whose waiters are the last")
+	last := len(processes) - 1
+	if err := r.killOne(ctx, locks, processes[last], waitersOf(last, r.Waiters)); err != nil {
+		return err
+	}
+	for _, p := range processes[:last] {
+		var waited bool
+		if err := p.End(&waited); err != nil {
+			return fmt.Errorf("some did not wait until the end: %w", err)
+		}
+	}
+	b.report.Waiters = r
+	r.print(b.Out)
+	return nil
+}
+
+// waitersOf is how many of all wait in a process.
+func waitersOf(process, all int) int {
+	return all*(process+1)/waiterProcesses - all*process/waiterProcesses
+}
+
+// lineUp starts the processes one after the other, so that those who wait in the first
+// one are the first in the line. What it started is returned also if it fails.
+func (b *Scenario) lineUp(ctx context.Context, info harness.DevInfo, r *waitersResult) ([]*harness.CallerProcess, error) {
+	b.Progress.Begin("line up", r.Waiters, "waiters")
+	defer b.Progress.End()
+	began, ahead := time.Now(), 0
+	var started []*harness.CallerProcess
+	for i := range waiterProcesses {
+		cfg := waitersConfig{APIURL: info.APIURL, APIKey: info.APIKey, Namespace: info.Namespace, Ahead: ahead, Waiters: waitersOf(i, r.Waiters)}
+		if i == 0 {
+			cfg.Handovers = min(handoversMax, cfg.Waiters-1)
+		}
+		p, err := harness.StartCallers(ctx, Command, cfg)
+		if err != nil {
+			return started, err
+		}
+		started = append(started, p)
+		ahead += cfg.Waiters
+		b.Progress.Add(cfg.Waiters)
+	}
+	r.JoinedPerSec = harness.PerSecond(r.Waiters, time.Since(began))
+	return started, nil
+}
+
+// KillOne kills a process, and waits until those who waited in it, and nobody else, are
+// out of the line.
+func (r *waitersResult) killOne(ctx context.Context, locks *flotilla.Locks, p *harness.CallerProcess, waiters int) error {
+	began := time.Now()
+	_ = p.Kill() // it tells that the process was killed
+	r.Killed = waiters
+	left := r.Waiters - r.Handovers - 1 - waiters
+	for {
+		info, err := locks.Get(ctx, awaitedLock)
+		if err != nil {
+			return err
+		}
+		r.GoneSeconds = time.Since(began).Seconds()
+		switch {
+		case info == nil || info.WaiterCount < left:
+			return fmt.Errorf("of %d others who wait some are out of the line: %+v", left, info)
+		case info.WaiterCount == left:
+			return nil
+		case r.GoneSeconds > time.Minute.Seconds():
+			return fmt.Errorf("%d wait a minute after their process was killed", info.WaiterCount-left)
+		}
+		if err := harness.Wait(ctx, 10*time.Millisecond); err != nil {
+			return err
+		}
+	}
+}
+
+func (r *waitersResult) print(out io.Writer) {
+	fmt.Fprintf(out, "\n%s waiters for one lock, in %d processes; %s joined a second\n",
+		harness.Thousands(float64(r.Waiters)), waiterProcesses, harness.Thousands(r.JoinedPerSec))
+	var t harness.Table
+	t.Row("server", "RSS", "anon", "peak")
+	t.Row("before", harness.Megabytes(r.Before.RSS), harness.Megabytes(r.Before.Anon), harness.Megabytes(r.Before.Peak))
+	t.Row("with them", harness.Megabytes(r.Waiting.RSS), harness.Megabytes(r.Waiting.Anon), harness.Megabytes(r.Waiting.Peak))
+	t.Print(out)
+	fmt.Fprintf(out, "\n%.1f KB of RSS each; %s handovers, p50 %s p99 %s\n", float64(r.BytesEach)/1e3,
+		harness.Thousands(float64(r.Handovers)), harness.Latency(r.HandoverTimes.P50), harness.Latency(r.HandoverTimes.P99))
+	fmt.Fprintf(out, "%s whose process was killed were out of the line after %.2f s, with leases of %gs\n",
+		harness.Thousands(float64(r.Killed)), r.GoneSeconds, r.TTLSeconds)
+}

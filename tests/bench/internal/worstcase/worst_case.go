@@ -1,0 +1,267 @@
+package worstcase
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/flotillakv/flotilla/internal/work"
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
+)
+
+const (
+	// neighborInterval is the quiet tenant's pause between two writes, and neighborLockTTL is the TTL of its lock.
+	neighborInterval = 5 * time.Millisecond
+	neighborLockTTL  = 5 * time.Second
+	// repeatFor is how long an expensive request is repeated, by repeatCallers callers.
+	repeatFor     = 10 * time.Second
+	repeatCallers = 4
+)
+
+// worstCaseResult describes what a quiet tenant experienced during one step of a worst case.
+type worstCaseResult struct {
+	Step string        `json:"step"`
+	Took time.Duration `json:"took_ns"`
+	// LongestWait is the longest latency of the quiet tenant's writes.
+	LongestWait time.Duration `json:"longest_wait_ns"`
+	Failed      int           `json:"failed_calls"`
+	LockLost    bool          `json:"lock_lost"`
+	// Applying is the fraction of the time in which the shard applied entries, of both tenants.
+	Applying float64 `json:"applying"`
+	Note     string  `json:"note,omitempty"`
+}
+
+// worstCaseRun is a cluster with one data shard, which an expensive tenant shares with a quiet tenant.
+type worstCaseRun struct {
+	*Scenario
+	cluster     *harness.Server
+	opsURL      string
+	busy, quiet *flotilla.Namespace
+	// note is added to the result of the running step.
+	note string
+}
+
+// Measure runs each case that -worst-cases selects on a new cluster. It fails if the quiet tenant loses a call or its lock.
+func (b *Scenario) Measure(ctx context.Context) (err error) {
+	cases := worstCases()
+	names := slices.Sorted(maps.Keys(cases))
+	if b.Opts.WorstCases != "all" {
+		selected := strings.Split(b.Opts.WorstCases, ",")
+		if i := slices.IndexFunc(selected, func(name string) bool { return cases[name] == nil }); i >= 0 {
+			return fmt.Errorf("unknown worst case %q: expected all or any of %s", selected[i], strings.Join(names, ", "))
+		}
+		names = selected
+	}
+	for _, name := range names {
+		if failure := b.runWorstCase(ctx, name, cases[name]); failure != nil {
+			err = errors.Join(err, fmt.Errorf("worst case %s: %w", name, failure))
+		}
+	}
+	var t harness.Table
+	t.Row("step", "took", "quiet tenant's longest wait", "failed calls", "lock lost", "shard busy", "")
+	for _, r := range b.report.WorstCases {
+		t.Row(r.Step, harness.Latency(r.Took), harness.Latency(r.LongestWait), fmt.Sprint(r.Failed), fmt.Sprint(r.LockLost), fmt.Sprintf("%.0f%%", 100*r.Applying), r.Note)
+	}
+	t.Print(b.Out)
+	return err
+}
+
+func (b *Scenario) runWorstCase(ctx context.Context, name string, run worstCase) error {
+	path := b.Opts.FlotillaPath
+	if b.Opts.BeforePath != "" && strings.HasPrefix(name, "cold-") {
+		path = b.Opts.BeforePath
+	}
+	s, err := b.MakeCluster(name, path, b.Opts.Nodes)
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(s.Dir)
+	defer s.Close()
+	s.Server.Args = append(s.Server.Args, "--data-shards", "1")
+	if _, err := s.Server.Start(ctx); err != nil {
+		return err
+	}
+	info, err := harness.ReadTenantInfo(s.Server)
+	if err != nil {
+		return err
+	}
+	operator, err := harness.NewOperator(info, filepath.Join(s.Server.Dir, "data"))
+	if err != nil {
+		return err
+	}
+	// The higher byte rate shortens the preparation, and leaves it to the shard to slow down repeated requests.
+	keys, err := harness.CreateTenants(ctx, operator, &adminv1.NewTenant{Name: "quiet", Plan: "standard"},
+		&adminv1.NewTenant{Name: "busy", Plan: "standard", Limits: &flotillav1.Limits{BytesPerSecond: 1e9, BytesBurst: 1e9}})
+	if err != nil {
+		return err
+	}
+	quiet, err := harness.ConnectOnce(info.APIURL, keys[0])
+	if err != nil {
+		return err
+	}
+	defer quiet.Close()
+	busy, err := flotilla.New(flotilla.Config{URL: info.APIURL, APIKey: keys[1], Timeout: time.Minute})
+	if err != nil {
+		return err
+	}
+	defer busy.Close()
+	return run(ctx, &worstCaseRun{Scenario: b, cluster: s.Server, opsURL: info.OpsURL, busy: busy.Namespace("default"), quiet: quiet.Namespace("default")})
+}
+
+// step runs a function while the quiet tenant writes in a loop and holds a lock.
+func (w *worstCaseRun) step(ctx context.Context, name string, do func() error) error {
+	w.Progress.Say("%s", name)
+	lock, err := w.quiet.Locks.Acquire(ctx, "lock", &flotilla.AcquireOptions{TTL: neighborLockTTL})
+	if err != nil {
+		return err
+	}
+	applied, err := w.shardMetric(ctx, "apply_seconds_sum")
+	if err != nil {
+		return err
+	}
+	r, began := worstCaseResult{Step: name}, time.Now()
+	running, stop := context.WithCancel(ctx)
+	var writer sync.WaitGroup
+	var writeErr error
+	writer.Go(func() {
+		for harness.Wait(running, neighborInterval) == nil {
+			sent := time.Now()
+			if _, err := w.quiet.KV.Put(ctx, "key", nil, nil); err != nil {
+				r.Failed, writeErr = r.Failed+1, fmt.Errorf("the quiet tenant's write: %w", err)
+			}
+			r.LongestWait = max(r.LongestWait, time.Since(sent))
+		}
+	})
+	err = do()
+	stop()
+	writer.Wait()
+	total, metricErr := w.shardMetric(ctx, "apply_seconds_sum")
+	r.Took, r.LockLost, r.Note, w.note = time.Since(began), lock.Err() != nil, w.note, ""
+	r.Applying = (total - applied) / r.Took.Seconds()
+	w.report.WorstCases = append(w.report.WorstCases, r)
+	return errors.Join(err, writeErr, metricErr, lock.Err(), lock.Release(ctx))
+}
+
+// repeat is a step in which several callers send a transaction again and again.
+func (w *worstCaseRun) repeat(ctx context.Context, name string, txn flotilla.Txn) error {
+	return w.step(ctx, name, func() error {
+		var requests atomic.Int64
+		defer func() { w.note = fmt.Sprint(requests.Load(), " requests") }()
+		end := time.Now().Add(repeatFor)
+		return harness.InParallel(ctx, repeatCallers, repeatCallers, func(ctx context.Context, _ int) (err error) {
+			for ; err == nil && time.Now().Before(end); requests.Add(1) {
+				_, err = w.busy.KV.Txn(ctx, txn)
+			}
+			return err
+		})
+	})
+}
+
+// emptyCaches restarts the cluster. If the binary of -before has written the data, it first measures the upgrade.
+func (w *worstCaseRun) emptyCaches(ctx context.Context) error {
+	if w.cluster.Path != w.Opts.FlotillaPath {
+		if err := w.upgrade(ctx); err != nil {
+			return err
+		}
+	}
+	return errors.Join(w.restart(ctx), w.awaitIdle(ctx))
+}
+
+func (w *worstCaseRun) upgrade(ctx context.Context) error {
+	for _, member := range w.cluster.Members() {
+		member.Path = w.Opts.FlotillaPath
+	}
+	if err := w.restart(ctx); err != nil {
+		return err
+	}
+	return w.step(ctx, "upgrade", func() error {
+		raised := await(ctx, func() (bool, error) {
+			level, err := w.metric(ctx, "flotilla_cluster_feature_level")
+			return level >= work.Level, err
+		})
+		return errors.Join(raised, w.awaitIdle(ctx))
+	})
+}
+
+func (w *worstCaseRun) restart(ctx context.Context) error {
+	w.Progress.Say("restart")
+	w.cluster.Stop()
+	if _, err := w.cluster.Start(ctx); err != nil {
+		return err
+	}
+	_, err := w.busy.KV.Put(ctx, "done", nil, nil)
+	return err
+}
+
+// shardMetric returns a metric of the data shard on the first node.
+func (w *worstCaseRun) shardMetric(ctx context.Context, name string) (float64, error) {
+	return w.metric(ctx, fmt.Sprintf("flotilla_shard_%s{shard=\"%d\"}", name, harness.LoadedShard))
+}
+
+func (w *worstCaseRun) metric(ctx context.Context, series string) (value float64, err error) {
+	err = harness.Fetch(ctx, w.opsURL+"/metrics", func(response *http.Response) error {
+		text, err := io.ReadAll(response.Body)
+		if err == nil {
+			_, rest, _ := strings.Cut(string(text), "\n"+series+" ")
+			_, err = fmt.Sscan(rest, &value)
+		}
+		return err
+	})
+	return value, err
+}
+
+// awaitIdle waits for a second in which the shard has had almost nothing to apply.
+func (w *worstCaseRun) awaitIdle(ctx context.Context) error {
+	for before := math.Inf(-1); ; {
+		total, err := w.shardMetric(ctx, "apply_seconds_sum")
+		if err != nil || total-before < 0.05 {
+			return err
+		}
+		before = total
+		if err := harness.Wait(ctx, time.Second); err != nil {
+			return err
+		}
+	}
+}
+
+// await polls a condition until it holds or fails.
+func await(ctx context.Context, holds func() (bool, error)) error {
+	for {
+		if ok, err := holds(); ok || err != nil {
+			return err
+		}
+		if err := harness.Wait(ctx, 250*time.Millisecond); err != nil {
+			return err
+		}
+	}
+}
+
+// fill commits count operations that each have about size bytes, in transactions.
+func (w *worstCaseRun) fill(ctx context.Context, count, size int, op func(i int) flotilla.Op) error {
+	per := max(1, min(125, 1<<20/size))
+	w.Progress.Begin("prepare", count, "operations")
+	defer w.Progress.End()
+	return harness.InParallel(ctx, 8, (count+per-1)/per, func(ctx context.Context, batch int) error {
+		var txn flotilla.Txn
+		for i := batch * per; i < min(count, (batch+1)*per); i++ {
+			txn.Then = append(txn.Then, op(i))
+		}
+		_, err := w.busy.KV.Txn(ctx, txn)
+		w.Progress.Add(len(txn.Then))
+		return err
+	})
+}
