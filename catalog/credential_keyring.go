@@ -27,7 +27,7 @@ const (
 // A keyring holds all master keys while they are changed. No other code writes them.
 //
 // W1: every stored master key is wrapped with the root key in the cluster's record, if that names one. A change of the root
-// key rewrites them all in one transaction. Every change also rewrites KeyringKey, so no key is added concurrently.
+// key rewrites them all in one transaction. Every change also rewrites store.KeyringKey, so no key is added concurrently.
 type keyring struct {
 	cluster *internalv1.ClusterRecord
 	nowMS   uint64
@@ -196,7 +196,7 @@ func (c *common) ensureKeys(ctx context.Context, kind adminv1.MasterKeyKind, sub
 	return ring.keys[kind], nil
 }
 
-// write wraps the keys, and adds them to t. Each record has its own condition, because older versions ignore KeyringKey.
+// write wraps the keys, and adds them to t. Each record has its own condition, because older versions ignore store.KeyringKey.
 func (r *keyring) write(t *store.Txn, root *secrets.RootKeys) error {
 	records := map[string]proto.Message{store.KeyringKey: nil}
 	for kind, keys := range r.keys {

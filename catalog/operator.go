@@ -100,7 +100,7 @@ func (c *operatorCatalog) ListOperators(ctx context.Context) ([]*Operator, error
 	return list, err
 }
 
-// operators lists the operators, with the revision of OperatorsKey. Every change compares that revision, so
+// operators lists the operators, with the revision of store.OperatorsKey. Every change compares that revision, so
 // concurrent deletions cannot remove the last owner.
 func (c *operatorCatalog) operators(ctx context.Context) (list []*Operator, revision uint64, err error) {
 	lock, err := c.store.Get(ctx, store.OperatorsKey)
