@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/sdk/go/internal/pacing"
 )
 
 const (
@@ -99,7 +100,7 @@ func (c *Client) claim(ctx context.Context, leases *Leases, name string, opts cl
 		}
 		taken.giveUp(ctx, err)
 		if lost, again := errors.AsType[positionLostError](err); again {
-			if waits && sleep(ctx, time.Now().Add(time.Hour), backoff(n)) {
+			if waits && pacing.Sleep(ctx, backoff(n)) {
 				continue
 			}
 			err = lost.error

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"sync"
 	"time"
+
+	"github.com/flotillakv/flotilla/sdk/go/internal/pacing"
 )
 
 // An administrator can force-release a claim while its lease is alive, and a restore does so after one TTL. The wait stream reports
@@ -41,7 +43,7 @@ func (c *claim) awaitLoss() {
 			if time.Since(asked) > awaitFor {
 				n = 1 // a new failure, so reset the backoff
 			}
-			if !sleep(ctx, time.Now().Add(time.Hour), pause) {
+			if pause >= time.Hour || !pacing.Sleep(ctx, pause) {
 				return
 			}
 		}
@@ -64,8 +66,8 @@ func (c *claim) askForLoss(ctx context.Context, n int) (pause time.Duration, err
 		_, err = (&KV{client: c.client, namespace: c.leases.namespace}).operatePacked(ctx, waitRequest)
 		return c.lease.TTL() / 3, err
 	case again, errors.Is(err, errStreamUnknown):
-		bound := min(lossAfter<<min(n, 10), pauseMax)
-		return max(after, bound/2+jitter(bound/2)), err
+		bound := pacing.Backoff{First: lossAfter, Max: pauseMax}.Delay(n)
+		return max(after, pacing.EqualJitter(bound)), err
 	default:
 		return pauseMax, err
 	}

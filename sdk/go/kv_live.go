@@ -12,6 +12,7 @@ import (
 	"connectrpc.com/connect"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/sdk/go/internal/pacing"
 )
 
 // LiveOptions configures KV.Live.
@@ -135,7 +136,7 @@ func (l *Live) run(ctx context.Context) {
 		}
 		// Reload after a long outage, or after an older backup was restored.
 		if _, dropped := errors.AsType[*CompactedError](err); dropped || errors.Is(err, ErrRevisionInFuture) {
-			l.kv.client.backOff(ctx, backoffMax/2+jitter(backoffMax/2))
+			l.kv.client.backOff(ctx, pacing.EqualJitter(backoffMax))
 			continue
 		}
 		l.mu.Lock()

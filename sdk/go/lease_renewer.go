@@ -6,6 +6,8 @@ import (
 	mathrand "math/rand/v2"
 	"sync"
 	"time"
+
+	"github.com/flotillakv/flotilla/sdk/go/internal/pacing"
 )
 
 const (
@@ -337,10 +339,10 @@ func (k *leaseRenewer) reschedule(outcomes []renewal) {
 }
 
 // firstRenewal returns a jittered delay, to spread out leases that were granted together.
-func firstRenewal(ttl time.Duration) time.Duration { return ttl/6 + jitter(ttl/6) }
+func firstRenewal(ttl time.Duration) time.Duration { return ttl/6 + pacing.FullJitter(ttl/6) }
 
 // nextRenewal returns slightly less than a third of the TTL.
-func nextRenewal(ttl time.Duration) time.Duration { return ttl*8/25 + jitter(ttl/75) }
+func nextRenewal(ttl time.Duration) time.Duration { return ttl*8/25 + pacing.FullJitter(ttl/75) }
 
 func jitter(d time.Duration) time.Duration {
 	return mathrand.N(max(d, 1)) //nolint:gosec // not security-sensitive

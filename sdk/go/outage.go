@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/flotillakv/flotilla/sdk/go/internal/pacing"
 )
 
 // Watches, consumers, leases and calls retry independently, and during an outage each attempt opens a
@@ -89,5 +91,5 @@ func (o *outage) pause(share int, longest time.Duration) time.Duration {
 		return 0
 	}
 	bound := min(lasted/time.Duration(share), longest)
-	return bound/2 + jitter(bound/2)
+	return pacing.EqualJitter(bound)
 }

@@ -9,6 +9,7 @@ import (
 	"connectrpc.com/connect"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/sdk/go/internal/pacing"
 )
 
 const (
@@ -27,17 +28,7 @@ type batchCall func(context.Context, *flotillav1.BatchRequest) (*flotillav1.Batc
 // detectBuffering cancels a new stream if a proxy is buffering it. The server always responds to an empty operation
 // immediately. If that works in a unary call but not on the stream, the stream is blocked.
 func (p *pipeline) detectBuffering(ctx context.Context, end context.CancelCauseFunc, heard <-chan struct{}) {
-	quiet := func(d time.Duration) bool {
-		timer := time.NewTimer(d)
-		defer timer.Stop()
-		select {
-		case <-timer.C:
-			return true
-		case <-heard:
-		case <-ctx.Done():
-		}
-		return false
-	}
+	quiet := func(d time.Duration) bool { return pacing.SleepOrStop(ctx, heard, d) }
 	if !quiet(silentMax) {
 		return
 	}

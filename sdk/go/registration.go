@@ -11,6 +11,7 @@ import (
 	"time"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/sdk/go/internal/pacing"
 )
 
 // RegisterOptions configures Registry.Register.
@@ -162,7 +163,7 @@ func (r *Registration) persist(ctx context.Context, worked bool) error {
 	for n := 1; ; n++ {
 		err := r.registerOnLease(ctx, worked)
 		lost := r.opts.Lease == nil && errors.Is(err, ErrLeaseNotFound) // the new lease has already expired
-		if !lost || !sleep(ctx, time.Now().Add(time.Hour), backoffFirst+backoff(n)) {
+		if !lost || !pacing.Sleep(ctx, backoffFirst+backoff(n)) {
 			return r.registry.client.stopped(ctx, err)
 		}
 	}

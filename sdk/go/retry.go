@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	mathrand "math/rand/v2"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -14,6 +13,7 @@ import (
 	"connectrpc.com/connect"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/sdk/go/internal/pacing"
 )
 
 // Retries use exponential backoff with full jitter.
@@ -97,17 +97,17 @@ func (c *Client) retry(ctx context.Context, deadline time.Time, reads bool, atte
 		if !again || c.cfg.AttemptsMax > 0 && n >= c.cfg.AttemptsMax {
 			return markUnknown(err, unknown)
 		}
-		pause := after + jitter(after/2) + backoff(n) // jitter prevents synchronized retries
+		pause := after + pacing.FullJitter(after/2) + backoff(n) // jitter prevents synchronized retries
 		c.budget.fill()
 		if !c.budget.spend(err) {
-			pause += spreadOver/2 + jitter(spreadOver/2)
+			pause += pacing.EqualJitter(spreadOver)
 		}
 		left := time.Until(deadline) - attemptLeast
 		if left <= max(after, backoffFirst) {
 			return markUnknown(err, unknown)
 		}
 		if pause > left { // fit in another attempt before the deadline
-			pause = max(after, left/2+jitter(left/2))
+			pause = max(after, pacing.EqualJitter(left))
 		}
 		c.quotaLog.waiting(err)
 		if !c.backOff(ctx, pause) {
@@ -118,15 +118,7 @@ func (c *Client) retry(ctx context.Context, deadline time.Time, reads bool, atte
 
 // backOff waits between attempts. It returns false if ctx is done or the client is closed.
 func (c *Client) backOff(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-	case <-c.closed:
-	}
-	return false
+	return pacing.SleepOrStop(ctx, c.closed, d)
 }
 
 // givenUp returns the error for a call that was interrupted during backoff. err is from the last attempt.
@@ -152,23 +144,7 @@ func markUnknown(err error, unknown bool) error {
 }
 
 func backoff(attempt int) time.Duration {
-	bound := min(backoffFirst<<min(attempt-1, 10), backoffMax)
-	return mathrand.N(bound) //nolint:gosec // not security-sensitive
-}
-
-// sleep waits for d. It returns false if ctx is done, or immediately if the deadline would pass.
-func sleep(ctx context.Context, deadline time.Time, d time.Duration) bool {
-	if time.Until(deadline) <= d {
-		return false
-	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	return pacing.FullJitter(pacing.Backoff{First: backoffFirst, Max: backoffMax}.Delay(attempt - 1))
 }
 
 // retryBudget prevents retry storms. It starts full, and refills over time and by one retry per ten successful

@@ -10,6 +10,7 @@ import (
 	"connectrpc.com/connect"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/sdk/go/internal/pacing"
 )
 
 // This file defines the retry policy for watches, registrations, lock waits and consumers.
@@ -76,7 +77,7 @@ func (l *retryLoop) shouldRetry(err error) (pause time.Duration, ok bool) {
 	after, passes := retryable(err)
 	if passes || apiErr.Code == connect.CodeDeadlineExceeded { // the server may have been slow
 		l.unknownSince = time.Time{}
-		return after + jitter(after/2) + backoffFirst + backoff(l.failures), true
+		return after + pacing.FullJitter(after/2) + backoffFirst + backoff(l.failures), true
 	}
 	switch classify(apiErr) {
 	case classPermanent:
@@ -91,12 +92,12 @@ func (l *retryLoop) shouldRetry(err error) (pause time.Duration, ok bool) {
 	case classTemporary, classConfig:
 		l.unknownSince = time.Time{}
 	}
-	bound := min(rejectedBackoffFirst<<min(l.failures-1, 10), rejectedBackoffMax)
+	bound := pacing.Backoff{First: rejectedBackoffFirst, Max: rejectedBackoffMax}.Delay(l.failures - 1)
 	if classify(apiErr) != classTemporary && !l.worked.Load() {
 		return 0, false
 	}
 	l.health.fails(l, err)
-	return apiErr.RetryAfter + bound/2 + jitter(bound/2), true
+	return apiErr.RetryAfter + pacing.EqualJitter(bound), true
 }
 
 // errorClass classifies a rejected request by whether a retry can help.

@@ -10,6 +10,7 @@ import (
 	"connectrpc.com/connect"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/sdk/go/internal/pacing"
 )
 
 // State is a client's connection state.
@@ -179,10 +180,10 @@ func (h *health) watch() {
 	}()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	bound := probeFirst
-	next := time.Now().Add(bound/2 + jitter(bound/2))
+	delays, probes := pacing.Backoff{First: probeFirst, Max: probeMax}, 0
+	next := time.Now().Add(pacing.EqualJitter(delays.First))
 	// One probe comes just before the trouble would be reported, so that the backoff does not make a short outage look long.
-	beforeReport := time.Now().Add(interruptedAfter - probeFirst - jitter(probeFirst))
+	beforeReport := time.Now().Add(interruptedAfter - probeFirst - pacing.FullJitter(probeFirst))
 	for {
 		state, changed, wait := h.evaluate()
 		if changed {
@@ -204,8 +205,8 @@ func (h *health) watch() {
 			continue
 		}
 		h.probeIfDown(ctx)
-		bound = min(2*bound, probeMax)
-		next = time.Now().Add(bound/2 + jitter(bound/2))
+		probes++
+		next = time.Now().Add(pacing.EqualJitter(delays.Delay(probes)))
 		if time.Now().Before(beforeReport) && next.After(beforeReport) {
 			next = beforeReport
 		}

@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"sync/atomic"
 	"time"
+
+	"github.com/flotillakv/flotilla/sdk/go/internal/pacing"
 )
 
 // Some proxies buffer whole requests or use HTTP/1.1 upstream, which blocks bidirectional streams. Pipelines
@@ -33,7 +35,7 @@ func (s *streamSupport) markBlocked() { s.hold(protocolCacheTTL) }
 // markMaybeBlocked is like markBlocked when the server may just be slow. The mark lasts one second, and doubles
 // each time.
 func (s *streamSupport) markMaybeBlocked() {
-	s.hold(min(time.Second<<min(s.guesses.Add(1)-1, 10), protocolCacheTTL))
+	s.hold(pacing.Backoff{First: time.Second, Max: protocolCacheTTL}.Delay(int(s.guesses.Add(1)) - 1))
 }
 
 // postponeProbe postpones the next probe when a probe starts.

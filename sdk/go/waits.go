@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/sdk/go/internal/pacing"
 )
 
 const (
@@ -94,7 +95,7 @@ func (w *waits) await(ctx context.Context, namespace string, request *anypb.Any)
 		if time.Since(asked) > awaitFor {
 			n = 1 // a new failure, so reset the backoff
 		}
-		if !sleep(ctx, time.Now().Add(time.Hour), max(after, backoffFirst+backoff(n))) {
+		if after >= time.Hour || !pacing.Sleep(ctx, max(after, backoffFirst+backoff(n))) {
 			return nil, err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/sdk/go/internal/pacing"
 )
 
 // OneKey returns the range that contains only key.
@@ -121,7 +122,7 @@ func (k *KV) WatchBatches(ctx context.Context, keys KeyRange, opts *WatchOptions
 			if opts.Interrupted != nil {
 				opts.Interrupted(err)
 			}
-			pause(ctx, after)
+			pacing.Sleep(ctx, after)
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/sdk/go/internal/pacing"
 )
 
 // WorkOptions configures WorkGroups.Run.
@@ -308,7 +309,7 @@ func (w *worker) runPartition(ctx context.Context, p *runningPartition) {
 		}
 		w.opts.OnError(&p.Partition, err)
 		p.backingOff.Store(true) // backoff does not count as a stall
-		pause(ctx, w.opts.Backoff(failures))
+		pacing.Sleep(ctx, w.opts.Backoff(failures))
 		if ctx.Err() != nil {
 			return
 		}

@@ -5,7 +5,6 @@ package flotillagrpc
 import (
 	"context"
 	"errors"
-	mathrand "math/rand/v2"
 	"net"
 	"strconv"
 	"sync/atomic"
@@ -16,6 +15,7 @@ import (
 	"google.golang.org/grpc/serviceconfig"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/sdk/go/internal/pacing"
 )
 
 // Scheme is the target scheme. For example, flotilla:///orders resolves the "orders" service.
@@ -76,7 +76,8 @@ func (r *serviceResolver) Close() {
 
 func (r *serviceResolver) follow(ctx context.Context, b *builder, service string, cc resolver.ClientConn, config *serviceconfig.ParseResult) {
 	known := &table{zone: b.opts.Zone}
-	for pause := pauseFirst; ; pause = min(2*pause, pauseMax) {
+	backoff := pacing.Backoff{First: pauseFirst, Max: pauseMax}
+	for n := 0; ; n++ {
 		err := r.watch(ctx, b, service, cc, config, known)
 		if ctx.Err() != nil {
 			return
@@ -85,11 +86,7 @@ func (r *serviceResolver) follow(ctx context.Context, b *builder, service string
 		if errors.Is(err, flotilla.ErrInvalid) || errors.Is(err, flotilla.ErrClosed) {
 			return
 		}
-		timer := time.NewTimer(pause/2 + mathrand.N(pause/2)) //nolint:gosec // not security-sensitive
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
+		if !pacing.Sleep(ctx, pacing.EqualJitter(backoff.Delay(n))) {
 			return
 		}
 	}
