@@ -1,5 +1,5 @@
 import type { FlotillaError } from "./errors.js";
-import { background } from "./time.js";
+import { background, equalJitter, exponential } from "./time.js";
 
 /** The connection state of a client. */
 export interface ClientState {
@@ -131,8 +131,8 @@ export class Health {
 
   /** Probes the server and reports state changes until all problems are resolved. */
   async #watch(probe: Probe): Promise<void> {
-    let probeMs = probeMinMs;
-    let probeAt = Date.now() + probeMs;
+    let probes = 0;
+    let probeAt = Date.now() + probeMinMs;
     // Probe just before the problem would be reported, so that the backoff does not make a short outage look long.
     const beforeReport = Date.now() + reportAfterMs - probeMinMs * (1 + Math.random());
     for (let wait = this.#evaluate(); wait !== undefined && !this.#closed.aborted; wait = this.#evaluate()) {
@@ -141,8 +141,7 @@ export class Health {
         if (this.#problems.has("connection")) {
           this.attempted(await probe());
         }
-        probeMs = Math.min(2 * probeMs, probeMaxMs);
-        probeAt = Date.now() + probeMs * (0.5 + Math.random() / 2);
+        probeAt = Date.now() + equalJitter(exponential(probeMinMs, probeMaxMs, ++probes));
         if (Date.now() < beforeReport) {
           probeAt = Math.min(probeAt, beforeReport);
         }

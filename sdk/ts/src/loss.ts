@@ -2,7 +2,7 @@ import type { Any } from "@bufbuild/protobuf/wkt";
 import type { Connection } from "./connection.js";
 import { type FlotillaError, fromCall } from "./errors.js";
 import { classifyFailure } from "./retry-loop.js";
-import { background, pause } from "./time.js";
+import { background, equalJitter, exponential, pause } from "./time.js";
 
 /** The delay before a claim is monitored for loss. Most claims are released sooner, and need no extra request. */
 const firstMs = 100;
@@ -37,7 +37,7 @@ export async function waitForLoss(
       }
       failures = performance.now() - requestedAt > pauseMaxMs ? 1 : failures + 1;
       if (classifyFailure(error) === "outage") {
-        pauseMs = Math.max(error.retryAfter ?? 0, Math.min(pauseMs, firstMs * 2 ** Math.min(failures, 10)) * (0.5 + Math.random() / 2));
+        pauseMs = Math.max(error.retryAfter ?? 0, equalJitter(exponential(firstMs, pauseMs, failures)));
       }
     }
     await pause(pauseMs, signal, background);

@@ -11,6 +11,7 @@ import {
   PipelineRequestSchema,
 } from "./gen/flotilla/v1/kv_pb.js";
 import type { PendingOperation } from "./pending-operation.js";
+import { exponential } from "./time.js";
 
 /** How long an idle stream stays open. An open stream keeps the process alive. */
 const idleMs = 50;
@@ -56,7 +57,7 @@ export class Pipelines implements Streams {
   #onOutcome(responded: boolean): void {
     this.#failures = responded ? 0 : this.#failures + 1;
     if (!responded) {
-      this.#avoidedUntil = performance.now() + Math.min(avoidedFirstMs * 2 ** (this.#failures - 1), avoidedMaxMs);
+      this.#avoidedUntil = performance.now() + exponential(avoidedFirstMs, avoidedMaxMs, this.#failures - 1);
     }
   }
 }

@@ -13,7 +13,7 @@ import type { Entry } from "./entry.js";
 import { FlotillaError, report } from "./errors.js";
 import type { KV } from "./kv.js";
 import type { Schema } from "./schema.js";
-import { background, pause } from "./time.js";
+import { background, equalJitter, exponential, pause } from "./time.js";
 
 /** The initial and maximum delay before retrying a document that failed to load. */
 const retryMs = 1000;
@@ -114,7 +114,7 @@ export function useConfig<T>(configs: Configs, name: string, schema: Schema<T>, 
     const ending = anySignal(left, options.signal);
     const { signal } = ending;
     const watch = async () => {
-      for (let pauseMs = retryMs; ; pauseMs = Math.min(2 * pauseMs, retryMaxMs)) {
+      for (let retries = 0; ; retries++) {
         try {
           return await configs.watch(name, schema, { ...options, signal, onError });
         } catch (error) {
@@ -123,7 +123,7 @@ export function useConfig<T>(configs: Configs, name: string, schema: Schema<T>, 
             throw error;
           }
           failed(error);
-          await pause(pauseMs * (0.5 + Math.random() / 2), signal, background);
+          await pause(equalJitter(exponential(retryMs, retryMaxMs, retries)), signal, background);
         }
       }
     };

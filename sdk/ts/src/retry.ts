@@ -1,6 +1,6 @@
 import { type FlotillaError, fromCall, timeout, withOutcome } from "./errors.js";
 import type { Health } from "./health.js";
-import { backoff, pause } from "./time.js";
+import { backoff, equalJitter, pause } from "./time.js";
 
 /**
  * How long a write with an unknown outcome is retried. Servers remember request IDs for ten minutes, and the last
@@ -104,9 +104,9 @@ export class Retries {
           throw withOutcome(error, unknown);
         }
         this.#health.waiting(error);
-        const pauseMs = wait + backoff(attempts) + (this.spend(failure) ? 0 : spreadMs * (0.5 + Math.random() / 2));
+        const pauseMs = wait + backoff(attempts) + (this.spend(failure) ? 0 : equalJitter(spreadMs));
         // Shorten the delay to fit the deadline, in case the server recovers late.
-        await pause(pauseMs <= left ? pauseMs : Math.max(wait, left * (0.5 + Math.random() / 2)), signal);
+        await pause(pauseMs <= left ? pauseMs : Math.max(wait, equalJitter(left)), signal);
       }
     }
   }

@@ -29,14 +29,24 @@ export function background(run: () => void, ms: number): ReturnType<typeof setTi
   return timer;
 }
 
+/** Returns the delay that follows `n` earlier delays, which double from `firstMs` up to `maxMs`. */
+export function exponential(firstMs: number, maxMs: number, n: number): number {
+  return Math.min(firstMs * 2 ** n, maxMs);
+}
+
+/** Returns a random delay between half of `ms` and `ms`. */
+export function equalJitter(ms: number): number {
+  return ms * (0.5 + Math.random() / 2);
+}
+
 /** Returns an exponential backoff delay with full jitter, which spreads out simultaneous retries. */
 export function backoff(failures: number, maxMs = 1000, jitter = Math.random()): number {
-  return jitter * Math.min(10 * 2 ** Math.min(failures - 1, 20), maxMs);
+  return jitter * exponential(10, maxMs, failures - 1);
 }
 
 /** Returns the default delay before a failed handler is retried, with jitter. */
 export function handlerBackoffMs(failures: number): number {
-  return Math.min(1000 * 2 ** Math.min(failures - 1, 10), 300_000) * (0.5 + Math.random() / 2);
+  return equalJitter(exponential(1000, 300_000, failures - 1));
 }
 
 /** Sleeps until the delay has passed or the signal aborts. `begin` starts the timer. */

@@ -4,7 +4,7 @@ import type { Transport } from "@connectrpc/connect";
 import { anySignal } from "./abort.js";
 import { FlotillaError, fromCall, fromMessage } from "./errors.js";
 import { type AwaitRequest, AwaitRequestSchema, type WaitResult, WaitSchema, WaitService } from "./gen/flotilla/v1/wait_pb.js";
-import { background } from "./time.js";
+import { background, exponential } from "./time.js";
 
 /** If there is no response within this time, a proxy may be buffering the stream. */
 const bufferedAfterMs = 5000;
@@ -58,7 +58,7 @@ export class Waits implements WaitChannel {
   #onOutcome(responded: boolean): void {
     this.#failures = responded ? 0 : this.#failures + 1;
     if (!responded) {
-      this.#avoidedUntil = performance.now() + Math.min(avoidedFirstMs * 2 ** (this.#failures - 1), avoidedMaxMs);
+      this.#avoidedUntil = performance.now() + exponential(avoidedFirstMs, avoidedMaxMs, this.#failures - 1);
     }
   }
 }

@@ -17,7 +17,7 @@ from ._denials import Denials
 from ._endpoints import Endpoints, Routed
 from ._errors import FlotillaError, UnavailableError, closed
 from ._http import Http, Settings
-from ._tasks import Tasks, backoff, fire, log
+from ._tasks import Tasks, backoff, exponential, fire, log
 from ._tracing import Tracing, trace_parent
 from ._wire import Json, encode, to_duration
 
@@ -125,19 +125,19 @@ class Link:
 
     async def _probe(self) -> None:
         """Detect when the server recovers, even if the application makes no more calls."""
-        rpc, pause = "KVService/Batch", 0.25
+        rpc, probes = "KVService/Batch", 0
         probe = Routed("", rpc, lambda to, limit: self.servers[to].call(rpc, "{}", limit), False, False)
         # Probe just before the problem would be reported, so that the backoff does not prolong a short outage.
         before_report = time.monotonic() + _QUIET_SECONDS * random.uniform(0.8, 0.9)
         while self in self.problems and not self.tasks.closing.done():
-            delay, left = pause * random.uniform(0.5, 1), before_report - time.monotonic()
+            delay, left = exponential(0.25, 5, probes) * random.uniform(0.5, 1), before_report - time.monotonic()
             try:
                 await self.tasks.sleep(min(delay, left) if left > 0 else delay)
                 await self.endpoints.attempt(probe, 5)
                 self.attempted()
             except FlotillaError as error:
                 self.attempted(error)
-            pause = min(2 * pause, 5)
+            probes += 1
         self._probing = False
 
 

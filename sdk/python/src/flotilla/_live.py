@@ -10,7 +10,7 @@ from ._calls import Caller, RetryLoop
 from ._entry import Entry, entry_of
 from ._errors import FlotillaError, InvalidError, timed_out
 from ._handles import AsyncRunning, Feed, inherited, limit_of
-from ._tasks import Interrupted, backoff, fire, first, ignore_exception, notify, signal, until
+from ._tasks import Interrupted, backoff, exponential, fire, first, ignore_exception, notify, signal, until
 from ._watch import Change, Watch
 from ._wire import Data, Duration, Json, int_of, to_bytes
 
@@ -114,11 +114,11 @@ class AsyncLiveKeys(AsyncRunning):
 
     async def _reach(self, revision: int) -> None:
         """Wait for a revision. If it has changed none of the keys, the watch reports it only many seconds later."""
-        delay = _EVENT_SECONDS
+        timeouts = 0
         while self._revision < revision:
-            await first(advanced := self._advanced, timeout=delay)
+            await first(advanced := self._advanced, timeout=exponential(_EVENT_SECONDS, float("inf"), timeouts))
             if not advanced.done():
-                delay *= 2
+                timeouts += 1
                 with contextlib.suppress(FlotillaError, Interrupted):  # the watch reports lasting errors
                     await until(self._skip_unchanged(), advanced)
 

@@ -90,14 +90,19 @@ async def notify(function: Callable[..., Any], *args: Any) -> None:
         log.exception("a callback failed")
 
 
+def exponential(initial: float, most: float, n: int) -> float:
+    """Return the delay that follows n earlier delays, which double from the initial delay up to a maximum."""
+    return min(initial * 2.0 ** min(n, 64), most)
+
+
 def backoff(failures: int, most: float = 1) -> float:
     """Return an exponential backoff delay with full jitter, which spreads out simultaneous retries."""
-    return random.uniform(0, min(0.01 * 2.0 ** min(failures - 1, 20), most))
+    return random.uniform(0, exponential(0.01, most, failures - 1))
 
 
 def handler_backoff(failures: int) -> float:
     """Return the delay before a failed handler is retried: about one second, doubling up to five minutes."""
-    return random.uniform(0.5, 1) * min(2.0 ** min(failures - 1, 10), 300)
+    return random.uniform(0.5, 1) * exponential(1, 300, failures - 1)
 
 
 class Slots:

@@ -9,6 +9,7 @@ from ._calls import Caller, RetryLoop
 from ._entry import Entry, entry_in, entry_of
 from ._errors import FlotillaError, QuotaError, UnavailableError
 from ._handles import Feed
+from ._tasks import exponential
 from ._wire import Json, encode, error_of_result, int_of
 
 
@@ -73,7 +74,7 @@ class Watch:
         body = encode({"watch": {**self._request, "startRevision": self._next, "resumes": resumes}})
         changes: list[Change] = []  # from a partially received revision
         # The timeout grows, in case all servers are slow.
-        timeout = 3 << min(self._slow_starts // 2, 2) if len(link.servers) > 1 else 12
+        timeout = exponential(3, 12, self._slow_starts // 2) if len(link.servers) > 1 else 12
         stream = link.servers[server].stream("WatchService/WatchOne", body, timeout, link.endpoints.overtaken[server])
         async with contextlib.aclosing(stream) as messages:
             async for message in messages:

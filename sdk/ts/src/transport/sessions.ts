@@ -1,6 +1,7 @@
 import type { ClientHttp2Stream, ClientSessionRequestOptions, OutgoingHttpHeaders, SecureClientSessionOptions } from "node:http2";
 import { ConnectError } from "@connectrpc/connect";
 import { fromCall } from "../errors.js";
+import { equalJitter } from "../time.js";
 import { notSent, Session } from "./session.js";
 
 /** An outage causes no pauses until it has lasted this long: servers restart. */
@@ -67,7 +68,7 @@ export class Sessions {
     }
     const first = outage === undefined || now - outage.last > outageOverMs ? now : outage.first;
     const boundMs = now - first < pausesAfterMs ? 0 : Math.min((now - first) / pauseShare, pauseMaxMs);
-    this.#outage = { first, last: now, next: now + boundMs * (0.5 + Math.random() / 2) };
+    this.#outage = { first, last: now, next: now + equalJitter(boundMs) };
   }
 }
 
