@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 )
@@ -187,7 +188,7 @@ func (a *Agent) transfer(ctx context.Context, act action) (acted bool, err error
 		return false, err
 	}
 	if err != nil {
-		w.handOverAt = time.Now().Add(min(handOverMin<<min(w.handOvers, 10), handOverMax))
+		w.handOverAt = time.Now().Add(pacing.Backoff{First: handOverMin, Max: handOverMax}.Delay(w.handOvers))
 		w.handOvers++
 		return false, err
 	}

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 )
@@ -259,9 +259,9 @@ func (a *Agent) end(id shards.ShardID, acted bool, err error) {
 	w.busy = false
 	switch {
 	case err != nil:
-		wait := min(retryMin<<min(w.failures, 10), retryMax)
+		wait := pacing.Backoff{First: retryMin, Max: retryMax}.Delay(w.failures)
 		w.failures++
-		w.retryAt = time.Now().Add(wait/2 + rand.N(wait)) //nolint:gosec // the jitter is not security-sensitive
+		w.retryAt = time.Now().Add(pacing.Jitter(wait))
 	case acted:
 		w.failures, w.retryAt = 0, time.Time{}
 	default:

@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"math/rand/v2"
 	"time"
 
 	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/internal/pacing"
 )
 
 const (
@@ -88,7 +88,7 @@ func (l *Life) Run(ctx context.Context) error {
 			wait = liveRetry
 		}
 		// Jitter keeps the nodes from renewing at the same time.
-		pause(ctx, wait-wait/4+rand.N(wait/4)) //nolint:gosec // the jitter is not security-sensitive
+		pacing.Sleep(ctx, wait-wait/4+pacing.FullJitter(wait/4))
 	}
 
 	if lease == 0 {
@@ -128,14 +128,4 @@ func (l *Life) renew(ctx context.Context, lease int64) (int64, error) {
 		lease = granted
 	}
 	return lease, l.signs.ShowLive(ctx, l.self.NodeID, l.self.BootID, lease)
-}
-
-// pause sleeps for d, or until ctx is done.
-func pause(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-timer.C:
-	}
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
@@ -88,7 +89,7 @@ func (l *Loop) Run(ctx context.Context) error {
 			l.runOnce(ctx, seen)
 		}
 
-		pause(ctx, loopPause)
+		pacing.Sleep(ctx, loopPause)
 		select {
 		case <-ctx.Done():
 			return nil

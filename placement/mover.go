@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -189,7 +190,7 @@ func (m *Mover) Run(ctx context.Context) error {
 			}
 		}
 
-		pause(ctx, reaperPause) // pause to let other writes to the system shard through
+		pacing.Sleep(ctx, reaperPause) // pause to let other writes to the system shard through
 		select {
 		case <-ctx.Done():
 		case <-m.nudged:
@@ -270,7 +271,7 @@ func (m *Mover) tried(id tenancy.NamespaceID, err error) {
 		t.failures = 0
 		return
 	}
-	t.again = time.Now().Add(min(moverEvery<<min(t.failures, 10), moveRetryMax))
+	t.again = time.Now().Add(pacing.Backoff{First: moverEvery, Max: moveRetryMax}.Delay(t.failures))
 	t.failures++
 }
 
@@ -341,7 +342,7 @@ func (w *moving) drop(ctx context.Context, at catalog.Route) error {
 		if err != nil || !more {
 			return err
 		}
-		pause(ctx, reaperPause)
+		pacing.Sleep(ctx, reaperPause)
 	}
 	return nil
 }
@@ -371,7 +372,7 @@ func (w *moving) copy(ctx context.Context) error {
 			}
 			nearly += caughtUpIncrement
 		} else if !part.GetCopied() {
-			pause(ctx, time.Since(began)/2) // pause to let the shards apply other writes
+			pacing.Sleep(ctx, time.Since(began)/2) // pause to let the shards apply other writes
 		}
 		if err := w.keep(ctx, part); err != nil {
 			return err

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -100,7 +101,7 @@ func (r *Reaper) Run(ctx context.Context) error {
 			clear(r.failures.since)
 		}
 		if busy {
-			pause(ctx, reaperPause)
+			pacing.Sleep(ctx, reaperPause)
 		} else {
 			took := time.Since(began)
 			select {
@@ -157,7 +158,7 @@ func (r *Reaper) runOnce(ctx context.Context) (busy bool) {
 
 // repeat calls the given function until it reports that no work is left, it fails, or the time budget is used up.
 func repeat(ctx context.Context, budget time.Duration, step func() (more bool, err error)) (more bool, err error) {
-	for began := time.Now(); ; pause(ctx, reaperPause) {
+	for began := time.Now(); ; pacing.Sleep(ctx, reaperPause) {
 		if more, err = step(); !more || err != nil || time.Since(began) >= budget || ctx.Err() != nil {
 			return more, err
 		}
@@ -320,7 +321,7 @@ func (r *Reaper) drop(ctx context.Context, list []catalog.Purge, rows uint32) (e
 		})
 	}
 	dropping.Wait()
-	pause(ctx, reaperPause)
+	pacing.Sleep(ctx, reaperPause)
 	return empty, more, restoring
 }
 

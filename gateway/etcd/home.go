@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -16,6 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/route"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
@@ -151,9 +151,7 @@ func retryThrottled[T any](ctx context.Context, call func() (T, error)) (T, erro
 		if !ok || told.Reason != flotillav1.Reason_REASON_QUOTA_EXCEEDED || told.RetryAfter <= 0 {
 			return response, err
 		}
-		select {
-		case <-time.After(told.RetryAfter):
-		case <-ctx.Done():
+		if !pacing.Sleep(ctx, told.RetryAfter) {
 			return response, err
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
@@ -39,8 +40,8 @@ type LoginLimiter struct {
 	failed *prometheus.CounterVec
 
 	mu sync.Mutex
-	// until is when the failures expire. Each failure extends it.
-	until *simplelru.LRU[suspect, time.Time]
+	// buckets is charged for each failure.
+	buckets *simplelru.LRU[suspect, pacing.Bucket]
 }
 
 // suspect is a credential's id at a place; of all of the place if there is none.
@@ -51,8 +52,8 @@ type suspect struct {
 
 // NewLoginLimiter returns a LoginLimiter and registers its metrics.
 func NewLoginLimiter(now func() time.Time, reg prometheus.Registerer) *LoginLimiter {
-	until, _ := simplelru.NewLRU[suspect, time.Time](failuresKept, nil) // it fails for a size of 0 alone
-	g := &LoginLimiter{now: now, until: until, failed: prometheus.NewCounterVec(prometheus.CounterOpts{
+	buckets, _ := simplelru.NewLRU[suspect, pacing.Bucket](failuresKept, nil) // it fails for a size of 0 alone
+	g := &LoginLimiter{now: now, buckets: buckets, failed: prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "flotilla_gateway_failed_logins_total",
 		Help: "Failed logins, by outcome: wrong (malformed, unknown, expired or revoked credential) or refused (too many earlier failures).",
 	}, []string{"outcome"})}
@@ -73,11 +74,11 @@ func (g *LoginLimiter) admit(address, id string) error {
 		who  suspect
 		pace pace
 	}{{suspect{place, id}, paceOfCredential}, {suspect{place: place}, paceOfPlace}} {
-		until, ok := g.until.Peek(of.who)
+		bucket, ok := g.buckets.Peek(of.who)
 		if !ok || of.who.id == "" && of.pace == paceOfCredential {
 			continue // nothing has failed, or the credential has no id: its place alone counts
 		}
-		if over := until.Sub(now) - time.Duration(of.pace.burst-1)*of.pace.every; over > 0 {
+		if over := bucket.Debt(now) - time.Duration(of.pace.burst-1)*of.pace.every; over > 0 {
 			g.failed.WithLabelValues("refused").Inc()
 			return &tenancy.QuotaError{Limit: tenancy.LimitFailedLogins, Value: uint64(time.Minute / of.pace.every), RetryAfter: over}
 		}
@@ -95,19 +96,17 @@ func (g *LoginLimiter) note(address, id string) {
 	now := g.now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.move(suspect{place: place}, now, paceOfPlace)
+	g.charge(suspect{place: place}, now, paceOfPlace)
 	if id != "" {
-		g.move(suspect{place, id}, now, paceOfCredential)
+		g.charge(suspect{place, id}, now, paceOfCredential)
 	}
 }
 
-// move needs mu.
-func (g *LoginLimiter) move(who suspect, now time.Time, p pace) {
-	until, _ := g.until.Get(who)
-	if until.Before(now) {
-		until = now
-	}
-	g.until.Add(who, until.Add(p.every))
+// charge counts a failure. The caller must hold mu.
+func (g *LoginLimiter) charge(who suspect, now time.Time, p pace) {
+	bucket, _ := g.buckets.Get(who)
+	bucket.Spend(p.every, now)
+	g.buckets.Add(who, bucket)
 }
 
 // placeOf returns the source of an address. The port is optional.

@@ -3,9 +3,9 @@ package meter
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -54,9 +54,7 @@ func (t *Tenant) wait(ctx context.Context, class Class, bytes int) error {
 			t.owe(bytes)
 			return nil
 		}
-		select {
-		case <-time.After(min(rejection.RetryAfter, poll, time.Until(due))):
-		case <-ctx.Done():
+		if !pacing.Sleep(ctx, min(rejection.RetryAfter, poll, time.Until(due))) {
 			return context.Cause(ctx)
 		}
 	}
@@ -110,10 +108,8 @@ func (m *Meter) Readmit(ctx context.Context, p *tenancy.Principal, refused *tena
 			return refused
 		}
 		// The jitter grows with the wait, so that many waiting requests neither retry together nor poll rapidly.
-		pause := min(refused.RetryAfter, paceMax) + rand.N(waited/8+1) //nolint:gosec // the jitter is not security-sensitive
-		select {
-		case <-time.After(min(pause, wait-waited)):
-		case <-ctx.Done():
+		pause := min(refused.RetryAfter, paceMax) + pacing.FullJitter(waited/8+1)
+		if !pacing.Sleep(ctx, min(pause, wait-waited)) {
 			return fmt.Errorf("wait for the rate limit: %w", context.Cause(ctx))
 		}
 	}

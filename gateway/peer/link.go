@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/fair"
@@ -260,8 +260,8 @@ func (l *link) open() (*session, error) {
 // fall marks the link as down and sets the time of the next attempt, with exponential backoff. The caller must hold mu.
 func (l *link) fall(cause error) {
 	l.down = unreachable(l.node, cause)
-	l.retryAt = time.Now().Add(l.pause/2 + rand.N(l.pause)) //nolint:gosec // jitter needs no secure randomness
-	l.pause = min(2*l.pause, pauseMax)
+	l.retryAt = time.Now().Add(pacing.Jitter(l.pause))
+	l.pause = pacing.Backoff{First: pauseMin, Max: pauseMax}.Next(l.pause)
 }
 
 // begin opens a session, connecting if necessary.

@@ -1,9 +1,9 @@
 package peer
 
 import (
-	"time"
-
 	"google.golang.org/grpc"
+
+	"github.com/flotillakv/flotilla/internal/pacing"
 )
 
 // Reconnect moves the operations for a node to a new connection, because a better route is available. Operations in
@@ -28,10 +28,7 @@ func (l *link) reconnect() {
 	if s := l.forsake(); s != nil {
 		l.mu.Unlock()
 		_ = s.stream.CloseSend() // CloseSend never fails
-		select {
-		case <-s.stream.Context().Done():
-		case <-time.After(l.cfg.SilenceMax):
-		}
+		pacing.Sleep(s.stream.Context(), l.cfg.SilenceMax)
 		l.mu.Lock()
 	}
 	if conn, err := dial(l.cfg, l.node, windowBytes); err == nil { // not expected to fail: newLink made the same call

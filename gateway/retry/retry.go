@@ -5,9 +5,9 @@ package retry
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -110,8 +110,8 @@ func (p *Pacer) Pause(next Next) time.Duration {
 		return 0
 	}
 	p.followed = 0
-	p.last = min(max(2*p.last, pauseMin), PauseMax)
-	return p.last/2 + rand.N(p.last) //nolint:gosec // spreads load, guards nothing
+	p.last = pacing.Backoff{First: pauseMin, Max: PauseMax}.Next(p.last)
+	return pacing.Jitter(p.last)
 }
 
 // wait waits before the next attempt. It returns false if there is no time for
@@ -121,15 +121,5 @@ func (p *Pacer) wait(ctx context.Context, next Next) bool {
 	if deadline, ok := ctx.Deadline(); ctx.Err() != nil || ok && time.Until(deadline) <= wait {
 		return false
 	}
-	if wait == 0 {
-		return true
-	}
-	timer := time.NewTimer(wait)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	return pacing.Sleep(ctx, wait)
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/gateway/retry"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
@@ -37,12 +38,8 @@ func (i *interruptions) wait(ctx context.Context) error {
 	if i.count > interruptionsMax {
 		return i.cause
 	}
-	if pause := time.Until(i.resumeAt); pause > 0 {
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-			return i.cause
-		}
+	if pause := time.Until(i.resumeAt); pause > 0 && !pacing.Sleep(ctx, pause) {
+		return i.cause
 	}
 	return nil
 }

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/flotillakv/flotilla/internal/pacing"
 )
 
 // backlog is how many connections can wait for Accept.
@@ -80,10 +82,7 @@ func (h *Host) Dial(ctx context.Context, dialer *net.Dialer, address string) (ne
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
 	}
 	if h.latency > 0 {
-		select {
-		case <-time.After(h.latency):
-		case <-ctx.Done():
-		}
+		pacing.Sleep(ctx, h.latency)
 	}
 	if ctx.Err() != nil {
 		return nil, opError("dial", to, ctx.Err())

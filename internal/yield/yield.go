@@ -7,6 +7,8 @@ import (
 	"runtime"
 	"slices"
 	"time"
+
+	"github.com/flotillakv/flotilla/internal/pacing"
 )
 
 // CPU lets other goroutines and then other threads run.
@@ -21,16 +23,15 @@ const Burst = 50 * time.Millisecond
 // A Budget lets a computation spend at most half of its time yielding. Without it, the computation would starve whenever another
 // thread is busy. The zero value is ready to use, by one goroutine at a time.
 type Budget struct {
-	// balancedAt is the time at which the total yielding time will be back within the budget.
-	balancedAt time.Time
+	bucket pacing.Bucket
 }
 
 // Spend calls yield, unless the budget is used up.
 func (b *Budget) Spend(yield func()) {
 	began := time.Now()
-	if debt := max(b.balancedAt.Sub(began), 0); debt < Burst {
+	if b.bucket.Debt(began) < Burst {
 		yield()
-		b.balancedAt = began.Add(debt + 2*time.Since(began))
+		b.bucket.Spend(2*time.Since(began), began)
 	}
 }
 

@@ -15,8 +15,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/buckets"
-	"github.com/flotillakv/flotilla/ops/clock"
 )
 
 // bucket is a Place in object storage. All supported stores write objects atomically, and make them visible to
@@ -71,7 +71,7 @@ func (b *bucket) try(ctx context.Context, doing, file string, do func(ctx contex
 		if tried == b.tries || !b.isTransient(err) {
 			return &StoreError{Address: b.address, Doing: doing, File: file, Err: err}
 		}
-		if !clock.Sleep(ctx, pause) {
+		if !pacing.Sleep(ctx, pause) {
 			return context.Cause(ctx)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"connectrpc.com/connect"
 	"golang.org/x/time/rate"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
@@ -102,7 +102,8 @@ func callWithin[Q, A any](ctx context.Context, limit time.Duration, call func(co
 
 // retry makes an idempotent call, and retries transient errors for up to retryFor.
 func retry[Q, A any](ctx context.Context, c *Copier, call func(context.Context, *Q) (*A, error), req *Q) (resp *A, err error) {
-	for began, wait := time.Now(), 50*time.Millisecond; ; wait = min(2*wait, time.Second) {
+	backoff := pacing.Backoff{First: 50 * time.Millisecond, Max: time.Second}
+	for began, wait := time.Now(), backoff.First; ; wait = backoff.Next(wait) {
 		limit := callTimeout
 		if left := retryFor - time.Since(began); left < 3*callTimeout {
 			limit = left
@@ -116,7 +117,7 @@ func retry[Q, A any](ctx context.Context, c *Copier, call func(context.Context, 
 			c.reported = true
 			c.Trouble(err)
 		}
-		clock.Sleep(ctx, wait)
+		pacing.Sleep(ctx, wait)
 	}
 }
 

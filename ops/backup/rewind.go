@@ -12,7 +12,7 @@ import (
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
@@ -259,7 +259,7 @@ func whileOccupied(ctx context.Context, step func() error) error {
 		if !hasMetadata(err, "occupied") || time.Since(began) > occupiedMax {
 			return err
 		}
-		if !clock.Sleep(ctx, 250*time.Millisecond) {
+		if !pacing.Sleep(ctx, 250*time.Millisecond) {
 			return err
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/flotillakv/flotilla/internal/clustertime"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/clock"
 )
 
@@ -126,7 +127,7 @@ func (r *Runner) Run(ctx context.Context) error {
 			continue
 		}
 		if err := r.attempt(ctx); err != nil {
-			again = time.Now().Add(min(pollInterval<<min(failed, 20), backoffMax))
+			again = time.Now().Add(pacing.Backoff{First: pollInterval, Max: backoffMax}.Delay(failed))
 			failed++
 			r.log.Warn("cluster backup failed", "err", err, "again", again)
 			continue

@@ -12,7 +12,7 @@ import (
 
 	"connectrpc.com/connect"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
@@ -302,7 +302,7 @@ func (s *saving) namespace(ctx context.Context, tenant, namespace string) (made 
 		if !isBusy(err) || time.Since(began) > busyFor {
 			return nil, &MemberError{Member: tenant + "/" + namespace, Err: err}
 		}
-		if !clock.Sleep(ctx, busyPause) { // a move or another backup is in progress
+		if !pacing.Sleep(ctx, busyPause) { // a move or another backup is in progress
 			return nil, ctx.Err()
 		}
 	}

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
@@ -157,7 +157,7 @@ func (b *Bench) Run(ctx context.Context, w Workload, report func(Sample)) (Resul
 	go func() {
 		defer close(done)
 		calling.Wait()
-		clock.Sleep(ctx, b.cfg.Duration-time.Since(r.began)) // at a fixed rate, the last operation starts early
+		pacing.Sleep(ctx, b.cfg.Duration-time.Since(r.began)) // at a fixed rate, the last operation starts early
 	}()
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
@@ -195,7 +195,7 @@ func (r *run) call(ctx context.Context, operate func(context.Context) error) {
 			if due = r.began.Add(time.Duration(float64(r.taken.Add(1)-1) / r.cfg.Rate * float64(time.Second))); !due.Before(end) {
 				return
 			}
-			clock.Sleep(ctx, time.Until(due))
+			pacing.Sleep(ctx, time.Until(due))
 		}
 		operating, cancel := context.WithTimeout(ctx, operationTimeout)
 		err := operate(operating)
@@ -205,7 +205,7 @@ func (r *run) call(ctx context.Context, operate func(context.Context) error) {
 		}
 		// At a fixed rate, an error does not delay the next operation.
 		if rest := r.note(time.Since(due), err); err != nil && r.cfg.Rate == 0 {
-			clock.Sleep(ctx, min(rest, time.Until(end)))
+			pacing.Sleep(ctx, min(rest, time.Until(end)))
 		}
 	}
 }

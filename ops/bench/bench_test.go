@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
@@ -42,7 +42,7 @@ func measure(t *testing.T, cfg Config, answer func(n int) (time.Duration, error)
 		result, err = New(cfg, nil, nil).Run(t.Context(), Workload{operate: func(_ *caller, ctx context.Context) error {
 			n++
 			took, err := answer(n)
-			clock.Sleep(ctx, took)
+			pacing.Sleep(ctx, took)
 			return err
 		}}, func(Sample) {})
 		require.NoError(t, err)

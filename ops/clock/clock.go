@@ -4,6 +4,8 @@ package clock
 import (
 	"context"
 	"time"
+
+	"github.com/flotillakv/flotilla/internal/pacing"
 )
 
 // Every yields immediately and then after each interval, until ctx is done.
@@ -21,15 +23,5 @@ func Every(ctx context.Context, interval time.Duration) func(yield func() bool) 
 	}
 }
 
-// Sleep waits for d. It returns false if ctx is done first.
-func Sleep(ctx context.Context, d time.Duration) bool {
-	if d <= 0 {
-		return ctx.Err() == nil
-	}
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
+// Sleep waits for d. It returns false if ctx is done.
+func Sleep(ctx context.Context, d time.Duration) bool { return pacing.Sleep(ctx, d) }

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/shards"
 )
@@ -210,7 +210,7 @@ func (d *demo) startMailWorkers(queue *flotilla.Queue, killed <-chan struct{}) {
 			}
 		}
 		if d.screen.isTerminal() {
-			clock.Sleep(ctx, mailTakes)
+			pacing.Sleep(ctx, mailTakes)
 		}
 		_, err := d.ns.KV.Txn(ctx, flotilla.Txn{Then: []flotilla.Op{flotilla.OpAdd(sentPrefix+m.Attributes["mail"], 1, nil), flotilla.OpAck(m)}})
 		return err

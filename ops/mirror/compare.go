@@ -6,7 +6,7 @@ import (
 	"iter"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -119,7 +119,7 @@ func (m *Mirror) Compare(ctx context.Context) (c Comparison, err error) {
 
 	for look := 0; len(c.Different) > 0 && look < looks; look++ {
 		if look > 0 {
-			if !clock.Sleep(ctx, lookEvery) {
+			if !pacing.Sleep(ctx, lookEvery) {
 				return c, ctx.Err()
 			}
 		}

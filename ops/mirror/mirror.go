@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -132,8 +132,9 @@ func (m *Mirror) hold(ctx context.Context, pause time.Duration, err error) time.
 	if m.Trouble != nil && !errors.Is(err, errStartOver) {
 		m.Trouble(err)
 	}
-	pause = min(2*pause+100*time.Millisecond, againMax)
-	clock.Sleep(ctx, pause) // the sleep ends early if ctx is done, which the caller checks
+	const extra = 100 * time.Millisecond // the delays are 100 ms, 300 ms, 700 ms, and so on
+	pause = extra + pacing.Backoff{Max: againMax - extra}.Next(pause)
+	pacing.Sleep(ctx, pause) // the sleep ends early if ctx is done, which the caller checks
 	return pause
 }
 

@@ -10,7 +10,7 @@ import (
 
 	"connectrpc.com/connect"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -132,18 +132,19 @@ func (s *source) join(ctx context.Context, d dependency, r *reader) *entry {
 // keep watches a dependency until ctx is done, and restarts the watch with backoff after each error.
 func (s *source) keep(ctx context.Context, d dependency, e *entry) {
 	answered := sync.OnceFunc(func() { close(e.answered) })
-	for pause := retryFirst; ; pause = min(2*pause, followPauseMax) {
+	backoff := pacing.Backoff{First: retryFirst, Max: followPauseMax}
+	for pause := backoff.First; ; pause = backoff.Next(pause) {
 		err := s.follow(ctx, d, func(value any) {
 			s.set(e, value, nil)
 			answered()
-			pause = retryFirst
+			pause = backoff.First
 		})
 		if ctx.Err() != nil {
 			return
 		}
 		s.failed(d, e, fmt.Errorf("%s: %w", d, err))
 		answered()
-		if !clock.Sleep(ctx, pause) {
+		if !pacing.Sleep(ctx, pause) {
 			return
 		}
 	}

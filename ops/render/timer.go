@@ -1,6 +1,10 @@
 package render
 
-import "time"
+import (
+	"time"
+
+	"github.com/flotillakv/flotilla/internal/pacing"
+)
 
 // The retry backoff starts at retryFirst and doubles up to retryMax.
 const (
@@ -45,6 +49,6 @@ func (t *Timer) Done(retry bool) {
 		t.timer.Stop()
 		return
 	}
-	t.pause = min(max(2*t.pause, retryFirst), retryMax)
+	t.pause = pacing.Backoff{First: retryFirst, Max: retryMax}.Next(t.pause)
 	t.timer.Reset(t.pause)
 }

@@ -12,7 +12,7 @@ import (
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
@@ -175,7 +175,7 @@ func (l *lineClient) ask(ctx context.Context, long time.Duration, call func(ctx 
 		if connect.CodeOf(err) == connect.CodeResourceExhausted {
 			pause = 250 * time.Millisecond
 		}
-		clock.Sleep(ctx, pause)
+		pacing.Sleep(ctx, pause)
 	}
 }
 

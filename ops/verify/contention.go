@@ -13,7 +13,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -61,7 +61,7 @@ func (c *contention) run(ctx context.Context, callers int) {
 					c.fail(err)
 					return
 				}
-				clock.Sleep(ctx, time.Duration(caller.random.Int64N(int64(50*time.Millisecond))))
+				pacing.Sleep(ctx, time.Duration(caller.random.Int64N(int64(50*time.Millisecond))))
 			}
 		})
 	}
@@ -260,7 +260,7 @@ func (t *taken) work(ctx context.Context) error {
 // lock, it also waits until one of them holds it. It then attempts a write with its stale token.
 func (t *taken) pause(ctx context.Context) error {
 	t.lease.Release()
-	for epoch := t.epoch.Load(); ctx.Err() == nil; clock.Sleep(ctx, 50*time.Millisecond) {
+	for epoch := t.epoch.Load(); ctx.Err() == nil; pacing.Sleep(ctx, 50*time.Millisecond) {
 		t.pace(ctx, 1)
 		call := t.now()
 		out, err := t.read(ctx, t.in)

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -162,7 +162,7 @@ func (c *contender) forget(ctx context.Context, in lineInput, call int64, lease 
 			if ctx.Err() != nil || unexplained(err) != nil {
 				return err
 			}
-			clock.Sleep(ctx, 20*time.Millisecond)
+			pacing.Sleep(ctx, 20*time.Millisecond)
 		}
 		until = c.now()
 	}

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -127,7 +127,7 @@ func (d *discovering) live(ctx context.Context, id int) {
 		if err == nil {
 			d.look(ctx, other.Registry, id, made)
 		}
-		clock.Sleep(ctx, time.Duration(50+random.IntN(300))*time.Millisecond)
+		pacing.Sleep(ctx, time.Duration(50+random.IntN(300))*time.Millisecond)
 	}
 }
 
@@ -144,7 +144,7 @@ func (d *discovering) look(ctx context.Context, registry *flotilla.Registry, id,
 // settle lets an instance's lease expire, and waits until all watchers have seen the instance appear and disappear. A watcher that
 // is reconnecting can miss the instance's whole life, so it is registered again until each watcher has seen it.
 func (d *discovering) settle(ctx context.Context) {
-	for next := time.Now(); ctx.Err() == nil; clock.Sleep(ctx, 10*time.Millisecond) {
+	for next := time.Now(); ctx.Err() == nil; pacing.Sleep(ctx, 10*time.Millisecond) {
 		d.mu.Lock()
 		unseen, listed := d.saw.awaitingExpiry()
 		failed := d.err

@@ -11,7 +11,7 @@ import (
 
 	"connectrpc.com/connect"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -106,7 +106,7 @@ func (l *leases) grant(ctx context.Context, space *flotilla.Namespace, name int,
 		case !leaseOutage(err):
 			l.fail(err)
 		}
-		clock.Sleep(ctx, time.Duration(random.IntN(400))*time.Millisecond)
+		pacing.Sleep(ctx, time.Duration(random.IntN(400))*time.Millisecond)
 	}
 }
 
@@ -131,7 +131,7 @@ func (l *leases) look(ctx context.Context, kv *flotilla.KV) {
 				l.fail(violated("%s was deleted %s before its lease was due to expire", e.key, e.until().Sub(now)))
 			}
 		}
-		clock.Sleep(ctx, 50*time.Millisecond)
+		pacing.Sleep(ctx, 50*time.Millisecond)
 	}
 }
 
@@ -169,7 +169,7 @@ func askedToWait(err error) bool {
 // rest waits until all unrenewed leases have expired, and then checks that the renewed leases still exist.
 func (l *leases) rest(ctx context.Context) error {
 	kv := l.spaces[0].KV
-	for ; ; clock.Sleep(ctx, 100*time.Millisecond) {
+	for ; ; pacing.Sleep(ctx, 100*time.Millisecond) {
 		left, err := endingKeys(ctx, kv)
 		if err == nil && len(left) == 0 {
 			break

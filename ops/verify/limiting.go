@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -108,14 +108,14 @@ func (l *limiting) send(ctx context.Context, to *flotilla.Queue, random *rand.Ra
 			l.saw.sent = append(l.saw.sent, uniqueSent{key, sent.ID, sent.Duplicate, begun, l.now()})
 			l.mu.Unlock()
 		}
-		clock.Sleep(ctx, time.Duration(random.IntN(30))*time.Millisecond)
+		pacing.Sleep(ctx, time.Duration(random.IntN(30))*time.Millisecond)
 	}
 }
 
 func (l *limiting) work(ctx context.Context, from *flotilla.Queue, random *rand.Rand) {
 	got, asked, answered := l.receive(ctx, from, 1+random.IntN(3), limitedVisibility)
 	for _, m := range got {
-		clock.Sleep(ctx, time.Duration(random.IntN(20))*time.Millisecond)
+		pacing.Sleep(ctx, time.Duration(random.IntN(20))*time.Millisecond)
 
 		hold := limitedHold{m.Group, asked, answered, min(l.now(), asked+(limitedVisibility-limitedClockMistake).Nanoseconds())}
 		act := random.IntN(30)

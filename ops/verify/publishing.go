@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -90,7 +90,7 @@ func (p *publishing) watch(ctx context.Context, configs *flotilla.Configs, watch
 func (p *publishing) publish(ctx context.Context, space *flotilla.Namespace, publisher int) {
 	random := p.newRand(300 + publisher)
 	for n := 0; p.proceed(ctx, 2); n++ {
-		clock.Sleep(ctx, time.Duration(random.IntN(400))*time.Millisecond)
+		pacing.Sleep(ctx, time.Duration(random.IntN(400))*time.Millisecond)
 		_, info, err := space.Configs.Get(ctx, publishedDocuments()[0], 0)
 		if err != nil && !errors.Is(err, flotilla.ErrConfigNotFound) {
 			continue
@@ -149,7 +149,7 @@ func (p *publishing) settle(ctx context.Context) {
 		if left == 0 || failed != nil {
 			return
 		}
-		clock.Sleep(ctx, 10*time.Millisecond)
+		pacing.Sleep(ctx, 10*time.Millisecond)
 	}
 	p.fail(fmt.Errorf("a watcher never saw the last version, %s", newest))
 }

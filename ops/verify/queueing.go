@@ -15,7 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -108,7 +108,7 @@ func (q *queueing) produce(ctx context.Context, group int) {
 	random := q.newRand(100 + group)
 	for n := 0; q.proceed(ctx, 1); n++ {
 		for int64(n)-q.delivered[group].Load() > groupBacklogMax && q.proceed(ctx, 0) {
-			clock.Sleep(ctx, 100*time.Millisecond)
+			pacing.Sleep(ctx, 100*time.Millisecond)
 		}
 
 		body := fmt.Sprintf("%d/%d", group, n)
@@ -136,7 +136,7 @@ func (q *queueing) produce(ctx context.Context, group int) {
 			q.saw.sent[group] = n + 1
 			q.mu.Unlock()
 		}
-		clock.Sleep(ctx, time.Duration(random.IntN(200))*time.Millisecond)
+		pacing.Sleep(ctx, time.Duration(random.IntN(200))*time.Millisecond)
 	}
 }
 
@@ -161,7 +161,7 @@ func (q *queueing) consume(ctx context.Context, from *flotilla.Queue, random *ra
 		case act == 0: // simulate a consumer that crashes
 			continue
 		case act == 1: // simulate a consumer that pauses until after redelivery
-			clock.Sleep(ctx, queueVisibility+queueVisibility/2)
+			pacing.Sleep(ctx, queueVisibility+queueVisibility/2)
 		case act < 4:
 			q.settle(place, false, func() error { return m.Nack(ctx, time.Duration(random.IntN(2))*100*time.Millisecond) })
 			continue
@@ -223,7 +223,7 @@ func (q *queueing) drain(ctx context.Context) error {
 
 // watchDrain returns once the queue is empty.
 func (q *queueing) watchDrain(ctx context.Context) error {
-	for ; q.failure() == nil; clock.Sleep(ctx, 100*time.Millisecond) {
+	for ; q.failure() == nil; pacing.Sleep(ctx, 100*time.Millisecond) {
 		info, err := q.spaces[0].Queue(queued).Info(ctx)
 		if err != nil {
 			return fmt.Errorf("the queue was never seen empty: %w", err)

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -73,7 +73,7 @@ func (s *sharing) run(ctx context.Context) {
 		workers.Go(func() {
 			for s.proceed(ctx, 2) {
 				s.member(ctx, space, time.Duration(1+random.IntN(8))*time.Second)
-				clock.Sleep(ctx, time.Duration(random.IntN(500))*time.Millisecond)
+				pacing.Sleep(ctx, time.Duration(random.IntN(500))*time.Millisecond)
 			}
 		})
 	}
@@ -117,7 +117,7 @@ func (s *sharing) work(ctx context.Context, space *flotilla.Namespace, p *flotil
 		case !isTransient(err):
 			return err
 		}
-		clock.Sleep(ctx, 150*time.Millisecond)
+		pacing.Sleep(ctx, 150*time.Millisecond)
 	}
 	return nil
 }

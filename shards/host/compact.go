@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -104,7 +105,7 @@ func (sm *stateMaintenance) compactSoon(ctx context.Context, s *shard) {
 	sm.workers.Go(func() {
 		defer s.compactor.running.Store(false)
 		for sm.compactSlice(ctx, s) {
-			pause(ctx, slicePause)
+			pacing.Sleep(ctx, slicePause)
 		}
 	})
 }

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/lifecycle"
@@ -120,7 +121,7 @@ func (in *integrity) awaitFirstComparison(ctx context.Context, s *shard) error {
 			ctx, cancel := context.WithTimeout(in.ctx, firstCompareTimeout)
 			defer cancel()
 			for !in.compare(ctx, s) && ctx.Err() == nil {
-				pause(ctx, in.cfg.RTT) // the other replicas may still be starting
+				pacing.Sleep(ctx, in.cfg.RTT) // the other replicas may still be starting
 			}
 		}()
 	})
@@ -307,7 +308,7 @@ func (in *integrity) yieldLeadership(ctx context.Context, s *shard) {
 
 	// Back off before doing this again, because the other replicas may just be down or catching up. Each leader change would
 	// restart their catch-up.
-	s.history.yieldBackoff = min(max(2*s.history.yieldBackoff, 2*compareEvery), yieldBackoffMax)
+	s.history.yieldBackoff = pacing.Backoff{First: 2 * compareEvery, Max: yieldBackoffMax}.Next(s.history.yieldBackoff)
 	s.history.yieldAt = time.Now().Add(s.history.yieldBackoff)
 	s.logger().Warn("no other replica agrees with the leader, transferring leadership")
 
@@ -315,7 +316,7 @@ func (in *integrity) yieldLeadership(ctx context.Context, s *shard) {
 	defer s.history.yielding.Store(false)
 	// If the replica does not step down in time, a later call tries again.
 	_ = in.poll(ctx, 3*in.cfg.ElectionTimeout, errTransferLate, func() bool { return !s.leads() })
-	pause(ctx, in.cfg.ElectionTimeout/2) // the others elect a leader meanwhile
+	pacing.Sleep(ctx, in.cfg.ElectionTimeout/2) // the others elect a leader meanwhile
 	in.compare(ctx, s)
 }
 

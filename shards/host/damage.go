@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/flotillakv/flotilla/internal/failstop"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/lifecycle"
 	"github.com/flotillakv/flotilla/shards/store"
@@ -106,7 +107,7 @@ func (su *supervisor) ReplaceStore(ctx context.Context, replicas []shards.Replic
 		su.distrustLocked(r.Shard, r.Replica)
 		su.engine.Streams.Cancel(r.Shard, r.Replica)
 	}
-	for ; su.loaded.Load() > 0; pause(ctx, su.cfg.RTT) {
+	for ; su.loaded.Load() > 0; pacing.Sleep(ctx, su.cfg.RTT) {
 		if ctx.Err() != nil {
 			return fmt.Errorf("wait for the replicas to stop: %w", context.Cause(ctx))
 		}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/lifecycle"
 )
@@ -94,7 +95,7 @@ func (in *integrity) awaitCommitted(ctx context.Context, s *shard) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, firstCompareTimeout)
 	defer cancel()
-	for ; ctx.Err() == nil; pause(ctx, in.cfg.RTT) {
+	for ; ctx.Err() == nil; pacing.Sleep(ctx, in.cfg.RTT) {
 		log, err := in.engine.Log(s.id)
 		if err != nil {
 			// The engine has stopped the replica, because the replica has applied its own removal from the group.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
 )
 
@@ -74,7 +75,7 @@ func (l *leadership) runEarlyElections(ctx context.Context) {
 // because each attempt adds messages to the replica's bounded queue, which is not drained while the engine waits for the disk.
 func (l *leadership) campaign(ctx context.Context, e earlyElection) {
 	s := e.shard
-	for began := time.Now(); e.former == 0 && l.engine.Gate.Blocks(s.id); pause(ctx, l.cfg.RTT) {
+	for began := time.Now(); e.former == 0 && l.engine.Gate.Blocks(s.id); pacing.Sleep(ctx, l.cfg.RTT) {
 		if ctx.Err() != nil || time.Since(began) > l.cfg.ElectionTimeout {
 			return
 		}
@@ -83,8 +84,9 @@ func (l *leadership) campaign(ctx context.Context, e earlyElection) {
 		return
 	}
 	advance := l.engine.Gate.Campaign(s.id, s.replicaID, e.former)
-	for delay := l.cfg.tick() / 4; ctx.Err() == nil && e.needed() && advance(); delay *= 2 {
-		pause(ctx, delay)
+	backoff := pacing.Backoff{First: l.cfg.tick() / 4}
+	for delay := backoff.First; ctx.Err() == nil && e.needed() && advance(); delay = backoff.Next(delay) {
+		pacing.Sleep(ctx, delay)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -91,7 +92,7 @@ func (e *environment) closeReads() {
 func (e *environment) poll(ctx context.Context, timeout time.Duration, errLate error, done func() bool) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errLate)
 	defer cancel()
-	for ; !done(); pause(ctx, e.cfg.RTT) {
+	for ; !done(); pacing.Sleep(ctx, e.cfg.RTT) {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
@@ -112,15 +113,5 @@ func (e *environment) forEachReplica(ctx context.Context, interval time.Duration
 		for _, s := range e.running() {
 			work(s)
 		}
-	}
-}
-
-// pause waits for d, or until ctx is done.
-func pause(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-timer.C:
 	}
 }

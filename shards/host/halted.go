@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/lifecycle"
 )
@@ -94,7 +95,7 @@ func (su *supervisor) watchForHalts(ctx context.Context) {
 	if su.cfg.Ask == nil {
 		return
 	}
-	for ; ctx.Err() == nil; pause(ctx, haltCheckEvery) {
+	for ; ctx.Err() == nil; pacing.Sleep(ctx, haltCheckEvery) {
 		var checks sync.WaitGroup
 		for _, s := range su.running() {
 			switch elapsed, leaderless := s.leaderlessFor(); {

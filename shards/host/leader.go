@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
 )
@@ -208,5 +209,5 @@ func (l *leadership) awaitOldEntries(ctx context.Context, s *shard) {
 	defer cancel()
 	// The error is ignored. Giving up early is safe, because it is always correct to report an outcome as unknown.
 	_ = s.catchUp(ctx)
-	pause(ctx, settleRTTs*l.cfg.RTT)
+	pacing.Sleep(ctx, settleRTTs*l.cfg.RTT)
 }

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -77,7 +78,7 @@ const (
 // reclaimSpace frees the space of deleted data, range by range, until ctx is done.
 func (sm *stateMaintenance) reclaimSpace(ctx context.Context) {
 	for wait := reclaimEvery; ; {
-		pause(ctx, wait)
+		pacing.Sleep(ctx, wait)
 		if ctx.Err() != nil {
 			return
 		}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
 )
@@ -39,7 +40,8 @@ func membersOf(group engine.Group) (list []shards.Member) {
 // readGroup reads the current membership of a shard's Raft group. It retries with a growing timeout, because the engine sends its
 // request only once, and the request may be lost.
 func (m *membership) readGroup(ctx context.Context, id shards.ShardID) (engine.Group, error) {
-	for timeout := max(readIndexRetryMax, 2*m.cfg.tick()); ; pause(ctx, retryRTTs*m.cfg.RTT) {
+	timeouts := pacing.Backoff{First: max(readIndexRetryMax, 2*m.cfg.tick()), Max: m.cfg.ProposeTimeout}
+	for timeout := timeouts.First; ; pacing.Sleep(ctx, retryRTTs*m.cfg.RTT) {
 		attempt, cancel := context.WithTimeout(ctx, timeout)
 		group, err := m.engine.Group(attempt, id)
 		cancel()
@@ -52,7 +54,7 @@ func (m *membership) readGroup(ctx context.Context, id shards.ShardID) (engine.G
 			return group, fmt.Errorf("read the members of shard %d: %w", id, err)
 		case timedOut:
 			// Allow more time for the next attempt, because a leader with a slow disk takes longer for every request.
-			timeout = min(2*timeout, m.cfg.ProposeTimeout)
+			timeout = timeouts.Next(timeout)
 		}
 	}
 }

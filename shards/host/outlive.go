@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
 	"github.com/flotillakv/flotilla/shards/host/internal/lifecycle"
@@ -168,7 +169,7 @@ func (s *shard) lastWrite() time.Time {
 
 // awaitReplay waits until a replica has applied its committed entries, and returns its group.
 func (r *recovery) awaitReplay(ctx context.Context, s *shard, end engine.Replay) (engine.Group, error) {
-	for behind := time.Now(); ctx.Err() == nil; pause(ctx, r.cfg.RTT) {
+	for behind := time.Now(); ctx.Err() == nil; pacing.Sleep(ctx, r.cfg.RTT) {
 		group, ok := r.engine.LocalGroup(s.id)
 		switch {
 		case s.failedEntry() != nil:
@@ -208,7 +209,7 @@ func (r *recovery) Outlive(ctx context.Context, id shards.ShardID) error {
 			return err
 		}
 		// Retrying is safe: the next attempt reads the members again, so it sees whether the failed attempt took effect.
-		pause(ctx, retryRTTs*r.cfg.RTT)
+		pacing.Sleep(ctx, retryRTTs*r.cfg.RTT)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -177,7 +178,7 @@ func (q *quarantine) hold(ctx context.Context, s *shard, record *internalv1.Quar
 		}
 	}
 
-	for ; undecided(); pause(ctx, q.cfg.RTT) {
+	for ; undecided(); pacing.Sleep(ctx, q.cfg.RTT) {
 		if ctx.Err() != nil {
 			return fmt.Errorf("wait for shard %d to reach entry %d: %w", s.id, held.GetIndex(), context.Cause(ctx))
 		}

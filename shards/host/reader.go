@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
 )
@@ -182,7 +183,7 @@ func (r *reader) serve() {
 			return
 		}
 
-		retryDelay = min(2*retryDelay, readIndexRetryMax)
+		retryDelay = pacing.Backoff{First: readIndexRetryMin, Max: readIndexRetryMax}.Next(retryDelay)
 		select {
 		case <-time.After(retryRTTs * r.rtt):
 		case completed := <-open.completed:

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/lifecycle"
 )
@@ -87,7 +88,7 @@ func (s *shard) awaitSerializable(ctx context.Context) error {
 
 // waitReady waits until the replica has caught up and knows its leader, however many elections that takes.
 func (s *shard) waitReady(ctx context.Context) error {
-	for ; ; pause(ctx, s.env.cfg.RTT) {
+	for ; ; pacing.Sleep(ctx, s.env.cfg.RTT) {
 		if err := s.failureError(); err != nil {
 			return err
 		}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/store"
@@ -159,7 +160,7 @@ func (c rowComparison) checkSlice(ctx context.Context, position []byte) (next []
 	verdict, next, err := c.sliceVerdict(ctx, position)
 	if err == nil && verdict != shards.VerdictAgrees {
 		in.log.Info("a row hash does not match, and will be compared again", "shard_id", uint64(s.id), "replica_id", s.replicaID)
-		pause(ctx, confirmAfter)
+		pacing.Sleep(ctx, confirmAfter)
 		verdict, next, err = c.sliceVerdict(ctx, position)
 	}
 	if err != nil || verdict == shards.VerdictAgrees {
@@ -219,7 +220,7 @@ func (c rowComparison) isOutvoted(ctx context.Context) (bool, error) {
 		if position = theirs.GetNext(); len(position) == 0 {
 			return differs && slices.Equal(voters, c.membership.voters(ctx, c.subject.id)), nil
 		}
-		pause(ctx, time.Since(began))
+		pacing.Sleep(ctx, time.Since(began))
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -82,7 +83,7 @@ func (c rowComparison) retry(ctx context.Context, attempt func() error) error {
 		if err := attempt(); err == nil || n == pollAttempts || !c.isRunning(c.subject) {
 			return err
 		}
-		pause(ctx, pollPause)
+		pacing.Sleep(ctx, pollPause)
 	}
 	return context.Cause(ctx)
 }

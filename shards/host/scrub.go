@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
@@ -36,7 +37,7 @@ const repairLogsEvery = 5 * time.Second
 
 // repairLogs scrubs the Raft logs whenever the engine needs a damaged entry, until ctx is done.
 func (lm *logMaintenance) repairLogs(ctx context.Context) {
-	for ; ; pause(ctx, repairLogsEvery) {
+	for ; ; pacing.Sleep(ctx, repairLogsEvery) {
 		select {
 		case <-ctx.Done():
 			return

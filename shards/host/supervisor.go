@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync/atomic"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/internal/waitlock"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
@@ -234,7 +235,7 @@ func (su *supervisor) tryStopLocked(s *shard) error {
 // deadline, because a caller that gives up must not leave the replica stopped.
 func (su *supervisor) restartLocked(s *shard, whileStopped func() error) (*shard, error) {
 	su.stopLocked(s)
-	for ; !s.apply.unloaded.Load(); pause(su.ctx, su.cfg.RTT) {
+	for ; !s.apply.unloaded.Load(); pacing.Sleep(su.ctx, su.cfg.RTT) {
 		if su.ctx.Err() != nil {
 			return nil, shards.ErrStopping
 		}
@@ -243,7 +244,7 @@ func (su *supervisor) restartLocked(s *shard, whileStopped func() error) (*shard
 
 	failed := whileStopped()
 
-	for ; ; pause(su.ctx, su.cfg.RTT) {
+	for ; ; pacing.Sleep(su.ctx, su.cfg.RTT) {
 		err := su.startLocked(shards.ReplicaSpec{Shard: s.id, Replica: s.replicaID, Again: true})
 		if errors.Is(err, engine.ErrStillLoaded) && su.ctx.Err() == nil {
 			continue

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/internal/fsync"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/internal/waitlock"
 )
 
@@ -136,12 +137,10 @@ func (l *lengthFile) syncChanges() {
 			return
 		case <-l.dirty:
 		}
-		select {
-		case <-l.quit:
+		if !pacing.SleepOrStop(l.quit, lengthSyncDelay) {
 			return
-		case <-time.After(lengthSyncDelay):
-			l.sync()
 		}
+		l.sync()
 	}
 }
 

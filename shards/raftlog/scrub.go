@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/lni/dragonboat/v4/raftio"
+
+	"github.com/flotillakv/flotilla/internal/pacing"
 )
 
 // A Finding is damage in a log that is in use.
@@ -116,10 +118,8 @@ func (s *store) leave(ctx context.Context, number uint32) error {
 		if left, err := s.tryToLeave(number); left || err != nil {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !pacing.Sleep(ctx, leavePoll) {
 			return context.Cause(ctx)
-		case <-time.After(leavePoll):
 		}
 	}
 }

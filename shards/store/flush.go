@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/flotillakv/flotilla/internal/pacing"
 )
 
 // Flush makes every batch durable that was committed before the call (S2). Concurrent callers share flushes, but a caller only
@@ -54,9 +56,7 @@ func (s *Store) awaitFreeMemTable(db *pebble.DB) {
 	m := db.Metrics()
 	for last := m.Flush.Count + 2; m.MemTable.Size >= memTablesMax*s.cfg.MemTableBytes && m.Flush.Count < last; m = db.Metrics() {
 		s.recents.current().awaited.Store(true)
-		select {
-		case <-time.After(interval):
-		case <-s.flusher.quit:
+		if !pacing.SleepOrStop(s.flusher.quit, interval) {
 			return
 		}
 	}

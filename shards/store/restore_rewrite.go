@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/flotillakv/flotilla/internal/pacing"
 )
 
 const (
@@ -52,10 +54,8 @@ func (sh *Shard) awaitRewrite(stop <-chan struct{}) error {
 			s.log.Info("large values of a restored shard will be rewritten in the background", slog.Uint64("shard_id", sh.id), slog.Int("tables", left))
 			return nil
 		}
-		select {
-		case <-stop:
+		if !pacing.SleepOrStop(stop, rewriteCheckInterval) {
 			return nil // the data is already replaced
-		case <-time.After(rewriteCheckInterval):
 		}
 		if levels, err = s.db.SSTables(inShard); err != nil {
 			return fmt.Errorf("list the restored tables: %w", err)

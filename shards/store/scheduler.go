@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/flotillakv/flotilla/internal/pacing"
 )
 
 const (
@@ -97,10 +99,7 @@ func (s *scheduler) backOff() {
 	}
 	s.mu.Unlock()
 	if !compacting {
-		select {
-		case <-time.After(statsBackoff):
-		case <-s.quit:
-		}
+		pacing.SleepOrStop(s.quit, statsBackoff)
 	}
 }
 

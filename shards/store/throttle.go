@@ -3,6 +3,8 @@ package store
 import (
 	"sync"
 	"time"
+
+	"github.com/flotillakv/flotilla/internal/pacing"
 )
 
 // A semaphore limits the concurrency of an operation that uses a lot of memory.
@@ -30,30 +32,17 @@ func (t semaphore) take(stop <-chan struct{}) (free func(), err error) {
 type throttle struct {
 	bytesPerSecond int64 // 0 means no limit
 
-	mu   sync.Mutex // guards the fields below
-	next time.Time  // the earliest time for the next write
+	mu     sync.Mutex // guards the fields below
+	bucket pacing.Bucket
 }
 
 // wait blocks until the rate limit allows another write, which depends only on the sizes of the earlier writes. It then counts
 // the n bytes of this write, which delays the next one. It returns ErrStopped if the stop channel is closed.
 func (t *throttle) wait(n int, stop <-chan struct{}) error {
-	delay := t.reserve(n)
-	if delay <= 0 {
-		select {
-		case <-stop:
-			return ErrStopped
-		default:
-			return nil
-		}
-	}
-	timer := time.NewTimer(delay)
-	defer timer.Stop()
-	select {
-	case <-stop:
+	if !pacing.SleepOrStop(stop, t.reserve(n)) {
 		return ErrStopped
-	case <-timer.C:
-		return nil
 	}
+	return nil
 }
 
 func (t *throttle) reserve(n int) time.Duration {
@@ -62,11 +51,5 @@ func (t *throttle) reserve(n int) time.Duration {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	now := time.Now()
-	if t.next.Before(now) {
-		t.next = now
-	}
-	delay := t.next.Sub(now)
-	t.next = t.next.Add(time.Duration(float64(n) / float64(t.bytesPerSecond) * float64(time.Second)))
-	return delay
+	return t.bucket.Spend(time.Duration(float64(n)/float64(t.bytesPerSecond)*float64(time.Second)), time.Now())
 }

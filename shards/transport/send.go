@@ -10,6 +10,8 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/time/rate"
+
+	"github.com/flotillakv/flotilla/internal/pacing"
 )
 
 const (
@@ -93,18 +95,10 @@ func (s *sender) throttle(n int) error {
 	if s.limiter == nil {
 		return nil
 	}
-	delay := s.limiter.ReserveN(time.Now(), n).Delay()
-	if delay <= 0 {
-		return nil
-	}
-	timer := time.NewTimer(delay)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-s.stopped:
+	if delay := s.limiter.ReserveN(time.Now(), n).Delay(); delay > 0 && !pacing.SleepOrStop(s.stopped, delay) {
 		return context.Canceled
 	}
+	return nil
 }
 
 // newSnapshotLimiter returns the limiter for the combined rate at which a node sends snapshots. A single write may use only about

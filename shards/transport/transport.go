@@ -10,6 +10,8 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftio"
 	"golang.org/x/time/rate"
+
+	"github.com/flotillakv/flotilla/internal/pacing"
 )
 
 // A Transport is a node's transport for the Raft library. It is safe for concurrent use.
@@ -83,13 +85,13 @@ func (t *Transport) Close() error {
 
 // accept accepts connections until the listener is closed.
 func (t *Transport) accept(ctx context.Context) {
-	const pauseMax = time.Second
-	pause := 5 * time.Millisecond
+	backoff := pacing.Backoff{First: 5 * time.Millisecond, Max: time.Second}
+	pause := backoff.First
 	for {
 		conn, err := t.cfg.Listener.Accept()
 		switch {
 		case err == nil:
-			pause = 5 * time.Millisecond
+			pause = backoff.First
 			t.take(ctx, conn)
 			continue
 		case ctx.Err() != nil:
@@ -100,12 +102,10 @@ func (t *Transport) accept(ctx context.Context) {
 		}
 		// The error is probably temporary, such as too many open files.
 		t.cfg.Log.Warn("failed to accept a connection on the Raft port", "err", err)
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if !pacing.Sleep(ctx, pause) {
 			return
 		}
-		pause = min(2*pause, pauseMax)
+		pause = backoff.Next(pause)
 	}
 }
 

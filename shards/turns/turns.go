@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/fair"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -199,10 +200,7 @@ func giveWay(ctx context.Context) {
 	start := time.Now()
 	runtime.Gosched()
 	if away := time.Since(start); away > crowdedAfter {
-		select {
-		case <-time.After(min(away, restMax)):
-		case <-ctx.Done():
-		}
+		pacing.Sleep(ctx, min(away, restMax))
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
@@ -128,9 +129,7 @@ func (r *Relay) Ready(ctx context.Context) error {
 		if !full {
 			return nil
 		}
-		select {
-		case <-time.After(fullPause):
-		case <-ctx.Done():
+		if !pacing.Sleep(ctx, fullPause) {
 			return fmt.Errorf("wait for responses to be sent: %w", context.Cause(ctx))
 		}
 	}

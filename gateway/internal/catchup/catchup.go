@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards"
 )
 
@@ -56,10 +57,8 @@ func Within(ctx context.Context, limit time.Duration, local any, shard shards.Sh
 	l := &Limit{shard: shard, cancel: cancel}
 	l.timer = time.AfterFunc(limit, func() {
 		for LeadsQuorum(local, shard) {
-			select {
-			case <-ctx.Done():
+			if !pacing.Sleep(ctx, recheckInterval) {
 				return
-			case <-time.After(recheckInterval):
 			}
 		}
 		if l.state.CompareAndSwap(waiting, expired) {

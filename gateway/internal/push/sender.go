@@ -14,6 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/retry"
 	"github.com/flotillakv/flotilla/gateway/route"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/internal/webhook"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc"
@@ -73,9 +74,9 @@ type Sender struct {
 	shares  *fair.Budget[tenancy.NamespaceID] // of workers
 	// outboxes has the signals to forward. A node has an entry while a goroutine forwards to it.
 	outboxes map[string]map[queueID]struct{}
-	// triggerWorkers has the namespaces whose triggers are sending, and nextBatch is when each tenant's next batch may start.
+	// triggerWorkers has the namespaces whose triggers are sending, and triggerBuckets paces each tenant's batches.
 	triggerWorkers map[tenancy.NamespaceID]*triggerWorker
-	nextBatch      *lru.Cache[tenancy.TenantID, time.Time]
+	triggerBuckets *lru.Cache[tenancy.TenantID, pacing.Bucket]
 }
 
 // lifetime lets a shutdown cancel the HTTP requests before the operations that settle them.
@@ -107,7 +108,7 @@ func NewSender(cfg Config) *Sender {
 	s.limiter = newLimiter(cmp.Or(cfg.Concurrency, ConcurrencyDefault), s.metrics)
 	s.names, _ = lru.New[tenancy.NamespaceID, namespace](cacheSize) // fails only for sizes below 1
 	s.latestKeys, _ = lru.New[string, string](cacheSize)
-	s.nextBatch, _ = lru.New[tenancy.TenantID, time.Time](cacheSize)
+	s.triggerBuckets, _ = lru.New[tenancy.TenantID, pacing.Bucket](cacheSize)
 	s.triggerWorkers = make(map[tenancy.NamespaceID]*triggerWorker)
 	return s
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/retry"
 	"github.com/flotillakv/flotilla/gateway/route"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -68,24 +69,25 @@ func (w *triggerWorker) run(ctx context.Context, id tenancy.NamespaceID) (err er
 	if w.ns, err = w.findNamespace(ctx, id); err != nil {
 		return err
 	}
-	for backoff := linger; ; {
+	backoff := pacing.Backoff{First: batchInterval, Max: linger}
+	for delay := backoff.Max; ; {
 		response, err := w.advance(ctx)
 		if err != nil {
 			return err
 		}
 		// A queue that has just accepted messages probably has a consumer, so it is tried again before the next reminder.
-		if backoff = min(2*backoff, linger); len(response.GetSentBytes()) > 0 {
-			backoff = batchInterval
+		if delay = backoff.Next(delay); len(response.GetSentBytes()) > 0 {
+			delay = backoff.First
 		}
 		if response.GetMore() || response.GetUnchecked() {
 			continue
 		}
-		if err := sleep(ctx, batchInterval); err != nil {
-			return err
+		if !pacing.Sleep(ctx, batchInterval) {
+			return ctx.Err()
 		}
 		wait := linger
 		if response.GetBlocked() {
-			wait = backoff
+			wait = delay
 		}
 		select {
 		case <-w.wake:
@@ -140,8 +142,8 @@ func (w *triggerWorker) awaitTurn(ctx context.Context, tenant *catalog.Tenant, c
 		return errTriggersWait
 	}
 	for wait := w.pace(requestShare, tenant.Limits.RequestsPerSecond); ; wait = batchInterval {
-		if err := sleep(ctx, wait); err != nil {
-			return err
+		if !pacing.Sleep(ctx, wait) {
+			return ctx.Err()
 		}
 		if counted.Admit(1, 1) == nil {
 			return nil
@@ -153,11 +155,12 @@ func (w *triggerWorker) awaitTurn(ctx context.Context, tenant *catalog.Tenant, c
 func (w *triggerWorker) pace(amount, perSecond int) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	next, _ := w.nextBatch.Get(w.ns.tenant)
-	wait := max(time.Until(next), 0)
-	if perSecond > 0 {
-		w.nextBatch.Add(w.ns.tenant, time.Now().Add(wait+time.Duration(amount)*time.Second/time.Duration(perSecond)))
+	bucket, _ := w.triggerBuckets.Get(w.ns.tenant)
+	if perSecond <= 0 {
+		return bucket.Debt(time.Now())
 	}
+	wait := bucket.Spend(time.Duration(amount)*time.Second/time.Duration(perSecond), time.Now())
+	w.triggerBuckets.Add(w.ns.tenant, bucket)
 	return wait
 }
 
@@ -180,14 +183,4 @@ func (w *triggerWorker) checkCredentials(ctx context.Context) (_ *internalv1.Adv
 		}
 	}
 	return req, nil
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	if d > 0 {
-		select {
-		case <-time.After(d):
-		case <-ctx.Done():
-		}
-	}
-	return ctx.Err()
 }

@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"maps"
-	mathrand "math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -16,6 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/retry"
 	"github.com/flotillakv/flotilla/gateway/route"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/internal/webhook"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -292,5 +292,5 @@ func (w *worker) start(ctx context.Context, r *request, m *flotillav1.Message, d
 }
 
 func randomUpTo(d time.Duration) time.Duration {
-	return mathrand.N(d + 1) //nolint:gosec // it only spreads load
+	return pacing.FullJitter(d + 1)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/intercept"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -146,13 +147,11 @@ func (s *Service) refresh(ctx context.Context, ref sessionRef, forced bool) (ses
 		case mine:
 			return s.refreshLocked(ctx, ref.tenant, session)
 		}
-		select {
-		case <-waiting.Done():
+		if !pacing.Sleep(waiting, refreshPoll) {
 			if forced {
 				return session, waiting.Err()
 			}
 			return session, nil
-		case <-time.After(refreshPoll):
 		}
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 )
 
 // testCluster has the nodes a, b, c and d, with one port each.
@@ -85,10 +85,10 @@ type testConn struct {
 func (c testConn) Write(b []byte) (int, error) {
 	value, _ := c.owner.pausedUntil.Load(c.owner.id)
 	if until, ok := value.(time.Time); ok {
-		clock.Sleep(c.owner.t.Context(), time.Until(until))
+		pacing.Sleep(c.owner.t.Context(), time.Until(until))
 	}
 	if delay := c.owner.delay.Load(); delay > 0 {
-		clock.Sleep(c.owner.t.Context(), time.Duration(delay))
+		pacing.Sleep(c.owner.t.Context(), time.Duration(delay))
 	}
 	_, small := c.owner.smallMTU.Load(c.link)
 	if _, cut := c.owner.cut.Load(c.link); cut || small && len(b) > 8900 || c.number <= c.owner.forgotten.Load() {

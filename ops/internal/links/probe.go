@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/clock"
 )
 
@@ -198,7 +199,7 @@ func (p *prober) race(ctx context.Context, relays []Endpoint) *probe {
 	var attempts sync.WaitGroup
 	for _, via := range relays {
 		attempts.Go(func() {
-			if via == p.state.via || clock.Sleep(ctx, headStart) {
+			if via == p.state.via || pacing.Sleep(ctx, headStart) {
 				try(via)
 			}
 		})

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
@@ -186,9 +187,10 @@ func (m *Monitor) noteFault(fault Fault) {
 		own.since = now
 	}
 	if quiet := now.Sub(own.last); quiet >= relapseAfter {
-		if own.backoff = min(2*own.backoff, backoffMax); quiet >= forgetAfter {
-			own.backoff = backoffMin
+		if quiet >= forgetAfter {
+			own.backoff = 0
 		}
+		own.backoff = pacing.Backoff{First: backoffMin, Max: backoffMax}.Next(own.backoff)
 		m.log.Warn("this node is unreliable, so other nodes lead its shards", "fault", string(fault), "backoff", own.backoff)
 	}
 	own.fault, own.last = fault, now

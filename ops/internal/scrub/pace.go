@@ -1,6 +1,8 @@
 package scrub
 
-import "time"
+import (
+	"time"
+)
 
 const (
 	// slowRate is the minimum rate of a scheduled pass over files, and fastRate the rate of a requested one, in bytes per second.
@@ -14,8 +16,8 @@ const (
 // A pacer returns the pause after a read. busy is the time since the last pause.
 type pacer func(bytes int, busy time.Duration) time.Duration
 
-// A pacing returns the pacer for a pass that has to read total bytes within some time.
-type pacing func(total int64, within time.Duration, fast bool) pacer
+// A pacerFactory returns the pacer for a pass that has to read total bytes within some time.
+type pacerFactory func(total int64, within time.Duration, fast bool) pacer
 
 // paceFiles reads at a constant rate.
 func paceFiles(total int64, within time.Duration, fast bool) pacer {

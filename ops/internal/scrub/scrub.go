@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/flotillakv/flotilla/internal/pacing"
 )
 
 const (
@@ -43,7 +45,7 @@ type Progress struct {
 // A Scrubber runs one pass at a time. Safe for concurrent use.
 type Scrubber struct {
 	target   Target
-	pacing   pacing
+	newPacer pacerFactory
 	interval time.Duration
 	log      *slog.Logger
 	bytes    prometheus.Counter
@@ -78,10 +80,10 @@ func NewForRows(rows Target, interval time.Duration, reg prometheus.Registerer, 
 	return s
 }
 
-func newScrubber(target Target, pace pacing, interval time.Duration, log *slog.Logger) *Scrubber {
+func newScrubber(target Target, pace pacerFactory, interval time.Duration, log *slog.Logger) *Scrubber {
 	base := rand.Uint64N(1 << 52) //nolint:gosec // it is not a secret
 	return &Scrubber{
-		target: target, pacing: pace, interval: interval, log: log,
+		target: target, newPacer: pace, interval: interval, log: log,
 		requests: make(chan struct{}, 1), base: base, started: base, ended: base, changed: make(chan struct{}),
 	}
 }
@@ -117,7 +119,7 @@ func (s *Scrubber) Run(ctx context.Context) error {
 				s.log.Warn("the scrub failed and will be repeated", "err", err)
 			}
 			next.Reset(retry)
-			retry = min(2*retry, max(first, s.interval/8)) // each attempt reads everything again
+			retry = pacing.Backoff{First: first, Max: max(first, s.interval/8)}.Next(retry) // each attempt reads everything again
 		} else {
 			retry = first
 		}
@@ -201,7 +203,7 @@ func (s *Scrubber) pass(ctx context.Context, fast bool) error {
 	if fast {
 		replaced = nil
 	}
-	pace, resumed := s.pacing(total, s.interval/2, fast), time.Now()
+	pace, resumed := s.newPacer(total, s.interval/2, fast), time.Now()
 	return s.target.Scrub(ctx, func(bytes int) error {
 		if len(replaced) > 0 {
 			return errReplaced

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/config"
@@ -78,7 +79,7 @@ func (c AuditClient) Page(ctx context.Context, req *adminv1.ListAuditRequest) (*
 	defer cancel()
 	for {
 		page, err := c.page(ctx, req)
-		if wait := ErrorInfo(err).GetRetryAfter(); wait == nil || !Sleep(ctx, wait.AsDuration()) {
+		if wait := ErrorInfo(err).GetRetryAfter(); wait == nil || !pacing.Sleep(ctx, wait.AsDuration()) {
 			return page, err
 		}
 	}

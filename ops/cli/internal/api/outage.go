@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"io"
 	"sync"
 	"time"
@@ -80,13 +79,4 @@ func (p *RetryPolicy) ShouldRetry(err error) bool {
 		p.unknownSince = time.Now()
 	}
 	return time.Since(p.unknownSince) <= UnknownTimeout
-}
-
-// Sleep waits for d. It returns false if ctx is canceled.
-func Sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }

@@ -13,6 +13,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/internal/webhook"
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -81,7 +82,7 @@ func (f *forwarder) receive(ctx context.Context) error {
 		case worked && policy.ShouldRetry(err):
 			receive = f.Queue.TryReceive
 			f.Outages.Begin(time.Now(), err)
-			api.Sleep(ctx, time.Second)
+			pacing.Sleep(ctx, time.Second)
 		default:
 			return err
 		}
@@ -174,7 +175,7 @@ func (f *forwarder) settle(ctx context.Context, m *flotilla.Message, result webh
 func outlast(parent context.Context, by time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(parent))
 	stop := context.AfterFunc(parent, func() {
-		api.Sleep(ctx, by)
+		pacing.Sleep(ctx, by)
 		cancel()
 	})
 	return ctx, func() {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	"github.com/flotillakv/flotilla/ops/config"
@@ -74,7 +74,7 @@ func (g *restartGate) enter(ctx context.Context) (err error) {
 	if g.lock != nil && g.lock.Err() == nil {
 		return nil
 	}
-	if g.splay > 0 && !api.Sleep(ctx, rand.N(g.splay)) { //nolint:gosec // it only spreads restarts
+	if g.splay > 0 && !pacing.Sleep(ctx, rand.N(g.splay)) { //nolint:gosec // it only spreads restarts
 		return ctx.Err()
 	}
 	if g.lockName == "" {
@@ -107,7 +107,7 @@ func (g *restartGate) leave(ctx context.Context, applied bool, variables []strin
 
 // awaitReady returns false if ctx is canceled first.
 func (g *restartGate) awaitReady(ctx context.Context, variables []string) bool {
-	for pause, reported := g.hold, false; api.Sleep(ctx, pause); pause = readyEvery {
+	for pause, reported := g.hold, false; pacing.Sleep(ctx, pause); pause = readyEvery {
 		if g.ready == "" {
 			return true
 		}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/child"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/template"
@@ -187,7 +188,7 @@ func (r *configRun) observe(ctx context.Context) {
 				return
 			}
 		}
-		if !api.Sleep(ctx, observeAgainAfter) {
+		if !pacing.Sleep(ctx, observeAgainAfter) {
 			return
 		}
 	}

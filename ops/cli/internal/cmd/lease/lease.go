@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
@@ -138,13 +139,13 @@ const resumePauseFirst, resumePauseMax = 100 * time.Millisecond, 10 * time.Secon
 // resumeLease resumes a lost lease, and retries through outages and temporary errors.
 func resumeLease(ctx context.Context, leases *flotilla.Leases, lost *flotilla.Lease) (*flotilla.Lease, error) {
 	var policy api.RetryPolicy
-	longest := min(lost.TTL()/3, resumePauseMax) // so that it is renewed in time once the server is back
-	for pause := resumePauseFirst; ; pause = min(2*pause, longest) {
+	backoff := pacing.Backoff{First: resumePauseFirst, Max: min(lost.TTL()/3, resumePauseMax)} // so that it is renewed in time once the server is back
+	for pause := backoff.First; ; pause = backoff.Next(pause) {
 		lease, err := leases.Resume(ctx, lost.ID())
 		if err == nil || errors.Is(err, flotilla.ErrLeaseNotFound) || !policy.ShouldRetry(err) {
 			return lease, err
 		}
-		if !api.Sleep(ctx, pause) {
+		if !pacing.Sleep(ctx, pause) {
 			return nil, err
 		}
 	}

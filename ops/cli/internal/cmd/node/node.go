@@ -15,6 +15,7 @@ import (
 	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	placementcmd "github.com/flotillakv/flotilla/ops/cli/internal/cmd/placement"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
@@ -292,7 +293,7 @@ func (s *scaleOptions) run(ctx context.Context, client api.AdminClient, out *out
 		if time.Since(progress) > s.within {
 			return fmt.Errorf("no progress for %v (%s): see `flotilla placement status`; drains continue until `flotilla placement undrain`", s.within, left)
 		}
-		if !api.Sleep(ctx, placementcmd.PollInterval) {
+		if !pacing.Sleep(ctx, placementcmd.PollInterval) {
 			return ctx.Err()
 		}
 	}

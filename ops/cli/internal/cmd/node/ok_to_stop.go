@@ -9,6 +9,7 @@ import (
 	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
@@ -48,7 +49,7 @@ The check reserves nothing, so stop only one node after each check.`,
 				reported = n.GetReason()
 				term.Writeln(env.Err, "waiting:", reported)
 			}
-			if !api.Sleep(ctx, time.Second) {
+			if !pacing.Sleep(ctx, time.Second) {
 				return exit.ErrInterrupted
 			}
 		}

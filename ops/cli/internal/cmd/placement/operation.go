@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
@@ -84,7 +85,7 @@ func (op *Operation) await(ctx context.Context, env *term.Env, client api.AdminC
 		case time.Since(progress) > StallTimeout:
 			return fmt.Errorf("no progress for %v: see `flotilla placement status` and `flotilla placement plan`", StallTimeout)
 		}
-		if !api.Sleep(ctx, PollInterval) {
+		if !pacing.Sleep(ctx, PollInterval) {
 			return ctx.Err()
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
@@ -32,7 +33,7 @@ warning says whether a namespace will move, or whether to add shards or nodes.`,
 	return api.LongAdminCommand(env, cmd, func(ctx context.Context, client api.AdminClient, out *output.Printer, _ []string) error {
 		screen := output.NewScreen(out.Out)
 		for {
-			if err := showPlacement(ctx, out, client, screen); err != nil || !watch || !api.Sleep(ctx, PollInterval) {
+			if err := showPlacement(ctx, out, client, screen); err != nil || !watch || !pacing.Sleep(ctx, PollInterval) {
 				return err
 			}
 		}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/child"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
@@ -169,12 +170,7 @@ func (c *messageCommand) settle(ctx context.Context, m *flotilla.Message, failed
 		s1, ok := s.(syscall.Signal)
 		return ok && int(status) == 128+int(s1)
 	}) {
-		timer := time.NewTimer(interruptedWithin)
-		defer timer.Stop()
-		select {
-		case <-c.ending.Done():
-		case <-timer.C:
-		}
+		pacing.Sleep(c.ending, interruptedWithin)
 	}
 	if c.ending.Err() == nil {
 		if errors.Is(failed, c.deadStatus) {

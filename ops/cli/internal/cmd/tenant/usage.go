@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
@@ -243,6 +244,6 @@ func billPage(ctx context.Context, client api.AdminClient, req *adminv1.ListUsag
 		if connect.CodeOf(err) != connect.CodeUnavailable || !connect.IsWireError(err) || tries == billTries {
 			return page, err
 		}
-		api.Sleep(ctx, time.Duration(tries)*100*time.Millisecond)
+		pacing.Sleep(ctx, time.Duration(tries)*100*time.Millisecond)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
@@ -70,7 +71,8 @@ In a terminal, the display refreshes until you press Ctrl-C. Otherwise, it is pr
 
 // getWithFailover retries with growing timeouts until ctx is done. After each timeout, the client uses the next node.
 func getWithFailover(ctx context.Context, client api.TopClient, req *adminv1.GetTopRequest) (*adminv1.GetTopResponse, error) {
-	for timeout := 3 * time.Second; ; timeout *= 2 {
+	timeouts := pacing.Backoff{First: 3 * time.Second}
+	for timeout := timeouts.First; ; timeout = timeouts.Next(timeout) {
 		attempt, cancel := context.WithTimeout(ctx, timeout)
 		report, err := client.GetTop(attempt, req)
 		timedOut := err != nil && attempt.Err() != nil
@@ -86,7 +88,7 @@ func printOnce(ctx context.Context, out *output.Printer, fetch fetchFunc) error 
 	report, err := fetch(api.CallTimeout)
 	if traffic := report.GetTraffic(); err == nil && traffic.GetTotal() != nil && traffic.GetDetailSeconds() < detailSecondsMin {
 		out.Notef("collecting details for %d seconds", detailSecondsMin)
-		if api.Sleep(ctx, detailSecondsMin*time.Second) {
+		if pacing.Sleep(ctx, detailSecondsMin*time.Second) {
 			report, err = fetch(api.CallTimeout)
 		}
 	}
@@ -124,7 +126,7 @@ func follow(ctx context.Context, env *term.Env, fetch fetchFunc) error {
 		if _, err := io.WriteString(env.Out, "\x1b[H\x1b[2J"+screenOf(title, last, columns, rows)); err != nil {
 			return err
 		}
-		if !api.Sleep(ctx, refreshInterval) {
+		if !pacing.Sleep(ctx, refreshInterval) {
 			return nil
 		}
 	}

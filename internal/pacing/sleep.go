@@ -1,0 +1,32 @@
+package pacing
+
+import (
+	"context"
+	"time"
+)
+
+// Sleep waits for d, or until ctx is done. It returns false if ctx is done, even if d is not positive.
+func Sleep(ctx context.Context, d time.Duration) bool {
+	if d > 0 { // Done may allocate
+		SleepOrStop(ctx.Done(), d)
+	}
+	return ctx.Err() == nil
+}
+
+// SleepOrStop is like Sleep, for code that is stopped by closing a channel.
+func SleepOrStop(stop <-chan struct{}, d time.Duration) bool {
+	if d > 0 {
+		timer := time.NewTimer(d)
+		defer timer.Stop()
+		select {
+		case <-timer.C:
+		case <-stop:
+		}
+	}
+	select {
+	case <-stop:
+		return false
+	default:
+		return true
+	}
+}
