@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/flotillakv/flotilla/catalog/internal/store"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -79,7 +80,7 @@ func (c *credentialCatalog) RotateMasterKeys(ctx context.Context, kinds []adminv
 	if err != nil || len(published) == 0 {
 		return err
 	}
-	if store.Pause(ctx, c.store.Freshness.FreshFor); ctx.Err() != nil {
+	if !pacing.Sleep(ctx, c.store.Freshness.FreshFor) {
 		return ctx.Err()
 	}
 	_, err = c.changeKeyring(ctx, func(ring *keyring) (_ string, details []string, _ error) {

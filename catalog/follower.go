@@ -3,11 +3,11 @@ package catalog
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"sync"
 	"time"
 
 	"github.com/flotillakv/flotilla/catalog/internal/store"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/watch"
@@ -37,7 +37,8 @@ func (f *follower) Run(ctx context.Context) error {
 	var confirming sync.WaitGroup
 	confirming.Go(func() { f.probeLoop(ctx) })
 	w := watchCursor{follower: f}
-	wait := rewatchDelayMin
+	backoff := pacing.Backoff{First: rewatchDelayMin, Max: rewatchDelayMax / 2}
+	wait := backoff.First
 	for ctx.Err() == nil {
 		begun := w.begun
 		err := w.follow(ctx)
@@ -45,12 +46,12 @@ func (f *follower) Run(ctx context.Context) error {
 			break
 		}
 		if w.begun != begun {
-			wait = rewatchDelayMin
+			wait = backoff.First
 			f.log.Info("catalog watch ended, restarting it", "err", err)
 		}
 		// Jitter keeps the nodes from reconnecting simultaneously.
-		store.Pause(ctx, wait/2+rand.N(wait)) //nolint:gosec // not security-sensitive
-		wait = min(2*wait, rewatchDelayMax/2)
+		pacing.Sleep(ctx, pacing.Jitter(wait))
+		wait = backoff.Next(wait)
 	}
 	confirming.Wait()
 	return nil //nolint:nilerr // cancellation is a normal exit

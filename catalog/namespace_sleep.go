@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/flotillakv/flotilla/catalog/internal/store"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -72,7 +73,7 @@ func (c *namespaceCatalog) awaitTriggers(ctx context.Context, at Route) error {
 		if state, _ := c.client.stateOf(ctx, at.Shard, at.Namespace); !state.GetTriggersBehind() {
 			return ctx.Err()
 		}
-		store.Pause(ctx, sleepRetryDelay)
+		pacing.Sleep(ctx, sleepRetryDelay)
 	}
 	return errTriggersBehind
 }
@@ -137,7 +138,7 @@ func (c *namespaceCatalog) takeSleepStep(
 		if _, busy := errors.AsType[*shards.BusyError](err); err != nil && !moves && !busy || ctx.Err() != nil {
 			return r, fmt.Errorf("%s namespace %d on shard %d: %w", verbOf(step), at.Namespace, at.Shard, errors.Join(err, ctx.Err()))
 		}
-		store.Pause(ctx, sleepRetryDelay)
+		pacing.Sleep(ctx, sleepRetryDelay)
 	}
 }
 

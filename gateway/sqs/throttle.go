@@ -8,6 +8,7 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/meter"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -74,10 +75,7 @@ func (c *call) isMissing(ctx context.Context, name string) bool {
 // immediately if the tenant has reached its limit on the memory that waiting calls may hold.
 func (c *call) respondThrottled(ctx context.Context) {
 	_ = intercept.Block(tenancy.NewContext(ctx, c.principal), c.RequestBytes, func(ctx context.Context) error {
-		select {
-		case <-time.After(throttledWaitMin - time.Since(c.began)):
-		case <-ctx.Done():
-		}
+		pacing.Sleep(ctx, throttledWaitMin-time.Since(c.began))
 		return nil
 	})
 	var substitute result = receiveResult{}

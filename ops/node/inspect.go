@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/redact"
 	"github.com/flotillakv/flotilla/ops/version"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -99,10 +100,7 @@ func profile(ctx context.Context, to *bytes.Buffer, long time.Duration) error {
 		return err
 	}
 	defer pprof.StopCPUProfile()
-	select {
-	case <-time.After(long):
-	case <-ctx.Done():
-	}
+	pacing.Sleep(ctx, long)
 	return nil
 }
 

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/gateway/peer"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/internal/links"
 	"github.com/flotillakv/flotilla/ops/version"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -154,9 +155,10 @@ const retryWarnAfter = 5 * time.Second
 
 // retry calls attempt until it succeeds, returns a permanent error, or ctx is done. It logs each new error.
 func retry(ctx context.Context, log *slog.Logger, what string, attempt func(context.Context) error) error {
-	wait, logged, began := retryDelayMin, "", time.Now()
+	backoff := pacing.Backoff{First: retryDelayMin, Max: retryDelayMax}
+	logged, began := "", time.Now()
 	level := slog.LevelInfo
-	for {
+	for n := 0; ; n++ {
 		err := attempt(ctx)
 		if err == nil {
 			return nil
@@ -171,12 +173,7 @@ func retry(ctx context.Context, log *slog.Logger, what string, attempt func(cont
 			logged = reason
 			log.Log(ctx, level, what+" failed; will retry", "err", err) //nolint:sloglint // one of a few constants
 		}
-		timer := time.NewTimer(rand.N(wait)) //nolint:gosec // jitter
-		wait = min(2*wait, retryDelayMax)
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
+		if !pacing.Sleep(ctx, pacing.FullJitter(backoff.Delay(n))) {
 			return fmt.Errorf("%w: %w", context.Cause(ctx), err)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/internal/rollback"
 	"github.com/flotillakv/flotilla/placement"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -45,7 +46,7 @@ func (r *registration) join(ctx context.Context) (func() error, error) {
 		began := time.Now()
 		err := r.register(ctx, timeout)
 		if time.Since(began) >= timeout {
-			timeout = min(2*timeout, registerTimeoutMax)
+			timeout = pacing.Backoff{First: registerTimeoutMin, Max: registerTimeoutMax}.Next(timeout)
 		}
 		return err
 	}

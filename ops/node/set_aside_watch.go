@@ -6,6 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/clock"
 	"github.com/flotillakv/flotilla/ops/internal/setaside"
 	"github.com/flotillakv/flotilla/shards"
@@ -32,16 +33,17 @@ func (w *setAsideWatcher) start(ctx context.Context) (func() error, error) {
 	w.metrics.MustRegister(newSetAsideCollector(w.dir.Path()))
 	return w.life.background(ctx, func(ctx context.Context) error {
 		var retry time.Time
-		backoff := setAsidePoll
+		backoff, failures := pacing.Backoff{First: setAsidePoll, Max: setAsideBackoffMax}, 0
 		for range clock.Every(ctx, setAsidePoll) {
 			if !w.isRegistered() || time.Now().Before(retry) {
 				continue
 			}
 			if err := w.saveNames(ctx); err == nil {
-				backoff = setAsidePoll
+				failures = 0
 			} else if ctx.Err() == nil {
 				w.log.Warn("cannot store the namespace names of a set-aside replica, will retry", "err", err)
-				retry, backoff = time.Now().Add(backoff), min(2*backoff, setAsideBackoffMax)
+				retry = time.Now().Add(backoff.Delay(failures))
+				failures++
 			}
 		}
 		return nil

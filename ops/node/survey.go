@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/internal/diagnosis"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -80,10 +81,7 @@ func (s *surveyor) run(ctx context.Context) error {
 				close(round.done)
 			}
 		})
-		select {
-		case <-ctx.Done():
-		case <-time.After(surveyInterval):
-		}
+		pacing.Sleep(ctx, surveyInterval)
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	mathrand "math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -196,12 +196,12 @@ const (
 // RetryConflicts repeats attempt while it returns ErrConflict, up to conflictsMax times.
 func RetryConflicts(ctx context.Context, attempt func() error) error {
 	var err error
+	backoff := pacing.Backoff{First: time.Millisecond, Max: conflictPauseMax}
 	for n := range conflictsMax {
 		if err = attempt(); !errors.Is(err, ErrConflict) {
 			return err
 		}
-		Pause(ctx, mathrand.N(min(time.Millisecond<<n, conflictPauseMax))) //nolint:gosec // not security-sensitive
-		if ctx.Err() != nil {
+		if !pacing.Sleep(ctx, pacing.FullJitter(backoff.Delay(n))) {
 			break
 		}
 	}
@@ -266,16 +266,6 @@ func (t *Txn) Index(key string, message proto.Message) {
 func (t *Txn) IndexAudit(tenant tenancy.TenantNumber, id string) {
 	if tenant != 0 {
 		t.Put(TenantAuditPrefix(tenant)+id, nil)
-	}
-}
-
-// Pause sleeps for d, or until ctx is done.
-func Pause(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-timer.C:
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/datadir"
 	"github.com/flotillakv/flotilla/ops/internal/setaside"
 	"github.com/flotillakv/flotilla/placement"
@@ -68,7 +69,8 @@ func checkSetAsideRate(dataDir string, shard shards.ShardID, now time.Time) erro
 	if err != nil || len(saved) < setAsideBurst {
 		return err
 	}
-	next := saved[len(saved)-1].SetAside.Add(min(setAsideDelayMin<<min(len(saved)-setAsideBurst, 10), setAsideDelayMax))
+	backoff := pacing.Backoff{First: setAsideDelayMin, Max: setAsideDelayMax}
+	next := saved[len(saved)-1].SetAside.Add(backoff.Delay(len(saved) - setAsideBurst))
 	if now.Before(next) {
 		return fmt.Errorf("the shard's replicas keep diverging on this node: %d were set aside, so the next repair waits until %s",
 			len(saved), next.Format(time.RFC3339))

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
@@ -32,7 +33,8 @@ func retry(next connect.UnaryFunc) connect.UnaryFunc {
 		reads := req.Spec().IdempotencyLevel == connect.IdempotencyNoSideEffects
 		idempotent, mayBeApplied := reads || setRequestID(req), false
 		deadline := time.Now().Add(retryPeriod)
-		for backoff := backoffMin; ; backoff = min(2*backoff, backoffMax) {
+		backoff := pacing.Backoff{First: backoffMin, Max: backoffMax}
+		for n := 0; ; n++ {
 			attempt, cancel := context.WithTimeout(context.WithoutCancel(ctx), attemptTimeout)
 			response, err := next(attempt, req)
 			cancel()
@@ -47,13 +49,11 @@ func retry(next connect.UnaryFunc) connect.UnaryFunc {
 				return nil, err
 			}
 			asked := info(err).GetRetryAfter()
-			delay := max(backoff, asked.AsDuration())
+			delay := max(backoff.Delay(n), asked.AsDuration())
 			if temporary := unknown || asked != nil || notSent(err); !temporary || time.Until(deadline) < delay {
 				return nil, err
 			}
-			select {
-			case <-time.After(delay):
-			case <-ctx.Done():
+			if !pacing.Sleep(ctx, delay) {
 				return nil, err
 			}
 		}
