@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+
+	"github.com/flotillakv/flotilla/sdk/go/internal/pacing"
 )
 
 // ConsumeOptions configures Queue.Consume.
@@ -57,8 +59,8 @@ func logHandlerFailure(ctx context.Context, m *Message, err error) {
 
 // handlerBackoff returns the default retry delay after the nth failure.
 func handlerBackoff(n int) time.Duration {
-	pause := min(time.Second<<min(max(n-1, 0), 10), 5*time.Minute)
-	return pause*3/4 + jitter(pause/2)
+	pause := pacing.Backoff{First: time.Second, Max: 5 * time.Minute}.Delay(n - 1)
+	return pause*3/4 + pacing.FullJitter(pause/2)
 }
 
 // Permanent wraps a handler's error so that the message is dead-lettered immediately, with the error as its
@@ -354,7 +356,7 @@ func (c *consumer) newSharedDeadline(timeout time.Duration) *sharedDeadline {
 // giveUpAfter cancels ctx once the consumer has been shutting down for longer than a visibility timeout.
 func (c *consumer) giveUpAfter(receiving, ctx context.Context, stop context.CancelCauseFunc) (forget func() bool) {
 	return context.AfterFunc(receiving, func() {
-		pause(ctx, c.visibility()+settleSlack)
+		pacing.Sleep(ctx, c.visibility()+settleSlack)
 		stop(errNotSettled)
 	})
 }

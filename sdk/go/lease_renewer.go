@@ -3,7 +3,6 @@ package flotilla
 import (
 	"container/heap"
 	"context"
-	mathrand "math/rand/v2"
 	"sync"
 	"time"
 
@@ -343,10 +342,6 @@ func firstRenewal(ttl time.Duration) time.Duration { return ttl/6 + pacing.FullJ
 
 // nextRenewal returns slightly less than a third of the TTL.
 func nextRenewal(ttl time.Duration) time.Duration { return ttl*8/25 + pacing.FullJitter(ttl/75) }
-
-func jitter(d time.Duration) time.Duration {
-	return mathrand.N(max(d, 1)) //nolint:gosec // not security-sensitive
-}
 
 // leaseHeap implements heap.Interface, ordered by next deadline.
 type leaseHeap []*Lease

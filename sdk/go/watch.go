@@ -148,16 +148,6 @@ func (c *Client) untilClosed(ctx context.Context) (context.Context, context.Canc
 	return ctx, cancel
 }
 
-// pause sleeps for d or until ctx is done.
-func pause(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
-}
-
 // watchState is the state of a watch across reconnects.
 type watchState struct {
 	kv   *KV
