@@ -72,9 +72,9 @@ SYSTEM := ./tests/e2e ./tests/chaos ./tests/linear ./tests/isolation
 # The packages that `make test-race` covers, and the cluster tests through which it covers a whole node.
 CONCURRENT := ./internal/... ./catalog ./catalog/internal/store ./gateway/etcd ./gateway/gather ./gateway/intercept ./gateway/meter ./gateway/route ./gateway/unread ./gateway/watching \
 	./gateway/peer ./placement ./sdk/go ./shards/host/... ./shards/raftlog ./shards/store/... ./shards/transport ./shards/turns ./shards/watch
-CONCURRENT_CLUSTERS := TestRollingRestartFailsNoCall|TestWipedNodeIsFilledAgain
+CONCURRENT_CLUSTERS := TestRollingRestartFailsNoCall|TestWipedNodeGetsNewReplicas
 # It also runs the tests that depend on cgo, because it is the only target that builds with it.
-CGO_TESTS := TestMemoryIsDivided|TestChosenCacheCounts|TestContainerIsNotOverfull
+CGO_TESTS := TestMemoryIsDivided|TestConfiguredCacheSizeIsUsed|TestContainerKeepsMemoryHeadroom
 # The seed of randomized tests. `make chaos` and a plain `go test` use random ones.
 SEED ?= 1
 # rapid reads its seed too early for Go's test cache to notice it.

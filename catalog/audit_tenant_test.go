@@ -159,7 +159,7 @@ func TestTenantAuditIsBackfilled(t *testing.T) {
 	require.NoError(t, c.Note(ctx, unnumbered, "before numbers", ""))
 	_, _, err := c.TenantAudit(ctx, acme, catalog.AuditFilter{})
 	require.ErrorAs(t, err, new(*shards.LevelError))
-	for i := range 11 { // more entries than two steps process
+	for i := range 11 { // more entries than two backfill steps can process
 		id, names := addTenant(t, c, tenantID(fmt.Sprint("busy-", i))).ID, make([]string, 100)
 		for n := range names {
 			names[n] = fmt.Sprint("n", n)

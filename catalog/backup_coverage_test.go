@@ -37,7 +37,7 @@ var recordKinds = map[string]coverage{
 	"pair-key": {by: "ExportCluster"}, "secrets-key": {by: "ExportCluster"},
 
 	"audit": inRecords, "usage": inRecords, "usage-new": inRecords, "key-uses": inRecords, "removed-tenants": inRecords, "sessions": inRecords, "etcd-roles": inRecords,
-	"due": inRecords, "purges": inRecords, // only their usage
+	"due": inRecords, "purges": inRecords, // only their usage is backed up
 	"etcd-revoked": inRecords, "revocations": {by: "ExportCluster"},
 	"due-usage": {excluded: "it occurs only in backups"},
 

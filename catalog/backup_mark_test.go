@@ -23,7 +23,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// markedHost counts reads, and can have one shard refuse commands.
+// markedHost counts reads, and can make one shard reject commands.
 type markedHost struct {
 	*catalogtest.Host
 	reads, down atomic.Uint64
@@ -87,7 +87,7 @@ func (m marked) write(tenant tenancy.TenantID) catalog.Route {
 	return at
 }
 
-// changed sets a mark, and lists what has changed since another one.
+// changed sets a backup mark, and lists the changes since an earlier mark.
 func (m marked) changed(since *internalv1.ClusterMark) (mark *internalv1.ClusterMark, all []string) {
 	m.t.Helper()
 	mark, goesOn, err := m.SetMark(m.t.Context(), since)
@@ -188,7 +188,7 @@ func TestShardCatchesUpOnAMissedMark(t *testing.T) {
 }
 
 // A mark from another cluster, or from history that the catalog or a shard has lost, is not used as a base.
-func TestUnknownMarkIsNotBuiltOn(t *testing.T) {
+func TestUnknownMarkIsNotUsedAsABase(t *testing.T) {
 	t.Parallel()
 	m := newMarked(t, 1)
 	mark, _ := m.changed(nil)

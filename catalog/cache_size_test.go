@@ -91,7 +91,7 @@ func TestCacheAccountsForItsHeap(t *testing.T) {
 	for name, record := range recordMakers(t) {
 		c := store.NewCache(limit)
 		before := liveHeap()
-		for i := range 2 * limit / max(int(store.EntryBytes(record(0))), store.BytesPerEntry) { // twice as many as fit
+		for i := range 2 * limit / max(int(store.EntryBytes(record(0))), store.BytesPerEntry) { // twice as many records as fit in the cache
 			fillWith(c, record, i)
 		}
 		heap := liveHeap() - before

@@ -139,8 +139,8 @@ func TestConcurrentPlacement(t *testing.T) {
 	require.Equal(t, map[shards.ShardID]int{2: each, 3: each, 4: each}, placed)
 }
 
-// A refused creation creates nothing, not even the names that were good.
-func TestNamespacesAreCreatedAllOrNone(t *testing.T) {
+// A rejected request creates no namespaces, even those with valid names.
+func TestNamespacesAreCreatedAtomically(t *testing.T) {
 	t.Parallel()
 	c := startCatalogs(t, 1, 2)[0]
 	ctx := t.Context()
@@ -173,7 +173,7 @@ func TestNamespacesAreCreatedAllOrNone(t *testing.T) {
 	require.Equal(t, "b", list[0].Name)
 }
 
-// A tenant keeps its last key, and nobody revokes another tenant's.
+// A tenant cannot revoke its last API key, or another tenant's key.
 func TestAPIKeysOfATenant(t *testing.T) {
 	t.Parallel()
 	c := startCatalogs(t, 1, 2)[0]

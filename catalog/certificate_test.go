@@ -33,7 +33,7 @@ func useCertificate(t *testing.T, c *catalog.Catalog, user string, expire time.T
 	return c.UseEtcdCertificate(t.Context(), tenant, &x509.Certificate{RawTBSCertificate: fmt.Append(nil, expire.Unix()), NotAfter: expire})
 }
 
-func TestRevocationsRequireTheirLevel(t *testing.T) {
+func TestRevocationsRequireTheirFeatureLevel(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
 	require.NoError(t, c.UpgradeAlone(t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.LevelRevocations - 1}))

@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/shardstest"
 )
 
-// clock is a clock that a test moves.
+// clock is a fake clock that the test advances.
 type clock struct {
 	mu  sync.Mutex
 	now time.Time
@@ -32,7 +32,7 @@ func (c *clock) move(d time.Duration) {
 	c.now = c.now.Add(d)
 }
 
-// newTimed makes a catalog whose clock the test moves; each look-up reads.
+// newTimed returns a catalog with a fake clock and no caching.
 func newTimed(t *testing.T) (*catalog.Catalog, *clock) {
 	t.Helper()
 	c := &clock{now: time.UnixMilli(1_800_000_000_000)}

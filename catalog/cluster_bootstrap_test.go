@@ -21,7 +21,7 @@ import (
 
 var limits = tenancy.Limits{}.WithDefaults()
 
-// A new cluster is one node that votes alone; its data shards are to be started.
+// A new cluster has a single voter, and its data shards are marked as not yet started.
 func TestBootstrap(t *testing.T) {
 	t.Parallel()
 	c := catalogtest.New(t, catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2)), 2, 3)
@@ -41,8 +41,7 @@ func TestBootstrap(t *testing.T) {
 	require.Len(t, records.Directory.GetPlacements(), 3)
 }
 
-// A cluster from before nodes were recorded keeps its namespaces, and gets a node
-// that runs what is there.
+// A cluster that predates node records keeps its namespaces, and gets a node record for its existing shards.
 func TestBootstrapOfAnOlderCluster(t *testing.T) {
 	t.Parallel()
 	host := catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2))
@@ -70,7 +69,7 @@ func TestBootstrapOfAnOlderCluster(t *testing.T) {
 }
 
 // A node without a peer port must raise the feature level itself.
-func TestUpgradeAlone(t *testing.T) {
+func TestStandaloneNodeRaisesTheFeatureLevel(t *testing.T) {
 	t.Parallel()
 	c := catalogtest.New(t, catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2)), 2)
 	upgrade := func(level uint32) *internalv1.Directory {
@@ -94,8 +93,7 @@ func TestUpgradeAlone(t *testing.T) {
 	require.EqualValues(t, 4, upgrade(5).GetCluster().GetLevel(), "another node does not know it")
 }
 
-// Shards can be added: each begins on the node that has the fewest, among those that
-// live, and namespaces are placed on it.
+// Each added shard starts on the live node with the fewest shards, and then receives namespaces.
 func TestGrowShards(t *testing.T) {
 	t.Parallel()
 	c := catalogtest.New(t, catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2)))
@@ -121,7 +119,7 @@ func TestGrowShards(t *testing.T) {
 	require.NoError(t, c.ShowLive(ctx, "n2", "b", lease))
 	var nodes sync.WaitGroup
 	errs := make([]error, 3)
-	for i := range errs { // each asks for what its --data-shards says
+	for i := range errs { // each node requests the count from its --data-shards flag
 		nodes.Go(func() { errs[i] = c.GrowShards(ctx, 5) })
 	}
 	nodes.Wait()
@@ -157,7 +155,7 @@ func TestGrowShards(t *testing.T) {
 	require.ErrorIs(t, c.GrowShards(ctx, 6), catalog.ErrNoNode)
 }
 
-// A change of records that others changed meanwhile changes nothing.
+// A commit has no effect if its records were changed concurrently.
 func TestCommitConflicts(t *testing.T) {
 	t.Parallel()
 	c := catalogtest.New(t, catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry())))
@@ -185,7 +183,7 @@ func TestCommitConflicts(t *testing.T) {
 }
 
 // The liveness lease belongs to the process that joined last.
-func TestLive(t *testing.T) {
+func TestLivenessLeaseBelongsToTheLatestProcess(t *testing.T) {
 	t.Parallel()
 	c := catalogtest.New(t, catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry())))
 	ctx := t.Context()

@@ -12,8 +12,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/shardstest"
 )
 
-// TestHoldUpgradeAlone does what a node without peers does when it starts with --hold-upgrade.
-func TestHoldUpgradeAlone(t *testing.T) {
+// TestStandaloneNodeHoldsAnUpgrade simulates a standalone node that starts with --hold-upgrade.
+func TestStandaloneNodeHoldsAnUpgrade(t *testing.T) {
 	t.Parallel()
 	c := catalogtest.New(t, catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2)), 2)
 	start := func(level uint32) (placed bool, cluster *internalv1.ClusterRecord) {

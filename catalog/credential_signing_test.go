@@ -48,9 +48,9 @@ func TestSigningKeys(t *testing.T) {
 	require.Equal(t, first, signing(), "the next key is told for a day before it signs")
 	clock.move(time.Millisecond)
 	require.Equal(t, second, signing())
-	told(second, first) // tokens that the first has signed are still good
+	told(second, first) // tokens signed by the first key are still valid
 
-	clock.move(30 * day) // nobody has asked for a token
+	clock.move(30 * day) // no token is requested during this time
 	require.Equal(t, second, signing())
 	_, err = c.TokenKey(ctx, first)
 	require.ErrorIs(t, err, tenancy.ErrUnauthenticated)

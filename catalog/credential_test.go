@@ -67,7 +67,7 @@ func TestRotatedKeysKeepTheirLifetime(t *testing.T) {
 	day := 24 * time.Hour
 	for _, test := range []struct {
 		id, next     string
-		given, wants time.Duration // from the rotation on; 0 is none
+		given, wants time.Duration // lifetimes from the rotation; 0 means unset
 	}{
 		{"ending", "ending-2", 0, lifetime},
 		{"ending-2", "ending-3", 0, lifetime},
@@ -99,8 +99,8 @@ func TestRotatedKeysKeepTheirLifetime(t *testing.T) {
 	}
 }
 
-// TestLastAdministratorStays revokes keys concurrently through two gateways.
-func TestLastAdministratorStays(t *testing.T) {
+// TestLastAdminKeyCannotBeRevoked revokes keys concurrently through two gateways.
+func TestLastAdminKeyCannotBeRevoked(t *testing.T) {
 	t.Parallel()
 	catalogs := startCatalogs(t, 2, 2)
 	ctx := t.Context()
@@ -170,8 +170,8 @@ func TestOperators(t *testing.T) {
 	require.Equal(t, "ending", list[0].Name)
 }
 
-// TestLastOwnerStays deletes owners concurrently through two gateways.
-func TestLastOwnerStays(t *testing.T) {
+// TestLastOwnerCannotBeDeleted deletes owners concurrently through two gateways.
+func TestLastOwnerCannotBeDeleted(t *testing.T) {
 	t.Parallel()
 	catalogs := startCatalogs(t, 2, 2)
 	ctx := t.Context()

@@ -21,7 +21,7 @@ func usedKeys(t *testing.T, c *catalog.Catalog, tenant string, n int) (ids []str
 	return ids
 }
 
-func TestKeyUses(t *testing.T) {
+func TestAPIKeyUseIsRecorded(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
 	ctx := t.Context()
@@ -75,7 +75,7 @@ func TestUsesOfRevokedKeysAreForgotten(t *testing.T) {
 		require.False(t, more)
 	}
 	forget()
-	requireUses(t, c, ids, ids...) // a note may be under way
+	requireUses(t, c, ids, ids...) // a usage report may still be in flight
 	clock.move(time.Minute + time.Millisecond)
 	forget()
 	requireUses(t, c, ids, ids[0], ids[2])

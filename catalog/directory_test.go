@@ -26,8 +26,8 @@ const (
 	voter      = internalv1.ReplicaState_REPLICA_STATE_VOTER
 )
 
-// The own region decides between voters, but comes after the assigned leader and after liveness.
-func TestHostsPreferTheOwnRegion(t *testing.T) {
+// The local region breaks ties between voters, after the assigned leader and liveness.
+func TestHostsPreferTheLocalRegion(t *testing.T) {
 	t.Parallel()
 	records := &internalv1.Directory{
 		Revision: 1,
@@ -49,7 +49,7 @@ func TestHostsPreferTheOwnRegion(t *testing.T) {
 
 // Hosts are ordered: the assigned leader, voters, other replicas, then nodes that are unlikely to respond. A replica that is
 // still to be added is not running yet.
-func TestHosts(t *testing.T) {
+func TestHostsAreOrderedByPreference(t *testing.T) {
 	t.Parallel()
 	d := catalog.NewDirectory()
 	require.Empty(t, d.Hosts(7))
@@ -112,7 +112,7 @@ func TestDirectoryDiscardsADivergedHistory(t *testing.T) {
 }
 
 // A directory follows the records and signals changes. It ignores changes that affect only tenants.
-func TestDirectoryFollows(t *testing.T) {
+func TestDirectoryTracksRecordChanges(t *testing.T) {
 	t.Parallel()
 	host := catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2))
 	operator := catalogtest.New(t, host, 2)

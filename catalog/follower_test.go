@@ -26,8 +26,8 @@ func createKey(t *testing.T, c *catalog.Catalog, id string) {
 	require.NoError(t, err)
 }
 
-// followTwoKeys makes a tenant "t" with the keys key1 and key2, and a gateway over a host
-// of its own that has seen all of this, so that what it reads from now on is kept.
+// followTwoKeys creates the tenant "t" with the API keys key1 and key2. It also starts a gateway on a separate host that has
+// caught up, so that its later reads stay cached.
 func followTwoKeys(t *testing.T, cfg catalog.Config) (operator *catalog.Catalog, gateway follower, there *catalogtest.Host) {
 	t.Helper()
 	node := shardstest.Start(t, prometheus.NewRegistry(), 2)
@@ -107,7 +107,7 @@ func TestSettingsAreReadableWithoutAQuorum(t *testing.T) {
 }
 
 // A closed watch resumes, or starts over if its revisions were compacted. Either way the catalog catches up.
-func TestWatchesEnd(t *testing.T) {
+func TestCatalogCatchesUpAfterItsWatchCloses(t *testing.T) {
 	t.Parallel()
 	node := shardstest.Start(t, prometheus.NewRegistry(), 2)
 	here, there := catalogtest.NewHost(node), catalogtest.NewHost(node)
@@ -142,7 +142,7 @@ func TestWatchesEnd(t *testing.T) {
 }
 
 // The directory and the cache stay current while a watch hangs, and miss nothing once it recovers.
-func TestWatchHangs(t *testing.T) {
+func TestCatalogStaysCurrentWhileItsWatchHangs(t *testing.T) {
 	t.Parallel()
 	node := shardstest.Start(t, prometheus.NewRegistry(), 2)
 	here, there := catalogtest.NewHost(node), catalogtest.NewHost(node)
@@ -191,8 +191,8 @@ func compactSystem(t *testing.T, host catalog.Host) {
 	require.NoError(t, err)
 }
 
-// Run ends with its context, also while there is no system shard.
-func TestRunEnds(t *testing.T) {
+// Run returns when its context is cancelled, even if the system shard is unavailable.
+func TestRunStopsOnCancellation(t *testing.T) {
 	t.Parallel()
 	host := catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry()))
 	host.SetDown(errors.New("down"))

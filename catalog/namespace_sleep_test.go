@@ -18,9 +18,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestManyWakeAtOnce has a thousand namespaces get their first requests together, on two nodes: more than may wake at a time.
-// It runs on the fake clock, because a busy machine would make the calls time out.
-func TestManyWakeAtOnce(t *testing.T) { fakeclock.Test(t, wakeManyAtOnce) }
+// TestManyNamespacesWakeConcurrently sends the first requests for a thousand sleeping namespaces to two nodes, which exceeds the limit on
+// concurrent wake-ups. It uses the fake clock, because the calls would time out on a busy machine.
+func TestManyNamespacesWakeConcurrently(t *testing.T) { fakeclock.Test(t, wakeManyAtOnce) }
 
 func wakeManyAtOnce(t *testing.T) {
 	t.Helper()

@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// newExported makes a tenant with so many API keys, and exports it.
+// newExported creates a tenant with the given number of API keys, and exports it.
 func newExported(t *testing.T, c *catalog.Catalog, name string, keys int) *internalv1.TenantBackupState {
 	t.Helper()
 	ctx := t.Context()
@@ -32,7 +32,7 @@ func newExported(t *testing.T, c *catalog.Catalog, name string, keys int) *inter
 	return state
 }
 
-// erase removes a tenant for good.
+// erase removes a tenant permanently.
 func erase(t *testing.T, c *catalog.Catalog, id tenancy.TenantID) {
 	t.Helper()
 	_, err := c.DeleteTenant(t.Context(), id, 0)
@@ -48,7 +48,7 @@ func TestTenantRestoreStepsAreIdempotent(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	ctx := t.Context()
-	const keys = 500 // more than one transaction takes
+	const keys = 500 // more than fit in one transaction
 	backup := newExported(t, c, "acme", keys)
 	erase(t, c, "acme")
 	restore := catalog.TenantRestore{ID: "acme", Backup: backup, Digest: []byte("one"), Keys: backup.GetApiKeys()}
@@ -97,7 +97,7 @@ func TestTenantRestoreStepsAreIdempotent(t *testing.T) {
 }
 
 // A restore is rejected if another tenant has the keys, the backup is from a newer cluster, or the tenant is already enabled.
-func TestTenantsThatAreNotRestored(t *testing.T) {
+func TestInvalidTenantRestoresAreRejected(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	ctx := t.Context()

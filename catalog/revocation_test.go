@@ -22,22 +22,21 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// revocable is a system shard with one API key, "k", which can be revoked. All of it
-// happens in virtual time.
+// revocable is a fake system shard with one revocable API key, "k". It runs on the fake clock.
 type revocable struct {
 	mu       sync.Mutex
 	revision uint64
-	revoked  uint64 // the revision at which the key was; 0 while it is good
+	revoked  uint64 // the revision of the revocation, or 0 while the key is valid
 	delay    time.Duration
 	down     error
-	hang     bool          // of the watches that begin, and of the one that is
-	late     time.Duration // of what the watches show
-	reads    int           // of the key
-	watches  int           // that have begun
+	hang     bool          // makes current and new watches hang
+	late     time.Duration // the delay of watch events
+	reads    int           // the number of reads of the key
+	watches  int           // the number of watches started
 	changed  chan struct{}
 }
 
-// change changes how the shard is.
+// change calls f to modify the shard's state.
 func (r *revocable) change(f func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -141,7 +140,7 @@ func (r *revocable) Watch(ctx context.Context, _ shards.ShardID, _ watch.Owner, 
 	}
 }
 
-// followRevocable is a catalog that follows such a shard, and has the key in memory.
+// followRevocable returns a catalog that watches a revocable shard and has cached its key.
 func followRevocable(t *testing.T) (*catalog.Catalog, *revocable) {
 	t.Helper()
 	r := &revocable{revision: 5, changed: make(chan struct{})}
@@ -163,7 +162,7 @@ func keyHolds(t *testing.T, c *catalog.Catalog) error {
 // K3: even if every watch hangs, streams close within 2 s of a revocation and requests fail within 1 s, regardless of timing.
 func TestRevokedWhileTheWatchHangs(t *testing.T) {
 	t.Parallel()
-	const streamsAsk = time.Second // as gateway does
+	const streamsAsk = time.Second // how often the gateway rechecks a stream's key
 	for _, delay := range []time.Duration{0, time.Millisecond, 100 * time.Millisecond, 140 * time.Millisecond} {
 		for after := time.Duration(1); after < 500*time.Millisecond; after += 61 * time.Millisecond {
 			t.Run(fmt.Sprintf("%s after a look, which takes %s", after, delay), func(t *testing.T) {
@@ -178,9 +177,9 @@ func TestRevokedWhileTheWatchHangs(t *testing.T) {
 						<-time.After(time.Millisecond)
 					}
 					ended := time.Since(began)
-					// A stream may have asked just before, and then asks once more.
+					// A stream may have checked its key just before, so allow one more interval.
 					require.LessOrEqual(t, ended+streamsAsk, 2*time.Second)
-					for range 500 { // from then on, whatever the watches do
+					for range 500 { // the key stays rejected, whatever the watches do
 						require.ErrorIs(t, keyHolds(t, c), tenancy.ErrUnauthenticated)
 						<-time.After(10 * time.Millisecond)
 					}

@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-func TestOffboardFollowsKeysFromBeforeAndAfterItsLevel(t *testing.T) {
+func TestOffboardFindsKeysFromBeforeAndAfterTheUpgrade(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
 	ctx := t.Context()
@@ -37,7 +37,7 @@ func TestOffboardFollowsKeysFromBeforeAndAfterItsLevel(t *testing.T) {
 	session := &internalv1.SSOSessionRecord{Person: "ann", ExpireTimeMs: uint64(clock.Now().Add(time.Hour).UnixMilli())}
 	require.NoError(t, c.CreateSession(ctx, "acme", catalog.Session{ID: "s", SSOSessionRecord: session}, ""))
 
-	const chain = 140 // more than one transaction revokes
+	const chain = 140 // more keys than one transaction can revoke
 	ann := as(tenancy.Principal{Session: "s", Person: "ann"})
 	creator := ann
 	for i := range chain {

@@ -22,7 +22,7 @@ func setProvider(r *internalv1.SSORecord) error {
 	return nil
 }
 
-func TestSSONeedsItsLevelAndIsInTheOperatorsBackup(t *testing.T) {
+func TestSSORequiresItsFeatureLevelAndIsBackedUp(t *testing.T) {
 	t.Parallel()
 	from, _ := newTimed(t)
 	to, _ := newTimed(t)
@@ -42,7 +42,7 @@ func TestSSONeedsItsLevelAndIsInTheOperatorsBackup(t *testing.T) {
 	require.NotNil(t, restored.GetProvider())
 }
 
-func TestSSOCompatibilityNeedsItsLevel(t *testing.T) {
+func TestSSOCompatibilityRequiresItsFeatureLevel(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	for _, level := range []uint32{machine.LevelTenantSettings, machine.LevelSSOCompatibility} {
@@ -122,7 +122,7 @@ func TestSessionsAreLimitedAndPurged(t *testing.T) {
 	require.Zero(t, stored())
 }
 
-func TestListedSessionsOmitWhatTheProviderControls(t *testing.T) {
+func TestListedSessionsOmitProviderControlledFields(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
 	ctx := t.Context()

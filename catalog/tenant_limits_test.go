@@ -9,7 +9,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-func TestNamedLimitsLeaveOthersUnchanged(t *testing.T) {
+func TestSettingSomeLimitsLeavesOthersUnchanged(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	newTimedTenant(t, c, "acme")

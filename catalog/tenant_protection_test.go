@@ -63,7 +63,7 @@ func TestProtectionStopsEveryDeletion(t *testing.T) {
 		require.NoError(t, err)
 		require.Len(t, deleted, 2)
 	}))
-	requireReason(t, namespace(true), flotillav1.Reason_REASON_WRONG_STATE) // the deletion was first
+	requireReason(t, namespace(true), flotillav1.Reason_REASON_WRONG_STATE) // the deletion committed first
 	requireReason(t, tenant(true), flotillav1.Reason_REASON_WRONG_STATE)
 }
 

@@ -59,7 +59,7 @@ func TestTenantsAreCreatedIndependently(t *testing.T) {
 	require.Len(t, entries, 1+230-6, "refusals are no acts")
 }
 
-func TestStatesOfATenant(t *testing.T) {
+func TestTenantStateTransitions(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
 	ctx := t.Context()
@@ -174,9 +174,8 @@ func TestTenantsAreErasedTogether(t *testing.T) {
 	require.Equal(t, purges[:1], rest)
 }
 
-// TestEraseTenantBySlices removes a tenant with more than one slice holds, by two
-// catalogs at the same time, and makes another one of its name.
-func TestEraseTenantBySlices(t *testing.T) {
+// TestLargeTenantIsErasedInSlices has two catalogs concurrently erase a tenant that needs several slices, and then reuses its name.
+func TestLargeTenantIsErasedInSlices(t *testing.T) {
 	t.Parallel()
 	catalogs := startCatalogs(t, 2, 2)
 	c := catalogs[0]
@@ -206,7 +205,7 @@ func TestEraseTenantBySlices(t *testing.T) {
 			for done := false; !done; slices++ {
 				var err error
 				if done, err = c.EraseTenant(ctx, "acme"); err != nil {
-					break // the other one has
+					break // the other catalog has finished the erasure
 				}
 			}
 			finished <- slices
@@ -241,7 +240,7 @@ func TestEraseTenantBySlices(t *testing.T) {
 	require.Len(t, list, 1)
 }
 
-func TestDeleteNamespacesAllOrNone(t *testing.T) {
+func TestNamespacesAreDeletedAtomically(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	ctx := t.Context()

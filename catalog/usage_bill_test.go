@@ -26,12 +26,12 @@ func (m marked) prepareBills() {
 	m.index()
 }
 
-// store has a namespace hold so many bytes.
+// store writes the given number of bytes to a namespace.
 func (m marked) store(tenant tenancy.TenantID, namespace string, bytes int) {
 	m.t.Helper()
 	at, err := m.Route(m.t.Context(), tenant, namespace)
 	require.NoError(m.t, err)
-	require.Eventually(m.t, func() bool { // the shard accounts for it once all its nodes know how
+	require.Eventually(m.t, func() bool { // the shard meters storage only once all its nodes support that
 		_, err := m.host.Propose(m.t.Context(), at.Shard, tenant, &internalv1.Command{
 			NamespaceId: uint64(at.Namespace), Epoch: at.Epoch,
 			Operation: &internalv1.Command_Put{Put: &flotillav1.PutRequest{Key: []byte("k"), Value: make([]byte, bytes)}},
@@ -45,13 +45,13 @@ func (m marked) store(tenant tenancy.TenantID, namespace string, bytes int) {
 	}, waitMax, waitTick)
 }
 
-// TestBillIsTheSameInPagesOfAnySize has tenants without a namespace, with the default one, with one of another name, and with many.
+// TestBillIsTheSameInPagesOfAnySize covers tenants with no namespace, the default namespace, a named namespace, and many namespaces.
 func TestBillIsTheSameInPagesOfAnySize(t *testing.T) {
 	t.Parallel()
 	const tenants = 11
 	m, ctx := newMarked(t, tenants), t.Context()
 	m.prepareBills()
-	hour := uint64(time.Now().Unix())/3600 + 2 // a whole one, in which nothing changes
+	hour := uint64(time.Now().Unix())/3600 + 2 // a full hour without changes
 	want := make(map[tenancy.TenantID][2]uint64)
 	for i := range tenants {
 		id, names := tenancy.TenantID(fmt.Sprint("t-", i)), [][]string{{}, {"default"}, {"other"}, {"a", "b", "c", "d", "e", "f", "g", "h", "default"}}[i%4]
@@ -88,8 +88,8 @@ func TestBillIsTheSameInPagesOfAnySize(t *testing.T) {
 	}
 }
 
-// A deleted namespace is billed until its data is gone, also where many tenants before its own are gone.
-func TestBillHasDeletedNamespacesBehindAGap(t *testing.T) {
+// A deleted namespace is billed until its data is purged, even after a long gap in the tenant numbers.
+func TestBillIncludesDeletedNamespacesAfterATenantGap(t *testing.T) {
 	t.Parallel()
 	m, ctx := newMarked(t, 4), t.Context()
 	m.prepareBills()
@@ -115,7 +115,7 @@ func TestPagesOfBusyTenantsAreSmaller(t *testing.T) {
 	}
 }
 
-// hoursLater is the catalog of a node whose clock is so far ahead.
+// hoursLater returns a catalog whose clock is ahead by the given number of hours.
 func (m marked) hoursLater(hours int) *catalog.Catalog {
 	m.t.Helper()
 	now := func() time.Time { return time.Now().Add(time.Duration(hours) * time.Hour) }

@@ -66,7 +66,7 @@ type usageModel struct {
 
 	reader  *ledgerNode
 	packers [2]*ledgerNode
-	// packing says which packers are in the middle of a step, and reading says whether the reader is.
+	// packing says which packers are in the middle of a step, and reading reports whether the reader is.
 	packing [2]bool
 	reading bool
 	// delayed holds the packers' writes that timed out, and may still be applied.
@@ -268,7 +268,7 @@ func (m *usageModel) requireRestored() {
 	const taken = 2
 	to := newLedgerCluster(m.t, "new", packedLevel, taken)
 	write := beginRestore(m.t, m.Catalog, to.Catalog)
-	parts := slices.Concat(m.backup, m.backup[:1]) // older totals replace no newer ones
+	parts := slices.Concat(m.backup, m.backup[:1]) // older totals must not overwrite newer totals
 	for i, part := range parts {
 		write.Offset, write.End, write.Records, write.Last = uint64(i), uint64(i+1), part, i == len(parts)-1
 		require.NoError(m.t, to.WriteRecords(m.t.Context(), write))

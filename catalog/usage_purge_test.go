@@ -60,7 +60,7 @@ func testUsageOutlives(t *testing.T, level uint32, rest time.Duration, rowsMax u
 		}
 		return sum, nil
 	}
-	// The shard accounts for it once all its nodes know how.
+	// The shard meters storage only once all its nodes support that.
 	require.Eventually(t, func() bool {
 		_, err := host.Propose(t.Context(), route.Shard, "acme", &internalv1.Command{
 			NamespaceId: uint64(route.Namespace), Epoch: route.Epoch,
@@ -76,7 +76,7 @@ func testUsageOutlives(t *testing.T, level uint32, rest time.Duration, rowsMax u
 	now = now.Add(rest)
 	tenant, err := c.Tenant(t.Context(), "acme")
 	require.NoError(t, err)
-	// All of it, some hours in the middle, and some before it was made.
+	// Query the whole period, some hours in the middle, and some hours before the namespace existed.
 	last := uint64(now.Unix()) / 3600
 	spans := [][2]uint64{{last - 9000, last}, {last - 40, last - 31}, {last - 9100, last - 9001}}
 	billed := func() (sums []uint64) {
@@ -113,7 +113,7 @@ func testUsageOutlives(t *testing.T, level uint32, rest time.Duration, rowsMax u
 		more, err = c.DropSlice(t.Context(), purges[0], 1)
 		require.NoError(t, err)
 	}
-	_, err = c.DropSlice(t.Context(), purges[0], 1) // a reaper that did not learn that it is done
+	_, err = c.DropSlice(t.Context(), purges[0], 1) // simulates a reaper that missed the completion
 	require.NoError(t, err)
 	require.Equal(t, want, billed(), "once the data is gone")
 	require.NoError(t, c.Purged(t.Context(), purges[0]))

@@ -37,7 +37,7 @@ func newStore(t *testing.T) *store {
 	return s
 }
 
-// restart forgets what the catalog has in memory.
+// restart discards the catalog's in-memory state.
 func (s *store) restart() {
 	s.t.Helper()
 	var err error
@@ -53,7 +53,7 @@ func (s *store) upgrade() {
 	require.NoError(s.t, s.UpgradeAlone(s.t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.Level, Version: "new"}))
 }
 
-// tenantOfBefore writes a tenant as the version before numbers did.
+// tenantOfBefore writes a tenant in the format that predates tenant numbers.
 func (s *store) tenantOfBefore(name string) {
 	s.t.Helper()
 	value, err := proto.Marshal(&internalv1.TenantRecord{CreateTimeMs: uint64(s.clock.Now().UnixMilli()), Plan: "free"})
@@ -65,7 +65,7 @@ func (s *store) tenantOfBefore(name string) {
 	require.NoError(s.t, err)
 }
 
-// use writes requests of a tenant in the present hour.
+// use records a tenant's requests in the current hour.
 func (s *store) use(of tenancy.TenantRef, requests uint64) {
 	s.t.Helper()
 	require.NoError(s.t, s.WriteUsage(s.t.Context(), []catalog.UsageRow{
@@ -73,7 +73,7 @@ func (s *store) use(of tenancy.TenantRef, requests uint64) {
 	}))
 }
 
-// requests are all that a tenant has made.
+// requests returns a tenant's total request count.
 func (s *store) requests(of catalog.UsageSource) (sum uint64) {
 	s.t.Helper()
 	usage, err := s.Usage(s.t.Context(), of, 0, 1<<31)
@@ -101,7 +101,7 @@ func (s *store) remove(name tenancy.TenantID) {
 	require.True(s.t, done)
 }
 
-// number numbers all tenants, from the beginning, as after a change of leaders.
+// number assigns numbers to all tenants, starting over as a new leader would.
 func (s *store) number() {
 	s.t.Helper()
 	s.restart()
@@ -136,7 +136,7 @@ func TestUsageIsKeyedByTenantNumber(t *testing.T) {
 		require.EqualValues(t, i+1, s.requests(made.Usage))
 		numbers = append(numbers, made.Number)
 		s.remove("acme")
-		s.use(made.Usage.Tenant, 10*uint64(i+1)) // a gateway that had not written it yet
+		s.use(made.Usage.Tenant, 10*uint64(i+1)) // a late flush from a gateway
 	}
 	list := s.removed()
 	require.Len(t, list, 3)
@@ -179,8 +179,8 @@ func TestLegacyTenantsGetNumbers(t *testing.T) {
 	s := newStore(t)
 	ctx := t.Context()
 	named := func(name tenancy.TenantID) tenancy.TenantRef { return tenancy.TenantRef{ID: name} }
-	s.use(named("gone"), 1) // and its name is free
-	s.use(named("acme"), 2) // and its name has another one since
+	s.use(named("gone"), 1) // a removed tenant whose name is unused
+	s.use(named("acme"), 2) // a removed tenant whose name was reused
 	s.clock.move(time.Hour)
 	s.use(named("acme"), 4)
 	s.clock.move(time.Hour)
@@ -203,7 +203,7 @@ func TestLegacyTenantsGetNumbers(t *testing.T) {
 
 	s.upgrade()
 	s.number()
-	s.number() // by the next leader, which finds nothing more
+	s.number() // a new leader repeats it, and finds nothing to do
 	acme := s.tenant("acme")
 	require.NotZero(t, acme.Number)
 	s.use(acme.Usage.Tenant, 128)

@@ -30,9 +30,9 @@ func (s *served) begin(client *http.Client, method, path, body string) (status i
 // Unread responses of all calls share one limit per tenant. Further calls are rejected until some are read.
 func TestUnreadResponsesShareATenantLimit(t *testing.T) {
 	t.Parallel()
-	answers := unread.New(256 << 20) // a tenant has a quarter
+	answers := unread.New(256 << 20) // each tenant may use a quarter
 	s := serve(t, gateway.Config{Unread: answers})
-	value := strings.Repeat("\xff", 1_000_000) // which JSON has in base64
+	value := strings.Repeat("\xff", 1_000_000) // base64-encoded in JSON
 	for i := range 8 {
 		status, _ := s.send(http.MethodPut, fmt.Sprintf("/v1/kv/large/%d", i), value)
 		require.Equal(t, http.StatusOK, status)
@@ -49,9 +49,9 @@ func TestUnreadResponsesShareATenantLimit(t *testing.T) {
 		protocols.SetUnencryptedHTTP2(true)
 		client := &http.Client{Transport: &http.Transport{Protocols: protocols, DisableCompression: true}}
 		var leave []func()
-		for range 10 { // the answers of all would have 300 MB and more
+		for range 10 { // all responses together would exceed 300 MB
 			status, close := s.begin(client, call[0], call[1], call[2])
-			if name != "batch" && len(leave) > 5 { // in a batch each read is refused by itself
+			if name != "batch" && len(leave) > 5 { // a batch rejects each read individually
 				require.Equal(t, http.StatusTooManyRequests, status, name)
 			}
 			leave = append(leave, close)
@@ -82,7 +82,7 @@ func TestWaitsAreLimitedBySize(t *testing.T) {
 	stream := s.await()
 	request, err := anypb.New(&flotillav1.AwaitLockRequest{Name: "a", Token: s.join("a")})
 	require.NoError(t, err)
-	const waits = 1000 // which take 2 MB
+	const waits = 1000 // 2 MB in total
 	message := &flotillav1.AwaitRequest{}
 	for i := range waits {
 		message.Waits = append(message.Waits, &flotillav1.Wait{Id: uint64(i + 1), Request: request})

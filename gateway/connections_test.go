@@ -20,7 +20,7 @@ func (s *served) get(kv flotillav1connect.KVServiceClient) error {
 	return err
 }
 
-// busy opens a watch on a connection of its own.
+// busy opens a watch on a dedicated connection.
 func (s *served) busy() *watching {
 	s.t.Helper()
 	w := s.watch(s.key)

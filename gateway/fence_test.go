@@ -14,8 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway"
 )
 
-// fencedCalls are the mutations of a namespace, which all take a fence. The %s is where it
-// stands.
+// fencedCalls lists the mutations of a namespace, all of which accept a fence. %s is the placeholder for the fence.
 func fencedCalls() map[string]string {
 	return map[string]string{
 		"KVService/Put":                  `{"key": "aw==", "fence": %s}`,
@@ -81,7 +80,7 @@ func fencedCalls() map[string]string {
 	}
 }
 
-// send answers a request of the tenant with its status and body.
+// send makes a request as the tenant, and returns the response's status and body.
 func (s *served) send(method, path, body string) (status int, answer string) {
 	s.t.Helper()
 	request, err := http.NewRequestWithContext(s.t.Context(), method, s.url+path, strings.NewReader(body))
@@ -96,7 +95,7 @@ func (s *served) send(method, path, body string) (status int, answer string) {
 	return response.StatusCode, string(text)
 }
 
-func TestEveryMutationTakesAFence(t *testing.T) {
+func TestEveryMutationAcceptsAFence(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{}).holders()
 	held := s.join("reports")

@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/shardstest"
 )
 
-// ask is send with a header, and returns the response's too.
+// ask is like send, but sets a request header and also returns the response headers.
 func (s *served) ask(method, path, body, name, value string) (status int, header http.Header) {
 	s.t.Helper()
 	request, err := http.NewRequestWithContext(s.t.Context(), method, s.url+path, strings.NewReader(body))

@@ -94,7 +94,7 @@ func TestUnaryCallsReportTheirCost(t *testing.T) {
 	require.Equal(t, "0", response.Header.Get("Flotilla-Write-Units"))
 }
 
-// costs requires that answers tell a cost.
+// costs returns an interceptor that requires responses to report the given cost.
 func costs(t *testing.T, read, write string) connect.Interceptor {
 	t.Helper()
 	return connect.UnaryInterceptorFunc(func(next connect.UnaryFunc) connect.UnaryFunc {
@@ -109,7 +109,7 @@ func costs(t *testing.T, read, write string) connect.Interceptor {
 	})
 }
 
-// TestErrorsNameTheCallAndItsCost has a call refused, which costs a unit.
+// TestErrorsNameTheCallAndItsCost uses a rejected call, which costs one unit.
 func TestErrorsNameTheCallAndItsCost(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
@@ -132,8 +132,8 @@ func TestErrorsNameTheCallAndItsCost(t *testing.T) {
 	}
 }
 
-// TestStreamsThatWait checks that lock waiters and election observers count toward the same limit.
-func TestStreamsThatWait(t *testing.T) {
+// TestWaitingStreamsShareALimit checks that lock waiters and election observers count toward the same limit.
+func TestWaitingStreamsShareALimit(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	s.limit(&flotillav1.Limits{WatchStreamsMax: 2})

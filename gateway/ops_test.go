@@ -17,17 +17,17 @@ import (
 	"github.com/flotillakv/flotilla/gateway/intercept"
 )
 
-// wellNode is a node that serves.
+// wellNode is a healthy fake node.
 type wellNode struct{}
 
 func (wellNode) Ready() error { return nil }
 func (wellNode) Status() any  { return nil }
 
-func TestQueriesOfOperatorsAreRead(t *testing.T) {
+func TestOperatorPortValidatesQueryParameters(t *testing.T) {
 	t.Parallel()
 	ops := gateway.OpsHandler(wellNode{}, prometheus.NewRegistry(), http.NotFoundHandler(), intercept.Proxies{})
 	for path, want := range map[string]int{
-		"/healthz?anything":                           http.StatusOK, // it means nothing there
+		"/healthz?anything":                           http.StatusOK, // this endpoint ignores its query
 		"/metrics":                                    http.StatusOK,
 		"/metrics?name[]=a&name[]=b":                  http.StatusOK,
 		"/metrics?name[]=a;b":                         http.StatusBadRequest,
@@ -118,7 +118,7 @@ func TestGRPCHealthMatchesNodeHealth(t *testing.T) {
 	}
 }
 
-// node is one that says itself whether it serves.
+// node is a fake node with configurable readiness.
 type node struct {
 	wellNode
 	ready func() error

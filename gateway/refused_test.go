@@ -14,9 +14,9 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// TestRequestsThatAreTooLarge checks that every protocol rejects oversized requests as non-retryable, and accepts requests within
+// TestOversizedRequestsAreRejected checks that every protocol rejects oversized requests as non-retryable, and accepts requests within
 // the limits.
-func TestRequestsThatAreTooLarge(t *testing.T) {
+func TestOversizedRequestsAreRejected(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	s.limit(&flotillav1.Limits{ValueBytesMax: 4 << 20, RequestBytesMax: 4 << 20})
@@ -63,7 +63,7 @@ func infoIn(t *testing.T, err error) *flotillav1.ErrorInfo {
 }
 
 // An undecodable request gets an error in the usual format.
-func TestRequestsThatCannotBeRead(t *testing.T) {
+func TestUndecodableRequestsAreRejected(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, s.url+flotillav1connect.KVServicePutProcedure, bytes.NewBufferString(`{"kye": "aw=="}`))

@@ -24,7 +24,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// scraped is an answer of /v1/metrics.
+// scraped is a response from /v1/metrics.
 type scraped struct {
 	status int
 	header http.Header
@@ -46,7 +46,7 @@ func (s *served) scrape(query string) scraped {
 	return scraped{response.StatusCode, response.Header, string(text)}
 }
 
-// value is that of a series, whose labels are given without the tenant.
+// value returns the value of a series. labels omits the tenant label.
 func (a scraped) value(t *testing.T, name, labels string) float64 {
 	t.Helper()
 	series := "\nflotilla_" + name + "{" + strings.TrimSuffix(`tenant="tenant",`+labels, ",") + "} "
@@ -60,7 +60,7 @@ func (a scraped) value(t *testing.T, name, labels string) float64 {
 
 func (a scraped) count(name string) int { return strings.Count(a.text, "\nflotilla_"+name+"{") }
 
-// incomplete lists the reasons for which the answer says that it lacks something.
+// incomplete returns the reasons that the response gives for being incomplete.
 func (a scraped) incomplete(t *testing.T) (reasons []string) {
 	t.Helper()
 	for _, reason := range []string{"namespaces", "queues", "unanswered"} {
@@ -179,7 +179,7 @@ func TestMetricsOfANamespace(t *testing.T) {
 	require.Zero(t, got.count("tenant_requests_per_second_max"), "there is no such limit")
 }
 
-func TestMetricsRefuseBadSelections(t *testing.T) {
+func TestMetricsRejectBadSelections(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	for query, status := range map[string]int{

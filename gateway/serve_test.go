@@ -31,8 +31,7 @@ import (
 
 const waitMax = 20 * time.Second
 
-// served is the API over shards of its own, with one tenant and its namespace
-// "default".
+// served is a test API server with its own shards, one tenant and the namespace "default".
 type served struct {
 	t       *testing.T
 	url     string
@@ -41,7 +40,7 @@ type served struct {
 	metrics *prometheus.Registry
 	meter   *meter.Meter
 	host    *host.Host
-	key     string // of the tenant
+	key     string // the tenant's API key
 	// slow logs requests that take at least slowFrom.
 	slow shardstest.Log
 }
@@ -99,7 +98,7 @@ func (s *served) newKey(allows ...*flotillav1.Permission) string {
 	return text
 }
 
-// limit gives the tenant limits of its own.
+// limit overrides the tenant's limits.
 func (s *served) limit(own *flotillav1.Limits) {
 	s.t.Helper()
 	_, err := s.catalog.SetTenantLimits(s.t.Context(), "tenant", catalog.TenantLimits{Own: own})
@@ -142,7 +141,7 @@ func (bearer) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.St
 	return next
 }
 
-// http2 is a client with a connection of its own.
+// http2 returns a client with a dedicated connection.
 func http2() *http.Client {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)

@@ -19,8 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-// series finds a metric by the values of its labels, in the order of their names; nil if there
-// is none.
+// series returns the metric with the given label values, ordered by label name, or nil.
 func (s *served) series(name string, labels ...string) *dto.Metric {
 	s.t.Helper()
 	families, err := s.metrics.Gather()
@@ -67,7 +66,7 @@ func (s *served) awaitSlow(more int, begin func()) {
 }
 
 // A slow request is logged once for any protocol, with its time attributed to the right phase.
-func TestSlowRequestsSayWhereTheirTimeWent(t *testing.T) {
+func TestSlowRequestsLogTheirPhases(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	put := func(key string) *flotillav1.PutRequest {

@@ -57,7 +57,7 @@ func (s *served) connectUngrateful() *ungrateful {
 	return &ungrateful{t: s.t, conn: conn, from: bufio.NewReader(conn), next: 1}
 }
 
-// ask reads a key so many times.
+// ask sends the given number of read requests.
 func (u *ungrateful) ask(key, path string, times int) {
 	u.t.Helper()
 	var frames []byte

@@ -17,8 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// kvClient is a client on a connection of its own, so that its flow control is
-// its own too.
+// kvClient returns a client with a dedicated connection, so that it does not share flow control.
 func (s *served) kvClient() flotillav1connect.KVServiceClient {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)

@@ -26,7 +26,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// caller is a tenant of its own.
+// caller is a client with a dedicated tenant.
 type caller struct {
 	t   *testing.T
 	ctx context.Context //nolint:containedctx // of the test
@@ -72,7 +72,7 @@ func (c *caller) grant() int64 {
 	return granted.GetId()
 }
 
-// plain makes a request of plain HTTP, and returns the body of its answer.
+// plain sends a plain HTTP request and returns the response body.
 func (c *caller) plain(method, path, body string) io.Reader {
 	c.t.Helper()
 	request, err := http.NewRequestWithContext(c.ctx, method, c.url+path, strings.NewReader(body))
@@ -291,8 +291,7 @@ func procedures() map[string]struct {
 	}
 }
 
-// TestEveryProcedureIsCounted calls each procedure of the key space for a tenant of
-// its own, and asks what the tenant has used.
+// TestEveryProcedureIsCounted calls each key space procedure as a separate tenant, and checks that tenant's usage.
 func TestEveryProcedureIsCounted(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})

@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// lockHolders is a tenant's locks, and leases to take them with.
+// lockHolders holds a tenant's lock and lease clients.
 type lockHolders struct {
 	*served
 	locks  flotillav1connect.LockServiceClient
@@ -73,7 +73,7 @@ func (w *waiting) ask(id uint64, request proto.Message) {
 	require.NoError(w.t, w.Send(&flotillav1.AwaitRequest{Waits: []*flotillav1.Wait{waitOf(w.t, id, request)}}))
 }
 
-// next is the next answers, as text.
+// next receives the next responses and formats them as text.
 func (w *waiting) next() string {
 	w.t.Helper()
 	message, err := w.Receive()
@@ -112,9 +112,9 @@ func TestWaits(t *testing.T) {
 	require.Equal(t, "1: AcquireLockResponse", w.next())
 
 	require.NoError(t, w.Send(&flotillav1.AwaitRequest{CancelIds: []uint64{2, 2, 99}}))
-	w.sign() // the cancellation was read before the lock comes free
+	w.sign() // ensures that the cancellation is processed before the lock is released
 	s.release("a", second)
-	w.sign() // and no answer to what is waited for no longer
+	w.sign() // the cancelled wait gets no response
 	w.ask(2, &flotillav1.AwaitLockRequest{Name: "a", Token: third})
 	require.Equal(t, "2: AcquireLockResponse", w.next(), "the id is free again, and the lock held")
 

@@ -30,7 +30,7 @@ func (s *served) watch(key string) *watching {
 	ctx, cancel := context.WithTimeout(s.t.Context(), waitMax)
 	s.t.Cleanup(cancel)
 	client := flotillav1connect.NewWatchServiceClient(http2(), s.url, connect.WithInterceptors(bearer(key)),
-		connect.WithAcceptCompression("gzip", nil, nil)) // what is repeated would take no room
+		connect.WithAcceptCompression("gzip", nil, nil)) // repetitive values would compress to almost nothing
 	stream, err := client.Watch(ctx)
 	require.NoError(s.t, err)
 	return &watching{stream, s.t}
@@ -55,7 +55,7 @@ func (w *watching) progress(id int64) {
 	}}))
 }
 
-// next is the next answer, as text.
+// next receives the next response and formats it as text.
 func (w *watching) next() string {
 	w.t.Helper()
 	a, err := w.Receive()
@@ -128,7 +128,7 @@ func TestWatchStream(t *testing.T) {
 	require.NoError(t, w.CloseResponse())
 }
 
-func TestAStreamWithoutWatchesEndsWithItsRequests(t *testing.T) {
+func TestStreamWithoutWatchesEndsOnHalfClose(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	w := s.watch(s.key)
@@ -194,7 +194,7 @@ func TestBadWatchRequests(t *testing.T) {
 	s.put("a", "still here")
 	require.Equal(t, "5: a=still here @2", w.next())
 
-	// The same refusals end a stream of one watch at once.
+	// The same errors immediately close a single-watch stream.
 	client := flotillav1connect.NewWatchServiceClient(http2(), s.url, connect.WithInterceptors(bearer(s.key)))
 	one, err := client.WatchOne(t.Context(), &flotillav1.WatchOneRequest{})
 	require.NoError(t, err)
@@ -202,7 +202,7 @@ func TestBadWatchRequests(t *testing.T) {
 	require.Equal(t, connect.CodeInvalidArgument, connect.CodeOf(one.Err()))
 }
 
-func TestManyWatchesOnAnAnsweringStream(t *testing.T) {
+func TestManyWatchesOnAServerStream(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	client := flotillav1connect.NewWatchServiceClient(http2(), s.url, connect.WithInterceptors(bearer(s.key)))
@@ -215,13 +215,13 @@ func TestManyWatchesOnAnAnsweringStream(t *testing.T) {
 		require.True(t, stream.Receive(), "%v", stream.Err())
 		return describe(stream.Msg().GetWatch())
 	}
-	var watches []*flotillav1.WatchCreate // more than answers that may wait
+	var watches []*flotillav1.WatchCreate // more than the limit on pending responses
 	for i := range 100 {
 		w := onKey(fmt.Sprint(i))
 		w.WatchId = int64(i + 1)
 		watches = append(watches, w)
 	}
-	watches[40] = &flotillav1.WatchCreate{WatchId: 41} // without keys
+	watches[40] = &flotillav1.WatchCreate{WatchId: 41} // invalid, because it has no key range
 	stream := begin(watches...)
 	var got, want []string
 	for i := range watches {
@@ -351,7 +351,7 @@ func TestUnreadWatchIsClosed(t *testing.T) {
 }
 
 // Proxies close idle streams, so every watch stream gets periodic messages.
-func TestAStreamIsNotSilentForLong(t *testing.T) {
+func TestIdleStreamGetsHeartbeats(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{WatchSilenceMax: time.Millisecond})
 	w := s.watch(s.key)
@@ -384,8 +384,8 @@ func TestAStreamIsNotSilentForLong(t *testing.T) {
 	}
 }
 
-// Streams that are silent are not taken for stalled.
-func TestASilentStreamIsNotCutOff(t *testing.T) {
+// An idle stream is not mistaken for a stalled stream.
+func TestIdleStreamStaysOpen(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		s := serve(t, gateway.Config{StallMax: time.Second, WatchProgressInterval: 1300 * time.Millisecond})
 		w := s.watch(s.key)

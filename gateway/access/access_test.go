@@ -64,7 +64,7 @@ func TestLongStreamsAreLoggedWhileActive(t *testing.T) {
 	})
 }
 
-func TestNamespacesOfALineAreBounded(t *testing.T) {
+func TestNamespacesPerLogLineAreBounded(t *testing.T) {
 	t.Parallel()
 	var log strings.Builder
 	access.New(&log).Handler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
@@ -76,7 +76,7 @@ func TestNamespacesOfALineAreBounded(t *testing.T) {
 }
 
 // Without a log, requests pass through, and the recording functions are still safe to call.
-func TestNoLog(t *testing.T) {
+func TestRequestsWorkWithoutAnAccessLog(t *testing.T) {
 	t.Parallel()
 	require.Nil(t, access.New(nil))
 	recorder := httptest.NewRecorder()

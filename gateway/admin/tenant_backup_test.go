@@ -11,8 +11,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// TestRestoredTenantsHaveIssuersOfTheirOwn: their tokens name the tenant, which may have another name now.
-func TestRestoredTenantsHaveIssuersOfTheirOwn(t *testing.T) {
+// Issuer tokens name the tenant, which may be restored under a different name.
+func TestRestoredIssuersUseTheNewTenantName(t *testing.T) {
 	t.Parallel()
 	backup := &internalv1.TenantBackupState{
 		Tenant: "acme", Record: &internalv1.TenantRecord{Plan: "free"}, ApiKeys: []*internalv1.APIKeyBackup{{Id: "one"}},

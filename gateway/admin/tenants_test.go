@@ -29,8 +29,8 @@ func TestLimitsAboveThePlatformMaximum(t *testing.T) {
 	}
 }
 
-// TestActorsOfTheAuditLog checks that an invalid actor is rejected with a list of the valid choices.
-func TestActorsOfTheAuditLog(t *testing.T) {
+// TestInvalidAuditActorIsRejected checks that an invalid actor is rejected with a list of the valid choices.
+func TestInvalidAuditActorIsRejected(t *testing.T) {
 	t.Parallel()
 	for _, actor := range []string{"", "operator:eve", "key:acme/kvu2hbl4ykk5xtsq", "issuer:acme/ci", "node:n1", "flotilla"} {
 		require.NoError(t, checkActor(actor), actor)

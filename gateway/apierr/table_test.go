@@ -23,7 +23,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// sample is an error and what the API says about it.
+// sample is an error and its expected API representation.
 type sample struct {
 	name       string
 	err        error
@@ -408,7 +408,7 @@ func samples() []sample {
 	}
 }
 
-func TestSamples(t *testing.T) {
+func TestErrorsMapToAPIErrors(t *testing.T) {
 	t.Parallel()
 	for _, s := range samples() {
 		t.Run(s.name, func(t *testing.T) {
@@ -433,8 +433,7 @@ func TestSamples(t *testing.T) {
 	}
 }
 
-// TestEveryRowHasASample walks the table: a row that no sample reaches is dead,
-// or shadowed by one before it.
+// A row that no sample matches is either unused or shadowed by an earlier row.
 func TestEveryRowHasASample(t *testing.T) {
 	t.Parallel()
 	reached := make([]bool, len(table))

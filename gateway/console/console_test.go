@@ -25,7 +25,7 @@ func get(t *testing.T, audience console.Audience, path string, header ...string)
 	return answer
 }
 
-func TestThePageKnowsItsPort(t *testing.T) {
+func TestPageIsConfiguredForItsPort(t *testing.T) {
 	t.Parallel()
 	for _, audience := range []console.Audience{console.Tenants, console.Operators} {
 		answer := get(t, audience, console.Path)

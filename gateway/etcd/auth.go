@@ -59,7 +59,7 @@ func (s *authServer) login(ctx context.Context, req *pb.AuthenticateRequest) (*p
 			return nil, authFailed(err)
 		}
 	}
-	// It may be the secret alone, of which some begin as tokens do.
+	// The password may be only the key's secret, which can happen to start like a token.
 	if key := "flk_" + u.KeyID + "_" + text; u.KeyID != "" && isAPIKey(key) {
 		text = key
 	}

@@ -29,7 +29,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// stubEngine answers puts at once, and nothing else.
+// stubEngine completes puts immediately, and supports nothing else.
 type stubEngine struct{ key catalog.APIKey }
 
 var errStub = errors.New("not in the stub")
@@ -84,17 +84,15 @@ func (*stubEngine) ShardStatus(shards.ShardID) (shards.ReplicaStatus, bool) {
 }
 func (*stubEngine) ReadOnly() bool { return false }
 
-// echo answers puts with nothing around it.
+// echo is a bare gRPC service that responds to puts.
 type echo struct{ pb.UnimplementedKVServer }
 
 func (echo) Put(context.Context, *pb.PutRequest) (*pb.PutResponse, error) {
 	return &pb.PutResponse{Header: &pb.ResponseHeader{ClusterId: 1 << 60, MemberId: 1 << 60, Revision: 9, RaftTerm: 1}}, nil
 }
 
-// BenchmarkPut puts over loopback, by a caller with a token: through the port
-// with an engine that takes no time, through one that traces a call in a hundred, and
-// through a server of grpc-go that has nothing but the procedure. What lies between is what the port costs. Times and
-// allocations are the client's too, which both have alike.
+// BenchmarkPut measures authenticated puts over loopback in three setups: the etcd port with a no-op engine, the same with 1%
+// tracing, and a bare grpc-go server. The difference is the port's overhead. All figures include the same client cost.
 //
 // On two cores of a Xeon that also did other work, three runs each of 20,000
 // puts:

@@ -49,7 +49,7 @@ func (h *hold) resize(bytes int) error {
 	return nil
 }
 
-// reserve counts a complete response. If it does not fit, the error says whether the request may have been applied.
+// reserve counts a complete response. If it does not fit, the error reports whether the request may have been applied.
 func (h *hold) reserve(request, response any) error {
 	err := h.resize(responseBytes(response))
 	if err == nil {

@@ -28,7 +28,7 @@ type calls struct {
 	server  *Server
 	unary   map[string]servedMethod[grpc.MethodDesc]
 	streams map[string]servedMethod[grpc.StreamDesc]
-	// open are the streams whose handlers run.
+	// open tracks the running stream handlers.
 	open sync.WaitGroup
 }
 
@@ -56,10 +56,10 @@ func (c *calls) RegisterService(service *grpc.ServiceDesc, server any) {
 // requireLeaderHeader is how JSON clients require a leader. The JSON gateway does not forward metadata headers by itself.
 const requireLeaderHeader = "Grpc-Metadata-Hasleader"
 
-// incoming is the context of a call as its handler sees it.
+// incoming returns the server-side context of a call.
 func incoming(ctx context.Context, method string) (context.Context, *responseMetadata) {
 	sent, _ := metadata.FromOutgoingContext(ctx)
-	if r, ok := ctx.Value(requestKey{}).(*http.Request); ok { // the JSON gateway adds itself to them
+	if r, ok := ctx.Value(requestKey{}).(*http.Request); ok { // use the original headers, because the JSON gateway appends to the forwarded addresses
 		sent.Set(intercept.ForwardedFor, r.Header.Values(intercept.ForwardedFor)...)
 		sent.Set(traces.ParentKey, r.Header.Values(traces.ParentKey)...)
 		sent.Set(rpctypes.MetadataRequireLeaderKey, r.Header.Values(requireLeaderHeader)...)
@@ -79,7 +79,7 @@ func (c *calls) Invoke(ctx context.Context, method string, request, response any
 	decode := func(into any) error { return assign(into, request) }
 	answer, err := m.desc.Handler(m.server, ctx, decode, c.server.unary)
 	for _, o := range opts {
-		if o, ok := o.(grpc.HeaderCallOption); ok { // callers of HTTP see no others
+		if o, ok := o.(grpc.HeaderCallOption); ok { // HTTP clients see only headers
 			*o.HeaderAddr = headers.all()
 		}
 	}
@@ -126,17 +126,17 @@ func (c *calls) NewStream(ctx context.Context, _ *grpc.StreamDesc, method string
 	return clientSide{s}, nil
 }
 
-// localStream is a stream between two goroutines, none of which runs ahead of the other.
+// localStream is an unbuffered stream between two goroutines.
 type localStream struct {
 	*responseMetadata
 	caller   context.Context //nolint:containedctx // what a stream is for
 	ctx      context.Context //nolint:containedctx // ends with the handler too
 	cancel   context.CancelFunc
 	requests chan any
-	closed   chan struct{} // there are no more requests
+	closed   chan struct{} // closed after the last request
 	close    sync.Once
 	answers  chan any
-	done     chan struct{} // the handler has returned err
+	done     chan struct{} // closed when the handler has returned err
 	err      error
 	// taken releases the last received response.
 	taken func()
@@ -273,7 +273,7 @@ func (t *responseMetadata) all() metadata.MD {
 	return t.md
 }
 
-// retryAfterKey is in lower case, as metadata has it.
+// retryAfterKey is lowercase, like all gRPC metadata keys.
 const retryAfterKey = "retry-after"
 
 // setRetryAfter gives HTTP clients the retry delay, as the other protocols do.

@@ -8,8 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// The checks of etcd, in its order: of several things that are wrong with a
-// request its clients expect to be told the same one.
+// These checks run in the same order as in etcd, so that a request with several problems gets the same error.
 
 func checkRange(r *pb.RangeRequest) error {
 	if len(r.GetKey()) == 0 {
@@ -36,8 +35,7 @@ func checkRangeStream(r *pb.RangeRequest) error {
 	return nil
 }
 
-// inDefaultOrder says whether etcd answers in key order without sorting. An
-// order of NONE counts as such whatever the target is.
+// inDefaultOrder reports whether etcd returns keys in key order without sorting. That includes the order NONE with any target.
 func inDefaultOrder(r *pb.RangeRequest) bool {
 	return r.GetSortOrder() == pb.RangeRequest_NONE ||
 		r.GetSortTarget() == pb.RangeRequest_KEY && r.GetSortOrder() == pb.RangeRequest_ASCEND
@@ -67,8 +65,7 @@ func checkDelete(r *pb.DeleteRangeRequest) error {
 	return nil
 }
 
-// checkTxn checks a transaction none of whose lists may be longer than left.
-// That no key is written twice is checked where the transaction is admitted.
+// checkTxn validates a transaction whose lists may each have at most left entries. Duplicate writes are checked later, during admission.
 func checkTxn(r *pb.TxnRequest, left int) error {
 	longest := max(len(r.GetCompare()), len(r.GetSuccess()), len(r.GetFailure()))
 	if longest > left {
@@ -100,28 +97,27 @@ func checkOperation(op *pb.RequestOp, left int) error {
 	case *pb.RequestOp_RequestTxn:
 		return checkTxn(o.RequestTxn, left)
 	default:
-		return rpctypes.ErrGRPCKeyNotFound // as etcd tells an operation that is none
+		return rpctypes.ErrGRPCKeyNotFound // etcd returns this error for an empty operation
 	}
 }
 
 const (
-	// writeBytesDefault bounds a write, as in etcd, of tenants that have no larger values.
+	// writeBytesDefault is the etcd limit on the size of a write. It applies unless the tenant may store larger values.
 	writeBytesDefault = 3 << 19
 	// writeOverheadBytes is about what etcd adds to a write before it compares its
 	// size with the limit.
 	writeOverheadBytes = 20
 )
 
-// checkSize refuses writes that etcd finds too large. Who may have larger values than etcd's
-// may have larger writes too: then the tenant's own limits are all that counts. Callers of JSON are
-// told the same of all sizes: many of them try again what HTTP's status for the transport's refusal says.
+// checkSize rejects writes that etcd would consider too large. If the tenant may store larger values, only its own limits
+// apply. JSON callers get the same error at every size, because many would retry the HTTP status of the transport error.
 func checkSize(c *caller, r proto.Message) error {
 	if c.principal.Limits.ValueBytesMax > writeBytesDefault {
 		return nil
 	}
 	const received = writeBytesDefault + recvOverheadBytes
 	switch size := proto.Size(r); {
-	case size > received && !c.answer.asJSON: // which etcd's transport refuses, by itself
+	case size > received && !c.answer.asJSON: // in etcd, the gRPC transport rejects this size
 		return status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)", size, received)
 	case size+writeOverheadBytes > writeBytesDefault:
 		return rpctypes.ErrGRPCRequestTooLarge

@@ -8,8 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// clusterServer serves etcdserverpb.Cluster: the members are the platform's
-// nodes, which its placement manages.
+// clusterServer serves etcdserverpb.Cluster. Its members are the Flotilla nodes, which placement manages.
 type clusterServer struct {
 	pb.UnimplementedClusterServer
 	*Server
@@ -23,11 +22,10 @@ type Member struct {
 	URL string
 }
 
-// MemberList implements Cluster. Clients have no business with the ports between
-// nodes, so a member's peer URL is its client URL.
+// MemberList implements Cluster. Clients never use the peer ports, so each member reports its client URL as its peer URL.
 //
-// At an address that chooses a namespace, that address is the only member: the others would lead a client that
-// follows the list to another namespace.
+// If the address selects a namespace, it is listed as the only member. Other addresses would send a client that syncs its
+// endpoints to a different namespace.
 func (s *clusterServer) MemberList(ctx context.Context, _ *pb.MemberListRequest) (*pb.MemberListResponse, error) {
 	response := &pb.MemberListResponse{Header: s.header(callerFrom(ctx), 0)}
 	for _, m := range s.cfg.Members() {

@@ -2,16 +2,16 @@ package etcd
 
 import (
 	"google.golang.org/grpc/encoding"
-	_ "google.golang.org/grpc/encoding/proto" // the codec that is wrapped
+	_ "google.golang.org/grpc/encoding/proto" // registers the wrapped codec
 	"google.golang.org/grpc/mem"
 )
 
-// encodedMessage is a message that was encoded before, in parts: many watches
-// are told the same events, which are encoded once and not copied.
+// encodedMessage is a pre-encoded message in several buffers. Watches that deliver the same events share their encoding without
+// copying it.
 type encodedMessage [][]byte
 
-// codec sends encoded messages as they are, notices when messages that
-// count until then were written, and does all else as grpc does.
+// codec sends pre-encoded messages unchanged, and releases a message's share of the response buffer once it is written.
+// Otherwise it behaves like the default gRPC codec.
 type codec struct{ encoding.CodecV2 }
 
 func newCodec() codec { return codec{encoding.GetCodecV2("proto")} }

@@ -8,9 +8,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// compareOf translates a comparison. etcd takes any: an unknown relation holds
-// for whatever exists to be compared, an unknown target is always equal, and a
-// missing or other value stands for 0 or no bytes.
+// compareOf translates a comparison. etcd accepts any input: an unknown operator is true whenever there is something to
+// compare, an unknown target compares as equal, and a missing or mismatched operand means 0 or empty.
 func compareOf(c *pb.Compare) *flotillav1.Compare {
 	out := new(flotillav1.Compare)
 	if len(c.GetRangeEnd()) == 0 {
@@ -46,7 +45,7 @@ func compareOf(c *pb.Compare) *flotillav1.Compare {
 	default:
 		return always(out, relation == flotillav1.Compare_RELATION_EQUAL)
 	}
-	if operand < 0 { // every number of a key is greater
+	if operand < 0 { // a key's versions, revisions and lease ID are never negative
 		return always(out, relation == flotillav1.Compare_RELATION_GREATER || relation == flotillav1.Compare_RELATION_NOT_EQUAL)
 	}
 	return out
@@ -66,9 +65,8 @@ func relationOf(result pb.Compare_CompareResult) (relation flotillav1.Compare_Re
 	return flotillav1.Compare_RELATION_UNSPECIFIED, false
 }
 
-// always makes a comparison that holds for every key, or for none, whether the
-// key exists or not. It still names the keys, which the caller must be allowed
-// to read.
+// always returns a comparison with a constant result, whether or not the keys exist. It keeps the key range, because the caller
+// still needs permission to read it.
 func always(c *flotillav1.Compare, holds bool) *flotillav1.Compare {
 	bound := uint64(0)
 	if holds {

@@ -7,23 +7,23 @@ import (
 	"github.com/flotillakv/flotilla/catalog"
 )
 
-// elsewhereStatus tells a caller that another cluster serves its namespace, so that a clientv3 with the endpoints of both goes on
-// by itself.
+// elsewhereStatus reports that another cluster serves the namespace, in a way that makes clientv3 fail over if it has the
+// endpoints of both.
 //
-// That client does not repeat a write that ends with Unavailable. It repeats any call, at the next endpoint, that ends with
-// Canceled while its own context lasts, whatever the message says. So this code is safe only because nothing was applied.
+// clientv3 does not retry a write that fails with Unavailable. It does retry any call that fails with Canceled on the next
+// endpoint, as long as its own context is live. That code is safe here only because nothing was applied.
 type elsewhereStatus struct{ away *catalog.ElsewhereError } //nolint:errname // it is named for what grpc makes of it
 
 func (e elsewhereStatus) Error() string {
 	return "flotilla: " + e.away.Error() + ": nothing was applied, send the request there"
 }
 
-// GRPCStatus is how a unary call ends.
+// GRPCStatus returns the status for a unary call.
 func (e elsewhereStatus) GRPCStatus() *status.Status { return status.New(codes.Canceled, e.Error()) }
 
-// ofStream is how a stream ends: the client begins watches and renewals again only after Unavailable.
+// ofStream returns the error for a stream. The client reopens watches and keep-alives only after Unavailable.
 func (e elsewhereStatus) ofStream() error { return status.Error(codes.Unavailable, e.Error()) }
 
-// ofList is how a RangeStream ends that has sent nothing. The client never repeats one, and kube-apiserver would fail
-// the list. After Unimplemented it reads the list in pages instead, which the client does repeat.
+// ofList returns the error for a RangeStream that has sent nothing. The client never retries that call, so kube-apiserver would
+// fail the list. Unimplemented makes it fall back to paginated reads, which the client does retry.
 func (e elsewhereStatus) ofList() error { return status.Error(codes.Unimplemented, e.Error()) }

@@ -88,7 +88,7 @@ func (s *splitResponse) splitOperation(op *pb.ResponseOp) {
 	first, start := len(s.parts), s.size
 	field := op.ProtoReflect().WhichOneof(op.ProtoReflect().Descriptor().Oneofs().Get(0))
 	s.split(op.ProtoReflect().Get(field).Message().Interface())
-	for _, number := range []protowire.Number{field.Number(), fieldTxnResponses} { // from the inside out
+	for _, number := range []protowire.Number{field.Number(), fieldTxnResponses} { // from the innermost message outward
 		prefix := protowire.AppendVarint(protowire.AppendTag(nil, number, protowire.BytesType), uint64(s.size-start))
 		s.size += len(prefix)
 		prefix = append(prefix, s.parts[first].prefix...)

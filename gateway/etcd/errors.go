@@ -49,7 +49,7 @@ type row struct {
 	told  error
 }
 
-// table goes before words, from the top; the first match counts.
+// table takes precedence over words. The first matching row wins.
 //
 //nolint:gochecknoglobals // a table that nothing changes
 var table = []row{
@@ -66,7 +66,7 @@ var table = []row{
 	{is(catalog.ErrEtcdPermissionNotGranted), rpctypes.ErrGRPCPermissionNotGranted},
 }
 
-// Errors that etcd has no word for.
+// Errors that have no etcd equivalent.
 var (
 	errNamespaceNotFound = status.Error(codes.NotFound, "flotilla: the namespace does not exist: create it with `flotilla namespace create`")
 	errResponseTooLarge  = status.Error(codes.ResourceExhausted, "flotilla: the response is larger than 128 MiB, or 32 MiB as JSON: set a limit, or use RangeStream")

@@ -92,8 +92,8 @@ func TestRejectionsWithoutAnEtcdEquivalent(t *testing.T) {
 	require.Equal(t, "flotilla: the lock is a semaphore: name its count", reason)
 }
 
-// TestOnlyRequestsAreTooLarge checks that other size errors name the item that exceeded its limit.
-func TestOnlyRequestsAreTooLarge(t *testing.T) {
+// TestSizeErrorsNameTheOversizedItem checks that other size errors name the item that exceeded its limit.
+func TestSizeErrorsNameTheOversizedItem(t *testing.T) {
 	t.Parallel()
 	for _, limit := range []string{
 		"lease_keys_max", "txn_keys_max", "txn_answer_bytes_max", "sort_keys_max", "key_bytes_max",

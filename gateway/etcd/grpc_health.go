@@ -10,15 +10,15 @@ import (
 	"github.com/flotillakv/flotilla/internal/waitlock"
 )
 
-// healthEvery is how often it is looked whether the node still serves, for those who watch that.
+// healthEvery is how often readiness is polled for health watches.
 const healthEvery = time.Second
 
-// healthServer answers gRPC's health checks as GET /readyz does. Like etcd's it knows the server
-// as a whole, and no services.
+// healthServer serves gRPC health checks with the result of GET /readyz. As in etcd, it reports only on the whole server, not
+// on individual services.
 type healthServer struct {
 	*health.Server
 	ready func() error
-	// looking keeps what was found earlier from being told later.
+	// looking serializes updates, so that an older result cannot overwrite a newer one.
 	looking waitlock.Mutex
 }
 
@@ -28,7 +28,7 @@ func newHealthServer(ready func() error) *healthServer {
 	return h
 }
 
-// look has those who watch told what has changed.
+// look updates the status and notifies the health watches of any change.
 func (h *healthServer) look() {
 	h.looking.Lock()
 	defer h.looking.Unlock()
@@ -39,7 +39,7 @@ func (h *healthServer) look() {
 	h.SetServingStatus("", status)
 }
 
-// follow looks until the server begins to stop.
+// follow polls readiness until the server starts to shut down.
 func (h *healthServer) follow(stopping <-chan struct{}) {
 	ticker := time.NewTicker(healthEvery)
 	defer ticker.Stop()

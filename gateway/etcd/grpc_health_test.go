@@ -35,7 +35,7 @@ func TestHealthOfGRPC(t *testing.T) {
 		{false, grpc_health_v1.HealthCheckResponse_SERVING},
 	} {
 		leaderless.Store(test.leaderless)
-		told, err := watch.Recv() // before anybody else asks
+		told, err := watch.Recv() // the watch must update without a Check call
 		require.NoError(t, err)
 		require.Equal(t, test.want, told.GetStatus())
 		checked, err := c.Check(t.Context(), &grpc_health_v1.HealthCheckRequest{})

@@ -35,7 +35,7 @@ func TestAHalfClosedStreamEndsAfterItsLastWatch(t *testing.T) {
 			return stream
 		}
 
-		stream := open() // and close it as jetcd does
+		stream := open() // open a watch, and close it as jetcd does
 		require.NoError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: new(pb.WatchCancelRequest)}}))
 		require.NoError(t, stream.CloseSend())
 		response, err := stream.Recv()

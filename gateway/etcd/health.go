@@ -99,7 +99,7 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 
 // writeJSON omits the final newline, as etcd does: some probes compare the body.
 func writeJSON(w http.ResponseWriter, code int, what any) {
-	text, _ := json.Marshal(what) // it has nothing but strings
+	text, _ := json.Marshal(what) // cannot fail, because it contains only strings
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
 	_, _ = w.Write(text)

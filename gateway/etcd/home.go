@@ -130,7 +130,7 @@ func (s *Server) deleteInHome(ctx context.Context, r *pb.DeleteRangeRequest) (an
 		if err != nil {
 			return nil, err
 		}
-		if more = page.GetMore() && !r.GetPrevKv(); more { // the values of all parts would not be bounded
+		if more = page.GetMore() && !r.GetPrevKv(); more { // collecting the previous values of all batches would take unbounded memory
 			part.RangeEnd = page.GetNextKey()
 		}
 		deleted, err := retryThrottled(ctx, func() (*pb.DeleteRangeResponse, error) { return keys.DeleteRange(ctx, part) })

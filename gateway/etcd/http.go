@@ -24,7 +24,7 @@ import (
 const (
 	// headerTimeout is how long a caller may take to send a request's headers.
 	headerTimeout = 10 * time.Second
-	// idleTimeout is after how long an idle connection is closed.
+	// idleTimeout is how long an idle connection stays open.
 	idleTimeout = 3 * time.Minute
 	// httpStreamsMax limits the open requests per HTTP/2 connection.
 	httpStreamsMax = 1000
@@ -71,7 +71,7 @@ func (s *Server) newHTTP(life context.Context) *http.Server {
 	}
 }
 
-// logHTTP has a handler's requests in the access log, but for gRPC's, whose server does that.
+// logHTTP adds a handler's requests to the access log, except for gRPC requests, which the gRPC server logs.
 func (s *Server) logHTTP(serve http.HandlerFunc) http.Handler {
 	logged := s.cfg.Access.Handler(serve)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -118,7 +118,7 @@ func asksInBody(path string) bool { return path == "/v3/watch" || path == "/v3/l
 // body is a request body with a size limit.
 type body struct {
 	ctx context.Context //nolint:containedctx // that of the request
-	// first is set if the body is read before the response. Otherwise, its reader may outlive the request.
+	// first is set if the body is read before the response starts. Otherwise, its reader may outlive the request.
 	first bool
 	*io.LimitedReader
 	io.Closer
@@ -174,7 +174,7 @@ func (w *takenWriter) FlushError() error {
 }
 
 func (w *takenWriter) send(send func() error) {
-	if w.stall == nil { // the request may still be read before
+	if w.stall == nil { // created lazily, because the request may still be read until the first write
 		w.stall = intercept.NewStall(w.ctx, w.limit)
 	}
 	if err := w.stall.Send(send); err != nil {

@@ -29,7 +29,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// webCaller speaks HTTP with a credential, or none.
+// webCaller is an HTTP client with an optional credential.
 type webCaller struct {
 	t       *testing.T
 	url     string
@@ -37,7 +37,7 @@ type webCaller struct {
 	headers map[string]string
 }
 
-// answer is what an HTTP server has answered.
+// answer is an HTTP response.
 type answer struct {
 	status int
 	header http.Header
@@ -71,7 +71,7 @@ func (c webCaller) get(path string) (status int, body string) {
 	return response.status, string(text)
 }
 
-// post asks for JSON and returns the fields of the answer.
+// post sends a JSON request and decodes the response.
 func (c webCaller) post(path, body string) (status int, answer map[string]any) {
 	c.t.Helper()
 	response := c.ask(http.MethodPost, path, body)
@@ -254,7 +254,7 @@ func TestJSONWatch(t *testing.T) {
 	require.False(t, lines.Scan())
 }
 
-// TestHealth asks as load balancers, probes and installers do: without a credential.
+// TestHealth calls the health endpoints without a credential, as load balancers, probes and installers do.
 func TestHealth(t *testing.T) {
 	t.Parallel()
 	var noLeader atomic.Bool
@@ -352,8 +352,7 @@ func TestBrowserPagesGetNoAnonymousAccess(t *testing.T) {
 	}
 }
 
-// answerSizes is a stats.Handler that notes how many bytes the last answer had, before and after
-// it was decompressed.
+// answerSizes is a stats.Handler that records the compressed and uncompressed sizes of the last response.
 type answerSizes struct {
 	stats.Handler
 	sent, read int
@@ -371,7 +370,7 @@ func (a *answerSizes) HandleRPC(_ context.Context, s stats.RPCStats) {
 	}
 }
 
-// TestCompressedRequests takes what clients compress, and answers as it is counted.
+// Compressed requests are accepted. Responses are uncompressed, so their size matches the accounting.
 func TestCompressedRequests(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})

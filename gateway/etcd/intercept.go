@@ -42,7 +42,7 @@ type call struct {
 	intercept.Call
 	server   *Server
 	caller   caller
-	operator *catalog.Operator // nil unless the caller is one
+	operator *catalog.Operator // nil unless the caller is an operator
 
 	handler           grpc.UnaryHandler
 	request, response any
@@ -119,7 +119,7 @@ func (c *call) handleTenant(ctx context.Context) (any, error) {
 		return nil, err
 	}
 	if requiresLeader(ctx) && s.leaderlessFor(c.caller.place.Shard) > 0 {
-		if replica, _ := s.node.ShardStatus(c.caller.place.Shard); replica.ShardHalted && !c.Stream { // streams end only on etcd's own error
+		if replica, _ := s.node.ShardStatus(c.caller.place.Shard); replica.ShardHalted && !c.Stream { // clients close a stream only on the standard etcd error
 			return nil, shards.ErrHalted
 		}
 		return nil, rpctypes.ErrGRPCNoLeader

@@ -51,8 +51,8 @@ func (s *Server) newJSON(life context.Context) (http.Handler, error) {
 	)
 }
 
-// marshaler is etcd's, but for what it makes of requests on streams that are no JSON: they end
-// the requests, of which the generated handlers tell nobody but the log.
+// marshaler matches the etcd JSON marshaler, except that malformed JSON on a request stream is treated as EOF. The generated
+// handlers would only log the error.
 type marshaler struct{ *runtime.JSONPb }
 
 // Marshal implements runtime.Marshaler. Other requests may run between the slices of a large response.
@@ -91,7 +91,7 @@ func (m marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 	})
 }
 
-// observePath is the only one of these that answers more than once.
+// observePath is the only lock or election route that streams its responses.
 const observePath = "/v3/election/observe"
 
 // message is a pointer to a message of type M.
@@ -100,8 +100,7 @@ type message[M any] interface {
 	proto.Message
 }
 
-// handleJSON serves a procedure for which nobody has generated a handler, in the way of those
-// that were.
+// handleJSON serves a procedure that has no generated handler, and behaves like the generated handlers.
 func handleJSON[Q, A any, PQ message[Q], PA message[A]](c *calls, mux *runtime.ServeMux, path, method string) error {
 	return mux.HandlePath(http.MethodPost, path, func(w http.ResponseWriter, r *http.Request, _ map[string]string) { //nolint:wrapcheck // a wrong path is a mistake here
 		in, out := runtime.MarshalerForRequest(mux, r)
@@ -140,7 +139,7 @@ func handleJSON[Q, A any, PQ message[Q], PA message[A]](c *calls, mux *runtime.S
 	})
 }
 
-// follow begins a stream with one request, and returns how to receive its answers.
+// follow opens a stream with one request, and returns a function that receives its responses.
 func (c *calls) follow(ctx context.Context, method string, request proto.Message) (next func(any) error, err error) {
 	stream, err := c.NewStream(ctx, nil, method)
 	if err != nil {

@@ -22,9 +22,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestKamajiLeavesNothing makes, uses and removes control planes with the calls of Kamaji's driver: a hundred if the
-// tests run at length.
-func TestKamajiLeavesNothing(t *testing.T) {
+// TestKamajiTeardownLeavesNoData creates, uses and removes control planes with the calls of the Kamaji driver. Slow tests use a
+// hundred control planes.
+func TestKamajiTeardownLeavesNoData(t *testing.T) {
 	t.Parallel()
 	planes := 12
 	if os.Getenv("FLOTILLA_SLOW_TESTS") != "" {
@@ -77,8 +77,8 @@ func TestKamajiLeavesNothing(t *testing.T) {
 	require.Zero(t, p.rows(routes))
 }
 
-// records lists the keys of the catalog, but for what stays of every deleted tenant: the audit log, what its last bill
-// needs, and for a minute a note that its API key has ended.
+// records lists the catalog's keys, except those that outlive a deleted tenant: the audit log, the data for its last bill, and
+// a one-minute record of its revoked API key.
 func (p *platform) records() (keys []string) {
 	p.t.Helper()
 	for request := (&flotillav1.RangeRequest{Keys: &flotillav1.KeyRange{}, KeysOnly: true}); ; {
@@ -103,7 +103,7 @@ type iterator interface {
 	Close() error
 }
 
-// rows counts what the shards store of namespaces, but for the one row that keeps late commands out of a deleted one.
+// rows counts the namespaces' stored rows, except the tombstone that rejects late commands for a deleted namespace.
 func (p *platform) rows(routes []catalog.Route) (rows int) {
 	p.t.Helper()
 	for _, route := range routes {
@@ -167,7 +167,7 @@ func TestKamajiMigrates(t *testing.T) {
 	}
 }
 
-// TestKamajiDeletesManyKeys deletes more keys than one revision of an operator's deletion takes.
+// TestKamajiDeletesManyKeys deletes more keys than fit in one batch of an operator's deletion.
 func TestKamajiDeletesManyKeys(t *testing.T) {
 	t.Parallel()
 	const txns, puts = 81, 128
@@ -196,8 +196,8 @@ func TestKamajiDeletesManyKeys(t *testing.T) {
 	require.Contains(t, entries[0].GetDetail(), "/big/")
 }
 
-// TestUserComesWithItsBackup restores a user's tenant on another cluster, also over a user that Kamaji has added again.
-func TestUserComesWithItsBackup(t *testing.T) {
+// TestUserIsRestoredWithItsTenant restores a user's tenant on another cluster, also over a user that Kamaji has added again.
+func TestUserIsRestoredWithItsTenant(t *testing.T) {
 	t.Parallel()
 	from, to, ctx := newPlatform(t), newPlatform(t), t.Context()
 	from.root.setUp(t, "default_a", "schema")
@@ -227,7 +227,7 @@ func TestUserComesWithItsBackup(t *testing.T) {
 	}
 }
 
-// TestUsersAndTheirTenants deletes either of the two, beside a tenant that an operator has made under the user's name.
+// TestUsersAndTheirTenants deletes either a user or its tenant, while an unrelated tenant has the user's name.
 func TestUsersAndTheirTenants(t *testing.T) {
 	t.Parallel()
 	p, ctx := newPlatform(t), t.Context()

@@ -8,11 +8,11 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// isFromKey says whether a range end means "all keys from the first one on".
+// isFromKey reports whether a range end means "no upper bound".
 func isFromKey(end []byte) bool { return len(end) == 1 && end[0] == 0 }
 
-// keyRange is the keys of [key, end) as etcd means them: an end of "\x00" is no
-// upper bound, and an end that is not after the key leaves none.
+// keyRange converts the etcd range [key, end). An end of "\x00" means no upper bound. Otherwise, the range is empty unless end
+// is after key.
 func keyRange(key, end []byte) *flotillav1.KeyRange {
 	switch {
 	case isFromKey(end):
@@ -23,7 +23,7 @@ func keyRange(key, end []byte) *flotillav1.KeyRange {
 	return &flotillav1.KeyRange{Start: key, End: end}
 }
 
-// oneOrRange is keyRange, or the range of a single key when there is no end.
+// oneOrRange is like keyRange, but an empty end selects a single key.
 func oneOrRange(key, end []byte) *flotillav1.KeyRange {
 	if len(end) > 0 {
 		return keyRange(key, end)
@@ -33,7 +33,7 @@ func oneOrRange(key, end []byte) *flotillav1.KeyRange {
 	return &flotillav1.KeyRange{Start: key, End: after}
 }
 
-// keyValue is a key as etcd shows it; it shares the bytes.
+// keyValue converts a key to the etcd type, without copying its bytes.
 func keyValue(kv *flotillav1.KeyValue) *mvccpb.KeyValue {
 	if kv == nil {
 		return nil
@@ -49,7 +49,7 @@ func fillKeyValue(out *mvccpb.KeyValue, kv *flotillav1.KeyValue) {
 	out.Version, out.Lease = int64(kv.GetVersion()), kv.GetLease()
 }
 
-// appendKeyValues appends keys as etcd shows them.
+// appendKeyValues converts keys to the etcd type and appends them.
 func appendKeyValues(list []*mvccpb.KeyValue, kvs []*flotillav1.KeyValue) []*mvccpb.KeyValue {
 	backing := make([]mvccpb.KeyValue, len(kvs))
 	for i, kv := range kvs {

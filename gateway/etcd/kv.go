@@ -40,7 +40,7 @@ func (s *kvServer) RangeStream(r *pb.RangeRequest, stream grpc.ServerStreamingSe
 			return g.send(stream, hold.attach(part))
 		})
 		if away, ok := errors.AsType[*catalog.ElsewhereError](err); ok && sent {
-			return elsewhereStatus{away}.ofStream() // after ofList, kube-apiserver would add pages to the parts that it has
+			return elsewhereStatus{away}.ofStream() // with the error from ofList, kube-apiserver would append pages to the chunks it has already received
 		}
 		return err
 	})

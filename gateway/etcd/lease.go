@@ -54,7 +54,7 @@ func (s *leaseServer) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (
 
 // LeaseRevoke implements Lease.
 func (s *leaseServer) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
-	if r.GetID() <= 0 { // such a lease is never granted
+	if r.GetID() <= 0 { // non-positive IDs are never granted
 		return nil, mvcc.ErrLeaseNotFound
 	}
 	c := callerFrom(ctx)

@@ -60,8 +60,8 @@ func TestRequestsOverTheRate(t *testing.T) {
 	})
 }
 
-// TestConnectionsOfATenant counts connections of gRPC and of JSON. Only an idle one makes way for a new one.
-func TestConnectionsOfATenant(t *testing.T) {
+// TestTenantConnectionLimit counts both gRPC and JSON connections. Only an idle connection is evicted for a new connection.
+func TestTenantConnectionLimit(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
 	key := s.newTenant("tenant")
@@ -91,8 +91,8 @@ func TestConnectionsOfATenant(t *testing.T) {
 	}
 }
 
-// TestStreamsOfATenant checks that streams over the limit get an error, without affecting other requests on the connection.
-func TestStreamsOfATenant(t *testing.T) {
+// TestTenantStreamLimit checks that streams over the limit get an error, without affecting other requests on the connection.
+func TestTenantStreamLimit(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{StreamsMax: 2})
 	ctx := as(t.Context(), s.newTenant("tenant"))
@@ -120,7 +120,7 @@ func TestStreamsOfATenant(t *testing.T) {
 	}, waitMax, 10*time.Millisecond)
 }
 
-// TestCallsReportTheirCost reads the metadata of answers.
+// TestCallsReportTheirCost checks the cost in the response metadata.
 func TestCallsReportTheirCost(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
@@ -142,7 +142,7 @@ func TestCallsReportTheirCost(t *testing.T) {
 }
 
 // Raised size limits also apply to the etcd port. By default, the write limit matches etcd's.
-func TestRaisedSizes(t *testing.T) {
+func TestRaisedSizeLimitsApply(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
 	ctx := as(t.Context(), s.newTenant("tenant"))
@@ -164,7 +164,7 @@ func TestRaisedSizes(t *testing.T) {
 }
 
 // A read-only transaction may return more data than a transaction that writes.
-func TestALargeTransactionOfReads(t *testing.T) {
+func TestLargeReadOnlyTransaction(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
 	conn := dial(t, s.address)

@@ -40,7 +40,7 @@ func unaryMethod[S, Q, A any](service, name string, serve func(S, context.Contex
 	}
 }
 
-// lock waits until the lock is held. A caller that leaves gives its place up.
+// lock waits until the lock is acquired. A caller that disconnects leaves the wait queue.
 func (s *lockServer) lock(ctx context.Context, r *v3lockpb.LockRequest) (*v3lockpb.LockResponse, error) {
 	response, err := s.acquire(ctx, r)
 	return response, withoutCode(err)

@@ -26,7 +26,7 @@ const metricsPath = "/metrics"
 type gauge struct {
 	name, help string
 	value      float64
-	label      string // its name and value, if it has one
+	label      string // the label's name and value, if any
 	labelled   string
 }
 

@@ -14,16 +14,16 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Namespaces lets the address that a client connects to choose its namespace. To the client each of these
-// addresses is another etcd that takes the same credential. The credential's permissions hold there as everywhere.
+// Namespaces selects a namespace by the address that a client connects to. Each address looks like a separate etcd cluster that
+// accepts the same credential. The credential's permissions still apply.
 type Namespaces struct {
-	// ServerNames are namespaces by the TLS server names that choose them, in lower case.
+	// ServerNames maps lowercase TLS server names to namespaces.
 	ServerNames map[string]string
-	// Ports are further listeners, which are served and closed with the main one. They go before server names.
+	// Ports are additional listeners, which are served and closed with the main listener. They take precedence over server names.
 	Ports []Port
 }
 
-// A Port is a listener whose connections are for a namespace.
+// A Port is a listener that is dedicated to one namespace.
 type Port struct {
 	net.Listener
 	Namespace string
@@ -65,7 +65,7 @@ func (n Namespaces) all() []string {
 	return slices.Compact(list)
 }
 
-// chosen is the namespace that the connection of a call chooses; empty if it chooses none.
+// chosen returns the namespace that a call's connection selects, or "" if it selects none.
 func (n Namespaces) chosen(ctx context.Context) string {
 	if len(n.Ports)+len(n.ServerNames) == 0 {
 		return ""
@@ -81,8 +81,8 @@ func (n Namespaces) chosen(ctx context.Context) string {
 	return n.ServerNames[strings.ToLower(info.State.ServerName)]
 }
 
-// of is the namespace of a call whose credential names one. If that is "prod", the address for "events" leads to
-// "prod-events", so that the control planes of one tenant stay apart.
+// of returns a call's namespace, given the namespace in its credential. For "prod", the address for "events" selects
+// "prod-events", which keeps a tenant's control planes separate.
 func (n Namespaces) of(ctx context.Context, named string) string {
 	switch chosen := n.chosen(ctx); {
 	case chosen == "":
@@ -94,7 +94,7 @@ func (n Namespaces) of(ctx context.Context, named string) string {
 	}
 }
 
-// askedURL is the address that the client of a call has connected to, as the client knows it.
+// askedURL returns the URL that the client used to connect.
 func (s *Server) askedURL(ctx context.Context) string {
 	scheme, host := "http://", ""
 	if s.cfg.TLS != nil {

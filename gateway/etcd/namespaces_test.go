@@ -27,7 +27,7 @@ func TestAddressChoosesNamespace(t *testing.T) {
 	for key, at := range map[string]struct{ address, host, member string }{
 		"/a/pod":   {p.address, mainHost, "https://one:2379 https://two:2379"},
 		"/a/event": {p.address, eventsHost, "https://" + eventsHost + ":" + mainPort},
-		"/a/lease": {p.leasesPort, eventsHost, "https://" + eventsHost + ":" + leasesPort}, // the port goes first
+		"/a/lease": {p.leasesPort, eventsHost, "https://" + eventsHost + ":" + leasesPort}, // the port takes precedence
 	} {
 		user := p.connectTo(at.address, at.host, "a")
 		require.NoError(t, user.put(t, key))

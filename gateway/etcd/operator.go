@@ -33,7 +33,7 @@ type Operators struct {
 var operatorCalls = map[string]catalog.Role{
 	"Cluster/MemberList":        catalog.RoleViewer,
 	"Auth/AuthStatus":           catalog.RoleViewer,
-	"Auth/AuthEnable":           catalog.RoleViewer, // it is always on
+	"Auth/AuthEnable":           catalog.RoleViewer, // authentication is always enabled
 	"Auth/AuthDisable":          catalog.RoleViewer, // always rejected
 	"Auth/UserGet":              catalog.RoleViewer,
 	"Auth/UserList":             catalog.RoleViewer,

@@ -12,9 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// restricted is a connection of somebody who may read what begins with "mine/",
-// write what begins with "drop/" and nothing else, and a context of the tenant's
-// owner.
+// restricted returns a caller that may only read under "mine/" and write under "drop/", and a context for the tenant's owner.
 func restricted(t *testing.T) (c caller, owner context.Context) {
 	t.Helper()
 	s := serve(t, etcd.Config{Anonymous: &etcd.Anonymous{

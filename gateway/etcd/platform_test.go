@@ -36,15 +36,15 @@ const (
 	eventsHost = "events.etcd.test"
 )
 
-// platform is an etcd port with TLS on which operators manage users. The certificate "root" stands for an owner, and
-// the operators "eve" and "dash" have the two other roles. A server name leads to "events", and a port to "leases".
+// platform is a TLS etcd port on which operators manage users. The certificate "root" authenticates an owner, and the operators
+// "eve" and "dash" have the other two roles. A server name selects the namespace "events", and a port selects "leases".
 type platform struct {
 	*served
 	store      *store.Store
 	leasesPort string
 	authority  tls.Certificate
 	root       client
-	// operators are the credentials by name. The port does not know "other".
+	// operators maps names to credentials. The operator "other" is not allowed on this port.
 	operators map[string]string
 }
 
@@ -182,7 +182,7 @@ func (c client) addUser(t *testing.T, name string) error {
 	return errorOf(c.UserAdd(t.Context(), &pb.AuthUserAddRequest{Name: name, Password: "ignored", Options: &authpb.UserAddOptions{NoPassword: true}}))
 }
 
-// setUp makes the calls of Kamaji for a new control plane, in its order, and those of its next reconciliation.
+// setUp replays Kamaji's calls for creating a control plane and reconciling it once.
 func (c client) setUp(t *testing.T, user, schema string) {
 	t.Helper()
 	ctx := t.Context()
@@ -204,7 +204,7 @@ func (c client) requireGranted(t *testing.T, user, role string) {
 	require.Equal(t, []string{role}, got.GetRoles())
 }
 
-// tearDown makes the calls of Kamaji for a control plane that is deleted, beginning with one of them. Kamaji begins with the first.
+// tearDown replays Kamaji's calls for deleting a control plane, starting with the call at index first. Kamaji starts at 0.
 func (c client) tearDown(t *testing.T, user, schema string, first int) {
 	t.Helper()
 	ctx := t.Context()

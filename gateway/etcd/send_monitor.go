@@ -15,7 +15,7 @@ import (
 // sendMonitor times a stream's sends, which block while the client does not read.
 type sendMonitor struct {
 	limit   time.Duration
-	stalled *time.Timer // fires when a message is on its way for too long
+	stalled *time.Timer // fires when a send blocks for too long
 }
 
 // monitor runs the work of a stream, and ends the stream when one of its sends

@@ -32,7 +32,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// node is a host with room on its disk.
+// node is a host with free disk space.
 type node struct {
 	*host.Host
 	leaderless *atomic.Bool
@@ -53,7 +53,7 @@ const (
 	pollEvery = 10 * time.Millisecond
 )
 
-// served is the etcd v3 API over shards of its own.
+// served is a test server for the etcd v3 API, with its own shards.
 type served struct {
 	t       *testing.T
 	address string
@@ -63,7 +63,7 @@ type served struct {
 	meter   *meter.Meter
 	// leaderless makes the replicas report that they have no leader.
 	leaderless atomic.Bool
-	// stop stops serving, which the end of the test does too.
+	// stop shuts the server down. It also runs when the test ends.
 	stop func()
 }
 
@@ -102,7 +102,7 @@ func (s *served) serve(cfg etcd.Config, log *slog.Logger) (address string) {
 	return listener.Addr().String()
 }
 
-// openStreams is how many streams the server has of a procedure.
+// openStreams returns the number of open streams for a procedure.
 func (s *served) openStreams(procedure string) float64 {
 	s.t.Helper()
 	families, err := s.metrics.Gather()
@@ -146,7 +146,7 @@ func (s *served) newKey(tenant tenancy.TenantID, begins string) string {
 	}
 }
 
-// dial makes a connection of its own.
+// dial opens a new connection.
 func dial(tb testing.TB, address string, opts ...grpc.DialOption) *grpc.ClientConn {
 	tb.Helper()
 	opts = append([]grpc.DialOption{
@@ -161,7 +161,7 @@ func dial(tb testing.TB, address string, opts ...grpc.DialOption) *grpc.ClientCo
 	return conn
 }
 
-// as is a context of calls by an API key.
+// as returns a context that authenticates with an API key.
 func as(ctx context.Context, key string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "token", key)
 }

@@ -150,7 +150,7 @@ func (s *maintenanceServer) sendSnapshot(file *os.File, header *pb.ResponseHeade
 
 // removeSnapshots removes files left by a node that exited during a snapshot.
 func removeSnapshots(dir string) error {
-	left, err := fs.Glob(os.DirFS(dir), snapshotPattern) // the directory's own name is no pattern
+	left, err := fs.Glob(os.DirFS(dir), snapshotPattern) // DirFS keeps the directory name from being treated as a pattern
 	for _, name := range left {
 		err = errors.Join(err, os.Remove(filepath.Join(dir, name)))
 	}

@@ -22,9 +22,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// TestSnapshotHasTheLeasesOfItsKeys takes snapshots, each in many pages, while
-// leases with keys come and go. A key whose lease is missing would stay for
-// ever in what is restored.
+// TestSnapshotHasTheLeasesOfItsKeys takes multi-page snapshots while leases with keys are granted and revoked. A key without
+// its lease would never expire after a restore.
 func TestSnapshotHasTheLeasesOfItsKeys(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
@@ -88,8 +87,7 @@ func takeSnapshot(ctx context.Context, t *testing.T, client pb.MaintenanceClient
 	return path
 }
 
-// checkLeases requires that all leases of keys are there, and returns how many
-// keys have one.
+// checkLeases requires that every lease that a key refers to exists, and returns the number of keys with a lease.
 func checkLeases(t *testing.T, path string) (attached int) {
 	t.Helper()
 	db, err := bolt.Open(path, 0o600, &bolt.Options{ReadOnly: true})

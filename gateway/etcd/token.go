@@ -7,14 +7,13 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// A token is what Authenticate gives for a user name and password:
+// A token is returned by Authenticate for a user name and password:
 //
 //	flk_<id>_<secret>@<namespace>
 //
-// It is nothing but the API key and the namespace, so every node accepts it,
-// none keeps it, and it ends with the key. An API key alone is a token too, for
-// the namespace "default", and so is what AuthService.ExchangeToken or an issuer of
-// the tenant has given out.
+// It consists only of the API key and the namespace. Every node therefore accepts it without storing it, and it is valid as
+// long as the key. A bare API key is also a token, for the namespace "default". So is a token from AuthService.ExchangeToken or
+// from one of the tenant's issuers.
 type token struct {
 	credential string
 	namespace  string

@@ -47,7 +47,7 @@ func newTestServer() (*Server, *caller) {
 	return s, &caller{place: catalog.Route{Namespace: 1024, Shard: 2}}
 }
 
-// TestClusterAndMemberIDsAreStable derives the numbers of clusters and members from ids alone.
+// The etcd cluster and member IDs depend only on the Flotilla IDs.
 func TestClusterAndMemberIDsAreStable(t *testing.T) {
 	t.Parallel()
 	a, b := newIdentity("c1", "n1"), newIdentity("c1", "n2")
@@ -65,8 +65,7 @@ func TestClusterAndMemberIDsAreStable(t *testing.T) {
 	require.NotEqual(t, a.clusterOf(1), newIdentity("c2", "n1").clusterOf(1))
 }
 
-// TestEncodedEvents compares the answer that is put together from encoded events
-// with the same message encoded whole.
+// TestEncodedEvents compares a response assembled from pre-encoded events with the same message encoded normally.
 func TestEncodedEvents(t *testing.T) {
 	t.Parallel()
 	s, c := newTestServer()
@@ -104,8 +103,7 @@ func TestLargeEventsAreNotCopied(t *testing.T) {
 	require.Same(t, &one.encode(a)[1][0], &other.encode(a)[1][0])
 }
 
-// TestCodecPassesEncodedMessages sends what was encoded before as it is, and
-// all else as grpc does.
+// The codec passes pre-encoded messages through, and encodes all others as gRPC does.
 func TestCodecPassesEncodedMessages(t *testing.T) {
 	t.Parallel()
 	c := newCodec()

@@ -6,7 +6,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// txnOf translates a transaction, all but its namespace. It was checked.
+// txnOf translates a validated transaction, except for its namespace.
 func txnOf(r *pb.TxnRequest) *flotillav1.TxnRequest {
 	txn := &flotillav1.TxnRequest{
 		Compare: make([]*flotillav1.Compare, len(r.GetCompare())),
@@ -36,7 +36,7 @@ func operationOf(op *pb.RequestOp) *flotillav1.TxnOperation {
 			return out
 		}
 		plan := planRange(r)
-		if plan.limitFirst { // sorted when it is answered
+		if plan.limitFirst { // sorted later, when the response is built
 			plan.request.SortTarget = flotillav1.SortTarget_SORT_TARGET_KEY
 			plan.request.KeysOnly = r.GetKeysOnly() && r.GetSortTarget() != pb.RangeRequest_VALUE
 		}
@@ -51,9 +51,8 @@ func operationOf(op *pb.RequestOp) *flotillav1.TxnOperation {
 	return out
 }
 
-// txnResponse is the answer to a transaction, without a header. Its operations
-// have headers with nothing but the revision, and nested transactions have
-// empty ones, as in etcd.
+// txnResponse builds a transaction's response, without a header. As in etcd, each operation's header has only the revision, and
+// nested transactions have empty headers.
 func txnResponse(r *pb.TxnRequest, response *flotillav1.TxnResponse) *pb.TxnResponse {
 	list := r.GetFailure()
 	if response.GetSucceeded() {

@@ -32,7 +32,7 @@ func dialSmallWindow(t *testing.T, address string) *grpc.ClientConn {
 	return dial(t, address, grpc.WithStaticStreamWindowSize(64<<10))
 }
 
-// awaitEnd reads a stream that was not read until it ends.
+// awaitEnd drains a stream and returns its final error.
 func awaitEnd[A any](t *testing.T, stream grpc.ServerStreamingClient[A]) error {
 	t.Helper()
 	for {
@@ -146,8 +146,7 @@ func TestUnreadElection(t *testing.T) {
 	s.awaitStall(t, unread, "/v3electionpb.Election/Observe")
 }
 
-// unreadRange asks for all keys and leaves the answer unread, which clients of
-// unary calls do not.
+// unreadRange requests all keys and leaves the response unread, which a unary client cannot do.
 func unreadRange(ctx context.Context, t *testing.T, conn *grpc.ClientConn) grpc.ClientStream {
 	t.Helper()
 	stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/etcdserverpb.KV/Range")
@@ -199,14 +198,14 @@ func TestUnreadResponses(t *testing.T) {
 
 		end(stream, leaving, cancel)
 		require.Eventually(t, func() bool {
-			runtime.GC() // finds what was lost
+			runtime.GC() // releases the buffers of the closed connection
 			return whole(mine) == nil
 		}, waitMax, 10*time.Millisecond, name)
 		cancel()
 	}
 }
 
-// TestSortedRangeKeepsItsLimit sorts more than a tenant may leave unread.
+// TestSortedRangeKeepsItsLimit sorts more data than fits in the tenant's response buffer.
 func TestSortedRangeKeepsItsLimit(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{Unread: unread.New(4 * 12 << 20)})

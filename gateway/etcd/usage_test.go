@@ -19,8 +19,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestEveryProcedureIsCounted calls the procedures that are served, each for a tenant
-// of its own. A call is one request, whatever it takes to answer it.
+// TestEveryProcedureIsCounted calls each procedure as a separate tenant. A call counts as one request, however many internal
+// operations it needs.
 func TestEveryProcedureIsCounted(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
@@ -45,7 +45,7 @@ func TestEveryProcedureIsCounted(t *testing.T) {
 	for name, procedure := range map[string]struct {
 		call     func(ctx context.Context) error
 		requests uint64
-		// units is what is read and written, if it is fixed.
+		// The expected read and write units, or anyUnits.
 		read, written uint64
 	}{
 		"Put": {put, 1, 0, 1},
@@ -108,7 +108,7 @@ func TestEveryProcedureIsCounted(t *testing.T) {
 				require.NoError(t, err)
 			}
 			return err
-		}, 6, 0, anyUnits}, // as many commands as the renewals came in
+		}, 6, 0, anyUnits}, // the write units depend on how the renewals were batched
 		"Watch": {func(ctx context.Context) error {
 			require.NoError(t, put(ctx))
 			stream, err := watch.Watch(ctx)
@@ -149,7 +149,7 @@ func TestEveryProcedureIsCounted(t *testing.T) {
 			held := new(v3lockpb.LockResponse)
 			require.NoError(t, conn.Invoke(ctx, "/v3lockpb.Lock/Lock", &v3lockpb.LockRequest{Name: key}, held))
 			return conn.Invoke(ctx, "/v3lockpb.Lock/Unlock", &v3lockpb.UnlockRequest{Key: held.GetKey()}, new(v3lockpb.UnlockResponse))
-		}, 2, anyUnits, 3}, // the lease, the key, and its end
+		}, 2, anyUnits, 3}, // the lease grant, the put and the deletion
 		"Campaign and Leader": {func(ctx context.Context) error {
 			require.NoError(t, campaign(ctx))
 			return conn.Invoke(ctx, "/v3electionpb.Election/Leader", &v3electionpb.LeaderRequest{Name: key}, new(v3electionpb.LeaderResponse))
@@ -194,7 +194,7 @@ func TestEveryProcedureIsCounted(t *testing.T) {
 	}
 }
 
-// anyUnits is a number of units that is not fixed, and not 0.
+// anyUnits matches any nonzero number of units.
 const anyUnits = 1 << 40
 
 // usage is what a tenant has used, without bytes and time.

@@ -20,7 +20,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// Operators manage users and roles. The catalog makes a tenant of each user: see catalog/etcd_user.go.
+// Operators manage users and roles. The catalog maps each user to a tenant. See catalog/etcd_user.go.
 
 const (
 	// rootName is the user and the role that may do everything in etcd.
@@ -89,13 +89,13 @@ func (s *authServer) UserList(ctx context.Context, _ *pb.AuthUserListRequest) (*
 	return &pb.AuthUserListResponse{Header: header, Users: users}, err
 }
 
-// UserDelete implements Auth. Unlike in etcd, the user's keys go with it, unless one of its roles still covers some.
+// UserDelete implements Auth. Unlike etcd, it also deletes the user's keys, unless one of the user's roles still covers some of them.
 func (s *authServer) UserDelete(ctx context.Context, r *pb.AuthUserDeleteRequest) (*pb.AuthUserDeleteResponse, error) {
 	header, err := s.manage(ctx, "UserDelete", func(c *catalog.Catalog) error { return c.DeleteEtcdUser(ctx, cut(r.GetName())) })
 	return &pb.AuthUserDeleteResponse{Header: header}, err
 }
 
-// UserChangePassword implements Auth. An empty password leaves the user without one.
+// UserChangePassword implements Auth. An empty password removes the user's password.
 func (s *authServer) UserChangePassword(ctx context.Context, r *pb.AuthUserChangePasswordRequest) (*pb.AuthUserChangePasswordResponse, error) {
 	header, err := s.manage(ctx, "UserChangePassword", func(c *catalog.Catalog) error {
 		password, err := s.password(ctx, r.GetPassword(), r.GetHashedPassword())

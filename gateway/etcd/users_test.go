@@ -121,7 +121,7 @@ func TestUnmappableRequestsAreRejected(t *testing.T) {
 	require.Equal(t, "/b0", string(role.GetPerm()[1].GetRangeEnd()))
 }
 
-// TestRevocationEndsStreams takes a user's permission away in each way while it watches.
+// TestRevocationEndsStreams revokes a user's permission in every possible way during a watch.
 func TestRevocationEndsStreams(t *testing.T) {
 	t.Parallel()
 	p, ctx := newPlatform(t), t.Context()
@@ -141,7 +141,7 @@ func TestRevocationEndsStreams(t *testing.T) {
 			if err := p.catalog.RevokeAPIKey(ctx, tenancy.TenantID(name), p.tenantOf(name).EtcdUser.GetKeyId()); err != nil {
 				return err
 			}
-			return p.root.permit(t, name, "/"+name+"/more/", authpb.Permission_READ) // which does not bring the key back
+			return p.root.permit(t, name, "/"+name+"/more/", authpb.Permission_READ) // a new permission does not revive the revoked key
 		},
 	} {
 		p.root.setUp(t, name, name)

@@ -18,7 +18,7 @@ type panicking struct{ watchServerStream }
 func (panicking) Recv() (*pb.WatchRequest, error) { panic("recv") }
 
 // The receive and send loops run on goroutines that no interceptor protects.
-func TestAPanicOfAWatchEndsOneStream(t *testing.T) {
+func TestWatchPanicClosesOnlyItsStream(t *testing.T) {
 	t.Parallel()
 	newStream := func() *watchStream {
 		s := &Server{cfg: Config{StallMax: time.Minute}}

@@ -12,7 +12,7 @@ import (
 )
 
 // Items that arrive while others are being processed are batched by kind.
-func TestGathers(t *testing.T) {
+func TestItemsAreBatchedByKind(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := gather.New[string, int](2, 3)
@@ -41,7 +41,7 @@ func TestGathers(t *testing.T) {
 			synctest.Wait()
 		}
 		require.Equal(t, [][]int{{1}, {2}, {3, 4, 5}, {6, 7}}, groups["a"])
-		add("a", 8) // workers begin anew
+		add("a", 8) // starts new workers
 		close(release)
 		synctest.Wait()
 		require.Equal(t, []int{8}, groups["a"][4])

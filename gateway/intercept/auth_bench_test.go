@@ -24,13 +24,13 @@ func follow(b *testing.B, host catalog.Host) *catalog.Catalog {
 	require.NoError(b, err)
 	ctx, stop := context.WithCancel(context.WithoutCancel(b.Context()))
 	var following sync.WaitGroup
-	following.Go(func() { _ = c.Run(ctx) }) // it is always nil
+	following.Go(func() { _ = c.Run(ctx) }) // Run always returns nil
 	b.Cleanup(func() { stop(); following.Wait() })
 	return c
 }
 
-// BenchmarkAuthenticate finds the principal of a credential that is in memory, as
-// that of each request but a tenant's first: about 1 us for an API key, and 2 us for
+// BenchmarkAuthenticate authenticates a cached credential, which is the case for all but a tenant's first request. An API key
+// takes about 1 us.
 func BenchmarkAuthenticate(b *testing.B) {
 	host := catalogtest.NewHost(shardstest.Start(b, prometheus.NewRegistry(), 2))
 	catalogtest.New(b, host, 2)

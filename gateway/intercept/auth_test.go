@@ -21,7 +21,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// records are those of a catalog, and what was looked up in them.
+// records is a fake catalog that records its lookups.
 type records struct {
 	keys    map[string]*catalog.APIKey
 	tenants map[tenancy.TenantID]*catalog.Tenant
@@ -148,7 +148,7 @@ func TestAPIKeyCredential(t *testing.T) {
 }
 
 // Neither the lookups nor the error may reveal whether a key ID exists.
-func TestUnknownKeysTakeTheSamePath(t *testing.T) {
+func TestUnknownKeyIDsAreIndistinguishable(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	secret := strings.Split(f.text, "_")[2]
@@ -191,7 +191,7 @@ func TestTokenCredential(t *testing.T) {
 	f := newFixture(t)
 	narrow := tenancy.Permissions{{Actions: tenancy.ActionRead}}
 	text := f.token(t, func(c *auth.Claims) { c.Permissions = narrow })
-	for range 2 { // verified, and from memory
+	for range 2 { // first verified, then cached
 		p, err := f.credential(t, text)
 		require.NoError(t, err)
 		require.True(t, p.FromToken)
@@ -228,7 +228,7 @@ func TestTokenCredential(t *testing.T) {
 	require.ErrorIs(t, err, tenancy.ErrUnauthenticated, "what is remembered ends as well")
 }
 
-// issuerToken is a token of an issuer that the tenant has, by the key of the fixture.
+// issuerToken returns a token from one of the tenant's issuers, signed with the fixture's key.
 func (f *fixture) issuerToken(t *testing.T, url string) string {
 	t.Helper()
 	token := jwt.NewWithClaims(jwt.SigningMethodEdDSA, jwt.MapClaims{
@@ -317,7 +317,7 @@ func TestRetiredIssuerKeys(t *testing.T) {
 	require.ErrorIs(t, err, tenancy.ErrUnauthenticated)
 }
 
-// fetchedKeys are an issuer's keys as its server tells them.
+// fetchedKeys fakes the keys fetched from an issuer.
 type fetchedKeys struct {
 	text  string
 	asked int
@@ -355,7 +355,7 @@ func TestCertificates(t *testing.T) {
 	require.ErrorIs(t, err, tenancy.ErrUnauthenticated)
 }
 
-func TestStillValidFollowsLimits(t *testing.T) {
+func TestCredentialRecheckPicksUpNewLimits(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	p, err := f.credential(t, f.text)

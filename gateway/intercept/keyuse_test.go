@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// ledger keeps what was written, unless it is down.
+// ledger records writes, or fails them while it is down.
 type ledger struct {
 	writes [][]string
 	down   error
@@ -26,8 +26,8 @@ func (l *ledger) NoteKeyUses(_ context.Context, ids []string, _ time.Time) error
 	return nil
 }
 
-// TestKeyUses checks that a key's use is recorded at most every ten minutes, and that failed writes are retried.
-func TestKeyUses(t *testing.T) {
+// TestAPIKeyUseIsRecordedPeriodically checks that a key's use is recorded at most every ten minutes, and that failed writes are retried.
+func TestAPIKeyUseIsRecordedPeriodically(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		kept := &ledger{}

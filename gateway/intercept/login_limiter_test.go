@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-func TestGuard(t *testing.T) {
+func TestFailedLoginsAreRateLimited(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1000, 0)
 	g := NewLoginLimiter(func() time.Time { return now }, prometheus.NewRegistry())
@@ -65,7 +65,7 @@ func TestGuard(t *testing.T) {
 }
 
 // A client that keeps using an invalid token is blocked, but other clients at its address are not.
-func TestGuardDistinguishesTokens(t *testing.T) {
+func TestLoginLimiterDistinguishesTokens(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1000, 0)
 	limiter := NewLoginLimiter(func() time.Time { return now }, prometheus.NewRegistry())

@@ -88,7 +88,7 @@ func (theirs) Tenant(context.Context, tenancy.TenantID) (*catalog.Tenant, error)
 	return &catalog.Tenant{}, nil
 }
 
-// This must hold however the handler writes the response.
+// A disallowed origin must not get the response, however the handler writes it.
 func TestDisallowedOriginsGetNoResponse(t *testing.T) {
 	t.Parallel()
 	o, err := ParseOrigins([]string{"tenants"})

@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-func TestOnlyRightPasswordsAreFast(t *testing.T) {
+func TestOnlyCorrectPasswordsSkipHashing(t *testing.T) {
 	t.Parallel()
 	const address = "192.0.2.1:4000"
 	limiter := NewLoginLimiter(func() time.Time { return time.Unix(1000, 0) }, prometheus.NewRegistry())
@@ -56,7 +56,7 @@ func TestOnlyRightPasswordsAreFast(t *testing.T) {
 }
 
 // Any number of queued password guesses delays other logins by at most one hash.
-func TestGuessesHoldUpOthersByOneHash(t *testing.T) {
+func TestPasswordGuessesDelayOtherLoginsByOneHash(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newPasswords()

@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/intercept"
 )
 
-func TestRecovered(t *testing.T) {
+func TestRecoveredConvertsAPanicToAnError(t *testing.T) {
 	t.Parallel()
 	told := errors.New("told")
 	call := func(f func() error) (err error) {

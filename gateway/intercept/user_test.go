@@ -31,7 +31,7 @@ func TestParseUser(t *testing.T) {
 }
 
 // A browser's client certificate must not authenticate the pages that it shows.
-func TestCommonNameOfPages(t *testing.T) {
+func TestBrowserPagesCannotUseAClientCertificate(t *testing.T) {
 	t.Parallel()
 	for header, want := range map[string]string{"": "k", "Sec-Fetch-Site: none": "k", "Sec-Fetch-Site: cross-site": "", "Origin: https://page.example": ""} {
 		r := httptest.NewRequest(http.MethodPost, "/v1/queues/q/messages", nil)

@@ -36,7 +36,7 @@ type accepting struct {
 func (a accepting) Accept() (net.Conn, error) { return a.conn, nil }
 
 // Reading a frame's header and then its payload takes only one read from the socket.
-func TestFramesAreReadAtOnce(t *testing.T) {
+func TestFrameNeedsOneSocketRead(t *testing.T) {
 	t.Parallel()
 	const frame = "123456789and what it holds"
 	long := strings.Repeat("x", 5000)

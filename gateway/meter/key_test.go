@@ -29,7 +29,7 @@ func limitOf(err error) string {
 	return ""
 }
 
-func TestFloodOfAKeyLeavesTheTenantsTokens(t *testing.T) {
+func TestFloodingKeyDoesNotDrainTheTenantsTokens(t *testing.T) {
 	t.Parallel()
 	const seconds = 20
 	requests, bytes := tenancy.KeyLimits{RequestsPerSecond: 20}, tenancy.KeyLimits{BytesPerSecond: 20_000}
@@ -65,7 +65,7 @@ func TestFloodOfAKeyLeavesTheTenantsTokens(t *testing.T) {
 	}
 }
 
-func TestTenantsRejectionsLeaveTheKeysTokens(t *testing.T) {
+func TestTenantRejectionsDoNotDrainTheKeysTokens(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "a", "b")

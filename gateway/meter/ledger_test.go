@@ -269,7 +269,7 @@ func TestClockThatIsSetBack(t *testing.T) {
 }
 
 // A tenant that reuses the name of a removed tenant inherits neither its usage nor its debt.
-func TestNameIsFreeAgain(t *testing.T) {
+func TestReusedTenantNameStartsWithoutUsageOrDebt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCounting(t)

@@ -53,7 +53,7 @@ func (c *cluster) write(p *tenancy.Principal, w writers, d time.Duration) float6
 	return float64(admitted.Load()) / time.Since(began).Seconds() / float64(p.Limits.BytesPerSecond)
 }
 
-func TestOverloadGetsItsByteRate(t *testing.T) {
+func TestOverloadedTenantGetsItsFullByteRate(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
 		milliseconds := func(name string, least, most int) time.Duration {

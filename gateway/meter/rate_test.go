@@ -43,9 +43,9 @@ func spread(a, b, c float64) demand {
 	return func(_ time.Duration, n int) float64 { return []float64{a, b, c}[n] * rate }
 }
 
-// TestRateHolds overloads three gateways with various traffic patterns and network conditions. The admitted rate must be within
+// TestRateLimitHoldsUnderOverload overloads three gateways with various traffic patterns and network conditions. The admitted rate must be within
 // 5% of the limit.
-func TestRateHolds(t *testing.T) {
+func TestRateLimitHoldsUnderOverload(t *testing.T) {
 	t.Parallel()
 	traffic := map[string]demand{
 		"to one node":         at(0, 10),
@@ -115,7 +115,7 @@ func TestTrafficBelowTheRateIsAdmitted(t *testing.T) {
 
 // A gateway that does not hold the tenant's token buckets can still admit most of the tenant's burst, even if the burst arrives
 // within a tenth of a second.
-func TestBurstReachesOneNode(t *testing.T) {
+func TestOneNodeCanAdmitMostOfTheBurst(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "a", "b", "c")
@@ -168,7 +168,7 @@ func TestHomeRestarts(t *testing.T) {
 }
 
 // A standalone node spends directly from the bucket, so its limit is exact.
-func TestNodeIsAlone(t *testing.T) {
+func TestStandaloneNodeEnforcesTheExactRate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := meter.New(meter.Config{NodeID: "a"}, prometheus.NewRegistry())
@@ -202,7 +202,7 @@ func TestNodeIsAlone(t *testing.T) {
 }
 
 // Responses that cost more bytes than the tenant has put it in debt, which delays later requests.
-func TestBytesAreOwed(t *testing.T) {
+func TestByteDebtDelaysLaterRequests(t *testing.T) {
 	t.Parallel()
 	for _, node := range []string{"a", "c"} { // node c holds the tenant's token buckets
 		t.Run("at "+node, func(t *testing.T) {
@@ -293,7 +293,7 @@ func TestIdleTenantsAreDropped(t *testing.T) {
 }
 
 // The quota service rejects invalid requests.
-func TestTakeRefuses(t *testing.T) {
+func TestTakeRejectsInvalidRequests(t *testing.T) {
 	t.Parallel()
 	m := meter.New(meter.Config{NodeID: "a"}, prometheus.NewRegistry())
 	ask := func(a *internalv1.RateAsk) *internalv1.TakeRequest {

@@ -29,7 +29,7 @@ type local struct {
 	mu sync.Mutex
 	// asked counts the requests by path.
 	asked map[string]int
-	// ids are those of the keys that it has.
+	// ids lists the IDs of its signing keys.
 	ids []string
 	// discovery and jwks override the default responses.
 	discovery, jwks http.HandlerFunc
@@ -64,7 +64,7 @@ func startIssuer(t *testing.T) *local {
 	return i
 }
 
-// keySet is keys of these ids.
+// keySet returns a key set with the given IDs.
 func keySet(ids []string) jose.JSONWebKeySet {
 	var set jose.JSONWebKeySet
 	for _, id := range ids {
@@ -86,7 +86,7 @@ func (i *local) count(path string) int {
 	return i.asked[path]
 }
 
-// clock is a clock that a test moves.
+// clock is a fake clock that the test advances.
 type clock struct {
 	mu  sync.Mutex
 	now time.Time
@@ -110,7 +110,7 @@ func (i *local) keys(c *clock) *Keys {
 	return New(Config{AllowPrivate: true, Transport: i.server.Client().Transport, Now: c.Now, Log: slog.New(slog.DiscardHandler)})
 }
 
-func TestKeysAreFetchedSeldom(t *testing.T) {
+func TestIssuerKeysAreCached(t *testing.T) {
 	t.Parallel()
 	issuer, c := startIssuer(t), newClock()
 	keys := issuer.keys(c)
@@ -143,7 +143,7 @@ func TestKeysAreFetchedSeldom(t *testing.T) {
 	require.True(t, find("two"))
 }
 
-func TestManyTokensAskOnce(t *testing.T) {
+func TestConcurrentTokensShareOneKeyFetch(t *testing.T) {
 	t.Parallel()
 	issuer, c := startIssuer(t), newClock()
 	keys := issuer.keys(c)
@@ -160,7 +160,7 @@ func TestManyTokensAskOnce(t *testing.T) {
 }
 
 // A slow issuer must not block a cancelled caller.
-func TestWaitingEndsWithItsCaller(t *testing.T) {
+func TestCanceledCallerStopsWaitingForTheIssuer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		keys := New(Config{Now: time.Now, Transport: silent{}, Log: slog.New(slog.DiscardHandler)})
@@ -181,7 +181,7 @@ func TestWaitingEndsWithItsCaller(t *testing.T) {
 	})
 }
 
-// silent answers nothing.
+// silent never responds.
 type silent struct{}
 
 func (silent) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -252,7 +252,7 @@ func redirectTo(url string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, url, http.StatusFound) }
 }
 
-// endless answers until its caller has had enough.
+// endless writes a response until the client disconnects.
 func endless(w http.ResponseWriter, r *http.Request) {
 	for r.Context().Err() == nil {
 		if _, err := w.Write([]byte(strings.Repeat(" ", 64<<10))); err != nil {
@@ -270,7 +270,7 @@ func TestCertificatesAreChecked(t *testing.T) {
 	require.ErrorContains(t, err, "certificate")
 }
 
-func TestPrivateIssuersAreNotAsked(t *testing.T) {
+func TestPrivateIssuersAreNotContacted(t *testing.T) {
 	t.Parallel()
 	issuer := startIssuer(t)
 	keys := New(Config{Now: time.Now, Log: slog.New(slog.DiscardHandler)})
@@ -280,7 +280,7 @@ func TestPrivateIssuersAreNotAsked(t *testing.T) {
 	require.Zero(t, issuer.count(discoveryPath))
 }
 
-func TestPublicOnly(t *testing.T) {
+func TestOnlyPublicAddressesAreAllowed(t *testing.T) {
 	t.Parallel()
 	for _, address := range []string{
 		"127.0.0.1", "127.8.8.8", "10.1.2.3", "172.16.0.1", "172.31.255.255", "192.168.1.1", "169.254.169.254", "100.64.0.1", "100.127.255.255",

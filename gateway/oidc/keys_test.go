@@ -17,7 +17,7 @@ import (
 
 const issuerURL = "https://issuer.example.com"
 
-// answers is an issuer with one key, k1.
+// answers is a fake issuer with one key, k1.
 type answers struct{ asked int }
 
 // RoundTrip implements http.RoundTripper.

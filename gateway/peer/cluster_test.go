@@ -232,7 +232,7 @@ func TestAnyNodeServesAnyShard(t *testing.T) {
 }
 
 // Writes and reads on the surviving nodes keep succeeding when the leader's node stops.
-func TestCallersOutliveTheLeader(t *testing.T) {
+func TestCallsSurviveTheLossOfTheLeader(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		edge := c.join(&node{id: "edge"})

@@ -18,9 +18,9 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// TestCommandsOfOtherNodes checks which commands can be forwarded. Commands from clients and from the catalog reach the
+// TestOnlyPermittedCommandsAreForwarded checks which commands can be forwarded. Commands from clients and from the catalog reach the
 // shard. Commands that only the shard's leader may propose are rejected.
-func TestCommandsOfOtherNodes(t *testing.T) {
+func TestOnlyPermittedCommandsAreForwarded(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	propose := func(c *internalv1.Command, answer proto.Message) (proto.Message, error) {
@@ -75,8 +75,8 @@ func callOf(t *testing.T, req proto.Message) *internalv1.Call {
 	return call
 }
 
-// TestQueriesOfThePlatform forwards the internal queries that only nodes send.
-func TestQueriesOfThePlatform(t *testing.T) {
+// TestInternalQueriesAreForwarded forwards the internal queries that only nodes send.
+func TestInternalQueriesAreForwarded(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	for _, c := range []struct{ request, answer proto.Message }{

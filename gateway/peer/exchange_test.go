@@ -207,7 +207,7 @@ func TestStopCompletesCommandsInProgress(t *testing.T) {
 }
 
 // A batch with large responses is split over several operations, and each query gets exactly one response.
-func TestLargeAnswersComeInParts(t *testing.T) {
+func TestLargeResponsesAreSplit(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	asked := 0
@@ -311,7 +311,7 @@ func TestLookupsAreBatched(t *testing.T) {
 }
 
 // One tenant's long reads do not wait for those of another tenant (T1).
-func TestLongReadsOfATenantHoldUpNoOther(t *testing.T) {
+func TestLongReadsDoNotBlockOtherTenants(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	begun, release := make(chan tenancy.TenantID, 100), make(chan struct{})
@@ -356,7 +356,7 @@ func TestLongReadsOfATenantHoldUpNoOther(t *testing.T) {
 }
 
 // QueryBatch returns when its context is canceled, and delivers no responses afterward.
-func TestQueriesEndWithTheirCaller(t *testing.T) {
+func TestQueriesStopOnCancellation(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	begun, release := make(chan struct{}), make(chan struct{})
@@ -416,7 +416,7 @@ func TestUnknownNodeIsUnreachable(t *testing.T) {
 }
 
 // A response that is too large for a message is replaced by an error, and the stream remains usable.
-func TestAnswerThatIsTooLarge(t *testing.T) {
+func TestOversizedResponseBecomesAnError(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	p.host.setQuery(echo(make([]byte, 50<<20)))
@@ -430,7 +430,7 @@ func TestAnswerThatIsTooLarge(t *testing.T) {
 }
 
 // Every call from concurrent goroutines gets exactly one result while the node restarts repeatedly.
-func TestEachCallIsAnsweredOnce(t *testing.T) {
+func TestEachCallGetsExactlyOneResult(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	p.host.answer = func(*internalv1.Command) machine.Result { return machine.Result{Response: &flotillav1.PutResponse{}} }

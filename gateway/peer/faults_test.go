@@ -79,7 +79,7 @@ func (f *frozenNode) Exchange(stream grpc.BidiStreamingServer[internalv1.Exchang
 }
 
 // Malformed input from another node fails only the affected operation or stream.
-func TestGarbage(t *testing.T) {
+func TestMalformedInputFailsOnlyItsOperationOrStream(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	p.host.answer = func(*internalv1.Command) machine.Result { return machine.Result{Response: &flotillav1.PutResponse{}} }
@@ -177,7 +177,7 @@ func TestPanicOfAReadIsAnError(t *testing.T) {
 }
 
 // If the connect timeout expires just as the connection is established or fails, the node is reported as unreachable.
-func TestConnectionThatComesTooLate(t *testing.T) {
+func TestConnectTimeoutRacesWithTheConnection(t *testing.T) {
 	t.Parallel()
 	server := newPair(t)
 	server.host.answer = func(*internalv1.Command) machine.Result { return machine.Result{Response: &flotillav1.PutResponse{}} }

@@ -184,7 +184,7 @@ func TestNoisyTenantsDoNotBlockOthers(t *testing.T) {
 
 // When a stream breaks, all pending commands fail. Those that were sent have an unknown outcome, and the rest were definitely
 // not applied.
-func TestABrokenStreamEndsAllThatIsInFlight(t *testing.T) {
+func TestBrokenStreamFailsAllPendingCommands(t *testing.T) {
 	t.Parallel()
 	p, deaf := newDeafPair(t)
 	const n = 9000

@@ -269,8 +269,8 @@ func TestCommandsAndQueriesAreAnswered(t *testing.T) {
 	require.ErrorContains(t, result(t, second).Err, "node node-there failed, kind 0: secret")
 }
 
-// TestConnectionsLeaveFromTheSource checks that outgoing connections use PoolConfig.Source as their local address.
-func TestConnectionsLeaveFromTheSource(t *testing.T) {
+// TestConnectionsUseTheSourceAddress checks that outgoing connections use PoolConfig.Source as their local address.
+func TestConnectionsUseTheSourceAddress(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS != "linux" {
 		t.Skip("this system has one loopback address")

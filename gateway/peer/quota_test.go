@@ -58,7 +58,7 @@ func TestTakeChecksTheNodesIdentity(t *testing.T) {
 	}
 }
 
-func TestTakeOfANodeThatIsNotKnown(t *testing.T) {
+func TestTakeFromAnUnknownNode(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	_, err := p.pool.Take(t.Context(), "", &internalv1.TakeRequest{})

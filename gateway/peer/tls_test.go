@@ -62,7 +62,7 @@ func (a *authority) node(ip string) (server, client *tls.Config) {
 }
 
 // Nodes communicate only if both certificates come from a trusted authority and the server's is valid for the dialed address.
-func TestNodesShowCertificates(t *testing.T) {
+func TestNodesRequireMutualTLS(t *testing.T) {
 	t.Parallel()
 	ours, theirs := newAuthority(t), newAuthority(t)
 	server, client := ours.node("127.0.0.1")

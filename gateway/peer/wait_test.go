@@ -142,7 +142,7 @@ func TestForwardedWaitsKeepTheirPosition(t *testing.T) {
 }
 
 // A canceled wait returns immediately, and does not affect another wait for the same claim.
-func TestWaiterThatGivesUp(t *testing.T) {
+func TestCanceledWaitDoesNotAffectOtherWaits(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		edge := c.join(&node{id: "edge"})

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLargeAttributesDoNotPushOutThoseOfSchedulesAndTraces(t *testing.T) {
+func TestLargeAttributesDoNotDisplaceScheduleAndTraceAttributes(t *testing.T) {
 	header := http.Header{}
 	showAttributes(header, map[string]string{
 		"a": strings.Repeat("x", attributesShownBytes-40), "b": "small", "flotilla-due": "2026-01-01T00:00:00Z", "traceparent": "00-1-2-01",
@@ -19,14 +19,14 @@ func TestLargeAttributesDoNotPushOutThoseOfSchedulesAndTraces(t *testing.T) {
 	require.Equal(t, "1", header.Get(omittedHeader))
 }
 
-// FuzzAttributes: what an answer shows is printable ASCII within the bound, and gives the same attributes when it is sent again.
+// FuzzAttributes checks that attributes in a response are printable ASCII within the size limit, and survive a round trip.
 func FuzzAttributes(f *testing.F) {
 	f.Add("kind", "welcome")
 	f.Add("a\r\nSet-Cookie: x", "\x00\x7f\"\\ ä 🙂")
 	f.Add("large", strings.Repeat("ä", 400))
 	f.Fuzz(func(t *testing.T, name, value string) {
 		if !utf8.ValidString(name) || !utf8.ValidString(value) {
-			return // messages have none of these
+			return // messages cannot have such attributes
 		}
 		header := http.Header{}
 		showAttributes(header, map[string]string{name: value})

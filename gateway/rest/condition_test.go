@@ -12,8 +12,8 @@ import (
 func TestConditionOf(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
-		match, noneMatch []string // the lines of the headers
-		holds, fails     []uint64 // at these revisions, where 0 is no key
+		match, noneMatch []string // the header values
+		holds, fails     []uint64 // revisions at which the condition holds or fails; 0 is a missing key
 		wrong            string
 	}{
 		{holds: []uint64{0, 7}},

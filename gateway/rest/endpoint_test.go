@@ -60,7 +60,7 @@ func TestRouting(t *testing.T) {
 	}
 }
 
-// TestEveryOperationCanBeReached: no row hides behind an earlier one, and each describes the parts of its path.
+// No route is shadowed by an earlier route, and each documents its path parameters.
 func TestEveryOperationCanBeReached(t *testing.T) {
 	t.Parallel()
 	part := regexp.MustCompile(`\{\w+\}`)

@@ -74,7 +74,7 @@ func TestParamsAreKnownAndWellFormed(t *testing.T) {
 	}
 	query := known()
 	require.Equal(t, uint64(7), query.uint("revision"))
-	for _, name := range []string{"start", "end", "none"} { // empty is left out, as templates write it
+	for _, name := range []string{"start", "end", "none"} { // an empty parameter counts as absent, because URL templates produce them
 		require.Zero(t, query.uint(name))
 		require.False(t, query.bool(name))
 	}

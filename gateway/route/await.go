@@ -95,12 +95,12 @@ func (r *Router) Await(ctx context.Context, shard shards.ShardID, tenant tenancy
 type awaiting struct {
 	router *Router
 	ctx    context.Context //nolint:containedctx // only for values; the caller uses cancel
-	wait   shards.Wait     // to be copied for each leader
-	span   trace.Span      // the caller's, nil if it is not traced
+	wait   shards.Wait     // copied for each attempt
+	span   trace.Span      // the caller's span, or nil if the call is not traced
 	done   func(*internalv1.CallAnswer, error)
 
 	mu      sync.Mutex
-	place   watching.Place // without Find if the caller follows the namespace itself
+	place   watching.Place // its Find is nil if the caller handles namespace moves itself
 	over    bool
 	present *shards.Wait // the current attempt
 	timer   *time.Timer  // starts the next attempt
@@ -149,7 +149,7 @@ func (a *awaiting) ask() {
 	}
 }
 
-// monitor makes the wait fail if this node is cut off from its current shard. It needs mu.
+// monitor makes the wait fail if this node is cut off from its current shard. The caller must hold mu.
 func (a *awaiting) monitor() error {
 	if a.place.Monitor == nil {
 		return nil

@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// promptHost answers at once.
+// promptHost responds immediately.
 type promptHost struct{ fakeHost }
 
 func (*promptHost) Submit(_ shards.ShardID, call *shards.Call) error {
@@ -39,13 +39,13 @@ func measuredKV() *route.Executor {
 	}), fakeCatalog{}, nil)
 }
 
-// BenchmarkPipeline is what an operation costs at the gateway, in messages of 64.
+// BenchmarkPipeline measures the gateway's cost per operation, with 64 operations per message.
 func BenchmarkPipeline(b *testing.B) {
 	const size = 64
 	for name, operation := range map[string]func(uint64, string) *flotillav1.Operation{"put": put, "get": get} {
 		b.Run(name, func(b *testing.B) {
 			ctx := asTenant(b.Context(), tenancy.FullAccess())
-			room := make(chan struct{}, 64*size) // on their way at once
+			room := make(chan struct{}, 64*size) // limits the operations in flight
 			p := measuredKV().NewPipeline(time.Second, func(*flotillav1.Operation, proto.Message, error) { <-room },
 				func(context.Context) error { return nil })
 			b.ReportAllocs()

@@ -33,7 +33,7 @@ func (h *oneCommand) Submit(_ shards.ShardID, call *shards.Call) error {
 		return err
 	}
 	call.Take()
-	call.Done(machine.Result{Err: tenancy.ErrPermissionDenied}) // whatever ends it
+	call.Done(machine.Result{Err: tenancy.ErrPermissionDenied}) // any result completes the call
 	return nil
 }
 

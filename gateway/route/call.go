@@ -21,7 +21,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// checkCall is check for procedure operations, which the operation table fully describes.
+// checkCall validates and prepares a procedure operation, which the operation table fully describes.
 func (a *admitted) checkCall() error {
 	if err := machine.CheckRequestID(a.request); err != nil {
 		return err
@@ -73,7 +73,7 @@ func randomBytes(size int) []byte {
 	return b
 }
 
-// rememberCall is remember for procedure operations.
+// rememberCall is like remember, for procedure operations.
 func (a *admitted) rememberCall() error {
 	call, err := a.op.Call(a.request)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 )
 
 // New kinds of fence require their feature level. Unfenced requests are unaffected.
-func TestFencesThatOlderNodesDoNotKnow(t *testing.T) {
+func TestNewFenceKindsRequireTheFeatureLevel(t *testing.T) {
 	t.Parallel()
 	fence := &flotillav1.Fence{Lock: "a", Token: 1}
 	for name, c := range map[string]struct {

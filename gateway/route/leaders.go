@@ -10,28 +10,27 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// leaders is what a router has learned of who leads: by the refusals of those it
-// asked. It knows only shards where that mattered. The zero value is ready for use.
+// leaders caches the leader hints that the router learned from rejected requests. It has entries only for shards that needed
+// them. The zero value is ready to use.
 type leaders struct {
 	mu      sync.Mutex
 	byShard map[shards.ShardID]*hints
 }
 
-// hints is what is known of one shard.
+// hints holds the routing state of one shard.
 type hints struct {
-	// leader was named by another node; empty if none was.
+	// leader is the leader that another node reported, or "".
 	leader string
-	// ignored is who this node's replica believed in when somebody who was asked
-	// knew better: it is not taken for as long as it believes in that one.
+	// ignored is the local replica's leader at the time that another node contradicted it. The local replica's view is ignored
+	// until it changes.
 	ignored string
-	// stale is until when this node's replica is not asked for what is current: it
-	// was not in time.
+	// stale is the time until which linearizable reads skip the local replica, because it failed to catch up in time.
 	stale time.Time
-	// turn counts through the nodes that have a replica while no leader is known.
+	// turn cycles through the replicas' nodes while no leader is known.
 	turn int
 }
 
-// of returns the hints for a shard, to be changed. It needs mu.
+// of returns a shard's hints for modification. The caller must hold mu.
 func (l *leaders) of(shard shards.ShardID) *hints {
 	if l.byShard == nil {
 		l.byShard = make(map[shards.ShardID]*hints)
@@ -44,7 +43,7 @@ func (l *leaders) of(shard shards.ShardID) *hints {
 	return h
 }
 
-// known returns what is known of a shard.
+// known returns a copy of a shard's hints.
 func (l *leaders) known(shard shards.ShardID) hints {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -54,18 +53,17 @@ func (l *leaders) known(shard shards.ShardID) hints {
 	return hints{}
 }
 
-// lag notes that this node's replica is not current.
+// lag records that the local replica is lagging.
 func (l *leaders) lag(shard shards.ShardID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.of(shard).stale = time.Now().Add(2 * currentMax)
 }
 
-// lagging reports whether this node's replica was not current a moment ago.
+// lagging reports whether the local replica was recently lagging.
 func (l *leaders) lagging(shard shards.ShardID) bool { return time.Now().Before(l.known(shard).stale) }
 
-// target is the node to bring a command to: the shard's leader, as far as can be
-// told; "" if nobody can be asked.
+// target returns the node to send a command to, which is the best guess at the shard's leader, or "" if there is no candidate.
 func (r *Router) target(shard shards.ShardID) string {
 	if r.cfg.Remote == nil {
 		return r.cfg.NodeID
@@ -85,13 +83,13 @@ func (r *Router) target(shard shards.ShardID) string {
 	return hosts[known.turn%len(hosts)]
 }
 
-// refused learns from what a node answered, and tells when to ask again: at once if it is another node that is to be
-// asked now.
+// refused updates the hints from a node's error, and returns when to retry. The retry is immediate if the target has changed,
+// unless the outcome is unknown.
 func (r *Router) refused(shard shards.ShardID, node string, err error) retry.Next {
 	if r.cfg.Remote == nil {
 		return retry.Later
 	}
-	if r.target(shard) == node { // else somebody else has learned it
+	if r.target(shard) == node { // otherwise another request has already updated the hints
 		r.learn(shard, node, err)
 	}
 	if next := r.target(shard); next == node || next == "" || retry.Unknown(err) {

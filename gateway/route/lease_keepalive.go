@@ -36,7 +36,7 @@ type renewals struct {
 // renewalQueue holds a namespace's renewals while a command is in flight.
 type renewalQueue struct {
 	waiting []*renewal
-	ids     int // in waiting
+	ids     int // the number of lease IDs in waiting
 }
 
 // renewal is one caller's request.
@@ -138,7 +138,7 @@ func (e *Executor) renewOnce(ctx context.Context, tenant tenancy.TenantID, calle
 			ids = append(ids, r.ids...)
 		}
 	}
-	route := callers[len(callers)-1].route // the newest
+	route := callers[len(callers)-1].route // the newest route
 	ctx, cancel := context.WithTimeout(ctx, renewalTimeout)
 	defer cancel()
 	result, err := e.router.Propose(ctx, route.Shard, tenant, &internalv1.Command{

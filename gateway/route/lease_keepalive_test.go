@@ -21,13 +21,12 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// leaseHost answers renewals when the test says so. A lease's TTL is its id in
-// seconds.
+// leaseHost completes renewals under the test's control. A lease's TTL in seconds equals its ID.
 type leaseHost struct {
 	fakeHost
 
 	mu       sync.Mutex
-	commands []int // the number of ids of each
+	commands []int // the number of lease IDs in each command
 	answer   chan error
 }
 
@@ -162,14 +161,14 @@ func TestRenewalErrorReachesAllCallers(t *testing.T) {
 	})
 }
 
-func TestRenewalsThatWaitAreBounded(t *testing.T) {
+func TestQueuedRenewalsAreBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRenewing(t)
 		ctx, cancel := context.WithTimeout(r.ctx, time.Second)
 		defer cancel()
 		many := make([]int64, machine.KeepAliveIDsMax)
-		for range 101 { // the first one is on its way
+		for range 101 { // the first renewal is in flight, not queued
 			r.done.Go(func() { require.ErrorIs(t, r.renew(ctx, many...), context.DeadlineExceeded) })
 			synctest.Wait()
 		}
@@ -182,7 +181,7 @@ func TestRenewalsThatWaitAreBounded(t *testing.T) {
 	})
 }
 
-// brokenHost has a bug.
+// brokenHost panics.
 type brokenHost struct{ fakeHost }
 
 func (*brokenHost) Submit(shards.ShardID, *shards.Call) error { panic("a bug") }
@@ -192,7 +191,7 @@ func TestRenewalThatPanicsIsAnError(t *testing.T) {
 	t.Parallel()
 	r := newRenewing(t)
 	r.kv = newKV(&brokenHost{})
-	for range 2 { // the line begins anew
+	for range 2 { // the queue must still work after a panic
 		require.ErrorContains(t, r.renew(r.ctx, 1), "panic: a bug")
 	}
 }

@@ -17,12 +17,12 @@ type order struct {
 	keys map[orderKey]*keyOrder
 	// spare is reused, because most keys are short-lived.
 	spare []*keyOrder
-	// places counts the operations.
+	// places counts the operations, to assign their sequence numbers.
 	places uint64
 }
 
 type orderKey struct {
-	namespace string // its name, which is the same wherever it moves
+	namespace string // identified by name, which does not change when it moves
 	key       string
 }
 
@@ -30,7 +30,7 @@ type orderKey struct {
 type keyOrder struct {
 	writes  bool // whether writes are running
 	node    string
-	epoch   uint64 // of their route
+	epoch   uint64 // the route epoch of the running writes
 	running int
 	// releasing is set while released operations await submission. Others must not overtake them.
 	releasing bool

@@ -72,5 +72,5 @@ func continueAt(req *flotillav1.RangeRequest, next []byte, revision uint64) {
 		req.Keys.Start = next
 	}
 	req.Revision = revision
-	req.CountTotal = false // the first part counted
+	req.CountTotal = false // the first page has already counted the total
 }

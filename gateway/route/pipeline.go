@@ -33,7 +33,7 @@ type Pipeline struct {
 	timeout       time.Duration
 	emit          func(*flotillav1.Operation, proto.Message, error)
 	awaitCapacity func(context.Context) error
-	// elsewhere is set by Elsewhere.
+	// elsewhere is the callback that Elsewhere registers.
 	elsewhere func(namespace, node string)
 	traceEach bool
 	// corkResponses is set by CorkResponses.
@@ -95,14 +95,14 @@ type operation struct {
 	deadline time.Time
 
 	pacer   retry.Pacer
-	refusal error // of the last attempt
+	refusal error // the error of the last attempt
 
 	span trace.Span // nil unless sampled
 
 	// The following fields are for writes. node is the target, and encoded is the command.
 	node    string
 	encoded []byte
-	next    retry.Next // after the last attempt
+	next    retry.Next // the retry decision after the last attempt
 
 	// order maintains these: the operation's sequence number, and whether it was rejected before.
 	place uint64
@@ -114,7 +114,7 @@ func (op *operation) isWrite() bool { return op.command != nil }
 // Start starts operations without waiting for their results. It must not be called after Wait.
 func (p *Pipeline) Start(ctx context.Context, sources []*flotillav1.Operation) {
 	call, _ := intercept.TopCall(ctx)
-	call.First() // the operations count instead of their batch
+	call.First() // each operation counts as a request, but the batch does not
 	ready := make([]*operation, 0, len(sources))
 	now := shards.Now()
 	for i, source := range sources {
@@ -153,7 +153,7 @@ func (p *Pipeline) startOne(ctx context.Context, op *operation, came shards.Mome
 		return false
 	}
 	op.timing.came, op.span = came, span
-	p.running.Add(1) // until finish
+	p.running.Add(1) // released by finish
 	if op.isWrite() {
 		op.node = p.exec.router.target(op.route.Shard)
 	}
@@ -210,7 +210,7 @@ func (op *operation) open() error {
 	return nil
 }
 
-// openCall is open for a request that is wrapped in an Any.
+// openCall is like open, for a request that is wrapped in an Any.
 func (op *operation) openCall(call *anypb.Any) error {
 	message, err := wire.Unpack(call)
 	if err != nil {
@@ -239,7 +239,7 @@ func (p *Pipeline) run(ctx context.Context, ops []*operation) {
 	p.attempt(ctx, ops)
 }
 
-// attempt is run for operations whose deadline is already set.
+// attempt is like run, for operations whose deadline is already set.
 func (p *Pipeline) attempt(ctx context.Context, ops []*operation) {
 	var reads map[readGroup][]*operation
 	together := cork.For(len(ops))
@@ -414,7 +414,7 @@ func (p *Pipeline) release(ctx context.Context, next released) {
 		}
 		key, node := next.run[0].orderKey, ""
 		route := next.run[len(next.run)-1].route
-		if next.run[0].isWrite() { // to one node by the newest route, see order
+		if next.run[0].isWrite() { // all writes go to one node on the newest route; see order
 			node = p.exec.router.target(route.Shard)
 			for _, op := range next.run {
 				op.node, op.route = node, route

@@ -28,12 +28,12 @@ type answering struct {
 	t *testing.T
 
 	mu       sync.Mutex
-	nodes    []string       // where each call went
-	values   []string       // what it wrote
-	epochs   []uint64       // by which route it came
+	nodes    []string       // the target node of each call
+	values   []string       // the value of each call
+	epochs   []uint64       // the route epoch of each call
 	calls    []*shards.Call // not yet answered
 	answered map[uint64]error
-	// came, if set, is called with what each call writes.
+	// came, if set, is called with each call's value.
 	came func(value string)
 }
 
@@ -135,7 +135,7 @@ func TestRejectedWritesAreRetriedInOrder(t *testing.T) {
 		a.Start(ctx, []*flotillav1.Operation{valued(1, "a"), valued(2, "a"), valued(3, "b")})
 		synctest.Wait()
 		require.Equal(t, []string{"1", "2", "3"}, a.wrote())
-		a.answer(1, moved()) // 2 is refused first
+		a.answer(1, moved()) // write 2 is rejected first
 		a.Start(ctx, []*flotillav1.Operation{valued(4, "a"), get(5, "a")})
 		time.Sleep(pauseOver) //nolint:forbidigo // the bubble's time
 		require.Len(t, a.wrote(), 3, "2 waits for 1, and what is later of its key for 2")
@@ -143,10 +143,10 @@ func TestRejectedWritesAreRetriedInOrder(t *testing.T) {
 		time.Sleep(pauseOver) //nolint:forbidigo // the bubble's time
 		require.Equal(t, []string{"1", "2", "3", "1", "2"}, a.wrote(), "both again, in their order")
 		require.Equal(t, []string{"n2", "n2", "n2", "n3", "n3"}, a.nodes, "where they were led")
-		a.answer(0, nil) // 3
-		a.answer(0, nil) // 1
+		a.answer(0, nil) // write 3
+		a.answer(0, nil) // write 1
 		require.Len(t, a.wrote(), 5)
-		a.answer(0, nil) // 2
+		a.answer(0, nil) // write 2
 		require.Equal(t, "4", a.wrote()[5])
 		a.answer(0, nil)
 		a.Wait()
@@ -159,7 +159,7 @@ func TestRejectedWritesAreRetriedInOrder(t *testing.T) {
 }
 
 // A write is not retried once a later write to its key has overtaken it.
-func TestOvertakenWriteIsRefused(t *testing.T) {
+func TestOvertakenWriteIsRejected(t *testing.T) {
 	t.Parallel()
 	for name, later := range map[string]error{"applied": nil, "refused by the state": mvcc.ErrKeyExists, "unknown": shards.ErrOutcomeUnknown} {
 		t.Run(name, func(t *testing.T) {
@@ -170,7 +170,7 @@ func TestOvertakenWriteIsRefused(t *testing.T) {
 				synctest.Wait()
 				a.answer(2, moved())
 				a.answer(0, moved())
-				a.answer(0, later)    // 2
+				a.answer(0, later)    // write 2
 				time.Sleep(pauseOver) //nolint:forbidigo // the bubble's time
 				require.Equal(t, []string{"1", "2", "3", "3"}, a.wrote(), "3 may, 1 may not")
 				a.answer(0, nil)
@@ -185,7 +185,7 @@ func TestOvertakenWriteIsRefused(t *testing.T) {
 }
 
 // Writes to one key never run on two nodes concurrently.
-func TestWritesOfAKeyDoNotRaceOverNodes(t *testing.T) {
+func TestWritesToAKeyUseOneNodeAtATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()
@@ -207,7 +207,7 @@ func TestWritesOfAKeyDoNotRaceOverNodes(t *testing.T) {
 }
 
 // A new write does not overtake queued writes that are being submitted.
-func TestWriteDoesNotOvertakeThoseThatWaited(t *testing.T) {
+func TestNewWriteDoesNotOvertakeQueuedWrites(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()
@@ -215,7 +215,7 @@ func TestWriteDoesNotOvertakeThoseThatWaited(t *testing.T) {
 		a := newAnswering(t, f)
 		ctx := asTenant(t.Context(), tenancy.FullAccess())
 		a.came = func(value string) {
-			if value == "2" { // 3 is yet to be submitted
+			if value == "2" { // write 3 has not been submitted yet
 				a.Start(ctx, []*flotillav1.Operation{valued(4, "a")})
 			}
 		}
@@ -236,7 +236,7 @@ func TestWriteDoesNotOvertakeThoseThatWaited(t *testing.T) {
 }
 
 // Retries stop at the operation's deadline, or when the pipeline closes.
-func TestWriteIsNotTriedForever(t *testing.T) {
+func TestWriteRetriesAreBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()
@@ -262,7 +262,7 @@ func TestWriteIsNotTriedForever(t *testing.T) {
 }
 
 // Under random rejections, the writes to a key are applied in order, and each operation gets one response.
-func TestOrderPerKeyOverRandomRefusals(t *testing.T) {
+func TestPerKeyOrderSurvivesRandomRejections(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(200) {
 		synctest.Test(t, func(t *testing.T) {
@@ -291,7 +291,7 @@ func TestOrderPerKeyOverRandomRefusals(t *testing.T) {
 					if random.IntN(3) == 0 {
 						err = []error{moved(), unreachable(), mvcc.ErrKeyExists, shards.ErrOutcomeUnknown}[random.IntN(4)]
 					}
-					// A node applies what it gets in the order in which it got it.
+					// A node applies writes in the order of their arrival.
 					if err == nil {
 						place = 0
 						applied = append(applied, a.written(0))
@@ -355,8 +355,8 @@ func TestPipelineFollowsItsNamespace(t *testing.T) {
 		a.Start(asTenant(t.Context(), tenancy.FullAccess()), []*flotillav1.Operation{valued(1, "a"), valued(2, "a"), valued(3, "b")})
 		synctest.Wait()
 		require.Equal(t, []uint64{1, 1, 1}, a.epochs)
-		a.answer(0, old)      // 1, while the catalog knows of no other route
-		a.answer(0, old)      // 2
+		a.answer(0, old)      // write 1, while the catalog still has the old route
+		a.answer(0, old)      // write 2
 		time.Sleep(pauseOver) //nolint:forbidigo // the bubble's time
 		require.Equal(t, []string{"1", "2", "3", "1", "2"}, a.wrote())
 		moving.move()
@@ -376,7 +376,7 @@ func TestPipelineFollowsItsNamespace(t *testing.T) {
 
 // A write on the new route waits for writes on the old route, which would fail permanently once a later write to their key is
 // applied.
-func TestWritesOfAKeyDoNotRaceOverRoutes(t *testing.T) {
+func TestWritesToAKeyUseOneRouteAtATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		moving := &movingCatalog{}
@@ -385,7 +385,7 @@ func TestWritesOfAKeyDoNotRaceOverRoutes(t *testing.T) {
 		a.Start(ctx, []*flotillav1.Operation{valued(1, "a"), valued(2, "a")})
 		synctest.Wait()
 		moving.move()
-		moving.Forget("t", "default", catalog.Route{}) // for another caller
+		moving.Forget("t", "default", catalog.Route{}) // as if another caller had invalidated the route
 		a.Start(ctx, []*flotillav1.Operation{valued(3, "a")})
 		synctest.Wait()
 		require.Equal(t, []string{"1", "2"}, a.wrote())
@@ -439,7 +439,7 @@ type movingCatalog struct {
 	fakeCatalog
 	mu           sync.Mutex
 	epoch, known uint64
-	found        int // how often the route was looked up anew
+	found        int // the number of route refreshes
 	dropped      bool
 }
 

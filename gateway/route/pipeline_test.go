@@ -22,10 +22,10 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// fakeHost notes what reaches the shards, and answers when the test says so.
+// fakeHost records the requests that reach the shards, and completes them under the test's control.
 type fakeHost struct {
 	mu     sync.Mutex
-	begun  []string // "put a", "get"
+	begun  []string // for example, "put a" or "get"
 	calls  []*shards.Call
 	reads  []chan struct{}
 	refuse error
@@ -74,12 +74,12 @@ func (h *fakeHost) HasReplica(shards.ShardID) bool { return true }
 
 func (h *fakeHost) Leader(shards.ShardID) (node string, term uint64) { return "", 0 }
 
-// newKV is the key space of a node that is alone.
+// newKV returns the executor of a standalone node.
 func newKV(local route.Local) *route.Executor {
 	return route.NewExecutor(route.NewRouter(route.RouterConfig{Local: local}), fakeCatalog{}, nil)
 }
 
-// answerPut answers the oldest write that is not answered yet.
+// answerPut completes the oldest pending write.
 func (h *fakeHost) answerPut() {
 	h.mu.Lock()
 	call := h.calls[0]
@@ -131,7 +131,7 @@ func get(id uint64, key string) *flotillav1.Operation {
 	return &flotillav1.Operation{Id: id, Operation: &flotillav1.Operation_Get{Get: &flotillav1.GetRequest{Key: []byte(key)}}}
 }
 
-// pipeline is a pipeline under test with the ids of the operations answered.
+// pipeline is a pipeline under test that records the IDs of completed operations.
 type pipeline struct {
 	*route.Pipeline
 	host     *fakeHost
@@ -235,7 +235,7 @@ func TestOrderIsKeptWhetherOrNotTheNamespaceIsNamed(t *testing.T) {
 	})
 }
 
-func TestOperationsOfAPipelineFailAlone(t *testing.T) {
+func TestPipelinedOperationsFailIndependently(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		host := &fakeHost{}
@@ -253,7 +253,7 @@ func TestOperationsOfAPipelineFailAlone(t *testing.T) {
 	})
 }
 
-func TestRefusedWriteDoesNotHoldUpItsKey(t *testing.T) {
+func TestRejectedWriteDoesNotBlockItsKey(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		host := &fakeHost{refuse: shards.ErrDiskFull}
@@ -268,7 +268,7 @@ func TestRefusedWriteDoesNotHoldUpItsKey(t *testing.T) {
 	})
 }
 
-func TestReadThatTakesTooLongIsAnswered(t *testing.T) {
+func TestSlowReadTimesOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newPipeline(&fakeHost{})

@@ -37,7 +37,7 @@ func TestLeaseCommandsCarryWritePermissions(t *testing.T) {
 		level       uint32
 		permissions tenancy.Permissions
 		request     route.Request
-		writable    []string // nil if the command does not say
+		writable    []string // nil if the command omits the permissions
 	}{
 		"put on a lease":       {machine.LevelCallers, some, put(7), []string{"a", "b"}},
 		"put":                  {machine.LevelCallers, some, put(0), nil},

@@ -175,7 +175,7 @@ func (r *Router) QueryBatch(ctx context.Context, shard shards.ShardID, batch *sh
 	if batch.Consistency == shards.Linearizable {
 		r.count(shard, batch.Tenant, len(batch.Queries))
 	}
-	here := false // a remote attempt follows each local one
+	here := false // a remote attempt follows each local attempt
 	return retry.Do(ctx, func(ctx context.Context) (_ retry.Next, err error) {
 		var node string
 		if here = !here && r.asksLocal(shard, batch.Consistency) || r.hasOnlyReplica(shard); here {

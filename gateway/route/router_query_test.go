@@ -93,7 +93,7 @@ func TestTheOnlyReplicaIsWaitedFor(t *testing.T) {
 }
 
 // A replica may catch up just as the query is about to fail over.
-func TestReplicaIsCurrentAtTheLastMoment(t *testing.T) {
+func TestReplicaCatchesUpJustBeforeFailover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		for range 200 {
@@ -125,7 +125,7 @@ func TestBackupsPreferAFollower(t *testing.T) {
 }
 
 // A rejection by the state machine is final, and is not retried on another node.
-func TestRefusedQueryIsAnswered(t *testing.T) {
+func TestRejectedQueryIsNotRetried(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()

@@ -22,11 +22,10 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-// fleet is nodes n1, n2, ... as the router of n1 sees them: all of them, this one
-// included, have replicas of every shard unless a test says otherwise.
+// fleet fakes the nodes n1, n2 and so on for the router of n1. By default, every node has a replica of every shard.
 type fleet struct {
 	mu sync.Mutex
-	// asked are the attempts, as "put n2".
+	// asked logs the attempts, such as "put n2".
 	asked []string
 	hosts []string
 	// leader is the actual leader, and named is the leader that other nodes hint at, if any.
@@ -35,14 +34,13 @@ type fleet struct {
 	believed string
 	// here reports whether this node has a replica.
 	here bool
-	// fail is what a node answers instead.
+	// fail injects an error per node.
 	fail map[string]func() error
-	// read is what becomes of a single read; nil for an answer.
+	// read, if set, returns the error for a single read.
 	read func() error
-	// applied counts what took effect, by request id.
+	// applied counts the applied commands by request ID.
 	applied map[string]int
-	// behind reports whether this node's replica does not become current, and slow
-	// how long it takes.
+	// behind keeps the local replica from catching up, and slow is how long catching up takes.
 	behind bool
 	slow   time.Duration
 	// roundTrip is the network round trip between the replicas.
@@ -78,7 +76,7 @@ func (f *fleet) attempts() []string {
 	return slices.Clone(f.asked)
 }
 
-// submit is an attempt at a node.
+// submit simulates one attempt on a node.
 func (f *fleet) submit(node string, call *shards.Call) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -141,7 +139,7 @@ func (f *fleet) query(ctx context.Context, node string, b *shards.QueryBatch) er
 	return nil
 }
 
-// localNode is the fleet's n1.
+// localNode fakes the local node, n1.
 type localNode struct{ *fleet }
 
 func (l localNode) Submit(_ shards.ShardID, call *shards.Call) error {
@@ -184,7 +182,7 @@ func (l localNode) Presentable(shards.ShardID) bool { return true }
 
 func (l localNode) RoundTrip(shards.ShardID) time.Duration { return l.roundTrip }
 
-// otherNodes are the rest of the fleet.
+// otherNodes fakes all nodes except n1.
 type otherNodes struct{ *fleet }
 
 func (o otherNodes) Submit(node string, _ shards.ShardID, call *shards.Call, _ string) error {
@@ -262,13 +260,13 @@ func TestCommandsFindTheLeader(t *testing.T) {
 	}
 }
 
-func TestHintsAreOvertaken(t *testing.T) {
+func TestStaleLeaderHintsAreReplaced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()
 		r := f.router()
 		for _, leader := range []string{"n3", "n1", "n2", "n3", "n2"} {
-			f.set(func() { f.leader, f.named = leader, leader }) // the replica here still believes in n2
+			f.set(func() { f.leader, f.named = leader, leader }) // the local replica still considers n2 the leader
 			_, err := r.Propose(t.Context(), 2, "t", putOf(""))
 			require.NoError(t, err)
 		}
@@ -277,14 +275,14 @@ func TestHintsAreOvertaken(t *testing.T) {
 }
 
 // The first node must write the directory before it can look anything up, so it retries its replica when there is no other.
-func TestTheOnlyReplicaIsAskedAgain(t *testing.T) {
+func TestTheOnlyReplicaIsRetried(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()
 		f.hosts, f.leader, f.named, f.believed = nil, "n1", "", "n1"
 		f.fail["n1"] = func() error {
 			delete(f.fail, "n1")
-			return &shards.NotLeaderError{Shard: 2} // it does not lead in earnest yet
+			return &shards.NotLeaderError{Shard: 2} // it is not ready to lead yet
 		}
 		_, err := f.router().Propose(t.Context(), 2, "t", putOf(""))
 		require.NoError(t, err)
@@ -379,7 +377,7 @@ func TestRetryRules(t *testing.T) {
 	}
 }
 
-// An outcome that is unknown stays so, whatever later attempts say.
+// An unknown outcome stays unknown, even if later attempts are rejected.
 func TestUnknownOutcomeIsNotForgotten(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -402,7 +400,7 @@ func TestUnknownOutcomeIsNotForgotten(t *testing.T) {
 }
 
 // Calls that wait for a leaderless shard do not block other shards.
-func TestShardsDoNotHoldUpEachOther(t *testing.T) {
+func TestLeaderlessShardDoesNotBlockOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()
@@ -430,7 +428,7 @@ func TestShardsDoNotHoldUpEachOther(t *testing.T) {
 }
 
 // A standalone node also retries, but only locally.
-func TestNodeThatIsAlone(t *testing.T) {
+func TestStandaloneNodeRetriesLocally(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()

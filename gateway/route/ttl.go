@@ -35,7 +35,7 @@ func (a *admitted) admitTTLs(level uint32) error {
 	}
 	found := false
 	for op, part := range machine.Parts(a.op, a.request) {
-		if level >= machine.LevelKeyLeases && op.TouchesLease(part) { // attaching to a key's lease makes it count
+		if level >= machine.LevelKeyLeases && op.TouchesLease(part) { // a key's lease counts toward the quota once something else is attached
 			a.command.LeasesMax = uint64(a.limits.LeasesMax)
 		}
 		if write, ok := part.(interface{ GetTtlKey() []byte }); ok && len(write.GetTtlKey()) > 0 {

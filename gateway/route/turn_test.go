@@ -10,7 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// The operations that waited for a read outlive it.
+// Operations queued behind a read are not cancelled when it finishes.
 func TestQueuedReadOutlivesThePreviousRead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 
 // A rejected retry does not turn an unknown outcome into "not applied". A result from the state machine is final, because it
 // would differ if the write had been applied.
-func TestUnknownOutcomeOutlivesRefusals(t *testing.T) {
+func TestUnknownOutcomeSurvivesRejectedRetries(t *testing.T) {
 	t.Parallel()
 	for name, last := range map[string]error{
 		"busy": &shards.BusyError{Shard: 2, Queue: "shard"}, "no leader": &shards.NotLeaderError{Shard: 2},

@@ -102,8 +102,8 @@ func (w *Watches) create(ctx context.Context, req *flotillav1.WatchCreate) error
 	return w.Begin(ctx, place, spec)
 }
 
-// UsableWatches returns how far a principal may fill a limit on watches or streams. An API key with limits leaves the same share
-// free as a visitor does. Its own visitors leave it a share of the rest.
+// UsableWatches returns how much of a watch or stream limit a principal may use. Limited API keys and visitors must leave a
+// share free. The visitors of a limited key must also leave that key a share of the remainder.
 func UsableWatches(p *tenancy.Principal, limit int) int {
 	if p.KeyLimits != nil {
 		visitor := tenancy.Principal{Visitor: true}

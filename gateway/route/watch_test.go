@@ -27,7 +27,7 @@ func TestWatchPermissions(t *testing.T) {
 	}
 	elsewhere := onKey("mine/a")
 	elsewhere.Namespace = "other"
-	allowed := errors.New("not used") // as far as the shard
+	allowed := errors.New("not used") // this error means that the watch reached the shard
 	for _, test := range []struct {
 		name        string
 		permissions tenancy.Permissions

@@ -38,7 +38,7 @@ func TestSamplers(t *testing.T) {
 	about := func(t *testing.T, ratio float64, got int) {
 		t.Helper()
 		deviation := math.Sqrt(calls * ratio * (1 - ratio))
-		require.InDelta(t, calls*ratio, got, 6*deviation) // more comes once in a billion times
+		require.InDelta(t, calls*ratio, got, 6*deviation) // a larger deviation has a chance of about one in a billion
 	}
 	traceOf := func(flags string) func(int) string {
 		return func(i int) string {

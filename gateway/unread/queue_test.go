@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/internal/cork"
 )
 
-// sending runs Send until the queue ends. Each message waits to be taken from the channel.
+// sending runs Send until the queue is closed. Each send blocks until the test reads it from the channel.
 func sending(q *Queue[int], messageBytes int) (messages chan []int, result chan error) {
 	messages, result = make(chan []int), make(chan error, 1)
 	go func() {
@@ -25,8 +25,8 @@ func sending(q *Queue[int], messageBytes int) (messages chan []int, result chan 
 	return messages, result
 }
 
-// Answers that come while a message is being sent are sent together, in order. No message is
-// larger than the limit, except for a single answer that is larger by itself.
+// Responses that arrive during a send are batched in order. A message exceeds the size limit only if it holds a single
+// oversized response.
 func TestResponsesAreBatched(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -64,7 +64,7 @@ func TestHeartbeats(t *testing.T) {
 	})
 }
 
-// Wait returns when the load fits, when its context ends, and when the queue ends.
+// Wait returns when there is capacity, when its context is done, or when the queue is closed.
 func TestWaits(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -108,9 +108,9 @@ func TestWaits(t *testing.T) {
 	})
 }
 
-// A queue respects its own limit and that of its tenant. After it has refused one answer it
-// refuses all others, and still sends those that it has.
-func TestAFullQueue(t *testing.T) {
+// A queue enforces its own limit and its tenant's. After it rejects one response it rejects all later responses, but still
+// sends those already queued.
+func TestFullQueueRejectsResponses(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct{ bytesMax, ofOthers int }{
 		"the bound":         {100, 0},
@@ -141,8 +141,8 @@ func TestAFullQueue(t *testing.T) {
 	}
 }
 
-// A queue that ends gives back its bytes once, and takes no more answers.
-func TestTheEndOfAQueue(t *testing.T) {
+// A closed queue releases its bytes exactly once, and accepts no more responses.
+func TestClosedQueueReleasesItsBytes(t *testing.T) {
 	t.Parallel()
 	all := New(1 << 20)
 	q := NewQueue[int](1000, all.Open("tenant"))
@@ -160,7 +160,7 @@ func TestTheEndOfAQueue(t *testing.T) {
 	require.Zero(t, q.UnsentBytes())
 }
 
-// Many goroutines add answers and wait for room. Each answer is sent once.
+// Many goroutines add responses and wait for capacity. Each response is sent exactly once.
 func TestConcurrentProducers(t *testing.T) {
 	t.Parallel()
 	const adders, each = 8, 2000

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-func TestALoneTenantHasAQuarter(t *testing.T) {
+func TestOneTenantCanUseAQuarterOfTheBuffer(t *testing.T) {
 	t.Parallel()
 	a := New(BytesMax)
 	part := a.Open("t")
@@ -28,7 +28,7 @@ func TestALoneTenantHasAQuarter(t *testing.T) {
 }
 
 // Any number of tenants with unread responses leave capacity for others, and stay within the total limit.
-func TestSlowTenantsLeaveRoom(t *testing.T) {
+func TestSlowTenantsLeaveCapacityForOthers(t *testing.T) {
 	t.Parallel()
 	for _, tenants := range []int{1, 4, 16, 100, 1000} {
 		a := New(BytesMax)
@@ -47,7 +47,7 @@ func TestSlowTenantsLeaveRoom(t *testing.T) {
 }
 
 // A tenant gets its minimum allowance only while there is capacity left.
-func TestTheBoundIsNeverPassed(t *testing.T) {
+func TestTotalLimitIsNeverExceeded(t *testing.T) {
 	t.Parallel()
 	const most = 1 << 20
 	a := New(most)
@@ -63,7 +63,7 @@ func TestTheBoundIsNeverPassed(t *testing.T) {
 }
 
 // After any sequence of reservations and releases, the limit holds and the totals return to zero.
-func TestProperties(t *testing.T) {
+func TestRandomReservationsKeepTheLimitAndTotals(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		const most = 1 << 20

@@ -23,7 +23,7 @@ func TestMovedWatchesFailOverImmediately(t *testing.T) {
 		defer w.Close()
 		moving := place()
 		moving.Find = func(_ context.Context, left shards.ShardID) (shards.ShardID, error) {
-			if left == at { // that it has not moved takes long to find out
+			if left == at { // the lookup is slow if the namespace has not moved
 				<-time.After(100 * time.Millisecond)
 			}
 			return at, nil
@@ -60,7 +60,7 @@ func TestMovedWatchesFailOverImmediately(t *testing.T) {
 }
 
 // Only a few watches restart at a time, and an unresponsive node delays the others only briefly.
-func TestWatchesOfAMovedNamespaceTakeTurns(t *testing.T) {
+func TestWatchRestartsAfterAMoveAreThrottled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()

@@ -12,7 +12,7 @@ import (
 )
 
 // The lookup is retried while the catalog is unreachable, and the previous shard is remembered.
-func TestPlaceIsLookedUpAgain(t *testing.T) {
+func TestNamespaceLookupIsRetried(t *testing.T) {
 	t.Parallel()
 	down, asked := errors.New("the catalog cannot be reached"), []shards.ShardID(nil)
 	p := Place{Shard: 2, Find: func(_ context.Context, left shards.ShardID) (shards.ShardID, error) {

@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-// interrupt ends watch 1 as a replica does that has accepted it and then cannot read its history.
+// interrupt cancels watch 1, like a replica that accepted it but cannot read its history.
 func (s *fakeSource) interrupt() {
 	s.answers <- []watch.Answer{{WatchID: 1, Canceled: true, Err: &shards.NotLeaderError{Shard: 2}}}
 	synctest.Wait()
@@ -65,7 +65,7 @@ func TestWatchThatNoNodeCanServeBacksOffAndEnds(t *testing.T) {
 	})
 }
 
-func TestUnrelatedInterruptionsDoNotAddUp(t *testing.T) {
+func TestUnrelatedInterruptionsDoNotAccumulate(t *testing.T) {
 	watchTest(t, func(w *caller) {
 		t := w.t
 		require.NoError(t, w.begin(1, 5))

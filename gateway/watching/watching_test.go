@@ -22,8 +22,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// fleet is other nodes that serve watches as the test says. This node has no
-// replica.
+// fleet fakes remote nodes that serve watches under the test's control. The local node has no replica.
 type fleet struct {
 	mu     sync.Mutex
 	hosts  []string
@@ -84,7 +83,7 @@ func (f *fleet) source(node string) *fakeSource {
 	return nil
 }
 
-// fakeSource notes what is asked, and begins watches at once, at revision 10.
+// fakeSource records requests, and starts watches immediately at revision 10.
 type fakeSource struct {
 	answers chan []watch.Answer
 	broken  chan error
@@ -155,7 +154,7 @@ func (s *fakeSource) Receive() ([]watch.Answer, error) {
 
 func (s *fakeSource) Close() { s.once.Do(func() { close(s.closed) }) }
 
-// give answers with events of revisions; "-" after one splits it.
+// give sends a response with events for the given revisions, optionally marked as a fragment.
 func (s *fakeSource) give(id int64, fragment bool, revisions ...mvcc.Revision) {
 	a := watch.Answer{WatchID: id, Fragment: fragment, Revision: revisions[len(revisions)-1]}
 	for i, r := range revisions {
@@ -166,7 +165,7 @@ func (s *fakeSource) give(id int64, fragment bool, revisions ...mvcc.Revision) {
 	s.answers <- []watch.Answer{a}
 }
 
-// breaks ends the source as the death of its node does.
+// breaks fails the source, as if its node had died.
 func (s *fakeSource) breaks() {
 	s.broken <- &shards.UnreachableError{Node: "n", Cause: errors.New("broken")}
 }
@@ -218,12 +217,12 @@ func silent(t *testing.T, w *caller) {
 
 func unreachable() error { return &shards.UnreachableError{Node: "x", Cause: errors.New("refused")} }
 
-// place is where the namespace of the tests is.
+// place returns the location of the test namespace.
 func place() watching.Place {
 	return watching.Place{Shard: 2, Owner: watch.Owner{Tenant: "t", Namespace: 1024}}
 }
 
-// caller is the watches of one caller, within a bubble.
+// caller holds one client's watches, inside a synctest bubble.
 type caller struct {
 	*watching.Watches
 	t     *testing.T
@@ -314,7 +313,7 @@ func TestRejectedRemoteWatch(t *testing.T) {
 	})
 }
 
-// A watch that cannot be served by one node is begun at another.
+// If one node cannot serve a watch, it starts on another node.
 func TestWatchStartsOnAnAvailableNode(t *testing.T) {
 	watchTest(t, func(w *caller) {
 		t, f := w.t, w.fleet
@@ -334,7 +333,7 @@ func TestWatchStartsOnAnAvailableNode(t *testing.T) {
 	})
 }
 
-// The caller of a watch whose node is lost notices nothing.
+// The loss of the serving node is invisible to the watch's client.
 func TestWatchFailsOver(t *testing.T) {
 	watchTest(t, func(w *caller) {
 		t, f := w.t, w.fleet
@@ -364,7 +363,7 @@ func TestWatchFailsOver(t *testing.T) {
 		synctest.Wait()
 		require.Equal(t, "begin 1 of 1024 on 2 from 20", f.source("n4").seen())
 		silent(t, w)
-		// But not when the watch itself cannot go on.
+		// A watch does not fail over after a permanent error.
 		f.source("n4").answers <- []watch.Answer{{WatchID: 1, Canceled: true, Err: &mvcc.CompactedError{CompactRevision: 20}}}
 		synctest.Wait()
 		require.Contains(t, told(t, w), "compacted")
@@ -423,8 +422,8 @@ func TestWatchThatFindsNoOtherNodeEnds(t *testing.T) {
 	})
 }
 
-// A watch can be canceled while nobody serves it.
-func TestWatchThatMovesCanBeCanceled(t *testing.T) {
+// A watch can be cancelled while no node is serving it.
+func TestWatchCanBeCanceledDuringFailover(t *testing.T) {
 	watchTest(t, func(w *caller) {
 		t, f := w.t, w.fleet
 		require.NoError(t, w.begin(1, 5))

@@ -81,7 +81,7 @@ func TestBackupIsReadAsItWasWritten(t *testing.T) {
 }
 
 // The error names the damaged file.
-func TestDamagedFilesAreRefused(t *testing.T) {
+func TestDamagedFilesAreRejected(t *testing.T) {
 	t.Parallel()
 	original := t.TempDir()
 	folder, _ := write(t, original, backup.Keys{})

@@ -127,19 +127,19 @@ func testPlace(t *testing.T, place Place) {
 	require.ElementsMatch(t, []string{"acme.live.2", "acme.live.10"}, folders)
 }
 
-func TestDirIsPlace(t *testing.T) {
+func TestDirImplementsPlace(t *testing.T) {
 	t.Parallel()
 	testPlace(t, Dir(t.TempDir()))
 }
 
-func TestIntegrationS3IsPlace(t *testing.T) {
+func TestIntegrationS3ImplementsPlace(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	testPlace(t, openStore(t, nil))
 }
 
 // Transient errors are retried, and permanent errors suggest a fix.
-func TestIntegrationStoreInTrouble(t *testing.T) {
+func TestIntegrationObjectStoreErrors(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	cut := func(w http.ResponseWriter, _ *http.Request) bool {
@@ -204,7 +204,7 @@ func TestIntegrationStoreInTrouble(t *testing.T) {
 }
 
 // Requests to an unresponsive store time out, and a canceled backup leaves no partial file.
-func TestIntegrationQuietStore(t *testing.T) {
+func TestIntegrationUnresponsiveObjectStore(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	// Each case has its own store, because an abandoned request can reach the handler late.

@@ -46,7 +46,7 @@ func TestTransientErrorsAreRetried(t *testing.T) {
 }
 
 // A hung node is abandoned quickly, a large part gets more time, and retries eventually stop.
-func TestBackupsLeaveNodesThatHang(t *testing.T) {
+func TestBackupsFailOverFromHungNodes(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		hang    int

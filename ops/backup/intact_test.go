@@ -82,7 +82,7 @@ func TestDamagedBackupIsNotUsedAsABase(t *testing.T) {
 }
 
 // A failed member does not fall back to a damaged backup.
-func TestSetsTakeNoDamagedBackups(t *testing.T) {
+func TestSetsDoNotReuseDamagedBackups(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := backup.Dir(t.TempDir())

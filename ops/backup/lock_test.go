@@ -139,7 +139,7 @@ func TestIntegrationLockedBackups(t *testing.T) {
 	require.NoError(t, err, "what is locked is not hidden")
 }
 
-func TestIntegrationPlacesThatCannotLockAreRefused(t *testing.T) {
+func TestIntegrationLocationsWithoutObjectLockAreRejected(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	without := startStore(t, func(w http.ResponseWriter, _ *http.Request) bool {
@@ -162,7 +162,7 @@ func TestIntegrationPlacesThatCannotLockAreRefused(t *testing.T) {
 }
 
 // as_of reads a backup that has since been deleted and overwritten.
-func TestIntegrationBucketAsItWas(t *testing.T) {
+func TestIntegrationAsOfReadsOldObjectVersions(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	clock := gofakes3.FixedTimeSource(time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC))

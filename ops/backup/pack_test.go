@@ -84,7 +84,7 @@ func revisionIn(t *testing.T, c *backup.Copier, set *backup.Found, namespace str
 	return found[0].Revision
 }
 
-// Until the next set rereads it, an older record is used, but never from another namespace with the same name.
+// Until the next set reads an unreachable namespace, its older record is used, but never that of another namespace with the same name.
 func TestUnreachedNamespaceIsReadAgain(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
@@ -245,7 +245,7 @@ func TestPruneKeepsTheLastCompleteSet(t *testing.T) {
 }
 
 // A failed large namespace keeps its newest copy. So does one that moves to another cluster during the backup.
-func TestNamespaceThatCannotBeBackedUpAlone(t *testing.T) {
+func TestFailedLargeNamespaceKeepsItsNewestCopy(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
 	_, err := c.Save(t.Context(), "acme", "live", nil) // at revision 1
@@ -279,7 +279,7 @@ func (p *countedPlace) Read(ctx context.Context, name string) ([]byte, error) {
 	return p.Place.Read(ctx, name)
 }
 
-// This must hold even for a long chain in which every set changes every tenant.
+// Each pack is read once, even in a long chain in which every set changes every tenant.
 func TestRestoreReadsEachPackOnce(t *testing.T) {
 	t.Parallel()
 	const sets = 60

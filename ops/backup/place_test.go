@@ -51,7 +51,7 @@ func TestDirWithoutPermission(t *testing.T) {
 }
 
 // A backup that fails to start does not remove existing backups.
-func TestFailedBackupLeavesOthers(t *testing.T) {
+func TestFailedBackupKeepsExistingBackups(t *testing.T) {
 	t.Parallel()
 	dir := Dir(t.TempDir())
 	folder := made(t, dir, "acme/live", noon, "")

@@ -84,7 +84,7 @@ func TestRulesKeepBackups(t *testing.T) {
 }
 
 // Pruning keeps dependencies and ignores unrelated folders.
-func TestPruneKeepsWhatIsNeeded(t *testing.T) {
+func TestPruneKeepsDependencies(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	place, day := Dir(dir), 24*time.Hour
@@ -139,7 +139,7 @@ type failing struct {
 var errFailing = errors.New("the disk is gone")
 
 // An interrupted prune leaves no backup without its dependencies.
-func TestPruneThatFails(t *testing.T) {
+func TestInterruptedPruneKeepsDependencies(t *testing.T) {
 	t.Parallel()
 	for left := range 7 {
 		place := &failing{Dir: Dir(t.TempDir()), left: left}

@@ -44,7 +44,7 @@ func FuzzRate(f *testing.F) {
 	})
 }
 
-// slowly is a cluster whose backup has several parts.
+// slowly is a fake cluster whose backup has several parts.
 type slowly struct {
 	Cluster
 	parts int
@@ -64,7 +64,7 @@ func (*slowly) WriteRestore(context.Context, *adminv1.WriteRestoreRequest) (*adm
 }
 
 // The rate limit applies to both backups and restores.
-func TestRateHolds(t *testing.T) {
+func TestRateLimitAppliesToBackupsAndRestores(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := &Copier{Cluster: &slowly{parts: 20}, Limit: Rate(1 << 20).Limiter()}

@@ -26,7 +26,7 @@ func (*echoingCluster) SendNamespace(context.Context, *adminv1.SendNamespaceRequ
 }
 
 // Another cluster or an earlier tenant may use the same names, so its backups must be named explicitly.
-func TestRewindTakesOnlyOwnBackups(t *testing.T) {
+func TestRewindUsesOnlyItsOwnBackups(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
 	earlier := *link(t, dir, 100, backup.End{Source: "here/7", State: []byte("the earlier tenant's")})

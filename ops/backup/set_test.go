@@ -254,7 +254,7 @@ func (s *slow) Write(ctx context.Context, name string, data []byte) error {
 }
 
 // Concurrency is limited because each large namespace uses memory.
-func TestFewLargeNamespacesAtOnce(t *testing.T) {
+func TestLargeNamespaceConcurrencyIsLimited(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		place := &slow{Dir: backup.Dir(t.TempDir())}

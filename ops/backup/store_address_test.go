@@ -36,7 +36,7 @@ func use(ctx context.Context, address string) error {
 }
 
 // Any address either works or returns an error, without crashing.
-func TestIntegrationAddressesEndNothing(t *testing.T) {
+func TestIntegrationNoAddressCausesACrash(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	server := startStore(t, nil)
@@ -176,7 +176,7 @@ func TestIntegrationLargeFilesAreOneRequest(t *testing.T) {
 }
 
 // The key applies to the account in the address, as the error message suggests.
-func TestIntegrationAzureTakesTheKey(t *testing.T) {
+func TestIntegrationAzureUsesTheAccountKey(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	signed := make(chan string, 10)

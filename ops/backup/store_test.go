@@ -143,7 +143,7 @@ func (s *shelf) serveAzure(w http.ResponseWriter, r *http.Request) {
 }
 
 // GCS and Azure meet the Place contract, and report a missing bucket.
-func TestIntegrationOtherStoresArePlaces(t *testing.T) {
+func TestIntegrationGCSAndAzureImplementPlace(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	for name, tt := range map[string]struct {

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestMain has the test binary stand in for the program, under that name in PATH.
+// TestMain puts the test binary in PATH as a stand-in for the bucket helper.
 func TestMain(m *testing.M) {
 	if filepath.Base(os.Args[0]) == ProgramName {
 		caller, err := Caller()
@@ -42,7 +42,7 @@ func exitOn(err error) {
 	}
 }
 
-// pretended is a bucket whose objects do what their names say.
+// pretended is a fake bucket in which an object's name selects its behavior.
 type pretended struct{ Objects }
 
 func (pretended) Read(_ context.Context, name string, take func(int)) ([]byte, error) {
@@ -74,7 +74,7 @@ func openPretended(t *testing.T) (objects Objects, pid func() int) {
 	}
 }
 
-func TestProgramThatDiesIsStartedAgain(t *testing.T) {
+func TestHelperIsRestartedAfterACrash(t *testing.T) {
 	t.Parallel()
 	objects, pid := openPretended(t)
 	first := pid()
@@ -86,7 +86,7 @@ func TestProgramThatDiesIsStartedAgain(t *testing.T) {
 	require.NotEqual(t, first, pid())
 }
 
-func TestProgramEndsWithItsConnection(t *testing.T) {
+func TestHelperExitsWhenItsConnectionCloses(t *testing.T) {
 	t.Parallel()
 	objects, pid := openPretended(t)
 	running := pid()
@@ -99,7 +99,7 @@ func TestProgramEndsWithItsConnection(t *testing.T) {
 	require.NotEqual(t, running, pid())
 }
 
-func TestFailuresAndNamesArrive(t *testing.T) {
+func TestErrorsAndObjectNamesReachTheCaller(t *testing.T) {
 	t.Parallel()
 	objects, pid := openPretended(t)
 	first, told := pid(), 0

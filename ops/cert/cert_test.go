@@ -30,7 +30,7 @@ func newAuthority(t *testing.T) (*Authority, string) {
 
 // A node and a client with the same CA complete a handshake. A client from another CA and a node with the wrong name are
 // rejected.
-func TestNodeAndClientShakeHands(t *testing.T) {
+func TestNodeAndClientHandshake(t *testing.T) {
 	t.Parallel()
 	a, _ := newAuthority(t)
 	other, _ := newAuthority(t)
@@ -64,7 +64,7 @@ func TestNodeAndClientShakeHands(t *testing.T) {
 }
 
 // A client certificate is not valid for a server.
-func TestClientCannotPassForANode(t *testing.T) {
+func TestClientCannotImpersonateANode(t *testing.T) {
 	t.Parallel()
 	a, _ := newAuthority(t)
 	files, err := a.Client("id", "", year)
@@ -164,7 +164,7 @@ func TestNodesAreListed(t *testing.T) {
 	require.ErrorIs(t, err, fs.ErrNotExist)
 }
 
-func TestWrongRequestsAreRefused(t *testing.T) {
+func TestWrongRequestsAreRejected(t *testing.T) {
 	t.Parallel()
 	a, dir := newAuthority(t)
 	for _, name := range []string{"", "../n1", "a/b", "n 1", "-n"} {
@@ -206,7 +206,7 @@ func read(t *testing.T, files Files) *x509.Certificate {
 	return cert
 }
 
-// pair makes a certificate; one that is there already is another test's.
+// pair creates a certificate in a temporary directory, so that it cannot collide with those of other tests.
 func pair(t *testing.T, a *Authority, make func(*Authority) (Files, error)) tls.Certificate {
 	t.Helper()
 	own := *a
@@ -240,7 +240,7 @@ func handshake(t *testing.T, server, client *tls.Config) (commonName string, err
 		_ = near.Close()
 		return "", errors.Join(clientErr, <-served)
 	}
-	go func() { _, _ = io.Copy(io.Discard, near) }() // a pipe holds nothing, not even an alert
+	go func() { _, _ = io.Copy(io.Discard, near) }() // a pipe is unbuffered, so even a TLS alert needs a reader
 	if err := <-served; err != nil {
 		return "", err
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 // No bar is shown during the first second.
-func TestProgressBarComesLate(t *testing.T) {
+func TestProgressBarIsDelayed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var shown bytes.Buffer

@@ -25,7 +25,7 @@ import (
 
 // Each case in testdata/json has a command line, in which "~" is a space, and the server's responses in text format.
 // "run" adds -o json. The output must match exactly, because scripts parse it.
-func TestAnswersInJSON(t *testing.T) {
+func TestJSONOutput(t *testing.T) {
 	t.Parallel()
 	datadriven.RunTest(t, "testdata/json", func(t *testing.T, d *datadriven.TestData) string {
 		t.Helper()

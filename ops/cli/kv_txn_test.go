@@ -12,7 +12,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-func TestOperationsAreReadByWords(t *testing.T) {
+func TestTxnOperationsAreParsed(t *testing.T) {
 	t.Parallel()
 	put := func(key, value string) flotilla.Op { return flotilla.OpPut(key, []byte(value), nil) }
 	for text, want := range map[string]flotilla.Op{
@@ -43,7 +43,7 @@ func TestOperationsAreReadByWords(t *testing.T) {
 	}
 }
 
-func TestConditionsAreReadByWords(t *testing.T) {
+func TestTxnConditionsAreParsed(t *testing.T) {
 	t.Parallel()
 	value := func(key, value string) flotilla.Condition {
 		return flotilla.IfValue(key, flotilla.Equal, []byte(value))

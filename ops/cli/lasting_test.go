@@ -27,7 +27,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// A mood is how a moodyServer treats calls.
+// A mood selects how a moodyServer responds to calls.
 type mood = int32
 
 const (
@@ -43,7 +43,7 @@ type moodyServer struct {
 	url       string
 	mood      atomic.Int32
 	leaseGone atomic.Bool
-	// resumed counts the calls of KeepAlive that were refused.
+	// resumed counts the calls of KeepAlive that were rejected.
 	resumed transcript
 }
 
@@ -101,7 +101,7 @@ func (s *moodyServer) KeepAlive(context.Context, *flotillav1.KeepAliveRequest) (
 	return &flotillav1.KeepAliveResponse{Leases: []*flotillav1.KeptLease{kept}}, nil
 }
 
-// A transcript is what was written so far. Safe for concurrent use.
+// A transcript collects output. It is safe for concurrent use.
 type transcript struct {
 	mu   sync.Mutex
 	text []byte
@@ -213,7 +213,7 @@ func TestKeepAliveOutlastsTheTTL(t *testing.T) {
 }
 
 // --watch retries a rejected call, unless it is the first call.
-func TestWatchedStatsOutlastARefusal(t *testing.T) {
+func TestStatsWatchSurvivesARejection(t *testing.T) {
 	t.Parallel()
 	s := newMoodyServer(t, suspends)
 	require.Equal(t, exit.NotAllowed, <-s.begin(t, "queue stats q --watch").code)
@@ -244,7 +244,7 @@ func TestRetriesStopOnPermanentErrors(t *testing.T) {
 }
 
 // A negative value must not remove a limit.
-func TestNegativeLimitsAreWrongUsage(t *testing.T) {
+func TestNegativeLimitsAreUsageErrors(t *testing.T) {
 	t.Parallel()
 	s := newMoodyServer(t, serves)
 	for _, r := range []*running{

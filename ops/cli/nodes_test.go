@@ -71,7 +71,7 @@ func (s stalled) Read([]byte) (int, error) {
 }
 
 // After a timeout, the next request uses another node.
-func TestNodesThatHangAreLeft(t *testing.T) {
+func TestHungNodesAreSkipped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		base, transport, err := api.WithFailover("http://n1,http://n2,http://n3", hanging{})

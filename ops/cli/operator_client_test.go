@@ -64,7 +64,7 @@ func TestOperatorsCommandsFindTheNodeOfTheDirectory(t *testing.T) {
 			if credential != "" {
 				want = "Bearer " + credential
 			}
-			if got := <-asked; noun != "node" && noun != "shard" && noun != "debug" && noun != "status" { // their first request needs none
+			if got := <-asked; noun != "node" && noun != "shard" && noun != "debug" && noun != "status" { // the first request of these commands needs no credential
 				require.Equal(t, want, got, noun)
 			}
 			for len(asked) > 0 {

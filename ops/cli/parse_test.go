@@ -28,7 +28,7 @@ func run(t *testing.T, line ...string) (code int, out, errOut string) {
 }
 
 // Tables show times in UTC.
-func TestTimesOfTables(t *testing.T) {
+func TestTablesShowTimesInUTC(t *testing.T) {
 	t.Parallel()
 	require.Equal(t, "-", output.Timestamp(nil))
 	require.Equal(t, "2027-01-15T08:00:00Z", output.Timestamp(timestamppb.New(time.Unix(1_800_000_000, 5).Local())))
@@ -68,7 +68,7 @@ func TestUsageErrorsAreDistinguished(t *testing.T) {
 }
 
 // In the environment, the setting would also apply to every later start.
-func TestAnOlderCopyIsAcceptedOnTheCommandLineAlone(t *testing.T) {
+func TestAcceptOlderCopyRequiresTheCommandLine(t *testing.T) {
 	t.Parallel()
 	var stderr bytes.Buffer
 	env := &Env{In: strings.NewReader(""), Out: &stderr, Err: &stderr, LookupEnv: func(name string) (string, bool) {

@@ -58,7 +58,7 @@ n3            -
 }
 
 // A command reports only the waits of its own node or shard.
-func TestCommandsSayWhatTheyWaitFor(t *testing.T) {
+func TestCommandsReportOnlyTheirOwnWaits(t *testing.T) {
 	t.Parallel()
 	placement := &adminv1.GetPlacementResponse{
 		Nodes: []*adminv1.PlacementNode{{Id: "a1", Name: "n1"}, {Id: "a2", Name: "n2"}},

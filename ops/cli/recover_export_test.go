@@ -143,7 +143,7 @@ func TestLostWritesAreRestoredFromASetAsideReplica(t *testing.T) {
 	require.Equal(t, "{[{dev default} {dev other}]}", fmt.Sprint(named.Replicas[1]))
 	mustRunLine(t, "recover --data-dir data --yes --delete-set-aside "+system.Path)
 
-	// So does the running node.
+	// The running node also provides the names.
 	opsURL, _ := startDevNode(t, "data")
 	require.Contains(t, scrape(t, opsURL), "\nflotilla_set_aside_replicas 1\n")
 	mustRunLine(t, "kv delete lost/1")

@@ -45,7 +45,7 @@ func (s *scratchTenant) DeleteNamespaces(_ context.Context, req *flotillav1.Dele
 	return &flotillav1.DeleteNamespacesResponse{}, nil
 }
 
-func TestScratchNamespacesAreNotLeftSilently(t *testing.T) {
+func TestLeftoverScratchNamespacesAreReported(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		denies     bool

@@ -63,7 +63,7 @@ func TestNounsHaveTheStandardVerbs(t *testing.T) {
 	require.Equal(t, lacking, actual, "add the verb, or explain above why it makes no sense")
 }
 
-func TestOtherNamesSelectTheSameCommand(t *testing.T) {
+func TestAliasesSelectTheSameCommand(t *testing.T) {
 	t.Parallel()
 	root := New(&Env{})
 	for name, other := range map[string]string{

@@ -75,7 +75,7 @@ func TestEveryWrongSettingIsNamed(t *testing.T) {
 	require.ErrorContains(t, err, "listen_apis is not a setting")
 }
 
-func TestFileThatIsMissingOrNotYAMLIsRefused(t *testing.T) {
+func TestFileThatIsMissingOrNotYAMLIsRejected(t *testing.T) {
 	t.Parallel()
 	s := newSettings(t, "--config", filepath.Join(t.TempDir(), "none.yaml"))
 	require.ErrorIs(t, config.Fill(s.flags, env(nil)), os.ErrNotExist)

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestFlippedBitIsNeverBelieved(t *testing.T) {
+func TestFlippedBitIsAlwaysDetected(t *testing.T) {
 	t.Parallel()
 	path, text := filepath.Join(t.TempDir(), "file"), `{"replicas":[{"shard":2,"replica":4}]}`+"\n"
 	written := withChecksum([]byte(text))

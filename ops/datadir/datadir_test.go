@@ -26,7 +26,7 @@ func open(t *testing.T, path string, opts datadir.Options) *datadir.Dir {
 	return dir
 }
 
-func TestOpenMakesADirectoryOfItsOwn(t *testing.T) {
+func TestOpenCreatesAPrivateDirectory(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "deep", "data")
 	dir := open(t, path, datadir.Options{})
@@ -46,7 +46,7 @@ func TestOpenMakesADirectoryOfItsOwn(t *testing.T) {
 	require.NotEqual(t, identity.NodeID, identity.ClusterID)
 }
 
-func TestIdentityStays(t *testing.T) {
+func TestIdentityPersists(t *testing.T) {
 	t.Parallel()
 	path := t.TempDir()
 	layout := datadir.Layout{LogStoreShards: 2, ExecShards: 4}
@@ -85,7 +85,7 @@ func TestIdentityFile(t *testing.T) {
 	}, got)
 }
 
-func TestOpenRefusesOtherOptions(t *testing.T) {
+func TestOpenRejectsMismatchedOptions(t *testing.T) {
 	t.Parallel()
 	path := t.TempDir()
 	first := open(t, path, datadir.Options{Layout: datadir.Layout{LogStoreShards: 2, ExecShards: 2}})
@@ -106,7 +106,7 @@ func TestOpenRefusesOtherOptions(t *testing.T) {
 	open(t, path, datadir.Options{})
 }
 
-func TestOpenRefusesANewerVersion(t *testing.T) {
+func TestOpenRejectsANewerVersion(t *testing.T) {
 	t.Parallel()
 	path := t.TempDir()
 	// The fields of a newer version may differ in every way.
@@ -123,7 +123,7 @@ func TestOpenRefusesANewerVersion(t *testing.T) {
 	require.JSONEq(t, newer, string(data))
 }
 
-func TestOpenRefusesDamage(t *testing.T) {
+func TestOpenRejectsDamage(t *testing.T) {
 	t.Parallel()
 	valid := func(t *testing.T) map[string]any {
 		t.Helper()
@@ -171,8 +171,8 @@ func TestOpenRefusesDamage(t *testing.T) {
 	}
 }
 
-// TestOpenRefusesDataWithoutIdentity: a new identity would disown the data.
-func TestOpenRefusesDataWithoutIdentity(t *testing.T) {
+// A newly generated identity would not match the existing data.
+func TestOpenRejectsDataWithoutIdentity(t *testing.T) {
 	t.Parallel()
 	for _, left := range []string{"state", "raft", "replicas.json"} {
 		t.Run(left, func(t *testing.T) {
@@ -194,7 +194,7 @@ func TestOpenRefusesDataWithoutIdentity(t *testing.T) {
 	}
 }
 
-func TestOpenSurvivesWhatACrashLeaves(t *testing.T) {
+func TestOpenToleratesCrashLeftovers(t *testing.T) {
 	t.Parallel()
 	path := t.TempDir()
 	for _, name := range []string{"identity.json.tmp", "LOCK"} {
@@ -209,7 +209,7 @@ func TestOpenSurvivesWhatACrashLeaves(t *testing.T) {
 	require.True(t, again.HasReplica(1, 1))
 }
 
-func TestOpenRefusesSettingsOfTheConsensusLibrary(t *testing.T) {
+func TestOpenRejectsSettingsOfTheConsensusLibrary(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"dragonboat-hard-settings.json", "dragonboat-soft-settings.json"} {
 		t.Run(name, func(t *testing.T) {
@@ -227,7 +227,7 @@ func TestOpenRefusesSettingsOfTheConsensusLibrary(t *testing.T) {
 	}
 }
 
-func TestOpenRefusesAFile(t *testing.T) {
+func TestOpenRejectsAFile(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "file")
 	require.NoError(t, os.WriteFile(path, nil, 0o600))

@@ -127,7 +127,7 @@ func TestDiskWatch(t *testing.T) {
 	})
 }
 
-func TestDiskWatchRefusesAWrongWatermark(t *testing.T) {
+func TestDiskWatchRejectsAWrongWatermark(t *testing.T) {
 	t.Parallel()
 	watch := datadir.DiskWatch{Watermark: datadir.Watermark{LowBytes: 2, HighBytes: 1}}
 	require.Error(t, watch.Run(t.Context()))

@@ -14,8 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/datadir"
 )
 
-// holdVariable makes the test program hold a directory until its standard input
-// ends, instead of running tests.
+// holdVariable makes the test binary lock a directory until its stdin is closed, instead of running tests.
 const holdVariable = "FLOTILLA_TEST_HOLD_DATA_DIR"
 
 func TestMain(m *testing.M) {
@@ -37,8 +36,7 @@ func hold(path string) {
 	_ = dir.Close()
 }
 
-// TestOneProcessAtATime has another process hold the directory, and then kills
-// it: the directory is free again at once.
+// TestOneProcessAtATime locks the directory in another process, and checks that killing that process releases the lock immediately.
 func TestOneProcessAtATime(t *testing.T) {
 	t.Parallel()
 	path := t.TempDir()
@@ -68,8 +66,7 @@ func TestOneProcessAtATime(t *testing.T) {
 	open(t, path, datadir.Options{})
 }
 
-// TestOneOwnerInAProcess: the lock holds between two openings by one process
-// too.
+// The lock also prevents one process from opening the directory twice.
 func TestOneOwnerInAProcess(t *testing.T) {
 	t.Parallel()
 	path := t.TempDir()

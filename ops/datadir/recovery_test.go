@@ -35,7 +35,7 @@ func TestInterruptedRecoveryResumes(t *testing.T) {
 
 	begun, err := os.ReadFile(filepath.Join(path, "recovery.json"))
 	require.NoError(t, err)
-	for range 2 { // the second time as if it had been cut short before its last step
+	for range 2 { // the second run simulates an interruption before the last step
 		dir = open(t, path, datadir.Options{Recover: true})
 		require.True(t, dir.IsRecovering())
 		again, err := dir.BeginRecovery("")
@@ -58,7 +58,7 @@ func TestInterruptedRecoveryResumes(t *testing.T) {
 	require.Equal(t, []datadir.Replica{givenUp}, dir.Outdated())
 }
 
-func TestDamagedRecoveryIsRefused(t *testing.T) {
+func TestDamagedRecoveryIsRejected(t *testing.T) {
 	t.Parallel()
 	path := t.TempDir()
 	require.NoError(t, open(t, path, datadir.Options{}).Close())

@@ -44,7 +44,7 @@ func TestRepairOfUnreadableFile(t *testing.T) {
 	require.Equal(t, []string{path}, opened(t, d.path).Repaired())
 }
 
-func TestRepairKeepsIsCopied(t *testing.T) {
+func TestRepairPreservesCopyDetection(t *testing.T) {
 	t.Parallel()
 	for _, damage := range []func(string) error{truncate, os.Remove} {
 		d := used(t)

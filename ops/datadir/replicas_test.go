@@ -26,7 +26,7 @@ func TestReplicasOutliveTheProcess(t *testing.T) {
 	require.Equal(t, want, dir.Replicas())
 	require.NoError(t, dir.Close())
 
-	// The logs are lost, the marks are not.
+	// The replica markers survive the loss of the logs.
 	require.NoError(t, os.RemoveAll(dir.Raft()))
 	again := open(t, path, datadir.Options{})
 	require.Equal(t, want, again.Replicas())
@@ -64,7 +64,7 @@ func TestMarkReplicaFromManyGoroutines(t *testing.T) {
 	require.Len(t, open(t, path, datadir.Options{}).Replicas(), len(errs))
 }
 
-func TestMarkReplicaThatIsNotWrittenDoesNotCount(t *testing.T) {
+func TestFailedMarkReplicaHasNoEffect(t *testing.T) {
 	t.Parallel()
 	path := t.TempDir()
 	dir := open(t, path, datadir.Options{})
@@ -73,7 +73,7 @@ func TestMarkReplicaThatIsNotWrittenDoesNotCount(t *testing.T) {
 	require.False(t, dir.HasReplica(1, 1))
 }
 
-func TestOpenRefusesDamagedReplicas(t *testing.T) {
+func TestOpenRejectsDamagedReplicas(t *testing.T) {
 	t.Parallel()
 	for name, content := range map[string]string{
 		"empty": "", "cut short": `{"replicas": [{"sha`, "unknown field": `{"replicas": [], "color": 1}`,

@@ -19,7 +19,7 @@ func restart(t *testing.T, dir *datadir.Dir) *datadir.Dir {
 	return open(t, dir.Path(), datadir.Options{})
 }
 
-func TestOlderCopyIsKnownByItsStarts(t *testing.T) {
+func TestOlderCopyIsDetectedByItsStartHistory(t *testing.T) {
 	t.Parallel()
 	dir := open(t, t.TempDir(), datadir.Options{})
 	require.True(t, dir.IsOlderCopy("first"), "it is a copy of before the first start that was noted")
@@ -91,8 +91,8 @@ func TestCopiedDirectoryIsDetected(t *testing.T) {
 	require.False(t, restart(t, later).IsCopied())
 }
 
-// TestStartsOfAnEarlierVersion reads data from before directories recorded their creation time.
-func TestStartsOfAnEarlierVersion(t *testing.T) {
+// TestLegacyStartHistoryIsRead reads data from before directories recorded their creation time.
+func TestLegacyStartHistoryIsRead(t *testing.T) {
 	t.Parallel()
 	dir := open(t, t.TempDir(), datadir.Options{})
 	require.NoError(t, dir.Close())
@@ -106,8 +106,8 @@ func TestStartsOfAnEarlierVersion(t *testing.T) {
 	require.False(t, restart(t, dir).IsCopied())
 }
 
-// TestManyStarts: a node may start very often before it reaches the others again.
-func TestManyStarts(t *testing.T) {
+// A node may restart many times before it reaches its peers again.
+func TestManyRestartsWithoutPeerContact(t *testing.T) {
 	t.Parallel()
 	dir := open(t, t.TempDir(), datadir.Options{})
 	require.NoError(t, dir.NoteStart("known", ""))

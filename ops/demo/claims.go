@@ -11,8 +11,8 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// onLease holds a new lease, and binds something to it. A machine that stalls can lose a short
-// lease before that is done, and then it takes another.
+// onLease grants a lease, keeps it alive, and calls bind with it. If the machine stalls and the lease expires first, it retries
+// with a new lease.
 func (d *demo) onLease(ctx context.Context, ttl time.Duration, bind func(*flotilla.Lease) error) (*flotilla.Lease, error) {
 	for began := time.Now(); ; {
 		lease, err := d.ns.Leases.Hold(ctx, ttl, nil)
@@ -26,7 +26,7 @@ func (d *demo) onLease(ctx context.Context, ttl time.Duration, bind func(*flotil
 	}
 }
 
-// leaseLeft returns for how long a lease still lasts: 0 once it has ended.
+// leaseLeft returns a lease's remaining time, or 0 if it has expired.
 func (d *demo) leaseLeft(ctx context.Context, lease *flotilla.Lease) (time.Duration, error) {
 	info, err := d.ns.Leases.Get(ctx, lease.ID(), nil)
 	if errors.Is(err, flotilla.ErrLeaseNotFound) {
@@ -38,10 +38,10 @@ func (d *demo) leaseLeft(ctx context.Context, lease *flotilla.Lease) (time.Durat
 	return info.RemainingTTL, nil
 }
 
-// A line is the programs that want a lock or a leadership, and what the cluster says of them.
+// A line tracks the holder and the wait queue of a lock or an election.
 type line struct {
 	name string
-	// names tells whose each lease is.
+	// names maps lease IDs to application names.
 	names map[int64]string
 	info  *flotilla.LockInfo
 }
@@ -50,7 +50,7 @@ func newLine(name string) *line {
 	return &line{name: name, names: make(map[int64]string), info: &flotilla.LockInfo{}}
 }
 
-// join has a program ask for what the line waits for, and returns once the cluster lists it. The channel gives what it gets.
+// join starts an application's claim, and returns once the cluster lists it. The channel receives the result of the claim.
 func join[T any](ctx context.Context, d *demo, l *line, who string, claim func(context.Context, *flotilla.Lease) (T, error)) (<-chan T, error) {
 	lease, err := d.ns.Leases.Hold(ctx, lastingTTL, nil)
 	if err != nil {
@@ -73,11 +73,11 @@ func join[T any](ctx context.Context, d *demo, l *line, who string, claim func(c
 
 func (l *line) refresh(ctx context.Context, ns *flotilla.Namespace) error {
 	info, err := ns.Locks.Get(ctx, l.name)
-	l.info = cmp.Or(info, &flotilla.LockInfo{}) // there is none while nobody holds the lock
+	l.info = cmp.Or(info, &flotilla.LockInfo{}) // info is nil while the lock is free
 	return err
 }
 
-// holder returns the name of the program that holds what the line waits for, or "".
+// holder returns the name of the current lock holder or leader, or "".
 func (l *line) holder() string {
 	if len(l.info.Holders) == 0 {
 		return ""
@@ -85,7 +85,7 @@ func (l *line) holder() string {
 	return l.names[l.info.Holders[0].Lease]
 }
 
-// draw draws the holder in a box with a line about its state, and those who wait behind it.
+// draw shows the holder and its state in a box, followed by the waiters.
 func (l *line) draw(frame style, role, state string) []string {
 	if len(l.info.Holders) == 0 {
 		return box(faint, thirdColumns+4, "nobody", "", "")

@@ -23,14 +23,14 @@ import (
 // Nodes is how many nodes the demo runs.
 const Nodes = 3
 
-// consoleNode is the index of the node whose console is linked to. It is never killed. It is not the first one, which
-// leads every shard of a new cluster and hands none over for twenty seconds.
+// consoleNode is the index of the node that serves the console links. It is never killed. It cannot be the first node, which
+// leads every shard of a new cluster for the first twenty seconds.
 const consoleNode = Nodes - 1
 
 // A cluster is the nodes of the demo.
 type cluster struct {
 	members [Nodes]*member
-	// fail is told when a node ends by itself.
+	// fail is called if a node exits unexpectedly.
 	fail  func(error)
 	http  *http.Client
 	admin adminv1connect.AdminServiceClient
@@ -54,14 +54,15 @@ func newCluster(common node.Config, fail func(error)) *cluster {
 		cfg := common
 		cfg.Name, cfg.Zone = fmt.Sprintf("n%d", i+1), fmt.Sprintf("%c", 'a'+i)
 		cfg.DataDir = filepath.Join(common.DataDir, cfg.Name)
-		// Ports that were chosen in advance could be taken meanwhile, and nodes know each other by id.
+		// Use any free ports. Ports chosen in advance could be taken meanwhile, and nodes identify each other by ID.
 		cfg.Addresses = node.Addresses{ListenAPI: free, ListenOps: free, ListenEtcd: free, ListenPeer: free, ListenRaft: free}
 		c.members[i] = &member{cfg: cfg}
 	}
 	return c
 }
 
-// start starts a node that finds the cluster through another one, or makes it if that is nil. It does not wait. Only kill ends the node.
+// start starts a node without waiting for it. The node joins through another member, or bootstraps the cluster if through is
+// nil. Only kill stops it.
 func (c *cluster) start(ctx context.Context, m, through *member) {
 	cfg := m.cfg
 	if cfg.Bootstrap = through == nil; through != nil {
@@ -88,9 +89,9 @@ func (c *cluster) start(ctx context.Context, m, through *member) {
 	}()
 }
 
-// kill stops nodes without a hand-over, and waits until they have closed their files.
+// kill stops nodes without transferring leadership, and waits until they have closed their files.
 func (c *cluster) kill(members ...*member) {
-	members = slices.DeleteFunc(slices.Clone(members), func(m *member) bool { return m.end == nil }) // they were never started
+	members = slices.DeleteFunc(slices.Clone(members), func(m *member) bool { return m.end == nil }) // skip nodes that were never started
 	for _, m := range members {
 		m.end(node.ErrKilled)
 	}
@@ -100,7 +101,7 @@ func (c *cluster) kill(members ...*member) {
 	c.http.CloseIdleConnections()
 }
 
-// signIn makes the client of the cluster's first operator, and notes where the console is.
+// signIn creates a client for the cluster's first operator, and records the console's URLs.
 func (c *cluster) signIn() error {
 	first, console := c.members[0].serving.Load(), c.members[consoleNode].serving.Load()
 	if first == nil || console == nil {
@@ -140,13 +141,14 @@ func (c *cluster) createTenant(ctx context.Context) (key string, shard shards.Sh
 	return result.GetSecret(), shards.ShardID(placed.GetShards()[0].GetId()), nil
 }
 
-// steer wants the first node to lead a shard, and the other nodes the rest in turns. That is even, so placement leaves it as it is.
+// steer assigns a shard's leadership to the first node, and spreads the other shards over the other nodes. The result is
+// balanced, so placement does not change it.
 func (c *cluster) steer(ctx context.Context, shard shards.ShardID) error {
 	placed, err := c.admin.GetPlacement(ctx, &adminv1.GetPlacementRequest{})
 	if err != nil {
 		return err
 	}
-	// While it works, placement refuses the steps on the way, which are not even.
+	// Pause placement, because it would reject the unbalanced intermediate steps.
 	if _, err := c.admin.PausePlacement(ctx, &adminv1.PausePlacementRequest{Reason: "the demo chooses leaders"}); err != nil {
 		return err
 	}
@@ -165,7 +167,7 @@ func (c *cluster) steer(ctx context.Context, shard shards.ShardID) error {
 	return err
 }
 
-// A view is what each node says of itself: nil of one that does not answer.
+// A view holds each node's status, or nil for a node that does not respond.
 type view [Nodes]*node.Status
 
 // look asks each node for its /status.
@@ -173,7 +175,7 @@ func (c *cluster) look(ctx context.Context) view {
 	var v view
 	for i, m := range c.members {
 		if n := m.serving.Load(); n != nil {
-			v[i], _ = c.status(ctx, n.OpsURL()) // a node that does not answer is drawn as such
+			v[i], _ = c.status(ctx, n.OpsURL()) // an unresponsive node has a nil status, which the picture shows
 		}
 	}
 	return v
@@ -196,7 +198,7 @@ func (c *cluster) status(ctx context.Context, opsURL string) (*node.Status, erro
 	return &status, nil
 }
 
-// replica returns what a node says of its replica of a shard.
+// replica returns the status of a node's replica of a shard.
 func (v view) replica(i int, shard shards.ShardID) (shards.ReplicaStatus, bool) {
 	if v[i] != nil {
 		for _, r := range v[i].Shards {
@@ -208,7 +210,7 @@ func (v view) replica(i int, shard shards.ShardID) (shards.ReplicaStatus, bool) 
 	return shards.ReplicaStatus{}, false
 }
 
-// leader returns the index of the node that all nodes that answer take for the leader of a shard, or -1.
+// leader returns the index of a shard's leader if all responding nodes agree on it, and otherwise -1.
 func (v view) leader(shard shards.ShardID) int {
 	var named []string
 	for i := range v {
@@ -222,7 +224,7 @@ func (v view) leader(shard shards.ShardID) int {
 	return slices.IndexFunc(v[:], func(s *node.Status) bool { return s != nil && s.NodeID == named[0] })
 }
 
-// voters returns in how many shards a node votes, and how many there are.
+// voters returns the number of shards in which a node votes, and the total number of shards.
 func (v view) voters(i int) (votes, of int) {
 	if v[i] == nil {
 		return 0, 0

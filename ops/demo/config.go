@@ -27,12 +27,12 @@ const (
 	documentSchema = `{"type":"object","required":["orders_max"],"properties":{"orders_max":{"type":"integer","minimum":1}}}`
 )
 
-// limits is the document, as the programs read it.
+// limits is the decoded configuration document.
 type limits struct {
 	OrdersMax int `json:"orders_max"`
 }
 
-// A reader is a program that follows the document.
+// A reader is an application that watches the document.
 type reader struct {
 	name, ring string
 	limits     *flotilla.Watched[limits]
@@ -114,7 +114,7 @@ func (d *demo) playConfig(ctx context.Context) (string, error) {
 	return fmt.Sprintf("version %d rolled out, a bad one rejected", second), nil
 }
 
-// notRefused is the error of a call that was to be refused, and has succeeded or failed in another way.
+// notRefused returns the error for a call that should have been rejected, but succeeded or failed differently.
 func notRefused(what string, err error) error {
 	if err == nil {
 		return fmt.Errorf("%s was not rejected", what)

@@ -21,36 +21,36 @@ const (
 	tenant    = "shop"
 	namespace = tenancy.DefaultNamespace
 
-	// lastingTTL is for the leases of programs that stay: it outlasts any election.
+	// lastingTTL is the lease TTL of applications that keep running. It outlasts any election.
 	lastingTTL = time.Minute
-	// failingTTL is for those of programs that fail, so that nobody has to wait for long.
+	// failingTTL is the lease TTL of applications that crash. It is short, so that the viewer does not wait long.
 	failingTTL = 2 * time.Second
 	// linksEvery is how often links on the screen are renewed. Their tokens last 15 minutes.
 	linksEvery = 10 * time.Minute
 )
 
-// Config is what the demo runs on, and where it is shown.
+// Config configures the demo's nodes, input and output.
 type Config struct {
-	// Node is what all nodes have in common. The demo gives each a name, a zone, free ports and a directory in DataDir.
+	// Node is the base configuration of all nodes. The demo gives each a name, a zone, free ports and a directory in DataDir.
 	Node node.Config
-	// Out takes all that is shown.
+	// Out receives all output.
 	Out io.Writer
-	// Size returns the size of the terminal that Out is. Without it the demo appends plain text, and makes no pauses.
+	// Size returns the size of the terminal. If it is nil, the demo appends plain text without pauses.
 	Size func() (columns, rows int)
-	// Color lets the terminal have colors.
+	// Color enables colored output.
 	Color bool
-	// Keys is where Enter is pressed; its end ends the demo. Without it the demo goes on by itself.
+	// Keys is the keyboard input. Enter advances the demo, and EOF stops it. If Keys is nil, the demo advances automatically.
 	Keys io.Reader
 }
 
-// A Scene is one of the uses that the demo shows.
+// A Scene demonstrates one use case.
 type Scene struct {
 	// Title names it, and Sentence says what it shows.
 	Title, Sentence string
-	// Commands do from the command line what the scene does with the SDK.
+	// Commands are the CLI equivalents of the scene's SDK calls.
 	Commands []string
 
-	// play returns what the scene has shown, in a few words for the last slide. ctx ends when the next scene begins.
+	// play runs the scene and returns a short summary for the last slide. ctx is cancelled when the next scene starts.
 	play func(d *demo, ctx context.Context) (result string, err error)
 }
 
@@ -59,7 +59,7 @@ func Scenes() []Scene {
 	return []Scene{configScene(), discoveryScene(), electionScene(), scheduleScene(), queueScene(), lockScene()}
 }
 
-// A demo is one call of Run.
+// A demo holds the state of one call to Run.
 type demo struct {
 	*stage
 
@@ -68,7 +68,7 @@ type demo struct {
 	ns      *flotilla.Namespace
 	shard   shards.ShardID
 
-	// whole lasts as long as the demo, and so do the programs that scenes leave running for the console.
+	// whole is the context of the entire demo. Scenes use it for the applications that they leave running for the console.
 	whole   context.Context //nolint:containedctx // scenes have shorter ones
 	fail    context.CancelCauseFunc
 	running sync.WaitGroup
@@ -85,7 +85,7 @@ func Run(ctx context.Context, cfg Config) error {
 	if cfg.Keys != nil {
 		d.listen(cfg.Keys, fail)
 	}
-	fail(d.play(whole)) // an earlier cause is the reason for this error, and stays
+	fail(d.play(whole)) // keeps an earlier cause, if there is one
 	err := context.Cause(whole)
 	if d.screen.isTerminal() {
 		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
@@ -93,7 +93,7 @@ func Run(ctx context.Context, cfg Config) error {
 		d.screen.write(last, "\n")
 	}
 	if d.client != nil {
-		_ = d.client.Close() // its cluster ends next
+		_ = d.client.Close() // the error is irrelevant, because the cluster stops next
 	}
 	d.cluster.kill(d.cluster.members[:]...)
 	d.running.Wait()
@@ -146,7 +146,7 @@ func heading(title string, at, scenes int) string {
 	return fit(strong.of("%s", title), pictureColumns-width(right)) + right
 }
 
-// begin draws how the nodes come to have a copy of every shard, and creates the tenant.
+// begin shows the shards being replicated to all nodes, and creates the tenant.
 func (d *demo) begin(ctx context.Context) error {
 	d.open(ctx, heading("A three-node cluster", -1, len(Scenes())), "Three nodes start in this process, each with a replica of every shard.", nil)
 	var seen view
@@ -201,7 +201,7 @@ func (d *demo) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The port of a node that was killed may be anybody's by now, so the client knows only the node that stays.
+	// Another process may take a killed node's port, so the client uses only the node that is never killed.
 	if d.client, err = flotilla.New(flotilla.Config{URL: d.cluster.apiURL, APIKey: key, Timeout: patience}); err != nil {
 		return err
 	}
@@ -218,7 +218,7 @@ func (d *demo) connect(ctx context.Context) error {
 	return d.chooseLeaders(ctx)
 }
 
-// chooseLeaders keeps the namespace's shard away from the node of the console. It tries until all nodes are fit to lead.
+// chooseLeaders keeps the console's node from leading the namespace's shard. It retries until all nodes are eligible to lead.
 func (d *demo) chooseLeaders(ctx context.Context) error {
 	var refusal error
 	err := d.until(ctx, "the leaders are elected", func() (bool, error) {
@@ -236,19 +236,19 @@ func (d *demo) offerLinks(ctx context.Context, next string) error {
 	}
 	above, made := d.picture, time.Now()
 	d.picture = func() []string { return slices.Concat(above(), []string{""}, links) }
-	if !d.screen.isTerminal() || d.enter == nil { // else they stay until Enter
+	if !d.screen.isTerminal() || d.enter == nil { // in an interactive run, the links stay until Enter is pressed
 		d.show(ctx)
 	}
 	return d.ask(ctx, next, func() {
 		if time.Since(made) > linksEvery {
-			if fresh, err := d.links(ctx); err == nil { // the old ones last for some minutes more
+			if fresh, err := d.links(ctx); err == nil { // after an error, the old links stay valid for a few more minutes
 				links, made = fresh, time.Now()
 			}
 		}
 	})
 }
 
-// links returns the lines that lead to the console. They sign in whoever opens them.
+// links returns the lines with the console links, which contain sign-in tokens.
 func (d *demo) links(ctx context.Context) ([]string, error) {
 	token, _, err := d.client.Token(ctx, nil)
 	if err != nil {
@@ -267,7 +267,7 @@ func (d *demo) links(ctx context.Context) ([]string, error) {
 	}, nil
 }
 
-// spawn runs a program of a scene until the demo ends. Its failure ends the demo.
+// spawn runs a scene's application in the background until the demo ends. If it fails, so does the demo.
 func (d *demo) spawn(name string, run func(context.Context) error) {
 	d.running.Go(func() {
 		if err := run(d.whole); err != nil {

@@ -51,7 +51,7 @@ func TestASmallTerminalKeepsLinksWhole(t *testing.T) {
 	require.Equal(t, "\x1b[Ha long h…\x1b[K\npicture\x1b[K\n"+link+"\nEnter\x1b[K\x1b[J", out.String())
 }
 
-func TestAReaderThatHasStoppedHoldsNothingUp(t *testing.T) {
+func TestBlockedReaderDoesNotPreventCleanup(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		unread, out := io.Pipe()
@@ -67,12 +67,12 @@ func TestAReaderThatHasStoppedHoldsNothingUp(t *testing.T) {
 	})
 }
 
-func TestEnterHurriesASceneAndDoesNotSkipItsEnd(t *testing.T) {
+func TestEnterSkipsPausesButNotTheSceneResult(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, end := context.WithCancelCause(t.Context())
 		keys, typed := io.Pipe()
-		press := func() { _, _ = io.WriteString(typed, "\n") } // the stage reads all the time
+		press := func() { _, _ = io.WriteString(typed, "\n") } // never blocks, because the stage is always reading
 		s := &stage{screen: &screen{out: io.Discard, size: func() (int, int) { return Columns, Rows }}}
 		s.listen(keys, end)
 		s.open(ctx, "heading", "sentence", nil)

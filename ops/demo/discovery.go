@@ -32,7 +32,7 @@ const (
 	callsPerRound = 45
 )
 
-// An instance is an HTTP server that answers with its name.
+// An instance is an HTTP server that responds with its name.
 type instance struct {
 	name    string
 	server  *http.Server
@@ -45,7 +45,7 @@ type instance struct {
 type discoveryState struct {
 	instances []*instance
 	listed    []flotilla.Instance
-	// leaseLeft is for how long the instance that has crashed stays listed.
+	// leaseLeft is how much longer the crashed instance stays listed.
 	leaseLeft time.Duration
 	calls     int
 }
@@ -123,7 +123,7 @@ func (d *demo) startInstance(ctx context.Context, name, zone string, ttl time.Du
 	return in, err
 }
 
-// call makes a round of calls by the service's name, and counts who answers.
+// call makes a round of calls by service name, and counts the responses per instance.
 func (d *demo) call(ctx context.Context, s *discoveryState) error {
 	base := &http.Transport{}
 	defer base.CloseIdleConnections()
@@ -156,7 +156,7 @@ func (d *demo) call(ctx context.Context, s *discoveryState) error {
 	return nil
 }
 
-// address returns where the registry lists an instance, or "" if it does not.
+// address returns an instance's registered address, or "" if it is not listed.
 func (s *discoveryState) address(in *instance) string {
 	for _, listed := range s.listed {
 		if listed.ID == in.name {

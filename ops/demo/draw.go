@@ -7,8 +7,8 @@ import (
 	"unicode/utf8"
 )
 
-// A style is a terminal's code for a color or a weight. Pictures always have styles, and the screen
-// takes them out where they are not wanted. So no style may be all that tells two things apart.
+// A style is a terminal code for a color or font weight. The screen strips styles if color is off, so a picture must never rely
+// on style alone to distinguish two things.
 type style string
 
 const (
@@ -36,12 +36,12 @@ func (s style) of(format string, args ...any) string {
 
 func unstyled(text string) string { return styleCodes.ReplaceAllString(text, "") }
 
-// width returns how many columns text takes. The demo uses no character that takes two.
+// width returns the width of text in columns. The demo uses no double-width characters.
 func width(text string) int { return utf8.RuneCountInString(unstyled(text)) }
 
 func spaces(count int) string { return strings.Repeat(" ", max(0, count)) }
 
-// clip shortens text to a number of columns, and marks that it has.
+// clip truncates text to the given width, and marks the truncation.
 func clip(text string, columns int) string {
 	if width(text) <= columns {
 		return text
@@ -61,10 +61,10 @@ func clip(text string, columns int) string {
 	return kept.String() + "…" + resetStyle
 }
 
-// fit makes text take exactly a number of columns.
+// fit truncates or pads text to exactly the given width.
 func fit(text string, columns int) string { return clip(text, columns) + spaces(columns-width(text)) }
 
-// box draws lines in a frame that takes a number of columns. The frame of a failure is dashed.
+// box draws lines in a frame of the given width. A failure gets a dashed frame.
 func box(frame style, columns int, title string, lines ...string) []string {
 	across, down := "─", "│"
 	if frame == bad {
@@ -96,7 +96,7 @@ func beside(gap int, blocks ...[]string) []string {
 	return lines
 }
 
-// bar draws a part of a whole in a number of columns.
+// bar draws a progress bar of the given width.
 func bar(s style, part, whole, columns int) string {
 	filled := min(max(0, part*columns/max(1, whole)), columns)
 	return s.of("%s", strings.Repeat("█", filled)) + faint.of("%s", strings.Repeat("░", columns-filled))
@@ -119,13 +119,13 @@ func sparkline(counts []int) string {
 	return accent.of("%s", line.String())
 }
 
-// The columns of a picture, and of each of three boxes that stand next to each other in it.
+// The widths of a picture, and of each of its three side-by-side boxes.
 const (
 	pictureColumns = 76
 	thirdColumns   = 24
 )
 
-// arrows draws the line between two rows of boxes, with an arrow for each of some thirds.
+// arrows draws the line between two rows of boxes, with one arrow per box.
 func arrows(thirds int) []string {
 	return []string{faint.of("%s", strings.Repeat(spaces(thirdColumns/2)+"↓"+spaces(thirdColumns/2+1), thirds-1)+spaces(thirdColumns/2)+"↓")}
 }

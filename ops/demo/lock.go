@@ -25,7 +25,8 @@ const (
 	lockName     = "invoices"
 	invoiceKey   = "invoices/last"
 	firstInvoice = 1001
-	// Of the programs that want the lock, the last one is left waiting and the one before it holding, for the console.
+	// The number of applications that compete for the lock. The last two remain as holder and waiter, so that the console has
+	// something to show.
 	tills = 4
 )
 

@@ -28,19 +28,18 @@ func queueScene() Scene {
 
 const (
 	mailsQueue = "mails"
-	// sentPrefix has a key for each mail, which counts how often it was done.
+	// sentPrefix has a key for each mail, which counts how often it was processed.
 	sentPrefix = "mails/sent/"
 
 	mails       = 144
 	mailsPerRow = 72
-	// badMail has an address that no attempt mends.
+	// badMail has an invalid address, so every attempt fails.
 	badMail     = 17
 	mailWorkers = 3
-	// The leader is killed once killAfter mails are done. Workers that get to holdAfter wait for that, so that
-	// work is left however fast they are.
+	// The leader is killed after killAfter mails. Workers that reach holdAfter wait for the kill, so that work remains however fast they are.
 	killAfter = 48
 	holdAfter = 96
-	// mailTakes is how long a worker takes for a mail on a terminal.
+	// mailTakes is the simulated processing time per mail on a terminal.
 	mailTakes = 110 * time.Millisecond
 	// paceEvery is the time that a column of the sparkline stands for.
 	paceEvery = 160 * time.Millisecond
@@ -62,7 +61,7 @@ const (
 
 func mailName(i int) string { return fmt.Sprintf("%03d", i+1) }
 
-// count judges each mail. done says how often each was done, in decimal digits, and dead has the names of the dead letters.
+// count classifies each mail. done holds each mail's completion count as a decimal string, and dead lists the dead letters.
 func count(done map[string]string, dead []string) tally {
 	var t tally
 	for i := range mails {
@@ -89,9 +88,9 @@ type queueState struct {
 	tally   func() tally
 	// down is the node that was killed, until it is started again.
 	down *member
-	// final is the count once the queue is empty: a mail that is still open is lost.
+	// final is the tally once the queue is empty. Any mail that is still unfinished then has been lost.
 	final *tally
-	// pace is how many mails were done in each paceEvery since began, and paced their sum.
+	// pace counts the mails completed in each paceEvery interval since began, and paced is their sum.
 	pace  []int
 	paced int
 	began time.Time
@@ -181,8 +180,8 @@ func sendMails(ctx context.Context, queue *flotilla.Queue) error {
 	return nil
 }
 
-// leaderToKill returns the index of the node that leads the namespace's shard. If that is the node of the
-// console, because it has won an election or the user has steered, it has another one lead first.
+// leaderToKill returns the index of the node that leads the namespace's shard. If an election or the user has made the
+// console's node the leader, it first transfers leadership to another node.
 func (d *demo) leaderToKill(ctx context.Context) (leader int, err error) {
 	steered := false
 	err = d.until(ctx, "the leader is not the console's node", func() (bool, error) {
@@ -263,7 +262,7 @@ func (d *demo) awaitEmpty(ctx context.Context, s *queueState, queue *flotilla.Qu
 	return err
 }
 
-// bringBack starts the node that was killed, and waits until it has what it has missed.
+// bringBack restarts the killed node and waits until it has caught up.
 func (d *demo) bringBack(ctx context.Context, s *queueState, victim, witness int) error {
 	m := s.down
 	s.down = nil
@@ -283,7 +282,7 @@ func (d *demo) bringBack(ctx context.Context, s *queueState, victim, witness int
 	return nil
 }
 
-// measure adds to the sparkline what was done since the last call.
+// measure adds the mails completed since the last call to the sparkline.
 func (s *queueState) measure() tally {
 	t := s.tally()
 	for len(s.pace) <= int(time.Since(s.began)/paceEvery) {
@@ -320,7 +319,7 @@ func (s *queueState) draw() []string {
 	return slices.Concat(beside(2, boxes...), box(accent, pictureColumns, "queue "+mailsQueue, rows...))
 }
 
-// drawNode draws what a node says of its replica of the namespace's shard.
+// drawNode draws the status of a node's replica of the namespace's shard.
 func (s *queueState) drawNode(seen view, i int) []string {
 	m := s.members[i]
 	r, answers := seen.replica(i, s.shard)

@@ -92,7 +92,7 @@ func drawRun(run flotilla.ScheduleRun) string {
 	return due + fmt.Sprintf("message %-4d", run.MessageID) + faint.of("%-22s", fmt.Sprintf("sent after %d ms", run.SentAt.Sub(run.DueAt).Milliseconds())) + state
 }
 
-// timeline draws runs as dots that drift to the left of the present.
+// timeline draws runs as dots that move left as they age.
 func timeline(runs []flotilla.ScheduleRun, now time.Time, columns int) string {
 	const perColumn, present = time.Second / 6, " now"
 	cells := slices.Repeat([]string{faint.of("─")}, columns-len(present))

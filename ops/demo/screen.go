@@ -18,22 +18,21 @@ const margin = "  "
 
 // A screen shows slides on a terminal, or appends lines to a file or a pipe.
 //
-// On a terminal it draws from the top left corner and leaves the terminal's modes alone. So
-// there is nothing to restore however the process ends, and the next frame repairs what was typed
-// over this one.
+// On a terminal, it draws from the top left corner and never changes terminal modes. Nothing needs restoring on exit, and each
+// frame overwrites anything that the user typed.
 type screen struct {
 	out   io.Writer
 	size  func() (columns, rows int) // nil without a terminal
 	color bool
-	// fail is told when the output cannot be written.
+	// fail is called if the output cannot be written.
 	fail func(error)
-	// shown is the last frame. It is not drawn again, which would drop what the user has selected.
+	// shown is the last frame. An identical frame is skipped, because redrawing would clear the user's text selection.
 	shown string
 }
 
 func (s *screen) isTerminal() bool { return s.size != nil }
 
-// turn makes room for the next slide. What the terminal shows goes to its scrollback.
+// turn clears the screen for the next slide by moving its content into the scrollback.
 func (s *screen) turn(ctx context.Context) {
 	if !s.isTerminal() {
 		return
@@ -48,7 +47,7 @@ func (s *screen) draw(ctx context.Context, lines []string) {
 	columns, rows := s.size()
 	var frame strings.Builder
 	frame.WriteString("\x1b[H")
-	for i, line := range squeeze(lines, columns, rows-1) { // the echo of Enter takes the last row
+	for i, line := range squeeze(lines, columns, rows-1) { // reserve the last row for the echo of Enter
 		if i > 0 {
 			frame.WriteString("\n")
 		}
@@ -59,7 +58,7 @@ func (s *screen) draw(ctx context.Context, lines []string) {
 			line = unstyled(line)
 		}
 		frame.WriteString(line)
-		if line == "" || width(line)%columns != 0 { // in the last column it would erase the last character
+		if line == "" || width(line)%columns != 0 { // on a full line, the erase code would remove the last character
 			frame.WriteString("\x1b[K")
 		}
 	}
@@ -73,8 +72,8 @@ func (s *screen) draw(ctx context.Context, lines []string) {
 // isLink reports whether a line is a link. It is never clipped: the terminal wraps it, and it can be copied whole.
 func isLink(line string) bool { return strings.HasPrefix(unstyled(line), "http://") }
 
-// squeeze makes lines fit a terminal. Empty lines go first, then others from the top. The heading and the
-// last line, which says how to go on, stay.
+// squeeze drops lines until they fit the terminal: empty lines first, then others from the top. It keeps the heading and the
+// prompt on the last line.
 func squeeze(lines []string, columns, rows int) []string {
 	lines = slices.Clone(lines)
 	for len(lines) > 2 {
@@ -104,7 +103,7 @@ func (s *screen) add(ctx context.Context, lines ...string) {
 	s.write(ctx, text.String())
 }
 
-// write gives up when ctx ends: a reader that has stopped must not keep the demo from cleaning up.
+// write returns early if ctx is done, so that a blocked reader cannot prevent the cleanup.
 func (s *screen) write(ctx context.Context, text string) {
 	if ctx.Err() != nil {
 		return

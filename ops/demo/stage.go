@@ -16,14 +16,14 @@ import (
 )
 
 const (
-	// frameEvery is how often the cluster is asked, and a terminal drawn, while something is awaited.
+	// frameEvery is the interval for polling the cluster and redrawing during a wait.
 	frameEvery = 80 * time.Millisecond
-	// beat is how long it takes to read a note.
+	// beat is the time that a viewer gets to read a note.
 	beat = 1400 * time.Millisecond
-	// patience is how long anything may take before the demo fails. A very busy machine needs far less.
+	// patience is the timeout for each wait. Even a very busy machine needs far less.
 	patience = time.Minute
 
-	// The rows of a scene's slide that vary. They are fixed, so that nothing jumps.
+	// The heights of a slide's changing areas. They are fixed, so that the layout does not jump.
 	pictureRows = 11
 	noteRows    = 2
 	commandRows = 3
@@ -32,10 +32,10 @@ const (
 // errKeysEnded ends the demo when its terminal has no more input, as after Ctrl-D.
 var errKeysEnded = errors.New("end of input")
 
-// A stage is what scenes speak and wait through. One goroutine uses it.
+// A stage provides narration and waiting for scenes. It is not safe for concurrent use.
 type stage struct {
 	screen *screen
-	// enter holds a press of Enter. During a scene that skips its pauses. It is nil if nobody can press it.
+	// enter buffers one press of Enter, which skips the current scene's pauses. It is nil without keyboard input.
 	enter chan struct{}
 
 	heading  string
@@ -46,7 +46,7 @@ type stage struct {
 	prompt   string
 }
 
-// listen reads presses of Enter. It ends with the input, or with the process.
+// listen reads presses of Enter until EOF or until the process exits.
 func (s *stage) listen(keys io.Reader, end func(error)) {
 	s.enter = make(chan struct{}, 1)
 	go func() {
@@ -109,17 +109,17 @@ func padded(lines []string, rows int) []string {
 	return slices.Concat(lines, make([]string, max(0, rows-len(lines))))
 }
 
-// say tells what happens now.
+// say narrates the current step.
 func (s *stage) say(ctx context.Context, format string, args ...any) {
 	s.note(ctx, accent.of("→ ")+fmt.Sprintf(format, args...))
 }
 
-// confirm tells of a promise that was kept.
+// confirm reports that a guarantee held.
 func (s *stage) confirm(ctx context.Context, format string, args ...any) {
 	s.note(ctx, good.of("✓ ")+fmt.Sprintf(format, args...))
 }
 
-// alarm tells of something that fails, or is refused.
+// alarm reports a failure or a rejection.
 func (s *stage) alarm(ctx context.Context, format string, args ...any) {
 	s.note(ctx, bad.of("✗ ")+fmt.Sprintf(format, args...))
 }
@@ -132,7 +132,7 @@ func (s *stage) note(ctx context.Context, note string) {
 	s.redraw(ctx)
 }
 
-// show lets the picture be looked at: a terminal keeps it for a moment, and a file gets a copy.
+// show presents the current picture. It pauses on a terminal, and otherwise prints the picture.
 func (s *stage) show(ctx context.Context) {
 	if !s.screen.isTerminal() {
 		s.screen.add(ctx, slices.Concat([]string{""}, indented(s.picture()...), []string{""})...)
@@ -140,12 +140,12 @@ func (s *stage) show(ctx context.Context) {
 	s.pause(ctx, beat)
 }
 
-// pause is for the eye: it takes no time without a terminal, or once Enter is pressed.
+// pause gives the viewer time to read. It returns immediately without a terminal, or once Enter is pressed.
 func (s *stage) pause(ctx context.Context, d time.Duration) {
 	if !s.screen.isTerminal() {
 		return
 	}
-	if s.enter != nil { // whoever can hurry gets more time to read
+	if s.enter != nil { // pause longer if the viewer can skip with Enter
 		d += d / 2
 	}
 	began := time.Now()
@@ -157,7 +157,7 @@ func (s *stage) pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// until draws until something is the case. done must not wait for the cluster for long, or the picture stands still.
+// until redraws until done returns true. done must not block for long, or the picture freezes.
 func (s *stage) until(ctx context.Context, what string, done func() (bool, error)) error {
 	began := time.Now()
 	for range clock.Every(ctx, frameEvery) {
@@ -176,14 +176,14 @@ func (s *stage) until(ctx context.Context, what string, done func() (bool, error
 	return context.Cause(ctx)
 }
 
-// ask waits for Enter, if somebody can press it. It calls meanwhile before each frame.
+// ask waits for Enter if there is keyboard input. It calls meanwhile before each frame.
 func (s *stage) ask(ctx context.Context, next string, meanwhile func()) error {
 	if s.enter == nil {
 		s.pause(ctx, beat/2)
 		return context.Cause(ctx)
 	}
 	select {
-	case <-s.enter: // it has hurried the scene, whose result is yet to be seen
+	case <-s.enter: // discard a press that skipped the scene's pauses, so that its result is still shown
 	default:
 	}
 	s.prompt = strong.of("Enter") + " " + next + faint.of("   (Ctrl-C quits) ")
@@ -207,8 +207,8 @@ func (s *stage) ask(ctx context.Context, next string, meanwhile func()) error {
 	return context.Cause(ctx)
 }
 
-// follow asks a question over and over until ctx ends, and returns a function that gives the last answer.
-// Pictures draw from that, and so keep moving while the cluster has no leader.
+// follow polls in the background until ctx is done, and returns a function that gets the latest result. Pictures therefore keep
+// updating while the cluster has no leader.
 func follow[T any](ctx context.Context, running *sync.WaitGroup, ask func(context.Context) (T, error)) func() T {
 	var last atomic.Pointer[T]
 	last.Store(new(T))

@@ -21,7 +21,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// services are instances by the names of their services.
+// services maps service names to instances.
 type services map[string][]flotilla.Instance
 
 func (s services) Instances(_ context.Context, service string) ([]flotilla.Instance, error) {
@@ -56,7 +56,7 @@ func many(n int) []flotilla.Instance {
 	return at(addresses...)
 }
 
-// serve answers about services, with the settings that set makes, until the test ends.
+// serve runs a DNS server for the given services until the test ends. set adjusts its settings.
 func serve(t *testing.T, known services, set func(*dns.Server)) (address string) {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
@@ -90,7 +90,7 @@ func ask(t *testing.T, server, network, name string, kind, size uint16) *miekg.M
 	return answer
 }
 
-// values are what the records of an answer say, in their order.
+// values returns the values of a response's records, in order.
 func values(answer *miekg.Msg) []string {
 	var list []string
 	for _, record := range answer.Answer {
@@ -192,10 +192,10 @@ func TestHostsAreLookedUp(t *testing.T) {
 				&miekg.A{Hdr: miekg.RR_Header{Name: "one.example.com.", Rrtype: miekg.TypeA, Class: miekg.ClassINET, Ttl: 300}, A: net.IPv4(10, 9, 9, 9)},
 			}
 		}
-		_ = w.WriteMsg(answer) // who does not get it fails
+		_ = w.WriteMsg(answer) // a failed write makes the query fail
 	})}
 	var resolving sync.WaitGroup
-	resolving.Go(func() { _ = resolver.ActivateAndServe() }) // it ends with its socket
+	resolving.Go(func() { _ = resolver.ActivateAndServe() }) // returns when its socket is closed
 	t.Cleanup(func() {
 		require.NoError(t, packets.Close())
 		resolving.Wait()
@@ -227,7 +227,7 @@ func TestHostsAreLookedUp(t *testing.T) {
 	}
 }
 
-// endless are services of a registry that never comes to the end of its list.
+// endless is a registry whose service listing never finishes.
 type endless struct{ services }
 
 func (s endless) Services(ctx context.Context, prefix string) iter.Seq2[flotilla.ServiceInfo, error] {

@@ -28,10 +28,10 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// rows are those of a database by bucket, each with its name.
+// rows holds a database's contents, by bucket and key.
 type rows map[string]map[string][]byte
 
-// name is what a change is called.
+// name returns the database key of a change.
 func name(revision, sub uint64, mark string) string {
 	b := binary.BigEndian.AppendUint64(nil, revision)
 	return string(binary.BigEndian.AppendUint64(append(b, '_'), sub)) + mark
@@ -56,7 +56,7 @@ func leaseOf(id, ttl int64) []byte {
 
 func leaseName(id int64) string { return string(binary.BigEndian.AppendUint64(nil, uint64(id))) }
 
-// write writes a database as a member has it, and returns its path.
+// write creates a database file in the format of an etcd member, and returns its path.
 func write(t *testing.T, content rows) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "db")
@@ -78,7 +78,7 @@ func write(t *testing.T, content rows) string {
 	return path
 }
 
-// read makes rows of a file, as text in the order of keys and revisions.
+// read converts a file to rows, and formats them in key and revision order.
 func read(path string, keysAtOnce uint64) (found Found, lines []string, state *internalv1.NamespaceState, err error) {
 	file, err := Open(path)
 	if err != nil {
@@ -141,7 +141,7 @@ func describe(row *internalv1.MovedRow) string {
 	}
 }
 
-func TestRowsAreWhatCanBeRead(t *testing.T) {
+func TestConvertedRowsMatchTheReadableHistory(t *testing.T) {
 	t.Parallel()
 	compacted := func(scheduled, finished uint64) map[string][]byte {
 		meta := map[string][]byte{"scheduledCompactRev": []byte(name(scheduled, 0, ""))}
@@ -255,7 +255,7 @@ old since 7: 1`,
 	}
 }
 
-// TestHistoryOfHugeChangesIsLeftOut: no transaction here changes so many keys at once, and a shard counts on it.
+// Shards assume that no transaction changes this many keys in one revision.
 func TestHistoryOfHugeChangesIsLeftOut(t *testing.T) {
 	t.Parallel()
 	content := rows{"meta": nil, "key": {name(2, 0, ""): written("a", 2, 2, 1, 0, ""), name(4, 0, ""): written("b", 4, 4, 1, 0, "")}}
@@ -268,7 +268,7 @@ func TestHistoryOfHugeChangesIsLeftOut(t *testing.T) {
 	require.EqualValues(t, 4, state.GetCompactRevision())
 }
 
-// some is a small database.
+// some returns a small sample database.
 func some() rows {
 	content := rows{"meta": nil, "key": {}, "lease": {leaseName(7): leaseOf(7, 60)}}
 	for i := range 300 {
@@ -277,7 +277,7 @@ func some() rows {
 	return content
 }
 
-func TestUnusableFilesAreRefused(t *testing.T) {
+func TestUnusableFilesAreRejected(t *testing.T) {
 	t.Parallel()
 	whole, err := os.ReadFile(write(t, some()))
 	require.NoError(t, err)
@@ -377,7 +377,7 @@ func TestMissingChangesAreNoticed(t *testing.T) {
 	require.NoError(t, err)
 	for missing := range all {
 		if missing == name(4, 1, "") || missing == name(6, 0, "") {
-			continue // nothing tells of the last change of a revision, or the last revision
+			continue // a missing last change of a revision, or a missing last revision, cannot be detected
 		}
 		content := maps.Clone(all)
 		delete(content, missing)
@@ -389,9 +389,9 @@ func TestMissingChangesAreNoticed(t *testing.T) {
 	}
 }
 
-// TestTornCopiesAreRefused: in a file that is copied while an etcd writes to it, the root of the tree can be a leaf of a later moment. It looks
-// whole, and has ten keys of 400.
-func TestTornCopiesAreRefused(t *testing.T) {
+// If a file is copied while etcd writes to it, the root page can be replaced by a newer leaf. The copy looks valid, but has
+// only ten of the 400 keys.
+func TestTornCopiesAreRejected(t *testing.T) {
 	t.Parallel()
 	const keys, together, pageBytes = 400, 50, 4096
 	path := filepath.Join(t.TempDir(), "db")
@@ -449,19 +449,19 @@ func TestTornCopiesAreRefused(t *testing.T) {
 	require.Greater(t, leaves, 10)
 }
 
-// FuzzChange reads rows as protobuf does.
+// FuzzChange compares the row decoder with the protobuf library.
 func FuzzChange(f *testing.F) {
 	f.Add([]byte(name(5, 1, "")), written("key", 2, 5, 3, 7, "value"))
 	f.Add([]byte(name(5, 1, "t")), deleted("key"))
 	f.Add([]byte(name(5, 1, "x")), []byte{0x0a, 0x80, 0x01})
-	f.Add([]byte(name(5, 1, "")), []byte("0\xe6\xb8\xb00100000000")) // the lease, and again as another kind of number
+	f.Add([]byte(name(5, 1, "")), []byte("0\xe6\xb8\xb00100000000")) // the lease field, repeated with another wire type
 	f.Fuzz(func(t *testing.T, name, stored []byte) {
 		c, ok := decodeChange(name, stored)
 		if !ok {
 			return
 		}
 		kv := new(mvccpb.KeyValue)
-		if proto.Unmarshal(stored, kv) != nil { // it is more strict with fields that are not known
+		if proto.Unmarshal(stored, kv) != nil { // the library is stricter about unknown fields
 			return
 		}
 		require.Equal(t, string(kv.GetKey()), string(c.key))

@@ -14,12 +14,12 @@ import (
 	"github.com/flotillakv/flotilla/ops/lossy"
 )
 
-// reader is the other side.
+// reader is a fake destination for the writer.
 type reader struct {
-	gone chan struct{} // it takes nothing until this is closed; nil takes all
+	gone chan struct{} // if set, writes block until it is closed
 
 	mu   sync.Mutex
-	room int // bytes that it still takes, unless negative
+	room int // the remaining capacity in bytes; negative means unlimited
 	text strings.Builder
 }
 
@@ -55,7 +55,7 @@ func (r *reader) read() string {
 
 func notice(lines int) []byte { return fmt.Appendf(nil, "%d lost\n", lines) }
 
-func TestLinesArrive(t *testing.T) {
+func TestLinesReachTheDestination(t *testing.T) {
 	t.Parallel()
 	r := &reader{room: -1}
 	w := lossy.New(r, notice)
@@ -102,7 +102,7 @@ func TestCloseDoesNotWaitForEver(t *testing.T) {
 	})
 }
 
-// TestFullDisk: lines that are written in part do not spoil the next ones.
+// A partially written line does not corrupt later lines.
 func TestFullDisk(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

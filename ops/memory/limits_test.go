@@ -12,7 +12,7 @@ func TestLimits(t *testing.T) {
 	const (
 		info    = "MemTotal:       16384 kB\nMemFree:         1024 kB\n"
 		machine = 16 << 20
-		// unlimited is how the first version says that there is no limit.
+		// unlimited is how cgroup v1 reports that there is no limit.
 		unlimited = "9223372036854771712\n"
 	)
 	for name, tt := range map[string]struct {

@@ -15,7 +15,7 @@ import (
 
 // A proxy in front of etcd occasionally resets a stream. Range reads must be retried immediately. For other calls, the error must
 // count as transient so that it does not stop the mirror.
-func TestResetStreamsPass(t *testing.T) {
+func TestStreamResetsAreRetried(t *testing.T) {
 	t.Parallel()
 	etcd := grpc.NewServer()
 	pb.RegisterKVServer(etcd, pb.UnimplementedKVServer{})

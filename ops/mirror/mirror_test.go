@@ -248,7 +248,7 @@ func put(key string, value any, lease int64) *flotilla.Event {
 // The source is written to while leases expire. For odd seeds, both stores also fail at random and the source
 // is compacted. The stores must be equal at the end. Without failures, every state of the destination must also
 // match a state of the source, in order (Y1).
-func TestMirrorFollows(t *testing.T) {
+func TestMirrorConvergesWithItsSource(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(40) {
 		synctest.Test(t, func(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-func TestDecide(t *testing.T) {
+func TestBootstrapDecision(t *testing.T) {
 	t.Parallel()
 	all := []string{"A", "B", "C"}
 	empty := func(name, bootID string, founders ...string) joinResponse {
@@ -41,8 +41,8 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-// Nodes ask, decide and start again in any order, and some of them are in nobody's list.
-func TestOneNodeAtMostMakesTheCluster(t *testing.T) {
+// Nodes poll, decide and restart in any order, and some are missing from every join list.
+func TestAtMostOneNodeBootstrapsTheCluster(t *testing.T) {
 	t.Parallel()
 	type gatherer struct {
 		name, bootID string
@@ -63,7 +63,7 @@ func TestOneNodeAtMostMakesTheCluster(t *testing.T) {
 			case rapid.IntRange(0, 40).Draw(t, "fate") == 20:
 				*g = gatherer{name: g.name, bootID: fmt.Sprint(g.name, step)}
 			case len(g.answers) < inList:
-				other := nodes[len(g.answers)] // one that has decided answers for an instant yet
+				other := nodes[len(g.answers)] // a node that has decided may briefly keep responding
 				g.answers = append(g.answers, joinResponse{empty: &internalv1.GatherResponse{Name: other.name, BootId: other.bootID, Founders: other.shown}})
 			default:
 				var err error

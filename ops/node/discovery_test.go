@@ -8,7 +8,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-// TestNewNodesJoinTheRecoveredCluster: a node that the cluster was recovered without may still run.
+// A node that was left out of the recovery may still be running.
 func TestNewNodesJoinTheRecoveredCluster(t *testing.T) {
 	t.Parallel()
 	answer := func(cluster, node string, removed ...string) *internalv1.HelloResponse {
@@ -23,6 +23,6 @@ func TestNewNodesJoinTheRecoveredCluster(t *testing.T) {
 
 	other := answer("other", "n4")
 	require.Len(t, withoutGivenUp([]*internalv1.HelloResponse{recovered, other}), 2)
-	removed := answer("new", "n3") // of the same cluster, and does not know yet
+	removed := answer("new", "n3") // in the same cluster, and unaware of its removal
 	require.Len(t, withoutGivenUp([]*internalv1.HelloResponse{recovered, removed}), 2)
 }

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 )
 
-// TestEveryPortAnswersProbesOfGRPC, which speak HTTP/2 without TLS.
-func TestEveryPortAnswersProbesOfGRPC(t *testing.T) {
+// gRPC probes use HTTP/2 without TLS.
+func TestEveryPortServesGRPCProbes(t *testing.T) {
 	t.Parallel()
 	n := run(t)
 	for port, url := range map[string]string{"operators": n.OpsURL(), "API": n.APIURL(), "etcd": n.EtcdURL()} {

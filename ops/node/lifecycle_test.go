@@ -12,7 +12,7 @@ import (
 
 var errBroken = errors.New("broken")
 
-// traced are parts that note when they start and stop.
+// traced returns parts that record when they start and stop.
 func traced(trace *[]string, names ...string) []part {
 	var parts []part
 	for _, name := range names {
@@ -44,7 +44,7 @@ func TestPartsStopInReverse(t *testing.T) {
 	})
 }
 
-func TestStartThatFailsIsUndone(t *testing.T) {
+func TestFailedStartIsRolledBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var trace []string
@@ -57,7 +57,7 @@ func TestStartThatFailsIsUndone(t *testing.T) {
 }
 
 // A failed part stops the node, both while it serves and while another part, which may depend on the failed one, is starting.
-func TestPartThatFailsEndsTheNode(t *testing.T) {
+func TestFailedPartStopsTheNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var trace []string
@@ -115,8 +115,8 @@ func TestHungPartDoesNotBlockShutdown(t *testing.T) {
 	}
 }
 
-// TestStepsOfAStopLeaveTimeForTheNext: the last one ends before the node does.
-func TestStepsOfAStopLeaveTimeForTheNext(t *testing.T) {
+// The last shutdown step must finish before the node's own deadline.
+func TestShutdownStepsLeaveTimeForLaterSteps(t *testing.T) {
 	t.Parallel()
 	steps := []time.Duration{0, drainDeadline, clientsDeadline, peersDeadline, shardsDeadline, stopMax}
 	for i, by := range steps[1:] {
@@ -125,7 +125,7 @@ func TestStepsOfAStopLeaveTimeForTheNext(t *testing.T) {
 	require.Less(t, stopMax, 9*time.Second, "the last lines are still to be printed")
 }
 
-func TestKilledNodeWaitsForNothing(t *testing.T) {
+func TestKilledNodeSkipsGracefulShutdown(t *testing.T) {
 	t.Parallel()
 	for cause, takes := range map[error]time.Duration{ErrKilled: 0, context.Canceled: clientsDeadline} {
 		synctest.Test(t, func(t *testing.T) {

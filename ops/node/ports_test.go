@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAdvertised(t *testing.T) {
+func TestAdvertisedAddresses(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ name, set, listens, want string }{
 		{"loopback", "", "127.0.0.1:2379", "127.0.0.1:2379"},

@@ -42,7 +42,7 @@ func TestNodeIsNotReadyWhileAShardWaitsForIt(t *testing.T) {
 	require.False(t, waits(two, "new"), "two nodes have one voter")
 }
 
-func TestOnlyDataThatNoShardCountsOnIsDiscarded(t *testing.T) {
+func TestOnlyUnneededDataIsDiscarded(t *testing.T) {
 	t.Parallel()
 	retired := func(node, cluster string, records *internalv1.Directory) bool {
 		return isRetired([]*internalv1.HelloResponse{{ClusterId: cluster, Directory: records}}, datadir.Identity{NodeID: node, ClusterID: "ours"})

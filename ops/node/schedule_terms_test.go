@@ -16,7 +16,7 @@ import (
 
 // Tenants share the slots of a command, however many of their schedules are due. Throttled schedules are retried at the tenant's
 // rate, and those of a suspended tenant after a delay.
-func TestDueSchedulesTakeTurns(t *testing.T) {
+func TestDueSchedulesAreSharedFairlyAmongTenants(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	n := scheduleAdmission{meter: meter.New(meter.Config{NodeID: "n1", Now: func() time.Time { return now }}, prometheus.NewRegistry())}
@@ -34,7 +34,7 @@ func TestDueSchedulesTakeTurns(t *testing.T) {
 	})
 	require.Same(t, metered[10], metered[12])
 	require.NotSame(t, metered[10], metered[11])
-	metered[14].Sent(1) // of a namespace that came due after it was asked about
+	metered[14].Sent(1) // a namespace that became due after the query
 	got := make(map[uint64]*internalv1.NamespaceTerms)
 	for _, one := range divideSlots(tenants, 1000) {
 		got[one.GetNamespaceId()] = one

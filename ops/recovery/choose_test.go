@@ -23,7 +23,7 @@ func living(name string) Other {
 	return other
 }
 
-func TestObstacles(t *testing.T) {
+func TestRecoveryObstaclesAreReported(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name   string

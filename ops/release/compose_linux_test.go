@@ -18,7 +18,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// A service is what the test reads of one in the compose file.
+// A service has the fields of a Compose service that the test uses.
 type service struct {
 	Image, Hostname  string
 	Command, Volumes []string
@@ -30,7 +30,7 @@ const confine = `hostname "$1"; root=$2
 mount --bind -o ro "$root" "$root"; mount --bind "$3" "$root$4"; mount -t proc proc "$root/proc"; mount --rbind /dev "$root/dev"
 shift 4; exec "$@"`
 
-// TestComposeFileRunsTheImage: without an engine, each service runs in the image's files, as its user, with an address of its own.
+// No container engine is needed. Each service runs on the image's file system, as the image's user, with its own address.
 func TestComposeFileRunsTheImage(t *testing.T) {
 	dir, version := made(t)
 	var compose struct{ Services map[string]service }
@@ -97,7 +97,7 @@ func TestComposeFileRunsTheImage(t *testing.T) {
 	for name := range compose.Services {
 		healthy(name)
 	}
-	// As docs/start/install.md has it.
+	// These are the steps in docs/start/install.md.
 	created := must(t, within["n1"]("flotilla", "tenant", "create", "acme", "--operator-token-file", "operator.token")...)
 	kv := []string{"flotilla", "kv", "--api-url", "http://127.0.0.1:7700", "--api-key", regexp.MustCompile(`flk_\w+`).FindString(created)}
 	must(t, within["n2"](append(kv, "put", "greeting", "hello")...)...)

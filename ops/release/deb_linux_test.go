@@ -12,10 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A debian is a container with a new Debian, which has no network, and in which systemd runs.
+// A debian is a fresh Debian container that runs systemd and has no network.
 type debian struct {
 	t *testing.T
-	// root is its file system, and init the number of its first process.
+	// root is its root directory, and init is the PID of its init process.
 	root, init string
 }
 
@@ -28,7 +28,7 @@ func bootDebian(t *testing.T) *debian {
 	require.Eventually(t, func() bool {
 		children, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", container.Pid))
 		d.init = strings.TrimSpace(string(children))
-		if name, _ := os.ReadFile("/proc/" + d.init + "/comm"); string(name) != "systemd\n" { // before that, it sees this machine's files
+		if name, _ := os.ReadFile("/proc/" + d.init + "/comm"); string(name) != "systemd\n" { // until then, the process sees the host's files
 			return false
 		}
 		state, _ := d.try("systemctl is-system-running --wait")
@@ -62,7 +62,7 @@ func (d *debian) awaitLog(text string) {
 	}, patience, 200*time.Millisecond, text)
 }
 
-// files are all that a package could leave behind, but for what dpkg, man and the journal keep for themselves.
+// files lists the files that a package could leave behind, except those owned by dpkg, man and the journal.
 func (d *debian) files() string {
 	d.t.Helper()
 	return d.run("find /etc /usr /var -xdev -ipath '*flotilla*' ! -path '/var/cache/man/*'; getent passwd flotilla || true; getent group flotilla || true")
@@ -81,9 +81,9 @@ func formerPackage(t *testing.T) []byte {
 	return packed
 }
 
-// TestLifeOfThePackage installs, runs, upgrades and removes the package. Data survives the upgrade, and an accidental downgrade
+// TestDebianPackageLifecycle installs, runs, upgrades and removes the package. Data survives the upgrade, and an accidental downgrade
 // is prevented.
-func TestLifeOfThePackage(t *testing.T) {
+func TestDebianPackageLifecycle(t *testing.T) {
 	dir, version := made(t)
 	d := bootDebian(t)
 	require.NoError(t, os.WriteFile(d.root+"/root/new.deb", read(t, dir, "flotilla_"+version+"_"+runtime.GOARCH+".deb"), modeText))
@@ -150,7 +150,7 @@ func TestLifeOfThePackage(t *testing.T) {
 	require.Equal(t, before, d.run(pid))
 	require.Equal(t, "ii  "+version, d.run("dpkg-query --show --showformat '${db:Status-Abbrev} ${Version}' flotilla"))
 	d.run("FLOTILLA_GO_BACK=1 dpkg -i /root/old.deb")
-	d.awaitLog("newer version") // it knows that it is too old, and leaves the data alone
+	d.awaitLog("newer version") // the old version detects the newer data and leaves it unchanged
 	require.Equal(t, "hello", d.run("dpkg -i /root/new.deb >/dev/null; systemctl restart flotilla; "+ready+" >/dev/null 2>&1; "+as+"flotilla kv get greeting"))
 
 	t.Log("removing stops the node, and purging keeps only its data")

@@ -15,10 +15,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// patience is how long anything may take that a test waits for.
+// patience limits each wait in these tests.
 const patience = 3 * time.Minute
 
-// made is the directory of the release that `make test-release` has made for this machine, and its version.
+// made returns the directory and version of the release that `make test-release` built for this machine.
 func made(t *testing.T) (dir, version string) {
 	t.Helper()
 	if dir = os.Getenv("FLOTILLA_RELEASE"); dir == "" {
@@ -30,7 +30,7 @@ func made(t *testing.T) (dir, version string) {
 	return dir, version
 }
 
-// try runs a command, and returns all that it has printed.
+// try runs a command, and returns its combined output.
 func try(t *testing.T, command ...string) (string, error) {
 	t.Helper()
 	printed, err := exec.CommandContext(context.WithoutCancel(t.Context()), command[0], command[1:]...).CombinedOutput()
@@ -44,7 +44,7 @@ func must(t *testing.T, command ...string) string {
 	return printed
 }
 
-// background starts a command, which ends with the test at the latest.
+// background starts a command that is stopped when the test ends, if not before.
 func background(t *testing.T, command ...string) (process *os.Process, stop func()) {
 	t.Helper()
 	var printed bytes.Buffer
@@ -54,7 +54,7 @@ func background(t *testing.T, command ...string) (process *os.Process, stop func
 	stop = func() {
 		if cmd.ProcessState == nil {
 			_ = cmd.Process.Signal(syscall.SIGTERM)
-			_ = cmd.Wait() // each has its own exit code after a signal
+			_ = cmd.Wait() // exit codes after a signal vary by command
 		}
 	}
 	t.Cleanup(func() {
@@ -114,7 +114,8 @@ func TestWheelInstalls(t *testing.T) {
 	require.Equal(t, version, must(t, "env", "-C", target, python, "-c", "import flotilla; print(flotilla.__version__)"))
 }
 
-// TestProviderInstalls from its archive in the manual's directory layout. -plugin-dir keeps OpenTofu from asking a registry.
+// TestProviderInstalls installs the provider's archive in the manual's directory layout. -plugin-dir keeps OpenTofu from
+// contacting a registry.
 func TestProviderInstalls(t *testing.T) {
 	dir, version := made(t)
 	project, plugins := t.TempDir(), t.TempDir()

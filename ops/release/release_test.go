@@ -32,7 +32,7 @@ import (
 // treeRoot is the root of the repository.
 const treeRoot = "../.."
 
-// standIn is a release of this tree's files, with a few bytes in place of all that takes a build.
+// standIn returns a release of this tree with small placeholders for all build outputs.
 func standIn() *release {
 	info := &debug.BuildInfo{GoVersion: "go1.26.0", Deps: []*debug.Module{{Path: "example.com/library", Version: "v2.0.0+incompatible", Sum: "h1:sum"}}}
 	manual := fstest.MapFS{}
@@ -87,7 +87,7 @@ func entriesOf(t *testing.T, archive io.Reader) map[string]entry {
 	}
 }
 
-func TestChecksumsCoverAllAndStayTheSame(t *testing.T) {
+func TestChecksumsAreCompleteAndReproducible(t *testing.T) {
 	t.Parallel()
 	r := standIn()
 	r.version = "1.2.2"
@@ -111,7 +111,7 @@ func TestChecksumsCoverAllAndStayTheSame(t *testing.T) {
 	}, names)
 	require.Equal(t, sums.String(), string(read(t, dir, sumsName)))
 
-	<-time.After(time.Second) // archives count in seconds: one that has looked at the clock differs now
+	<-time.After(time.Second) // archive timestamps are in seconds, so this exposes any use of the current time
 	require.Equal(t, sums.String(), string(read(t, written(t, standIn()), sumsName)))
 }
 
@@ -229,7 +229,7 @@ func TestAllHaveOneVersion(t *testing.T) {
 	}
 }
 
-func TestVersionIsNotThatOfAnEarlierRelease(t *testing.T) {
+func TestVersionDiffersFromEarlierReleases(t *testing.T) {
 	t.Parallel()
 	version, err := versionOf(os.DirFS(treeRoot))
 	require.NoError(t, err)
@@ -244,7 +244,7 @@ func TestVersionIsNotThatOfAnEarlierRelease(t *testing.T) {
 	}
 }
 
-func TestOtherPlatformsAreRefused(t *testing.T) {
+func TestOtherPlatformsAreRejected(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"", "linux", "windows/amd64", "linux/386"} {
 		_, err := parsePlatforms([]string{"linux/amd64", name})

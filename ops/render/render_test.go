@@ -170,7 +170,7 @@ func TestManyChangesMakeOneReload(t *testing.T) {
 	})
 }
 
-func TestBadDataLeavesTheFile(t *testing.T) {
+func TestBadDataLeavesTheFileUnchanged(t *testing.T) {
 	for want, value := range map[string]any{
 		`there is no key "a"`: nil, "produced no output": " \n", "0.tmpl:1:": "fail",
 		`the key "a": not allowed`: &flotilla.Error{Code: connect.CodePermissionDenied, Message: "not allowed"},
@@ -210,7 +210,7 @@ func TestAnOutageIsNotAMissingKey(t *testing.T) {
 	})
 }
 
-func TestAServiceWithoutInstancesKeepsItsLast(t *testing.T) {
+func TestEmptyServiceKeepsItsLastInstances(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.set(kindService, "orders", []any{"x", "y"})
 		r.run(File{Template: `{{service "orders" | join ","}} {{key "a"}}`, Path: "out", Reload: Reload{Command: countReload}})
@@ -227,7 +227,7 @@ func TestAServiceWithoutInstancesKeepsItsLast(t *testing.T) {
 	})
 }
 
-func TestOnlyWhatIsReadIsFollowed(t *testing.T) {
+func TestOnlyUsedDependenciesAreWatched(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.run(File{Template: `{{keyOrDefault (print "to/" (key "a")) "none"}}`, Path: "one"}, File{Template: `{{key "a"}}`, Path: "two"})
 		for _, name := range []string{"2", "3", "4"} {
@@ -242,7 +242,7 @@ func TestOnlyWhatIsReadIsFollowed(t *testing.T) {
 	})
 }
 
-func TestAFailedCheckIsTriedAgain(t *testing.T) {
+func TestAFailedCheckIsRetried(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.run(File{
 			Template: `{{key "a"}}`, Path: "it's out", Reload: Reload{Command: countReload},
@@ -345,7 +345,7 @@ func TestTemplatesAreReadAgain(t *testing.T) {
 	})
 }
 
-func TestLinksModesAndOwnersStay(t *testing.T) {
+func TestLinksModesAndOwnersArePreserved(t *testing.T) {
 	withRig(t, func(r *rig) {
 		require.NoError(r.t, os.MkdirAll("real/deep", 0o700))
 		r.write("real/file", "old")

@@ -24,7 +24,7 @@ import (
 
 const year = 365 * 24 * time.Hour
 
-// newDir is a directory with an authority and the certificate of node "n1".
+// newDir creates a directory with a CA and a certificate for node "n1".
 func newDir(t *testing.T) (string, *cert.Authority) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "certs")
@@ -46,14 +46,14 @@ func filesIn(t *testing.T, dir string) Files {
 	return files
 }
 
-// own are files that are named one by one.
+// own returns settings that name each file individually.
 func own(dir, name, ca string) Files {
 	files := Files{Cert: Setting{"--cert-file", filepath.Join(dir, name+".crt")}, Key: Setting{"--key-file", filepath.Join(dir, name+".key")}}
 	files.CA = Setting{Flag: "--ca-file", Value: ca}
 	return files
 }
 
-func TestFilesOfADirectory(t *testing.T) {
+func TestFilesAreFoundInACertificateDirectory(t *testing.T) {
 	t.Parallel()
 	dir, authority := newDir(t)
 	require.Equal(t, Files{
@@ -77,7 +77,7 @@ func TestFilesOfADirectory(t *testing.T) {
 	require.ErrorContains(t, err, "--cert-dir: open "+dir)
 }
 
-func TestSettingsThatNeedEachOther(t *testing.T) {
+func TestInterdependentSettings(t *testing.T) {
 	t.Parallel()
 	files := Files{Cert: Setting{Flag: "--cert-file"}, Key: Setting{Flag: "--key-file"}, CA: Setting{Flag: "--ca-file"}}
 	require.NoError(t, files.Validate())
@@ -94,7 +94,7 @@ func TestSettingsThatNeedEachOther(t *testing.T) {
 }
 
 // An error names the flag, the path and the fix.
-func TestWrongFiles(t *testing.T) {
+func TestInvalidFilesAreReported(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		change func(t *testing.T, dir string, a *cert.Authority) Files
@@ -215,7 +215,7 @@ func TestWrongFiles(t *testing.T) {
 }
 
 // These certificates are valid for client connections, but not between nodes.
-func TestWrongFilesBetweenNodes(t *testing.T) {
+func TestCertificatesUnfitForPeersAreRejected(t *testing.T) {
 	t.Parallel()
 	dir, _ := newDir(t)
 	foreign, _ := newDir(t)
@@ -251,7 +251,7 @@ func TestWrongFilesBetweenNodes(t *testing.T) {
 		})
 	}
 
-	// While authorities are replaced, the file holds both.
+	// During a CA rotation, the file contains both CAs.
 	both := filepath.Join(t.TempDir(), "both.crt")
 	var text []byte
 	for _, d := range []string{foreign, dir} {
@@ -304,8 +304,7 @@ func write(t *testing.T, path, kind string, der []byte) {
 	require.NoError(t, os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600))
 }
 
-// handshake returns what the server sees of the client and the client of the
-// server, or the client's error.
+// handshake returns the peer certificate that each side sees, or the client's error.
 func handshake(t *testing.T, server, client *tls.Config) (seenByServer, seenByClient *x509.Certificate, err error) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -321,10 +320,10 @@ func handshake(t *testing.T, server, client *tls.Config) (seenByServer, seenByCl
 		defer raw.Close()
 		conn := tls.Server(raw, server)
 		if conn.HandshakeContext(t.Context()) == nil {
-			_, _ = conn.Write([]byte{1}) // what the client waits for
+			_, _ = conn.Write([]byte{1}) // the client waits for this byte
 			served <- leafOf(conn)
 		}
-		_, _ = conn.Read(make([]byte, 1)) // until the client has heard all
+		_, _ = conn.Read(make([]byte, 1)) // waits until the client has finished reading
 	}()
 	raw, err := net.Dial("tcp", listener.Addr().String())
 	require.NoError(t, err)

@@ -17,8 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cert"
 )
 
-// clientOf is the configuration of a client that trusts an authority, and shows
-// the certificate in the files, if any.
+// clientOf returns a client configuration that trusts a CA, and presents the given certificate, if any.
 func clientOf(t *testing.T, a *cert.Authority, show *cert.Files) *tls.Config {
 	t.Helper()
 	pool := x509.NewCertPool()
@@ -32,7 +31,7 @@ func clientOf(t *testing.T, a *cert.Authority, show *cert.Files) *tls.Config {
 	return cfg
 }
 
-func TestPorts(t *testing.T) {
+func TestClientCertificatePolicyOfEachPort(t *testing.T) {
 	t.Parallel()
 	dir, authority := newDir(t)
 	identity, err := Load(filesIn(t, dir), env())
@@ -84,7 +83,7 @@ func TestPorts(t *testing.T) {
 	require.Equal(t, "4tqx", near.Subject.CommonName)
 	_, _, err = handshake(t, identity.Etcd(), clientOf(t, authority, &foreign))
 	require.Error(t, err)
-	// Without an authority it does not.
+	// Without a CA, it requests no certificate.
 	lone, err := Load(own(dir, "node-n1", ""), env())
 	require.NoError(t, err)
 	near, _, err = handshake(t, lone.Etcd(), clientOf(t, authority, &foreign))
@@ -127,7 +126,7 @@ func (r *rotation) serial() (serial, logged string) {
 	return a.Leaf.SerialNumber.String(), logged
 }
 
-// later is serial after the files were looked at again.
+// later is like serial, but first lets the reload interval pass.
 func (r *rotation) later() (serial, logged string) {
 	r.t.Helper()
 	r.now = r.now.Add(checkInterval)
@@ -174,7 +173,7 @@ func TestCertificateAndKeyAreReplaced(t *testing.T) {
 }
 
 // An invalid replacement is reported once, and the old certificate is kept.
-func TestBadReplacementIsNotTaken(t *testing.T) {
+func TestInvalidReplacementIsIgnored(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		change func(t *testing.T, files cert.Files) error
@@ -232,7 +231,7 @@ func TestBadReplacementIsNotTaken(t *testing.T) {
 	}
 }
 
-// anotherNode makes a certificate of the same authority.
+// anotherNode creates another certificate from the same CA.
 func anotherNode(t *testing.T, dir string) cert.Files {
 	t.Helper()
 	authority, err := cert.LoadAuthority(dir, time.Now)

@@ -116,7 +116,7 @@ func TestLockCheckerRejectsInvalidHistories(t *testing.T) {
 }
 
 // Claims with an unknown outcome must be matched to the tokens that no caller received.
-func TestSilentClaimsAreIdentified(t *testing.T) {
+func TestClaimsWithUnknownOutcomesAreIdentified(t *testing.T) {
 	t.Parallel()
 	op := func(act act, name string, claim int, out lineOutput, call, until int64) porcupine.Operation {
 		return porcupine.Operation{Input: lineInput{act: act, name: name, claim: claim}, Output: out, Call: call, Return: until}

@@ -131,7 +131,7 @@ func change(value string, revision uint64) *flotilla.Event {
 	return &flotilla.Event{Deleted: value == "", KV: &flotilla.KeyValue{Key: KeyName(0, 0), Value: []byte(value), ModRevision: revision}}
 }
 
-func TestWriteThatHappenedTwice(t *testing.T) {
+func TestDuplicateWriteIsDetected(t *testing.T) {
 	t.Parallel()
 	lost := []porcupine.Operation{{Input: Input{Kind: Put, Value: 2}, Output: Output{Unknown: true}, Return: Never}}
 	_, err := settle(lost, []*flotilla.Event{change("2", 3), change("2", 5)})

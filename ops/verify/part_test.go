@@ -15,7 +15,7 @@ import (
 )
 
 // This test checks that a part's verdict follows invariants V1 and V2.
-func TestOnlyWhatWasCheckedPasses(t *testing.T) {
+func TestUncheckedHistoryDoesNotPass(t *testing.T) {
 	t.Parallel()
 	read := func(value int) []porcupine.Operation {
 		found := [KeysPerGroup]Version{{Value: value, Count: 1, Revision: 2}}

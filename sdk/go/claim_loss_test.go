@@ -18,7 +18,7 @@ func TestLockReleasedByATransactionIsNotLost(t *testing.T) {
 			c.gone(errLostForTest)
 			require.False(t, c.held.over())
 			if want == nil {
-				c.held.end(nil) // as released does
+				c.held.end(nil) // simulates the released method
 			}
 			over()
 			require.True(t, c.held.over())

@@ -96,7 +96,7 @@ func refusal(code connect.Code, reason flotillav1.Reason, metadata map[string]st
 	}}}
 }
 
-func TestConcurrentCallsShareOneStreamAndGetTheirOwnAnswers(t *testing.T) {
+func TestConcurrentCallsShareAStreamAndGetTheirOwnResponses(t *testing.T) {
 	t.Parallel()
 	s, kv := start(t, func(op *flotillav1.Operation) *flotillav1.OperationResult {
 		return &flotillav1.OperationResult{Result: &flotillav1.OperationResult_Get{Get: &flotillav1.GetResponse{
@@ -117,7 +117,7 @@ func TestConcurrentCallsShareOneStreamAndGetTheirOwnAnswers(t *testing.T) {
 	require.EqualValues(t, 1, s.streams.Load())
 }
 
-func TestWriteIsTriedAgainWithItsRequestIDWhenTheStreamBreaks(t *testing.T) {
+func TestWriteIsRetriedWithItsRequestIDWhenTheStreamBreaks(t *testing.T) {
 	t.Parallel()
 	var n atomic.Int32
 	s, kv := start(t, func(*flotillav1.Operation) *flotillav1.OperationResult {
@@ -195,7 +195,7 @@ func TestAttemptsAreBounded(t *testing.T) {
 	require.Len(t, s.operations(), 3)
 }
 
-func TestGivingUpTellsWhetherTheWriteMayHaveHappened(t *testing.T) {
+func TestAbandonedWriteReportsWhetherItsOutcomeIsUnknown(t *testing.T) {
 	t.Parallel()
 	arrived := make(chan struct{})
 	hold := make(chan struct{})
@@ -300,7 +300,7 @@ func TestSortedRangeIsNotSilentlyTruncated(t *testing.T) {
 	require.NoError(t, err, "as many as were asked for")
 }
 
-func TestConfigNamesEveryFault(t *testing.T) {
+func TestConfigReportsEveryInvalidField(t *testing.T) {
 	t.Parallel()
 	_, err := flotilla.New(flotilla.Config{URL: "127.0.0.1:7700", Timeout: -1})
 	require.ErrorContains(t, err, "URL")

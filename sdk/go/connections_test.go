@@ -23,7 +23,7 @@ import (
 type pipeNetwork struct {
 	// down accepts and then closes connections, like a proxy whose backend is down.
 	down     atomic.Bool
-	open     atomic.Int32 // connections that the server has
+	open     atomic.Int32 // the server's open connections
 	accepted chan net.Conn
 	closed   chan struct{}
 
@@ -79,7 +79,7 @@ func newPipeNetwork(t *testing.T, handler http.HandlerFunc, serverTLS, clientTLS
 	return n, c
 }
 
-// connKey finds the server's end of the connection in the context of a request.
+// connKey is the request context key for the server's end of the connection.
 type connKey struct{}
 
 func (n *pipeNetwork) dial(context.Context, string, string) (net.Conn, error) {

@@ -63,7 +63,7 @@ func (r *reluctant) Pipeline(_ context.Context, stream *connect.BidiStream[floti
 }
 
 // With a concurrency of one, the next receive overlaps with the previous ack.
-func TestTheNextMessageIsReceivedMeanwhile(t *testing.T) {
+func TestNextReceiveOverlapsThePreviousAck(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const messages = 5

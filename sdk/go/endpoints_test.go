@@ -17,7 +17,7 @@ import (
 )
 
 // servers responds to requests by host.
-type servers map[string]int // status; 0 is a host that cannot be reached
+type servers map[string]int // the HTTP status, or 0 for an unreachable host
 
 func (s servers) Do(req *http.Request) (*http.Response, error) {
 	status := s[req.URL.Host]
@@ -39,7 +39,7 @@ func ask(t *testing.T, e *endpoints) (served string) {
 	return response.Header.Get("Served")
 }
 
-func TestEndpointsMoveOnFromOneThatFails(t *testing.T) {
+func TestFailedEndpointIsSkipped(t *testing.T) {
 	t.Parallel()
 	up := servers{"n1": 200, "n2": 200, "n3": 200}
 	e := newEndpoints(up, []string{"http://n1/base", "https://n2/", "http://n3/other"})

@@ -28,7 +28,7 @@ type slowNode struct {
 	flotillav1connect.UnimplementedWatchServiceHandler
 	delays  map[string]time.Duration
 	rejects bool
-	// revision is that of its responses.
+	// revision is reported in its responses.
 	revision   uint64
 	requestIDs *sync.Map
 }

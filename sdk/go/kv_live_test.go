@@ -23,7 +23,7 @@ func liveText(l *flotilla.Live) (text string) {
 }
 
 // A Live matches the server after random changes, including changes compacted during a disconnect.
-func TestLiveEntriesAreThoseOfTheServer(t *testing.T) {
+func TestLiveEntriesMatchTheServer(t *testing.T) {
 	t.Parallel()
 	seed, err := strconv.ParseUint(os.Getenv("FLOTILLA_SEED"), 10, 64)
 	if err != nil {

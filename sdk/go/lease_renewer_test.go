@@ -23,10 +23,10 @@ type leaseServer struct {
 	renewer *leaseRenewer
 
 	mu       sync.Mutex
-	ends     map[int64]time.Time // of the leases that exist
+	ends     map[int64]time.Time // expiry times of the existing leases
 	ttl      time.Duration
-	failing  map[string]error // of messages, by namespace
-	down     error            // of streams and messages
+	failing  map[string]error // errors for renewal messages, by namespace
+	down     error            // if set, fails all streams and messages
 	hanging  bool             // never responds
 	streams  int
 	messages int
@@ -308,7 +308,7 @@ func TestFailedRenewalsCauseAFailover(t *testing.T) {
 	})
 }
 
-func TestRefusedNamespaceDoesNotHarmTheOthers(t *testing.T) {
+func TestRejectedNamespaceDoesNotHarmTheOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newLeaseServer(t, 10*time.Second)
@@ -329,7 +329,7 @@ func TestRefusedNamespaceDoesNotHarmTheOthers(t *testing.T) {
 	})
 }
 
-func TestReleasedLeaseIsNotKept(t *testing.T) {
+func TestReleasedLeaseIsNotRenewed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newLeaseServer(t, 10*time.Second)
@@ -349,7 +349,7 @@ func TestReleasedLeaseIsNotKept(t *testing.T) {
 	})
 }
 
-func TestClosedClientGivesItsLeasesUp(t *testing.T) {
+func TestClosedClientAbandonsItsLeases(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newLeaseServer(t, 10*time.Second)

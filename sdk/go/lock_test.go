@@ -208,7 +208,7 @@ func TestRemovedWaiterGetsAnError(t *testing.T) {
 		return waiter
 	}
 	before := first(0)
-	_, err = ns.Leases.Revoke(t.Context(), before.Lease) // as if it had ended
+	_, err = ns.Leases.Revoke(t.Context(), before.Lease) // simulates expiration
 	require.NoError(t, err)
 	again := first(before.Token)
 	_, err = ns.Locks.ForceRelease(t.Context(), "a", &flotilla.ForceReleaseOptions{Token: again.Token})
@@ -280,7 +280,7 @@ func TestJoiningAWaitQueue(t *testing.T) {
 }
 
 // When a leader loses its lease, its work stops before a successor is elected, and it campaigns again.
-func TestLeadersLeadAgain(t *testing.T) {
+func TestLeaderCampaignsAgainAfterLosingItsLease(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("lead-again")
 	done := errors.New("done")
@@ -347,7 +347,7 @@ func TestObserversSeeEachState(t *testing.T) {
 }
 
 // Holders learn of a force-release immediately, although their leases are still alive.
-func TestHoldersHearOfAForcedRelease(t *testing.T) {
+func TestHoldersDetectAForcedRelease(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("forced")
 	lease, err := ns.Leases.Hold(t.Context(), 10*time.Minute, nil)

@@ -20,7 +20,7 @@ func TestAnOutageOpensFewConnections(t *testing.T) {
 		n, c := newPipeNetwork(t, func(http.ResponseWriter, *http.Request) {}, nil, nil)
 		n.down.Store(true)
 		ctx, cancel := context.WithCancel(t.Context())
-		const callers, every = 10, 500 * time.Millisecond // as the watches, consumers and leases of a program retry
+		const callers, every = 10, 500 * time.Millisecond // imitates the retries of an application's watches, consumers and leases
 		var retrying sync.WaitGroup
 		defer func() { cancel(); retrying.Wait() }()
 		for range callers {
@@ -33,8 +33,8 @@ func TestAnOutageOpensFewConnections(t *testing.T) {
 		}
 		pass(time.Minute)
 		synctest.Wait()
-		// The shortest pauses allow 20 attempts in the first second, 40 up to the tenth and 120 after it,
-		// and 20 and 30 examinations of three connections each. Without pauses there are 4,800.
+		// The minimum backoff allows 20 attempts in the first second, 40 until the tenth, and 120 after that. It also allows 20 and
+		// then 30 diagnoses of three connections each. Without backoff, there would be 4,800.
 		all, _ := n.dialed()
 		require.Less(t, all, 330)
 
@@ -55,7 +55,7 @@ func lastingOutage(err error) *outage {
 	return o
 }
 
-func TestARequestDuringAPauseWasNotApplied(t *testing.T) {
+func TestRequestDuringBackoffIsReportedAsNotApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		refused := &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
 		require.ErrorIs(t, lastingOutage(refused).check(), syscall.ECONNREFUSED)
@@ -71,7 +71,7 @@ func TestARequestDuringAPauseWasNotApplied(t *testing.T) {
 	})
 }
 
-func TestANewOutageBeginsWithoutPauses(t *testing.T) {
+func TestNewOutageStartsWithoutBackoff(t *testing.T) {
 	for name, between := range map[string]func(*outage){
 		"after an answer":    (*outage).end,
 		"after a quiet time": func(*outage) { pass(backoffResetAfter + time.Second) },

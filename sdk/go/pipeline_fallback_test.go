@@ -50,7 +50,7 @@ func (n *narrow) Batch(_ context.Context, req *flotillav1.BatchRequest) (*flotil
 }
 
 // Batching must not cause an operation to be rejected.
-func TestCallsThatAreTooLargeAreDivided(t *testing.T) {
+func TestOversizedBatchesAreSplit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		server := &narrow{applied: make(map[string]int)}
@@ -87,7 +87,7 @@ func TestCallsThatAreTooLargeAreDivided(t *testing.T) {
 }
 
 // The client detects that streams work again, even after many failed probes.
-func TestStreamsAreTriedAgainAndAgain(t *testing.T) {
+func TestStreamsAreProbedUntilTheyWork(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		answers := &server{answer: func(*flotillav1.Operation) *flotillav1.OperationResult { return putAnswer(1) }}

@@ -11,7 +11,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-func TestAWorkersCallsStayTogether(t *testing.T) {
+func TestAWorkersCallsAreBatchedTogether(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := &pipeline{wake: make(chan struct{}, 1), inFlight: make(map[uint64]*pending)}

@@ -84,7 +84,7 @@ type node struct {
 	down    bool
 	cutOff  bool   // partitioned from the leader
 	leader  string // sent with every response
-	asked   int    // operations
+	asked   int    // the number of operations received
 	streams int    // opened so far
 	rested  int    // streams that the client closed cleanly
 }

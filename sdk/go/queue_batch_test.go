@@ -10,7 +10,7 @@ import (
 )
 
 // A sequential caller sends its own item. Canceling it affects neither the items that wait nor the request limit.
-func TestASequentialCallerPassesItsSlotOn(t *testing.T) {
+func TestCanceledSequentialCallerReleasesItsSlot(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client, err := New(Config{URL: "http://127.0.0.1:1", APIKey: "flk_test"})

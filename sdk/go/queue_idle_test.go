@@ -32,7 +32,7 @@ func (q limitedQueue) AwaitMessages(ctx context.Context, req *flotillav1.AwaitMe
 	return &flotillav1.AwaitMessagesResponse{Ready: !time.Now().Before(q.until)}, nil
 }
 
-// TestIdleWorkersWithoutAStreamOnlyWait: they try to receive again only once the queue is ready.
+// Idle workers receive again only once the queue is ready.
 func TestIdleWorkersWithoutAStreamOnlyWait(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -65,7 +65,7 @@ func TestIdleWorkersWithoutAStreamOnlyWait(t *testing.T) {
 }
 
 // An idle consumer reports recovery, although it receives no message.
-func TestIdleConsumersAreConnectedOnceARefusalIsOver(t *testing.T) {
+func TestIdleConsumersReportRecoveryAfterARejection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		resumed := time.Now().Add(3 * time.Second)

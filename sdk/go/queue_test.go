@@ -70,7 +70,7 @@ func TestInvalidMessageDoesNotFailItsBatch(t *testing.T) {
 }
 
 // A consumer leaves no messages in flight, whenever it is stopped.
-func TestStoppedConsumersLeaveNothing(t *testing.T) {
+func TestStoppedConsumersLeaveNoMessagesInFlight(t *testing.T) {
 	t.Parallel()
 	q := wholeNamespace("consumers-stop").Queue("q")
 	require.NoError(t, q.Set(t.Context(), flotilla.QueueSettings{DeliveriesMax: 1, DeadLetterQueue: "dead"}))
@@ -96,7 +96,7 @@ func TestStoppedConsumersLeaveNothing(t *testing.T) {
 }
 
 // Receipts and tokens from another namespace are rejected.
-func TestTransactionsKeepToTheirNamespace(t *testing.T) {
+func TestTransactionsRejectReceiptsAndTokensOfOtherNamespaces(t *testing.T) {
 	t.Parallel()
 	ns, other := wholeNamespace("txn-own"), wholeNamespace("txn-other")
 	_, err := ns.Queue("q").Send(t.Context(), nil, nil)
@@ -169,7 +169,7 @@ func TestConsumersExtendAndNackMessages(t *testing.T) {
 			case "fails":
 				return errors.New("not yet")
 			}
-			select { // longer than its visibility
+			select { // longer than its visibility timeout
 			case <-ctx.Done():
 				return context.Cause(ctx)
 			case <-time.After(15 * time.Second):
@@ -227,7 +227,7 @@ func TestConsumersCarryTraces(t *testing.T) {
 }
 
 // When a lease ends, its lock is released and its message becomes available, unless it was withdrawn.
-func TestWorkersLeaveMessagesBehind(t *testing.T) {
+func TestLeaseEndReleasesItsLockAndMessage(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("left-behind")
 	for _, withdrawn := range []bool{false, true} {

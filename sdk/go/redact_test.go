@@ -48,7 +48,7 @@ func TestSecretsAreNotShown(t *testing.T) {
 	require.Equal(t, secret, cfg.APIKey[len(cfg.APIKey)-len(secret):], "the caller's own stays")
 
 	for _, wrong := range []flotilla.Config{
-		{URL: cfg.APIKey, APIKey: cfg.APIKey}, // in the wrong place
+		{URL: cfg.APIKey, APIKey: cfg.APIKey}, // the API key in the wrong field
 		{URL: "ftp://user:" + password + "@host", APIKey: cfg.APIKey},
 		{URL: "http://127.0.0.1:1", APIKey: cfg.APIKey + "\n" + cfg.APIKey},
 		{URL: "http://127.0.0.1:1", APIKey: cfg.APIKey, Timeout: -1},

@@ -62,7 +62,7 @@ func TestRegistrationSurvivesALostLease(t *testing.T) {
 }
 
 // If another client deregisters an instance, its owner is notified and does not re-register.
-func TestDeregisteredInstancesStayAway(t *testing.T) {
+func TestDeregisteredInstancesDoNotReregister(t *testing.T) {
 	ns := wholeNamespace("deregistered")
 	held, err := ns.Leases.Hold(t.Context(), time.Minute, nil)
 	require.NoError(t, err)

@@ -13,7 +13,7 @@ import (
 )
 
 // Register retries only with Wait, and never on a configuration error.
-func TestRegisterWaitsOnlyIfItIsToldTo(t *testing.T) {
+func TestRegisterRetriesOnlyWithWait(t *testing.T) {
 	t.Parallel()
 	admin := wholeNamespace("register-waits")
 	way := newMoody(refused(connect.CodePermissionDenied, flotillav1.Reason_REASON_TENANT_SUSPENDED))

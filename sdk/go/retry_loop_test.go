@@ -61,7 +61,7 @@ func refusing(err error) http.Handler {
 type moody struct {
 	*cutter
 	refuses atomic.Bool
-	asked   atomic.Int32 // while rejecting
+	asked   atomic.Int32 // the number of rejected calls
 	handler http.Handler // nil refuses connections
 }
 

@@ -444,7 +444,7 @@ func TestServicesAsInTheManual(t *testing.T) {
 	t.Parallel()
 	require.NoError(t, registered(t.Context(), wholeNamespace("manual-services"), "10.0.0.7"))
 
-	// serve listens, and is registered as orders.
+	// serve starts a server and registers it as the service "orders".
 	serve := func(ns *flotilla.Namespace, serve func(net.Listener) error) {
 		var listen net.ListenConfig
 		listener, err := listen.Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -633,9 +633,9 @@ func TestWorkGroupsAsInTheManual(t *testing.T) {
 	require.NotZero(t, written)
 }
 
-// TestTheManualShowsWhatRuns: every Go snippet in the README and docs must appear in a function above or in the
+// TestManualSnippetsMatchTestedCode: every Go snippet in the README and docs must appear in a function above or in the
 // recipes of tests/docs, except for whole programs, which tests/docs runs.
-func TestTheManualShowsWhatRuns(t *testing.T) {
+func TestManualSnippetsMatchTestedCode(t *testing.T) {
 	t.Parallel()
 	source, err := os.ReadFile("scenarios_test.go")
 	require.NoError(t, err)

@@ -10,7 +10,7 @@ import (
 )
 
 // A negative setting is rejected instead of removing a limit.
-func TestNegativeSettingsAreRefused(t *testing.T) {
+func TestNegativeSettingsAreRejected(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("negative-settings")
 	q := ns.Queue("q")

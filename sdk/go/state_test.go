@@ -24,7 +24,7 @@ func (batching) Batch(_ context.Context, req *flotillav1.BatchRequest) (*flotill
 }
 
 // The client reports a lasting outage with its cause, and detects recovery automatically.
-func TestOutagesAreSeen(t *testing.T) {
+func TestOutagesAreReported(t *testing.T) {
 	t.Parallel()
 	suspended := refusing(refused(connect.CodePermissionDenied, flotillav1.Reason_REASON_TENANT_SUSPENDED))
 	for name, it := range map[string]struct {

@@ -14,7 +14,7 @@ import (
 )
 
 // The TLS config is not modified, because other clients may share it.
-func TestTLSConfigStaysAsItIs(t *testing.T) {
+func TestTLSConfigIsNotModified(t *testing.T) {
 	t.Parallel()
 	mux := http.NewServeMux()
 	mux.Handle(flotillav1connect.NewKVServiceHandler(flotillav1connect.UnimplementedKVServiceHandler{}))

@@ -174,7 +174,7 @@ func TestWaitsOutliveStreamsThatBreak(t *testing.T) {
 	require.NoError(t, err)
 	defer client.Close()
 	other := client.Namespace("mute-stream")
-	_, err = other.KV.Put(t.Context(), "k", nil, nil) // so that streams are known to get through
+	_, err = other.KV.Put(t.Context(), "k", nil, nil) // establishes that streams work
 	require.NoError(t, err)
 	for leader, err := range other.Elections.Observe(t.Context(), "a") {
 		require.NoError(t, err)

@@ -213,7 +213,7 @@ func TestAWatchEndsWithItsContextAndItsClient(t *testing.T) {
 }
 
 // A connection can stay open after its backend has died.
-func TestAWatchLeavesAServerThatHasGoneSilent(t *testing.T) {
+func TestWatchFailsOverFromASilentServer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		open := watchPart{answers: []*flotillav1.WatchResponse{created(4)}}

@@ -12,7 +12,7 @@ import (
 )
 
 // A prefix and its message are returned in one read.
-func TestMessagesLeaveInOnePiece(t *testing.T) {
+func TestPrefixAndMessageAreReadTogether(t *testing.T) {
 	t.Parallel()
 	from, to := io.Pipe()
 	body := &wholeMessages{ReadCloser: from}

@@ -16,7 +16,7 @@ import (
 )
 
 // Workers detect lost partitions and rejoin without waiting for their leases to expire.
-func TestWorkersHearThatTheyHaveLostTheirPartitions(t *testing.T) {
+func TestWorkersDetectLostPartitions(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("workers-lose")
 	takeAway := []func() error{

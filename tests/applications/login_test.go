@@ -16,7 +16,7 @@ import (
 // A login is an application's API key and client certificate, set up as the manual describes.
 type login struct {
 	cluster *cluster
-	dir     string // for the certificate files
+	dir     string // holds the certificate files
 	apiKey  string
 }
 

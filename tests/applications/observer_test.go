@@ -34,7 +34,7 @@ type observer struct {
 	mu              sync.Mutex
 	views           [nodes]view
 	clusterID, term uint64
-	violation       error // the first
+	violation       error // the first violation found
 }
 
 // A view is the state that the watch on one node has reported.
@@ -92,7 +92,7 @@ func (o *observer) watch(ctx context.Context, conn *grpc.ClientConn, v *view) {
 	watch(ctx, conn, request, func(response *pb.WatchResponse) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
-		if response.GetCanceled() { // etcd clients do not resume such a watch
+		if response.GetCanceled() { // etcd clients do not resume a cancelled watch
 			o.failf("the server canceled a watch: %v", response)
 		}
 		for _, event := range response.GetEvents() {

@@ -53,9 +53,9 @@ var demotionPattern = regexp.MustCompile(`(?i).*demot(ed|ing).*`)
 
 // A database is a Patroni cluster with two members.
 type database struct {
-	scope            string // also how it logs in: "password" or "certificate"
+	scope            string // also selects the login method: "password" or "certificate"
 	login            *login
-	binDir, password string // of PostgreSQL
+	binDir, password string // PostgreSQL's binary directory and password
 	primary, replica *member
 	primaryStart     string
 }
@@ -143,7 +143,7 @@ func (db *database) requireFailover(t *testing.T, rows int) {
 type member struct {
 	*daemon
 	db           *database
-	api, address string // of Patroni and of PostgreSQL
+	api, address string // the addresses of Patroni and PostgreSQL
 }
 
 func startMember(t *testing.T, db *database, role string, owner *syscall.Credential) *member {

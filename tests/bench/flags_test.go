@@ -32,7 +32,7 @@ func TestOptions(t *testing.T) {
 	require.Equal(t, 5000, o.Waiters)
 }
 
-func TestWrongOptionsAreNamed(t *testing.T) {
+func TestInvalidOptionsAreReported(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		args []string

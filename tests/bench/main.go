@@ -37,7 +37,7 @@ import (
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	// The second Ctrl-C ends this process at once, and the kernel its servers.
+	// A second Ctrl-C exits immediately, and the kernel then kills the servers.
 	context.AfterFunc(ctx, stop)
 	var err error
 	switch {
@@ -61,8 +61,7 @@ func main() {
 	}
 }
 
-// run is the whole program. The servers that it starts have ended and their
-// data is gone when it returns.
+// run runs the benchmark. Before it returns, it stops its servers and deletes their data.
 func run(ctx context.Context, args []string, out, progress io.Writer) (err error) {
 	opts, err := parseOptions(args, progress)
 	if err != nil {
@@ -71,7 +70,7 @@ func run(ctx context.Context, args []string, out, progress io.Writer) (err error
 	if opts.PlotsFrom != "" {
 		return compare.DrawAgain(opts.PlotsFrom, opts.PlotsDir)
 	}
-	// Not a deadline: clients behave differently under a context that has one.
+	// Avoid a context deadline, because clients behave differently when they see one.
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer time.AfterFunc(opts.Timeout, func() {

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
 )
 
-// TestMain lets the tests' program be the processes that hold up syncs.
+// TestMain lets the test binary act as the helper processes that delay syncs.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && slices.Contains([]string{harness.DelaySyncsCommand, harness.HoldSyncsCommand}, os.Args[1]) {
 		main()
@@ -21,7 +21,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-func TestEachSyncIsHeldUp(t *testing.T) {
+func TestEachSyncIsDelayed(t *testing.T) {
 	t.Parallel()
 	self, err := os.Executable()
 	require.NoError(t, err)

@@ -21,7 +21,7 @@ type account struct {
 	lines []string
 }
 
-// startAccount asks all nodes again and again, until stop.
+// startAccount polls all nodes until stop is called.
 func startAccount(c *process.Cluster, shard uint64) *account {
 	a := &account{began: time.Now(), ended: make(chan struct{})}
 	a.done.Go(func() { a.run(c, shard) })
@@ -52,7 +52,7 @@ func (a *account) run(c *process.Cluster, shard uint64) {
 	}
 }
 
-// stop ends the account and returns it.
+// stop stops polling and returns the recorded changes.
 func (a *account) stop() string {
 	close(a.ended)
 	a.done.Wait()

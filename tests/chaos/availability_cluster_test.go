@@ -61,7 +61,7 @@ func startDegradedCluster(t *testing.T, nodes int, seed uint64) *degradedCluster
 	order := c.victims()
 	c.minority, c.majority = order[:c.voters/2], order[c.voters/2:]
 	c.logf("nodes: %d, voters: %d", nodes, c.voters)
-	c.addTenant(tenancy.PlanFree) // each goes to the shard with the fewest namespaces
+	c.addTenant(tenancy.PlanFree) // each tenant is placed on the shard with the fewest namespaces
 	c.addTenant(tenancy.PlanStandard)
 	return c
 }

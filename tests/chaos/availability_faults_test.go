@@ -54,7 +54,7 @@ func (c *degradedCluster) slowDisks() {
 	}
 }
 
-// breakLinks selects the links between a node of the minority and one or all others. They all lead to it, or all from it.
+// breakLinks selects the links between a minority node and one or all other nodes. The links are either all inbound or all outbound.
 func (c *degradedCluster) breakLinks() (links [][2]int) {
 	c.breaks++
 	node, inbound := pick(c.random, c.minority...), c.oneIn(2)

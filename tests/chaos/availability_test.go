@@ -62,7 +62,7 @@ func runAvailabilitySchedule(t *testing.T, seed uint64) bool {
 	})
 }
 
-// requireAvailable checks the time after a fault.
+// requireAvailable checks that the cluster serves clients after a fault.
 func (c *degradedCluster) requireAvailable(singleBreak bool) {
 	began := time.Now()
 	c.forEachTenant(func(l *tenantLoad) error { return l.run(singleBreak) })

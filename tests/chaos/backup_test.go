@@ -34,7 +34,7 @@ type made struct {
 	Keys     uint64 `json:",string"`
 }
 
-// anyNode runs a command of an operator who knows all nodes.
+// anyNode runs an operator command with the URLs of all nodes.
 func anyNode(t *testing.T, c *process.Cluster, args ...string) process.Result {
 	t.Helper()
 	urls := make([]string, len(c.Nodes))
@@ -110,9 +110,9 @@ func contentOf(t *testing.T, c *process.Cluster, b made) map[machine.Table]strin
 	return content
 }
 
-// TestBackupsOutliveKills kills nodes at random times during backups and restores. Each operation resumes or fails cleanly. A
+// TestBackupsSurviveKills kills nodes at random times during backups and restores. Each operation resumes or fails cleanly. A
 // restored namespace must match the backup's hash.
-func TestBackupsOutliveKills(t *testing.T) {
+func TestBackupsSurviveKills(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		rounds := 3
 		if process.Slow() {
@@ -230,7 +230,7 @@ func TestBackupBesideWrites(t *testing.T) {
 	}
 }
 
-// steady writes at a rate.
+// steady writes at a constant rate.
 type steady struct {
 	stop    context.CancelFunc
 	writing sync.WaitGroup

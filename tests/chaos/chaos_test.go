@@ -16,8 +16,7 @@ const writersPerRound = 12
 
 func TestMain(m *testing.M) { os.Exit(process.Main(m)) }
 
-// TestKillAtRandomMoments kills a node under load, again and again, and every
-// other time also while it recovers.
+// TestKillAtRandomMoments repeatedly kills a node under load. Every second round also kills it during recovery.
 func TestKillAtRandomMoments(t *testing.T) {
 	t.Parallel()
 	rounds := 3
@@ -39,7 +38,7 @@ func TestKillAtRandomMoments(t *testing.T) {
 func runRound(t *testing.T, node *process.Process, l *ledger, round int, seed uint64, random *rand.Rand) {
 	t.Helper()
 	var kvs []*flotilla.KV
-	for range writersPerRound { // a client each: retries have a budget for each client
+	for range writersPerRound { // one client per writer, because each client has its own retry budget
 		kvs = append(kvs, node.Client(t).Namespace(node.Info.Namespace).KV)
 	}
 	w := startWriters(t, kvs, l, round, seed)
@@ -53,7 +52,7 @@ func runRound(t *testing.T, node *process.Process, l *ledger, round int, seed ui
 	started := time.Now()
 	node.Start(t)
 	ready := time.Since(started)
-	moment(random, 0, 100*time.Millisecond) // writes that are tried again meet new ones
+	moment(random, 0, 100*time.Millisecond) // lets retried writes overlap with new writes
 	require.NoError(t, w.finish())
 
 	kv := node.Client(t).Namespace(node.Info.Namespace).KV

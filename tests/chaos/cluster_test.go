@@ -24,7 +24,7 @@ import (
 const (
 	// tenantShard is the shard of the tenant's namespace: the first data shard.
 	tenantShard = 2
-	// replicatedMax is how long a cluster may take to have all its replicas again.
+	// replicatedMax is how long a cluster may take to become fully replicated again.
 	replicatedMax = time.Minute
 	// gapMax is the expected maximum write pause after a leader is killed on an idle machine. Longer pauses are logged in detail.
 	gapMax = 1500 * time.Millisecond
@@ -32,7 +32,7 @@ const (
 	outageMax = 30 * time.Second
 )
 
-// startCluster starts three nodes and waits until everything is on all of them.
+// startCluster starts three nodes and waits until every shard has a replica on each.
 func startCluster(t *testing.T, flags ...string) *process.Cluster {
 	t.Helper()
 	c := process.NewCluster(t, 3, append([]string{"--data-shards", "3"}, flags...)...)
@@ -40,7 +40,7 @@ func startCluster(t *testing.T, flags ...string) *process.Cluster {
 	return c
 }
 
-// clusterKVs makes clients that begin with different nodes.
+// clusterKVs creates clients that each try a different node first.
 func clusterKVs(t *testing.T, c *process.Cluster, n int) []*flotilla.KV {
 	t.Helper()
 	var kvs []*flotilla.KV
@@ -50,7 +50,7 @@ func clusterKVs(t *testing.T, c *process.Cluster, n int) []*flotilla.KV {
 	return kvs
 }
 
-// pulse writes all the time, and notes what fails.
+// pulse writes continuously and records failures.
 type pulse struct {
 	stop context.CancelFunc
 	done sync.WaitGroup
@@ -153,9 +153,9 @@ func TestWritesResumeWhenTheLeaderDies(t *testing.T) {
 	})
 }
 
-// TestWipedNodeIsFilledAgain takes a node's data away under load. It comes back
-// with nothing, and the cluster has all its replicas again without anybody's help.
-func TestWipedNodeIsFilledAgain(t *testing.T) {
+// TestWipedNodeGetsNewReplicas deletes a node's data under load. After the node restarts, the cluster must restore its replicas
+// automatically.
+func TestWipedNodeGetsNewReplicas(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		seed := process.Seed(t)
 		c := startCluster(t)
@@ -169,7 +169,7 @@ func TestWipedNodeIsFilledAgain(t *testing.T) {
 		c.Nodes[wiped].Start(t)
 		c.WaitReplicated(t, wiped, 3, replicatedMax)
 		t.Logf("all replicas were there again after %s", time.Since(started).Round(time.Millisecond))
-		// The new replicas count: another node may die.
+		// The new replicas vote, so the cluster survives the loss of another node.
 		other := (wiped + 1) % 3
 		c.Nodes[other].Kill(t)
 		moment(rand.New(rand.NewPCG(seed, 2)), time.Second, 2*time.Second)
@@ -219,7 +219,7 @@ func TestReplicaWithoutItsLogIsReplaced(t *testing.T) {
 			}
 			for id := range status.ReplicasOf(tenantShard) {
 				if _, ok := before[id]; !ok {
-					return true // a number that was not there before
+					return true // a new replica ID
 				}
 			}
 			return false
@@ -253,7 +253,7 @@ func TestNodeFromAnOlderCopyIsRebuilt(t *testing.T) {
 				node.Start(t)
 			}
 			before := c.Status(0).ReplicasOf(tenantShard)
-			copyHas := max(c.Progress(0, tenantShard).Applied, c.Progress(1, tenantShard).Applied) // at most
+			copyHas := max(c.Progress(0, tenantShard).Applied, c.Progress(1, tenantShard).Applied) // an upper bound
 			require.Eventually(t, func() bool { return c.Progress(put, tenantShard).Applied > copyHas }, outageMax, 20*time.Millisecond,
 				"the node learns of no writes")
 			moment(random, 0, 500*time.Millisecond)
@@ -271,9 +271,9 @@ func TestNodeFromAnOlderCopyIsRebuilt(t *testing.T) {
 	})
 }
 
-// TestOlderCopyElectsNobody restores a node from an older copy, while the only node with the last writes is down. The two running
+// TestOlderCopyCannotFormAQuorum restores a node from an older copy, while the only node with the last writes is down. The two running
 // nodes must not continue without those writes unless told to.
-func TestOlderCopyElectsNobody(t *testing.T) {
+func TestOlderCopyCannotFormAQuorum(t *testing.T) {
 	t.Parallel()
 	for name, it := range map[string]struct{ lost, first, released bool }{
 		"the third comes back":            {},
@@ -298,7 +298,7 @@ func TestOlderCopyElectsNobody(t *testing.T) {
 				require.Eventually(t, func() bool { return c.Status(1).NodeState("n3") == "draining" }, replicatedMax, 20*time.Millisecond)
 				older.Start(t)
 				c.WaitReplicated(t, 1, 3, replicatedMax)
-				behind.Stop(t) // it knows of the start
+				behind.Stop(t) // this node has seen the restart
 				for i := range 20 {
 					_, err := kv.Put(t.Context(), fmt.Sprint("after/", i), nil, nil)
 					require.NoError(t, err)
@@ -340,9 +340,9 @@ func TestOlderCopyElectsNobody(t *testing.T) {
 	}
 }
 
-// TestClusterComesBackWithAnOlderCopy restarts all nodes on new ports. One starts from an older copy, and knows no current peer
+// TestClusterRestartsWithAnOlderCopy restarts all nodes on new ports. One starts from an older copy, and knows no current peer
 // address.
-func TestClusterComesBackWithAnOlderCopy(t *testing.T) {
+func TestClusterRestartsWithAnOlderCopy(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		older := c.Nodes[0]
@@ -409,7 +409,7 @@ func TestNodeWithoutQuorumServesLocalData(t *testing.T) {
 	})
 }
 
-// TestDeadNodeIsReplaced lets a node die for good, with another one to spare.
+// TestDeadNodeIsReplaced kills a node permanently while a spare node is available.
 func TestDeadNodeIsReplaced(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		seed := process.Seed(t)
@@ -417,22 +417,22 @@ func TestDeadNodeIsReplaced(t *testing.T) {
 		spare := c.Add(t)
 		l := newLedger()
 		w := startWriters(t, clusterKVs(t, c, 4), l, 0, seed)
-		c.WaitReplicated(t, 3, 3, replicatedMax) // some of it moves to the new node
+		c.WaitReplicated(t, 3, 3, replicatedMax) // some replicas move to the new node
 		c.Nodes[2].Kill(t)
 		require.Eventually(t, func() bool { return c.Status(3).NodeState("n3") == "dead" }, replicatedMax, 20*time.Millisecond)
-		c.WaitReplicated(t, 3, 3, replicatedMax) // on nodes that are active
+		c.WaitReplicated(t, 3, 3, replicatedMax) // counts only active nodes
 		require.NoError(t, w.finish())
 		l.verify(t, c.Client(t, 3).Namespace(c.Info.Namespace).KV)
-		// It may come back, and finds its place taken.
+		// The dead node can restart, although its replicas have been replaced.
 		c.Nodes[2].Start(t)
 		c.WaitReplicated(t, 2, 3, replicatedMax)
 		spare.Stop(t)
 	})
 }
 
-// TestNodesComeBackUnderOtherAddresses restarts all nodes on new ports, so every address that the peers and the catalog have is
+// TestNodesRestartWithNewAddresses restarts all nodes on new ports, so every address that the peers and the catalog have is
 // stale.
-func TestNodesComeBackUnderOtherAddresses(t *testing.T) {
+func TestNodesRestartWithNewAddresses(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		kv := c.Client(t, 0).Namespace(c.Info.Namespace).KV

@@ -22,7 +22,7 @@ import (
 // backUp copies a stopped node's data directory, and returns a function that restores it.
 func backUp(t *testing.T, c *process.Cluster, node int) (putBack func()) {
 	t.Helper()
-	c.WaitCaughtUp(t, tenantShard, outageMax) // so that the copy has all that was written
+	c.WaitCaughtUp(t, tenantShard, outageMax) // so that the copy contains every write
 	p := c.Nodes[node]
 	p.Stop(t)
 	copied := filepath.Join(t.TempDir(), "copy")
@@ -105,7 +105,7 @@ func TestClusterContinuesFromOlderCopies(t *testing.T) {
 }
 
 // With one node restored and another down, the cluster waits indefinitely, because the absent node may have newer writes.
-func TestOneOlderCopyWaits(t *testing.T) {
+func TestSingleRestoredNodeWaitsForAbsentPeer(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		put(t, c, 0, "first")
@@ -119,7 +119,7 @@ func TestOneOlderCopyWaits(t *testing.T) {
 		for _, i := range []int{0, 1} {
 			c.Nodes[i].Launch(t)
 		}
-		// It says so every ten seconds, and two copies would go on after twenty.
+		// The node logs this every ten seconds. Two restored nodes would stop waiting after twenty.
 		require.Eventually(t, func() bool {
 			return strings.Count(c.Nodes[0].Output(), "the node is not ready yet") >= 3
 		}, 2*time.Minute, 100*time.Millisecond)
@@ -165,7 +165,7 @@ func forgetOthers(t *testing.T, node *process.Process) {
 }
 
 // According to the copy, the node has the only replica of each shard and could lead alone.
-func TestCopyOfANodeThatWasAloneWaits(t *testing.T) {
+func TestCopyFromASingleNodeClusterWaitsForPeers(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 1, "--data-shards", "1")
 		put(t, c, 0, "first")
@@ -202,9 +202,8 @@ func TestCopyOfANodeThatWasAloneWaits(t *testing.T) {
 	})
 }
 
-// TestDevClusterComesBackWithAnOlderCopy: all its nodes take other ports at each start, and
-// the others know only where the first one is.
-func TestDevClusterComesBackWithAnOlderCopy(t *testing.T) {
+// Dev nodes get new ports at each start, and are given only the address of the first node.
+func TestDevClusterRestartsWithAnOlderCopy(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		flags := []string{"--nodes", "3", "--data-shards", "1"}
 		dev := process.Dev(t, flags...)
@@ -227,7 +226,7 @@ func TestDevClusterComesBackWithAnOlderCopy(t *testing.T) {
 		dev.Start(t, flags...)
 		_, err := dev.Client(t).Namespace(dev.Info.Namespace).KV.Put(t.Context(), "kept", nil, nil)
 		require.NoError(t, err)
-		// A node that has missed this whole run would not know the copy for an older one: docs/operate/troubleshooting.md names that limit.
+		// A node that missed this entire run could not detect that the copy is outdated. See docs/operate/troubleshooting.md.
 		require.Len(t, dev.Info.APIURLs, 3)
 		for _, url := range dev.Info.APIURLs {
 			client, err := flotilla.New(flotilla.Config{URL: url, APIKey: dev.Info.APIKey, DialContext: process.Dial})

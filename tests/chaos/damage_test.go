@@ -111,18 +111,18 @@ func writeWithoutThird(t *testing.T) (c *process.Cluster, keys []string) {
 	// A commit index is synced with the next entry. Without one, a power failure leaves the last key uncommitted, and an export omits it.
 	_, err := c.Client(t, 0).Namespace(c.Info.Namespace).Leases.Grant(t.Context(), time.Hour, nil)
 	require.NoError(t, err)
-	<-time.After(lengthLagMax) // the limit is what is tested
+	<-time.After(lengthLagMax) // this delay is the limit under test
 	process.PowerOff(t, c.Nodes[0], c.Nodes[1])
 	return c, keys
 }
 
-// TestTruncatedLogElectsNobody shortens the log of one of the two nodes that have the last writes. It starts together with
+// TestTruncatedLogCannotFormAQuorum shortens the log of one of the two nodes that have the last writes. It starts together with
 // the node that has none of them. They must wait for the intact node, however long it stays away.
-func TestTruncatedLogElectsNobody(t *testing.T) {
+func TestTruncatedLogCannotFormAQuorum(t *testing.T) {
 	t.Parallel()
 	for name, cut := range cuts {
 		if name != "at a batch boundary" && !process.Slow() {
-			continue // shards/raftlog tries all cuts
+			continue // the tests of shards/raftlog cover every kind of cut
 		}
 		t.Run(name, func(t *testing.T) {
 			inprocess.Test(t, func(t *testing.T) {
@@ -188,7 +188,7 @@ func TestIntactReplicaIsSetAside(t *testing.T) {
 					result := c.Operate(t, 2, "node", "remove", "n1")
 					require.Zero(t, result.Code, result.Stderr)
 					require.Eventually(t, func() bool { return !strings.Contains(opsPage(c, 1, "/status"), `"n1"`) }, 2*replicatedMax, 50*time.Millisecond)
-					flags = []string{"--bootstrap-expect", "3"} // with it a removed node empties its directory
+					flags = []string{"--bootstrap-expect", "3"} // with this flag, a removed node empties its directory
 				}
 				intact.Launch(t, flags...)
 
@@ -263,8 +263,7 @@ func TestLoneNodeWithDamagedLogIsRecovered(t *testing.T) {
 	}
 }
 
-// TestDamagedNodeIsRecoveredWithoutTheOthers: the intact node is lost for good. The damaged one has more than the node that
-// was down, so the cluster continues from it.
+// The intact node is lost permanently. The damaged node has more data than the node that was down, so the cluster is recovered from it.
 func TestDamagedNodeIsRecoveredWithoutTheOthers(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c, keys := writeWithoutThird(t)
@@ -288,7 +287,7 @@ func TestDamagedNodeIsRecoveredWithoutTheOthers(t *testing.T) {
 	})
 }
 
-// TestTwoNodesAreRecoveredFromTheIntactOne damages the log of the only voter. The non-voting replica has what it has lost.
+// TestTwoNodesAreRecoveredFromTheIntactOne damages the log of the only voter. The non-voting replica still has the lost entries.
 func TestTwoNodesAreRecoveredFromTheIntactOne(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startTwoNodes(t, false)
@@ -319,7 +318,7 @@ func TestTwoNodesAreRecoveredFromTheIntactOne(t *testing.T) {
 	})
 }
 
-// TestDamagedManifestDeletesNothing flips a bit in the store's MANIFEST, which Pebble takes for the end of the file.
+// TestDamagedManifestDeletesNothing flips a bit in the store's MANIFEST, which Pebble mistakes for the end of the file.
 func TestDamagedManifestDeletesNothing(t *testing.T) {
 	t.Parallel()
 	node := process.Dev(t, "--data-shards", "1")

@@ -35,7 +35,7 @@ type faultyCluster struct {
 	space  *flotilla.Namespace
 	// bulk has the acknowledged values of writeBulk.
 	bulk map[string]string
-	// damaged are the nodes that have a reason to report damage.
+	// damaged marks the nodes whose files were damaged on purpose.
 	damaged map[int]bool
 }
 

@@ -19,7 +19,7 @@ const (
 // damageable are the kinds of files that are damaged, weighted by repetition.
 var damageable = []string{
 	logFiles, logFiles, logFiles, lengthFile, "state/db/*.sst", "state/db/*.sst", "state/db/*.blob", manifestFiles, manifestFiles, storeFiles,
-	"raft/*.*", "raft/*/*/snapshot-part-*/*/*/*", "[^t]*.json*", // all but the tenant's credentials
+	"raft/*.*", "raft/*/*/snapshot-part-*/*/*/*", "[^t]*.json*", // every JSON file except the tenant's credentials
 }
 
 // A harm damages a file at an offset.
@@ -48,7 +48,7 @@ func (c *faultyCluster) damageFile(node int, pattern string, how harm) (undo fun
 	if len(paths) == 0 {
 		return func() {}
 	}
-	path := pick(c.random, pick(c.random, paths...), paths[len(paths)-1]) // the newest matters most
+	path := pick(c.random, pick(c.random, paths...), paths[len(paths)-1]) // prefer the newest file
 	content, err := os.ReadFile(path)
 	used := bytes.TrimRight(content, "\x00")
 	if len(used) == 0 {
@@ -97,7 +97,7 @@ func (c *faultyCluster) damage() {
 	c.repair(nodes...)
 }
 
-// repair waits until the damage is gone, so that the next fault meets a healthy cluster.
+// repair waits until the damage is repaired, so that the next fault starts from a healthy cluster.
 func (c *faultyCluster) repair(nodes ...int) {
 	c.heal()
 	c.scrub()

@@ -44,11 +44,12 @@ func chooseDiskFaults(seed uint64) (chosen []diskFault) {
 	for range faultsPerSchedule {
 		chosen = append(chosen, pick(random, faults...))
 	}
-	// Whatever the faults have left only in the page cache is lost now.
+	// The final power loss discards data that earlier faults left only in the page cache.
 	return append(chosen, diskFault{"power loss on all nodes", func(c *faultyCluster) { c.cutPower(c.victims()...) }})
 }
 
-// An activity is something that a node does with its disk. Most operations are appends to the log, so a fault at a random time would rarely hit another.
+// An activity is a kind of disk work that a fault can target. Most operations are log appends, so a randomly timed fault would
+// rarely hit anything else.
 type activity struct {
 	name string
 	// operations matches "KIND PATH". A fault hits one of the first count matches.
@@ -79,7 +80,7 @@ var catchingUp = activity{
 	name: "receiving a snapshot", operations: `snapshot-[0-9A-F]{16}|incoming|sst$|MANIFEST`, count: 45, provoke: (*faultyCluster).launch,
 	prepare: func(c *faultyCluster, node int) {
 		c.kill(node)
-		poll(healMax, func() bool { return c.writeBulk(130, 100) }) // more than a truncated log keeps
+		poll(healMax, func() bool { return c.writeBulk(130, 100) }) // more entries than log truncation retains
 		c.flush()
 	},
 }

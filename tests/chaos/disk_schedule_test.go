@@ -26,7 +26,7 @@ import (
 const (
 	// schedulesVariable selects the schedules. See runSchedules.
 	schedulesVariable = "FLOTILLA_DISK_SCHEDULES"
-	// fixedSeeds are the default. Five nodes take too long for them.
+	// fixedSeeds are the default seeds. None uses five nodes, which would take too long.
 	fixedSeeds = "68,17,274"
 	// faultsPerSchedule does not count the power loss on all nodes that ends each schedule.
 	faultsPerSchedule = 4

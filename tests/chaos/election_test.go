@@ -186,7 +186,7 @@ func TestVerySlowDisksFailNoWriteWithALongerElectionTimeout(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) { requireSlowButAvailable(t, 2*time.Second, "--election-timeout", "10s") })
 }
 
-// Such a leader still sends heartbeats in time, so no election replaces it.
+// A leader with a slow disk still sends heartbeats in time, so no election replaces it.
 func TestLeadershipLeavesOneVerySlowDisk(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startTimedCluster(t, 3)

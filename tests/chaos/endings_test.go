@@ -32,7 +32,7 @@ const (
 	endMax = 20 * time.Second
 )
 
-// operators is AdminService of a node, from 0, with the first operator's credential.
+// operators returns an AdminService client for the node with the given index, authenticated as the first operator.
 func operators(t *testing.T, c *process.Cluster, node int) adminv1connect.AdminServiceClient {
 	t.Helper()
 	token, err := os.ReadFile(filepath.Join(c.Nodes[0].DataDir, "operator.token"))
@@ -40,8 +40,7 @@ func operators(t *testing.T, c *process.Cluster, node int) adminv1connect.AdminS
 	return adminv1connect.NewAdminServiceClient(http.DefaultClient, c.OpsURL(node), connect.WithInterceptors(process.Bearer(strings.TrimSpace(string(token)))))
 }
 
-// createTenant makes a tenant, whose rates have no limit, by the operators' port of a
-// node, and returns its key.
+// createTenant creates a tenant without rate limits through a node's operator port, and returns its API key.
 func createTenant(t *testing.T, c *process.Cluster, node int, name string) (key string) {
 	t.Helper()
 	made, err := operators(t, c, node).CreateTenants(t.Context(), &adminv1.CreateTenantsRequest{Tenants: []*adminv1.NewTenant{{Name: name, Plan: "unlimited"}}})
@@ -113,8 +112,7 @@ func TestRevocationReachesAllNodes(t *testing.T) {
 	})
 }
 
-// callUntilRefused calls both ports of each node with a credential, again and again,
-// until the calls are refused.
+// callUntilRefused keeps calling both ports of each node until the credential is rejected.
 func callUntilRefused(t *testing.T, c *process.Cluster, credential string) (list []*stream) {
 	t.Helper()
 	again := func(name string, call func() error) {

@@ -23,7 +23,7 @@ func TestFanOutSlowsOnlyItsWatchers(t *testing.T) {
 		if !fakeclock.Active() {
 			t.Skip("it measures durations, which depend on the load with a real clock")
 		}
-		const watchers, valueBytes, seconds = 100, 100_000, 9 // after a burst of one second
+		const watchers, valueBytes, seconds = 100, 100_000, 9 // the duration excludes the one-second burst
 		c := process.NewCluster(t, 1)
 		c.Add(t, "--roles", "gateway")
 		setLimits(t, c, "bytes_per_second=1000000", "bytes_burst=1000000", "requests_per_second=5000")

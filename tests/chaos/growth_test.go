@@ -25,7 +25,7 @@ type bearing struct {
 	} `json:"shards"`
 }
 
-// operate runs a command as an operator at a node, from 0.
+// operate runs an operator command on the node with the given index.
 func operate(t *testing.T, c *process.Cluster, node int, args ...string) string {
 	t.Helper()
 	result := c.Operate(t, node, args...)
@@ -39,7 +39,7 @@ func bearingAt(t *testing.T, c *process.Cluster, node int) (b bearing) {
 	return b
 }
 
-// killActing kills the node that decides about placement, and starts it again.
+// killActing kills and restarts the placement leader.
 func killActing(t *testing.T, c *process.Cluster, ask int) {
 	t.Helper()
 	b := bearingAt(t, c, ask)
@@ -100,7 +100,7 @@ func TestClusterGrowsAndShrinks(t *testing.T) {
 	calls, failed := p.end()
 	require.Empty(t, failed)
 
-	// The others are clients that know the new nodes.
+	// Continue with clients that know the new nodes.
 	w = startWriters(t, clusterKVs(t, c, 8), l, 1, seed)
 	p = startPulse(t, clusterKVs(t, c, 4))
 	for _, name := range []string{"n1", "n2", "n3"} {

@@ -37,7 +37,7 @@ func plantBug(t *testing.T, bug func() error, nodes ...*process.Process) (fix fu
 		affected.Store(node.DataDir, true)
 	}
 	fault.PlantBug(func(dir string, key []byte) error {
-		dataDir := strings.TrimSuffix(filepath.Dir(dir), "/recover.tmp") // a dry run has the same binary
+		dataDir := strings.TrimSuffix(filepath.Dir(dir), "/recover.tmp") // a dry run uses the same binary, so it has the bug too
 		if _, ok := affected.Load(dataDir); ok && strings.Contains(string(key), poisonKey) {
 			return bug()
 		}

@@ -18,16 +18,16 @@ import (
 
 const (
 	leasesPerRound = 40
-	// keptTTL outlasts an outage, so a lease that is kept must never be lost.
+	// keptTTL is longer than an outage, so a renewed lease must never expire.
 	keptTTL = 20 * time.Second
 )
 
-// grantedLease is a lease with a key that nobody renews.
+// grantedLease is a lease that has a key and is never renewed.
 type grantedLease struct {
 	id  int64
 	key string
 	ttl time.Duration
-	// asked is when it was asked for: it must last for its TTL from then.
+	// asked is when the grant was requested. The lease must last at least its TTL from then.
 	asked time.Time
 }
 
@@ -72,7 +72,7 @@ func TestLeasesAcrossCrashes(t *testing.T) {
 	})
 }
 
-// grantMany grants leases at the same time; each gets a key.
+// grantMany grants leases concurrently and attaches a key to each.
 func grantMany(t *testing.T, ns *flotilla.Namespace, round int, random *rand.Rand) []grantedLease {
 	t.Helper()
 	granted := make([]grantedLease, leasesPerRound)
@@ -91,7 +91,7 @@ func grantMany(t *testing.T, ns *flotilla.Namespace, round int, random *rand.Ran
 			g.id = lease.ID
 			_, err = ns.KV.Put(t.Context(), g.key, nil, &flotilla.PutOptions{Lease: g.id})
 			if errors.Is(err, flotilla.ErrLeaseNotFound) && time.Since(g.asked) > g.ttl {
-				err = nil // the machine is so busy that its time was over
+				err = nil // on a busy machine, the lease may already have expired
 			}
 			errs[i] = err
 		})
@@ -101,8 +101,8 @@ func grantMany(t *testing.T, ns *flotilla.Namespace, round int, random *rand.Ran
 	return granted
 }
 
-// watchForEarlyEnds reads the keys over and over: one that is gone before its
-// lease's TTL has passed is a failure. The reads go on while the node is down.
+// watchForEarlyEnds polls the keys, and fails if a key disappears before its lease's TTL has passed. Polling continues while
+// the node is down.
 func watchForEarlyEnds(t *testing.T, kv *flotilla.KV, granted []grantedLease) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -147,7 +147,7 @@ func requireAllEnd(t *testing.T, kv *flotilla.KV, granted []grantedLease) {
 		longest = max(longest, g.ttl)
 	}
 	started := time.Now()
-	const slow = 5 * time.Second // of a machine that is busy with other tests
+	const slow = 5 * time.Second // margin for a machine that is busy with other tests
 	require.Eventually(t, func() bool {
 		left, err := keysLeft(t.Context(), kv)
 		return err == nil && len(left) == 0
@@ -155,6 +155,5 @@ func requireAllEnd(t *testing.T, kv *flotilla.KV, granted []grantedLease) {
 	t.Logf("the last of %d leases ended %s after the last start", len(granted), time.Since(started).Round(time.Millisecond))
 }
 
-// clockNoted is by how much a kill may prolong leases: the time since the clock
-// was last noted in the log.
+// clockNoted is how much a kill can extend a lease: the time since the shard clock was last written to the log.
 const clockNoted = 5 * time.Second

@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// outcome is what a writer was told of one write.
+// outcome is the result of a write, as the writer saw it.
 type outcome int
 
 const (
 	acknowledged outcome = iota
-	refused              // it was surely not applied
+	refused              // definitely not applied
 	unknown
 )
 
@@ -20,11 +20,10 @@ const (
 type entry struct {
 	value    string
 	outcome  outcome
-	revision uint64 // if it was acknowledged
+	revision uint64 // set only for an acknowledged write
 }
 
-// ledger is what the writers were told. It is the truth that the node is held
-// to after a crash.
+// ledger records the responses that the writers received. After a crash, the stored data must match it.
 type ledger struct {
 	mu sync.Mutex
 	// unique has a key for each write.
@@ -33,15 +32,14 @@ type ledger struct {
 	counted map[string][3]int
 	// listed has the items appended to each list, by outcome.
 	listed map[string][3][]string
-	// revision is the newest that a writer was told of.
+	// revision is the highest revision in any response.
 	revision uint64
-	// firstBegun is, of the acknowledged puts that were begun after mark, the one
-	// that was answered first.
+	// firstBegun is the first put to be acknowledged among those that started after mark.
 	mark       time.Time
 	firstBegun timed
 }
 
-// timed is when a write was begun and answered.
+// timed holds the start and response times of a write.
 type timed struct{ begun, answered time.Time }
 
 func newLedger() *ledger {
@@ -78,7 +76,7 @@ func (l *ledger) append(list, item string, o outcome, revision uint64) {
 	l.revision = max(l.revision, revision)
 }
 
-// outcomes counts the writes by what their writers were told, for the log.
+// outcomes formats the number of writes per outcome, for the log.
 func (l *ledger) outcomes() string {
 	var n [3]int
 	for _, e := range l.unique {

@@ -22,8 +22,8 @@ import (
 
 // site locates the namespace that is being moved.
 type site struct {
-	namespaces []*flotilla.Namespace // through several clients
-	name       string                // as operators spell it
+	namespaces []*flotilla.Namespace // one handle per client
+	name       string                // the name used in operator commands
 	operate    func(args ...string) string
 }
 
@@ -36,7 +36,7 @@ func clusterSite(t *testing.T, c *process.Cluster) *site {
 	return s
 }
 
-// shard is the one that has the namespace.
+// shard returns the shard that hosts the namespace.
 func (s *site) shard(t *testing.T) (shard int) {
 	t.Helper()
 	_, err := fmt.Sscanf(s.operate("placement", "explain", s.name), "shard %d should", &shard)
@@ -52,7 +52,7 @@ func (s *site) begin(t *testing.T) (to int) {
 	return to
 }
 
-// settled waits until nothing moves.
+// settled waits until no move is in progress.
 func (s *site) settled(t *testing.T) {
 	t.Helper()
 	require.Eventually(t, func() bool { return !strings.Contains(s.operate("placement", "operations"), "move "+s.name) }, 5*time.Minute, 250*time.Millisecond)
@@ -165,9 +165,9 @@ func moveUsed(t *testing.T, s *site, scale movedScale) {
 	t.Logf("%d writes, none failed", writes)
 }
 
-// TestMovesOutliveKills kills the leaders of the source, destination and catalog shards at random times. Each move completes or
+// TestMovesSurviveKills kills the leaders of the source, destination and catalog shards at random times. Each move completes or
 // rolls back, and no acknowledged write is lost.
-func TestMovesOutliveKills(t *testing.T) {
+func TestMovesSurviveKills(t *testing.T) {
 	t.Parallel()
 	rounds := 2
 	if process.Slow() {
@@ -201,7 +201,7 @@ func TestMovesOutliveKills(t *testing.T) {
 	t.Logf("%d of %d moves were done; %s", moved, rounds, l.outcomes())
 }
 
-// inParallel does something n times, for several at once.
+// inParallel calls do n times, with limited concurrency.
 func inParallel(t *testing.T, n, at int, do func(i int) error) {
 	t.Helper()
 	var next atomic.Int64
@@ -230,12 +230,12 @@ func fill(t *testing.T, ns *flotilla.Namespace, keys int) {
 	})
 }
 
-// watched writes to keys that are watched.
+// watched is a load that writes keys and watches them.
 type watched struct {
 	stop     context.CancelFunc
 	writing  sync.WaitGroup
 	watching sync.WaitGroup
-	// pauses is the longest that each writer has waited for an answer.
+	// pauses holds each writer's longest wait for a response.
 	pauses []atomic.Int64
 	// written is how often each key was written.
 	written []atomic.Int64
@@ -318,7 +318,7 @@ func (w *watched) watch(ctx context.Context, kv *flotilla.KV, key int, begun fun
 	return nil
 }
 
-// finish ends the writes, and then the watches, and returns how many writes there were.
+// finish stops the writers and then the watches, and returns the number of writes.
 func (w *watched) finish(t *testing.T, kv *flotilla.KV) (writes int64) {
 	t.Helper()
 	w.stop()

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// retiredKey is the description of the keys of retireKey.
+// retiredKey is the description of the API keys that retireKey creates.
 const retiredKey = "retired soon"
 
 // A keyring is an HTTP client that sends the newest API key with each request. A model can thus acquire a lock, lease or message with
@@ -61,7 +61,7 @@ func (o *operator) retireKey() {
 	if err == nil {
 		_, _, next, err = o.client.RotateAPIKey(ctx, key.ID, time.Second)
 	}
-	if o.c.logf("retire the key %s: %v", key.ID, err); err == nil { // the check waits for faults to end, and the operator must not
+	if o.c.logf("retire the key %s: %v", key.ID, err); err == nil { // the check waits for faults to end, so it must not block the operator
 		o.running.Go(func() { o.checkRetired(key.ID, old, next, namespace, lease.ID) })
 	}
 }

@@ -57,7 +57,7 @@ func TestPlantedBackupBugs(t *testing.T) {
 }
 
 func TestPlantedWatchBugs(t *testing.T) {
-	findPlanted(t, plantedWatchBugs, randomTest{dir: "../watch", name: "TestWatchesShowWhatHappened", seedVariable: "FLOTILLA_SEED", startsBinary: true})
+	findPlanted(t, plantedWatchBugs, randomTest{dir: "../watch", name: "TestWatchesMatchTheHistoryAcrossRestarts", seedVariable: "FLOTILLA_SEED", startsBinary: true})
 }
 
 func TestPlantedDivergences(t *testing.T) {

@@ -15,8 +15,8 @@ import (
 
 const sessionTTL = 3 * time.Second
 
-// startSessions creates and extends keys with a TTL, and checks that none expires early. The returned function stops that, and
-// checks that all of them expire.
+// startSessions creates and extends keys with a TTL, and checks that none expires early. The returned function stops the load,
+// and checks that all keys then expire.
 func (c *faultyCluster) startSessions(seed uint64) (finish func()) {
 	client, err := flotilla.New(flotilla.Config{URL: c.APIURLs(0)[0], APIKey: c.Info.APIKey, DialContext: process.Dial})
 	require.NoError(c.t, err)

@@ -8,8 +8,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// outcomeOf is what an error of a write says about it. Errors that a crash and
-// the patience of a writer do not explain are returned.
+// outcomeOf classifies a write by its error. It returns any error that a crash or the writer's timeout cannot explain.
 func outcomeOf(err error) (outcome, error) {
 	if err == nil {
 		return acknowledged, nil

@@ -140,7 +140,7 @@ func TestQuarantineResumesTheOtherNamespaces(t *testing.T) {
 	})
 }
 
-func TestQuarantineBindsFixedAndNewReplicas(t *testing.T) {
+func TestQuarantineAppliesToFixedAndNewReplicas(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		c.Nodes[2].Stop(t) // it never receives the entry
@@ -245,7 +245,7 @@ func TestQuarantineReplacesALostReplicaThatAppliedTheEntry(t *testing.T) {
 	})
 }
 
-// holdEntry does what a coordinator does before it crashes.
+// holdEntry simulates a quarantine coordinator that crashes after asking the nodes to hold the entry.
 func holdEntry(t *testing.T, c *process.Cluster, nodes ...int) {
 	t.Helper()
 	ask := func(i int, record *internalv1.QuarantineRecord) *internalv1.HaltResponse {
@@ -354,7 +354,7 @@ func TestRecoverQuarantinesOnRequest(t *testing.T) {
 		for _, node := range c.Nodes {
 			node.Kill(t)
 		}
-		for _, node := range c.Nodes { // they differ in whether they know that the entry is committed
+		for _, node := range c.Nodes { // only some of the nodes know that the entry is committed
 			rejected := c.Home.Run(t, "recover", "--data-dir", node.DataDir, "--yes")
 			require.NotZero(t, rejected.Code)
 			require.Contains(t, rejected.Stderr, "add --quarantine")

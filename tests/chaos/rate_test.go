@@ -17,14 +17,14 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// http2Client is a client with a connection of its own.
+// http2Client returns a client with a dedicated connection.
 func http2Client() *http.Client {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
 	return &http.Client{Transport: &http.Transport{Protocols: protocols, DialContext: process.Dial}}
 }
 
-// nodeClients are a client of each node, which does not try again by itself.
+// nodeClients returns one client per node, without automatic retries.
 func nodeClients(c *process.Cluster) (clients []flotillav1connect.KVServiceClient) {
 	for i := range c.Nodes {
 		clients = append(clients, flotillav1connect.NewKVServiceClient(http2Client(), c.APIURLs(i)[0], connect.WithInterceptors(process.Bearer(c.Info.APIKey))))
@@ -32,7 +32,7 @@ func nodeClients(c *process.Cluster) (clients []flotillav1connect.KVServiceClien
 	return clients
 }
 
-// setLimits gives the tenant limits of its own, as an operator.
+// setLimits overrides the tenant's limits as an operator.
 func setLimits(t *testing.T, c *process.Cluster, limits ...string) {
 	t.Helper()
 	args := []string{"tenant", "set-limits", c.Info.Tenant}
@@ -43,7 +43,7 @@ func setLimits(t *testing.T, c *process.Cluster, limits ...string) {
 	require.Zero(t, result.Code, result.Stderr)
 }
 
-// waitLimited waits until all nodes know a rate that the tenant has.
+// waitLimited waits until every node reports the tenant's new rate limit.
 func waitLimited(t *testing.T, c *process.Cluster, requestsPerSecond uint64) {
 	t.Helper()
 	for node := range c.Nodes {
@@ -55,7 +55,7 @@ func waitLimited(t *testing.T, c *process.Cluster, requestsPerSecond uint64) {
 	}
 }
 
-// load is callers that send requests to nodes, in batches of ten.
+// load sends requests to nodes in batches of ten.
 type load struct {
 	// at returns the node for the next batch.
 	at func() int
@@ -69,7 +69,7 @@ const (
 	batchesMax = 64
 )
 
-// send sends so many requests a second for a while, spread over time.
+// send sends perSecond requests per second, evenly spaced, for the given time.
 func (l *load) send(t *testing.T, clients []flotillav1connect.KVServiceClient, perSecond int, d time.Duration) {
 	t.Helper()
 	var calls sync.WaitGroup
@@ -144,7 +144,7 @@ func TestRateLimitAppliesAcrossNodes(t *testing.T) {
 		for _, pattern := range []struct {
 			name string
 			at   func() int
-		}{ // on one cluster, so that the nodes must adapt to each change
+		}{ // the cases share one cluster, so that the nodes must adapt to each change
 			{"evenly", func() int { return int(turn.Add(1)) % 3 }},
 			{"one node", func() int { return 0 }},
 			{"moving", func() int { return int(time.Now().UnixMilli()/1500) % 3 }},

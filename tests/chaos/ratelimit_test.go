@@ -95,7 +95,7 @@ type limitedLoad struct {
 	stop func()
 
 	mu    sync.Mutex
-	calls []admittedCall // ordered by their ends
+	calls []admittedCall // ordered by end time
 }
 
 type admittedCall struct{ start, end time.Time }

@@ -90,8 +90,8 @@ func requireSkipped(t *testing.T, ns *flotilla.Namespace, name string, seen issu
 	}
 }
 
-// TestClusterIsRecoveredFromItsLastNode does step by step what "Losing the quorum" in
-// docs/operate/troubleshooting.md says, and has the lost nodes come back with their old disks.
+// TestClusterIsRecoveredFromItsLastNode follows the steps of "Losing the quorum" in docs/operate/troubleshooting.md, and then
+// restarts the lost nodes with their old disks.
 func TestClusterIsRecoveredFromItsLastNode(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
@@ -106,7 +106,7 @@ func TestClusterIsRecoveredFromItsLastNode(t *testing.T) {
 		require.Len(t, found.Obstacles, 1)
 		require.Contains(t, found.Obstacles[0], "with this node every shard has a quorum: start it normally")
 
-		var old []string // the disks of the lost nodes, which somebody finds later
+		var old []string // the data directories of the lost nodes, which reappear later
 		for _, node := range lost {
 			node.Kill(t)
 			old = append(old, filepath.Join(t.TempDir(), "old"))
@@ -134,7 +134,7 @@ func TestClusterIsRecoveredFromItsLastNode(t *testing.T) {
 		require.NotZero(t, again.Code)
 		require.Contains(t, again.Stderr, "node n3 has a quorum on its own: start it normally")
 
-		last.Start(t) // with the --join that names a lost node
+		last.Start(t) // its --join flag still names a lost node
 		put(t, c, 2, "third")
 		require.Empty(t, c.Status(2).NodeState("n1"), "it is removed")
 		acts := c.Home.Run(t, "audit", "list", "--ops-url", c.OpsURL(2), "--operator-token-file", filepath.Join(old[0], "operator.token"))
@@ -177,7 +177,7 @@ func TestRecoveryResumesAfterAKill(t *testing.T) {
 		moment(random, 0, time.Second)
 		command.Kill()
 		if _, err := os.Stat(begun); errors.Is(err, fs.ErrNotExist) {
-			break // it was done
+			break // the recovery finished
 		}
 		require.Contains(t, c.Refused(t, "--node-name", "n3", "--data-dir", last.DataDir), "the recovery of the data directory")
 	}
@@ -262,7 +262,7 @@ func TestClusterIsRecoveredFromTwoNodes(t *testing.T) {
 		refused := recoverNode(first, "--yes")
 		require.Contains(t, refused.Stderr, "has no usable replica")
 
-		// Had the second one been lost, too, its shard would begin anew.
+		// If the second node had been lost too, its shard would restart empty.
 		alone := filepath.Join(t.TempDir(), "alone")
 		require.NoError(t, os.CopyFS(alone, os.DirFS(c.Nodes[first].DataDir)))
 		emptied := c.Home.Run(t, "recover", "--data-dir", alone, "--empty", strconv.FormatUint(missing, 10), "--yes")

@@ -66,8 +66,8 @@ func TestRegionsTolerateJitter(t *testing.T) {
 	})
 }
 
-// elections returns the sum of the shards' terms, less the terms that began with a planned handover. It is too high for a moment
-// during a handover.
+// elections counts unplanned elections: the sum of the shards' terms, minus the leadership transfers. It is briefly too high
+// during a transfer.
 func (c *regionCluster) elections() (count int) {
 	for _, shard := range c.Status(0).Shards {
 		count += int(shard.Term)

@@ -132,7 +132,7 @@ func TestRebuildWaitsWhilePlacementIsPaused(t *testing.T) {
 	})
 }
 
-// TestDamagedStoreIsRebuilt covers each way in which a node can meet damage.
+// TestDamagedStoreIsRebuilt covers each way in which a node can detect damage.
 func TestDamagedStoreIsRebuilt(t *testing.T) {
 	t.Parallel()
 	for name, damage := range map[string]func(*testing.T, *process.Cluster, *process.Process) (file string){
@@ -197,7 +197,7 @@ func TestRebuildSurvivesACrash(t *testing.T) {
 		awaitPage(t, c, 1, "/readyz", "placement is paused")
 		require.Zero(t, c.Operate(t, 0, "placement", "resume").Code)
 		node.WaitOutput(t, "is moved aside and rebuilt")
-		require.Zero(t, c.Operate(t, 0, "placement", "pause").Code) // before it adds the new replicas
+		require.Zero(t, c.Operate(t, 0, "placement", "pause").Code) // pause before placement adds the new replicas
 		awaitPage(t, c, 1, "/readyz", "is being rebuilt")
 		node.Kill(t)
 		require.Zero(t, look(t, c, 1).Shards[0].LastIndex, "flotilla recover reports that the node has nothing")
@@ -210,7 +210,7 @@ func TestRebuildSurvivesACrash(t *testing.T) {
 	})
 }
 
-// TestDamagedMajorityKeepsItsStores damages two nodes of three. The second does not know it until the first asks.
+// TestDamagedMajorityKeepsItsStores damages two of three nodes. The second node detects its damage only when the first asks it to check.
 func TestDamagedMajorityKeepsItsStores(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startWithStoredValues(t)
@@ -247,7 +247,7 @@ func TestLoneNodeSurvivesDamage(t *testing.T) {
 			require.Zero(t, checked.Code, checked.Stdout)
 			require.Contains(t, checked.Stdout, want)
 		}
-		awaitPage(t, c, 0, "/metrics", "flotilla_raft_log_repairs_total 2") // the segment, and the entry
+		awaitPage(t, c, 0, "/metrics", "flotilla_raft_log_repairs_total 2") // one repair for the segment and one for the entry
 		node.Kill(t)
 		node.Start(t)
 		requireStoredValues(t, kv, nil)

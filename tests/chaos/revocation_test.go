@@ -91,7 +91,7 @@ func TestRemovedNodeCannotRejoinWithARevokedCertificate(t *testing.T) {
 		c.Nodes[1].Start(t)
 		c.Nodes[0].WaitReady(t)
 
-		require.Zero(t, c.Home.Run(t, "cert", "node", "n3", "--renew", "--dir", certs).Code) // it keeps the key
+		require.Zero(t, c.Home.Run(t, "cert", "node", "n3", "--renew", "--dir", certs).Code) // a renewal keeps the private key
 		c.Nodes[2].Wipe(t)
 		c.Nodes[2].Launch(t, "--join-timeout", "10s")
 		require.True(t, poll(time.Minute, c.Nodes[2].HasEnded))

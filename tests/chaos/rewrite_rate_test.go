@@ -23,7 +23,7 @@ func TestRewrittenValuesCountTowardTheByteRate(t *testing.T) {
 		waitLimited(t, c, 1000)
 		for _, client := range nodeClients(c) {
 			accepted := 0
-			for range 100 { // for ten seconds
+			for range 100 { // runs for ten seconds
 				<-time.After(100 * time.Millisecond)
 				if _, err := client.Put(t.Context(), &flotillav1.PutRequest{Key: []byte("large"), IgnoreValue: true}); err == nil {
 					accepted++

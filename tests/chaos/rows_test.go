@@ -104,7 +104,7 @@ func TestRowsDifferWithoutAQuorum(t *testing.T) {
 	})
 }
 
-// Not even an unconfirmed mismatch may occur.
+// Healthy replicas must never report a mismatch, even an unconfirmed one.
 func TestRowsMatchUnderLoad(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 3, "--data-shards", "2", "--scrub-interval", "1s")

@@ -27,7 +27,7 @@ func TestSchedulesRunOnce(t *testing.T) {
 		c := startCluster(t)
 		ns := c.Client(t, 0).Namespace(c.Info.Namespace)
 		all := 100
-		each := func(do func(name string) error) { // many at a time
+		each := func(do func(name string) error) { // runs concurrently
 			var work sync.WaitGroup
 			for first := range 200 {
 				work.Go(func() {
@@ -48,7 +48,7 @@ func TestSchedulesRunOnce(t *testing.T) {
 		consuming, stop := context.WithCancel(t.Context())
 		defer stop()
 		var mu sync.Mutex
-		due := make(map[string]map[string]uint64) // of each schedule, its due times with their messages
+		due := make(map[string]map[string]uint64) // message IDs by schedule and scheduled time
 		var consumers sync.WaitGroup
 		for i := range c.Nodes {
 			consumers.Go(func() {
@@ -59,7 +59,7 @@ func TestSchedulesRunOnce(t *testing.T) {
 					if due[schedule] == nil {
 						due[schedule] = make(map[string]uint64)
 					}
-					if other, ok := due[schedule][at]; ok && other != m.ID { // else it is delivered again
+					if other, ok := due[schedule][at]; ok && other != m.ID { // the same ID would only be a redelivery
 						t.Errorf("schedule %s has the messages %d and %d for %s", schedule, other, m.ID, at)
 					}
 					due[schedule][at] = m.ID
@@ -71,7 +71,7 @@ func TestSchedulesRunOnce(t *testing.T) {
 			})
 		}
 		for range kills {
-			<-time.After(every) // how long they run between two kills is what is tested
+			<-time.After(every) // lets the schedules run between two kills
 			leader := c.WaitLeader(t, tenantShard, outageMax)
 			c.Nodes[leader].Kill(t)
 			c.Nodes[leader].Start(t)

@@ -25,9 +25,9 @@ type stream struct {
 	name string
 	// ask triggers one response.
 	ask func() error
-	// answers has a token after each answer.
+	// answers is signaled after each response.
 	answers chan struct{}
-	// ended has why the stream ended, and when, once it has.
+	// ended receives the error and the time when the stream closes.
 	ended chan ending
 }
 
@@ -36,8 +36,7 @@ type ending struct {
 	at  time.Time
 }
 
-// openStreams opens a stream of each kind at each node with a tenant's credential, and
-// waits until all of them have been let in.
+// openStreams opens every kind of stream on every node with a tenant's credential, and waits until all are accepted.
 func openStreams(t *testing.T, c *process.Cluster, credential string) []*stream {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -51,7 +50,7 @@ func openStreams(t *testing.T, c *process.Cluster, credential string) []*stream 
 			go s.follow(receive)
 			list = append(list, s)
 		}
-		// Nobody else writes what a stream watches.
+		// Each stream watches its own keys.
 		key := fmt.Sprintf("%s/n%d/", strings.Split(credential, "_")[1], node+1)
 		openAPIStreams(ctx, t, c.APIURLs(node)[0], credential, []byte(key+"api"), follow)
 		openEtcdStreams(ctx, t, c.EtcdEndpoints()[node], credential, []byte(key+"etcd"), follow)
@@ -59,7 +58,7 @@ func openStreams(t *testing.T, c *process.Cluster, credential string) []*stream 
 	return list
 }
 
-// follow notes the answers of a stream until it ends.
+// follow records a stream's responses until it closes.
 func (s *stream) follow(receive func() error) {
 	for {
 		if err := receive(); err != nil {
@@ -140,7 +139,7 @@ func withToken(ctx context.Context, credential string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "token", credential)
 }
 
-// requireAnswers has each stream answer once. One that has ended does not.
+// requireAnswers checks that each stream is still open by triggering one response.
 func requireAnswers(t *testing.T, list []*stream) {
 	t.Helper()
 	for _, s := range list {

@@ -83,7 +83,7 @@ func TestEveryFileCanBeDamaged(t *testing.T) {
 			return ""
 		}
 		require.NoError(t, fs.WalkDir(intact, ".", func(name string, _ fs.DirEntry, err error) error {
-			content, _ := fs.ReadFile(intact, name) // a directory has none
+			content, _ := fs.ReadFile(intact, name) // empty for a directory
 			for _, damage := range damages {
 				what := damage.name + " " + name
 				if name == "." || len(content) == 0 && damage.name != "delete" || !process.Slow() && !quick.MatchString(what) {

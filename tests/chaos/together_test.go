@@ -71,7 +71,7 @@ func passOn(ctx context.Context, ns *flotilla.Namespace) {
 	if err != nil {
 		return
 	}
-	defer func() { _ = lock.Release(context.WithoutCancel(ctx)) }() // if the transaction has not
+	defer func() { _ = lock.Release(context.WithoutCancel(ctx)) }() // in case the transaction did not release it
 	n, _ := strconv.Atoi(string(got[0].Body))
 	next := strconv.Itoa(n + 1)
 	// The call is not cancelled, so that it cannot take effect during the final check.
@@ -82,7 +82,7 @@ func passOn(ctx context.Context, ns *flotilla.Namespace) {
 	}})
 }
 
-// requireTogether requires that the queue, the keys and the schedule say the same, and returns that.
+// requireTogether checks that the queue, the keys and the schedule are at the same step, and returns that step.
 func requireTogether(t *testing.T, ns *flotilla.Namespace) int {
 	t.Helper()
 	keys := 0
@@ -91,7 +91,7 @@ func requireTogether(t *testing.T, ns *flotilla.Namespace) int {
 		keys++
 	}
 	var got []*flotilla.Message
-	require.Eventually(t, func() bool { // somebody may have it still
+	require.Eventually(t, func() bool { // the message may still be in flight
 		var err error
 		got, err = ns.Queue("relay").TryReceive(t.Context(), &flotilla.ReceiveOptions{Max: 9, Visibility: time.Millisecond})
 		return err == nil && len(got) > 0

@@ -26,9 +26,9 @@ func startTwoNodes(t *testing.T, faults bool) *process.Cluster {
 	return c
 }
 
-// TestSecondNodeShowsNothingBeforeTheSync slows down the voter's disk. The other node must not apply a write sooner than that
+// TestSecondNodeAppliesOnlySyncedWrites slows down the voter's disk. The other node must not apply a write sooner than that
 // disk can have it.
-func TestSecondNodeShowsNothingBeforeTheSync(t *testing.T) {
+func TestSecondNodeAppliesOnlySyncedWrites(t *testing.T) {
 	t.Parallel()
 	c := startTwoNodes(t, true)
 	kv := c.Client(t, 0).Namespace(c.Info.Namespace).KV
@@ -63,7 +63,7 @@ func clientOf(t *testing.T, c *process.Cluster, node int) *flotilla.Client {
 	return client
 }
 
-// change is a key as a watch has shown it.
+// change is a key version that a watch delivered.
 type change struct {
 	revision   uint64
 	key, value string

@@ -42,7 +42,7 @@ func TestUpgrade(t *testing.T) {
 		}
 		return err
 	}
-	// The first release had keys and leases alone.
+	// The first release supported only keys and leases.
 	var stored *storedBefore
 	var hasUniqueKeys bool
 	if err := acquire(); err == nil {
@@ -76,7 +76,7 @@ func TestUpgrade(t *testing.T) {
 	}
 	for i := range c.Nodes {
 		replace(i, "")
-		if i < len(c.Nodes)-1 { // the last one raises the level
+		if i < len(c.Nodes)-1 { // upgrading the last node raises the feature level
 			replace(i, before)
 			replace(i, "")
 		}
@@ -86,7 +86,7 @@ func TestUpgrade(t *testing.T) {
 		}
 		if stored != nil {
 			require.NoError(t, acquire())
-			if i < len(c.Nodes)-1 && !hasUniqueKeys { // replicas of the old version would add it beside the other one
+			if i < len(c.Nodes)-1 && !hasUniqueKeys { // replicas of the old version would enqueue a duplicate
 				_, err := first.Namespace(c.Info.Namespace).Queue("later").Send(t.Context(), nil, &flotilla.SendOptions{UniqueKey: "a", UniqueUntil: flotilla.UntilDone})
 				require.ErrorContains(t, err, "once all nodes run the newer version")
 			}
@@ -399,7 +399,7 @@ func (u *heldUpgrade) finalize(t *testing.T, held upgradeStatus) {
 	require.Equal(t, upgradeStatus{Level: held.TargetLevel, TargetLevel: held.TargetLevel, BlockingNodes: []string{}}, u.status(t))
 }
 
-// storedBefore is what a namespace has of each primitive when its nodes are replaced.
+// storedBefore holds the state of each primitive that was stored before the upgrade.
 type storedBefore struct {
 	*flotilla.Namespace
 	schedule *flotilla.ScheduleInfo

@@ -69,7 +69,7 @@ func TestReportedUsageMatchesActualUsage(t *testing.T) {
 			require.GreaterOrEqual(t, told, used, what)
 			require.LessOrEqual(t, told, used+unsure*each, what)
 		}
-		<-time.After(time.Second) // for so long a node that is asked relies on what it wrote before
+		<-time.After(time.Second) // a queried node reuses its previous flush for this long
 		require.GreaterOrEqual(t, told(0, requests(0), most()).GetRequests(), uint64(2*times)-2*min(unsure, times), "that of the node that is asked is fresh")
 		before := told(0, &counted, most())
 		counts(counted.GetRequests(), before.GetRequests(), 2, "requests, each once")
@@ -79,25 +79,25 @@ func TestReportedUsageMatchesActualUsage(t *testing.T) {
 		counts(counted.GetBytesOut(), before.GetBytesOut(), 2000, "bytes out")
 		require.Positive(t, before.GetStoredByteSeconds())
 
-		// What a node counts after its last flush is lost with it, and nothing else.
+		// A killed node loses only the usage that it counted after its last flush.
 		used := counted.GetRequests()
 		unsure += use(1, times)
 		lost := counted.GetRequests() - used
 		c.Nodes[1].Kill(t)
-		// That is known now, and the other nodes have used nothing since.
+		// The loss is now final, and the other nodes have served no requests since.
 		kept := told(0, requests(counted.GetRequests()-lost), most()).GetRequests()
 		sure := counted.GetRequests()
 		unsure += use(0, times) + use(2, times)
 		c.Nodes[1].Start(t)
 		unsure += use(1, times)
 		sure = counted.GetRequests() - sure
-		for _, node := range []int{1, 2} { // who is asked does not wait to tell what it counts
+		for _, node := range []int{1, 2} { // a queried node flushes its usage immediately
 			told(node, requests(0), most())
 		}
 		after := told(0, requests(kept+sure), most())
 		t.Logf("%d requests counted here, %d told, %d unsure", counted.GetRequests(), after.GetRequests(), unsure)
 
-		// A stop loses nothing.
+		// A graceful shutdown loses no usage.
 		used = counted.GetRequests()
 		unsure += use(2, times)
 		used = counted.GetRequests() - used

@@ -18,8 +18,7 @@ import (
 const (
 	counters = 2
 	lists    = 2
-	// valueBytesMax is the size of most values; a few are larger, so that
-	// crashes meet flushes too.
+	// valueBytesMax limits the size of most values. A few are larger, so that some crashes happen during a flush.
 	valueBytesMax      = 512
 	largeValueBytesMax = 256 << 10
 	// fakePauseMax is the longest pause between two writes of a writer on the fake clock.
@@ -29,16 +28,15 @@ const (
 // writers write until they are told to stop.
 type writers struct {
 	ledger *ledger
-	stop   chan struct{} // closed to begin no more writes
+	stop   chan struct{} // closed to prevent new writes
 	done   sync.WaitGroup
 
 	mu  sync.Mutex
-	err error // what no crash explains
+	err error // an error that a crash cannot explain
 }
 
-// startWriters starts the writers of one round. Each writes one after the other
-// and tries again as the client does by itself. They end with the test at the latest, also if it
-// fails before finish: else they would go on, at full speed, without anybody to answer them.
+// startWriters starts the writers of one round. Each writes sequentially, with the client's default retries. They also stop
+// when the test ends, so that they do not spin against a stopped node if it fails before finish.
 func startWriters(t *testing.T, kvs []*flotilla.KV, l *ledger, round int, seed uint64) *writers {
 	t.Helper()
 	ctx, end := context.WithCancel(context.WithoutCancel(t.Context()))
@@ -62,14 +60,14 @@ func startWriters(t *testing.T, kvs []*flotilla.KV, l *ledger, round int, seed u
 	return w
 }
 
-// finish lets the writes that were begun end, and waits for it.
+// finish stops the writers and waits for the writes in progress.
 func (w *writers) finish() error {
 	close(w.stop)
 	w.done.Wait()
 	return w.err
 }
 
-// write makes one write, the n-th of the writer of this name.
+// write performs the nth write of the named writer.
 type write func(ctx context.Context, kv *flotilla.KV, random *rand.Rand, name string, n int) error
 
 func (w *writers) run(ctx context.Context, kv *flotilla.KV, random *rand.Rand, name string, one write) {
@@ -84,7 +82,7 @@ func (w *writers) run(ctx context.Context, kv *flotilla.KV, random *rand.Rand, n
 			return
 		default:
 		}
-		// Some writers give up soon: their writes may have happened or not.
+		// Some writes use a short timeout, which leaves their outcome unknown.
 		patience := 20 * time.Second
 		if random.IntN(20) == 0 {
 			patience = time.Duration(random.Int64N(int64(20 * time.Millisecond)))
@@ -180,8 +178,7 @@ func (w *writers) append(ctx context.Context, kv *flotilla.KV, random *rand.Rand
 	return nil
 }
 
-// read reads a key; one that does not exist is empty. It returns nil if the
-// crash kept it from reading.
+// read returns a key, or an empty KeyValue if it does not exist. It returns nil if a crash made the read fail.
 func read(ctx context.Context, kv *flotilla.KV, key string) (*flotilla.KeyValue, error) {
 	present, err := kv.Get(ctx, key, nil)
 	if errors.Is(err, flotilla.ErrKeyNotFound) {

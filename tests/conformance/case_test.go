@@ -13,29 +13,26 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// testCase is something that is done to both sides alike. Its keys begin with a
-// prefix of its own.
+// testCase is a scenario that runs against both etcd and Flotilla. Each case has its own key prefix.
 type testCase struct {
 	name string
 	run  func(t *testing.T, w *world)
-	// differs is why the sides do not answer alike; empty for those that must.
-	// It is a line of docs/migrate/etcd.md.
+	// differs explains an intended difference between the servers, and quotes docs/migrate/etcd.md. It is empty if the responses must match.
 	differs string
 }
 
-// group is cases that share an etcd and a namespace. They run one after the
-// other.
+// group is a list of cases that share an etcd server and a namespace, and run sequentially.
 type group struct {
 	name  string
 	cases []testCase
 }
 
-// world is one side as a case sees it.
+// world holds a case's clients and transcript for one of the two servers.
 type world struct {
 	transcript
 	side side
 	ctx  context.Context //nolint:containedctx // it lives as long as its test
-	// client is clientv3; the others are etcd's RPCs without anything between.
+	// client is the clientv3 client. The other fields are raw gRPC clients.
 	client *clientv3.Client
 	kv     pb.KVClient
 }
@@ -50,7 +47,7 @@ func newWorld(t *testing.T, s side, client *clientv3.Client, prefix string) *wor
 	return w
 }
 
-// begin makes the present revision the one that others are relative to.
+// begin makes the current revision the base for revisions in the transcript.
 func (w *world) begin(t *testing.T) {
 	t.Helper()
 	now, err := w.client.Get(w.ctx, "nothing")
@@ -58,7 +55,7 @@ func (w *world) begin(t *testing.T) {
 	w.base = now.Header.GetRevision()
 }
 
-// key is a key of the case.
+// key adds the case's prefix to a name.
 func (w *world) key(name string) string { return w.prefix + name }
 
 func (w *world) bytes(name string) []byte { return []byte(w.prefix + name) }
@@ -73,14 +70,14 @@ func (w *world) put(t *testing.T, pairs ...string) {
 	}
 }
 
-// call runs an RPC and notes its answer.
+// call runs an RPC and records its response.
 func call[Q, A proto.Message](w *world, what string, rpc func(context.Context, Q) (A, error), request Q) A {
 	response, err := rpc(w.ctx, request)
 	w.answer(what, response, err)
 	return response
 }
 
-// rawKV are the RPCs of KV without options.
+// The following methods call the KV RPCs without call options.
 func (w *world) rangeRPC(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return w.kv.Range(ctx, r)
 }
@@ -101,7 +98,7 @@ func (w *world) compactRPC(ctx context.Context, r *pb.CompactionRequest) (*pb.Co
 	return w.kv.Compact(ctx, r)
 }
 
-// run runs a group on both sides and compares.
+// run runs a group against both servers and compares the transcripts.
 func (g group) run(t *testing.T, node *process.Process) {
 	t.Helper()
 	t.Parallel()
@@ -126,10 +123,10 @@ func (g group) run(t *testing.T, node *process.Process) {
 	}
 }
 
-// TestConformance compares everything.
+// TestConformance runs every case against etcd and Flotilla, and compares the responses.
 func TestConformance(t *testing.T) {
 	t.Parallel()
-	tool(t, "etcdctl") // building takes longer than a case may
+	tool(t, "etcdctl") // build it now, because the build can exceed a case's timeout
 	node := startFlotilla(t)
 	for _, g := range []group{
 		{"kv", kvCases()},

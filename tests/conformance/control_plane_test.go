@@ -66,8 +66,8 @@ func TestControlPlane(t *testing.T) {
 	})
 }
 
-// kubeadm runs the phases of kubeadm that need no kubelet, with the manual's configuration, and returns the flags of kube-apiserver.
-// It changes nothing outside of dir, and finds neither a container runtime nor other programs to ask.
+// kubeadm runs the kubeadm phases that need no kubelet, with the manual's configuration, and returns the kube-apiserver flags.
+// It changes nothing outside dir, and cannot reach a container runtime or other programs.
 func (s *secured) kubeadm(t *testing.T, dir, client string) (flags []string) {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/migrate/kubernetes.md")
@@ -108,7 +108,7 @@ nodeRegistration: {name: localhost, criSocket: "unix://%[2]s/none.sock"}
 	return flags
 }
 
-// useAPIServer runs kube-apiserver, creates objects through it, and finds each in its own namespace only.
+// useAPIServer runs kube-apiserver, creates objects through it, and checks that each is stored only in the expected namespace.
 func (s *secured) useAPIServer(t *testing.T, dir string, flags []string, client, prefix string) {
 	t.Helper()
 	address, token, tokens := process.FreeAddress(t), rand.Text(), filepath.Join(t.TempDir(), "tokens")
@@ -143,7 +143,7 @@ func (s *secured) useAPIServer(t *testing.T, dir string, flags []string, client,
 			return 0, err.Error()
 		}
 		defer response.Body.Close()
-		read, _ := io.ReadAll(response.Body) // the caller looks at what has come
+		read, _ := io.ReadAll(response.Body) // the caller checks the body
 		return response.StatusCode, string(read)
 	}
 	require.Eventually(t, func() bool {
@@ -179,7 +179,7 @@ func authorityIn(t *testing.T, file string) *x509.CertPool {
 	return roots
 }
 
-// connect makes a client with a certificate, which ends with the test.
+// connect creates a client that authenticates with a certificate. It is closed when the test ends.
 func (s *secured) connect(t *testing.T, endpoint, name string) *clientv3.Client {
 	t.Helper()
 	ca, cert, key := s.files(name)

@@ -21,16 +21,15 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// door passes the requests of clients that name nobody on to a node, with an API key.
+// door is a gRPC proxy that adds an API key to the requests of unauthenticated clients.
 type door struct {
 	node *grpc.ClientConn
 	key  string
-	// compact is called with the revision of a compaction before it is passed on; its error
-	// refuses it.
+	// compact is called before a compaction is forwarded. If it returns an error, the compaction is rejected.
 	compact func(ctx context.Context, revision int64) error
 }
 
-// newDoor opens a door until the test ends, and returns where it is.
+// newDoor starts a proxy that runs until the test ends, and returns its address.
 func newDoor(t *testing.T, endpoint, key string, compact func(context.Context, int64) error) string {
 	t.Helper()
 	_, address, _ := strings.Cut(endpoint, "://")
@@ -51,7 +50,7 @@ func newDoor(t *testing.T, endpoint, key string, compact func(context.Context, i
 	return "http://" + listener.Addr().String()
 }
 
-// pass carries one call of any kind.
+// pass forwards a unary or streaming call.
 func (d *door) pass(_ any, caller grpc.ServerStream) error {
 	method, _ := grpc.MethodFromServerStream(caller)
 	headers, _ := metadata.FromIncomingContext(caller.Context())
@@ -106,7 +105,7 @@ func (d *door) request(ctx context.Context, method string, caller grpc.ServerStr
 	}
 }
 
-// message is an encoded message, and asItIs the codec of such.
+// message is an encoded message, and asItIs is a codec that passes it through unchanged.
 type message []byte
 
 type asItIs struct{}

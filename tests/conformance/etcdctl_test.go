@@ -20,14 +20,14 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 )
 
-// tools are etcd's programs, built with the first use.
+// tools caches the etcd binaries, which are built on first use.
 var tools struct {
 	build sync.Once
 	dir   string
 	err   error
 }
 
-// tool is the path of one of etcd's programs.
+// tool returns the path of an etcd binary.
 func tool(t *testing.T, name string) string {
 	t.Helper()
 	tools.build.Do(func() {
@@ -46,7 +46,7 @@ func tool(t *testing.T, name string) string {
 	return filepath.Join(tools.dir, name)
 }
 
-// etcdctl runs etcdctl with an input, and notes what it printed.
+// etcdctl runs etcdctl with the given stdin, and records its output.
 func (w *world) etcdctl(t *testing.T, input string, args ...string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(w.ctx, callTimeout)
@@ -77,8 +77,7 @@ var (
 	took          = regexp.MustCompile(`took( =)? [0-9.]+[µm]?s`)
 )
 
-// watchLines runs an etcdctl that does not end by itself, and notes the first
-// lines that it prints.
+// watchLines starts a long-running etcdctl command, and records its first count lines.
 func (w *world) watchLines(t *testing.T, count int, args ...string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(w.ctx, callTimeout)
@@ -98,27 +97,26 @@ func (w *world) watchLines(t *testing.T, count int, args ...string) {
 
 func (w *world) number(n int64) string { return strconv.FormatInt(n, 10) }
 
-// dropNumbers takes the numbers out of all lines: revisions and remaining times
-// that each side has of its own.
+// dropNumbers removes the numbers from all lines, because revisions and remaining TTLs differ between the servers.
 func (w *world) dropNumbers() {
 	for i, line := range w.lines {
 		w.lines[i] = numbers.ReplaceAllString(line, "N")
 	}
 }
 
-// plain takes out of a text what each side chooses.
+// plain replaces the server-specific values in a text with placeholders.
 func (w *world) plain(text string) string {
 	text = strings.ReplaceAll(text, w.prefix, "")
-	text = ids.ReplaceAllString(text, `"$1" : N`) // before the leases, as a short one looks like theirs
+	text = ids.ReplaceAllString(text, `"$1" : N`) // replace these first, because a short ID looks like a lease ID
 	text = leaseIDs.ReplaceAllString(text, "ID")
 	text = leaseSuffixes.ReplaceAllString(text, "/ID")
 	text = urls.ReplaceAllString(text, "URL")
 	return took.ReplaceAllString(text, "took")
 }
 
-// etcdctlCases are etcd's command line.
+// etcdctlCases covers the etcdctl commands.
 func etcdctlCases() []testCase {
-	// ctl is a case of several command lines; their keys begin with @.
+	// ctl builds a case from command lines, in which @ stands for the case's key prefix.
 	ctl := func(name string, commands ...string) testCase {
 		return testCase{name: name, run: func(t *testing.T, w *world) {
 			for _, command := range commands {
@@ -217,8 +215,7 @@ func etcdctlCases() []testCase {
 			require.NoError(t, json.Unmarshal(output, &status))
 			require.Equal(t, deleted.Header.Revision, status.Revision, "a deletion is a change as any other")
 			w.restore(t, file)
-			// As Kubernetes' guide has it: who watched before the restore must not take
-			// new changes for ones that it has seen.
+			// Bump the revision as the Kubernetes guide recommends, so that existing watchers do not mistake new changes for changes they have seen.
 			const bump = 1000
 			raised := w.restore(t, file, "--bump-revision", strconv.Itoa(bump), "--mark-compacted")
 			require.Equal(t, deleted.Header.Revision+bump, raised)
@@ -226,8 +223,7 @@ func etcdctlCases() []testCase {
 	}
 }
 
-// restore starts an etcd from a snapshot, notes the keys that it has, and returns its
-// revision.
+// restore starts etcd from a snapshot, records its keys, and returns its revision.
 func (w *world) restore(t *testing.T, file string, flags ...string) (revision int64) {
 	t.Helper()
 	restored := dataDir(t, "restored")
@@ -242,7 +238,7 @@ func (w *world) restore(t *testing.T, file string, flags ...string) (revision in
 	return got.Header.Revision
 }
 
-func TestPlainTexts(t *testing.T) {
+func TestEtcdctlOutputIsNormalized(t *testing.T) {
 	t.Parallel()
 	w := &world{transcript: transcript{prefix: "case/"}}
 	require.Equal(t, `"MemberID" : N`, w.plain(`"MemberID" : 102938475610293`), "fifteen digits could be those of a lease")

@@ -16,12 +16,11 @@ import (
 	"go.uber.org/zap"
 )
 
-// withFates returns the reports with the fate of each write whose answer was lost, as far as
-// it can be told from the changes that there were. What there is to check doubles with each
-// fate that is open, and a minute of kills and pauses leaves hundreds.
+// withFates returns the reports with the outcome (fate) of each write whose response was lost, where the recorded changes
+// reveal it. Each unknown outcome doubles the validators' search space, and a minute of kills and pauses produces hundreds.
 //
-// It hides no violation: to the validators such a write may have happened at any time after
-// its call, or never, and this only takes some of that away.
+// This cannot hide a violation. The validators assume that such a write happened at any time after its call, or never, and this
+// only removes some of those possibilities.
 func withFates(reports []report.ClientReport, changes []model.EtcdRequest) []report.ClientReport {
 	told := make([]report.ClientReport, len(reports))
 	var requests []porcupine.Operation
@@ -39,8 +38,8 @@ func withFates(reports []report.ClientReport, changes []model.EtcdRequest) []rep
 			}
 		}
 	}
-	// One lease ends but once, so its end goes before deletions that can do the same. What is
-	// the same otherwise happened in the order of the calls, as far as anybody can tell.
+	// A lease can be revoked only once, so match revocations before deletions with the same effect. Other identical requests are
+	// indistinguishable, so match them in call order.
 	slices.SortStableFunc(lost, func(a, b *porcupine.Operation) int {
 		ends := func(o *porcupine.Operation) int {
 			if requestOf(o).Type == model.LeaseRevoke {
@@ -53,7 +52,7 @@ func withFates(reports []report.ClientReport, changes []model.EtcdRequest) []rep
 	tellChanges(requests, lost, changes)
 	tellCompactions(compactions)
 	for i := range told {
-		// What is still lost changed nothing that anybody saw.
+		// The remaining lost writes had no visible effect.
 		told[i].KeyValue = slices.DeleteFunc(told[i].KeyValue, func(o porcupine.Operation) bool { return isLost(&o) })
 	}
 	callInOrder(told)
@@ -70,13 +69,13 @@ func answerOf(o *porcupine.Operation) model.MaybeEtcdResponse {
 	return answer
 }
 
-// isLost is whether a write was not answered. Reads that were not say nothing anyway.
+// isLost reports whether an operation is a write without a response. Failed reads do not affect validation.
 func isLost(o *porcupine.Operation) bool {
 	request := requestOf(o)
 	return answerOf(o).Error != "" && !request.IsRead()
 }
 
-// tellChanges finds the lost request behind each change that no answered one made.
+// tellChanges matches each change that no acknowledged request explains to a request whose response was lost.
 func tellChanges(requests []porcupine.Operation, lost []*porcupine.Operation, changes []model.EtcdRequest) {
 	answered, last := make(map[int64][]*porcupine.Operation), int64(0)
 	for i := range requests {
@@ -85,7 +84,7 @@ func tellChanges(requests []porcupine.Operation, lost []*porcupine.Operation, ch
 			last = max(last, revision)
 		}
 	}
-	// A revision is there before the first answer that has it or a later one.
+	// A revision exists before the first response that reports it or a later revision.
 	there, first := make([]int64, last+1), int64(math.MaxInt64)
 	for revision := last; revision > 0; revision-- {
 		for _, operation := range answered[revision] {
@@ -93,7 +92,7 @@ func tellChanges(requests []porcupine.Operation, lost []*porcupine.Operation, ch
 		}
 		there[revision] = first
 	}
-	used := make(map[int64]int) // the last change that hangs a key on a lease
+	used := make(map[int64]int) // for each lease, the last change that attaches a key to it
 	for i, change := range changes {
 		requests = append(requests, porcupine.Operation{Input: change})
 		if change.Type == model.Txn {
@@ -125,7 +124,7 @@ func tellChanges(requests []porcupine.Operation, lost []*porcupine.Operation, ch
 		if slices.ContainsFunc(answered[revision], made) {
 			continue
 		}
-		// Without one the validators see a change that nobody asked for.
+		// If no request matches, the validators report an unexplained change.
 		if j := slices.IndexFunc(lost, made); j >= 0 {
 			lost[j].Output = model.MaybeEtcdResponse{Persisted: true, PersistedRevision: revision}
 			lost[j].Return = there[revision]
@@ -134,9 +133,8 @@ func tellChanges(requests []porcupine.Operation, lost []*porcupine.Operation, ch
 	}
 }
 
-// callInOrder moves the call of each request behind the calls of those that saw an earlier
-// revision: it happened after them. The validators find that out too, but by trying, and while
-// a node is paused there are many orders to try.
+// callInOrder moves each request's start time after those of the requests that saw an earlier revision, since it took effect
+// after them. The validators would find this order by search, which is slow when a paused node makes many calls overlap.
 func callInOrder(reports []report.ClientReport) {
 	var saw []*porcupine.Operation
 	revision := func(o *porcupine.Operation) int64 { return max(answerOf(o).Revision, answerOf(o).PersistedRevision) }
@@ -148,27 +146,27 @@ func callInOrder(reports []report.ClientReport) {
 		}
 	}
 	slices.SortFunc(saw, func(a, b *porcupine.Operation) int { return cmp.Compare(revision(a), revision(b)) })
-	var earlier, latest int64 // the last calls below this revision, and up to it
+	var earlier, latest int64 // the latest start times before this revision, and including it
 	for i, o := range saw {
 		if i > 0 && revision(saw[i-1]) < revision(o) {
 			earlier = latest
 		}
 		latest = max(latest, o.Call)
-		if earlier+1 < o.Return { // else it saw the future, which is for the validators to refuse
+		if earlier+1 < o.Return { // otherwise it saw a future revision, which the validators must reject
 			o.Call = max(o.Call, earlier+1)
 		}
 	}
 }
 
-// sameKeys compares two states but for the leases on which no key hangs.
+// sameKeys compares two states, ignoring leases without keys.
 func sameKeys(a, b model.EtcdState) bool {
 	return a.Revision == b.Revision && slices.EqualFunc(a.KeyValues, b.KeyValues, func(a, b *model.ValueRevision) bool {
 		return a == b || a != nil && b != nil && *a == *b
 	})
 }
 
-// tellCompactions finds the lost compactions without which another would not have been
-// refused. Only such a refusal shows one: old revisions that cannot be read are not checked.
+// tellCompactions finds the compactions with lost responses that must have succeeded, because another compaction was rejected.
+// That is the only evidence, since failed reads of old revisions are not validated.
 func tellCompactions(compactions []*porcupine.Operation) {
 	slices.SortFunc(compactions, func(a, b *porcupine.Operation) int {
 		return cmp.Compare(requestOf(a).Compact.Revision, requestOf(b).Compact.Revision)
@@ -186,16 +184,16 @@ func tellCompactions(compactions []*porcupine.Operation) {
 		if slices.ContainsFunc(compactions, reason(false)) {
 			continue
 		}
-		if i := slices.IndexFunc(compactions, reason(true)); i >= 0 { // the lowest, which forbids least
+		if i := slices.IndexFunc(compactions, reason(true)); i >= 0 { // the lowest revision is the least restrictive
 			compactions[i].Output = model.MaybeEtcdResponse{Persisted: true}
 			compactions[i].Return = refused.Return
 		}
 	}
 }
 
-// TestFates has small histories with lost answers judged: with the fates told, what can have
-// been passes, and what cannot is refused.
-func TestFates(t *testing.T) {
+// TestOutcomesOfLostWritesAreResolved validates small histories with lost responses. Once the outcomes are resolved, possible histories must pass and
+// impossible histories must fail.
+func TestOutcomesOfLostWritesAreResolved(t *testing.T) {
 	t.Parallel()
 	const gone, happened, lease = -1, 0, 7
 	put := func(key, value string) model.EtcdOperation {
@@ -238,7 +236,7 @@ func TestFates(t *testing.T) {
 	refused := func(revision int64) porcupine.Operation {
 		return answered(compact(revision), model.EtcdResponse{ClientError: mvcc.ErrCompacted.Error()})
 	}
-	// readOld reads a at an old revision, and read now.
+	// readOld reads the key "a" at an old revision, and read at the current revision.
 	readOld := func(old, revision int64, found ...model.KeyValue) porcupine.Operation {
 		return answered(
 			model.EtcdRequest{Type: model.Range, Range: &model.RangeRequest{RangeOptions: model.RangeOptions{Start: "a"}, Revision: old}},
@@ -254,12 +252,11 @@ func TestFates(t *testing.T) {
 
 	for _, tt := range []struct {
 		name string
-		// changes are those of the revisions from 2 on.
+		// changes has one entry per revision, starting at revision 2.
 		changes []model.EtcdOperation
-		// history has the requests in the order of their calls. An answer comes before the
-		// next call.
+		// history lists the requests in call order. Each response arrives before the next call.
 		history []porcupine.Operation
-		// fates are the revisions of the lost ones, or what else is known.
+		// fates lists the expected revision or other outcome of each lost write.
 		fates   []int64
 		illegal bool
 	}{
@@ -369,7 +366,7 @@ func TestFates(t *testing.T) {
 				changes = append(changes, txn(operation))
 			}
 			history := append([]porcupine.Operation{read(1)}, tt.history...)
-			reports := make([]report.ClientReport, len(history)) // in no order
+			reports := make([]report.ClientReport, len(history)) // unordered
 			want, fates := make(map[int]int64), make(map[int]int64)
 			for i, operation := range history {
 				operation.ClientId, operation.Call, operation.Return = i, int64(10*i+1), int64(10*i+2)
@@ -397,7 +394,7 @@ func TestFates(t *testing.T) {
 	}
 }
 
-func TestCallInOrder(t *testing.T) {
+func TestCallsAreOrderedByRevision(t *testing.T) {
 	t.Parallel()
 	saw := func(revision, from, to int64) porcupine.Operation {
 		return porcupine.Operation{Call: from, Return: to, Output: model.MaybeEtcdResponse{EtcdResponse: model.EtcdResponse{Revision: revision}}}

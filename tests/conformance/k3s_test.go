@@ -17,8 +17,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestControlPlaneOfK3s runs a server of k3s without an agent, with the manual's settings. A second one begins with an empty
-// directory, and has the authorities and the objects of the first from Flotilla.
+// TestControlPlaneOfK3s runs an agentless k3s server with the manual's settings. A second server starts with an empty
+// directory, and must load the first server's CAs and objects from Flotilla.
 func TestControlPlaneOfK3s(t *testing.T) {
 	if _, err := exec.LookPath("k3s"); err != nil || os.Getenv("FLOTILLA_CONTROL_PLANE_TESTS") == "" {
 		t.Skip("it needs k3s and kubectl: put them on the PATH, and run `make test-control-plane`")
@@ -37,7 +37,7 @@ func TestControlPlaneOfK3s(t *testing.T) {
 	t.Run("first", func(t *testing.T) {
 		k := startK3s(t, config)
 		k.await(t, "create", "configmap", "tried", "--from-literal", "by=first")
-		k.await(t, "get", "serviceaccount", "default") // which a controller makes once it leads
+		k.await(t, "get", "serviceaccount", "default") // a controller creates it after winning its election
 		authority = k.authority(t)
 	})
 	for _, prefix := range []string{"/bootstrap/", "/registry/configmaps/default/tried", "/registry/leases/kube-system/kube-controller-manager"} {
@@ -71,7 +71,7 @@ func startK3s(t *testing.T, config string) k3s {
 	log, err := os.Create(dir + "/log")
 	require.NoError(t, err)
 	cmd := k.command("k3s", "server", "--config", dir+"/config.yaml", "--data-dir", dir+"/data", "--write-kubeconfig", dir+"/kubeconfig",
-		"--rootless", // or it writes to /etc/rancher
+		"--rootless", // otherwise k3s writes to /etc/rancher
 		"--disable-agent", "--disable-cloud-controller", "--disable-helm-controller", "--egress-selector-mode", "disabled", "--node-name", "localhost",
 		"--node-ip", "127.0.0.1", "--bind-address", "127.0.0.1", "--advertise-address", "127.0.0.1",
 		"--https-listen-port", port(), "--apiserver-port", port(), "--lb-server-port", port(),
@@ -101,11 +101,11 @@ func (k k3s) command(program string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// await runs kubectl until it succeeds, and returns what it has printed.
+// await runs kubectl until it succeeds, and returns its output.
 func (k k3s) await(t *testing.T, args ...string) string {
 	t.Helper()
 	for late := time.After(3 * time.Minute); ; {
-		_, err := os.Stat(k.dir + "/kubeconfig") // without it kubectl would ask a default address
+		_, err := os.Stat(k.dir + "/kubeconfig") // without this file, kubectl would connect to a default address
 		if err == nil {
 			var output []byte
 			if output, err = k.command("kubectl", append([]string{"--kubeconfig", k.dir + "/kubeconfig"}, args...)...).Output(); err == nil {

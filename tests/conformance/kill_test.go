@@ -15,10 +15,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestWatchOverKills kills a node under writers and a watch of clientv3, which
-// begins again by itself. It must have seen every revision once and in order,
-// whole, with the right versions before it.
-func TestWatchOverKills(t *testing.T) {
+// TestWatchSurvivesKills kills a node during writes, while a clientv3 watch reconnects automatically. The watch must deliver every
+// revision once, complete and in order, with the correct previous values.
+func TestWatchSurvivesKills(t *testing.T) {
 	t.Parallel()
 	const kills, writers, keys = 3, 4, 5
 	node, relay := process.Dev(t), newRelay(t)
@@ -39,8 +38,7 @@ func TestWatchOverKills(t *testing.T) {
 		}
 	}()
 
-	// The outcome of a write that fails is not known, so writers go on with
-	// other values: what counts is what can be read in the end.
+	// A failed write has an unknown outcome, so writers continue with new values. The events are compared with the stored history afterwards.
 	writing, stop := context.WithCancel(ctx)
 	defer stop()
 	var wait sync.WaitGroup
@@ -79,7 +77,7 @@ func TestWatchOverKills(t *testing.T) {
 	checkEvents(ctx, t, client, seen, last.Header.GetRevision())
 }
 
-// checkEvents compares the events up to a revision with what can be read.
+// checkEvents compares the events up to a revision with the stored history.
 func checkEvents(ctx context.Context, t *testing.T, client *clientv3.Client, seen <-chan *clientv3.Event, last int64) {
 	t.Helper()
 	state := make(map[string]*mvccpb.KeyValue)
@@ -111,7 +109,7 @@ func checkEvents(ctx context.Context, t *testing.T, client *clientv3.Client, see
 	}
 }
 
-// awaitRevision returns when there is a revision.
+// awaitRevision waits until the server reaches a revision.
 func awaitRevision(ctx context.Context, t *testing.T, client *clientv3.Client, revision int64) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(ctx)

@@ -14,9 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// objects does what the storage layer of Kubernetes' API server does: it
-// creates, updates, deletes, lists and watches objects by these requests and no
-// others.
+// objects creates, updates, deletes, lists and watches objects with exactly the requests that the kube-apiserver storage layer uses.
 type objects struct{ w *world }
 
 func (o objects) create(name, value string) (revision int64, created bool, err error) {
@@ -30,8 +28,7 @@ func (o objects) create(name, value string) (revision int64, created bool, err e
 	return response.Header.GetRevision(), response.Succeeded, nil
 }
 
-// update changes an object by its revision, and tries again with what is there
-// when somebody else was faster.
+// update changes an object with a compare-and-swap on its revision. After a conflict, it retries with the current value.
 func (o objects) update(name string, change func(value string) string) (attempts int, err error) {
 	key := o.w.key(name)
 	got, err := o.w.client.Get(o.w.ctx, key)
@@ -51,8 +48,7 @@ func (o objects) update(name string, change func(value string) string) (attempts
 	}
 }
 
-// remove deletes an object if it is at the revision, and otherwise returns the
-// one that it is at.
+// remove deletes an object if its revision matches. Otherwise it returns the current object.
 func (o objects) remove(name string, revision int64) (deleted bool, found *mvccpb.KeyValue, err error) {
 	key := o.w.key(name)
 	response, err := o.w.client.Txn(o.w.ctx).
@@ -96,8 +92,8 @@ func (o objects) list(page int64, between func()) (names []string, remaining []i
 	}
 }
 
-// compactor compacts as Kubernetes' does: of several API servers the one that
-// moves the key on compacts to the revision that was noted the last time.
+// compactor imitates the Kubernetes compactor. The API server that succeeds in updating the compaction key compacts to the
+// revision of the previous round.
 func (o objects) compactor(turn, revision int64) (nextTurn, nextRevision int64, err error) {
 	key := o.w.key("compact_rev_key")
 	response, err := o.w.client.Txn(o.w.ctx).
@@ -193,8 +189,7 @@ func kubernetesCases() []testCase {
 			w.put(t, "elsewhere=1")
 			now, err := w.client.Get(w.ctx, "nothing")
 			require.NoError(t, err)
-			// As the cacher does to find out that its watch is current: it asks
-			// until it is told of the revision that it read.
+			// Like the Kubernetes watch cache, request progress until the watch reports the revision that was read.
 			ask := time.NewTicker(50 * time.Millisecond)
 			defer ask.Stop()
 			for {

@@ -17,7 +17,7 @@ import (
 
 func sortedKeys(m map[int32]string) []int32 { return slices.Sorted(maps.Keys(m)) }
 
-// kvCases are reads, writes and compactions one by one.
+// kvCases covers single reads, writes and compactions.
 func kvCases() []testCase {
 	cases := slices.Concat(putCases(), readCases(), deleteCases(), streamCases(), compactCases())
 	return append(cases, badCases()...)
@@ -125,7 +125,7 @@ func readCases() []testCase {
 			return &pb.RangeRequest{Key: w.bytes("a"), RangeEnd: w.bytes("z"), MinModRevision: w.base + 4, MaxModRevision: w.base + 2}
 		}),
 		{name: "range of many keys", run: func(t *testing.T, w *world) {
-			const keys = 12_000 // more than one page of a node
+			const keys = 12_000 // more than one server-side page
 			for first := 0; first < keys; first += 100 {
 				txn := new(pb.TxnRequest)
 				for i := first; i < first+100; i++ {
@@ -147,7 +147,7 @@ func readCases() []testCase {
 				require.NoError(t, err)
 				w.note("%d keys of %d, more %v", len(response.GetKvs()), response.GetCount(), response.GetMore())
 				if r.GetSortTarget() == pb.RangeRequest_VALUE {
-					continue // which of the equal ones come first is left open
+					continue // the order of ties is unspecified
 				}
 				for _, kv := range response.GetKvs() {
 					w.note("%s", kv.GetKey())
@@ -200,8 +200,7 @@ func deleteCases() []testCase {
 	}
 }
 
-// streamCases are streamed ranges. How an answer is cut into parts is not
-// compared.
+// streamCases covers streamed ranges. Chunk boundaries are not compared.
 func streamCases() []testCase {
 	stream := func(name string, set func(*world, *pb.RangeRequest)) testCase {
 		return testCase{name: "stream " + name, run: func(t *testing.T, w *world) {
@@ -232,7 +231,7 @@ func streamCases() []testCase {
 	}
 }
 
-// readStream puts the parts of a streamed range together.
+// readStream merges the chunks of a streamed range.
 func readStream(w *world, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	stream, err := w.kv.RangeStream(w.ctx, r)
 	if err != nil {
@@ -287,7 +286,7 @@ func compactCases() []testCase {
 	}
 }
 
-// badCases are requests that mean nothing.
+// badCases covers malformed requests.
 func badCases() []testCase {
 	bad := func(name string, r *pb.RangeRequest) testCase {
 		return testCase{name: "range " + name, run: func(_ *testing.T, w *world) { call(w, "range", w.rangeRPC, r) }}

@@ -12,8 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestWatchesOutliveALossOfQuorum: whoever asked to be told of a missing leader is told,
-// and whoever did not hears on once there is one again.
+// A watch that requires a leader fails when the quorum is lost. Other watches continue once a leader is elected.
 func TestWatchesOutliveALossOfQuorum(t *testing.T) {
 	t.Parallel()
 	outage := 12 * time.Second

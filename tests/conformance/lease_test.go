@@ -12,8 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// leaseCases are leases and the keys on them. TTLs that run down are compared
-// where they cannot have changed yet.
+// leaseCases covers leases and their keys. Remaining TTLs are compared only before they can have changed.
 func leaseCases() []testCase {
 	rpc := func(w *world) pb.LeaseClient { return pb.NewLeaseClient(w.client.ActiveConnection()) }
 	grant := func(t *testing.T, w *world, ttl int64) int64 {
@@ -95,7 +94,7 @@ func leaseCases() []testCase {
 				require.NoError(t, err)
 				require.InDelta(t, 1_000_000, answer.GetTTL(), 2+time.Since(asked).Seconds())
 				answer.TTL = 0
-				slices.SortFunc(answer.Keys, bytes.Compare) // etcd gives them in no order
+				slices.SortFunc(answer.Keys, bytes.Compare) // etcd returns them unordered
 				w.answer("time to live", answer, err)
 			}
 		}},
@@ -220,7 +219,7 @@ func leaseCases() []testCase {
 	return cases
 }
 
-// putOn writes keys on a lease.
+// putOn writes keys that are attached to a lease.
 func (w *world) putOn(t *testing.T, lease int64, keys ...string) {
 	t.Helper()
 	for _, key := range keys {
@@ -229,7 +228,7 @@ func (w *world) putOn(t *testing.T, lease int64, keys ...string) {
 	}
 }
 
-// noteKeys notes the keys of a lease. etcd gives them in no order.
+// noteKeys records a lease's keys in sorted order, because etcd returns them unordered.
 func (w *world) noteKeys(t *testing.T, lease int64) {
 	t.Helper()
 	answer, err := w.client.TimeToLive(w.ctx, clientv3.LeaseID(lease), clientv3.WithAttachedKeys())

@@ -20,7 +20,7 @@ import (
 	"go.etcd.io/etcd/client/v3/ordering"
 )
 
-// libraryCases are the packages of etcd's client that make more of its API.
+// libraryCases covers the higher-level packages of the etcd client.
 func libraryCases() []testCase {
 	return []testCase{
 		{name: "Mutex excludes", run: func(t *testing.T, w *world) {
@@ -189,7 +189,7 @@ func libraryCases() []testCase {
 			other, closeOther, err := leasing.NewKV(w.client, w.key("leasing/"))
 			require.NoError(t, err)
 			defer closeOther()
-			_, err = other.Put(w.ctx, w.key("a"), "3") // has the first give its lease up
+			_, err = other.Put(w.ctx, w.key("a"), "3") // makes the first client release its lease
 			require.NoError(t, err)
 			got, err = kv.Get(w.ctx, w.key("a"))
 			require.NoError(t, err)
@@ -236,7 +236,7 @@ func libraryCases() []testCase {
 	}
 }
 
-// session is a session that ends with the test.
+// session creates a session that is closed when the test ends.
 func session(t *testing.T, w *world) *concurrency.Session {
 	t.Helper()
 	s, err := concurrency.NewSession(w.client, concurrency.WithContext(w.ctx), concurrency.WithTTL(20))

@@ -13,9 +13,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestNamespaceFollowsAnEtcd that is written to, while the node is killed and the mirror is started again. In the end both are the same,
-// and the etcd can follow the namespace back.
-func TestNamespaceFollowsAnEtcd(t *testing.T) {
+// TestNamespaceMirrorsEtcd mirrors an etcd server during writes, while the node is killed and the mirror restarts. Both must
+// end up with the same data, and mirroring in reverse must work.
+func TestNamespaceMirrorsEtcd(t *testing.T) {
 	t.Parallel()
 	cluster, ctx := process.NewCluster(t, 1), callContext(t)
 	require.NoError(t, cluster.Client(t, 0).CreateNamespaces(ctx, "target"))
@@ -39,7 +39,7 @@ func TestNamespaceFollowsAnEtcd(t *testing.T) {
 	first.Await(t, "both sides are the same")
 	requireSameKeys(t, from, to)
 
-	w.write(ctx, t, 100) // nobody follows
+	w.write(ctx, t, 100) // the mirror is not running
 	refused := home.Run(t, "etcd", "mirror", source.endpoint)
 	require.Equal(t, 2, refused.Code)
 	require.Contains(t, refused.Stderr, "--overwrite")
@@ -61,7 +61,7 @@ func TestNamespaceFollowsAnEtcd(t *testing.T) {
 	require.NoError(t, err)
 	kept, err := to.KeepAlive(ctx, lease.ID)
 	require.NoError(t, err)
-	for began := time.Now(); time.Since(began) < 5*time.Second; { // longer than it lasts
+	for began := time.Now(); time.Since(began) < 5*time.Second; { // longer than the lease's TTL
 		require.NotNil(t, <-kept)
 	}
 	require.Zero(t, back.End(t))
@@ -71,8 +71,8 @@ func TestNamespaceFollowsAnEtcd(t *testing.T) {
 	require.Len(t, info.Keys, 1)
 }
 
-// TestNamespaceFollowsAPartOfAnEtcd with credentials that allow nothing else on either side.
-func TestNamespaceFollowsAPartOfAnEtcd(t *testing.T) {
+// TestNamespaceMirrorsAnEtcdPrefix uses credentials that allow only the mirrored prefix on both servers.
+func TestNamespaceMirrorsAnEtcdPrefix(t *testing.T) {
 	t.Parallel()
 	node, source, ctx := startFlotilla(t), startEtcd(t), callContext(t)
 	from := source.connect(t)

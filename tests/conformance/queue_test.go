@@ -12,15 +12,13 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 )
 
-// serviceCases are the services of locks and elections, which servers offer to
-// clients without etcd's own library.
+// serviceCases covers the lock and election services, which exist for clients that lack the etcd concurrency library.
 func serviceCases() []testCase {
 	locks := func(w *world) v3lockpb.LockClient { return v3lockpb.NewLockClient(w.client.ActiveConnection()) }
 	elections := func(w *world) v3electionpb.ElectionClient {
 		return v3electionpb.NewElectionClient(w.client.ActiveConnection())
 	}
-	// grant gives a lease that both sides call the same, because it is part of
-	// the keys.
+	// grant uses the same lease ID on both servers, because the ID is part of the keys.
 	grant := func(t *testing.T, w *world, id int64) int64 {
 		t.Helper()
 		_, err := pb.NewLeaseClient(w.client.ActiveConnection()).LeaseGrant(w.ctx, &pb.LeaseGrantRequest{ID: id, TTL: 100})
@@ -30,7 +28,7 @@ func serviceCases() []testCase {
 	return []testCase{
 		{name: "lock and unlock", run: func(t *testing.T, w *world) {
 			lease := grant(t, w, 0x101)
-			for range 2 { // twice on one lease is once
+			for range 2 { // repeating the call with the same lease has no effect
 				held := call(w, "lock", noOptions(locks(w).Lock), &v3lockpb.LockRequest{Name: w.bytes("l"), Lease: lease})
 				call(w, "held", w.rangeRPC, &pb.RangeRequest{Key: held.GetKey()})
 			}
@@ -164,18 +162,18 @@ func serviceCases() []testCase {
 	}
 }
 
-// noOptions is an RPC of a generated client without its options.
+// noOptions adapts a generated client method to a function without call options.
 func noOptions[Q, A, O any](rpc func(context.Context, Q, ...O) (A, error)) func(context.Context, Q) (A, error) {
 	return func(ctx context.Context, request Q) (A, error) { return rpc(ctx, request) }
 }
 
-// awaitKey returns when a key exists.
+// awaitKey waits until a key exists.
 func (w *world) awaitKey(t *testing.T, key string) {
 	t.Helper()
 	w.await(t, key, clientv3.EventTypePut, func(count int64) bool { return count == 1 })
 }
 
-// awaitDeleted returns when a key exists no more.
+// awaitDeleted waits until a key is deleted.
 func (w *world) awaitDeleted(t *testing.T, key string) {
 	t.Helper()
 	w.await(t, key, clientv3.EventTypeDelete, func(count int64) bool { return count == 0 })

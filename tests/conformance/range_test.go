@@ -8,8 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// rangeCases are all sort targets and orders, with and without limits, filters,
-// and what else changes the answer; alone and in transactions.
+// rangeCases covers all sort targets and orders with limits, filters and other options, both as plain ranges and in transactions.
 func rangeCases() []testCase {
 	variants := []struct {
 		name string
@@ -51,8 +50,7 @@ func rangeCases() []testCase {
 	return cases
 }
 
-// fillRange writes keys of which each field has another order, and some are
-// equal in it.
+// fillRange writes keys that sort differently by each field, with some ties.
 func fillRange(t *testing.T, w *world) {
 	t.Helper()
 	w.put(t, "c=5", "a=4", "e=3", "b=4", "d=1", "a=2", "c=5", "c=0", "b=3")

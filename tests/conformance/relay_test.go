@@ -10,9 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// relay is an address that stays while a node is killed and started again. The
-// node takes a free port with each start: the one that it had may be another
-// process's by then.
+// relay provides a stable address across node restarts. The node picks a free port at each start, because another process may
+// have taken its old port.
 type relay struct {
 	listener net.Listener
 	target   atomic.Pointer[string]
@@ -38,8 +37,7 @@ func newRelay(t *testing.T) *relay {
 	return r
 }
 
-// lead sends connections to a node from now on. Those of before end with the
-// node that they are to.
+// lead routes new connections to the given node. Existing connections stay open until their node exits.
 func (r *relay) lead(url string) {
 	_, address, _ := strings.Cut(url, "://")
 	r.target.Store(&address)
@@ -60,7 +58,7 @@ func (r *relay) serve(conn net.Conn) {
 	ended := make(chan struct{}, 2)
 	for _, pair := range [][2]net.Conn{{conn, node}, {node, conn}} {
 		go func() {
-			_, _ = io.Copy(pair[0], pair[1]) // how it ends makes no difference
+			_, _ = io.Copy(pair[0], pair[1]) // errors are treated like EOF
 			ended <- struct{}{}
 		}()
 	}

@@ -20,14 +20,14 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// writer writes the same to several servers.
+// writer sends identical writes to several servers.
 type writer struct {
 	*rand.Rand
 	to     []*clientv3.Client
 	leases []clientv3.LeaseID
 }
 
-// write does something to some keys; each of so many times is one revision at most.
+// write performs the given number of key operations. Each creates at most one revision.
 func (w *writer) write(ctx context.Context, t *testing.T, times int) {
 	t.Helper()
 	key := func() string { return fmt.Sprintf("key/%02d", w.IntN(40)) }
@@ -73,13 +73,13 @@ func (w *writer) write(ctx context.Context, t *testing.T, times int) {
 	}
 }
 
-// grant grants a lease that has this id everywhere.
+// grant grants a lease with a fixed ID, so that all servers match.
 func grant(ctx context.Context, c *clientv3.Client, id clientv3.LeaseID) error {
 	_, err := clientv3.RetryLeaseClient(c).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: int64(id), TTL: 600})
 	return err
 }
 
-// figures are what a namespace counts.
+// figures returns the namespace's key count and size.
 func (s side) figures(t *testing.T) (keys, size string) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, s.endpoint+"/metrics", nil)
@@ -112,7 +112,7 @@ func (s side) save(t *testing.T) (path string) {
 	return path
 }
 
-// requireSame compares all that can be read of two servers at a revision, and their leases.
+// requireSame compares the keys of two servers at a revision, and their leases.
 func requireSame(t *testing.T, a, b *clientv3.Client, revision int64) {
 	t.Helper()
 	ctx := callContext(t)
@@ -139,8 +139,8 @@ func requireSame(t *testing.T, a, b *clientv3.Client, revision int64) {
 	require.Equal(t, texts[0], texts[1], "revision %d", revision)
 }
 
-// TestSnapshotsOfEtcdAreRestored: a namespace that is made from an etcd's snapshot is as one to which the same was written, counts
-// the same, and goes on so.
+// A namespace restored from an etcd snapshot must have the same data and counters as a namespace that received the same writes,
+// also after further writes.
 func TestSnapshotsOfEtcdAreRestored(t *testing.T) {
 	t.Parallel()
 	node, ctx := startFlotilla(t), callContext(t)
@@ -193,7 +193,7 @@ func TestSnapshotsOfEtcdAreRestored(t *testing.T) {
 			require.NoError(t, err)
 		}
 	}
-	again := restore(restored, "again") // of a snapshot that Flotilla has made
+	again := restore(restored, "again") // this time from a snapshot that Flotilla produced
 	requireSame(t, moved, again.connect(t), 0)
 	requireCounted(restored, again)
 	for _, id := range w.leases {

@@ -25,9 +25,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestRobustness has etcd's own robustness traffic run against nodes that are killed and
-// paused, and etcd's own validators judge what its clients saw: linearizability, reads at
-// old revisions, and what a watch promises, with compactions on.
+// TestRobustness runs the etcd robustness traffic, with compactions, while nodes are killed and paused. The etcd validators
+// check linearizability, reads at old revisions and watch guarantees.
 func TestRobustness(t *testing.T) {
 	rounds, lasts, seed := 1, 12*time.Second, uint64(1)
 	if process.Slow() {
@@ -45,11 +44,11 @@ func TestRobustness(t *testing.T) {
 			for round := range rounds {
 				random := rand.New(rand.NewPCG(seed, uint64(round)))
 				kind := tt.traffic
-				if round%2 == 1 { // and the other one's
+				if round%2 == 1 { // odd rounds use the other traffic pattern
 					kind = map[int]traffic.Traffic{1: traffic.Kubernetes, 3: traffic.EtcdPutDeleteLease}[tt.nodes]
 				}
 				t.Run(fmt.Sprint(round+1), func(t *testing.T) {
-					t.Parallel() // the callers are slow enough to leave room for others
+					t.Parallel() // the load is light enough to run beside other tests
 					robustness(t, tt.nodes, kind, lasts, random)
 				})
 			}
@@ -57,8 +56,8 @@ func TestRobustness(t *testing.T) {
 	}
 }
 
-// robustnessProfile is etcd's for machines that are slow, without its bound on how many
-// requests there must be: how fast a machine is decides about no test here.
+// robustnessProfile is the etcd profile for slow machines, without its minimum request rate, so that the result does not depend
+// on machine speed.
 var robustnessProfile = traffic.Profile{
 	KeyValue: &traffic.KeyValue{
 		MaximalQPS: 100, BurstableQPS: 100, MemberClientCount: 6, ClusterClientCount: 2, MaxNonUniqueRequestConcurrency: 3,
@@ -130,7 +129,7 @@ func robustness(t *testing.T, nodes int, kind traffic.Traffic, lasts time.Durati
 	require.NoError(t, result.Error())
 }
 
-// count is how many requests there are in reports.
+// count returns the number of requests in the reports.
 func count(reports []report.ClientReport) (n int) {
 	for _, r := range reports {
 		n += len(r.KeyValue)
@@ -151,7 +150,7 @@ func disturb(t *testing.T, node *process.Process, kill bool) {
 	node.Resume(t)
 }
 
-// wait returns after a while: what is tested goes on meanwhile.
+// wait sleeps while the traffic continues.
 func wait(ctx context.Context, d time.Duration) {
 	select {
 	case <-time.After(d):
@@ -159,17 +158,17 @@ func wait(ctx context.Context, d time.Duration) {
 	}
 }
 
-// A journal is what changed, as requests in the order of their revisions: etcd's own tests
-// read it from its log, and this from a watch, which no compaction may overtake.
+// A journal lists all changes as requests, in revision order. The etcd tests read them from the WAL. This test reads them from
+// a watch, so compactions must wait for that watch.
 type journal struct {
 	client   *clientv3.Client
 	mu       sync.Mutex
 	requests []model.EtcdRequest
-	passed   chan struct{} // closed with the next revision, or the end
+	passed   chan struct{} // closed at the next revision, or when the watch stops
 	ended    error
 }
 
-// follow keeps the journal until ctx ends.
+// follow records changes until ctx is cancelled.
 func (j *journal) follow(ctx context.Context) {
 	ended := errors.New("the journal's watch ended")
 	defer func() {
@@ -204,8 +203,8 @@ func (j *journal) follow(ctx context.Context) {
 	}
 }
 
-// admit lets a compaction pass once the journal has its revision. One in the future, which
-// the traffic tries too, is refused as a node would: there may be no more changes, ever.
+// admit delays a compaction until the journal has its revision. It rejects a future revision as a node would, because that
+// revision may never be reached.
 func (j *journal) admit(ctx context.Context, revision int64) error {
 	newest, err := j.client.Get(ctx, "any", clientv3.WithCountOnly())
 	if err != nil {
@@ -217,8 +216,7 @@ func (j *journal) admit(ctx context.Context, revision int64) error {
 	return j.reach(ctx, revision)
 }
 
-// reach waits until the journal has a revision: the first one is 2, and no revision is
-// without a change.
+// reach waits until the journal has a revision. The journal starts at revision 2 and has no gaps.
 func (j *journal) reach(ctx context.Context, revision int64) error {
 	for {
 		j.mu.Lock()
@@ -238,7 +236,7 @@ func (j *journal) reach(ctx context.Context, revision int64) error {
 	}
 }
 
-// changes is the journal so far, after a grant of each lease in it.
+// changes returns the journal so far, preceded by a grant for each lease that it uses.
 func (j *journal) changes() []model.EtcdRequest {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -255,9 +253,9 @@ func (j *journal) changes() []model.EtcdRequest {
 	return append(grants, j.requests...)
 }
 
-// member is a node as etcd's traffic knows one.
+// member adapts a node to the process interface of the etcd traffic generator.
 type member struct {
-	e2e.EtcdProcess // nothing else of it is used
+	e2e.EtcdProcess // the other methods are never called
 	endpoint        string
 }
 

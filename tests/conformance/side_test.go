@@ -24,8 +24,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// side is one of the two servers as a group of cases sees it: an etcd of its
-// own, or a namespace of the Flotilla node of its own.
+// side is one of the two servers that a group of cases runs against: a dedicated etcd server, or a dedicated Flotilla namespace.
 type side struct {
 	name     string
 	endpoint string
@@ -36,7 +35,7 @@ type side struct {
 // startTimeout bounds the start of an etcd.
 const startTimeout = time.Minute
 
-// startEtcd starts an etcd within this process, which ends with the test.
+// startEtcd starts an embedded etcd server that runs until the test ends.
 func startEtcd(t *testing.T) side {
 	t.Helper()
 	return startEtcdOn(t, t.TempDir())
@@ -64,16 +63,16 @@ func startEtcdOn(t *testing.T, dir string) side {
 	return side{name: "etcd", endpoint: "http://" + server.Clients[0].Addr().String()}
 }
 
-// progressInterval is how often watches that ask for it are told the revision.
+// progressInterval is the interval between watch progress notifications.
 const progressInterval = 500 * time.Millisecond
 
-// startFlotilla starts a node, which ends with the test.
+// startFlotilla starts a node that runs until the test ends.
 func startFlotilla(t *testing.T) *process.Process {
 	t.Helper()
 	return process.Dev(t, "--etcd-watch-progress-interval", progressInterval.String())
 }
 
-// newNamespace makes a namespace of the node for a group.
+// newNamespace creates a namespace for a group of cases.
 func newNamespace(t *testing.T, node *process.Process, name string) side {
 	t.Helper()
 	require.NoError(t, node.Client(t).CreateNamespaces(t.Context(), name))
@@ -83,7 +82,7 @@ func newNamespace(t *testing.T, node *process.Process, name string) side {
 	}
 }
 
-// connect makes a client, which ends with the test.
+// connect creates a client that is closed when the test ends.
 func (s side) connect(t *testing.T) *clientv3.Client {
 	t.Helper()
 	client, err := clientv3.New(clientv3.Config{
@@ -95,7 +94,7 @@ func (s side) connect(t *testing.T) *clientv3.Client {
 	return client
 }
 
-// etcdctl runs etcdctl against the side.
+// etcdctlArgs adds this server's endpoint and credentials to etcdctl arguments.
 func (s side) etcdctlArgs(args ...string) []string {
 	all := []string{"--endpoints=" + s.endpoint}
 	if s.user != "" {
@@ -104,7 +103,7 @@ func (s side) etcdctlArgs(args ...string) []string {
 	return append(all, args...)
 }
 
-// dataDir is a place for a file that a case makes.
+// dataDir returns a temporary path for a case's file.
 func dataDir(t *testing.T, name string) string {
 	t.Helper()
 	return filepath.Join(t.TempDir(), name)

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// A transcript is what a case saw of one side, in a form in which both sides
-// must be the same: numbers that each side chooses are replaced.
+// A transcript records the responses that a case got from one server. Server-specific numbers are normalized, so both servers
+// must produce the same transcript.
 //
 //	cluster and member ids, terms   "set", when they are not 0
 //	revisions                       relative to the revision that the case began at
@@ -31,7 +31,7 @@ func (s *transcript) note(format string, args ...any) {
 	s.lines = append(s.lines, fmt.Sprintf(format, args...))
 }
 
-// answer adds what a call answered.
+// answer records a call's response or error.
 func (s *transcript) answer(what string, message proto.Message, err error) {
 	if err != nil {
 		s.note("%s: %s", what, errorText(err))
@@ -40,7 +40,7 @@ func (s *transcript) answer(what string, message proto.Message, err error) {
 	s.note("%s: %s", what, s.text(message.ProtoReflect()))
 }
 
-// errorText is a code and a message, wherever an error has them.
+// errorText formats an error's code and message.
 func errorText(err error) string {
 	if e, ok := errors.AsType[rpctypes.EtcdError](err); ok {
 		return fmt.Sprintf("error %s %q", e.Code(), e.Error())
@@ -51,7 +51,7 @@ func errorText(err error) string {
 	return fmt.Sprintf("error %q", err.Error())
 }
 
-// text spells a message, its fields in the order of their numbers.
+// text formats a message in field number order.
 func (s *transcript) text(m protoreflect.Message) string {
 	type field struct {
 		descriptor protoreflect.FieldDescriptor
@@ -105,7 +105,7 @@ func (s *transcript) revision(revision int64) string {
 	return fmt.Sprintf("r%+d", revision-s.base)
 }
 
-// lease is a short name for a lease.
+// lease returns a short alias for a lease ID.
 func (s *transcript) lease(id int64) string {
 	if id == 0 {
 		return "0"

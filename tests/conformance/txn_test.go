@@ -15,7 +15,7 @@ func txnCases() []testCase {
 	return slices.Concat(compareCases(), writeTwiceCases(), nestedCases(), txnErrorCases())
 }
 
-// compareCases are all targets and results, of one key and of ranges.
+// compareCases covers every comparison target and operator, on single keys and on ranges.
 func compareCases() []testCase {
 	subjects := []struct{ name, key, end string }{
 		{"a key", "b", ""},
@@ -73,7 +73,7 @@ func setOperand(w *world, c *pb.Compare, operand int64) {
 	}
 }
 
-// at is a revision of the case, or one that is none.
+// at converts a revision that is relative to the start of the case. Zero and negative values are returned unchanged.
 func (w *world) at(n int64) int64 {
 	if n <= 0 {
 		return n
@@ -222,7 +222,7 @@ func nestedCases() []testCase {
 	}
 }
 
-// txnErrorCases are transactions that are refused.
+// txnErrorCases covers rejected transactions.
 func txnErrorCases() []testCase {
 	txn := func(name string, build func(w *world) *pb.TxnRequest) testCase {
 		return testCase{name: "refuse " + name, run: func(t *testing.T, w *world) {

@@ -12,8 +12,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// secured is a node with the settings of docs/migrate/kubernetes.md. Its main address is an IP address, the server name "localhost"
-// chooses the namespace "events", and a further port "leases". The certificate "root" stands for its first operator.
+// secured is a node with the settings in docs/migrate/kubernetes.md. Its main address is an IP address. The server name
+// "localhost" selects the namespace "events", and an extra port selects "leases". The certificate "root" authenticates the
+// first operator.
 type secured struct {
 	*process.Process
 	certs                string
@@ -35,7 +36,7 @@ func startSecured(t *testing.T) *secured {
 	return s
 }
 
-// run runs the command line, and returns what it has printed.
+// run runs a CLI command and returns its output.
 func (s *secured) run(t *testing.T, args ...string) string {
 	t.Helper()
 	result := s.Home.Run(t, args...)
@@ -43,12 +44,12 @@ func (s *secured) run(t *testing.T, args ...string) string {
 	return strings.TrimSpace(result.Stdout)
 }
 
-// files are the authority, and the certificate and key of a client.
+// files returns the paths of the CA certificate and of a client's certificate and key.
 func (s *secured) files(client string) (ca, cert, key string) {
 	return s.certs + "/ca.crt", s.certs + "/client-" + client + ".crt", s.certs + "/client-" + client + ".key"
 }
 
-// TestEtcdctlManagesUsers gives etcdctl's commands for users and roles to an operator.
+// TestEtcdctlManagesUsers runs the etcdctl user and role commands as an operator.
 func TestEtcdctlManagesUsers(t *testing.T) {
 	t.Parallel()
 	s := startSecured(t)
@@ -77,7 +78,7 @@ func TestEtcdctlManagesUsers(t *testing.T) {
 	} {
 		args := append(append([]string{"--endpoints", step.at, "--cacert", ca, "--command-timeout", callTimeout.String(), "--dial-timeout", callTimeout.String()},
 			step.as...), strings.Fields(step.command)...)
-		output, _ := exec.CommandContext(t.Context(), tool(t, "etcdctl"), args...).CombinedOutput() // some steps are refused
+		output, _ := exec.CommandContext(t.Context(), tool(t, "etcdctl"), args...).CombinedOutput() // some steps are expected to fail
 		require.Contains(t, string(output), step.says, step.command)
 	}
 }

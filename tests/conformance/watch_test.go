@@ -13,7 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// sorted are keys of the case without its prefix.
+// sorted returns the keys in order, without the case's prefix.
 func (w *world) sorted(keys [][]byte) []string {
 	var list []string
 	for _, key := range keys {
@@ -23,7 +23,7 @@ func (w *world) sorted(keys [][]byte) []string {
 	return list
 }
 
-// watching is a watch that is to bring a number of events.
+// watching is a watch with the number of events that it should deliver.
 type watching struct {
 	events clientv3.WatchChan
 	count  int
@@ -35,8 +35,7 @@ func (w *world) watchFrom(after int64, count int, opts ...clientv3.OpOption) wat
 	return watching{w.client.Watch(ctx, w.prefix, append(opts, clientv3.WithRev(after+1))...), count}
 }
 
-// noteEvents notes the events of a watch. How they are cut into answers is not
-// compared, but each revision must come whole.
+// noteEvents records a watch's events. Batching is not compared, but a revision must not be split across responses.
 func (w *world) noteEvents(t *testing.T, watch watching) {
 	t.Helper()
 	var last int64
@@ -49,7 +48,7 @@ func (w *world) noteEvents(t *testing.T, watch watching) {
 			require.GreaterOrEqual(t, event.Kv.GetModRevision(), last)
 			last = event.Kv.GetModRevision()
 			if seen == watch.count {
-				break // what is beside these came early on one side
+				break // one server may deliver later events in the same response
 			}
 			w.note("%s", w.text((*mvccpb.Event)(event).ProtoReflect()))
 			seen++
@@ -58,7 +57,7 @@ func (w *world) noteEvents(t *testing.T, watch watching) {
 	}
 }
 
-// streamCase is a case on a stream of watches without anything between.
+// streamCase builds a case that uses a raw gRPC watch stream.
 func streamCase(name string, run func(t *testing.T, w *world, s *rawStream)) testCase {
 	return testCase{name: name, run: func(t *testing.T, w *world) {
 		ctx, cancel := context.WithCancel(w.ctx)
@@ -79,8 +78,8 @@ func (s *rawStream) create(t *testing.T, r *pb.WatchCreateRequest) {
 	require.NoError(t, s.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: r}}))
 }
 
-// createInPast creates a watch, and notes the response without its revision. That differs deliberately: etcd reports its newest
-// revision, so a client that resumes from there misses events.
+// createInPast creates a watch, and records the response without its revision. That differs deliberately: etcd reports its
+// newest revision, so a client that resumes from there misses events.
 func (s *rawStream) createInPast(t *testing.T, r *pb.WatchCreateRequest) {
 	t.Helper()
 	s.create(t, r)
@@ -104,7 +103,7 @@ func (s *rawStream) progress(t *testing.T) {
 	}}))
 }
 
-// note notes so many answers.
+// note records the next count responses.
 func (s *rawStream) note(count int) {
 	for range count {
 		response, err := s.Recv()
@@ -118,7 +117,7 @@ func (s *rawStream) all() *pb.WatchCreateRequest {
 
 func watchCases() []testCase { return slices.Concat(historyCases(), liveCases(), requestCases()) }
 
-// historyCases watch what has happened before.
+// historyCases covers watches that start at a past revision.
 func historyCases() []testCase {
 	past := func(name string, count int, opts func(w *world) []clientv3.OpOption) testCase {
 		return testCase{name: "past " + name, run: func(t *testing.T, w *world) {
@@ -181,7 +180,7 @@ func historyCases() []testCase {
 	}
 }
 
-// liveCases watch what happens.
+// liveCases covers watches of new changes.
 func liveCases() []testCase {
 	live := func(name string, answers int, set func(r *pb.WatchCreateRequest)) testCase {
 		return streamCase("live "+name, func(t *testing.T, w *world, s *rawStream) {
@@ -227,7 +226,7 @@ func liveCases() []testCase {
 	}
 }
 
-// noteEvents notes so many events, however they are cut.
+// noteEvents records the next count events, regardless of batching.
 func (s *rawStream) noteEvents(t *testing.T, count int) {
 	t.Helper()
 	for count > 0 {
@@ -240,7 +239,7 @@ func (s *rawStream) noteEvents(t *testing.T, count int) {
 	}
 }
 
-// requestCases are the requests of a stream themselves.
+// requestCases covers the requests that a client can send on a watch stream.
 func requestCases() []testCase {
 	refused := func(name string, set func(w *world, r *pb.WatchCreateRequest)) testCase {
 		return streamCase("request "+name, func(t *testing.T, w *world, s *rawStream) {
@@ -248,7 +247,7 @@ func requestCases() []testCase {
 			set(w, r)
 			s.create(t, r)
 			s.note(1)
-			s.create(t, s.all()) // the stream goes on
+			s.create(t, s.all()) // the stream stays usable
 			s.note(1)
 		})
 	}

@@ -46,7 +46,7 @@ type fixture struct {
 	catalog   *catalog.Catalog
 	ca        *cert.Authority
 	roots     *x509.CertPool
-	api, etcd string // addresses
+	api, etcd string // the listen addresses
 
 	keyID, key string
 	// files is the certificate that clients present when they connect.

@@ -23,7 +23,7 @@ func TestMain(m *testing.M) { os.Exit(process.Main(m)) }
 
 const root = "../.."
 
-// TestIntegrationManual types the commands of each page.
+// TestIntegrationManual runs the commands on each page of the manual.
 func TestIntegrationManual(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
@@ -32,7 +32,7 @@ func TestIntegrationManual(t *testing.T) {
 	for _, path := range append(written, filepath.Join(root, "README.md")) {
 		name := filepath.Base(path)
 		if name == "tutorial.md" {
-			continue // tests/examples follows it in each language
+			continue // tests/examples runs the tutorial in each language
 		}
 		commands := commandsOf(t, path)
 		if len(commands) == 0 {
@@ -47,22 +47,21 @@ func TestIntegrationManual(t *testing.T) {
 	}
 }
 
-// A command is one that a page shows.
+// A command is a shell command from a page of the manual.
 type command struct {
 	text string
-	// line is where it stands.
+	// line is the command's position in the page.
 	line string
 }
 
 var (
 	blocks = regexp.MustCompile("(?ms)^```(?:sh|go|yaml|gotmpl)\n(.*?)^```$")
-	// named is the first line of a block that is a file.
+	// named matches the first line of a code block that shows a file.
 	named = regexp.MustCompile(`^(?:#|//) ([\w.]+\.(?:go|yaml|tmpl))\n`)
 )
 
-// commandsOf are the commands of a page. One ends with its line, unless a shell would ask for more. A file that the page
-// shows is a command that writes it; other Go is run by the tests of sdk/go, and TypeScript by those
-// of sdk/ts.
+// commandsOf extracts a page's commands. Each ends at a newline, unless a shell would expect a continuation. A file listing
+// becomes a command that writes the file. The tests of sdk/go and sdk/ts run the other Go and TypeScript blocks.
 func commandsOf(t *testing.T, path string) (commands []command) {
 	t.Helper()
 	page, err := os.ReadFile(path)
@@ -96,7 +95,7 @@ func commandsOf(t *testing.T, path string) (commands []command) {
 	return commands
 }
 
-// follow does what a page tells.
+// follow runs a page's commands in order.
 func (r reader) follow(t *testing.T, commands []command) {
 	t.Helper()
 	home := process.NewHome(t)
@@ -187,7 +186,7 @@ until etcdctl --endpoints $ETCD endpoint health; do :; done`)
 	require.Empty(t, unused, "the page has no such commands any more")
 }
 
-// buildEtcd builds a program of etcd's that the conformance tests use.
+// buildEtcd builds an etcd binary from the module of the conformance tests.
 func buildEtcd(t *testing.T, path, program string) {
 	t.Helper()
 	build := exec.Command("go", "build", "-o", path, program)
@@ -196,7 +195,7 @@ func buildEtcd(t *testing.T, path, program string) {
 	require.NoError(t, err, "%s", output)
 }
 
-// lookUp finds what is said of a command by a part of it.
+// lookUp returns the map entry whose key is a substring of the command.
 func lookUp[V any](said map[string]V, text string) (found V, of string) {
 	for part, value := range said {
 		if strings.Contains(text, part) {
@@ -212,8 +211,8 @@ var (
 	reasons  = regexp.MustCompile(`\b[A-Z]+(_[A-Z]+)+\b`)
 )
 
-// check compares what came of a command with what its comment says: that it is refused, with which
-// reason or exit status. One without such a word succeeds.
+// check compares a command's result with the rejection, reason or exit status in its comment. If the comment has none, the
+// command must succeed.
 func (r reader) check(t *testing.T, c command, output string, code int) {
 	t.Helper()
 	comment := ""

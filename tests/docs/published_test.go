@@ -11,11 +11,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// published is the module, and where readers find the repository.
+// published is the module path and the address of the public repository.
 const published = "github.com/flotillakv/flotilla"
 
-// publish makes the newest version of the module from the tree as it is, with what is not committed yet. Go finds it by
-// the variables that are returned.
+// publish serves the working tree, including uncommitted changes, as the module's latest version. It returns the environment
+// variables that point Go to it.
 func publish(t *testing.T, home string) (env []string) {
 	t.Helper()
 	tree, err := filepath.Abs(root)
@@ -33,7 +33,7 @@ func publish(t *testing.T, home string) (env []string) {
 	git := []string{"GIT_DIR=" + repository, "GIT_WORK_TREE=" + tree}
 	run(git, "git", "init")
 	run(git, "git", "-C", tree, "add", "--all")
-	// The message makes it a version that no other test has: what is left of it below is removed at the end.
+	// The commit message makes the version unique to this test, so that the cleanup below can safely remove it.
 	run(git, "git", "-c", "user.name=test", "-c", "user.email=test", "commit", "--message="+home)
 	output := run([]string{
 		"GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=url.file://" + repository + ".insteadOf", "GIT_CONFIG_VALUE_0=https://" + published,
@@ -46,7 +46,7 @@ func publish(t *testing.T, home string) (env []string) {
 	require.NoError(t, err)
 	var machine struct{ GOCACHE, GOFLAGS, GOMODCACHE, GOPROXY string }
 	require.NoError(t, json.Unmarshal(output, &machine))
-	// The other modules are the machine's, as they are compiled there already. So this one lies among them for a while.
+	// The machine's module cache is reused to avoid recompiling dependencies, so this version must be removed from it afterwards.
 	t.Cleanup(func() {
 		left, err := filepath.Glob(filepath.Join(machine.GOMODCACHE, "cache", "download", published, "@v", module.Version+".*"))
 		require.NoError(t, err)

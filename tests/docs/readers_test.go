@@ -2,58 +2,57 @@ package docs
 
 import "strings"
 
-// A reader is who follows a page: what there is before, and which words of the page are the
-// reader's own.
+// A reader describes how to run a page: the setup that the page assumes, and the values of its placeholders.
 type reader struct {
-	// flags are more flags of the dev node that the reader has started.
+	// flags are extra flags for the dev node.
 	flags []string
-	// alone says that the page starts its own nodes.
+	// alone is set if the page starts its own nodes.
 	alone bool
-	// etcdctl says that etcd's own client is installed.
+	// etcdctl is set if the page needs etcdctl.
 	etcdctl bool
-	// etcd says that an etcd runs at $ETCD, which the reader has used until now.
+	// etcd starts an etcd server at $ETCD to migrate from.
 	etcd bool
 	// receiver starts an HTTP server at $RECEIVER that responds with 200.
 	receiver bool
-	// installs says that the reader installs what is published, which is this tree.
+	// installs is set if the page installs the published module. It gets this working tree instead.
 	installs bool
-	// has makes what the reader has already: files, programs, keys.
+	// has is a setup script that creates the files, programs and keys that the page assumes.
 	has string
-	// names are words of the page, each followed by what the reader types in its place.
+	// names holds pairs of a text in the page and its replacement.
 	names []string
-	// goOn are the commands that do not end by themselves, by a part of each.
+	// goOn lists the long-running commands, keyed by a substring.
 	goOn map[string]goesOn
-	// shows is what commands print, as regular expressions, by a part of each.
+	// shows maps a substring of a command to a regular expression for its output.
 	shows map[string]string
-	// leaves are the commands that are not typed, by a part of each, with the reason.
+	// leaves maps a substring of a skipped command to the reason for skipping it.
 	leaves map[string]string
-	// takesLong are the commands that take minutes, by a part of each, with what is typed in its place unless the
-	// tests run at length. If that is nothing, the command is left out.
+	// takesLong maps a substring of a slow command to a replacement, which is used unless slow tests are enabled. An empty
+	// replacement skips the command.
 	takesLong map[string]string
 }
 
-// goesOn is how a reader sees that a command works which does not end by itself.
+// goesOn describes how to check a long-running command.
 type goesOn struct {
-	// then is what others do meanwhile.
+	// then is a command to run concurrently.
 	then string
-	// shows is what is printed at last, as a regular expression.
+	// shows is a regular expression that the output must eventually match.
 	shows string
-	// through has it go on until after the command that contains this.
+	// through keeps the command running until a later command that contains this text has finished.
 	through string
 }
 
-// program makes a program of the reader's in the directory.
+// program returns a command that creates an executable script in the current directory.
 func program(name, does string) string {
 	return "printf '#!/bin/sh\\n%s\\n' '" + does + "' > " + name + "; chmod +x " + name + "\n"
 }
 
 const (
 	limits = "printf 'orders_max: 1000\\n' > limits.yaml\n"
-	// plain is what docs/use/http.md sets, which other pages take for granted.
+	// plain is the setup from docs/use/http.md, which other pages assume.
 	plain = "FLOTILLA=$API; alias fl='curl -H @flotilla-data/auth.header'\n"
-	// ofNode is what two nodes on one machine need besides.
+	// ofNode has the extra flags that two nodes need to share a machine.
 	ofNode = " --cert-dir certs --listen-etcd localhost:0 "
-	// twoNodes starts a cluster with certificates, which the pages for operators take for granted. $nodes are its processes.
+	// twoNodes starts the TLS cluster that the operator pages assume. $nodes holds its process IDs.
 	twoNodes = `flotilla cert ca --dir certs
 serve() {
 	flotilla cert node $1 --dir certs
@@ -66,7 +65,7 @@ serve n2 --zone b --listen-ops localhost:0 --listen-peer localhost:0 --join loca
 `
 	// needsProvider is the reason for not running the commands of single sign-on.
 	needsProvider = "it needs an OpenID provider, so tests/sso runs it"
-	// waits is a program that goes on until it is ended.
+	// waits is a script that runs until it is stopped.
 	waits = `echo "at work"; exec sleep 600`
 )
 
@@ -96,7 +95,7 @@ var readers = map[string]reader{
 		names:    []string{"flk_...", "$KEY"},
 		goOn:     map[string]goesOn{"go run .": {shows: `greeting is "hello from Go"`}},
 		shows:    map[string]string{"--version": `^flotilla v0\.0\.0-\d{14}-[0-9a-f]{12} go`},
-		// With -n Go finds the module and all that it needs, and compiles nothing.
+		// With -n, Go resolves the module and its dependencies without compiling them.
 		takesLong: map[string]string{"flotilla@latest": "go install -n " + published + "/ops/cmd/flotilla@latest 2>built", "--version": ""},
 	},
 	"account.md": {
@@ -124,7 +123,7 @@ export FLOTILLA_OPS_URL=http://127.0.0.1:$OPS FLOTILLA_OPERATOR_TOKEN=$(cat east
 flotilla context set west --api-url http://127.0.0.1:$PEER --ops-url http://127.0.0.1:$PEER --operator-token-file $PWD/west/operator.token
 flotilla tenant create acme; flotilla namespace create --tenant acme prod; flotilla cert ca --dir etcd-certs
 `,
-		names:  []string{"--at 3m", "--revision 1", "--at 2h", "--at 1ms"}, // nobody was there then
+		names:  []string{"--at 3m", "--revision 1", "--at 2h", "--at 1ms"}, // the namespace did not exist that long ago
 		shows:  map[string]string{"# prod: served": `prod .* served by https://west`, "# rehearsal: asleep": `rehearsal .* asleep`},
 		leaves: map[string]string{"s3://vault": "it takes a bucket with object lock"},
 	},
@@ -136,7 +135,7 @@ flotilla tenant create acme; flotilla namespace create --tenant acme prod; floti
 	"master-keys.md": {shows: map[string]string{"master-key list": "root key: none"}},
 	"cluster.md": {
 		alone: true,
-		// Each node has a machine of its own in the page, and this one has only loopback addresses for them.
+		// The page runs each node on its own machine. The test uses loopback addresses instead.
 		names: []string{
 			"n1.example.com,", "", "n2.example.com,", "", "n3.example.com,", "", "10.0.0.1", "127.0.0.1", "10.0.0.2", "127.0.0.1", "10.0.0.3", "127.0.0.1",
 			"/var/lib/flotilla --cert-dir certs --zone a", "a --zone a --listen-ops localhost:$OPS" + ofNode,
@@ -259,7 +258,7 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 	},
 	"services.md": {
 		has: program("orders", waits),
-		// Whoever types is slower than the server.
+		// Unlike a person typing, the test has to wait for the server to start.
 		names: []string{"127.0.0.1:8053 &", "127.0.0.1:8053 & until (exec 3<>/dev/tcp/127.0.0.1/8053) 2>/dev/null; do :; done"},
 		goOn: map[string]goesOn{
 			"service register": {shows: "at work", through: "service set"},
@@ -276,7 +275,7 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 		has: limits + program("orders", waits) + `PATH=$PATH:/usr/sbin; flotilla config publish limits limits.yaml; flotilla kv put motd hello
 flotilla service register orders --address 127.0.0.1 --port 8080 -- ./orders >registered 2>&1 &
 until flotilla service resolve orders | grep -q 8080; do kill -0 $!; sleep 0.05; done` + "\n",
-		// The proxies do not run here: tests/e2e has them serve over these templates.
+		// The proxies do not run here. tests/e2e runs them with these templates.
 		names: []string{"'nginx -t && nginx -s reload'", "true"},
 		goOn: map[string]goesOn{
 			"--signal USR2": {shows: "wrote haproxy.cfg|haproxy: .*not found"}, "orders.conf --reload": {shows: "reloaded for orders.conf"},

@@ -19,7 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// The manual quotes the following functions. TestTheManualShowsWhatRuns in sdk/go checks that they match.
+// The manual quotes the following functions. TestManualSnippetsMatchTestedCode in sdk/go checks that they match.
 
 type Session struct{ User string }
 

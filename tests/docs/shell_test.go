@@ -21,11 +21,11 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// commandTimeout is when a command is taken for one that never ends, or never shows what it should. One compiles all that
-// there is, on a machine that others may keep busy; and a test that is ended after ten minutes tells no command.
+// commandTimeout limits the wait for a command to exit or print its expected output. One command compiles the whole project,
+// possibly on a busy machine. The limit is below the ten-minute test timeout, which would not name the command.
 const commandTimeout = 8 * time.Minute
 
-// A shell is a terminal of the reader's: what a command sets is there for the next ones.
+// A shell is a terminal session that keeps its state between commands.
 type shell struct {
 	dir    string
 	input  io.Writer
@@ -33,7 +33,7 @@ type shell struct {
 	lines  *bufio.Reader
 	// mark ends the output of each command.
 	mark string
-	// running are what goes on, by the command after which it ends.
+	// running lists the background processes, keyed by the command after which they are stopped.
 	running map[string][]string
 }
 
@@ -43,7 +43,7 @@ func newShell(t *testing.T, home *process.Home) *shell {
 	bin := filepath.Join(home.Dir, "bin")
 	require.NoError(t, os.MkdirAll(bin, 0o700))
 	require.NoError(t, os.Symlink(process.Program(t), filepath.Join(bin, "flotilla")))
-	// What a server refuses is a failure here, which plain curl does not tell.
+	// Make curl fail on HTTP errors, which it ignores by default.
 	require.NoError(t, os.WriteFile(filepath.Join(home.Dir, ".curlrc"), []byte("silent\nshow-error\nfail-with-body\n"), 0o600))
 	read, write, err := os.Pipe()
 	require.NoError(t, err)
@@ -99,7 +99,7 @@ func logServers(t *testing.T, dir string) {
 	}
 }
 
-// run types a command, and returns what it prints and its exit code.
+// run runs a command and returns its output and exit code.
 func (s *shell) run(t *testing.T, command string) (output string, code int) {
 	t.Helper()
 	file := filepath.Join(s.dir, ".typed")
@@ -120,7 +120,7 @@ func (s *shell) run(t *testing.T, command string) (output string, code int) {
 	}
 }
 
-// must is run for what has to succeed.
+// must is like run, but requires success.
 func (s *shell) must(t *testing.T, command string) string {
 	t.Helper()
 	output, code := s.run(t, command)
@@ -128,8 +128,7 @@ func (s *shell) must(t *testing.T, command string) string {
 	return output
 }
 
-// watch types a command that goes on until its reader has seen enough: what shows is printed,
-// perhaps after something else was done meanwhile.
+// watch starts a long-running command and waits until its output matches until.shows. Meanwhile, it runs until.then, if set.
 func (s *shell) watch(t *testing.T, command string, until goesOn) {
 	t.Helper()
 	out := filepath.Join(s.dir, ".printed-"+rand.Text())
@@ -138,7 +137,7 @@ func (s *shell) watch(t *testing.T, command string, until goesOn) {
 	shown := regexp.MustCompile(until.shows)
 	var printed []byte
 	require.Eventually(t, func() bool {
-		if until.then != "" { // again and again: nobody is told when it has begun
+		if until.then != "" { // repeated, because the command does not signal when it is ready
 			s.must(t, until.then)
 		}
 		printed, _ = os.ReadFile(out)
@@ -151,13 +150,13 @@ func (s *shell) watch(t *testing.T, command string, until goesOn) {
 	s.running[until.through] = append(s.running[until.through], pid)
 }
 
-// lazy is text as it is when it is shown.
+// lazy reads its text only when it is formatted.
 type lazy struct{ text *[]byte }
 
 // String implements fmt.Stringer.
 func (l lazy) String() string { return string(*l.text) }
 
-// ended ends what was to go on through a command.
+// ended stops the background processes that had to run until this command finished.
 func (s *shell) ended(t *testing.T, command string) {
 	t.Helper()
 	for through, pids := range s.running {
@@ -170,7 +169,7 @@ func (s *shell) ended(t *testing.T, command string) {
 	}
 }
 
-// end presses Ctrl-C for what goes on.
+// end sends Ctrl-C to a background process.
 func (s *shell) end(t *testing.T, pid string) {
 	t.Helper()
 	s.run(t, "kill -INT -"+pid+"; wait "+pid)

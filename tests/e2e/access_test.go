@@ -79,7 +79,7 @@ func TestAccessLog(t *testing.T) {
 	require.Equal(t, http.StatusNotFound, c.get(t, "/secret").status)
 	require.Equal(t, http.StatusNotFound, log.await(t, "other").HTTPStatus)
 
-	client := node.Client(t) // it brings its calls on a stream
+	client := node.Client(t) // the SDK sends its calls over a stream
 	for range 3 {
 		_, err := client.Namespace("default").KV.Put(t.Context(), "secret-key", []byte("secret"), nil)
 		require.NoError(t, err)

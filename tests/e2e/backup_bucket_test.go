@@ -27,7 +27,7 @@ func TestIntegrationEncryptedBackupsInABucket(t *testing.T) {
 	t.Cleanup(store.Close)
 	c := process.NewCluster(t, 1, "--data-shards", "1")
 	c.Home = c.Home.With("AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test", "AWS_EC2_METADATA_DISABLED=true")
-	c.Home = c.Home.With(process.GoCaches(t)...) // the commands build the program for buckets, as they do for whoever has a clone
+	c.Home = c.Home.With(process.GoCaches(t)...) // the commands build the bucket helper, as they do for a user with a source checkout
 	kv := c.Client(t, 0).Namespace("default").KV
 	_, err := kv.Put(t.Context(), "key", []byte("value"), nil)
 	require.NoError(t, err)

@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// packedBackup is what `backup create -o json` says of a packed set.
+// packedBackup is the output of `backup create -o json` for a packed backup.
 type packedBackup struct {
 	Path, Base string
 	Members    int
@@ -25,9 +25,9 @@ type packedBackup struct {
 	Packed     struct{ Tenants, Namespaces int }
 }
 
-// TestLargeClusterIsPacked checks that a large backup is packed into few files, that the next backup is incremental, and that
+// TestLargeClusterBackupIsPacked checks that a large backup is packed into few files, that the next backup is incremental, and that
 // both restore.
-func TestLargeClusterIsPacked(t *testing.T) {
+func TestLargeClusterBackupIsPacked(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node, place := process.Dev(t), filepath.Join(t.TempDir(), "backups")
 		run := func(node *process.Process, code int, want, args string) string {
@@ -55,7 +55,7 @@ func TestLargeClusterIsPacked(t *testing.T) {
 		}
 
 		acme := newBackedUpTenant(t, node, "acme")
-		// Its name sorts after "acme", and its namespaces before those of acme.
+		// This tenant sorts after "acme", but its qualified namespace names sort before those of "acme".
 		other := run(node, done, "flk_", "tenant create acme-2 --plan unlimited")
 		run(node, done, "", "namespace create --tenant acme-2 large doomed")
 		large := strings.Repeat("x", 300<<10)
@@ -119,8 +119,8 @@ func TestLargeClusterIsPacked(t *testing.T) {
 	})
 }
 
-// TestBillHasEveryTenantThatUsedAnything checks that the bill lists each tenant with its own usage.
-func TestBillHasEveryTenantThatUsedAnything(t *testing.T) {
+// TestBillListsEveryTenantWithUsage checks that the bill lists each tenant with its own usage.
+func TestBillListsEveryTenantWithUsage(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
 		run := func(args string) string {
@@ -132,14 +132,14 @@ func TestBillHasEveryTenantThatUsedAnything(t *testing.T) {
 		month := time.Now().UTC().Format("2006-01")
 		for _, name := range []string{"acme", "left"} {
 			newBackedUpTenant(t, node, name)
-			run("tenant usage " + name) // which mostly has the node write down what it has counted
+			run("tenant usage " + name) // this usually makes the node flush its usage
 		}
 		run("tenant create idle")
 		run("tenant delete left --grace 0 --yes")
 		require.Eventually(t, func() bool { return node.Home.Run(t, "tenant", "get", "left").Code == notFound }, time.Minute, 50*time.Millisecond)
 		want := map[string]string{"tenant": "plan removed write_units", "acme": "free false 4", "left": "free true 4"}
 		billed := make(map[string]string)
-		for end := time.Now().Add(time.Minute); fmt.Sprint(billed) != fmt.Sprint(want) && time.Now().Before(end); { // a node writes its counts down every ten seconds
+		for end := time.Now().Add(time.Minute); fmt.Sprint(billed) != fmt.Sprint(want) && time.Now().Before(end); { // a node flushes its usage every ten seconds
 			rows, err := csv.NewReader(strings.NewReader(run("tenant bill --csv --month " + month))).ReadAll()
 			require.NoError(t, err)
 			for _, row := range rows {

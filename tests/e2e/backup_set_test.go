@@ -20,13 +20,13 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// backedUpTenant is a tenant as its users know it.
+// backedUpTenant holds a test tenant's API keys and issuer.
 type backedUpTenant struct {
 	key, reader string
 	issuer      *flotillav1.Issuer
 }
 
-// newBackedUpTenant makes a tenant with two namespaces, two keys, an issuer, and a limit of 3 keys a namespace.
+// newBackedUpTenant creates a tenant with two namespaces, two API keys, an issuer, and a limit of 3 keys per namespace.
 func newBackedUpTenant(t *testing.T, node *process.Process, name string) backedUpTenant {
 	t.Helper()
 	run := func(args string) string {

@@ -185,9 +185,9 @@ func TestNamespaceIsBackedUp(t *testing.T) {
 	})
 }
 
-// TestBackupsOutliveKills kills the only node during a backup and during a restore. Both resume, and a partial namespace is never
+// TestBackupsSurviveKills kills the only node during a backup and during a restore. Both resume, and a partial namespace is never
 // visible.
-func TestBackupsOutliveKills(t *testing.T) {
+func TestBackupsSurviveKills(t *testing.T) {
 	t.Parallel()
 	c := process.NewCluster(t, 1, "--data-shards", "1")
 	client := c.Client(t, 0)
@@ -200,9 +200,9 @@ func TestBackupsOutliveKills(t *testing.T) {
 	operator := []string{"--ops-url", c.OpsURL(0), "--operator-token-file", filepath.Join(c.Nodes[0].DataDir, "operator.token")}
 	random := rand.New(rand.NewPCG(process.Seed(t), 0))
 	disturbed := func(latest time.Duration, args ...string) (result process.Result) {
-		for result.Stderr == "" || strings.Contains(result.Stderr, "no server is listening there") { // it had not begun
+		for result.Stderr == "" || strings.Contains(result.Stderr, "no server is listening there") { // retry if the operation never started
 			end := c.Home.Begin(t, "", append(args, operator...)...)
-			<-time.After(time.Duration(random.Int64N(int64(latest)))) // any moment
+			<-time.After(time.Duration(random.Int64N(int64(latest)))) // kill at a random time
 			c.Nodes[0].Kill(t)
 			c.Nodes[0].Start(t)
 			if result = end(); result.Code == done {

@@ -69,7 +69,7 @@ func TestBrowser(t *testing.T) {
 func TestOriginsOfTenants(t *testing.T) {
 	t.Parallel()
 	const site, other = "https://app.example.com", "https://other.example"
-	node := process.Dev(t) // which leaves it to tenants unless it is told otherwise
+	node := process.Dev(t) // by default, tenants may set their own origins
 	c := curlOf(node)
 	seen := func(origin, path string) bool {
 		t.Helper()
@@ -113,7 +113,7 @@ func browserEvents(t *testing.T, c curl) {
 		curl{base: c.base, key: credential}.post(t, "flotilla.v1.AuthService/ExchangeToken", request).ok(t).decode(t, &made)
 		return made.Token
 	}
-	const narrow = `"permissions": [{"actions": ["ACTION_WATCH"], "namespace": "default", "prefix": "cGFnZS8="}]` // page/
+	const narrow = `"permissions": [{"actions": ["ACTION_WATCH"], "namespace": "default", "prefix": "cGFnZS8="}]` // the prefix is "page/" in base64
 	token := exchange(c.key, `{"event_stream": true, "ttl": "60s", `+narrow+`}`)
 	page, accept := curl{base: c.base}, []string{"Accept", "text/event-stream"}
 	stream := page.watch(t, "/v1/kv?prefix=page/&access_token="+token, accept...)

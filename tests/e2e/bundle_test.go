@@ -48,9 +48,9 @@ func unpackBundle(t *testing.T, result process.Result) map[string]string {
 	}
 }
 
-// TestIntegrationBundleTellsWhatIsWrongAndNoSecret plants a secret of each kind, and collects from a cluster that is well, from one without a
-// quorum, and from a node that does not run.
-func TestIntegrationBundleTellsWhatIsWrongAndNoSecret(t *testing.T) {
+// TestIntegrationBundleReportsProblemsWithoutSecrets plants every kind of secret, and collects bundles from a healthy cluster, a
+// cluster without a quorum, and a stopped node.
+func TestIntegrationBundleReportsProblemsWithoutSecrets(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	// The bucket rejects every request, and echoes request details in the error.
@@ -66,7 +66,7 @@ func TestIntegrationBundleTellsWhatIsWrongAndNoSecret(t *testing.T) {
 		},
 	})
 	c.Home = c.Home.With("AWS_ACCESS_KEY_ID=planted-id", "AWS_SECRET_ACCESS_KEY=planted-in-environment", "AWS_EC2_METADATA_DISABLED=true", "OTHER=planted-beside")
-	c.Home = c.Home.With(process.PathWithBuckets(t)) // or each node would start a build, which outlives it
+	c.Home = c.Home.With(process.PathWithBuckets(t)) // otherwise each node would start a build that outlives it
 	for range 3 {
 		c.Add(t)
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// The exit codes that the command line promises.
+// The documented exit codes of the CLI.
 const (
 	done     = 0
 	failed   = 1
@@ -28,7 +28,7 @@ func TestCommandLine(t *testing.T) {
 		args  string // split at spaces; ~ stands for a space inside an argument
 		input string
 		code  int
-		want  string // in stdout, or in stderr of what fails
+		want  string // expected in stdout, or in stderr if the command fails
 	}{
 		{args: "kv put a 1", want: "revision 2"},
 		{args: "kv put b -", input: "two\nlines\n", want: "revision 3"},

@@ -31,8 +31,8 @@ func copyDir(t *testing.T, from string) string {
 	return to
 }
 
-// TestNodesThatMustNotJoin starts misconfigured nodes. Each is rejected with advice, and the cluster is unaffected.
-func TestNodesThatMustNotJoin(t *testing.T) {
+// TestMisconfiguredNodesCannotJoin starts misconfigured nodes. Each is rejected with advice, and the cluster is unaffected.
+func TestMisconfiguredNodesCannotJoin(t *testing.T) {
 	t.Parallel()
 	c := process.NewCluster(t, 1, "--data-shards", "1")
 	other := process.NewCluster(t, 1, "--data-shards", "1")
@@ -68,7 +68,7 @@ func TestNodesThatMustNotJoin(t *testing.T) {
 	t.Run("a node that runs", func(t *testing.T) {
 		taken, err := url.Parse(c.APIURLs(0)[0])
 		require.NoError(t, err)
-		for _, address := range []string{taken.Host, "127.0.0.1:0"} { // with its ports or others
+		for _, address := range []string{taken.Host, "127.0.0.1:0"} { // on the same port and on a different port
 			said := c.Refused(t, "--node-name", "n1", "--data-dir", c.Nodes[0].DataDir, "--listen-api", address)
 			require.Contains(t, said, fmt.Sprintf("is in use by process %d", c.Nodes[0].PID()))
 			require.Contains(t, said, "--data-dir")
@@ -118,7 +118,7 @@ func TestGatewayWithoutReplicas(t *testing.T) {
 			require.NoError(t, err)
 			seen++
 			if seen == 2 {
-				require.NoError(t, lease.Revoke(ctx)) // and its key goes
+				require.NoError(t, lease.Revoke(ctx)) // this also deletes its key
 			}
 			if event.Deleted {
 				break

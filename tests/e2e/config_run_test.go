@@ -20,7 +20,7 @@ func publishYAML(t *testing.T, home *process.Home, name, body string) {
 	require.Zero(t, got.Code, got.Stderr)
 }
 
-// The program logs each start, so the log shows that there was no needless one.
+// The program logs each start, so the log would reveal an unnecessary restart.
 func TestConfigRunRestartsItsProgram(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)
@@ -71,12 +71,12 @@ func TestConfigRunSignalsItsProgram(t *testing.T) {
 	program := pidIn(t, filepath.Join(home.Dir, "pid"))
 	publishYAML(t, home, "app", "good: 3\n")
 	awaitText(t, home, "log", "good: 1\ngood: 3\n")
-	require.NoError(t, syscall.Kill(parentOf(t, parentOf(t, program)), syscall.SIGUSR1)) // through the guard
+	require.NoError(t, syscall.Kill(parentOf(t, parentOf(t, program)), syscall.SIGUSR1)) // the direct parent is the supervisor process
 	awaitText(t, home, "log", "good: 1\ngood: 3\nusr1\n")
 	run.Kill()
 	require.Eventually(t, func() bool { return !runs(program) && isEmpty() }, time.Minute, 10*time.Millisecond)
 
-	// A program that ends by itself leaves nothing either.
+	// The command also cleans up when the program exits on its own.
 	got := home.Run(t, "config", "run", "app", "--as-file", "--once", "--", "sh", "-c", "sleep 1000 >/dev/null 2>&1 & echo $! >pid; cat {}; exit 9")
 	require.Equal(t, process.Result{Stdout: "good: 3\n", Code: 9}, got)
 	child := pidIn(t, filepath.Join(home.Dir, "pid"))
@@ -89,7 +89,7 @@ func TestConfigRunSignalsItsProgram(t *testing.T) {
 	}
 }
 
-// The check refuses the newest version until the test lets it pass, and leaves an orphan each time.
+// The check command rejects the newest version until the test lets it pass. Each run leaves an orphaned process.
 func TestConfigRunChecksASkippedVersionAgain(t *testing.T) {
 	t.Parallel()
 	home := process.Shared(t).Home
@@ -127,7 +127,7 @@ func TestConfigRunQuitsDuringARestart(t *testing.T) {
 	require.Eventually(t, run.HasEnded, time.Minute, 10*time.Millisecond)
 }
 
-func TestValuesBecomeTheTextThatWasTyped(t *testing.T) {
+func TestConfigValuesKeepTheirOriginalText(t *testing.T) {
 	t.Parallel()
 	home := process.Shared(t).Home
 	const yaml = "zip: &zip 01234\nbase: &base {version: 1.10}\napp: {<<: *base, phone: +4930123456, zip: *zip}\n" +

@@ -203,7 +203,7 @@ func TestRetriedPublishReturnsOriginalResult(t *testing.T) {
 	})
 }
 
-func TestReplacingARolloutChangesOnlyWhatIsNamed(t *testing.T) {
+func TestReplacingARolloutKeepsUnspecifiedSettings(t *testing.T) {
 	t.Parallel()
 	home := process.Shared(t).Home
 	publishYAML(t, home, "app", "v: 1")

@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// in is the same account in another directory.
+// in returns the same home with a different working directory.
 func in(t *testing.T, home *process.Home, parts ...string) *process.Home {
 	t.Helper()
 	directory := filepath.Join(append([]string{home.Dir}, parts...)...)
@@ -27,9 +27,9 @@ func in(t *testing.T, home *process.Home, parts ...string) *process.Home {
 	return account
 }
 
-// TestCommandsGoToTheNodeOfTheirDirectory checks that commands use the current directory's node or another running node, and name
+// TestCommandsUseTheCurrentDirectorysNode checks that commands use the current directory's node or another running node, and name
 // it if the choice is not obvious.
-func TestCommandsGoToTheNodeOfTheirDirectory(t *testing.T) {
+func TestCommandsUseTheCurrentDirectorysNode(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		account := process.NewHome(t)
 		shop, game := in(t, account, "shop"), in(t, account, "game")
@@ -101,7 +101,7 @@ func TestKeyOfAStoppedNodeIsNotSent(t *testing.T) {
 		require.NoError(t, err)
 		other := &http.Server{ReadHeaderTimeout: time.Second, Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) { asked.Add(1) })}
 		var serving sync.WaitGroup
-		serving.Go(func() { _ = other.Serve(listener) }) // it ends with the listener
+		serving.Go(func() { _ = other.Serve(listener) }) // Serve returns when the listener is closed
 		t.Cleanup(func() {
 			require.NoError(t, other.Close())
 			serving.Wait()
@@ -125,7 +125,7 @@ func TestKeyOfAStoppedNodeIsNotSent(t *testing.T) {
 }
 
 // Earlier versions overwrite the list of nodes, so discovery must work without it.
-func TestNodeIsFoundWithoutTheList(t *testing.T) {
+func TestDevNodeIsFoundWithoutTheNodeList(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		account := process.NewHome(t)
 		shop, game := in(t, account, "shop"), in(t, account, "game")
@@ -136,7 +136,7 @@ func TestNodeIsFoundWithoutTheList(t *testing.T) {
 		require.Equal(t, "shop", in(t, account, "shop", "src").Run(t, "kv", "get", "k").Stdout)
 
 		file := filepath.Join(node.DataDir, "dev.json")
-		require.NoError(t, os.Chmod(file, 0o644)) // as a checkout has it
+		require.NoError(t, os.Chmod(file, 0o644)) // the file mode after a Git checkout
 		got := shop.Run(t, "kv", "get", "k")
 		require.Equal(t, notFound, got.Code, "what others may have put there is not followed")
 	})

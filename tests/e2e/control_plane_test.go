@@ -37,7 +37,7 @@ type plane struct {
 	ctx context.Context //nolint:containedctx // it has the caller's token
 }
 
-// planeOf logs in at one node, and calls another one, or the same.
+// planeOf logs in on home and sends its calls to node, which may be the same.
 func planeOf(t *testing.T, home, node *process.Process, user, key string) *plane {
 	t.Helper()
 	login, err := pb.NewAuthClient(dialEtcd(t, home.Info.EtcdURL)).Authenticate(t.Context(), &pb.AuthenticateRequest{Name: user, Password: key})
@@ -60,7 +60,7 @@ func (p *plane) grant() int64 {
 	return lease.GetID()
 }
 
-// values are all keys, each of which must have been written after a revision.
+// values returns all keys and values, and requires that each was written after the given revision.
 func (p *plane) values(after int64) map[string]string {
 	p.t.Helper()
 	all, err := p.Range(p.ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
@@ -73,7 +73,7 @@ func (p *plane) values(after int64) map[string]string {
 	return values
 }
 
-// watch begins a watch of all keys, and returns how to get its next answer.
+// watch watches all keys, and returns a function that receives the next response.
 func (p *plane) watch(from int64) (next func() (*pb.WatchResponse, error)) {
 	p.t.Helper()
 	stream, err := p.Watch(p.ctx)
@@ -87,7 +87,7 @@ func (p *plane) watch(from int64) (next func() (*pb.WatchResponse, error)) {
 	return stream.Recv
 }
 
-// operate runs a command of an operator at a dev node, and returns all that it prints.
+// operate runs an operator command against a dev node, and returns its combined output.
 func operate(t *testing.T, node *process.Process, code int, args string) string {
 	t.Helper()
 	result := node.Home.Run(t, append(strings.Fields(args), "--data-dir", node.DataDir)...)
@@ -193,11 +193,11 @@ func TestNamespaceMovesBetweenClusters(t *testing.T) {
 		}
 		require.Error(t, moveOf(0, diesAfter("/BeginTenantRestore")).Prepare(ctx))
 		require.NoError(t, moveOf(0).Prepare(ctx))
-		// write is what clientv3 does with the endpoints of both.
+		// write imitates a clientv3 client that has the endpoints of both clusters.
 		write := func(key string) (revision int64, err error) {
 			for at := 0; ; at = 1 - at {
 				written, err := planes[at].Put(planes[at].ctx, &pb.PutRequest{Key: []byte(key)})
-				waited := errors.Is(err, rpctypes.ErrGRPCLeaderChanged) // too long for a pause to end, and nothing was applied
+				waited := errors.Is(err, rpctypes.ErrGRPCLeaderChanged) // the write timed out during the pause, and was not applied
 				if status.Code(err) != codes.Canceled && !waited || ctx.Err() != nil {
 					return written.GetHeader().GetRevision(), err
 				}
@@ -287,7 +287,7 @@ func TestNamespaceMovesBetweenClusters(t *testing.T) {
 	})
 }
 
-// keyless is a cluster whose tenants have no API keys, like those of etcd users without a role.
+// keyless is a cluster whose tenants have no API keys, as is the case for etcd users without a role.
 type keyless struct{ backup.MovingCluster }
 
 func (keyless) ListAPIKeys(context.Context, *adminv1.ListAPIKeysRequest) (*adminv1.ListAPIKeysResponse, error) {

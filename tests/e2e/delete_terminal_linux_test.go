@@ -21,7 +21,7 @@ func TestDeletionPromptsOnlyInteractiveUsers(t *testing.T) {
 	counted := home.Run(t, "kv", "delete", "--prefix", "tmp/")
 	require.Contains(t, counted.Stderr, "Nothing was removed: run it again with --yes.")
 	for name, c := range map[string]struct {
-		script string // with set -m, each command has a process group of its own, as those have that people type
+		script string // with set -m, each command gets its own process group, as in an interactive shell
 		asks   bool
 	}{
 		"typed":           {`set -m; flotilla namespace delete typed`, true},

@@ -100,7 +100,7 @@ func TestDemoOnATerminal(t *testing.T) {
 	})
 }
 
-// requireOperatorsLink requires that the token of the operators' link lets its holder see the cluster.
+// requireOperatorsLink checks that the token in the operator link grants access to the cluster view.
 func requireOperatorsLink(t *testing.T, s *terminal) {
 	t.Helper()
 	link := consoleLinks.FindAllStringSubmatch(s.text(), 2)[1]

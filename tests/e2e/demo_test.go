@@ -27,7 +27,7 @@ type demoRun struct {
 	out    io.ReadCloser
 	lines  *bufio.Reader
 	stderr strings.Builder
-	// The directories in which it could leave something.
+	// The directories to check for leftover files.
 	home, temp, current string
 }
 
@@ -48,7 +48,7 @@ func startDemo(t *testing.T, env ...string) *demoRun {
 	return r
 }
 
-// await reads up to a line that has some text.
+// await reads output until a line contains text.
 func (r *demoRun) await(t *testing.T, text string) {
 	t.Helper()
 	for {
@@ -66,7 +66,7 @@ func (r *demoRun) await(t *testing.T, text string) {
 // end waits for the demo to exit, checks that it cleaned up, and returns how it exited.
 func (r *demoRun) end(t *testing.T) string {
 	t.Helper()
-	_ = r.cmd.Wait() // how it ended is in ProcessState
+	_ = r.cmd.Wait() // ProcessState has the exit status
 	requireEmpty(t, r.home, r.temp, r.current)
 	return r.cmd.ProcessState.String()
 }
@@ -80,8 +80,8 @@ func requireEmpty(t *testing.T, dirs ...string) {
 	}
 }
 
-// TestDemoPlaysByItself checks that the demo runs without a terminal, and ignores endpoints in the user's environment.
-func TestDemoPlaysByItself(t *testing.T) {
+// TestDemoRunsWithoutATerminal checks that the demo runs without a terminal, and ignores endpoints in the user's environment.
+func TestDemoRunsWithoutATerminal(t *testing.T) {
 	t.Parallel()
 	var calls atomic.Int64
 	users := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { calls.Add(1) }))

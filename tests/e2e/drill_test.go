@@ -80,7 +80,7 @@ func ownerToken(t *testing.T, node *process.Process) string {
 	return strings.TrimSpace(string(succeeds(os.ReadFile(node.Info.OperatorFile))(t)))
 }
 
-// useForAMonth creates tenants, and lets a billing month end. Each way in which a tenant or namespace can end is on the bill.
+// useForAMonth creates tenants and closes a billing month. The bill covers every way to remove a tenant or namespace.
 func (d *drill) useForAMonth(t *testing.T, node *process.Process) {
 	t.Helper()
 	d.acme = newBackedUpTenant(t, node, "acme")
@@ -240,7 +240,7 @@ func (d *drill) requireSecrets(t *testing.T, node *process.Process) {
 	require.Equal(t, http.StatusForbidden, sqsStatus(t, node, &flotillav1.AWSPair{AccessKeyId: d.aws.GetAccessKeyId(), SecretAccessKey: "wrong"}))
 	require.NoError(t, d.checkSessions(t, node))
 	refreshes := d.provider.refreshes.Load()
-	succeeds(tenantService(node, d.session).CreateAPIKey(t.Context(), &flotillav1.CreateAPIKeyRequest{}))(t) // asks the provider first
+	succeeds(tenantService(node, d.session).CreateAPIKey(t.Context(), &flotillav1.CreateAPIKeyRequest{}))(t) // this call first refreshes the session with the provider
 	require.Greater(t, d.provider.refreshes.Load(), refreshes)
 	require.NotEmpty(t, signIn(t, node.Info.APIURL+"/sso/tenants/shop/"))
 	require.NotEmpty(t, signIn(t, node.Info.OpsURL+"/sso/operators/"))

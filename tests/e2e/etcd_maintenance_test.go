@@ -14,8 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestEtcdHashes hashes a namespace at several revisions: what is readable at a
-// revision, and nothing else, decides the hash.
+// TestEtcdHashes checks that the hash at a revision depends only on the data that is readable at that revision.
 func TestEtcdHashes(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		conn := dialEtcd(t, process.Dev(t).Info.EtcdURL)
@@ -51,8 +50,8 @@ func TestEtcdHashes(t *testing.T) {
 	})
 }
 
-// TestEtcdSnapshotLeavesNothing takes a snapshot and looks for its file.
-func TestEtcdSnapshotLeavesNothing(t *testing.T) {
+// TestEtcdSnapshotLeavesNoTemporaryFile checks that a snapshot's temporary file is removed.
+func TestEtcdSnapshotLeavesNoTemporaryFile(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		stream, err := pb.NewMaintenanceClient(dialEtcd(t, dev.Info.EtcdURL)).Snapshot(t.Context(), new(pb.SnapshotRequest))
@@ -65,8 +64,8 @@ func TestEtcdSnapshotLeavesNothing(t *testing.T) {
 	})
 }
 
-// TestEtcdRefusals requests operations that are reserved for platform operators.
-func TestEtcdRefusals(t *testing.T) {
+// TestEtcdRejectsOperatorOnlyCalls requests operations that are reserved for platform operators.
+func TestEtcdRejectsOperatorOnlyCalls(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		conn := dialEtcd(t, process.Dev(t).Info.EtcdURL)
 		ctx := t.Context()
@@ -94,8 +93,8 @@ func TestEtcdRefusals(t *testing.T) {
 	})
 }
 
-// TestEtcdAdvertised advertises a name that differs from the listen address.
-func TestEtcdAdvertised(t *testing.T) {
+// TestEtcdAdvertisedURL advertises a name that differs from the listen address.
+func TestEtcdAdvertisedURL(t *testing.T) {
 	t.Parallel()
 	url := process.Dev(t, "--advertise-etcd", "localhost:0").Info.EtcdURL
 	require.Regexp(t, `^http://localhost:[1-9][0-9]*$`, url)

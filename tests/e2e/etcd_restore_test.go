@@ -65,7 +65,7 @@ func TestSnapshotIsRestored(t *testing.T) {
 
 		whole, err := os.ReadFile(file)
 		require.NoError(t, err)
-		require.NoError(t, os.WriteFile(filepath.Join(dev.Home.Dir, "member.db"), whole[:len(whole)-sha256.Size], 0o600)) // as the member of an etcd has it
+		require.NoError(t, os.WriteFile(filepath.Join(dev.Home.Dir, "member.db"), whole[:len(whole)-sha256.Size], 0o600)) // the format of an etcd member's database file
 		whole[len(whole)/2] ^= 1
 		require.NoError(t, os.WriteFile(filepath.Join(dev.Home.Dir, "damaged.db"), whole, 0o600))
 		for _, tt := range []struct {

@@ -177,7 +177,7 @@ func TestEtcdPortTaken(t *testing.T) {
 
 var errEnough = errors.New("enough was seen")
 
-// TestEtcdRevokedKey revokes a key while a watch of it is open.
+// TestEtcdRevokedKey revokes an API key that has an open watch.
 func TestEtcdRevokedKey(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
@@ -202,7 +202,7 @@ func TestEtcdRevokedKey(t *testing.T) {
 		require.Equal(t, rpctypes.ErrInvalidAuthToken, rpctypes.Error(err))
 		_, err = watch.Recv()
 		require.Equal(t, rpctypes.ErrInvalidAuthToken, rpctypes.Error(err))
-		_ = keepAlive.Send(&pb.LeaseKeepAliveRequest{ID: 1}) // it may have ended already
+		_ = keepAlive.Send(&pb.LeaseKeepAliveRequest{ID: 1}) // the stream may already be closed
 		_, err = keepAlive.Recv()
 		require.Equal(t, rpctypes.ErrInvalidAuthToken, rpctypes.Error(err))
 	})
@@ -245,8 +245,8 @@ func TestEtcdStop(t *testing.T) {
 	})
 }
 
-// TestEtcdGarbage checks that a malformed request closes only its own stream.
-func TestEtcdGarbage(t *testing.T) {
+// TestEtcdMalformedRequestClosesOnlyItsStream checks that a malformed request closes only its own stream.
+func TestEtcdMalformedRequestClosesOnlyItsStream(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		conn := dialEtcd(t, dev.Info.EtcdURL)
@@ -302,7 +302,7 @@ func (rawCodec) Unmarshal(data []byte, v any) error {
 
 func (rawCodec) Name() string { return "proto" }
 
-// TestEtcdCertificates lets clients in by their certificates.
+// TestEtcdCertificates authenticates clients by their certificates.
 func TestEtcdCertificates(t *testing.T) {
 	t.Parallel()
 	ca := newAuthority(t)
@@ -376,7 +376,7 @@ func (a *authority) sign(t *testing.T, template *x509.Certificate, key *ecdsa.Pu
 	return &pem.Block{Type: "CERTIFICATE", Bytes: der}
 }
 
-// issue makes a certificate for a name, good for servers and clients.
+// issue creates a certificate that is valid for both servers and clients.
 func (a *authority) issue(t *testing.T, name string) (certificate, key *pem.Block) {
 	t.Helper()
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

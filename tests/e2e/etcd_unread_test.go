@@ -92,7 +92,7 @@ func TestEtcdWatchThatIsNotRead(t *testing.T) {
 	require.Less(t, events, writes/2)
 }
 
-// openStreams is the number of open streams of watches, from the metrics.
+// openStreams reads the number of open watch streams from the metrics.
 func openStreams(opsURL string) string {
 	response, err := http.Get(opsURL + "/metrics")
 	if err != nil {
@@ -119,7 +119,7 @@ func TestEtcdWatchFloodWithUnreadResponses(t *testing.T) {
 		CreateRequest: &pb.WatchCreateRequest{Key: []byte("b"), RangeEnd: []byte("a")},
 	}}
 	go func() {
-		for unread.Send(refused) == nil { // it fails once the stream has ended
+		for unread.Send(refused) == nil { // Send fails once the stream is closed
 		}
 	}()
 	require.Eventually(t, func() bool { return openStreams(n.OpsURL()) == "0" }, 20*time.Second, 20*time.Millisecond,

@@ -19,7 +19,7 @@ type events struct {
 	lines *bufio.Scanner
 }
 
-// watch opens a stream; its body ends with the test.
+// watch opens an event stream that is closed when the test ends.
 func (c curl) watch(t *testing.T, path string, headers ...string) *events {
 	t.Helper()
 	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, c.base+path, nil)
@@ -38,8 +38,7 @@ func (c curl) watch(t *testing.T, path string, headers ...string) *events {
 	return &events{t, bufio.NewScanner(response.Body)}
 }
 
-// next is the next block that is an event, its lines joined; blocks with an id
-// alone are passed over.
+// next returns the next event with its lines joined. It skips blocks that contain only an ID.
 func (e *events) next() string {
 	e.t.Helper()
 	var block []string
@@ -74,8 +73,7 @@ func TestServerSentEvents(t *testing.T) {
 		require.Contains(t, prefix.next(), `"prev_kv":{"key":"dir/a","value":"1","create_revision":"2","mod_revision":"2","version":"1"}}`)
 		require.Contains(t, one.next(), `id: 5 event: put data: {"key":"dir/a","value":"2"`)
 
-		// The events of one revision: only the last one has its id, so that a
-		// browser that lost the connection between them gets all of them again.
+		// Only the last event of a revision has an ID, so that a browser that disconnects partway receives the whole revision again.
 		c.post(t, kvService+"Delete", `{"range":{"prefix":"ZGlyLw=="}}`).ok(t)
 		require.Contains(t, prefix.next(), `event: delete data: {"key":"dir/a","mod_revision":"6","prev_kv":`)
 		require.True(t, strings.HasPrefix(prefix.next(), `id: 6 event: delete data: {"key_base64":"ZGlyL2L/"`))

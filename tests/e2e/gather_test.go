@@ -30,7 +30,7 @@ func TestNodesWithTheSameFlagsMakeOneCluster(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		token := filepath.Join(t.TempDir(), "token")
 		require.NoError(t, os.WriteFile(token, []byte("flo_ada_"+strings.Repeat("a", 52)+"\n"), 0o600))
-		// Two are expected and three listed: the third may be the one that has data.
+		// Two nodes are expected but three are listed, and the third may already have data.
 		c := process.NewAlike(t, 3, "--bootstrap-expect", "2", "--data-shards", "1", "--first-operator-file", token)
 		n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
 		n2.Launch(t)
@@ -74,8 +74,8 @@ func TestNodesWithTheSameFlagsMakeOneCluster(t *testing.T) {
 	})
 }
 
-// TestEmptyNodesDoNotHinderARecovery: nodes that have lost their disks try to join the last one, which has no quorum. The id of
-// the old cluster, which they have taken from it, must not count once that node is recovered.
+// Nodes with empty disks try to join the last surviving node, which has no quorum. Once that node is recovered, they must
+// discard the old cluster ID that they learned from it.
 func TestEmptyNodesDoNotHinderARecovery(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewAlike(t, 3, "--bootstrap-expect", "3", "--data-shards", "1")

@@ -14,7 +14,7 @@ import (
 
 // One namespace makes its shard hot with writes, and another with reads, and each has a quiet neighbor. The status asks for more
 // shards. Once those exist, both namespaces move there while they are in use.
-func TestHotShardsAreRelieved(t *testing.T) {
+func TestBusyNamespacesMoveOffHotShards(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		// With this threshold, 7 writes or 17 reads of 2 KB per second make a shard hot.
 		c := process.NewCluster(t, 3, "--data-shards", "2", "--hot-shard-percent", "0.02")

@@ -24,7 +24,7 @@ func curlOf(node *process.Process) curl {
 	return curl{base: node.Info.APIURL, key: node.Info.APIKey}
 }
 
-// answer is a response that was read to its end.
+// answer is a fully read HTTP response.
 type answer struct {
 	status int
 	header http.Header
@@ -78,7 +78,7 @@ func (a answer) ok(t *testing.T) answer {
 	return a
 }
 
-// refused requires an error of the plain surface with a status and a reason.
+// refused requires a plain HTTP error with the given status and reason.
 func (a answer) refused(t *testing.T, status int, reason flotillav1.Reason) {
 	t.Helper()
 	require.Equal(t, status, a.status, "%s", a.body)
@@ -91,8 +91,7 @@ func (a answer) refused(t *testing.T, status int, reason flotillav1.Reason) {
 	require.NotEmpty(t, e.Message)
 }
 
-// refusedRPC requires an error of an RPC in JSON with a code and a reason, or
-// without details if the reason is unspecified.
+// refusedRPC requires a JSON RPC error with the given code and reason. If the reason is unspecified, the error must have no details.
 func (a answer) refusedRPC(t *testing.T, code string, reason flotillav1.Reason) {
 	t.Helper()
 	var e struct {

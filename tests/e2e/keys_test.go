@@ -22,7 +22,7 @@ func TestWrongKeys(t *testing.T) {
 		good := node.Info.APIKey
 		parts := strings.Split(good, "_")
 		answers := make(map[string]bool)
-		for name, key := range map[string]string{ // by what is wrong
+		for name, key := range map[string]string{ // keyed by defect
 			"missing":        "",
 			"garbled":        "flk_%%%",
 			"no key at all":  "hello",
@@ -48,7 +48,7 @@ func TestWrongKeys(t *testing.T) {
 	})
 }
 
-// TestRevokedKey revokes a key while a pipeline of it is open.
+// TestRevokedKey revokes an API key that has an open pipeline.
 func TestRevokedKey(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)

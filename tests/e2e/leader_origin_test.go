@@ -13,7 +13,7 @@ import (
 
 func TestLeaderFollowsItsCallers(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
-		const shard = 2 // has the first namespace
+		const shard = 2 // hosts the first namespace
 		c := process.NewCluster(t, 3, "--data-shards", "2")
 		c.WaitReplicated(t, 0, 3, time.Minute)
 		balanced := func() bool {

@@ -80,7 +80,7 @@ func TestLeaseJSON(t *testing.T) {
 		refusedRPC(t, "not_found", flotillav1.Reason_REASON_LEASE_NOT_FOUND)
 }
 
-// TestLeasesOfTheSDK holds leases in two namespaces as a program does.
+// TestLeasesOfTheSDK holds leases in two namespaces through the Go SDK.
 func TestLeasesOfTheSDK(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
@@ -99,7 +99,7 @@ func TestLeasesOfTheSDK(t *testing.T) {
 			_, err = n.KV.Put(ctx, "k", nil, &flotilla.PutOptions{Lease: 7})
 			require.NoError(t, err)
 		}
-		require.Eventually(t, func() bool { // the one that nobody keeps alive
+		require.Eventually(t, func() bool { // the lease without keep-alives expires
 			_, err := other.Leases.Get(ctx, 7, nil)
 			return err != nil
 		}, 20*time.Second, 10*time.Millisecond)
@@ -247,8 +247,8 @@ func TestLeaseCommands(t *testing.T) {
 	})
 }
 
-// TestEndOfALeaseIsWatched checks that a lease's keys are deleted in one revision, both in a live watch and in a replay.
-func TestEndOfALeaseIsWatched(t *testing.T) {
+// TestWatchSeesLeaseKeysDeletedInOneRevision checks that a lease's keys are deleted in one revision, both in a live watch and in a replay.
+func TestWatchSeesLeaseKeysDeletedInOneRevision(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
 		ns := node.Client(t).Namespace("default")
@@ -266,7 +266,7 @@ func TestEndOfALeaseIsWatched(t *testing.T) {
 			for batch, err := range ns.KV.WatchBatches(ctx, flotilla.AllKeys(), &flotilla.WatchOptions{From: last + 1, PrevKV: true}) {
 				require.NoError(t, err, when)
 				if len(batch.Events) == 0 {
-					continue // progress
+					continue // a progress notification
 				}
 				var gone []string
 				for _, e := range batch.Events {

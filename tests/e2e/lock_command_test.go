@@ -97,9 +97,9 @@ func TestLockRunsCommands(t *testing.T) {
 	require.Equal(t, 2, fenced("one"))
 }
 
-// TestLostLocksEndTheirCommands makes the node hang. The command and its children must be terminated before another client can
+// TestLosingALockStopsItsCommand makes the node hang. The command and its children must be terminated before another client can
 // acquire the lock.
-func TestLostLocksEndTheirCommands(t *testing.T) {
+func TestLosingALockStopsItsCommand(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)
 	node := home.Dev(t, t.TempDir())
@@ -123,8 +123,8 @@ func TestLostLocksEndTheirCommands(t *testing.T) {
 	require.Greater(t, next.Token(), before.Holders[0].Token)
 }
 
-// TestForcedReleasesEndCommands checks that the command and its children stop immediately, long before the lease would expire.
-func TestForcedReleasesEndCommands(t *testing.T) {
+// TestForcedReleaseStopsTheCommand checks that the command and its children stop immediately, long before the lease would expire.
+func TestForcedReleaseStopsTheCommand(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)
 	home := node.Home
@@ -141,7 +141,7 @@ func TestForcedReleasesEndCommands(t *testing.T) {
 	require.Nil(t, held)
 }
 
-// parentOf is the process that has started another one.
+// parentOf returns the ID of a process's parent.
 func parentOf(t *testing.T, pid int) (parent int) {
 	t.Helper()
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
@@ -152,9 +152,9 @@ func parentOf(t *testing.T, pid int) (parent int) {
 	return parent
 }
 
-// TestCommandsEndWithoutTheirHolder stops or kills the processes that supervise a command. None of its children may be running
+// TestCommandStopsWhenItsLockHolderDies stops or kills the processes that supervise a command. None of its children may be running
 // once another client has the lock.
-func TestCommandsEndWithoutTheirHolder(t *testing.T) {
+func TestCommandStopsWhenItsLockHolderDies(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)
 	home := node.Home
@@ -162,7 +162,7 @@ func TestCommandsEndWithoutTheirHolder(t *testing.T) {
 	for name, tt := range map[string]struct {
 		signal syscall.Signal
 		to     func(holder, guard, command int) []int
-		code   int // of the holder when it goes on; -1 if it does not
+		code   int // the holder's exit code after it resumes, or -1 if it never does
 	}{
 		"holder-killed":  {syscall.SIGKILL, func(holder, _, _ int) []int { return []int{holder} }, -1},
 		"holder-stopped": {syscall.SIGSTOP, func(holder, _, _ int) []int { return []int{holder} }, 5},
@@ -231,7 +231,7 @@ func TestElectionCommands(t *testing.T) {
 // The outage is longer than the TTL, so the command is stopped and later restarted.
 func TestCampaignsResumeAfterAnOutage(t *testing.T) {
 	t.Parallel()
-	cluster := process.NewCluster(t, 1, "--data-shards", "1") // its ports stay over a restart
+	cluster := process.NewCluster(t, 1, "--data-shards", "1") // a cluster node keeps its ports across restarts
 	home := process.NewHome(t).With("FLOTILLA_API_URL="+cluster.Info.APIURL, "FLOTILLA_API_KEY="+cluster.Info.APIKey)
 	// The command and its supervisor have to start within the TTL.
 	ended := home.Begin(t, "", "election", "campaign", "scheduler", "--ttl", "6s", "--", "sh", "-c",
@@ -246,8 +246,8 @@ func TestCampaignsResumeAfterAnOutage(t *testing.T) {
 	require.Contains(t, got.Stderr, "campaigning again")
 }
 
-// TestLocksByHand follows the curl instructions in docs/use/locks.md, on a node that has already issued tokens.
-func TestLocksByHand(t *testing.T) {
+// TestLocksWithCurl follows the curl instructions in docs/use/locks.md, on a node that has already issued tokens.
+func TestLocksWithCurl(t *testing.T) {
 	t.Parallel()
 	node := process.Dev(t)
 	_, err := node.Client(t).Namespace("default").Locks.Acquire(t.Context(), "other", nil)

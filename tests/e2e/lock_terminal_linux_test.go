@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// A terminal is one that a test types on.
+// A terminal is a pseudo-terminal that a test can type into.
 type terminal struct {
 	keys *os.File
 
@@ -48,7 +48,7 @@ func (s *terminal) press(t *testing.T, keys string) {
 	require.NoError(t, err)
 }
 
-// runScript runs a script of bash on a terminal, with flotilla as a command. ended is closed at its end.
+// runScript runs a bash script on a terminal, with the flotilla command available. ended is closed when the script exits.
 func runScript(t *testing.T, home *process.Home, script string) (s *terminal, ended <-chan struct{}) {
 	t.Helper()
 	keys, err := os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
@@ -73,7 +73,7 @@ func runScript(t *testing.T, home *process.Home, script string) (s *terminal, en
 		for {
 			n, err := keys.Read(shown)
 			if err != nil {
-				return // nobody has the terminal any more
+				return // all processes have closed the terminal
 			}
 			_, _ = s.Write(shown[:n])
 		}

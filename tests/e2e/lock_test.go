@@ -76,7 +76,7 @@ func TestLockJSON(t *testing.T) {
 	put(first).refusedRPC(t, "failed_precondition", stale)
 }
 
-// TestLockJSONWaits speaks to the services as docs/use/locks.md does.
+// TestLockJSONWaits makes the blocking JSON calls that docs/use/locks.md shows.
 func TestLockJSONWaits(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
@@ -183,13 +183,13 @@ func TestLocksOfTheSDK(t *testing.T) {
 	})
 }
 
-// TestWaitersKeepTheirPlace checks that a waiter keeps its queue position and fencing token across a leader failure.
-func TestWaitersKeepTheirPlace(t *testing.T) {
+// TestWaitersKeepTheirQueuePosition checks that a waiter keeps its queue position and fencing token across a leader failure.
+func TestWaitersKeepTheirQueuePosition(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		cluster := process.NewCluster(t, 3)
 		cluster.WaitReplicated(t, 0, 3, time.Minute)
 		ctx := t.Context()
-		leader := cluster.WaitLeader(t, 2, time.Minute) // the shard that tenants' namespaces are on
+		leader := cluster.WaitLeader(t, 2, time.Minute) // the data shard
 		ns := cluster.Client(t, (leader+1)%3).Namespace("default")
 		held, err := ns.Locks.Acquire(ctx, "reports", &flotilla.AcquireOptions{TTL: time.Minute})
 		require.NoError(t, err)
@@ -268,7 +268,7 @@ func TestWaitingAndLeadingOutlastOutages(t *testing.T) {
 			_, err := late.Locks.Acquire(ctx, "b", nil)
 			waiting <- err
 		}()
-		<-held.Lost() // by its own clock: the others' TTLs have passed long since
+		<-held.Lost() // detected by the client's clock, long after the other TTLs have expired
 		require.ErrorIs(t, held.Err(), flotilla.ErrLeaseNotFound)
 		select {
 		case err := <-waiting:

@@ -32,7 +32,7 @@ func TestUnreadLogDoesNotBlockTheNode(t *testing.T) {
 				_, err = w.Write(make([]byte, 4<<10))
 			}
 			require.ErrorIs(t, err, os.ErrDeadlineExceeded)
-			return w // it is full
+			return w // the pipe is full
 		},
 		"the reader has gone": func(t *testing.T) *os.File {
 			t.Helper()

@@ -13,8 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestNodeOnAnothersData checks that a node started on another node's data does not replace that node in the cluster.
-func TestNodeOnAnothersData(t *testing.T) {
+// TestNodeStartedOnAnotherNodesData checks that a node started on another node's data does not replace that node in the cluster.
+func TestNodeStartedOnAnotherNodesData(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 3, "--data-shards", "1")
 		c.WaitReplicated(t, 0, 3, time.Minute)
@@ -47,7 +47,7 @@ func TestClockAnHourAhead(t *testing.T) {
 	for node := 1; node < 3; node++ {
 		c.SetFaults(t, node, process.Faults{ClockStepSeconds: 3600})
 		p := c.Add(t)
-		require.Eventually(t, func() bool { return strings.Contains(p.Output(), "far apart") }, time.Minute, 10*time.Millisecond) // its two outputs have no order
+		require.Eventually(t, func() bool { return strings.Contains(p.Output(), "far apart") }, time.Minute, 10*time.Millisecond) // stdout and stderr can arrive in either order
 		require.Regexp(t, `check that both are synchronized by NTP.* node=n1 ahead=-(59m5|1h0m)`, p.Output())
 	}
 	c.WaitReplicated(t, 0, 3, time.Minute)
@@ -76,7 +76,7 @@ func TestUnresolvableHostNames(t *testing.T) {
 	empty := func() string { return filepath.Join(t.TempDir(), "data") }
 	require.Contains(t, c.Refused(t, "--data-dir", empty(), "--bootstrap", "--insecure", "--listen-api", nowhere+":0"), "an address of this machine")
 
-	// Nobody can reach its replicas, so it gets ready only if that happens before it is given one.
+	// The node is unreachable, so it can become ready only before it is assigned a replica.
 	p := c.Launch(t, "--insecure", "--join", nowhere+":7701", "--advertise-raft", nowhere+":0")
 	for _, told := range []string{"flag=--join name=" + nowhere + ` advice="correct it`, "flag=--advertise-raft name=" + nowhere + ` advice="other nodes may not find`} {
 		require.Eventually(t, func() bool { return strings.Contains(p.Output(), told) }, time.Minute, 10*time.Millisecond, told)

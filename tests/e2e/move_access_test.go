@@ -23,7 +23,7 @@ func TestMoveKeepsRevocations(t *testing.T) {
 		operate(t, east, done, "tenant create acme")
 		leaked := regexp.MustCompile(`flk_([a-z2-7]+)_`).FindStringSubmatch(operate(t, east, done, "key create --tenant acme --allow read"))[1]
 		require.NotContains(t, operate(t, east, done, move+" --prepare"), "AWS")
-		operate(t, west, done, "key create --tenant acme --allow read") // a key of its own does not stop the move
+		operate(t, west, done, "key create --tenant acme --allow read") // an extra API key at the destination does not block the move
 
 		for change, want := range map[string]string{"key revoke --tenant acme " + leaked: leaked + " is revoked here", "tenant suspend acme": "suspended here"} {
 			operate(t, east, done, change)

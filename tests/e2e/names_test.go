@@ -28,7 +28,7 @@ func TestNamesAreEscapedInOutput(t *testing.T) {
 		t.Helper()
 		got := home.Run(t, args...)
 		told := got.Stdout + got.Stderr
-		if got.Code == 0 && (args[0] == "kv" || args[0] == "config") && args[1] == "get" { // a value is what it is
+		if got.Code == 0 && (args[0] == "kv" || args[0] == "config") && args[1] == "get" { // stored values are printed unescaped
 			told = got.Stderr
 		}
 		for line := range strings.Lines(told) {

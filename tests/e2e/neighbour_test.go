@@ -92,8 +92,7 @@ func TestNoisyNeighbours(t *testing.T) {
 	require.GreaterOrEqual(t, float64(letIn.Load()), limit*1.0)
 }
 
-// newTenants creates tenants as an operator, and returns the key space of each.
-// Nothing that is refused is tried again.
+// newTenants creates tenants as an operator, and returns a KV client for each. The clients do not retry.
 func newTenants(t *testing.T, node *process.Process, list ...*adminv1.NewTenant) []*flotilla.KV {
 	t.Helper()
 	token, err := os.ReadFile(node.Info.OperatorFile)
@@ -107,7 +106,7 @@ func newTenants(t *testing.T, node *process.Process, list ...*adminv1.NewTenant)
 		require.Nil(t, one.GetError())
 		client, err := flotilla.New(flotilla.Config{URL: node.Info.APIURL, APIKey: one.GetSecret(), AttemptsMax: 1})
 		require.NoError(t, err)
-		t.Cleanup(func() { _ = client.Close() }) // of no interest
+		t.Cleanup(func() { _ = client.Close() }) // the error is irrelevant during cleanup
 		all = append(all, client.Namespace("default").KV)
 	}
 	return all

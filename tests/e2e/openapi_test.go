@@ -26,14 +26,14 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// A description is what a node serves at /openapi.json, with the calls that are compared with it.
+// A description is a node's /openapi.json document, and tracks the calls that were validated against it.
 type description struct {
 	curl     curl
 	root     any
 	compiler *jsonschema.Compiler
-	// operations are the pointers to the operations, by their ids.
+	// operations maps operation IDs to JSON pointers.
 	operations map[string]string
-	// seen has "id status" for each answer so far.
+	// seen has an "id status" entry for each response so far.
 	seen map[string]bool
 }
 
@@ -73,7 +73,7 @@ func nameIn(pointer string, i int) string {
 	return strings.ReplaceAll(name, "~1", "/")
 }
 
-// at is nil if there is nothing at the pointer.
+// at returns the value at a JSON pointer, or nil if there is none.
 func (d *description) at(pointer string) any {
 	value := d.root
 	for i := range strings.Count(pointer, "/") {
@@ -102,7 +102,7 @@ func (d *description) validate(t *testing.T, pointer, text string) error {
 	return schema.Validate(value)
 }
 
-// check compares the status, the headers and the body of an answer with the description of an operation.
+// check validates a response's status, headers and body against an operation's description.
 func (d *description) check(t *testing.T, id string, got answer) answer {
 	t.Helper()
 	status := strconv.Itoa(got.status)
@@ -154,7 +154,7 @@ func (d *description) requireAllSeen(t *testing.T, prefix string) {
 	}
 }
 
-// open begins a request whose answer does not end.
+// open starts a request with a streaming response.
 func (d *description) open(t *testing.T, id, method, path, body string, header http.Header) *bufio.Reader {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -170,7 +170,7 @@ func (d *description) open(t *testing.T, id, method, path, body string, header h
 	return bufio.NewReader(response.Body)
 }
 
-// pathOf fills the parts of an operation's path in their order.
+// pathOf fills in an operation's path parameters, in order.
 func (d *description) pathOf(id string, parts ...string) string {
 	return regexp.MustCompile(`\{\w+\}`).ReplaceAllStringFunc(nameIn(d.operations[id], 2), func(name string) (part string) {
 		if name == "{namespace}" {
@@ -223,14 +223,14 @@ func TestOpenAPIDocumentIsComplete(t *testing.T) {
 	}
 }
 
-// TestPlainResponsesMatchOpenAPI gets every answer of every plain operation.
+// TestPlainResponsesMatchOpenAPI triggers every documented response of every plain HTTP operation.
 func TestPlainResponsesMatchOpenAPI(t *testing.T) {
 	t.Parallel()
 	d := descriptionOf(t, process.Dev(t))
 	d.curl.post(t, "flotilla.v1.LeaseService/GrantLease", `{"id": "7", "ttl": "3600s"}`).ok(t)
 	d.curl.post(t, "flotilla.v1.RegistryService/RegisterInstance", `{"lease": "7", "instance": {"service": "s", "id": "i", "address": "::1", "port": 80}}`).ok(t)
 	for _, suffix := range []string{"", "InNamespace"} {
-		// call takes an id, the parts of its path and a query, with spaces between them.
+		// call takes an operation ID, path parameters and a query, separated by spaces.
 		call := func(request, body string, headers ...string) answer {
 			t.Helper()
 			request, query, _ := strings.Cut(request, " ?")
@@ -326,7 +326,7 @@ func TestPlainResponsesMatchOpenAPI(t *testing.T) {
 	d.requireAllSeen(t, rest.Base)
 }
 
-// describedCalls succeed in this order. $name is the last value that an answer had for that field.
+// describedCalls succeed in this order. $name stands for that field's most recent value in a response.
 const describedCalls = `
 WhoAmI {}
 ExchangeToken {"ttl": "60s", "permissions": [{"actions": ["ACTION_READ"], "namespace": "default"}]}
@@ -427,7 +427,7 @@ SetOrigins {"origins": ["https://app.example.com"]}
 ListOrigins {}
 `
 
-// TestRPCResponsesMatchOpenAPI: the answers of describedCalls, a refusal of every unary RPC, and the frames of a stream.
+// TestRPCResponsesMatchOpenAPI validates the responses to describedCalls, an error from every unary RPC, and the frames of a stream.
 func TestRPCResponsesMatchOpenAPI(t *testing.T) {
 	t.Parallel()
 	d := descriptionOf(t, process.Dev(t))
@@ -452,7 +452,7 @@ func TestRPCResponsesMatchOpenAPI(t *testing.T) {
 	require.Equal(t, http.StatusUnauthorized, d.check(t, "Get", curl{base: d.curl.base}.post(t, "flotilla.v1.KVService/Get", "{}")).status)
 	require.Equal(t, http.StatusNotFound, d.check(t, "RevokeLease", d.curl.post(t, "flotilla.v1.LeaseService/RevokeLease", `{"id": "8"}`)).status)
 
-	// frame returns the first frame of the answer to RangeStream.
+	// frame returns the first frame of a RangeStream response.
 	frame := func(request string) (flags byte, body []byte) {
 		framed := append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(request))), request...)
 		frames := d.open(t, "RangeStream", http.MethodPost, d.pathOf("RangeStream"), string(framed), http.Header{"Content-Type": {"application/connect+json"}, "Accept-Encoding": {"identity"}})

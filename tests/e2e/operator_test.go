@@ -17,7 +17,7 @@ func TestOperatorCommands(t *testing.T) {
 		for _, tt := range []struct {
 			args string
 			code int
-			want string // in stdout, or in stderr of what fails
+			want string // expected in stdout, or in stderr if the command fails
 		}{
 			{args: "tenant create acme --plan free --description customer", want: "flk_"},
 			{args: "tenant create acme", code: failed, want: "already exists"},

@@ -34,9 +34,9 @@ func TestPlacementOfDevNodeIsHealthy(t *testing.T) {
 	})
 }
 
-// TestPlacementIsSteered drains a node under load and kills the placement leader meanwhile. It also checks that impossible
+// TestOperatorControlsPlacement drains a node under load and kills the placement leader meanwhile. It also checks that impossible
 // requests are rejected.
-func TestPlacementIsSteered(t *testing.T) {
+func TestOperatorControlsPlacement(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 4, "--data-shards", "2")
 		c.WaitReplicated(t, 0, 3, time.Minute)
@@ -108,14 +108,14 @@ func TestPlacementIsSteered(t *testing.T) {
 		}
 		require.Contains(t, run("placement history").Stdout, "its node is drained")
 
-		// Then it is paused again. And one replica comes back by hand.
+		// Placement is paused again, and one replica is moved back manually.
 		require.Eventually(t, func() bool { return strings.Contains(run("placement status").Stdout, "is paused since") }, time.Minute, 50*time.Millisecond)
 		// The move is requested during the pause, because balancing could otherwise give n4 that replica first.
 		require.Equal(t, done, run("placement undrain n4").Code)
 		moved := make(chan process.Result, 1)
 		go func() {
 			result := process.Result{Code: -1}
-			defer func() { moved <- result }() // also if run fails the test
+			defer func() { moved <- result }() // runs even if the command fails the test
 			result = run("placement move-replica 2 n1 n4 --wait")
 		}()
 		require.Eventually(t, func() bool { return strings.Contains(run("audit list --action MoveReplica").Stdout, "MoveReplica") }, time.Minute, 50*time.Millisecond)
@@ -131,7 +131,7 @@ func TestPlacementIsSteered(t *testing.T) {
 			require.Contains(t, log, `"act":"AdminService.`+act+`"`)
 		}
 
-		// A replica that cannot shorten its log is told apart from those that have.
+		// The output distinguishes a replica that cannot truncate its log from those that did.
 		c.Nodes[3].Kill(t)
 		require.Eventually(t, func() bool {
 			result = run("placement snapshot 2")
@@ -162,7 +162,7 @@ func placementOf(t *testing.T, run func(args string) process.Result) (placement 
 	return placement
 }
 
-// acting is the name of the node that leads the system shard, and so decides.
+// acting returns the name of the placement leader, which is the leader of the system shard.
 func (p *placementMap) acting() string {
 	for _, n := range p.Nodes {
 		if n.ID == p.Shards[0].Leader {

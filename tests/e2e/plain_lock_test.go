@@ -81,7 +81,7 @@ func TestARetryTakesALockOnce(t *testing.T) {
 }
 
 // A request for an exclusive lock must not get the token of a shared lock.
-func TestARetryAsksForTheSameKindOfLock(t *testing.T) {
+func TestRetryMustRequestTheSameLockMode(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
 		kinds := []string{"", "&shared=true", "&permits=1", "&permits=2"}
@@ -98,7 +98,7 @@ func TestARetryAsksForTheSameKindOfLock(t *testing.T) {
 	})
 }
 
-// This applies even if the caller could retry with its key. Otherwise the lock would go to an absent caller.
+// A disconnected caller leaves the wait queue even if it has an idempotency key. Otherwise the lock would go to an absent caller.
 func TestDisconnectedCallerLeavesTheWaitQueue(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
@@ -164,7 +164,7 @@ func TestPlainHTTPExtendsAndNacksMessages(t *testing.T) {
 			require.Equal(t, http.StatusNoContent, got.status, got.body)
 		}
 		first := receive(1)
-		settle(first + "/extend?visibility=100ms") // sooner than the hour
+		settle(first + "/extend?visibility=100ms") // shortens the one-hour visibility timeout
 		second := receive(2)
 		c.do(t, http.MethodPost, first+"/extend", "").refused(t, http.StatusGone, flotillav1.Reason_REASON_RECEIPT_STALE)
 		c.do(t, http.MethodPost, second+"/nack?reason=%FF", "").refused(t, http.StatusBadRequest, flotillav1.Reason_REASON_INVALID_FIELD)

@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestPrometheusGetsAllTargetsOrNone: a list that is too long is refused, never cut short.
+// A target list that is too long is rejected, never truncated.
 func TestPrometheusGetsAllTargetsOrNone(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))

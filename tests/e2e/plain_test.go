@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// plainList is what a list of the plain surface says.
+// plainList is the response to a plain HTTP list request.
 type plainList struct {
 	Revision string
 	Keys     []struct {
@@ -59,7 +59,7 @@ func TestPlainHTTP(t *testing.T) {
 		c.get(t, "/v1/kv?prefix=list/&limit=2&keys_only=true").ok(t).decode(t, &keys)
 		c.get(t, "/v1/kv?cursor="+keys.Cursor).ok(t).decode(t, &without)
 		require.Empty(t, without.Keys[0].Value, "it goes on without the values")
-		c.get(t, "/v1/kv?prefix=list/&limit=&revision=&keys_only").ok(t) // as templates leave them
+		c.get(t, "/v1/kv?prefix=list/&limit=&revision=&keys_only").ok(t) // empty parameters, as a URL template produces them
 		for _, query := range []string{"prefix=other/&cursor=" + first.Cursor, "revision=1&cursor=" + first.Cursor, "cursor=", "cursor=bGlzdA", "cursor=" + first.Cursor[1:]} {
 			c.get(t, "/v1/kv?"+query).refused(t, http.StatusBadRequest, flotillav1.Reason_REASON_INVALID_FIELD)
 		}
@@ -127,7 +127,7 @@ func TestPlainHTTP(t *testing.T) {
 		require.Contains(t, c.delete(t, "/v1/kv?prefix=gone/&start=gone/b&end=gone/c", "Idempotency-Key", "gone").ok(t).body, `"deleted":"1"`)
 		require.Contains(t, c.delete(t, "/v1/kv?prefix=gone/&start=gone/b&end=gone/c", "Idempotency-Key", "gone").ok(t).body, `"deleted":"1"`, "once")
 		require.Contains(t, c.delete(t, "/v1/kv?prefix=gone/").ok(t).body, `"deleted":"2"`)
-		for _, query := range []string{"", "?prefix=", "?all=false", "?all=true&prefix=s"} { // as a script with an empty variable has it
+		for _, query := range []string{"", "?prefix=", "?all=false", "?all=true&prefix=s"} { // what a script sends if its variable is empty
 			c.delete(t, "/v1/kv"+query).refused(t, http.StatusBadRequest, flotillav1.Reason_REASON_INVALID_FIELD)
 		}
 		c.delete(t, "/v1/kv?prefix=stays", "If-Match", `"1"`).refused(t, http.StatusBadRequest, flotillav1.Reason_REASON_INVALID_FIELD)

@@ -22,9 +22,9 @@ import (
 type proxy struct {
 	// keeps makes the proxy buffer each whole request before forwarding it.
 	keeps bool
-	// front and back say which protocols it speaks to the client and to the node.
+	// front and back select the HTTP versions toward the client and toward the node.
 	front, back func(*http.Protocols)
-	streams     atomic.Int32 // pipelines that it has seen
+	streams     atomic.Int32 // the number of pipeline streams seen
 }
 
 func http1(p *http.Protocols) { p.SetHTTP1(true) }
@@ -116,7 +116,7 @@ func TestTheClientWorksThroughProxies(t *testing.T) {
 				info, err := ns.Leases.Get(t.Context(), lease.ID(), nil)
 				require.NoError(t, err)
 				renewed, left = info.RemainingTTL > left, info.RemainingTTL
-				<-time.After(100 * time.Millisecond) // it is asked how it is, now and then
+				<-time.After(100 * time.Millisecond) // the polling interval
 			}
 			require.NoError(t, lease.Err())
 			require.NoError(t, lease.Revoke(t.Context()))

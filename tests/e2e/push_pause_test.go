@@ -51,7 +51,7 @@ func (u *pushUser) requireResumes(r *pushReceiver) *pushed {
 	return p
 }
 
-func TestPushIsPausedWhenItsCredentialEnds(t *testing.T) {
+func TestPushIsPausedWhenItsCredentialBecomesInvalid(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		r, u := newPushReceiver(t, nil), newPushUser(t, dev.Info.APIURL, dev.Info.APIKey, "")

@@ -24,7 +24,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-func TestPushFollowsResponses(t *testing.T) {
+func TestPushActsOnTheResponseStatus(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		u := newPushUser(t, dev.Info.APIURL, dev.Info.APIKey, "")
@@ -182,7 +182,7 @@ func TestPushDependsOnCredentialAndTenant(t *testing.T) {
 	})
 }
 
-func TestPushIsPausedInCopies(t *testing.T) {
+func TestPushIsPausedInForkedAndRestoredNamespaces(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		u := newPushUser(t, dev.Info.APIURL, dev.Info.APIKey, "")

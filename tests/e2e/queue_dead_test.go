@@ -13,7 +13,7 @@ import (
 )
 
 // Only the exit status given in the flag dead-letters a message.
-func TestAnExitStatusMakesADeadLetter(t *testing.T) {
+func TestExitStatusDeadLettersAMessage(t *testing.T) {
 	t.Parallel()
 	dev := process.Shared(t)
 	for _, wrong := range []string{"-1", "126"} {

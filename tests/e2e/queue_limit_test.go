@@ -29,7 +29,7 @@ func TestQueueLimitsHoldForAllWorkers(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		var running, above atomic.Int64
-		reached := make(chan struct{}) // closed once as many run as may
+		reached := make(chan struct{}) // closed when the in-flight limit is reached
 		reach := sync.OnceFunc(func() { close(reached) })
 		ended := make(chan error, 2)
 		for range 2 {

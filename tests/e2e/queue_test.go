@@ -36,7 +36,7 @@ func TestQueuesByPlainHTTP(t *testing.T) {
 			Duplicate bool
 		}
 		c.do(t, http.MethodPost, queue+"/messages?dedup_id=1&priority=3&delay=500ms", "\x00hello\r\n").ok(t).decode(t, &sent)
-		got := c.do(t, http.MethodPost, queue+"/receive?wait=60", "") // once it is due
+		got := c.do(t, http.MethodPost, queue+"/receive?wait=60", "") // waits for the delay to pass
 		require.Equal(t, "\x00hello\r\n", got.ok(t).body)
 		require.Equal(t, []string{sent.ID, "1", "nosniff"}, []string{
 			got.header.Get("Flotilla-Message-Id"), got.header.Get("Flotilla-Deliveries"), got.header.Get("X-Content-Type-Options"),
@@ -50,7 +50,7 @@ func TestQueuesByPlainHTTP(t *testing.T) {
 		require.Equal(t, http.StatusNoContent, c.delete(t, receipt).status)
 		c.delete(t, receipt).refused(t, http.StatusGone, flotillav1.Reason_REASON_RECEIPT_STALE)
 
-		// A retry waits for nothing once its messages are dealt with.
+		// A retried receive returns immediately if its messages are already settled.
 		c.do(t, http.MethodPost, queue+"/messages", "one").ok(t)
 		once := c.do(t, http.MethodPost, queue+"/receive?wait=50s", "", "Idempotency-Key", "r").ok(t)
 		require.Equal(t, http.StatusNoContent, c.delete(t, queue+"/messages/"+once.header.Get("Flotilla-Receipt")).status)
@@ -69,8 +69,7 @@ func TestQueuesByPlainHTTP(t *testing.T) {
 	})
 }
 
-// TestTransactionsSpanPrimitives: a message, a key, a lock and a schedule change together or not at
-// all, also by the command line.
+// A message, a key, a lock and a schedule change atomically, also through the CLI.
 func TestTransactionsSpanPrimitives(t *testing.T) {
 	t.Parallel()
 	home := process.Shared(t).Home
@@ -117,7 +116,7 @@ func TestFullQueueReportsRejectedLines(t *testing.T) {
 	})
 }
 
-// TestUniqueMessages: the second sender gets the number of the first, by plain HTTP and the command line.
+// A duplicate send returns the first message's ID, over plain HTTP and in the CLI.
 func TestUniqueMessages(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
@@ -143,8 +142,8 @@ func TestUniqueMessages(t *testing.T) {
 	})
 }
 
-// TestDeadLettersSayWhy checks that the reason a consumer gives is stored with the dead letter.
-func TestDeadLettersSayWhy(t *testing.T) {
+// TestDeadLettersKeepTheirReason checks that the reason a consumer gives is stored with the dead letter.
+func TestDeadLettersKeepTheirReason(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		home := process.Dev(t).Home
 		run := func(args ...string) string {

@@ -14,7 +14,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(process.Main(m)) }
 
-// TestQuickStart does what the README tells a newcomer to do.
+// TestQuickStart follows the quick start in the README.
 func TestQuickStart(t *testing.T) {
 	t.Parallel()
 	node := process.Dev(t)
@@ -42,7 +42,7 @@ func TestQuickStart(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "Authorization: Bearer "+node.Info.APIKey+"\n", string(header))
 
-	// Editors and shells leave a line break behind a key.
+	// Editors and shells often add a newline after the key.
 	elsewhere := process.NewHome(t).With("FLOTILLA_API_URL="+node.Info.APIURL, "FLOTILLA_API_KEY="+node.Info.APIKey+"\n")
 	require.Equal(t, "hello", elsewhere.Run(t, "kv", "get", "greeting").Stdout)
 	file := filepath.Join(t.TempDir(), "key")
@@ -61,7 +61,7 @@ func TestQuickStart(t *testing.T) {
 	require.Equal(t, former, node.Info.APIKey, "a second start keeps the key")
 	require.Equal(t, "hello", curlOf(node).get(t, "/v1/kv/greeting").ok(t).body, "and the data")
 
-	// A damaged or lost dev.json costs a new key, and no data.
+	// If dev.json is damaged or lost, the node issues a new API key and keeps its data.
 	node.Stop(t)
 	require.NoError(t, os.WriteFile(filepath.Join(node.DataDir, "dev.json"), []byte("{"), 0o600))
 	node.Start(t)

@@ -25,7 +25,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// until visits the states of a service until one is as it is to be. None of those before may be empty if it is listed.
+// until watches a service until its instances satisfy the predicate, and returns them.
 func until(t *testing.T, r *flotilla.Registry, service string, as func([]flotilla.Instance) bool) []flotilla.Instance {
 	t.Helper()
 	for instances, err := range r.Watch(t.Context(), service) {
@@ -66,7 +66,7 @@ func TestInstancesOutliveAnOutage(t *testing.T) {
 			}
 		}()
 		node.Kill(t)
-		lost, cancel := context.WithTimeout(t.Context(), 3*time.Second) // longer than the lease lasts by the program's own clock
+		lost, cancel := context.WithTimeout(t.Context(), 3*time.Second) // longer than the lease's TTL on the client's clock
 		<-lost.Done()
 		cancel()
 		known, err = cache.Instances(t.Context(), "orders")
@@ -136,7 +136,7 @@ func TestDNS(t *testing.T) {
 
 	require.NoError(t, ill.SetHealth(t.Context(), flotilla.HealthPassing, ""))
 	require.NoError(t, six.Deregister(t.Context()))
-	for answer.Rcode != dns.RcodeNameError { // as soon as it is told
+	for answer.Rcode != dns.RcodeNameError { // until the DNS server has seen the change
 		answer, _ = ask("udp", "six.eu.flotilla.", dns.TypeAAAA)
 	}
 	for len(records) < 41 {
@@ -145,7 +145,7 @@ func TestDNS(t *testing.T) {
 	require.Zero(t, command.End(t))
 }
 
-// TestGRPCFindsServices: calls go to the instances of the zone, and to others when there are none.
+// Calls go to instances in the client's zone, and fall back to other zones.
 func TestGRPCFindsServices(t *testing.T) {
 	t.Parallel()
 	ns := process.Shared(t).Client(t).Namespace("default")
@@ -205,7 +205,7 @@ func TestServiceRegister(t *testing.T) {
 	until(t, ns.Registry, "web", listed(1, flotilla.HealthPassing))
 	require.NoError(t, os.Remove(works))
 	until(t, ns.Registry, "web", listed(1, flotilla.HealthCritical))
-	require.Eventually(t, func() bool { // it has set its trap
+	require.Eventually(t, func() bool { // wait until the script has set its signal trap
 		_, err := os.Stat(filepath.Join(node.Home.Dir, "started"))
 		return err == nil
 	}, time.Minute, 10*time.Millisecond)

@@ -16,8 +16,7 @@ import (
 
 const reused = flotillav1.Reason_REASON_REQUEST_ID_REUSED
 
-// putBySurface writes a key with a request id in each way that there is. It returns the
-// revision, or the reason of the refusal.
+// putBySurface returns a function for each protocol that writes a key with a request ID. Each returns the revision or the error reason.
 func putBySurface(node *process.Process, client *flotilla.Client) map[string]func(t *testing.T, key, value, id string) string {
 	c := curlOf(node)
 	encoded := func(text string) string { return base64.StdEncoding.EncodeToString([]byte(text)) }
@@ -70,12 +69,12 @@ func putBySurface(node *process.Process, client *flotilla.Client) map[string]fun
 	}
 }
 
-// TestRequestIDIsForOneRequest reuses a request ID. The same write is applied once over any protocol. A different write is
+// TestRequestIDCannotBeReusedForAnotherWrite reuses a request ID. The same write is applied once over any protocol. A different write is
 // rejected instead of silently dropped.
-func TestRequestIDIsForOneRequest(t *testing.T) {
+func TestRequestIDCannotBeReusedForAnotherWrite(t *testing.T) {
 	t.Parallel()
 	cluster := process.NewCluster(t, 1, "--data-shards", "1")
-	passing := cluster.Add(t, "--roles", "gateway") // it has every request passed on
+	passing := cluster.Add(t, "--roles", "gateway") // this node forwards every request
 	for i, node := range cluster.Nodes {
 		node.Info = cluster.Info
 		node.Info.APIURL = cluster.APIURLs(i)[0]
@@ -140,8 +139,8 @@ func TestCachedResponseRequiresPermission(t *testing.T) {
 	}
 }
 
-// TestRetriedLeaseIsOneLease sends each grant and revoke twice. The server chooses the lease IDs.
-func TestRetriedLeaseIsOneLease(t *testing.T) {
+// TestRetriedGrantCreatesOneLease sends each grant and revoke twice. The server chooses the lease IDs.
+func TestRetriedGrantCreatesOneLease(t *testing.T) {
 	t.Parallel()
 	c := curlOf(process.Shared(t))
 	const service = "flotilla.v1.LeaseService/"

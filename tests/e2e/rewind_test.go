@@ -107,7 +107,7 @@ func TestNamespaceRestoreDoesNotChooseBetweenClusters(t *testing.T) {
 	})
 }
 
-// TestMomentRightAfterARewindIsInTheHistory must not fall back to a backup from before that rewind.
+// A rewind to the time just after an earlier rewind must not fall back to a backup from before that rewind.
 func TestMomentRightAfterARewindIsInTheHistory(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
@@ -144,8 +144,8 @@ func TestDamagedBackupIsNotSkipped(t *testing.T) {
 	})
 }
 
-// TestRewindRevivesNothingStale changes half of what a backup has, and rewinds to the backup. The unchanged half stays valid.
-func TestRewindRevivesNothingStale(t *testing.T) {
+// TestRewindDoesNotReviveStaleState changes half of what a backup has, and rewinds to the backup. The unchanged half stays valid.
+func TestRewindDoesNotReviveStaleState(t *testing.T) {
 	t.Parallel()
 	dev, ctx := process.Dev(t), t.Context()
 	ns := dev.Client(t).Namespace("default")

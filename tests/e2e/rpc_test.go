@@ -15,7 +15,7 @@ import (
 
 const kvService = "flotilla.v1.KVService/"
 
-// TestRPCProtocols calls the API by each protocol that it is served by.
+// TestRPCProtocols calls the API over each supported protocol.
 func TestRPCProtocols(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)
@@ -41,7 +41,7 @@ func TestRPCProtocols(t *testing.T) {
 			kv := flotillav1connect.NewKVServiceClient(tt.client, node.Info.APIURL, options...)
 			callEveryKind(t, kv, strings.ReplaceAll(name, " ", "-")+"/")
 			if tt.client == http.DefaultClient {
-				return // a pipeline has both directions at once, which HTTP/1 cannot
+				return // pipelines are bidirectional, which HTTP/1 does not support
 			}
 			callPipeline(t, kv)
 		})

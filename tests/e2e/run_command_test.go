@@ -27,7 +27,7 @@ func TestCommandsExitWhenTheirRunnerIsKilled(t *testing.T) {
 			home.Begin(t, "", args...)
 			child := pidIn(t, filepath.Join(home.Dir, "pid"))
 			shell := parentOf(t, child)
-			runner := parentOf(t, parentOf(t, shell)) // through the guard
+			runner := parentOf(t, parentOf(t, shell)) // the direct parent is the supervisor process
 			require.NoError(t, syscall.Kill(runner, syscall.SIGKILL))
 			require.Eventually(t, func() bool { return !runs(shell) && !runs(child) }, time.Minute, 10*time.Millisecond)
 		})

@@ -63,7 +63,7 @@ func TestSecretsDoNotLeak(t *testing.T) {
 	require.NoError(t, err)
 	operator := strings.TrimSpace(string(operatorText))
 	found.add("the operator's credential", operator)
-	var told strings.Builder // errors and answers that hold no new credential
+	var told strings.Builder // errors and responses that should contain no credential
 	tell := func(message any, err error) { fmt.Fprintln(&told, message, err) }
 
 	admins := func(credential string) adminv1connect.AdminServiceClient {
@@ -135,7 +135,7 @@ func TestSecretsDoNotLeak(t *testing.T) {
 	for _, name := range []string{"cmdline", "environ"} {
 		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", c.Nodes[0].PID(), name))
 		if os.IsNotExist(err) {
-			continue // another operating system
+			continue // not available on this operating system
 		}
 		require.NoError(t, err)
 		places[name] = string(text)
@@ -178,11 +178,11 @@ func requireSealed(t *testing.T, dir string, found secrets) {
 		}
 		data, err := os.ReadFile(path)
 		if os.IsNotExist(err) {
-			return nil // a file of the store that was replaced
+			return nil // the store has since deleted this file
 		}
 		for what, secret := range found {
 			if strings.Contains(what, "hash") || what == "a value" || !bytes.Contains(data, []byte(secret)) {
-				continue // what is stored
+				continue // the stored form is expected on disk
 			}
 			name := filepath.Base(path)
 			require.True(t, name == "operator.token" || name == "tenant-test.json", "%s is in %s", what, path)

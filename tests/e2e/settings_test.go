@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestSettings gives the same setting in its three spellings.
+// TestSettings passes the same setting as a flag, an environment variable and a file entry.
 func TestSettings(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)
@@ -22,7 +22,7 @@ func TestSettings(t *testing.T) {
 	directory := func(name string) string { return filepath.Join(home.Dir, name) }
 	ports := []string{"--listen-api", "127.0.0.1:0", "--listen-ops", "127.0.0.1:0", "--listen-etcd", "127.0.0.1:0"}
 
-	// A node that cannot start tells which directory it would have used.
+	// The startup error names the directory, which reveals the setting that took precedence.
 	write("data_dir: " + directory("from-file") + "\nlisten_ops: nonsense\n")
 	for _, dir := range []string{"from-file", "from-environment", "from-flag"} {
 		require.NoError(t, os.WriteFile(directory(dir), nil, 0o600)) // not a directory
@@ -62,9 +62,8 @@ func TestContextFile(t *testing.T) {
 	require.Contains(t, elsewhere.Stderr, "FLOTILLA_API_KEY")
 }
 
-// TestRefusedStarts starts nodes that must not run: each says why, and leaves
-// what is there as it is.
-func TestRefusedStarts(t *testing.T) {
+// TestInvalidStartsAreRejected checks that each failed start reports its cause and leaves existing files unchanged.
+func TestInvalidStartsAreRejected(t *testing.T) {
 	t.Parallel()
 	node := process.Dev(t)
 	curlOf(node).put(t, "/v1/kv/k", "kept").ok(t)

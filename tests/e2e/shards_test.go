@@ -54,7 +54,7 @@ func TestShardsAreAddedAndRemoved(t *testing.T) {
 		require.Equal(t, "value", string(found.Value))
 		require.Contains(t, run("placement history").Stdout, "removed shard "+home)
 
-		// Nodes that start again do not bring them back, and drop what they had of them.
+		// Restarted nodes do not revive the removed shards, and delete their data.
 		for _, node := range c.Nodes {
 			node.Stop(t)
 			node.Start(t)

@@ -15,8 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestGracefulStop stops a node under load. Every call ends with success or an
-// error that says to try again, and what succeeded is there afterwards.
+// TestGracefulStop stops a node under load. Every call must succeed or return a retryable error, and acknowledged writes must survive.
 func TestGracefulStop(t *testing.T) {
 	t.Parallel()
 	node := process.Dev(t)

@@ -26,12 +26,12 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// A realProxy is HAProxy or nginx, which serves over the manual's template.
+// A realProxy is HAProxy or nginx, configured by the manual's template.
 type realProxy struct {
-	// files are the arguments that name the template and its file, and reload those for the check and the reload.
+	// files has the arguments for the template and its output file. reload has those for the check and reload commands.
 	files, reload []string
 	command       []string
-	// reloads returns how often the proxy says it has reloaded, once no former worker is left; otherwise -1.
+	// reloads returns the proxy's own reload count, or -1 while old workers are still running.
 	reloads func() int
 }
 
@@ -60,7 +60,7 @@ func newHAProxy(t *testing.T, home *process.Home, address string) realProxy {
 				return -1
 			}
 			defer conn.Close()
-			_ = conn.SetDeadline(time.Now().Add(2 * time.Second)) // a master that reloads may not answer, and is asked again
+			_ = conn.SetDeadline(time.Now().Add(2 * time.Second)) // the master may not respond during a reload, so the caller retries
 			fmt.Fprint(conn, "show proc; quit\n")
 			answer, _ := io.ReadAll(conn)
 			found := masterLine.FindSubmatch(answer)
@@ -108,7 +108,7 @@ func (p *realProxy) start(t *testing.T, home *process.Home) {
 	cmd.SysProcAttr.Setpgid = true
 	require.NoError(t, cmd.Start())
 	t.Cleanup(func() {
-		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // with its workers
+		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // also kills its workers
 		_ = cmd.Wait()
 		if t.Failed() {
 			t.Log(textIn(home, "proxy.out"), textIn(home, "proxy.log"))
@@ -140,7 +140,7 @@ func startOrderServer(t *testing.T, registry *flotilla.Registry) *orderServer {
 	return s
 }
 
-// keepCalling makes requests until stop is called, each on a new connection, and none twice.
+// keepCalling sends requests until stop is called. Each uses a new connection and is never retried.
 func keepCalling(t *testing.T, url string) (stop func() (requests int, failures []string)) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -151,7 +151,7 @@ func keepCalling(t *testing.T, url string) (stop func() (requests int, failures 
 	var failures []string
 	for range 4 {
 		callers.Go(func() {
-			pace := time.NewTicker(5 * time.Millisecond) // leaves ports and processors to other tests
+			pace := time.NewTicker(5 * time.Millisecond) // leaves ports and CPU for other tests
 			defer pace.Stop()
 			for ; ctx.Err() == nil; <-pace.C {
 				response, err := client.Get(url)
@@ -176,8 +176,8 @@ func keepCalling(t *testing.T, url string) (stop func() (requests int, failures 
 	}
 }
 
-// Instances are replaced under load, and each closes its port once the proxy has let go of it. The proxy's own count of
-// reloads must be that of the changes to the list: changes that leave the list as it is lie between them.
+// Instances are replaced under load, and each closes its port once the proxy stops using it. The proxy must reload exactly once
+// per change to the address list, and not for updates that leave the list unchanged.
 func TestIntegrationProxiesServeOverATemplate(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
@@ -214,7 +214,7 @@ func TestIntegrationProxiesServeOverATemplate(t *testing.T) {
 			for range 3 {
 				replace()
 				require.NoError(t, old.registration.SetHealth(ctx, flotilla.HealthWarning, "still used"))
-				again := old.register(t, registry) // as after a restart, under another id
+				again := old.register(t, registry) // registers with a new ID, as after a restart
 				require.NoError(t, old.registration.Deregister(ctx))
 				old.registration = again
 			}

@@ -19,7 +19,7 @@ func writeIn(t *testing.T, home *process.Home, name, text string) {
 	require.NoError(t, os.WriteFile(filepath.Join(home.Dir, name), []byte(text), 0o600))
 }
 
-// textIn returns what a file holds; nothing if there is none.
+// textIn returns a file's content, or "" if it does not exist.
 func textIn(home *process.Home, name string) string {
 	text, _ := os.ReadFile(filepath.Join(home.Dir, name))
 	return string(text)
@@ -35,7 +35,7 @@ func awaitText(t *testing.T, home *process.Home, name, want string) {
 	require.Eventually(t, func() bool { return textIn(home, name) == want }, time.Minute, 5*time.Millisecond, "%q in %s", want, name)
 }
 
-// The reload appends each version of the file to a log, so the log shows that there never was a wrong one.
+// The reload command appends each version of the file to a log, which would reveal an incorrect version.
 func TestTemplateFollowsDataAcrossAnOutage(t *testing.T) {
 	t.Parallel()
 	home, api := process.NewHome(t), process.FreeAddress(t)
@@ -80,7 +80,7 @@ func TestTemplateFollowsDataAcrossAnOutage(t *testing.T) {
 	must("", "template", "in:out", "--reload", "cat out >>log", "--once")
 	require.Equal(t, log, textIn(home, "log"))
 
-	// A key that may read only a part gets an error, and not that part.
+	// An API key that can read only some of the data gets an error, not a partial result.
 	limited := strings.TrimSpace(home.Run(t, "key", "create", "--allow", "read,watch:default:hosts/01", "--allow", "read,watch:default:motd").Stdout)
 	writeIn(t, home, "part", `{{key "motd"}}{{len (keysOrNone "hosts/")}}`)
 	got := home.With("FLOTILLA_API_KEY="+limited).Run(t, "template", "part:out", "--once")
@@ -89,7 +89,7 @@ func TestTemplateFollowsDataAcrossAnOutage(t *testing.T) {
 	require.Equal(t, "two 5 2499 0001\n", textIn(home, "out"))
 }
 
-func TestTemplateRefusesByName(t *testing.T) {
+func TestTemplateErrorsNameTheCause(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)
 	home := node.Home

@@ -16,9 +16,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// TestTenantsDoNotSeeEachOther has two tenants on one node, with namespaces
-// and keys of the same names. Nothing that b does shows whether something of a
-// exists.
+// TestTenantsDoNotSeeEachOther gives two tenants the same namespace and key names. No call by tenant b may reveal whether a
+// resource of tenant a exists.
 func TestTenantsDoNotSeeEachOther(t *testing.T) {
 	t.Parallel()
 	clients := startTenants(t, "a", "b")
@@ -61,7 +60,7 @@ func TestTenantsDoNotSeeEachOther(t *testing.T) {
 		require.Contains(t, []string{"shared-name", "of-a"}, ns.Name)
 	}
 
-	_, _, err = b.CreateAPIKey(ctx, flotilla.APIKeySpec{Description: "second"}) // else it is the last, which is refused for that
+	_, _, err = b.CreateAPIKey(ctx, flotilla.APIKeySpec{Description: "second"}) // otherwise the revocation would be rejected because b has only one key
 	require.NoError(t, err)
 	ofA, err := a.APIKeys(ctx)
 	require.NoError(t, err)
@@ -77,8 +76,7 @@ func TestTenantsDoNotSeeEachOther(t *testing.T) {
 	require.NoError(t, err, "the key of a was not revoked")
 }
 
-// startTenants runs a node in this process, whose catalog can make tenants,
-// and returns a client of each.
+// startTenants runs an in-process node, creates the tenants in its catalog, and returns a client for each.
 func startTenants(t *testing.T, tenants ...tenancy.TenantID) map[tenancy.TenantID]*flotilla.Client {
 	t.Helper()
 	ctx, stop := context.WithCancel(context.WithoutCancel(t.Context()))

@@ -26,14 +26,14 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// toldSpan is a span that a node has sent.
+// toldSpan is a span that a node has exported.
 type toldSpan struct {
 	trace, id, parent, name string
 	node                    string // service.instance.id
-	all                     string // as text
+	all                     string // the whole span as text
 }
 
-// collector gets the spans of nodes.
+// collector receives the spans that nodes export.
 type collector struct {
 	url   string
 	spans chan toldSpan
@@ -72,13 +72,13 @@ func newCollector(t *testing.T) *collector {
 	return c
 }
 
-// home is where programs send their spans to the collector.
+// home returns a Home whose processes export their spans to the collector.
 func (c *collector) home(t *testing.T, env ...string) *process.Home {
 	t.Helper()
 	return process.NewHome(t).With(append(env, "OTEL_EXPORTER_OTLP_ENDPOINT="+c.url, "OTEL_BSP_SCHEDULE_DELAY=50")...)
 }
 
-// find returns the first span for which want is true, also of those that came before. It waits for it.
+// find waits for the first span that satisfies want, including spans that were already received.
 func (c *collector) find(t *testing.T, what string, want func(toldSpan) bool) toldSpan {
 	t.Helper()
 	deadline := time.After(time.Minute)
@@ -139,7 +139,7 @@ func TestTraces(t *testing.T) {
 	require.NoError(t, err)
 	plain.put(t, "/v1/kv/hidden-key", "hidden-value", "traceparent", traceParent(unsampled)).ok(t)
 	for _, call := range []struct {
-		name, part string // the span, and the one below it
+		name, part string // the names of the span and its child
 		do         func(ctx context.Context, parent string)
 	}{
 		{"put", "", func(ctx context.Context, _ string) {
@@ -209,8 +209,8 @@ func TestTraces(t *testing.T) {
 	require.Contains(t, without.Output(), `must begin with http:// or https://`)
 }
 
-// TestTracesOverNodes checks that traces propagate to the node that hosts the shard.
-func TestTracesOverNodes(t *testing.T) {
+// TestTracesPropagateAcrossNodes checks that traces propagate to the node that hosts the shard.
+func TestTracesPropagateAcrossNodes(t *testing.T) {
 	t.Parallel()
 	c := newCollector(t)
 	cluster := process.StartCluster(t, process.ClusterConfig{})

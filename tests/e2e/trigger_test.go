@@ -143,7 +143,7 @@ func TestTriggersWaitForSpace(t *testing.T) {
 		require.Equal(t, &flotilla.KeyChange{Trigger: "small", Kind: flotilla.ChangeGap, Key: "k/", Revision: first + 1, LastRevision: last - 1}, u.next("small"))
 		require.Equal(t, last, u.next("small").Revision)
 
-		// Sleep keeps the history that a paused trigger needs.
+		// A sleeping namespace keeps the history that a paused trigger needs.
 		operate(t, dev, done, "trigger pause small")
 		held := u.put("k/a", "")
 		u.put("other", "")

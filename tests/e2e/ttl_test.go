@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-func TestKeyWithATTLChangesHandsUnderContention(t *testing.T) {
+func TestKeyWithATTLChangesOwnerUnderContention(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		const contenders = 20
 		cluster := process.NewCluster(t, 3)

@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestInaccessibleWorkingDirectory does what `sudo -u flotilla` does in /root.
+// TestInaccessibleWorkingDirectory simulates running `sudo -u flotilla` in /root.
 func TestInaccessibleWorkingDirectory(t *testing.T) {
 	t.Parallel()
 	program, err := os.Open(process.Program(t))

@@ -29,7 +29,7 @@ func newShift() *shift {
 	return &shift{working: make(map[int]string), changed: make(chan struct{}, 1)}
 }
 
-// begin notes that somebody works on a partition, until the function that it returns is called.
+// begin records that a worker is processing a partition, until end is called.
 func (s *shift) begin(partition int, worker string) (end func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -53,7 +53,7 @@ func (s *shift) signal() {
 	}
 }
 
-// until waits until each worker has so many partitions.
+// until waits until each worker has the expected number of partitions.
 func (s *shift) until(t *testing.T, want map[string]int) {
 	t.Helper()
 	for {
@@ -126,7 +126,7 @@ func TestWorkersSharePartitions(t *testing.T) {
 		require.NoError(t, err)
 		require.Len(t, info.Free, 8)
 
-		// A partition whose function fails is begun again, and the others go on.
+		// A partition is retried if its function fails, and the other partitions keep running.
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		var begun [8]atomic.Int32
@@ -156,10 +156,10 @@ func TestStuckWorkersLoseTheirPartitions(t *testing.T) {
 		tokens := make(chan uint64, 3)
 		err := ns.WorkGroups.Run(ctx, "g", &flotilla.WorkOptions{Partitions: 1}, func(ctx context.Context, p *flotilla.Partition) error {
 			tokens <- p.Token
-			if len(tokens) == 3 { // it got on this time
+			if len(tokens) == 3 { // this attempt makes progress
 				cancel()
 			}
-			if len(tokens) == 1 { // it is told that it has to while it is there
+			if len(tokens) == 1 { // the progress deadline is set while the worker is already running
 				if err := ns.WorkGroups.Set(ctx, "g", flotilla.WorkGroupSettings{Partitions: 1, ProgressWithin: time.Second}); err != nil {
 					return err
 				}

@@ -43,8 +43,7 @@ func (l *link) windowBytes() int {
 	return undelayed + int(c.Delay.Milliseconds())*perMillisecond
 }
 
-// pass waits until bytes that were sent at a moment may arrive. It returns false
-// if the connection ended before.
+// pass waits until bytes sent at the given time are due to arrive. It returns false if the connection closes first.
 func (l *link) pass(sent time.Time, size int, ended <-chan struct{}) bool {
 	for {
 		c, changed := l.state()
@@ -64,7 +63,7 @@ func (l *link) pass(sent time.Time, size int, ended <-chan struct{}) bool {
 			wait += timeout
 		}
 		if c.BytesPerSecond > 0 {
-			// Counted from when their turn came: one chunk after the other.
+			// Chunks are sent sequentially, so add the transmission time to the remaining delay.
 			wait = max(wait, 0) + time.Duration(size)*time.Second/time.Duration(c.BytesPerSecond)
 		}
 		if wait <= 0 {
@@ -76,7 +75,7 @@ func (l *link) pass(sent time.Time, size int, ended <-chan struct{}) bool {
 			if now, _ := l.state(); !now.Cut {
 				return true
 			}
-		case <-changed: // as it is now
+		case <-changed: // reevaluate with the new condition
 			timer.Stop()
 		case <-ended:
 			timer.Stop()

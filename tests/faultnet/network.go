@@ -29,23 +29,22 @@ const NodesMax = 200
 // IP is the loopback address of a node, counted from 0.
 func IP(node int) net.IP { return net.IPv4(127, 0, 0, byte(10+node)) }
 
-// Supported reports whether this operating system has the addresses: all of
-// 127.0.0.0/8 belongs to the loopback device on Linux, and not elsewhere.
+// Supported reports whether the node addresses are usable. Only Linux assigns all of 127.0.0.0/8 to the loopback device.
 func Supported() bool { return runtime.GOOS == "linux" }
 
-// Condition is how a link is. The zero value is a whole link.
+// Condition describes the faults of a link. The zero value is a healthy link.
 type Condition struct {
-	// Cut holds all bytes back, in silence.
+	// Cut silently holds back all bytes.
 	Cut bool
-	// Reset resets every connection that uses the link, and those that come.
+	// Reset resets all current and future connections that use the link.
 	Reset bool
-	// Delay is how much later bytes arrive.
+	// Delay is the added one-way latency.
 	Delay time.Duration
 	// Jitter lengthens or shortens the delay of each write by a random time up to this one. Bytes still arrive in order.
 	Jitter time.Duration
 	// Loss is the share of the writes that are lost. They arrive after up to three retransmissions, with TCP's exponential backoff.
 	Loss float64
-	// BytesPerSecond bounds what each connection carries; 0 is no bound.
+	// BytesPerSecond limits the throughput of each connection. 0 means unlimited.
 	BytesPerSecond int
 }
 
@@ -68,7 +67,7 @@ type Network struct {
 	sockets Sockets
 
 	mu     sync.Mutex
-	links  map[[2]int]*link // from, to
+	links  map[[2]int]*link // keyed by source and destination node
 	ports  map[port]*link
 	open   map[*relayed]struct{}
 	relays []net.Listener
@@ -77,13 +76,13 @@ type Network struct {
 	work sync.WaitGroup
 }
 
-// New makes a network of whole links, which ends with the test.
+// New creates a network with healthy links. It is closed when the test ends.
 func New(t *testing.T) *Network {
 	t.Helper()
 	return NewOn(t, Loopback{})
 }
 
-// Sockets is the network underneath.
+// Sockets is the underlying transport.
 type Sockets interface {
 	Listen(ctx context.Context, address string) (net.Listener, error)
 	Dial(ctx context.Context, dialer *net.Dialer, address string) (net.Conn, error)
@@ -102,7 +101,7 @@ func (Loopback) Dial(ctx context.Context, dialer *net.Dialer, address string) (n
 	return dialer.DialContext(ctx, "tcp", address)
 }
 
-// NewOn is New on other sockets.
+// NewOn is like New, but uses the given transport.
 func NewOn(t *testing.T, sockets Sockets) *Network {
 	t.Helper()
 	n := &Network{sockets: sockets, links: make(map[[2]int]*link), ports: make(map[port]*link), open: make(map[*relayed]struct{})}
@@ -110,8 +109,7 @@ func NewOn(t *testing.T, sockets Sockets) *Network {
 	return n
 }
 
-// Set changes the condition of the link from one node to another. It holds for
-// the connections that there are, and for those that come.
+// Set changes the condition of the link from one node to another, for current and future connections.
 func (n *Network) Set(from, to int, c Condition) { n.set(n.link(from, to), c) }
 
 // SetPort changes the condition of the connections that a node opens to one relay, as a firewall rule would. It
@@ -138,7 +136,7 @@ func (n *Network) SetBetween(a, b int, c Condition) {
 	n.Set(b, a, c)
 }
 
-// Heal makes all links whole.
+// Heal removes the faults from all links.
 func (n *Network) Heal() {
 	n.mu.Lock()
 	links := slices.AppendSeq(slices.Collect(maps.Values(n.links)), maps.Values(n.ports))

@@ -14,7 +14,7 @@ import (
 // pair is a connection over a network: node 0 has dialed node 1.
 type pair struct {
 	net     *Network
-	address string // of the relay
+	address string // the relay's address
 	from    *net.TCPConn
 	to      *net.TCPConn
 	accept  func() *net.TCPConn
@@ -81,7 +81,7 @@ func requireReceived(t *testing.T, conn net.Conn, text string) {
 	require.Equal(t, text, string(buf))
 }
 
-// requireSilent requires that nothing arrives, not even an end.
+// requireSilent requires that neither data nor EOF arrives.
 func requireSilent(t *testing.T, conn net.Conn) {
 	t.Helper()
 	require.NoError(t, conn.SetReadDeadline(time.Now().Add(50*time.Millisecond)))
@@ -104,7 +104,7 @@ func requireEnded(t *testing.T, conn net.Conn) {
 	}
 }
 
-func TestWholeLinksCarryBothWays(t *testing.T) {
+func TestHealthyLinksCarryBothDirections(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	send(t, p.from, "question")
@@ -113,7 +113,7 @@ func TestWholeLinksCarryBothWays(t *testing.T) {
 	requireReceived(t, p.from, "answer!")
 	require.Equal(t, []int64{8, 7, 0}, []int64{p.net.Carried(0, 1), p.net.Carried(1, 0), p.net.Carried(0, 2)})
 
-	// One side may end, and the other go on.
+	// After a half-close, the other direction still works.
 	require.NoError(t, p.from.CloseWrite())
 	_, err := p.to.Read(make([]byte, 1))
 	require.ErrorIs(t, err, io.EOF)
@@ -121,8 +121,7 @@ func TestWholeLinksCarryBothWays(t *testing.T) {
 	requireReceived(t, p.from, "more")
 }
 
-// TestOneWayIsCut cuts what goes from node 0 to node 1: on the connection of
-// either, the other way goes on, and nothing is lost.
+// TestOneWayIsCut cuts the link from node 0 to node 1. Whichever node dialed, the reverse direction keeps working and no data is lost.
 func TestOneWayIsCut(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
@@ -140,8 +139,8 @@ func TestOneWayIsCut(t *testing.T) {
 	requireReceived(t, p.from, "also held")
 }
 
-// TestEndsAreCutToo: a side that ends while the link is cut is not heard to.
-func TestEndsAreCutToo(t *testing.T) {
+// The peer does not see a close while the link is cut.
+func TestCutLinkHoldsBackEOF(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	p.net.SetBetween(0, 1, Condition{Cut: true})
@@ -152,9 +151,8 @@ func TestEndsAreCutToo(t *testing.T) {
 	requireReceived(t, p.to, "last words")
 }
 
-// TestConnectionsInTheDark: one that is begun while a link is cut carries nothing,
-// and ends when the link is whole. Other nodes are not concerned.
-func TestConnectionsInTheDark(t *testing.T) {
+// A connection opened during a cut carries no data, and is closed when the link is restored. Other nodes are unaffected.
+func TestConnectionOpenedDuringACut(t *testing.T) {
 	t.Parallel()
 	for name, cut := range map[string][2]int{"there": {0, 1}, "back": {1, 0}} {
 		t.Run(name, func(t *testing.T) {
@@ -166,7 +164,7 @@ func TestConnectionsInTheDark(t *testing.T) {
 			requireSilent(t, late)
 			other := p.dial(t, 2)
 			send(t, other, "from 2")
-			requireReceived(t, p.accept(), "from 2") // it was the first to come through
+			requireReceived(t, p.accept(), "from 2") // node 2's connection is the first to arrive
 			p.net.Heal()
 			requireEnded(t, late)
 		})
@@ -186,7 +184,7 @@ func TestConnectionsAreReset(t *testing.T) {
 	requireReceived(t, p.accept(), "again")
 }
 
-func TestBytesAreLate(t *testing.T) {
+func TestLinksAreDelayed(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	const delay = 200 * time.Millisecond
@@ -194,7 +192,7 @@ func TestBytesAreLate(t *testing.T) {
 	for _, text := range []string{"one", "two"} {
 		began := time.Now()
 		send(t, p.from, text)
-		send(t, p.to, "back") // this way is as quick as ever
+		send(t, p.to, "back") // the reverse direction has no delay
 		requireReceived(t, p.from, "back")
 		requireReceived(t, p.to, text)
 		require.GreaterOrEqual(t, time.Since(began), delay)
@@ -213,7 +211,7 @@ func TestLinksAreThrottled(t *testing.T) {
 	require.GreaterOrEqual(t, time.Since(began), size*time.Second/rate)
 }
 
-// TestSendersWaitForACutLink: what is held back is bounded.
+// A cut link buffers only a limited amount of data.
 func TestSendersWaitForACutLink(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
@@ -227,15 +225,14 @@ func TestSendersWaitForACutLink(t *testing.T) {
 	require.Equal(t, int64(sent), received)
 }
 
-// TestStrangersAreReset: who has no address of the network is of no node.
-func TestStrangersAreReset(t *testing.T) {
+// A connection is reset if its source address belongs to no node.
+func TestConnectionsFromUnknownAddressesAreReset(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	requireReset(t, nil, p.address)
 }
 
-// requireReset waits for a new connection from an IP to be reset, perhaps so soon that
-// the dial itself is told.
+// requireReset connects from an IP address and waits for a reset, which may already fail the dial.
 func requireReset(t *testing.T, from net.IP, address string) {
 	t.Helper()
 	conn, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: from}}).Dial("tcp", address)

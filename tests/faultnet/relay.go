@@ -25,8 +25,7 @@ const (
 	dialTimeout = 5 * time.Second
 )
 
-// Relay opens a port in front of a node's and returns its address, which is what
-// other nodes should be told. It ends with the network.
+// Relay opens a port that forwards to a node, and returns the address that the node should advertise. It is closed with the network.
 func (n *Network) Relay(t *testing.T, node int, target string) (address string) {
 	t.Helper()
 	listener, err := n.sockets.Listen(t.Context(), "127.0.0.1:0")
@@ -59,7 +58,7 @@ func (n *Network) accept(conn net.Conn, to int, target string) {
 	from, ok := nodeOf(conn.RemoteAddr())
 	r := &relayed{dialer: conn, ended: make(chan struct{})}
 	if !ok {
-		r.reset() // nobody of this network
+		r.reset() // the source is not a node of this network
 		return
 	}
 	r.forth, r.back, r.port = n.link(from, to), n.link(to, from), n.port(from, conn.LocalAddr().String())
@@ -72,7 +71,7 @@ func (n *Network) accept(conn net.Conn, to int, target string) {
 	n.open[r] = struct{}{}
 	n.work.Go(func() {
 		r.run(n.sockets, target)
-		r.reset() // whatever is left of it
+		r.reset() // closes any side that is still open
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		delete(n.open, r)
@@ -93,7 +92,7 @@ func nodeOf(address net.Addr) (node int, ok bool) {
 	return 0, false
 }
 
-// relayed is one connection: forth from the side that dialed, and back to it.
+// relayed is one relayed connection. forth is the direction from the dialer, and back is the reverse.
 type relayed struct {
 	dialer            net.Conn
 	forth, back, port *link
@@ -157,15 +156,15 @@ func (r *relayed) run(sockets Sockets, target string) {
 	ways.Wait()
 }
 
-// chunk is bytes on their way.
+// chunk holds bytes in transit.
 type chunk struct {
 	sent  time.Time
 	bytes []byte
-	// last is why no more come.
+	// last is the read error that ended the stream, if any.
 	last error
 }
 
-// pump carries what one side sends to the other, and its end.
+// pump forwards the data and the EOF of one direction.
 func (r *relayed) pump(to, from net.Conn, over *link) {
 	underWay := make(chan chunk, chunksMax)
 	var bytesUnderWay atomic.Int64
@@ -199,7 +198,7 @@ func (r *relayed) pump(to, from net.Conn, over *link) {
 		if !over.pass(c.sent, len(c.bytes), r.ended) || !r.port.pass(c.sent, len(c.bytes), r.ended) {
 			return
 		}
-		over.carried.Add(int64(len(c.bytes))) // before anybody can have read them
+		over.carried.Add(int64(len(c.bytes))) // counted before the receiver can read them
 		if _, err := to.Write(c.bytes); err != nil {
 			r.reset()
 			return
@@ -213,7 +212,7 @@ func (r *relayed) pump(to, from net.Conn, over *link) {
 		case c.last == nil:
 		case errors.Is(c.last, io.EOF):
 			if tcp, ok := to.(interface{ CloseWrite() error }); ok {
-				_ = tcp.CloseWrite() // the other way may go on
+				_ = tcp.CloseWrite() // the other direction stays open
 			}
 		default:
 			r.reset()

@@ -96,7 +96,7 @@ func TestAllowListOfAKeyCannotBeEscaped(t *testing.T) {
 	requireReason(t, errOf(other.UpdateAPIKey(ctx, &flotillav1.UpdateAPIKeyRequest{Id: id})), flotillav1.Reason_REASON_API_KEY_NOT_FOUND)
 }
 
-func TestProtectionIsTurnedOffOnlyByThoseWhoMayDelete(t *testing.T) {
+func TestDisablingProtectionRequiresDeletePermission(t *testing.T) {
 	t.Parallel()
 	a, ctx, operator := newTenant(t), t.Context(), newOperator(t, "protects", catalog.RoleOperator)
 	key, err := admin(operator).CreateAPIKey(ctx, &adminv1.CreateAPIKeyRequest{Tenant: a.name})

@@ -97,7 +97,7 @@ func acts(a *tenant, second string) []act {
 	}
 }
 
-// ofClusters lists the actions that need several nodes or a dedicated node. TestPlacementIsSteered checks the entries for
+// ofClusters lists the actions that need several nodes or a dedicated node. TestOperatorControlsPlacement checks the entries for
 // placement. TestNamespaceIsBackedUp and TestTenantIsBackedUp check those for backups, whose calls share one entry.
 func ofClusters() []string {
 	return []string{
@@ -106,10 +106,10 @@ func ofClusters() []string {
 		"AdminService.PreferRegions", // see TestClusterGainsRegions
 		"AdminService.AddShards", "AdminService.RemoveShard", "AdminService.KeepShard", "AdminService.MoveNamespace", "AdminService.CancelNamespaceMove",
 		"AdminService.BeginBackup", "AdminService.ReadBackup", "AdminService.EndBackup", "AdminService.BeginRestore", "AdminService.WriteRestore", "AdminService.EndRestore",
-		"AdminService.ListChanged", "AdminService.ReadPacked", // they take the mark of MarkCluster
+		"AdminService.ListChanged", "AdminService.ReadPacked", // these require the mark that MarkCluster returns
 		"AdminService.CompleteRestore", "AdminService.AlignRestore", "AdminService.BeginTenantRestore", "AdminService.EndTenantRestore", "AdminService.RestoreOperators",
 		"AdminService.ReplaceNamespace", "AdminService.SendNamespace", "AdminService.ReceiveNamespace",
-		"AdminService.RestoreTenants", // see TestLargeClusterIsPacked
+		"AdminService.RestoreTenants", // see TestLargeClusterBackupIsPacked
 	}
 }
 
@@ -130,7 +130,7 @@ func TestEveryAdminActionIsAudited(t *testing.T) {
 	_, err = as(a.key).locks.AcquireLock(t.Context(), &flotillav1.AcquireLockRequest{Name: "held", Lease: lease.GetId()})
 	require.NoError(t, err)
 	done := make(map[string]bool)
-	done["AdminService.ExchangeToken"] = true // it changes nothing, but no cache may keep its answer
+	done["AdminService.ExchangeToken"] = true // read-only, but not declared so because its response must not be cached
 	for _, method := range ofClusters() {
 		done[method] = true
 	}
@@ -191,7 +191,7 @@ func doAct(t *testing.T, a *tenant, one act) (id string, err error) {
 	return response.Header().Get("Flotilla-Request-Id"), nil
 }
 
-// entriesOf lists the audit log to its end, the newest first.
+// entriesOf returns all pages of the audit log, newest entry first.
 func entriesOf(t *testing.T, request *adminv1.ListAuditRequest) []*adminv1.AuditEntry {
 	t.Helper()
 	var list []*adminv1.AuditEntry
@@ -212,7 +212,7 @@ func TestAuditPages(t *testing.T) {
 	for range 5 {
 		for _, one := range acts(a, a.key)[:1] {
 			_, err := doAct(t, a, one)
-			_ = err // the names are taken after the first time
+			_ = err // the names already exist after the first iteration
 		}
 	}
 	all := entriesOf(t, &adminv1.ListAuditRequest{Tenant: a.name})

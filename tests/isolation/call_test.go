@@ -56,7 +56,7 @@ type caller interface {
 	call(ctx context.Context, method protoreflect.MethodDescriptor, credential string, requests ...proto.Message) answer
 }
 
-// frame is a message that is encoded already, so that one client calls everything.
+// frame is a pre-encoded message, which lets one client type call every procedure.
 type frame struct{ data []byte }
 
 // frames is a pass-through codec that uses the name of the codec that encoded the frames.
@@ -76,7 +76,7 @@ func (frames) Unmarshal(data []byte, message any) error {
 	case *frame:
 		m.data = append([]byte(nil), data...)
 		return nil
-	case proto.Message: // the status of gRPC
+	case proto.Message: // the gRPC status
 		return proto.Unmarshal(data, m)
 	default:
 		return fmt.Errorf("%T is no frame", message)
@@ -103,7 +103,7 @@ func decode(codec string, method protoreflect.MethodDescriptor, f *frame) (proto
 	return message, proto.Unmarshal(f.data, message)
 }
 
-// overConnect calls by one of the protocols that the connect library speaks.
+// overConnect is a caller that uses one of the connect library's protocols.
 type overConnect struct {
 	name, base, codec string
 	options           []connect.ClientOption
@@ -129,12 +129,12 @@ func protocolsOf1(base, place string) []overConnect {
 	}
 }
 
-// http1 is http2 with HTTP 1.
+// http1 is like http2, but uses HTTP/1.
 func http1(place string) *http.Client {
 	return &http.Client{Transport: &http.Transport{DialContext: dialer(place).DialContext}}
 }
 
-// speaks reports whether the protocol has streams in both directions.
+// speaks reports whether the protocol supports a method. Not all protocols support bidirectional streams.
 func (c overConnect) speaks(method protoreflect.MethodDescriptor) bool {
 	return !method.IsStreamingClient() || strings.HasSuffix(c.name, "HTTP 2") || c.name == "gRPC"
 }
@@ -165,7 +165,7 @@ func (c overConnect) call(ctx context.Context, method protoreflect.MethodDescrip
 	return answer{message, err}
 }
 
-// exchangeFrames sends requests, and receives the answer to the last one.
+// exchangeFrames sends requests and returns the response to the last request.
 func exchangeFrames(ctx context.Context, c *connect.Client[frame, frame], method protoreflect.MethodDescriptor, requests []*frame) (*frame, error) {
 	switch {
 	case method.IsStreamingClient():
@@ -173,7 +173,7 @@ func exchangeFrames(ctx context.Context, c *connect.Client[frame, frame], method
 		defer func() { _, _ = stream.CloseRequest(), stream.CloseResponse() }()
 		var last *frame
 		for _, request := range requests {
-			_ = stream.Send(request) // it may have ended already: Receive tells why
+			_ = stream.Send(request) // if the stream is already closed, Receive returns the cause
 			var err error
 			if last, err = stream.Receive(); err != nil {
 				return nil, err
@@ -219,7 +219,7 @@ func dialEtcd(t *testing.T, place string, options ...grpc.DialOption) overGRPC {
 	return overGRPC{conn}
 }
 
-// withToken is a context of calls with a credential; "" is none.
+// withToken returns a context that sends a credential, or none if it is "".
 func withToken(ctx context.Context, credential string) context.Context {
 	if credential == "" {
 		return ctx
@@ -247,7 +247,7 @@ func (c overGRPC) call(ctx context.Context, method protoreflect.MethodDescriptor
 			return answer{err: err}
 		}
 	}
-	if method.Name() == "Snapshot" { // of which a tenant may have few at once
+	if method.Name() == "Snapshot" { // a tenant's concurrent snapshots are limited
 		for stream.RecvMsg(dynamicpb.NewMessage(method.Output())) == nil {
 			continue
 		}

@@ -12,9 +12,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestDeletedTenantsLeaveNothing deletes a tenant for good, and makes another one of
-// its name, which finds nothing of it.
-func TestDeletedTenantsLeaveNothing(t *testing.T) {
+// TestDeletedTenantsLeaveNoData permanently deletes a tenant, and checks that a new tenant with the same name sees none of its data.
+func TestDeletedTenantsLeaveNoData(t *testing.T) {
 	t.Parallel()
 	a, operators := newTenant(t), admin(shared.owner)
 	former := newActor(t, a)
@@ -113,9 +112,8 @@ func requireFinalUsage(t *testing.T, gone *adminv1.Tenant, used *flotillav1.GetU
 	require.Error(t, err)
 }
 
-// TestDeletedNamespacesLeaveNothing deletes a namespace that is watched, and makes
-// another one of its name.
-func TestDeletedNamespacesLeaveNothing(t *testing.T) {
+// TestDeletedNamespacesLeaveNoData deletes a watched namespace and recreates it with the same name.
+func TestDeletedNamespacesLeaveNoData(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
 	s := as(a.key)

@@ -30,7 +30,7 @@ func describe(m protoreflect.Message) string {
 	var text strings.Builder
 	var fields []protoreflect.FieldDescriptor
 	m.Range(func(f protoreflect.FieldDescriptor, _ protoreflect.Value) bool {
-		if f.Name() != "last_use_time" { // it is noted in the background: there or not there yet
+		if f.Name() != "last_use_time" { // recorded asynchronously, so it may still be missing
 			fields = append(fields, f)
 		}
 		return true
@@ -55,7 +55,7 @@ func describe(m protoreflect.Message) string {
 			for i := range value.List().Len() {
 				elements = append(elements, describeValue(f, value.List().Get(i)))
 			}
-			if f.Name() == "api_keys" { // in the order of their ids, which are chance
+			if f.Name() == "api_keys" { // these are ordered by their random IDs
 				slices.Sort(elements)
 			}
 			fmt.Fprint(&text, elements)

@@ -39,7 +39,7 @@ func newIssuer(t *testing.T) *issuer {
 	}}
 }
 
-// token is a token of the issuer for a tenant.
+// token returns a token that the issuer has signed for a tenant.
 func (i *issuer) token(t *testing.T, tenant, subject string, lasts time.Duration) string {
 	t.Helper()
 	token := jwt.NewWithClaims(jwt.SigningMethodEdDSA, jwt.MapClaims{
@@ -128,7 +128,7 @@ func TestStreamsEndWithTheirCredential(t *testing.T) {
 			requireOpen(t, streams)
 			end()
 			requireEnded(t, streams)
-			require.Eventually(t, func() bool { // tokens last 2 s longer, for clocks that are apart
+			require.Eventually(t, func() bool { // tokens stay valid for 2 s longer, to allow for clock skew
 				_, err := as(credential).kv.Get(t.Context(), &flotillav1.GetRequest{Key: walkKey()})
 				got := answer{err: err}.verdict()
 				return got == unauthenticated || got == denied
@@ -141,7 +141,7 @@ func TestStreamsEndWithTheirCredential(t *testing.T) {
 func TestRotationOverlaps(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
-	const overlap = 10 * time.Second // a busy machine makes all calls meanwhile
+	const overlap = 10 * time.Second // long enough for a busy machine to make all calls
 	old := a.allow(t, tenancy.Permission{Actions: read, Namespace: "default"})
 	rotated, err := as(a.key).tenants.RotateAPIKey(t.Context(), &flotillav1.RotateAPIKeyRequest{Id: idOf(old), Overlap: durationpb.New(overlap)})
 	require.NoError(t, err)

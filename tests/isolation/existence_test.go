@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// ofA is a namespace that one tenant has, and ofNobody one that none has.
+// ofA is a namespace of tenant a, and ofNobody does not exist in any tenant.
 const (
 	ofA      = "of-a"
 	ofNobody = "of-x"
@@ -52,8 +52,7 @@ func requireSame(t *testing.T, what string, ask func(said string) string, foreig
 	require.Equal(t, want, got, "%s tells that it exists", what)
 }
 
-// neighbors are two tenants, of which a has the namespace ofA with a key, a lease and
-// an issuer; b calls.
+// neighbors creates two tenants. Tenant a has the namespace ofA, a key, a lease and an issuer. Tenant b makes the calls.
 func neighbors(t *testing.T) (a, b *tenant) {
 	t.Helper()
 	a, b = newTenant(t), newTenant(t)
@@ -69,10 +68,9 @@ func neighbors(t *testing.T) (a, b *tenant) {
 	return a, b
 }
 
-// TestNamespacesOfOthersDoNotExist calls every procedure that takes a namespace, on
-// both ports and by plain HTTP, for one that another tenant has and for one that
-// nobody has.
-func TestNamespacesOfOthersDoNotExist(t *testing.T) {
+// TestOtherTenantsNamespacesLookNonexistent calls every procedure that takes a namespace, on both ports and over plain HTTP. Another
+// tenant's namespace must get the same response as a nonexistent namespace.
+func TestOtherTenantsNamespacesLookNonexistent(t *testing.T) {
 	t.Parallel()
 	_, b := neighbors(t)
 	asked := 0
@@ -131,8 +129,8 @@ func plainText(t *testing.T, method, path, credential, said string) string {
 	return strings.ReplaceAll(body.String()+string(text[:n]), said, "?")
 }
 
-// TestRecordsOfOthersDoNotExist checks that another tenant's keys, issuers, leases and pages look like nonexistent ones.
-func TestRecordsOfOthersDoNotExist(t *testing.T) {
+// TestOtherTenantsRecordsLookNonexistent checks that another tenant's keys, issuers, leases and pages look like nonexistent ones.
+func TestOtherTenantsRecordsLookNonexistent(t *testing.T) {
 	t.Parallel()
 	a, b := neighbors(t)
 	second := a.newKey(t, past())
@@ -172,9 +170,9 @@ func TestRecordsOfOthersDoNotExist(t *testing.T) {
 	require.NoError(t, err, "the key is good")
 }
 
-// TestKeysOfOthersAreUnknown checks that without the secret, existing and nonexistent key IDs get the same response on every
+// TestAPIKeyIDsCannotBeProbed checks that without the secret, existing and nonexistent key IDs get the same response on every
 // port.
-func TestKeysOfOthersAreUnknown(t *testing.T) {
+func TestAPIKeyIDsCannotBeProbed(t *testing.T) {
 	t.Parallel()
 	a, b := neighbors(t)
 	wrong := strings.Repeat("a", 52)
@@ -210,9 +208,9 @@ func TestKeysOfOthersAreUnknown(t *testing.T) {
 	}, "bootstrap", "nobody")
 }
 
-// TestIssuersOfOthersAreUnknown checks that invalid tokens do not reveal a tenant's issuers. It compares an issuer whose keys
+// TestIssuersCannotBeProbed checks that invalid tokens do not reveal a tenant's issuers. It compares an issuer whose keys
 // cannot be fetched with an unregistered issuer.
-func TestIssuersOfOthersAreUnknown(t *testing.T) {
+func TestIssuersCannotBeProbed(t *testing.T) {
 	t.Parallel()
 	a, i := newTenant(t), newIssuer(t)
 	const unreachable, other = "https://127.0.0.1:1/issuer", "https://127.0.0.1:1/absent"

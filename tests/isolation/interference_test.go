@@ -64,7 +64,7 @@ func TestResponsesDoNotDependOnOtherTenants(t *testing.T) {
 func sinceBeginning(text string) string {
 	text = regexp.MustCompile(`\b\d{13}(\d{3})\b`).ReplaceAllString(text, "+$1")
 	return regexp.MustCompile(`\b[0-9a-z]{10,11}-[0-9a-z]+-[0-9a-z]+\b`).ReplaceAllStringFunc(text, func(receipt string) string {
-		parts := strings.Split(receipt, "-") // the last one is a hash over the number of the message
+		parts := strings.Split(receipt, "-") // the last part is a hash that covers the message ID
 		token, err := strconv.ParseUint(parts[0], 36, 64)
 		if err != nil {
 			return receipt

@@ -24,7 +24,7 @@ func operatorToken(t *testing.T, credential string) string {
 	return made.GetToken()
 }
 
-// This also applies to an owner's token. It cannot obtain another token, and is invalid on tenant ports.
+// Even an owner's token is read-only. It cannot obtain another token, and is invalid on tenant ports.
 func TestOperatorTokenIsReadOnly(t *testing.T) {
 	t.Parallel()
 	token, table := operatorToken(t, shared.owner), walkAdmin()

@@ -90,7 +90,7 @@ func TestMetricsShowWhatTheCredentialAllows(t *testing.T) {
 	}
 	require.Regexp(t, `(?m)^flotilla_queue_backlog_messages\{.*\} 0$`, metricsOf(t, w.tenant.key, "?queue=theirs"))
 
-	// A namespace that the credential does not reach is refused, whether it exists or not.
+	// A namespace outside the credential's scope is rejected, whether or not it exists.
 	narrow := w.tenant.allow(t, tenancy.Permission{Actions: receive, Namespace: "default"})
 	for _, namespace := range []string{"other", "missing"} {
 		require.Equal(t, http.StatusForbidden, plain(t, http2(""), http.MethodGet, "/v1/metrics?namespace="+namespace, narrow))

@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// room is a namespace of a tenant, with what the model says it holds.
+// room is a tenant's namespace and its expected contents.
 type room struct {
 	tenant    *tenant
 	namespace string
@@ -124,7 +124,7 @@ func (at *room) remove(which func(string) bool) {
 	}
 }
 
-// list is the keys that the model has, in their order.
+// list returns the model's matching keys in sorted order.
 func (at *room) list(which func(string) bool) []string {
 	var list []string
 	for _, key := range slices.Sorted(maps.Keys(at.keys)) {

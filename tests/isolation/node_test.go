@@ -94,7 +94,7 @@ func start(dir string) (stop func() error, err error) {
 	return func() error { cancel(); return <-ended }, err
 }
 
-// record keeps what the node logs.
+// record captures the node's log.
 type record struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -160,7 +160,7 @@ func (a *tenant) newKey(t *testing.T, expire time.Time, permissions ...tenancy.P
 	return secret
 }
 
-// admin is AdminService with an operator's credential.
+// admin returns an AdminService client with an operator's credential.
 func admin(credential string) adminv1connect.AdminServiceClient {
 	return adminv1connect.NewAdminServiceClient(http1(""), shared.node.OpsURL(), connect.WithInterceptors(bearer(credential)))
 }
@@ -229,7 +229,7 @@ func (b bearer) WrapStreamingClient(next connect.StreamingClientFunc) connect.St
 	}
 }
 
-// WrapStreamingHandler implements connect.Interceptor; these are clients.
+// WrapStreamingHandler implements connect.Interceptor. Clients never call it.
 func (bearer) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
 	return next
 }

@@ -27,7 +27,7 @@ func TestOperatorsCannotEscalateThroughCredentials(t *testing.T) {
 		a := &tenant{name: made.GetResults()[0].GetTenant().GetName(), key: made.GetResults()[0].GetSecret()}
 		created, err := service.CreateAPIKey(t.Context(), &adminv1.CreateAPIKeyRequest{Tenant: a.name, Key: &flotillav1.CreateAPIKeyRequest{}})
 		require.NoError(t, err)
-		full := a.allow(t) // which somebody else has
+		full := a.allow(t) // an existing key with full access
 		rotated, err := service.RotateAPIKey(t.Context(), &adminv1.RotateAPIKeyRequest{Tenant: a.name, Key: &flotillav1.RotateAPIKeyRequest{Id: idOf(full)}})
 		require.NoError(t, err)
 		credentials := map[string]string{"the first key": a.key, "a key": created.GetSecret(), "a key in the place of another": rotated.GetSecret()}
@@ -57,7 +57,7 @@ func TestOperatorsCannotEscalateThroughCredentials(t *testing.T) {
 				require.NoError(t, err)
 			}
 		}
-		// What others have made stays as it was.
+		// Credentials that others created keep their permissions.
 		_, err = as(full).tenants.DeleteNamespaces(t.Context(), &flotillav1.DeleteNamespacesRequest{Names: []string{"default"}})
 		require.NoError(t, err)
 	}

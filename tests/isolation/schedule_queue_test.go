@@ -15,7 +15,7 @@ import (
 
 // Requests for a schedule do not name its queue. A caller who may not send to that queue can neither run the schedule nor see its
 // message, but can pause and delete it.
-func TestSchedulesOfOthersQueues(t *testing.T) {
+func TestSchedulesRequireAccessToTheirQueue(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
 	protocol := overConnect{"Connect over HTTP 2", shared.node.APIURL(), "proto", nil, http2("")}

@@ -47,7 +47,7 @@ func TestSchedulesFollowLimits(t *testing.T) {
 	limit(1000)
 	require.Eventually(t, func() bool { return newest() == "" }, waitMax, 10*time.Millisecond, "the limit was raised")
 
-	require.Eventually(t, func() bool { // one run was asked for by nobody, and counts all the same
+	require.Eventually(t, func() bool { // a scheduled run counts as usage, although no client requested it
 		usage, err := as(a.key).tenants.GetUsage(t.Context(), &flotillav1.GetUsageRequest{})
 		return err == nil && usage.GetTotal().GetMessages() >= 2
 	}, waitMax, 100*time.Millisecond)

@@ -23,10 +23,10 @@ import (
 
 // step is one call of a script.
 type step struct {
-	// method is such as "KVService.Put"; those of etcd's services are on its port.
+	// method is a name such as "KVService.Put". Methods of etcd services are called on the etcd port.
 	method   string
 	requests []proto.Message
-	// varies says why the answer is not compared.
+	// varies explains why the response is not compared.
 	varies string
 }
 
@@ -346,7 +346,7 @@ func newActor(t *testing.T, a *tenant) *actor {
 	return &actor{tenant: a, api: overConnect{"Connect over HTTP 2", shared.node.APIURL(), "proto", nil, http2("")}, etcd: dialEtcd(t, "")}
 }
 
-// do carries out one step, and returns what the tenant is told.
+// do runs one step and returns the response as text.
 func (a *actor) do(t *testing.T, s step) string {
 	t.Helper()
 	method, ok := methodNamed(s.method)
@@ -356,7 +356,7 @@ func (a *actor) do(t *testing.T, s step) string {
 		port = a.api
 	}
 	text := port.call(t.Context(), method, a.tenant.key, s.requests...).text(a.tenant.name)
-	return fmt.Sprintf("%s: %s", s.method, strings.ReplaceAll(text, a.tenant.id(), "OWN-KEY")) // locks name their credential
+	return fmt.Sprintf("%s: %s", s.method, strings.ReplaceAll(text, a.tenant.id(), "OWN-KEY")) // lock responses include the holder's key ID
 }
 
 func methodNamed(name string) (protoreflect.MethodDescriptor, bool) {

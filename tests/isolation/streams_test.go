@@ -26,7 +26,7 @@ const (
 	endMax = 20 * time.Second
 )
 
-// opened is a stream that was opened, and why it ended, once it has.
+// opened is an open stream, and receives its error when it closes.
 type opened struct {
 	name  string
 	ended chan error
@@ -130,8 +130,7 @@ func openStreams(t *testing.T, owner, credential string) []opened {
 	return list
 }
 
-// openEtcdStreams opens those of the etcd port, by open. Locks and candidates wait for
-// the tenant's owner.
+// openEtcdStreams calls open for each kind of etcd stream. The lock and campaign calls block behind the tenant's owner.
 func openEtcdStreams(ctx context.Context, t *testing.T, owner, credential string, open func(string, func() error)) {
 	t.Helper()
 	conn := dialEtcd(t, "").conn

@@ -18,8 +18,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestExchangeNarrows: a token allows less than its key, never more.
-func TestExchangeNarrows(t *testing.T) {
+// A token can have fewer permissions than its API key, but never more.
+func TestTokenExchangeOnlyNarrowsPermissions(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
 	key := a.allow(t, tenancy.Permission{Actions: read | write, Namespace: "default", Prefix: []byte("app/")}, tenancy.Permission{Actions: watch, Namespace: "default"})
@@ -66,8 +66,8 @@ func TestExchangeNarrows(t *testing.T) {
 	require.False(t, soon.GetExpireTime().AsTime().After(ends), "it ends with its key")
 }
 
-// TestAnybodyVerifiesTokens verifies tokens with the published keys and a third-party library.
-func TestAnybodyVerifiesTokens(t *testing.T) {
+// TestTokensCanBeVerifiedWithPublishedKeys verifies tokens with the published keys and a third-party library.
+func TestTokensCanBeVerifiedWithPublishedKeys(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
 	text := exchange(t, a.key, &flotillav1.ExchangeTokenRequest{Permissions: tenancy.Permissions{{Actions: read, Namespace: "default"}}.Proto()})
@@ -98,8 +98,7 @@ func TestAnybodyVerifiesTokens(t *testing.T) {
 	require.Equal(t, a.id(), claims["sub"])
 }
 
-// TestIssuersAreScopedToTheirTenant: a tenant's own issuer lets callers into that tenant
-// alone, as far as its rules go.
+// An issuer grants access only to the tenant that registered it, and only as its rules allow.
 func TestIssuersAreScopedToTheirTenant(t *testing.T) {
 	t.Parallel()
 	a, b := newTenant(t), newTenant(t)

@@ -23,14 +23,14 @@ const (
 	served          verdict = "served"
 	unauthenticated verdict = "unauthenticated"
 	denied          verdict = "denied"
-	// unimplemented is what nobody may do.
+	// unimplemented means that the call is unavailable to all callers.
 	unimplemented verdict = "unimplemented"
 )
 
 // verdict classifies the outcome of a call. A response may contain the error of its only operation.
 func (a answer) verdict() verdict {
 	if a.err == nil {
-		if a.message == nil { // of a typed client
+		if a.message == nil { // the call used a typed client
 			return served
 		}
 		if code := codeInside(a.message); code != 0 {
@@ -81,8 +81,8 @@ func verdictOfText(code, text string) verdict {
 	}
 }
 
-// codeInside is the code of an error within an answer, 0 if there is none: a
-// flotilla.v1.Error anywhere in it, or why a watch of etcd was refused.
+// codeInside returns the code of an error embedded in a response, or 0. That is a nested flotilla.v1.Error or the cancel reason
+// of an etcd watch.
 func codeInside(m protoreflect.Message) (code connect.Code) {
 	if m.Descriptor().FullName() == "flotilla.v1.Error" {
 		return connect.Code(m.Get(m.Descriptor().Fields().ByName("code")).Uint())
@@ -106,7 +106,7 @@ func codeInside(m protoreflect.Message) (code connect.Code) {
 	return code
 }
 
-// methodsOf are the procedures of all services of a package of messages.
+// methodsOf returns the methods of all services in the given protobuf packages.
 func methodsOf(packages ...protoreflect.FullName) []protoreflect.MethodDescriptor {
 	var all []protoreflect.MethodDescriptor
 	for _, name := range packages {
@@ -123,7 +123,7 @@ func methodsOf(packages ...protoreflect.FullName) []protoreflect.MethodDescripto
 	return all
 }
 
-// known fails unless a table has every procedure, and no other.
+// known requires that a table lists exactly the given methods.
 func known[R any](t *testing.T, table map[string]R, methods []protoreflect.MethodDescriptor) {
 	t.Helper()
 	names := make(map[string]bool)

@@ -118,7 +118,7 @@ func walkAdmin() map[string]catalog.Role {
 	}
 }
 
-// newOperator makes the credential of an operator, which ends with the test.
+// newOperator creates an operator credential that is deleted when the test ends.
 func newOperator(t *testing.T, name string, role catalog.Role) string {
 	t.Helper()
 	made, err := admin(shared.owner).CreateOperator(t.Context(), &adminv1.CreateOperatorRequest{Operator: &adminv1.Operator{Name: name, Role: role}})
@@ -130,9 +130,9 @@ func newOperator(t *testing.T, name string, role catalog.Role) string {
 	return made.GetSecret()
 }
 
-// TestAdminWalk calls every admin procedure over every protocol, with each invalid credential and each role. The requests are
+// TestEveryAdminRPCRequiresItsRole calls every admin procedure over every protocol, with each invalid credential and each role. The requests are
 // empty, because authorization must come before validation.
-func TestAdminWalk(t *testing.T) {
+func TestEveryAdminRPCRequiresItsRole(t *testing.T) {
 	t.Parallel()
 	table, methods := walkAdmin(), methodsOf("flotilla.admin.v1")
 	known(t, table, methods)

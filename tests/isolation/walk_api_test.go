@@ -23,7 +23,7 @@ const (
 	lock  = tenancy.ActionLock
 )
 
-// always is a request that is the same each time.
+// always returns a request builder that always returns m.
 func always(m proto.Message) func() proto.Message { return func() proto.Message { return m } }
 
 // fresh is a counter for unique names.
@@ -39,11 +39,11 @@ func putOperation(key []byte) *flotillav1.Operation {
 	return &flotillav1.Operation{Operation: &flotillav1.Operation_Put{Put: &flotillav1.PutRequest{Key: key}}}
 }
 
-// awaitOne waits for one answer.
+// awaitOne wraps a single request in an AwaitRequest.
 func awaitOne(request proto.Message) *flotillav1.AwaitRequest {
 	packed, err := anypb.New(request)
 	if err != nil {
-		panic(err) // it is one of the tests' own
+		panic(err) // the requests are hard-coded in the tests
 	}
 	return &flotillav1.AwaitRequest{Waits: []*flotillav1.Wait{{Id: 1, Request: packed}}}
 }
@@ -51,7 +51,7 @@ func awaitOne(request proto.Message) *flotillav1.AwaitRequest {
 // noSuchID is the id of a key that no tenant has.
 const noSuchID = "aaaaaaaaaaaaaaaa"
 
-// walkAPI says who may call which procedure of the API's port.
+// walkAPI returns the required permissions for each procedure on the API port.
 func walkAPI() map[string]walked {
 	leased := func(m proto.Message) walked { return walked{request: always(m), needs: lease, whole: true} }
 	administers := func(m proto.Message) walked {
@@ -181,8 +181,8 @@ func walkAPI() map[string]walked {
 	return table
 }
 
-// TestAPIWalkWrongCredentials calls every procedure over every protocol with each invalid credential.
-func TestAPIWalkWrongCredentials(t *testing.T) {
+// TestEveryAPIRPCRejectsInvalidCredentials calls every procedure over every protocol with each invalid credential.
+func TestEveryAPIRPCRejectsInvalidCredentials(t *testing.T) {
 	t.Parallel()
 	table, methods := walkAPI(), methodsOf("flotilla.v1")
 	known(t, table, methods)
@@ -200,8 +200,8 @@ func TestAPIWalkWrongCredentials(t *testing.T) {
 	}
 }
 
-// TestAPIWalkPermissions calls every procedure with exactly the required permissions, and with all other permissions.
-func TestAPIWalkPermissions(t *testing.T) {
+// TestEveryAPIRPCRequiresItsPermissions calls every procedure with exactly the required permissions, and with all other permissions.
+func TestEveryAPIRPCRequiresItsPermissions(t *testing.T) {
 	t.Parallel()
 	w := newWalker(t)
 	_, err := as(w.tenant.key).kv.Put(t.Context(), &flotillav1.PutRequest{Key: walkKey()})

@@ -104,7 +104,7 @@ func callsApart() map[protoreflect.Name]walked {
 
 func walkLimit() *flotillav1.RateLimit { return &flotillav1.RateLimit{Name: walkPrefix + "r", Rate: 1} }
 
-// walkedCall says who may do an operation of a procedure.
+// walkedCall returns the permissions that a procedure operation requires.
 func walkedCall(op *procedure.Op) walked {
 	request := op.Request().ProtoReflect()
 	inspects := slices.Contains(inspecting(), strings.TrimSuffix(string(request.Descriptor().Name()), "Request"))
@@ -128,7 +128,7 @@ func inspecting() []string {
 	}
 }
 
-// operationOf is the operation that a procedure of the API is, nil if it is none.
+// operationOf returns the operation that implements an RPC, or nil if there is none.
 func operationOf(method protoreflect.MethodDescriptor) *procedure.Op {
 	for _, op := range machine.Ops() {
 		if op.Request().ProtoReflect().Descriptor().FullName() == method.Input().FullName() {
@@ -138,14 +138,14 @@ func operationOf(method protoreflect.MethodDescriptor) *procedure.Op {
 	return nil
 }
 
-// TestCallsWalk is like TestOperationsWalk for procedure operations in batches, pipelines and the await stream. If a new
+// TestEmbeddedCallsRequireTheirPermissions is like TestEmbeddedOperationsRequireTheirPermissions for procedure operations in batches, pipelines and the await stream. If a new
 // operation fails here, add its permissions to callsApart.
-func TestCallsWalk(t *testing.T) {
+func TestEmbeddedCallsRequireTheirPermissions(t *testing.T) {
 	t.Parallel()
 	w := newWalker(t)
 	protocol := overConnect{"Connect over HTTP 2", shared.node.APIURL(), "proto", nil, http2("")}
 	require.NotEmpty(t, machine.Ops())
-	sending, _ := methodNamed("QueueService.SendMessages") // else those who await one wait on
+	sending, _ := methodNamed("QueueService.SendMessages") // without messages, the receive calls would block
 	sent := protocol.call(t.Context(), sending, w.tenant.key, &flotillav1.SendMessagesRequest{Queue: walkPrefix + "awaited", Messages: []*flotillav1.NewMessage{{}}})
 	require.NoError(t, sent.err)
 	for _, op := range machine.Ops() {
@@ -162,7 +162,7 @@ func TestCallsWalk(t *testing.T) {
 		if op.Waits() {
 			walk("WaitService.Await", func(m proto.Message) proto.Message { return awaitOne(m) })
 		}
-		if op.Audit != nil { // these go with no others
+		if op.Audit != nil { // audited operations cannot be batched
 			continue
 		}
 		for _, where := range []string{"a batch", "a pipeline"} {

@@ -21,7 +21,7 @@ func endOf(prefix string) []byte {
 	return end
 }
 
-// walkEtcd says who may call which procedure of the etcd port.
+// walkEtcd returns the required permissions for each procedure on the etcd port.
 func walkEtcd() map[string]walked {
 	key, end := walkKey(), endOf(walkPrefix)
 	leased := func(m proto.Message) walked { return walked{request: always(m), needs: lease, whole: true} }
@@ -51,7 +51,7 @@ func walkEtcd() map[string]walked {
 		"Lease.LeaseTimeToLive": leased(&pb.LeaseTimeToLiveRequest{ID: 1, Keys: true}),
 		"Lease.LeaseLeases":     leased(&pb.LeaseLeasesRequest{}),
 
-		// A caller without a lease is granted one, which requires permission for all keys. TestEtcdQueuesWalk covers the other case.
+		// A caller without a lease is granted one, which requires permission for all keys. TestEtcdLockAndElectionPermissions covers the other case.
 		"Lock.Lock":         {request: func() proto.Message { return &v3lockpb.LockRequest{Name: queue()} }, needs: lease | read | write, whole: true},
 		"Lock.Unlock":       {request: always(&v3lockpb.UnlockRequest{Key: key}), needs: write},
 		"Election.Campaign": {request: func() proto.Message { return &v3electionpb.CampaignRequest{Name: queue()} }, needs: lease | read | write, whole: true},
@@ -96,8 +96,8 @@ func walkEtcd() map[string]walked {
 
 var etcdMethods = methodsOf("etcdserverpb", "v3lockpb", "v3electionpb")
 
-// TestEtcdWalkWrongCredentials calls every procedure with each invalid credential.
-func TestEtcdWalkWrongCredentials(t *testing.T) {
+// TestEveryEtcdRPCRejectsInvalidCredentials calls every procedure with each invalid credential.
+func TestEveryEtcdRPCRejectsInvalidCredentials(t *testing.T) {
 	t.Parallel()
 	table := walkEtcd()
 	known(t, table, etcdMethods)
@@ -113,8 +113,8 @@ func TestEtcdWalkWrongCredentials(t *testing.T) {
 	}
 }
 
-// TestEtcdWalkPermissions calls every procedure with exactly the required permissions, and with all other permissions.
-func TestEtcdWalkPermissions(t *testing.T) {
+// TestEveryEtcdRPCRequiresItsPermissions calls every procedure with exactly the required permissions, and with all other permissions.
+func TestEveryEtcdRPCRequiresItsPermissions(t *testing.T) {
 	t.Parallel()
 	w, conn := newWalker(t), dialEtcd(t, "")
 	owner := withToken(t.Context(), w.tenant.key)
@@ -130,7 +130,7 @@ func TestEtcdWalkPermissions(t *testing.T) {
 	}
 }
 
-// TestEtcdServices lists the port's services. Any that the walk does not cover must have a stated reason to be public.
+// TestEtcdServices lists the port's services. Any that walkEtcd does not cover must have a stated reason to be public.
 func TestEtcdServices(t *testing.T) {
 	t.Parallel()
 	stream, err := reflection.NewServerReflectionClient(dialEtcd(t, "").conn).ServerReflectionInfo(t.Context())
@@ -143,9 +143,9 @@ func TestEtcdServices(t *testing.T) {
 		walked[string(method.Parent().FullName())] = true
 	}
 	public := []string{
-		"grpc.health.v1.Health",                    // load balancers ask it
-		"grpc.reflection.v1.ServerReflection",      // it tells of messages, and is served if it is asked for
-		"grpc.reflection.v1alpha.ServerReflection", // likewise
+		"grpc.health.v1.Health",                    // used by load balancers
+		"grpc.reflection.v1.ServerReflection",      // exposes only schemas, and only if enabled
+		"grpc.reflection.v1alpha.ServerReflection", // an older version of the same service
 	}
 	require.NotEmpty(t, listed.GetListServicesResponse().GetService())
 	for _, service := range listed.GetListServicesResponse().GetService() {
@@ -161,9 +161,9 @@ func etcdTxn(r *pb.TxnRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: r}}
 }
 
-// TestEtcdTransactionsWalk runs each operation in each part of a transaction, with exactly the required permissions and with all
+// TestEtcdTxnOperationsRequireTheirPermissions runs each operation in each part of a transaction, with exactly the required permissions and with all
 // other permissions.
-func TestEtcdTransactionsWalk(t *testing.T) {
+func TestEtcdTxnOperationsRequireTheirPermissions(t *testing.T) {
 	t.Parallel()
 	w, conn := newWalker(t), dialEtcd(t, "")
 	key, end := walkKey(), endOf(walkPrefix)
@@ -206,8 +206,8 @@ func methodIndex(name string) int {
 	return -1
 }
 
-// TestEtcdQueuesWalk locks and campaigns with an existing lease, which requires access only to the keys under the name.
-func TestEtcdQueuesWalk(t *testing.T) {
+// TestEtcdLockAndElectionPermissions locks and campaigns with an existing lease, which requires access only to the keys under the name.
+func TestEtcdLockAndElectionPermissions(t *testing.T) {
 	t.Parallel()
 	w, conn := newWalker(t), dialEtcd(t, "")
 	granted, err := pb.NewLeaseClient(conn.conn).LeaseGrant(withToken(t.Context(), w.tenant.key), &pb.LeaseGrantRequest{TTL: 600})

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// plain makes a request of the plain HTTP surface, and returns its status.
+// plain sends a plain HTTP request and returns its status.
 func plain(t *testing.T, client *http.Client, method, path, credential string) int {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), waitMax)
@@ -25,15 +25,15 @@ func plain(t *testing.T, client *http.Client, method, path, credential string) i
 	response, err := client.Do(request)
 	require.NoError(t, err)
 	defer response.Body.Close()
-	if response.Header.Get("Content-Type") != "text/event-stream" { // which does not end
+	if response.Header.Get("Content-Type") != "text/event-stream" { // an event stream never reaches EOF
 		_, err = io.Copy(io.Discard, response.Body)
 		require.NoError(t, err)
 	}
 	return response.StatusCode
 }
 
-// TestPlainWalk sends every kind of plain HTTP request with invalid credentials and with the wrong permissions.
-func TestPlainWalk(t *testing.T) {
+// TestEveryPlainHTTPRouteRequiresItsPermissions sends every kind of plain HTTP request with invalid credentials and with the wrong permissions.
+func TestEveryPlainHTTPRouteRequiresItsPermissions(t *testing.T) {
 	t.Parallel()
 	w := newWalker(t)
 	_, err := as(w.tenant.key).kv.Put(t.Context(), &flotillav1.PutRequest{Key: walkKey()})

@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// leaseWith makes a lease of the tenant that has keys.
+// leaseWith grants a lease and attaches the given keys.
 func (a *tenant) leaseWith(t *testing.T, keys ...string) int64 {
 	t.Helper()
 	owner := as(a.key)
@@ -30,7 +30,7 @@ func (a *tenant) leaseWith(t *testing.T, keys ...string) int64 {
 
 // leaseRequests returns every lease operation, with the permissions it requires on the lease's keys.
 func leaseRequests() map[string]struct {
-	method  string // with its service
+	method  string // includes the service name
 	needs   tenancy.Action
 	request func(id int64) proto.Message
 } {
@@ -76,8 +76,8 @@ func leaseRequests() map[string]struct {
 	}
 }
 
-// TestLeasesOfOthersWalk runs every lease operation with permission for some of the lease's keys, and for all of them.
-func TestLeasesOfOthersWalk(t *testing.T) {
+// TestLeaseOperationsRequireAccessToAllKeys runs every lease operation with permission for some of the lease's keys, and for all of them.
+func TestLeaseOperationsRequireAccessToAllKeys(t *testing.T) {
 	t.Parallel()
 	w := newWalker(t)
 	ports := map[protoreflect.FullName]caller{

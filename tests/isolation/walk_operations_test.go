@@ -42,8 +42,7 @@ func txnOperation(txn *flotillav1.TxnRequest) *flotillav1.Operation {
 	return &flotillav1.Operation{Operation: &flotillav1.Operation_Txn{Txn: txn}}
 }
 
-// operations are what batches, pipelines and transactions have inside them, each
-// with what it needs.
+// operations returns the operations that batches, pipelines and transactions can contain, with their required permissions.
 func operations() map[string]struct {
 	op    *flotillav1.Operation
 	needs tenancy.Action
@@ -78,7 +77,7 @@ func operations() map[string]struct {
 	}
 }
 
-// containers put an operation into a request, where it may be done.
+// containers returns the ways to wrap an operation in a request.
 func containers() map[string]struct {
 	method string
 	of     func(*flotillav1.Operation) proto.Message
@@ -126,9 +125,9 @@ func containers() map[string]struct {
 	}
 }
 
-// TestOperationsWalk runs each operation in every kind of request, with exactly the required permissions and with all other
+// TestEmbeddedOperationsRequireTheirPermissions runs each operation in every kind of request, with exactly the required permissions and with all other
 // permissions. A branch that is not taken is authorized too, so that a rejection reveals no stored data.
-func TestOperationsWalk(t *testing.T) {
+func TestEmbeddedOperationsRequireTheirPermissions(t *testing.T) {
 	t.Parallel()
 	w := newWalker(t)
 	protocol := overConnect{"Connect over HTTP 2", shared.node.APIURL(), "proto", nil, http2("")}

@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// walked says who may call a procedure of a tenant's port.
+// walked describes the permissions that a procedure on a tenant port requires.
 type walked struct {
 	// request builds a valid request.
 	request func() proto.Message
@@ -22,13 +22,13 @@ type walked struct {
 	// whole requires the actions on all keys of the namespace, and tenant on all namespaces. Otherwise the keys start with
 	// walkPrefix.
 	whole, tenant bool
-	// inspects says that the action `inspect` allows it too.
+	// inspects is set if the `inspect` action also allows the call.
 	inspects bool
 	// anybody explains why any credential for the namespace is sufficient.
 	anybody string
 	// nobody explains why all authenticated callers are rejected.
 	nobody string
-	// public says why it takes no credential.
+	// public explains why no credential is required.
 	public string
 }
 
@@ -37,7 +37,7 @@ const (
 	walkNamespace = "default"
 )
 
-// actionsOf are the single actions of a set.
+// actionsOf splits a set into its individual actions.
 func actionsOf(set tenancy.Action) (list []tenancy.Action) {
 	for a := tenancy.Action(1); a <= tenancy.ActionQueuePush; a <<= 1 {
 		if set&a != 0 {
@@ -92,7 +92,7 @@ func (w walked) short() map[string]tenancy.Permissions {
 	return short
 }
 
-// walker walks the procedures of a port as a tenant.
+// walker calls every procedure of a port as one tenant.
 type walker struct {
 	tenant *tenant
 	// keys caches the created keys by their permissions.
@@ -125,8 +125,7 @@ func requireVerdict(t *testing.T, want verdict, c caller, method protoreflect.Me
 	require.Equal(t, want, got.verdict(), "%s for %s: %v", procedureOf(method), who, got.err)
 }
 
-// permissions calls a procedure with credentials that allow it, and with those that
-// allow something else.
+// permissions calls a procedure with sufficient and with insufficient permissions.
 func (w *walker) permissions(t *testing.T, c caller, method protoreflect.MethodDescriptor, row walked) {
 	t.Helper()
 	kinds := [2]string{"a key of", "a token of"}

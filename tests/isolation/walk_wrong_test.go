@@ -55,7 +55,7 @@ func wrongOf(t *testing.T, a *tenant) map[string]string {
 	}
 }
 
-// sign makes a token that was given out a while ago, for ten minutes.
+// sign creates a ten-minute token that was issued the given time ago.
 func sign(t *testing.T, key auth.TokenKey, a *tenant, ago time.Duration) string {
 	t.Helper()
 	var cluster string

@@ -31,7 +31,7 @@ import (
 type server struct {
 	*clientset.Clientset
 	dynamic *dynamic.DynamicClient
-	// flags makes what Helm connects with, which has not cached the server's resources yet.
+	// flags returns new Helm connection settings with an empty discovery cache.
 	flags func() *genericclioptions.ConfigFlags
 }
 
@@ -80,7 +80,7 @@ users: [{name: test, user: {token: %s}}]
 			return c
 		})
 	}}
-	// Clients cache the file of the certificate, so none is made before the server shows it.
+	// Clients cache the certificate file, so wait until the server presents that certificate before creating a client.
 	until(t, "kube-apiserver serves", func() bool {
 		require.True(t, api.running())
 		conn, err := tls.Dial("tcp", "127.0.0.1:"+port, &tls.Config{InsecureSkipVerify: true}) //nolint:gosec // nothing is sent

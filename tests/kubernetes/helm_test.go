@@ -18,7 +18,7 @@ import (
 
 const chartDir = "../../ops/deploy/helm/flotilla"
 
-// load reads the chart, and values in YAML.
+// load loads the chart and parses the YAML values.
 func load(t *testing.T, values string) (*chart.Chart, map[string]any) {
 	t.Helper()
 	return loadFrom(t, chartDir, values)
@@ -94,7 +94,7 @@ func (s *server) helm(t *testing.T) *action.Configuration {
 	return config
 }
 
-// The commands of Helm, for the release flotilla. They return what may run on another goroutine.
+// The following methods prepare Helm commands for the release "flotilla". The returned functions can run on another goroutine.
 
 func (s *server) install(t *testing.T, values string) func() error {
 	t.Helper()
@@ -123,7 +123,7 @@ func (s *server) upgrade(t *testing.T, values string) func() error {
 	}
 }
 
-// upgradeReusingValues also keeps the defaults of the installed chart, so newer values have none.
+// upgradeReusingValues also keeps the installed chart's defaults, so values that were added later are unset.
 func (s *server) upgradeReusingValues(t *testing.T, values string) func() error {
 	t.Helper()
 	upgrade := action.NewUpgrade(s.helm(t))

@@ -27,8 +27,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// TestLifeOfARelease takes one release through all that happens to one, while a program writes.
-func TestLifeOfARelease(t *testing.T) {
+// TestReleaseLifecycle takes a Helm release through its whole lifecycle while a client writes.
+func TestReleaseLifecycle(t *testing.T) {
 	t.Parallel()
 	m := startMachines(t, "a", "b", "c", "a", "b")
 	values := func(more string) string {
@@ -141,7 +141,7 @@ func TestLifeOfARelease(t *testing.T) {
 	})
 }
 
-func TestScalingDownThatWouldLoseAZoneIsRefused(t *testing.T) {
+func TestScalingDownThatWouldLoseAZoneIsRejected(t *testing.T) {
 	t.Parallel()
 	m := startMachines(t, "a", "a", "b", "b", "c")
 	values := "extraArgs: [--data-shards=1]\n"
@@ -158,7 +158,7 @@ func TestScalingDownThatWouldLoseAZoneIsRefused(t *testing.T) {
 	c.whole(3)
 }
 
-func TestATrialWithoutZonesGrows(t *testing.T) {
+func TestInstallationWithoutZonesScalesUp(t *testing.T) {
 	t.Parallel()
 	m := startMachines(t, "", "", "")
 	values := "extraArgs: [--data-shards=1]\n"
@@ -172,7 +172,7 @@ func TestATrialWithoutZonesGrows(t *testing.T) {
 	c.readBack()
 }
 
-func TestSecretsOfYourOwnAreUsed(t *testing.T) {
+func TestUserProvidedSecretsAreUsed(t *testing.T) {
 	t.Parallel()
 	m := startMachines(t, "a")
 	certs := t.TempDir()
@@ -208,7 +208,7 @@ backup: {to: "s3://ships/kv?region=here&endpoint=`+bucket.URL+`", existingSecret
 	until(t, "the bucket is asked with the key of the Secret", signed.Load)
 }
 
-// A caller is a program in the namespace, with the authority and a tenant's API key.
+// A caller is an application in the Kubernetes namespace, with the CA certificate and a tenant's API key.
 type caller struct {
 	*machines
 	client *http.Client
@@ -331,8 +331,8 @@ func (c *caller) status(pod string) (s status) {
 	return s
 }
 
-// whole waits until the cluster has just so many nodes, each in the zone of its machine, and each shard has
-// three voters on them; and then for another write, if something writes.
+// whole waits until the cluster has exactly the given number of nodes, each in its machine's zone, and every shard has three
+// voters. If the writer is running, it also waits for another write.
 func (c *caller) whole(nodes int) {
 	c.t.Helper()
 	require.Len(c.t, c.pods, nodes)
@@ -359,7 +359,7 @@ func (c *caller) whole(nodes int) {
 	}
 }
 
-// gather waits until some shard has voters on both pods, and has placement move one there if it does not by itself.
+// gather waits until a shard has voters on both pods, and requests replica moves if necessary.
 func (c *caller) gather(first, second string) {
 	c.t.Helper()
 	until(c.t, "a shard depends on both pods", func() bool {
@@ -368,7 +368,7 @@ func (c *caller) gather(first, second string) {
 				return true
 			}
 		}
-		// Each has the zone of the pod three before it. A move is refused while another is under way, or once it is done.
+		// Pod n shares its zone with pod n-3. A move is rejected while another is in progress, or if it has already happened.
 		for to, from := range map[string]string{first: "flotilla-0", second: "flotilla-1"} {
 			start(c.t, "move-replica", c.pods["flotilla-2"].env, flotilla, "placement", "move-replica", "2", from, to, "--yes", "--wait").wait(c.t)
 		}

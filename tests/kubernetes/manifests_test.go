@@ -27,7 +27,7 @@ func TestLint(t *testing.T) {
 	}
 }
 
-func TestValuesThatCannotWorkAreRefused(t *testing.T) {
+func TestInvalidValuesAreRejected(t *testing.T) {
 	t.Parallel()
 	for values, says := range map[string]string{
 		`persistence: {enabled: false}`:                          "Flotilla needs storage",
@@ -143,7 +143,7 @@ func TestNotesWarnOfZonesOnOlderKubernetes(t *testing.T) {
 	}
 }
 
-func TestAPIServerTakesEachManifest(t *testing.T) {
+func TestAPIServerAcceptsEveryManifest(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
 	s.define(t, certManagerSource+"/deploy/crds/cert-manager.io_certificates.yaml")
@@ -188,7 +188,7 @@ priorityClassName: system-cluster-critical
 	} {
 		r, err := s.preview(t, name, values)
 		require.NoError(t, err, name)
-		for _, object := range objectsOf(t, r) { // Helm puts service accounts before what uses them
+		for _, object := range objectsOf(t, r) { // Helm orders service accounts before the objects that use them
 			what := fmt.Sprint(name, ": ", object.GetKind(), " ", object.GetName())
 			kinds[object.GetKind()] = true
 			mapping, err := mapper.RESTMapping(object.GroupVersionKind().GroupKind(), object.GroupVersionKind().Version)
@@ -199,7 +199,7 @@ priorityClassName: system-cluster-critical
 				s.addServiceAccount(t, object.GetName())
 			}
 
-			// Pod Security refuses pods, and not what makes them.
+			// Pod Security rejects only pods, not the workloads that create them.
 			fields, found, _ := unstructured.NestedMap(object.Object, "spec", "template")
 			if !found {
 				continue

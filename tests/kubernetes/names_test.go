@@ -12,7 +12,7 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 )
 
-// A nameServer is the DNS of the pods. It knows only the names that it was last given.
+// A nameServer is the pods' DNS server. It resolves only the most recently published names.
 type nameServer struct {
 	address string
 	names   atomic.Pointer[map[string]netip.Addr]
@@ -34,7 +34,7 @@ func startNameServer(t *testing.T) *nameServer {
 			var query dnsmessage.Message
 			if query.Unpack(buffer[:n]) == nil && len(query.Questions) == 1 {
 				packed, _ := s.answer(query.ID, query.Questions[0]).Pack()
-				_, _ = conn.WriteTo(packed, from) // the caller asks again
+				_, _ = conn.WriteTo(packed, from) // the client retries
 			}
 		}
 	}()

@@ -28,10 +28,10 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// machines plays the kubelets and the controllers of StatefulSets and Jobs, on the test's goroutine.
+// machines simulates the kubelets and the StatefulSet and Job controllers, on the test's goroutine.
 //
-// It changes two things in what the chart renders: paths of volumes lead into a temporary directory, and
-// ports are free ones, on a loopback address that is new for each pod.
+// It makes two changes to the rendered pods. Volume paths point into a temporary directory, and each pod listens on free ports
+// of a new loopback address.
 type machines struct {
 	*server
 	t     *testing.T
@@ -40,9 +40,9 @@ type machines struct {
 	ports map[string]string
 	last  netip.Addr
 	pods  map[string]*pod
-	// zones are those of the pods, by their numbers.
+	// zones holds each pod's zone, by ordinal.
 	zones []string
-	// jobs is what the Jobs have printed.
+	// jobs is the output of the Jobs.
 	jobs string
 	// unschedulable names a pod that is not started.
 	unschedulable string
@@ -55,7 +55,7 @@ type pod struct {
 	ip       netip.Addr
 	env      []string
 	ready    bool
-	// reason is what the readiness probe was last told.
+	// reason is the last response to the readiness probe.
 	reason string
 }
 
@@ -78,7 +78,7 @@ func startMachines(t *testing.T, zones ...string) *machines {
 	return m
 }
 
-// podOf makes a pod of a template, with claims of its own.
+// podOf builds a pod from a template, with its own volume claims.
 func podOf(name string, template corev1.PodTemplateSpec, claims ...string) *corev1.Pod {
 	p := &corev1.Pod{ObjectMeta: *template.ObjectMeta.DeepCopy(), Spec: *template.Spec.DeepCopy()}
 	p.Name = name
@@ -149,7 +149,7 @@ func (m *machines) reconcile() bool {
 	return true
 }
 
-// probe updates the pods' Secrets, their readiness and their names, and reports whether all are ready.
+// probe updates the pods' Secrets, readiness and DNS records, and reports whether all pods are ready.
 func (m *machines) probe() bool {
 	all := true
 	for name, p := range m.pods {
@@ -174,7 +174,7 @@ func (s *server) setReady(t *testing.T, name string, ready bool) {
 	require.NoError(t, err)
 }
 
-// ask makes a probe.
+// ask runs a probe against a pod.
 func (m *machines) ask(p *pod, probe *corev1.Probe) (ok bool, text string) {
 	ports := p.object.Spec.Containers[0].Ports
 	port := ports[slices.IndexFunc(ports, func(port corev1.ContainerPort) bool { return port.Name == probe.HTTPGet.Port.StrVal })]
@@ -190,7 +190,7 @@ func (m *machines) ask(p *pod, probe *corev1.Probe) (ok bool, text string) {
 	return response.StatusCode == http.StatusOK, string(body)
 }
 
-// publish gives pods and Services their names. That of a Service leads straight to one of its pods.
+// publish updates the DNS records of pods and Services. A Service resolves directly to one of its pods.
 func (m *machines) publish() {
 	services, err := m.CoreV1().Services(namespace).List(m.t.Context(), metav1.ListOptions{})
 	require.NoError(m.t, err)
@@ -209,7 +209,7 @@ func (m *machines) publish() {
 	m.dns.names.Store(&names)
 }
 
-// delete ends pods at the same time. Their volumes stay.
+// delete stops pods concurrently and keeps their volumes.
 func (m *machines) delete(signal syscall.Signal, names ...string) {
 	var ending []*pod
 	for _, name := range names {
@@ -232,10 +232,10 @@ func (m *machines) forget(p *pod) {
 	require.NoError(m.t, m.CoreV1().Pods(namespace).Delete(m.t.Context(), p.object.Name, *metav1.NewDeleteOptions(0)))
 }
 
-// claim is the directory of a claim.
+// claim returns the directory that backs a volume claim.
 func (m *machines) claim(name string) string { return filepath.Join(m.dir, "claims", name) }
 
-// runJobs runs the Jobs that are new, each to its end, while the StatefulSet's controller goes on.
+// runJobs runs new Jobs to completion, while it keeps reconciling the StatefulSet.
 func (m *machines) runJobs() {
 	jobs := m.BatchV1().Jobs(namespace)
 	list, err := jobs.List(m.t.Context(), metav1.ListOptions{})
@@ -265,7 +265,7 @@ func (m *machines) runJobs() {
 	}
 }
 
-// run has the API server admit a pod and bind it to a machine, and starts its container.
+// run creates a pod in the API server, binds it to a machine, and starts its container.
 func (m *machines) run(object *corev1.Pod, machine int) *pod {
 	ctx, pods := m.t.Context(), m.CoreV1().Pods(namespace)
 	_, err := pods.Create(ctx, object, metav1.CreateOptions{})
@@ -325,7 +325,7 @@ func (m *machines) valueFrom(object *corev1.Pod, from *corev1.EnvVarSource) stri
 	return object.Labels[strings.TrimSuffix(strings.TrimPrefix(from.FieldRef.FieldPath, "metadata.labels['"), "']")]
 }
 
-// mount brings a pod's volumes up to date, and returns pairs of their paths in the pod and here.
+// mount updates a pod's volumes, and returns pairs of mount path and local path.
 func (m *machines) mount(object *corev1.Pod) (paths []string) {
 	for _, mount := range object.Spec.Containers[0].VolumeMounts {
 		volume := object.Spec.Volumes[slices.IndexFunc(object.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == mount.Name })]
@@ -341,7 +341,7 @@ func (m *machines) mount(object *corev1.Pod) (paths []string) {
 	return paths
 }
 
-// project writes a Secret as the kubelet does: its files are links through ..data, which is replaced at once.
+// project writes a Secret as the kubelet does. Its files are symlinks through ..data, which is replaced atomically.
 func (m *machines) project(dir string, source *corev1.SecretVolumeSource) {
 	files, changed := m.secret(m.t, source.SecretName), false
 	if all := files; source.Items != nil {
@@ -362,7 +362,7 @@ func (m *machines) project(dir string, source *corev1.SecretVolumeSource) {
 	require.NoError(m.t, err)
 	for name, data := range files {
 		require.NoError(m.t, os.WriteFile(filepath.Join(version, name), data, 0o400))
-		_ = os.Symlink(filepath.Join("..data", name), filepath.Join(dir, name)) // it stays from the first time
+		_ = os.Symlink(filepath.Join("..data", name), filepath.Join(dir, name)) // the link already exists after the first call
 	}
 	require.NoError(m.t, os.Symlink(version, dir+"/..next"))
 	require.NoError(m.t, os.Rename(dir+"/..next", dir+"/..data"))

@@ -26,8 +26,8 @@ const patience = 4 * time.Minute
 // The programs, and the directories of the modules that have custom resource definitions.
 var flotilla, apiServer, certManagerSource, prometheusSource string
 
-// asAPIServer is a variable that makes the tests' own program a kube-apiserver. So its build, which
-// takes minutes at first, does not count towards their time limit.
+// asAPIServer is an environment variable that makes the test binary act as kube-apiserver. This keeps the slow kube-apiserver
+// build out of the test timeout.
 const asAPIServer = "TEST_AS_KUBE_APISERVER"
 
 func TestMain(m *testing.M) {
@@ -58,7 +58,7 @@ func build(dir string) (err error) {
 		}
 		return strings.TrimSpace(string(out))
 	}
-	// Only files of these two are read, so go.mod, which would bring in their requirements, does not name them.
+	// The tests only read files from these two modules. They are left out of go.mod to avoid their dependencies.
 	source := func(module string) string {
 		var downloaded struct{ Dir string }
 		if text := goCommand(dir, "mod", "download", "-json", module); err == nil {
@@ -83,7 +83,7 @@ func build(dir string) (err error) {
 	return err
 }
 
-// A process is a program that ends with its test.
+// A process is a child process that is stopped when its test ends.
 type process struct {
 	cmd   *exec.Cmd
 	ended chan struct{}
@@ -99,7 +99,7 @@ func start(t *testing.T, name string, env []string, program string, args ...stri
 	p.cmd.Env, p.cmd.Stdout, p.cmd.Stderr = append([]string{"HOME=" + p.cmd.Dir}, env...), p, p
 	require.NoError(t, p.cmd.Start())
 	go func() {
-		_ = p.cmd.Wait() // how it ended is in ProcessState
+		_ = p.cmd.Wait() // ProcessState has the exit status
 		close(p.ended)
 	}()
 	t.Cleanup(func() {
@@ -141,7 +141,7 @@ func (p *process) wait(t *testing.T) int {
 
 func (p *process) end(t *testing.T, signal syscall.Signal) int {
 	t.Helper()
-	_ = p.cmd.Process.Signal(signal) // it may have ended
+	_ = p.cmd.Process.Signal(signal) // it may have exited already
 	return p.wait(t)
 }
 
@@ -155,7 +155,7 @@ func until(t *testing.T, what string, holds func() bool) {
 	}
 }
 
-// freePorts are ports that nothing listens on, all different.
+// freePorts returns distinct unused ports.
 func freePorts(t *testing.T, count int) (ports []string) {
 	t.Helper()
 	for range count {

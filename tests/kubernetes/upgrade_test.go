@@ -17,7 +17,7 @@ func releasedChart(t *testing.T) string {
 	return dir
 }
 
-func TestUpgradeNeverStopsASecondPodUnasked(t *testing.T) {
+func TestUpgradeStopsOnePodAtATimeByDefault(t *testing.T) {
 	t.Parallel()
 	m := startMachines(t, "a", "b", "c")
 	require.NoError(t, m.do(m.installFrom(t, releasedChart(t), "extraArgs: [--data-shards=1]")))

@@ -22,7 +22,7 @@ import (
 
 const (
 	nodes = 3
-	// Namespaces that nobody else uses.
+	// Each of these namespaces is dedicated to one check.
 	watched   = "watched"
 	leased    = "leased"
 	contended = "contended"
@@ -66,7 +66,7 @@ func clusterPorts(t *testing.T, c *process.Cluster) []verify.Port {
 	return ports
 }
 
-// running is a workload that runs.
+// running is a workload in progress.
 type running struct {
 	*verify.Workload
 	done    chan struct{}
@@ -74,7 +74,7 @@ type running struct {
 	err     error
 }
 
-// begin starts a workload that goes on until it is finished.
+// begin starts a workload that runs until finish is called.
 func begin(t *testing.T, w *verify.Workload) *running {
 	t.Helper()
 	r := &running{Workload: w, done: make(chan struct{})}
@@ -172,7 +172,7 @@ func stages(t *testing.T, c *process.Cluster, seed uint64) func(namespace string
 	}
 }
 
-// requirePasses finishes a part once it has done enough, and fails with its history. The nodes must be well.
+// requirePasses stops a check once it has made enough progress, and prints its history if it fails. The nodes must be healthy.
 func requirePasses(t *testing.T, part *verify.Part, patience time.Duration) {
 	t.Helper()
 	require.Eventually(t, part.Enough, time.Minute, 20*time.Millisecond, "too few calls succeed: %s", part.Name)

@@ -22,17 +22,16 @@ import (
 	"github.com/flotillakv/flotilla/ops/verify"
 )
 
-// etcd asks through the etcd v3 API, as a client does that never tries again: it
-// only asks another node after one failed.
+// etcd is an etcd v3 client that never retries. After a failure, it sends the next call to another node.
 type etcd struct {
 	token   string
 	conns   []*grpc.ClientConn
 	clients []pb.KVClient
-	present atomic.Int64 // which of them is asked
+	present atomic.Int64 // selects the current node
 }
 
-// newEtcd connects to all endpoints, and begins with the first. The token is an
-// API key and a namespace: <key>@<namespace>. Without encryption secure is nil.
+// newEtcd connects to all endpoints and uses the first until it fails. The token has the form <key>@<namespace>. A nil secure
+// disables TLS.
 func newEtcd(endpoints []string, secure *tls.Config, token string) (*etcd, error) {
 	c := &etcd{token: token}
 	security := insecure.NewCredentials()
@@ -101,8 +100,7 @@ func askEtcd(ctx context.Context, kv pb.KVClient, in verify.Input) (verify.Outpu
 	}
 }
 
-// replaceEtcd replaces a version by a transaction; swap reads the key if it
-// differs.
+// replaceEtcd performs a compare-and-swap in a transaction. A swap also reads the key if the comparison fails.
 func replaceEtcd(ctx context.Context, kv pb.KVClient, in verify.Input, put *pb.RequestOp) (verify.Output, error) {
 	key := put.GetRequestPut().GetKey()
 	txn := &pb.TxnRequest{
@@ -128,7 +126,7 @@ func replaceEtcd(ctx context.Context, kv pb.KVClient, in verify.Input, put *pb.R
 	}
 }
 
-// foundAll is what a read of a group found.
+// foundAll converts the result of reading a group of keys.
 func foundAll(in verify.Input, kvs []*mvccpb.KeyValue, err error) (verify.Output, error) {
 	var out verify.Output
 	for _, kv := range kvs {
@@ -145,9 +143,8 @@ func foundAll(in verify.Input, kvs []*mvccpb.KeyValue, err error) (verify.Output
 	return out, err
 }
 
-// Unknown implements port. A node says Unavailable only of what was surely not
-// applied, but for its own time-out; so does the library while it has no
-// connection. Otherwise one broke after the write was sent.
+// Unknown implements port. Unavailable means that a write was not applied if it comes from a node (except for a timeout), or
+// from gRPC while it has no connection. Otherwise the connection broke after the write was sent.
 func (*etcd) Unknown(err error) bool {
 	switch status.Code(err) {
 	case codes.Unavailable:

@@ -19,8 +19,8 @@ const callers = 16
 
 func TestMain(m *testing.M) { os.Exit(process.Main(m)) }
 
-// TestConcurrentCallersSeeOneOrder checks a node that runs.
-func TestConcurrentCallersSeeOneOrder(t *testing.T) {
+// TestConcurrentCallsAreLinearizable checks a node without faults.
+func TestConcurrentCallsAreLinearizable(t *testing.T) {
 	t.Parallel()
 	node := process.Dev(t)
 	w := &verify.Workload{Ports: clients(t, node, 2), Seed: process.Seed(t), Callers: callers, Calls: calls(), Start: time.Now()}
@@ -29,7 +29,7 @@ func TestConcurrentCallersSeeOneOrder(t *testing.T) {
 	require.Empty(t, w.Failed, "a node that runs answers every call")
 	requireLinearizable(t, settled(t, node.Client(t).Namespace(node.Info.Namespace).KV, history))
 
-	// The same history with one stale read at its end must be refused.
+	// The checker must reject the same history if it ends with a stale read.
 	last := &history[len(history)-1]
 	for _, op := range history {
 		out := as[verify.Output](op.Output)
@@ -41,13 +41,13 @@ func TestConcurrentCallersSeeOneOrder(t *testing.T) {
 	require.False(t, porcupine.CheckOperations(verify.KeysModel(), history), "a stale read was not noticed")
 }
 
-// TestCallersSeeOneOrderOverCrashes kills and restarts the node twice under load. The client retries automatically, so a write
+// TestCallsAreLinearizableAcrossCrashes kills and restarts the node twice under load. The client retries automatically, so a write
 // with a lost response must be applied only once.
-func TestCallersSeeOneOrderOverCrashes(t *testing.T) {
+func TestCallsAreLinearizableAcrossCrashes(t *testing.T) {
 	t.Parallel()
 	node := process.Dev(t)
 	w := &verify.Workload{
-		// More clients, because each has a budget of retries.
+		// Several clients, because each has its own retry budget.
 		Ports: clients(t, node, 8), Seed: process.Seed(t), Callers: callers, Calls: calls(),
 		// Slow callers keep running through a restart, even on a busy machine.
 		Patience: 30 * time.Millisecond, Timeout: recoverMax, Start: time.Now(),
@@ -62,7 +62,7 @@ func TestCallersSeeOneOrderOverCrashes(t *testing.T) {
 	type outage struct{ killed, ready int64 }
 	var outages []outage
 	for _, after := range []int64{w.Calls / 3, 2 * w.Calls / 3} {
-		for made := w.Made.Load(); made <= after; made = w.Made.Load() { // however slowly, as long as calls are made
+		for made := w.Made.Load(); made <= after; made = w.Made.Load() { // keep waiting as long as the workload makes progress
 			require.Eventually(t, func() bool { return w.Made.Load() > made }, time.Minute, time.Millisecond)
 		}
 		killed := w.Now()
@@ -93,7 +93,7 @@ func calls() int64 {
 	return 6_000
 }
 
-// clients makes some clients of a node, as handles on its namespace.
+// clients creates n clients for a node's namespace.
 func clients(t *testing.T, node *process.Process, n int) []verify.Port {
 	t.Helper()
 	var handles []verify.Port
@@ -111,7 +111,7 @@ func settled(t *testing.T, kv *flotilla.KV, history []porcupine.Operation) []por
 	return history
 }
 
-// requireLinearizable fails with a picture of the history.
+// requireLinearizable checks a history, and saves a visualization if it fails.
 func requireLinearizable(t *testing.T, history []porcupine.Operation) {
 	t.Helper()
 	start := time.Now()

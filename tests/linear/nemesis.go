@@ -17,11 +17,11 @@ const (
 	tenantShard = 2
 	// dataShards is how many shards hold namespaces, beside the system shard.
 	dataShards = 3
-	// recoverMax is how long a cluster may take to be whole again.
+	// recoverMax is how long a cluster may take to recover fully.
 	recoverMax = 2 * time.Minute
 )
 
-// A nemesis does to the nodes of a cluster what a seed says.
+// A nemesis injects seeded random faults into a cluster.
 type nemesis struct {
 	t       *testing.T
 	cluster *process.Cluster
@@ -29,20 +29,19 @@ type nemesis struct {
 	random  *rand.Rand
 	began   time.Time
 
-	faults   []process.Faults // of each node
-	launched map[int]bool     // nodes of which nobody knows yet that they are ready
+	faults   []process.Faults // indexed by node
+	launched map[int]bool     // nodes that were started but not yet seen ready
 }
 
-// fault is something that befalls a node. begin has it befall, and what it returns
-// undoes it.
+// fault is a failure of one node. begin injects it, and returns a function that undoes it.
 type fault struct {
 	name  string
 	begin func(n *nemesis, node int) (end func())
-	// alone is that it needs the other nodes to be well.
+	// alone is set if the fault requires the other nodes to be healthy.
 	alone bool
 }
 
-// allFaults are what can befall a node.
+// allFaults lists the faults that can be injected.
 func allFaults() []fault {
 	return []fault{
 		{name: "killed", begin: (*nemesis).kill},
@@ -69,8 +68,7 @@ func newNemesis(t *testing.T, c *process.Cluster, network *faultnet.Network, ran
 	}
 }
 
-// strike has a fault befall a node for a moment, sometimes together with another
-// one, and waits until the cluster is whole again.
+// strike briefly injects a fault, sometimes together with a second fault, and waits until the cluster has recovered.
 func (n *nemesis) strike(f fault) {
 	n.t.Helper()
 	node := n.victim()
@@ -82,7 +80,7 @@ func (n *nemesis) strike(f fault) {
 		n.say("n%d is %s", other+1, second.name)
 		ends = append(ends, second.begin(n, other))
 	}
-	if process.Slow() && n.random.IntN(5) == 0 { // so long that nodes are held for dead
+	if process.Slow() && n.random.IntN(5) == 0 { // long enough for nodes to be marked as dead
 		n.moment(5*time.Second, 20*time.Second)
 	} else {
 		n.moment(300*time.Millisecond, 2500*time.Millisecond)
@@ -93,8 +91,7 @@ func (n *nemesis) strike(f fault) {
 	n.recover()
 }
 
-// drawSecond draws a fault for one in four times, and otherwise one that only comes
-// alone.
+// drawSecond picks a second fault one time in four. Otherwise it returns a fault with alone set, which the caller skips.
 func (n *nemesis) drawSecond() fault {
 	faults := allFaults()
 	if n.random.IntN(4) > 0 {
@@ -103,7 +100,7 @@ func (n *nemesis) drawSecond() fault {
 	return faults[n.random.IntN(len(faults))]
 }
 
-// victim draws a node: most often one that leads a shard.
+// victim picks a random node, usually a shard leader.
 func (n *nemesis) victim() int {
 	shard, node := uint64(1+n.random.IntN(1+dataShards)), n.random.IntN(len(n.cluster.Nodes))
 	if n.random.IntN(3) == 0 {
@@ -138,8 +135,7 @@ func (n *nemesis) say(format string, args ...any) {
 	n.t.Logf("%6.2fs %s", time.Since(n.began).Seconds(), fmt.Sprintf(format, args...))
 }
 
-// moment lets a random time pass. Nothing is waited for: the moment is what is
-// tested.
+// moment sleeps for a random time. It waits for no condition, because the timing is under test.
 func (n *nemesis) moment(from, to time.Duration) {
 	<-time.After(from + time.Duration(n.random.Int64N(int64(to-from))))
 }
@@ -179,7 +175,7 @@ func (n *nemesis) stop(node int) func() {
 	return func() { n.launch(node) }
 }
 
-// replace takes a node's data away. Another one with its name takes its place.
+// replace deletes a node's data, and replaces it with an empty node of the same name.
 func (n *nemesis) replace(node int) func() {
 	n.cluster.Nodes[node].Kill(n.t)
 	n.cluster.Nodes[node].Wipe(n.t)
@@ -191,7 +187,7 @@ func (n *nemesis) pause(node int) func() {
 	return func() { n.cluster.Nodes[node].Resume(n.t) }
 }
 
-// links changes the links of a node: those that lead from it, and those to it.
+// links sets the conditions of a node's outgoing and incoming links.
 func (n *nemesis) links(node int, from, to faultnet.Condition) func() {
 	for other := range n.cluster.Nodes {
 		if other != node {
@@ -237,8 +233,8 @@ func (n *nemesis) slowDisk(node int) func() {
 	return func() { n.set(node, func(f *process.Faults) { f.SyncDelayMS = 0 }) }
 }
 
-// setClock sets a node's clock, has others lead what it led, and sets it right. The history of keys
-// must last, which tells what became of writes: it is compacted once it looks an hour old.
+// setClock skews a node's clock, moves its leaderships to other nodes, and then corrects the clock. The skew must not trigger
+// the compaction of hour-old history, which is needed to resolve unknown write outcomes.
 func (n *nemesis) setClock(node int) func() {
 	seconds := 1 + n.random.Int64N(1200)
 	if n.random.IntN(2) == 0 {

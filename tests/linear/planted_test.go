@@ -48,8 +48,7 @@ func TestPlantedBugIsFound(t *testing.T) {
 	require.FailNow(t, "stale reads were not noticed", "%d rounds were found right, %d were not checked in time", checked, unchecked)
 }
 
-// roundWithNodeCutOff has callers at all nodes, cuts off one that does not lead, and
-// returns what the callers saw, on keys that no other round has.
+// roundWithNodeCutOff calls all nodes while a follower is partitioned, and returns the history. Each round uses its own keys.
 func roundWithNodeCutOff(t *testing.T, c *process.Cluster, network *faultnet.Network, seed uint64, round int) []porcupine.Operation {
 	t.Helper()
 	leader := c.WaitLeader(t, tenantShard, recoverMax)
@@ -77,9 +76,9 @@ func answered(t *testing.T, w *running, calls int64) {
 	require.Eventually(t, func() bool { return w.Made.Load() >= upTo }, time.Minute, time.Millisecond)
 }
 
-// TestPlantedFenceIsFound makes a node ignore fencing tokens, so former lock holders and leaders can still write. The checker
+// TestPlantedFencingBugIsFound makes a node ignore fencing tokens, so former lock holders and leaders can still write. The checker
 // must detect both cases.
-func TestPlantedFenceIsFound(t *testing.T) {
+func TestPlantedFencingBugIsFound(t *testing.T) {
 	t.Parallel()
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: 1, Flags: []string{"--data-shards", "1"}, Faults: true})
 	c.SetFaults(t, 0, process.Faults{UnfencedPuts: true})

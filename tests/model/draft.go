@@ -18,7 +18,7 @@ type draft struct {
 	decided []*flotillav1.TxnResponse
 	// buckets has a copy of the rate limits, by name.
 	buckets map[string]bucket
-	// before is the keys as the request found them.
+	// before holds the keys at the start of the request.
 	before  snapshot
 	keys    snapshot
 	changes []string
@@ -27,7 +27,7 @@ type draft struct {
 	granted []int64
 }
 
-// revision is the newest one: the next, once something was changed.
+// revision returns the current revision, or the next revision if the request has changed a key.
 func (d *draft) revision() uint64 {
 	if len(d.changes) > 0 {
 		return d.model.Revision() + 1
@@ -35,7 +35,7 @@ func (d *draft) revision() uint64 {
 	return d.model.Revision()
 }
 
-// read is the keys at a revision, which is 0 for the newest.
+// read returns the keys at a revision. 0 means the latest revision.
 func (d *draft) read(revision uint64) (snapshot, error) {
 	switch {
 	case revision == 0:
@@ -151,8 +151,7 @@ func (d *draft) delete(req *flotillav1.DeleteRequest) (*flotillav1.DeleteRespons
 	return response, nil
 }
 
-// writableLease refuses unless the caller may write every key that was attached to a
-// lease when the request began.
+// writableLease returns an error unless the caller may write every key that was attached to the lease when the request began.
 func (d *draft) writableLease(id int64) error {
 	if id == 0 || d.model.Writable == nil {
 		return nil
@@ -189,7 +188,7 @@ func precondition(p *flotillav1.Precondition, kv *flotillav1.KeyValue) error {
 	return nil
 }
 
-// inRange says whether a key satisfies all bounds that are set.
+// inRange reports whether a key satisfies all bounds that are set.
 func inRange(r *flotillav1.KeyRange, key string) bool {
 	if !strings.HasPrefix(key, string(r.GetPrefix())) {
 		return false
@@ -200,7 +199,7 @@ func inRange(r *flotillav1.KeyRange, key string) bool {
 	return len(r.GetEnd()) == 0 || key < string(r.GetEnd())
 }
 
-// deletes says whether a request deletes a key if it exists.
+// deletes reports whether a request deletes a key if it exists.
 func deletes(req *flotillav1.DeleteRequest, key string) bool {
 	if target, ok := req.GetTarget().(*flotillav1.DeleteRequest_Key); ok {
 		return bytes.Equal(target.Key, []byte(key))

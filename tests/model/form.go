@@ -4,7 +4,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// invalid refuses when wrong.
+// invalid returns a validation error if wrong is true.
 func invalid(wrong bool) error {
 	if wrong {
 		return &RefusalError{Kind: Invalid}
@@ -74,8 +74,7 @@ func formOfCompare(c *flotillav1.Compare) error {
 	return invalid(true)
 }
 
-// formOfOperation checks an operation, and that it carries nothing that only
-// the outermost request may.
+// formOfOperation validates a nested operation, which must not set fields that are reserved for the top-level request.
 func formOfOperation(op *flotillav1.TxnOperation) error {
 	var (
 		err error
@@ -104,12 +103,12 @@ func formOfOperation(op *flotillav1.TxnOperation) error {
 	return invalid(own.GetNamespace() != "" || mutation != nil && mutation.GetRequestId() != "")
 }
 
-// backwards says whether a range ends before it starts.
+// backwards reports whether a range ends before it starts.
 func backwards(r *flotillav1.KeyRange) bool {
 	return len(r.GetEnd()) > 0 && string(r.GetEnd()) < string(r.GetStart())
 }
 
-// contradicts says whether conditions can never hold together.
+// contradicts reports whether conditions can never hold together.
 func contradicts(p *flotillav1.Precondition) bool {
 	if p == nil {
 		return false

@@ -9,8 +9,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// Few keys, so that requests meet: prefixes of each other, neighbours, and the
-// ends of the key space.
+// The key set is small so that requests collide. It includes prefixes of other keys, adjacent keys, and both ends of the key space.
 func anyKey() *rapid.Generator[[]byte] {
 	return rapid.Map(rapid.SampledFrom([]string{"\x00", "a", "a\x00", "aa", "ab", "a\xff", "b", "ba", "c", "\xff", "\xff\xff"}), bytesOf)
 }
@@ -28,12 +27,12 @@ func bytesOf(s string) []byte { return []byte(s) }
 // rarely is true about once in n times.
 func rarely(t *rapid.T, n int, label string) bool { return rapid.IntRange(1, n).Draw(t, label) == n }
 
-// anyQuota is a bound of keys, and one of bytes; 0 is none.
+// anyQuota draws a key limit and a byte limit. 0 means unlimited.
 func anyQuota(t *rapid.T) (keysMax, bytesMax int) {
 	return rapid.SampledFrom([]int{0, 0, 2, 4, 6}).Draw(t, "keys max"), rapid.SampledFrom([]int{0, 0, 6, 12, 30}).Draw(t, "bytes max")
 }
 
-// anyRevision is one to read at: mostly 0, else around those that there are.
+// anyRevision draws a revision to read at: usually 0, otherwise in or near the existing range.
 func anyRevision(t *rapid.T, newest uint64) uint64 {
 	if !rarely(t, 4, "old") {
 		return 0

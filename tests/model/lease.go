@@ -10,14 +10,13 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// graceMS is what a lease lasts beyond its TTL.
+// graceMS is how long a lease outlives its TTL.
 const graceMS = 250
 
 // ttlSecondsMax is the longest TTL.
 const ttlSecondsMax = 9_000_000_000
 
-// Leased is a namespace with leases that are granted and end. Moments are in
-// milliseconds of a clock that never goes backwards.
+// Leased models a namespace with lease grants and expiry. Times are milliseconds on a monotonic clock.
 type Leased struct {
 	*Model
 	// NowMS returns the time of a write with a TTL, and ChooseLease the ID of the lease that it grants to a key.
@@ -38,7 +37,7 @@ type lease struct {
 	dedicatedTo string
 }
 
-// NewLeased is an empty namespace.
+// NewLeased returns an empty namespace.
 func NewLeased() *Leased {
 	m := &Leased{Model: New(), leases: map[int64]lease{}, issued: map[int64]bool{}}
 	m.leased = m
@@ -102,8 +101,8 @@ func (m *Leased) RevokeLease(req *flotillav1.RevokeLeaseRequest) (*flotillav1.Re
 	return &flotillav1.RevokeLeaseResponse{Revision: m.Revision(), Deleted: uint64(deleted)}, nil
 }
 
-// ExpireLeases ends the leases that are due. Those that count toward the quota end one by one, the earliest first, and their number
-// is returned. The others then end together. It also returns the number of deleted keys.
+// ExpireLeases expires the leases that are due. Leases that count toward the quota expire one by one, earliest first, and the
+// rest then expire together. It returns the number of the former, and the number of deleted keys.
 func (m *Leased) ExpireLeases(nowMS uint64) (leases, keys int) {
 	due := slices.DeleteFunc(m.LeaseIDs(), func(id int64) bool { return m.leases[id].endMS > nowMS })
 	slices.SortStableFunc(due, func(a, b int64) int { return cmp.Compare(m.leases[a].endMS, m.leases[b].endMS) })
@@ -125,7 +124,7 @@ func (m *Leased) expire(ids ...int64) (deleted int) {
 	return deleted
 }
 
-// LeaseIDs are the leases that there are, by id.
+// LeaseIDs returns the IDs of all leases in ascending order.
 func (m *Leased) LeaseIDs() []int64 { return slices.Sorted(maps.Keys(m.leases)) }
 
 // LeaseKeys are the keys that are attached to a lease, in byte order.

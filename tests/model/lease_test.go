@@ -22,18 +22,15 @@ import (
 	"github.com/flotillakv/flotilla/tests/model"
 )
 
-// TestLeasesAgreeWithModel runs random requests and the passing of time against
-// a machine over a store and the model, which must answer alike. After each it
-// compares all that is stored of leases and keys. Now and then the machine is
-// loaded anew from its rows.
+// TestLeasesAgreeWithModel applies random requests and clock advances to a state machine and to the model. After each step,
+// their responses, leases and keys must match. The state machine is occasionally reloaded from its rows.
 func TestLeasesAgreeWithModel(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		p := newLeasedPair(t)
 		defer p.close()
 		p.quota(t)
-		// More steps than t.Repeat makes, because a lease takes some to begin,
-		// to get keys, to be renewed and to end.
+		// Run more steps than t.Repeat would, because a lease needs several to be granted, get keys, be renewed and expire.
 		steps := []func(*rapid.T){
 			p.grant, p.grant, p.keepAlive, p.revoke, p.expire, p.expire, p.expire,
 			p.put, p.put, p.put, p.extend, p.extend, p.add, p.txn, p.delete, p.load, p.quota, p.caller, p.caller,
@@ -114,11 +111,11 @@ func (p *leasedPair) apply(t *rapid.T, c *internalv1.Command) (proto.Message, er
 	if closeErr := batch.Close(); err != nil || closeErr != nil {
 		t.Fatal(err, closeErr)
 	}
-	p.machine.NextExpiry() // as a replica does: it must not change anything
+	p.machine.NextExpiry() // a replica also calls this, and it must have no side effects
 	return results[0].Response, results[0].Err
 }
 
-// compareCommand expects the machine to answer a command as the model does.
+// compareCommand requires the same response from the state machine and the model.
 func compareCommand[Req, Res proto.Message](t *rapid.T, p *leasedPair, req Req, c *internalv1.Command, specified func(Req) (Res, error)) {
 	t.Helper()
 	compare(t, req, func() (res Res, err error) {
@@ -184,7 +181,7 @@ func (p *leasedPair) put(t *rapid.T) {
 	compareCommand(t, p, req, p.bounded(&internalv1.Command{Operation: &internalv1.Command_Put{Put: req}}), p.model.Put)
 }
 
-// add adds by itself, which travels as a call.
+// add runs an Add outside a transaction, which is logged as a call.
 func (p *leasedPair) add(t *rapid.T) {
 	req := anyAdd(t, p.model.Revision())
 	req.Fence, req.Ttl = nil, anyTTL(t)
@@ -241,22 +238,22 @@ func (p *leasedPair) txn(t *rapid.T) {
 	compareCommand(t, p, req, p.bounded(&internalv1.Command{Operation: &internalv1.Command_Txn{Txn: req}}), p.model.Txn)
 }
 
-// quota sets how much may be held from now on.
+// quota draws a new quota for the following requests.
 func (p *leasedPair) quota(t *rapid.T) { p.model.KeysMax, p.model.BytesMax = anyQuota(t) }
 
-// bounded is a command that says how much may be held.
+// bounded adds the current quota to a command.
 func (p *leasedPair) bounded(c *internalv1.Command) *internalv1.Command {
 	c.KeysMax, c.StoredBytesMax = uint64(p.model.KeysMax), uint64(p.model.BytesMax)
 	c.Level, c.LeasesMax = machine.LevelKeyTTLs, leasesMax
 	return p.restricted(c)
 }
 
-// caller says who sends what comes next: one who may write every key, or some.
+// caller draws the permissions for the following requests: write access to all keys or only to some.
 func (p *leasedPair) caller(t *rapid.T) {
 	p.model.Writable = rapid.SampledFrom([][]string{nil, nil, {}, {"a"}, {"a", "b"}, {"aa", "ab", "c"}, {"\xff"}}).Draw(t, "writable")
 }
 
-// restricted is a command that says which keys its caller may write.
+// restricted adds the caller's write permissions to a command.
 func (p *leasedPair) restricted(c *internalv1.Command) *internalv1.Command {
 	if p.model.Writable == nil {
 		return c
@@ -268,7 +265,7 @@ func (p *leasedPair) restricted(c *internalv1.Command) *internalv1.Command {
 	return c
 }
 
-// expire ends all that is due, in commands of any size.
+// expire expires everything that is due, in batches of random size.
 func (p *leasedPair) expire(t *rapid.T) {
 	bounds := &internalv1.ExpireLeases{
 		LeasesMax: rapid.Uint32Range(1, 3).Draw(t, "leases max"), KeysMax: rapid.Uint32Range(0, 3).Draw(t, "keys max"),
@@ -324,7 +321,7 @@ func (p *leasedPair) storedLease(key string) int64 {
 	return 0
 }
 
-// check compares what is stored.
+// check compares the stored state with the model.
 func (p *leasedPair) check(t *rapid.T) {
 	view := p.rows.NewView()
 	defer func() {

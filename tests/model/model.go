@@ -14,18 +14,16 @@ type snapshot map[string]*flotillav1.KeyValue
 
 // Model is one namespace.
 type Model struct {
-	// Leases are those that exist.
+	// Leases is the set of existing lease IDs.
 	Leases map[int64]bool
 	// Tokens are the fencing tokens of the locks that are held.
 	Tokens map[string]uint64
-	// KeysMax and BytesMax are how many keys there may be, and bytes of them and
-	// their newest values; 0 is no bound.
+	// KeysMax limits the number of keys, and BytesMax the total size of the keys and their latest values. 0 means unlimited.
 	KeysMax, BytesMax int
-	// Writable is what the keys begin with that the caller may write; nil is every key.
+	// Writable lists the prefixes that the caller may write. nil allows every key.
 	Writable []string
 
-	// snapshots and changes are by revision; there is no revision 0, and
-	// revision 1 is empty.
+	// snapshots and changes are indexed by revision. There is no revision 0, and revision 1 is empty.
 	snapshots []snapshot
 	changes   [][]string
 	compact   uint64
@@ -34,7 +32,7 @@ type Model struct {
 	leased *Leased
 }
 
-// New is an empty namespace without leases and locks.
+// New returns an empty namespace without leases or locks.
 func New() *Model {
 	return &Model{
 		Leases:    map[int64]bool{},
@@ -67,7 +65,7 @@ func (m *Model) Get(req *flotillav1.GetRequest) (*flotillav1.GetResponse, error)
 	return m.begin().get(req)
 }
 
-// Range is KVService.Range, without a bound on the answer but the limit.
+// Range models KVService.Range. Only the request's limit bounds the response.
 func (m *Model) Range(req *flotillav1.RangeRequest) (*flotillav1.RangeResponse, error) {
 	if err := formOfRange(req); err != nil {
 		return nil, err
@@ -143,7 +141,7 @@ func (m *Model) begin() *draft {
 	return &draft{model: m, buckets: maps.Clone(m.buckets), before: m.newest(), keys: maps.Clone(m.newest()), started: map[int64]lease{}}
 }
 
-// end makes a new revision of what a request changed, if it was not refused.
+// end commits a request's changes as a new revision, unless the request was rejected.
 func (m *Model) end(d *draft, err error) error {
 	if err == nil {
 		err = m.quota(d)
@@ -161,7 +159,7 @@ func (m *Model) end(d *draft, err error) error {
 	return err
 }
 
-// quota refuses what would be too much, and is more than there was.
+// quota rejects a request that increases usage and exceeds the quota.
 func (m *Model) quota(d *draft) error {
 	if m.KeysMax > 0 && len(d.keys) > m.KeysMax && len(d.keys) > len(d.before) {
 		return &RefusalError{Kind: KeysQuota}
@@ -172,7 +170,7 @@ func (m *Model) quota(d *draft) error {
 	return nil
 }
 
-// bytes is how many bytes the keys and their values have.
+// bytes returns the total size of the keys and values.
 func (s snapshot) bytes() (sum int) {
 	for key, kv := range s { //tidy:order it is a sum
 		sum += len(key) + len(kv.GetValue())
@@ -180,7 +178,7 @@ func (s snapshot) bytes() (sum int) {
 	return sum
 }
 
-// inOrder are copies of the chosen keys, in key order.
+// inOrder returns copies of the chosen keys, in key order.
 func (s snapshot) inOrder(choose func(key string) bool) []*flotillav1.KeyValue {
 	var kvs []*flotillav1.KeyValue
 	for _, key := range slices.Sorted(maps.Keys(s)) {

@@ -15,11 +15,9 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// TestKeySpaceAgreesWithModel runs random requests against the key space and
-// the model, which must answer alike. After each request it checks what a
-// client cannot see: the counters, the history, which lease each key is
-// attached to, that a refusal changed nothing, and that what is stored after
-// purging is exactly what is still needed.
+// TestKeySpaceAgreesWithModel runs random requests against the key space and the model, and compares their responses. After
+// each request it also checks the counters, the history and lease attachments. A rejected request must change nothing, and a
+// purge must keep exactly the rows that are still needed.
 func TestKeySpaceAgreesWithModel(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -64,7 +62,7 @@ func (p *pair) rangeKeys(t *rapid.T) {
 	})
 }
 
-// pages reads a range in pieces, and expects what the model has as one.
+// pages reads a range page by page, and compares it with the model's unpaged result.
 func (p *pair) pages(t *rapid.T) {
 	req := anyRange(t, p.model.Revision())
 	req.Limit, req.SortTarget, req.CountOnly, req.CountTotal = 0, 0, false, false
@@ -105,7 +103,7 @@ func (p *pair) put(t *rapid.T) {
 	}, p.model.Put)
 }
 
-// quota sets how much may be held from now on; mostly there is no bound.
+// quota draws a new quota for the following requests, usually unlimited.
 func (p *pair) quota(t *rapid.T) {
 	p.model.KeysMax, p.model.BytesMax = anyQuota(t)
 	p.hooks.Bounds = mvcc.Quota{KeysMax: uint64(p.model.KeysMax), StoredBytesMax: uint64(p.model.BytesMax)}
@@ -125,7 +123,7 @@ func (p *pair) txn(t *rapid.T) {
 	}, p.model.Txn)
 }
 
-// readTxn runs a transaction that only reads by both ways that there are.
+// readTxn runs a read-only transaction through both the read path and the write path.
 func (p *pair) readTxn(t *rapid.T) {
 	req := onlyReads(anyTxn(t, p.model.Revision(), 2))
 	if !machine.ReadOnly(machine.OpOf(req), req) {
@@ -139,7 +137,7 @@ func (p *pair) readTxn(t *rapid.T) {
 	}, p.model.Txn)
 }
 
-// onlyReads leaves out of a transaction what would write.
+// onlyReads removes the writes from a transaction.
 func onlyReads(req *flotillav1.TxnRequest) *flotillav1.TxnRequest {
 	req.RequestId, req.Fence = "", nil
 	for _, operations := range []*[]*flotillav1.TxnOperation{&req.Success, &req.Failure} {
@@ -162,7 +160,7 @@ func (p *pair) compact(t *rapid.T) {
 }
 
 func (p *pair) purge(t *rapid.T) {
-	if rarely(t, 2, "remember") { // as once all replicas can
+	if rarely(t, 2, "remember") { // as when all replicas support it
 		p.state.RememberDeletions()
 	}
 	before := p.state
@@ -199,7 +197,7 @@ func (p *pair) readAt(t *rapid.T, revision uint64) {
 	}, p.model.Range)
 }
 
-// unchanged asks of a compacted revision whether anything was missed since.
+// unchanged checks whether a range has changed since a compacted revision.
 func (p *pair) unchanged(t *rapid.T) {
 	compact := p.model.CompactRevision()
 	if compact < 2 {
@@ -215,8 +213,8 @@ func (p *pair) unchanged(t *rapid.T) {
 	}
 }
 
-// unchangedFrom expects no more to be taken for unchanged than is, and no less unless it was purged
-// when nobody remembered it.
+// unchangedFrom requires that a changed range is never reported as unchanged. The reverse is allowed only if the history was
+// purged without being remembered.
 func (p *pair) unchangedFrom(t *rapid.T, from uint64, start, end []byte) {
 	want := true
 	for r := from; r <= p.model.CompactRevision(); r++ {

@@ -32,7 +32,7 @@ func newPair() *pair {
 	return p
 }
 
-// compare expects both to answer alike.
+// compare requires the same response from the implementation and the model.
 func compare[Req, Res proto.Message](t *rapid.T, req Req, run func() (Res, error), specified func(Req) (Res, error)) {
 	t.Helper()
 	original := proto.CloneOf(req)
@@ -49,7 +49,7 @@ func compare[Req, Res proto.Message](t *rapid.T, req Req, run func() (Res, error
 	}
 }
 
-// mutate is compare, and expects a refusal to change nothing.
+// mutate is like compare, and also requires that a rejected request changes nothing.
 func mutate[Req, Res proto.Message](t *rapid.T, p *pair, req Req, run func() (Res, error), specified func(Req) (Res, error)) {
 	t.Helper()
 	stateBefore := p.state
@@ -69,7 +69,7 @@ func mutate[Req, Res proto.Message](t *rapid.T, p *pair, req Req, run func() (Re
 	}
 }
 
-// refusalOf says in the model's words why a request was refused.
+// refusalOf converts an error to the model's error type.
 func refusalOf(t *rapid.T, err error) model.RefusalError {
 	t.Helper()
 	var (
@@ -162,9 +162,8 @@ func (p *pair) historyFrom(revision uint64) []mvcctest.StoredEvent {
 	return events
 }
 
-// checkStored expects, once purging is done, exactly what can still be read:
-// per key its versions after the compact revision, the newest one at or below
-// it unless that is a tombstone of an earlier revision; and no older history.
+// checkStored requires that a finished purge leaves only readable data. Each key keeps its versions after the compact revision,
+// and its newest version at or below it, unless that is a tombstone from an earlier revision. Older history must be gone.
 func (p *pair) checkStored(t *rapid.T) {
 	type stored struct {
 		Key      string
@@ -199,7 +198,7 @@ func (p *pair) modelKeysAt(t *rapid.T, revision uint64) []*flotillav1.KeyValue {
 	return res.GetKvs()
 }
 
-// keep is the events that ok says; never nil.
+// keep returns the events that satisfy ok. The result is never nil.
 func keep(events []mvcctest.StoredEvent, ok func(mvcctest.StoredEvent) bool) []mvcctest.StoredEvent {
 	kept := []mvcctest.StoredEvent{}
 	for _, e := range events {

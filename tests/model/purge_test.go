@@ -9,11 +9,10 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// TestPurgingKeepsWhatCanBeRead writes, compacts and purges in small pieces,
-// many times over. After each piece every readable revision must read as in the
-// model, and its history be there; writes go on in between. Of the others it must be known whether
-// a range has changed since.
-func TestPurgingKeepsWhatCanBeRead(t *testing.T) {
+// TestPurgingKeepsReadableRevisions interleaves writes, compactions and small purge steps. After each step, every readable revision
+// must match the model and keep its history. For compacted revisions, the store must still know whether a range has changed
+// since.
+func TestPurgingKeepsReadableRevisions(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		p := newPair()
@@ -49,7 +48,7 @@ func TestPurgingKeepsWhatCanBeRead(t *testing.T) {
 	})
 }
 
-// writeSomething runs a transaction that is not refused.
+// writeSomething runs a random transaction that always succeeds.
 func (p *pair) writeSomething(t *rapid.T) {
 	req := &flotillav1.TxnRequest{}
 	for _, key := range rapid.SliceOfNDistinct(anyKey(), 1, 5, func(key []byte) string { return string(key) }).Draw(t, "keys") {

@@ -40,7 +40,7 @@ func (d *draft) rangeKeys(req *flotillav1.RangeRequest) (*flotillav1.RangeRespon
 	return response, nil
 }
 
-// filtered says whether a revision filter leaves a key out.
+// filtered reports whether a revision filter leaves a key out.
 func filtered(req *flotillav1.RangeRequest, kv *flotillav1.KeyValue) bool {
 	return kv.GetModRevision() < req.GetMinModRevision() ||
 		req.GetMaxModRevision() != 0 && kv.GetModRevision() > req.GetMaxModRevision() ||
@@ -48,12 +48,12 @@ func filtered(req *flotillav1.RangeRequest, kv *flotillav1.KeyValue) bool {
 		req.GetMaxCreateRevision() != 0 && kv.GetCreateRevision() > req.GetMaxCreateRevision()
 }
 
-// byKey says whether an answer is in key order.
+// byKey reports whether the response is sorted by key.
 func byKey(req *flotillav1.RangeRequest) bool {
 	return req.GetSortTarget() <= flotillav1.SortTarget_SORT_TARGET_KEY
 }
 
-// sortBy orders keys that are in key order, which stays the order among equals.
+// sortBy sorts by the request's sort target. The input is in key order, which breaks ties.
 func sortBy(req *flotillav1.RangeRequest, kvs []*flotillav1.KeyValue) {
 	slices.SortStableFunc(kvs, func(a, b *flotillav1.KeyValue) int {
 		if req.GetDescending() {
@@ -74,7 +74,7 @@ func sortBy(req *flotillav1.RangeRequest, kvs []*flotillav1.KeyValue) {
 	})
 }
 
-// nextKey is where to continue after the last key of an answer.
+// nextKey returns the key at which the next page starts.
 func nextKey(req *flotillav1.RangeRequest, last []byte) []byte {
 	switch {
 	case !byKey(req):

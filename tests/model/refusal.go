@@ -2,10 +2,10 @@ package model
 
 import "fmt"
 
-// Kind is why a request is refused.
+// Kind is the reason why a request is rejected.
 type Kind string
 
-// The kinds of refusal.
+// The reasons for a rejection.
 const (
 	Invalid           Kind = "invalid"
 	DuplicateKey      Kind = "duplicate key"
@@ -24,12 +24,11 @@ const (
 	BytesQuota        Kind = "too many bytes"
 )
 
-// RefusalError is the error of a refused request.
+// RefusalError is the error of a rejected request.
 type RefusalError struct {
-	// Kind is why.
+	// Kind is the reason for the rejection.
 	Kind Kind
-	// Revision is the key's mod_revision, the compact revision, or the
-	// namespace's revision, for the kinds that tell one.
+	// Revision is the key's mod_revision, the compact revision or the namespace's revision, depending on Kind. Not every kind sets it.
 	Revision uint64
 }
 

@@ -80,8 +80,7 @@ func (d *draft) operation(op *flotillav1.TxnOperation) (*flotillav1.TxnOperation
 	return nil, fmt.Errorf("operation %T is not modelled", op)
 }
 
-// holds says whether a comparison holds: over a range, for every key in it, and
-// over none as for a key that does not exist.
+// holds evaluates a comparison. On a range, it must be true for every key. An empty range is treated as a missing key.
 func holds(keys snapshot, c *flotillav1.Compare) (bool, error) {
 	compared := keys.inOrder(func(key string) bool {
 		if _, one := c.GetSubject().(*flotillav1.Compare_Key); one {
@@ -143,8 +142,7 @@ func matches(c *flotillav1.Compare, kv *flotillav1.KeyValue) bool {
 	}
 }
 
-// writesTwice says whether some path through a transaction puts a key twice, or
-// puts a key and deletes it.
+// writesTwice reports whether some path through a transaction puts a key twice, or puts a key and deletes it.
 func writesTwice(req *flotillav1.TxnRequest) bool {
 	for _, path := range paths(req) {
 		for i, a := range path {
@@ -158,7 +156,7 @@ func writesTwice(req *flotillav1.TxnRequest) bool {
 	return false
 }
 
-// meet says whether a puts a key that b puts or deletes.
+// meet reports whether operation a puts a key that operation b puts or deletes.
 func meet(a, b *flotillav1.TxnOperation) bool {
 	key := written(a)
 	if key == nil || written(b) != nil {
@@ -175,8 +173,7 @@ func written(op *flotillav1.TxnOperation) []byte {
 	return op.GetPut().GetKey()
 }
 
-// paths are the operations other than transactions that could run, for every
-// way in which all comparisons could turn out.
+// paths lists the non-transaction operations that would run, for every combination of comparison results.
 func paths(req *flotillav1.TxnRequest) [][]*flotillav1.TxnOperation {
 	return append(pathsOf(req.GetSuccess()), pathsOf(req.GetFailure())...)
 }

@@ -31,7 +31,7 @@ import (
 // waitMax bounds each wait. A few seconds are usual.
 const waitMax = time.Minute
 
-// A check returns why something is not so yet.
+// A check returns an error until its condition is met.
 type check func() error
 
 // await waits until each check has passed once.
@@ -54,14 +54,14 @@ func await(t *testing.T, checks ...check) {
 	require.NoError(t, errors.Join(failures...))
 }
 
-// watched is a cluster with a tenant that has something to tell.
+// watched is a monitored cluster with a tenant whose activity produces metrics.
 type watched struct {
 	*process.Cluster
 	http *http.Client
 }
 
-// TestIntegrationQueries has Prometheus scrape three nodes with TLS and backups, and a tenant at work. It runs each query of the
-// dashboards and rules, and then kills nodes.
+// TestIntegrationQueries has Prometheus scrape an active tenant and three nodes with TLS and backups. It runs every dashboard
+// and rule query, and then kills nodes.
 func TestIntegrationQueries(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
@@ -98,7 +98,7 @@ func TestIntegrationQueries(t *testing.T) {
 	}
 	await(t, checks...)
 	await(t, func() error { return c.matchesReference(t) })
-	// Alerts about disks and speed depend on the machine. Of the others, only the one about dead letters has a reason.
+	// Disk and latency alerts depend on the machine. Of the rest, only the dead-letter alert should trigger.
 	await(t, p.has(`ALERTS{alertname="FlotillaQueueHasDeadLetters",queue="mails"} unless on ()
 		ALERTS{alertname!~"Flotilla(QueueHasDeadLetters|Disk.*|RaftLogSlow|ShardOverloaded|StoreStalls|LeasesEndLate|LeaderChangesOften|ErrorRateHigh|BackupsFailing)"}`))
 
@@ -112,7 +112,7 @@ func TestIntegrationQueries(t *testing.T) {
 	c.Nodes[2].Kill(t)
 	await(t, p.has(`count(ALERTS{alertname="FlotillaNodeDown"}) == 1 and on () ALERTS{alertname="FlotillaNodeDown",node_name="n3",cluster="production"}`))
 
-	// Without a quorum nobody may be told that a queue is empty.
+	// Without a quorum, the metrics must not report a queue as empty.
 	c.Nodes[1].Kill(t)
 	c.Nodes[0].WaitOutput(t, "system shard is unreachable") // until then, authenticating an uncached key waits for a quorum
 	var asking sync.WaitGroup
@@ -122,7 +122,7 @@ func TestIntegrationQueries(t *testing.T) {
 		ofQueue, _ = c.call(ctx, http.MethodGet, c.APIURLs(0)[0]+"/v1/metrics?queue=mails", key, "")
 	})
 	status, text := c.call(t.Context(), http.MethodGet, c.APIURLs(0)[0]+"/v1/metrics", key, "")
-	giveUp() // it would wait for a quorum twice as long
+	giveUp() // the queue request would wait twice as long for a quorum
 	asking.Wait()
 	require.NotEqual(t, http.StatusOK, ofQueue)
 	require.Equal(t, http.StatusOK, status, text)
@@ -167,7 +167,7 @@ func fillQueues(t *testing.T, client *flotilla.Client) {
 	require.NoError(t, err)
 }
 
-// work keeps a little of every kind of load on the cluster, until stop. Errors do not matter: a panel that lacks its load fails.
+// work generates a light load of every kind until stop is called. It ignores errors, because a panel without data fails the test anyway.
 func (c *watched) work(t *testing.T, client *flotilla.Client) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -192,7 +192,7 @@ func (c *watched) work(t *testing.T, client *flotilla.Client) (stop func()) {
 			c.call(ctx, http.MethodGet, c.APIURLs(1)[0]+"/v1/kv/missing", key, "")
 			c.call(ctx, http.MethodPost, c.EtcdEndpoints()[2]+"/v3/kv/range", key, `{"key": "aw=="}`)
 			c.call(ctx, http.MethodPost, c.EtcdEndpoints()[2]+"/v3/kv/range", key, `{"key": "aw==", "revision": 999999999}`)
-			_, _ = client.Usage(ctx, time.Now(), time.Now()) // has the node write its usage down now
+			_, _ = client.Usage(ctx, time.Now(), time.Now()) // makes the node flush its usage
 		}
 	})
 	stop = func() { cancel(); working.Wait() }
@@ -200,7 +200,7 @@ func (c *watched) work(t *testing.T, client *flotilla.Client) (stop func()) {
 	return stop
 }
 
-// call makes a request of plain HTTP. If there is no answer, the status is 0 and the text says why.
+// call sends a plain HTTP request. If there is no response, it returns status 0 and the error text.
 func (c *watched) call(ctx context.Context, method, address, key, body string) (status int, text string) {
 	request, err := http.NewRequestWithContext(ctx, method, address, strings.NewReader(body))
 	if err != nil {
@@ -238,7 +238,7 @@ func (c *watched) nodesAgree(ctx context.Context, key string) check {
 	}
 }
 
-// zeroes matches the queries whose answer is 0 in this cluster, or may be. Every other one must find a value above 0.
+// zeroes matches the queries that may return 0 in this cluster. All other queries must return a positive value.
 var zeroes = regexp.MustCompile(`node_dead|link_broken|has_leader|under_replicated|refused_|failed_|failures|stalls|slow_operations|debt|clock_skew|incomplete|stopped_groups|at_limit|` +
 	`(returned|dead|expired|canceled)_messages_total`)
 
@@ -277,14 +277,14 @@ func checksOfDashboard(t *testing.T, p *prometheus, d dashboard) (checks []check
 	return checks
 }
 
-// sensible says what is wrong with the answer to a panel's query.
+// sensible returns an error if the result of a panel's query is implausible.
 func sensible(samples []sample, unit, legend string, mayBeZero bool) error {
 	found, names := false, make(map[string]bool)
 	for _, s := range samples {
 		if s.value < 0 || math.IsInf(s.value, 0) || unit == "percentunit" && s.value > 1 {
 			return fmt.Errorf("%v has the value %v", s.labels, s.value)
 		}
-		found = found || s.value > 0 || mayBeZero && s.value == 0 // a quantile of nothing is NaN
+		found = found || s.value > 0 || mayBeZero && s.value == 0 // the quantile of an empty histogram is NaN
 		name := legend
 		for label, value := range s.labels {
 			name = strings.ReplaceAll(name, "{{"+label+"}}", value)
@@ -300,11 +300,11 @@ func sensible(samples []sample, unit, legend string, mayBeZero bool) error {
 	return nil
 }
 
-// checksOfAlert returns a check that each series exists that an alert selects.
+// checksOfAlert returns an existence check for each series that an alert selects.
 func checksOfAlert(t *testing.T, p *prometheus, a alert) (checks []check) {
 	t.Helper()
 	for _, selector := range selectors.FindAllString(a.Expr, -1) {
-		// Series of errors exist only after the first one. Check that the codes are spelled as a port spells them.
+		// Error series appear only after the first error, so check only that the codes match those that the port reports.
 		if metric, failures, ok := strings.Cut(strings.TrimSuffix(selector, `"}`), `{code=~"`); ok {
 			spell := func(code codes.Code) string { return connect.Code(code).String() }
 			selector = metric + `{code=~"ok|not_found"}`

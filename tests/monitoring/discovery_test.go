@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestIntegrationPrometheusDiscovery: Prometheus scrapes a registered instance, by the manual's configuration, for as long as it is.
+// With the manual's configuration, Prometheus scrapes an instance for as long as it is registered.
 func TestIntegrationPrometheusDiscovery(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)

@@ -60,7 +60,7 @@ func alerts(t *testing.T) (all []alert) {
 	return all
 }
 
-// dashboard is what the tests look at of one of Grafana's.
+// dashboard has the fields of a Grafana dashboard that the tests use.
 type dashboard struct {
 	UID, Title, Description string
 	Templating              struct {
@@ -109,7 +109,7 @@ func TestIntegrationRulesAreValid(t *testing.T) {
 	}
 }
 
-func TestEachAlertHasARunbookAndTheReverse(t *testing.T) {
+func TestAlertsAndRunbooksMatch(t *testing.T) {
 	t.Parallel()
 	var names, sections []string
 	for _, a := range alerts(t) {
@@ -140,7 +140,7 @@ func TestRunbooksNameRealCommands(t *testing.T) {
 	}
 }
 
-// TestDashboardsAreComplete checks what an import into any Grafana needs, and what a reader does.
+// TestDashboardsAreComplete checks that the dashboards can be imported into any Grafana, and that their panels are documented.
 func TestDashboardsAreComplete(t *testing.T) {
 	t.Parallel()
 	chosen := datasource{Type: "prometheus", UID: "${datasource}"}
@@ -184,5 +184,5 @@ func TestDashboardsAreComplete(t *testing.T) {
 	}
 }
 
-// selectors matches what selects series in a query.
+// selectors matches the series selectors in a query.
 var selectors = regexp.MustCompile(`\b(?:(?:flotilla|process|go)_\w+|up\b)(?:\{[^}]*\})?`)

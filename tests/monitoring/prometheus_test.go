@@ -48,7 +48,7 @@ func runPrometheus(t *testing.T, config string) *prometheus {
 	process.EndWithTest(cmd)
 	require.NoError(t, cmd.Start())
 	t.Cleanup(func() {
-		_ = cmd.Wait() // the end of the test's context has killed it
+		_ = cmd.Wait() // killed when the test's context was cancelled
 		if t.Failed() {
 			t.Logf("output of Prometheus:\n%s", &output)
 		}
@@ -102,7 +102,7 @@ func (p *prometheus) query(expr string) ([]sample, error) {
 	return samples, nil
 }
 
-// has checks that a query finds something.
+// has checks that a query returns at least one series.
 func (p *prometheus) has(expr string) check {
 	return func() error {
 		samples, err := p.query(expr)

@@ -71,7 +71,7 @@ func TestIntegrationAlertsFire(t *testing.T) {
 	require.Empty(t, untested, "these alerts fire in no scenario")
 }
 
-// forPromtool is the scenario as a file of promtool's unit tests.
+// forPromtool converts the scenario to a promtool unit test file.
 func (s scenario) forPromtool(t *testing.T, healthy map[string]string) string {
 	t.Helper()
 	type object = map[string]any
@@ -109,7 +109,7 @@ func (s scenario) forPromtool(t *testing.T, healthy map[string]string) string {
 		expected = append(expected, object{"labels": fmt.Sprintf(`{alertname=%q,cluster="a",%s`, name, cmp.Or(labels, "}")), "value": 1})
 	}
 	minutes := func(d time.Duration) string { return fmt.Sprintf("%dm", d/time.Minute) }
-	text, err := json.Marshal(object{ // JSON is YAML
+	text, err := json.Marshal(object{ // JSON is valid YAML
 		"rule_files": []string{"alerts.yaml"}, "evaluation_interval": minutes(cmp.Or(s.Step, 5*time.Minute)),
 		"tests": []object{{
 			"interval": "1m", "input_series": input,

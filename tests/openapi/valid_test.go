@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/openapi"
 )
 
-// check has libopenapi parse a description and follow its references, and compares it with the library's schema of OpenAPI 3.1.
+// check parses a description with libopenapi, resolves its references, and validates it against the OpenAPI 3.1 schema.
 func check(t *testing.T, text []byte) error {
 	t.Helper()
 	info, err := datamodel.ExtractSpecInfo(text)
@@ -44,7 +44,7 @@ func TestTheDescriptionIsValid(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, check(t, text))
 
-	// The check must notice a fault.
+	// The check must reject an invalid description.
 	for right, wrong := range map[string]string{`"in": "query"`: `"in": "body"`, `/schemas/PutRequest"`: `/schemas/Missing"`} {
 		require.Error(t, check(t, bytes.Replace(text, []byte(right), []byte(wrong), 1)), wrong)
 	}

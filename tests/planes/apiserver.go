@@ -52,7 +52,7 @@ func (a *apiServer) call(ctx context.Context, n int, _ time.Time) (err error) {
 	return err
 }
 
-// call makes a request by HTTP. A body is what Kubernetes applies.
+// call sends an HTTP request. A body is sent as a Kubernetes server-side apply.
 func call(ctx context.Context, client *http.Client, method, url, body string) ([]byte, error) {
 	request, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// build makes the programs that are missing. For that it must run in its own directory.
+// build builds the missing binaries. It must run in this package's directory.
 func build(ctx context.Context, o *options) error {
 	for _, program := range []struct {
 		name  string
@@ -40,9 +40,8 @@ func goCommand(ctx context.Context, args ...string) error {
 	return err
 }
 
-// buildSuite compiles the tests of Kubernetes' storage layer as they are published, but for one import: they get
-// their server from our package testserver. Go does not let an overlay replace files of a dependency, so the
-// package appears below this module, without being written there.
+// buildSuite compiles the upstream Kubernetes storage tests, with one import changed to our testserver package. A Go overlay
+// cannot replace a dependency's files, so the overlay places the tests inside this module.
 func buildSuite(ctx context.Context, path string) error {
 	const (
 		storage = "k8s.io/apiserver/pkg/storage/etcd3"

@@ -17,7 +17,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 )
 
-// authority issues the certificates of one run. All servers take client certificates, as those of kube-apiservers do.
+// authority issues the certificates of one run. All servers authenticate clients by certificate, as is usual with kube-apiserver.
 type authority struct {
 	dir    string
 	own    *x509.Certificate
@@ -25,7 +25,7 @@ type authority struct {
 	server identity
 }
 
-// identity is the files of a certificate.
+// identity holds the file paths of a certificate.
 type identity struct{ CA, Cert, Key string }
 
 func (i identity) clientConfig() (*tls.Config, error) {
@@ -41,7 +41,7 @@ func newAuthority(dir string) (a *authority, err error) {
 	return a, err
 }
 
-// issue makes a certificate for servers and clients. The first one is that of the authority.
+// issue creates a certificate for servers and clients. The first call creates the CA certificate.
 func (a *authority) issue(file, commonName string) (identity, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// floodVariable makes this program the callers that flood a control plane. It holds their floodOrders.
+// floodVariable is an environment variable that makes this binary flood a control plane. Its value is the floodOrders.
 const floodVariable = "PLANES_FLOOD"
 
 type floodOrders struct {
@@ -20,7 +20,7 @@ type floodOrders struct {
 	Callers int
 }
 
-// startFlood floods a control plane until stop is called, which tells what the callers have achieved.
+// startFlood floods a control plane until stop is called. stop returns a summary of the calls.
 func startFlood(ctx context.Context, s *site, name string, at store) (stop func() (string, error), err error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -37,7 +37,7 @@ func startFlood(ctx context.Context, s *site, name string, at store) (stop func(
 		return nil, err
 	}
 	return func() (string, error) {
-		_ = cmd.Process.Signal(syscall.SIGTERM) // it may have ended
+		_ = cmd.Process.Signal(syscall.SIGTERM) // it may have exited already
 		if <-p.done; !cmd.ProcessState.Success() {
 			return "", errors.New("the flood has failed: " + p.tail())
 		}
@@ -45,7 +45,7 @@ func startFlood(ctx context.Context, s *site, name string, at store) (stop func(
 	}, nil
 }
 
-// flood has callers change objects without a pause. After a refusal a caller waits for a moment, far less than it should.
+// flood updates objects in a tight loop. After a rejection, a caller backs off much less than a well-behaved client would.
 func flood(ctx context.Context, text string) error {
 	var orders floodOrders
 	if err := json.Unmarshal([]byte(text), &orders); err != nil {

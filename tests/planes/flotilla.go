@@ -33,7 +33,7 @@ type cluster struct {
 // platform is the cluster that is measured, with a tenant for each control plane.
 type platform struct {
 	*cluster
-	// other is where control planes move to. It is not measured.
+	// other is the destination cluster for moves. It is not measured.
 	other *cluster
 	keys  []string
 }
@@ -106,7 +106,7 @@ func startCluster(ctx context.Context, s *site, name string, nodes int) (*cluste
 	return c, c.servers[0].await(ctx, func(ctx context.Context) error { return c.replicated(ctx, min(nodes, 3)) })
 }
 
-// replicated succeeds once every shard has so many voters.
+// replicated succeeds once every shard has the given number of voters.
 func (c *cluster) replicated(ctx context.Context, voters int) error {
 	body, err := call(ctx, http.DefaultClient, http.MethodGet, c.opsURL+"/status", "")
 	if err != nil {
@@ -126,7 +126,7 @@ func (c *cluster) replicated(ctx context.Context, voters int) error {
 	return nil
 }
 
-// saveProfile profiles the first node for the least time of a phase.
+// saveProfile profiles the first node for the minimum duration of a phase.
 func (c *cluster) saveProfile(ctx context.Context, name string) error {
 	token, err := os.ReadFile(c.tokenFile)
 	if err != nil {
@@ -149,7 +149,7 @@ func (c *cluster) saveProfile(ctx context.Context, name string) error {
 	return errors.Join(os.MkdirAll(c.profile, 0o700), os.WriteFile(filepath.Join(c.profile, name+".pprof"), profile, 0o600))
 }
 
-// operate runs a command as the cluster's operator, who would have a machine of their own.
+// operate runs an operator command at low priority, because it would normally run on another machine.
 func (c *cluster) operate(ctx context.Context, args ...string) (string, error) {
 	return output(c.lowCommand(ctx, filepath.Join(c.bin, "flotilla"), append(args, "--ops-url", c.opsURL, "--operator-token-file", c.tokenFile)...))
 }
@@ -171,7 +171,7 @@ func (p *platform) createTenants(ctx context.Context) error {
 		switch i {
 		case floodedUnlimited:
 			tenant.Plan, tenant.Limits = "unlimited", nil
-		case tested: // the suite does not expect refusals
+		case tested: // the suite does not expect to be throttled
 			tenant.Limits = nil
 		}
 		response, err := operator.CreateTenants(ctx, &adminv1.CreateTenantsRequest{Tenants: []*adminv1.NewTenant{tenant}})
@@ -187,7 +187,7 @@ func (p *platform) createTenants(ctx context.Context) error {
 	return nil
 }
 
-// restore takes a control plane back to a revision while it runs.
+// restore rewinds a running control plane to a revision.
 func (p *platform) restore(ctx context.Context, plane int, revision uint64) (string, error) {
 	began := time.Now()
 	if _, err := p.operate(ctx, "backup", "rewind", tenantName(plane)+"/default", "--revision", strconv.FormatUint(revision, 10), "--yes"); err != nil {
@@ -213,12 +213,12 @@ func (p *platform) move(ctx context.Context, plane int, flags ...string) (string
 }
 
 const (
-	// suiteParts is how many processes share the suite's tests, which mostly wait. Each has suiteNamespaces.
+	// suiteParts is the number of processes that share the suite's tests, which are mostly idle. Each gets suiteNamespaces namespaces.
 	suiteParts      = 3
 	suiteNamespaces = 100
 )
 
-// prepareSuite creates an empty namespace for each etcd that the suite would start, and returns what runs it.
+// prepareSuite creates an empty namespace for each etcd server that the suite would start, and returns a function that runs the suite.
 func (p *platform) prepareSuite(ctx context.Context, at store) (run func() (string, error), err error) {
 	program := filepath.Join(p.bin, "suite")
 	list, err := output(p.command(ctx, program, "-test.list", "^Test"))
@@ -229,7 +229,7 @@ func (p *platform) prepareSuite(ctx context.Context, at store) (run func() (stri
 	for i, test := range strings.Fields(list) {
 		tests[i%suiteParts] = append(tests[i%suiteParts], test)
 	}
-	for part := range suiteParts + 1 { // one more for tests that are repeated
+	for part := range suiteParts + 1 { // an extra part for retried tests
 		args := []string{"namespace", "create", "--tenant", tenantName(tested)}
 		for i := range suiteNamespaces {
 			args = append(args, fmt.Sprintf("suite-%d-%d", part, i))
@@ -253,8 +253,8 @@ func (p *platform) prepareSuite(ctx context.Context, at store) (run func() (stri
 	return func() (string, error) { return runSuite(tests[:], start) }, nil
 }
 
-// runSuite runs the parts of the suite, and sums up what they have printed. Some tests expect to take less than
-// 100 ms or a second, which the lowest priority does not always allow: so those that fail are repeated once.
+// runSuite runs the parts of the suite and summarizes their output. Failed tests are retried once, because some have deadlines
+// of 100 ms or a second that they can miss at the lowest priority.
 func runSuite(tests [][]string, start func(part int, names []string) (*process, error)) (string, error) {
 	began := time.Now()
 	var parts []*process

@@ -20,7 +20,7 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// callersBytes is how much memory the callers may take before they collect within a phase.
+// callersBytes is the memory limit at which the callers collect garbage even during a phase.
 const callersBytes = 3 << 30
 
 type options struct {
@@ -96,7 +96,7 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// A collection holds up the callers for a tenth of a second, which would count as the servers' latency. So they collect between phases.
+	// A garbage collection stalls the callers for about 100 ms, which would count as server latency, so collect only between phases.
 	debug.SetGCPercent(-1)
 	debug.SetMemoryLimit(callersBytes)
 	names := slices.DeleteFunc(strings.Split(o.systems, ","), func(name string) bool { return name == "" })

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// The first control planes have something done to them. They carry the usual load too, but do not count as quiet.
+// The first control planes are the targets of disturbances. They also carry the normal load, but do not count as quiet.
 const (
 	floodedLimited = iota
 	floodedUnlimited
@@ -26,21 +26,21 @@ const (
 type system struct {
 	servers []*process
 	stores  []store
-	// platform is nil but for Flotilla.
+	// platform is set only for Flotilla.
 	platform *platform
 }
 
-// runner is the measurement of one system.
+// runner measures one system.
 type runner struct {
 	*site
 	*system
 	result *result
 	opened []*plane
-	// current is the phase in which calls count now; nil for none.
+	// current is the phase that calls are recorded in, or nil.
 	current atomic.Pointer[phase]
 }
 
-// measure starts a system, puts it under load, and removes it. The result has what was measured, also after an error.
+// measure starts a system, puts it under load, and removes it. After an error, it still returns the partial result.
 func measure(ctx context.Context, o *options, name string) (*result, error) {
 	result := &result{name: name}
 	start := map[string]func(context.Context, *site) (*system, error){"flotilla": startFlotilla, "etcd": startEtcds, "kine": startKines}[name]
@@ -82,7 +82,7 @@ func (r *runner) run(ctx context.Context) error {
 	if err := r.startPlanes(ctx); err != nil {
 		return err
 	}
-	wait(ctx, r.phase/3) // for the servers to come to rest
+	wait(ctx, r.phase/3) // lets the servers become idle
 	alone := r.result.add("alone")
 	if err := r.during(ctx, alone, r.phase, nil); err != nil {
 		return err
@@ -128,12 +128,12 @@ func (r *runner) run(ctx context.Context) error {
 	return errors.Join(err, r.result.failure())
 }
 
-// startPlanes gives each control plane its objects, and begins its load. The last ones are kube-apiservers.
+// startPlanes creates each control plane's objects and starts its load. The last control planes are real kube-apiservers.
 func (r *runner) startPlanes(ctx context.Context) error {
 	calls, first := make([]func(context.Context, int, time.Time) error, r.planes), r.planes-r.apiServers
 	kinds := make([]kind, r.planes)
 	err := inParallel(ctx, "start control planes", 16, r.planes, func(i int) (err error) {
-		if i = r.planes - 1 - i; i >= first { // they take longest, so they begin
+		if i = r.planes - 1 - i; i >= first { // start the kube-apiservers first, because they take longest
 			server, err := startAPIServer(ctx, r.site, i, r.stores[i])
 			calls[i], kinds[i] = server.call, throughAPIServer
 			return err
@@ -167,7 +167,7 @@ func (r *runner) startPlanes(ctx context.Context) error {
 	return nil
 }
 
-// load makes calls when they are due, whether or not earlier ones were answered. Their times count from then.
+// load makes open-loop calls: it does not wait for earlier responses, and measures latency from each call's scheduled time.
 func (r *runner) load(ctx context.Context, k kind, call func(context.Context, int, time.Time) error) {
 	const timeout = 5 * time.Second
 	interval := time.Duration(float64(time.Second) / r.calls)
@@ -187,7 +187,7 @@ func (r *runner) load(ctx context.Context, k kind, call func(context.Context, in
 	}
 }
 
-// disturb measures a phase in which a control plane is flooded, and something else may be done.
+// disturb measures a phase in which one control plane is flooded while meanwhile runs.
 func (r *runner) disturb(ctx context.Context, name string, flooded int, meanwhile func()) error {
 	stop, err := startFlood(ctx, r.site, fmt.Sprint("flood-", flooded), r.stores[flooded])
 	if err != nil {
@@ -199,10 +199,10 @@ func (r *runner) disturb(ctx context.Context, name string, flooded int, meanwhil
 	return err
 }
 
-// during has calls count in a phase, for a time and until meanwhile has returned.
+// during records calls in a phase until the minimum time has passed and meanwhile has returned.
 func (r *runner) during(ctx context.Context, p *phase, least time.Duration, meanwhile func()) error {
 	runtime.GC()
-	wait(ctx, time.Second) // for the calls that it has held up
+	wait(ctx, time.Second) // includes the calls that it delayed
 	say("%s: %s", r.result.name, p.name)
 	before, err := usageOf(r.servers)
 	if err != nil {
@@ -229,11 +229,11 @@ func (r *runner) during(ctx context.Context, p *phase, least time.Duration, mean
 		return err
 	}
 	p.usage.cpu -= before.cpu
-	wait(ctx, r.phase/15) // for the answers
+	wait(ctx, r.phase/15) // waits for outstanding responses
 	return nil
 }
 
-// inParallel does something n times, on so many goroutines, until the first error.
+// inParallel calls do n times on the given number of goroutines, and stops at the first error.
 func inParallel(ctx context.Context, what string, goroutines, n int, do func(i int) error) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)

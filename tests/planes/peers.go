@@ -13,10 +13,10 @@ import (
 	"syscall"
 )
 
-// progressInterval is how often idle watches are told the revision, as kubeadm has it.
+// progressInterval is the interval between watch progress notifications that kubeadm configures.
 const progressInterval = "5s"
 
-// startEtcds starts an etcd of one member for each control plane.
+// startEtcds starts a single-member etcd cluster for each control plane.
 func startEtcds(ctx context.Context, s *site) (*system, error) {
 	certificate := s.authority.server
 	return startEach(ctx, s, "etcd", func(name, address string) *exec.Cmd {
@@ -29,7 +29,7 @@ func startEtcds(ctx context.Context, s *site) (*system, error) {
 	})
 }
 
-// startKines starts one PostgreSQL, and for each control plane a kine with a database in it, as Kamaji does.
+// startKines starts one PostgreSQL server, and a kine process with its own database for each control plane, as Kamaji does.
 func startKines(ctx context.Context, s *site) (*system, error) {
 	if _, err := exec.LookPath(s.kine); err != nil {
 		return nil, fmt.Errorf("give the program with -kine: %w", err)
@@ -66,7 +66,7 @@ func startEach(ctx context.Context, s *site, kind string, command func(name, add
 	})
 }
 
-// startPostgres starts a server with its default settings, but for the number of connections.
+// startPostgres starts PostgreSQL with default settings, except for the connection limit.
 func startPostgres(ctx context.Context, s *site) (p *process, address string, err error) {
 	programs := s.postgres
 	if programs == "" {
@@ -95,7 +95,7 @@ func startPostgres(ctx context.Context, s *site) (p *process, address string, er
 	command := func(ctx context.Context, program string, args ...string) *exec.Cmd {
 		cmd := s.command(ctx, filepath.Join(programs, program), args...)
 		cmd.Dir, cmd.SysProcAttr.Credential = data, as
-		cmd.SysProcAttr.Pdeathsig = syscall.SIGQUIT // at which it ends its children, and frees its shared memory
+		cmd.SysProcAttr.Pdeathsig = syscall.SIGQUIT // on SIGQUIT, PostgreSQL stops its children and frees its shared memory
 		return cmd
 	}
 	if _, err := output(command(ctx, "initdb", "--no-sync", "--auth", "trust", "--username", "planes", data)); err != nil {

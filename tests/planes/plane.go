@@ -33,24 +33,23 @@ type store struct {
 	identity
 }
 
-// Of a control plane's objects so many are leases and pods, which change. The rest stay as they are.
+// The numbers of leases and pods in a control plane. The load updates only these objects.
 const (
 	leases, leaseBytes = 12, 300
 	pods, objectBytes  = 40, 2000
 	listed             = 10
 )
 
-// plane is what a kube-apiserver does with its store, by the same code: Kubernetes' storage layer.
-// All objects have the type of its examples.
+// plane simulates a kube-apiserver's storage traffic with the real Kubernetes storage layer. All objects use that layer's example type.
 type plane struct {
 	client                     *kubernetes.Client
 	compactor                  etcd3.Compactor
 	stopCompactor              func()
 	codec                      runtime.Codec
 	leases, pods, events, rest storage.Interface
-	// cached are the objects that were written last, which a kube-apiserver has in its watch cache.
+	// cached holds the latest version of each written object, like the kube-apiserver watch cache.
 	cached sync.Map
-	// relists counts the watches that had to begin anew.
+	// relists counts the watches that had to restart.
 	relists atomic.Int64
 }
 
@@ -90,7 +89,7 @@ func (p *plane) resource(name string) (storage.Interface, error) {
 
 func (p *plane) close() {
 	p.stopCompactor()
-	_ = p.client.Close() // nothing is lost
+	_ = p.client.Close() // the error is irrelevant during cleanup
 }
 
 // dueAnnotation says when the write of an object was due, in nanoseconds since 1970.
@@ -130,7 +129,7 @@ func (p *plane) write(ctx context.Context, in storage.Interface, key string, byt
 	return err
 }
 
-// fill creates the objects that the control plane has at first.
+// fill creates the control plane's initial objects.
 func (p *plane) fill(ctx context.Context, objects int) (err error) {
 	for i := 0; i < objects && err == nil; i++ {
 		switch {
@@ -160,7 +159,7 @@ func (p *plane) call(ctx context.Context, n int, due time.Time) error {
 		return p.leases.Get(ctx, objectKey("leases", round%leases), storage.GetOptions{}, new(example.Pod))
 	default:
 		page, list := storage.Everything, new(example.PodList)
-		// With a selector a page is a plain range. Without one it is streamed, which kine 0.17 answers with no revision.
+		// With a selector, a page is read as a plain range. Otherwise it is streamed, and kine 0.17 then omits the revision.
 		page.Limit, page.Field, page.GetAttrs = listed, fields.OneTermEqualSelector("metadata.namespace", "default"), storage.DefaultNamespaceScopedAttr
 		err := p.pods.GetList(ctx, "/pods/", storage.ListOptions{Predicate: page, Recursive: true}, list)
 		if err == nil && len(list.Items) != listed {
@@ -170,8 +169,7 @@ func (p *plane) call(ctx context.Context, n int, due time.Time) error {
 	}
 }
 
-// watchAll watches the leases, the pods, and resources in which nothing happens, until ctx ends. It tells seen
-// when each change that arrives was due.
+// watchAll watches leases, pods and idle resources until ctx is done. For each event, it calls seen with the write's scheduled time.
 func (p *plane) watchAll(ctx context.Context, watches int, seen func(due time.Time)) error {
 	names := []string{"leases", "pods"}
 	for len(names) < watches {

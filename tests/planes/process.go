@@ -29,13 +29,13 @@ type site struct {
 	port      int
 }
 
-// newSite makes a directory that others may pass through: PostgreSQL does not run as root.
+// newSite creates a directory that other users can traverse, because PostgreSQL does not run as root.
 func newSite(o *options, name string) (*site, error) {
 	dir, err := os.MkdirTemp("", "planes-"+name+"-")
 	if err != nil {
 		return nil, err
 	}
-	s := &site{options: o, dir: dir, port: 10_000 + rand.IntN(8000)} // below those that the kernel gives to connections
+	s := &site{options: o, dir: dir, port: 10_000 + rand.IntN(8000)} // below the kernel's ephemeral port range
 	s.authority, err = newAuthority(dir)
 	if err = errors.Join(err, os.Chmod(dir, 0o711)); err != nil { //nolint:gosec // see above
 		s.close()
@@ -43,10 +43,10 @@ func newSite(o *options, name string) (*site, error) {
 	return s, err
 }
 
-// close ends all processes, and removes their files.
+// close stops all processes and removes their files.
 func (s *site) close() {
 	for _, p := range slices.Backward(s.processes) {
-		_ = p.cmd.Process.Signal(p.cmd.SysProcAttr.Pdeathsig) // it may have ended
+		_ = p.cmd.Process.Signal(p.cmd.SysProcAttr.Pdeathsig) // it may have exited already
 	}
 	for _, p := range s.processes {
 		<-p.done
@@ -58,7 +58,7 @@ func (s *site) close() {
 	os.RemoveAll(s.dir)
 }
 
-// address is a free one on loopback.
+// address returns a free loopback address.
 func (s *site) address(ctx context.Context) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -75,14 +75,14 @@ func (s *site) address(ctx context.Context) string {
 	}
 }
 
-// process is a program that runs until its site is closed, or this program ends.
+// process is a child process that runs until its site is closed or the benchmark exits.
 type process struct {
 	name, log string
 	cmd       *exec.Cmd
 	done      chan struct{}
 }
 
-// command prepares a program that has none of the user's settings.
+// command prepares a command that does not inherit the user's settings.
 func (s *site) command(ctx context.Context, program string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + s.dir}
@@ -91,7 +91,7 @@ func (s *site) command(ctx context.Context, program string, args ...string) *exe
 	return cmd
 }
 
-// lowCommand is a command with the lowest priority, for callers that would have machines of their own.
+// lowCommand prepares a command with the lowest priority, for clients that would normally run on other machines.
 func (s *site) lowCommand(ctx context.Context, program string, args ...string) *exec.Cmd {
 	return s.command(ctx, "nice", append([]string{"-n", "19", program}, args...)...)
 }
@@ -108,7 +108,7 @@ func (s *site) start(name string, cmd *exec.Cmd) (*process, error) {
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
 	go func() {
-		_ = cmd.Wait() // its log says why
+		_ = cmd.Wait() // its log has the cause of the exit
 		close(p.done)
 	}()
 	s.mu.Lock()
@@ -117,7 +117,7 @@ func (s *site) start(name string, cmd *exec.Cmd) (*process, error) {
 	return p, nil
 }
 
-// await asks until a process is ready.
+// await polls until a process is ready.
 func (p *process) await(ctx context.Context, ready func(context.Context) error) error {
 	for {
 		attempt, cancel := context.WithTimeout(ctx, 2*time.Second)
@@ -137,7 +137,7 @@ func (p *process) await(ctx context.Context, ready func(context.Context) error) 
 	}
 }
 
-// listens is the readiness of a server that serves once it has opened its port.
+// listens returns a readiness check that succeeds once a port accepts connections.
 func listens(address string) func(context.Context) error {
 	return func(ctx context.Context) error {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
@@ -161,7 +161,7 @@ func (p *process) tail() string {
 	return text[max(0, len(text)-1500):]
 }
 
-// output runs a command and returns what it has printed.
+// output runs a command and returns its output.
 func output(cmd *exec.Cmd) (string, error) {
 	var complaints bytes.Buffer
 	cmd.Stderr = &complaints
@@ -172,9 +172,9 @@ func output(cmd *exec.Cmd) (string, error) {
 	return string(text), nil
 }
 
-// usage is what servers and their children take.
+// usage is the resource use of servers and their child processes.
 type usage struct {
-	// pss counts a page that several processes share once in all.
+	// pss is the proportional set size, which counts a shared page only once across processes.
 	pss       int64
 	cpu       time.Duration
 	processes int
@@ -203,7 +203,7 @@ func usageOf(servers []*process) (u usage, err error) {
 		rollup, err := os.ReadFile(filepath.Join("/proc", entry.Name(), "smaps_rollup"))
 		_, rest, _ := strings.Cut(string(rollup), "\nPss:")
 		var kilobytes int64
-		if _, notFound := fmt.Sscan(rest, &kilobytes); notFound != nil && (own[entry.Name()] || os.IsPermission(err)) { // children come and go
+		if _, notFound := fmt.Sscan(rest, &kilobytes); notFound != nil && (own[entry.Name()] || os.IsPermission(err)) { // the child may have exited
 			return u, fmt.Errorf("read the memory of process %s: %w", entry.Name(), errors.Join(err, notFound))
 		}
 		u.pss += kilobytes << 10
@@ -216,7 +216,7 @@ func usageOf(servers []*process) (u usage, err error) {
 	return u, nil
 }
 
-// wait reports whether the time has passed before ctx ended.
+// wait sleeps for d, and returns false if ctx is done first.
 func wait(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):

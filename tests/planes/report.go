@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// kind says whose time is recorded.
+// kind is the category of a recorded latency.
 type kind int
 
 const (
@@ -24,7 +24,7 @@ const (
 	kinds
 )
 
-// never is how long a call took that failed.
+// never is the latency recorded for a failed call.
 const never = time.Duration(math.MaxInt64)
 
 // phase is a part of a run.
@@ -39,7 +39,7 @@ type phase struct {
 	first  [kinds]error
 }
 
-// record notes a call or an event, unless the phase is nil. A call that has failed counts as slower than all others.
+// record adds the latency of a call or event, unless the phase is nil. A failed call counts as slower than all others.
 func (p *phase) record(k kind, took time.Duration, err error) {
 	if p == nil {
 		return
@@ -55,7 +55,7 @@ func (p *phase) record(k kind, took time.Duration, err error) {
 	p.times[k] = append(p.times[k], took)
 }
 
-// percentile is that of the times of some phases, in milliseconds; 0 if they have none.
+// percentile returns a latency percentile over the given phases in milliseconds, or 0 if there are no samples.
 func percentile(percent int, k kind, phases ...*phase) float64 {
 	var times []time.Duration
 	for _, p := range phases {
@@ -73,7 +73,7 @@ func percentile(percent int, k kind, phases ...*phase) float64 {
 	return math.Inf(1)
 }
 
-// result is what was measured of a system.
+// result holds the measurements of one system.
 type result struct {
 	name   string
 	phases []*phase
@@ -88,7 +88,7 @@ func (r *result) add(name string) *phase {
 	return r.phases[len(r.phases)-1]
 }
 
-// note keeps what has become of a part of the run. The run goes on if it has failed.
+// note records the outcome of a step. A failed step does not stop the run.
 func (r *result) note(text string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -108,7 +108,7 @@ func (r *result) failure() error {
 func (r *result) split() (alone, disturbed []*phase) {
 	for _, p := range r.phases {
 		switch {
-		case p.usage.processes == 0: // it did not come to its end
+		case p.usage.processes == 0: // the phase did not finish
 		case p.name == "alone" || p.name == "alone again":
 			alone = append(alone, p)
 		default:
@@ -135,7 +135,7 @@ func (r *result) print(out io.Writer) {
 			}
 		}
 	}
-	_ = table.Flush() // to a terminal
+	_ = table.Flush() // errors writing to the terminal are ignored
 	for _, note := range notes {
 		fmt.Fprintln(out, " ", note)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// NewAlike makes nodes that do not run yet. Each has the flags, and --join with all of them.
+// NewAlike creates identically configured nodes without starting them. Each gets the flags, and a --join that lists all nodes.
 func NewAlike(t *testing.T, nodes int, flags ...string) *Cluster {
 	t.Helper()
 	c := &Cluster{Home: NewHome(t), dir: t.TempDir(), cfg: ClusterConfig{Nodes: nodes, Flags: flags}}

@@ -26,7 +26,7 @@ func (b Bearer) WrapStreamingClient(next connect.StreamingClientFunc) connect.St
 	}
 }
 
-// WrapStreamingHandler implements connect.Interceptor; these are clients.
+// WrapStreamingHandler implements connect.Interceptor. Clients never call it.
 func (b Bearer) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
 	return next
 }

@@ -7,8 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Certificates makes an authority and the certificates of a cluster's nodes with
-// the program's own commands, and returns the directory for --cert-dir.
+// Certificates creates a CA and node certificates with the CLI, and returns the directory for --cert-dir.
 func Certificates(t *testing.T, nodes int) (dir string) {
 	t.Helper()
 	home, dir := NewHome(t), filepath.Join(t.TempDir(), "certs")

@@ -19,17 +19,16 @@ import (
 	"github.com/flotillakv/flotilla/tests/faultnet"
 )
 
-// clusterTenant is the tenant of a cluster that a test runs.
+// clusterTenant is the name of a test cluster's initial tenant.
 const clusterTenant = "test"
 
-// A Cluster is nodes that a test runs, each a process of its own. The first one
-// made the cluster, and a tenant in it.
+// A Cluster is a set of test nodes, each in its own process. The first node bootstraps the cluster and creates a tenant.
 type Cluster struct {
-	// Home is where they were started.
+	// Home is the environment in which the nodes run.
 	Home *Home
 	// Nodes are the nodes, in the order of their names n1, n2, ...
 	Nodes []*Process
-	// Info is how the tenant is reached through the first node.
+	// Info has the tenant's connection details for the first node.
 	Info Info
 
 	// TLS verifies the nodes' certificates; nil if they have none.
@@ -40,31 +39,29 @@ type Cluster struct {
 	ports []nodePorts
 }
 
-// ClusterConfig is how a cluster runs.
+// ClusterConfig configures a test cluster.
 type ClusterConfig struct {
-	// Nodes is how many it begins with.
+	// Nodes is the initial number of nodes.
 	Nodes int
-	// Flags are those of every node. With --cert-dir all ports are encrypted.
+	// Flags are passed to every node. With --cert-dir, all ports use TLS.
 	Flags []string
-	// Network, if there is one, carries all that the nodes say to each other.
+	// Network, if set, carries all traffic between nodes.
 	Network *faultnet.Network
-	// Faults has the nodes do wrong what SetFaults says.
+	// Faults enables fault injection through SetFaults.
 	Faults bool
 	// Disks gives each node a file system of its own in slow tests, so that PowerOff loses what was not synced.
 	Disks bool
-	// Program is that of Home.
+	// Program sets Home.Program.
 	Program string
 }
 
-// NewCluster starts a cluster of so many nodes and waits until each serves. It
-// ends with the test.
+// NewCluster starts a cluster of the given size and waits until every node is ready. It is stopped when the test ends.
 func NewCluster(t *testing.T, nodes int, flags ...string) *Cluster {
 	t.Helper()
 	return StartCluster(t, ClusterConfig{Nodes: nodes, Flags: flags})
 }
 
-// StartCluster starts a cluster and waits until each node serves. It ends with the
-// test.
+// StartCluster starts a cluster and waits until every node is ready. It is stopped when the test ends.
 func StartCluster(t *testing.T, cfg ClusterConfig) *Cluster {
 	t.Helper()
 	c := &Cluster{Home: NewHome(t), dir: t.TempDir(), cfg: cfg}
@@ -82,8 +79,7 @@ func StartCluster(t *testing.T, cfg ClusterConfig) *Cluster {
 		c.Add(t)
 	}
 	if cfg.Nodes > 1 {
-		// From now on the first node is as the others: one that has lost its data
-		// joins, and makes no cluster of its own.
+		// From now on, the first node joins like the others, so that it does not bootstrap a new cluster if it loses its data.
 		c.Nodes[0].args = c.args(0, c.PeerAddress(1))
 	}
 	return c
@@ -100,7 +96,7 @@ func (c *Cluster) Add(t *testing.T, flags ...string) *Process {
 	return p
 }
 
-// Launch starts one more node, and does not wait: it may never serve.
+// Launch starts one more node without waiting for it to become ready.
 func (c *Cluster) Launch(t *testing.T, flags ...string) *Process {
 	t.Helper()
 	p := c.node(t, flags...)
@@ -108,7 +104,7 @@ func (c *Cluster) Launch(t *testing.T, flags ...string) *Process {
 	return p
 }
 
-// node makes one more node, which does not run yet.
+// node adds a node without starting it.
 func (c *Cluster) node(t *testing.T, flags ...string) *Process {
 	t.Helper()
 	i := len(c.Nodes)
@@ -145,8 +141,7 @@ func (c *Cluster) args(i int, join string) []string {
 	return args
 }
 
-// Move gives all nodes other ports, of which none runs. Each is told the new peer
-// address of the next one.
+// Move assigns new ports to all nodes, which must be stopped. Each is given the next node's new peer address.
 func (c *Cluster) Move(t *testing.T) {
 	t.Helper()
 	for i := range c.ports {
@@ -157,23 +152,23 @@ func (c *Cluster) Move(t *testing.T) {
 	}
 }
 
-// PeerAddress is the peer address of a node, from 0, as the others know it.
+// PeerAddress returns the advertised peer address of the node with index i.
 func (c *Cluster) PeerAddress(i int) string { return c.ports[i].advertisedPeer }
 
 // RaftAddress is like PeerAddress for the Raft port.
 func (c *Cluster) RaftAddress(i int) string { return c.ports[i].advertisedRaft }
 
-// OpsURL is the base URL of the operators' port of a node, from 0.
+// OpsURL returns the base URL of the operator port of the node with index i.
 func (c *Cluster) OpsURL(i int) string { return c.scheme() + c.ports[i].ops }
 
-// Operate runs a command as an operator, at a node, from 0.
+// Operate runs an operator command against the node with the given index.
 func (c *Cluster) Operate(t *testing.T, node int, args ...string) Result {
 	t.Helper()
 	where := []string{"--ops-url", c.OpsURL(node), "--operator-token-file", filepath.Join(c.Nodes[0].DataDir, "operator.token")}
 	return c.Home.Run(t, append(args, where...)...)
 }
 
-// Refused starts a node that must end by itself at once, and returns what it says.
+// Refused starts a node that must fail at startup, and returns its error output.
 func (c *Cluster) Refused(t *testing.T, args ...string) string {
 	t.Helper()
 	ports := freePorts(t, "127.0.0.1")
@@ -183,7 +178,7 @@ func (c *Cluster) Refused(t *testing.T, args ...string) string {
 	return result.Stderr
 }
 
-// Wipe removes the data of a node that does not run.
+// Wipe deletes a stopped node's data.
 func (p *Process) Wipe(t *testing.T) {
 	t.Helper()
 	require.False(t, p.running(), "the node runs")
@@ -204,8 +199,7 @@ func (c *Cluster) scheme() string {
 	return "http://"
 }
 
-// APIURLs are the base URLs of the API of all nodes, that of node first (from 0)
-// in front.
+// APIURLs returns the API base URLs of all nodes, starting with the node at index first.
 func (c *Cluster) APIURLs(first int) []string {
 	var urls []string
 	for i := range c.ports {
@@ -223,8 +217,7 @@ func (c *Cluster) EtcdEndpoints() []string {
 	return endpoints
 }
 
-// Client makes a client of all nodes which begins with node first, from 0. The
-// test's cleanup closes it.
+// Client creates a client for all nodes that starts with the node at index first. It is closed when the test ends.
 func (c *Cluster) Client(t *testing.T, first int) *flotilla.Client {
 	t.Helper()
 	client, err := flotilla.New(flotilla.Config{URLs: c.APIURLs(first), APIKey: c.Info.APIKey, AttemptsMax: 1000, TLS: c.TLS, DialContext: Dial})
@@ -233,7 +226,7 @@ func (c *Cluster) Client(t *testing.T, first int) *flotilla.Client {
 	return client
 }
 
-// ClusterStatus is what a node's /status tells of the cluster.
+// ClusterStatus is the cluster section of a node's /status page.
 type ClusterStatus struct {
 	NodeID string `json:"node_id"`
 	Nodes  []struct {
@@ -259,7 +252,7 @@ type ClusterStatus struct {
 	} `json:"placements"`
 }
 
-// Status asks a node, from 0, how the cluster is; nil if it does not answer.
+// Status returns a node's view of the cluster, or nil if the node does not respond.
 func (c *Cluster) Status(node int) *ClusterStatus {
 	client := http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{TLSClientConfig: c.TLS, DisableKeepAlives: true, DialContext: Dial}}
 	response, err := client.Get(c.OpsURL(node) + "/status")
@@ -274,8 +267,7 @@ func (c *Cluster) Status(node int) *ClusterStatus {
 	return status
 }
 
-// WaitReplicated waits until every shard has so many voters, all on nodes that
-// are active, as node (from 0) knows it.
+// WaitReplicated waits until a node reports that every shard has the given number of voters, all on active nodes.
 func (c *Cluster) WaitReplicated(t *testing.T, node, voters int, within time.Duration) {
 	t.Helper()
 	deadline := time.Now().Add(within)
@@ -297,8 +289,7 @@ func (c *Cluster) LogOutputs(t *testing.T) {
 	}
 }
 
-// NodeState is the state of the node of a name; "" if the status, which may be nil,
-// has none.
+// NodeState returns the state of the named node, or "" if the status is nil or does not list it.
 func (s *ClusterStatus) NodeState(name string) string {
 	if s == nil {
 		return ""
@@ -324,8 +315,7 @@ func (s *ClusterStatus) ReplicasOf(shard uint64) map[uint64]string {
 	return nodes
 }
 
-// Replicated reports whether every shard has so many voters, all on nodes that are
-// active, and no other replicas.
+// Replicated reports whether every shard has the given number of voters, all on active nodes, and no other replicas.
 func (s *ClusterStatus) Replicated(voters int) bool {
 	active := map[string]bool{}
 	for _, n := range s.Nodes {
@@ -350,7 +340,7 @@ func (p *Process) Pause(t *testing.T) {
 	require.NoError(t, p.job.Signal(syscall.SIGSTOP))
 }
 
-// Resume lets a node go on that was paused.
+// Resume continues a paused node.
 func (p *Process) Resume(t *testing.T) {
 	t.Helper()
 	require.NoError(t, p.job.Signal(syscall.SIGCONT))

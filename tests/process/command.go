@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A Command is one of flotilla's that goes on until it is ended.
+// A Command is a long-running flotilla command.
 type Command struct {
 	job *job
 	out *output
@@ -26,7 +26,7 @@ func (h *Home) Launch(t *testing.T, args ...string) *Command {
 	return c
 }
 
-// Await waits until the command prints something, and returns the rest of that line.
+// Await waits until the command prints text, and returns the rest of that line.
 func (c *Command) Await(t *testing.T, text string) (rest string) {
 	t.Helper()
 	require.Eventually(t, func() bool {
@@ -38,7 +38,7 @@ func (c *Command) Await(t *testing.T, text string) (rest string) {
 	return rest
 }
 
-// End asks the command to end, and returns its exit code.
+// End stops the command gracefully and returns its exit code.
 func (c *Command) End(t *testing.T) int {
 	t.Helper()
 	require.NoError(t, c.job.Signal(syscall.SIGTERM))
@@ -50,11 +50,11 @@ func (c *Command) End(t *testing.T) int {
 	return c.job.code
 }
 
-// Kill ends the command as kill -9 does, if it still runs, and waits until it has ended.
+// Kill sends SIGKILL if the command is still running, and waits for it to exit.
 func (c *Command) Kill() { c.job.kill() }
 
 // HasEnded reports whether the command has ended.
 func (c *Command) HasEnded() bool { return !c.job.running() }
 
-// EndWithTest has another program that a test starts end with the test binary, as nodes do. Call it before the start.
+// EndWithTest makes a child process exit with the test binary, as nodes do. Call it before starting the process.
 func EndWithTest(cmd *exec.Cmd) { endWithParent(cmd) }

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A disk is an ext4 file system in a file, which can lose its power.
+// A disk is a file-backed ext4 file system that can simulate a power loss.
 type disk struct{ image, mount string }
 
 // diskBytes is the size of a disk. Its file is sparse.
@@ -56,7 +56,7 @@ func PowerOff(t *testing.T, nodes ...*Process) {
 	t.Helper()
 	for _, p := range nodes {
 		if p.disk != nil {
-			p.Pause(t) // or it would see errors of its disk, and exit by itself
+			p.Pause(t) // otherwise it would see disk errors and exit on its own
 		} else {
 			require.NoError(t, p.job.Signal(os.Kill))
 		}

@@ -9,18 +9,18 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// faultsVariable names the file of a node's faults in its environment.
+// faultsVariable is the environment variable with the path of a node's fault file.
 const faultsVariable = "FLOTILLA_FAULTS"
 
-// Faults are what a node does wrong; see shards/fault. The zero value is nothing.
+// Faults lists the faults to inject into a node. The zero value injects none. See shards/fault.
 type Faults struct {
-	// SyncDelayMS is how late each sync of its disk is.
+	// SyncDelayMS delays each disk sync.
 	SyncDelayMS int64 `json:"sync_delay_ms"`
-	// ClockStepSeconds is by how much its wall clock was set.
+	// ClockStepSeconds offsets the wall clock.
 	ClockStepSeconds int64 `json:"clock_step_seconds"`
-	// StaleReads has it serve linearizable reads without asking the leader.
+	// StaleReads makes the node serve linearizable reads without asking the leader.
 	StaleReads bool `json:"stale_reads"`
-	// UnfencedPuts has it write puts as if they had no fence.
+	// UnfencedPuts makes the node ignore the fencing tokens of puts.
 	UnfencedPuts bool `json:"unfenced_puts"`
 }
 
@@ -28,8 +28,8 @@ func (c *Cluster) faultsFile(node int) string {
 	return filepath.Join(c.dir, nodeName(node)+"-faults.json")
 }
 
-// SetFaults has a node, from 0, do wrong what is said from now on, whether it runs
-// or is started later. It knows of it a moment later.
+// SetFaults sets the faults of the node with the given index. A running node applies them after a short delay, and a stopped
+// node when it starts.
 func (c *Cluster) SetFaults(t *testing.T, node int, f Faults) {
 	t.Helper()
 	require.True(t, c.cfg.Faults, "the nodes were built without faults")

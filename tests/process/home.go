@@ -12,34 +12,32 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// commandTimeout is when a command that does not end is killed. It exceeds the timeouts that tests give to commands.
+// commandTimeout is how long a command may run before it is killed. It exceeds the timeouts that tests pass to commands.
 const commandTimeout = 5 * time.Minute
 
 // coverageVariable names the directory to which a binary built with -cover writes its counters.
 const coverageVariable = "FLOTILLA_COVERAGE"
 
-// A Home is the surroundings of commands that belong together: a home
-// directory of their own, so that a context file is neither found nor left
-// behind, and an environment without settings of the machine.
+// A Home is an isolated environment for related commands. It has its own home directory, so the user's context file is neither
+// read nor written, and it does not inherit the machine's settings.
 type Home struct {
 	// Dir is the home directory.
 	Dir string
 	// Env are further variables, as NAME=value.
 	Env []string
-	// Program is the path of another program than this tree's, such as that of an earlier
-	// version.
+	// Program is the path of a binary to run instead of this tree's, such as an earlier release.
 	Program string
 
-	tags string // that the program is built with
+	tags string // the binary's build tags
 }
 
-// NewHome makes an empty home, which ends with the test.
+// NewHome creates an empty home that is removed when the test ends.
 func NewHome(t *testing.T) *Home {
 	t.Helper()
 	return &Home{Dir: t.TempDir()}
 }
 
-// With is the same home with further variables, as NAME=value.
+// With returns a copy of the home with additional variables, given as NAME=value.
 func (h *Home) With(env ...string) *Home {
 	return &Home{Dir: h.Dir, Env: append(append([]string{}, h.Env...), env...), Program: h.Program, tags: h.tags}
 }
@@ -50,7 +48,7 @@ func (h *Home) Environ() []string {
 		"PATH=" + os.Getenv("PATH"),
 		"HOME=" + h.Dir,
 		"XDG_CONFIG_HOME=" + filepath.Join(h.Dir, "config"),
-		"GOMEMLIMIT=512MiB", // several run at the same time
+		"GOMEMLIMIT=512MiB", // many processes run concurrently
 		"GORACE=halt_on_error=1",
 		"GOCOVERDIR=" + os.Getenv(coverageVariable),
 	}, h.Env...)
@@ -71,20 +69,20 @@ func (h *Home) command(t *testing.T, args []string) *exec.Cmd {
 	return cmd
 }
 
-// Result is what a command did.
+// Result is the output and exit code of a command.
 type Result struct {
 	Stdout, Stderr string
 	// Code is the exit code.
 	Code int
 }
 
-// Run runs a command to its end, with nothing to read.
+// Run runs a command with empty stdin and waits for it to exit.
 func (h *Home) Run(t *testing.T, args ...string) Result {
 	t.Helper()
 	return h.RunWithInput(t, "", args...)
 }
 
-// RunWithInput runs a command to its end.
+// RunWithInput is like Run, but passes input on stdin.
 func (h *Home) RunWithInput(t *testing.T, input string, args ...string) Result {
 	t.Helper()
 	// Tests run thousands of short commands. One thread and fewer garbage collections halve the CPU time of their startup.
@@ -93,7 +91,7 @@ func (h *Home) RunWithInput(t *testing.T, input string, args ...string) Result {
 	return short.Begin(t, input, args...)()
 }
 
-// Begin starts a command, and returns what waits for its end.
+// Begin starts a command and returns a function that waits for its result.
 func (h *Home) Begin(t *testing.T, input string, args ...string) (end func() Result) {
 	t.Helper()
 	var stdout, stderr bytes.Buffer

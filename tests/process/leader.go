@@ -8,12 +8,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Progress is how far a node's replica of a shard is. It is zero if the node does not
-// answer, or has no replica.
+// Progress is the state of a node's replica of a shard. It is zero if the node does not respond or has no replica.
 type Progress struct {
 	Term uint64
-	// Leader is the id of the node that leads, as far as this one knows; "" if it
-	// knows none.
+	// Leader is the ID of the leader that this node knows, or "" if it knows none.
 	Leader string
 	// Applied is the index that it has applied.
 	Applied uint64
@@ -26,7 +24,7 @@ func (p Progress) String() string {
 	return fmt.Sprintf("term %d, leader %q, applied %d", p.Term, p.Leader, p.Applied)
 }
 
-// Progress asks a node, from 0, how far its replica of a shard is.
+// Progress returns the state of a shard's replica on the node with the given index.
 func (c *Cluster) Progress(node int, shard uint64) Progress {
 	status := c.Status(node)
 	if status == nil {
@@ -40,8 +38,8 @@ func (c *Cluster) Progress(node int, shard uint64) Progress {
 	return Progress{}
 }
 
-// WaitCaughtUp waits until all nodes have applied as much of a shard, of which each
-// has a replica, and know the same leader. Nobody may write to it meanwhile.
+// WaitCaughtUp waits until all nodes report the same applied index and leader for a shard. Every node must have a replica, and
+// there must be no concurrent writes.
 func (c *Cluster) WaitCaughtUp(t *testing.T, shard uint64, within time.Duration) {
 	t.Helper()
 	deadline := time.Now().Add(within)
@@ -59,9 +57,8 @@ func (c *Cluster) WaitCaughtUp(t *testing.T, shard uint64, within time.Duration)
 	}
 }
 
-// Leader is the node, from 0, that leads a shard as it says itself, and -1 if none
-// does: nodes hand shards over to each other at any time. A test that needs one has
-// WaitLeader.
+// Leader returns the index of the node that reports itself as a shard's leader, or -1. Leadership can move at any time, so use
+// WaitLeader if a leader is required.
 func (c *Cluster) Leader(shard uint64) int {
 	for i := range c.Nodes {
 		status := c.Status(i)
@@ -77,8 +74,7 @@ func (c *Cluster) Leader(shard uint64) int {
 	return -1
 }
 
-// WaitLeader waits until a node leads a shard as it says itself, and returns which one,
-// from 0.
+// WaitLeader waits until a node reports itself as a shard's leader, and returns its index.
 func (c *Cluster) WaitLeader(t *testing.T, shard uint64, within time.Duration) int {
 	t.Helper()
 	deadline := time.Now().Add(within)

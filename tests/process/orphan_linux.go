@@ -5,10 +5,9 @@ import (
 	"syscall"
 )
 
-// endWithParent ends the program when the test binary ends without its
-// cleanups, as it does after a time-out. It has a process group of its own: where no shell
-// looks after a group, the kernel hangs up on all of it if one is stopped, as nodes are that
-// a test pauses, when a command of another ends.
+// endWithParent kills the child if the test binary exits without running its cleanups, as it does after a timeout. The child
+// gets its own process group, because the kernel can send SIGHUP to an entire orphaned group that contains a stopped process,
+// such as a paused node.
 func endWithParent(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 }

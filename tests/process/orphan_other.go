@@ -4,6 +4,5 @@ package process
 
 import "os/exec"
 
-// endWithParent is for Linux: elsewhere a test binary that ends without its
-// cleanups leaves the program running.
+// endWithParent is implemented only on Linux. Elsewhere, the child keeps running if the test binary exits without its cleanups.
 func endWithParent(*exec.Cmd) {}

@@ -11,10 +11,9 @@ const outputBytesMax = 1 << 20
 // readyLine is what a node prints when it serves.
 const readyLine = "flotilla is ready"
 
-// output gathers what a program prints, and notices the ready line.
+// output collects a process's output and detects the ready line.
 type output struct {
-	// earlier is what the program printed when it ran before, for those who look
-	// for the cause of a failure: the last outputBytesMax bytes.
+	// earlier holds the last outputBytesMax bytes of previous runs, for diagnosing failures.
 	earlier string
 
 	mu    sync.Mutex
@@ -23,7 +22,7 @@ type output struct {
 	seen  bool
 }
 
-// newOutput follows one of an earlier run, which is nil if there is none.
+// newOutput starts the output of a new run. before is the previous run's output, or nil.
 func newOutput(before *output) *output {
 	o := &output{ready: make(chan struct{})}
 	if before != nil {
@@ -54,5 +53,5 @@ func (o *output) String() string {
 	return string(o.text)
 }
 
-// all is what the program printed, over all its runs.
+// all returns the output of all runs.
 func (o *output) all() string { return o.earlier + o.String() }

@@ -11,8 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/faultnet"
 )
 
-// nodePorts are where a node listens, and where others find it; it keeps them over
-// restarts.
+// nodePorts holds a node's listen and advertised addresses, which stay the same across restarts.
 type nodePorts struct {
 	api, etcd, ops, peer, raft     string
 	advertisedPeer, advertisedRaft string
@@ -25,8 +24,7 @@ func (p nodePorts) flags() []string {
 	}
 }
 
-// newPorts takes ports for a node. Over a network its peers find it by the relays
-// in front of them.
+// newPorts reserves a node's ports. With a fault network, the node advertises relays instead.
 func (c *Cluster) newPorts(t *testing.T, node int) nodePorts {
 	t.Helper()
 	if c.cfg.Network == nil {
@@ -38,7 +36,7 @@ func (c *Cluster) newPorts(t *testing.T, node int) nodePorts {
 	return p
 }
 
-// freePorts takes ports of which the last two are of a host.
+// freePorts reserves a node's ports. The peer and Raft ports are on the given host.
 func freePorts(t *testing.T, host string) nodePorts {
 	t.Helper()
 	var p nodePorts
@@ -46,14 +44,14 @@ func freePorts(t *testing.T, host string) nodePorts {
 		&p.api: "127.0.0.1", &p.etcd: "127.0.0.1", &p.ops: "127.0.0.1", &p.peer: host, &p.raft: host,
 	} {
 		listener := listenBelow(t, host)
-		defer listener.Close() // all at the end, so that they differ
+		defer listener.Close() // kept open until all are chosen, so that the ports differ
 		*address = listener.Addr().String()
 	}
 	p.advertisedPeer, p.advertisedRaft = p.peer, p.raft
 	return p
 }
 
-// FreeAddress is one on loopback that no other test takes until this one ends.
+// FreeAddress returns a free loopback address that is reserved until the test ends.
 func FreeAddress(t *testing.T) string {
 	t.Helper()
 	listener := listenBelow(t, "127.0.0.1")
@@ -61,10 +59,9 @@ func FreeAddress(t *testing.T) string {
 	return listener.Addr().String()
 }
 
-// listenBelow listens on a port below those that the kernel gives to connections:
-// nobody's connection takes it while its node is down. Nor does another test, also of
-// another process: who has the port of the same number for UDP, which no node uses, has
-// claimed it until the test ends.
+// listenBelow listens on a port below the ephemeral range, so that no outgoing connection takes it while its node is down. To
+// keep other tests and processes from choosing it, it also holds the UDP port with the same number until the test ends. Nodes
+// never use that UDP port.
 func listenBelow(t *testing.T, host string) net.Listener {
 	t.Helper()
 	const portMin, portMax, attempts = 20_000, 32_000, 1000

@@ -7,9 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A node that is down keeps its ports: another test would have it fail when it starts
-// again.
-func TestPortsAreClaimed(t *testing.T) {
+// A stopped node's ports stay reserved. If another test took them, the node could not restart.
+func TestPortsAreReserved(t *testing.T) {
 	t.Parallel()
 	var address string
 	t.Run("while a test has them", func(t *testing.T) {

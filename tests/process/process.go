@@ -24,16 +24,16 @@ const (
 	// startTimeout bounds the wait for the ready line. A start takes half a
 	// second; a machine that is busy with other tests takes longer.
 	startTimeout = 60 * time.Second
-	// stopTimeout bounds the wait for the end after a signal.
+	// stopTimeout limits the wait for the exit after a signal.
 	stopTimeout = 60 * time.Second
 )
 
-// Info is what dev.json says.
+// Info is the content of dev.json.
 type Info struct {
 	APIURL  string   `json:"api_url"`
 	APIURLs []string `json:"api_urls"`
 	OpsURL  string   `json:"ops_url"`
-	// OperatorFile is where the credential of the first operator is.
+	// OperatorFile is the path of the first operator's credential.
 	OperatorFile string   `json:"operator_file"`
 	EtcdURL      string   `json:"etcd_url"`
 	SQSURLs      []string `json:"sqs_urls"`
@@ -42,20 +42,19 @@ type Info struct {
 	APIKey       string   `json:"api_key"`
 }
 
-// A Process is a node that a test runs. Its methods are for the test's own
-// goroutine, but for Client and what it makes.
+// A Process is a test node. Only Client and the clients that it returns may be used outside the test's goroutine.
 type Process struct {
-	// Home is where it was started.
+	// Home is the environment in which the node runs.
 	Home *Home
 	// DataDir is its data directory, which it keeps over restarts.
 	DataDir string
-	// Info is of its last start.
+	// Info has the connection details from the most recent start.
 	Info Info
 
 	args     []string // command and flags of every start
-	infoFile string   // that the node writes in its data directory
+	infoFile string   // written by the node in its data directory
 
-	unread *os.File // it prints there instead of to out, if there is one
+	unread *os.File // if set, receives the output instead of out
 
 	job *job
 	out *output
@@ -70,8 +69,8 @@ func Dev(t *testing.T, flags ...string) *Process {
 	return NewHome(t).Dev(t, filepath.Join(t.TempDir(), "data"), flags...)
 }
 
-// Dev starts a dev node on a data directory and waits until it is ready. It
-// takes free ports unless the flags name others, and ends with the test.
+// Dev starts a dev node on a data directory and waits until it is ready. It uses free ports unless the flags set others, and is
+// stopped when the test ends.
 func (h *Home) Dev(t *testing.T, dataDir string, flags ...string) *Process {
 	t.Helper()
 	p := newDev(t, h, dataDir)
@@ -79,7 +78,7 @@ func (h *Home) Dev(t *testing.T, dataDir string, flags ...string) *Process {
 	return p
 }
 
-// newDev is a dev node that does not run yet.
+// newDev creates a dev node without starting it.
 func newDev(t *testing.T, h *Home, dataDir string) *Process {
 	t.Helper()
 	p := devOn(h, dataDir)
@@ -93,7 +92,7 @@ func devOn(h *Home, dataDir string) *Process {
 	}}
 }
 
-// Start starts the node again after it ended, and waits until it is ready.
+// Start restarts a stopped node and waits until it is ready.
 func (p *Process) Start(t *testing.T, flags ...string) {
 	t.Helper()
 	p.Launch(t, flags...)
@@ -104,7 +103,7 @@ func (p *Process) Start(t *testing.T, flags ...string) {
 func (p *Process) Launch(t *testing.T, flags ...string) {
 	t.Helper()
 	require.False(t, p.running(), "the node runs")
-	// A flag that is given twice has its last value.
+	// If a flag is repeated, the last value wins.
 	args := append(slices.Clone(p.args), flags...)
 	p.out = newOutput(p.out)
 	call := Invocation{Home: p.Home, Args: args, Stdout: p.out, Stderr: p.out}
@@ -130,7 +129,7 @@ func (p *Process) WaitReady(t *testing.T) {
 	}
 }
 
-// readInfo reads how the node is reached.
+// readInfo reads the node's connection details.
 func (p *Process) readInfo() error {
 	data, err := os.ReadFile(filepath.Join(p.DataDir, p.infoFile))
 	if err != nil {
@@ -150,7 +149,7 @@ func (p *Process) readInfo() error {
 
 func (p *Process) running() bool { return p.job.running() }
 
-// Kill ends the node as kill -9 does, and waits until it has ended.
+// Kill sends SIGKILL and waits for the node to exit.
 func (p *Process) Kill(t *testing.T) {
 	t.Helper()
 	p.api.Store(nil)
@@ -158,8 +157,7 @@ func (p *Process) Kill(t *testing.T) {
 	p.checkRaces(t)
 }
 
-// Stop asks the node to end, waits until it has, and requires that it says it
-// ended well.
+// Stop shuts the node down gracefully and requires a successful exit.
 func (p *Process) Stop(t *testing.T) {
 	t.Helper()
 	p.signal(t, syscall.SIGTERM)
@@ -168,14 +166,14 @@ func (p *Process) Stop(t *testing.T) {
 	p.checkRaces(t)
 }
 
-// End sends a signal and then, if it is to be ended twice, once more. It returns the
-// exit code, which is -1 if the signal ended the node by itself, and how long it took.
+// End sends a shutdown signal once or twice. It returns the exit code, which is -1 if the signal killed the node, and the time
+// until the exit.
 func (p *Process) End(t *testing.T, twice bool) (code int, took time.Duration) {
 	t.Helper()
 	began := time.Now()
 	if twice {
 		require.NoError(t, p.job.Signal(syscall.SIGTERM))
-		require.Eventually(t, func() bool { // the first is not lost in the second
+		require.Eventually(t, func() bool { // wait for the first signal to be handled, so that the two are not merged
 			_ = p.job.Signal(syscall.SIGTERM)
 			return !p.running()
 		}, stopTimeout, 100*time.Millisecond)
@@ -200,8 +198,7 @@ func (p *Process) signal(t *testing.T, signal os.Signal) {
 	}
 }
 
-// endWithStacks ends a node, which may not do what it should, and has it print what
-// all its goroutines do.
+// endWithStacks makes a possibly hung node dump its goroutine stacks and exit.
 func (p *Process) endWithStacks() {
 	if p.job.Signal(syscall.SIGQUIT) != nil {
 		return
@@ -209,7 +206,7 @@ func (p *Process) endWithStacks() {
 	_ = p.job.Signal(syscall.SIGCONT) // it may be paused
 	select {
 	case <-p.job.exited:
-	case <-time.After(stopTimeout): // the cleanup ends it
+	case <-time.After(stopTimeout): // the cleanup kills it
 	}
 }
 
@@ -224,17 +221,17 @@ func (p *Process) checkRaces(t *testing.T) {
 // HasEnded reports whether the node's process has ended.
 func (p *Process) HasEnded() bool { return !p.running() }
 
-// PID is the number of the node's process.
+// PID returns the node's process ID.
 func (p *Process) PID() int { return p.job.PID() }
 
-// Output is what the node printed since its last start, or the end of it.
+// Output returns the node's output since its last start. Long output is truncated to its tail.
 func (p *Process) Output() string { return p.out.String() }
 
 func (p *Process) cleanup(t *testing.T) {
 	t.Helper()
 	if p.running() {
 		if t.Failed() {
-			p.endWithStacks() // a node that hangs says where
+			p.endWithStacks() // the stacks show where a hung node is stuck
 		}
 		p.job.discard()
 	}
@@ -243,8 +240,7 @@ func (p *Process) cleanup(t *testing.T) {
 	}
 }
 
-// Client makes a client of the node, which the test's cleanup closes. It finds
-// the node again after a restart, which may give it another port.
+// Client creates a client that follows the node to its new port after a restart. It is closed when the test ends.
 func (p *Process) Client(t *testing.T) *flotilla.Client {
 	t.Helper()
 	protocols := new(http.Protocols)
@@ -258,8 +254,7 @@ func (p *Process) Client(t *testing.T) *flotilla.Client {
 	return client
 }
 
-// dial connects to where the node serves at present. While it is down the port
-// that it had may belong to somebody else, so that is not tried.
+// dial connects to the node's current address. It fails while the node is down, because another process may have taken the old port.
 func (p *Process) dial(ctx context.Context, network, _ string) (net.Conn, error) {
 	address := p.api.Load()
 	if address == nil {

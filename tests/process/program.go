@@ -34,7 +34,8 @@ var buildDir string
 // Main runs the tests of a package, then stops their shared node and removes what they built. It returns the
 // exit code for os.Exit.
 func Main(m *testing.M) int {
-	// Under nohup, or in the background of a script, programs would inherit that these are ignored. They inherit nothing of a signal that is caught.
+	// Under nohup or in a background job, these signals are ignored, and child processes would inherit that. Catching them gives
+	// children the default behavior.
 	for _, s := range []os.Signal{syscall.SIGHUP, syscall.SIGINT} {
 		if signal.Ignored(s) {
 			signal.Notify(make(chan os.Signal, 1), s)
@@ -54,23 +55,22 @@ func Main(m *testing.M) int {
 	return code
 }
 
-// moduleRoot is the directory of the program's module: tests of other modules
-// use it too, and build it as it is built everywhere.
+// moduleRoot returns the directory of the main module, so that tests in other modules build the same binary.
 func moduleRoot() string {
 	_, file, _, _ := runtime.Caller(0)
 	return filepath.Join(filepath.Dir(file), "..", "..")
 }
 
-// Program is the path of this tree's program, for tests that start it their own way.
+// Program returns the path of this tree's binary, for tests that start it themselves.
 func Program(t *testing.T) string {
 	t.Helper()
 	return programPath(t, "")
 }
 
-// GoCaches are the variables with which a command in a home of its own finds the program for buckets among what Go has built on this machine.
+// GoCaches returns the environment variables that let a command in an isolated home find the bucket helper in this machine's Go caches.
 func GoCaches(t *testing.T) (env []string) {
 	t.Helper()
-	buildBuckets(t) // a command has less time than the first build takes
+	buildBuckets(t) // build it now, because the first build can exceed a command's timeout
 	output, err := exec.Command("go", "env", "-json", "CGO_ENABLED", "GOCACHE", "GOFLAGS", "GOMODCACHE").Output()
 	require.NoError(t, err)
 	var variables map[string]string
@@ -81,7 +81,7 @@ func GoCaches(t *testing.T) (env []string) {
 	return env
 }
 
-// PathWithBuckets is the variable PATH with the program for buckets in it, as where that is installed.
+// PathWithBuckets returns a PATH variable that includes the bucket helper, as if it were installed.
 func PathWithBuckets(t *testing.T) string {
 	t.Helper()
 	return "PATH=" + filepath.Dir(buildBuckets(t)) + string(filepath.ListSeparator) + os.Getenv("PATH")
@@ -97,8 +97,8 @@ func buildBuckets(t *testing.T) (path string) {
 	return strings.TrimSpace(string(output))
 }
 
-// programPath builds the program with the first call for these tags, with the race
-// detector if the tests have it, and returns its path.
+// programPath returns the path of the binary with these tags, and builds it on first use. It enables the race detector if the
+// tests use it.
 func programPath(t *testing.T, tags string) string {
 	t.Helper()
 	require.NotEmpty(t, buildDir, "the package's TestMain must call process.Main")
@@ -133,12 +133,12 @@ func build(tags string) (path string, err error) {
 		return built, nil
 	}
 	path = filepath.Join(buildDir, "flotilla-"+tags)
-	// go run keeps what it has linked, where go build would link for each package that has tests anew.
+	// go run caches the linked binary, whereas go build would link it again for each test package.
 	args := []string{"run", "-exec", "cp", "-tags", tags}
 	if raceDetector {
 		args = append(args, "-race")
 	}
-	// Not the context of the test that happens to be first.
+	// The build is shared, so it must not use the first test's context.
 	cmd := exec.Command("go", append(args, programPackage, path)...)
 	cmd.Dir = moduleRoot()
 	if output, err := cmd.CombinedOutput(); err != nil {

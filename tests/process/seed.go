@@ -9,9 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Seed is the seed of a random test: FLOTILLA_SEED, or a new one. It is logged
-// with the command that runs the test with it again. What callers ask for then
-// is the same; how their calls meet is up to the machine.
+// Seed returns FLOTILLA_SEED or a random seed, and logs the command that reruns the test with it. The seed determines the
+// requests, but not how they interleave.
 func Seed(t *testing.T) uint64 {
 	t.Helper()
 	seed := rand.Uint64()
@@ -24,11 +23,11 @@ func Seed(t *testing.T) uint64 {
 	return seed
 }
 
-// Slow is whether tests may take long.
+// Slow reports whether slow tests are enabled.
 func Slow() bool { return os.Getenv("FLOTILLA_SLOW_TESTS") != "" }
 
-// Keys is how many keys tests of much data have that may take long. So many leave the machine room for other work; FLOTILLA_KEYS
-// says otherwise, to measure.
+// Keys returns the number of keys for slow tests with large data sets. The default leaves capacity for other work. Set
+// FLOTILLA_KEYS to override it for measurements.
 func Keys() int {
 	if n, err := strconv.Atoi(os.Getenv("FLOTILLA_KEYS")); err == nil && n > 0 {
 		return n

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// DevUnread starts a dev node that prints to a file, all of its log included, and waits
-// until it serves: it is not read what it prints.
+// DevUnread starts a dev node whose output, including its log, goes to the given file. It waits for readiness without reading
+// that output.
 func DevUnread(t *testing.T, to *os.File) *Process {
 	t.Helper()
 	p := newDev(t, NewHome(t), filepath.Join(t.TempDir(), "data"))

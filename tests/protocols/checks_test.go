@@ -111,7 +111,7 @@ var checks = []struct {
 	}, notAllowed},
 	{"an allow-list behind a TCP load balancer", func(f *fixture, connect func() client) string {
 		f.allow("", "198.51.100.1")
-		f.balancedFor, f.forwardedFor = "198.51.100.1", "192.0.2.1" // the client has made up the header
+		f.balancedFor, f.forwardedFor = "198.51.100.1", "192.0.2.1" // the client has forged the header
 		c := connect()
 		require.Equal(f.t, ok, c.write("key", "v"))
 		f.allow("", "192.0.2.1", balancerAddress)
@@ -134,7 +134,7 @@ var checks = []struct {
 	{"a large read during a short byte debt", largeReadDuringShortDebt, everywhere(ok)},
 	{"large previous values during byte debt", largeSwapsDuringDebt, throttled.except("SQS", empty)},
 	{"renewals and a release at the request limit", renewalsAtRequestLimit(20), everywhere(ok)},
-	// etcd clients would take an error for a lost lease.
+	// etcd clients would mistake an error for a lost lease.
 	{"too many renewals", renewalsAtRequestLimit(200), throttled.except("etcd", delayed)},
 	{"request_bytes_max", exceed(&flotillav1.Limits{RequestBytesMax: 17_000}, 1), tooLarge},
 	{"stored_bytes_max", exceed(&flotillav1.Limits{StoredBytesMax: 30_000}, 3), full},

@@ -51,10 +51,10 @@ type fixture struct {
 	unread  *unread.Answers
 	log     lockedBuffer
 	access  lockedBuffer
-	stop    func() // does not wait
+	stop    func() // returns without waiting for the shutdown
 	serving sync.WaitGroup
 
-	api, etcd, sqs string // addresses
+	api, etcd, sqs string // the listen addresses
 
 	tenant                tenancy.TenantID
 	keyID, key, awsSecret string

@@ -15,11 +15,11 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// claimTTL is short, so that what a killed node's caller held is soon free.
+// claimTTL is short, so that claims made through a killed node expire quickly.
 const claimTTL = 5 * time.Second
 
-// A caller is the part of the load that goes through one node. Where it can, it uses each name only once and then
-// removes it: the live data stays bounded, and whatever a node keeps for each name shows as growth.
+// A caller is the part of the load that uses one node. Where possible, it uses each name once and then deletes it. Live data
+// thus stays bounded, and any per-name leak shows up as growth.
 type caller struct {
 	load         *load
 	node         int
@@ -27,7 +27,7 @@ type caller struct {
 	data, work   *flotilla.Namespace
 	etcd         etcdserverpb.KVClient
 
-	// Each of these belongs to one step.
+	// Each of these fields is used by only one step.
 	written     map[string]write
 	pairVersion uint64
 	revisions   [2][]uint64
@@ -96,7 +96,7 @@ func (c *caller) checkKey(ctx context.Context, key string) error {
 	return nil
 }
 
-// writePair writes two keys in one transaction, and checks that both have had all acknowledged writes.
+// writePair writes two keys in one transaction, and checks that neither has lost an acknowledged write.
 func (c *caller) writePair(ctx context.Context, _ int) error {
 	left, right := "left/"+c.name, "right/"+c.name
 	result, err := c.data.KV.Txn(ctx, flotilla.Txn{Then: []flotilla.Op{
@@ -183,7 +183,7 @@ func (c *caller) compact(ctx context.Context, _ int) error {
 		}
 		oldest := c.revisions[i][0]
 		c.revisions[i] = c.revisions[i][1:]
-		var overtaken *flotilla.CompactedError // by another caller
+		var overtaken *flotilla.CompactedError // another caller has already compacted further
 		if err := ns.KV.Compact(ctx, oldest); err != nil && !errors.As(err, &overtaken) {
 			return err
 		}
@@ -200,7 +200,7 @@ func (c *caller) lock(ctx context.Context, _ int) error {
 	return errors.Join(err, release(ctx, lock.Release))
 }
 
-// release gives something up even if the step has timed out, or the client would go on renewing it.
+// release calls giveUp even if the step has timed out, because the client would otherwise keep renewing the claim.
 func release(ctx context.Context, giveUp func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stepTimeout)
 	defer cancel()
@@ -262,7 +262,7 @@ func (c *caller) register(ctx context.Context, n int) error {
 	return errors.Join(err, release(ctx, registration.Deregister))
 }
 
-// publish adds a version to a document. It deletes the document now and then, which would keep a thousand versions.
+// publish adds a version to a document. It occasionally deletes the document, which would otherwise grow to a thousand versions.
 func (c *caller) publish(ctx context.Context, n int) error {
 	version, err := c.work.Configs.Publish(ctx, c.name, fmt.Appendf(nil, `{"number": %d}`, n), nil)
 	if err != nil {

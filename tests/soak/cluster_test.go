@@ -20,7 +20,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// victim is the node that is killed, and whose disk fills up. Those before it are not restarted after the upgrade.
+// victim is the node that is killed and whose disk fills up. The other nodes are not restarted after the upgrade.
 const nodes, victim = 3, 2
 
 func nodeName(node int) string { return "n" + strconv.Itoa(node+1) }
@@ -35,11 +35,11 @@ type run struct {
 	load    *load
 	admin   *flotilla.Client
 	began   time.Time
-	// endedFull is how often the victim has ended on its full disk.
+	// endedFull counts the victim's exits that a full disk caused.
 	endedFull int
 }
 
-func TestClusterStaysFlat(t *testing.T) {
+func TestClusterResourceUseStaysFlat(t *testing.T) {
 	t.Parallel()
 	length := soakLength(t)
 	r := startRun(t)
@@ -116,7 +116,7 @@ func (r *run) upgrade(t *testing.T) {
 		r.awaitWhole(t, node)
 		r.load.awaitWrites(t, node)
 		t.Logf("%s: %s is upgraded", r.elapsed(), nodeName(node))
-		if node < victim { // both versions apply this
+		if node < victim { // lets both versions apply the same log entries
 			r.moveAndRestore(t, node)
 		}
 	}
@@ -132,8 +132,8 @@ func (r *run) upgrade(t *testing.T) {
 	t.Logf("%s: n2 has joined with an empty directory", r.elapsed())
 }
 
-// injectFaults causes the faults in turn until the run is over, and at least once each. It returns how often each
-// happened. In a long run each part has two rounds, so the parts are alike.
+// injectFaults cycles through the faults until the run is over, and injects each at least once. It returns the count per fault.
+// In a long run, each part has two cycles, so the parts are comparable.
 func (r *run) injectFaults(t *testing.T, length time.Duration) map[string]int {
 	t.Helper()
 	faults := []struct {

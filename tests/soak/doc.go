@@ -1,10 +1,10 @@
 // Package soak has two tests that run in parallel for the duration in FLOTILLA_SOAK. `make soak` runs them.
 //
-// TestProgramsLiveThroughAnything runs Go, TypeScript and Python applications against a server that is killed,
+// TestApplicationsSurviveFaults runs Go, TypeScript and Python applications against a server that is killed,
 // paused, partitioned and made to reject them. Each uses configuration, registration, discovery and a job queue. At
 // the end, their data must be current, all jobs must be done, and memory use must not have grown.
 //
-// TestClusterStaysFlat puts a steady load of all primitives on three nodes with TLS. They start with the binary in
+// TestClusterResourceUseStaysFlat puts a steady load of all primitives on three nodes with TLS. They start with the binary in
 // FLOTILLA_BEFORE, which must be built with the tag "faults", and are upgraded after a fifteenth of the run. Then
 // kills, full disks, slow disks, renewed certificates, namespace moves and restores follow in turn. Upgraded nodes scrub
 // continuously, and any report of damage or a mismatch fails the test. Restarts hide leaks, so the nodes have roles:

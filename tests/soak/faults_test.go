@@ -24,11 +24,11 @@ const (
 	diskBytes, reserveBytes = 768 * mib, 128 * mib
 	// fillerName is the file that fills the disk.
 	fillerName = "filler"
-	// syncDelay is how late each sync of a slow disk is.
+	// syncDelay is the delay added to each sync of a slow disk.
 	syncDelay = 200 * time.Millisecond
 )
 
-// mountDisk puts a small disk at dir until the test ends, and reports whether it may.
+// mountDisk mounts a small disk at dir until the test ends. It returns false if mounting is not permitted.
 func mountDisk(t *testing.T, dir string) bool {
 	t.Helper()
 	require.NoError(t, os.Mkdir(dir, 0o700))
@@ -43,7 +43,7 @@ func mountDisk(t *testing.T, dir string) bool {
 	return true
 }
 
-// endure lets a fault last, and requires that writes go on through the nodes that are never restarted.
+// endure keeps a fault in place for a while, and requires that writes continue on the nodes that are never restarted.
 func (r *run) endure(t *testing.T) {
 	t.Helper()
 	over := time.After(faultTime)
@@ -59,10 +59,10 @@ func (r *run) awaitMetric(t *testing.T, node int, name string, want float64) {
 	}, settled, 250*time.Millisecond, "%s of %s is not %v", name, nodeName(node), want)
 }
 
-// kill ends the victim as kill -9 does, and starts it again.
+// kill sends SIGKILL to the victim and restarts it.
 func (r *run) kill(t *testing.T, round int) {
 	t.Helper()
-	// The death of a leader is the harder case. Placement may refuse, if the victim is busier than the others.
+	// Killing a leader is the harder case. Placement may reject the transfer if the victim is busier than the others.
 	shard := strconv.Itoa(1 + round%3)
 	if result := r.Operate(t, 0, "placement", "transfer-leader", shard, nodeName(victim), "--wait", "--ca-file", filepath.Join(r.certs, "ca.crt")); result.Code != 0 {
 		t.Logf("%s is not made the leader of shard %s: %s", nodeName(victim), shard, result.Stderr)
@@ -73,8 +73,8 @@ func (r *run) kill(t *testing.T, round int) {
 	r.Nodes[victim].Start(t)
 }
 
-// fillDisk leaves the victim's disk without a free byte for a while. The node has to notice, and recover by itself.
-// Only if a compaction that was in progress finds no space may it end, and then it has to start again on its data.
+// fillDisk fills the victim's disk completely for a while. The node must detect that and recover automatically. It may exit
+// only if a running compaction runs out of space, and must then restart with its data.
 func (r *run) fillDisk(t *testing.T, _ int) {
 	t.Helper()
 	const readOnly, writesNothing = "flotilla_node_read_only", "the node writes nothing"
@@ -92,8 +92,8 @@ func (r *run) fillDisk(t *testing.T, _ int) {
 	filler, err := os.Create(filepath.Join(p.DataDir, fillerName))
 	require.NoError(t, err)
 	defer filler.Close()
-	// A node looks at its disk once a second, and ends if a write finds no space. So the last megabytes are taken
-	// only after it has stopped writing, which it does at an eighth of the reserve.
+	// A node checks its free space once per second, and exits if a write runs out of space. So fill the last megabytes only after
+	// it has stopped writing, which happens at an eighth of the reserve.
 	block := make([]byte, mib)
 	fillTo := func(left uint64) {
 		for {
@@ -102,7 +102,7 @@ func (r *run) fillDisk(t *testing.T, _ int) {
 			if free <= left {
 				return
 			}
-			if _, err = filler.Write(block); errors.Is(err, syscall.ENOSPC) { // the node has taken it meanwhile
+			if _, err = filler.Write(block); errors.Is(err, syscall.ENOSPC) { // the node has used the remaining space
 				return
 			}
 			require.NoError(t, err)
@@ -110,7 +110,7 @@ func (r *run) fillDisk(t *testing.T, _ int) {
 	}
 	fillTo(reserveBytes / 2)
 	r.awaitMetric(t, victim, readOnly, 1)
-	r.endure(t) // the node shortens its logs now, which is what the reserve is for
+	r.endure(t) // the node now uses the reserve to truncate its logs
 	for deadline := time.Now().Add(settled); strings.Count(p.Output(), writesNothing) == said && !p.HasEnded(); <-time.After(100 * time.Millisecond) {
 		require.True(t, time.Now().Before(deadline), "the node does not say that it has stopped writing")
 		fillTo(reserveBytes/8 - mib) // again, because the node frees what it can
@@ -134,7 +134,7 @@ func (r *run) fillDisk(t *testing.T, _ int) {
 	}
 }
 
-// slowDisk delays the syncs of a node, which is another one in each round. It begins with n2.
+// slowDisk delays the syncs of a different node in each round, starting with n2.
 func (r *run) slowDisk(t *testing.T, round int) {
 	t.Helper()
 	node := (round + 1) % nodes
@@ -143,7 +143,7 @@ func (r *run) slowDisk(t *testing.T, round int) {
 	r.SetFaults(t, node, process.Faults{})
 }
 
-// renewCertificate requires that a node, another one in each round, shows a new certificate without a restart.
+// renewCertificate requires that a node serves a renewed certificate without a restart. Each round uses a different node.
 func (r *run) renewCertificate(t *testing.T, round int) {
 	t.Helper()
 	node := round % nodes

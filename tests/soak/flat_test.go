@@ -12,8 +12,8 @@ import (
 const (
 	// A run has this many parts of equal length. Its last part is compared with warmPart, counted from 0.
 	parts, warmPart = 5, 2
-	// warmRun is the shortest run in which warmPart begins after ten minutes. For that long, shards keep the answers to
-	// request ids, in memory and on disk.
+	// warmRun is the shortest run in which warmPart starts after ten minutes. Shards cache responses by request ID for that long,
+	// in memory and on disk.
 	warmRun = 25 * time.Minute
 	// samplesMin is how many samples a part needs to be judged.
 	samplesMin = 4
@@ -21,10 +21,10 @@ const (
 	mib = 1 << 20
 )
 
-// A gauge is something that a node uses, and that must not grow.
+// A gauge is a measure of a node's resource use that must not grow.
 type gauge struct {
 	name string
-	// allowance is by how much its level may rise.
+	// allowance is the tolerated increase.
 	allowance float64
 }
 
@@ -39,14 +39,14 @@ const (
 	logCuts = "log cuts"
 )
 
-// gauges returns what is judged. Each allowance is one step of something that comes and goes by design.
+// gauges returns the gauges to check. Each allowance covers one step of normal fluctuation.
 func gauges() []gauge {
 	return []gauge{
 		// The store allocates and frees memtables of 32 MiB.
 		{resident, 32},
-		// It is measured after a collection. Maps and slices grow in steps, and the logs' indexes vary with their length.
+		// The heap is measured after a garbage collection. Maps and slices grow in steps, and log indexes vary with the log's length.
 		{heap, 8},
-		// Calls and streams are in progress. This is less than one for each fault between the two parts.
+		// Allows for calls and streams in progress, but still detects a leak of one goroutine per fault.
 		{goroutines, 10},
 		// The store keeps its tables open.
 		{openFiles, 16},
@@ -57,8 +57,8 @@ func gauges() []gauge {
 	}
 }
 
-// level returns the lower quartile. It ignores the peaks that faults cause, and changes little with the phase of
-// something that grows and is cut. Unlike the minimum, it does not depend on a single sample.
+// level returns the lower quartile. It ignores peaks caused by faults, and is stable for sawtooth patterns. Unlike the minimum,
+// it does not depend on a single sample.
 func level(values []float64) float64 {
 	if len(values) == 0 {
 		return 0
@@ -85,7 +85,7 @@ func inParts[T any](values []T) (divided [parts][]T) {
 	return divided
 }
 
-func TestJudge(t *testing.T) {
+func TestJudgeDetectsGrowth(t *testing.T) {
 	t.Parallel()
 	sawtooth := func(second int) float64 { return 100 + float64(second%150)/5 }
 	for name, c := range map[string]struct {

@@ -11,17 +11,17 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A line is between a program and the server. While it is cut nothing gets through, and nobody is told.
+// A line is a TCP proxy between an application and the server. While it is cut, it silently blocks all traffic.
 type line struct {
 	address string
 	target  string
-	// opened is how many connections were made to it.
+	// opened counts the accepted connections.
 	opened atomic.Int64
-	// goroutines is how many it runs for the connections that are open.
+	// goroutines counts the goroutines that serve open connections.
 	goroutines atomic.Int64
 
 	mu    sync.Mutex
-	whole chan struct{} // closed while the line is whole
+	whole chan struct{} // closed unless the line is cut
 }
 
 func newLine(t *testing.T, target string) *line {
@@ -50,7 +50,7 @@ func newLine(t *testing.T, target string) *line {
 	return l
 }
 
-// cut ends the traffic until mend is called.
+// cut blocks the traffic until mend is called.
 func (l *line) cut() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -63,7 +63,7 @@ func (l *line) mend() {
 	close(l.whole)
 }
 
-// pass returns once the line is whole, or false when ctx has ended.
+// pass waits until the line is no longer cut. It returns false if ctx is done first.
 func (l *line) pass(ctx context.Context) bool {
 	l.mu.Lock()
 	whole := l.whole
@@ -76,7 +76,7 @@ func (l *line) pass(ctx context.Context) bool {
 	}
 }
 
-// carry brings a connection to the server, and back, until one of the two ends it.
+// carry relays a connection in both directions until either side closes it.
 func (l *line) carry(ctx context.Context, near net.Conn) {
 	defer near.Close()
 	if !l.pass(ctx) {
@@ -84,12 +84,12 @@ func (l *line) carry(ctx context.Context, near net.Conn) {
 	}
 	far, err := new(net.Dialer).DialContext(ctx, "tcp", l.target)
 	if err != nil {
-		return // the program is refused, as by the server itself
+		return // closes the client's connection, because the server is unreachable
 	}
 	defer far.Close()
 	stop := context.AfterFunc(ctx, func() { _, _ = near.Close(), far.Close() })
 	defer stop()
-	const goroutines = 3 // this one, and a pump each way
+	const goroutines = 3 // this goroutine, plus one per direction
 	l.goroutines.Add(goroutines)
 	defer l.goroutines.Add(-goroutines)
 	ended := make(chan struct{}, 2)

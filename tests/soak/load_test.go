@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// stepTimeout is when a step of the load gives up. Steps may fail, because nodes do.
+// stepTimeout limits each step of the load. Steps may fail during node faults.
 const stepTimeout = 15 * time.Second
 
 // A route is a primitive that is used through one node.
@@ -29,7 +29,7 @@ type route struct {
 
 type tally map[route]int
 
-// primitives returns the names under which the load counts.
+// primitives returns the names of the load's success counters.
 func primitives() []string {
 	return []string{
 		"keys", "transactions", "watches", "new watches", "leases", "etcd", "compactions",
@@ -37,17 +37,17 @@ func primitives() []string {
 	}
 }
 
-// A load uses all primitives through each node, at fixed rates. It writes more than 100 log entries a second to each
-// of two shards, so each log reaches its bound of 16,384 entries about every two and a half minutes.
+// A load uses all primitives through each node, at fixed rates. It writes more than 100 log entries per second to each of two
+// shards, so each log reaches its bound of 16,384 entries about every two and a half minutes.
 type load struct {
 	callers []*caller
-	stop    func() // ends all but the consumers, and waits for that
+	stop    func() // stops everything except the consumers, and waits
 
 	mu        sync.Mutex
 	successes tally
 	failures  map[string]int
 	lastError map[string]error
-	broken    []error         // the first promises that the cluster broke
+	broken    []error         // the first guarantee violations
 	owed      map[string]bool // messages that were sent, or are being sent, and were not received yet
 }
 
@@ -56,7 +56,7 @@ func startLoad(t *testing.T, c *process.Cluster) *load {
 	require.NoError(t, c.Client(t, 0).CreateNamespaces(t.Context(), "work"))
 	l := &load{successes: tally{}, failures: map[string]int{}, lastError: map[string]error{}, owed: map[string]bool{}}
 	for node := range nodes {
-		// A client that knew all nodes would call the leader alone.
+		// A client that knew all nodes would call only the leader.
 		client, err := flotilla.New(flotilla.Config{URL: c.APIURLs(node)[0], APIKey: c.Info.APIKey, TLS: c.TLS})
 		require.NoError(t, err)
 		t.Cleanup(func() { _ = client.Close() })
@@ -89,7 +89,7 @@ type step struct {
 	do        func(ctx context.Context, n int) error
 }
 
-// repeat takes a step at its rate. It does not make up for steps that it has missed.
+// repeat runs a step at its rate, without catching up on missed runs.
 func (l *load) repeat(ctx context.Context, r route, s step) {
 	ticker := time.NewTicker(s.every)
 	defer ticker.Stop()
@@ -133,7 +133,7 @@ func (l *load) count(r route, err error) {
 	l.lastError[r.primitive] = err
 }
 
-// breach records a broken promise, which fails the test, and returns it.
+// breach records and returns a guarantee violation, which fails the test.
 func (l *load) breach(format string, args ...any) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -162,7 +162,7 @@ func (l *load) tally() tally {
 	return maps.Clone(l.successes)
 }
 
-// awaitWrites waits until more writes have succeeded through each of these nodes than can have been in progress.
+// awaitWrites waits until each given node has completed a write that must have started after this call.
 func (l *load) awaitWrites(t *testing.T, through ...int) {
 	t.Helper()
 	before := l.tally()
@@ -174,7 +174,7 @@ func (l *load) awaitWrites(t *testing.T, through ...int) {
 	}
 }
 
-// finish ends the load, and requires that nothing is lost that the cluster has acknowledged.
+// finish stops the load and requires that no acknowledged data was lost.
 func (l *load) finish(t *testing.T) {
 	t.Helper()
 	l.stop()

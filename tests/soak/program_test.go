@@ -30,26 +30,26 @@ type settings struct {
 	Number int `json:"number"`
 }
 
-// state is what a program knows and has done.
+// state is an application's current view and its completed work.
 type state struct {
 	Number    int            `json:"number"`
 	Instances []string       `json:"instances"`
-	Done      map[string]int `json:"done"` // how often each job
-	// Stale are the jobs whose receipts had ended, which others may have done, too.
+	Done      map[string]int `json:"done"` // completions per job
+	// Stale lists the jobs whose receipts had expired, so they may have run twice.
 	Stale []string `json:"stale"`
-	// MemoryBytes is what is left after garbage was collected, and Workers how many goroutines there are in Go, or threads in Python.
+	// MemoryBytes is the memory in use after a garbage collection. Workers counts goroutines in Go, or threads in Python.
 	MemoryBytes uint64 `json:"memory_bytes"`
 	Workers     int    `json:"workers"`
 }
 
-// A program uses the server in all the ways that are to last.
+// A program is an application that uses the long-running SDK features.
 type program interface {
 	state(t *testing.T) state
-	// end has it finish what it has begun.
+	// end stops the application after it has finished its current work.
 	end(t *testing.T)
 }
 
-// goProgram is one in this process.
+// goProgram is the Go application, which runs in this process.
 type goProgram struct {
 	client   *flotilla.Client
 	config   *flotilla.Watched[settings]
@@ -79,7 +79,7 @@ func startGo(t *testing.T, url, key string) program {
 	p.stop = stop
 	go func() {
 		p.consumed <- ns.Queue("go").Consume(consuming, func(_ context.Context, m *flotilla.Message) error {
-			<-time.After(jobTime) // the work
+			<-time.After(jobTime) // simulates work
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			p.done[string(m.Body)]++
@@ -127,7 +127,7 @@ func (p *goProgram) end(t *testing.T) {
 	require.NoError(t, p.client.Close())
 }
 
-// childProgram is one in another language. It answers each line of its input with its state, and ends with its input.
+// childProgram is an application in another language. It prints its state for each line on stdin, and exits at EOF.
 type childProgram struct {
 	command *exec.Cmd
 	ask     io.WriteCloser

@@ -24,7 +24,7 @@ func (s sample) String() string {
 	return fmt.Sprintf("%s%d successes", line.String(), total)
 }
 
-// judgeGauges writes a table and plots of what the nodes used, and returns what has grown.
+// judgeGauges writes a table and plots of the nodes' resource use, and returns an error for each gauge that has grown.
 func judgeGauges(out *strings.Builder, samples []sample, warm bool) error {
 	var errs []error
 	divided := inParts(samples)
@@ -67,8 +67,8 @@ func judgeGauges(out *strings.Builder, samples []sample, warm bool) error {
 	return errors.Join(errs...)
 }
 
-// judgeLoad writes a table of the successes in each part, and returns an error if the load has died anywhere: an
-// idle node is flat too.
+// judgeLoad writes a table of the successes in each part. It returns an error if any load has stalled, because an idle node
+// would pass the growth check trivially.
 func judgeLoad(out *strings.Builder, samples []sample, warm bool) error {
 	var errs []error
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
@@ -99,7 +99,7 @@ func judgeLoad(out *strings.Builder, samples []sample, warm bool) error {
 	return errors.Join(errs...)
 }
 
-func TestReportNamesLeaksAndDeadLoad(t *testing.T) {
+func TestReportDetectsLeaksAndStalledLoad(t *testing.T) {
 	t.Parallel()
 	run := func(spoil func(i int, s sample)) error {
 		samples := make([]sample, 180)

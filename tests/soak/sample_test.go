@@ -18,9 +18,9 @@ import (
 
 // A sample is the state of the run at one moment.
 type sample struct {
-	// nodes has each node's gauges by name, or nil if the node did not answer.
+	// nodes has each node's gauges by name, or nil if the node did not respond.
 	nodes [nodes]map[string]float64
-	// successes are those of the load since its start.
+	// successes counts the load's successful steps since its start.
 	successes tally
 }
 
@@ -34,7 +34,7 @@ func series(samples []sample, node int, name string) (values []float64) {
 	return values
 }
 
-// ask returns the body of a page on a node's operators' port.
+// ask returns the body of a page on a node's operator port.
 func ask(ctx context.Context, c *process.Cluster, node int, path string) (string, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, c.OpsURL(node)+path, nil)
 	if err != nil {
@@ -53,7 +53,7 @@ func ask(ctx context.Context, c *process.Cluster, node int, path string) (string
 	return string(body), err
 }
 
-// metrics returns a node's metrics, summed over their labels, or nil if it does not answer.
+// metrics returns a node's metrics, summed over their labels, or nil if it does not respond.
 func metrics(ctx context.Context, c *process.Cluster, node int) map[string]float64 {
 	page, err := ask(ctx, c, node, "/metrics")
 	if err != nil {
@@ -73,7 +73,7 @@ func metrics(ctx context.Context, c *process.Cluster, node int) map[string]float
 	return sums
 }
 
-// measure returns a node's gauges, or nil if it does not answer. A gauge whose metric is missing is left out.
+// measure returns a node's gauges, or nil if it does not respond. A gauge whose metric is missing is left out.
 func measure(ctx context.Context, c *process.Cluster, node int) map[string]float64 {
 	if _, err := ask(ctx, c, node, "/debug/pprof/heap?gc=1"); err != nil { // collects garbage
 		return nil

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// scrubContinuously is in the environment of the upgraded nodes.
+// scrubContinuously is an environment variable for the upgraded nodes.
 const scrubContinuously = "FLOTILLA_SCRUB_INTERVAL=10s"
 
 // alarms matches the log lines that report damage or a mismatch, even an unconfirmed one.

@@ -18,12 +18,11 @@ import (
 func TestMain(m *testing.M) { os.Exit(process.Main(m)) }
 
 const (
-	// jobEvery is after how long there is another job.
+	// jobEvery is the interval between jobs.
 	jobEvery = 200 * time.Millisecond
-	// faultEvery is after how long there is another fault, and faultTime how long it lasts; longTime is longer than
-	// messages are kept from others.
+	// faultEvery is the interval between faults, and faultTime is their duration. longTime exceeds the visibility timeout.
 	faultEvery, faultTime, longTime = 20 * time.Second, 8 * time.Second, time.Minute
-	// settled is how long programs may take to have what is current, once all is well.
+	// settled is how long applications may take to catch up after the last fault.
 	settled = 2 * time.Minute
 )
 
@@ -42,7 +41,7 @@ func soakLength(t *testing.T) time.Duration {
 // aloneVariable is set in a process that runAlone has started.
 const aloneVariable = "FLOTILLA_SOAK_ALONE"
 
-// runAlone runs the test in a process of its own, where other tests do not add to its memory and goroutines.
+// runAlone runs the test in a separate process, where other tests do not add to its memory and goroutines.
 func runAlone(t *testing.T) {
 	t.Helper()
 	self, err := os.Executable()
@@ -55,9 +54,9 @@ func runAlone(t *testing.T) {
 	require.NoError(t, cmd.Run())
 }
 
-// TestProgramsLiveThroughAnything needs the TypeScript client to be built, and a Python with httpx in FLOTILLA_PYTHON.
-// `make soak` sees to both.
-func TestProgramsLiveThroughAnything(t *testing.T) {
+// TestApplicationsSurviveFaults requires the built TypeScript SDK, and a Python with httpx in FLOTILLA_PYTHON. `make soak`
+// provides both.
+func TestApplicationsSurviveFaults(t *testing.T) {
 	t.Parallel()
 	length := soakLength(t)
 	if os.Getenv(aloneVariable) == "" {
@@ -79,7 +78,7 @@ func TestProgramsLiveThroughAnything(t *testing.T) {
 	ns := manager.Namespace("default")
 	publish := func(number int) {
 		body := fmt.Sprintf(`{"number": %d}`, number)
-		require.Eventually(t, func() bool { // a refusal is no outage: its maker has to try again
+		require.Eventually(t, func() bool { // the SDK does not retry a rejection, so the caller must
 			_, err := ns.Configs.Publish(t.Context(), "settings", []byte(body), nil)
 			return err == nil
 		}, settled, 100*time.Millisecond)
@@ -102,7 +101,7 @@ func TestProgramsLiveThroughAnything(t *testing.T) {
 	current(0)
 	measure := func(name string) state {
 		s := programs[name].state(t)
-		if name == "go" { // it shares its process with the lines, where Python keeps a varying number of connections
+		if name == "go" { // the Go application shares its process with the proxies, whose goroutines vary with Python's connections
 			s.Workers -= int(lines["python"].goroutines.Load())
 		}
 		return s
@@ -119,7 +118,7 @@ func TestProgramsLiveThroughAnything(t *testing.T) {
 		for ; sending.Err() == nil; jobs++ {
 			for _, queue := range all {
 				for job := fmt.Appendf(nil, "%d", jobs); ; {
-					// It is not to be sent twice, so it has one id over all attempts.
+					// All attempts use the same ID, so that the job is enqueued only once.
 					if _, err := ns.Queue(queue).Send(t.Context(), job, &flotilla.SendOptions{DedupID: string(job)}); err == nil || t.Context().Err() != nil {
 						break
 					}
@@ -180,7 +179,7 @@ func TestProgramsLiveThroughAnything(t *testing.T) {
 		t.Logf("%s: %d jobs after %d faults, %d with ended receipts; memory %d KiB, was %d; %d workers, were %d; %d connections",
 			name, jobs, number, len(stale), after.MemoryBytes>>10, before[name].MemoryBytes>>10, after.Workers, before[name].Workers,
 			lines[name].opened.Load())
-		const jobBytes, spareBytes = 300, 4 << 20 // what is kept here of each job, and what may come and go
+		const jobBytes, spareBytes = 300, 4 << 20 // the test's own memory per job, and a margin for fluctuation
 		require.Less(t, after.MemoryBytes, before[name].MemoryBytes+uint64(jobs*jobBytes)+spareBytes)
 		require.Less(t, after.Workers, before[name].Workers+20)
 	}

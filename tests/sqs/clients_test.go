@@ -30,26 +30,26 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(process.Main(m)) }
 
-// obj is parameters and answers, as the JSON form has them. An error is {"Error": {"Code", "Message"}}.
+// obj holds parameters or a response in the shape of the JSON protocol. An error is {"Error": {"Code", "Message"}}.
 type obj = map[string]any
 
-// A client makes one call, and returns its status and answer.
+// A client makes one call, and returns its status and response.
 type client func(t *testing.T, action string, params obj) (int, obj)
 
-// An endpoint is a port of SQS's protocol with a pair for it.
+// An endpoint is an SQS port and an AWS access key for it.
 type endpoint struct {
 	url  string
 	pair aws.Credentials
 }
 
-// start starts a dev node that serves the protocol.
+// start starts a dev node with the SQS port enabled.
 func start(t *testing.T, flags ...string) (*process.Process, endpoint) {
 	t.Helper()
 	node := process.Dev(t, append(flags, "--listen-sqs", "127.0.0.1:0")...)
 	return node, endpoint{node.Info.SQSURLs[0], pairOf(t, node.Home, "key", "create", "--aws")}
 }
 
-// pairOf runs a command that prints a pair.
+// pairOf runs a command that prints an AWS access key, and returns that key.
 func pairOf(t *testing.T, home *process.Home, args ...string) aws.Credentials {
 	t.Helper()
 	printed := home.Run(t, args...)
@@ -59,7 +59,7 @@ func pairOf(t *testing.T, home *process.Home, args ...string) aws.Credentials {
 	return aws.Credentials{AccessKeyID: words[1], SecretAccessKey: words[3]}
 }
 
-// sdk reads no file and no variable, and asks no other host.
+// sdk returns an AWS SDK client that ignores config files and the environment, and contacts only this endpoint.
 func (e endpoint) sdk(options ...func(*awssqs.Options)) *awssqs.Client {
 	return awssqs.New(awssqs.Options{
 		BaseEndpoint: &e.url, Region: "us-east-1",
@@ -71,7 +71,7 @@ func (e endpoint) sdk(options ...func(*awssqs.Options)) *awssqs.Client {
 func (e endpoint) viaGo() client {
 	sdk := reflect.ValueOf(e.sdk(func(o *awssqs.Options) {
 		o.APIOptions = append(o.APIOptions, func(s *middleware.Stack) error {
-			_, _ = s.Initialize.Remove("OperationInputValidation") // not every action has one
+			_, _ = s.Initialize.Remove("OperationInputValidation") // not every action has this middleware
 			return nil
 		})
 	}))
@@ -110,7 +110,7 @@ func dropNulls(value any) {
 	}
 }
 
-// viaBotocore takes Debian's Python, whatever other one is in the PATH.
+// viaBotocore calls through botocore with Debian's Python, regardless of PATH.
 func (e endpoint) viaBotocore(t *testing.T) client {
 	t.Helper()
 	python := "/usr/bin/python3"
@@ -136,26 +136,26 @@ func (e endpoint) bridge(t *testing.T, program, script string) client {
 	output, err := cmd.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())
-	t.Cleanup(func() { _ = errors.Join(input.Close(), cmd.Wait()) }) // the test's context has killed it
+	t.Cleanup(func() { _ = errors.Join(input.Close(), cmd.Wait()) }) // killed when the test's context was cancelled
 	port, err := bufio.NewReader(output).ReadString('\n')
 	require.NoError(t, err, "%s has ended: `make test-integration` installs what it needs", script)
 	return func(t *testing.T, action string, params obj) (int, obj) {
 		t.Helper()
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://127.0.0.1:"+strings.TrimSpace(port)+"/"+action, bytes.NewReader(encoded(t, params)))
 		require.NoError(t, err)
-		r.Close = true // a connection that has been idle may be closed just when it is used
+		r.Close = true // the server may close an idle connection just as it is reused
 		status, _, body := exchange(t, r)
 		return status, decoded(t, body)
 	}
 }
 
-// signing is how a request is signed; zero fields are right.
+// signing overrides parts of a request's signature. Zero fields use the correct values.
 type signing struct {
 	region, service string
 	at              time.Time
 }
 
-// signed returns a request that AWS's library has signed. Without an action it is of the query form.
+// signed returns a request signed by the AWS library. If action is empty, it uses the query protocol.
 func (e endpoint) signed(t *testing.T, action, body string, how signing) *http.Request {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, e.url, strings.NewReader(body))
@@ -178,7 +178,7 @@ func (e endpoint) sign(t *testing.T, r *http.Request, body string, how signing) 
 	require.NoError(t, signer.NewSigner().SignHTTP(t.Context(), e.pair, r, hex.EncodeToString(sum[:]), cmp.Or(how.service, "sqs"), cmp.Or(how.region, "us-east-1"), how.at))
 }
 
-// viaJSON sends the JSON form by hand, and shows errors as a botocore that speaks it does.
+// viaJSON sends JSON protocol requests without an SDK, and formats errors as botocore does for that protocol.
 func (e endpoint) viaJSON() client {
 	return func(t *testing.T, action string, params obj) (int, obj) {
 		t.Helper()
@@ -224,7 +224,7 @@ func decoded(t *testing.T, data []byte) (value obj) {
 	return value
 }
 
-// at finds what is below names, nil if there is nothing.
+// at returns the value at a path of field names, or nil if there is none.
 func at(value any, names ...string) any {
 	for _, name := range names {
 		fields, _ := value.(obj)
@@ -243,7 +243,7 @@ func list(value any, names ...string) []any {
 	return found
 }
 
-// texts is one field of each member of a list.
+// texts extracts one string field from each member of a list.
 func texts(members []any, names ...string) (all []string) {
 	for _, member := range members {
 		all = append(all, text(member, names...))

@@ -17,7 +17,7 @@ const (
 	noSuchQueue  = "AWS.SimpleQueueService.NonExistentQueue"
 )
 
-// each runs cases beside each other, however few processors there are: most of them wait.
+// each runs all cases concurrently regardless of the CPU count, because they mostly wait.
 func each(t *testing.T, cases map[string]func(*testing.T)) {
 	t.Helper()
 	var running sync.WaitGroup
@@ -27,7 +27,7 @@ func each(t *testing.T, cases map[string]func(*testing.T)) {
 	running.Wait()
 }
 
-func TestWhatAmazonDocuments(t *testing.T) {
+func TestDocumentedSQSBehavior(t *testing.T) {
 	t.Parallel()
 	_, e := start(t)
 	for name, via := range map[string]client{"Go": e.viaGo(), "JavaScript": e.viaJavaScript(t), "botocore": e.viaBotocore(t)} {
@@ -76,7 +76,7 @@ func documented() []documentedCase {
 				require.NotEmpty(t, at(first, "Attributes", same))
 				require.Equal(t, at(first, "Attributes", same), at(second, "Attributes", same))
 			}
-			q.do("DeleteMessage", handle(first)) // it succeeds, and leaves the message to whoever has it now
+			q.do("DeleteMessage", handle(first)) // a stale receipt handle succeeds, but does not delete the redelivered message
 			require.Equal(t, "1", q.attribute("ApproximateNumberOfMessagesNotVisible"))
 		}},
 		{name: "visibility is changed", run: func(t *testing.T, u user) {

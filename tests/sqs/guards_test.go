@@ -45,7 +45,7 @@ func mustRun(t *testing.T, home *process.Home, args ...string) string {
 func keyID(pair aws.Credentials) string { return strings.ToLower(pair.AccessKeyID[4:]) }
 
 //nolint:thelper // the functions are the tests
-func TestGuards(t *testing.T) {
+func TestAuthenticationAndRequestLimits(t *testing.T) {
 	t.Parallel()
 	node, e := start(t)
 	with := func(t *testing.T, flags ...string) endpoint {
@@ -142,7 +142,7 @@ func TestGuards(t *testing.T) {
 				requireRefused(t, e.signed(t, c.action, c.body, signing{}), http.StatusBadRequest, c.code, "")
 			}
 			huge := e.signed(t, "SendMessage", strings.Repeat(" ", 7<<20), signing{})
-			huge.Header.Set("Expect", "100-continue") // else the refusal may come while it is still written
+			huge.Header.Set("Expect", "100-continue") // otherwise the rejection can arrive while the body is still being sent
 			requireRefused(t, huge, http.StatusBadRequest, invalidValue, "shorter than 1048576 bytes")
 			send = "Action=SendMessage&QueueUrl=" + q.url + "&MessageBody="
 			for body, want := range map[string]string{
@@ -270,7 +270,7 @@ func (l *losesFirstAnswer) Do(r *http.Request) (*http.Response, error) {
 	return response, err
 }
 
-// longPoll begins one, and returns once the node reads it. The channel gets its status, 0 if it has failed.
+// longPoll starts a long poll, and returns once the node is reading the request. The channel receives the status, or 0 after an error.
 func longPoll(t *testing.T, e endpoint, q queue) <-chan int {
 	t.Helper()
 	r := e.signed(t, "ReceiveMessage", string(encoded(t, q.with(obj{"WaitTimeSeconds": 20}))), signing{})
@@ -296,7 +296,7 @@ func TestBodiesOfUnknownCallersAreBounded(t *testing.T) {
 	small := user{t, e.viaJSON()}
 	header := e.signed(t, "ListQueues", "{}", signing{}).Header
 	var answers []string
-	for range 11 { // an address has 64 MiB
+	for range 11 { // the limit is 64 MiB per client address
 		conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", strings.TrimPrefix(e.url, "http://"))
 		require.NoError(t, err)
 		defer conn.Close()
@@ -336,7 +336,7 @@ func TestNodesAgreeOverARestart(t *testing.T) {
 	three.requireEmpty()
 }
 
-func TestLongPollsEndWithTheNode(t *testing.T) {
+func TestLongPollsReturnAtShutdown(t *testing.T) {
 	t.Parallel()
 	node, e := start(t)
 	q := user{t, e.viaJSON()}.create(nil)

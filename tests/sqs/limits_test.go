@@ -57,7 +57,7 @@ func TestLimits(t *testing.T) {
 			q := tenant(t, "billed")
 			q.do("PurgeQueue")
 			require.Empty(t, q.poll(obj{"WaitTimeSeconds": 1}))
-			const calls = "4" // with CreateQueue and SendMessage
+			const calls = "4" // includes CreateQueue and SendMessage
 			usage := decoded(t, []byte(mustRun(t, node.Home, "tenant", "usage", "billed", "-o", "json")))
 			require.Equal(t, calls, fmt.Sprint(at(usage, "total", "requests")))
 		},

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// patience is how long a test waits for what has to come.
+// patience limits each wait for an expected result.
 const patience = time.Minute
 
 // A user is a client in a test.
@@ -20,7 +20,7 @@ type user struct {
 	call client
 }
 
-// must makes a call that is not refused.
+// must makes a call that must succeed.
 func (u user) must(action string, params obj) obj {
 	u.t.Helper()
 	status, answer := u.call(u.t, action, params)
@@ -28,7 +28,7 @@ func (u user) must(action string, params obj) obj {
 	return answer
 }
 
-// refused makes a call that is refused with a code, and returns the message.
+// refused makes a call that must fail with the given code, and returns the error message.
 func (u user) refused(code, action string, params obj) string {
 	u.t.Helper()
 	_, answer := u.call(u.t, action, params)
@@ -36,13 +36,13 @@ func (u user) refused(code, action string, params obj) string {
 	return text(answer, "Error", "Message")
 }
 
-// A queue is one that a test has made for itself.
+// A queue is an SQS queue that belongs to one test.
 type queue struct {
 	user
 	name, url string
 }
 
-// create makes a queue with a name of its own.
+// create creates a queue with a unique name.
 func (u user) create(attributes obj) queue {
 	u.t.Helper()
 	name := rand.Text()
@@ -61,7 +61,7 @@ func (u user) createNamed(name string, attributes obj) queue {
 	return queue{u, name, text(u.must("CreateQueue", params), "QueueUrl")}
 }
 
-// fifo makes a FIFO queue that finds duplicates by their content, unless the attributes say otherwise.
+// fifo creates a FIFO queue with content-based deduplication, unless the attributes override that.
 func (u user) fifo(attributes obj) queue {
 	u.t.Helper()
 	return u.create(merged(obj{"FifoQueue": "true", "ContentBasedDeduplication": "true"}, attributes))
@@ -75,7 +75,7 @@ func merged(all ...obj) obj {
 	return one
 }
 
-// with is parameters about this queue.
+// with adds this queue's URL to the parameters.
 func (q queue) with(params ...obj) obj { return merged(obj{"QueueUrl": q.url}, merged(params...)) }
 
 func (q queue) do(action string, params ...obj) obj {
@@ -95,7 +95,7 @@ func (q queue) send(body string, params ...obj) obj {
 
 func group(name string) obj { return obj{"MessageGroupId": name} }
 
-// everything asks for all that a message has.
+// everything returns the parameters that request all of a message's attributes.
 func everything() obj {
 	return obj{"AttributeNames": []string{"All"}, "MessageAttributeNames": []string{"All"}}
 }
@@ -122,7 +122,7 @@ func handle(message any) obj { return obj{"ReceiptHandle": text(message, "Receip
 
 func hidden(seconds int) obj { return obj{"VisibilityTimeout": seconds} }
 
-// long is attributes with which no message comes back while a test runs.
+// long returns a visibility timeout that outlasts any test.
 func long() obj { return obj{"VisibilityTimeout": "3600"} }
 
 func bodies(messages []any) []string { return texts(messages, "Body") }
@@ -137,7 +137,7 @@ func (q queue) set(attributes obj) {
 	q.do("SetQueueAttributes", obj{"Attributes": attributes})
 }
 
-// awaitVisible waits until so many messages can be received, and receives none.
+// awaitVisible waits until count messages are visible, without receiving them.
 func (q queue) awaitVisible(count int) {
 	q.t.Helper()
 	tick := time.NewTicker(50 * time.Millisecond)
@@ -155,14 +155,14 @@ func (q queue) requireEmpty() {
 	}
 }
 
-// deadLettersTo is the attributes of a queue whose messages go to another one after so many receives.
+// deadLettersTo returns a redrive policy that moves messages to letters after the given number of receives.
 func deadLettersTo(letters queue, receives int) obj {
 	return obj{"RedrivePolicy": `{"deadLetterTargetArn":"` + letters.attribute("QueueArn") + `","maxReceiveCount":"` + strconv.Itoa(receives) + `"}`}
 }
 
 func stringValue(value string) obj { return obj{"DataType": "String", "StringValue": value} }
 
-// entries is a batch whose members have the ids 0, 1 and so on, unless they have their own.
+// entries builds a batch request. Members without an ID get their index.
 func entries(members ...obj) obj {
 	all := make([]obj, len(members))
 	for i, member := range members {

@@ -16,20 +16,20 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// answersFile has answers of the real service, which the contributors of LocalStack have recorded (Apache License 2.0). It lies beside the project.
+// answersFile has real SQS responses that the LocalStack contributors recorded (Apache License 2.0). It is stored outside the repository.
 const answersFile = "../../../shared/sqs/answers.json"
 
-// A recording is the answers of one situation, which a script has to bring about one by one.
+// A recording holds the responses of one scenario, which a script must reproduce one by one.
 type recording struct {
 	user
-	// query is the client of the query form.
+	// query is the client for the query protocol.
 	query   client
 	answers obj
-	// variant is what the name of the situation has in brackets besides the wire form.
+	// variant is the bracketed part of the scenario's name, without the protocol.
 	variant string
 }
 
-func TestRecordedAnswers(t *testing.T) {
+func TestResponsesMatchRecordedSQSResponses(t *testing.T) {
 	t.Parallel()
 	data, err := os.ReadFile(answersFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -63,7 +63,7 @@ func TestRecordedAnswers(t *testing.T) {
 	each(t, cases)
 }
 
-// match makes a call whose answer has to be the recorded one.
+// match makes a call and compares its response with the recording.
 func (r *recording) match(name, action string, params obj) obj {
 	r.t.Helper()
 	status, answer := r.call(r.t, action, params)
@@ -76,7 +76,7 @@ func (r *recording) receive(name string, q queue, params ...obj) []any {
 	return list(r.match(name, "ReceiveMessage", q.with(params...)), "Messages")
 }
 
-// take returns a recorded answer, which is then accounted for.
+// take returns a recorded response and marks it as checked.
 func (r *recording) take(name string) any {
 	r.t.Helper()
 	require.Contains(r.t, r.answers, name)
@@ -93,8 +93,8 @@ func (r *recording) compare(name string, got any) {
 			delete(metadata, "HTTPHeaders")
 		}
 	}
-	// The query form has an empty Detail, and the JSON form the name of the error's shape. Some recordings that are named
-	// after the first were made with the second, and some have lost the Detail.
+	// Query protocol errors have an empty Detail, and JSON protocol errors have the name of the error's shape. Some recordings
+	// labeled as query were made with JSON, and some lack the Detail.
 	if refusal, ok := at(got, "Error").(obj); ok {
 		if _, ofQuery := refusal["Detail"]; ofQuery {
 			want = merged(obj{"Error": merged(refusalIn(want), obj{"Detail": nil})}, obj{"ResponseMetadata": at(want, "ResponseMetadata")})
@@ -103,17 +103,17 @@ func (r *recording) compare(name string, got any) {
 	require.Equal(r.t, want, alike(want, got), name)
 }
 
-// refusalIn is the error in a recorded answer, without what only the JSON form has.
+// refusalIn returns the error in a recorded response, without the fields specific to the JSON protocol.
 func refusalIn(answer any) obj {
 	refusal, _ := at(answer, "Error").(obj)
 	delete(refusal, "QueryErrorCode")
 	return refusal
 }
 
-// varying matches what differs from run to run in a recorded text: a name in angle brackets, or the number of an account.
+// varying matches the placeholders in a recording: a name in angle brackets, or an account number.
 var varying = regexp.MustCompile(`<[a-z-]+(:\d+)?>|111111111111`)
 
-// alike returns an answer with the recorded values in place of those that fit them.
+// alike returns got, with each value that matches a recorded placeholder replaced by the recorded value.
 func alike(want, got any) any {
 	switch w := want.(type) {
 	case string:
@@ -125,7 +125,7 @@ func alike(want, got any) any {
 			return w
 		}
 	case obj:
-		if g, ok := got.(string); ok { // a policy
+		if g, ok := got.(string); ok { // a policy, encoded as a JSON string
 			_ = json.Unmarshal([]byte(g), &got)
 		}
 		if g, ok := got.(obj); ok {
@@ -147,7 +147,7 @@ func alike(want, got any) any {
 	return got
 }
 
-// without removes what the recording has left out of a message.
+// without removes a message attribute that the recording omits.
 func without(message any, attribute string) any {
 	attributes, _ := at(message, "Attributes").(obj)
 	delete(attributes, attribute)
@@ -162,7 +162,7 @@ func scripts() map[string]func(*recording) {
 	twenty := func(member obj) obj { return entries(slices.Repeat([]obj{member}, 20)...) }
 	oneMiB := obj{"MessageBody": strings.Repeat("a", 1<<20-8), "MessageAttributes": obj{"k": stringValue("x")}}
 	invalidLabels := map[string]string{"empty": "", "too_long": strings.Repeat("a", 129), "spaces": "group 123"}
-	// duplicates sends the same to two groups.
+	// duplicates sends the same message to two groups.
 	duplicates := func(attributes obj, bodies ...string) func(*recording) {
 		return func(r *recording) {
 			q := r.fifo(merged(long(), byID, attributes))
@@ -308,7 +308,7 @@ func scripts() map[string]func(*recording) {
 			q := r.fifo(byID)
 			r.match("invalid-parameter-value", "SendMessage", q.with(body("m"), group("g")))
 			r.match("missing-parameter", "SendMessage", q.with(body("m"), dedup("d")))
-			r.take("invalid-parameter-value-query") // the same once more, with the JSON form in both recordings
+			r.take("invalid-parameter-value-query") // a duplicate, because both recordings used the JSON protocol
 			r.take("missing-parameter-query")
 		},
 		"send_message_to_standard_queue_with_invalid_message_group_id": func(r *recording) {
@@ -348,7 +348,7 @@ func scripts() map[string]func(*recording) {
 			q.send("test", traced("Root=1-3152b799-8954dae64eda91bc9a23a7e8;Parent=7fa8c0f79203be72;Sampled=1"),
 				obj{"MessageAttributes": obj{"timestamp": obj{"DataType": "Number", "StringValue": "1493147359900"}}})
 			m, _ := q.poll(names("AttributeNames", "SentTimestamp", "AWSTraceHeader"))[0].(obj)
-			m["MessageAttributes"] = obj{"timestamp": text(m, "MessageAttributes", "timestamp", "StringValue")} // the recording took it for a time
+			m["MessageAttributes"] = obj{"timestamp": text(m, "MessageAttributes", "timestamp", "StringValue")} // the recorder mistook this attribute for a timestamp
 			r.compare("xray-msg", m)
 		},
 		"receive_message_message_attribute_names_filters": func(r *recording) {
@@ -448,7 +448,7 @@ func scripts() map[string]func(*recording) {
 				want, got := r.take(step.name), r.must("ListQueues", obj{"QueueNamePrefix": prefix, "MaxResults": step.size, "NextToken": token})
 				token = got["NextToken"]
 				require.Equal(r.t, at(want, "NextToken") == nil, token == nil)
-				host := regexp.MustCompile(`http://[^/]+/\d{12}/`) // it was recorded with another one
+				host := regexp.MustCompile(`http://[^/]+/\d{12}/`) // the recording used a different host
 				require.Equal(r.t, host.ReplaceAllString(fmt.Sprint(at(want, "QueueUrls")), ""), host.ReplaceAllString(fmt.Sprint(got["QueueUrls"]), ""))
 			}
 		},

@@ -65,7 +65,7 @@ func TestPushSecretsAreWriteOnly(t *testing.T) {
 	w.edit("version = 1", "version = 2")
 	require.NotRegexp(t, "token-|whsec_", w.apply()+w.read("terraform.tfstate"))
 	expect("token-2", second)
-	expect("token-2", first) // the overlap
+	expect("token-2", first) // the previous secret is still valid during the overlap
 
 	t.Log("a header that was removed by hand is drift")
 	_, err := w.push.SetPushTarget(t.Context(), &flotillav1.SetPushTargetRequest{
@@ -114,7 +114,7 @@ func TestSSOProvider(t *testing.T) {
 	require.Nil(t, got.GetProvider())
 }
 
-func TestWhatReplacesAnAPIKey(t *testing.T) {
+func TestChangesThatReplaceAnAPIKey(t *testing.T) {
 	w := newWorkspace(t)
 	const address = "flotilla_api_key.a"
 	w.write("main.tf", `
@@ -142,7 +142,7 @@ func TestWhatReplacesAnAPIKey(t *testing.T) {
 	require.Empty(t, w.attribute(address, "secret"))
 }
 
-func TestApplyKeepsTheOverlapOfARotationByHand(t *testing.T) {
+func TestApplyKeepsTheOverlapOfAManualRotation(t *testing.T) {
 	w := newWorkspace(t)
 	first, second := "whsec_"+strings.Repeat("A", 32), "whsec_"+strings.Repeat("B", 32)
 	w.write("main.tf", fmt.Sprintf(`

@@ -28,7 +28,7 @@ func TestMain(m *testing.M) { os.Exit(process.Main(m)) }
 type workspace struct {
 	t    *testing.T
 	node *process.Process
-	// These clients make the changes by hand that the CLI cannot.
+	// These clients make out-of-band changes that the CLI does not support.
 	tenant flotillav1connect.TenantServiceClient
 	push   flotillav1connect.PushServiceClient
 	sso    flotillav1connect.SSOServiceClient

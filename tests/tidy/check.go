@@ -10,8 +10,7 @@ import (
 type Check struct {
 	// Name is also the name of the archive in testdata that breaks the rule.
 	Name string
-	// Run returns every place that breaks the rule. Its error says that the
-	// rule could not be checked.
+	// Run returns every violation of the rule. An error means that the rule could not be checked.
 	Run func(*Tree) ([]Finding, error)
 }
 
@@ -23,7 +22,7 @@ type Finding struct {
 	Line int
 	// What says what is wrong.
 	What string
-	// Why is the reason of the rule.
+	// Why explains the purpose of the rule.
 	Why string
 }
 

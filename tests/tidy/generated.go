@@ -14,7 +14,7 @@ import (
 
 const generatedDir = "proto/gen"
 
-// checkGenerated runs the generator beside the tree and compares.
+// checkGenerated runs the generator in a temporary directory, and compares its output with the tree.
 func checkGenerated(t *Tree) ([]Finding, error) {
 	fresh, err := os.MkdirTemp("", "flotilla-generated-")
 	if err != nil {
@@ -41,7 +41,7 @@ func checkGenerated(t *Tree) ([]Finding, error) {
 	return compareDirs(filepath.Join(fresh, generatedDir), filepath.Join(t.Root, generatedDir))
 }
 
-// compareDirs returns the files of got that are not as in want.
+// compareDirs reports the files that differ between two directories.
 func compareDirs(want, got string) ([]Finding, error) {
 	names, err := filesIn(want, got)
 	if err != nil {

@@ -9,13 +9,13 @@ import (
 )
 
 var (
-	// link is a link to a file of the tree, to a heading of one, or to one of the same page.
+	// link matches a relative Markdown link with an optional anchor.
 	link = regexp.MustCompile(`\]\(([\w./-]*)(?:#([\w-]+))?\)`)
-	// unlinked is what a heading has that the link to it does not.
+	// unlinked matches the characters of a heading that its anchor omits.
 	unlinked = regexp.MustCompile(`[^\w -]`)
 )
 
-// checkLinks finds links between documents that lead nowhere.
+// checkLinks finds broken links between documents.
 func checkLinks(t *Tree) ([]Finding, error) {
 	var findings []Finding
 	for i := range t.Files {
@@ -44,7 +44,7 @@ func checkLinks(t *Tree) ([]Finding, error) {
 	return findings, nil
 }
 
-// leads reports whether a link in a document leads to a file or directory, and to a heading if it names one.
+// leads reports whether a link's target exists, including its heading if it has an anchor.
 func (t *Tree) leads(from *File, page, heading string) bool {
 	to := from
 	if page != "" {

@@ -6,8 +6,7 @@ import (
 	"strings"
 )
 
-// checkPackageDocs asks of every package a comment that begins as go doc
-// expects it.
+// checkPackageDocs requires every package to have a comment that starts as go doc expects.
 func checkPackageDocs(t *Tree) ([]Finding, error) {
 	var findings []Finding
 	byDir := map[string][]*File{}

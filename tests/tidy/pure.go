@@ -16,8 +16,7 @@ import (
 
 const whyPure = "this package must produce the same result on every replica (R4): pass times, IDs and random values as arguments"
 
-// purePackages are directories whose packages, and those inside, are pure.
-// Those that are not in the tree yet hold from their first file on.
+// purePackages lists the directories whose packages and subpackages must be pure. A directory may be listed before it exists.
 func purePackages() []string {
 	return []string{
 		"shards/machine", "shards/mvcc", "shards/procedure",
@@ -33,20 +32,19 @@ func impureAmongPure() []string {
 	return []string{"shards/mvcc/mvcctest", "shards/procedure/proceduretest", "internal/wire/generate"}
 }
 
-// forbiddenImports are packages that reach outside, with those inside them.
+// forbiddenImports lists the packages, including their subpackages, that pure code must not import.
 func forbiddenImports() []string {
 	return []string{
-		"crypto/rand", "math/rand", "hash/maphash", // differ from run to run
-		"os", "net", "syscall", "io/ioutil", "log", "runtime", // reach outside
+		"crypto/rand", "math/rand", "hash/maphash", // nondeterministic
+		"os", "net", "syscall", "io/ioutil", "log", "runtime", // access the operating system
 		"google.golang.org/protobuf/encoding/protojson", "google.golang.org/protobuf/encoding/prototext", // unstable output by design
 	}
 }
 
-// allowedImports are packages inside of forbidden ones that only compute.
+// allowedImports lists the subpackages of forbidden packages that have no side effects.
 func allowedImports() []string { return []string{"net/netip"} }
 
-// forbiddenCalls are functions that read a clock or start one, and those that
-// yield a map's entries in no fixed order, by package.
+// forbiddenCalls lists, by package, the functions that read the clock, start a timer, or iterate over a map in random order.
 func forbiddenCalls() map[string][]string {
 	return map[string][]string{
 		"time":    {"Now", "Since", "Until", "Sleep", "After", "AfterFunc", "NewTimer", "NewTicker", "Tick"},
@@ -55,8 +53,8 @@ func forbiddenCalls() map[string][]string {
 	}
 }
 
-// checkPure enforces the pure packages, on types and not on spelling: an alias
-// of an import or a named map type does not hide anything.
+// checkPure enforces the rules for pure packages. It uses type information, so import aliases and named map types cannot hide a
+// violation.
 func checkPure(t *Tree) ([]Finding, error) {
 	var patterns []string
 	for _, dir := range purePackages() {
@@ -94,9 +92,8 @@ func checkPure(t *Tree) ([]Finding, error) {
 	return findings, nil
 }
 
-// excusedLines are the lines on which a map may be ranged over because a
-// comment, //tidy:order and a reason, says why its order does not matter. The
-// comment stands on the line or on the one before.
+// excusedLines returns the lines that may range over a map, because a //tidy:order comment with a reason is on the same or the
+// previous line.
 func excusedLines(fset *token.FileSet, file *ast.File) map[int]bool {
 	lines := map[int]bool{}
 	for _, group := range file.Comments {
@@ -147,8 +144,7 @@ func (v *pureVisitor) imports() {
 	}
 }
 
-// mayPureImport says whether a package of this module may be imported by a
-// pure one: plain data, or pure itself.
+// mayPureImport reports whether a pure package may import a package of this module, which must be plain data or pure itself.
 func mayPureImport(inner string) bool {
 	if slices.Contains(impureAmongPure(), inner) {
 		return false
@@ -205,11 +201,9 @@ func (v *pureVisitor) use(id *ast.Ident, stack []ast.Node) {
 	v.report(id.Pos(), "uses %s.%s", pkg, fn.Name())
 }
 
-// sorted says whether the innermost call around a use of maps is an argument of
-// one of the sorting functions of slices.
+// sorted reports whether a call to package maps is passed directly to a sorting function of package slices.
 func (v *pureVisitor) sorted(stack []ast.Node) bool {
-	// The stack ends with the call of maps and its selector: what counts is
-	// the call outside of them.
+	// The stack ends with the maps call and its selector, so look at the enclosing call.
 	calls := slices.DeleteFunc(slices.Clone(stack), func(n ast.Node) bool { _, ok := n.(*ast.CallExpr); return !ok })
 	if len(calls) < 2 {
 		return false

@@ -5,18 +5,18 @@ import (
 	"regexp"
 )
 
-// reasonUsed matches a reason in Go code, reasonDeclared one in the messages.
+// reasonUsed matches an error reason in Go code, and reasonDeclared matches its protobuf declaration.
 var (
 	reasonUsed     = regexp.MustCompile(`\bReason_(REASON_[A-Z_]+)\b`)
 	reasonDeclared = regexp.MustCompile(`^\s*(REASON_[A-Z_]+) = `)
 )
 
-// reasonsFile is where the reasons are.
+// reasonsFile declares the error reasons.
 const reasonsFile = "proto/flotilla/v1/error.proto"
 
-// checkReasons looks for reasons that no error of the platform has.
+// checkReasons finds error reasons that are declared but never used.
 func checkReasons(t *Tree) ([]Finding, error) {
-	used := map[string]bool{"REASON_UNSPECIFIED": true} // never sent: it says that a reason is missing
+	used := map[string]bool{"REASON_UNSPECIFIED": true} // the zero value is never sent
 	for _, f := range t.GoFiles() {
 		if f.Generated || f.IsTest() || layerOf(f.Dir()) == sdkLayer || layerOf(f.Dir()) == testsLayer {
 			continue

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// topLevel is what the root of the tree holds besides files that end in .md.
+// topLevel lists the entries allowed in the repository root, in addition to Markdown files.
 func topLevel() []string {
 	return []string{
 		".ci", "LICENSE", "Makefile", "buf.gen.yaml", "buf.yaml", "go.mod", "go.sum", "package.json",
@@ -16,11 +16,10 @@ func topLevel() []string {
 	}
 }
 
-// apiKey is what an API key looks like.
+// apiKey matches an API key.
 var apiKey = regexp.MustCompile(`flk_[a-z2-7]{16}_[a-z2-7]{52}`)
 
-// checkStrays finds what a program left behind: names that the root does not
-// have, files that are no text, and credentials.
+// checkStrays finds accidental leftovers: unexpected entries in the root, binary files, and credentials.
 func checkStrays(t *Tree) ([]Finding, error) {
 	var findings []Finding
 	strays := make(map[string]bool)

@@ -8,9 +8,8 @@ import (
 	"strings"
 )
 
-// checkOrphanTestdata looks for files in testdata that no test reads. A test
-// reads a file when a string of its package holds the file's name, or names a
-// directory above it.
+// checkOrphanTestdata finds unused files in testdata. A file counts as used if a string in its package contains its name or
+// names a parent directory.
 func checkOrphanTestdata(t *Tree) ([]Finding, error) {
 	literals := map[string][]string{}
 	functions := map[string]map[string]bool{}
@@ -29,7 +28,7 @@ func checkOrphanTestdata(t *Tree) ([]Finding, error) {
 	var findings []Finding
 	for _, f := range t.Files {
 		dir, inner, ok := strings.Cut(f.Path, "/testdata/")
-		if !ok || strings.HasPrefix(inner, "rapid/") { // which rapid writes when a check fails, and replays; never committed
+		if !ok || strings.HasPrefix(inner, "rapid/") { // rapid saves failing cases here, and they are never committed
 			continue
 		}
 		used := isRead("testdata/"+inner, literals[dir])

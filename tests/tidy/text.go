@@ -7,8 +7,7 @@ import (
 	"strings"
 )
 
-// checkMarkers asks for a reference behind every marker of unfinished work in
-// comments and documents.
+// checkMarkers requires an issue reference after every marker of unfinished work in comments and documents.
 func checkMarkers(t *Tree) ([]Finding, error) {
 	markers := []string{"TODO", "FIXME", "XXX", "HACK"}
 	words := `\b(` + strings.Join(markers, "|") + `)\b(\(#\d+\))?`
@@ -37,8 +36,7 @@ func checkMarkers(t *Tree) ([]Finding, error) {
 	return findings, nil
 }
 
-// isSource says whether people write files of this name: code, messages,
-// scripts and documents, but no lock files or data.
+// isSource reports whether a file is hand-written: code, protobuf definitions, scripts or documents, but not lock files or data.
 func isSource(path string) bool {
 	for _, suffix := range []string{".go", ".ts", ".tsx", ".js", ".py", ".proto", ".md", ".sh", ".yaml", ".yml", "Makefile", ".ci/run"} {
 		if strings.HasSuffix(path, suffix) {
@@ -48,7 +46,7 @@ func isSource(path string) bool {
 	return false
 }
 
-// checkChangelog asks for the section that collects what is not released yet.
+// checkChangelog requires the changelog to have a section for unreleased changes.
 func checkChangelog(t *Tree) ([]Finding, error) {
 	const name = "CHANGELOG.md"
 	missing := Finding{

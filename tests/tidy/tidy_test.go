@@ -15,7 +15,7 @@ import (
 
 const repository = "../.."
 
-func TestTree(t *testing.T) {
+func TestRepositoryPassesAllChecks(t *testing.T) {
 	t.Parallel()
 	tree, err := Load(repository)
 	require.NoError(t, err)
@@ -119,7 +119,7 @@ func plant(t *testing.T, archive *txtar.Archive, root string) (want []string) {
 	return want
 }
 
-// copyGeneratorInput copies what the generator reads and what it wrote.
+// copyGeneratorInput copies the generator's inputs and outputs.
 func copyGeneratorInput(t *testing.T, root string) {
 	t.Helper()
 	for _, dir := range []string{"proto", "ops/tools"} {

@@ -46,10 +46,10 @@ type File struct {
 // Dir is the directory of the file, relative to the root.
 func (f *File) Dir() string { return path.Dir(f.Path) }
 
-// IsTest says whether it is a Go test file.
+// IsTest reports whether it is a Go test file.
 func (f *File) IsTest() bool { return strings.HasSuffix(f.Path, "_test.go") }
 
-// InTestdata says whether the file belongs to the data of a test.
+// InTestdata reports whether the file belongs to the data of a test.
 func (f *File) InTestdata() bool {
 	return slices.Contains(strings.Split(f.Dir(), "/"), "testdata")
 }
@@ -144,7 +144,7 @@ func (t *Tree) File(path string) *File {
 // line returns the line of a position of a parsed file.
 func (t *Tree) line(pos token.Pos) int { return t.Fset.Position(pos).Line }
 
-// lines splits a file into lines, without a last empty one.
+// lines splits a file into lines, without a trailing empty line.
 func (f *File) lines() []string {
 	text := string(bytes.TrimSuffix(f.Data, []byte("\n")))
 	if text == "" {
@@ -153,7 +153,7 @@ func (f *File) lines() []string {
 	return strings.Split(text, "\n")
 }
 
-// under says whether a directory is dir or inside it.
+// under reports whether a directory is dir or inside it.
 func under(name, dir string) bool {
 	return name == dir || strings.HasPrefix(name, dir+"/")
 }

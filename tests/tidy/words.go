@@ -9,12 +9,10 @@ import (
 	"unicode"
 )
 
-// forbiddenWords are the words of the glossary's column "not", in lower case,
-// with the word to use. Words that also have an honest meaning of their own
-// here are left to reviewers: host (of shards), server and member
-// (net/http, sets), cluster (all nodes together), epoch (of a namespace's
-// ownership), bucket (of tokens, of a histogram), partition (of a work group),
-// offset (in a file), timestamp (the protobuf type), project (the verb), region (of nodes).
+// forbiddenWords maps the lowercase words in the glossary's "not" column to the preferred terms. Words that also have a
+// legitimate meaning are left to reviewers: host (of shards), server and member (net/http, sets), cluster (all nodes together),
+// epoch (of a namespace's ownership), bucket (of tokens, of a histogram), partition (of a work group), offset (in a file),
+// timestamp (the protobuf type), project (the verb), region (of nodes).
 func forbiddenWords() map[string]string {
 	return map[string]string{
 		"org": "tenant", "organization": "tenant", "account": "tenant",
@@ -28,8 +26,7 @@ func forbiddenWords() map[string]string {
 	}
 }
 
-// checkWords looks for the words in the names that a package exports. Names in
-// generated code come from the API's messages, so they count too.
+// checkWords looks for forbidden words in exported names. It includes generated code, whose names come from the API's messages.
 func checkWords(t *Tree) ([]Finding, error) {
 	var findings []Finding
 	for _, f := range t.GoFiles() {
@@ -59,7 +56,7 @@ func isSignIn(f *File, word string) bool {
 		slices.Contains([]string{"tenancy/auth", "gateway/intercept", "ops/cli/internal/target"}, f.Dir()))
 }
 
-// isOfAWS reports whether a word means what it means to AWS, in a name of SQS's protocol.
+// isOfAWS reports whether a word is used as an AWS term in the SQS code.
 func isOfAWS(f *File, name, word string) bool {
 	return word == "account" && (f.Dir() == "gateway/sqs" || strings.HasPrefix(name, "SQS"))
 }
@@ -118,9 +115,8 @@ func splitName(name string) []string {
 	return slices.DeleteFunc(words, func(word string) bool { return word == "" })
 }
 
-// startsWord says whether a word begins at runes[i]: at an upper-case letter
-// after another kind of letter, or at the last of several before a lower-case
-// one.
+// startsWord reports whether a word begins at runes[i]: at an upper-case letter after another kind of letter, or at the last of
+// several before a lower-case one.
 func startsWord(runes []rune, i int) bool {
 	switch {
 	case runes[i-1] == '_':

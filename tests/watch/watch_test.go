@@ -24,9 +24,9 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(process.Main(m)) }
 
-// TestWatchesShowWhatHappened has writers, watchers and a compactor at a node
-// that is killed or stopped again and again, and then checks all that was shown.
-func TestWatchesShowWhatHappened(t *testing.T) {
+// TestWatchesMatchTheHistoryAcrossRestarts runs writers, watchers and a compactor against a node that is repeatedly killed or stopped, and
+// then checks every delivered event.
+func TestWatchesMatchTheHistoryAcrossRestarts(t *testing.T) {
 	t.Parallel()
 	rounds, spread := 4, 400*time.Millisecond
 	if process.Slow() {
@@ -118,8 +118,7 @@ func checkPositions(ctx context.Context, client pb.WatchClient, seed uint64, che
 	return nil
 }
 
-// moment lets a random time pass. Nothing is waited for: the moment is what is
-// tested.
+// moment sleeps for a random time. It waits for no condition, because the timing is under test.
 func moment(random *rand.Rand, from, to time.Duration) {
 	<-time.After(from + time.Duration(random.Int64N(int64(to-from))))
 }

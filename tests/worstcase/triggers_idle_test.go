@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A trigger that has caught up has no timer, and costs a write of another key one row.
+// A trigger that has caught up has no timer, and adds only one row of work to a write of an unrelated key.
 func TestIdleTriggersDoNoWork(t *testing.T) {
 	worstCase{run: func(s *shard, _ int) {
 		timers := func() (count int) {

@@ -121,7 +121,7 @@ func BenchmarkWorstCase(b *testing.B) {
 			for b.Loop() {
 				u = c.runAt(b, store.Config{Dir: b.TempDir()}, machine.Level, c.full)
 			}
-			b.ReportMetric(0, "ns/op") // it would include the preparation
+			b.ReportMetric(0, "ns/op") // the default metric would include the preparation
 			b.ReportMetric(u.longest.Seconds()*1000, "ms/longest-"+u.longestStep)
 			b.ReportMetric(u.longestExpiry.Seconds()*1000, "ms/longest-timers")
 			b.ReportMetric(u.cpu.Seconds(), "s/total")

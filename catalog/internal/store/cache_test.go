@@ -9,7 +9,7 @@ import (
 )
 
 // A waiter gets a changed record from the watch, and never a version older than this node's own write.
-func TestAwaitedRecordIsShown(t *testing.T) {
+func TestWaiterReceivesTheChangedRecord(t *testing.T) {
 	t.Parallel()
 	c := NewCache(1 << 20)
 	show := func(revision uint64, value string) {

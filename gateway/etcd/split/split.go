@@ -51,8 +51,7 @@ func New(life context.Context, config *tls.Config) *Splitter {
 // OnHandshakeError sets a function to call for each failed TLS handshake. Call it before serving.
 func (s *Splitter) OnHandshakeError(failed func(client, reason string)) { s.failed = &failed }
 
-// watchOffers returns a configuration for both protocols that notes on the connection
-// whether its client would speak HTTP/1.1.
+// watchOffers returns a TLS configuration for both protocols, which records on each connection whether the client offers HTTP/1.1.
 func watchOffers(config *tls.Config) *tls.Config {
 	watched, inner := config.Clone(), config.GetConfigForClient
 	watched.NextProtos = []string{"h2", "http/1.1"}
@@ -139,7 +138,7 @@ func rejectPlaintext(err error) {
 func (s *Splitter) handOver(a *accepted, c net.Conn) error {
 	a.gone = true
 	a.release()
-	_ = c.SetDeadline(time.Time{}) // the server sets its own; a connection that is closed needs none
+	_ = c.SetDeadline(time.Time{}) // the HTTP server sets its own deadlines, and an error means that the connection is closed
 	if !s.others.take(c) {
 		_ = c.Close()
 	}
@@ -200,7 +199,7 @@ func (c *accepted) SetDeadline(t time.Time) error {
 type begun struct {
 	net.Conn
 	first [16]byte
-	rest  []byte // of first
+	rest  []byte // the unread part of first
 	// grpc is set if the client does not offer HTTP/1.1.
 	grpc bool
 }
@@ -223,7 +222,7 @@ type others struct {
 	once    sync.Once
 }
 
-// take gives the server a connection; false if it has stopped.
+// take passes a connection to the HTTP server. It returns false if the server has stopped.
 func (l *others) take(c net.Conn) bool {
 	select {
 	case l.conns <- c:

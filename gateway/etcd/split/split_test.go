@@ -37,7 +37,7 @@ func serve(t *testing.T, headerTimeout time.Duration) (address string) {
 	return listener.Addr().String()
 }
 
-func TestBothOnOnePort(t *testing.T) {
+func TestGRPCAndHTTPShareAPort(t *testing.T) {
 	t.Parallel()
 	address := serve(t, time.Minute)
 	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -61,7 +61,7 @@ func TestHTTPDeadlineSurvivesTheHandover(t *testing.T) {
 	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", address)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
-	_, err = io.WriteString(conn, "GET / HTTP/1.1\r\n") // and no more
+	_, err = io.WriteString(conn, "GET / HTTP/1.1\r\n") // the request stays incomplete
 	require.NoError(t, err)
 	require.NoError(t, conn.SetReadDeadline(time.Now().Add(20*time.Second)))
 	_, err = io.ReadAll(conn)

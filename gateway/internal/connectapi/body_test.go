@@ -14,7 +14,7 @@ import (
 )
 
 // A request whose body never finishes is cancelled, unless it is a stream.
-func TestBodyThatTricklesIn(t *testing.T) {
+func TestSlowRequestBodyTimesOut(t *testing.T) {
 	t.Parallel()
 	read := make(chan error, 1)
 	server := httptest.NewServer(limitBodyTime(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {

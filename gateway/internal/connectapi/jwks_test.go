@@ -11,9 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestKeysOfTokensAreReadOnce checks that callers share one read and keep their own deadlines. If the read fails, the previous
+// TestConcurrentJWKSRequestsShareOneRead checks that callers share one read and keep their own deadlines. If the read fails, the previous
 // keys are returned.
-func TestKeysOfTokensAreReadOnce(t *testing.T) {
+func TestConcurrentJWKSRequestsShareOneRead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var reads int
@@ -55,8 +55,8 @@ func TestKeysOfTokensAreReadOnce(t *testing.T) {
 	})
 }
 
-// TestKeysOfTokensCannotBeRead checks that the error is returned without a new read for each caller.
-func TestKeysOfTokensCannotBeRead(t *testing.T) {
+// TestJWKSReadErrorIsShared checks that the error is returned without a new read for each caller.
+func TestJWKSReadErrorIsShared(t *testing.T) {
 	t.Parallel()
 	now, reads := time.Unix(1000, 0), 0
 	down := errors.New("the system shard is down")

@@ -21,7 +21,7 @@ func largeAnswer() *flotillav1.OperationResult {
 	}}}
 }
 
-// A few bytes of requests may ask for gigabytes.
+// A few bytes of requests can produce gigabytes of responses.
 func TestReadsPauseWhileResponsesAreUnread(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -49,7 +49,7 @@ func TestReadsPauseWhileResponsesAreUnread(t *testing.T) {
 	})
 }
 
-func TestSendEndsWithTheCaller(t *testing.T) {
+func TestSendReturnsTheCallersDisconnectError(t *testing.T) {
 	t.Parallel()
 	gone := errors.New("the caller went away")
 	q := newResponseQueue(unread.New(unread.BytesMax).Open("tenant"))
@@ -74,12 +74,12 @@ func TestUnreadResponsesAreBounded(t *testing.T) {
 }
 
 // All pipelines of a tenant share one limit on unsent responses. A closed pipeline releases its share.
-func TestUnsentAnswersOfATenant(t *testing.T) {
+func TestUnsentResponsesShareATenantLimit(t *testing.T) {
 	t.Parallel()
 	all := unread.New(unread.BytesMax)
 	account, other := all.Open("tenant"), all.Open("other")
 	full, idle, others := newResponseQueue(account), newResponseQueue(account), newResponseQueue(other)
-	for account.Take(1 << 20) { // of still other pipelines
+	for account.Take(1 << 20) { // simulates the tenant's other pipelines
 	}
 	account.GiveBack(pipelineResponseBytesMax)
 	require.NoError(t, idle.awaitCapacity(t.Context()))

@@ -11,7 +11,7 @@ import (
 )
 
 // The receive loop runs on a goroutine that no middleware protects.
-func TestAPanicOfReadingRequestsEndsOneStream(t *testing.T) {
+func TestReceivePanicClosesOnlyItsStream(t *testing.T) {
 	t.Parallel()
 	watches := route.NewExecutor(route.NewRouter(route.RouterConfig{}), nil, nil).NewWatches(t.Context(), watch.StreamConfig{})
 	defer watches.Close()

@@ -60,7 +60,7 @@ func TestRolesMatchClaims(t *testing.T) {
 	}
 }
 
-func TestAnAddressIsVerifiedOnlyByItsOwnSource(t *testing.T) {
+func TestEmailIsVerifiedOnlyByItsOwnSource(t *testing.T) {
 	c := claimsIn(`{"email": "ann@example.com", "email_verified": true, "groups": ["a"], "hd": "h"}`, `{"email": "bob@example.com", "groups": []}`)
 	require.Equal(t, []string{"ann@example.com"}, c[emailClaim].GetValues())
 	require.True(t, c.match("hd", "h"))

@@ -228,7 +228,7 @@ func TestMissingNodesAreLabelled(t *testing.T) {
 	})
 }
 
-func TestViewersAndFloodsLeaveOtherDetails(t *testing.T) {
+func TestViewersAndFloodsDoNotEvictOtherDetails(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		node := startCluster(t, 1)[0]
@@ -292,7 +292,7 @@ func TestNamesRequirePermission(t *testing.T) {
 	require.NotContains(t, viewAll(t, node, &adminv1.GetTopRequest{Tenant: "acme"}).String(), "app/")
 }
 
-func TestOrders(t *testing.T) {
+func TestSortOrders(t *testing.T) {
 	t.Parallel()
 	node := New(Config{})
 	events := []*Event{getBy("requests"), getBy("bytes"), getBy("work"), getBy("rejected"), getBy("latency")}

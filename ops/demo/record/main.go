@@ -8,7 +8,7 @@ import (
 	"os"
 	"strings"
 	"time"
-	_ "time/tzdata" // as in the program
+	_ "time/tzdata" // as in the flotilla binary
 
 	"github.com/flotillakv/flotilla/ops/cli"
 )

@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/demo"
 )
 
-// letters returns all that a picture has in text elements, without spaces.
+// letters returns the content of an SVG's text elements, without spaces.
 func letters(t *testing.T, picture string) string {
 	t.Helper()
 	var all strings.Builder
@@ -38,7 +38,7 @@ func letters(t *testing.T, picture string) string {
 	}
 }
 
-func TestTheRecordingShowsThePresentDemo(t *testing.T) {
+func TestRecordingMatchesTheCurrentDemo(t *testing.T) {
 	t.Parallel()
 	picture, err := os.ReadFile("../../../docs/pictures/demo.svg")
 	require.NoError(t, err)

@@ -16,7 +16,7 @@ import (
 const (
 	cellWidth  = 10
 	cellHeight = 20
-	// titleHeight is the bar at the top of the window, with the room below it.
+	// titleHeight is the height of the title bar, including the padding below it.
 	titleHeight = 48
 	sideWidth   = 6
 	width       = demo.Columns*cellWidth + 2*sideWidth
@@ -31,8 +31,8 @@ svg{color:#e6edf3}.s1{color:#fff}.s1 text{font-weight:700}.s2{color:#8b949e}.s31
 @media (prefers-reduced-motion:reduce){.row{animation:none!important}}
 `
 
-// svg draws the film. Each row of the terminal is a strip with all that the row ever shows, a window's height apart, and an
-// animation moves the strip. So a line is in the file once, however many frames have it, and a browser has few things to animate.
+// svg renders the film. Each terminal row becomes a vertical strip of all its contents, one window height apart, and an
+// animation scrolls the strip. Each line is thus stored once, and the browser animates few elements.
 func (f film) svg() string {
 	var css, body strings.Builder
 	for row := range demo.Rows - 1 {
@@ -79,7 +79,7 @@ func (f film) svg() string {
 `, width, height, html.EscapeString(description()), styles, css.String(), width-1, height-1, body.String())
 }
 
-// description tells those who cannot see the picture what it shows.
+// description returns the picture's text alternative for screen readers.
 func description() string {
 	var scenes []string
 	for _, scene := range demo.Scenes() {
@@ -88,15 +88,15 @@ func description() string {
 	return strings.Join(scenes, " ")
 }
 
-// An ink is all that a line has in one style.
+// An ink collects the text and shapes of a line that share one style.
 type ink struct {
 	text strings.Builder
 	// paths has the outlines of shapes by their class.
 	paths map[string]string
 }
 
-// drawLine draws a line of the terminal. Fonts differ in their widths and in the symbols that they have. So each
-// run of letters is given its place and its length, and frames, bars and marks are shapes.
+// drawLine draws one terminal line. Fonts differ in width and symbol coverage, so each run of letters gets an explicit position
+// and length, and frames, bars and marks are drawn as shapes.
 func drawLine(line string) string {
 	inks := make(map[string]*ink)
 	column := 0
@@ -129,7 +129,7 @@ func classOf(class string) string {
 	return ` class="` + class + `"`
 }
 
-// A run is characters in one style.
+// A run is a sequence of characters in one style.
 type run struct {
 	style string
 	text  []rune
@@ -156,7 +156,7 @@ func runs(line string) []run {
 	return all
 }
 
-// draw adds characters that begin in a column.
+// draw adds text that starts at the given column.
 func (in *ink) draw(text []rune, column int) {
 	for i := 0; i < len(text); {
 		x, end := (column+i)*cellWidth, i+1
@@ -172,7 +172,7 @@ func (in *ink) draw(text []rune, column int) {
 				in.letters(text[i:end], x)
 			}
 		default:
-			// Single spaces stay inside, so that sentences can be searched for.
+			// Single spaces stay part of the text, so that sentences remain searchable.
 			isLetter := func(at int) bool { return at < len(text) && text[at] > ' ' && text[at] <= unicode.MaxASCII }
 			for isLetter(end) || isLetter(end+1) && text[end] == ' ' {
 				end++
@@ -187,7 +187,8 @@ func (in *ink) letters(text []rune, x int) {
 	fmt.Fprintf(&in.text, `<text x="%d" y="%d" textLength="%d">%s</text>`, x, baseline, len(text)*cellWidth, html.EscapeString(string(text)))
 }
 
-// shape returns the class and the outline of a character that is repeated from x on, or no outline for one that fonts are to draw.
+// shape returns the class and SVG path for count copies of a character, starting at x. The path is empty if the font should
+// draw the character.
 func shape(r rune, x, count int) (class, path string) {
 	across := count * cellWidth
 	switch r {
@@ -198,7 +199,7 @@ func shape(r rune, x, count int) (class, path string) {
 	case '░':
 		return "shade", fmt.Sprintf("M%d 4h%dv12H%[1]dz", x, across)
 	}
-	// The others are drawn cell by cell, from its top left corner.
+	// The remaining shapes are drawn per cell, relative to the cell's top left corner.
 	stroked := map[rune]string{
 		'│': "m5 0v20", '╎': "m5 2v6m0 4v6", '╌': "m2 10h6", '┼': "m5 0v20m-5-10h10",
 		'╭': "m5 20v-5q0-5 5-5", '╮': "m5 20v-5q0-5-5-5", '╰': "m5 0v5q0 5 5 5", '╯': "m5 0v5q0 5-5 5",

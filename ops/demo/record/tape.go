@@ -8,14 +8,13 @@ import (
 	"time"
 )
 
-// A frame is what the terminal shows from some time on. Its lines have codes for styles, and no others.
+// A frame is the terminal's content at one point in time. Its only escape codes are styles.
 type frame struct {
 	at    time.Duration
 	lines []string
 }
 
-// A tape is the demo's terminal. The demo writes each frame whole, from the top left corner to an erase
-// of the rest, so no terminal needs to be emulated.
+// A tape records the demo's output. The demo redraws the entire screen for each frame, so no terminal emulation is needed.
 type tape struct {
 	now    func() time.Time
 	began  time.Time
@@ -24,7 +23,7 @@ type tape struct {
 
 var token = regexp.MustCompile(`#token=[^\s\x1b]+`)
 
-// Write takes a frame, without its tokens. It drops what only makes room for the next slide.
+// Write records a frame with its sign-in tokens removed. It ignores output that only scrolls to the next slide.
 func (t *tape) Write(p []byte) (int, error) {
 	text, begins := strings.CutPrefix(string(p), "\x1b[H")
 	text, ends := strings.CutSuffix(text, "\x1b[J")
@@ -35,7 +34,7 @@ func (t *tape) Write(p []byte) (int, error) {
 		text = token.ReplaceAllString(strings.ReplaceAll(text, "\x1b[K", ""), "#token=…")
 		lines := strings.Split(text, "\n")
 		for i, line := range lines {
-			if strings.Contains(line, "/console/") { // without its token a link has room for the margin
+			if strings.Contains(line, "/console/") { // without its token, a link is short enough to indent
 				lines[i] = "  " + line
 			}
 		}
@@ -49,24 +48,24 @@ const (
 	frameMin = 30 * time.Millisecond
 	// frameMax cuts waits short, which are long on a busy machine.
 	frameMax = 2500 * time.Millisecond
-	// startingMax is how long each frame of the first slide lasts at most, but for its last: the nodes' start is not what people came for.
+	// startingMax limits each frame of the first slide except the last, to fast-forward through the cluster's startup.
 	startingMax = 150 * time.Millisecond
 	// lastFrame is how long the summary stays before the film begins again.
 	lastFrame = 4 * time.Second
 	filmMax   = time.Minute
 
-	// stillHas is in the frame that is shown to those who want no motion.
+	// stillHas is a text that identifies the still frame for viewers who prefer reduced motion.
 	stillHas = "done exactly once"
 )
 
-// A film is frames with the times at which they are played.
+// A film is a sequence of frames with their playback times.
 type film struct {
 	frames []frame
 	length time.Duration
 	still  int
 }
 
-// edit makes a film of what was recorded.
+// edit turns the recorded frames into a film.
 func edit(frames []frame) (film, error) {
 	has := func(text string) func(frame) bool {
 		return func(f frame) bool { return strings.Contains(strings.Join(f.lines, "\n"), text) }

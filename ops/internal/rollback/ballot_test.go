@@ -18,7 +18,7 @@ const (
 	replaced = internalv1.Memory_MEMORY_REPLACED
 )
 
-// ballotOf is that of the nodes a, b, ...
+// ballotOf returns a ballot for the nodes a, b and so on.
 func ballotOf(voters ...internalv1.Memory) ballot {
 	b := ballot{memory: make(map[string]internalv1.Memory)}
 	for i, memory := range voters {
@@ -34,7 +34,7 @@ func ballotOf(voters ...internalv1.Memory) ballot {
 func TestOlderCopiesVoteOnlyWithoutAnIntactQuorum(t *testing.T) {
 	t.Parallel()
 	for name, it := range map[string]struct {
-		voters []internalv1.Memory // the first one is asked about
+		voters []internalv1.Memory // the first voter is the one under test
 		want   decision
 		hasty  bool
 	}{
@@ -82,14 +82,13 @@ func TestParticipatingCopyIsKeptIfNeeded(t *testing.T) {
 	}
 }
 
-// TestAsManyOlderCopiesTakePartAsAQuorumLacks: with one more, two of them could elect a leader
-// that lacks what the others know.
-func TestAsManyOlderCopiesTakePartAsAQuorumLacks(t *testing.T) {
+// If one more older copy voted, two of them could elect a leader that lacks committed entries.
+func TestOnlyEnoughOlderCopiesVoteToReachAQuorum(t *testing.T) {
 	t.Parallel()
 	for voters := 1; voters <= 7; voters++ {
 		for copies := 1; copies <= voters; copies++ {
 			b := ballotOf(append(slices.Repeat([]internalv1.Memory{older}, copies), slices.Repeat([]internalv1.Memory{whole}, voters-copies)...)...)
-			slices.Reverse(b.voters) // the order on record is any
+			slices.Reverse(b.voters) // the recorded order must not matter
 			taking := voters - copies
 			for _, node := range b.voters[voters-copies:] {
 				fate, hasty := b.decide(node)

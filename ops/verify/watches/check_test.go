@@ -66,7 +66,7 @@ func (s *scene) check() error {
 	return Check([]*Record{s.all, s.onlyA, s.late}, s.writes, s.last, 2, s.revision)
 }
 
-func TestCheckLetsGoodWatchesPass(t *testing.T) {
+func TestCheckAcceptsValidWatches(t *testing.T) {
 	t.Parallel()
 	require.NoError(t, newScene().check())
 }

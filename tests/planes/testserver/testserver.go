@@ -19,7 +19,7 @@ import (
 	storagetesting "k8s.io/apiserver/pkg/storage/testing"
 )
 
-// used counts the namespaces that tests have got.
+// used counts the namespaces handed out to tests.
 var used atomic.Int64 //nolint:gochecknoglobals // the tests pass nothing that could hold it
 
 // NewTestConfig returns settings that are ignored: the cluster has its own.

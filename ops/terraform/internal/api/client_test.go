@@ -82,7 +82,7 @@ func TestRetriesNeverApplyAChangeTwice(t *testing.T) {
 	second := durationpb.New(time.Second)
 	for name, tc := range map[string]struct {
 		failure           error
-		withID, withoutID int // attempts
+		withID, withoutID int // the expected numbers of attempts
 	}{
 		"refused":         {errRefused, 2, 2},
 		"rate limit":      {rejection(t, connect.CodeResourceExhausted, flotillav1.Reason_REASON_QUOTA_EXCEEDED, second), 2, 2},

@@ -17,15 +17,15 @@ import (
 )
 
 const (
-	// compactionPeriod stands for the five minutes of a kube-apiserver. There are as many revisions
-	// to remove each second whatever the period is, and a shorter one makes more compactions.
+	// compactionPeriod replaces the five-minute compaction interval of kube-apiserver. A shorter period causes more compactions,
+	// but removes the same number of revisions per second.
 	compactionPeriod = 10 * time.Second
 	// largeRevisions is how many old versions the one large namespace drops at once, per small namespace.
 	largeRevisions = 100
 	largeKeys      = 100
 )
 
-// compactionResult is a node whose namespaces are each compacted by their own caller, under load.
+// compactionResult describes a node under load whose namespaces are each compacted by their own client.
 type compactionResult struct {
 	Namespaces int               `json:"namespaces"`
 	Phases     []compactionPhase `json:"phases"`
@@ -34,7 +34,7 @@ type compactionResult struct {
 type compactionPhase struct {
 	Name   string            `json:"name"`
 	Writes harness.CallStats `json:"writes"`
-	// Compactions and Purged, the versions that were removed, are per second.
+	// Compactions and Purged are rates per second. Purged counts removed versions.
 	Compactions float64 `json:"compactions_per_second"`
 	Purged      float64 `json:"purged_per_second"`
 	// Worst and Last are the backlog at its largest, and at the end.
@@ -42,7 +42,7 @@ type compactionPhase struct {
 	Last  backlog `json:"last_backlog"`
 }
 
-// backlog is what a node's metrics say of compaction.
+// backlog is the pending compaction work in a node's metrics.
 type backlog struct {
 	Namespaces float64 `json:"namespaces"`
 	Seconds    float64 `json:"seconds"`
@@ -52,11 +52,11 @@ type backlog struct {
 // compacted is a namespace with the revisions that its caller knows.
 type compacted struct {
 	kv *flotilla.KV
-	// newest is that of the last write, noted what it was a period ago, and done to which one it was compacted.
+	// newest is the revision of the last write, noted is its value one period ago, and done is the compact revision.
 	newest, noted, done atomic.Uint64
 }
 
-// compact drops what was old a period ago, as a kube-apiserver does.
+// compact compacts to the revision of one period ago, as kube-apiserver does.
 func (c *compacted) compact(ctx context.Context) error {
 	revision := c.noted.Swap(c.newest.Load())
 	if revision <= c.done.Swap(revision) {
@@ -111,7 +111,7 @@ func (b *Scenario) Measure(ctx context.Context) error {
 	})
 }
 
-// fillHistory writes a few keys again and again, and returns the last revision.
+// fillHistory writes a few keys repeatedly, and returns the last revision.
 func (b *Scenario) fillHistory(ctx context.Context, kv *flotilla.KV, versions int) (newest uint64, err error) {
 	b.Progress.Begin("write the large history", versions, "versions")
 	defer b.Progress.End()
@@ -132,7 +132,7 @@ func (b *Scenario) fillHistory(ctx context.Context, kv *flotilla.KV, versions in
 
 // loadCompacted measures two periods of writes.
 func (b *Scenario) loadCompacted(ctx context.Context, name string, namespaces []compacted, compact bool, opsURL string) (compactionPhase, error) {
-	phase, rate := compactionPhase{Name: name}, len(namespaces) // each is written once a second
+	phase, rate := compactionPhase{Name: name}, len(namespaces) // one write per namespace per second
 	first, err := readBacklog(ctx, opsURL)
 	if err != nil {
 		return phase, err
@@ -143,7 +143,7 @@ func (b *Scenario) loadCompacted(ctx context.Context, name string, namespaces []
 	value := make([]byte, b.Opts.ValueBytes)
 	write := func(ctx context.Context, i int, due time.Duration) {
 		ns := &namespaces[i%len(namespaces)]
-		_, _ = load.Call(ctx, harness.RenewLease, due, func(ctx context.Context) (int64, error) { // the load keeps the error
+		_, _ = load.Call(ctx, harness.RenewLease, due, func(ctx context.Context) (int64, error) { // the load records the error
 			put, err := ns.kv.Put(ctx, harness.NamespaceKey(i/len(namespaces)%harness.KeysPerNamespace), value, nil)
 			if err != nil {
 				return 0, err
@@ -166,7 +166,7 @@ func (b *Scenario) loadCompacted(ctx context.Context, name string, namespaces []
 		}
 	}
 	look := func(ctx context.Context) {
-		// Maintenance runs once a second, so the looks must not.
+		// Sample out of step with maintenance, which runs once per second.
 		for due := time.Duration(0); load.Reach(ctx, due); due += 1300 * time.Millisecond {
 			now, err := readBacklog(ctx, opsURL)
 			if err != nil {

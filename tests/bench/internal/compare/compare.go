@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
 )
 
-// withSides runs both servers, which have no keys yet, until do returns. Their data is gone then.
+// withSides runs two empty servers until do returns, and then deletes their data.
 func (b *Scenario) withSides(ctx context.Context, do func(harness.Both[*harness.Side]) error) error {
 	ours, err := b.MakeFlotilla("flotilla")
 	if err != nil {
@@ -106,7 +106,7 @@ func (b *Scenario) compareSides(ctx context.Context, sides harness.Both[*harness
 	return nil
 }
 
-// preload writes all keys to both.
+// preload writes all keys to both servers.
 func (b *Scenario) preload(ctx context.Context, sides harness.Both[*harness.Side], d harness.Data) error {
 	for _, s := range sides.List() {
 		if err := harness.Preload(ctx, s, d, b.Progress); err != nil {
@@ -165,7 +165,7 @@ func (b *Scenario) measureWorkload(ctx context.Context, sides harness.Both[*harn
 	return row, nil
 }
 
-// noteMemory notes what both servers hold at a moment of the run.
+// noteMemory records the current memory use of both servers.
 func (b *Scenario) noteMemory(moment string, sides harness.Both[*harness.Side]) error {
 	row := memoryRow{Moment: moment}
 	for i, s := range sides.List() {

@@ -12,17 +12,17 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
 )
 
-// What -plots uses where it does not vary it.
+// The values that -plots uses for the parameters that a chart does not vary.
 const (
 	plotCallers    = 256
 	PlotKeys       = 100_000
 	plotValueBytes = 256
 )
 
-// PlotKeysMost is what the disks of small machines have room for.
+// PlotKeysMost is the largest key count, chosen to fit on small disks.
 const PlotKeysMost = 100_000_000
 
-// PointsFile has what -plots measured, beside the plots.
+// PointsFile stores the measurements of -plots, next to the plots.
 const PointsFile = "points.json"
 
 // plotSetting is a number of keys, the size of their values, and the numbers of callers to measure.
@@ -31,8 +31,8 @@ type plotSetting struct {
 	callers          []int
 }
 
-// plotSettings are what -plots measures. Each gets new servers, and plotCallers always
-// call first, so that points to be compared were measured after the same writes.
+// plotSettings lists the settings that -plots measures. Each gets new servers and starts with plotCallers, so that comparable
+// points are measured after the same writes.
 func plotSettings(keysMost int) []plotSetting {
 	settings := []plotSetting{
 		{PlotKeys, plotValueBytes, []int{plotCallers, 1, 16, 64, 1024}},
@@ -91,7 +91,7 @@ func (b *Scenario) MeasurePlots(ctx context.Context) error {
 	return errors.Join(b.WriteReport(filepath.Join(b.Opts.PlotsDir, PointsFile)), b.report.drawPlots(b.Opts.PlotsDir))
 }
 
-// DrawAgain draws what -plots measured earlier.
+// DrawAgain redraws the plots from saved measurements.
 func DrawAgain(from, dir string) error {
 	text, err := os.ReadFile(from)
 	if err != nil {

@@ -20,11 +20,10 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/svgplot"
 )
 
-// chart is a file of plots: puts and gets by something that changes.
+// chart is one SVG file that plots puts and gets against one parameter.
 type chart struct {
 	file, title, axis string
-	// by is what changes from point to point, same says what does not, and has reports
-	// whether a point belongs here.
+	// by returns the varied parameter, same describes the fixed parameters, and has reports whether a point belongs in the chart.
 	by   func(comparison) int
 	same string
 	has  func(comparison) bool
@@ -54,11 +53,11 @@ func charts() []chart {
 	}
 }
 
-// measure is what a row of plots shows.
+// measure is the metric in one row of plots.
 type measure struct {
 	name  string
 	value func(harness.Result) float64
-	// scale makes the axis for values up to the largest and down to the smallest.
+	// scale adjusts the axis to cover the range of values.
 	scale func(a *plot.Axis)
 }
 
@@ -144,7 +143,7 @@ func (r *report) pointsOf(c chart, workload string) []comparison {
 	return points
 }
 
-// newPanel is a plot of both servers.
+// newPanel plots one metric for both servers.
 func newPanel(points []comparison, c chart, m measure) (*plot.Plot, error) {
 	p := svgplot.NewAxes(m.name)
 	var ticks plot.ConstantTicks
@@ -165,13 +164,13 @@ func newPanel(points []comparison, c chart, m measure) (*plot.Plot, error) {
 	return p, nil
 }
 
-// drawHeader writes what is shown, and which mark is which server.
+// drawHeader draws the title and the legend.
 func (r *report) drawHeader(c draw.Canvas, title string) {
 	y := svgplot.ChartHeight - 22
 	c.FillText(svgplot.TextStyle("ink", 12), vg.Point{X: svgplot.ChartMargin, Y: y}, title)
 	x := svgplot.ChartWidth - svgplot.ChartMargin
 	style := svgplot.TextStyle("ink", 10)
-	for i, name := range slices.Backward([]string{"Flotilla", r.Beside}) { // from the right
+	for i, name := range slices.Backward([]string{"Flotilla", r.Beside}) { // laid out from right to left
 		x -= style.Width(name)
 		c.FillText(style, vg.Point{X: x, Y: y}, name)
 		x -= 8
@@ -180,7 +179,7 @@ func (r *report) drawHeader(c draw.Canvas, title string) {
 	}
 }
 
-// caption is how the points were measured.
+// caption describes how the points were measured.
 func (r *report) caption(c chart) []string {
 	return []string{
 		fmt.Sprintf("%s, spread %s. Servers, in turns, and callers share %d CPUs. %s.", c.same, r.Spread, r.CPUs, strings.Replace(r.GoVersion, "go", "Go ", 1)),

@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/svgplot"
 )
 
-// plotted is a report with a point for each that -plots measures.
+// plotted returns a report with every point that -plots measures.
 func plotted(keysMost int) *report {
 	r := &report{Header: harness.Header{Command: "go run . -plots <dir>", CPUs: 2, GoVersion: "go1.26.8", Spread: harness.SpreadEven, Beside: "etcd 3.7.3"}}
 	for _, s := range plotSettings(keysMost) {
@@ -36,7 +36,7 @@ func plotted(keysMost int) *report {
 	return r
 }
 
-func TestPlotsAreDrawnAgainFromTheirPoints(t *testing.T) {
+func TestPlotsAreRedrawnFromSavedPoints(t *testing.T) {
 	t.Parallel()
 	first, second := t.TempDir(), t.TempDir()
 	r := plotted(1_000_000)
@@ -65,7 +65,7 @@ func TestPlotsAreDrawnAgainFromTheirPoints(t *testing.T) {
 	}
 }
 
-// textsOf are the texts of a drawing, which has to be well-formed.
+// textsOf returns the text elements of an SVG, which must be well-formed.
 func textsOf(t *testing.T, svg string) []string {
 	t.Helper()
 	var texts []string
@@ -82,7 +82,7 @@ func textsOf(t *testing.T, svg string) []string {
 	}
 }
 
-func TestColoursOfPlotsFollowTheReader(t *testing.T) {
+func TestPlotsSupportDarkMode(t *testing.T) {
 	t.Parallel()
 	svg, err := plotted(PlotKeys).drawChart(charts()[0])
 	require.NoError(t, err)
@@ -94,7 +94,7 @@ func TestColoursOfPlotsFollowTheReader(t *testing.T) {
 	}
 }
 
-func TestPlotsNeedTheirPoints(t *testing.T) {
+func TestPlottingFailsWithoutPoints(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "other.json")
 	require.NoError(t, harness.WriteJSON(file, report{}))

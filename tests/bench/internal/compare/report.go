@@ -11,33 +11,33 @@ import (
 type comparison struct {
 	Workload string `json:"workload"`
 	Callers  int    `json:"callers"`
-	// Keys are the preloaded ones.
+	// Keys is the number of preloaded keys.
 	Keys       int `json:"keys"`
 	ValueBytes int `json:"value_bytes"`
 	harness.Both[harness.Result]
 }
 
-// footprint is what a server takes.
+// footprint is a server's memory and disk use.
 type footprint struct {
 	harness.Memory
 	// Disk is the size of its files.
 	Disk int64 `json:"disk_bytes"`
 }
 
-// memoryRow is what both servers take at a moment of the run.
+// memoryRow holds the footprints of both servers at one point in the run.
 type memoryRow struct {
 	Moment string `json:"moment"`
 	harness.Both[footprint]
 }
 
-// restarted is a server after kill -9 and a new start.
+// restarted describes a server's restart after kill -9.
 type restarted struct {
-	// Seconds is from the start of the process to its first answer.
+	// Seconds is the time from the start of the process to its first response.
 	Seconds float64        `json:"seconds"`
 	Memory  harness.Memory `json:"memory"`
 }
 
-// printComparison prints what comparing found: speed, memory, restarts.
+// printComparison prints the speed, memory and restart results.
 func (r *report) printComparison(out io.Writer, o harness.Options) {
 	fmt.Fprintf(out, "\n%s\n%d CPUs, %s; %s keys of %d B, spread %s; %d slices of %s each, alternating\n",
 		r.Command, r.CPUs, r.GoVersion, harness.Thousands(float64(o.Keys)), o.ValueBytes, o.Spread, o.Rounds, o.Slice)
@@ -83,8 +83,7 @@ func speedTable(rows []comparison) harness.Table {
 	return t
 }
 
-// waitTable is how evenly callers waited for the lock that they contended for. The
-// last column of each is the median of the slices.
+// waitTable shows how fairly callers waited for the contended lock. Each server's last column is the median over the slices.
 func waitTable(rows []comparison) harness.Table {
 	var t harness.Table
 	t.Row("waits for the lock", "callers", "flotilla mean", "longest", "longest/mean", "of a slice",

@@ -7,8 +7,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
 )
 
-// measureRestart ends each server as kill -9 does and times how soon a new
-// process answers a read. What was written last must still be there.
+// measureRestart kills each server with SIGKILL, and measures how soon a new process serves a read. The last write must survive.
 func (b *Scenario) measureRestart(ctx context.Context, sides harness.Both[*harness.Side]) error {
 	b.report.Restart = &harness.Both[restarted]{}
 	for i, s := range sides.List() {

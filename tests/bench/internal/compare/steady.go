@@ -18,34 +18,30 @@ import (
 )
 
 const (
-	// steadyCallers make the load of -steady, and find out what all of it is.
+	// steadyCallers is the number of callers for -steady, which also measure the maximum throughput.
 	steadyCallers = 256
-	// steadyFull is for how long they call as fast as they can before: a shorter load is over
-	// before what has been written is compacted, and tells more than a server can take.
+	// steadyFull is how long the maximum throughput is measured. A shorter load would end before compactions start, and overestimate it.
 	steadyFull = 20 * time.Second
 )
 
-// steadyResult is what callers saw who put keys at half of the rate that a server can
-// take, each at its time however long the calls before took.
+// steadyResult holds the latencies of open-loop puts at half of a server's maximum throughput.
 type steadyResult struct {
 	PerSecond float64       `json:"per_second"`
 	P50       time.Duration `json:"p50_ns"`
 	P99       time.Duration `json:"p99_ns"`
 	P999      time.Duration `json:"p99_9_ns"`
 	Max       time.Duration `json:"max_ns"`
-	// Seconds are the worst call of each second.
+	// Seconds holds the highest latency in each second.
 	Seconds []time.Duration `json:"seconds_max_ns"`
 }
 
-// steadyCall is a call that was due in a second of the load, and how long it took from
-// when it was due.
+// steadyCall records the second in which a call was due, and its latency from the scheduled time.
 type steadyCall struct {
 	second int
 	took   time.Duration
 }
 
-// measureSteady measures one server after the other: what compactions do to a server
-// shows only in a long load.
+// measureSteady measures the servers sequentially, because the effect of compactions shows only under a long load.
 func (b *Scenario) measureSteady(ctx context.Context, sides harness.Both[*harness.Side], d harness.Data) error {
 	r := new(harness.Both[steadyResult])
 	put := harness.Workload{Name: "put", Op: harness.PutOp}
@@ -82,7 +78,7 @@ func (b *Scenario) measureSteady(ctx context.Context, sides harness.Both[*harnes
 	return plotSteady(r, b.Opts.Other(), b.Opts.PlotFile)
 }
 
-// runPaced has the callers make so many calls a second together.
+// runPaced runs the callers at the given total rate per second.
 func runPaced(ctx context.Context, w harness.Workload, callers []*harness.Caller, rate float64, during time.Duration) ([]steadyCall, error) {
 	between := time.Duration(float64(time.Second) / rate)
 	// All callers would otherwise grow their lists at the same moment, and that pause would count as the server's latency.
@@ -124,12 +120,12 @@ func resultOfSteady(calls []steadyCall, during time.Duration) steadyResult {
 	return r
 }
 
-// printSteady prints what callers saw at half load.
+// printSteady prints the latencies at half load.
 func (r *report) printSteady(out io.Writer, other string) {
 	var t harness.Table
 	t.Row("puts at half load", "op/s", "p50", "p99", "p99.9", "longest")
 	for i, s := range r.Steady.List() {
-		if s.PerSecond == 0 { // -steady-alone
+		if s.PerSecond == 0 { // skipped because of -steady-alone
 			continue
 		}
 		t.Row([]string{"flotilla", other}[i], harness.Thousands(s.PerSecond), harness.Latency(s.P50), harness.Latency(s.P99), harness.Latency(s.P999), harness.Latency(s.Max))
@@ -152,7 +148,7 @@ func plotSteady(r *harness.Both[steadyResult], other, file string) error {
 		}
 		points := make(plotter.XYs, 0, len(s.Seconds))
 		for second, longest := range s.Seconds {
-			if longest > 0 { // else it has no place on the scale
+			if longest > 0 { // zero cannot be drawn on a log scale
 				points = append(points, plotter.XY{X: float64(second), Y: longest.Seconds() * 1000})
 			}
 		}

@@ -13,9 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
 )
 
-// A server that stands still for a while makes all calls late that were due then, not
-// just those that were under way.
-func TestSteadyCallsCountFromWhenTheyWereDue(t *testing.T) {
+// A server stall delays every call that was due during it, not only the calls in flight.
+func TestSteadyLatencyStartsWhenACallWasDue(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
@@ -33,7 +32,7 @@ func TestSteadyCallsCountFromWhenTheyWereDue(t *testing.T) {
 		require.Equal(t, time.Second, r.Max)
 		require.Equal(t, []time.Duration{0, 0, time.Second, 0, 0}, r.Seconds)
 		require.Zero(t, r.P50)
-		require.InDelta(t, 0.95, r.P99.Seconds(), 0.01) // a fifth of them are late, evenly up to a second
+		require.InDelta(t, 0.95, r.P99.Seconds(), 0.01) // a fifth of the calls are delayed, uniformly by up to a second
 
 		file := filepath.Join(t.TempDir(), "waits.svg")
 		require.NoError(t, plotSteady(&harness.Both[steadyResult]{Flotilla: r, Etcd: r}, "etcd", file))

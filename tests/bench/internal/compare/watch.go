@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	// watchWriters is how many callers write what the watches show.
+	// watchWriters is the number of callers that write the watched keys.
 	watchWriters = 64
-	// watchedPrefix is what all watches of a fan-out watch.
+	// watchedPrefix is the prefix of all fan-out watches.
 	watchedPrefix = "watched/"
 )
 
@@ -24,11 +24,11 @@ type fanOut struct {
 	events int
 
 	received sync.WaitGroup
-	rounds   chan struct{} // a token for each watch of a round
+	rounds   chan struct{} // signaled by each watch that completes a round
 	failed   chan error
 }
 
-// newFanOut begins n watches, each read by a goroutine that counts.
+// newFanOut starts n watches, each with a goroutine that counts its events.
 func newFanOut(ctx context.Context, s *harness.Side, n, events int) (*fanOut, error) {
 	w, err := harness.OpenWatchSide(s)
 	if err != nil {
@@ -48,7 +48,7 @@ func newFanOut(ctx context.Context, s *harness.Side, n, events int) (*fanOut, er
 	return f, nil
 }
 
-// count tells when a watch has seen all events of a round.
+// count signals whenever a watch has received all events of a round.
 func (f *fanOut) count(channel clientv3.WatchChan) {
 	seen := 0
 	for r := range channel {
@@ -109,13 +109,13 @@ func (f *fanOut) end() {
 	f.received.Wait()
 }
 
-// watchSlice is what one round of one server took.
+// watchSlice holds the measurements of one round on one server.
 type watchSlice struct {
 	elapsed, serverCPU, clientCPU time.Duration
 	memory                        harness.Memory
 }
 
-// watchResult is what all rounds of one server took.
+// watchResult summarizes all rounds of one server.
 type watchResult struct {
 	// EventsPerSecond counts an event once for each watch that saw it.
 	EventsPerSecond float64        `json:"events_per_second"`
@@ -124,7 +124,7 @@ type watchResult struct {
 	Memory          harness.Memory `json:"memory"`
 }
 
-// watchRow compares a number of watches.
+// watchRow compares both servers at one number of watches.
 type watchRow struct {
 	Watches int `json:"watches"`
 	Events  int `json:"events"`
@@ -178,7 +178,7 @@ func (b *Scenario) measureFanOut(ctx context.Context, sides harness.Both[*harnes
 	return nil
 }
 
-// measureIdleWatches notes what many watches of quiet keys take.
+// measureIdleWatches measures the memory use of many watches on idle keys.
 func (b *Scenario) measureIdleWatches(ctx context.Context, sides harness.Both[*harness.Side]) error {
 	if err := b.noteMemory("before the idle watches", sides); err != nil {
 		return err

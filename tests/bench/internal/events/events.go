@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// eventsPage is the page in which kubectl and most controllers list.
+	// eventsPage is the page size that kubectl and most controllers use.
 	eventsPage = 500
 	// eventsPhase is how long the quiet tenant is measured, and eventsPatience how long a list may take.
 	eventsPhase    = 20 * time.Second
@@ -26,10 +26,10 @@ const (
 	quietRate      = 100
 )
 
-// eventsResult is a control plane that lists very many events, and a quiet tenant beside it.
+// eventsResult describes a control plane that lists many events, and its effect on a quiet tenant.
 type eventsResult struct {
 	Events int `json:"events"`
-	// Paged is how long one list in pages takes alone.
+	// Paged is the duration of one paginated list without other load.
 	Paged  time.Duration `json:"paged_ns"`
 	Phases []eventsLoad  `json:"phases"`
 }
@@ -37,9 +37,9 @@ type eventsResult struct {
 type eventsLoad struct {
 	Name  string            `json:"name"`
 	Quiet harness.Quantiles `json:"quiet"`
-	// Outcomes count the lists by what they were told.
+	// Outcomes counts the lists by result.
 	Outcomes map[string]int `json:"outcomes"`
-	// Memory is that of all nodes at the end.
+	// Memory is the total for all nodes at the end.
 	Memory int64 `json:"memory_bytes"`
 }
 
@@ -70,7 +70,7 @@ func (b *Scenario) Measure(ctx context.Context) error {
 		if tenants[i], err = harness.ConnectEtcdAs(harness.KeyID(secret), secret, ports...); err != nil {
 			return err
 		}
-		defer func() { _ = tenants[i].Close() }() // of no interest: the server ends as well
+		defer func() { _ = tenants[i].Close() }() // the error is irrelevant, because the server stops too
 	}
 	loud, quiet := tenants[0], tenants[1]
 	if err := harness.Preload(ctx, &harness.Side{Name: "events", Clients: []harness.Target{loud}}, harness.NewData(b.Opts.Events, b.Opts.ValueBytes), b.Progress); err != nil {
@@ -103,7 +103,7 @@ func (b *Scenario) Measure(ctx context.Context) error {
 	return nil
 }
 
-// listEvents reads all keys as a kube-apiserver does, and checks how many each page says are left.
+// listEvents reads all keys as kube-apiserver does, and checks the remaining count in each page.
 func listEvents(ctx context.Context, client *clientv3.Client, events int, limit int64) error {
 	for from, revision, left := harness.KeyName(0), int64(0), int64(events); left > 0; {
 		page, err := client.Get(ctx, from, clientv3.WithRange(harness.KeyName(events)), clientv3.WithLimit(limit), clientv3.WithRev(revision))

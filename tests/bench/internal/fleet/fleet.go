@@ -32,13 +32,13 @@ const (
 	fleetStateFile = "state.json"
 )
 
-// fleetResult is what a cluster with some number of tenants takes, step by step.
+// fleetResult holds the measurements of each step for one number of tenants.
 type fleetResult struct {
 	Tenants int           `json:"tenants"`
 	Figures []fleetFigure `json:"figures"`
 }
 
-// fleetFigure is one figure of it. Its unit is "s" or "B", or "" for a count.
+// fleetFigure is one measurement. Its unit is "s", "B", or "" for a count.
 type fleetFigure struct {
 	What  string  `json:"what"`
 	Value float64 `json:"value"`
@@ -65,18 +65,18 @@ type fleet struct {
 	result *fleetResult
 }
 
-// fleetState is what a later run needs to go on with a cluster.
+// fleetState is the saved state that lets a later run reuse a cluster.
 type fleetState struct {
 	Addresses []string `json:"addresses"`
-	// Secrets are the API keys of the tenants, by their numbers. Deleted ones have none.
+	// Secrets holds the tenants' API keys, by tenant number. It is empty for deleted tenants.
 	Secrets []string `json:"secrets"`
-	// Written is how many of the tenants have their keys.
+	// Written is the number of tenants whose keys have been written.
 	Written int `json:"written"`
 	// Empty is the memory of a node without tenants.
 	Empty int64 `json:"empty"`
 }
 
-// Measure measures what operators do with a cluster of many tenants, and with one of a tenth of them.
+// Measure measures operator tasks on a cluster with many tenants, and on a cluster with a tenth as many.
 func (b *Scenario) Measure(ctx context.Context) error {
 	for _, tenants := range []int{max(b.Opts.Fleet/10, 1), b.Opts.Fleet} {
 		f := &fleet{Scenario: b, home: filepath.Join(cmp.Or(b.Opts.FleetDir, b.Dir), fmt.Sprintf("fleet-%d-on-%d", tenants, b.Opts.Nodes))}
@@ -111,7 +111,7 @@ func (f *fleet) measure(ctx context.Context) (err error) {
 	return nil
 }
 
-// start starts the nodes. The others join only once the first one has all tenants: that takes half the time where they share a machine.
+// start starts the nodes. The others join only after the first has created all tenants, which halves the time on a shared machine.
 func (f *fleet) start(ctx context.Context, cluster *harness.Server) error {
 	waiting := cluster.Members()
 	if _, err := os.Stat(filepath.Join(f.home, "1")); err != nil {
@@ -138,7 +138,7 @@ func (f *fleet) start(ctx context.Context, cluster *harness.Server) error {
 	return f.connect(cluster.Members())
 }
 
-// load reads what an earlier run has left, if there was one.
+// load reads the state of an earlier run, if there is one.
 func (f *fleet) load() error {
 	data, err := os.ReadFile(filepath.Join(f.home, fleetStateFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -181,7 +181,7 @@ func (f *fleet) connect(nodes []*harness.Server) (err error) {
 	return err
 }
 
-// largest is the most memory that a node has.
+// largest returns the highest memory use of any node.
 func (f *fleet) largest() (most int64, err error) {
 	for _, node := range f.nodes {
 		u, err := node.OwnUsage()
@@ -205,7 +205,7 @@ func (f *fleet) noteMemory(what string) error {
 	return err
 }
 
-// command runs the program as an operator, notes how long that takes, and returns what it has printed.
+// command runs an operator command, records its duration, and returns its output.
 func (f *fleet) command(ctx context.Context, what string, args ...string) (string, error) {
 	var trouble bytes.Buffer
 	cmd := exec.CommandContext(ctx, f.Opts.FlotillaPath, append(args, "--ops-url", harness.URLOf(f.nodes[0], "--listen-ops"))...)

@@ -36,12 +36,12 @@ func fleetSteps() map[string]func(*fleet, context.Context) error {
 	}
 }
 
-// as is a context for the calls of a tenant.
+// as returns a context that authenticates as a tenant.
 func (f *fleet) as(ctx context.Context, tenant int) context.Context {
 	return harness.AsTenant(ctx, f.Secrets[tenant])
 }
 
-// write writes all keys of a tenant. It tries again while the cluster has more to do than it takes on.
+// write writes all of a tenant's keys, and retries while the cluster is overloaded.
 func (f *fleet) write(ctx context.Context, tenant int) error {
 	txn := &flotillav1.TxnRequest{}
 	for i := range fleetKeys {
@@ -55,7 +55,7 @@ func (f *fleet) write(ctx context.Context, tenant int) error {
 	})
 }
 
-// persist tries something until it succeeds, for five minutes.
+// persist retries a function for up to five minutes.
 func persist(ctx context.Context, try func() error) error {
 	for began := time.Now(); ; <-time.After(harness.ProbeInterval) {
 		if err := try(); err == nil || ctx.Err() != nil || time.Since(began) > 5*time.Minute {
@@ -228,7 +228,7 @@ func (f *fleet) removal(ctx context.Context, id uint64) (*adminv1.ShardRemoval, 
 	return nil, err
 }
 
-// revoke measures how soon all nodes refuse a key that they have accepted.
+// revoke measures how soon all nodes reject a key that they have accepted.
 func (f *fleet) revoke(ctx context.Context) error {
 	tenant := f.someTenants()[0]
 	get := func(node int) error {
@@ -240,7 +240,7 @@ func (f *fleet) revoke(ctx context.Context) error {
 			return err
 		}
 	}
-	next, err := f.operator.CreateAPIKey(ctx, &adminv1.CreateAPIKeyRequest{Tenant: harness.TenantName(tenant)}) // the last one stays
+	next, err := f.operator.CreateAPIKey(ctx, &adminv1.CreateAPIKeyRequest{Tenant: harness.TenantName(tenant)}) // a tenant's last key cannot be revoked
 	if err != nil {
 		return err
 	}
@@ -309,7 +309,7 @@ func (f *fleet) restart(ctx context.Context) error {
 	return f.noteMemory("memory for each, at rest after that")
 }
 
-// restartNode stops a node in order, and tells how long it takes from its start until it is ready.
+// restartNode restarts a node gracefully, and returns the time from its start until it is ready.
 func (f *fleet) restartNode(ctx context.Context, node *harness.Server) (time.Duration, error) {
 	if err := node.Process.Signal(syscall.SIGTERM); err != nil {
 		return 0, err
@@ -333,7 +333,7 @@ func (*fleet) startNode(ctx context.Context, node *harness.Server) (time.Duratio
 	return time.Since(began), err
 }
 
-// wake has tenants call in the same moment of which no node has heard since its start. None of them tries again.
+// wake makes simultaneous calls, without retries, for tenants that no node has cached since it started.
 func (f *fleet) wake(ctx context.Context) error {
 	some, began := f.someTenants(), time.Now()
 	var failed atomic.Int64
@@ -367,7 +367,8 @@ func (f *fleet) expire(ctx context.Context) error {
 	return nil
 }
 
-// awaitGone waits until a deleted tenant is gone, for as long as its namespaces get fewer. gone is told how many have gone since its last call.
+// awaitGone waits until a deleted tenant is gone, as long as its namespace count keeps falling. It calls gone with the number
+// removed since the previous call.
 func (f *fleet) awaitGone(ctx context.Context, tenant string, namespaces int, gone func(int)) error {
 	for exists := true; exists; {
 		if err := persist(ctx, func() error {
@@ -413,7 +414,7 @@ func (f *fleet) large(ctx context.Context) error {
 	if _, err := f.operator.DeleteTenant(ctx, &adminv1.DeleteTenantRequest{Tenant: name, Grace: durationpb.New(0)}); err != nil {
 		return err
 	}
-	f.Progress.Begin("remove that tenant", namespaces+1, "namespaces") // and its default one
+	f.Progress.Begin("remove that tenant", namespaces+1, "namespaces") // plus its default namespace
 	err := f.awaitGone(ctx, name, namespaces+1, f.Progress.Add)
 	if f.Progress.End(); err != nil {
 		return err

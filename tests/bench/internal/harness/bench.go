@@ -23,7 +23,7 @@ type Bench struct {
 	Progress *Progress
 	Header   Header
 	results  []any
-	Dir      string // of everything that the run writes
+	Dir      string // holds all files that the run writes
 	// FirstScrub is when the measured side starts to scrub. It is zero without -scrub.
 	FirstScrub time.Time
 	// ServerCPU is the CPU of all servers. It is empty without -pin.
@@ -46,10 +46,10 @@ func (b *Bench) CleanUp() {
 	}
 }
 
-// Build makes the binaries that were not given.
+// Build builds the binaries that were not passed as flags.
 func (b *Bench) Build(ctx context.Context) error {
 	if b.Opts.FlotillaPath == "" {
-		// In its own module, with the versions that it is released with.
+		// Build in the main module, to use the same dependency versions as a release.
 		root, err := command(ctx, "", "go", "list", "-m", "-f", "{{.Dir}}", flotillaModule)
 		if err != nil {
 			return err
@@ -82,13 +82,13 @@ func (b *Bench) Build(ctx context.Context) error {
 	return err
 }
 
-// etcdName is etcd with its version, which is on the first line of what it says of itself.
+// etcdName returns "etcd" with the version from the first line of its version output.
 func etcdName(version string) string {
 	first, _, _ := strings.Cut(version, "\n")
 	return strings.TrimSpace("etcd " + strings.TrimPrefix(first, "etcd Version: "))
 }
 
-// absolutePaths makes paths hold for servers, which run in their own directory.
+// absolutePaths makes the path options absolute, because servers run in their own directories.
 func (b *Bench) absolutePaths() (err error) {
 	for _, path := range []*string{&b.Opts.FlotillaPath, &b.Opts.EtcdPath, &b.Opts.BeforePath, &b.Dir} {
 		if *path == "" {
@@ -139,7 +139,7 @@ func (b *Bench) MakeFlotilla(name string) (*Side, error) {
 	return b.MakeSide(name, b.Opts.FlotillaPath, NewFlotillaSide)
 }
 
-// MakeOther makes what Flotilla is measured beside.
+// MakeOther creates the server that Flotilla is compared with.
 func (b *Bench) MakeOther(name string) (*Side, error) {
 	if b.Opts.BeforePath != "" {
 		s, err := b.MakeSide(name, b.Opts.BeforePath, NewFlotillaSide)

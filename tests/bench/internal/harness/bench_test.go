@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// -plots begins anew for each number of keys.
-func TestServersLeaveRoomForTheNextOnes(t *testing.T) {
+// -plots starts new servers for each key count.
+func TestServerDataIsRemovedAfterUse(t *testing.T) {
 	t.Parallel()
 	b, err := New(Options{Nodes: 1, FlotillaPath: "ours", EtcdPath: "theirs", Dir: t.TempDir()}, io.Discard, io.Discard)
 	require.NoError(t, err)
@@ -24,7 +24,7 @@ func TestServersLeaveRoomForTheNextOnes(t *testing.T) {
 	}
 }
 
-func TestEtcdTellsItsVersion(t *testing.T) {
+func TestEtcdVersionIsParsed(t *testing.T) {
 	t.Parallel()
 	require.Equal(t, "etcd 3.7.3", etcdName("etcd Version: 3.7.3\nGit SHA: Not provided\nGo Version: go1.26.8"))
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestEtcdCanBeBuilt finds all that etcd is built from, which the benchmark does when it starts: a sum that is missing
-// in go.sum would show only then.
+// TestEtcdCanBeBuilt resolves all of etcd's dependencies. Otherwise a missing go.sum entry would go unnoticed until the
+// benchmark builds etcd.
 func TestEtcdCanBeBuilt(t *testing.T) {
 	output, err := exec.CommandContext(t.Context(), "go", "list", "-deps", etcdPackage).CombinedOutput()
 	require.NoError(t, err, "run go mod tidy: %s", output)

@@ -1,6 +1,6 @@
 package harness
 
-// CallKind is what a call does.
+// CallKind is the type of a call.
 type CallKind int
 
 // The kinds of call, followed by their number.

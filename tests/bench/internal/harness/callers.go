@@ -10,16 +10,15 @@ import (
 	"os/exec"
 )
 
-// CallerProcess is callers in a process of their own, which is this program with one
-// argument. It reads what to do, says when it has begun, and goes on until its input ends.
+// CallerProcess runs callers in a child process of this binary. The child reads its configuration, reports that it has started,
+// and runs until its stdin is closed.
 type CallerProcess struct {
 	cmd    *exec.Cmd
 	stdin  io.WriteCloser
 	Stdout *json.Decoder
 }
 
-// StartCallers starts callers, and returns when they have begun. The words of a command
-// that starts them, such as nice, may stand before.
+// StartCallers starts the child process and waits until its callers are running. before is an optional wrapper command, such as nice.
 func StartCallers(ctx context.Context, command string, cfg any, before ...string) (*CallerProcess, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -49,7 +48,7 @@ func StartCallers(ctx context.Context, command string, cfg any, before ...string
 	return p, nil
 }
 
-// End ends the callers, and reads what they did.
+// End stops the callers and reads their results.
 func (p *CallerProcess) End(did any) error {
 	err := errors.Join(p.stdin.Close(), p.Stdout.Decode(did))
 	return errors.Join(err, p.cmd.Wait())

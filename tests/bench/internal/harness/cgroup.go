@@ -9,8 +9,7 @@ import (
 	"strconv"
 )
 
-// cgroup confines the memory of one server, page cache included: the kernel
-// first takes back cache, and ends the server if that is not enough.
+// cgroup limits a server's memory, including the page cache. The kernel reclaims cache first, and kills the server if that is not enough.
 type cgroup struct{ dir string }
 
 // newCgroup makes a cgroup inside parent, which must be a v1 memory cgroup or a
@@ -33,8 +32,7 @@ func newCgroup(parent, name string, limit ByteSize) (*cgroup, error) {
 	return nil, errors.Join(fmt.Errorf("%s has no memory controller", parent), g.remove())
 }
 
-// add moves a process into the group. What it used before stays where it was,
-// so it is called right after the start.
+// add moves a process into the cgroup. Memory that it already uses is not moved, so call this right after it starts.
 func (g *cgroup) add(pid int) error {
 	if g == nil {
 		return nil

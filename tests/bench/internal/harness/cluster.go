@@ -14,8 +14,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// NewFlotillaCluster describes a cluster of `flotilla serve` with its default
-// settings, all but the addresses.
+// NewFlotillaCluster describes a `flotilla serve` cluster with default settings, except for the addresses.
 func NewFlotillaCluster(o *Options, path, dir string) (*Side, error) {
 	addresses, err := FreeAddresses(AddressesPerNode * o.Nodes)
 	if err != nil {
@@ -70,7 +69,7 @@ func NewFlotillaClusterAt(o *Options, path, dir string, addresses []string) *Sid
 			if o.API == APIEtcd {
 				return ConnectEtcdAs(KeyID(info.APIKey), info.APIKey, o.endpoints(etcds, cluster.leader)...)
 			}
-			// Each client begins at the next node.
+			// Clients are assigned their first node round-robin.
 			first := int(opened.Add(1)-1) % len(apis)
 			urls := append(append([]string(nil), apis[first:]...), apis[:first]...)
 			client, err := flotilla.New(flotilla.Config{URLs: urls, APIKey: info.APIKey})
@@ -93,7 +92,7 @@ func NewFlotillaClusterAt(o *Options, path, dir string, addresses []string) *Sid
 	return cluster
 }
 
-// ProbeReplicated succeeds once every shard has so many voters.
+// ProbeReplicated succeeds once every shard has the given number of voters.
 func ProbeReplicated(ctx context.Context, ops string, voters int) error {
 	return Fetch(ctx, ops+"/status", func(response *http.Response) error {
 		var status struct {
@@ -143,7 +142,7 @@ func ReadTenantInfo(cluster *Server) (info DevInfo, err error) {
 	return info, err
 }
 
-// URLOf is the address that a flag of a node has.
+// URLOf returns the URL for the address in one of a node's flags.
 func URLOf(node *Server, flag string) string {
 	return "http://" + node.Args[slices.Index(node.Args, flag)+1]
 }

@@ -15,12 +15,11 @@ import (
 const (
 	// etcdQuotaBytes keeps etcd's default of 2 GiB from ending a long run.
 	etcdQuotaBytes = 8 << 30
-	// kubernetesQuotaBytes is more than etcd advises, and what the largest clusters take.
+	// kubernetesQuotaBytes exceeds the size that etcd recommends, but the largest clusters need it.
 	kubernetesQuotaBytes = 32 << 30
 )
 
-// newEtcdSide describes an etcd of one member or of three, with its default
-// settings, all but the addresses and the quota.
+// newEtcdSide describes an etcd cluster of one or three members with default settings, except for the addresses and the quota.
 func newEtcdSide(o *Options, path, dir string) (*Side, error) {
 	addresses, err := FreeAddresses(2 * o.Nodes)
 	if err != nil {
@@ -51,7 +50,7 @@ func NewEtcdSideAt(o *Options, path, dir string, clients, peers, advertised []st
 				"--listen-peer-urls", "http://" + peers[i], "--initial-advertise-peer-urls", "http://" + advertised[i],
 				"--initial-cluster", strings.Join(cluster, ","),
 				"--quota-backend-bytes", strconv.Itoa(quota),
-				// For -profile; it costs nothing while nobody asks.
+				// For -profile. It has no overhead until a profile is requested.
 				"--enable-pprof",
 			},
 		})
@@ -75,7 +74,7 @@ func ConnectEtcd(addresses ...string) (*EtcdTarget, error) {
 	return ConnectEtcdAs("", "", addresses...)
 }
 
-// ConnectEtcdAs names a user, unless it is empty.
+// ConnectEtcdAs connects to etcd, and authenticates unless user is empty.
 func ConnectEtcdAs(user, password string, addresses ...string) (*EtcdTarget, error) {
 	var endpoints []string
 	for _, address := range addresses {
@@ -83,8 +82,7 @@ func ConnectEtcdAs(user, password string, addresses ...string) (*EtcdTarget, err
 	}
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints: endpoints, Username: user, Password: password,
-		// It would warn of every call that the end of the run cuts off. What
-		// matters it returns, and that ends the run.
+		// The client would log a warning for every call cancelled at the end of the run. Real errors are returned, and stop the run.
 		Logger: zap.NewNop(),
 	})
 	if err != nil {
@@ -93,9 +91,8 @@ func ConnectEtcdAs(user, password string, addresses ...string) (*EtcdTarget, err
 	return &EtcdTarget{Client: client}, nil
 }
 
-// probeEtcd succeeds once etcd answers that it is healthy, for which it makes a
-// linearizable read itself. Its client would wait long before it connects again
-// to a server that is not there yet.
+// probeEtcd succeeds once the etcd health check passes, which includes a linearizable read. It avoids the etcd client, whose
+// reconnect backoff is long.
 func probeEtcd(ctx context.Context, address string) error {
 	return Fetch(ctx, "http://"+address+"/health", func(*http.Response) error { return nil })
 }
@@ -152,8 +149,7 @@ func (t *EtcdTarget) Swap(ctx context.Context, key string, value []byte, known u
 	return uint64(result.Header.Revision), nil
 }
 
-// Fill writes all keys in one transaction, of which etcd takes up to 128
-// operations.
+// Fill writes all keys in one transaction. etcd allows up to 128 operations.
 func (t *EtcdTarget) Fill(ctx context.Context, pairs []Pair) error {
 	ops := make([]clientv3.Op, len(pairs))
 	for i, p := range pairs {

@@ -41,7 +41,7 @@ func NewFlotillaSide(o *Options, path, dir string) (*Side, error) {
 	s := &Server{
 		Name: "flotilla", Dir: dir, Path: path,
 		Args: []string{"dev", "--data-dir", data, "--listen-api", api, "--listen-etcd", etcd, "--listen-ops", ops},
-		// The CLI's context file is the user's own; it is not to learn of this.
+		// Keep the node from changing the user's CLI context file.
 		env: append(serverEnv(o), "XDG_CONFIG_HOME="+dir),
 	}
 	info := func() (DevInfo, error) { return ReadDevInfo(data) }
@@ -86,7 +86,7 @@ func ConnectFlotilla(readInfo func() (DevInfo, error)) (*flotilla.Client, DevInf
 	return client, info, err
 }
 
-// RunFlotilla starts a Flotilla of its own for a measurement, with a client. Both are the caller's to close.
+// RunFlotilla starts a dedicated Flotilla server and a client. The caller must close both.
 func (b *Bench) RunFlotilla(ctx context.Context, name string) (*Side, *flotilla.Client, DevInfo, error) {
 	s, err := b.MakeSide(name, b.Opts.FlotillaPath, NewFlotillaSide)
 	if err != nil {
@@ -103,7 +103,7 @@ func (b *Bench) RunFlotilla(ctx context.Context, name string) (*Side, *flotilla.
 	return s, client, info, err
 }
 
-// ProbeFlotilla succeeds once a key can be read, or is told not to exist.
+// ProbeFlotilla succeeds once a read returns a value or "not found".
 func ProbeFlotilla(ctx context.Context, readInfo func() (DevInfo, error)) error {
 	info, err := readInfo()
 	if err != nil {
@@ -201,7 +201,7 @@ func (t *FlotillaTarget) Fill(ctx context.Context, pairs []Pair) error {
 // Close implements Target.
 func (t *FlotillaTarget) Close() error { return t.client.Close() }
 
-// ConnectOnce makes a client that tries nothing again: what is refused is counted.
+// ConnectOnce creates a client without retries, so that every rejection is counted.
 func ConnectOnce(url, key string) (*flotilla.Client, error) {
 	return flotilla.New(flotilla.Config{URL: url, APIKey: key, AttemptsMax: 1})
 }

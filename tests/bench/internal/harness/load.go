@@ -11,12 +11,12 @@ import (
 // sample is what a caller measures in a slice.
 type sample struct {
 	latencies []time.Duration
-	// waits are how long it waited for each lock, of workloads that contend for one.
+	// waits holds the lock wait times, in workloads with a contended lock.
 	waits []time.Duration
 	end   time.Time
 }
 
-// RunSlice puts a server under load and measures what it takes.
+// RunSlice puts a server under load for one slice, and measures latency and resource use.
 func RunSlice(ctx context.Context, s *Side, w Workload, callers []*Caller, length time.Duration) (SliceResult, error) {
 	var r SliceResult
 	before, err := s.Server.Usage()
@@ -46,8 +46,7 @@ func RunSlice(ctx context.Context, s *Side, w Workload, callers []*Caller, lengt
 	return r, nil
 }
 
-// runLoad lets all callers call, each as soon as its last call was answered,
-// for about so long. The first error ends it.
+// runLoad runs all callers in a closed loop for about the given time. It stops at the first error.
 func runLoad(ctx context.Context, w Workload, callers []*Caller, length time.Duration) ([]time.Duration, time.Duration, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -94,17 +93,17 @@ func (c *Caller) call(ctx context.Context, w Workload, deadline time.Time) error
 	}
 }
 
-// PrepareCallers does what the workload needs done before.
+// PrepareCallers runs the workload's setup for each caller.
 func PrepareCallers(ctx context.Context, w Workload, callers []*Caller) error {
 	return eachOnce(ctx, w.prepare, callers)
 }
 
-// FinishCallers ends what PrepareCallers began.
+// FinishCallers runs the workload's cleanup for each caller.
 func FinishCallers(ctx context.Context, w Workload, callers []*Caller) error {
 	return eachOnce(ctx, w.finish, callers)
 }
 
-// eachOnce has all callers do something, unless it is nil.
+// eachOnce calls do once for each caller, unless do is nil.
 func eachOnce(ctx context.Context, do func(context.Context, *Caller) error, callers []*Caller) error {
 	if do == nil {
 		return nil
@@ -113,11 +112,11 @@ func eachOnce(ctx context.Context, do func(context.Context, *Caller) error, call
 	return err
 }
 
-// settleMax is for how long a server may be busy with what a load has left.
+// settleMax limits the wait for a server's background work after a load.
 const settleMax = time.Minute
 
-// Settle waits until a server has used less than a fifth of a processor during a pause. It returns what it used
-// before that: work that it had put off, which must not hit the other server.
+// Settle waits until a server uses less than a fifth of a CPU during a pause, so that its deferred work does not affect the
+// other server. It returns the CPU time of that work.
 func Settle(ctx context.Context, s *Server, pause time.Duration) (putOff time.Duration, err error) {
 	before, err := s.Usage()
 	for end := time.Now().Add(settleMax); err == nil && time.Now().Before(end); {
@@ -133,14 +132,14 @@ func Settle(ctx context.Context, s *Server, pause time.Duration) (putOff time.Du
 	return putOff, err
 }
 
-// Rest lets a server finish what it still does for the slice before, and frees
-// what this process remembers of it, so that both sides find the same machine.
+// Rest lets a server finish the previous slice's background work and collects this process's garbage, so that both servers
+// start under equal conditions.
 func Rest(ctx context.Context, pause time.Duration) error {
 	runtime.GC()
 	return Wait(ctx, pause)
 }
 
-// Wait waits unless the run ends first.
+// Wait sleeps unless the run is cancelled first.
 func Wait(ctx context.Context, pause time.Duration) error {
 	timer := time.NewTimer(pause)
 	defer timer.Stop()

@@ -13,13 +13,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// fakeTarget keeps keys in memory; its faults make answers wrong.
+// fakeTarget keeps keys in memory, and can be made to return wrong responses.
 type fakeTarget struct {
 	mu       sync.Mutex
 	revision uint64
 	kvs      map[string]Found
 
-	// locks have a token each while they are free.
+	// locks has a channel per lock, which holds a token while the lock is free.
 	locks  map[string]chan struct{}
 	leases int
 
@@ -132,7 +132,7 @@ func (s *fakeLease) Close(context.Context) error {
 	return nil
 }
 
-// newFake is a preloaded fake and its side.
+// newFake returns a preloaded fake and its side.
 func newFake(t *testing.T, d Data) (*fakeTarget, *Side) {
 	t.Helper()
 	f := &fakeTarget{kvs: make(map[string]Found), locks: make(map[string]chan struct{})}
@@ -142,7 +142,7 @@ func newFake(t *testing.T, d Data) (*fakeTarget, *Side) {
 	return f, s
 }
 
-func TestEveryWorkloadRunsAndNoticesWrongAnswers(t *testing.T) {
+func TestEveryWorkloadRunsAndDetectsWrongResponses(t *testing.T) {
 	t.Parallel()
 	faults := map[string]func(*fakeTarget){
 		"get":              func(f *fakeTarget) { f.shortValues = true },
@@ -181,7 +181,7 @@ func TestEveryWorkloadRunsAndNoticesWrongAnswers(t *testing.T) {
 	}
 }
 
-func TestCallersContendForOneLockAndHaveOneOfTheirOwn(t *testing.T) {
+func TestContendedAndUncontendedLockWorkloads(t *testing.T) {
 	t.Parallel()
 	d := NewData(100, 1)
 	f, s := newFake(t, d)
@@ -207,7 +207,7 @@ func TestCallersContendForOneLockAndHaveOneOfTheirOwn(t *testing.T) {
 	require.Len(t, f.locks, 1+len(callers))
 }
 
-func TestCallersWriteKeysOfTheirOwn(t *testing.T) {
+func TestCallersWriteDisjointKeys(t *testing.T) {
 	t.Parallel()
 	d := NewData(103, 1)
 	_, s := newFake(t, d)
@@ -236,7 +236,7 @@ func ownerOf(owner map[string]int, key string, caller int) int {
 	return caller
 }
 
-func TestLoadEndsWithTheContextAndWithTheFirstError(t *testing.T) {
+func TestLoadStopsOnCancellationOrFirstError(t *testing.T) {
 	t.Parallel()
 	d := NewData(100, 1)
 	_, s := newFake(t, d)

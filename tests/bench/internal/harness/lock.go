@@ -12,11 +12,11 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// lockLeaseTTL is that of etcd's sessions by default, and is given to both.
+// lockLeaseTTL is the default TTL of an etcd session, and is used for both servers.
 const lockLeaseTTL = 60 * time.Second
 
-// OneLock is what the callers of the lock-one workload contend for. Locks of their own
-// are not below it: to etcd's recipe they would be others who wait for it.
+// OneLock is the contended lock of the lock-one workload. Per-caller locks must not be under this prefix, or the etcd recipe
+// would treat them as its waiters.
 const OneLock = "bench-lock"
 
 func holdLease(ctx context.Context, c *Caller) (err error) {
@@ -26,7 +26,7 @@ func holdLease(ctx context.Context, c *Caller) (err error) {
 
 func endLease(ctx context.Context, c *Caller) error { return c.lease.Close(ctx) }
 
-// lockOp takes a lock that nobody else wants, and gives it back.
+// lockOp acquires and releases an uncontended lock.
 func lockOp(ctx context.Context, c *Caller) error {
 	if err := c.lock(ctx, OneLock+"-"+strconv.Itoa(c.id), c.ownToken); err != nil {
 		return err
@@ -34,7 +34,7 @@ func lockOp(ctx context.Context, c *Caller) error {
 	return c.lease.Unlock(ctx)
 }
 
-// lockOneOp takes the lock that all callers want, and gives it back.
+// lockOneOp acquires and releases the lock that all callers share.
 func lockOneOp(ctx context.Context, c *Caller) error {
 	began := time.Now()
 	if err := c.lock(ctx, OneLock, c.oneToken); err != nil {
@@ -44,7 +44,7 @@ func lockOneOp(ctx context.Context, c *Caller) error {
 	return c.lease.Unlock(ctx)
 }
 
-// lock takes a lock, the last token of which is known.
+// lock acquires a lock and checks its fencing token against the previous token.
 func (c *Caller) lock(ctx context.Context, name string, last *atomic.Uint64) error {
 	token, err := c.lease.Lock(ctx, name)
 	if err != nil {
@@ -86,7 +86,7 @@ type etcdLease struct {
 	held    *concurrency.Mutex
 }
 
-// HoldLease begins one that lasts for longer than the context.
+// HoldLease starts a session that outlives the context.
 func (t *EtcdTarget) HoldLease(context.Context) (HeldLease, error) {
 	s, err := concurrency.NewSession(t.Client, concurrency.WithTTL(int(lockLeaseTTL/time.Second)))
 	return &etcdLease{session: s}, err

@@ -15,17 +15,17 @@ import (
 // architecture that Linux and Go share.
 const clockTick = 10 * time.Millisecond
 
-// Memory is what a process holds, in bytes.
+// Memory is a process's memory use, in bytes.
 type Memory struct {
-	// RSS is its resident memory, files that it maps included.
+	// RSS is the resident memory, including mapped files.
 	RSS int64 `json:"rss_bytes"`
-	// Anon is the part that is its own: nothing but ending it gives it back.
+	// Anon is the anonymous part, which the kernel cannot reclaim.
 	Anon int64 `json:"anon_bytes"`
 	// Peak is the largest RSS since it started.
 	Peak int64 `json:"peak_rss_bytes"`
 }
 
-// Usage is what a process used since it started, and holds.
+// Usage is a process's total CPU time and current memory use.
 type Usage struct {
 	CPU time.Duration
 	Memory
@@ -42,11 +42,10 @@ func (u Usage) Plus(other Usage) Usage {
 
 // parseStat reads a process's CPU time, user and system, from /proc/<pid>/stat.
 func parseStat(stat []byte) (time.Duration, error) {
-	// The second field is the program's name in parentheses, which may hold
-	// anything, so fields are counted from the last one.
+	// The second field is the process name in parentheses. It may contain any character, so count fields from the last closing parenthesis.
 	end := bytes.LastIndexByte(stat, ')')
 	fields := bytes.Fields(stat[end+1:])
-	const utime, stime = 14 - 3, 15 - 3 // as in proc(5), less the fields before
+	const utime, stime = 14 - 3, 15 - 3 // the field numbers in proc(5), minus the skipped fields
 	if end < 0 || len(fields) <= stime {
 		return 0, fmt.Errorf("malformed /proc stat %q", stat)
 	}
@@ -105,9 +104,9 @@ func DiskBytes(dir string) (total int64, err error) {
 
 // SliceResult is what one slice of load measured.
 type SliceResult struct {
-	// Latencies are those of all operations, in no order.
+	// Latencies has one entry per operation, unordered.
 	Latencies []time.Duration
-	// waits are those for a lock that callers contend for.
+	// waits summarizes the wait times for a contended lock.
 	waits []time.Duration
 	// Elapsed is from the first operation's start to the last one's end.
 	Elapsed              time.Duration
@@ -126,11 +125,11 @@ type Result struct {
 	// client is this process.
 	ServerCPU float64 `json:"server_cpu_cores"`
 	ClientCPU float64 `json:"client_cpu_cores"`
-	// Memory is the server's after the last slice.
+	// Memory is the server's memory use after the last slice.
 	Memory Memory `json:"memory"`
 	// Rounds are the operations per second of each slice.
 	Rounds []float64 `json:"rounds_ops_per_second"`
-	// Waits are those for a lock that callers contend for.
+	// Waits summarizes the wait times for a contended lock.
 	Waits *WaitSpread `json:"waits,omitempty"`
 }
 
@@ -138,8 +137,7 @@ type Result struct {
 type WaitSpread struct {
 	Mean    time.Duration `json:"mean_ns"`
 	Longest time.Duration `json:"longest_ns"`
-	// Rounds are the longest wait of each slice, as a multiple of its mean: a machine
-	// that stands still for once spoils one of them.
+	// Rounds holds each slice's longest wait as a multiple of its mean, so that a single machine stall affects only one value.
 	Rounds []float64 `json:"rounds_longest_of_mean"`
 }
 
@@ -168,8 +166,7 @@ func newWaitSpread(slicesOfLoad []SliceResult) *WaitSpread {
 	return &r
 }
 
-// Summarize makes one result of a server's slices, at least one. Long slices
-// count for more.
+// Summarize combines one or more slices into a result, weighted by their length.
 func Summarize(slicesOfLoad []SliceResult) Result {
 	var r Result
 	var all []time.Duration
@@ -194,11 +191,10 @@ func Summarize(slicesOfLoad []SliceResult) Result {
 // PerSecond converts a count to a rate.
 func PerSecond(n int, elapsed time.Duration) float64 { return float64(n) / elapsed.Seconds() }
 
-// Percentile is the smallest of the sorted values that p percent of them do not
-// exceed; 0 of none.
+// Percentile returns the nearest-rank percentile of sorted values, or 0 if there are none.
 func Percentile(sorted []time.Duration, p int) time.Duration { return PerMille(sorted, 10*p) }
 
-// PerMille is percentile for a thousandth part.
+// PerMille is like percentile, with p in thousandths.
 func PerMille(sorted []time.Duration, p int) time.Duration {
 	if len(sorted) == 0 {
 		return 0
@@ -207,13 +203,13 @@ func PerMille(sorted []time.Duration, p int) time.Duration {
 	return sorted[max(rank, 1)-1]
 }
 
-// Quantiles are how long requests took.
+// Quantiles summarizes request latencies.
 type Quantiles struct {
 	P50 time.Duration `json:"p50_ns"`
 	P99 time.Duration `json:"p99_ns"`
 }
 
-// QuantilesOf sorts the times.
+// QuantilesOf computes the quantiles, and sorts times in place.
 func QuantilesOf(times []time.Duration) Quantiles {
 	slices.Sort(times)
 	return Quantiles{P50: times[len(times)/2], P99: times[len(times)*99/100]}

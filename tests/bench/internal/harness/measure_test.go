@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestParseStatSurvivesTheProgramsName(t *testing.T) {
+func TestParseStatHandlesAnyProcessName(t *testing.T) {
 	t.Parallel()
 	stat := []byte("42 (a) b (c)) S 1 42 42 0 -1 4194560 9 8 7 6 150 25 3 4 20 0 11 0 100 200 300\n")
 	cpu, err := parseStat(stat)
@@ -33,7 +33,7 @@ func TestParseStatus(t *testing.T) {
 	require.ErrorContains(t, err, "malformed")
 }
 
-func TestProcOfThisProcessIsUnderstood(t *testing.T) {
+func TestOwnProcFilesAreParsed(t *testing.T) {
 	t.Parallel()
 	stat, err := os.ReadFile("/proc/self/stat")
 	require.NoError(t, err)

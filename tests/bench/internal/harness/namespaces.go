@@ -9,7 +9,7 @@ import (
 
 // The settings for creating and filling namespaces.
 const (
-	// namespacesPerCall is how many CreateNamespaces takes at most.
+	// namespacesPerCall is the maximum batch size of CreateNamespaces.
 	namespacesPerCall = 100
 	namespaceCreators = 4
 	NamespaceWriters  = 1024

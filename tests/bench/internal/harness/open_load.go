@@ -11,47 +11,46 @@ import (
 )
 
 const (
-	// Never is how long a call took that failed.
+	// Never is the latency recorded for a failed call.
 	Never = time.Duration(math.MaxInt64)
-	// AnswerGrace is how long after the end of an open load answers still count.
+	// AnswerGrace is how long responses are still counted after an open-loop load ends.
 	AnswerGrace = 5 * time.Second
 )
 
 // ErrBehind ends the load of a server that does not keep up.
 var ErrBehind = errors.New("the server does not keep up")
 
-// OpenLoad makes calls when they are due, whether or not earlier ones were answered.
+// OpenLoad is an open-loop load: it makes calls on schedule, without waiting for earlier responses.
 type OpenLoad struct {
 	Began time.Time
-	// During is for how long calls become due, from when it began.
+	// During is the length of the load.
 	During time.Duration
-	// WaitingMax is how many calls may wait for an answer. With more the load ends.
+	// WaitingMax is the number of outstanding calls beyond which the load is aborted.
 	WaitingMax int
-	// Answered is told of each call that was answered. It may be nil.
+	// Answered, if set, is called after each response.
 	Answered func()
 
 	GiveUp  context.CancelCauseFunc
 	running sync.WaitGroup
-	// Ended is how long it took until the last answer.
+	// Ended is the time from the start until the last response.
 	Ended time.Duration
 
 	mu      sync.Mutex // guards what follows
 	waiting int
 	Calls   []OpenCall
-	Failure error // of the first call that failed
+	Failure error // the error of the first failed call
 }
 
-// OpenCall is a call that was made.
+// OpenCall records one call of an open-loop load.
 type OpenCall struct {
 	Kind CallKind
-	// Due is counted from the beginning of the load, and took from when the call was due.
+	// Due is the scheduled time, relative to the start of the load. took is the latency from that time.
 	Due, Took time.Duration
-	// Revision is that of its write; 0 if it was not answered, or failed.
+	// Revision is the revision of the write, or 0 if the call failed or got no response.
 	Revision int64
 }
 
-// Run makes the calls that the plans ask for, and waits for their answers. It returns
-// ErrBehind if the server left too many unanswered.
+// Run runs the plans and waits for their calls to finish. It returns ErrBehind if too many calls were outstanding.
 func (l *OpenLoad) Run(ctx context.Context, plans ...func(context.Context)) error {
 	ctx, l.GiveUp = context.WithCancelCause(ctx)
 	defer l.GiveUp(nil)
@@ -64,7 +63,7 @@ func (l *OpenLoad) Run(ctx context.Context, plans ...func(context.Context)) erro
 	return context.Cause(ctx)
 }
 
-// Each does something n times in every period, at even times, each on a goroutine of its own.
+// Each calls do n times per period, evenly spaced, each time in a new goroutine.
 func (l *OpenLoad) Each(ctx context.Context, n int, period time.Duration, do func(ctx context.Context, i int, due time.Duration)) {
 	for i := 0; ; i++ {
 		due := time.Duration(i) * period / time.Duration(n)
@@ -75,12 +74,12 @@ func (l *OpenLoad) Each(ctx context.Context, n int, period time.Duration, do fun
 	}
 }
 
-// TimesDue is how often each does something before the end.
+// TimesDue returns how many calls are scheduled before end, at n per period.
 func TimesDue(n int, period, end time.Duration) int {
 	return int((max(end, 0)*time.Duration(n) + period - 1) / period)
 }
 
-// Reach waits until something is due, and reports whether it still is to be done.
+// Reach waits until the due time, and reports whether the load is still running.
 func (l *OpenLoad) Reach(ctx context.Context, due time.Duration) bool {
 	if due >= l.During {
 		return false
@@ -91,7 +90,7 @@ func (l *OpenLoad) Reach(ctx context.Context, due time.Duration) bool {
 	return ctx.Err() == nil
 }
 
-// Call makes a call that is due now or was before, and returns the revision that it wrote.
+// Call makes and records a call that is due, and returns the revision that it wrote.
 func (l *OpenLoad) Call(ctx context.Context, kind CallKind, due time.Duration, do func(context.Context) (int64, error)) (int64, error) {
 	l.mu.Lock()
 	l.waiting++
@@ -111,7 +110,7 @@ func (l *OpenLoad) Call(ctx context.Context, kind CallKind, due time.Duration, d
 		if l.Answered != nil {
 			l.Answered()
 		}
-	case ctx.Err() != nil: // the load has ended: it took at least so long
+	case ctx.Err() != nil: // the load has ended, so the latency is a lower bound
 		made.Revision = 0
 	default:
 		made.Revision, made.Took = 0, Never
@@ -145,19 +144,19 @@ func CallAtRate(ctx context.Context, rate int, during func() error, call func(co
 	return times, err
 }
 
-// CallStats is what became of the calls of a kind.
+// CallStats summarizes the calls of one kind.
 type CallStats struct {
 	Kind string `json:"kind"`
-	// Asked is how many were due a second, and Reached how many were answered.
+	// Asked is the offered rate per second, and Reached is the achieved rate.
 	Asked   float64 `json:"asked_per_second"`
 	Reached float64 `json:"reached_per_second"`
-	// Times count from when a call was due. Those of calls that failed are the largest number.
+	// Latencies count from a call's scheduled time. Failed calls count as the maximum duration.
 	P50  time.Duration `json:"p50_ns"`
 	P99  time.Duration `json:"p99_ns"`
 	P999 time.Duration `json:"p99_9_ns"`
 }
 
-// StatsOf sums up the calls that were due from one time to another, at least one of them.
+// StatsOf summarizes the calls that were due in a time range. There must be at least one.
 func StatsOf(calls []OpenCall, from, to time.Duration) CallStats {
 	var took []time.Duration
 	answered := 0

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// runOpen makes a hundred calls a second for five seconds.
+// runOpen makes a hundred calls per second for five seconds.
 func runOpen(t *testing.T, waitingMax int, do func(context.Context) (int64, error)) (*OpenLoad, error) {
 	t.Helper()
 	l := &OpenLoad{Began: time.Now(), During: 5 * time.Second, WaitingMax: waitingMax}
@@ -22,7 +22,7 @@ func runOpen(t *testing.T, waitingMax int, do func(context.Context) (int64, erro
 	return l, err
 }
 
-func TestCallsAreMadeWhileEarlierOnesWait(t *testing.T) {
+func TestOpenLoadDoesNotWaitForEarlierCalls(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
@@ -40,7 +40,7 @@ func TestCallsAreMadeWhileEarlierOnesWait(t *testing.T) {
 		stats := StatsOf(l.Calls, 0, 5*time.Second)
 		require.InDelta(t, 100, stats.Reached, 0.1)
 		require.Zero(t, stats.P50)
-		require.Equal(t, 950*time.Millisecond, stats.P99) // a fifth of them are late, evenly up to a second
+		require.Equal(t, 950*time.Millisecond, stats.P99) // a fifth of the calls are delayed, uniformly by up to a second
 		require.Equal(t, time.Second, stats.P999)
 
 		stats = StatsOf(l.Calls, 2*time.Second, 3*time.Second)
@@ -71,7 +71,7 @@ func TestLoadEndsWhenTheServerIsBehind(t *testing.T) {
 	})
 }
 
-func TestCallsThatFailTookForever(t *testing.T) {
+func TestFailedCallsCountAsMaximumLatency(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		calls := 0
@@ -90,7 +90,7 @@ func TestCallsThatFailTookForever(t *testing.T) {
 	})
 }
 
-func TestLoadEndsWithTheRun(t *testing.T) {
+func TestOpenLoadStopsOnCancellation(t *testing.T) {
 	t.Parallel()
 	stopped := errors.New("stopped")
 	ctx, cancel := context.WithCancelCause(t.Context())

@@ -14,14 +14,13 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 )
 
-// NewOperator makes a client of a node's operators' port, with the credential that it
-// keeps in its data directory.
+// NewOperator creates a client for a node's operator port, with the credential from its data directory.
 func NewOperator(info DevInfo, dataDir string) (adminv1connect.AdminServiceClient, error) {
 	token, err := os.ReadFile(filepath.Join(dataDir, "operator.token"))
 	if err != nil {
 		return nil, err
 	}
-	plain := connect.WithAcceptCompression("gzip", nil, nil) // as the program's own commands ask
+	plain := connect.WithAcceptCompression("gzip", nil, nil) // no compression, as in the CLI
 	return adminv1connect.NewAdminServiceClient(http.DefaultClient, info.OpsURL, WithBearer(strings.TrimSpace(string(token))), plain), nil
 }
 

@@ -14,7 +14,7 @@ const (
 	APIEtcd     = "etcd"
 )
 
-// Options are what the command line asks for.
+// Options holds the command-line flags.
 type Options struct {
 	Workloads  []Workload
 	Callers    []int
@@ -88,7 +88,7 @@ type Options struct {
 	Dir, JSONFile, ProfileDir, PlotFile string
 }
 
-// Other is what Flotilla is measured beside.
+// Other returns the name of the server that Flotilla is compared with.
 func (o *Options) Other() string {
 	if o.BeforePath != "" {
 		return "before"
@@ -96,7 +96,7 @@ func (o *Options) Other() string {
 	return "etcd"
 }
 
-// Compares is whether that one is measured too.
+// Compares reports whether the run also measures that server.
 func (o *Options) Compares() bool {
 	return len(o.Workloads) > 0 || o.Restart || o.Watches > 0 || o.IdleWatches > 0 || o.Steady > 0
 }
@@ -120,7 +120,7 @@ func ParseWorkloads(list string) ([]Workload, error) {
 // ByteSize is a number of bytes, written like 1.8GB or 512MiB.
 type ByteSize int64
 
-// byteUnits are the suffixes of a ByteSize, each before the ones it ends in.
+// byteUnits lists the suffixes of a ByteSize. Longer suffixes come first, so that MB matches before B.
 func byteUnits() []byteUnit {
 	return []byteUnit{
 		{"GiB", 1 << 30},
@@ -139,7 +139,7 @@ type byteUnit struct {
 	bytes  float64
 }
 
-// String is the size in the largest unit of a thousand that it fills.
+// String formats the size in megabytes.
 func (s *ByteSize) String() string { return Megabytes(int64(*s)) }
 
 // Set implements flag.Value.

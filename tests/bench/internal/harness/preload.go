@@ -12,8 +12,7 @@ import (
 )
 
 const (
-	// FillKeys is how many keys a Fill writes at most: what a transaction of
-	// etcd takes by default.
+	// FillKeys is the maximum number of keys per Fill, which is the default etcd limit for a transaction.
 	FillKeys = 128
 	// Fillers is how many Fills run at the same time.
 	Fillers = 8
@@ -42,8 +41,7 @@ func Preload(ctx context.Context, s *Side, d Data, p *Progress) error {
 	return nil
 }
 
-// InParallel calls do for 0 to n-1 from so many goroutines, in about this order.
-// The first error ends it.
+// InParallel calls do for 0 to n-1, roughly in order, on the given number of goroutines. It stops at the first error.
 func InParallel(ctx context.Context, goroutines, n int, do func(context.Context, int) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

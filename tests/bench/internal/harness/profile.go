@@ -16,8 +16,7 @@ import (
 )
 
 const (
-	// ProfileLoad is how long a side is under load for its profiles, and
-	// profileSeconds the part of it that the server's covers.
+	// ProfileLoad is the length of the profiling load, and profileSeconds is the length of the server's profile within it.
 	ProfileLoad    = 6 * time.Second
 	profileSeconds = 5
 )
@@ -90,7 +89,7 @@ func (b *Bench) Diagnose(ctx context.Context, name, opsURL string, load func() e
 	return err
 }
 
-// FetchHeap writes a profile of what a node holds in memory.
+// FetchHeap saves a node's heap profile.
 func FetchHeap(ctx context.Context, info DevInfo, dir, name string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
@@ -123,7 +122,7 @@ func download(ctx context.Context, url, path string) (err error) {
 	})
 }
 
-// CountGoroutines asks the operators' port how many goroutines the node has.
+// CountGoroutines asks the operator port how many goroutines the node has.
 func CountGoroutines(ctx context.Context, opsURL string) (count int, err error) {
 	err = Fetch(ctx, opsURL+"/debug/pprof/goroutine?debug=1", func(response *http.Response) error {
 		line, err := bufio.NewReader(response.Body).ReadString('\n')
@@ -140,7 +139,7 @@ func CountGoroutines(ctx context.Context, opsURL string) (count int, err error) 
 	return count, err
 }
 
-// Fetch reads what is at a URL.
+// Fetch sends a GET request and passes the response to read.
 func Fetch(ctx context.Context, url string, read func(*http.Response) error) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
 	if err != nil {

@@ -11,8 +11,7 @@ import (
 
 const barWidth = 30
 
-// Progress tells a person how far a long task is: by a bar on a terminal, else
-// by a line for every tenth. Safe for concurrent use.
+// Progress reports the progress of a long task, as a bar on a terminal or otherwise as a line every 10%. It is safe for concurrent use.
 type Progress struct {
 	Out      io.Writer
 	terminal bool
@@ -20,7 +19,7 @@ type Progress struct {
 	mu          sync.Mutex
 	task, unit  string
 	done, total int
-	steps       int // printed so far, of as many as the output has
+	steps       int // the number of steps printed so far
 	began       time.Time
 }
 
@@ -40,14 +39,14 @@ func (p *Progress) Say(format string, args ...any) {
 	fmt.Fprintf(p.Out, format+"\n", args...)
 }
 
-// Begin begins a task of so many units.
+// Begin starts a task with the given total of units.
 func (p *Progress) Begin(task string, total int, unit string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.task, p.unit, p.total, p.done, p.steps, p.began = task, unit, total, 0, 0, time.Now()
 }
 
-// Add tells that so many more units are done.
+// Add records that n more units are done.
 func (p *Progress) Add(n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -71,7 +70,7 @@ func (p *Progress) Add(n int) {
 	fmt.Fprintln(p.Out, line)
 }
 
-// End ends the task.
+// End finishes the task.
 func (p *Progress) End() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

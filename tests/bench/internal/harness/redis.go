@@ -62,7 +62,7 @@ return {1, math.floor(spare / every), 0, reset}`
 type RedisLimiter struct {
 	Side    *Side
 	client  *redis.Client
-	script  string // its hash
+	script  string // the script's hash
 	batcher *RedisBatcher
 }
 

@@ -8,16 +8,16 @@ import (
 	"time"
 )
 
-// Both is a thing of each side.
+// Both holds one value for each of the two servers.
 type Both[T any] struct {
 	Flotilla T `json:"flotilla"`
 	Etcd     T `json:"etcd"`
 }
 
-// List is both, Flotilla's first.
+// List returns both values, starting with Flotilla's.
 func (b *Both[T]) List() [2]T { return [2]T{b.Flotilla, b.Etcd} }
 
-// At is the place of a side, by its index in list.
+// At returns a pointer to a server's value, where Flotilla has index 0.
 func (b *Both[T]) At(i int) *T {
 	if i == 0 {
 		return &b.Flotilla
@@ -32,7 +32,7 @@ type Header struct {
 	CPUs      int       `json:"cpus"`
 	GoVersion string    `json:"go_version"`
 	Spread    Spread    `json:"spread"`
-	// Beside is what Flotilla is measured beside, with its version if it is etcd.
+	// Beside names the server that Flotilla is compared with, including the version for etcd.
 	Beside string `json:"beside,omitempty"`
 }
 
@@ -43,7 +43,7 @@ func newHeader(o *Options) Header {
 	}
 }
 
-// NodeState is what a node holds at a moment.
+// NodeState is a snapshot of a node's resource use.
 type NodeState struct {
 	Memory     Memory `json:"memory"`
 	Goroutines int    `json:"goroutines"`

@@ -20,13 +20,12 @@ import (
 const (
 	// stopTimeout is how long a server may take to stop gracefully.
 	stopTimeout = 15 * time.Second
-	// ProbeInterval is how often a starting server is asked whether it serves:
-	// the resolution of start-up times.
+	// ProbeInterval is the interval between readiness probes, and thus the resolution of startup times.
 	ProbeInterval = 5 * time.Millisecond
 	ProbeTimeout  = time.Second
 )
 
-// Server is a server's process, which can be started again after it ended.
+// Server is a restartable server process.
 type Server struct {
 	Name string
 	// Dir holds its data and its output.
@@ -34,20 +33,19 @@ type Server struct {
 	Path string
 	Args []string
 	env  []string
-	// Probe asks whether it serves: nil once a read of a key is answered.
+	// Probe returns nil once the server responds to a read.
 	Probe func(context.Context) error
-	// limit confines its memory; nil for nothing.
+	// limit, if set, limits its memory.
 	limit *cgroup
-	// syncDelay holds up each of its syncs to disk.
+	// syncDelay delays each of its disk syncs.
 	syncDelay time.Duration
 	// cpu is the only CPU that it may run on, or empty.
 	cpu string
-	// Others are the further members of a cluster, which start, end and are
-	// measured with this one.
+	// Others lists the remaining cluster members, which are started, stopped and measured with this server.
 	Others []*Server
 
 	Process *os.Process
-	Exited  chan struct{} // closed when process ended
+	Exited  chan struct{} // closed when the process has exited
 }
 
 // Start starts the process, and those of other members, and waits until it serves.
@@ -87,12 +85,12 @@ func (s *Server) Launch() error {
 	if s.cpu != "" {
 		path, args = "taskset", append([]string{"--cpu-list", s.cpu, path}, args...)
 	}
-	// Not CommandContext: the process is ended by stop, with its group.
+	// CommandContext is not used, because the whole process group has to be stopped.
 	cmd := exec.Command(path, args...)
 	cmd.Dir, cmd.Stdout, cmd.Stderr = s.Dir, log, log
 	cmd.Env = append(os.Environ(), s.env...)
-	// A group of its own keeps a terminal's Ctrl-C from it: this process ends
-	// it in order, and the kernel does if this process is killed.
+	// A separate process group shields the server from Ctrl-C, so that the benchmark can stop it gracefully. If the benchmark is
+	// killed, the kernel kills the server.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", s.Name, err)
@@ -100,7 +98,7 @@ func (s *Server) Launch() error {
 	exited := make(chan struct{})
 	s.Process, s.Exited = cmd.Process, exited
 	go func() {
-		_ = cmd.Wait() // how it ended is told by its output
+		_ = cmd.Wait() // its output has the cause of the exit
 		close(exited)
 	}()
 	if err := s.limit.add(s.Process.Pid); err != nil {
@@ -130,11 +128,11 @@ func (s *Server) WaitReady(ctx context.Context) error {
 	}
 }
 
-// Stop asks the processes to end and ends those that do not.
+// Stop sends SIGTERM, and kills the processes that do not exit in time.
 func (s *Server) Stop() {
 	for _, member := range s.Members() {
 		if member.Process != nil {
-			_ = syscall.Kill(-member.Process.Pid, syscall.SIGTERM) // it may have ended
+			_ = syscall.Kill(-member.Process.Pid, syscall.SIGTERM) // it may have exited already
 		}
 	}
 	timeout := time.After(stopTimeout)
@@ -150,7 +148,7 @@ func (s *Server) Stop() {
 	s.kill()
 }
 
-// kill ends the processes as kill -9 does.
+// kill sends SIGKILL to the processes.
 func (s *Server) kill() {
 	for _, member := range s.Members() {
 		member.KillOne()
@@ -163,9 +161,9 @@ func (s *Server) KillOne() {
 		return
 	}
 	select {
-	case <-s.Exited: // its id may be another process's by now
+	case <-s.Exited: // its PID may have been reused
 	default:
-		_ = syscall.Kill(-s.Process.Pid, syscall.SIGKILL) // it may just have ended
+		_ = syscall.Kill(-s.Process.Pid, syscall.SIGKILL) // it may have just exited
 		<-s.Exited
 	}
 	s.Process = nil
@@ -177,7 +175,7 @@ func (s *Server) Restart(ctx context.Context) (time.Duration, error) {
 	return s.Start(ctx)
 }
 
-// Usage is what the processes used until now, together.
+// Usage returns the combined resource use of the processes.
 func (s *Server) Usage() (Usage, error) {
 	var sum Usage
 	for _, member := range s.Members() {
@@ -223,10 +221,8 @@ func (s *Server) LogTail() []byte {
 	return bytes.TrimSpace(output[max(0, len(output)-tailBytes):])
 }
 
-// FreeAddress is an address of this machine at which nobody listens. Its port is
-// below those that the kernel gives to connections, so that none takes it before
-// the server does, nor while the server is restarted. It is also below the ports of
-// tests/process, whose tests may run at the same time.
+// FreeAddress returns an unused local address. Its port is below the ephemeral range, so that no outgoing connection takes it
+// before the server starts or during a restart. It is also below the ports of tests/process, whose tests may run concurrently.
 func FreeAddress() (string, error) {
 	const portMin, portMax, attempts = 2_000, 10_000, 100
 	var err error

@@ -12,8 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// newShell is a server that is a line of shell and serves once it made the file
-// "ready" in its directory.
+// newShell returns a fake server that runs a shell command. It is ready once the command creates the file "ready" in its directory.
 func newShell(t *testing.T, line string) *Server {
 	t.Helper()
 	s := &Server{Name: "shell", Dir: t.TempDir(), Path: "/bin/sh", Args: []string{"-c", line}}
@@ -25,7 +24,7 @@ func newShell(t *testing.T, line string) *Server {
 	return s
 }
 
-func TestServerStartsAndIsMeasuredAndStartsAgainAndStops(t *testing.T) {
+func TestServerLifecycle(t *testing.T) {
 	t.Parallel()
 	s := newShell(t, `touch ready; echo "$FACT" >> facts; sleep 60 & wait`)
 	s.env = []string{"FACT=told"}
@@ -45,10 +44,10 @@ func TestServerStartsAndIsMeasuredAndStartsAgainAndStops(t *testing.T) {
 	exited := s.Exited
 	s.Stop()
 	<-exited
-	s.Stop() // again, without harm
+	s.Stop() // stopping twice is harmless
 }
 
-func TestServerThatEndsIsNoticed(t *testing.T) {
+func TestServerExitIsDetected(t *testing.T) {
 	t.Parallel()
 	s := newShell(t, "echo the port is in use >&2; exit 1")
 	_, err := s.Start(t.Context())
@@ -66,7 +65,7 @@ func TestServerThatEndsIsNoticed(t *testing.T) {
 	require.ErrorContains(t, err, "ended by itself")
 }
 
-func TestServerThatDoesNotServeIsGivenUp(t *testing.T) {
+func TestStartTimesOutIfTheServerIsNeverReady(t *testing.T) {
 	t.Parallel()
 	s := newShell(t, "sleep 60")
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
@@ -76,7 +75,7 @@ func TestServerThatDoesNotServeIsGivenUp(t *testing.T) {
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
-func TestCgroupWithoutAMemoryControllerIsRefusedAndRemoved(t *testing.T) {
+func TestCgroupWithoutAMemoryControllerIsRejectedAndRemoved(t *testing.T) {
 	t.Parallel()
 	parent := t.TempDir()
 	_, err := newCgroup(parent, "server", 1)

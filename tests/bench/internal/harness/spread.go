@@ -7,16 +7,15 @@ import (
 	"strings"
 )
 
-// Spread is how the load is spread over the keys: the values of -spread.
+// Spread is the key distribution that -spread selects.
 type Spread string
 
 const (
-	// SpreadEven has each key called as often as any other.
+	// SpreadEven chooses keys uniformly.
 	SpreadEven Spread = "even"
-	// spreadSkewed has few keys get most of the calls. They are scattered over all.
+	// spreadSkewed sends most calls to a few hot keys, which are scattered over the key space.
 	spreadSkewed Spread = "skewed"
-	// spreadGrowing has writes create keys behind the last one, and reads mostly
-	// ask for the newest.
+	// spreadGrowing makes writes append new keys, and reads favor the newest keys.
 	spreadGrowing Spread = "growing"
 )
 
@@ -40,13 +39,11 @@ const (
 	// The n-th most popular key gets a share of the calls that is proportional to
 	// 1/n^popularity: of 100,000 keys the first gets 9 % of them, and 200 get half.
 	popularity = 1.01
-	// scatter is a prime above any number of keys, so that its multiples, modulo
-	// that number, are all the keys, and neighbours are far from each other.
+	// scatter is a prime larger than any key count. Multiplying by it modulo the key count permutes the keys, and separates adjacent ranks.
 	scatter = 2_654_435_761
 )
 
-// oneOf is a number below n, chosen as the load is spread over keys: the last ones are
-// the newest.
+// oneOf returns an index below n according to the key distribution. Higher indexes are newer.
 func (c *Caller) oneOf(n int) int {
 	switch c.data.Spread {
 	case spreadSkewed:
@@ -58,19 +55,19 @@ func (c *Caller) oneOf(n int) int {
 	}
 }
 
-// rank is a number below n, mostly a small one.
+// rank returns a Zipf-distributed number below n.
 func (c *Caller) rank(n int) int {
 	if c.ranked != n {
 		c.ranks, c.ranked = rand.NewZipf(c.rng, popularity, 1, uint64(n-1)), n
 	}
-	return min(int(c.ranks.Uint64()), n-1) // rounding may take it to n
+	return min(int(c.ranks.Uint64()), n-1) // rounding can produce n
 }
 
-// keysThere is how many keys there are, while none is being created.
+// keysThere returns the number of keys. It is exact only while no key is being created.
 func (c *Caller) keysThere() int { return c.data.Keys + int(c.created.Load()) }
 
-// newKey is the key behind the last one.
+// newKey returns the next unused key.
 func (c *Caller) newKey() string { return KeyName(c.data.Keys + int(c.created.Add(1)) - 1) }
 
-// grows is whether writes create keys.
+// grows reports whether writes create keys.
 func (c *Caller) grows() bool { return c.data.Spread == spreadGrowing }

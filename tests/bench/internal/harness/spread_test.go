@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// newSpreadCallers calls a preloaded fake.
+// newSpreadCallers returns a preloaded fake and its callers.
 func newSpreadCallers(t *testing.T, s Spread, keys, callers int) (*fakeTarget, []*Caller) {
 	t.Helper()
 	d := NewData(keys, 1)
@@ -16,15 +16,15 @@ func newSpreadCallers(t *testing.T, s Spread, keys, callers int) (*fakeTarget, [
 	return fake, NewCallers(side, d, callers)
 }
 
-func TestSpreadDecidesHowOftenKeysAreCalled(t *testing.T) {
+func TestSpreadSelectsTheKeyDistribution(t *testing.T) {
 	t.Parallel()
 	const keys, calls = 1000, 20_000
 	for _, tc := range []struct {
 		spread Spread
-		// hottest is the key that gets the most calls, if one does, and share its part of them.
+		// hottest is the most frequently used key, if any, and share is its fraction of the calls.
 		hottest int
 		share   float64
-		// inFront is the part of the calls that the first half of the keys gets.
+		// inFront is the fraction of calls that go to the first half of the keys.
 		inFront float64
 	}{
 		{spread: SpreadEven, hottest: -1, inFront: 0.5},

@@ -16,27 +16,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Servers written in Go sync by system calls of their own, which no preloaded library
-// sees. So the kernel is asked to hold them up: a filter of system calls (seccomp) passes
-// fsync and fdatasync to another process, which lets them go on after the delay.
+// Go servers make system calls directly, so a preloaded library cannot intercept their syncs. Instead, a seccomp filter hands
+// fsync and fdatasync to another process, which resumes them after the delay.
 const (
-	// DelaySyncsCommand is the argument with which this program becomes a server whose
-	// syncs are held up. The delay and the server's command line follow.
+	// DelaySyncsCommand is the argument that makes this binary exec a server with delayed syncs. The delay and the server's command
+	// line follow.
 	DelaySyncsCommand = "delay-syncs"
-	// HoldSyncsCommand is the argument with which it is the process that holds them up.
-	// The delay follows.
+	// HoldSyncsCommand is the argument that makes this binary the process that delays the syncs. The delay follows.
 	HoldSyncsCommand = "hold-syncs"
 	// syncCountFile is the file in the server's directory in which that process counts the syncs.
 	syncCountFile = "sync-count"
 )
 
-// DelaySyncs becomes a program whose syncs take longer by a delay.
+// DelaySyncs replaces this process with a program whose syncs are delayed.
 func DelaySyncs(delay string, program ...string) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
 	}
-	runtime.LockOSThread() // the filter is this thread's, and that of what it starts
+	runtime.LockOSThread() // the filter applies only to this thread and its descendants
 	listener, err := filterSyncs()
 	if err != nil {
 		return fmt.Errorf("hold up syncs, which needs Linux 5.19: %w", err)
@@ -48,17 +46,16 @@ func DelaySyncs(delay string, program ...string) error {
 	if err := holder.Start(); err != nil {
 		return err
 	}
-	// It was set for the process, but not for this thread, which the program is to be.
+	// The parent-death signal is per thread, so set it again on the thread that will exec the program.
 	if err := unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(syscall.SIGKILL), 0, 0, 0); err != nil {
 		return err
 	}
 	return syscall.Exec(program[0], program, os.Environ())
 }
 
-// filterSyncs has the kernel tell the listener of each fsync and fdatasync, and wait for
-// its answer.
+// filterSyncs makes the kernel notify the listener of each fsync and fdatasync, and block the call until it responds.
 func filterSyncs() (listener *os.File, err error) {
-	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil { // filters ask for it
+	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil { // required for seccomp filters
 		return nil, err
 	}
 	filter := []unix.SockFilter{
@@ -77,11 +74,11 @@ func filterSyncs() (listener *os.File, err error) {
 	return os.NewFile(fd, "syncs"), nil
 }
 
-// syncNotice is seccomp_notif: a system call that waits.
+// syncNotice is seccomp_notif, which describes a blocked system call.
 type syncNotice struct {
 	id         uint64
 	pid, flags uint32
-	_          [64]byte // which call it is
+	_          [64]byte // the call's number and arguments
 }
 
 // syncAnswer is seccomp_notif_resp.
@@ -92,8 +89,7 @@ type syncAnswer struct {
 	flags uint32
 }
 
-// HoldSyncs lets each sync go on after a delay. It ends with the process that syncs, and not
-// before it, whatever signals their group gets.
+// HoldSyncs resumes each sync after a delay. It ignores signals to its process group, and exits only with the server.
 func HoldSyncs(delay string) error {
 	signal.Ignore(syscall.SIGTERM, syscall.SIGINT)
 	held, err := time.ParseDuration(delay)

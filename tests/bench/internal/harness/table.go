@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 )
 
-// Median is the lower one of the two in the middle if there are two.
+// Median returns the median, or the lower middle value for an even count.
 func Median(values []float64) float64 {
 	sorted := slices.Sorted(slices.Values(values))
 	return sorted[(len(sorted)-1)/2]
@@ -21,7 +21,7 @@ type Table struct{ Rows [][]string }
 // Row appends a row.
 func (t *Table) Row(cells ...string) { t.Rows = append(t.Rows, cells) }
 
-// Beside gives the server that is measured beside Flotilla its name.
+// Beside puts the name of the other server into the heading.
 func (t Table) Beside(name string) Table {
 	for _, row := range t.Rows {
 		for i := range row {
@@ -57,7 +57,7 @@ func (t Table) Print(out io.Writer) {
 	}
 }
 
-// Thousands is a whole number with separators.
+// Thousands formats a whole number with thousands separators.
 func Thousands(n float64) string {
 	digits := fmt.Sprintf("%.0f", n)
 	for i := len(digits) - 3; i > 0; i -= 3 {
@@ -66,7 +66,7 @@ func Thousands(n float64) string {
 	return digits
 }
 
-// Latency is a duration of three digits or so.
+// Latency formats a duration with about three significant digits.
 func Latency(d time.Duration) string {
 	if d < time.Millisecond {
 		return fmt.Sprintf("%d us", d.Microseconds())
@@ -78,10 +78,10 @@ func Latency(d time.Duration) string {
 	return fmt.Sprintf("%.0f ms", milliseconds)
 }
 
-// Megabytes is a size in units of a million bytes.
+// Megabytes formats a size in millions of bytes.
 func Megabytes(bytes int64) string { return fmt.Sprintf("%.0f MB", float64(bytes)/1e6) }
 
-// Ratio is a to b.
+// Ratio formats a divided by b.
 func Ratio(a, b float64) string {
 	if b == 0 {
 		return "-"
@@ -89,7 +89,7 @@ func Ratio(a, b float64) string {
 	return fmt.Sprintf("%.2f", a/b)
 }
 
-// AnswerTime is a latency, unless the call failed.
+// AnswerTime formats a latency, or marks the call as failed.
 func AnswerTime(d time.Duration) string {
 	if d == Never {
 		return "failed"

@@ -24,7 +24,7 @@ b                2
 `, "\n"), out.String())
 }
 
-func TestCells(t *testing.T) {
+func TestCellFormatting(t *testing.T) {
 	t.Parallel()
 	for want, got := range map[string]string{
 		"0":         Thousands(0.4),
@@ -42,7 +42,7 @@ func TestCells(t *testing.T) {
 	}
 }
 
-func TestProgressOutsideATerminalIsALineForEveryTenth(t *testing.T) {
+func TestProgressWithoutATerminalPrintsEveryTenPercent(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
 	p := newProgress(&out)

@@ -6,17 +6,15 @@ import (
 	"sync/atomic"
 )
 
-// Target is a server as its users see it, through its Go client. Safe for
-// concurrent use.
+// Target wraps a server's Go client. It is safe for concurrent use.
 type Target interface {
 	// Put writes a key and returns its revision.
 	Put(ctx context.Context, key string, value []byte) (revision uint64, err error)
 	// Get reads a key that must exist.
 	Get(ctx context.Context, key string, serializable bool) (Found, error)
-	// Range reads the keys from start to before end, and tells how many.
+	// Range reads the keys in [start, end) and returns their number.
 	Range(ctx context.Context, start, end string) (keys int, err error)
-	// Swap writes a key if its revision is still what the caller knows, in a
-	// transaction. It fails if it is not. A key that does not exist is at 0.
+	// Swap writes a key in a transaction if its revision equals known, and fails otherwise. A missing key has revision 0.
 	Swap(ctx context.Context, key string, value []byte, known uint64) (revision uint64, err error)
 	// Fill writes up to FillKeys keys in one transaction.
 	Fill(ctx context.Context, pairs []Pair) error
@@ -29,16 +27,15 @@ type Target interface {
 // HeldLease is a lease that is kept alive, with one lock at a time. Not safe for
 // concurrent use.
 type HeldLease interface {
-	// Lock waits for a lock and takes it. Tokens grow from holder to holder.
+	// Lock waits for a lock and acquires it. Each holder gets a higher token.
 	Lock(ctx context.Context, name string) (token uint64, err error)
-	// Unlock gives it back.
+	// Unlock releases the lock.
 	Unlock(ctx context.Context) error
 	// Close ends the lease.
 	Close(ctx context.Context) error
 }
 
-// Found is what Get found: the revision of the key's last write, and the size
-// of its value.
+// Found is the result of Get: the key's mod revision and the size of its value.
 type Found struct {
 	Revision uint64
 	bytes    int
@@ -50,7 +47,7 @@ type Pair struct {
 	value []byte
 }
 
-// Side is one of the two that are compared.
+// Side is one of the two servers under comparison.
 type Side struct {
 	Name   string
 	Server *Server
@@ -59,7 +56,7 @@ type Side struct {
 	// connect makes a client; callers share a few.
 	connect func() (Target, error)
 	Clients []Target
-	// created is how many keys callers have put behind the preloaded ones.
+	// created counts the keys that callers have appended after the preloaded keys.
 	created atomic.Int64
 	// EtcdAddress is where it serves etcd's API.
 	EtcdAddress string
@@ -67,7 +64,7 @@ type Side struct {
 	findLeader func(context.Context) (int, error)
 	// leader is the result of findLeader before the clients connected.
 	leader int
-	// ProfileURL answers with a CPU profile of the server; "" if it has none.
+	// ProfileURL returns the URL of the server's CPU profile, or "" if it has none.
 	ProfileURL func() (string, error)
 }
 
@@ -83,21 +80,21 @@ func (s *Side) open(n int) error {
 	return nil
 }
 
-// Close ends the clients and the server.
+// Close closes the clients and stops the server.
 func (s *Side) Close() {
 	for _, client := range s.Clients {
-		_ = client.Close() // of no interest: the server ends as well
+		_ = client.Close() // the error is irrelevant, because the server stops too
 	}
 	s.Clients = nil
 	s.Server.Stop()
-	_ = s.Server.limit.remove() // an empty group does no harm
+	_ = s.Server.limit.remove() // a leftover empty cgroup is harmless
 }
 
-// Discard closes it, and removes its data: the next one may need the room.
+// Discard closes the side and deletes its data, to free disk space for the next server.
 func (s *Side) Discard() {
 	s.Close()
-	_ = os.RemoveAll(s.Dir) // else the end of the run tries again
+	_ = os.RemoveAll(s.Dir) // on failure, the final cleanup tries again
 }
 
-// Client is the one that a caller uses.
+// Client returns the client assigned to a caller.
 func (s *Side) Client(caller int) Target { return s.Clients[caller%len(s.Clients)] }

@@ -9,12 +9,12 @@ import (
 
 // The settings for creating tenants.
 const (
-	// TenantsPerCall is how many CreateTenants takes at most.
+	// TenantsPerCall is the maximum batch size of CreateTenants.
 	TenantsPerCall = 500
 	TenantCreators = 2
 )
 
-// TenantName scatters the names, as people's are: they say nothing of when a tenant came, or where it lies.
+// TenantName scrambles a tenant's number, so that name order is unrelated to creation order and placement, as with real names.
 func TenantName(number int) string { return fmt.Sprintf("t-%08x", uint32(number)*2654435761) }
 
 // TenantCallers is the number of concurrent callers in scenarios with many tenants.

@@ -18,7 +18,7 @@ const watchesPerStream = 100
 type WatchSide struct {
 	*Side
 	Client   *clientv3.Client
-	watchers []clientv3.Watcher // a stream each
+	watchers []clientv3.Watcher // each has its own stream
 }
 
 // OpenWatchSide connects to a side's etcd API, whatever its other clients use.
@@ -33,12 +33,12 @@ func OpenWatchSide(s *Side) (*WatchSide, error) {
 // Close ends all watches.
 func (w *WatchSide) Close() {
 	for _, watcher := range w.watchers {
-		_ = watcher.Close() // of no interest: so does its connection
+		_ = watcher.Close() // the error is irrelevant, because the connection is closed too
 	}
 	_ = w.Client.Close()
 }
 
-// Watch begins n watches and waits until the server says of each that it has.
+// Watch starts n watches and waits until the server has confirmed each.
 func (w *WatchSide) Watch(ctx context.Context, n int, key func(i int) (string, []clientv3.OpOption)) ([]clientv3.WatchChan, error) {
 	channels := make([]clientv3.WatchChan, n)
 	for i := range n {

@@ -14,21 +14,20 @@ const (
 	RangeKeys = 100
 	// swapKeys bounds the keys that a caller of the txn workload writes.
 	swapKeys = 16
-	// ValuePoolBytes is the size of the random bytes that values are cut from:
-	// enough that no server can compress them or keep one for many.
+	// ValuePoolBytes is the size of the random pool that values are sliced from. It is large enough to defeat compression and deduplication.
 	ValuePoolBytes = 1 << 20
 )
 
 // Workload is one kind of operation.
 type Workload struct {
 	Name string
-	// prepare does what op needs done before; not measured. It may be nil.
+	// prepare is optional setup, which is not measured.
 	prepare func(ctx context.Context, c *Caller) error
-	// Op is one operation. It fails unless the answer is the right one.
+	// Op runs one operation, and fails if the response is incorrect.
 	Op func(ctx context.Context, c *Caller) error
-	// finish ends what prepare began; not measured. It may be nil.
+	// finish is optional cleanup, which is not measured.
 	finish func(ctx context.Context, c *Caller) error
-	// onlyNamed keeps it out of what is measured by default.
+	// onlyNamed excludes the workload from the default set.
 	onlyNamed bool
 }
 
@@ -46,7 +45,7 @@ func workloads() []Workload {
 	}
 }
 
-// WorkloadNames are those that are measured by default, or those that are not.
+// WorkloadNames lists the default workloads, or the others if onlyNamed is set.
 func WorkloadNames(onlyNamed bool) string {
 	var names []string
 	for _, w := range workloads() {
@@ -65,19 +64,18 @@ type Caller struct {
 	target  Target
 	data    Data
 	rng     *rand.Rand
-	// created is how many keys the callers of this side have put behind the preloaded ones.
+	// created counts the keys that this side's callers have appended after the preloaded keys.
 	created *atomic.Int64
-	// ranks are the numbers below ranked, most often the small ones.
+	// ranks generates Zipf-distributed numbers below ranked.
 	ranks  *rand.Zipf
 	ranked int
 	// swaps are the keys that it may swap, with the revisions it knows.
 	swaps []swap
-	// loads is how many transactions of new keys it has made.
+	// loads counts the caller's transactions of new keys.
 	loads int
-	// lease is what it holds locks on.
+	// lease holds the caller's locks.
 	lease HeldLease
-	// ownToken and oneToken are the last ones of its own lock, and of the one that
-	// all callers share.
+	// ownToken and oneToken are the last fencing tokens of the caller's own lock and of the shared lock.
 	ownToken, oneToken *atomic.Uint64
 
 	sample
@@ -88,8 +86,7 @@ type swap struct {
 	revision uint64
 }
 
-// NewCallers makes callers that share the side's clients. Those of both sides
-// choose the same keys.
+// NewCallers creates callers that share the side's clients. Both sides get the same sequence of keys.
 func NewCallers(s *Side, d Data, n int) []*Caller {
 	callers := make([]*Caller, n)
 	var oneToken atomic.Uint64
@@ -102,11 +99,10 @@ func NewCallers(s *Side, d Data, n int) []*Caller {
 	return callers
 }
 
-// AnyKey is one of all keys.
+// AnyKey picks a key from the whole key space.
 func (c *Caller) AnyKey() string { return KeyName(c.oneOf(c.keysThere())) }
 
-// ownKey is one of the keys that no other caller writes in workloads that write
-// only such keys.
+// ownKey picks a key from this caller's share, which does not overlap with that of any other caller.
 func (c *Caller) ownKey() string {
 	if c.grows() {
 		return c.newKey()
@@ -143,7 +139,7 @@ func get(ctx context.Context, c *Caller, serializable bool) error {
 	return nil
 }
 
-// putGetOp counts once: a put, and a linearizable read that must find it.
+// putGetOp is a put followed by a linearizable read that must see it. The pair counts as one operation.
 func putGetOp(ctx context.Context, c *Caller) error {
 	key := c.ownKey()
 	revision, err := c.target.Put(ctx, key, c.Value())
@@ -233,13 +229,13 @@ func NewData(keys, valueBytes int) Data {
 	return Data{Keys: keys, ValueBytes: valueBytes, Pool: pool, Spread: SpreadEven}
 }
 
-// value is a random value, not to be changed.
+// value returns a random value, which must not be modified.
 func (d Data) value(rng *rand.Rand) []byte {
 	start := rng.IntN(ValuePoolBytes)
 	return d.Pool[start : start+d.ValueBytes : start+d.ValueBytes]
 }
 
-// KeyName is the i-th key. Names are in the order of their numbers.
+// KeyName returns the ith key. Keys sort in numeric order.
 func KeyName(i int) string {
 	const prefix, digits = "bench/", 10
 	name := make([]byte, 0, len(prefix)+digits)

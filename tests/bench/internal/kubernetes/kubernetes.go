@@ -18,30 +18,28 @@ const (
 	// StockBytesMax lets a transaction of FillKeys objects fit into a request.
 	StockBytesMax = 10_000
 
-	// heldP99 is what 99 % of each kind of call, and of the events, take less than if a server
-	// holds a cluster.
+	// heldP99 is the p99 latency that every kind of call and the events must stay below for a server to sustain a cluster.
 	heldP99 = time.Second
 )
 
-// kubernetesResult is how a server bears the storage load of Kubernetes clusters.
+// kubernetesResult describes how a server handles the storage load of Kubernetes clusters.
 type kubernetesResult struct {
-	// Held is the largest cluster that it was seen to hold, in nodes, and NotHeld the
-	// smallest that it was not; 0 for none.
+	// Held is the node count of the largest cluster that the server sustained, and NotHeld that of the smallest it did not. 0 means none.
 	Held    int             `json:"held_nodes"`
 	NotHeld int             `json:"not_held_nodes"`
 	Tries   []kubernetesTry `json:"tries"`
 }
 
-// kubernetesTry is the load of one cluster.
+// kubernetesTry is the result for one cluster size.
 type kubernetesTry struct {
 	Nodes int `json:"nodes"`
-	// Behind is whether the load ended because the server left too many calls unanswered.
+	// Behind is set if the load was aborted because too many calls were outstanding.
 	Behind bool `json:"behind"`
-	// Calls are those of each kind, and then all.
+	// Calls has the statistics for each kind of call, followed by the total.
 	Calls []harness.CallStats `json:"calls"`
-	// Events are how late the watchers had them.
+	// Events has the delivery latency of watch events.
 	Events harness.CallStats `json:"events"`
-	// ServerCPU and ClientCPU are in cores. The client is this process: the API servers.
+	// ServerCPU and ClientCPU are in cores. The client is this process, which simulates the API servers.
 	ServerCPU float64        `json:"server_cpu_cores"`
 	ClientCPU float64        `json:"client_cpu_cores"`
 	Memory    harness.Memory `json:"memory"`
@@ -49,7 +47,7 @@ type kubernetesTry struct {
 	Failure string `json:"failure,omitempty"`
 }
 
-// p99 is the worst one of the calls and events.
+// p99 returns the highest p99 latency of the calls and events.
 func (t *kubernetesTry) p99() time.Duration {
 	worst := t.Events.P99
 	for _, c := range t.Calls {
@@ -73,8 +71,7 @@ func (t *kubernetesTry) verdict() string {
 	}
 }
 
-// sumUp reports the calls and events that were due after the warm-up, or all if the load was
-// given up.
+// sumUp summarizes the calls and events that were due after the warm-up, or all of them if the load was aborted.
 func (t *kubernetesTry) sumUp(load *harness.OpenLoad, readers []*eventReader, end time.Duration) {
 	from, to := clusterWarmUp, load.During
 	if t.Behind {
@@ -119,7 +116,7 @@ func (b *Scenario) Measure(ctx context.Context) error {
 		}
 		*r.At(i), err = b.measureCluster(ctx, name, s)
 		s.Close()
-		if err = errors.Join(err, os.RemoveAll(s.Server.Dir)); err != nil { // the next one needs the room
+		if err = errors.Join(err, os.RemoveAll(s.Server.Dir)); err != nil { // frees disk space for the next server
 			return fmt.Errorf("kubernetes on %s: %w", name, err)
 		}
 	}
@@ -128,8 +125,7 @@ func (b *Scenario) Measure(ctx context.Context) error {
 	return nil
 }
 
-// measureCluster starts a server and puts the load of one cluster on it, or of as many as
-// it takes to find the largest that it holds.
+// measureCluster starts a server and measures one cluster size, or searches for the largest size that it sustains.
 func (b *Scenario) measureCluster(ctx context.Context, name string, s *harness.Side) (kubernetesResult, error) {
 	var r kubernetesResult
 	if _, err := s.Server.Start(ctx); err != nil {
@@ -163,8 +159,8 @@ func (b *Scenario) measureCluster(ctx context.Context, name string, s *harness.S
 	return r, err
 }
 
-// searchLargest finds the largest cluster that holds, and the smallest that does not: by doubling,
-// and then by halving what is between them until that is a sixteenth. It ends early when time is up.
+// searchLargest finds the largest sustained cluster size and the smallest failing size. It doubles the size, and then bisects
+// to within a sixteenth. It stops early if time runs out.
 func searchLargest(first int, inTime func() bool, try func(nodes int) (bool, error)) (held, notHeld int, err error) {
 	for nodes := first; inTime(); {
 		holds, err := try(nodes)
@@ -188,8 +184,7 @@ func searchLargest(first int, inTime func() bool, try func(nodes int) (bool, err
 	return held, notHeld, nil
 }
 
-// shown is the try that tells most: that of the largest cluster that was held, or else of the
-// smallest that was not.
+// shown returns the result to print: the largest sustained cluster, or else the smallest that failed.
 func (r *kubernetesResult) shown() *kubernetesTry {
 	nodes := r.Held
 	if nodes == 0 {
@@ -202,7 +197,7 @@ func (r *kubernetesResult) shown() *kubernetesTry {
 	return &r.Tries[i]
 }
 
-// printKubernetes prints how the servers bear the load of the clusters.
+// printKubernetes prints the results of the Kubernetes load.
 func (r *report) printKubernetes(out io.Writer, o harness.Options) {
 	names := []string{"flotilla", o.Other()}
 	for i, s := range r.Kubernetes.List() {
@@ -240,7 +235,7 @@ func (r *report) printKubernetes(out io.Writer, o harness.Options) {
 	}
 }
 
-// nodesFound is a number of nodes that a search found.
+// nodesFound formats a node count that the search found.
 func nodesFound(nodes int) string {
 	if nodes == 0 {
 		return "none"

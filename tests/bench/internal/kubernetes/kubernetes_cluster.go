@@ -15,15 +15,15 @@ import (
 )
 
 const (
-	// apiServers are the connections: each makes its part of the calls, and watches everything.
+	// apiServers is the number of connections. Each makes a share of the calls and watches all keys.
 	apiServers = 3
-	// clusterWarmUp is load that is not measured: until pods are deleted as fast as they are created.
+	// clusterWarmUp is the unmeasured time until pods are deleted as fast as they are created.
 	clusterWarmUp = 5 * time.Second
-	// behindTime ends the load of a server that leaves the calls of so long unanswered.
+	// behindTime limits the backlog. The load is aborted once this much time's worth of calls is outstanding.
 	behindTime = 5 * time.Second
 )
 
-// kubeCluster is what a server stores of a Kubernetes cluster, and the API servers that call it.
+// kubeCluster tracks the stored objects of a simulated Kubernetes cluster, and its API server connections.
 type kubeCluster struct {
 	name       string
 	server     *harness.Server
@@ -33,8 +33,8 @@ type kubeCluster struct {
 	stockBytes int
 	values     valuePool
 
-	leases []chan int64 // as clusterLoad has them
-	stock  int          // objects that no load writes
+	leases []chan int64 // see clusterLoad.leases
+	stock  int          // the number of static objects
 	tries  int
 }
 
@@ -125,8 +125,8 @@ func (c *kubeCluster) try(ctx context.Context, nodes int) (kubernetesTry, error)
 	return t, nil
 }
 
-// prepare gives the server the objects of so many nodes, and waits until it is at rest. What a
-// larger cluster had before stays.
+// prepare writes the objects for the given number of nodes, and waits until the server is idle. Objects from an earlier, larger
+// cluster are kept.
 func (c *kubeCluster) prepare(ctx context.Context, nodes int) error {
 	if c.tries > 0 {
 		_, err := harness.Settle(ctx, c.server, time.Second)
@@ -155,7 +155,7 @@ func (c *kubeCluster) prepare(ctx context.Context, nodes int) error {
 	return err
 }
 
-// fill writes objects that are not there yet, from one number to another.
+// fill creates the objects in a range of indexes.
 func (c *kubeCluster) fill(ctx context.Context, what string, from, to int, object func(i int) clientv3.Op, written func(i int, revision int64)) error {
 	if from >= to {
 		return nil
@@ -180,7 +180,7 @@ func (c *kubeCluster) fill(ctx context.Context, what string, from, to int, objec
 	})
 }
 
-// compact drops the revisions that the loads before have left, as API servers do every few minutes.
+// compact drops the history of earlier loads, as API servers do every few minutes.
 func (c *kubeCluster) compact(ctx context.Context) error {
 	client := c.apiServers[0].Client
 	newest, err := client.Get(ctx, registryPrefix)
@@ -206,10 +206,10 @@ func (c *kubeCluster) watch(ctx context.Context) ([]*eventReader, error) {
 	return readers, nil
 }
 
-// eventReader notes when the events of a watch came.
+// eventReader records the arrival times of a watch's events.
 type eventReader struct {
 	events clientv3.WatchChan
-	newest atomic.Int64 // revision that it had
+	newest atomic.Int64 // the last revision received
 
 	seen []arrival
 	err  error
@@ -236,7 +236,7 @@ func (r *eventReader) read(ctx context.Context, began time.Time) {
 	}
 }
 
-// awaitEvents waits until all readers have had the events up to a revision, but not for long.
+// awaitEvents waits briefly until all readers have received the events up to a revision.
 func awaitEvents(ctx context.Context, readers []*eventReader, revision int64) error {
 	const interval = 10 * time.Millisecond
 	late := func(r *eventReader) bool { return r.newest.Load() < revision }
@@ -265,7 +265,7 @@ func objectWriter(client *clientv3.Client) writeObject {
 			if answer.Succeeded {
 				return answer.Header.Revision, nil
 			}
-			// A write that was given up before may have been made all the same.
+			// An earlier write that timed out may still have been applied.
 			found := answer.Responses[0].GetResponseRange().Kvs
 			if known == 0 || len(found) == 0 {
 				return 0, fmt.Errorf("%s is not at revision %d", key, known)

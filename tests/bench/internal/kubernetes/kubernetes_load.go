@@ -9,8 +9,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
 )
 
-// The storage load of a Kubernetes cluster, by its nodes. The largest clusters that are
-// publicly known have 130,000 nodes, a million objects and a thousand new pods a second.
+// The storage load of a Kubernetes cluster scales with its node count. The largest publicly known clusters have 130,000 nodes,
+// a million objects and a thousand new pods per second.
 const (
 	// renewEvery is how often each node renews its lease.
 	renewEvery = 10 * time.Second
@@ -18,7 +18,7 @@ const (
 	podEvery = 130 * time.Second
 	// podStep is the time from one call of a pod's life to the next.
 	podStep = time.Second
-	// stockPerNode13 is how many objects are there before, for 13 nodes.
+	// stockPerNode13 is the number of preloaded objects per 13 nodes.
 	stockPerNode13 = 100
 
 	podBytes       = 10_000
@@ -28,15 +28,15 @@ const (
 	registryPrefix = "/registry/"
 )
 
-// podLife is the calls of a pod's life, in their order.
+// podLife returns the calls of a pod's lifecycle, in order.
 func podLife() []harness.CallKind {
 	return []harness.CallKind{harness.CreatePod, harness.BindPod, harness.ChangeStatus, harness.ChangeStatus, harness.DeletePod}
 }
 
-// stockOf is how many objects a cluster has besides those that the load writes.
+// stockOf returns the number of static objects, which the load never writes.
 func stockOf(nodes int) int { return nodes * stockPerNode13 / 13 }
 
-// askedOf is how many calls of a kind such a cluster makes a second.
+// askedOf returns the calls per second of one kind for a cluster size.
 func askedOf(kind harness.CallKind, nodes int) float64 {
 	if kind == harness.RenewLease {
 		return float64(nodes) / renewEvery.Seconds()
@@ -50,7 +50,7 @@ func askedOf(kind harness.CallKind, nodes int) float64 {
 	return float64(times*nodes) / podEvery.Seconds()
 }
 
-// askedOfAll is how many calls such a cluster makes a second.
+// askedOfAll returns the total calls per second for a cluster size.
 func askedOfAll(nodes int) (sum float64) {
 	for kind := range harness.CallKinds {
 		sum += askedOf(kind, nodes)
@@ -58,7 +58,7 @@ func askedOfAll(nodes int) (sum float64) {
 	return sum
 }
 
-// callsDue is how many calls such a cluster makes in a time.
+// callsDue returns the number of calls that a cluster makes in the given time.
 func callsDue(nodes int, during time.Duration) int {
 	sum := harness.TimesDue(nodes, renewEvery, during)
 	for step := range podLife() {
@@ -67,18 +67,18 @@ func callsDue(nodes int, during time.Duration) int {
 	return sum
 }
 
-// writeObject writes an object whose last revision is known, or is 0 for one that is not
-// there, and returns its new revision. Without a value it deletes the object.
+// writeObject writes an object, given its last revision or 0 for a new object, and returns the new revision. An empty value
+// deletes the object.
 type writeObject func(ctx context.Context, key, value string, known int64) (revision int64, err error)
 
 // clusterLoad makes the calls of a cluster.
 type clusterLoad struct {
 	*harness.OpenLoad
-	// servers write the objects, in turns.
+	// servers are used round-robin.
 	servers []writeObject
 	// leases have the revision of each node's lease, unless it is being renewed.
 	leases []chan int64
-	// name tells the pods of this load from those of others.
+	// name distinguishes this load's pods from those of other loads.
 	name   string
 	values valuePool
 }
@@ -86,7 +86,7 @@ type clusterLoad struct {
 // valuePool is random bytes that values are cut from.
 type valuePool string
 
-// cut returns the i-th value of a size. It takes long until one comes again.
+// cut returns the ith value of the given size. Values rarely repeat.
 func (p valuePool) cut(i, bytes int) string {
 	const stride = 4099 // a prime
 	start := i * stride % (len(p) - bytes)
@@ -103,7 +103,7 @@ func nodeLeaseKey(node int) string {
 func (c *clusterLoad) renewLeases(ctx context.Context) {
 	c.Each(ctx, len(c.leases), renewEvery, func(ctx context.Context, i int, due time.Duration) {
 		node := i % len(c.leases)
-		_, _ = c.Call(ctx, harness.RenewLease, due, func(ctx context.Context) (int64, error) { // the load has noted what went wrong
+		_, _ = c.Call(ctx, harness.RenewLease, due, func(ctx context.Context) (int64, error) { // the load records the error
 			select {
 			case known := <-c.leases[node]:
 				revision, err := c.server(node)(ctx, nodeLeaseKey(node), c.values.cut(i, nodeLeaseBytes), known)
@@ -119,7 +119,7 @@ func (c *clusterLoad) renewLeases(ctx context.Context) {
 	})
 }
 
-// runPods takes pods through their lives.
+// runPods runs pods through their lifecycle.
 func (c *clusterLoad) runPods(ctx context.Context) {
 	c.Each(ctx, len(c.leases), podEvery, func(ctx context.Context, i int, created time.Duration) {
 		key := fmt.Sprintf("%spods/%s/pod-%07d", registryPrefix, c.name, i)
@@ -152,16 +152,15 @@ func (c *clusterLoad) newest() (revision int64) {
 	return revision
 }
 
-// arrival is an event that a watcher had.
+// arrival is an event that a watcher received.
 type arrival struct {
 	revision int64
 	// at is counted from the beginning of the load.
 	at time.Duration
 }
 
-// eventsOf is the events that a watcher had to have of the calls, as if they were calls of
-// their own: each took from when the write was due to when the watcher had it. Events
-// that did not come until the end took at least until then.
+// eventsOf returns the expected watch events as calls, each timed from when its write was due until the watcher received it. A
+// missing event is timed until the end of the load.
 func eventsOf(calls []harness.OpenCall, seen []arrival, end time.Duration) []harness.OpenCall {
 	var events []harness.OpenCall
 	for _, c := range calls {

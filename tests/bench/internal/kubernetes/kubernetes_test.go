@@ -25,7 +25,7 @@ func TestLoadOfTheLargestCluster(t *testing.T) {
 	require.InDelta(t, 18_000, askedOfAll(nodes), 0.001)
 }
 
-// objectMap is a server that keeps the revisions of objects, and takes its time.
+// objectMap is a fake server that tracks object revisions and adds latency.
 type objectMap struct {
 	took time.Duration
 
@@ -56,7 +56,7 @@ func TestClusterWritesItsObjects(t *testing.T) {
 	for _, tc := range []struct {
 		name string
 		took time.Duration
-		pods int // that are still there at the end
+		pods int // pods that remain at the end
 	}{
 		{"at once", 0, 40},
 		{"later than the next step is due", 1500 * time.Millisecond, 40},
@@ -87,7 +87,7 @@ func TestClusterWritesItsObjects(t *testing.T) {
 	}
 }
 
-func TestEventsCountFromWhenTheWriteWasDue(t *testing.T) {
+func TestEventLatencyStartsWhenTheWriteWasDue(t *testing.T) {
 	t.Parallel()
 	calls := []harness.OpenCall{
 		{Kind: harness.CreatePod, Due: 10, Took: 1, Revision: 7},

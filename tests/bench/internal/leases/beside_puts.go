@@ -85,7 +85,7 @@ func checkContenders(name string, s *harness.Side, check func(context.Context, s
 	}
 }
 
-// alternate measures the contenders in turns, and reports each relative to the first.
+// alternate measures the contenders alternately, and reports each relative to the first.
 func (b *Scenario) alternate(ctx context.Context, contenders []contender, callers []*harness.Caller) error {
 	measured := make([][]harness.SliceResult, len(contenders))
 	for round := range 1 + b.Opts.Rounds {

@@ -16,8 +16,7 @@ import (
 
 const leaseGranters = 128
 
-// leasesResult is what it takes to keep many leases alive, and when leases end
-// that are not.
+// leasesResult describes the cost of keeping many leases alive, and how promptly abandoned leases expire.
 type leasesResult struct {
 	Leases       int            `json:"leases"`
 	TTLSeconds   float64        `json:"ttl_seconds"`
@@ -27,10 +26,9 @@ type leasesResult struct {
 	ClientCPU    float64        `json:"client_cpu_percent"`
 	Empty        harness.Memory `json:"empty"`
 	Holding      harness.Memory `json:"holding"`
-	// Expiry is of leases with a key each that are not kept alive meanwhile.
+	// Expiry is measured meanwhile, on leases that have one key each and are not renewed.
 	Expiry expirySpread `json:"expiry"`
-	// AllGoneSeconds is from when all leases should have ended, their holder
-	// having gone, to when they had.
+	// AllGoneSeconds is how long after their deadline the last leases expired, once their holder had gone.
 	AllGoneSeconds float64 `json:"all_gone_seconds"`
 }
 
@@ -146,8 +144,7 @@ func (b *Scenario) measureRenewals(ctx context.Context, s *harness.Server, r *le
 	return nil
 }
 
-// waitForNoLeases waits until a namespace has no leases, and tells how many
-// seconds after due that was.
+// waitForNoLeases waits until a namespace has no leases, and returns the seconds elapsed since due.
 func waitForNoLeases(ctx context.Context, leases *flotilla.Leases, due time.Time) (float64, error) {
 	for {
 		left := false
@@ -187,8 +184,7 @@ func (r *leasesResult) print(out io.Writer) {
 	fmt.Fprintf(out, "\nwhen their holder had gone, all had ended %.2f s after their TTL\n", r.AllGoneSeconds)
 }
 
-// expirySpread is when leases ended, in seconds after their TTL had passed since
-// the answer to the grant.
+// expirySpread is the distribution of expiry delays, in seconds. Each TTL counts from the response to the grant.
 type expirySpread struct {
 	Leases int     `json:"leases"`
 	Min    float64 `json:"min"`

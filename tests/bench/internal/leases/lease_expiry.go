@@ -14,13 +14,11 @@ import (
 const (
 	expiring    = 1000
 	expiringTTL = 3 * time.Second
-	// expiryPoll is how often the keys of expiring leases are listed: the
-	// resolution of when they ended.
+	// expiryPoll is the polling interval for the keys of expiring leases, and thus the resolution of expiry times.
 	expiryPoll = 10 * time.Millisecond
 )
 
-// measureExpiry grants leases with a key each, does not keep them alive, and
-// notes when the keys are gone.
+// measureExpiry grants leases with a key each, does not keep them alive, and records when the keys are gone.
 func measureExpiry(ctx context.Context, ns *flotilla.Namespace) (expirySpread, error) {
 	var mu sync.Mutex
 	due := make(map[string]time.Time)
@@ -37,7 +35,7 @@ func measureExpiry(ctx context.Context, ns *flotilla.Namespace) (expirySpread, e
 		mu.Lock()
 		due[key] = granted.Add(expiringTTL)
 		mu.Unlock()
-		return harness.Wait(ctx, 10*time.Millisecond) // so that they end one after the other
+		return harness.Wait(ctx, 10*time.Millisecond) // staggers the deadlines
 	})
 	if err != nil {
 		return expirySpread{}, err
@@ -45,7 +43,7 @@ func measureExpiry(ctx context.Context, ns *flotilla.Namespace) (expirySpread, e
 	return watchExpiry(ctx, ns.KV, due)
 }
 
-// watchExpiry lists the keys again and again until they are gone.
+// watchExpiry polls the keys until they are gone.
 func watchExpiry(ctx context.Context, kv *flotilla.KV, due map[string]time.Time) (expirySpread, error) {
 	var late []time.Duration
 	for len(due) > 0 {

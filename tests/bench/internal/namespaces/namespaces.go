@@ -12,8 +12,7 @@ import (
 // namespacesChecked is how many namespaces are read after the restart.
 const namespacesChecked = 1000
 
-// Measure measures what a Flotilla of many small namespaces takes,
-// and how soon it serves again after kill -9.
+// Measure measures the resource use of a node with many small namespaces, and its recovery time after kill -9.
 func (b *Scenario) Measure(ctx context.Context) error {
 	s, client, info, err := b.RunFlotilla(ctx, "namespaces")
 	if err != nil {
@@ -57,7 +56,7 @@ func (b *Scenario) Measure(ctx context.Context) error {
 	return nil
 }
 
-// checkNamespaces reads a key of some namespaces, spread over all.
+// checkNamespaces reads a key from an evenly spaced sample of the namespaces.
 func checkNamespaces(ctx context.Context, client *flotilla.Client, n int) error {
 	step := max(1, n/namespacesChecked)
 	return harness.InParallel(ctx, harness.NamespaceWriters, n/step, func(ctx context.Context, i int) error {
@@ -69,7 +68,7 @@ func checkNamespaces(ctx context.Context, client *flotilla.Client, n int) error 
 	})
 }
 
-// namespacesResult is a node of many namespaces.
+// namespacesResult holds the measurements of a node with many namespaces.
 type namespacesResult struct {
 	Namespaces     int               `json:"namespaces"`
 	KeysEach       int               `json:"keys_each"`
@@ -79,7 +78,7 @@ type namespacesResult struct {
 	RestartSeconds float64           `json:"restart_seconds"`
 }
 
-// printNamespaces prints what a node of many namespaces takes.
+// printNamespaces prints the results for a node with many namespaces.
 func (r *report) printNamespaces(out io.Writer) {
 	n := r.Namespaces
 	var t harness.Table

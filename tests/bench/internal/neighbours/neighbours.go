@@ -23,13 +23,13 @@ const (
 	FloodLimit   = 2_000
 	floodFactor  = 10
 	floodCallers = 200
-	// scanCallers read all rangedKeys without a rate limit, and as many list all listedQueues.
+	// scanCallers is the number of callers that read all rangedKeys without a rate limit. The same number list all listedQueues.
 	scanCallers  = 4
 	listedQueues = 2_000
 	rangedKeys   = 20_000
 	// neighbourWatches are open on the ranged keys, some of which change.
 	neighbourWatches = 10_000
-	// neighbourSlice is about how long the quiet tenant is alone, or not, at a time.
+	// neighbourSlice is the approximate length of each slice, with or without noisy tenants.
 	neighbourSlice = 5 * time.Second
 )
 
@@ -52,9 +52,8 @@ type neighboursCase struct {
 	slices []quietCalls
 }
 
-// quietResult is what the quiet tenant saw in some slices: of all its calls, and of
-// reads and writes, which wait for the disk, alone. The quantiles are the medians of
-// those of the slices: a machine that stands still for once spoils one slice.
+// quietResult holds the quiet tenant's latencies, in total and separately for reads and writes. Each quantile is the median
+// over the slices, so that a single machine stall does not skew it.
 type quietResult struct {
 	PerSecond float64           `json:"per_second"`
 	Latency   harness.Quantiles `json:"latency"`
@@ -214,7 +213,7 @@ func connectNeighbours(ctx context.Context, info harness.DevInfo, data string, w
 }
 
 func (n *neighbours) close() {
-	_ = n.quiet.Close() // of no interest
+	_ = n.quiet.Close() // only the load matters
 	_ = n.ranging.Close()
 	_ = n.listing.Close()
 	n.side.Close()
@@ -233,7 +232,7 @@ func (n *neighbours) preload(ctx context.Context) error {
 
 func rangedKey(i int) string { return fmt.Sprintf("key-%06d", i) }
 
-// quietCalls are the quiet tenant's calls of a while.
+// quietCalls holds the quiet tenant's calls during one slice.
 type quietCalls struct {
 	reads, writes []time.Duration
 	failed        int
@@ -269,11 +268,10 @@ func medianOf(list []harness.Quantiles) harness.Quantiles {
 	return harness.Quantiles{P50: median(func(q harness.Quantiles) time.Duration { return q.P50 }), P99: median(func(q harness.Quantiles) time.Duration { return q.P99 })}
 }
 
-// beQuiet makes the quiet tenant's load for a while: requests at their times, however
-// long the ones before take.
+// beQuiet runs the quiet tenant's open-loop load for the given time.
 func (n *neighbours) beQuiet(ctx context.Context, during time.Duration) (quietCalls, error) {
 	kv, value := n.quiet.Namespace("default").KV, make([]byte, 256)
-	if _, err := kv.Put(ctx, "quiet-0", value, nil); err != nil { // which connects
+	if _, err := kv.Put(ctx, "quiet-0", value, nil); err != nil { // opens the connection
 		return quietCalls{}, err
 	}
 	var mu sync.Mutex

@@ -68,8 +68,8 @@ type noisy struct {
 	flooded, refused, ranged, listed atomic.Int64
 }
 
-// RunNoisy is the program of the callers: it reads whom to call, says when it has
-// begun, and goes on until its input ends.
+// RunNoisy is the child process of the noisy tenants. It reads its configuration, reports that it has started, and runs until
+// its stdin is closed.
 func RunNoisy(ctx context.Context, in io.Reader, out io.Writer) error {
 	decoder := json.NewDecoder(in)
 	l := &noisy{}
@@ -107,14 +107,14 @@ func RunNoisy(ctx context.Context, in io.Reader, out io.Writer) error {
 	if err := json.NewEncoder(out).Encode(true); err != nil {
 		return err
 	}
-	_, _ = io.Copy(io.Discard, in) // until it ends
+	_, _ = io.Copy(io.Discard, in) // waits for EOF
 	return json.NewEncoder(out).Encode(noisyResult{
 		Flooded: l.flooded.Load(), Refused: l.refused.Load(), Keys: l.ranged.Load(), Queues: l.listed.Load(),
 		Seconds: time.Since(began).Seconds(),
 	})
 }
 
-// flood sends ten times what the tenant may, at even times.
+// flood sends evenly spaced requests at ten times the tenant's rate limit.
 func (l *noisy) flood(ctx context.Context, making *sync.WaitGroup) {
 	kv, value := l.flooding.Namespace("default").KV, make([]byte, 256)
 	const every = time.Second * floodCallers / (FloodLimit * floodFactor)
@@ -146,7 +146,7 @@ func scanRepeatedly[T any](ctx context.Context, items *atomic.Int64, scan func()
 	}
 }
 
-// watch opens the watches, and writes some of what they show.
+// watch opens the watches and writes some of the watched keys.
 func (l *noisy) watch(ctx context.Context, making *sync.WaitGroup) error {
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints: []string{l.cfg.EtcdAddress}, Username: "ranges/default", Password: l.cfg.RangesKey, DialTimeout: time.Minute, Logger: zap.NewNop(),
@@ -166,7 +166,7 @@ func (l *noisy) watch(ctx context.Context, making *sync.WaitGroup) error {
 	})
 	for _, channel := range channels {
 		making.Go(func() {
-			for range channel { // they are only to be taken
+			for range channel { // drains the events
 			}
 		})
 	}
@@ -176,7 +176,7 @@ func (l *noisy) watch(ctx context.Context, making *sync.WaitGroup) error {
 		defer ticker.Stop()
 		for ctx.Err() == nil {
 			<-ticker.C
-			_, _ = kv.Put(ctx, rangedKey(rand.IntN(neighbourWatches)), value, nil) // of no interest
+			_, _ = kv.Put(ctx, rangedKey(rand.IntN(neighbourWatches)), value, nil) // only the load matters
 		}
 	})
 	return nil

@@ -70,7 +70,7 @@ type healthyTarget struct {
 	queue            *flotilla.Queue
 	body             []byte
 	sent, duplicates atomic.Int64
-	waiting          sync.Map // chan time.Time, by the attribute "n"
+	waiting          sync.Map // maps the attribute "n" to a chan time.Time
 }
 
 // startHealthy returns a target that has been warmed up. The caller closes its server.

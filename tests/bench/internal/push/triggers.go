@@ -19,7 +19,7 @@ import (
 const (
 	triggerRate = 2000
 	triggerKeys = 1000
-	// triggerRounds is how often the other namespace is measured in each condition, in turns.
+	// triggerRounds is how often the other namespace is measured in each condition, alternately.
 	triggerRounds  = 5
 	triggerCallers = 64
 	idleTriggers   = 20
@@ -69,7 +69,7 @@ func (p *pushBench) triggersStep(ctx context.Context) (err error) {
 func (p *pushBench) writeToPost(ctx context.Context) (harness.Quantiles, error) {
 	const name = "pushed"
 	took := make([]time.Duration, harness.TimesDue(triggerRate, time.Second, p.Opts.Push.During))
-	var waiting sync.Map // chan time.Time, by the value
+	var waiting sync.Map // maps each value to a chan time.Time
 	var unexpected atomic.Int64
 	secret := webhook.NewSecret()
 	handler, err := flotilla.NewPushHandler(func(_ context.Context, m *flotilla.Message) error {

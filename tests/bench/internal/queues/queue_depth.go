@@ -15,37 +15,36 @@ import (
 
 const (
 	shallowQueue = 1000
-	// depthCalls are receives that are timed at each depth, in rounds that take turns.
+	// depthCalls is the number of timed receives at each queue depth, in alternating rounds.
 	depthCalls  = 2000
 	depthRounds = 5
 	groupSlice  = 10 * time.Second
-	// groupWork is what the consumers do for each message, and groupConsumers how many there are.
+	// groupWork is the processing time per message, and groupConsumers is the number of consumers.
 	groupWork      = 5 * time.Millisecond
 	groupConsumers = 64
-	// busyBacklog is how many messages of the busy group always wait.
+	// busyBacklog is the constant backlog of the busy group.
 	busyBacklog = 5000
 	quietEvery  = 20 * time.Millisecond
 )
 
-// queueDepthResult is what it costs that a queue is long.
+// queueDepthResult describes the cost of a deep queue.
 type queueDepthResult struct {
 	Messages int `json:"messages"`
-	// ShallowP99 and DeepP99 are of receiving a message, in milliseconds, with 1,000 and with Messages.
+	// ShallowP99 and DeepP99 are receive latencies in milliseconds, at a depth of 1,000 and of Messages.
 	ShallowP99 float64 `json:"shallow_p99_ms"`
 	DeepP99    float64 `json:"deep_p99_ms"`
-	// Empty is the server's memory before, and Delayed with as many messages more whose time has not
-	// come.
+	// Empty is the server's initial memory use. Delayed is its use after the same number of delayed messages was added.
 	Empty   harness.Memory `json:"empty"`
 	Delayed harness.Memory `json:"delayed"`
-	// Waiting is that before those were sent.
+	// Waiting is the memory use before the delayed messages were sent.
 	Waiting harness.Memory `json:"waiting"`
-	// QuietP95 is how long the messages of a group wait that sends 50 a second, in milliseconds, alone
-	// and beside one that sends as much as it can.
+	// QuietP95 is the wait time in milliseconds for a group that sends 50 messages per second. It is measured alone and beside a
+	// saturated group.
 	QuietP95  float64 `json:"quiet_p95_ms"`
 	BesideP95 float64 `json:"beside_p95_ms"`
 }
 
-// MeasureQueueDepth measures whether a long queue, or a busy group, is noticed.
+// MeasureQueueDepth measures how a deep queue or a busy group affects latency.
 func (b *Scenario) MeasureQueueDepth(ctx context.Context) error {
 	peer, err := newFlotillaQueue(ctx, b)
 	if err != nil {
@@ -109,20 +108,20 @@ func (b *Scenario) MeasureQueueDepth(ctx context.Context) error {
 	return nil
 }
 
-// milliseconds is a percentile of durations.
+// milliseconds returns a percentile of durations, in milliseconds.
 func milliseconds(list []time.Duration, percent int) float64 {
 	slices.Sort(list)
 	return float64(harness.Percentile(list, percent)) / float64(time.Millisecond)
 }
 
-// quietGroup sends messages of a group now and then, and returns how long the slowest ones of 20 wait
-// until somebody has them; beside a group that always has busyBacklog waiting, if it is told to.
+// quietGroup sends one group's messages at a low rate, and returns the p95 of their wait times. If busy is set, another group
+// keeps busyBacklog messages queued.
 func quietGroup(ctx context.Context, q *flotilla.Queue, busy bool) (p95 float64, err error) {
 	working, stop := context.WithTimeout(ctx, groupSlice)
 	defer stop()
 	var mu sync.Mutex
 	var waits []time.Duration
-	var left atomic.Int64 // of the busy group
+	var left atomic.Int64 // the busy group's backlog
 	var failed atomic.Pointer[error]
 	fail := func(err error) {
 		if err != nil && working.Err() == nil {

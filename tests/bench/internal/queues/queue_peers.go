@@ -19,7 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
 )
 
-// NATSCommand has this program be a NATS server, at an address and with a directory.
+// NATSCommand is the argument that makes this binary run a NATS server. An address and a directory follow it.
 const NATSCommand = "nats-server"
 
 // runNATS serves until it is signaled, and syncs each message before it is acknowledged.
@@ -90,7 +90,7 @@ func newNATSQueue(ctx context.Context, b *Scenario) (queuePeer, error) {
 	return q, err
 }
 
-// until tries until something succeeds, for half a minute.
+// until retries a function for up to 30 seconds.
 func until(ctx context.Context, do func() error) error {
 	deadline := time.Now().Add(30 * time.Second)
 	for {
@@ -145,7 +145,7 @@ func (q *natsQueue) consume(ctx context.Context, atATime int, handle func()) err
 	}
 }
 
-// acks are acknowledgements that are under way, of which there are so many at most.
+// acks tracks a bounded number of acknowledgements in flight.
 type acks struct {
 	room   chan struct{}
 	all    sync.WaitGroup
@@ -234,7 +234,7 @@ func (q *redisQueue) close() {
 
 func (q *redisQueue) server() *harness.Server { return q.side.Server }
 
-// ServeNATS is the program as NATSCommand.
+// ServeNATS implements the NATS server subcommand.
 func ServeNATS(args []string) error {
 	if len(args) != 2 {
 		return fmt.Errorf("%s takes an address and a directory", NATSCommand)

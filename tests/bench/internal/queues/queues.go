@@ -16,9 +16,9 @@ import (
 
 const (
 	queueCallers = 64
-	// queueUnderWay is how many messages each producer and each consumer keeps under way.
+	// queueUnderWay is the number of messages in flight per producer and per consumer.
 	queueUnderWay = 10
-	// queueBacklogMax has producers wait for consumers: it is measured how fast messages get through.
+	// queueBacklogMax makes producers wait for consumers, so that the result is end-to-end throughput.
 	queueBacklogMax = 20_000
 	queueSlice      = 5 * time.Second
 )
@@ -26,8 +26,8 @@ const (
 // A queuePeer is a queue whose messages are durable before a call returns.
 type queuePeer interface {
 	send(ctx context.Context, body []byte) error
-	// consume has messages handled, so many at a time, and waits until each is known to be acknowledged; meanwhile
-	// as many others may be handled. It ends with the context.
+	// consume handles up to atATime messages at once until ctx is done. It waits for each acknowledgement to be confirmed, and may
+	// handle as many other messages meanwhile.
 	consume(ctx context.Context, atATime int, handle func()) error
 	server() *harness.Server
 	close()
@@ -36,7 +36,7 @@ type queuePeer interface {
 // queuesResult has the figures of one queue. A message counts if it is sent, received and acknowledged.
 type queuesResult struct {
 	Name string `json:"name"`
-	// Many is with 64 producers and 64 consumers, and One with one of each and one message under way.
+	// Many is the throughput with 64 producers and 64 consumers. One is the throughput with one of each and a single message in flight.
 	Many float64 `json:"many_per_second"`
 	One  float64 `json:"one_per_second"`
 	// The server's CPU time and syncs are per message.
@@ -65,7 +65,7 @@ func (b *Scenario) queueKinds() []queueKind {
 		queueKind{"nats", newNATSQueue}, queueKind{"redis", newRedisQueue})
 }
 
-// Measure measures queues in turns, all servers on this machine.
+// Measure measures the queues in alternating slices, with all servers on this machine.
 func (b *Scenario) Measure(ctx context.Context) error {
 	var peers []queuePeer
 	var results []*queuesResult
@@ -220,7 +220,7 @@ func loadQueue(ctx context.Context, peer queuePeer, callers, underWay int, slice
 	consuming, stop := context.WithCancel(ctx)
 	defer stop()
 	var sent, passed atomic.Int64
-	// over has no more sent, and all is set once all was.
+	// over stops the producers, and all is set once they have finished.
 	var over, all atomic.Bool
 	var failed atomic.Pointer[error]
 	fail := func(err error) {
@@ -260,7 +260,7 @@ func loadQueue(ctx context.Context, peer queuePeer, callers, underWay int, slice
 			}))
 		})
 	}
-	fail(harness.Wait(ctx, slice/5)) // until it runs evenly
+	fail(harness.Wait(ctx, slice/5)) // warm-up
 	before, began := passed.Load(), time.Now()
 	fail(harness.Wait(ctx, slice))
 	rate = harness.PerSecond(int(passed.Load()-before), time.Since(began))
@@ -282,7 +282,7 @@ type flotillaQueue struct {
 	queue     *flotilla.Queue
 }
 
-// queueLimit is more than the consumers have under way: what a limit costs shows, and not what it holds back.
+// queueLimit exceeds the number of messages in flight, so the benchmark measures a limit's overhead without reaching it.
 const queueLimit = 1000
 
 // queueWith describes a Flotilla queue with the given settings.

@@ -27,22 +27,22 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// A batcher passes messages through a queue of its own, so many with each call.
+// A batcher sends and receives batches of messages on its own queue.
 type batcher struct {
 	name string
 	send func(ctx context.Context, body string, count int) error
-	// pass receives up to so many messages, and acknowledges them. It waits a while for the first.
+	// pass receives and acknowledges up to count messages. It waits briefly for the first.
 	pass func(ctx context.Context, count int) (int, error)
 }
 
-// sqsResult is how many messages a second a client gets through a queue, with batches of one size.
+// sqsResult is one client's throughput in messages per second, for one batch size.
 type sqsResult struct {
 	Name      string  `json:"name"`
 	Batch     int     `json:"batch"`
 	PerSecond float64 `json:"per_second"`
 }
 
-// MeasureSQS measures SQS's protocol beside the API, on one node and in turns.
+// MeasureSQS compares the SQS protocol with the native API on one node, in alternating slices.
 func (b *Scenario) MeasureSQS(ctx context.Context) error {
 	address, err := harness.FreeAddress()
 	if err != nil {
@@ -88,7 +88,7 @@ func (b *Scenario) MeasureSQS(ctx context.Context) error {
 	return nil
 }
 
-// passBatches has messages pass for a while, and returns how many did a second. It leaves the queue empty.
+// passBatches sends and receives batches for a while, and returns the messages per second. It leaves the queue empty.
 func passBatches(ctx context.Context, through batcher, batch int) (float64, error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -137,7 +137,7 @@ func passBatches(ctx context.Context, through batcher, batch int) (float64, erro
 	return rate, cmp.Or(context.Cause(ctx), warm, measured)
 }
 
-// keepingConnections has a connection for each caller.
+// keepingConnections returns an HTTP client that keeps a connection open for each caller.
 func keepingConnections() *http.Client {
 	return &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 2 * queueCallers, DisableCompression: true}}
 }
@@ -218,7 +218,7 @@ func rpcBatcher(info harness.DevInfo) batcher {
 	}
 }
 
-// sdkBatcher makes them through the Go SDK, which sends the calls of all its callers together.
+// sdkBatcher makes the same calls through the Go SDK, which batches concurrent calls.
 func sdkBatcher(queue *flotilla.Queue) batcher {
 	return batcher{
 		name: "the Go SDK",
@@ -232,7 +232,7 @@ func sdkBatcher(queue *flotilla.Queue) batcher {
 		},
 		pass: func(ctx context.Context, count int) (int, error) {
 			got, err := queue.TryReceive(ctx, &flotilla.ReceiveOptions{Max: count})
-			if err == nil && len(got) == 0 { // Receive could lose an answer that comes just when its context ends
+			if err == nil && len(got) == 0 { // Receive could drop a response that arrives just as its context expires
 				err = harness.Wait(ctx, time.Millisecond)
 			}
 			errs := make([]error, len(got))

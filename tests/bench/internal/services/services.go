@@ -21,34 +21,34 @@ import (
 )
 
 const (
-	// Count have the same number of instances each.
+	// Count is the number of services. Each has the same number of instances.
 	Count = 100
 	// serviceWatchers follow the first service, over serviceClients connections.
 	serviceWatchers = 1000
 	serviceClients  = 10
 	serviceChanges  = 100
-	// dnsAskers ask side by side, each over a socket of its own.
+	// dnsAskers is the number of concurrent DNS clients, each with its own socket.
 	dnsAskers = 32
 	dnsSlice  = 5 * time.Second
-	// dyingInstances die one after the other, and are asked for until they are gone.
+	// dyingInstances is the number of instances that expire in turn. DNS is polled until each is gone.
 	dyingInstances = 10
 	dyingTTL       = 2 * time.Second
 )
 
-// servicesResult is what it takes to follow services.
+// servicesResult holds the service discovery measurements.
 type servicesResult struct {
 	Instances int `json:"instances"`
-	// Reached is how long a change of one instance takes until a watcher has the whole service.
+	// Reached is the time from a change of one instance until a watcher has the updated service.
 	Reached harness.Quantiles `json:"reached"`
-	// Queries is how many DNS queries a second are answered from memory.
+	// Queries is how many DNS queries per second are answered from memory.
 	Queries float64 `json:"dns_queries_per_second"`
-	// Dead is for how long after its lease's TTL DNS still answered with an instance that had died, at most, in seconds.
+	// Dead is the longest time, in seconds, for which DNS returned a dead instance after its lease's TTL.
 	Dead float64 `json:"dns_dead_seconds"`
-	// Memory is the server's with all of it.
+	// Memory is the server's memory use with all instances and watchers.
 	Memory harness.Memory `json:"memory"`
 }
 
-// Measure measures a registry with many instances and watchers, and its DNS front.
+// Measure measures a registry with many instances and watchers, and its DNS server.
 func (b *Scenario) Measure(ctx context.Context) error {
 	s, client, info, err := b.RunFlotilla(ctx, "services")
 	if err != nil {
@@ -114,7 +114,7 @@ func (b *Scenario) registerAll(ctx context.Context, registry *flotilla.Registry,
 	return first.Load(), err
 }
 
-// reachWatchers changes an instance again and again, and notes when each watcher has the new state.
+// reachWatchers repeatedly changes an instance, and records when each watcher receives the new state.
 func (b *Scenario) reachWatchers(ctx context.Context, info harness.DevInfo, instance *flotilla.Registration, each int) (harness.Quantiles, error) {
 	b.Progress.Say("reach %d watchers of a service with %d instances", serviceWatchers, each)
 	ctx, cancel := context.WithCancel(ctx)
@@ -150,7 +150,7 @@ func (b *Scenario) reachWatchers(ctx context.Context, info harness.DevInfo, inst
 	var took []time.Duration
 	for change := range serviceChanges + 1 {
 		version, began := strconv.Itoa(change), time.Now()
-		if change > 0 { // at first all have to be there
+		if change > 0 { // the first round only waits for all watchers to connect
 			if err := instance.Update(ctx, func(i *flotilla.Instance) { i.Version = version }); err != nil {
 				return harness.Quantiles{}, err
 			}
@@ -175,7 +175,7 @@ func (b *Scenario) reachWatchers(ctx context.Context, info harness.DevInfo, inst
 	return harness.QuantilesOf(took), nil
 }
 
-// measureDNS asks the DNS front, as a program of its own, as fast as it answers, and then for instances that die.
+// measureDNS runs the DNS server as a separate process. It measures its throughput, and then how soon it drops dead instances.
 func (b *Scenario) measureDNS(ctx context.Context, info harness.DevInfo, ns *flotilla.Namespace, r *servicesResult) error {
 	b.Progress.Say("ask by DNS")
 	front := exec.CommandContext(ctx, b.Opts.FlotillaPath, "service", "dns", "--listen", "127.0.0.1:0", "--namespace", info.Namespace)
@@ -221,7 +221,7 @@ func (b *Scenario) measureDNS(ctx context.Context, info harness.DevInfo, ns *flo
 			return err
 		}
 		lease.Release()
-		renewed := time.Now() // at the latest
+		renewed := time.Now() // an upper bound
 		err = errors.Join(err, askDNS(address, "dying.flotilla.", func(answer *dns.Msg) bool {
 			return len(answer.Answer) > 0 || time.Since(renewed) < dyingTTL/2
 		}))
@@ -230,7 +230,7 @@ func (b *Scenario) measureDNS(ctx context.Context, info harness.DevInfo, ns *flo
 	return err
 }
 
-// askDNS asks again and again for as long as somebody wants more answers.
+// askDNS repeats a query until more returns false.
 func askDNS(server, name string, more func(*dns.Msg) bool) error {
 	conn, err := net.Dial("udp", server)
 	if err != nil {

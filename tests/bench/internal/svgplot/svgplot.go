@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
 )
 
-// The measures of a file of plots, in points: it is 800 pixels wide.
+// The dimensions of a chart, in points. It is 800 pixels wide.
 const (
 	ChartWidth   vg.Length = 600
 	ChartHeight  vg.Length = 430
@@ -43,12 +43,12 @@ func Inks() []Ink {
 	}
 }
 
-// inkNamed is a colour to draw with, which themed replaces.
+// inkNamed returns a drawing colour, which is later replaced to support dark mode.
 func inkNamed(name string) color.Color {
 	list := Inks()
 	i := slices.IndexFunc(list, func(k Ink) bool { return k.Name == name })
 	c := color.RGBA{A: 255}
-	_, _ = fmt.Sscanf(list[i].light, "#%02X%02X%02X", &c.R, &c.G, &c.B) // as they are written above
+	_, _ = fmt.Sscanf(list[i].light, "#%02X%02X%02X", &c.R, &c.G, &c.B) // the constants above always parse
 	return c
 }
 
@@ -63,7 +63,7 @@ func Themed(svg, title string) string {
 	}
 	replace = append(replace, "font-family:Liberation Sans;", "font-family:Liberation Sans,Arial,Helvetica,sans-serif;")
 	svg = strings.NewReplacer(replace...).Replace(svg)
-	begin := strings.Index(svg, "<g ") // behind the first element
+	begin := strings.Index(svg, "<g ") // after the opening element
 	return fmt.Sprintf("%s<title>%s</title>\n<style>svg{%sbackground:#fff}@media(prefers-color-scheme:dark){svg{%sbackground:#14181d}}</style>\n%s",
 		svg[:begin], title, light.String(), dark.String(), svg[begin:])
 }
@@ -115,7 +115,7 @@ func SideMark(i int) draw.GlyphStyle {
 	return draw.GlyphStyle{Color: sideInk(i), Radius: 2.75, Shape: shapes[i]}
 }
 
-// FromZero has an axis begin at 0 and end at a tick, one of five or so.
+// FromZero makes an axis linear from 0, with about five ticks, and ends it at a tick.
 func FromZero(a *plot.Axis) {
 	step := 1.0
 	for i := 0; a.Max > 5*step; i++ {
@@ -131,15 +131,15 @@ func FromZero(a *plot.Axis) {
 	}
 }
 
-// ByFactors has an axis grow by factors, from a tick to another.
+// ByFactors makes an axis logarithmic, starting and ending at a tick.
 func ByFactors(a *plot.Axis) {
-	const shortest = 0.001 // what a clock can tell
+	const shortest = 0.001 // the clock's resolution
 	least, most := max(a.Min, shortest), max(a.Max, shortest)
 	var ticks plot.ConstantTicks
 	value := shortest
 	for i := 0; ; i++ {
 		if value <= least {
-			ticks = nil // it begins here or later
+			ticks = nil // drop the ticks below the start of the axis
 		}
 		ticks = append(ticks, plot.Tick{Value: value, Label: strconv.FormatFloat(value, 'g', 3, 64)})
 		if value > most {

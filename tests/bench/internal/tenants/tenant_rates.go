@@ -17,14 +17,13 @@ import (
 )
 
 const (
-	// tenantRounds are slices of each side, in turns.
+	// tenantRounds is the number of alternating slices per side.
 	tenantRounds = 5
 	tenantSlice  = 3 * time.Second
 	tenantValue  = 256
 )
 
-// tenantRates are calls a second to many tenants with some keys each, and to one that has as
-// many keys alone.
+// tenantRates compares the throughput of many small tenants with that of one tenant with the same total number of keys.
 type tenantRates struct {
 	Keys int        `json:"keys_of_each"`
 	Put  manyAndOne `json:"put"`
@@ -36,8 +35,7 @@ type manyAndOne struct {
 	One  float64 `json:"one"`
 }
 
-// spreadKeys are keys that belong to tenants in equal parts, each of which is called with its
-// own API key, call by call: a client of the SDK has one.
+// spreadKeys divides keys equally among tenants. It sets the API key on each call, because an SDK client supports only one.
 type spreadKeys struct {
 	kv      flotillav1connect.KVServiceClient
 	secrets []string
@@ -46,7 +44,7 @@ type spreadKeys struct {
 
 func (s *spreadKeys) key(i int) []byte { return fmt.Appendf(nil, "bench/%012d", i) }
 
-// as is a context for the calls of a tenant.
+// as returns a context that authenticates as a tenant.
 func (s *spreadKeys) as(ctx context.Context, tenant int) context.Context {
 	return harness.AsTenant(ctx, s.secrets[tenant])
 }
@@ -80,7 +78,7 @@ func (s *spreadKeys) get(ctx context.Context) error {
 	return err
 }
 
-// callsPerSecond is how many calls so many callers make for a while.
+// callsPerSecond runs concurrent callers for the given time, and returns their throughput.
 func callsPerSecond(ctx context.Context, during time.Duration, call func(context.Context) error) (float64, error) {
 	var made atomic.Int64
 	var callers sync.WaitGroup
@@ -98,8 +96,7 @@ func callsPerSecond(ctx context.Context, during time.Duration, call func(context
 	return harness.PerSecond(int(made.Load()), time.Since(began)), errors.Join(errs...)
 }
 
-// measureTenantRates compares calls to keys that belong to many tenants with calls to as many
-// keys of one.
+// measureTenantRates compares calls to keys spread over many tenants with calls to the same number of keys in one tenant.
 func (b *Scenario) measureTenantRates(ctx context.Context, info harness.DevInfo, dataDir string, secrets []string) (*tenantRates, error) {
 	operator, err := harness.NewOperator(info, dataDir)
 	if err != nil {
@@ -112,7 +109,7 @@ func (b *Scenario) measureTenantRates(ctx context.Context, info harness.DevInfo,
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
 	kv := flotillav1connect.NewKVServiceClient(&http.Client{Transport: &http.Transport{Protocols: protocols}}, info.APIURL)
-	// Those of the SDK travel together, these alone: so the rates are lower than with one.
+	// These calls are not batched, so the rates are lower than with the SDK.
 	many := &spreadKeys{kv: kv, secrets: secrets, each: b.Opts.TenantKeys}
 	one := &spreadKeys{kv: kv, secrets: alone, each: len(secrets) * b.Opts.TenantKeys}
 	for _, s := range []*spreadKeys{many, one} {

@@ -19,22 +19,20 @@ import (
 // tenantsAsked is how many tenants make a first and a second request.
 const tenantsAsked = 500
 
-// tenantsResult is a node of many tenants, each with a namespace and a key.
+// tenantsResult holds the measurements of a node with many tenants, each with a namespace and a key.
 type tenantsResult struct {
 	Tenants   int               `json:"tenants"`
 	PerSecond float64           `json:"created_per_second"`
 	Empty     harness.NodeState `json:"empty"`
 	Filled    harness.NodeState `json:"filled"`
-	// First is a tenant's first request to the node after it was started again, for
-	// which its records are read; Second is the next one.
+	// First is the latency of a tenant's first request after a restart, which loads its records. Second is that of the next request.
 	First  harness.Quantiles `json:"first_request"`
 	Second harness.Quantiles `json:"second_request"`
-	// Rates is nil unless they have keys.
+	// Rates is nil unless the tenants have data.
 	Rates *tenantRates `json:"rates,omitempty"`
 }
 
-// Measure measures how fast tenants are created, what they take, and what it
-// takes to know their keys.
+// Measure measures the tenant creation rate, the resources per tenant, and the cost of loading their API keys.
 func (b *Scenario) Measure(ctx context.Context) error {
 	s, err := b.MakeSide("tenants", b.Opts.FlotillaPath, harness.NewFlotillaSide)
 	if err != nil {
@@ -90,7 +88,7 @@ func (b *Scenario) Measure(ctx context.Context) error {
 	return nil
 }
 
-// some is so many of a list at most, from all over it.
+// some returns up to n evenly spaced elements of a list.
 func some(list []string, n int) []string {
 	step := max(1, len(list)/n)
 	var picked []string
@@ -128,8 +126,7 @@ func (b *Scenario) fillTenants(ctx context.Context, info harness.DevInfo, data s
 	return secrets, err
 }
 
-// askTwice makes two requests of each tenant, one after the other, over a connection
-// that there is.
+// askTwice times two consecutive requests per tenant, over an established connection.
 func askTwice(ctx context.Context, info harness.DevInfo, keys []string) (first, second harness.Quantiles, err error) {
 	kv := flotillav1connect.NewKVServiceClient(http.DefaultClient, info.APIURL)
 	get := func(key string) (time.Duration, error) {
@@ -139,7 +136,7 @@ func askTwice(ctx context.Context, info harness.DevInfo, keys []string) (first, 
 		_, err := kv.Get(ctx, &flotillav1.GetRequest{Key: []byte("none")})
 		return time.Since(began), err
 	}
-	if _, err := get(info.APIKey); err != nil { // which makes the connection
+	if _, err := get(info.APIKey); err != nil { // opens the connection
 		return first, second, err
 	}
 	var times [2][]time.Duration
@@ -155,7 +152,7 @@ func askTwice(ctx context.Context, info harness.DevInfo, keys []string) (first, 
 	return harness.QuantilesOf(times[0]), harness.QuantilesOf(times[1]), nil
 }
 
-// printTenants prints what a node of many tenants takes.
+// printTenants prints the results for a node with many tenants.
 func (r *report) printTenants(out io.Writer) {
 	n := r.Tenants
 	var t harness.Table

@@ -13,18 +13,17 @@ import (
 const (
 	// Min gives each process a waiter to hand the lock over to.
 	Min = 2 * waiterProcesses
-	// Max is how many can wait for one lock.
+	// Max is the maximum number of waiters for one lock.
 	Max = 100_000
-	// waiterProcesses are the clients, a process each, that have the same number of
-	// waiters, or nearly.
+	// waiterProcesses is the number of client processes, which share the waiters about equally.
 	waiterProcesses = 5
 	// handoversMax is how often the lock is handed over.
 	handoversMax = 5_000
-	// awaitedLock is what they wait for.
+	// awaitedLock is the name of the contended lock.
 	awaitedLock = "awaited"
 )
 
-// waitersResult is what it takes to have many wait for one lock, and how it passes on.
+// waitersResult describes the cost of many waiters on one lock, and the handover times.
 type waitersResult struct {
 	Waiters       int               `json:"waiters"`
 	JoinedPerSec  float64           `json:"joined_per_second"`
@@ -33,15 +32,13 @@ type waitersResult struct {
 	BytesEach     int64             `json:"bytes_each"`
 	Handovers     int               `json:"handovers"`
 	HandoverTimes harness.Quantiles `json:"handover"`
-	// Killed is how many waited in the process that was killed, and GoneSeconds after
-	// how long the last of them was out of the line.
+	// Killed is the number of waiters in the killed process, and GoneSeconds is the time until all of them had left the wait queue.
 	Killed      int     `json:"killed"`
 	GoneSeconds float64 `json:"gone_seconds"`
 	TTLSeconds  float64 `json:"ttl_seconds"`
 }
 
-// Measure has many wait for a lock, hands it over among the first of them, and
-// kills the process of the last.
+// Measure queues many waiters on a lock, hands it over among the first of them, and kills the process with the last waiters.
 func (b *Scenario) Measure(ctx context.Context) error {
 	s, client, info, err := b.RunFlotilla(ctx, "waiters")
 	if err != nil {
@@ -62,7 +59,7 @@ func (b *Scenario) Measure(ctx context.Context) error {
 	processes, err := b.lineUp(ctx, info, r)
 	defer func() {
 		for _, p := range processes {
-			_ = p.Kill() // it may have ended
+			_ = p.Kill() // it may have exited already
 		}
 	}()
 	if err != nil {
@@ -107,13 +104,13 @@ func (b *Scenario) Measure(ctx context.Context) error {
 	return nil
 }
 
-// waitersOf is how many of all wait in a process.
+// waitersOf returns one process's share of the waiters.
 func waitersOf(process, all int) int {
 	return all*(process+1)/waiterProcesses - all*process/waiterProcesses
 }
 
-// lineUp starts the processes one after the other, so that those who wait in the first
-// one are the first in the line. What it started is returned also if it fails.
+// lineUp starts the processes sequentially, so that their waiters queue in process order. It returns the started processes even
+// after an error.
 func (b *Scenario) lineUp(ctx context.Context, info harness.DevInfo, r *waitersResult) ([]*harness.CallerProcess, error) {
 	b.Progress.Begin("line up", r.Waiters, "waiters")
 	defer b.Progress.End()
@@ -136,11 +133,10 @@ func (b *Scenario) lineUp(ctx context.Context, info harness.DevInfo, r *waitersR
 	return started, nil
 }
 
-// KillOne kills a process, and waits until those who waited in it, and nobody else, are
-// out of the line.
+// KillOne kills a process, and waits until exactly its waiters have left the wait queue.
 func (r *waitersResult) killOne(ctx context.Context, locks *flotilla.Locks, p *harness.CallerProcess, waiters int) error {
 	began := time.Now()
-	_ = p.Kill() // it tells that the process was killed
+	_ = p.Kill() // the error only reports the kill
 	r.Killed = waiters
 	left := r.Waiters - r.Handovers - 1 - waiters
 	for {

@@ -12,20 +12,20 @@ import (
 )
 
 const (
-	// Command is the argument with which this program is one client whose callers
-	// wait for a lock: a process of its own, so that it can be killed.
+	// Command is the argument that makes this binary a client whose callers wait for a lock. It is a separate process so that it
+	// can be killed.
 	Command = "waiters"
-	// waitersPerLease is how many places in a line a lease can have.
+	// waitersPerLease is the maximum number of wait queue positions per lease.
 	waitersPerLease = 10_000
 )
 
-// waitersConfig is who waits in a process, and where.
+// waitersConfig configures one process of waiters.
 type waitersConfig struct {
 	APIURL, APIKey, Namespace string
-	// Ahead is how many stand in line already.
+	// Ahead is the number of waiters that are already queued.
 	Ahead   int
 	Waiters int
-	// Handovers is after how many the lock stays where it is.
+	// Handovers is the number of handovers after which the holder keeps the lock.
 	Handovers int
 }
 
@@ -36,15 +36,14 @@ type waiting struct {
 	failed context.CancelCauseFunc
 
 	mu sync.Mutex
-	// released is when its holder began to give back the lock; zero before.
+	// released is when the holder started to release the lock, or zero before the first release.
 	released time.Time
 	took     []time.Duration
 	done     chan []time.Duration
 }
 
-// RunClient is the program of such a process: it reads whom to call, says when all
-// stand in line, tells how long the handovers took if there are any, and goes on until
-// its input ends. A wait that fails ends it.
+// RunClient is the child process of the waiters. It reads its configuration, reports when all waiters are queued, prints any
+// handover times, and runs until its stdin is closed or a wait fails.
 func RunClient(ctx context.Context, in io.Reader, out io.Writer) error {
 	ctx, failed := context.WithCancelCause(ctx)
 	defer failed(nil)
@@ -53,7 +52,7 @@ func RunClient(ctx context.Context, in io.Reader, out io.Writer) error {
 	if err := decoder.Decode(&w.cfg); err != nil {
 		return err
 	}
-	// Not closed: all would leave the line, one after the other.
+	// The client is never closed, because that would withdraw the waiters one by one.
 	client, err := flotilla.New(flotilla.Config{URL: w.cfg.APIURL, APIKey: w.cfg.APIKey})
 	if err != nil {
 		return err
@@ -78,7 +77,7 @@ func RunClient(ctx context.Context, in io.Reader, out io.Writer) error {
 	}
 	ended := make(chan struct{})
 	go func() {
-		_, _ = io.Copy(io.Discard, in) // until it ends
+		_, _ = io.Copy(io.Discard, in) // waits for EOF
 		close(ended)
 	}()
 	select {
@@ -89,7 +88,7 @@ func RunClient(ctx context.Context, in io.Reader, out io.Writer) error {
 	}
 }
 
-// lineUp has all join the line, so many at a time.
+// lineUp adds all waiters to the wait queue, with limited concurrency.
 func (w *waiting) lineUp(ctx context.Context, leases *flotilla.Leases) error {
 	var lease *flotilla.Lease
 	for i := 0; i < w.cfg.Waiters; {
@@ -110,7 +109,7 @@ func (w *waiting) lineUp(ctx context.Context, leases *flotilla.Leases) error {
 	return nil
 }
 
-// joined waits until so many stand in line.
+// joined waits until n waiters are queued.
 func (w *waiting) joined(ctx context.Context, n int) error {
 	for {
 		info, err := w.locks.Get(ctx, awaitedLock)
@@ -141,7 +140,7 @@ func (w *waiting) acquire(ctx context.Context, lease *flotilla.Lease) {
 	}
 }
 
-// handOver notes since when the lock is held, and reports whether to release it now.
+// handOver records when the lock was acquired, and reports whether to release it now.
 func (w *waiting) handOver(held time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -156,7 +156,7 @@ func (w *worstCaseRun) step(ctx context.Context, name string, do func() error) e
 	return errors.Join(err, writeErr, metricErr, lock.Err(), lock.Release(ctx))
 }
 
-// repeat is a step in which several callers send a transaction again and again.
+// repeat is a step in which several callers send a transaction repeatedly.
 func (w *worstCaseRun) repeat(ctx context.Context, name string, txn flotilla.Txn) error {
 	return w.step(ctx, name, func() error {
 		var requests atomic.Int64

@@ -50,7 +50,7 @@ func (w *worstCaseRun) fillKeys(ctx context.Context, count, size int, opts *flot
 	return w.fill(ctx, count, size, func(i int) flotilla.Op { return flotilla.OpPut(jobKey(i), harness.RandomBytes(size), opts) })
 }
 
-// awaitReady waits until the queue has the given number of ready messages, and notes when the first and the last were ready.
+// awaitReady waits until the queue has the given number of ready messages, and records when the first and the last were ready.
 func (w *worstCaseRun) awaitReady(ctx context.Context, count int, since time.Time) error {
 	var first time.Duration
 	return await(ctx, func() (bool, error) {

@@ -58,7 +58,7 @@ func TestLogFileIsReopenedAfterRotation(t *testing.T) {
 }
 
 // Log formats are case-insensitive, like log levels.
-func TestNamesInCapitalLetters(t *testing.T) {
+func TestLogFormatsAreCaseInsensitive(t *testing.T) {
 	t.Parallel()
 	var format logFormat
 	require.NoError(t, format.Set("JSON"))

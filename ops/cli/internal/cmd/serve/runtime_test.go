@@ -53,7 +53,7 @@ func TestMemoryIsDivided(t *testing.T) {
 }
 
 // The cache size can come from a flag, the environment or a file.
-func TestChosenCacheCounts(t *testing.T) {
+func TestConfiguredCacheSizeIsUsed(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "settings.yaml")
 	require.NoError(t, os.WriteFile(file, []byte("cache_bytes: 3000000\n"), 0o600))
@@ -84,7 +84,7 @@ func TestChosenCacheCounts(t *testing.T) {
 }
 
 // An eighth of the container's memory always stays free.
-func TestContainerIsNotOverfull(t *testing.T) {
+func TestContainerKeepsMemoryHeadroom(t *testing.T) {
 	t.Parallel()
 	for nodes := 1; nodes <= devClusterMax; nodes++ {
 		for size := int64(128 << 20); size < 1<<40; size += size / 3 {

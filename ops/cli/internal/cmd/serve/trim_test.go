@@ -10,8 +10,8 @@ import (
 func TestOnlyAnIdleHeapIsTrimmed(t *testing.T) {
 	for name, tc := range map[string]struct {
 		liveMiB      uint64
-		allocatedMiB []uint64 // in each interval
-		trimmedAfter []int    // intervals
+		allocatedMiB []uint64 // the allocation in each interval
+		trimmedAfter []int    // interval numbers
 	}{
 		"idle":       {liveMiB: 32, allocatedMiB: []uint64{2, 2, 2, 2}, trimmedAfter: []int{2, 4}},
 		"loaded":     {liveMiB: 32, allocatedMiB: []uint64{500, 17, 500}},

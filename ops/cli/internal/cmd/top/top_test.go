@@ -24,7 +24,7 @@ func reportWith(name string) *adminv1.GetTopResponse {
 	}}
 }
 
-func TestNamesStayText(t *testing.T) {
+func TestNamesAreEscaped(t *testing.T) {
 	t.Parallel()
 	report := reportWith("\x1b[2J\r\nline\u202e\x9b")
 	for _, text := range []string{screenOf("title", report, 200, 50), tableOf(report, unlimited, unlimited)} {
