@@ -1,6 +1,6 @@
-"""Makes many calls of all kinds, and shows that the client does not grow: `python -m tests.endurance 1000000`.
+"""Checks the client for leaks over many calls of all kinds: `python -m tests.endurance 1000000`.
 
-The blocking client makes one half of the calls from threads, and the asyncio client the other half from tasks.
+Half of the calls use the blocking client from threads, and half use the asyncio client from tasks.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from .test_scenarios import done
 
 PARTS = 10
 CALLERS = 32
-# What may come and go, such as idle connections. One block left by every fiftieth call would be more.
+# Tolerance for normal variation, such as idle connections. Leaking one memory block per 50 calls would exceed it.
 BLOCKS_SPARE, FILES_SPARE = 15_000, 2 * CALLERS
 
 
@@ -57,7 +57,7 @@ async def call(client, name, count):
 
 
 def finish(coroutine):
-    """Run a coroutine that never waits, as one that uses the blocking client."""
+    """Run a coroutine that never suspends, such as one that uses the blocking client."""
     try:
         coroutine.send(None)
     except StopIteration as stop:

@@ -12,7 +12,7 @@ from .rig import PROGRAM, PROJECT, Case
 
 
 class Wheel(Case):
-    def test_the_programs_of_the_readme_run_from_an_installed_wheel(self):
+    def test_readme_examples_run_from_an_installed_wheel(self):
         outside = self.directory()
 
         def run(*command):
@@ -33,7 +33,7 @@ class Wheel(Case):
         self.assertIn(outside.resolve(), installed.resolve().parents)
         self.assertTrue(installed.with_name("py.typed").exists())
 
-        # The first block is a program by itself. The others go on from it, and comments say what they print.
+        # The first block is a complete program. The other blocks continue it, and comments state their output.
         first, *others = re.findall(r"```python\n(.*?)```", (PROJECT / "README.md").read_text(), re.DOTALL)
         for program in (first, "\n".join(["import flotilla", "client = flotilla.Client()", *others])):
             self.assertEqual(run(python, "-c", program).splitlines(), re.findall(r"print\(.*  # (.*)", program))

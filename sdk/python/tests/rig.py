@@ -1,4 +1,4 @@
-"""What the tests share: one server, and a relay in front of it that can fail in several ways."""
+"""Shared test fixtures: one server, and a relay in front of it that injects failures."""
 
 import atexit
 import contextlib
@@ -23,7 +23,7 @@ ROOT = PROJECT.parents[1]
 PROGRAM = os.environ.get("FLOTILLA_PROGRAM", str(ROOT / "bin" / "flotilla"))
 # How long a test waits for something that has to happen. Only a test that fails takes this long.
 PATIENCE = 60
-# The TTL for tests that must outlast one on the server's clock. A renewal can be four seconds late before it expires.
+# The TTL for tests that wait for a TTL to elapse on the server. It tolerates a renewal that is four seconds late.
 SHORT_TTL = 6
 # Not "default", so that a test fails if the client does not send its namespace.
 NAMESPACE = "test"
@@ -32,7 +32,7 @@ _numbers = itertools.count()
 
 
 def eventually(condition, what="the condition"):
-    """Ask until the answer is true, and return it."""
+    """Poll until the result is truthy, and return it."""
     deadline = time.monotonic() + PATIENCE
     while not (answer := condition()):
         if time.monotonic() > deadline:
@@ -42,7 +42,7 @@ def eventually(condition, what="the condition"):
 
 
 class Node:
-    """`flotilla dev` on free ports. It has other ports after a restart, so clients that outlive one use a relay."""
+    """Runs `flotilla dev` on free ports. The ports change on restart, so restart tests connect through a relay."""
 
     def __init__(self):
         self._directory = Path(tempfile.mkdtemp(prefix="flotilla-python-"))
@@ -56,7 +56,7 @@ class Node:
         ports = [word for port in ("api", "ops", "etcd") for word in (f"--listen-{port}", "127.0.0.1:0")]
         with log.open("w") as output:
             command = [PROGRAM, "dev", "--data-dir", data, "--data-shards", "1", *ports]
-            # The developer's own commands must not learn of this node.
+            # Keep this node out of the developer's CLI configuration.
             home = {**os.environ, "HOME": str(self._directory), "XDG_CONFIG_HOME": str(self._directory)}
             self._process = subprocess.Popen(command, env=home, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
         eventually(lambda: "flotilla is ready" in log.read_text() or self._process.poll() is not None, "ready")
@@ -106,13 +106,13 @@ def node():
 
 
 class Relay:
-    """Passes connections on to a node."""
+    """Forwards connections to a node."""
 
     def __init__(self, target):
         self._target = target
-        self.silent = False  # nothing passes, and no connection ends
-        self.lose_answer_to = None  # the connection ends instead of answering the next request with these bytes
-        self.fail_from = None  # from the first request with these bytes on, every request ends its connection
+        self.silent = False  # forward nothing, but keep connections open
+        self.lose_answer_to = None  # disconnect instead of responding to the next request containing these bytes
+        self.fail_from = None  # once a request contains these bytes, disconnect on every request
         self._failing = False
         self.recorded = None  # if set to a bytearray, it receives the bytes of all requests
         self.requests = 0
@@ -125,7 +125,7 @@ class Relay:
         self._accepting.start()
 
     def cut(self):
-        """End the connections that are open."""
+        """Close all open connections."""
         for open_socket in self._sockets.copy():
             _shut(open_socket)
 
@@ -209,13 +209,13 @@ class Case(unittest.TestCase):
         return Path(path)
 
     def refusing_url(self):
-        """Return the address of a port that is ours, and on which nothing listens."""
+        """Return the address of a reserved port with no listener."""
         bound = self.closing(socket.socket())
         bound.bind(("127.0.0.1", 0))
         return f"http://127.0.0.1:{bound.getsockname()[1]}"
 
     def outlive(self, seconds):
-        """Return once that much time has passed by the server's clock."""
+        """Wait until the given time has elapsed on the server's clock."""
         revision = self.client.kv.put("clock", "", ttl=seconds)
         with self.client.kv.watch("clock", from_revision=revision + 1) as changes:
             self.assertIsNone(changes.poll(seconds + PATIENCE).entry)

@@ -1,6 +1,6 @@
-"""A program that uses the server in all the ways that last. tests/soak runs it beside a server that fails.
+"""Exercises all long-running client features. tests/soak runs it while injecting server failures.
 
-It answers each line of its input with what it knows and has done, and ends with its input.
+It prints its state and progress for each line on stdin, and exits when stdin closes.
 """
 
 import gc
@@ -20,7 +20,7 @@ def main(url, job_milliseconds):
     done, stale = Counter(), []
 
     def handle(message):
-        time.sleep(int(job_milliseconds) / 1000)  # the work
+        time.sleep(int(job_milliseconds) / 1000)  # simulate work
         with guard:
             done[message.text] += 1
 

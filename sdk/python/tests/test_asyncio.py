@@ -1,4 +1,4 @@
-"""What only the asyncio client has: cancellation, many calls at once, and event loops."""
+"""Behaviour specific to the asyncio client: cancellation, concurrent calls and event loops."""
 
 import asyncio
 import functools
@@ -19,7 +19,7 @@ def asynchronous(test):
         client = flotilla.AsyncClient(self.line.url, self.api_key, namespace=self.namespace, timeout=PATIENCE)
         async with client:
             await test(self, client)
-        await soon(lambda: len(asyncio.all_tasks()) <= 2)  # this one, and the one that waits for it
+        await soon(lambda: len(asyncio.all_tasks()) <= 2)  # this task and the task that awaits it
 
     return functools.wraps(test)(lambda self: asyncio.run(asyncio.wait_for(run(self), PATIENCE)))
 
@@ -31,7 +31,7 @@ async def soon(condition):
 
 class Asyncio(Case):
     @asynchronous
-    async def test_calls_travel_together_and_fail_alone(self, client):
+    async def test_calls_are_batched_but_fail_independently(self, client):
         calls = [client.kv.add("n") for _ in range(1000)]
         calls += [client.kv.get("n", revision=-1), client.kv.put("", "")]
         *sums, malformed, refused = await asyncio.gather(*calls[:500], *calls[1000:], return_exceptions=True)
@@ -73,7 +73,7 @@ class Asyncio(Case):
                 pass
 
     @asynchronous
-    async def test_more_tasks_wait_than_there_are_long_polls(self, client):
+    async def test_waiting_tasks_can_outnumber_long_polls(self, client):
         gate = await client.locks.acquire("book", ttl=3600)
         readers = [asyncio.create_task(client.locks.acquire("book", shared=True, ttl=3600)) for _ in range(50)]
         while (await client.locks.get("book")).waiter_count < len(readers):
@@ -82,7 +82,7 @@ class Asyncio(Case):
         self.assertEqual(len({lock.token for lock in await asyncio.gather(*readers)}), len(readers))
 
     @asynchronous
-    async def test_a_handler_is_cancelled_after_the_grace_time_and_its_delivery_does_not_count(self, client):
+    async def test_a_handler_is_cancelled_after_the_grace_period_and_its_delivery_does_not_count(self, client):
         jobs, begun = client.queue("jobs"), asyncio.Event()
 
         async def handle(message):
@@ -95,12 +95,12 @@ class Asyncio(Case):
         self.assertEqual([message.deliveries for message in await jobs.receive()], [1])
 
     @asynchronous
-    async def test_calls_leave_no_objects_behind(self, client):
+    async def test_calls_leak_no_objects(self, client):
         def census():
             gc.collect()
             kinds = (type(thing) for thing in gc.get_objects())
             names = (kind.__name__ for kind in kinds if kind.__module__.startswith("flotilla.") or kind is asyncio.Task)
-            return Counter(name for name in names if name != "_Connection")  # some stay open for the next call
+            return Counter(name for name in names if name != "_Connection")  # some connections stay open for reuse
 
         await client.kv.get("a")
         before = census()

@@ -1,4 +1,4 @@
-"""Configuration that stays current."""
+"""Watched configuration documents."""
 
 import queue
 from dataclasses import dataclass
@@ -18,7 +18,7 @@ def parse(data):
 
 
 class Config(Case):
-    def test_a_bad_version_changes_nothing_and_a_good_one_arrives(self):
+    def test_an_invalid_version_is_ignored_and_a_valid_version_is_applied(self):
         configs, changes = self.client.configs, queue.Queue()
         configs.publish("limits", {"orders_max": 1})
         with configs.watch("limits", parse, on_change=changes.put) as limits, self.assertLogs("flotilla"):
@@ -35,7 +35,7 @@ class Config(Case):
             self.client.configs.publish("limits", "zip: 01234", content_type="yaml")
         self.assertIn("01234", logged.output[0])
 
-    def test_a_program_starts_on_the_newest_good_version(self):
+    def test_an_application_starts_with_the_newest_valid_version(self):
         for body in ({"orders_max": 1}, {"orders_max": 2}, {"typo": 3}, {"typo": 4}):
             self.client.configs.publish("limits", body)
         with self.assertLogs("flotilla"), self.client.configs.watch("limits", parse) as limits:
@@ -52,7 +52,7 @@ class Config(Case):
             configs.delete("motto")
             eventually(lambda: motto.value == "none")
 
-    def test_a_program_starts_on_the_saved_version_without_a_server(self):
+    def test_an_application_starts_with_the_saved_version_without_a_server(self):
         cache = self.directory() / "limits.json"
         self.client.configs.publish("limits", {"orders_max": 1})
         self.client.configs.watch("limits", parse, cache=cache).close()

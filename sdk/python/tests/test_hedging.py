@@ -34,7 +34,7 @@ async def put(client, namespace="a"):
 
 class Hedging(unittest.TestCase):
     def against(self, servers, work):
-        """Run work against fake servers, which are given by their delays per namespace."""
+        """Run work against fake servers, each defined by its delay per namespace."""
         clock, by_url = FakeClock(), {f"http://n{number}.invalid": server for number, server in enumerate(servers)}
         self.request_ids = set()
 
@@ -58,7 +58,7 @@ class Hedging(unittest.TestCase):
                 try:
                     return await work(client)
                 finally:
-                    await asyncio.sleep(10)  # abandoned requests end
+                    await asyncio.sleep(10)  # let abandoned requests finish
 
         with mock.patch("time.monotonic", lambda: clock.now), mock.patch.object(Http, "call", call):
             loop = asyncio.SelectorEventLoop(clock)
@@ -71,7 +71,7 @@ class Hedging(unittest.TestCase):
 
         self.assertEqual(self.against([{"a": HANGS}, {"b": HANGS}], work), [2, 2, 0, 0])
 
-    def test_it_passes_the_servers_of_a_lost_region_quickly(self):
+    def test_servers_in_a_failed_region_are_skipped_quickly(self):
         self.assertEqual(self.against([{"a": HANGS}] * 3 + [{}], put), 3)
 
     def test_a_call_completes_if_all_servers_are_slow(self):
@@ -86,7 +86,7 @@ class Hedging(unittest.TestCase):
             self.against([{"a": HANGS}, {"rejects": True}], put)
         self.assertTrue(caught.exception.outcome_unknown)
 
-    def test_a_long_poll_leaves_a_server_that_is_cut_off_or_reports_it(self):
+    def test_a_long_poll_fails_over_from_a_partitioned_server_or_reports_it(self):
         async def work(client):
             caller = client.kv._caller
             poll = asyncio.create_task(caller.wait_for("ElectionService/Leader", {}, bool, RetryLoop(caller.link)))
@@ -98,7 +98,7 @@ class Hedging(unittest.TestCase):
         self.assertEqual(self.against([{"cut_off": True}, {}], work), (True, True))
         self.assertEqual(self.against([{"cut_off": True}], work), (False, False))
 
-    def test_a_lease_is_kept(self):
+    def test_a_lease_stays_alive(self):
         async def work(client):
             async with client.leases.hold(15) as lease:
                 await asyncio.sleep(120)

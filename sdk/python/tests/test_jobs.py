@@ -86,7 +86,7 @@ class TrackedJobs(Case):
             with self.queue.consume(self.jobs.handle):
                 self.assertEqual(result.result(), Text("é"))
 
-    def test_a_list_has_all_pages(self) -> None:
+    def test_listing_reads_all_pages(self) -> None:
         sent = self.queue.send_all(["x"] * 101)
         self.assertEqual([job.id for job in self.queue.jobs("ready")], [one.id for one in sent])
 

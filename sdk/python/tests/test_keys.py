@@ -1,4 +1,4 @@
-"""Keys, transactions, and what becomes of bad input."""
+"""Keys, transactions and input validation."""
 
 import math
 import pickle
@@ -12,14 +12,14 @@ from .rig import PATIENCE, Case, eventually, node
 
 
 class Keys(Case):
-    def test_any_bytes_come_back(self):
+    def test_arbitrary_bytes_round_trip(self):
         everything = bytes(range(256))
         self.client.kv.put(everything, everything * 4096)
         [entry] = self.client.kv.range()
         self.assertEqual(entry.value, everything * 4096)
         self.assertEqual(self.client.kv.get(entry.key), entry)
 
-    def test_a_range_is_of_one_revision_over_all_pages(self):
+    def test_a_range_reads_all_pages_at_one_revision(self):
         keys = [f"k{number:04}" for number in range(1100)]
         for at in range(0, len(keys), 100):
             revision = self.client.transaction(txn.put(key, "") for key in keys[at:at + 100]).revision
@@ -72,7 +72,7 @@ class Keys(Case):
         copy = pickle.loads(pickle.dumps(caught.exception))
         self.assertEqual((copy.reason, copy.compact_revision), ("REVISION_COMPACTED", revision))
 
-    def test_a_watch_shows_what_changes_after_it_began(self):
+    def test_a_watch_delivers_changes_made_after_it_started(self):
         self.client.kv.put("a", "0")
         with self.client.kv.watch("a", previous=True) as changes:
             self.assertIsNone(changes.poll(0))
@@ -82,7 +82,7 @@ class Keys(Case):
             self.assertEqual((change.key, change.entry, change.previous.text), ("a", None, "0"))
         self.assertEqual(list(changes), [])
 
-    def test_a_watch_delivers_a_large_revision_whole(self):
+    def test_a_watch_delivers_all_changes_of_a_large_revision(self):
         changes = self.client.kv.watch(prefix="")
         self.client.transaction(txn.put(f"k{number}", bytes(300_000)) for number in range(8))
         self.assertEqual([changes.poll(PATIENCE).key for _ in range(8)], [f"k{number}" for number in range(8)])
@@ -102,7 +102,7 @@ class Keys(Case):
 
         eventually(watches)
 
-    def test_a_schedule_is_read_as_it_was_put(self):
+    def test_a_schedule_round_trips(self):
         schedules = self.client.schedules
         moment = datetime.now(timezone(timedelta(hours=2))).replace(microsecond=0) + timedelta(days=30)
         self.assertEqual(schedules.put("once", "jobs", at=moment), moment)
@@ -115,7 +115,7 @@ class Keys(Case):
 
 
 class BadInput(Case):
-    def test_wrong_values_are_refused(self):
+    def test_invalid_values_are_rejected(self):
         client, queue = self.client, self.client.queue("jobs")
         lease = client.leases.hold(PATIENCE)
         calls = {
@@ -153,7 +153,7 @@ class BadInput(Case):
                     call()
         eventually(lambda: list(client.leases.ids()) == [lease.id], "no lease is left behind")
 
-    def test_wrong_types_are_refused(self):
+    def test_wrong_types_are_rejected(self):
         async def coroutine_function(message):
             pass
 
@@ -173,7 +173,7 @@ class BadInput(Case):
             with self.subTest(words), self.assertRaisesRegex(TypeError, words):
                 call()
 
-    def test_wrong_settings_are_refused_without_showing_secrets(self):
+    def test_invalid_settings_are_rejected_without_revealing_secrets(self):
         for url in ["", [], "localhost:7700", "ftp://a", "http://", "http://a:b", "http://u:secret@a", "http://a/?b"]:
             with self.subTest(url), self.assertRaisesRegex(ValueError, "^url: ") as caught:
                 flotilla.Client(url, "key")
@@ -183,7 +183,7 @@ class BadInput(Case):
                 flotilla.Client(node().url, key)
         self.assertNotIn(self.api_key, repr(self.client))
 
-    def test_mistakes_end_calls_and_what_would_last(self):
+    def test_permanent_errors_fail_calls_watches_locks_and_consumers(self):
         stranger, lost = self.connect(api_key="flk_wrong"), self.client.namespace("missing")
         for client, kind, reason in [
             (stranger, flotilla.AccessError, "UNAUTHENTICATED"),
@@ -198,6 +198,6 @@ class BadInput(Case):
             with self.assertLogs("flotilla"), self.refused(kind, reason):
                 client.queue("a").consume(print).wait(PATIENCE)
 
-    def test_one_refused_message_keeps_no_other_out(self):
+    def test_one_rejected_message_does_not_fail_the_batch(self):
         sent = self.client.queue("jobs").send_all(["good", bytes(300_000)])
         self.assertEqual([result.error and result.error.reason for result in sent], [None, "TOO_LARGE"])

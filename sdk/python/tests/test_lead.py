@@ -1,4 +1,4 @@
-"""Leading across losses, and resuming leases."""
+"""Regaining lost leadership, and resuming leases."""
 
 import asyncio
 import threading
@@ -13,7 +13,7 @@ from .test_asyncio import asynchronous, soon
 
 
 class Lead(Case):
-    def test_it_resigns_and_passes_on_the_outcome_of_the_work(self):
+    def test_lead_resigns_and_propagates_the_outcome_of_the_work(self):
         elections = self.client.elections
 
         def work(leadership):
@@ -32,7 +32,7 @@ class Lead(Case):
         with self.assertRaises(TypeError):
             elections.lead("boss", asyncio.sleep)
 
-    def test_it_campaigns_again_after_each_kind_of_loss(self):
+    def test_lead_campaigns_again_after_each_kind_of_leadership_loss(self):
         line, tokens = self.relay(), []
 
         def work(leadership):
@@ -53,7 +53,7 @@ class Lead(Case):
         self.assertEqual(tokens, sorted(set(tokens)))
         self.assertIsNone(self.client.kv.get("a"))
 
-    def test_it_ends_with_the_lease_of_the_caller_or_with_the_client(self):
+    def test_lead_stops_when_the_callers_lease_ends_or_the_client_closes(self):
         lease = self.client.leases.hold(3600)
         with self.refused(flotilla.LostError, "LEASE_NOT_FOUND"):
             self.client.elections.lead("boss", lambda _: lease.release(), lease=lease)
@@ -61,7 +61,7 @@ class Lead(Case):
             self.client.elections.lead("boss", lambda _: self.client.close())
 
     @asynchronous
-    async def test_a_loss_cancels_asyncio_work(self, client):
+    async def test_losing_leadership_cancels_asyncio_work(self, client):
         terms = []
 
         async def work(leadership):

@@ -13,7 +13,7 @@ from .rig import PATIENCE, SHORT_TTL, Case, eventually
 
 
 class Locks(Case):
-    def test_threads_keep_each_other_out(self):
+    def test_a_lock_gives_threads_mutual_exclusion(self):
         tokens = []
 
         def increment(_):
@@ -36,7 +36,7 @@ class Locks(Case):
         self.assertEqual((hidden.host, hidden.pid, hidden.process), ("", 0, ""))
         self.assertRegex(hidden.credential, "^key:")
 
-    def test_an_older_server_gets_no_process(self):
+    def test_process_info_is_omitted_for_an_older_server(self):
         call = Http.call
 
         async def older(http, rpc, body, *rest, **options):
@@ -55,7 +55,7 @@ class Locks(Case):
             self.assertEqual(holders, [lock.token])
             self.assertTrue(lock.held)
 
-    def test_a_holder_that_is_cut_off_knows_before_the_next_one_holds(self):
+    def test_a_disconnected_holder_detects_the_loss_before_the_next_holder_acquires(self):
         relay = self.relay()
         with self.refused(flotilla.LostError, "LEASE_NOT_FOUND"):
             with self.connect(relay.url).locks.acquire("reports", ttl=SHORT_TTL) as lock:
@@ -66,7 +66,7 @@ class Locks(Case):
                     with self.refused(flotilla.LostError, "FENCING_TOKEN_STALE"):
                         self.client.kv.put("a", "", fence=lock.fence)
 
-    def test_a_caller_whose_wait_is_over_leaves_the_line(self):
+    def test_a_waiter_that_times_out_leaves_the_wait_queue(self):
         lease = self.client.leases.hold(PATIENCE)
         with self.client.locks.acquire("reports", ttl=PATIENCE):
             for options in ({}, {"lease": lease}):
@@ -74,7 +74,7 @@ class Locks(Case):
                     self.client.locks.acquire("reports", wait=0.05, **options)
                 eventually(lambda: self.client.locks.get("reports").waiter_count == 0)
 
-    def test_a_waiter_whose_lease_ends_lines_up_again(self):
+    def test_a_waiter_whose_lease_expires_rejoins_the_wait_queue(self):
         with ThreadPoolExecutor(1) as pool, self.client.locks.acquire("reports", ttl=PATIENCE):
             waiting = pool.submit(self.client.locks.acquire, "reports", wait=PATIENCE)
             [waiter] = eventually(lambda: self.client.locks.get("reports").waiters)
@@ -82,14 +82,14 @@ class Locks(Case):
             eventually(lambda: self.client.locks.get("reports").waiters)
         self.assertGreater(waiting.result().token, waiter.token)
 
-    def test_the_block_raises_if_the_lock_was_taken_away_but_hides_no_exception(self):
+    def test_a_with_block_raises_on_a_lost_lock_without_masking_other_exceptions(self):
         with self.assertRaises(flotilla.LostError), self.client.locks.acquire("reports"):
             self.client.locks.force_release("reports")
         with self.assertRaises(ZeroDivisionError), self.client.locks.acquire("reports"):
             self.client.locks.force_release("reports")
             raise ZeroDivisionError
 
-    def test_a_lock_ends_with_its_lease_and_with_the_client(self):
+    def test_a_lock_is_released_when_its_lease_ends_or_the_client_closes(self):
         with self.client.leases.hold(PATIENCE) as lease:
             lock = self.client.locks.acquire("a", lease=lease)
         self.assertRaises(flotilla.LostError, lock.check)
@@ -99,7 +99,7 @@ class Locks(Case):
         self.assertEqual(lock.lost.reason, "CLOSED")
         lock.release()
 
-    def test_others_see_who_leads(self):
+    def test_observers_see_the_current_leader(self):
         with self.client.elections.watch("scheduler") as leaders:
             self.assertIsNone(next(leaders))
             with self.client.elections.campaign("scheduler", "host-7", ttl=PATIENCE) as leadership:
@@ -109,7 +109,7 @@ class Locks(Case):
 
 
 class Registrations(Case):
-    def test_an_instance_is_lost_to_another_process_with_its_id(self):
+    def test_an_instance_is_replaced_when_another_process_registers_its_id(self):
         registry = self.client.registry
         former = registry.register("orders", "localhost", 1, id="one", ttl=PATIENCE)
         with registry.register("orders", "localhost", 2, id="one", metadata={"a": "b"}, ttl=PATIENCE) as latter:

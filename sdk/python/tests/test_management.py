@@ -139,7 +139,7 @@ class Credentials(Case):
         self.assertEqual(replaced.replaced_by, new.id)
         self.assertLessEqual(replaced.expires_at, datetime.now(timezone.utc) + timedelta(hours=1))
 
-    def test_a_rotation_without_overlap_ends_the_old_key(self):
+    def test_a_rotation_without_overlap_invalidates_the_old_key(self):
         tenant = self.client.tenant
         old = tenant.create_api_key()
         tenant.rotate_api_key(old.id, overlap=0)
@@ -169,7 +169,7 @@ class Credentials(Case):
         with self.refused(flotilla.AccessError, "PERMISSION_DENIED"):
             holder.kv.put("a/1", "")
 
-    def test_a_token_cannot_exceed_its_key(self):
+    def test_a_token_cannot_exceed_the_permissions_of_its_key(self):
         key = self.client.tenant.create_api_key(permissions=[Permission(["read"])])
         tenant = self.connect(api_key=key.secret).tenant
         with self.refused(flotilla.AccessError, "PERMISSION_DENIED"):

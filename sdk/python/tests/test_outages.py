@@ -1,4 +1,4 @@
-"""Servers that die, connections that break, and addresses that lead elsewhere."""
+"""Server crashes, broken connections, and URLs that point to the wrong server."""
 
 import base64
 import json
@@ -17,7 +17,7 @@ from .rig import PATIENCE, Case, Node, eventually, node
 
 
 class Outages(Case):
-    def test_all_that_lasts_goes_on_after_the_server_is_killed(self):
+    def test_long_running_operations_resume_after_the_server_is_killed(self):
         own = Node()
         self.addCleanup(own.kill)
         self.use(own)
@@ -98,7 +98,7 @@ class Outages(Case):
         seen += [changes.poll(PATIENCE).revision for _ in range(5)]
         self.assertEqual(seen, revisions)
 
-    def test_a_change_whose_answer_is_lost_is_applied_once(self):
+    def test_a_write_whose_response_is_lost_is_applied_once(self):
         relay = self.relay()
         client = self.connect(relay.url)
         relay.lose_answer_to = b"/Add"
@@ -115,7 +115,7 @@ class Outages(Case):
     def test_an_error_says_whether_the_change_may_have_been_applied(self):
         relay = self.relay()
         client = self.connect(relay.url)
-        client.kv.get("a")  # so that it has a connection
+        client.kv.get("a")  # open a connection first
         relay.silent = True
         for call, unknown in [(lambda kv: kv.put("a", ""), True), (lambda kv: kv.get("a"), False)]:
             with self.assertRaises(flotilla.UnavailableError) as caught:
@@ -123,7 +123,7 @@ class Outages(Case):
             if not unknown or relay.requests > 1:
                 self.assertEqual(caught.exception.outcome_unknown, unknown)
 
-    def test_a_change_that_never_had_a_connection_was_not_applied(self):
+    def test_a_write_that_never_connected_is_reported_as_not_applied(self):
         # The deadline passes once the third attempt has failed. A real timeout could interrupt an attempt instead.
         credential = mock.Mock(return_value=self.api_key)  # called once per attempt
         clock = mock.Mock(monotonic=lambda: time.monotonic() + (PATIENCE if credential.call_count >= 3 else 0))
@@ -131,7 +131,7 @@ class Outages(Case):
             self.connect(self.refusing_url(), credential).kv.put("a", "")
         self.assertFalse(caught.exception.outcome_unknown)
 
-    def test_calls_and_watches_go_on_to_the_next_server(self):
+    def test_calls_and_watches_fail_over_to_the_next_server(self):
         relay = self.relay()
         urls = [self.refusing_url(), self.impostor(503, b"busy"), self.impostor(404, b""), relay.url, node().url]
         client = self.connect(",".join(urls))
@@ -142,7 +142,7 @@ class Outages(Case):
         self.assertEqual(client.kv.add("a").value, 2)
         self.assertEqual(changes.poll(30).entry.text, "2")  # before the stream times out
 
-    def test_another_kind_of_server_is_named_as_such(self):
+    def test_a_non_flotilla_server_is_reported_as_wrong_server(self):
         for status, body in [(404, b"not found"), (200, b"<html>"), (200, b"[]"), (301, b"")]:
             client = self.connect(self.impostor(status, body))
             for call in (client.kv.get, client.kv.watch):
@@ -151,7 +151,7 @@ class Outages(Case):
         with self.assertRaisesRegex(flotilla.FlotillaError, "use http://"):
             self.connect(node().url.replace("http:", "https:")).kv.get("a")
 
-    def test_a_limit_is_not_tried_again_if_the_wait_is_longer_than_the_call(self):
+    def test_a_quota_error_is_not_retried_if_the_delay_exceeds_the_timeout(self):
         quota_exceeded_for_an_hour = bytes([0x08, 21, 0x22, 3, 0x08, 0x90, 0x1C])
         detail = {"type": "flotilla.v1.ErrorInfo", "value": base64.b64encode(quota_exceeded_for_an_hour).decode()}
         url = self.impostor(429, json.dumps({"code": "resource_exhausted", "details": [detail]}).encode())
@@ -159,14 +159,14 @@ class Outages(Case):
             self.connect(url).kv.put("a", "")
         self.assertEqual((caught.exception.retry_after, caught.exception.outcome_unknown), (3600, False))
 
-    def test_the_credential_is_asked_for_each_time(self):
+    def test_the_credential_is_fetched_for_each_call(self):
         keys = [self.api_key]
         client = self.connect(api_key=keys.pop)
         client.kv.get("a")
         with self.refused(flotilla.AccessError, "UNAUTHENTICATED"):
             client.kv.get("a")
 
-    def test_closing_ends_what_waits(self):
+    def test_closing_the_client_cancels_pending_waits(self):
         self.connect().locks.acquire("reports", ttl=3600)
         changes = self.client.kv.watch("a")
         with ThreadPoolExecutor(2) as pool:
@@ -180,7 +180,7 @@ class Outages(Case):
         self.assertRaises(flotilla.ClosedError, self.client.kv.get, "a")
 
     def impostor(self, status, body):
-        """Return the address of a server that gives one answer to everything."""
+        """Return the address of a server that sends the same response to every request."""
 
         class Handler(BaseHTTPRequestHandler):
             def do_POST(self):

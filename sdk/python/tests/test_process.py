@@ -1,4 +1,4 @@
-"""Whole programs: forks, signals, and the generated code."""
+"""Process-level behaviour (forks and signals), and the generated code."""
 
 import re
 import signal
@@ -31,7 +31,7 @@ class Programs(Case):
         self.assertEqual(process.returncode, 0, errors)
         return output.split()
 
-    def test_a_forked_child_has_a_client_of_its_own_and_leaves_its_parent_alone(self):
+    def test_a_forked_child_gets_its_own_client_and_does_not_affect_its_parent(self):
         program = self.start("""
             with client, client.locks.acquire("reports", ttl=3600) as lock, client.kv.watch("n") as changes:
                 if (child := os.fork()) == 0:
@@ -40,7 +40,7 @@ class Programs(Case):
                         next(changes)
                     except flotilla.ClosedError:
                         print("refused")
-                    sys.exit()  # through all the blocks
+                    sys.exit()  # unwinds all enclosing blocks
                 print(os.waitpid(child, 0)[1], client.kv.add("n").value)
                 print(next(changes).entry.text, next(changes).entry.text)
                 client.kv.put("fenced", "", fence=lock.fence)
@@ -148,7 +148,7 @@ class Programs(Case):
         self.output(program)
         self.assertGreater(relay.connections, 1)
 
-    def test_an_interrupted_caller_leaves_the_line(self):
+    def test_an_interrupted_caller_leaves_the_wait_queue(self):
         self.client.locks.acquire("reports", ttl=3600)
         program = self.start("""
             try:
@@ -174,10 +174,10 @@ class Programs(Case):
 
 
 class Package(Case):
-    def test_the_blocking_classes_are_fresh(self):
+    def test_the_generated_blocking_classes_are_up_to_date(self):
         subprocess.run([sys.executable, PROJECT / "generate.py", "--check"], check=True, timeout=PATIENCE)
 
-    def test_reasons_have_the_numbers_of_the_api(self):
+    def test_error_reason_numbers_match_the_api(self):
         declared = re.findall(r"REASON_(\w+) = (\d+);", (ROOT / "proto/flotilla/v1/error.proto").read_text())
         known = [(name, int(number)) for name, number in declared if int(number) < len(_wire.REASONS)]
         self.assertGreater(len(known), 50)

@@ -133,7 +133,7 @@ class Handlers(unittest.TestCase):
         self.assertEqual((result["statusCode"], result["headers"]["Retry-After"]), (500, "2"))
         self.assertEqual(handler({"headers": None, "body": None}, None)["statusCode"], 401)
 
-    def test_asgi_runs_both_kinds_of_function(self):
+    def test_asgi_runs_sync_and_async_handlers(self):
         async def post(app):
             headers, body = signed()
             async with httpx.AsyncClient(transport=httpx.ASGITransport(app)) as client:

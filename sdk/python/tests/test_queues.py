@@ -40,7 +40,7 @@ class Queues(Case):
         found = [(m.text, m.state, (m.due_at - m.sent_at).total_seconds()) for m in queue.peek_delayed()]
         self.assertEqual(found, [("later", "delayed", 3600)])
 
-    def test_settings_are_read_as_they_were_set(self):
+    def test_settings_round_trip(self):
         settings = flotilla.QueueSettings(
             visibility=timedelta(seconds=90),
             deliveries_max=3,
@@ -87,7 +87,7 @@ class Queues(Case):
             go_on.set()
         self.assertEqual((len(begun), self.counts()), (3, (7, 0, 0)))
 
-    def test_a_failed_message_comes_again_and_a_permanent_failure_is_a_dead_letter(self):
+    def test_a_failed_message_is_redelivered_and_a_permanent_failure_is_dead_lettered(self):
         errors = []
 
         def handle(message):
@@ -100,7 +100,7 @@ class Queues(Case):
         self.assertEqual(errors, [ValueError, flotilla.PermanentError])
         self.assertTrue(letter.reason.startswith("PermanentError: éé"))
 
-    def test_a_message_is_kept_for_longer_than_its_visibility(self):
+    def test_a_consumer_extends_the_visibility_timeout(self):
         self.jobs.send("slow")
         seen, go_on = queue.Queue(), threading.Event()
 
@@ -117,7 +117,7 @@ class Queues(Case):
         self.assertTrue(seen.empty())
         self.assertFalse(message.cancelled)
 
-    def test_a_handler_hears_that_its_message_is_lost(self):
+    def test_a_handler_is_notified_when_its_message_is_lost(self):
         errors = []
 
         def handle(message):
@@ -129,7 +129,7 @@ class Queues(Case):
             eventually(lambda: errors)
         self.assertEqual(errors[0].reason, "RECEIPT_STALE")
 
-    def test_a_message_that_its_handler_has_settled_is_left_alone(self):
+    def test_a_message_settled_by_its_handler_is_not_settled_again(self):
         errors = []
 
         def handle(message):

@@ -31,7 +31,7 @@ class Denials(Case):
         self.connect().rate_limiter(1).reset(name)
         return denial
 
-    def test_count_down_for_a_second(self) -> None:
+    def test_cached_denials_count_down_for_a_second(self) -> None:
         first, age = self.cache_stale_denial("a"), timedelta(seconds=0.75)
         self.now.return_value = age.total_seconds()
         cached = self.client.rate_limiter(1, HOUR, burst=3).check("a", 2)
@@ -40,19 +40,19 @@ class Denials(Case):
         self.now.return_value = 1
         self.assertTrue(self.limiter.check("a"))
 
-    def test_apply_only_to_the_same_call(self) -> None:
+    def test_cached_denials_apply_only_to_the_same_call(self) -> None:
         self.cache_stale_denial("a")
         self.assertTrue(self.client.namespace("default").rate_limiter(1, HOUR, burst=3).check("a"))
         self.assertTrue(self.limiter.check("a", request_id="retry"))
         self.assertTrue(self.client.rate_limiter(2, HOUR, burst=3).check("a"))
 
-    def test_are_evicted(self) -> None:
+    def test_cached_denials_are_evicted(self) -> None:
         with mock.patch("flotilla._denials._CAPACITY", 2):
             for name in "abc":
                 self.cache_stale_denial(name)
         self.assertEqual([self.limiter.check(name).allowed for name in "abc"], [True, False, False])
 
-    def test_are_not_stored_if_a_reset_overtakes_them(self) -> None:
+    def test_denials_are_not_cached_after_a_concurrent_reset(self) -> None:
         send = Http.call
         client = flotilla.AsyncClient(self.node.url, self.api_key, timeout=PATIENCE)
         limiter = client.rate_limiter(1, HOUR)
@@ -99,7 +99,7 @@ class Failures(Case):
         self.assertRaises(UnavailableError, hasty.rate_limiter(1, fail_open=True).check, "a", fence=Fence("lock", 1))
 
     @mock.patch("flotilla._rate_limiter._FAIL_OPEN_SECONDS", PATIENCE)
-    def test_fails_open_for_no_rejection_but_throttling(self) -> None:
+    def test_throttling_is_the_only_rejection_that_fails_open(self) -> None:
         def quota(limit: str) -> QuotaError:
             return QuotaError(limit, "QUOTA_EXCEEDED", metadata={"limit": limit}, retry_after=3600)
 

@@ -54,7 +54,7 @@ def describe(instances):
 
 
 class Typist(ExpiryCommands, JobCommands, TenantCommands):
-    """Makes the calls that the lines say. The verb `put` is the method `do_put`, and None is the answer "done"."""
+    """Runs scenario lines. The verb `put` calls `do_put`, and a return value of None means "done"."""
 
     def __init__(self, client):
         self.client = client

@@ -63,7 +63,7 @@ class AllowLists(Case):
         tenant.set_allow_list([ELSEWHERE], force=True)
         self.assertEqual(eventually(lambda: rejection(self.client)), "ADDRESS_NOT_ALLOWED")
 
-    def test_a_key_has_its_own_list(self):
+    def test_an_api_key_has_its_own_allow_list(self):
         tenant = self.client.tenant
         key = tenant.create_api_key(allow_list=[ELSEWHERE])
         other = self.connect(api_key=key.secret)
@@ -73,7 +73,7 @@ class AllowLists(Case):
         eventually(lambda: rejection(other) is None)
         self.assertEqual(tenant.allow_list().ranges, [])
 
-    def test_a_string_is_not_a_list(self):
+    def test_a_string_is_rejected_as_an_allow_list(self):
         with self.assertRaises(TypeError):
             self.client.tenant.set_allow_list("")
         with self.assertRaises(TypeError):

@@ -41,7 +41,7 @@ class Transactions(Case):
         self.assertIsInstance(lock.lost, flotilla.LostError)
 
     @asynchronous
-    async def test_a_release_with_a_late_response_is_not_a_loss(self, client):
+    async def test_a_release_with_a_late_response_is_not_reported_as_a_lost_lock(self, client):
         call, noticed = _calls.Caller.call, asyncio.Event()
 
         async def delayed(caller, rpc, request, **options):

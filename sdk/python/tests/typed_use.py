@@ -1,4 +1,4 @@
-"""Uses of the API that the type checker has to accept with these types, or to refuse. Nothing runs this file."""
+"""API usage that the type checker must accept or reject. This file is never run."""
 
 from dataclasses import dataclass
 from datetime import timedelta

@@ -1,4 +1,4 @@
-// Makes the files that the program embeds: `node console/build.js FOLDER`, in sdk/ts.
+// Builds the files that the binary embeds. Run `node console/build.js FOLDER` in sdk/ts.
 import { copyFile, mkdir, readdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { build } from "esbuild";
@@ -23,7 +23,7 @@ for (const file of ["index.html", "icon.svg"]) {
   await copyFile(join("console/src", file), join(folder, file));
 }
 
-// The licences of what is bundled ask that their text goes with it.
+// The licences of the bundled packages require their text to be included.
 const bundled = Object.keys(metafile.inputs).flatMap((path) => path.match(/node_modules\/((?:@[^/]+\/)?[^/]+)/)?.[1] ?? []);
 const notices = [];
 for (const name of [...new Set(bundled)].sort()) {

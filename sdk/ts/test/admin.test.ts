@@ -7,7 +7,7 @@ import { all, refused } from "./refused.js";
 const day = 86_400_000;
 
 describe("a tenant", () => {
-  it("has API keys that are listed and rotated", async () => {
+  it("lists and rotates API keys", async () => {
     const permissions = [{ actions: ["read", "queue-send"] as const, namespace: "default", prefix: "a/" }, { actions: ["lock"] as const }];
     const bytes = { actions: ["read"] as const, prefix: Uint8Array.of(255, 0) };
     const expires = new Date(Math.floor(Date.now() / 1000) * 1000 + 10 * day);
@@ -30,7 +30,7 @@ describe("a tenant", () => {
     await refused(client.tenant.rotateApiKey(rotated.id), "API_KEY_NOT_FOUND");
   });
 
-  it("has namespaces, origins, usage and issuers", async () => {
+  it("manages namespaces, origins and issuers, and reports usage", async () => {
     const [first] = await all(client.tenant.namespaceInfos());
     assert.equal(first?.name, "default");
     assert.ok((first?.createdAt?.getTime() ?? 0) > Date.now() - day);
@@ -56,7 +56,7 @@ describe("a tenant", () => {
 });
 
 describe("a work group", () => {
-  it("is made and listed with its settings", async () => {
+  it("is created and listed with its settings", async () => {
     const settings = { partitions: 3, graceMs: 60_000, progressWithinMs: 5000 };
     await client.workGroups.set("g/set", settings);
     assert.deepEqual(await client.workGroups.info("g/set"), {
@@ -70,7 +70,7 @@ describe("a work group", () => {
     await refused(client.workGroups.set("g/set", { partitions: 0 }), "INVALID_FIELD");
   });
 
-  it("waits for a worker that has left, unless it is for good", async () => {
+  it("waits for a worker to return, unless it has left permanently", async () => {
     await client.workGroups.set("g/wait", { partitions: 1, graceMs: 3_600_000 });
     const once = async (forGood: boolean) => {
       const ended = new AbortController();
@@ -94,7 +94,7 @@ describe("a work group", () => {
 });
 
 describe("a schedule", () => {
-  it("tells all that was said, and what ran", async () => {
+  it("returns all its settings and its run history", async () => {
     const endsAt = new Date(Math.floor(Date.now() / 1000) * 1000 + 10 * day);
     const rest = {
       queue: "s",

@@ -11,7 +11,7 @@ import { build } from "esbuild";
 import { chromium } from "playwright-core";
 import { browser } from "./chromium.js";
 
-/** page is what runs in the browser. It tells what it saw. */
+/** page is the script that runs in the browser and returns its observations. */
 const page = `
   import { createClient, LockHeldError } from "@flotilla/client";
   window.run = async (url, token) => {
@@ -44,7 +44,7 @@ const page = `
   };
 `;
 
-/** open shows a page of another site without TLS, and has `then` judge what its `run` returned. */
+/** open loads a cross-origin page without TLS, and passes the result of its `run` to `then`. */
 async function open(contents: string, then: (saw: unknown, server: Client) => Promise<void>): Promise<void> {
   const here = dirname(fileURLToPath(import.meta.url));
   const bundle = await build({
@@ -85,7 +85,7 @@ async function open(contents: string, then: (saw: unknown, server: Client) => Pr
   }
 }
 
-it("works in a browser, on a page of another site without TLS", async () => {
+it("works in a browser, on a cross-origin page without TLS", async () => {
   await open(page, async (saw, server) => {
     const seen = ["delete flags/a", "put flags/a", "put flags/b"];
     assert.deepEqual(saw, { secure: false, seen, refused: true, message: "a click", deliveries: 1 });
@@ -93,7 +93,7 @@ it("works in a browser, on a page of another site without TLS", async () => {
   });
 });
 
-/** manyWatches has more watches than a browser opens connections, and then makes a call. */
+/** manyWatches opens more watches than the browser's connection limit, and then makes a call. */
 const manyWatches = `
   import { createClient } from "@flotilla/client";
   window.run = async (url, token) => {
@@ -116,7 +116,7 @@ const manyWatches = `
   };
 `;
 
-it("has 20 watches on such a page, and calls besides", async () => {
+it("runs 20 watches alongside other calls in a browser", async () => {
   await open(manyWatches, async (saw) => {
     assert.deepEqual(
       saw,
@@ -125,7 +125,7 @@ it("has 20 watches on such a page, and calls besides", async () => {
   });
 });
 
-it("loads soon: keys and watches alone take up to 62 KB", async () => {
+it("bundles to at most 62 KB with only keys and watches", async () => {
   const resolveDir = dirname(fileURLToPath(import.meta.url));
   const contents = 'import { createKeys } from "@flotilla/client/keys"; window.createKeys = createKeys;';
   const bundle = await build({

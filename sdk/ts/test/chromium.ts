@@ -1,13 +1,13 @@
 import { execFileSync } from "node:child_process";
 
-/** browser is the first of these that is installed. */
+/** browser finds the first installed browser in the list. */
 export function browser(): string {
   for (const name of [process.env["CHROMIUM"], "chromium", "chromium-browser", "google-chrome"]) {
     if (name) {
       try {
         return execFileSync("which", [name], { encoding: "utf8" }).trim();
       } catch {
-        // the next one
+        // try the next browser
       }
     }
   }

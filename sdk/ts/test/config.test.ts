@@ -7,7 +7,7 @@ import { all, refused } from "./refused.js";
 import { Relay } from "./relay.js";
 import { eventually, patienceMs } from "./timing.js";
 
-/** max is what schema libraries make: a number by the name of max. */
+/** max imitates a schema library's validator for a numeric field named max. */
 const max: Schema<number> = {
   "~standard": {
     version: 1,
@@ -19,7 +19,7 @@ const max: Schema<number> = {
 };
 
 describe("a document's history", () => {
-  it("tells all versions, and how they differ", async () => {
+  it("lists all versions and their diffs", async () => {
     const first = await client.configs.publish("h/limits", "max: 1\n", { contentType: "yaml", comment: "begin" });
     const second = await client.configs.publish("h/limits", "max: 2\n", { contentType: "yaml", schema: '{"type":"object"}' });
     const third = await client.configs.rollback("h/limits", { comment: "too many" });
@@ -59,7 +59,7 @@ describe("a document's history", () => {
     assert.match(warnings.join(), /01234/);
   });
 
-  it("takes a change only while a lock is held, and once for each request", async () => {
+  it("accepts a fenced change only while the lock is held, and once per request ID", async () => {
     const lock = await client.locks.acquire("publisher");
     const named = { fence: lock.fence, requestId: "release-7" };
     assert.equal(await client.configs.publish("h/fenced", "1", named), 1n);
@@ -71,7 +71,7 @@ describe("a document's history", () => {
 });
 
 describe("a rollout", () => {
-  it("reaches some first, then all", async () => {
+  it("reaches some clients first, then all clients", async () => {
     const served = async (subject?: string) => (await client.configs.get("flag", subject ? { subject } : {}))?.text();
     await client.configs.publish("flag", "1");
     const version = await client.configs.publish("flag", "2", { rollout: { percent: 0 } });
@@ -131,7 +131,7 @@ describe("several documents", () => {
 });
 
 describe("a watched value", () => {
-  it("is there before the server is, from what was saved", async () => {
+  it("starts from the saved copy while the server is unreachable", async () => {
     let saved: string | undefined;
     const store: ConfigStore = {
       load: () => saved,
@@ -163,7 +163,7 @@ describe("a watched value", () => {
     await third.release();
   });
 
-  it("has a fallback, and tells why a version is not good", async () => {
+  it("uses its fallback, and reports why a version is invalid", async () => {
     await refused(client.configs.watch("w/new", max), "CONFIG_NOT_FOUND");
     const watched = await client.configs.watch("w/new", max, { startWaitMs: patienceMs, fallback: 5 });
     assert.deepEqual([watched.value, watched.version], [5, 0n]);
@@ -177,7 +177,7 @@ describe("a watched value", () => {
     await watched.release();
   });
 
-  it("is refused for an invalid name, even with a fallback", async () => {
+  it("is rejected for an invalid name, even with a fallback", async () => {
     using memory = createMemoryClient();
     for (const one of [client, memory]) {
       for (const name of ["", "a".repeat(257)]) {
@@ -186,7 +186,7 @@ describe("a watched value", () => {
     }
   });
 
-  it("begins with the newest version that is good for the program", async () => {
+  it("starts with the newest version that passes validation", async () => {
     await client.configs.publish("w/bad", json({ max: 1 }));
     const good = await client.configs.publish("w/bad", json({ max: 2 }));
     await client.configs.publish("w/bad", json({}));
@@ -208,7 +208,7 @@ describe("a watched value", () => {
     assert.equal(watched.error, undefined);
   });
 
-  it("begins with what was saved, or the fallback, if no version is good", async () => {
+  it("starts with the saved copy or the fallback if no version is valid", async () => {
     await client.configs.publish("w/none", json({}));
     await using fallen = await client.configs.watch("w/none", max, { startWaitMs: patienceMs, fallback: 5 });
     assert.equal(fallen.value, 5);
@@ -218,7 +218,7 @@ describe("a watched value", () => {
     await assert.rejects(client.configs.watch("w/none", max), /does not match the schema/);
   });
 
-  it("begins with the fallback while the server is away, and takes the document once it is there", async () => {
+  it("starts with the fallback during an outage, and loads the document afterwards", async () => {
     await client.configs.publish("w/away", json({ max: 7 }));
     const relay = await Relay.start("http://127.0.0.1:1");
     const far = node.client(relay.url);
@@ -233,7 +233,7 @@ describe("a watched value", () => {
     await relay.stop();
   });
 
-  it("tells all who want to know of a change, whoever of them fails", async () => {
+  it("notifies all listeners of a change, even if some throw", async () => {
     await client.configs.publish("told", json({ max: 1 }));
     const errors: unknown[] = [];
     await using watched = await client.configs.watch("told", max, { onError: (error) => errors.push(error) });
@@ -248,7 +248,7 @@ describe("a watched value", () => {
     assert.equal(watched.error, undefined);
   });
 
-  it("is refused, or is another one, also if what is told of that fails", { timeout: 30_000 }, async () => {
+  it("still rejects or falls back if onError throws", { timeout: 30_000 }, async () => {
     const onError = () => {
       throw new Error("of what is told");
     };

@@ -7,7 +7,7 @@ import { Relay } from "./relay.js";
 import { shortTtlMs } from "./timing.js";
 
 describe("an election", () => {
-  it("tells all who leads", async () => {
+  it("reports the leader to all observers", async () => {
     assert.equal(await client.elections.leader("scheduler"), undefined);
     const seen: (string | undefined)[] = [];
     const observer = client.elections.observe("scheduler");
@@ -33,7 +33,7 @@ describe("an election", () => {
     }
   });
 
-  it("has another one lead when the leader is cut off, who comes back after it", async () => {
+  it("fails over when the leader is disconnected, and later re-elects the old leader", async () => {
     const relay = await Relay.start(node.url);
     const far = node.client(relay.url);
     let terms = 0;

@@ -7,7 +7,7 @@ import { DevNode } from "@flotilla/client/testing";
 import { chromium } from "playwright-core";
 import { browser } from "./chromium.js";
 
-/** example starts one, and waits until it has printed something. */
+/** example starts an example program, and waits for its output. */
 async function example(name: string, env: NodeJS.ProcessEnv, wanted: RegExp): Promise<{ child: ChildProcess; found: string }> {
   const child = spawn(process.execPath, [join(fileURLToPath(import.meta.url), "../../examples", name)], {
     env: { ...process.env, ...env },
@@ -47,7 +47,7 @@ it("shows flags as they change", async () => {
   await client.kv.put("flags/old", "on");
   await client.kv.put("flags/gone", "on");
   await client.kv.delete("flags/gone");
-  await client.kv.compact((await client.kv.put("now", "")).revision); // the page begins long after the flags were written
+  await client.kv.compact((await client.kv.put("now", "")).revision); // the page loads long after the flags were written
   const { child, found } = await example("flags.js", { FLOTILLA_API_URL: node.url, FLOTILLA_API_KEY: node.apiKey, PORT: "0" }, /http:\S+/);
   const chrome = await chromium.launch({ executablePath: browser(), args: ["--no-sandbox"] });
   try {

@@ -13,7 +13,7 @@ const hoursOf = (entry: { remainingMs: number | undefined } | undefined) => Math
 
 for (const [where, open] of Object.entries({ "on a node": () => client, "in memory": createMemoryClient })) {
   describe(`keys ${where}`, () => {
-    it("get a new lease for each life, whose revocation is not an expiry", async () => {
+    it("get a new lease when recreated, and do not report its revocation as an expiry", async () => {
       const { kv, leases } = open();
       const claim = async () => {
         await kv.put("owner", "", { ttlMs, ifAbsent: true });
@@ -75,7 +75,7 @@ describe("a typed value", () => {
     assert.equal(await counts.extendTtl("a"), undefined);
   });
 
-  it("is validated in both directions", async () => {
+  it("is validated on both read and write", async () => {
     const counts = new TypedKV(client.kv, Count);
     for (const text of ["not JSON", '{"count":"1"}']) {
       await client.kv.put("invalid", text);

@@ -7,12 +7,12 @@ import { patienceMs } from "./timing.js";
 
 type Refusal = Extract<FailureReason, keyof typeof Reason>;
 
-/** A Gate stands before a node, and refuses what it is told to refuse, as the server would. */
+/** A Gate is a proxy in front of a node that injects server errors on demand. */
 export class Gate {
   readonly client: Client;
-  /** How many calls were refused, by their methods. */
+  /** The number of rejected calls, by method. */
   readonly refused = new Map<string, number>();
-  /** How many were answered. */
+  /** The number of calls that got a response, by method. */
   readonly answered = new Map<string, number>();
   #reason: Refusal | undefined;
   #methods: readonly string[] | undefined;
@@ -36,7 +36,7 @@ export class Gate {
     this.client = createClient({ transport, timeoutMs: patienceMs, ...options });
   }
 
-  /** Refuses all calls, or those of some methods, also those under way. */
+  /** Rejects all calls, or calls to the given methods, including calls in flight. */
   refuse(reason: Refusal, methods?: readonly string[]): void {
     this.#methods = methods;
     this.refused.clear();
@@ -49,7 +49,7 @@ export class Gate {
     this.#closed = new AbortController();
   }
 
-  /** Returns once so many calls of a method were refused, or answered. */
+  /** Waits until a method reaches `count` in `calls`, which defaults to the rejected calls. */
   async until(method: string, count: number, calls = this.refused): Promise<void> {
     while ((calls.get(method) ?? 0) < count) {
       await new Promise<void>((resolve) => {

@@ -87,7 +87,7 @@ it("avoids a node that hangs, separately for each namespace", async (t) => {
   assert.deepEqual(took, [2, 2, 0, 0]);
 });
 
-it("passes the nodes of a lost region quickly", async (t) => {
+it("skips the nodes of a failed region quickly", async (t) => {
   const { seconds, put } = cluster(t, { a: hangs }, { a: hangs }, { a: hangs }, {});
   assert.equal(await seconds(put()), 3);
 });

@@ -12,7 +12,7 @@ function ended(signal: AbortSignal): Promise<void> {
   return new Promise((resolve) => (signal.aborted ? resolve() : signal.addEventListener("abort", () => resolve(), { once: true })));
 }
 
-/** waiters returns once so many wait for a lock. */
+/** waiters waits until a lock has the given number of waiters. */
 async function waiters(name: string, count: number, ns = client.namespace("default")) {
   for (;;) {
     const info = await ns.locks.get(name);
@@ -23,7 +23,7 @@ async function waiters(name: string, count: number, ns = client.namespace("defau
 }
 
 describe("a lock", () => {
-  it("goes with a lease that is held", async () => {
+  it("can be attached to an existing lease", async () => {
     const lease = await client.leases.hold(60_000);
     const lock = await client.locks.acquire("with", { lease });
     assert.equal((await client.locks.get("with")).holders[0]?.lease, lease.id);
@@ -38,7 +38,7 @@ describe("a lock", () => {
     await refused(client.locks.acquire("with", { lease }), "LEASE_NOT_FOUND");
   });
 
-  it("is left by who waits no longer, whose lease goes on", async () => {
+  it("removes a waiter that gives up, without ending its lease", async () => {
     const lock = await client.locks.acquire("left");
     const lease = await client.leases.hold(60_000);
     const controller = new AbortController();
@@ -52,7 +52,7 @@ describe("a lock", () => {
     await lock.release();
   });
 
-  it("says by when it is told to be lost, and how long before its end", async () => {
+  it("reports a lostBy deadline that is noticeMs before its expiry", async () => {
     const before = Date.now();
     const lock = await client.locks.acquire("noticed", { ttlMs: 60_000, noticeMs: 20_000 });
     const left = lock.lostBy.getTime() - before;
@@ -65,7 +65,7 @@ describe("a lock", () => {
     await lease.release();
   });
 
-  it("is taken from its holder by force", async () => {
+  it("can be force-released", async () => {
     const lock = await client.locks.acquire("forced");
     const next = client.locks.acquire("forced");
     await waiters("forced", 1);
@@ -89,11 +89,11 @@ describe("a lock", () => {
     await refused(client.kv.put("a", "late", { fence: lock.fence }), "FENCING_TOKEN_STALE");
     await client.kv.put("a", "in time", { fence: (await next).fence });
     await (await next).release();
-    await last; // who was put out of the line does not come back
+    await last; // an evicted waiter does not rejoin the wait queue
     assert.deepEqual(await client.locks.forceRelease("forced"), []);
   });
 
-  it("is known to be lost at once by whom it is taken from, and by nobody else", async () => {
+  it("reports a forced release immediately, and only to the affected holder", async () => {
     const memory = createMemoryClient();
     const relay = await Relay.start(node.url);
     const far = node.client(relay.url);
@@ -105,7 +105,7 @@ describe("a lock", () => {
         await one.locks.forceRelease(claim.name, { token: claim.token });
         await ended(claim.signal);
         assert.equal(claim.lost?.reason, "LEASE_NOT_FOUND");
-        relay.cut(); // the other one waits again
+        relay.cut(); // the other client is waiting again
       }
       await one.transaction({ do: [{ release: held[1] }] });
       assert.equal(held[1].lost, undefined, "it was given back");
@@ -114,7 +114,7 @@ describe("a lock", () => {
     await relay.stop();
   });
 
-  it("is known to be lost soon after its first wait was cut off", { timeout: 100_000 }, async (t) => {
+  it("detects its loss promptly after its first long poll was interrupted", { timeout: 100_000 }, async (t) => {
     const relay = await Relay.start(node.url);
     const far = node.client(relay.url);
     t.after(async () => {
@@ -128,18 +128,18 @@ describe("a lock", () => {
         break;
       }
     };
-    relay.refusing = true; // the stream ends without an answer, as behind a proxy that holds it back
+    relay.refusing = true; // the stream ends without a response, as behind a buffering proxy
     relay.cut();
     await second();
     relay.refusing = false;
     await far.kv.get("a second");
-    await second(); // it has asked without a stream, and found the lock held
+    await second(); // the client fell back to a unary call, and found the lock held
     await client.locks.forceRelease(held.name);
     await ended(held.signal);
     assert.equal(held.lost?.reason, "LEASE_NOT_FOUND");
   });
 
-  it("does not keep a program from ending", async () => {
+  it("does not prevent the process from exiting", async () => {
     const program = `
       import { createClient } from "@flotilla/client";
       const client = createClient(${JSON.stringify({ url: node.url, apiKey: node.apiKey })});
@@ -150,7 +150,7 @@ describe("a lock", () => {
     await promisify(execFile)(process.execPath, ["--input-type=module", "--eval", program], { timeout: 60_000 });
   });
 
-  it("is waited for anew by who has lost the place in the line", async () => {
+  it("requeues a waiter that has lost its position", async () => {
     await client.tenant.createNamespaces(["lines"]);
     const ns = client.namespace("lines");
     const lock = await ns.locks.acquire("one");
@@ -165,7 +165,7 @@ describe("a lock", () => {
     await (await next).release();
   });
 
-  it("keeps others out for its least time, however soon it is released", async () => {
+  it("stays locked for atLeastMs, even if it is released earlier", async () => {
     await client.locks.run("long", async () => {}, { atLeastMs: 600_000, ttlMs: 600_000 });
     await refused(client.locks.tryAcquire("long"), "LOCK_HELD");
     const began = performance.now();
@@ -181,7 +181,7 @@ describe("a lock", () => {
     await (await client.locks.tryAcquire("short")).release();
   });
 
-  it("has a least time that its lease can keep", async () => {
+  it("rejects an atLeastMs that its lease cannot guarantee", async () => {
     const lease = await client.leases.hold(60_000);
     for (const [message, options] of [
       [/cannot be negative/, { atLeastMs: -1 }],
@@ -195,7 +195,7 @@ describe("a lock", () => {
     await lease.release();
   });
 
-  it("that is counted is held by so many", async () => {
+  it("admits the configured number of holders as a semaphore", async () => {
     const first = await client.locks.acquire("counted", { permits: 2 });
     const second = await client.locks.acquire("counted", { permits: 2 });
     await refused(client.locks.tryAcquire("counted", { permits: 2 }), "LOCK_HELD");
@@ -209,7 +209,7 @@ describe("a lock", () => {
 });
 
 describe("a lease", () => {
-  it("is begun once for each request, under an id that is free", async () => {
+  it("is granted once per request ID, and only with an unused lease ID", async () => {
     const named = { id: 77n, requestId: "begin-77" };
     const lease = await client.leases.hold(60_000, named);
     assert.equal((await client.leases.grant(60_000, named)).id, 77n);
@@ -221,7 +221,7 @@ describe("a lease", () => {
 });
 
 describe("an election", () => {
-  it("is not waited for by who does not want to", async () => {
+  it("supports campaigning without waiting", async () => {
     const leadership = await client.elections.tryCampaign("boss", "a");
     await refused(client.elections.tryCampaign("boss", "b"), "LOCK_HELD");
     const leader = await client.elections.leader("boss");

@@ -6,10 +6,10 @@ import { client } from "./node.js";
 
 const hourMs = 3_600_000;
 
-/** Keeps the message "next" back for an hour, and returns what lets it go. Where the server has a timer for that, the timer does it. */
+/** Blocks the message "next" for an hour, and returns a function that unblocks it, through the server's timer if there is one. */
 type Obstacle = (queue: Queue) => Promise<() => Promise<unknown>>;
 
-/** limited uses up a limit with a message before "next", and returns that one. */
+/** limited exhausts a limit with a message ahead of "next", and returns that message. */
 async function limited(queue: Queue, settings: QueueSettings) {
   await queue.set(settings);
   await queue.sendAll(["first", "next"].map((body) => ({ body, group: "a" })));
@@ -68,7 +68,7 @@ const workers: Readonly<Record<string, (queue: Queue) => Promise<string | undefi
   "a receiver that waits": async (queue) => (await queue.receive({ waitMs: hourMs }))[0]?.text(),
 };
 
-/** idle has three waits for a queue run out at once, and returns how often it was asked for messages when the fourth begins. */
+/** idle makes three long polls time out immediately, and returns the number of receive calls made before the fourth. */
 function idle(t: TestContext, queue: Queue): Promise<number> {
   const inner = queue as unknown as { ready(waitMs: number, options: unknown): Promise<unknown>; receiveOnce(): unknown };
   const receives = t.mock.method(inner, "receiveOnce");
@@ -87,7 +87,7 @@ function idle(t: TestContext, queue: Queue): Promise<number> {
 for (const [worker, work] of Object.entries(workers)) {
   describe(worker, () => {
     for (const [obstacle, keepBack] of Object.entries(obstacles)) {
-      it(`only waits while ${obstacle} keeps a message back, and then gets it`, async (t) => {
+      it(`waits without polling while ${obstacle} blocks a message, and then receives it`, async (t) => {
         using memory = createMemoryClient();
         for (const one of [client, memory]) {
           const queue = one.queue(`${worker}/${obstacle}`);

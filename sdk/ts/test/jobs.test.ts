@@ -10,7 +10,7 @@ const welcome = jobKind("welcome", z.object({ address: z.string(), at: z.string(
 const resize = jobKind("resize", z.object({ width: z.number() }));
 
 describe("jobs", () => {
-  it("go to the handlers of their kinds, with their arguments typed and checked", async () => {
+  it("are dispatched by kind, with typed and validated arguments", async () => {
     for (const one of [client, createMemoryClient()]) {
       const queue = one.queue("jobs");
       await queue.sendJob(welcome, { address: "ada", at: "2026-01-01T00:00:00Z" });
@@ -35,13 +35,13 @@ describe("jobs", () => {
     }
   });
 
-  it("with wrong arguments are not sent", async () => {
+  it("with invalid arguments are not sent", async () => {
     await refused(client.queue("wrong").sendJob(resize, { width: "7" as unknown as number }), "INVALID_FIELD");
     await assert.rejects(newJob(resize, { width: Number.NaN }), /cannot send a job of kind "resize": width: /);
     assert.equal((await client.queue("wrong").get()).counts.sent, 0n);
   });
 
-  it("whose arguments are not good are dead letters at once, and so is what its function gives up", async () => {
+  it("are dead-lettered immediately on invalid arguments or a permanent failure", async () => {
     for (const one of [client, createMemoryClient()]) {
       const queue = one.queue("given-up");
       await queue.send("{}", { attributes: { kind: "resize" } });

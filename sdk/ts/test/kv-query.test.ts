@@ -4,7 +4,7 @@ import { client } from "./node.js";
 import { all, refused } from "./refused.js";
 
 describe("a range", () => {
-  it("comes in the order that was asked for, and within revisions", async () => {
+  it("is sorted as requested, and filtered by revision", async () => {
     const first = await client.kv.put("q/a", "3");
     await client.kv.put("q/b", "1");
     await client.kv.put("q/c", "2");
@@ -37,7 +37,7 @@ describe("a range", () => {
 });
 
 describe("a key", () => {
-  it("keeps its lease, or its value", async () => {
+  it("can keep its lease or its value in an update", async () => {
     const lease = await client.leases.hold(60_000);
     await client.kv.put("kept", "1", { lease: lease.id });
     await client.kv.put("kept", "2", { keepLease: true });
@@ -53,7 +53,7 @@ describe("a key", () => {
 });
 
 describe("a watch", () => {
-  it("shows only what was asked for", async () => {
+  it("delivers only the requested changes", async () => {
     const { revision: from } = await client.kv.put("w/a", "1");
     await client.kv.delete("w/a");
     await client.kv.put("w/b", "2");
@@ -72,7 +72,7 @@ describe("a watch", () => {
     }
   });
 
-  it("shows the changes of a transaction together", async () => {
+  it("delivers the changes of a transaction together", async () => {
     const batches = client.kv.watchBatches({ prefix: "t/" });
     const first = await batches.next();
     assert.deepEqual(first.value?.changes, []);

@@ -14,7 +14,7 @@ describe("keys", () => {
     assert.equal((await client.kv.get("greeting", { revision }))?.text(), "hello");
   });
 
-  it("survive as bytes, and as JSON", async () => {
+  it("round-trip as bytes and as JSON", async () => {
     const key = Uint8Array.of(0, 255, 7);
     await client.kv.put(key, Uint8Array.of(254));
     const found = await client.kv.get(key);
@@ -33,7 +33,7 @@ describe("keys", () => {
     assert.deepEqual(found?.json(), { a: 1 });
   });
 
-  it("are changed on conditions", async () => {
+  it("support conditional writes", async () => {
     const first = await client.kv.put("leader", "a", { ifAbsent: true });
     await assert.rejects(
       client.kv.put("leader", "b", { ifAbsent: true }),
@@ -44,12 +44,12 @@ describe("keys", () => {
     await assert.rejects(client.kv.put("nobody", "c", { ifExists: true }), ConflictError);
   });
 
-  it("take effect once, however often they are sent", async () => {
+  it("are written only once if a request is repeated", async () => {
     const { revision } = await client.kv.put("once", "1", { requestId: "of-the-program" });
     assert.equal((await client.kv.put("once", "1", { requestId: "of-the-program" })).revision, revision);
   });
 
-  it("are listed in their order, as of one revision", async () => {
+  it("are listed in order, at a single revision", async () => {
     await Promise.all(Array.from({ length: 2500 }, (_, i) => client.kv.put(`many/${String(i).padStart(4, "0")}`, "v")));
     const keys: string[] = [];
     for await (const entry of client.kv.range({ prefix: "many/" }, { keysOnly: true })) {
@@ -71,7 +71,7 @@ describe("keys", () => {
 });
 
 describe("calls", () => {
-  it("end with their signal", async () => {
+  it("are cancelled by their abort signal", async () => {
     const why = new Error("no longer wanted");
     await assert.rejects(client.kv.get("a", { signal: AbortSignal.abort(why) }), why);
     const controller = new AbortController();
@@ -80,7 +80,7 @@ describe("calls", () => {
     await assert.rejects(read, why);
   });
 
-  it("say what is wrong", async () => {
+  it("fail with descriptive errors", async () => {
     const wrong = createClient({ url: node.url, apiKey: "flk_nobody_x" });
     await assert.rejects(wrong.kv.get("a"), (error) => error instanceof AccessError && error.reason === "UNAUTHENTICATED");
     const elsewhere = createClient({ url: `${node.url}/elsewhere`, apiKey: node.apiKey });

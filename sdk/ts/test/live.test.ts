@@ -9,7 +9,7 @@ import { Relay } from "./relay.js";
 
 const texts = (live: Live) => [...live.entries].map(([key, entry]) => `${key}=${entry.text()}`);
 
-/** until waits until the entries are as wanted. */
+/** until waits for the entries to match the expected values. */
 async function until(live: Live, wanted: readonly string[]): Promise<void> {
   while (texts(live).join() !== wanted.join()) {
     await new Promise<void>((resolve) => {
@@ -22,7 +22,7 @@ async function until(live: Live, wanted: readonly string[]): Promise<void> {
 }
 
 describe("live entries", () => {
-  it("are those there are, and stay current", async () => {
+  it("load the existing keys, and stay current", async () => {
     for (const one of [client, createMemoryClient()]) {
       await one.kv.put("l/b", "1");
       await one.kv.put("l/a", "1");
@@ -41,7 +41,7 @@ describe("live entries", () => {
     }
   });
 
-  it("take what was missed in an outage, also if the changes are not kept any more", async () => {
+  it("catch up after an outage, even if the history was compacted", async () => {
     const relay = await Relay.start(node.url);
     const far = node.client(relay.url);
     await client.kv.put("o/a", "1");
@@ -61,7 +61,7 @@ describe("live entries", () => {
     await relay.stop();
   });
 
-  it("end when they take more than they may", async () => {
+  it("stop when they exceed their size limit", async () => {
     await client.kv.put("large/a", "x".repeat(100));
     await refused(client.kv.live("large/", { bytesMax: 100 }), "TOO_LARGE");
     const live = await client.kv.live("large/", { bytesMax: 200 });
@@ -70,7 +70,7 @@ describe("live entries", () => {
     assert.equal(live.lost?.reason, "TOO_LARGE");
   });
 
-  it("end with their signal", async () => {
+  it("stop when their signal is aborted", async () => {
     const ended = new AbortController();
     const live = await client.kv.live("e/", { signal: ended.signal });
     ended.abort();
@@ -79,7 +79,7 @@ describe("live entries", () => {
     await assert.rejects(client.kv.live("e/", { signal: AbortSignal.abort(new Error("enough")) }), /enough/);
   });
 
-  it("stay current for all, whoever of them fails", { timeout: 30_000 }, async () => {
+  it("notify all listeners, even if some throw", { timeout: 30_000 }, async () => {
     const errors: unknown[] = [];
     await using live = await client.kv.live("f/", { onError: (error) => errors.push(error) });
     const failure = new Error("of a listener");
@@ -93,7 +93,7 @@ describe("live entries", () => {
     assert.deepEqual(errors, [failure, failure]);
   });
 
-  it("outlast a mistake also when all is read again", { timeout: 30_000 }, async () => {
+  it("survive an authentication error during a reload", { timeout: 30_000 }, async () => {
     const gate = new Gate(node);
     const live = await gate.client.kv.live("g/");
     gate.refuse("REVISION_COMPACTED", ["WatchOne"]);

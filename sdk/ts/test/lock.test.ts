@@ -7,7 +7,7 @@ import { client, node } from "./node.js";
 import { Relay } from "./relay.js";
 import { eventually, shortTtlMs, throughout } from "./timing.js";
 
-/** ended waits until a signal does. */
+/** ended waits until a signal is aborted. */
 function ended(signal: AbortSignal): Promise<void> {
   return new Promise((resolve) => (signal.aborted ? resolve() : signal.addEventListener("abort", () => resolve(), { once: true })));
 }
@@ -27,7 +27,7 @@ describe("a lease", () => {
 });
 
 describe("a lock", () => {
-  it("names its holder's process unless that is hidden, and always the credential", async () => {
+  it("reports its holder's credential, and its process unless that is hidden", async () => {
     using hiding = createClient({ url: node.url, apiKey: node.apiKey, hideProcess: true });
     await using _lock = await client.locks.acquire("named");
     await using _leadership = await client.elections.campaign("led", "");
@@ -40,7 +40,7 @@ describe("a lock", () => {
     }
   });
 
-  it("is held by one at a time, in the order of the line", async () => {
+  it("is granted to one holder at a time, in arrival order", async () => {
     const order: number[] = [];
     let inside = 0;
     const first = await client.locks.acquire("one");
@@ -62,7 +62,7 @@ describe("a lock", () => {
     assert.deepEqual(order, [0, 1, 2, 3, 4]);
   });
 
-  it("refuses the writes of who has lost it", async () => {
+  it("rejects fenced writes from a former holder", async () => {
     const lock = await client.locks.acquire("lost");
     await client.kv.put("a", "1", { fence: lock.fence });
     await lock.release();
@@ -70,7 +70,7 @@ describe("a lock", () => {
     assert.equal(lock.lost, undefined, "it was given back");
   });
 
-  it("is told to be lost while the server cannot be reached", async () => {
+  it("is reported as lost while the server is unreachable", async () => {
     const relay = await Relay.start(node.url);
     const far = node.client(relay.url);
     const lock = await far.locks.acquire("far", { ttlMs: shortTtlMs });
@@ -86,7 +86,7 @@ describe("a lock", () => {
     await relay.stop();
   });
 
-  it("is left by who waits no longer", async () => {
+  it("removes a waiter that gives up", async () => {
     const lock = await client.locks.acquire("busy");
     const controller = new AbortController();
     const waiting = client.locks.acquire("busy", { signal: controller.signal });

@@ -3,7 +3,7 @@ import { it } from "node:test";
 import { queryObjects } from "node:v8";
 import { client } from "./node.js";
 
-/** grown is how many promises more there are in the end than after a fifth of so many steps. */
+/** grown returns the growth in live promises over the last four fifths of the steps. */
 async function grown(steps: number, step: () => Promise<unknown>): Promise<number> {
   let early = 0;
   for (let i = 0; i < steps; i++) {
@@ -16,7 +16,7 @@ async function grown(steps: number, step: () => Promise<unknown>): Promise<numbe
 }
 
 // Version 2.3 of @connectrpc/connect keeps each message of a stream until that ends, and streams may last for months.
-it("keeps nothing of what streams have carried", async () => {
+it("does not leak stream messages", async () => {
   const { revision } = await client.kv.put("counter", "0");
   const changes = client.kv.watch("counter", { from: revision });
   await changes.next();
@@ -25,7 +25,7 @@ it("keeps nothing of what streams have carried", async () => {
   assert.ok(more < 200, `there are ${more} promises more`);
 });
 
-it("keeps nothing of the messages that a consumer has dealt with", async () => {
+it("does not leak messages that a consumer has processed", async () => {
   const queue = client.queue("many");
   await queue.sendAll(Array.from({ length: 500 }, String));
   const ended = new AbortController();

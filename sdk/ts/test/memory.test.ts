@@ -21,15 +21,15 @@ import { client } from "./node.js";
 
 const reason = (reason: string) => (error: unknown) => error instanceof FlotillaError && error.reason === reason;
 
-/** until returns once something holds. */
+/** until waits for a condition to become true. */
 async function until(holds: () => boolean | Promise<boolean>): Promise<void> {
   while (!(await holds())) {
     await new Promise((resolve) => setImmediate(resolve));
   }
 }
 
-describe("time in memory", () => {
-  it("ends leases that nobody holds, with their keys", async () => {
+describe("the in-memory clock", () => {
+  it("expires leases that are not kept alive, and deletes their keys", async () => {
     const memory = createMemoryClient();
     memory.advance(0);
     const { id } = await memory.leases.grant(10_000);
@@ -43,7 +43,7 @@ describe("time in memory", () => {
     await assert.rejects(memory.leases.get(id), reason("LEASE_NOT_FOUND"));
   });
 
-  it("takes nothing from who lives, however much passes", async () => {
+  it("never expires a live client's locks or registrations", async () => {
     const memory = createMemoryClient();
     const lock = await memory.locks.acquire("reports");
     await memory.registry.register({ service: "orders", address: "10.0.0.7", port: 80 });
@@ -53,7 +53,7 @@ describe("time in memory", () => {
     assert.equal(lock.signal.aborted, false);
   });
 
-  it("delivers messages when they are due, and again when nobody has dealt with them", async () => {
+  it("delivers messages when they are due, and redelivers unacknowledged messages", async () => {
     const memory = createMemoryClient();
     const mails = memory.queue("mails");
     await mails.set({ visibilityMs: 5000, deliveriesMax: 2, deadLetterQueue: "lost" });
@@ -70,7 +70,7 @@ describe("time in memory", () => {
     assert.equal((await mails.get()).dead, 1n);
   });
 
-  it("has a consumer try again once its pause is over", async () => {
+  it("lets a consumer retry after its backoff", async () => {
     const memory = createMemoryClient();
     const mails = memory.queue("mails");
     const ended = new AbortController();
@@ -93,7 +93,7 @@ describe("time in memory", () => {
     assert.equal((await mails.get()).ready, 0n);
   });
 
-  it("passes for the rates of queues", async () => {
+  it("refills the rate limits of queues", async () => {
     const memory = createMemoryClient();
     memory.advance(0);
     const queue = memory.queue("rates");
@@ -123,7 +123,7 @@ describe("time in memory", () => {
     assert.equal(await receive(), "e");
   });
 
-  it("has a consumer receive the next message while it acknowledges the last", { timeout: 30_000 }, async () => {
+  it("lets a consumer receive the next message while it acknowledges the previous one", { timeout: 30_000 }, async () => {
     const mails = createMemoryClient().queue("mails");
     const texts = ["a", "b", "c"];
     for (const text of texts) {
@@ -162,7 +162,7 @@ describe("time in memory", () => {
     assert.equal((await mails.get()).inFlight, 0n);
   });
 
-  it("runs schedules, each at its moment", async () => {
+  it("runs each schedule at its scheduled time", async () => {
     const memory = createMemoryClient();
     await memory.schedules.put("hourly", { everyMs: 3_600_000, queue: "reports", overlap: "allow" });
     await memory.schedules.put("single", { everyMs: 3_600_000, queue: "others" });
@@ -176,7 +176,7 @@ describe("time in memory", () => {
     );
   });
 
-  it("goes by fake timers, too", async () => {
+  it("follows fake timers", async () => {
     mock.timers.enable({ apis: ["setTimeout", "Date"] });
     try {
       const memory = createMemoryClient();
@@ -191,8 +191,8 @@ describe("time in memory", () => {
   });
 });
 
-describe("a client in memory", () => {
-  it("gives a lock to those who wait in their order, and tells who lost it", async () => {
+describe("an in-memory client", () => {
+  it("grants a lock to waiters in order, and notifies a holder that loses it", async () => {
     const memory = createMemoryClient();
     const first = await memory.locks.acquire("reports");
     const order: string[] = [];
@@ -211,7 +211,7 @@ describe("a client in memory", () => {
     await assert.rejects(memory.kv.put("today", "a", { fence: first.fence }), reason("FENCING_TOKEN_STALE"));
   });
 
-  it("shows changes of configuration, services and leaders while they are watched", async () => {
+  it("delivers configuration, service and leader changes to watchers", async () => {
     const memory = createMemoryClient();
     const [limits, orders, leaders] = [memory.configs.observe("limits"), memory.registry.watch("orders"), memory.elections.observe("boss")];
     assert.deepEqual([(await limits.next()).value, (await orders.next()).value, (await leaders.next()).value], [undefined, [], undefined]);
@@ -226,7 +226,7 @@ describe("a client in memory", () => {
     memory.close();
   });
 
-  it("shares work between workers, and leaves all to the last one", async () => {
+  it("balances partitions between workers, and assigns all to the last remaining worker", async () => {
     const memory = createMemoryClient();
     const ends = [new AbortController(), new AbortController()];
     const has = [new Set<number>(), new Set<number>()];
@@ -251,7 +251,7 @@ describe("a client in memory", () => {
     await workers[1];
   });
 
-  it("does all of a transaction or nothing", async () => {
+  it("applies a transaction atomically", async () => {
     const memory = createMemoryClient();
     const mails = memory.queue("mails");
     await mails.send("hello");
@@ -268,7 +268,7 @@ describe("a client in memory", () => {
     assert.equal((await memory.kv.get("mailed"))?.version, 1n);
   });
 
-  it("says that the rest takes a node", async () => {
+  it("reports that unsupported features require a real node", async () => {
     const memory = createMemoryClient();
     const refused = (error: unknown) => reason("UNIMPLEMENTED")(error) && /start a DevNode/.test(String(error));
     await assert.rejects(memory.tenant.createApiKey(), refused);
@@ -276,7 +276,7 @@ describe("a client in memory", () => {
     await assert.rejects(memory.namespace("other").kv.get("a"), reason("NAMESPACE_NOT_FOUND"));
   });
 
-  it("does not keep a program from ending", async () => {
+  it("does not prevent the process from exiting", async () => {
     const program = `
       import { createMemoryClient } from "@flotilla/client/testing";
       const memory = createMemoryClient();
@@ -290,8 +290,8 @@ describe("a client in memory", () => {
   });
 });
 
-describe("a client in memory and a node", () => {
-  it("answer alike, whatever is asked", async () => {
+describe("an in-memory client and a real node", () => {
+  it("return the same responses to random requests", async () => {
     const memory = createMemoryClient();
     const seeds = Array.from({ length: 4 }, (_, i) => i + 1);
     const names = seeds.map((seed) => `walk-${seed}`);
@@ -312,7 +312,7 @@ describe("a client in memory and a node", () => {
     );
   });
 
-  it("have schedules due at the same times, also when clocks change", async () => {
+  it("compute the same schedule times, including across daylight saving changes", async () => {
     const memory = createMemoryClient();
     const lines = ["0 3 * * *", "30 2 * * *", "*/20 1-3 * * sun", "0 0 31 * *", "15 10 13 * fri", "0 12 29 feb ?", "5/20 0 8 1 1-6/2 *"];
     const others = ["@weekly", "30 * * * *", "0 0 * * 5-7", "0 0 * * 7", "0 0 1 1", "0 24 * * *", "0 0 30 2 *", "0 5-3 * * *", "0 x * * *"];
@@ -341,7 +341,7 @@ async function all<T>(found: AsyncIterable<T>): Promise<T[]> {
   return list;
 }
 
-/** Queues that have limits from the beginning on. */
+/** Queues that are created with limits. */
 const limited: Readonly<Record<string, QueueSettings>> = {
   shared: { inFlightMax: 4, groupInFlightMax: 1 },
   slow: { groupDeliveriesPerSecond: 1 / 86_000 },
@@ -350,12 +350,12 @@ const limited: Readonly<Record<string, QueueSettings>> = {
 /** Longer than any walk, however slow the machine is. */
 const lastingMs = 3_600_000;
 
-/** told leaves out what each server chooses by itself. */
+/** told omits the server-generated values, which differ between servers. */
 function told(field: string, value: unknown): unknown {
   return field === "since" || field === "lease" ? undefined : typeof value === "bigint" ? String(value) : value;
 }
 
-/** A Walk takes random steps in a namespace, the same ones for the same seed. */
+/** A Walk runs random operations in a namespace. The same seed produces the same operations. */
 class Walk {
   readonly #ns: Namespace;
   #state: number;
@@ -363,7 +363,7 @@ class Walk {
   readonly #led: Leadership[] = [];
   #instances: Registration[] = [];
   readonly #messages: [string, Message][] = [];
-  /** The numbers of messages that were sent, and where to. */
+  /** The queues and IDs of the sent messages. */
   readonly #sent: [Queue, bigint][] = [];
 
   constructor(ns: Namespace, seed: number) {
@@ -371,7 +371,7 @@ class Walk {
     this.#state = seed;
   }
 
-  /** random is a number from 0 up to below the bound. */
+  /** random returns a number in [0, bound). */
   #random(bound: number): number {
     this.#state = (Math.imul(this.#state, 1_664_525) + 1_013_904_223) >>> 0;
     return Math.floor((this.#state / 2 ** 32) * bound);
@@ -381,7 +381,7 @@ class Walk {
     return all[this.#random(all.length)] as T;
   }
 
-  /** step tells what it did, and what came of that. */
+  /** step runs one operation, and returns its description and result. */
   async step(): Promise<string> {
     const kinds = [
       () => this.#keys(),
@@ -495,7 +495,7 @@ class Walk {
       { uniqueKey: String(number % 3), uniqueUntil: "done" },
       { delayMs: 3_600_000 },
     ]);
-    // A server has other limits of groups hold a moment later.
+    // A real server applies changed group limits asynchronously.
     const limits = limited[name] ?? this.#one([{}, { inFlightMax: 2 }]);
     const [of, message] = this.#one(this.#messages) ?? [];
     const nth = this.#random(this.#sent.length);
@@ -580,7 +580,7 @@ class Walk {
         `register ${id} of ${service} at ${address} in ${zone}`,
         async () => {
           const registration = await registry.register({ id, service, address, zone, health, port: 80 }, { ttlMs: lastingMs });
-          // Whose place it takes learns of that sooner or later.
+          // The replaced registration is notified asynchronously, so stop using it.
           this.#instances = this.#instances.filter(({ instance }) => instance.id !== id || instance.service !== service);
           this.#instances.push(registration);
         },

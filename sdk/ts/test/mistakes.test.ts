@@ -4,11 +4,11 @@ import { type Client, createClient } from "@flotilla/client";
 import { client, node } from "./node.js";
 import { refused } from "./refused.js";
 
-/** of is a value as a program without types has it. */
+/** of bypasses type checking, to simulate a JavaScript caller. */
 const of = (value: unknown) => value as never;
 
-describe("a mistake", () => {
-  it("in a value is told at once, and harms no other call", async () => {
+describe("an error", () => {
+  it("in a value is reported immediately, and does not affect other calls", async () => {
     const put = (i: number) => client.kv.put(`harmed/${i}`, "");
     const wrong = [
       client.kv.put("a", of(5)),
@@ -27,7 +27,7 @@ describe("a mistake", () => {
     await Promise.all([...wrong, ...Array.from({ length: 200 }, (_, i) => put(i))]);
   });
 
-  it("in a credential is told without it", async () => {
+  it("in a credential is reported without revealing the credential", async () => {
     const fails = async (credential: object, message: RegExp) => {
       using wrong: Client = createClient(of({ url: node.url, ...credential }));
       await refused(wrong.kv.get("a"), "UNAUTHENTICATED");
@@ -39,7 +39,7 @@ describe("a mistake", () => {
     await fails({ tokenProvider: () => undefined }, /token from tokenProvider is empty/);
   });
 
-  it("of a token's provider is told, and outlasted", async () => {
+  it("from the token provider is reported and retried", async () => {
     let asked = 0;
     const tokenProvider = () => (++asked === 1 ? Promise.reject(new Error("log in")) : node.apiKey);
     using page = createClient({ url: node.url, tokenProvider });
@@ -50,19 +50,19 @@ describe("a mistake", () => {
     assert.deepEqual(told, ["tokenProvider failed and will be retried: log in"]);
   });
 
-  it("in the URL is told", () => {
+  it("in the URL is reported", () => {
     assert.throws(() => createClient({ url: of(undefined), apiKey: "a" }), /url is missing: expected the API address/);
   });
 });
 
 describe("a call", () => {
-  it("waits no longer for a token than it has time", async () => {
+  it("stops waiting for a token at its timeout", async () => {
     using stuck = createClient({ url: node.url, tokenProvider: () => new Promise(() => {}) });
     await refused(stuck.locks.get("a", { timeoutMs: 50 }), "TIMEOUT");
     await assert.rejects(stuck.locks.get("a", { signal: AbortSignal.timeout(50) }), { name: "TimeoutError" });
   });
 
-  it("may have all the time there is", async () => {
+  it("accepts an unlimited timeout", async () => {
     await client.kv.get("a", { timeoutMs: Number.POSITIVE_INFINITY });
     await client.locks.get("a", { timeoutMs: Number.POSITIVE_INFINITY });
   });

@@ -9,7 +9,7 @@ import { client, node } from "./node.js";
 import { Relay } from "./relay.js";
 import { eventually } from "./timing.js";
 
-/** failing is a client none of whose calls is answered, and how many attempts it has made. */
+/** failing returns a client whose calls all fail, and its attempt count. */
 function failing(attempt: (count: number) => void = () => {}): { client: Client; attempts: () => number } {
   let count = 0;
   const fail = async () => {
@@ -20,7 +20,7 @@ function failing(attempt: (count: number) => void = () => {}): { client: Client;
   return { client: createClient({ transport }), attempts: () => count };
 }
 
-/** outcome is whether a call that fails may have changed something. */
+/** outcome reports whether a failed call may have been applied. */
 async function outcome(call: Promise<unknown>): Promise<boolean> {
   const error = await call.then(
     () => assert.fail("it succeeded"),
@@ -31,8 +31,8 @@ async function outcome(call: Promise<unknown>): Promise<boolean> {
 }
 
 describe("a call", () => {
-  it("is tried until its signal ends, however often", async () => {
-    mock.method(Math, "random", () => 0); // without pauses
+  it("is retried indefinitely until its signal is aborted", async () => {
+    mock.method(Math, "random", () => 0); // skip the backoff
     const controller = new AbortController();
     const { client: cut, attempts } = failing((count) => count === 100 && controller.abort(new Error("enough")));
     await assert.rejects(cut.kv.put("a", "1", { timeoutMs: 3_600_000, signal: controller.signal }), /enough/);
@@ -40,7 +40,7 @@ describe("a call", () => {
     assert.equal(attempts(), 100);
   });
 
-  it("that may have changed something is given up before the server forgets the request", async () => {
+  it("with an unknown outcome stops retrying before its request ID expires on the server", async () => {
     mock.method(Math, "random", () => 0);
     let passed = 0;
     const now = performance.now.bind(performance);
@@ -55,8 +55,8 @@ describe("a call", () => {
     mock.restoreAll();
   });
 
-  it("says whether anything can have been changed", async () => {
-    // The time of the calls ends once each was refused. A real time-out could end an attempt before that, whose outcome is unknown.
+  it("reports whether it may have been applied", async () => {
+    // Trigger the timeout after each call has been rejected. A real timeout could interrupt an attempt and leave its outcome unknown.
     const timeoutMs = 600_000;
     let interrupted = 0;
     const now = performance.now.bind(performance);
@@ -74,7 +74,7 @@ describe("a call", () => {
 });
 
 describe("a consumer", () => {
-  it("tells that a message was dealt with once the server is back", async () => {
+  it("acknowledges a processed message once the server is back", async () => {
     const relay = await Relay.start(node.url);
     const far = createClient({ url: relay.url, apiKey: node.apiKey, timeoutMs: 1000 });
     const ended = new AbortController();
@@ -122,7 +122,7 @@ describe("a consumer", () => {
     assert.equal(ids.size, 1, "only the first request ID returns the messages of the lost response");
   });
 
-  it("that is cut off goes on until others have its message, or the queue's own time is over", async () => {
+  it("that is disconnected continues until redelivery or the queue's visibility timeout", async () => {
     const visibilityMs = 600;
     await client.queue("long").set({ visibilityMs: 600_000 });
     const gate = new Gate(node);
@@ -144,7 +144,7 @@ describe("a consumer", () => {
         { signal: ended.signal, visibilityMs, concurrency: 1, onError: reject },
       );
     });
-    await gate.until("GetQueue", 1, gate.answered); // which tells the queue's own time
+    await gate.until("GetQueue", 1, gate.answered); // returns the queue's visibility timeout
     await client.queue("long").send("1");
     try {
       const reason = await lost;
@@ -155,7 +155,7 @@ describe("a consumer", () => {
     }
   });
 
-  it("that stays cut off ends its handler with the last renewal within the queue's own time", async (t) => {
+  it("that stays disconnected aborts its handler at the last renewal within the queue's visibility timeout", async (t) => {
     const [queueMs, renewalMs] = [600_000, 10_000];
     using memory = createMemoryClient();
     memory.advance(0);
@@ -178,7 +178,7 @@ describe("a consumer", () => {
       };
       consumer = queue.consume(handler, { signal: ended.signal, concurrency: 1 });
     });
-    await asked.mock.calls[0]?.result; // which tells the queue's own time
+    await asked.mock.calls[0]?.result; // returns the queue's visibility timeout
     while (!signal.aborted && passed < 2 * queueMs) {
       passed += renewalMs;
       t.mock.timers.tick(renewalMs);
@@ -191,7 +191,7 @@ describe("a consumer", () => {
 });
 
 describe("messages that have failed together", () => {
-  it("come back apart", async () => {
+  it("are redelivered at different times", async () => {
     const memory = createMemoryClient();
     memory.advance(0);
     const queue = memory.queue("apart");

@@ -24,7 +24,7 @@ it("is loaded by require as CommonJS, which test runners such as jest need", asy
   far.close();
 });
 
-it("tells the names of errors, whatever a minifier calls their classes", async () => {
+it("keeps error names when a minifier renames their classes", async () => {
   const contents = `
     import { FlotillaError, LockHeldError } from "@flotilla/client";
     import { createMemoryClient } from "@flotilla/client/testing";
@@ -49,12 +49,12 @@ it("tells the names of errors, whatever a minifier calls their classes", async (
   assert.deepEqual(names, ["LockHeldError", "ConflictError", "FlotillaError"]);
 });
 
-it("names an error of a program's own class after that", () => {
+it("names an application's error subclass after that subclass", () => {
   class OwnError extends FlotillaError {}
   assert.equal(new OwnError("", { reason: "CLOSED" }).name, "OwnError");
 });
 
-it("needs no newer Node than it says", async () => {
+it("requires no newer Node version than it declares", async () => {
   const wanted = new Map<string, string>();
   const lock = require("../package-lock.json") as { packages: Record<string, { dev?: boolean; engines?: { node?: string } }> };
   for (const [name, { dev, engines }] of Object.entries(lock.packages)) {

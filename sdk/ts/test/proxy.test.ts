@@ -21,7 +21,7 @@ function clientOf(url: string, timeoutMs = 60_000): Client {
   return client;
 }
 
-/** listen starts a server whose connections do not keep the process from ending. */
+/** listen starts a server whose connections do not prevent the process from exiting. */
 async function listen(server: Server): Promise<string> {
   server.on("connection", (socket) => socket.unref());
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
@@ -42,8 +42,8 @@ async function burst(client: Client, prefix: string, count: number): Promise<Set
   return versions;
 }
 
-describe("calls that are made at once", () => {
-  it("take effect once over cut connections", async (t) => {
+describe("concurrent calls", () => {
+  it("take effect exactly once despite dropped connections", async (t) => {
     const relay = await Relay.start(node.url);
     t.after(() => relay.stop());
     const client = clientOf(relay.url);
@@ -55,7 +55,7 @@ describe("calls that are made at once", () => {
     }
   });
 
-  it("are all tried again after a cut, however many they are", async (t) => {
+  it("are all retried after a dropped connection, regardless of their number", async (t) => {
     const relay = await Relay.start(node.url);
     t.after(() => relay.stop());
     const client = clientOf(relay.url, 480_000); // one deadline covers the CPU time of up to 60,000 attempts
@@ -67,7 +67,7 @@ describe("calls that are made at once", () => {
     assert.deepEqual(await written, new Set([1n]));
   });
 
-  it("pass a proxy that speaks HTTP/1.1 alone, as all else does", async () => {
+  it("work through an HTTP/1.1-only proxy, like all other calls", async () => {
     const server = createServer((asked, answer) => {
       const { method, url: path, headers } = asked;
       const passed = request(node.url, { method, path, headers }, (found) => {
@@ -90,7 +90,7 @@ describe("calls that are made at once", () => {
     server.close();
   });
 
-  it("pass a proxy that keeps requests back until they are whole", async () => {
+  it("work through a proxy that buffers requests", async () => {
     const server = http2.createServer();
     const behind = http2.connect(node.url);
     server.on("stream", async (asked, { ":method": method, ":path": path, "content-type": type, authorization }) => {
@@ -111,7 +111,7 @@ describe("calls that are made at once", () => {
     server.close();
   });
 
-  it("end in time when nobody answers", async () => {
+  it("time out if the server does not respond", async () => {
     const server = createTcpServer();
     const client = clientOf(await listen(server), 100);
     const results = await Promise.allSettled(Array.from({ length: 100 }, (_, i) => client.kv.put(`${i}`, "x")));
@@ -125,7 +125,7 @@ describe("calls that are made at once", () => {
 });
 
 describe("a client of several nodes", () => {
-  it("asks another one when one cannot be reached", async () => {
+  it("fails over when a node is unreachable", async () => {
     const relays = await Promise.all([Relay.start(node.url), Relay.start(node.url)]);
     const client = createClient({ url: relays.map(({ url }) => url), apiKey: node.apiKey, timeoutMs: 60_000 });
     clients.push(client);
@@ -140,7 +140,7 @@ describe("a client of several nodes", () => {
     assert.throws(() => createClient({ url: [], apiKey: node.apiKey }), /empty list/);
   });
 
-  it("says what its calls are a part of", async () => {
+  it("sends the traceparent header with its calls", async () => {
     const heard: unknown[] = [];
     const server = createServer((asked, answer) => {
       heard.push(asked.headers["traceparent"]);

@@ -7,7 +7,7 @@ import { all, refused } from "./refused.js";
 const text = (message: { text(): string } | undefined) => message?.text();
 
 describe("many messages", () => {
-  it("are sent at once, and one that is refused keeps no other out", async () => {
+  it("are sent in one batch, and a rejected message does not affect the rest", async () => {
     const queue = client.queue("many");
     const outcomes = await queue.sendAll(["plain", { body: "urgent", priority: 9, group: "eu" }, { body: "wrong", priority: 10 }]);
     assert.deepEqual(
@@ -38,7 +38,7 @@ describe("many messages", () => {
     );
   });
 
-  it("are refused together when a lock is lost", async () => {
+  it("are all rejected if the fencing lock is lost", async () => {
     const lock = await client.locks.acquire("sender");
     const queue = client.queue("fenced");
     await queue.sendAll(["in time"], { fence: lock.fence });
@@ -49,7 +49,7 @@ describe("many messages", () => {
 });
 
 describe("a receipt", () => {
-  it("settles a message elsewhere", async () => {
+  it("lets another caller settle a message", async () => {
     const queue = client.queue("receipts");
     await queue.send("job");
     const [message] = await queue.receive();
@@ -65,7 +65,7 @@ describe("a receipt", () => {
     await refused(again.ack(), "RECEIPT_STALE");
   });
 
-  it("that is none, or another queue's, is refused", async () => {
+  it("is rejected if it is malformed or belongs to another queue", async () => {
     await client.queue("mine").send("job");
     const [message] = await client.queue("mine").receive();
     assert.ok(message);
@@ -74,7 +74,7 @@ describe("a receipt", () => {
     await message.ack();
   });
 
-  it("takes a message back that waits for the end of a lease", async () => {
+  it("cancels a message that was sent with afterLease", async () => {
     const queue = client.queue("wills");
     const lease = await client.leases.hold(60_000);
     const kept = await queue.send("taken back", { afterLease: lease.id });
@@ -88,7 +88,7 @@ describe("a receipt", () => {
   });
 });
 
-describe("to receive", () => {
+describe("receive", () => {
   it("waits for the first message", async () => {
     const queue = client.queue("awaited");
     assert.deepEqual(await queue.receive({ waitMs: 10 }), []);
@@ -97,14 +97,14 @@ describe("to receive", () => {
     assert.deepEqual((await waiting).map(text), ["at last"]);
   });
 
-  it("ends with its signal", async () => {
+  it("is cancelled by its abort signal", async () => {
     const controller = new AbortController();
     const waiting = client.queue("never").receive({ waitMs: 60_000, signal: controller.signal });
     controller.abort(new Error("enough"));
     await assert.rejects(waiting, /enough/);
   });
 
-  it("gives the messages back with a lease", async () => {
+  it("releases its messages when their lease ends", async () => {
     const queue = client.queue("leased");
     const lease = await client.leases.hold(60_000);
     await queue.send("job");
@@ -120,7 +120,7 @@ describe("to receive", () => {
 });
 
 describe("a queue's dead letters", () => {
-  it("are sent back", async () => {
+  it("can be redriven", async () => {
     const queue = client.queue("orders");
     const settings = { deliveriesMax: 1, deadLetterQueue: "orders-dead", visibilityMs: 500_000, messagesMax: 1000n };
     await queue.set(settings);
@@ -180,7 +180,7 @@ describe("queues", () => {
 });
 
 describe("limits of a queue", () => {
-  it("hold for all workers", async () => {
+  it("apply across all workers", async () => {
     const queue = client.queue("limited");
     const settings = { inFlightMax: 2, deliveriesPerSecond: 1000, groupInFlightMax: 1, groupDeliveriesPerSecond: 999.5 };
     await queue.set(settings);
@@ -196,7 +196,7 @@ describe("limits of a queue", () => {
 });
 
 describe("one message", () => {
-  it("keeps others with its key out", async () => {
+  it("blocks duplicates with the same unique key", async () => {
     const queue = client.queue("unique");
     const first = await queue.send("first", { uniqueKey: "shop-7", uniqueUntil: "begun" });
     const second = await queue.send("second", { uniqueKey: "shop-7", uniqueUntil: "done" });
@@ -206,7 +206,7 @@ describe("one message", () => {
     assert.equal(third?.duplicate, false);
   });
 
-  it("is looked at, moved in time and cancelled by its number", async () => {
+  it("is inspected, rescheduled and cancelled by ID", async () => {
     const queue = client.queue("numbered");
     const at = new Date(Date.now() + 3_600_000);
     const { id } = await queue.send("reminder", { at });

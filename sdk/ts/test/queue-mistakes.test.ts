@@ -4,7 +4,7 @@ import { FlotillaError } from "@flotilla/client";
 import { createMemoryClient } from "@flotilla/client/testing";
 import { client } from "./node.js";
 
-/** invalid makes sure that a call is refused for a field, with some advice. */
+/** invalid asserts that a call is rejected for an invalid field, with the expected advice. */
 function invalid(call: Promise<unknown>, field: string, advice: RegExp): Promise<void> {
   return assert.rejects(call, (error) => {
     assert.ok(error instanceof FlotillaError, String(error));
@@ -21,9 +21,9 @@ describe("a unique key", () => {
     ["that is missing", { uniqueUntil: "done" }, "uniqueKey", /set a key/],
     ["that is empty", { uniqueKey: "", uniqueUntil: "done" }, "uniqueKey", /set a key/],
   ] as const) {
-    it(`${what} is refused, and nothing is sent`, async () => {
+    it(`${what} is rejected, and nothing is sent`, async () => {
       using memory = createMemoryClient();
-      const wrong = options as object; // as a program without types has it
+      const wrong = options as object; // simulates an untyped caller
       for (const one of [client, memory]) {
         const queue = one.queue(what);
         await invalid(queue.send("a", wrong), field, advice);
@@ -44,7 +44,7 @@ describe("a limit of a queue", () => {
     ["deliveriesPerSecond", [-1, Number.NaN], /to 100000, or 0/],
     ["groupDeliveriesPerSecond", [-0.5], /to 100000, or 0/],
   ] as const) {
-    it(`is refused with its name and range: ${name}`, async () => {
+    it(`is rejected with its name and valid range: ${name}`, async () => {
       using memory = createMemoryClient();
       for (const one of [client, memory]) {
         const queue = one.queue(name);

@@ -41,7 +41,7 @@ describe("a queue", () => {
     assert.equal(receives.callCount(), 1 + 3);
   });
 
-  it("is consumed by many at a time, each message until it was dealt with", async () => {
+  it("is consumed concurrently, and retries each message until it is processed", async () => {
     const queue = client.queue("work");
     const ended = new AbortController();
     const done = new Map<string, number>();
@@ -74,7 +74,7 @@ describe("a queue", () => {
     assert.deepEqual({ ready, inFlight }, { ready: 0n, inFlight: 0n });
   });
 
-  it("leaves it to handlers to settle messages themselves", async () => {
+  it("lets handlers settle messages themselves", async () => {
     const queue = client.queue("settled");
     const ended = new AbortController();
     const failures: unknown[] = [];
@@ -99,7 +99,7 @@ describe("a queue", () => {
     assert.deepEqual({ ready, inFlight }, { ready: 0n, inFlight: 0n });
   });
 
-  it("keeps a message from others for as long as its handler takes", async () => {
+  it("extends a message's visibility timeout while its handler runs", async () => {
     const queue = client.queue("slow");
     await queue.send("long");
     const ended = new AbortController();
@@ -118,7 +118,7 @@ describe("a queue", () => {
     assert.equal(await queue.purge({ remove: true }), 0n);
   });
 
-  it("is told what a handler has done that ends long after its consumer", { timeout: 30_000 }, async () => {
+  it("records the outcome of a handler that finishes long after its consumer was stopped", { timeout: 30_000 }, async () => {
     for (const graceMs of [1000, Number.POSITIVE_INFINITY]) {
       const queue = createMemoryClient().queue("late");
       await queue.send("1");
@@ -153,7 +153,7 @@ describe("a queue", () => {
     }
   });
 
-  it("is consumed on, whatever fails of the program's", { timeout: 30_000 }, async () => {
+  it("keeps being consumed regardless of what application callbacks throw", { timeout: 30_000 }, async () => {
     const queue = client.queue("failing");
     const thrown = [Object.create(null), Object.assign(new Error(), { message: { code: 7 } }), new Error("not now")];
     await queue.send("1");

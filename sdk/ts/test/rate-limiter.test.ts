@@ -111,7 +111,7 @@ describe("a cached denial", () => {
     assert.ok((await own.rateLimiter({ ...hourly, burst: 2 }).check("a")).allowed);
   });
 
-  it("is not stored if a reset overtakes it", async (t) => {
+  it("is not stored after a concurrent reset", async (t) => {
     const { own, respond } = intercepted(t);
     const limiter = own.rateLimiter(hourly);
     await limiter.check("a");
@@ -135,7 +135,7 @@ describe("a cached denial", () => {
 });
 
 describe("failing open", () => {
-  it("does not wait for the client's timeout, and hides no mistake", async (t) => {
+  it("does not wait for the client's timeout, and does not hide usage errors", async (t) => {
     const { own, respond } = intercepted(t);
     respond.mockImplementation(() => new Promise(() => {}));
     const limiter = own.rateLimiter({ ...hourly, failOpen: true });

@@ -8,7 +8,7 @@ import { build } from "esbuild";
 import { chromium } from "playwright-core";
 import { browser } from "./chromium.js";
 
-/** page shows the flags of a prefix, and a limit, which it can leave and come back to. */
+/** page renders the flags under a prefix and a configured limit, and supports unmounting and remounting. */
 const page = `
   import { createElement, StrictMode, useState } from "react";
   import { createRoot } from "react-dom/client";
@@ -42,7 +42,7 @@ const page = `
   };
 `;
 
-it("shows keys and configuration in React, as they are now", async () => {
+it("renders live keys and configuration in React", async () => {
   const bundle = await build({
     stdin: { contents: page, resolveDir: import.meta.dirname ?? "build" },
     bundle: true,

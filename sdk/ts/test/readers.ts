@@ -1,17 +1,17 @@
-/** A Reader is who follows a page: what there is before, and what has come of it. */
+/** A Reader is the fixture for a documentation page: the setup for its examples, and the checks that follow them. */
 export interface Reader {
-  /** What the reader has already, in the page's program. */
+  /** Setup code that the page's examples depend on. */
   readonly has?: string;
-  /** What must be so once the page's examples have run. */
+  /** Assertions that run after the page's examples. */
   readonly finds?: string;
-  /** The namespace of the reader's client. Default: one of the page's own. */
+  /** The client's namespace. Default: a separate namespace for the page. */
   readonly namespace?: string;
 }
 
-/** terminates is how the reader ends a program that goes on. */
+/** terminates is the code that stops a long-running example. */
 const terminates = 'process.kill(process.pid, "SIGTERM")';
 
-/** The readers of all pages that show TypeScript. */
+/** The fixtures for all pages with TypeScript examples. */
 export const readers: Readonly<Record<string, Reader>> = {
   "sdk/ts/README.md": {
     has: `
@@ -175,13 +175,13 @@ export const readers: Readonly<Record<string, Reader>> = {
       assert.deepEqual(await client.workGroups.get("indexers"), [], "the worker has left");`,
   },
   "docs/operate/tenancy.md": {
-    namespace: "default", // which the page names
+    namespace: "default", // the page's examples use this namespace
     has: `
       import { createServer } from "node:http";
       const server = createServer().listen(0, "127.0.0.1");
       await new Promise((resolve) => server.once("listening", resolve));
       const site = \`http://127.0.0.1:\${(server.address() as { port: number }).port}\`;
-      const fetch = (path: string) => globalThis.fetch(new URL(path, site)); // as in a page of the site
+      const fetch = (path: string) => globalThis.fetch(new URL(path, site)); // as in a browser on that site
       await client.kv.put("flags/dark-mode", "on");`,
     finds: "server.close();",
   },

@@ -23,7 +23,7 @@ interface Snippet {
   readonly text: string;
 }
 
-/** snippetsOf are the blocks of a page in a language. */
+/** snippetsOf returns a page's code blocks in the given language. */
 function snippetsOf(page: string, language: string): Snippet[] {
   const text = readFileSync(join(root, page), "utf8");
   return [...text.matchAll(new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\`$`, "gms"))].map((found) => ({
@@ -32,7 +32,7 @@ function snippetsOf(page: string, language: string): Snippet[] {
   }));
 }
 
-/** shownBy is what snippets print, as the page says: the comment behind each call. */
+/** shownBy returns the expected output of snippets, taken from the comment after each call. */
 function shownBy(snippets: readonly Snippet[], page: string): string {
   return snippets
     .flatMap(({ text }) => text.split("\n"))
@@ -50,7 +50,7 @@ const pages = readdirSync(join(root, "docs"), { recursive: true, encoding: "utf8
 const [first, ...others] = snippetsOf("sdk/ts/README.md", "ts");
 assert.ok(first);
 
-/** programOf has the snippets of a page one after the other, each with a client and a signal of its own. */
+/** programOf joins a page's snippets into one program. Each snippet gets its own client and signal. */
 function programOf(snippets: readonly Snippet[], page: string, program: string): string {
   const { has = "", finds = "", namespace = program }: Reader = readers[page] ?? assert.fail(`say in readers what a reader of ${page} has`);
   const imported = /^ *import .*$/gm;
@@ -94,7 +94,7 @@ const strictly = [
 
 let dir: string;
 
-/** prints is what a program prints that comes to its end. */
+/** prints runs a program to completion, and returns its output. */
 async function prints(program: string): Promise<string> {
   const env = { ...process.env, FLOTILLA_API_KEY: node.apiKey };
   const { stdout, stderr } = await run(process.execPath, [`${program}.js`], { cwd: dir, env, timeout: 120_000 });
@@ -110,7 +110,7 @@ before(async () => {
   await run("npm", ["install", "--no-audit", "--no-fund", "--prefer-offline", `./${filename}`], { cwd: dir });
   for (const name of ["zod", "@types/node", "typescript"]) {
     await mkdir(join(dir, "node_modules", "@types"), { recursive: true });
-    await symlink(join(here, "node_modules", name), join(dir, "node_modules", name)).catch(() => {}); // it may be there
+    await symlink(join(here, "node_modules", name), join(dir, "node_modules", name)).catch(() => {}); // the link may already exist
   }
   await writeFile(join(dir, "first.ts"), first.text.replaceAll("http://127.0.0.1:7700", node.url));
   for (const { page, program, snippets } of pages) {
@@ -124,21 +124,21 @@ before(async () => {
 
 after(() => rm(dir, { recursive: true }));
 
-it("is packed whole, and does what its manual shows first", async () => {
+it("packs a complete package that runs the first example of its README", async () => {
   assert.equal(await prints("first"), shownBy([first], "sdk/ts/README.md"));
 });
 
 for (const { page, program, snippets } of pages) {
-  it(`does what ${page} shows`, async () => {
+  it(`runs the examples in ${page}`, async () => {
     assert.equal(await prints(program), shownBy(page === "sdk/ts/README.md" ? others : snippets, page));
   });
 }
 
-it("has readers for pages that are there", () => {
+it("has fixtures only for existing pages", () => {
   assert.deepEqual(Object.keys(readers).toSorted(), pages.map(({ page }) => page).toSorted());
 });
 
-it("links to pages that are there, from wherever its manual is read", async () => {
+it("has README links that work wherever the README is published", async () => {
   const manual = await readFile(join(here, "README.md"), "utf8");
   const links = [...manual.matchAll(/\]\(([^)]*)\)/g)].map(([, link]) => link ?? "");
   assert.ok(links.length > 8);
@@ -155,7 +155,7 @@ it("links to pages that are there, from wherever its manual is read", async () =
   }
 });
 
-it("shows changes to a page by plain HTTP, as docs/use/http.md does", { timeout: 120_000 }, async () => {
+it("streams changes to a web page over plain HTTP, as in docs/use/http.md", { timeout: 120_000 }, async () => {
   const [script] = snippetsOf("docs/use/http.md", "js");
   const site = createServer((_, response) => response.setHeader("Content-Type", "text/html").end("<!doctype html>"));
   await new Promise<void>((resolve) => site.listen(0, "127.0.0.1", resolve));
@@ -174,7 +174,7 @@ it("shows changes to a page by plain HTTP, as docs/use/http.md does", { timeout:
     }`);
     let shown: { key: string; value: string } | undefined;
     while (shown === undefined) {
-      await client.kv.put("flags/live", "on"); // again and again: nobody is told when the stream has begun
+      await client.kv.put("flags/live", "on"); // repeat, because there is no signal that the stream has started
       shown = await tab.evaluate("window.shown");
     }
     assert.deepEqual([shown.key, shown.value], ["flags/live", "on"]);

@@ -5,7 +5,7 @@ import { it } from "node:test";
 
 const dist = resolve(import.meta.dirname ?? "build", "..", "dist");
 
-/** shown are the declarations that programs can name, each by its file and name. */
+/** shown returns the public declarations, by file and name. */
 async function shown(): Promise<Map<string, string[]>> {
   const { exports } = JSON.parse(await readFile(join(dist, "../package.json"), "utf8"));
   const declarations = new Map<string, string[]>();
@@ -25,7 +25,7 @@ async function shown(): Promise<Map<string, string[]>> {
   return declarations;
 }
 
-it("has a line of text for each member that programs see", async () => {
+it("documents every public member", async () => {
   const bare: string[] = [];
   for (const [name, lines] of await shown()) {
     lines.forEach((line, i) => {
@@ -39,7 +39,7 @@ it("has a line of text for each member that programs see", async () => {
   assert.equal(bare.join("\n"), "");
 });
 
-it("keeps what is internal from programs", async () => {
+it("does not expose internal declarations", async () => {
   const declarations = await shown();
   assert.ok(declarations.size > 100);
   for (const [name, lines] of declarations) {

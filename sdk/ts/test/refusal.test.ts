@@ -6,17 +6,17 @@ import { client, node } from "./node.js";
 import { all, refused } from "./refused.js";
 import { eventually, shortTtlMs } from "./timing.js";
 
-/** Lasts is something that goes on: a change is made, and seen by what was there before. */
+/** Lasts describes a long-running operation, which must still observe changes after an error. */
 interface Lasts {
-  /** The method whose calls are refused meanwhile. */
+  /** The method whose calls the test rejects. */
   readonly method: string;
-  /** Begins it, and returns what makes a change and waits until it is seen. */
+  /** Starts the operation. Returns a function that makes a change and waits until the operation observes it. */
   begin(far: Client, name: string, gate: Gate): Promise<() => Promise<void>>;
 }
 
 const any: Schema<unknown> = { "~standard": { version: 1, validate: (value) => ({ value }) } };
 
-/** seen waits until an iteration shows something. */
+/** seen waits until an iterator yields the expected value. */
 async function seen<T>(states: AsyncIterator<T>, wanted: (state: T) => boolean): Promise<void> {
   for (let next = await states.next(); !next.done; next = await states.next()) {
     if (wanted(next.value)) {
@@ -126,7 +126,7 @@ const kinds: Readonly<Record<string, Lasts>> = {
         },
         { partitions: 1, ttlMs: 600_000 },
       );
-      work.catch(() => {}); // the client is closed in the end
+      work.catch(() => {}); // fails when the client is closed
       const count = async (wanted: number) => {
         while (begun.size < wanted) {
           await new Promise<void>((resolve) => {
@@ -143,10 +143,10 @@ const kinds: Readonly<Record<string, Lasts>> = {
   },
 };
 
-describe("a refusal that passes", () => {
+describe("a transient error", () => {
   for (const reason of ["TENANT_SUSPENDED", "QUOTA_EXCEEDED", "UNAUTHENTICATED"] as const) {
     for (const [kind, { method, begin }] of Object.entries(kinds)) {
-      it(`for ${reason} does not end ${kind}`, async () => {
+      it(`with ${reason} does not stop ${kind}`, async () => {
         const gate = new Gate(node);
         const change = await begin(gate.client, `${reason}-${method}`.toLowerCase().replace("_", "-"), gate);
         gate.refuse(reason);
@@ -159,10 +159,10 @@ describe("a refusal that passes", () => {
   }
 });
 
-describe("a refusal of the first registration", () => {
+describe("an error during the first registration", () => {
   const timeoutMs = 600_000;
   const instance = (service: string) => ({ service, address: "a", port: 1 });
-  /** refusing returns once a method was refused three times, and fails if the call ends before. */
+  /** refusing waits until a method has been rejected three times, and fails if the call finishes first. */
   const refusing = (gate: Gate, method: string, call: Promise<unknown>) => Promise.race([gate.until(method, 3), call]);
 
   for (const [reason, method, leased] of [
@@ -170,7 +170,7 @@ describe("a refusal of the first registration", () => {
     ["QUOTA_EXCEEDED", "RegisterInstance", false],
     ["TENANT_SUSPENDED", "RegisterInstance", true],
   ] as const) {
-    it(`is outlasted: ${reason} of ${method}`, async () => {
+    it(`is retried: ${reason} from ${method}`, async () => {
       const name = `first-${method}-${leased}`.toLowerCase();
       await client.tenant.createNamespaces([name]);
       const gate = new Gate(node);
@@ -187,7 +187,7 @@ describe("a refusal of the first registration", () => {
     });
   }
 
-  it("is thrown when the time of the call is over", async (t) => {
+  it("is thrown when the call times out", async (t) => {
     const gate = new Gate(node);
     using far = gate.client;
     gate.refuse("TENANT_SUSPENDED");
@@ -198,7 +198,7 @@ describe("a refusal of the first registration", () => {
     await refused(registered, "TENANT_SUSPENDED");
   });
 
-  it("is outlasted only until the signal ends", async () => {
+  it("is retried only until the signal is aborted", async () => {
     const gate = new Gate(node);
     using far = gate.client;
     gate.refuse("TENANT_SUSPENDED");
@@ -209,7 +209,7 @@ describe("a refusal of the first registration", () => {
     await assert.rejects(registered, /enough/);
   });
 
-  it("is thrown at once if it is a mistake", async () => {
+  it("is thrown immediately if it is permanent", async () => {
     const gate = new Gate(node);
     using far = gate.client;
     gate.refuse("UNAUTHENTICATED");
@@ -218,8 +218,8 @@ describe("a refusal of the first registration", () => {
   });
 });
 
-describe("what can never succeed", () => {
-  it("is told at once by what has not begun", async () => {
+describe("a permanent error", () => {
+  it("is thrown immediately by an operation that has not started", async () => {
     const gate = new Gate(node);
     gate.refuse("UNAUTHENTICATED");
     await refused(gate.client.kv.watch("a").next(), "UNAUTHENTICATED");
@@ -232,7 +232,7 @@ describe("what can never succeed", () => {
     gate.client.close();
   });
 
-  it("ends after some minutes what has begun", async () => {
+  it("stops a running operation after several minutes", async () => {
     const gate = new Gate(node);
     const changes = gate.client.kv.watchBatches("a");
     await changes.next();

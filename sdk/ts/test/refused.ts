@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { type FailureReason, FlotillaError } from "@flotilla/client";
 
-/** refused makes sure that a call fails for a reason. */
+/** refused asserts that a call fails with the given reason. */
 export async function refused(call: Promise<unknown>, reason: FailureReason): Promise<void> {
   await assert.rejects(call, (error) => {
     assert.ok(error instanceof FlotillaError, String(error));
@@ -10,7 +10,7 @@ export async function refused(call: Promise<unknown>, reason: FailureReason): Pr
   });
 }
 
-/** all is what an iteration shows. */
+/** all collects the values of an iterator. */
 export async function all<T>(found: AsyncIterable<T>): Promise<T[]> {
   const list: T[] = [];
   for await (const one of found) {

@@ -3,13 +3,13 @@ import { describe, it } from "node:test";
 import type { Namespace } from "@flotilla/client";
 import { client } from "./node.js";
 
-/** space is a namespace of its own, so that its only lease is that of an instance. */
+/** space creates a separate namespace, so that the instance's lease is the only lease in it. */
 async function space(name: string): Promise<Namespace> {
   await client.tenant.createNamespaces([name]);
   return client.namespace(name);
 }
 
-/** loseLeases ends all leases, which who holds them does not know yet. */
+/** loseLeases revokes all leases without notifying their holders. */
 async function loseLeases(ns: Namespace): Promise<void> {
   for await (const id of ns.leases.list()) {
     await ns.leases.revoke(id);
@@ -17,7 +17,7 @@ async function loseLeases(ns: Namespace): Promise<void> {
 }
 
 describe("an instance whose lease is lost", () => {
-  it("is registered again with the health that it is told to have meanwhile", async () => {
+  it("is re-registered with the health status set in the meantime", async () => {
     const ns = await space("lost-health");
     const registration = await ns.registry.register({ service: "orders", address: "10.0.0.7", port: 80 }, { ttlMs: 60_000 });
     await loseLeases(ns);
@@ -34,7 +34,7 @@ describe("an instance whose lease is lost", () => {
     assert.deepEqual(await ns.registry.resolve("orders"), []);
   });
 
-  it("is registered again with what it says of itself meanwhile", async () => {
+  it("is re-registered with the updates made in the meantime", async () => {
     const ns = await space("lost-update");
     const registration = await ns.registry.register({ service: "orders", address: "10.0.0.7", port: 80 }, { ttlMs: 60_000 });
     await registration.setHealth("warning", "little memory");

@@ -31,7 +31,7 @@ describe("services", () => {
 });
 
 describe("an instance of another process", () => {
-  it("is marked, and removed", async () => {
+  it("can be marked critical and deregistered", async () => {
     const registration = await client.registry.register({ service: "theirs", id: "1", address: "10.0.0.7", port: 80 });
     await client.registry.setHealth("theirs", "1", "critical", "to be looked at");
     const [found] = await client.registry.resolve("theirs");
@@ -45,7 +45,7 @@ describe("an instance of another process", () => {
     await refused(registration.setHealth("passing"), "INSTANCE_NOT_FOUND");
   });
 
-  it("goes with a lease that is held", async () => {
+  it("can be attached to an existing lease", async () => {
     const lease = await client.leases.hold(60_000);
     const registration = await client.registry.register({ service: "leased", address: "10.0.0.7", port: 80 }, { lease });
     assert.equal((await client.registry.resolve("leased"))[0]?.lease, lease.id);
@@ -64,7 +64,7 @@ describe("pick", () => {
     ...rest,
   });
 
-  it("prefers the own zone, and leaves out who is critical", () => {
+  it("prefers the local zone, and skips critical instances", () => {
     const far = instance("far", { zone: "b" });
     const near = instance("near", { zone: "a" });
     const ill = instance("ill", { zone: "a", health: "critical" });
@@ -77,7 +77,7 @@ describe("pick", () => {
     assert.equal(pick([]), undefined);
   });
 
-  it("goes by the weights", () => {
+  it("respects the weights", () => {
     const light = instance("light", { weight: 1 });
     const heavy = instance("heavy", { weight: 999 });
     const heavies = Array.from({ length: 1000 }, () => pick([light, heavy])).filter((one) => one === heavy).length;
@@ -85,7 +85,7 @@ describe("pick", () => {
   });
 });
 
-/** serve answers each request with a name, and with what it was sent. */
+/** serve starts a server that responds with a name and an echo of the request. */
 async function serve(name: string): Promise<{ server: Server; port: number }> {
   const server = createServer(async (request, response) => {
     const chunks: Buffer[] = [];
@@ -99,7 +99,7 @@ async function serve(name: string): Promise<{ server: Server; port: number }> {
 }
 
 describe("a cache of services", () => {
-  it("brings requests to instances, past one that is gone", async () => {
+  it("routes requests to instances, and skips an unreachable instance", async () => {
     const { server, port } = await serve("seven");
     // Nothing listens on the local port of a connection, and no other process is assigned that port meanwhile.
     const reserved = connect(port, "127.0.0.1").unref();
@@ -124,7 +124,7 @@ describe("a cache of services", () => {
     await new Promise((resolve) => server.close(resolve));
   });
 
-  it("answers from memory, and keeps up", async () => {
+  it("resolves from memory, and stays current", async () => {
     const far = node.client();
     const services = far.registry.cache({ zone: "a" });
     assert.equal(await services.pick("kept"), undefined);

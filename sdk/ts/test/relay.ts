@@ -1,9 +1,9 @@
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
 
-/** A Relay stands before a node, cuts its connections, and leads to another one. */
+/** A Relay is a proxy in front of a node. It can drop connections, or switch to another node. */
 export class Relay {
   readonly url: string;
-  /** New connections are cut at once. */
+  /** Whether new connections are dropped immediately. */
   refusing = false;
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
@@ -22,12 +22,12 @@ export class Relay {
     return new Relay(server, to);
   }
 
-  /** Leads new connections to another node. */
+  /** Forwards new connections to another node. */
   lead(to: string): void {
     this.#to = to;
   }
 
-  /** Cuts all connections in the middle of whatever they carry. */
+  /** Drops all connections, even in the middle of a request. */
   cut(): void {
     for (const socket of this.#sockets) {
       socket.resetAndDestroy();

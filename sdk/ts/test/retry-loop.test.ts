@@ -5,7 +5,7 @@ import { Health } from "../dist/health.js";
 import { RetryLoop } from "../dist/retry-loop.js";
 import { pause } from "../dist/time.js";
 
-it("waits no longer for another try once its client is closed", { timeout: 10_000 }, async () => {
+it("stops waiting to retry once the client is closed", { timeout: 10_000 }, async () => {
   const closed = new AbortController();
   const retryLoop = new RetryLoop(new Health(closed.signal, async () => undefined), true);
   const waits = retryLoop.backOff(new FlotillaError("later", { reason: "QUOTA_EXCEEDED", retryAfter: 60_000 }));
@@ -13,7 +13,7 @@ it("waits no longer for another try once its client is closed", { timeout: 10_00
   await waits;
 });
 
-it("can wait for as long as it takes", async () => {
+it("can wait indefinitely", async () => {
   const ended = new AbortController();
   let over = false;
   const waits = pause(Number.POSITIVE_INFINITY, ended.signal).then(() => {
@@ -39,7 +39,7 @@ it("ends with the signal's reason if that is aborted between two attempts", asyn
   assert.equal(attempts, 1);
 });
 
-it("does not report an outage of less than a second, whenever its probes fall", async (t) => {
+it("does not report an outage shorter than a second, regardless of probe timing", async (t) => {
   t.mock.timers.enable({ apis: ["setTimeout", "Date"] });
   const [unreachable, reported] = [new FlotillaError("refused", { reason: "UNREACHABLE" }), t.mock.fn()];
   const probe = async () => (Date.now() < 790 ? unreachable : undefined);

@@ -22,7 +22,7 @@ import { all } from "./refused.js";
 import { TenantScenario } from "./tenant-scenario.js";
 import { eventually } from "./timing.js";
 
-/** The scenarios that each SDK has to do alike: see there. */
+/** The shared scenarios that every SDK must pass. See sdk/scenarios. */
 const dir = join(import.meta.url.replace("file://", ""), "../../../scenarios");
 
 describe("the scenarios of all SDKs", () => {
@@ -70,13 +70,13 @@ const optionNames = [
   ...["dedup", "unique", "until", "priority", "group", "delay", "every", "type", "expect", "version", "zone"],
 ];
 
-/** A Typist makes the calls that the lines of a scenario say. */
+/** A Typist runs the lines of a scenario as SDK calls. */
 class Typist {
   readonly #ns: Namespace;
   readonly #held = new Map<string, Held>();
-  /** The numbers of messages that were sent. */
+  /** The IDs of the sent messages. */
   readonly #numbers = new Map<string, bigint>();
-  /** The locks that are waited for. */
+  /** The pending lock acquisitions. */
   readonly #lines = new Map<string, Promise<Lock>>();
   readonly #expiry: ExpiryScenario;
 
@@ -85,7 +85,7 @@ class Typist {
     this.#ns = ns;
   }
 
-  /** do returns what came of a line. */
+  /** do runs a line and returns its result. */
   async do(line: string): Promise<string[]> {
     const words: string[] = [];
     const options: Record<string, string> = {};
@@ -198,7 +198,7 @@ class Typist {
     }
   }
 
-  /** hold makes the calls of leases, locks and elections; undefined if it is another one. */
+  /** hold runs the lease, lock and election commands. It returns undefined for other commands. */
   async #hold([verb, name = "", value = ""]: string[], options: Record<string, string>): Promise<string | undefined> {
     const ns = this.#ns;
     switch (verb) {
@@ -257,7 +257,7 @@ class Typist {
     }
   }
 
-  /** deliver makes the calls of queues, schedules, services, documents and work groups. */
+  /** deliver runs the queue, schedule, service, configuration and work group commands. */
   async #deliver([verb, name = "", value = "", third = ""]: string[], options: Record<string, string>): Promise<string | string[]> {
     const ns = this.#ns;
     switch (verb) {
@@ -380,7 +380,7 @@ class Typist {
     }
   }
 
-  /** direct makes the calls that say how a queue's workers go about it, and those about one message by its number. */
+  /** direct runs the commands that control a queue's delivery, and those that address a message by ID. */
   async #direct([verb, name = "", value = "", third = ""]: string[], options: Record<string, string>): Promise<string | string[]> {
     const queue = this.#ns.queue(name);
     const id = this.#numbers.get(value) ?? 0n;
@@ -411,7 +411,7 @@ class Typist {
     }
   }
 
-  /** work takes part in a group until it has all partitions. */
+  /** work joins a work group, and runs until it owns all partitions. */
   async #work(group: string, partitions: number): Promise<string> {
     const ended = new AbortController();
     const numbers: number[] = [];

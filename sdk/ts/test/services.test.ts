@@ -16,7 +16,7 @@ async function next<T>(states: AsyncGenerator<T>, wanted: (state: T) => boolean)
 }
 
 describe("a service", () => {
-  it("is found while it is there", async () => {
+  it("is resolved while it is registered", async () => {
     const states = client.registry.watch("orders");
     await next(states, (instances) => instances.length === 0);
     const registration = await client.registry.register({ service: "orders", address: "10.0.0.7", port: 8080, metadata: { tier: "gold" } });
@@ -33,7 +33,7 @@ describe("a service", () => {
     await states.return();
   });
 
-  it("registers again after an outage, and not once another one has its id", async () => {
+  it("re-registers after an outage, unless another instance has taken its ID", async () => {
     const relay = await Relay.start(node.url);
     const far = node.client(relay.url);
     const registration = await far.registry.register({ service: "far", id: "1", address: "a", port: 1 }, { ttlMs: shortTtlMs });
@@ -54,7 +54,7 @@ describe("a service", () => {
   });
 });
 
-/** limits is what schema libraries make. */
+/** limits imitates a schema library's validator. */
 const limits: Schema<{ max: number }> = {
   "~standard": {
     version: 1,
@@ -66,7 +66,7 @@ const limits: Schema<{ max: number }> = {
 };
 
 describe("a configuration document", () => {
-  it("is a typed value that changes, and stays good", async () => {
+  it("is a live typed value that ignores invalid versions", async () => {
     await assert.rejects(
       client.configs.watch("limits", limits),
       (error) => error instanceof FlotillaError && error.reason === "CONFIG_NOT_FOUND",

@@ -40,17 +40,17 @@ function answer(stream: ServerHttp2Stream, whole = true): void {
   }
 }
 
-it("keeps no connection in memory that closed after the server announced its end", async (t) => {
+it("does not leak a connection that closed after a GOAWAY", async (t) => {
   const { url, call } = await serve(t, (stream, socket) => {
     stream.session?.goaway();
-    answer(stream, false); // an answer, so that this is not an outage
+    answer(stream, false); // respond, so that this does not count as an outage
     stream.session?.ping(() => socket.destroy());
   });
   const sample = connect(url); // its class is not exported
   await once(sample, "connect");
   sample.destroy();
   for (let i = 0; i < 30; i++) {
-    await call().catch(() => {}); // it is cut off
+    await call().catch(() => {}); // the connection is dropped
     await new Promise((resolve) => setImmediate(resolve));
   }
   const held = queryObjects(sample.constructor, { format: "count" });
@@ -69,7 +69,7 @@ it("opens few connections during an outage, and finds the server within a second
     const notSent = cause instanceof FlotillaError && cause.reason === "UNREACHABLE" && !cause.outcomeUnknown;
     assert.equal(notSent, sockets.length === opened, "only what was sent may have changed something");
   }
-  // The shortest pauses allow 20 in the first second, 47 up to the tenth and 100 after it. Without pauses there are 1,200.
+  // The minimum backoff allows 20 connections in the first second, 47 up to the tenth and 100 after it. Without backoff there are 1,200.
   assert.ok(sockets.length < 170, `${sockets.length} connections were opened`);
   down = false;
   now += 1000;
@@ -78,5 +78,5 @@ it("opens few connections during an outage, and finds the server within a second
   down = true;
   await assert.rejects(call());
   down = false;
-  await call(); // a new outage begins without pauses
+  await call(); // a new outage resets the backoff
 });

@@ -7,13 +7,13 @@ import { client } from "./node.js";
 /** How many calls are measured. `FLOTILLA_CALLS=1000000` finds rarer leaks, and takes longer. */
 const measured = Number(process.env["FLOTILLA_CALLS"] ?? 40_000);
 
-/** objects is how many are alive, functions included. Bytes would say less: the heap goes up and down by a megabyte while nothing leaks. */
+/** objects counts live objects, including functions. Heap size is less reliable: it varies by a megabyte even without a leak. */
 async function objects(): Promise<number> {
-  await new Promise((resolve) => setImmediate(resolve)); // what is kept until the end of a turn
+  await new Promise((resolve) => setImmediate(resolve)); // some objects live until the end of the event loop turn
   return queryObjects(Object, { format: "count" });
 }
 
-it("keeps nothing of the calls that one signal could have ended", async (t) => {
+it("does not leak calls that share an abort signal", async (t) => {
   const { signal } = new AbortController();
   const calls = async (count: number) => {
     for (let i = 0; i < count; i += 100) {
@@ -25,10 +25,10 @@ it("keeps nothing of the calls that one signal could have ended", async (t) => {
   await calls(measured);
   const more = (await objects()) - before;
   t.diagnostic(`there were ${before} objects, and ${more} more after ${measured} calls`);
-  assert.ok(more < 20_000, `there are ${more} objects more`); // a leak keeps at least one of each call
+  assert.ok(more < 20_000, `there are ${more} objects more`); // a leak retains at least one object per call
 });
 
-it("listens once to a signal, whatever it could end", async () => {
+it("adds only one listener to a signal that many operations share", async () => {
   const { signal } = new AbortController();
   for (let i = 0; i < 3; i++) {
     await client.kv.put("a", "1", { signal });

@@ -1,5 +1,5 @@
-// A program that uses the server in all the ways that are to last. It answers each line of its input by what it knows and has
-// done, and ends with its input. tests/soak runs it beside a server that fails.
+// Exercises all long-running client features. It prints its state and progress for each line on stdin, and exits when stdin closes.
+// tests/soak runs it while injecting server failures.
 import { createInterface } from "node:readline";
 import { setTimeout } from "node:timers/promises";
 import { createClient, FlotillaError, type Message } from "@flotilla/client";
@@ -23,7 +23,7 @@ const services = client.registry.cache();
 const ending = new AbortController();
 const consumed = client.queue("node").consume(
   async (message) => {
-    await setTimeout(Number(jobMs)); // the work
+    await setTimeout(Number(jobMs)); // simulate work
     done.set(message.text(), (done.get(message.text()) ?? 0) + 1);
   },
   { signal: ending.signal, onError: noteStale },

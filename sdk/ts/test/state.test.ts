@@ -5,7 +5,7 @@ import { Gate } from "./gate.js";
 import { client, node } from "./node.js";
 import { shortTtlMs } from "./timing.js";
 
-/** States are those that a client has told, one after the other. */
+/** States records the states that a client reports, in order. */
 class States {
   readonly #told: ClientState[] = [];
   #wake = () => {};
@@ -29,7 +29,7 @@ class States {
 }
 
 describe("the state of a client", () => {
-  it("tells that a consumer does not reach its server", async () => {
+  it("reports that a consumer cannot reach the server", async () => {
     const states = new States();
     const far = createClient({ url: "http://127.0.0.1:1", apiKey: "a", onStateChange: states.tell });
     assert.equal(far.state.connected, true, "nothing has failed yet");
@@ -43,7 +43,7 @@ describe("the state of a client", () => {
     await consumer;
   });
 
-  it("is that of the server again once an outage is over, also if nobody calls", async () => {
+  it("recovers after an outage, even without further calls", async () => {
     const states = new States();
     const gate = new Gate(node, { onStateChange: states.tell });
     gate.refuse("TENANT_SUSPENDED");
@@ -55,7 +55,7 @@ describe("the state of a client", () => {
     gate.client.close();
   });
 
-  it("is good again as soon as the server takes what it has refused", { timeout: 12_000 }, async () => {
+  it("recovers as soon as the server accepts a previously rejected call", { timeout: 12_000 }, async () => {
     const states = new States();
     const gate = new Gate(node, { onStateChange: states.tell });
     const ended = new AbortController();
@@ -76,7 +76,7 @@ describe("the state of a client", () => {
     gate.client.close();
   });
 
-  it("is good again once nothing waits any more for what was refused", async () => {
+  it("recovers once no operation is waiting on the rejected call", async () => {
     const states = new States();
     const gate = new Gate(node, { onStateChange: states.tell });
     const ended = new AbortController();
@@ -91,7 +91,7 @@ describe("the state of a client", () => {
     gate.client.close();
   });
 
-  it("tells what holds up a registration alone", async () => {
+  it("reports an error that affects only a registration", async () => {
     const states = new States();
     const gate = new Gate(node, { onStateChange: states.tell });
     const registration = await gate.client.registry.register({ service: "held-up", address: "a", port: 1 }, { ttlMs: shortTtlMs });
@@ -105,7 +105,7 @@ describe("the state of a client", () => {
     gate.client.close();
   });
 
-  it("is good again for watches that have begun again, though nothing changes", { timeout: 30_000 }, async () => {
+  it("recovers when watches reconnect, even if no keys change", { timeout: 30_000 }, async () => {
     const states = new States();
     const gate = new Gate(node, { onStateChange: states.tell });
     const watches = ["quiet/a", "quiet/b"].map((key) => gate.client.kv.watchBatches(key));
@@ -134,7 +134,7 @@ describe("the state of a client", () => {
     }
   });
 
-  it("changes also if what is told of it fails", { timeout: 30_000 }, async () => {
+  it("changes even if onStateChange throws", { timeout: 30_000 }, async () => {
     const states = new States();
     const gate = new Gate(node, {
       onStateChange: (state) => {

@@ -3,9 +3,9 @@ import { execFile } from "node:child_process";
 import { it } from "node:test";
 import { flags } from "./server.js";
 
-it("leaves no node behind when a program ends by an error", { timeout: 60_000 }, () => outlive('throw new Error("of the program")'));
+it("stops the node when the process exits with an error", { timeout: 60_000 }, () => outlive('throw new Error("of the program")'));
 
-it("leaves no node behind when a program is killed", { timeout: 60_000 }, () => outlive('process.kill(process.pid, "SIGKILL")'));
+it("stops the node when the process is killed", { timeout: 60_000 }, () => outlive('process.kill(process.pid, "SIGKILL")'));
 
 /** Runs a program that starts a node and then runs `end`, and waits until the node is gone. */
 async function outlive(end: string): Promise<void> {

@@ -4,7 +4,7 @@ import { setTimeout } from "node:timers/promises";
 /** How long a test waits for something that must happen. Only a failing test takes this long. */
 export const patienceMs = 60_000;
 
-/** The TTL for tests that must outlast one on the server's clock. A renewal can be four seconds late before it expires. */
+/** The TTL for tests that wait for a TTL to elapse on the server. It tolerates a renewal that is four seconds late. */
 export const shortTtlMs = 6000;
 
 /** eventually polls until a condition is true. */

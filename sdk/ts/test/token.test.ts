@@ -6,7 +6,7 @@ import { createClient, type Token } from "@flotilla/client";
 
 const lifeMs = 500;
 
-/** issued are tokens as an issuer makes them, by how their ends are told. */
+/** issued holds a token factory for each way of specifying the expiry. */
 const issued: Readonly<Record<string, (number: number, now: number) => string | Token>> = {
   "in the token": (number, now) => {
     const claims = { number, iat: now / 1000, exp: (now + lifeMs) / 1000 };
@@ -19,9 +19,9 @@ const issued: Readonly<Record<string, (number: number, now: number) => string | 
   },
 };
 
-describe("a token whose end is told", () => {
+describe("a token whose expiry is given", () => {
   for (const [how, issue] of Object.entries(issued)) {
-    it(`${how} is renewed before that`, async ({ mock }) => {
+    it(`${how} is renewed before it expires`, async ({ mock }) => {
       let passed = 0; // time passes between calls only
       for (const clock of [Date, performance]) {
         const began = clock.now();

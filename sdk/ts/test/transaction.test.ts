@@ -38,7 +38,7 @@ describe("a condition", () => {
 });
 
 describe("a transaction", () => {
-  it("does things of every kind, in one commit", async () => {
+  it("applies every kind of operation in one commit", async () => {
     await client.queue("in").send("job");
     const [job] = await client.queue("in").receive();
     assert.ok(job);
@@ -91,10 +91,10 @@ describe("a transaction", () => {
     assert.deepEqual(await client.registry.resolve("t-web"), []);
     await lease.release();
     assert.equal((await client.kv.get("t/new"))?.text(), "2");
-    await elsewhere.release().catch(() => {}); // it was given back by its fence
+    await elsewhere.release().catch(() => {}); // already released through its fence
   });
 
-  it("sends a message whose key keeps others out", async () => {
+  it("sends a message with a unique key", async () => {
     const send = async (uniqueUntil: "begun" | "done") => {
       const { results } = await client.transaction({ do: [{ send: "t-unique", body: uniqueUntil, uniqueKey: "shop-7", uniqueUntil }] });
       return results[0]?.sent;
@@ -111,7 +111,7 @@ describe("a transaction", () => {
     assert.equal((await send("begun"))?.duplicate, false);
   });
 
-  it("gives a partition back with the last thing that was done on it", async () => {
+  it("releases a partition together with its final write", async () => {
     const ended = new AbortController();
     const work = async (partition: Partition, signal: AbortSignal) => {
       if (partition.number === 0 && (await client.kv.get("done/0")) === undefined) {
@@ -125,7 +125,7 @@ describe("a transaction", () => {
     assert.equal((await client.kv.get("done/0"))?.text(), "yes");
   });
 
-  it("is refused as a whole", async () => {
+  it("is rejected as a whole", async () => {
     await client.tenant.createNamespaces(["elsewhere"]);
     const there = client.namespace("elsewhere");
     await there.queue("in").send("job");

@@ -12,14 +12,14 @@ type Watch = AsyncGenerator<ChangeBatch, void, undefined>;
 
 const numbers = (count: number, from = 0) => Array.from({ length: count }, (_, i) => String(from + i));
 
-/** begin returns a watch once it has begun. */
+/** begin starts a watch, and returns it once it is established. */
 async function begin(far: Client, prefix: string, interrupted?: (error: FlotillaError) => void): Promise<Watch> {
   const batches = far.kv.watchBatches({ prefix }, interrupted && { interrupted });
   await batches.next();
   return batches;
 }
 
-/** text returns the next value that a watch shows, and ends it. */
+/** text returns a watch's next value, and closes the watch. */
 async function text(watch: Watch): Promise<string | undefined> {
   for await (const { changes } of watch) {
     if (changes[0] !== undefined) {
@@ -29,7 +29,7 @@ async function text(watch: Watch): Promise<string | undefined> {
   return undefined;
 }
 
-/** shown returns what each of some watches shows of a value that is written for it. */
+/** shown writes a value for each watch, and returns the values that the watches deliver. */
 async function shown(watches: ReadonlyMap<string, Watch>): Promise<(string | undefined)[]> {
   const seen = Promise.all([...watches.values()].map(text));
   await Promise.all([...watches.keys()].map((prefix) => client.kv.put(`${prefix}a`, prefix)));
@@ -37,12 +37,12 @@ async function shown(watches: ReadonlyMap<string, Watch>): Promise<(string | und
 }
 
 /**
- * Limited counts watches and their streams before a node as the server does: from their request to the end of their stream, which it
- * notices only after the next stream has begun.
+ * Limited is a proxy that counts watches and streams as the server does: from the request until the stream closes. It notices a closed
+ * stream only after the next stream has started.
  */
 class Limited {
   readonly client: Client;
-  /** What was asked for, one after the other. */
+  /** The requests, in order. */
   readonly asked: (readonly WatchCreate[])[] = [];
   #streams: { counted: number; over: boolean }[] = [];
 
@@ -101,14 +101,14 @@ async function* each<T>(first: readonly T[], then?: AsyncIterable<T>): AsyncGene
 }
 
 describe("watches near a limit", () => {
-  it("begin in the places of those that have left, and after those that go on", { timeout: 60_000 }, async () => {
+  it("reuse the slots of closed watches, and start after the existing watches", { timeout: 60_000 }, async () => {
     const limited = new Limited(10, 100);
     const interrupted = (error: FlotillaError) => assert.fail(error);
     const names = numbers(9).map((i) => `places/${i}/`);
     const watches = await Promise.all(names.map((name) => begin(limited.client, name, interrupted)));
     await Promise.all(watches.slice(4).map((watch) => watch.return()));
     const all = new Map(watches.slice(0, 4).map((watch, i) => [names[i] ?? "", watch]));
-    await client.kv.put("places/0/early", "early"); // nobody reads it until all have begun
+    await client.kv.put("places/0/early", "early"); // not read until all watches have started
     await Promise.all(
       numbers(6, 20).map(async (i) => {
         all.set(`places/${i}/`, await begin(limited.client, `places/${i}/`, interrupted));
@@ -119,7 +119,7 @@ describe("watches near a limit", () => {
     limited.client.close();
   });
 
-  it("share a stream if there is no room for another one", { timeout: 60_000 }, async () => {
+  it("share a stream at the stream limit", { timeout: 60_000 }, async () => {
     const limited = new Limited(100, 1);
     const all = new Map<string, Watch>();
     for (const i of numbers(4)) {
@@ -129,12 +129,12 @@ describe("watches near a limit", () => {
     limited.client.close();
   });
 
-  it("leave the others alone if there is no room", { timeout: 60_000 }, async () => {
+  it("do not disturb existing watches when the limit is reached", { timeout: 60_000 }, async () => {
     const limited = new Limited(3, 100);
     const names = numbers(3).map((i) => `full/${i}/`);
     const watches = await Promise.all(names.map((name) => begin(limited.client, name, (error) => assert.fail(error))));
     const error = await new Promise<FlotillaError>((resolve) => {
-      begin(limited.client, "full/3/", resolve).catch(() => {}); // the client is closed before it begins
+      begin(limited.client, "full/3/", resolve).catch(() => {}); // the client closes before this watch starts
     });
     assert.deepEqual([error.reason, error.metadata["limit"]], ["QUOTA_EXCEEDED", "watches_max"]);
     assert.deepEqual(
@@ -145,12 +145,12 @@ describe("watches near a limit", () => {
     limited.client.close();
   });
 
-  it("say so if there is no room for a stream of theirs", { timeout: 60_000 }, async () => {
+  it("report an error if no stream is available", { timeout: 60_000 }, async () => {
     const { client: far } = new Limited(100, 0);
     const told = numbers(2).map(
       (i) =>
         new Promise<FlotillaError>((resolve) => {
-          begin(far, `none/${i}/`, resolve).catch(() => {}); // the client is closed before it begins
+          begin(far, `none/${i}/`, resolve).catch(() => {}); // the client closes before this watch starts
         }),
     );
     assert.deepEqual(
@@ -160,7 +160,7 @@ describe("watches near a limit", () => {
     far.close();
   });
 
-  it("begin on a server that counts those that have left", { timeout: 120_000 }, async () => {
+  it("start on a server that still counts closed watches", { timeout: 120_000 }, async () => {
     const far = (await newTenant({ watches_max: 20 })).client();
     const interrupted = (error: FlotillaError) => assert.fail(error);
     let watches = await Promise.all(numbers(20).map((i) => begin(far, `real/${i}/`, interrupted)));

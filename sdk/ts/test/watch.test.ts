@@ -12,7 +12,7 @@ import { Relay } from "./relay.js";
 import { flags } from "./server.js";
 import { eventually, shortTtlMs } from "./timing.js";
 
-/** begun starts a watch, and waits until it shows what follows. */
+/** begun starts a watch, and waits until it is established. */
 async function begun(client: Client, prefix: string, count: number): Promise<{ seen: Promise<string[]>; interruptions: () => number }> {
   let interruptions = 0;
   let seen: Promise<string[]> | undefined;
@@ -34,7 +34,7 @@ async function begun(client: Client, prefix: string, count: number): Promise<{ s
 }
 
 describe("a watch", () => {
-  it("shows each change once, over cut connections and a server that is killed", async () => {
+  it("delivers each change once, across dropped connections and a server crash", async () => {
     const dataDir = await mkdtemp(join(tmpdir(), "flotilla-"));
     let node = await DevNode.start({ dataDir, flags });
     const relay = await Relay.start(node.url);
@@ -62,7 +62,7 @@ describe("a watch", () => {
     await rm(dataDir, { recursive: true });
   });
 
-  it("waits for a mistake to be mended once it has begun", async () => {
+  it("keeps retrying after it has started, until the cause of an error is fixed", async () => {
     const wrong = createServer((_, response) => response.writeHead(404).end());
     await new Promise<void>((resolve) => wrong.listen(0, "127.0.0.1", resolve));
     const elsewhere = `http://127.0.0.1:${(wrong.address() as AddressInfo).port}`;
@@ -100,7 +100,7 @@ describe("a watch", () => {
     await new Promise((resolve) => wrong.close(resolve));
   });
 
-  it("ends as its reader wants, and says what it cannot show", async () => {
+  it("stops when its reader does, and reports a compacted start revision", async () => {
     const node = await newTenant();
     const client = node.client();
     const controller = new AbortController();
@@ -128,8 +128,8 @@ describe("a watch", () => {
   });
 });
 
-describe("a token that ends", () => {
-  it("is replaced by another one in the middle of a watch, which shows everything once", async () => {
+describe("an expiring token", () => {
+  it("is replaced during a watch, which delivers each change once", async () => {
     const node = await newTenant();
     const server = node.client();
     let tokens = 0;
@@ -160,7 +160,7 @@ describe("a token that ends", () => {
     server.close();
   });
 
-  it("is replaced by another one, though it ended before the watch began", async () => {
+  it("is replaced even if it expired before the watch started", async () => {
     const node = await newTenant();
     using server = node.client();
     let tokens = 0;
@@ -174,7 +174,7 @@ describe("a token that ends", () => {
     await assert.rejects(wrong.kv.watch("a").next(), AccessError);
   });
 
-  it("comes again slowly when its token has run out, and tells that in the end", async () => {
+  it("makes a watch retry with backoff, and eventually fail with an access error", async () => {
     const node = await newTenant();
     using server = node.client();
     const { token } = await server.tenant.token({ ttlMs: 1000 });

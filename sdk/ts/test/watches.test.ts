@@ -10,14 +10,14 @@ import { client, node } from "./node.js";
 import { refused } from "./refused.js";
 import { Relay } from "./relay.js";
 
-/** A Tally is a client that counts its streams of watches. */
+/** A Tally is a client that counts its watch streams. */
 class Tally {
   readonly client: Client;
-  /** The watches of each stream that was begun. */
+  /** The watches of each opened stream. */
   readonly begun: (readonly WatchCreate[])[] = [];
   open = 0;
   openMax = 0;
-  /** Whether streams are refused that begin now. */
+  /** Whether new streams are rejected. */
   refuses = false;
 
   constructor(url = node.url) {
@@ -49,7 +49,7 @@ class Tally {
     this.client = createClient({ transport, timeoutMs: 60_000 });
   }
 
-  /** How many watches have begun, on whichever stream. */
+  /** The number of started watches, across all streams. */
   get beginnings(): number {
     return this.begun.reduce((sum, { length }) => sum + length, 0);
   }
@@ -63,14 +63,14 @@ class Tally {
   }
 }
 
-/** begin returns the batches of a watch once it has begun. */
+/** begin starts a watch, and returns its batches once it is established. */
 async function begin(far: Client, prefix: string, options: WatchOptions = {}): Promise<AsyncGenerator<ChangeBatch, void, undefined>> {
   const batches = far.kv.watchBatches({ prefix }, options);
   await batches.next();
   return batches;
 }
 
-/** texts returns the next values that a watch shows, and ends it. */
+/** texts returns a watch's next values, and closes the watch. */
 async function texts(batches: AsyncIterable<ChangeBatch>, count: number): Promise<string[]> {
   const seen: string[] = [];
   for await (const { changes } of batches) {
@@ -85,7 +85,7 @@ async function texts(batches: AsyncIterable<ChangeBatch>, count: number): Promis
 const numbers = (count: number) => Array.from({ length: count }, (_, i) => String(i));
 
 describe("watches of one client", () => {
-  it("are a thousand and more, and leave room for calls", async () => {
+  it("scale to over a thousand without blocking calls", async () => {
     const tally = new Tally();
     const names = numbers(1100).map((i) => `room/${i}/`);
     const watches = await Promise.all(names.map((name) => begin(tally.client, name)));
@@ -99,7 +99,7 @@ describe("watches of one client", () => {
     tally.client.close();
   });
 
-  it("take two streams when they begin one after another", async ({ mock }) => {
+  it("use two streams when they start sequentially", async ({ mock }) => {
     const tally = new Tally();
     const count = 150;
     const watches: AsyncGenerator<ChangeBatch, void, undefined>[] = [];
@@ -121,7 +121,7 @@ describe("watches of one client", () => {
     tally.client.close();
   });
 
-  it("show each change once and in order while others join and leave, over cut connections", async () => {
+  it("deliver each change once and in order while others start and stop, across dropped connections", async () => {
     const relay = await Relay.start(node.url);
     const tally = new Tally(relay.url);
     const written = numbers(150);
@@ -147,7 +147,7 @@ describe("watches of one client", () => {
     await relay.stop();
   });
 
-  it("go on when one of them is refused", async () => {
+  it("continue when one of them is rejected", async () => {
     const tally = new Tally();
     const { revision } = await client.kv.put("old/a", "1");
     await client.kv.put("old/a", "2");
@@ -162,7 +162,7 @@ describe("watches of one client", () => {
     tally.client.close();
   });
 
-  it("stay where they are until they have begun elsewhere", async () => {
+  it("stay on their old stream until the new stream is established", async () => {
     const tally = new Tally();
     const first = await begin(tally.client, "stay/", { interrupted: () => assert.fail("its stream is well") });
     tally.refuses = true;
@@ -180,7 +180,7 @@ describe("watches of one client", () => {
     tally.client.close();
   });
 
-  it("do not wait for one whose reader is slow, which misses nothing", async () => {
+  it("are not blocked by a slow reader, which misses no changes", async () => {
     const tally = new Tally();
     const [slow, quick, quiet] = await Promise.all(["load/", "load/", "quiet/"].map((prefix) => begin(tally.client, prefix)));
     assert.ok(slow && quick && quiet);
@@ -202,7 +202,7 @@ describe("watches of one client", () => {
     tally.client.close();
   });
 
-  it("have a stream each from servers that know no better", async () => {
+  it("use one stream each on servers without WatchMany", async () => {
     const asked: string[] = [];
     const old = createServer((call, answer) => {
       const { method, url: path = "", headers } = call;

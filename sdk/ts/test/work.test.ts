@@ -8,7 +8,7 @@ import { flags } from "./server.js";
 import { eventually, shortTtlMs } from "./timing.js";
 
 describe("a work group", () => {
-  it("divides partitions among workers, each of which has one owner", async () => {
+  it("divides partitions among workers, with one owner per partition", async () => {
     const owners = new Map<number, string>();
     const worker = (name: string, signal: AbortSignal) =>
       client.workGroups.run(
@@ -42,7 +42,7 @@ describe("a work group", () => {
     assert.equal(await client.workGroups.delete("indexers"), true);
   });
 
-  it("goes on when its group asks for no progress any more", { timeout: 60_000 }, async () => {
+  it("keeps running when progress reports are no longer required", { timeout: 60_000 }, async () => {
     const gate = new Gate(node);
     const { workGroups } = gate.client;
     const ended = new AbortController();
@@ -62,14 +62,14 @@ describe("a work group", () => {
     const known = gate.answered.get("AwaitAssignment") ?? 0;
     await workGroups.set("progress/changed", { partitions: 1 });
     await gate.until("AwaitAssignment", known + 1, gate.answered);
-    await reports(4); // those of the other group
+    await reports(4); // reports from the other group
     assert.deepEqual(calls.toSorted(), groups);
     ended.abort();
     await running;
     gate.client.close();
   });
 
-  it("calls a function again that has failed, while the other partitions go on, unless no other try can succeed", async () => {
+  it("retries a failed partition without affecting the others, unless the error is permanent", async () => {
     const calls = [0, 0, 0];
     const failures: string[] = [];
     const rested: number[] = [];
@@ -104,12 +104,12 @@ describe("a work group", () => {
     assert.deepEqual(stopped.toSorted(), [0, 2, 3, 3], "the others have ended with the last failure");
   });
 
-  it("lets a partition that fails rest twice as long each time, up to five minutes", async (t) => {
+  it("doubles the backoff of a failing partition, up to five minutes", async (t) => {
     using memory = createMemoryClient();
     memory.advance(0);
-    t.mock.method(Math, "random", () => 0); // the shortest pauses, which are half of the longest
+    t.mock.method(Math, "random", () => 0); // selects the minimum backoff, which is half of the maximum
     const pauses: number[] = [];
-    // The timer that begins right after a failure is its pause: it is noted, and ends at once.
+    // The first timer after a failure is the backoff. Record its delay, and fire it immediately.
     const onError = () => {
       const timers = t.mock.method(globalThis, "setTimeout", (run: () => void, ms: number) => {
         timers.mock.restore();
@@ -126,7 +126,7 @@ describe("a work group", () => {
 });
 
 describe("a transaction", () => {
-  it("does all of it or none, on conditions", async () => {
+  it("is atomic and conditional", async () => {
     const order = {
       if: [{ key: "orders/7", exists: false }],
       do: [
@@ -156,7 +156,7 @@ describe("a transaction", () => {
 });
 
 describe("a tenant", () => {
-  it("has namespaces, keys and tokens that allow less", async () => {
+  it("has namespaces, and keys and tokens with restricted permissions", async () => {
     await using node = await DevNode.start({ flags }); // not the shared node, because this test deletes a namespace
     using client = node.client();
     await client.tenant.createNamespaces(["staging"]);

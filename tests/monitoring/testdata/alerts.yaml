@@ -1,7 +1,7 @@
 # Scenarios for ops/deploy/monitoring/alerts.yaml. Cluster a has the nodes n1 and n2, cluster b has n1, and each has a
 # target "api" with the metrics of the tenant acme. Time begins at 0.
 #
-# Values are in promtool's notation, one a minute. "..." repeats until the end: 5... stays at 5, and 0+60... grows by 1 a second.
+# Values use promtool's notation, one per minute. "..." repeats until the end: 5... stays at 5, and 0+60... grows by 1 per second.
 
 # The series of a healthy node.
 node:
@@ -71,14 +71,14 @@ tenant:
   flotilla_queue_push_target_down{ns="live",queue="mails"}: 0...
   flotilla_queue_stopped_groups{ns="live",queue="mails"}: 0...
 
-# Each scenario replaces or adds series; a name that ends in * stands for all that begin with it. Rules are evaluated
-# at each step (5m). After the given time exactly the listed alerts fire, all in cluster a.
+# Each scenario replaces or adds series. A name that ends in * matches by prefix. Rules are evaluated at each step (5m). After the given
+# time, exactly the listed alerts must fire, all in cluster a.
 scenarios:
   - name: healthy clusters
     after: 8h
     step: 30m
 
-  - name: another program is down, restarts and lacks files
+  - name: an unrelated service is down, restarts and runs out of file descriptors
     after: 20m
     series:
       a/other up: 0...
@@ -86,7 +86,7 @@ scenarios:
       a/other process_open_fds: 999...
       a/other process_max_fds: 1000...
 
-  - name: a restart and an election are quiet
+  - name: a restart and an election fire no alerts
     after: 4m
     step: 1m
     series:
@@ -97,13 +97,13 @@ scenarios:
       a/n1 flotilla_placement_under_replicated_shards: 0 1...
       a/n1 flotilla_backup_age_seconds: 0 Inf Inf Inf Inf
 
-  - name: a node does not answer
+  - name: a node does not respond
     after: 20m
     series:
       a/n2 *: absent
       a/n2 up: 1 0...
       a/n2 flotilla_node_info{node_name="n2",version="v1"}: 1 stale
-      a/n1 flotilla_cluster_node_dead{node_name="n3"}: 1... # which is no target any more
+      a/n1 flotilla_cluster_node_dead{node_name="n3"}: 1... # n3 is no longer scraped
       a/n1 flotilla_placement_under_replicated_shards: 2...
     fires:
       - FlotillaNodeDown{node_name="n2"}
@@ -125,7 +125,7 @@ scenarios:
     series:
       a/n1 flotilla_shard_has_leader{shard="2"}: 0...
       a/n2 flotilla_shard_has_leader{shard="2"}: 0...
-      a/n1 flotilla_cluster_shard_live_voters{shard="3"}: 0... # no replica of it runs
+      a/n1 flotilla_cluster_shard_live_voters{shard="3"}: 0... # the shard has no running replica
       a/n1 flotilla_node_ready: 0...
       a/n1 flotilla_placement_last_loop_timestamp_seconds: 60...
       a/n2 flotilla_placement_last_loop_timestamp_seconds: 0...
@@ -162,7 +162,7 @@ scenarios:
     fires:
       - FlotillaLinkBroken{from="n1",port="raft",to="n2"}
 
-  - name: a node is unwell
+  - name: a node is unhealthy
     after: 30m
     series:
       a/n2 process_start_time_seconds: 0x4 300x4 600x4 900...
@@ -262,7 +262,7 @@ scenarios:
     step: 10m
     series:
       a/n1 flotilla_disk_free_bytes: 30000-20...
-      a/n2 flotilla_disk_free_bytes: 90000-100... # it has room enough to wait
+      a/n2 flotilla_disk_free_bytes: 90000-100... # n2 has enough free space not to alert
     fires:
       - FlotillaDiskFillingUp{instance="n1"}
 
@@ -287,7 +287,7 @@ scenarios:
       - FlotillaBackupTooOld
       - FlotillaBackupsFailing
 
-  - name: there never was a backup
+  - name: no backup was ever taken
     after: 30m
     step: 15m
     series:
@@ -296,7 +296,7 @@ scenarios:
     fires:
       - FlotillaBackupTooOld
 
-  - name: nobody makes backups
+  - name: no node is taking backups
     after: 1h
     step: 30m
     series:
@@ -307,7 +307,7 @@ scenarios:
 
   - name: calls fail on each port
     after: 15m
-    series: # each of the three is needed to pass 5 %
+    series: # only all three together exceed 5 %
       a/n1 flotilla_gateway_request_duration_seconds_count{procedure="put",code="internal"}: 0+40...
       a/n1 flotilla_gateway_operation_duration_seconds_count{operation="Put",code="unknown"}: 0+40...
       a/n1 flotilla_etcd_request_duration_seconds_count{procedure="put",code="Unavailable"}: 0+40...

@@ -1,4 +1,4 @@
-// Makes the calls with AWS's SDK for JavaScript that are posted to it as JSON. It prints its port, and ends with its input.
+// Receives calls as JSON over HTTP, and runs them with the AWS SDK for JavaScript. It prints its port, and exits when stdin closes.
 import { createServer } from "node:http";
 import { text } from "node:stream/consumers";
 import * as sqs from "@aws-sdk/client-sqs";

@@ -1,7 +1,4 @@
-"""Makes the calls with botocore that are posted to it as JSON.
-
-It prints its port, and ends with its input.
-"""
+"""Runs calls posted as JSON through botocore. It prints its port, and exits when stdin closes."""
 
 import base64
 import json

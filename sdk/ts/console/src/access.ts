@@ -1,4 +1,4 @@
-// What the credential allows in the namespace that is shown. The server decides; this only keeps from offering what it would refuse.
+// The credential's permissions in the current namespace. The server enforces them; the console only hides actions that would be rejected.
 import { computed } from "@preact/signals";
 import { type Data, encode } from "#sdk/bytes.js";
 import type { ActionName, Permission } from "#sdk/permission.js";
@@ -32,13 +32,13 @@ const permissions = computed(() => identity.value?.permissions.map(withImplied) 
 /** The namespaces that the credential's permissions name. */
 export const namedNamespaces = computed(() => [...new Set(permissions.value.flatMap((p) => p.namespace ?? []))].sort());
 
-/** The namespace that is shown: that of the address, else the first that the credential reaches. */
+/** The current namespace: taken from the URL, or else the first that the credential can access. */
 export const namespace = computed(() => {
   const reachesDefault = permissions.value.some((p) => (p.namespace ?? "default") === "default");
   return param("ns") || (reachesDefault ? "default" : (namedNamespaces.value[0] ?? "default"));
 });
 
-/** prefixesOf are what the names begin with on which one of the actions is allowed, the shortest first. An empty one is all. */
+/** prefixesOf returns the name prefixes on which any of the actions is allowed, shortest first. An empty prefix matches all names. */
 export function prefixesOf(...actions: ActionName[]): Uint8Array[] {
   return permissions.value
     .filter((p) => (p.namespace ?? namespace.value) === namespace.value && actions.some((action) => p.actions.includes(action)))
@@ -46,19 +46,19 @@ export function prefixesOf(...actions: ActionName[]): Uint8Array[] {
     .sort((a, b) => a.length - b.length);
 }
 
-/** may reports whether an action is allowed on a name; without a name, on all. */
+/** may reports whether an action is allowed on a name, or on all names if none is given. */
 export function may(action: ActionName, name: Data = ""): boolean {
   const bytes = encode(name);
   return prefixesOf(action).some((prefix) => prefix.every((byte, i) => bytes[i] === byte));
 }
 
-/** maySee reports whether one may look at what an action is for: by that action, or by `inspect`. */
+/** maySee reports whether the credential can view a resource, through either the given action or `inspect`. */
 export function maySee(action: ActionName, name: Data = ""): boolean {
   return may(action, name) || may("inspect", name);
 }
 
-/** The actions that change nothing. */
+/** The read-only actions. */
 export const readActions: readonly ActionName[] = ["read", "watch", "inspect", "service-resolve", "config-read"];
 
-/** The credential changes nothing. */
+/** Whether the credential has only read permissions. */
 export const readOnly = computed(() => permissions.value.every((p) => p.actions.every((action) => readActions.includes(action))));

@@ -82,7 +82,7 @@ export function App() {
   );
 }
 
-/** Content is a page, or why it cannot be shown. A page that fails leaves the way to the others open. */
+/** Content renders a page, or the reason why it cannot be shown. Navigation keeps working if a page fails. */
 function Content({ page }: { page: PageEntry | undefined }) {
   const [error, reset] = useErrorBoundary(reportError);
   useEffect(() => {
@@ -148,7 +148,10 @@ function Outage() {
   );
 }
 
-/** Namespaces chooses one. Only administrators may list them, and a tenant can have more than a list holds: so a name can be typed too. */
+/**
+ * Namespaces is the namespace selector. It also accepts a typed name, because only administrators can list namespaces and the list may be
+ * truncated.
+ */
 function Namespaces({ page }: { page: string }) {
   const { value: listed } = usePoll(
     async (signal) => (may("admin") ? api.unary(TenantService.method.listNamespaces, { pageSize: 200 }, { signal }) : undefined),

@@ -1,13 +1,13 @@
-// The differences of two values, in bounded time and room. Nothing here needs a browser.
+// Diffs two values in bounded time and memory. This module does not need a browser.
 import { structuredPatch } from "diff";
 import { hexOf, indented, textOf } from "./text.js";
 
 export interface Line {
-  /** "⋯" stands for lines that are alike and left out. */
+  /** "⋯" marks omitted unchanged lines. */
   readonly sign: "+" | "-" | " " | "⋯";
-  /** In the newer value, or in the older one if the line was removed. */
+  /** The line number in the newer value, or in the older value if the line was removed. */
   readonly number?: number;
-  /** What has changed, between what has not. */
+  /** The unchanged prefix, the changed text and the unchanged suffix. */
   readonly text: readonly [string, string, string];
 }
 
@@ -15,16 +15,16 @@ export interface Comparison {
   readonly lines: readonly Line[];
   readonly added: number;
   readonly removed: number;
-  /** There are more lines. */
+  /** Whether the diff is truncated. */
   readonly cut: boolean;
 }
 
 const linesMax = 1000;
-/** The search takes the square of the number of differences. */
+/** The cost of a diff is quadratic in the number of differences. */
 const differencesMax = 2000;
 const lettersMax = 400;
 
-/** compare is "apart" for values with too many differences. */
+/** compare returns "apart" if the values have too many differences. */
 export function compare(before: Uint8Array, after: Uint8Array): Comparison | "same" | "apart" {
   if (before.length === after.length && before.every((byte, i) => byte === after[i])) {
     return "same";
@@ -52,7 +52,7 @@ export function compare(before: Uint8Array, after: Uint8Array): Comparison | "sa
   return { lines: lines.slice(0, linesMax), added: signed("+"), removed: signed("-"), cut: lines.length > linesMax };
 }
 
-/** formsOf are the most readable form that both values have, and in which they differ. */
+/** formsOf returns both values in the most readable common format in which they differ. */
 function formsOf(before: Uint8Array, after: Uint8Array): [string, string] {
   const [older, newer] = [textOf(before), textOf(after)];
   if (older !== undefined && newer !== undefined) {
@@ -68,7 +68,7 @@ function formsOf(before: Uint8Array, after: Uint8Array): [string, string] {
   return [hexOf(before), hexOf(after)];
 }
 
-/** partnerOf is the line that took the place of this one, or whose place it took, where as many were removed as added. */
+/** partnerOf pairs a removed line with the added line that replaced it, or vice versa, if equally many were removed and added. */
 function partnerOf(lines: readonly string[], at: number): string | undefined {
   const run = (from: number, step: number, sign: string) => {
     let length = 0;
@@ -85,7 +85,10 @@ function partnerOf(lines: readonly string[], at: number): string | undefined {
   return lines[at < border ? at + removed : at - removed];
 }
 
-/** parts divides a line into what it shares with its partner at both ends, and the words between. Long parts are cut far from the change. */
+/**
+ * parts splits a line into the prefix and suffix that it shares with its partner, and the changed words between them. Long parts are
+ * truncated away from the change.
+ */
 function parts(line: string, partner: string | undefined): Line["text"] {
   const front = (text: string) => (text.length > lettersMax ? `${text.slice(0, lettersMax)}…` : text);
   if (partner === undefined) {

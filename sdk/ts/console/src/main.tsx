@@ -9,7 +9,7 @@ if (!resumeSSO()) {
   void resume(takeToken());
 }
 addEventListener("hashchange", () => {
-  const token = takeToken(); // a link to a console that is open loads no page
+  const token = takeToken(); // following a link in an open console does not reload the page
   if (token !== undefined) {
     void resume(token);
   }

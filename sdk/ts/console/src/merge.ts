@@ -39,7 +39,7 @@ export function merge(original: string, mine: string, theirs: string): string | 
   if (myEdits === undefined || theirEdits === undefined) {
     return undefined;
   }
-  // From the end, so that the remaining line numbers stay valid.
+  // Apply the edits in reverse order, so that the remaining line numbers stay valid.
   let applied: Edit | undefined;
   for (const edit of [...myEdits, ...theirEdits].sort((a, b) => b.start - a.start)) {
     if (applied === undefined || edit.end < applied.start) {

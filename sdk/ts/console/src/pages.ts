@@ -22,13 +22,13 @@ import { audience } from "./session.js";
 import type { IconName } from "./ui/icon.js";
 
 export interface PageEntry {
-  /** Its name in the address, and that of its icon. */
+  /** The page's name in the URL, which is also the name of its icon. */
   readonly name: IconName;
   readonly title: string;
   readonly View: FunctionComponent;
-  /** One of these is needed to see it. Operators see all of theirs. */
+  /** Viewing the page requires one of these actions. Operators can view all operator pages. */
   readonly needs?: readonly ActionName[];
-  /** It is about the whole tenant, and is listed under "Account". */
+  /** Whether the page applies to the whole tenant. Such pages are listed under "Account". */
   readonly account?: boolean;
 }
 

@@ -1,40 +1,40 @@
-// Pages stay current by asking again, for what is seen and only while it is seen. Unlike a watch, that costs a node the same however
-// busy the tenant is, takes no permission besides reading, and holds none of the six connections that a browser has to a host.
+// Pages poll for the data that they show, and only while visible. Unlike a watch, polling costs the same however busy the tenant is,
+// requires only read permission, and does not occupy one of the browser's six connections per host.
 import { computed, effect, signal } from "@preact/signals";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { UnavailableError } from "#sdk/errors.js";
 import { ended, proxyError } from "./session.js";
 
 export interface Polled<T> {
-  /** The last answer; it stays during an outage. */
+  /** The last response, which is kept during an outage. */
   readonly value?: T | undefined;
-  /** Why the server has refused the last time, if it has. An outage does not set it. */
+  /** The error, if the server rejected the last request. An outage does not set it. */
   readonly error?: Error | undefined;
 }
 
 export interface PollOptions<T> {
-  /** The pause between two questions; `Infinity` asks until there is one answer. Default: a second. */
+  /** The poll interval. `Infinity` stops after the first response. Default: one second. */
   readonly everyMs?: number | ((value: T) => number);
-  /** Shows the last answer until there is one for the new inputs, so that a list does not flicker while one types. */
+  /** Keeps the previous response until the new inputs have loaded, so that a list does not flicker while the user types. */
   readonly keep?: boolean;
   /** How long a response may take before it counts as an outage. */
   readonly lateMs?: number;
 }
 
-/** pauseFor is a pause that grows with what is fetched each time: a megabyte comes once in five seconds. */
+/** pauseFor returns a poll interval that grows with the response size: five seconds per megabyte. */
 export function pauseFor(bytes: number, leastMs = 1000): number {
   return Math.min(60_000, Math.max(leastMs, bytes / 200));
 }
 
-/** After how long without an answer people are told. */
+/** How long to wait for a response before reporting an outage. */
 const defaultLateMs = 2500;
-/** The pause after a refusal. */
+/** The delay after a rejected request. */
 const refusedMs = 3000;
 
-/** Since when each question that is late has been waiting. */
+/** The start time of each overdue request. */
 const late = signal<ReadonlyMap<unknown, number>>(new Map());
 
-/** Since when the cluster does not answer, in milliseconds since 1970. */
+/** When the cluster stopped responding, in Unix milliseconds. */
 export const outage = computed(() => (late.value.size === 0 ? undefined : Math.min(...late.value.values())));
 
 function setLate(poll: unknown, since: number | undefined): void {
@@ -47,7 +47,7 @@ function setLate(poll: unknown, since: number | undefined): void {
 const wakes = new EventTarget();
 let refreshes = 0;
 
-/** refresh has all that is shown ask at once, as after a change. */
+/** refresh runs all active polls immediately, for example after a change. */
 export function refresh(): void {
   refreshes++;
   wakes.dispatchEvent(new Event("wake"));
@@ -116,8 +116,8 @@ async function poll<T>(
 }
 
 /**
- * usePoll asks now and again, anew when one of the inputs changes. `load` is given its last answer for these inputs: it can ask only
- * for what has changed, add to a history, or return that answer to say that nothing is new.
+ * usePoll calls `load` periodically, and restarts when an input changes. `load` receives its previous result for the same inputs, so it can
+ * fetch only changes, extend a history, or return that result to signal that nothing has changed.
  */
 export function usePoll<T>(
   load: Load<T>,

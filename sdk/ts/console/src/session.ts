@@ -1,5 +1,5 @@
-// Who is signed in. A key stays in this module's memory; the tab's storage has only a token of at most 15 minutes, or a
-// single sign-on session, which the open tabs share and signing out revokes.
+// The sign-in state. An API key is kept only in memory. The tab's storage holds either a token valid for at most 15 minutes, or a single
+// sign-on session, which open tabs share and signing out revokes.
 import { Code, ConnectError, type Interceptor } from "@connectrpc/connect";
 import { batch, signal } from "@preact/signals";
 import { connect } from "#sdk/connect.js";
@@ -13,34 +13,34 @@ import { newTransport } from "#transport";
 import { pageName, param } from "./route.js";
 import { announceEnd, borrow, follow, share } from "./tabs.js";
 
-/** Whom the port serves that the page came from. */
+/** Whether the page was loaded from the tenant port or the operator port. */
 export const audience = document.documentElement.dataset["for"] === "operators" ? "operators" : "tenants";
 
 export interface Identity {
   /** The tenant's name, or the operator's. */
   readonly name: string;
-  /** What a tenant's credential allows. */
+  /** The permissions of a tenant's credential. */
   readonly permissions: readonly Permission[];
   /** Set if a person has signed in with single sign-on. */
   readonly session?: SSOSession | undefined;
 }
 
 export const identity = signal<Identity | undefined>(undefined);
-/** The credential is not let in any more. The page stays as it is, with all that was typed, until there is another one. */
+/** Whether the credential is no longer accepted. The page keeps its state and input until the user signs in again. */
 export const ended = signal(false);
 /** Why the server has ended a single sign-on session, or rejects it until its provider responds. Undefined while it works. */
 export const sessionProblem = signal<string | undefined>(undefined);
-/** A token of the tab or of a link is being tried; or why that failed. */
+/** True while a stored token or a link's token is being verified, or the error message if that failed. */
 export const resuming = signal<boolean | string>(false);
 
 const notRevoked = "#/?revoked=no";
 const storedAs = "flotilla.token";
 const tenantAs = "flotilla.tenant";
-/** The state of the history entry that signing out leaves. Its page does not take the session of another tab. */
+/** Marks the history entry created by signing out, so that its page does not borrow another tab's session. */
 const signedOut = "signed out";
 /** A stored token is replaced while it has ten of its fifteen minutes left. */
 const renewMs = 5 * 60_000;
-/** Long enough for a value of megabytes on a slow line. An outage is told much earlier: see poll.ts. */
+/** Long enough for a multi-megabyte value on a slow connection. Outages are reported much earlier: see poll.ts. */
 const timeoutMs = 20_000;
 
 const base = new URL("..", location.href).href.replace(/\/$/, "");
@@ -65,7 +65,7 @@ follow(
 const authorize: Interceptor = (next) => async (request) => {
   const used = credential;
   if (used === "") {
-    // Sent again and again, an ended credential would count as attempts to guess one.
+    // Resending an invalid credential would count as a brute-force attempt.
     throw FlotillaError.of("sign in again", { reason: "UNAUTHENTICATED", final: true });
   }
   request.header.set("Authorization", `Bearer ${used}`);
@@ -77,7 +77,7 @@ const authorize: Interceptor = (next) => async (request) => {
     return response;
   } catch (error) {
     if (error instanceof ConnectError && error.code === Code.Unauthenticated && used === credential) {
-      // The advice that follows is for the CLI.
+      // The rest of the message is advice for CLI users.
       sessionProblem.value = isSession(used)
         ? error.rawMessage.replace(/[:;] (sign in again with|wait until the provider) .*$/, "")
         : undefined;
@@ -95,10 +95,10 @@ export function isUnconfirmed(error: ConnectError | FlotillaError): boolean {
   return info?.metadata["session"] === "unconfirmed";
 }
 
-/** All calls go through it, and are tried again where that is safe: `api.unary(Service.method.name, request, { signal })`. */
+/** The client for all calls, which retries where that is safe: `api.unary(Service.method.name, request, { signal })`. */
 export const api = connect({ transport: newTransport(base, [authorize]), timeoutMs });
 
-/** signIn tries what somebody has typed or pasted, and throws an error that says why it does not do. */
+/** signIn verifies a typed or pasted credential, and throws a descriptive error if that fails. */
 export async function signIn(typed: string, linked = false): Promise<void> {
   const text = credentialIn(typed);
   const found = await identify(text);
@@ -107,7 +107,7 @@ export async function signIn(typed: string, linked = false): Promise<void> {
     if (!linked) {
       throw new Error(`This key belongs to tenant ${found.name}, but the page shows ${before.name}. Sign out to change tenants.`);
     }
-    // Drafts, open questions and histories are the other tenant's. Only a new page is sure to have none of them.
+    // Drafts, open dialogs and histories belong to the previous tenant. Only a reload reliably clears them.
     store(text);
     return location.reload();
   }
@@ -128,7 +128,7 @@ export async function signIn(typed: string, linked = false): Promise<void> {
   });
 }
 
-/** resume signs in by the token of a link, by the one that the tab has kept over a reload, or by the session of another tab. */
+/** resume signs in with a link's token, the tab's stored token, or another tab's session. */
 export async function resume(linked: string | undefined): Promise<void> {
   let token = linked ?? stored();
   if (token === undefined && location.hash === notRevoked) {
@@ -160,7 +160,7 @@ async function borrowed(): Promise<string | undefined> {
   return borrow((tenants) => tenants.find((tenant) => tenant === (linked || lastTenant())) ?? (linked ? undefined : tenants[0]));
 }
 
-/** linkedTenant returns the tenant that the address asks to sign in to. On operators' pages, the parameter means something else. */
+/** linkedTenant returns the sign-in tenant given in the URL. On operator pages, the parameter has a different meaning. */
 function linkedTenant(): string {
   return audience === "tenants" ? param("tenant").trim().toLowerCase() : "";
 }
@@ -170,7 +170,7 @@ export function lastTenant(): string {
   try {
     return localStorage.getItem(tenantAs) ?? "";
   } catch {
-    return ""; // the browser allows no storage
+    return ""; // browser storage is disabled
   }
 }
 
@@ -178,7 +178,7 @@ export function setLastTenant(tenant: string): void {
   localStorage.setItem(tenantAs, tenant);
 }
 
-/** signOut loads the page anew, so that nothing of the tenant stays in memory. */
+/** signOut reloads the page, so that no tenant data stays in memory. */
 export async function signOut(): Promise<void> {
   const token = credential;
   forget();
@@ -215,7 +215,7 @@ function end(): void {
   ended.value = true;
 }
 
-/** credentialIn finds the credential in what people paste: a line of auth.header, of `export`, or of JSON. */
+/** credentialIn extracts the credential from pasted text: a line of auth.header, an `export` command, or JSON. */
 function credentialIn(typed: string): string {
   const [text] = typed.match(/\bfl[kos]_[\w-]+|\bey[\w-]+\.[\w-]+\.[\w-]+/) ?? [];
   if (text === undefined) {
@@ -300,7 +300,7 @@ async function renew(): Promise<void> {
       store(token);
     }
   } catch {
-    // The key in memory goes on working. Only a reload would ask for it again.
+    // The key in memory still works. The user has to enter it again only after a reload.
   }
 }
 
@@ -308,11 +308,11 @@ function stored(): string | undefined {
   try {
     return sessionStorage.getItem(storedAs) ?? undefined;
   } catch {
-    return undefined; // the browser allows no storage
+    return undefined; // browser storage is disabled
   }
 }
 
-/** store keeps a token for the tab. One of a tenant's own issuer is left out if it lasts for longer than 15 minutes. */
+/** store saves a token for this tab. A token from the tenant's own issuer is not saved if it is valid for more than 15 minutes. */
 function store(token: string | undefined): void {
   try {
     sessionStorage.removeItem(storedAs);
@@ -320,7 +320,7 @@ function store(token: string | undefined): void {
       sessionStorage.setItem(storedAs, token);
     }
   } catch {
-    // The browser allows no storage.
+    // Browser storage is disabled.
   }
 }
 

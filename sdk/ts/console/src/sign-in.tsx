@@ -23,11 +23,11 @@ export function SignIn() {
   );
 }
 
-/** SignInAgain lies over the page, which keeps what was typed into it. */
+/** SignInAgain overlays the page, so that unsaved input is kept. */
 export function SignInAgain() {
   return (
     <Dialog title="Sign in again">
-      {/* It has the focus, so that somebody who goes on typing does not type into the field for the key. */}
+      {/* Focus this text, so that a user who is still typing does not type into the API key field. */}
       <p tabIndex={-1} autofocus>
         Your session as <strong>{identity.value?.session?.person ?? identity.value?.name}</strong> has ended. This page and your unsaved
         changes have been kept.
@@ -41,7 +41,7 @@ export function SignInAgain() {
   );
 }
 
-/** Unconfirmed offers a new sign-in while the provider does not confirm the session. It is no dialog, because the session may recover. */
+/** Unconfirmed offers a new sign-in while the provider cannot confirm the session. It is not modal, because the session may recover. */
 export function Unconfirmed() {
   if (sessionProblem.value === undefined || ended.value) {
     return null;

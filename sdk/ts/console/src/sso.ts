@@ -34,7 +34,7 @@ tabs.onmessage = ({ data }: MessageEvent<{ response?: string; accepted?: string 
   }
 };
 
-/** startSSO goes to the provider. With `userCode`, it signs in the device that shows the code. */
+/** startSSO redirects to the provider. With `userCode`, it signs in the device that shows the code. */
 export async function startSSO(tenant: string, { userCode, newTab }: { userCode: string | undefined; newTab: boolean }): Promise<void> {
   if (!isSecureContext) {
     throw new Error("Single sign-on requires HTTPS.");
@@ -59,7 +59,7 @@ export async function startSSO(tenant: string, { userCode, newTab }: { userCode:
   }
 }
 
-/** resumeSSO handles the node's response in the address, and reports whether there was one. */
+/** resumeSSO handles the node's response in the URL, and reports whether there was one. */
 export function resumeSSO(): boolean {
   if (!/^#(code|error)=/.test(location.hash)) {
     return false;

@@ -38,7 +38,7 @@ export function share(session: SharedSession | undefined): void {
   own = session;
   if (session !== undefined) {
     const released = new Promise<void>((resolve) => (release = resolve));
-    // A browser that allows no storage has no locks either. Each tab then signs in by itself.
+    // Disabling browser storage also disables Web Locks. Each tab then signs in separately.
     navigator.locks?.request(scope + session.tenant, { mode: "shared" }, () => released).catch(() => {});
   }
 }

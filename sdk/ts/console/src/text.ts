@@ -1,16 +1,16 @@
-// Users' bytes as text that people can read, and as words of a shell. Nothing here needs a browser.
+// Formats user data as readable text and as shell arguments. This module does not need a browser.
 
 const encoder = new TextEncoder();
 const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
-/** What cannot be seen, or would turn the text around it: controls, the overrides of direction, the byte-order mark. */
+/** Characters that are invisible or reorder nearby text: control characters, bidi overrides and the byte-order mark. */
 const unseen = /[\p{Cc}\u202a-\u202e\u2066-\u2069\ufeff]/gu;
 
 function escaped(bytes: Iterable<number>): string {
   return Array.from(bytes, (byte) => `\\x${byte.toString(16).padStart(2, "0")}`).join("");
 }
 
-/** lettersOf has one letter for each byte. */
+/** lettersOf returns a string with one character per byte. */
 function lettersOf(bytes: Uint8Array): string {
   return Array.from(bytes, (byte) => String.fromCharCode(byte)).join("");
 }
@@ -23,7 +23,7 @@ function utf8(bytes: Uint8Array): string | undefined {
   }
 }
 
-/** spell writes a name so that each of its bytes shows: as `\xff` where it is not text. `unspell` gives the same bytes back. */
+/** spell escapes the unprintable bytes of a name in the form `\xff`. `unspell` restores the original bytes. */
 export function spell(name: string | Uint8Array): string {
   const bytes = typeof name === "string" ? encoder.encode(name) : name;
   const text = utf8(bytes);
@@ -38,7 +38,7 @@ export function unspell(spelled: string): Uint8Array {
   return Uint8Array.from(parts.flatMap((part, i) => (i % 2 === 1 ? Number.parseInt(part, 16) : [...encoder.encode(part)])));
 }
 
-/** textOf reads a value as people have saved it: UTF-8, or UTF-16 with its mark. It is undefined for what is not text. */
+/** textOf decodes UTF-8, or UTF-16 with a byte-order mark. It returns undefined for binary data. */
 export function textOf(bytes: Uint8Array): string | undefined {
   const wide = { "255,254": "utf-16le", "254,255": "utf-16be" }[bytes.subarray(0, 2).join()];
   let text: string | undefined;
@@ -47,11 +47,11 @@ export function textOf(bytes: Uint8Array): string | undefined {
   } catch {
     return undefined;
   }
-  // biome-ignore lint/suspicious/noControlCharactersInRegex: these tell bytes from text
+  // biome-ignore lint/suspicious/noControlCharactersInRegex: control characters identify binary data
   return /[\0-\x08\x0e-\x1a\x1c-\x1f]/.test(text) ? undefined : text;
 }
 
-/** hexOf is bytes as `hexdump -C` lays them out. */
+/** hexOf formats bytes like `hexdump -C`. */
 export function hexOf(bytes: Uint8Array): string {
   const lines = [];
   for (let at = 0; at < bytes.length; at += 16) {
@@ -63,15 +63,17 @@ export function hexOf(bytes: Uint8Array): string {
   return lines.join("");
 }
 
-/** The tokens of JSON, whose last string may be cut off. A string is matched without a repeated choice, which megabytes would overflow. */
+/**
+ * Matches JSON tokens, including a truncated final string. It avoids repeated alternation, which would overflow the stack on large strings.
+ */
 export const jsonTokens = /"[^"\\]*(?:\\.[^"\\]*)*"?|[{[]\s*[}\]]|[{}[\],:]|[^\s"{}[\],:]+/g;
 
-/** Deeper JSON is not indented further, so that its text grows no faster than the value. */
+/** The maximum indentation depth, which keeps the output size linear in the input size. */
 const depthMax = 16;
 
 /**
- * indented lays out a JSON object or array, and is undefined for any other text. It keeps each token as it was written: reading and
- * writing it again would round large numbers, reorder fields and drop those that are there twice.
+ * indented pretty-prints a JSON object or array, and returns undefined for other text. It preserves each token, because parsing and
+ * re-serialising would round large numbers, reorder fields and drop duplicates.
  */
 export function indented(text: string): string | undefined {
   let depth = 0;
@@ -95,7 +97,7 @@ export function indented(text: string): string | undefined {
   }
 }
 
-/** quoted is one word of bash or zsh. */
+/** quoted quotes one argument for bash or zsh. */
 export function quoted(word: string | Uint8Array): string {
   const bytes = typeof word === "string" ? encoder.encode(word) : word;
   const text = utf8(bytes);
@@ -105,7 +107,7 @@ export function quoted(word: string | Uint8Array): string {
   return /^[\w@%+:,./-][\w@%+=:,./-]*$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 }
 
-/** printf is a command of bash or zsh that prints exactly these bytes. */
+/** printf returns a bash or zsh command that prints exactly these bytes. */
 export function printf(bytes: Uint8Array): string {
   return bytes.includes(0)
     ? `printf %b '${lettersOf(bytes).replace(/[^ -~]|['\\]/g, (odd) => escaped([odd.charCodeAt(0)]))}'`

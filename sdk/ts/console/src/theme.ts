@@ -11,13 +11,13 @@ function stored(): string | null {
   try {
     return localStorage.getItem(storedAs);
   } catch {
-    return null; // the browser allows no storage
+    return null; // browser storage is disabled
   }
 }
 
 const chosen = signal(stored());
 
-/** The theme is the system's, until somebody chooses the other one. */
+/** The theme follows the system setting until the user overrides it. */
 export const dark = computed(() => (chosen.value === null ? systemIsDark.value : chosen.value === "dark"));
 effect(() => {
   document.documentElement.style.colorScheme = dark.value ? "dark" : "light";
@@ -29,6 +29,6 @@ export function changeTheme(): void {
   try {
     chosen.value === null ? localStorage.removeItem(storedAs) : localStorage.setItem(storedAs, chosen.value);
   } catch {
-    // It holds until the next reload.
+    // The choice then lasts only until the next reload.
   }
 }

@@ -23,7 +23,7 @@ async function downloaded(page: Page): Promise<string> {
   return readFile(await file.path(), "utf8");
 }
 
-it("lists, pages and filters a tenant's own entries by keyboard, also over an outage", async (t) => {
+it("lists, pages and filters a tenant's entries by keyboard, and survives an outage", async (t) => {
   const page = await open(t, "#/audit");
   const table = page.getByRole("table", { name: "Audit log" });
   await table.getByText(formula).waitFor();
@@ -46,7 +46,7 @@ it("lists, pages and filters a tenant's own entries by keyboard, also over an ou
   await table.getByText(formula).waitFor();
 });
 
-it("exports the same entries as its command, and no formulas", async (t) => {
+it("exports the same entries as the CLI, and escapes spreadsheet formulas", async (t) => {
   const page = await open(t, "#/audit?since=7d");
   const offered = async () => cluster.shell((await page.getByRole("dialog").locator("code").innerText()).replace(/ > .*/, ""));
   await press(page, page.getByRole("button", { name: "Export" }));

@@ -1,4 +1,4 @@
-// Properties of what reads users' bytes, on inputs by chance from a fixed seed.
+// Property tests for the handling of user data, with random inputs from a fixed seed.
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { it } from "node:test";
@@ -20,7 +20,7 @@ const pieces = ["a", "\\", "x", "5c", "ff", "'", '"', "!", "$", " ", "\n", "\t",
 );
 const name = () => Uint8Array.from(Buffer.concat(some(8, () => (below(12) === 0 ? Buffer.of(1 + below(255)) : oneOf(pieces)))));
 
-it("spells every name so that it can be read back, with nothing unseen in it", () => {
+it("escapes every name reversibly, leaving no invisible characters", () => {
   for (let i = 0; i < 5000; i++) {
     const bytes = name();
     assert.deepEqual(unspell(spell(bytes)), bytes, spell(bytes));
@@ -28,7 +28,7 @@ it("spells every name so that it can be read back, with nothing unseen in it", (
   }
 });
 
-it("quotes every word so that a shell passes it on", () => {
+it("quotes every argument so that a shell preserves it", () => {
   const words = Array.from({ length: 1000 }, name);
   const printed = execFileSync("bash", { input: `printf '%s\\0' ${words.map(quoted).join(" ")}` });
   assert.deepEqual(printed, Buffer.concat(words.flatMap((word) => [word, Buffer.of(0)])));
@@ -41,7 +41,7 @@ const anyValue = () => {
   return Uint8Array.from(oneOf([bytes, bytes, wide(), wide().swap16()]));
 };
 
-it("turns every value into text that a text area keeps, and back", () => {
+it("round-trips every value through a text area", () => {
   const formats = new Set<string>();
   for (let i = 0; i < 10_000; i++) {
     const bytes = anyValue();
@@ -53,12 +53,12 @@ it("turns every value into text that a text area keeps, and back", () => {
   assert.equal(formats.size, 9);
 });
 
-it("prints every value from a shell", () => {
+it("builds a shell command that prints any value exactly", () => {
   const values = Array.from({ length: 1000 }, anyValue);
   assert.deepEqual(execFileSync("bash", { input: values.map(printf).join("\n") }), Buffer.concat(values));
 });
 
-it("lays JSON out as the language does, and changes no token", () => {
+it("indents JSON like JSON.stringify, and preserves every token", () => {
   const value = (depth: number): unknown =>
     oneOf([
       () => Buffer.from(name()).toString() + oneOf(["", "{ }", "[", ", ", ": "]),
@@ -76,7 +76,7 @@ it("lays JSON out as the language does, and changes no token", () => {
   assert.ok((indented("[".repeat(3000) + "]".repeat(3000))?.length ?? 0) < 250_000);
 });
 
-it("reads text as editors save it", () => {
+it("decodes the text encodings that editors use", () => {
   const wide = Buffer.from("\ufeffgrüß", "utf16le");
   for (const saved of [Buffer.from("grüß"), Buffer.from("\ufeffgrüß"), wide, Buffer.from(wide).swap16()]) {
     assert.equal(textOf(saved), "grüß");
@@ -85,7 +85,7 @@ it("reads text as editors save it", () => {
   assert.equal(textOf(Buffer.of(0x41, 0)), undefined);
 });
 
-it("shows a difference wherever there is one, and each line as it is", () => {
+it("finds every difference, and preserves each line", () => {
   const lines = () => some(12, () => oneOf(["a", "b", "a b", "a  c", "", "😀😁", "😀😂"]));
   for (let i = 0; i < 2000; i++) {
     const [before, after] = [
@@ -109,7 +109,7 @@ it("shows a difference wherever there is one, and each line as it is", () => {
   assert.equal(compare(numbers(0), numbers(1e6)), "apart");
 });
 
-it("lists the children of a folder page by page, also from the reads of before a change", async () => {
+it("lists a folder page by page, even when reusing reads from before a change", async () => {
   const keys = () => [...new Set(some(120, () => `p${some(5, () => oneOf(["a", "/", "/", "0", ".", "\0", "\xff"])).join("")}`))].sort();
   let earlier: Folder | undefined;
   for (let i = 0; i < 500; i++) {

@@ -12,9 +12,9 @@ const program = process.env["FLOTILLA_PROGRAM"] ?? "flotilla";
 const ports = ["api", "ops", "etcd", "peer", "raft"] as const;
 
 export interface ClusterOptions {
-  /** Default: 1. They are n1, n2, ... in the zones a, b, c. */
+  /** The number of nodes (default: 1). They are named n1, n2, ... and placed in zones a, b and c. */
   readonly nodes?: number;
-  /** More flags of `flotilla serve`, for each node. */
+  /** Extra `flotilla serve` flags for each node. */
   readonly flags?: readonly string[];
 }
 
@@ -29,7 +29,7 @@ class Node {
     this.#args = [...args, ...ports.flatMap((port) => [`--listen-${port}`, addresses[port]])];
   }
 
-  /** percentOfCore is what the node takes of one core while something is done. It needs Linux. */
+  /** percentOfCore measures the node's CPU usage during an operation, as a percentage of one core. It requires Linux. */
   async percentOfCore(meanwhile: () => Promise<unknown>): Promise<number> {
     const tasks = `/proc/${this.#process?.pid}/task`;
     const spentNs = async () => {
@@ -70,7 +70,7 @@ class Node {
   }
 }
 
-/** A Cluster is real nodes with the tenant `acme`. Its URLs are those of the first. */
+/** A Cluster runs real nodes with the tenant `acme`. Its URLs point to the first node. */
 export class Cluster {
   readonly nodes: Node[] = [];
   apiKey = "";
@@ -110,7 +110,7 @@ export class Cluster {
     return `http://${this.node(0).addresses.ops}`;
   }
 
-  /** shell runs a line in bash, in which `flotilla` talks to this cluster, and returns what it has printed. */
+  /** shell runs a bash command with `flotilla` configured for this cluster, and returns its output. */
   async shell(line: string): Promise<string> {
     const env = {
       PATH: process.env["PATH"],
@@ -144,7 +144,7 @@ function claim(port: number): Promise<boolean> {
   });
 }
 
-/** freeAddresses are below those that the system gives to connections, so that they stay free while a node is down. */
+/** freeAddresses picks ports below the ephemeral range, so that they stay free while a node is down. */
 async function freeAddresses(): Promise<Node["addresses"]> {
   const found: string[] = [];
   while (found.length < ports.length) {

@@ -38,7 +38,7 @@ it("shows who changed what, and rolls back by keyboard", async (t) => {
   assert.equal(await served("limits"), limits(100));
 });
 
-it("rolls nothing back over a version that was not seen", async (t) => {
+it("does not roll back over a version that the user has not seen", async (t) => {
   const { configs } = cluster.client;
   await configs.publish("raced", "1");
   await configs.publish("raced", "2");
@@ -81,7 +81,7 @@ it("keeps the audience of a rollout unless it is changed, and shows warnings", a
   assert.deepEqual((await configs.info("staged"))?.rollout, { version: 4n, percent: 100, labels });
 });
 
-it("tells the slower of two who edit, and keeps the work of both", async (t) => {
+it("shows a conflict to the second editor, and keeps both edits", async (t) => {
   await cluster.client.configs.publish("shared", limits(100).replaceAll("\n", "\r\n"), yaml);
   const [first, second] = await Promise.all([open(t, "#/config?name=shared", { key: ada.secret }), open(t, "#/config?name=shared")]);
   for (const [page, typed] of [
@@ -108,7 +108,7 @@ it("tells the slower of two who edit, and keeps the work of both", async (t) => 
   assert.equal(await served("shared"), limits(200, "us").replaceAll("\n", "\r\n"));
 });
 
-it("keeps a draft over an ended token, another page, an outage and a refusal", async (t) => {
+it("keeps a draft through token expiry, navigation, an outage and a rejection", async (t) => {
   await cluster.client.configs.publish("kept", "{}");
   const brief = await cluster.client.tenant.createApiKey();
   using client = createClient({ url: cluster.apiUrl, apiKey: brief.secret });
@@ -134,7 +134,7 @@ it("keeps a draft over an ended token, another page, an outage and a refusal", a
   await text(page).fill('{"half": "and whole"}');
   await button(page, "Review and publish").click();
   await overOutage(page, () => button(page, "Publish").click());
-  // The call is tried for some time by itself. If the node has taken longer to start, the dialog says so and the person tries again.
+  // The call is retried automatically for a while. If the node starts too late, the dialog shows an error and the user retries.
   const published = page.getByText("version 2 is served");
   await published.or(page.getByRole("dialog").getByRole("alert")).first().waitFor();
   if (await page.getByRole("dialog").getByRole("alert").isVisible()) {
@@ -144,7 +144,7 @@ it("keeps a draft over an ended token, another page, an outage and a refusal", a
   assert.equal(await served("kept"), '{"half": "and whole"}');
 });
 
-it("writes a new document, whose command does the same whatever it holds", async (t) => {
+it("creates a document, and offers an equivalent command for any content", async (t) => {
   const [name, typed] = ["-<b>'שלום'</b>", "it's $HOME `id` \\n !!\n\t<script>alert(1)</script>\nمرحبا\n"];
   await cluster.client.tenant.createNamespaces(["other"]);
   const page = await open(t, "#/config?ns=other");

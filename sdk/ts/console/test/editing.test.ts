@@ -46,7 +46,7 @@ it("shows the second editor of a key both versions, and merges them", async (t) 
   assert.equal(await stored("flags"), "checkout: on\nbanner: off\nreviews: off\nsearch: on\n");
 });
 
-it("does not create over, delete or restore a version that the user has not seen", async (t) => {
+it("does not overwrite or delete a version that the user has not seen", async (t) => {
   const { kv } = cluster.client;
   await kv.put("taken", "theirs");
   const user = await visit(t, "#/keys");
@@ -74,7 +74,7 @@ it("does not create over, delete or restore a version that the user has not seen
   assert.equal(await stored("taken"), "newer");
 });
 
-it("keeps the other bytes and the lease of an edited key, also in its command", async (t) => {
+it("preserves an edited key's lease and untouched bytes, as does the offered command", async (t) => {
   const lease = await cluster.client.leases.hold(600_000);
   const user = await visit(t, "#/keys");
   const values: Record<string, (word: string) => Buffer> = {

@@ -15,7 +15,7 @@ setUp({}, async () => {
 
 const item = (page: Page, name: string | RegExp) => page.getByRole("treeitem", { name });
 
-it("leads by keyboard to a value, and to what has changed in it", async (t) => {
+it("navigates by keyboard to a value and its diff", async (t) => {
   const page = await open(t, "#/keys");
   await reach(page, page.getByRole("tree"));
   await page.keyboard.press("End");
@@ -41,7 +41,7 @@ it("leads by keyboard to a value, and to what has changed in it", async (t) => {
   await page.getByText("00000000  7b 22 63 75").waitFor();
 });
 
-it("shows keys come, change and go, also over an outage", async (t) => {
+it("shows created, updated and deleted keys, and survives an outage", async (t) => {
   const { kv } = cluster.client;
   await kv.put("live/a", "one");
   const page = await open(t, "#/keys?key=live/a");
@@ -59,7 +59,7 @@ it("shows keys come, change and go, also over an outage", async (t) => {
   await item(page, /^a /).waitFor({ state: "detached" });
 });
 
-it("names the lease of a key, and the lock that goes with it", async (t) => {
+it("shows a key's lease and the lock attached to it", async (t) => {
   const { kv, locks, leases } = cluster.client;
   const lease = await leases.hold(600_000);
   await kv.put("workers/7", "busy", { lease: lease.id });
@@ -69,7 +69,7 @@ it("names the lease of a key, and the lock that goes with it", async (t) => {
   assert.equal(await page.getByRole("link", { name: "reports" }).getAttribute("href"), "#/locks?name=reports");
 });
 
-it("says where history ends", async (t) => {
+it("marks the end of the retained history", async (t) => {
   await cluster.client.tenant.createNamespaces(["compacted"]);
   const { kv } = cluster.client.namespace("compacted");
   for (const value of ["1", "2", "3", "4"]) {
@@ -85,7 +85,7 @@ it("says where history ends", async (t) => {
   await page.getByText("History does not go back that far.").waitFor();
 });
 
-it("keeps markup, bytes, megabytes and text from right to left as they are", async (t) => {
+it("shows markup, binary data, large values and right-to-left text unchanged", async (t) => {
   const { kv } = cluster.client;
   const markup = `<img src=x onerror="document.title='run'">&amp;`;
   const binary = Uint8Array.of(...Buffer.from("odd/"), 0xff, 0, 0x27);
@@ -130,7 +130,7 @@ async function fill(namespace: string, folders: number, each: number): Promise<v
   }
 }
 
-it("turns the pages of folders, and narrows to a prefix", async (t) => {
+it("pages through folders, and filters by prefix", async (t) => {
   await fill("paged", 55, 60);
   const page = await open(t, "#/keys?ns=paged");
   await item(page, "Next 50").click();

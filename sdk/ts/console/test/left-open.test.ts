@@ -1,4 +1,4 @@
-// What a console costs that is left open: the node's processor, and the browser's memory.
+// Measures the node CPU and browser memory used by a console that is left open.
 import assert from "node:assert/strict";
 import { it, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -27,7 +27,7 @@ if (!slow.skip) {
   setUp({}, () => stock(cluster.client));
 }
 
-/** percentOfCore is what the node takes over some time, while a key changes: else the keys would not be read again. */
+/** percentOfCore measures the node's CPU usage while a key keeps changing, which forces the console to reload the keys. */
 function percentOfCore(seconds: number): Promise<number> {
   return cluster.node(0).percentOfCore(async () => {
     for (let i = 0; i < seconds; i++) {
@@ -36,7 +36,7 @@ function percentOfCore(seconds: number): Promise<number> {
   });
 }
 
-it("costs a node at most 1 % of a core", slow, async (t) => {
+it("uses at most 1 % of a core on the node", slow, async (t) => {
   await work(cluster.client, AbortSignal.timeout(15_000));
   const alone = await percentOfCore(30);
   t.diagnostic(`nobody looks: ${alone.toFixed(2)} %`);
@@ -70,7 +70,7 @@ it("keeps its memory flat over ten minutes of changes", slow, async (t) => {
   for (const address of addresses) {
     pages.push(await show(t, address));
   }
-  await sleep(120_000); // code is compiled, and lists fill
+  await sleep(120_000); // warm up the JIT and fill the lists
   const before = await Promise.all(pages.map(memoryOf));
   await sleep(600_000);
   const after = await Promise.all(pages.map(memoryOf));

@@ -10,7 +10,7 @@ setUp({ flags: ["--data-shards", "1"] });
 const phone = { width: 390, height: 800 };
 const lines = (inline: Locator) => inline.evaluate((element) => new Set(Array.from(element.getClientRects(), ({ y }) => y)).size);
 
-it("shows a long namespace, an address and a flag in one piece on a phone", async (t) => {
+it("does not break a long namespace, address or flag on a phone", async (t) => {
   const [namespace, range] = ["payments-production-eu", "2001:db8:1234:5678::/64"];
   const { tenant } = cluster.client;
   await tenant.createNamespaces([namespace]);
@@ -33,7 +33,7 @@ it("shows a long namespace, an address and a flag in one piece on a phone", asyn
   }
 });
 
-it("says that a long dialog continues, and keeps the focused field above its footer", async (t) => {
+it("shows a scroll hint in a long dialog, and keeps the focused field above its footer", async (t) => {
   const user = new User(await open(t, "#/api-keys"), "keyboard");
   const hint = (content: string) =>
     user.page.waitForFunction(

@@ -11,7 +11,7 @@ async function space(name: string) {
   return cluster.client.namespace(name);
 }
 
-/** claim takes a lock or a place in its line, as a program of its own would. With a value it campaigns. */
+/** claim acquires a lock or joins its wait queue, like a separate application. With a value, it campaigns in an election. */
 async function claim(
   namespace: string,
   name: string,
@@ -36,7 +36,7 @@ const row = (page: Page, name: string) => page.getByRole("row").filter({ has: pa
 const line = (page: Page) => page.getByRole("list", { name: "Wait queue" }).getByRole("link");
 const commandOf = (page: Page) => page.locator(".command code").innerText();
 
-it("shows who holds what, and a hand-over as it happens, also after an outage", async (t) => {
+it("shows lock holders and live handovers, and recovers from an outage", async (t) => {
   const shop = await space("shop");
   const page = await open(t, "#/locks?ns=shop");
   await page.getByText("No active locks").waitFor();
@@ -81,7 +81,7 @@ it("shows who holds what, and a hand-over as it happens, also after an outage", 
   await page.getByText("This lock is not held").waitFor();
 });
 
-it("follows a leader's value, and keeps odd names and values as they are", async (t) => {
+it("updates a leader's value, and shows unusual names and values unchanged", async (t) => {
   const odd = await space("odd");
   const markup = `<img src=x onerror="document.title='run'">`;
   const name = `${markup} it's שלום\u202e ${"long".repeat(200)}`;
@@ -105,7 +105,7 @@ it("follows a leader's value, and keeps odd names and values as they are", async
   assert.deepEqual((await cluster.client.namespace("odd").locks.get("-dash")).holders, []);
 });
 
-it("pages through a long line, and shows a key what it may see", async (t) => {
+it("pages through a long wait queue, and respects an API key's permissions", async (t) => {
   const teams = await space("teams");
   const { lease } = await claim("teams", "eu/leader", { value: "host-1" });
   await teams.kv.put("us/secret", "", { lease });

@@ -1,9 +1,9 @@
-// Answers to GetPlacement for clusters that are too large to start, or in states that do not last.
+// Mock GetPlacement responses for clusters that are too large to start, or in transient states.
 import { create, toBinary } from "@bufbuild/protobuf";
 import type { Page } from "playwright-core";
 import { type GetPlacementResponse, GetPlacementResponseSchema } from "../../src/gen/flotilla/admin/v1/placement_pb.js";
 
-/** madeUp is a healthy cluster in three zones, with three replicas of each shard. */
+/** madeUp returns a mock healthy cluster in three zones, with three replicas per shard. */
 export function madeUp(nodes: number, shards: number, prefix = "node-"): GetPlacementResponse {
   const scatter = (i: number) => ((i * 7919) % 101) / 101;
   return create(GetPlacementResponseSchema, {
@@ -39,7 +39,7 @@ export function madeUp(nodes: number, shards: number, prefix = "node-"): GetPlac
   });
 }
 
-/** answerWith has a page get this answer, as it is at the time, in the place of the cluster's. */
+/** answerWith serves this mock response to a page in place of the real response. Later changes to the mock are served too. */
 export async function answerWith(page: Page, answer: GetPlacementResponse): Promise<void> {
   await page.route(/\/GetPlacement\b/, (route) =>
     route.fulfill({ contentType: "application/proto", body: Buffer.from(toBinary(GetPlacementResponseSchema, answer)) }),

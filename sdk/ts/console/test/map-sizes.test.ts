@@ -14,7 +14,7 @@ async function assertQuick(t: TestContext, page: Page, what: string): Promise<vo
   assert.ok(ms <= 1000, `${ms} ms`);
 }
 
-/** assertCheap opens several maps, whose cost stands out from how much an idle node's own varies. */
+/** assertCheap opens several maps, so that their CPU cost is measurable above an idle node's noise. */
 async function assertCheap(t: TestContext, of: Cluster, tabs: number): Promise<void> {
   const pages = [];
   for (let i = 0; i < tabs; i++) {
@@ -32,9 +32,9 @@ async function assertCheap(t: TestContext, of: Cluster, tabs: number): Promise<v
 describe("the map of a large cluster", slow, () => {
   setUp({ nodes: 3 });
 
-  it("costs a node of three at most 1 % of a core", (t) => assertCheap(t, cluster, 1));
+  it("uses at most 1 % of a core on a node in a three-node cluster", (t) => assertCheap(t, cluster, 1));
 
-  it("shows a hundred nodes within a second, from a made-up answer", async (t) => {
+  it("shows 100 nodes within a second, from a mock response", async (t) => {
     const page = await open(t, "#/tenants", { operator: true });
     const answer = madeUp(100, 1000, "flotilla-prod-");
     Object.assign(answer.nodes[57] ?? {}, { state: "dead" });
@@ -53,7 +53,7 @@ describe("the map of a large cluster", slow, () => {
     await assertQuick(t, page, "100 nodes");
   });
 
-  it("draws a thousand replicas on each node in a few elements, from a made-up answer", async (t) => {
+  it("draws 1,000 replicas per node with few elements, from a mock response", async (t) => {
     const page = await open(t, "#/tenants", { operator: true });
     const answer = madeUp(3, 1000);
     Object.assign(answer.nodes[2] ?? {}, { silent: true });

@@ -25,7 +25,7 @@ async function find(page: Page, what: string): Promise<void> {
   await page.keyboard.press("Enter");
 }
 
-it("shows nodes by zone, and leads by keyboard to why a replica is where it is", async (t) => {
+it("shows nodes by zone, and navigates by keyboard to a replica's placement reason", async (t) => {
   const page = await openWell(t);
   await page.getByText("4 nodes in 3 zones are up").waitFor();
   await page.locator(".map-zone", { hasText: "Zone b" }).getByText("8 replicas").waitFor();
@@ -49,7 +49,7 @@ it("shows nodes by zone, and leads by keyboard to why a replica is where it is",
   await details(page).waitFor({ state: "detached" });
 });
 
-it("finds the shard of a namespace, follows its move, and says what it cannot find", async (t) => {
+it("finds a namespace's shard, follows its move, and reports a failed search", async (t) => {
   const page = await open(t, "#/map", { operator: true });
   const [, home] = (await cluster.shell("flotilla placement explain acme/default")).match(/^shard (\d+)/) ?? [];
   await find(page, "acme");
@@ -69,7 +69,7 @@ it("finds the shard of a namespace, follows its move, and says what it cannot fi
   await details(page).getByRole("heading", { name: "n4" }).waitFor();
 });
 
-it("shows a pause with what is planned, and a drain that waits for it", async (t) => {
+it("shows paused placement with its planned steps and a blocked drain", async (t) => {
   const markup = `<img src=x onerror=alert(1)> שלום`;
   await cluster.shell(`flotilla placement pause '${markup}' && flotilla placement replicas 2 1 --yes && flotilla placement drain n4 --yes`);
   const page = await open(t, "#/map", { operator: true });
@@ -87,7 +87,7 @@ it("shows a pause with what is planned, and a drain that waits for it", async (t
   await verdict(page, "Cluster is healthy").waitFor();
 });
 
-it("shows a node that is killed, and does not call an outage well", async (t) => {
+it("shows a killed node, and does not report a healthy cluster during an outage", async (t) => {
   const page = await openWell(t);
   await cluster.node(2).kill();
   await verdict(page, /n3. is dead/).waitFor();
@@ -103,8 +103,8 @@ it("shows a node that is killed, and does not call an outage well", async (t) =>
   await verdict(page, "Cluster is healthy").waitFor();
 });
 
-// A real cluster passes through these states too quickly, and takes no such names.
-it("draws all that can be amiss or on its way, from a made-up answer", async (t) => {
+// A real cluster passes through these states too quickly, and rejects such names.
+it("shows every kind of problem and change in progress, from a mock response", async (t) => {
   const page = await open(t, "#/tenants", { operator: true });
   const answer = madeUp(9, 24);
   const [first, second, third] = answer.nodes;

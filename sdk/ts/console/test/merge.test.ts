@@ -10,7 +10,7 @@ it("never moves a change to a similar block", () => {
   assert.equal(merge(limits(1, 1), block("test", 1) + limits(1, 1), limits(1, 9)), block("test", 1) + limits(1, 9));
 });
 
-it("merges separate changes, and rejects those that touch", () => {
+it("merges separate changes, and rejects overlapping or adjacent changes", () => {
   const text = (letters: string) => [...letters].join("\n");
   const cases: [string, string, string | undefined][] = [
     ["Abcde", "abcdE", "AbcdE"],

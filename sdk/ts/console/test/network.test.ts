@@ -21,7 +21,7 @@ async function save(page: Page): Promise<void> {
   await page.getByRole("dialog").waitFor({ state: "detached" });
 }
 
-it("edits the lists by keyboard, and keeps them on screen over an outage", async (t) => {
+it("edits the lists by keyboard, and keeps them on screen during an outage", async (t) => {
   const { id } = await cluster.client.tenant.createApiKey({ description: "billing service" });
   const page = await open(t, "#/network");
   await page.getByText("Every IP address is allowed").waitFor();
@@ -79,7 +79,7 @@ it("offers a command for origins that keeps a concurrent change", async (t) => {
   assert.deepEqual([...(await cluster.client.tenant.origins())].sort(), ["https://*.mine.example", "https://theirs.example"]);
 });
 
-it("locks its author out only on request, and recovers after the operator's repair", async (t) => {
+it("locks the user out only after confirmation, and recovers after the operator's repair", async (t) => {
   const page = await open(t, "#/network");
   await click(page, "Edit allow-list");
   await type(page, "Allowed addresses", "203.0.113.0/24");

@@ -1,12 +1,12 @@
 import { createHash } from "node:crypto";
 import { readdir, readFile } from "node:fs/promises";
 
-/** Paths are from sdk/ts, where the tests run. */
+/** Paths are relative to sdk/ts, where the tests run. */
 export const folder = "../../docs/pictures";
-/** The file that says of which source the pictures were taken. */
+/** The file that records which source version the screenshots show. */
 export const stampFile = `${folder}/console.sha256`;
 
-/** stamp is a hash of what decides how the pictured pages look. */
+/** stamp hashes the sources that affect the screenshots. */
 export async function stamp(): Promise<string> {
   const pictured = /^(app\.\w+|navigation\.tsx|pages\.ts|base\.css|pages\/(map|queues)\/.*\.(tsx|css))$/;
   const hash = createHash("sha256");

@@ -13,7 +13,7 @@ function historyOf(seconds: number, at: (second: number) => Partial<Sample>): Hi
   return history;
 }
 
-it("keeps the beginning and the gaps of a long history in bounded room", () => {
+it("keeps the start and the gaps of a long history in bounded memory", () => {
   const history = historyOf(10_000, (second) => ({ afterGap: second === 777 }));
   assert.equal(history.length, samplesMax);
   assert.equal(history[0]?.at, 0);
@@ -21,12 +21,12 @@ it("keeps the beginning and the gaps of a long history in bounded room", () => {
   assert.ok(history.every(({ at }, i) => at - (history[i - 1]?.at ?? 0) < 200_000));
 });
 
-it("makes no rate across a gap, or across totals that begin anew", () => {
+it("computes no rate across a gap or a counter reset", () => {
   assert.equal(recentOf(historyOf(10, (s) => ({ sent: s < 7 ? s : 1000 + 2 * s, afterGap: s === 7 }))).flow?.sent, 2);
   assert.equal(recentOf(historyOf(10, (s) => ({ sent: s < 7 ? 1000 : 3 * s }))).flow?.sent, 3);
 });
 
-it("says why a queue is as it is", () => {
+it("diagnoses the state of a queue", () => {
   const done = (n: number) => ({ delivered: n, acked: n, left: n });
   const cases: [string | undefined, Partial<Figures>, (second: number) => Partial<Sample>][] = [
     ["no consumers", {}, (s) => ({ waiting: s, sent: s })],

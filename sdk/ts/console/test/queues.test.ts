@@ -21,7 +21,7 @@ async function bury(queue: Queue, bodies: readonly (string | Uint8Array)[], reas
   }
 }
 
-/** beforeEachPoll does something whenever the page asks for figures, so each sample has moved however busy the machine is. */
+/** beforeEachPoll runs a callback before each poll, so that every sample differs regardless of machine load. */
 async function beforeEachPoll(t: TestContext, page: Page, step: () => Promise<unknown>): Promise<void> {
   await page.route(/\/(ListQueues|GetQueue)\b/, async (route) => {
     await step().catch((error) => t.diagnostic(String(error)));
@@ -37,7 +37,7 @@ const depths = async (queue: Queue) => {
   return [Number(ready), Number(dead)];
 };
 
-it("shows which queue grows and why, and keeps what it has drawn", async (t) => {
+it("shows which queue is growing and why, and keeps its chart history", async (t) => {
   const shop = await space("shop");
   await bury(shop.queue("mails"), orders(3));
   await shop.queue("exports").sendAll(orders(12));
@@ -72,7 +72,7 @@ it("shows which queue grows and why, and keeps what it has drawn", async (t) => 
   await page.unrouteAll({ behavior: "wait" });
 });
 
-it("begins empty, and leaves a gap for an outage", async (t) => {
+it("starts empty, and shows an outage as a gap", async (t) => {
   const queue = (await space("gaps")).queue("mails");
   const page = await open(t, "#/queues?ns=gaps");
   await page.getByText("There are no queues yet.").waitFor();
@@ -87,7 +87,7 @@ it("begins empty, and leaves a gap for an outage", async (t) => {
   assert.doesNotMatch(lines.join(" "), /,26\.0/, "it does not fall to zero");
 });
 
-it("pages through dead letters, and sends back one, or all by name", async (t) => {
+it("pages through dead letters, and redrives one, or all after a typed confirmation", async (t) => {
   const queue = (await space("letters")).queue("mails");
   await bury(queue, orders(1013));
   const page = await open(t, "#/queues?ns=letters&name=mails");
@@ -119,12 +119,12 @@ it("pages through dead letters, and sends back one, or all by name", async (t) =
   assert.deepEqual(await depths(queue), [1013, 0]);
 });
 
-it("sends letters back once if the server dies before it answers", async (t) => {
+it("redrives dead letters only once if the server dies before responding", async (t) => {
   const queue = (await space("once")).queue("jobs");
   await bury(queue, orders(2));
   const page = await open(t, "#/queues?ns=once&name=jobs");
   await page.getByText("1–2 of 2").waitFor();
-  // The letters fail again before the page tries again: a second effect would show.
+  // The messages are dead-lettered again before the page retries, so a duplicate redrive would be visible.
   const lost = new Promise<void>((resolve, reject) => {
     const lose = async (route: Route) => {
       await route.fetch();
@@ -145,7 +145,7 @@ it("sends letters back once if the server dies before it answers", async (t) => 
   assert.deepEqual(await depths(queue), [0, 2]);
 });
 
-it("keeps odd names, reasons and bodies as they are, and fetches a body once", async (t) => {
+it("shows unusual names, reasons and bodies unchanged, and fetches a body once", async (t) => {
   const markup = `<img src=x onerror="document.title='run'">`;
   const name = `-${markup} it's שלום\u202e $(false)`;
   const queue = (await space("odd")).queue(name);
@@ -179,7 +179,7 @@ it("keeps odd names, reasons and bodies as they are, and fetches a body once", a
   assert.deepEqual(await depths(queue), [5, 0]);
 });
 
-it("offers a key what it may do, and no more", async (t) => {
+it("offers only the actions that an API key allows", async (t) => {
   const teams = await space("teams");
   await Promise.all([bury(teams.queue("eu/mails"), orders(3)), bury(teams.queue("us/mails"), orders(1))]);
   const keyFor = async (permission: Permission) => (await cluster.client.tenant.createApiKey({ permissions: [permission] })).secret;

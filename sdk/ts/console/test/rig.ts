@@ -1,7 +1,7 @@
-// What the tests of the console share: a cluster and a browser for each file, and a tab for each test.
+// Shared fixtures for the console tests: a cluster and a browser per file, and a tab per test.
 //
-// CONSOLE_PAGE=FOLDER shows the files that `node console/build.js FOLDER` has made in the place of the program's own, which spares
-// building the program. CONSOLE_SHOTS=FOLDER keeps a picture of all that `inspect` looks at.
+// CONSOLE_PAGE=FOLDER serves the output of `node console/build.js FOLDER` instead of the embedded files, which avoids rebuilding the
+// binary. CONSOLE_SHOTS=FOLDER saves a screenshot of every view that `inspect` checks.
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { after, before, type TestContext } from "node:test";
@@ -10,16 +10,16 @@ import { type Browser, chromium, type Locator, type Page } from "playwright-core
 import { browser as chromiumPath } from "../../test/chromium.js";
 import { Cluster, type ClusterOptions } from "./cluster.js";
 
-/** Tests of sizes, times and memory take minutes and a quiet machine: `make test-console` runs them. */
+/** The scale, timing and memory tests take minutes and need an idle machine. `make test-console` runs them. */
 export const slow = { skip: process.env["FLOTILLA_SLOW_TESTS"] ? false : "make test-console runs it" };
 
 export let cluster: Cluster;
 let browser: Browser;
 
-/** setUp has the tests of a file share a cluster, which `fill` prepares. */
+/** setUp starts one cluster for all tests in a file. `fill` adds the test data. */
 export function setUp(options: ClusterOptions = {}, fill?: () => Promise<void>): void {
   before(async () => {
-    // One at a time: if either fails, the other must be known to `after`, or it would keep the process alive.
+    // Start them sequentially: if one fails, `after` must be able to stop the other, or the process would never exit.
     cluster = await Cluster.start(options);
     browser = await launch();
     await fill?.();
@@ -32,7 +32,7 @@ export function launch(): Promise<Browser> {
 }
 
 export interface OpenOptions {
-  /** What to sign in with; null stays at the sign-in. Default: the tenant's key, or the operator's. */
+  /** The credential to sign in with, or null to stay on the sign-in page. Default: the tenant's or the operator's key. */
   readonly key?: string | null;
   /** Opens the console of the operators' port. */
   readonly operator?: boolean;
@@ -40,7 +40,7 @@ export interface OpenOptions {
   readonly of?: Cluster;
 }
 
-/** open shows an address such as `#/keys` in a tab of its own. The test fails if the page throws, or breaks its content policy. */
+/** open loads a route such as `#/keys` in a new tab. The test fails if the page throws or violates its Content Security Policy. */
 export async function open(t: TestContext, address: string, { key, operator = false, of = cluster }: OpenOptions = {}): Promise<Page> {
   const context = await browser.newContext({ viewport: { width: 1280, height: 800 }, reducedMotion: "reduce" });
   const faults: string[] = [];
@@ -65,7 +65,7 @@ export async function open(t: TestContext, address: string, { key, operator = fa
     if (!key?.startsWith("ey")) {
       await page.evaluate(async () => {
         while (sessionStorage.length === 0) {
-          await new Promise((next) => setTimeout(next, 10)); // until a reload would stay signed in
+          await new Promise((next) => setTimeout(next, 10)); // wait until the session would survive a reload
         }
       });
     }
@@ -78,7 +78,7 @@ export async function signIn(page: Page, key: string): Promise<void> {
   await page.keyboard.press("Enter");
 }
 
-/** inspect looks at what is shown in both themes, wide and on a phone: axe finds nothing serious, and nothing sticks out at the side. */
+/** inspect checks the view for serious axe violations and horizontal overflow, in both themes and at desktop and phone widths. */
 export async function inspect(page: Page, name: string): Promise<void> {
   const shots = process.env["CONSOLE_SHOTS"];
   for (const line of await page.locator("dialog form .command code").allTextContents()) {
@@ -98,7 +98,7 @@ export async function inspect(page: Page, name: string): Promise<void> {
     await page.locator(`html[style*="${colorScheme}"]`).waitFor();
     await page.evaluate(() => new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn))));
     if (shots) {
-      await page.evaluate(() => scrollTo(0, 0)); // or the header would stand in the middle
+      await page.evaluate(() => scrollTo(0, 0)); // otherwise the header would appear mid-page
       await page.screenshot({ path: join(shots, `${name}-${colorScheme}-${width}.png`), fullPage: true });
     }
     assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), width, `${name} is wider than the screen`);
@@ -117,7 +117,7 @@ export async function inspect(page: Page, name: string): Promise<void> {
   }
 }
 
-/** hintsAtHiddenContent runs in the page. It reports whether every dialog footer that covers content says so. */
+/** hintsAtHiddenContent runs in the page. It reports whether every dialog footer that covers content shows a scroll hint. */
 function hintsAtHiddenContent(): boolean {
   return Array.from(document.querySelectorAll(".dialog-foot")).every((footer) => {
     const covered = (footer.previousElementSibling?.getBoundingClientRect().bottom ?? 0) - footer.getBoundingClientRect().top;
@@ -125,7 +125,7 @@ function hintsAtHiddenContent(): boolean {
   });
 }
 
-/** reach presses Tab until something has the focus, as somebody without a mouse does. */
+/** reach presses Tab until the target has the focus, like a keyboard user. */
 export async function reach(page: Page, target: Locator): Promise<void> {
   await target.waitFor();
   for (let presses = 0; !(await target.evaluate((element) => element === document.activeElement)); presses++) {
@@ -134,13 +134,13 @@ export async function reach(page: Page, target: Locator): Promise<void> {
   }
 }
 
-/** press reaches a link or a button by keyboard, and uses it. */
+/** press focuses and activates a link or button by keyboard. */
 export async function press(page: Page, target: Locator): Promise<void> {
   await reach(page, target);
   await page.keyboard.press("Enter");
 }
 
-/** overOutage kills the first node, waits until the page says so, starts it again, and waits until the page has healed. */
+/** overOutage kills the first node, waits for the page to report the outage, restarts the node, and waits for the page to recover. */
 export async function overOutage(page: Page, meanwhile?: () => Promise<void>): Promise<void> {
   const told = page.getByText("The cluster has not responded since");
   await cluster.node(0).kill();
@@ -153,7 +153,7 @@ export async function overOutage(page: Page, meanwhile?: () => Promise<void>): P
   await told.waitFor({ state: "detached" });
 }
 
-/** firstView loads the page anew with empty caches, and is how many milliseconds pass until something is shown: the median of three. */
+/** firstView reloads the page with empty caches, and returns the milliseconds until the content appears (median of three runs). */
 export async function firstView(page: Page, shown: Locator): Promise<number> {
   await shown.waitFor();
   const session = await page.context().newCDPSession(page);

@@ -12,7 +12,7 @@ setUp({}, async () => {
 
 const isPaused = async (name: string) => (await cluster.client.schedules.get(name))?.paused;
 
-it("pauses a schedule by keyboard, and resumes it by its command", async (t) => {
+it("pauses a schedule by keyboard, and resumes it with the offered command", async (t) => {
   const page = await open(t, "#/schedules");
   await page.getByRole("row", { name: /nightly 30 2 \* \* \* Europe\/Berlin reports in / }).waitFor();
   await page.getByRole("row", { name: /tick .* skipping runs/ }).waitFor();
@@ -29,7 +29,7 @@ it("pauses a schedule by keyboard, and resumes it by its command", async (t) => 
   assert.equal(await isPaused("<i>launch</i>"), false);
 });
 
-it("draws what was sent and what is to come as a calendar", async (t) => {
+it("shows past and upcoming runs in a calendar", async (t) => {
   const page = await open(t, "#/schedules?name=nightly");
   await page.getByRole("row", { name: /running manual run/ }).waitFor();
   assert.equal(await page.getByRole("table", { name: "Next runs" }).getByRole("row").count(), 1 + 5);
@@ -38,7 +38,7 @@ it("draws what was sent and what is to come as a calendar", async (t) => {
   await page.getByRole("cell", { name: "15 1 upcoming" }).waitFor();
 });
 
-it("enters what was left out, also over an outage", async (t) => {
+it("lists skipped runs, including runs missed during an outage", async (t) => {
   const page = await open(t, "#/schedules?name=tick");
   await page.getByText("the previous run was still active").first().waitFor();
   await page.getByText(/^skipping runs: \d+ so far$/).waitFor();

@@ -5,7 +5,7 @@ import { cluster, firstView, inspect, open, overOutage, press, reach, setUp, slo
 
 setUp();
 
-/** space makes a namespace. Its `register` adds instances of a service on one lease, and returns that. */
+/** space creates a namespace. Its `register` adds service instances on one lease, and returns the lease. */
 async function space(namespace: string) {
   await cluster.client.tenant.createNamespaces([namespace]);
   const { registry, leases } = cluster.client.namespace(namespace);
@@ -41,7 +41,7 @@ async function space(namespace: string) {
 const row = (page: Page, text: string) => page.getByRole("row").filter({ has: page.getByText(text, { exact: true }) });
 const critical = { health: "HEALTH_CRITICAL", healthNote: "GET /healthz: connection refused" };
 
-it("shows which instances fail and why, as it changes, also after an outage", async (t) => {
+it("shows live which instances fail and why, and recovers from an outage", async (t) => {
   const { registry, register } = await space("shop");
   const page = await open(t, "#/services?ns=shop");
   await page.getByText("No service is registered.").waitFor();
@@ -88,7 +88,7 @@ it("shows which instances fail and why, as it changes, also after an outage", as
   await page.getByText("1–3 of 3").waitFor();
 });
 
-it("keeps odd ids, reasons and metadata as they are, for a key that is limited to a prefix", async (t) => {
+it("shows unusual IDs, reasons and metadata unchanged, with an API key limited to a prefix", async (t) => {
   const { registry, leases, register } = await space("odd");
   const markup = `<img src=x onerror="document.title='run'">`;
   const metadata = { [markup]: "مرحبا بالعالم", long: "v".repeat(2000), z: "last" };

@@ -1,8 +1,8 @@
-// A small shop at work in a namespace, so that every page has something to show that changes.
+// Simulates a small shop in a namespace, so that every page has changing data.
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Namespace, permanent } from "@flotilla/client";
 
-/** stock makes what stays. */
+/** stock creates the initial data. */
 export async function stock(ns: Namespace): Promise<void> {
   await Promise.all(Array.from({ length: 200 }, (_, i) => ns.kv.put(`orders/${["eu", "us"][i % 2]}/${1000 + i}`, '{"state":"placed"}')));
   await ns.kv.put("flags/new-checkout", "on");
@@ -14,7 +14,7 @@ export async function stock(ns: Namespace): Promise<void> {
   }
 }
 
-/** work changes all of it until the signal ends: mails are kept up with, thumbnails are not, and some invoices fail. */
+/** work generates load until the signal is aborted: the mail queue keeps up, thumbnails build a backlog, and some invoices fail. */
 export async function work(ns: Namespace, signal: AbortSignal): Promise<void> {
   const every = async (ms: number, act: (round: number) => Promise<unknown>) => {
     for (let round = 1; !signal.aborted; round++) {

@@ -17,7 +17,7 @@ const hashOf = (link: string) => new URL(link).hash;
 const stored = (page: Page) =>
   page.evaluate(() => JSON.stringify([{ ...sessionStorage }, { ...localStorage }, document.cookie, location.href]));
 
-it("names what is wrong with a credential, and takes one as people paste it", async (t) => {
+it("explains an invalid credential, and accepts common pasted formats", async (t) => {
   const page = await open(t, "#/keys?key=secret", { key: null });
   for (const [typed, said] of [
     ["hello", "An API key begins with flk_."],
@@ -32,7 +32,7 @@ it("names what is wrong with a credential, and takes one as people paste it", as
   await page.getByText("of the default namespace").waitFor();
 });
 
-it("names a proxy that rejects its requests, and does not blame the cluster", async (t) => {
+it("reports a proxy's rejection as a proxy error, not a cluster outage", async (t) => {
   const reject = (page: Page, status: number) =>
     page.route(/\/flotilla\.v1\./, (route) => route.fulfill({ status, contentType: "text/html", body: "No" }));
   const signedOut = await open(t, "#/keys", { key: null });
@@ -46,7 +46,7 @@ it("names a proxy that rejects its requests, and does not blame the cluster", as
 });
 
 for (const operator of [false, true]) {
-  it(`keeps a token over a reload, and never the key of ${operator ? "an operator" : "a tenant"}`, async (t) => {
+  it(`stores a token across reloads, but never the key of ${operator ? "an operator" : "a tenant"}`, async (t) => {
     const page = await open(t, "", { operator });
     assert.ok(!(await stored(page)).includes((operator ? cluster.operatorKey : cluster.apiKey).slice(-20)));
     const { iat, exp } = JSON.parse(Buffer.from((await stored(page)).match(/ey[\w-]+\.([\w-]+)/)?.[1] ?? "", "base64url").toString());
@@ -58,13 +58,13 @@ for (const operator of [false, true]) {
   });
 }
 
-it("signs an operator in by a link, and takes its token out of the address", async (t) => {
+it("signs an operator in with a link, and removes the token from the URL", async (t) => {
   const page = await open(t, hashOf(await cluster.shell("flotilla operator console")), { operator: true, key: null });
   await page.getByRole("banner").getByText("bootstrap").waitFor();
   assert.doesNotMatch(page.url(), /token/);
 });
 
-it("offers no change to a link that only looks", async (t) => {
+it("offers no write actions after a sign-in with a read-only link", async (t) => {
   const page = await open(t, hashOf(await cluster.shell("flotilla console --read-only")), { key: null });
   await page.getByText("read-only").waitFor();
   assert.deepEqual(await page.getByRole("navigation").getByRole("link").allInnerTexts(), [
@@ -90,7 +90,7 @@ it("offers no change to a link that only looks", async (t) => {
   await assert.rejects(cluster.shell(`FLOTILLA_API_KEY=${writer.secret} flotilla console --read-only`), /has no read-only permissions/);
 });
 
-it("begins where a narrow key may look, and says why not elsewhere", async (t) => {
+it("starts on a page that a restricted key can access, and explains denials on other pages", async (t) => {
   const { secret } = await cluster.client.tenant.createApiKey({ permissions: [{ actions: ["read"], namespace: "team", prefix: "app/" }] });
   const page = await open(t, "", { key: secret });
   await page.getByRole("treeitem", { name: "colour" }).waitFor();
@@ -102,7 +102,7 @@ it("begins where a narrow key may look, and says why not elsewhere", async (t) =
   await page.getByText("There is no such page.").waitFor();
 });
 
-it("asks nothing while its tab is hidden", async (t) => {
+it("sends no requests while the tab is hidden", async (t) => {
   const page = await open(t, "#/keys?key=secret");
   await page.getByText("of the default namespace").waitFor();
   await page.clock.install();
@@ -128,7 +128,7 @@ it("asks nothing while its tab is hidden", async (t) => {
   await page.locator("pre", { hasText: "changed meanwhile" }).waitFor();
 });
 
-it("leaves nothing of one tenant to the link of another, and says when a link is bad", async (t) => {
+it("clears a tenant's data when another tenant's link is opened, and reports an invalid link", async (t) => {
   const page = await open(t, "#/config?name=limits");
   await page.getByRole("button", { name: "Edit" }).click();
   await page.getByLabel("Document content").fill("a secret of acme");

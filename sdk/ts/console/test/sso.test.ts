@@ -246,7 +246,7 @@ it("shares one session between open tabs, until the last one closes", async (t) 
   assert.doesNotMatch(JSON.stringify(await last.context().storageState({ indexedDB: true })), /fls_/);
 });
 
-it("lists a person's changes under their unbroken address, and filters by what it shows", async (t) => {
+it("lists a person's changes under their email address without wrapping it, and filters by it", async (t) => {
   const person = "alexandra.montgomery@example.com";
   const page = await signInAs(t, "alexandra.montgomery");
   await page.getByText("this session").waitFor();
@@ -334,7 +334,7 @@ it("offers a new sign-in while a session is not confirmed", async (t) => {
   await banner.getByText("Live").waitFor();
 });
 
-it("keeps a session over a restart, then deletes the role and the provider", async (t) => {
+it("keeps a session across a restart, then deletes the role and the provider", async (t) => {
   const ann = await signInAs(t, "ann");
   await ann.getByText("this session").waitFor();
   await overOutage(ann);

@@ -4,7 +4,7 @@ import { cluster, inspect, open, press, setUp } from "./rig.js";
 
 setUp({ nodes: 3, flags: ["--data-shards", "1"] });
 
-test("the status page follows an outage, also without a sign-in", async (t) => {
+test("the status page reports an outage, even when signed out", async (t) => {
   const page = await open(t, "#/", { operator: true });
   await press(page, page.getByRole("link", { name: "Status", exact: true }));
   await page.getByText("the loss of any 1 node").waitFor();

@@ -1,4 +1,4 @@
-// Takes the pictures of the manual, of a real cluster at work: `make picture-console`.
+// Takes the manual's screenshots from a real cluster under load: `make picture-console`.
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Cluster } from "./cluster.js";
@@ -6,7 +6,7 @@ import { folder, stamp, stampFile } from "./pictures.js";
 import { launch } from "./rig.js";
 import { stock, work } from "./shop.js";
 
-/** The same type on whichever machine they are taken. */
+/** Use the same fonts on every machine. */
 const font = await readFile("node_modules/@fontsource-variable/inter/files/inter-latin-wght-normal.woff2");
 const workMs = 60_000;
 const settleMaxMs = 15_000;

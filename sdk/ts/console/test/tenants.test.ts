@@ -17,13 +17,13 @@ setUp({ flags: ["--data-shards", "3"] }, async () => {
   await Promise.all(Array.from({ length: 123 }, (_, i) => cluster.client.kv.put(`k${i}`, "v")));
   await cluster.shell(`flotilla key create --tenant acme --description '${markup}' --allow read,watch:default:config/ --expires 720h`);
   await cluster.shell("flotilla tenant set-limits acme --limit keys_max=4321");
-  // This has the node write its counts, of which a kill would lose the last ten seconds.
+  // This makes the node flush its usage counters. Otherwise, killing it would lose the last ten seconds.
   await cluster.shell("flotilla tenant usage acme");
 });
 
 const row = (page: Page, table: string, text: string) => page.getByRole("table", { name: table }).locator("tr", { hasText: text });
 
-it("lists tenants page by page, and shows them change, also over an outage", async (t) => {
+it("pages through tenants, shows updates, and survives an outage", async (t) => {
   const page = await open(t, "#/tenants", { operator: true });
   await row(page, "Tenants", "team-10").getByText(markup).waitFor();
   assert.equal(await page.locator("main img").count(), 0);
@@ -41,7 +41,7 @@ it("lists tenants page by page, and shows them change, also over an outage", asy
   await row(page, "Audit log", "ResumeTenant").waitFor();
 });
 
-it("goes to a tenant by name, and from there to where its load goes", async (t) => {
+it("finds a tenant by name, and navigates to its shards", async (t) => {
   const page = await open(t, "#/tenants", { operator: true });
   await reach(page, page.getByRole("searchbox"));
   await page.keyboard.type(" Acme\n");
@@ -60,7 +60,7 @@ it("goes to a tenant by name, and from there to where its load goes", async (t) 
   await page.getByText("Hosts namespace acme/shop-21.").waitFor();
 });
 
-it("says that there is no such tenant until there is, and keeps it over an outage", async (t) => {
+it("reports a missing tenant until it is created, and keeps showing it during an outage", async (t) => {
   const page = await open(t, "#/tenants?name=late", { operator: true });
   await page.getByRole("alert").waitFor();
   await cluster.shell("flotilla tenant create late");

@@ -4,7 +4,7 @@ import { cluster, inspect, open, overOutage, press, setUp } from "./rig.js";
 
 setUp();
 
-it("manages a trigger by keyboard, and shows its lag over an outage", async (t) => {
+it("manages a trigger by keyboard, and shows its lag across an outage", async (t) => {
   const { triggers, kv } = cluster.client;
   const page = await open(t, "#/triggers");
   const click = (name: string) => press(page, page.getByRole("button", { name, exact: true }));

@@ -54,7 +54,7 @@ for (const how of ["button", "command"]) {
   });
 }
 
-it("follows an extension, and rejects an invalid TTL or a changed key", async (t) => {
+it("shows an extended TTL, and rejects an invalid TTL or a changed key", async (t) => {
   const { kv } = cluster.client;
   await kv.put("session", "eve", { ttlMs: 1.5 * hourMs });
   const user = new User(await open(t, "#/keys?key=session"));

@@ -4,7 +4,7 @@ import { cluster, inspect, open, overOutage, press, setUp } from "./rig.js";
 
 setUp({ flags: ["--data-shards", "1"] });
 
-it("shows a tenant what it has used and may use, also over an outage", async (t) => {
+it("shows a tenant's usage and limits, and survives an outage", async (t) => {
   const write = (n: number) => Promise.all(Array.from({ length: n }, (_, i) => cluster.client.kv.put(`k${i}`, "v")));
   await write(42);
   await cluster.shell("flotilla tenant set-limits acme --limit keys_max=4321");
@@ -30,7 +30,7 @@ it("shows a tenant what it has used and may use, also over an outage", async (t)
   await written("50");
 });
 
-it("warns from 80 % of a limit, and names the queue", async (t) => {
+it("warns at 80 % of a limit, and names the queue", async (t) => {
   await cluster.shell("flotilla tenant set-limits acme --limit messages_max=100; seq 79 | flotilla queue send mails --lines");
   const page = await open(t, "#/usage");
   const quota = page.getByRole("listitem").filter({ hasText: "Messages per queue" });

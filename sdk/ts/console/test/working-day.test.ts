@@ -17,7 +17,7 @@ interface Day {
 }
 
 for (const input of ["mouse", "keyboard"] as const) {
-  it(`gets through a working day with the ${input}`, async (t) => {
+  it(`completes everyday tasks with the ${input}`, async (t) => {
     const [key = ""] =
       (
         await cluster.shell(

@@ -1,15 +1,14 @@
 import { background } from "../time.js";
 
-/** A Look finds out whether something is due, which may have been put off or ended since it was planned. */
+/** A Look is a scheduled check for a deadline, which may since have been postponed or cancelled. */
 interface Look {
   readonly at: number;
   readonly look: () => void;
 }
 
 /**
- * A Clock is the time of a server in memory, in milliseconds since 1970. It goes as `Date` does, so fake timers move
- * it too, until it is advanced: a test that says how much time passes must not depend on how fast it runs. What is due
- * happens in its order, each at its own moment.
+ * A Clock is the in-memory server's time, in Unix milliseconds. It follows `Date`, including fake timers, until it is first advanced. After
+ * that it moves only manually, so that tests do not depend on their speed. Callbacks run in order, each at its scheduled time.
  */
 export class Clock {
   #now = Date.now();
@@ -23,7 +22,7 @@ export class Clock {
     return this.#now;
   }
 
-  /** at has something looked at when a moment has come. */
+  /** at schedules a callback for the given time. */
   at(moment: number, look: () => void): void {
     let [from, to] = [0, this.#looks.length];
     while (from < to) {
@@ -34,17 +33,17 @@ export class Clock {
     this.#plan();
   }
 
-  /** advance has so much time pass, and none by itself from then on. */
+  /** advance moves the clock forward, and stops it from following `Date`. */
   advance(ms: number): void {
     this.catchUp();
     this.#stands = true;
     this.#pass(ms);
   }
 
-  /** catchUp has the time pass that has passed by `Date`. */
+  /** catchUp advances the clock by the time that has elapsed according to `Date`. */
   catchUp(): void {
     const date = Date.now();
-    const passed = this.#stands ? 0 : Math.max(0, date - this.#seen); // a date that is set back takes no time back
+    const passed = this.#stands ? 0 : Math.max(0, date - this.#seen); // never go backwards, even if `Date` does
     this.#seen = date;
     this.#pass(passed);
   }

@@ -10,9 +10,9 @@ import type { Space } from "./space.js";
 /** The configuration documents of a namespace, without schemas and rollouts. */
 export class Configs {
   readonly #space: Space;
-  /** The versions of each document, the first one first. */
+  /** The versions of each document, oldest first. */
   readonly #versions: Table<string, readonly ConfigDocument[]>;
-  /** The newest version of all documents that were deleted: what is published under their names has greater ones. */
+  /** The highest version of any deleted document. Recreated documents get higher versions. */
   readonly #deleted: Table<"", bigint>;
 
   constructor(space: Space) {
@@ -73,7 +73,7 @@ export class Configs {
     return this.#versions.get(name)?.at(-1)?.version ?? 0n;
   }
 
-  /** The version before the first one of a new document. */
+  /** A new document's version numbers start after this value. */
   get #before(): bigint {
     return this.#deleted.get("") ?? 0n;
   }
@@ -95,7 +95,7 @@ export class Configs {
     return added.version;
   }
 
-  /** fetch is ready when something is served in another version than the caller has. */
+  /** fetch is ready when a served version differs from the caller's version. */
   #fetch({ names, knownSerials }: FetchConfigsRequest) {
     const documents = names.flatMap((name, i) => {
       checkName(`names[${i}]`, name, 256);

@@ -13,14 +13,14 @@ const short: Readonly<Record<string, string>> = {
   "@hourly": "0 * * * *",
 };
 
-/** A Field is what one field of a cron line allows. */
+/** A Field holds the values that one field of a cron expression matches. */
 interface Field {
   readonly values: readonly number[];
-  /** It is a star: the day is up to the other field for days. */
+  /** Whether the field is `*`. For a day field, the other day field then decides. */
   readonly any: boolean;
 }
 
-/** A Cron is the times of a cron line, by a clock on the wall. Those are in seconds, as if the wall were in UTC. */
+/** A Cron computes the wall-clock times of a cron expression. Times are in seconds, with local time treated as UTC. */
 export class Cron {
   readonly #seconds: Field;
   readonly #minutes: Field;
@@ -43,7 +43,7 @@ export class Cron {
     this.#hours = fieldOf(line, hour, 0, 23);
     this.#days = fieldOf(line, day, 1, 31);
     this.#months = fieldOf(line, month, 1, 12, months);
-    // Sunday is 0, and also 7 by itself or at the end of a span of numbers.
+    // Sunday is 0. It can also be 7, either alone or at the end of a numeric range.
     const spelled = weekday.replace(/(?<![^,])7(?![^,])/g, "0");
     const { values, any } = fieldOf(line, spelled, 0, /\d-7/.test(spelled) ? 7 : 6, weekdays);
     this.#weekdays = { values: values.map((value) => value % 7), any };
@@ -53,7 +53,7 @@ export class Cron {
     return this.#hours.values.length === 24;
   }
 
-  /** after is the first time after another one; undefined if there is none for years. */
+  /** after returns the first match after the given time, or undefined if there is none for years. */
   after(wall: number): number | undefined {
     const today = Math.floor(wall / daySeconds) * daySeconds;
     for (let day = today; day <= today + 5 * 366 * daySeconds; day += daySeconds) {
@@ -71,7 +71,7 @@ export class Cron {
     return this.#months.values.includes(date.getUTCMonth() + 1) && (either ? day || weekday : day && weekday);
   }
 
-  /** within is the first time of a day that is after another one. */
+  /** within returns the first match on `day` that is later than `wall`. */
   #within(day: number, wall: number): number | undefined {
     for (const hour of this.#hours.values.filter((one) => day + (one + 1) * 3600 > wall)) {
       for (const minute of this.#minutes.values.filter((one) => day + hour * 3600 + (one + 1) * 60 > wall)) {

@@ -11,7 +11,7 @@ const shortNames: Readonly<Record<string, string>> = {
   txt: "text/plain",
 };
 
-/** typeOf spells a content type as it is stored. */
+/** typeOf normalises a content type for storage. */
 export function typeOf(said: string): string {
   const name = said.trim().toLowerCase();
   const full = shortNames[name] ?? name;
@@ -21,7 +21,7 @@ export function typeOf(said: string): string {
   return full;
 }
 
-/** meaningOf is what a document means, as JSON; empty if that is the body itself, or it has no such meaning. */
+/** meaningOf converts a document to JSON. The result is empty if the body is already JSON or has no JSON form. */
 export function meaningOf(contentType: string, body: Uint8Array): Uint8Array {
   if (/\byaml\b/.test(contentType)) {
     throw missing("YAML documents");
@@ -44,7 +44,7 @@ interface TomlTable {
   [name: string]: Value;
 }
 
-/** tableOf reads the TOML that most settings are: tables, and names with values on one line that JSON spells alike. */
+/** tableOf parses a common subset of TOML: tables, and single-line values that are also valid JSON. */
 function tableOf(text: string): TomlTable {
   const root: TomlTable = Object.create(null);
   let table = root;

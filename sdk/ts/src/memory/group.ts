@@ -1,7 +1,7 @@
 import type { Fence } from "../gen/flotilla/v1/fence_pb.js";
 import type { WorkGroupSettings } from "../gen/flotilla/v1/workgroup_pb.js";
 
-/** A Worker is a member of a group. Its token is 0 while it is away, and its partitions wait for it. */
+/** A Worker is a member of a group. While it is away, its token is 0 and its partitions stay reserved. */
 export interface Worker {
   readonly number: number;
   readonly name: string;
@@ -9,23 +9,23 @@ export interface Worker {
   lease: bigint;
   since: number;
   awayUntil: number;
-  /** Another process of its name, which takes its place once it has stopped. */
+  /** The token of a successor with the same name, which takes over once this worker has stopped. */
   nextToken: bigint;
   nextLease: bigint;
-  /** Another one whenever its partitions change. */
+  /** Changes whenever the worker's partitions change. */
   version: bigint;
 }
 
-/** A Partition belongs to a worker, by whose number it is kept; 0 is nobody. */
+/** A Partition records its owner's worker number, or 0 if it is unassigned. */
 export interface Partition {
   owner: number;
-  /** The fencing token of who acts as the owner; 0 if nobody does. */
+  /** The active owner's fencing token, or 0 if there is no active owner. */
   token: bigint;
   /** The owner was asked to release it. */
   asked: boolean;
 }
 
-/** A Group as a commit changes it: workers come and go, and share gives out the work. */
+/** A Group is the mutable state of a work group during a commit: its workers and their partitions. */
 export class Group {
   settings: WorkGroupSettings;
   workers: Worker[];
@@ -43,7 +43,7 @@ export class Group {
     this.#last = before === undefined ? 0 : before.#last;
   }
 
-  /** copy is for the next change: what was stored stays as it is. */
+  /** copy returns a copy to modify, so that the stored group stays unchanged. */
   copy(): Group {
     return new Group(this.settings, this.#nextToken, this);
   }
@@ -55,7 +55,7 @@ export class Group {
     return worker;
   }
 
-  /** withToken is the worker that has a token, or waits under it to take another one's place. */
+  /** withToken finds a worker by its own token or its successor's token. */
   withToken(token: bigint): Worker | undefined {
     return this.workers.find((worker) => token !== 0n && (worker.token === token || worker.nextToken === token));
   }
@@ -68,7 +68,7 @@ export class Group {
     return token !== 0n && this.partitions[number]?.token === token;
   }
 
-  /** begin has a worker be there from now on, with the partitions that have waited for it. */
+  /** begin activates a worker, and assigns it the partitions that were reserved for it. */
   begin(worker: Worker, token: bigint, lease: bigint, now: number): void {
     Object.assign(worker, { token, lease, since: now, awayUntil: 0 });
     this.turned.add(worker.number);
@@ -88,7 +88,7 @@ export class Group {
     }
   }
 
-  /** take takes a partition from whoever acts as its owner, and frees it unless it waits for the worker. */
+  /** take revokes a partition from its active owner. Unless `free` is set, it stays reserved for that worker. */
   take(partition: Partition, free: boolean): void {
     if (partition.token !== 0n) {
       this.turned.add(partition.owner);
@@ -114,7 +114,7 @@ export class Group {
     }
   }
 
-  /** settle gives out what is free, and asks for what is too much. */
+  /** settle assigns free partitions, and asks workers to release their excess partitions. */
   settle(): void {
     this.#resize();
     this.#share();
@@ -137,7 +137,7 @@ export class Group {
     }
   }
 
-  /** share moves as few partitions as it takes for even shares. */
+  /** share balances the partitions with as few moves as possible. */
   #share(): void {
     const partitions = this.partitions.slice(0, this.settings.partitions);
     const steady = this.workers.filter(({ token, nextToken }) => token !== 0n && nextToken === 0n);
@@ -147,7 +147,7 @@ export class Group {
       return { worker, has, due: 0, asked: has < own.length };
     });
     const of = (owner: number) => shares.find(({ worker }) => worker.number === owner);
-    const all = partitions.filter(({ owner }) => owner === 0 || of(owner)).length; // others wait for their workers
+    const all = partitions.filter(({ owner }) => owner === 0 || of(owner)).length; // the rest are reserved
     shares.sort((a, b) => b.has - a.has);
     shares.forEach((share, i) => {
       share.due = Math.floor(all / shares.length) + (i < all % shares.length ? 1 : 0);
@@ -159,7 +159,8 @@ export class Group {
         share.has--;
       }
     }
-    // They take turns, so that all can begin. Whoever was asked for some comes last: these may be its own again.
+    // Assign round-robin, so that every worker can start. Workers with pending releases come last, because they may get those partitions
+    // back.
     const first = shares.filter((share) => share.has < share.due && !share.asked);
     const last = shares.filter((share) => share.has < share.due && share.asked);
     for (const partition of partitions.filter(({ owner }) => owner === 0)) {

@@ -1,4 +1,4 @@
-/** A Journal knows how to take back what a commit has changed, should it be refused. */
+/** A Journal is an undo log that rolls back a rejected commit. */
 export class Journal {
   #undo: (() => void)[] = [];
   #changes = 0;
@@ -8,13 +8,13 @@ export class Journal {
     return this.#changes;
   }
 
-  /** note tells how to take a change back that was just made. */
+  /** note records how to undo the change that was just made. */
   note(undo: () => void): void {
     this.#undo.push(undo);
     this.#changes++;
   }
 
-  /** commit makes changes together: all of them, or none. One within another can fail by itself. */
+  /** commit applies changes atomically. A nested commit can fail without failing the outer commit. */
   commit<T>(change: () => T): T {
     const before = this.#undo.length;
     try {
@@ -32,7 +32,7 @@ export class Journal {
   }
 }
 
-/** A Table is a map whose changes can be taken back. What it holds is replaced and never changed; its order means nothing. */
+/** A Table is a map that supports rollback. Values must be replaced, never mutated. The iteration order is unspecified. */
 export class Table<K, V> extends Map<K, V> {
   readonly #journal: Journal;
 

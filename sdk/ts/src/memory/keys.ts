@@ -36,7 +36,7 @@ import { checkWrites, inRange, keyOf } from "./writes.js";
 const keyBytesMax = 4096;
 const valueBytesMax = 1.5 * 1024 * 1024;
 
-/** A Change is a version of a key, or its end. */
+/** A Change is a version of a key, or its deletion. */
 export interface Change {
   readonly deleted: boolean;
   readonly expired?: boolean;
@@ -56,7 +56,7 @@ export class Keys {
   readonly #changes: Change[] = [];
   #revision = 1n;
   #compacted = 0n;
-  /** The commit that has written last: all that one writes has one revision. */
+  /** The last commit that wrote a key. All writes in a commit share one revision. */
   #commit = 0;
 
   constructor(space: Space, leases: Leases, rateLimits: RateLimits) {
@@ -93,7 +93,7 @@ export class Keys {
     return this.#compacted;
   }
 
-  /** since is the changes from a revision on. */
+  /** since returns the changes starting at a revision. */
   since(revision: bigint): Change[] {
     let from = this.#changes.length;
     while (from > 0 && (this.#changes[from - 1]?.kv.modRevision ?? 0n) >= revision) {
@@ -127,7 +127,7 @@ export class Keys {
     return this.#getWithTtl(key);
   }
 
-  /** at is all keys as of a revision; 0 is the newest, with what the present commit has written. */
+  /** at returns all keys at a revision. 0 means the latest, including the current commit's writes. */
   #at(revision: bigint): ReadonlyMap<string, KeyValue> {
     if (revision === 0n) {
       return this.#newest;
@@ -155,7 +155,7 @@ export class Keys {
   #range(request: RangeRequest): MessageInitShape<typeof RangeResponseSchema> {
     const { revision, limit, keysOnly, countOnly, descending, sortTarget } = request;
     const found = within(this.#at(revision), request.keys).filter((kv) => isOf(kv, request));
-    const sorted = found.sort((a, b) => compared(a, b, sortTarget)); // what is equal stays in the order of its keys
+    const sorted = found.sort((a, b) => compared(a, b, sortTarget)); // ties stay in key order
     const all = descending ? sorted.reverse() : sorted;
     const kvs = countOnly ? [] : all.slice(0, limit === 0n ? undefined : Number(limit));
     const value = new Uint8Array();
@@ -249,7 +249,7 @@ export class Keys {
     return response;
   }
 
-  /** decide tells which way a transaction and those in it go, before any of them has written. */
+  /** decide selects the branches of a transaction and its nested transactions, before any writes are applied. */
   #decide(request: TxnRequest, ways = new Map<TxnRequest, Decision>()): Map<TxnRequest, Decision> {
     const keysHold = request.compare.every((compare) => this.#holds(compare));
     const limits = request.compare.flatMap(({ subject }) => (subject.case === "rateLimit" ? [subject.value] : []));
@@ -278,7 +278,7 @@ export class Keys {
       throw invalid("operation", "one must be set");
     }
     const answer: Message = this.#space.run(operation.value);
-    // Answers stand in the member of the same name as their requests.
+    // A response uses the same oneof case as its request.
     return { response: { case: operation.case, value: answer } as MessageInitShape<typeof TxnOperationResponseSchema>["response"] & {} };
   }
 
@@ -305,13 +305,13 @@ export class Keys {
     return { revision: this.#revision, compactRevision: revision };
   }
 
-  /** of is the keys that go with a lease, in their order. */
+  /** of returns the keys attached to a lease, in key order. */
   #of(lease: bigint): KeyValue[] {
     const found = [...this.#newest.values()].filter((kv) => kv.lease === lease);
     return found.sort((a, b) => (ordered(a.key) < ordered(b.key) ? -1 : 1));
   }
 
-  /** nextRevision is the revision of what the present commit writes. */
+  /** nextRevision returns the revision for the current commit's writes. */
   #nextRevision(): bigint {
     if (this.#commit !== this.#space.commits) {
       const [revision, commit] = [this.#revision, this.#commit];
@@ -340,13 +340,13 @@ export function compactedAt(revision: bigint): Refused {
   });
 }
 
-/** within is the keys of a range in their order. */
+/** within returns the keys in a range, in key order. */
 function within(keys: ReadonlyMap<string, KeyValue>, range: KeyRange | undefined): KeyValue[] {
   const found = [...keys].filter(([key]) => inRange(key, range));
   return found.sort(([a], [b]) => (a < b ? -1 : 1)).map(([, kv]) => kv);
 }
 
-/** isOf tells whether a key was written and created within the bounds of a request. */
+/** isOf reports whether a key's modification and creation revisions match a request's filters. */
 function isOf({ modRevision, createRevision }: KeyValue, request: RangeRequest): boolean {
   const between = (revision: bigint, min: bigint, max: bigint) => revision >= min && (max === 0n || revision <= max);
   return (

@@ -1,6 +1,6 @@
 import { type Journal, Table } from "./journal.js";
 
-/** A Stored message is one that is in a queue. */
+/** Stored is a message in a queue. */
 export interface Stored {
   readonly id: bigint;
   readonly body: Uint8Array;
@@ -8,44 +8,44 @@ export interface Stored {
   readonly priority: number;
   readonly group: string;
   readonly sentAt: number;
-  /** How often it was delivered, and nobody dealt with it. */
+  /** The number of unacknowledged deliveries. */
   readonly deliveries: number;
-  /** When it has been there for too long. */
+  /** When the message's retention period ends. */
   readonly keptUntil: number;
-  /** Of a dead letter: the queue that it comes from. */
+  /** For a dead letter, the source queue. */
   readonly deadFrom: string;
-  /** Why it came back last, and of a dead letter why it is one. */
+  /** The reason for the last failed delivery, or for dead-lettering. */
   readonly reason: string;
-  /** Of a dead letter: how often it was delivered in the queue that it comes from. */
+  /** For a dead letter, the delivery count in the source queue. */
   readonly deadDeliveries: number;
-  /** Of the messages with the same one the queue has one at a time; empty for none. */
+  /** The queue holds at most one message per unique key. Empty if not set. */
   readonly uniqueKey: string;
-  /** Others with its key may come once somebody has received it. */
+  /** Whether the unique key is released once the message is received. */
   readonly uniqueUntilBegun: boolean;
-  /** Is told when it is gone. */
+  /** Called when the message leaves the queue. */
   readonly gone: (() => void) | undefined;
 }
 
-/** A Lane is a group's messages of one priority. */
+/** A Lane holds the messages with the same group and priority. */
 export interface Lane {
   readonly priority: number;
   readonly group: string;
-  /** Those that came back, which are before the others. */
+  /** Messages awaiting redelivery, which are delivered first. */
   readonly back: readonly Stored[];
   readonly line: readonly Stored[];
   readonly inFlight: number;
-  /** Its place among the lanes that can be served; 0 is none. */
+  /** The lane's position among the ready lanes, or 0 if it is not ready. */
   readonly place: number;
-  /** Nobody receives anything of it until then; 0 if that is not so. */
+  /** Delivery is paused until this time. 0 means not paused. */
   readonly heldUntil: number;
-  /** It has stopped at its first message. */
+  /** Whether the lane is blocked by its first message. */
   readonly stopped: boolean;
 }
 
-/** The lanes of a queue, which are served in turns: those of high priority first, and of these those with little under way. */
+/** The lanes of a queue, served round-robin. Higher priorities come first, and then lanes with fewer messages in flight. */
 export class Lanes {
   readonly #lanes: Table<string, Lane>;
-  /** The groups whose limits let nobody receive anything. */
+  /** The groups that are blocked by their limits. */
   readonly #full: Table<string, true>;
   #places = 0;
 
@@ -63,7 +63,7 @@ export class Lanes {
     return this.#lanes.get(`${priority} ${group}`) ?? { priority, group, ...none };
   }
 
-  /** set stores a lane. One that was served, or has more or less under way than before, goes behind the others. */
+  /** set stores a lane. The lane moves to the back if it was just served or its load changed. */
   set(lane: Lane, fifo: boolean, served = false): void {
     const key = `${lane.priority} ${lane.group}`;
     const ready = lane.back.length + lane.line.length > 0;
@@ -77,7 +77,7 @@ export class Lanes {
     this.#lanes.set(key, { ...lane, place: !servable ? 0 : stays ? before.place : ++this.#places });
   }
 
-  /** limit says whether the limits of a group let nobody receive anything. */
+  /** limit records whether a group is blocked by its limits. */
   limit(group: string, full: boolean, fifo: boolean): void {
     if (full === this.#full.has(group)) {
       return;
@@ -92,7 +92,7 @@ export class Lanes {
     }
   }
 
-  /** first is the lane to serve next. */
+  /** first returns the lane to serve next. */
   first(): Lane | undefined {
     let first: Lane | undefined;
     for (const lane of this.#lanes.values()) {
@@ -112,7 +112,7 @@ function order(a: Lane, b: Lane): number {
   return b.priority - a.priority || load(a) - load(b) || a.place - b.place;
 }
 
-/** load is how much a lane has under way; a few messages more or less make no difference. */
+/** load is a coarse measure of a lane's in-flight messages, which ignores small differences. */
 function load({ inFlight }: Lane): number {
   return 32 - Math.clz32(inFlight / 8);
 }

@@ -22,13 +22,13 @@ interface Lease {
   readonly endsAt: number;
 }
 
-/** What goes with a lease beside its keys. */
+/** A resource other than a key that is attached to a lease. */
 interface Hung {
   readonly lease: bigint;
   readonly ended: () => void;
 }
 
-/** The keys that go with leases: how to list those of one, and how to remove them. */
+/** Callbacks that list and delete the keys attached to a lease. */
 interface Attached {
   keysOf(lease: bigint): Uint8Array[];
   end(lease: bigint, expired: boolean): number;
@@ -36,18 +36,18 @@ interface Attached {
   revision(): bigint;
 }
 
-/** The leases of a namespace, and what goes with them. */
+/** The leases of a namespace, and the resources attached to them. */
 export class Leases {
   readonly #space: Space;
   readonly #leases: Table<bigint, Lease>;
-  /** The key of each lease that a write with a TTL has granted. */
+  /** Maps each lease created by a write with a TTL to its key. */
   readonly #dedicated: Table<bigint, string>;
-  /** By the token or the receipt of each. */
+  /** The attached resources, by token or receipt. */
   readonly #hung: Table<bigint | string, Hung>;
-  /** What the client keeps alive, and how to tell it that it is lost. */
+  /** The leases that the client keeps alive, each with a callback that reports its loss. */
   readonly #held = new Map<bigint, () => void>();
   #attached: Attached = { keysOf: () => [], end: () => 0, revision: () => 1n };
-  /** The last id that was chosen here: far from those that callers choose. */
+  /** The last generated lease ID. Generated IDs are far from those that callers choose. */
   #last = 1n << 40n;
 
   constructor(space: Space) {
@@ -75,12 +75,12 @@ export class Leases {
     });
   }
 
-  /** attach says what keys leases have. */
+  /** attach registers the callbacks for keys attached to leases. */
   attach(attached: Attached): void {
     this.#attached = attached;
   }
 
-  /** check returns a lease that has to be there. */
+  /** check returns a lease, or throws if it does not exist. */
   check(id: bigint): Lease {
     const lease = this.#leases.get(id);
     if (lease === undefined) {
@@ -89,7 +89,7 @@ export class Leases {
     return lease;
   }
 
-  /** hang has something end in the commit in which a lease ends: what has this token, or this receipt. */
+  /** hang attaches a resource to a lease by token or receipt. It is released in the commit that ends the lease. */
   hang(lease: bigint, token: bigint | string, ended: () => void): void {
     this.check(lease);
     this.#hung.set(token, { lease, ended });
@@ -99,7 +99,7 @@ export class Leases {
     this.#hung.delete(token);
   }
 
-  /** hold has a lease last for as long as its client holds it, however much time passes. */
+  /** hold pins a lease, so that it cannot expire while its client holds it. */
   hold(id: bigint, lost: () => void): void {
     if (this.#leases.has(id)) {
       this.#held.set(id, lost);
@@ -108,7 +108,7 @@ export class Leases {
     }
   }
 
-  /** leave has it last for its time from now on. */
+  /** leave unpins a lease, which then expires one TTL from now. */
   leave(id: bigint): void {
     if (this.#held.delete(id)) {
       this.#space.commit(() => this.#renew(id));
@@ -202,7 +202,7 @@ export class Leases {
     const lost = this.#held.get(id);
     this.#held.delete(id);
     if (lost !== undefined) {
-      queueMicrotask(lost); // once the commit is over
+      queueMicrotask(lost); // runs after the commit
     }
     return deleted;
   }

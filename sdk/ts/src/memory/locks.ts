@@ -24,11 +24,11 @@ interface Claim {
   readonly process: ClientProcess | undefined;
 }
 
-/** A Line is a lock that somebody holds: its claims in the order in which they came, those that hold it first. */
+/** A Line is the state of a held lock: its holders, then its waiters, in arrival order. */
 interface Line {
   readonly election: boolean;
   readonly permits: number;
-  /** Of an election: another one whenever another one leads, or says something else. */
+  /** For an election, changes whenever the leader or its value changes. */
   readonly version: bigint;
   readonly claims: readonly Claim[];
 }
@@ -44,7 +44,7 @@ interface Wish {
   readonly value?: Uint8Array;
 }
 
-/** The locks and elections of a namespace. They share one set of names, and one way to wait. */
+/** The locks and elections of a namespace. They share the same names and the same wait queue logic. */
 export class Locks {
   readonly #space: Space;
   readonly #leases: Leases;
@@ -83,7 +83,7 @@ export class Locks {
         this.#leases.unhang(claim.token);
       }
       if (line !== undefined) {
-        const claims = line.claims.filter((claim) => !released.includes(claim)); // all at once, or one would pass it to the next
+        const claims = line.claims.filter((claim) => !released.includes(claim)); // remove them together, so that none inherits the lock
         this.#settle(
           name,
           { ...line, claims },
@@ -126,7 +126,7 @@ export class Locks {
     return this.#lines.get(lock)?.claims.some((claim) => claim.holds && claim.token === token) ?? false;
   }
 
-  /** kind returns a line, and refuses one of the other kind. */
+  /** kind returns a lock's state. It rejects a request for a different kind, such as an election on a lock. */
   #kind(name: string, election: boolean, permits = 0): Line | undefined {
     const line = this.#lines.get(name);
     if (line !== undefined && (line.election !== election || line.permits !== permits)) {
@@ -146,7 +146,7 @@ export class Locks {
     }
     const line = this.#kind(name, election, permits) ?? { election, permits, version: 0n, claims: [] };
     const ahead = line.claims.filter(({ holds }) => !holds).length;
-    const waiting = ahead > 0 || !admits(line, line.claims, shared); // nobody overtakes
+    const waiting = ahead > 0 || !admits(line, line.claims, shared); // no claim may skip the wait queue
     if (waiting && !lineUp) {
       throw new Refused("LOCK_HELD", election ? "somebody else leads" : "the lock is held");
     }
@@ -157,7 +157,7 @@ export class Locks {
     return { token, waiting, ahead };
   }
 
-  /** look tells whether a claim, which has to be there, holds the lock. */
+  /** look reports whether a claim holds the lock. The claim must exist. */
   #look(name: string, token: bigint, untilLost: boolean) {
     const { holds } = claimOf(this.#lines.get(name), token);
     return { answer: { waiting: !holds }, ready: holds && !untilLost };
@@ -184,7 +184,7 @@ export class Locks {
     }
   }
 
-  /** settle gives the lock to those who can have it now. `turned` says that its holders changed already. */
+  /** settle grants the lock to eligible waiters. `turned` means that the holders have already changed. */
   #settle(name: string, line: Line, turned: boolean): void {
     const claims: Claim[] = [];
     for (const claim of line.claims) {
@@ -202,7 +202,7 @@ export class Locks {
   }
 }
 
-/** admits tells whether one more could hold a lock beside these. */
+/** admits reports whether another claim can share the lock with the given holders. */
 function admits(line: Line, claims: readonly Claim[], shared: boolean): boolean {
   const holders = claims.filter(({ holds }) => holds);
   return holders.length === 0 || (shared && holders.every((holder) => holder.shared) && holders.length < (line.permits || holdersMax));

@@ -1,6 +1,6 @@
 import { type Data, encode } from "../bytes.js";
 
-/** ordered is bytes as a text that sorts as they do: texts of their own sort by UTF-16. */
+/** ordered returns a string that sorts in byte order. Ordinary strings sort by UTF-16 code unit. */
 export function ordered(data: Data): string {
   let text = "";
   for (const byte of encode(data)) {
@@ -9,7 +9,7 @@ export function ordered(data: Data): string {
   return text;
 }
 
-/** pageOf is a page of what has names, in the order of these. */
+/** pageOf returns one page of items, sorted by name. */
 export function pageOf<T>(
   all: ReadonlyMap<string, T>,
   { prefix, after, limit }: { prefix: string; after: string; limit: number },

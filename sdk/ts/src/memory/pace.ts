@@ -1,11 +1,11 @@
 const msNs = 1_000_000n;
 
-/** How often at most messages can be received again that a rate has kept back: of a high rate several come together. */
+/** Limits how often a rate-limited queue wakes its receivers. At high rates, each wake-up releases several messages. */
 const wakesPerSecond = 20n;
 
 /**
- * A Pace lets so many deliveries happen a second: one every so often, and after a rest those of a second at once. All that is remembered of
- * one is the moment, in nanoseconds, at which it has rested.
+ * A Pace is a token bucket that limits deliveries per second, with a burst of one second's deliveries. The only stored state is the time,
+ * in nanoseconds, at which the bucket is full again.
  */
 export class Pace {
   readonly #everyNs: bigint;
@@ -16,14 +16,14 @@ export class Pace {
     this.#atOnce = BigInt(Math.max(1, Math.floor(perSecond)));
   }
 
-  /** left is how many deliveries there may be now. */
+  /** left returns the number of deliveries allowed now. */
   left(restedNs: bigint, nowMs: number): number {
     const all = this.#everyNs * this.#atOnce;
     const missing = restedNs - nsOf(nowMs);
     return missing > all ? 0 : Number((all - (missing < 0n ? 0n : missing)) / this.#everyNs);
   }
 
-  /** take returns when it has rested after some more deliveries. */
+  /** take counts deliveries, and returns the new time at which the bucket is full. */
   take(restedNs: bigint, deliveries: number, nowMs: number): bigint {
     const now = nsOf(nowMs);
     const rested = (restedNs > now ? restedNs : now) + BigInt(deliveries) * this.#everyNs;
@@ -31,7 +31,7 @@ export class Pace {
     return rested < latest ? rested : latest;
   }
 
-  /** againMs is when there may be deliveries again after there were none left. */
+  /** againMs returns the time at which an empty bucket allows deliveries again. */
   againMs(restedNs: bigint): number {
     const some = this.#atOnce > wakesPerSecond ? this.#atOnce / wakesPerSecond : 1n;
     return Number((restedNs - (this.#atOnce - some) * this.#everyNs + msNs - 1n) / msNs);

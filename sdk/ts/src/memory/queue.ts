@@ -22,7 +22,7 @@ import type { Space } from "./space.js";
 const visibilityDefaultMs = 30_000;
 const dedupWindowDefaultMs = 5 * 60_000;
 
-/** A Given message is one that somebody has received. */
+/** Given is an in-flight message. */
 interface Given {
   readonly message: Stored;
   readonly dueAt: number;
@@ -38,19 +38,19 @@ interface First {
   readonly until: number;
 }
 
-/** How a message comes back. */
+/** Options for returning a message to the queue. */
 interface Comeback {
   readonly delayMs?: number;
   readonly untried?: boolean;
   readonly reason?: string;
-  /** It is to be a dead letter. */
+  /** Whether to dead-letter the message. */
   readonly dies?: boolean;
 }
 
-/** What a message has that is no dead letter. */
+/** The field values of a message that is not a dead letter. */
 const alive = { deadFrom: "", reason: "", deadDeliveries: 0 };
 
-/** A Queue as it is; one that nothing was done with is empty. */
+/** A Queue holds the state of one queue. An unused queue is empty. */
 export class Queue {
   readonly name: string;
   readonly #space: Space;
@@ -58,14 +58,14 @@ export class Queue {
   readonly #queueOf: (name: string) => Queue;
   readonly #settings: Table<"", QueueSettings>;
   readonly #lanes: Lanes;
-  /** By their receipts. */
+  /** The in-flight messages, by receipt. */
   readonly #given: Table<string, Given>;
   readonly #delayed: Table<bigint, Delayed>;
   /** The first message of each dedup id. */
   readonly #first: Table<string, First>;
   /** The message that has each unique key. */
   readonly #holders: Table<string, bigint>;
-  /** When the rates have rested: those of the groups by their names, and the queue's own. */
+  /** When each rate limit's bucket is full again, for each group by name and for the queue itself. */
   readonly #rested: Table<string | undefined, bigint>;
   /** Counts the changes of the settings, so that a version is never reused. */
   #settingsChanges = 0n;
@@ -84,7 +84,7 @@ export class Queue {
     this.#rested = new Table(space.journal);
   }
 
-  /** letters is the queue that gets dead letters. */
+  /** The name of the dead-letter queue. */
   get #letters(): string {
     return this.settings?.deadLetterQueue || `${this.name}/dead`;
   }
@@ -108,12 +108,12 @@ export class Queue {
     return this.waits && this.#left() > 0;
   }
 
-  /** Whether messages wait that no limit of their group keeps back. */
+  /** Whether any waiting message is not blocked by its group's limits. */
   get waits(): boolean {
     return this.#lanes.first() !== undefined;
   }
 
-  /** left is how many messages the limits of the queue, or of one of its groups, let somebody receive now. */
+  /** left returns how many deliveries the limits of the queue, or of one group, allow now. */
   #left(group?: string): number {
     const { most, pace } = this.#limits(group);
     const inFlight =
@@ -128,7 +128,7 @@ export class Queue {
     return { most: group === undefined ? inFlightMax : groupInFlightMax, pace: perSecond > 0 ? new Pace(perSecond) : undefined };
   }
 
-  /** spend counts deliveries towards a rate, and has the messages received in time that it keeps back. */
+  /** spend counts deliveries against a rate limit, and schedules a wake-up for throttled messages. */
   #spend(group: string | undefined, deliveries: number): void {
     const { pace } = this.#limits(group);
     const { now } = this.#space.clock;
@@ -142,7 +142,7 @@ export class Queue {
     }
   }
 
-  /** limit has the lanes of a group stand where they belong by its limits. */
+  /** limit blocks or unblocks a group's lanes according to its limits. */
   #limit(group: string | undefined): void {
     if (group !== undefined) {
       this.#lanes.limit(group, this.#left(group) === 0, this.settings?.fifo ?? false);
@@ -185,7 +185,7 @@ export class Queue {
     }
   }
 
-  /** send adds a message; `gone` is told when it is not there any more. */
+  /** send adds a message. `gone` is called when the message leaves the queue. */
   send(message: NewMessage, gone?: () => void): MessageInitShape<typeof SendResultSchema> {
     const { now } = this.#space.clock;
     const until = checkMessage(message, this.settings, now);
@@ -208,7 +208,7 @@ export class Queue {
     return { id };
   }
 
-  /** keepOut has a message keep others with its unique key out, unless another one does. Dead letters keep nobody out. */
+  /** keepOut reserves a message's unique key, unless it is already reserved. Dead letters do not reserve keys. */
   #keepOut({ id, uniqueKey, deadFrom }: Stored): void {
     if (uniqueKey !== "" && deadFrom === "" && !this.#holders.has(uniqueKey)) {
       this.#holders.set(uniqueKey, id);
@@ -221,7 +221,7 @@ export class Queue {
     }
   }
 
-  /** leave is for a message that is not in the queue any more. */
+  /** leave cleans up after a message has left the queue. */
   #leave(message: Stored): void {
     this.#letIn(message);
     message.gone?.();
@@ -234,7 +234,7 @@ export class Queue {
     }
   }
 
-  /** add has a message received from a moment on, and kept from then on for as long as the queue keeps any. */
+  /** add makes a message available at the given time, when its retention period also starts. */
   #add(message: Stored, until: number): void {
     this.#keepOut(message);
     const keptMs = msOf(this.settings?.retention);
@@ -274,7 +274,7 @@ export class Queue {
     this.#limit(lane.group);
   }
 
-  /** expire removes what has waited for too long. */
+  /** expire removes messages whose retention period has ended. */
   #expire(): void {
     const stays = ({ keptUntil }: Stored) => keptUntil > this.#space.clock.now;
     for (const lane of this.#lanes.all()) {
@@ -284,11 +284,11 @@ export class Queue {
     }
   }
 
-  /** sift takes the messages out of a lane that do not stay there, and returns them. */
+  /** sift filters a lane, and returns the removed messages. */
   #sift(lane: Lane, stays: (message: Stored) => boolean): Stored[] {
     const gone = [...lane.back, ...lane.line].filter((message) => !stays(message));
     if (gone.length > 0) {
-      const first = gone[0] === headOf(lane) && { stopped: false, heldUntil: 0 }; // that was because of it
+      const first = gone[0] === headOf(lane) && { stopped: false, heldUntil: 0 }; // removing the head unblocks the lane
       this.#setLane({ ...lane, back: lane.back.filter(stays), line: lane.line.filter(stays), ...first });
     }
     return gone;
@@ -324,7 +324,7 @@ export class Queue {
     return messages;
   }
 
-  /** shift takes the first message out of a lane that has one, which then goes behind the others. */
+  /** shift removes the first message of a non-empty lane, and moves the lane to the back. */
   #shift(lane: Lane): Stored {
     const message = headOf(lane);
     this.#setLane({ ...lane, ...(lane.back.length > 0 ? { back: lane.back.slice(1) } : { line: lane.line.slice(1) }) }, true);
@@ -342,7 +342,7 @@ export class Queue {
     this.#leave(this.#takeBack(receipt));
   }
 
-  /** extend keeps a message from others for so long from now on. */
+  /** extend restarts a message's visibility timeout with the given duration. */
   extend(receipt: string, visibilityMs: number | undefined): void {
     const { message } = this.#find(receipt);
     const dueAt = this.#dueAt(visibilityMs);
@@ -358,7 +358,7 @@ export class Queue {
     return given;
   }
 
-  /** takeBack takes a message from whoever has received it. */
+  /** takeBack revokes the delivery of an in-flight message. */
   #takeBack(receipt: string): Stored {
     const { message } = this.#find(receipt);
     this.#given.delete(receipt);
@@ -368,7 +368,7 @@ export class Queue {
     return message;
   }
 
-  /** giveBack has a message received again, or makes it a dead letter if it has had all its deliveries. */
+  /** giveBack requeues a message, or dead-letters it if it has reached the delivery limit. */
   giveBack(receipt: string, { delayMs = 0, untried = false, reason = "", dies = false }: Comeback): void {
     const found = this.#takeBack(receipt);
     const taken = untried && reason === "" ? found : { ...found, reason };
@@ -401,7 +401,7 @@ export class Queue {
     if (delayMs === 0) {
       return;
     }
-    const heldUntil = now + delayMs; // all of the group wait
+    const heldUntil = now + delayMs; // the whole group waits
     this.#setLane({ ...this.#lanes.of(message), heldUntil });
     this.#space.at(heldUntil, () => {
       const lane = this.#lanes.of(message);
@@ -418,20 +418,20 @@ export class Queue {
     this.#queueOf(this.#letters).adopt({ ...message, ...dead, gone: undefined });
   }
 
-  /** adopt adds a message that another queue had. */
+  /** adopt adds a message that was moved from another queue. */
   adopt(message: Stored): void {
     const { fifo = false, delay } = this.settings ?? {};
     const priority = fifo ? 0 : message.priority;
     this.#add({ ...message, priority, deliveries: 0 }, this.#space.clock.now + (fifo ? msOf(delay) : 0));
   }
 
-  /** redrive sends messages to the queues that they come from, or to another one, and tells how many. */
+  /** redrive moves messages to their source queues or to a given queue, and returns the count. */
   redrive(name: string, limit: number): number {
     let [moved, left] = [0, 0];
     for (let lane = this.#lanes.first(); lane !== undefined && moved + left < limit; lane = this.#lanes.first()) {
       const to = name || headOf(lane).deadFrom;
       if (to === "" || to === this.name) {
-        this.#push(this.#shift(lane), false); // somebody has sent it here
+        this.#push(this.#shift(lane), false); // sent here directly, so it has no source queue
         left++;
       } else {
         this.#queueOf(to).#checkRoom();
@@ -445,13 +445,13 @@ export class Queue {
     return moved;
   }
 
-  /** sendBack has another queue take a message that this one has no more, as if it had never been a dead letter. */
+  /** sendBack adds an already removed message to another queue, and clears its dead-letter state. */
   #sendBack(message: Stored, to: string): void {
     this.#letIn(message);
     this.#queueOf(to).adopt({ ...message, ...alive });
   }
 
-  /** look finds one message by its number. */
+  /** look finds a message by ID. */
   look(id: bigint): MessageInitShape<typeof GetMessageResponseSchema> {
     const delayed = this.#delayed.get(id);
     if (delayed !== undefined) {
@@ -465,7 +465,7 @@ export class Queue {
     return given === undefined ? {} : { message: told(given.message), state: MessageState.IN_FLIGHT };
   }
 
-  /** pick finds one message by its number that nobody has. */
+  /** pick finds a message by ID. The message must not be in flight. */
   #pick(id: bigint): Stored {
     const message = this.#delayed.get(id)?.message ?? this.#waiting().find((one) => one.id === id);
     if (message !== undefined) {
@@ -490,7 +490,7 @@ export class Queue {
     this.#leave(message);
   }
 
-  /** reschedule has one message received from another moment on. */
+  /** reschedule changes when a message becomes available. */
   reschedule(id: bigint, until: number): void {
     const message = this.#pick(id);
     if (until <= this.#space.clock.now && !this.#delayed.has(id)) {
@@ -519,7 +519,7 @@ export class Queue {
     this.#sendBack(message, to);
   }
 
-  /** resume has a group go on that has stopped, without its first message or with that anew, and tells whether it had. */
+  /** resume restarts a stopped group by skipping or retrying its first message. It reports whether the group was stopped. */
   resume(group: string, skip: boolean): boolean {
     const lane = this.#lanes.of({ priority: 0, group });
     if (!lane.stopped) {
@@ -550,12 +550,12 @@ export class Queue {
       .map(({ message, until }) => ({ ...told(message), dueAt: timestampFromMs(until) }));
   }
 
-  /** waiting are the messages that nobody has, and that wait for no moment. */
+  /** waiting returns the messages that are neither in flight nor delayed. */
   #waiting(): Stored[] {
     return this.#lanes.all().flatMap(({ back, line }) => [...back, ...line]);
   }
 
-  /** purge removes all messages, and tells how many they were. */
+  /** purge removes all messages, and returns the count. */
   purge(): number {
     const waiting = this.#waiting();
     const others = [...this.#given.values(), ...this.#delayed.values()].map(({ message }) => message);
@@ -571,7 +571,7 @@ export class Queue {
     });
     const all = [...waiting, ...others];
     for (const { gone } of all) {
-      gone?.(); // which may send the next one
+      gone?.(); // the callback may send another message
     }
     return all.length;
   }
@@ -582,12 +582,12 @@ export class Queue {
   }
 }
 
-/** headOf is the next message of a lane that has one. */
+/** headOf returns the next message of a non-empty lane. */
 function headOf({ back, line }: Lane): Stored {
   return (back[0] ?? line[0]) as Stored;
 }
 
-/** told is a message as its next receiver sees it. */
+/** told returns a message as its next receiver would see it. */
 function told({
   id,
   body,

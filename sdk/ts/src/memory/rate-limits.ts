@@ -14,7 +14,7 @@ interface State {
   readonly used: bigint;
   readonly periodNs: bigint;
   readonly atMs: number;
-  /** The time from which the bucket is full, at any rate. */
+  /** The time at which the bucket counts as full, regardless of the refill rate. */
   readonly fullMs: number;
 }
 

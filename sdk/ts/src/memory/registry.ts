@@ -7,9 +7,9 @@ import { ordered, pageOf } from "./names.js";
 import { checkName, invalid, Refused } from "./refused.js";
 import type { Space } from "./space.js";
 
-/** A Service is one that has instances. */
+/** A Service is the state of a service with registered instances. */
 interface Service {
-  /** Another one after each change. */
+  /** Changes with every update. */
   readonly version: bigint;
   readonly instances: readonly Instance[];
 }
@@ -65,7 +65,7 @@ export class Registry {
     });
   }
 
-  /** find returns an instance, if the registration has this token; 0 is any. */
+  /** find returns an instance if its registration has this token. 0 matches any token. */
   #find(service: string, id: string, token: bigint): Instance | undefined {
     return this.#services.get(service)?.instances.find((one) => one.id === id && (token === 0n || one.token === token));
   }

@@ -12,25 +12,25 @@ import type { Space } from "./space.js";
 import { Zone } from "./zone.js";
 
 const runsKept = 100;
-/** How late a run may be that is not to be made up for. */
+/** How late a run can be before it counts as missed. */
 const lateMs = 60_000;
 
-/** A Run is an entry of a ledger: one that was sent or waits, or due times that were left out. */
+/** A Run is a history entry: a sent run, a waiting run, or a series of skipped runs. */
 type Run = MessageInitShape<typeof ScheduleRunSchema>;
 
 interface Planned {
   readonly schedule: Schedule;
-  /** What `every` is counted from. */
+  /** The start time for `every` intervals. */
   readonly madeAt: number;
-  /** When it is due first after a moment. */
+  /** Returns the first run time after the given time. */
   readonly after: (moment: number) => number | undefined;
-  /** When it is due next; undefined is never. */
+  /** The next run time, or undefined if there is none. */
   readonly next: number | undefined;
-  /** The newest first. */
+  /** Sorted newest first. */
   readonly runs: readonly Run[];
-  /** The messages that are still there. */
+  /** The IDs of the schedule's messages that are still in the queue. */
   readonly going: readonly bigint[];
-  /** The run that waits until these are gone. */
+  /** The run that is waiting for those messages to leave the queue. */
   readonly queued: (Run & { readonly dueAt: Timestamp }) | undefined;
 }
 
@@ -120,7 +120,7 @@ export class Schedules {
     }
   }
 
-  /** look runs what is due. Of what was missed in a pause only the newest is made up for, unless it says more. */
+  /** look starts the runs that are due. By default, it catches up only on the latest run missed during a pause. */
   #look(name: string): void {
     const planned = this.#planned.get(name);
     const now = this.#space.clock.now;
@@ -144,7 +144,7 @@ export class Schedules {
     });
   }
 
-  /** begin runs a due time, unless the run before is going on and that matters. */
+  /** begin starts a run, unless the previous run is still active and the overlap policy forbids it. */
   #begin(name: string, at: number): void {
     const { schedule, going, queued } = this.#existing(name);
     if (going.length === 0 || schedule.overlap === Overlap.ALLOW) {
@@ -158,7 +158,7 @@ export class Schedules {
     }
   }
 
-  /** trySend leaves a due time out whose message the queue does not take. */
+  /** trySend skips the run if the queue rejects its message. */
   #trySend(name: string, at: number, waited?: Run): void {
     try {
       this.#space.journal.commit(() => this.#send(name, at, {}, waited));
@@ -185,7 +185,7 @@ export class Schedules {
     return messageId;
   }
 
-  /** ended notes that the message of a run is gone. */
+  /** ended records that a run's message has left the queue. */
   #ended(name: string, messageId: bigint): void {
     const planned = this.#planned.get(name);
     if (planned?.going.includes(messageId)) {
@@ -212,7 +212,7 @@ export class Schedules {
     }
   }
 
-  /** note adds an entry to the ledger, or puts it in the place of another one. */
+  /** note adds or replaces an entry in the run history. */
   #note(name: string, run: Run, before?: Run): void {
     const { runs } = this.#existing(name);
     const place = before === undefined ? -1 : runs.indexOf(before);
@@ -229,7 +229,7 @@ export class Schedules {
   }
 }
 
-/** timesOf tells the first due time after a moment; undefined if there is none. */
+/** timesOf returns a function that computes the first run time after a given time, or undefined if there is none. */
 function timesOf({ when, zone, endsAt }: Schedule, madeAt: number, now: number): (moment: number) => number | undefined {
   const ends = endsAt === undefined ? Number.POSITIVE_INFINITY : timestampMs(endsAt);
   const until = (after: (moment: number) => number | undefined) => (moment: number) => {

@@ -14,7 +14,7 @@ import type { Clock } from "./clock.js";
 import { Journal } from "./journal.js";
 import { missing, Refused } from "./refused.js";
 
-/** An Outcome is an answer for which callers may wait until it is ready. */
+/** An Outcome is a response that callers can wait for until it is ready. */
 export interface Outcome<O> {
   readonly answer: O;
   readonly ready: boolean;
@@ -26,7 +26,7 @@ interface Operation {
   readonly waits: boolean;
 }
 
-/** What requests may have besides what they are about. */
+/** Optional fields that many request types share. */
 type Common = Message & { readonly requestId?: string; readonly fence?: Fence | undefined; readonly wait?: Duration | undefined };
 
 interface Kept {
@@ -35,10 +35,10 @@ interface Kept {
   readonly until: number;
 }
 
-/** For how long the answers of requests are kept for those who send them again. */
+/** How long responses are stored to deduplicate retries. */
 const keptMs = 10 * 60 * 1000;
 
-/** A Space is one namespace: its parts say what they serve, and change things in its commits. */
+/** A Space is one namespace. Its components register request handlers, and change state through its commits. */
 export class Space {
   readonly clock: Clock;
   readonly journal = new Journal();
@@ -56,7 +56,7 @@ export class Space {
     this.clock = clock;
   }
 
-  /** serve says what is done for the requests of a method. */
+  /** serve registers the handler for a method. */
   serve<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     answer: (request: MessageShape<I>) => MessageInitShape<O>,
@@ -65,7 +65,7 @@ export class Space {
     this.#operations.set(method.input.typeName, { method, run, waits: false });
   }
 
-  /** serveWait is serve for a method whose callers may wait for an answer. It changes nothing. */
+  /** serveWait registers a read-only handler for a long-poll method. */
   serveWait<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     look: (request: MessageShape<I>) => Outcome<MessageInitShape<O>>,
@@ -77,27 +77,27 @@ export class Space {
     this.#operations.set(method.input.typeName, { method, run, waits: true });
   }
 
-  /** fenced says what fences hold. */
+  /** fenced registers a function that checks whether a fence is valid. */
   fenced(holds: (fence: Fence) => boolean): void {
     this.#fences.push(holds);
   }
 
-  /** nextToken is greater than all before it. */
+  /** nextToken returns a strictly increasing token. */
   nextToken(): bigint {
     return ++this.#token;
   }
 
-  /** The number of the present commit. */
+  /** The number of the current commit. */
   get commits(): number {
     return this.#commits;
   }
 
-  /** Whether all is refused if one of several things is: see together. */
+  /** Whether one rejected item fails the whole batch. See `together`. */
   get whole(): boolean {
     return this.#whole;
   }
 
-  /** together does what belongs to one transaction. */
+  /** together runs operations as one transaction. */
   together<T>(run: () => T): T {
     this.#whole = true;
     try {
@@ -107,7 +107,7 @@ export class Space {
     }
   }
 
-  /** commit makes changes together, or none of them, and has all look again who wait. */
+  /** commit applies changes atomically, and wakes all waiters. */
   commit<T>(change: () => T): T {
     this.#commits++;
     const result = this.journal.commit(change);
@@ -120,12 +120,12 @@ export class Space {
     this.#forgotten = this.#commits;
   }
 
-  /** at has something happen when a moment has come, if it is still due then. */
+  /** at schedules an action, which runs at the given time if it is still due. */
   at(moment: number, look: () => void): void {
     this.clock.at(moment, () => this.commit(look));
   }
 
-  /** run does what a request asks for, as a part of the present commit. */
+  /** run executes a request as part of the current commit. */
   run(request: Common): Message {
     const { fence } = request;
     if (fence && !this.#fences.some((holds) => holds(fence))) {
@@ -134,7 +134,7 @@ export class Space {
     return this.#operation(request).run(request).answer;
   }
 
-  /** answer answers a request without waiting. One that comes again under its id gets the first answer. */
+  /** answer handles a request without waiting. A retry with the same request ID gets the original response. */
   answer(request: Common): Message {
     const { method } = this.#operation(request);
     const { requestId } = request;
@@ -154,7 +154,7 @@ export class Space {
     }
     for (const [id, { until }] of this.#kept) {
       if (until > this.clock.now) {
-        break; // they are in the order in which they came
+        break; // entries are in arrival order
       }
       this.#kept.delete(id);
     }
@@ -162,7 +162,7 @@ export class Space {
     return answer;
   }
 
-  /** wait answers a request once its answer is ready, or its time is over. */
+  /** wait responds to a request once the response is ready or the wait times out. */
   async wait(request: Common, signal: AbortSignal): Promise<Message> {
     const { run, waits } = this.#operation(request);
     if (!waits) {
@@ -181,7 +181,7 @@ export class Space {
     }
   }
 
-  /** change returns when something may have changed, or nobody waits for it any more. */
+  /** change resolves when the state may have changed, or when the wait is cancelled. */
   change(signal: AbortSignal): Promise<void> {
     return new Promise((resolve) => {
       const told = () => {

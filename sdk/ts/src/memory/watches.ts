@@ -6,10 +6,10 @@ import { ordered } from "./names.js";
 import type { Space } from "./space.js";
 import { inRange } from "./writes.js";
 
-/** How often a watch on which nothing happens says so. */
+/** The interval between progress notifications on an idle watch. */
 const progressMs = 10_000;
 
-/** watch shows changes of keys, in the order of their revisions. */
+/** watch streams key changes in revision order. */
 export async function* watch(
   space: Space,
   keys: Keys,

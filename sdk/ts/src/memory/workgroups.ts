@@ -16,7 +16,7 @@ import type { Space } from "./space.js";
 
 const partitionsMax = 4096;
 
-/** The work groups of a namespace. They do not ask for progress. */
+/** The work groups of a namespace. They do not require progress reports. */
 export class WorkGroups {
   readonly #space: Space;
   readonly #leases: Leases;
@@ -40,7 +40,7 @@ export class WorkGroups {
     this.#space.serveWait(method.awaitAssignment, ({ name, token, knownVersion }) => {
       const { settings } = this.#groups.get(name) ?? {};
       const worker = this.#groups.get(name)?.withToken(token) ?? noWorker();
-      const present = worker.token === token; // else there is nothing yet
+      const present = worker.token === token; // a waiting successor has no partitions yet
       const version = present ? worker.version : 0n;
       const partitions = present ? this.#partitionsOf(name, worker) : [];
       const answer = { version, partitions, replaced: present && worker.nextToken !== 0n, ...(settings && { settings }) };
@@ -162,7 +162,7 @@ export class WorkGroups {
     if (worker.token === 0n) {
       group.begin(worker, token, lease, this.#space.clock.now);
     } else {
-      this.#leases.unhang(worker.nextToken); // a third one has come
+      this.#leases.unhang(worker.nextToken); // a newer process replaces the waiting successor
       Object.assign(worker, { nextToken: token, nextLease: lease });
       group.turned.add(worker.number);
       for (const partition of group.partitions.filter(({ owner }) => owner === worker.number)) {
@@ -174,7 +174,7 @@ export class WorkGroups {
     return { token, settings };
   }
 
-  /** pass has the successor of a worker take its place if that has nothing any more. */
+  /** pass replaces a worker with its successor once the worker has released all its partitions. */
   #pass(group: Group, worker: Worker): void {
     if (worker.nextToken !== 0n && group.of(worker).every(({ token }) => token === 0n)) {
       this.#leases.unhang(worker.token);
@@ -188,7 +188,7 @@ export class WorkGroups {
     group.begin(worker, nextToken, nextLease, this.#space.clock.now);
   }
 
-  /** end ends a worker, or one that waits to take its place. The lease has nothing of it any more. */
+  /** end removes a worker or a waiting successor, which must already be detached from its lease. */
   #end(name: string, token: bigint, forGood: boolean): void {
     const group = this.#open(name);
     const worker = group.withToken(token) ?? noWorker();
@@ -196,7 +196,7 @@ export class WorkGroups {
     if (worker.nextToken === token) {
       Object.assign(worker, { nextToken: 0n, nextLease: 0n });
       for (const partition of group.partitions.filter((one) => one.owner === worker.number && one.token === 0n)) {
-        partition.owner = 0; // it would have had them
+        partition.owner = 0; // was reserved for the successor
       }
     } else if (worker.nextToken !== 0n) {
       group.takeAll(worker, false);
@@ -213,7 +213,7 @@ export class WorkGroups {
     this.#save(name, group);
   }
 
-  /** look gives up a worker that has been away for too long. */
+  /** look removes a worker that has been away for too long. */
   #look(name: string, number: number): void {
     const group = this.#groups.get(name)?.copy();
     const worker = group?.workers.find((one) => one.number === number);

@@ -2,13 +2,13 @@ import type { AddRequest, KeyRange, PutRequest, TxnOperation } from "../gen/flot
 import { ordered } from "./names.js";
 import { Refused } from "./refused.js";
 
-/** Writes is what operations may write, whichever way the transactions among them go. */
+/** Writes holds the possible writes of a list of operations, across all branches of nested transactions. */
 interface Writes {
   readonly puts: string[];
   readonly deletes: ((key: string) => boolean)[];
 }
 
-/** checkWrites refuses operations that put a key twice, or put one and delete it. */
+/** checkWrites rejects operations that put a key twice, or both put and delete it. */
 export function checkWrites(operations: readonly TxnOperation[]): Writes {
   const all: Writes = { puts: [], deletes: [] };
   const meet = (one: Writes, other: Writes) => one.puts.some((key) => other.deletes.some((deletes) => deletes(key)));
@@ -47,7 +47,7 @@ function writesOf(operation: TxnOperation["operation"]): Writes {
   }
 }
 
-/** inRange tells whether a key satisfies all bounds that are set. */
+/** inRange reports whether a key satisfies all bounds that are set. */
 export function inRange(key: string, range: KeyRange | undefined): boolean {
   const { prefix = "", start = "", end = "" } = range ?? {};
   return key.startsWith(ordered(prefix)) && key >= ordered(start) && (end.length === 0 || key < ordered(end));

@@ -1,20 +1,20 @@
 import type { Cron } from "./cron.js";
 import { invalid } from "./refused.js";
 
-/** How far apart changes of clocks are at least, and how far ahead they are looked for, in seconds. */
+/** The minimum interval between UTC offset changes, and how far ahead to search for them, in seconds. */
 const stepSeconds = 21 * 24 * 3600;
 const aheadSeconds = 20 * 365 * 24 * 3600;
-/** For how long after a change of clocks it is looked back to before it. */
+/** How long after a UTC offset change the previous offset is still considered. */
 const dayOfChange = 3 * 3600;
 
-/** An Offset is how far a zone is ahead of UTC from a moment on, until the next one. */
+/** An Offset is a zone's UTC offset from a given time until the next change. */
 interface Offset {
   readonly from: number;
   readonly until: number;
   readonly offset: number;
 }
 
-/** A Zone is the clocks of a time zone. All times are in seconds. */
+/** A Zone converts between UTC and a time zone's local time. All times are in seconds. */
 export class Zone {
   readonly #offsets: Offset[] = [];
 
@@ -38,14 +38,15 @@ export class Zone {
   }
 
   /**
-   * after is when a cron line is due after a moment. A line that names its hours is due once on a day on which clocks
-   * change: at its time, or right after the gap, and at the first of two. One for every hour keeps its pace.
+   * after returns the next run of a cron expression after the given time. On a daylight saving change, an expression with fixed hours runs
+   * once: right after the gap if its time is skipped, or at the first occurrence if its time repeats. An expression that matches every hour
+   * keeps its interval.
    */
   after(cron: Cron, moment: number): number | undefined {
     if (cron.everyHour) {
       return this.#keepPace(cron, moment);
     }
-    const { from, offset } = this.#offsets.find(({ until }) => moment < until) as Offset; // the last one holds for ever
+    const { from, offset } = this.#offsets.find(({ until }) => moment < until) as Offset; // the last offset applies indefinitely
     const before = moment + offset - (moment - from < dayOfChange ? dayOfChange : 0);
     for (let wall = cron.after(before); wall !== undefined; wall = cron.after(wall)) {
       const at = this.#atWall(wall);
@@ -68,14 +69,14 @@ export class Zone {
     return undefined;
   }
 
-  /** atWall is when the clock on the wall first shows a time, or is set past it. */
+  /** atWall returns when local time first reaches or skips past the given time. */
   #atWall(wall: number): number {
     const { from, offset } = this.#offsets.find((one) => wall - one.offset < one.until) as Offset;
     return Math.max(wall - offset, from);
   }
 }
 
-/** offsetsOf tells how far a zone is ahead of UTC at a moment. */
+/** offsetsOf returns a function that looks up the zone's UTC offset at a given time. */
 function offsetsOf(name: string): (moment: number) => number {
   if (name === "" || name === "UTC") {
     return () => 0;

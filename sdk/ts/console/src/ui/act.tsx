@@ -11,23 +11,23 @@ import { Dialog } from "./dialog.js";
 import { Notice } from "./page.js";
 import { Name } from "./values.js";
 
-/** An Act is fixed at the click: it goes by what the person saw then, whatever the page shows meanwhile. */
+/** An Act is an action to confirm. It captures the state that the user saw when clicking, and ignores later updates. */
 export interface Act {
   /** The question, such as "Pause nightly?". */
   readonly title: ComponentChildren;
-  /** What will happen. */
+  /** Describes the effect of the action. */
   readonly body: ComponentChildren;
-  /** What the button says. */
+  /** The button's label. */
   readonly verb: string;
-  /** The same for a shell. */
+  /** The equivalent CLI command. */
   readonly command: string;
-  /** The name that has to be typed, of what cannot be taken back. */
+  /** The name that the user must type to confirm an irreversible action. */
   readonly confirm?: string | Uint8Array;
   /** Why the form's input cannot be submitted, if it cannot. */
   readonly problem?: string | undefined;
   /** For calls without a request ID: what to check before trying again if the outcome is unknown. */
   readonly ifUnknown?: string;
-  /** Does it, and says what was done. The id is the same when somebody tries again, so that it takes effect once. */
+  /** Runs the action and returns a success message. Retries use the same request ID, so it takes effect only once. */
   readonly run: (requestId: string) => Promise<ComponentChildren>;
 }
 
@@ -57,7 +57,7 @@ export function useClose(): () => void {
   };
 }
 
-/** Acts draws the question that is open, and what was done last. */
+/** Acts renders the open dialog and the result of the last action. */
 export function Acts() {
   useEffect(() => {
     const shown = done.value;
@@ -102,7 +102,7 @@ export function ActDialog(act: Act) {
     } catch (error) {
       failure.value = whyNot(error, act);
       if (opened.value === undefined) {
-        ask({ ...act, body: <Notice tone="bad">{failure.value}</Notice>, run: () => act.run(requestId) }); // it was closed meanwhile
+        ask({ ...act, body: <Notice tone="bad">{failure.value}</Notice>, run: () => act.run(requestId) }); // the dialog has closed
       }
     }
     busy.value = false;

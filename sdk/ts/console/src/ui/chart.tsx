@@ -7,20 +7,20 @@ import { dark } from "../theme.js";
 
 export interface Series {
   readonly label: string;
-  /** One for each moment; null where there is none. */
+  /** One value per timestamp, or null where data is missing. */
   readonly values: readonly (number | null)[];
 }
 
 interface ChartProps {
-  /** What it shows, for those who cannot see it. The figures have to stand elsewhere on the page too. */
+  /** The label for screen readers. The page must also show the figures as text. */
   readonly label: string;
-  /** Milliseconds since 1970, rising. */
+  /** Unix milliseconds, in ascending order. */
   readonly times: readonly number[];
-  /** Up to three, which differ by their dashes as well as their colours. */
+  /** Up to three series, distinguished by dash pattern as well as colour. */
   readonly series: readonly Series[];
   readonly format?: (value: number) => string;
   readonly bars?: boolean;
-  /** The time axis is at least this long, so that the first points do not stretch over all of it. */
+  /** The minimum span of the time axis, so that the first few points do not fill the chart. */
   readonly spanMs?: number;
 }
 
@@ -36,7 +36,7 @@ export function Chart({ label, times, series, format = about, bars = false, span
     if (element === null) {
       return;
     }
-    // A canvas knows no variables of CSS.
+    // A canvas cannot use CSS variables.
     const colour = (name: string, share = 100) => {
       element.style.color = `color-mix(in srgb, var(--${name}) ${share}%, transparent)`;
       const found = getComputedStyle(element).color;
@@ -103,7 +103,7 @@ export function Chart({ label, times, series, format = about, bars = false, span
   return <div ref={box} class="chart" role="img" aria-label={label} />;
 }
 
-/** A Spark is the shape of some values, from 0 to the greatest, for a row of a table. */
+/** A Spark is a sparkline for a table row, scaled from 0 to the largest value. */
 export function Spark({ values, label }: { values: readonly number[]; label: string }) {
   const most = Math.max(1, ...values);
   const step = 100 / Math.max(1, values.length - 1);

@@ -12,8 +12,8 @@ type Flags = Readonly<Record<string, Word | Word[] | boolean | undefined>>;
 const impossible = "# There is no command for this, because a shell argument cannot contain a NUL byte.";
 
 /**
- * command is a line of the program for the namespace that is shown: `command("queue redrive", [name], { limit: "10", yes: true })`.
- * A flag that is undefined or false is left out, and a list repeats its flag.
+ * command builds a CLI command for the current namespace: `command("queue redrive", [name], { limit: "10", yes: true })`. Undefined and
+ * false flags are omitted, and a list repeats its flag.
  */
 export function command(verb: string, args: readonly Word[] = [], flags: Flags = {}): string {
   const elsewhere = audience === "tenants" && namespace.value !== "default";
@@ -34,7 +34,10 @@ export function accountCommand(verb: string, args: readonly Word[] = [], flags: 
   return command(verb, args, { ...flags, namespace: false });
 }
 
-/** changeCommand is a command that changes data. It names even "default", because the CLI's context may select another namespace. */
+/**
+ * changeCommand builds a command that changes data. It always passes the namespace, even "default", because the CLI's context may select
+ * another.
+ */
 export function changeCommand(verb: string, args: readonly Word[], flags: Flags = {}): string {
   return command(verb, args, { ...flags, namespace: namespace.value });
 }
@@ -46,7 +49,7 @@ export function commandWithValue(verb: string, name: Word, value: Uint8Array, fl
   return piped && line !== impossible ? `${printf(value)} | ${line}` : line;
 }
 
-/** A command with a whole document in it is copied whole, and shown in part. */
+/** A long command is truncated for display, but copied in full. */
 const shownMax = 2000;
 
 /** Browsers wrap after a hyphen, which makes `--force` read as `-- force`. */
@@ -62,7 +65,7 @@ function keepFlagsWhole(text: string) {
   );
 }
 
-/** Command shows a line for a shell, and copies it. */
+/** Command shows a shell command with a copy button. */
 export function Command({ text, label = "Copy as command" }: { text: string; label?: string }) {
   const copied = useSignal<string | undefined>(undefined);
   const copy = async () => {
@@ -70,7 +73,7 @@ export function Command({ text, label = "Copy as command" }: { text: string; lab
       await navigator.clipboard.writeText(text);
       copied.value = text;
     } catch {
-      // Pages without TLS have no clipboard, unless they come from this machine.
+      // The clipboard API requires TLS or localhost.
       const give = (event: ClipboardEvent) => {
         event.preventDefault();
         event.clipboardData?.setData("text/plain", text);

@@ -15,7 +15,7 @@ interface ConflictProps {
   readonly mine: string;
   /** False if the texts only describe the values, so that a merged text could not be saved. */
   readonly mergeable?: boolean;
-  /** Continues the edit with this text, based on their version. It must not save anything yet. */
+  /** Continues the edit with this text, based on the concurrent version. It must not save anything yet. */
   readonly onResolve: (text: string) => void;
   /** Replaces the merge of texts, for a form that can merge its own fields. */
   readonly onMerge?: (() => void) | undefined;

@@ -3,12 +3,12 @@ import { useId, useLayoutEffect, useRef } from "preact/hooks";
 
 interface DialogProps {
   readonly title: ComponentChildren;
-  /** Escape asks for it. Without it the dialog stays until it is not drawn any more. */
+  /** Called on Escape. If absent, the dialog stays open until it is unmounted. */
   readonly onClose?: () => void;
   readonly children: ComponentChildren;
 }
 
-/** A Dialog lies over the page while it is drawn. The browser keeps the keyboard in it. */
+/** A Dialog is modal while it is mounted. The browser traps the keyboard focus in it. */
 export function Dialog({ title, onClose, children }: DialogProps) {
   const dialog = useRef<HTMLDialogElement>(null);
   const id = useId();

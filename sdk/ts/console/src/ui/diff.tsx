@@ -3,7 +3,7 @@ import { useMemo } from "preact/hooks";
 import { compare, type Line } from "../compare.js";
 import { count, counted, size } from "../format.js";
 
-/** Diff shows how two values differ, line by line: JSON laid out, and what is not text as bytes. */
+/** Diff compares two values line by line. It pretty-prints JSON, and shows binary data as bytes. */
 export function Diff({ before, after }: { before: Uint8Array; after: Uint8Array }) {
   const found = useMemo(() => compare(before, after), [before, after]);
   if (found === "same") {

@@ -1,4 +1,4 @@
-/** Lines on a grid of 20. */
+/** SVG paths on a 20 by 20 grid. */
 const paths = {
   keys: "M3 13.5a3.5 3.5 0 1 0 7 0a3.5 3.5 0 0 0-7 0M9 11l7.5-7.5M14 6l2.5 2.5M11.5 8.5l2 2",
   queues: "M3 6v8M7 6v8M11 6v8M14 10h4M16 7.5l2.5 2.5l-2.5 2.5",
@@ -38,7 +38,7 @@ const paths = {
 
 export type IconName = keyof typeof paths;
 
-/** An Icon goes with words, or with a label: screen readers pass over it. */
+/** An Icon is hidden from screen readers, so it needs accompanying text or a label. */
 export function Icon({ name }: { name: IconName }) {
   return (
     <svg class="icon" viewBox="0 0 20 20" aria-hidden="true">

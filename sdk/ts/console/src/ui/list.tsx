@@ -1,4 +1,4 @@
-// Lists hold one page, which is all that is asked for. Where it begins and what it is narrowed to stand in the address.
+// Lists fetch and hold one page at a time. The cursor and the filter are stored in the URL.
 import type { ComponentChildren } from "preact";
 import { useEffect, useId, useRef } from "preact/hooks";
 import { decode } from "#sdk/bytes.js";
@@ -16,16 +16,16 @@ export interface Column<T> {
   /** Precedes the title, such as a checkbox that selects all rows. */
   readonly control?: ComponentChildren;
   readonly cell: (row: T) => ComponentChildren;
-  /** Numbers stand at the right. */
+  /** Right-aligns the column, for numbers. */
   readonly number?: boolean;
-  /** It is left out at a phone's width. */
+  /** Hides the column on phones. */
   readonly minor?: boolean;
   /** In a stacked row, it uses the full width. */
   readonly wide?: boolean;
 }
 
 interface TableProps<T> {
-  /** What screen readers call it. */
+  /** The label for screen readers. */
   readonly label: string;
   readonly rows: readonly T[];
   readonly keyOf: (row: T) => string;
@@ -66,12 +66,12 @@ export function Table<T>({ label, rows, keyOf, columns, stacks }: TableProps<T>)
   );
 }
 
-/** shownPrefix is what the names of a list begin with, spelled: what was typed, else the widest that the credential may see. */
+/** shownPrefix returns a list's escaped name prefix: the typed filter, or else the broadest prefix that the credential can see. */
 export function shownPrefix(actions: readonly ActionName[]): string {
   return param("prefix") || spell(prefixesOf(...actions)[0] ?? "");
 }
 
-/** Filter narrows a list to names that begin with something. It proposes the prefixes to which the credential is limited. */
+/** Filter restricts a list to a name prefix. It suggests the prefixes to which the credential is limited. */
 export function Filter({ label, actions }: { label: string; actions: readonly ActionName[] }) {
   const id = useId();
   const input = useRef<HTMLInputElement>(null);
@@ -108,14 +108,14 @@ export function Filter({ label, actions }: { label: string; actions: readonly Ac
   );
 }
 
-/** What a list's request says besides its namespace. */
+/** The fields of a list request, other than the namespace. */
 export interface Window {
   readonly prefix: string;
   readonly after: string;
   readonly limit: number;
 }
 
-/** useListing asks for the page of a list that the address names. One of the actions allows to see it. */
+/** useListing polls the page of a list that the URL selects. Any one of the given actions grants access. */
 export function useListing<T>(
   actions: readonly ActionName[],
   load: (window: Window, signal: AbortSignal, last: T | undefined) => Promise<T>,
@@ -125,10 +125,10 @@ export function useListing<T>(
   return usePoll<T>((signal, last) => load(window, signal, last), [window.prefix, window.after], { everyMs, keep: true });
 }
 
-/** Pager leads to the page that begins after `next`, if there is one, and back. `name` is the parameter of the address that it sets. */
+/** Pager links to the previous page, and to the page after the cursor `next`, if any. `name` is the URL parameter that it sets. */
 export function Pager({ next, name = "after" }: { next: string | undefined; name?: string }) {
   const after = param(name);
-  // The API lists forward only, so the way back is remembered. From a link it leads to the first page.
+  // The API only pages forward, so earlier cursors are remembered. After a direct link, going back shows the first page.
   const before = useRef(new Map<string, string>());
   if (after === "" && next === undefined) {
     return null;

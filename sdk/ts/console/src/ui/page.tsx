@@ -1,4 +1,4 @@
-// What pages are laid out with.
+// Page layout components.
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import type { Polled } from "../poll.js";
@@ -8,13 +8,13 @@ import { Icon } from "./icon.js";
 import { Name, type Tone } from "./values.js";
 
 interface PageProps {
-  /** It may be a user's name for something. */
+  /** May be a user-supplied name. */
   readonly title: string;
-  /** The list that this is one of. */
+  /** A link to the parent list. */
   readonly under?: { readonly title: string; readonly href: string };
-  /** Stands beside the title, such as a badge. */
+  /** Content next to the title, such as a badge. */
   readonly state?: ComponentChildren;
-  /** One sentence below the title: what this is, or how it is doing. */
+  /** A one-sentence description or status below the title. */
   readonly lead?: ComponentChildren;
   /** Filters and buttons. */
   readonly tools?: ComponentChildren;
@@ -26,7 +26,7 @@ export function Page({ title, under, state, lead, tools, children }: PageProps) 
   useEffect(() => {
     document.title = `${spell(title).slice(0, 80)} · Flotilla`;
     if (document.activeElement === document.body) {
-      heading.current?.focus(); // the link that led here is gone: keyboards and screen readers go on from the title
+      heading.current?.focus(); // the clicked link is gone, so move the focus to the title
     }
   }, [title]);
   return (
@@ -57,7 +57,7 @@ export function Page({ title, under, state, lead, tools, children }: PageProps) 
 interface CardProps {
   readonly title?: ComponentChildren;
   readonly tools?: ComponentChildren;
-  /** The content reaches the edges, as a table does. */
+  /** Extends the content to the edges, for example for a table. */
   readonly flush?: boolean;
   readonly children: ComponentChildren;
 }
@@ -76,7 +76,7 @@ export function Card({ title, tools, flush = false, children }: CardProps) {
   );
 }
 
-/** Stats are the few figures that a page begins with. */
+/** Stats shows the key figures at the top of a page. */
 export function Stats({ children }: { children: ComponentChildren }) {
   return <dl class="stats">{children}</dl>;
 }
@@ -94,7 +94,7 @@ export function Stat(props: { label: string; tone?: Tone | undefined; note?: Com
   );
 }
 
-/** Facts are names with their values. Those without a value are left out. */
+/** Facts shows name-value pairs, and omits pairs without a value. */
 export function Facts({ of }: { of: Readonly<Record<string, ComponentChildren>> }) {
   return (
     <dl class="facts">
@@ -119,7 +119,7 @@ export function Notice({ tone, children }: { tone: Tone; children: ComponentChil
   );
 }
 
-/** Empty says that there is nothing, and with which command there would be something. */
+/** Empty shows an empty state, with the command that creates the first item. */
 export function Empty({ command, children }: { command?: string | undefined; children: ComponentChildren }) {
   return (
     <div class="empty">
@@ -137,7 +137,7 @@ export function Waiting() {
   );
 }
 
-/** Loaded shows an answer, why there is none, or that it is on its way. */
+/** Loaded shows a response, an error or a loading indicator. */
 export function Loaded<T>({ of: { value, error }, children }: { of: Polled<T>; children: (value: T) => ComponentChildren }) {
   return (
     <>

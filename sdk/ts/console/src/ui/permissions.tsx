@@ -32,7 +32,7 @@ const presets: Readonly<Record<string, readonly ActionName[]>> = {
   "Full access": fullAccess,
 };
 
-/** The server accepts no more. */
+/** The server's limit. */
 const permissionsMax = 64;
 
 /** A new credential starts with the least access. */

@@ -10,10 +10,10 @@ import { Choice } from "./values.js";
 
 type Form = "JSON" | "Text" | "Bytes";
 
-/** How many letters are drawn at first, and with each click for more: a browser takes seconds to lay out megabytes. */
+/** The number of characters rendered initially and added per click, because a browser takes seconds to lay out megabytes. */
 const lettersAtOnce = 32_768;
 
-/** Value shows users' bytes as JSON, text or bytes: at first in the most readable form that they have. `name` is that of the download. */
+/** Value shows user data as JSON, text or bytes, and defaults to the most readable format. `name` is the download's file name. */
 export function Value({ of, name }: { of: Uint8Array; name: string }) {
   const chosen = useSignal<Form | undefined>(undefined);
   const letters = useSignal(lettersAtOnce);
@@ -55,7 +55,7 @@ export function Value({ of, name }: { of: Uint8Array; name: string }) {
   );
 }
 
-/** coloured gives each string a direction of its own, so that one in Hebrew does not turn its line around. */
+/** coloured isolates the text direction of each string, so that right-to-left text does not reorder its line. */
 function coloured(json: string): ComponentChildren {
   const parts: ComponentChildren[] = [];
   let at = 0;

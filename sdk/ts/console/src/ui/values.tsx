@@ -1,4 +1,4 @@
-// Small things that stand in a line.
+// Small inline components.
 import type { Timestamp } from "@bufbuild/protobuf/wkt";
 import { signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
@@ -6,7 +6,7 @@ import { moment, msOf, span } from "../format.js";
 import { spell } from "../text.js";
 import { Icon, type IconName } from "./icon.js";
 
-/** How something is doing. Each has a shape besides its colour. */
+/** A status level. Each level has its own shape as well as its own colour. */
 export type Tone = "good" | "warn" | "bad" | "busy";
 
 export function Badge(props: { tone?: Tone | undefined; icon?: IconName | undefined; children: ComponentChildren }) {
@@ -19,7 +19,7 @@ export function Badge(props: { tone?: Tone | undefined; icon?: IconName | undefi
   );
 }
 
-/** Name is users' text in one line: whatever its script, it does not turn what stands around it. The middle of a long one is left out. */
+/** Name shows user-supplied text on one line, with its text direction isolated. Long names are truncated in the middle. */
 export function Name({ of, max = 80 }: { of: string | Uint8Array; max?: number }) {
   const all = spell(of.length > 4096 ? of.slice(0, 4096) : of);
   const letters = all.length > max ? [...all] : [];
@@ -31,7 +31,7 @@ export function Name({ of, max = 80 }: { of: string | Uint8Array; max?: number }
   );
 }
 
-/** The time in milliseconds since 1970. A component that reads it is drawn each second. */
+/** The current time in Unix milliseconds. A component that reads it re-renders every second. */
 export const now = signal(Date.now());
 setInterval(() => {
   if (!document.hidden) {
@@ -39,7 +39,7 @@ setInterval(() => {
   }
 }, 1000);
 
-/** When is a moment by its distance from now: "3 min ago", "in 5 s"; or, with `since`, how long it has been: "3 min". */
+/** When shows a relative time ("3 min ago", "in 5 s") or, with `since`, the elapsed time ("3 min"). */
 export function When({ at, since = false }: { at: Timestamp | number | undefined; since?: boolean }) {
   if (at === undefined) {
     return <None />;
@@ -54,7 +54,7 @@ export function When({ at, since = false }: { at: Timestamp | number | undefined
   );
 }
 
-/** None stands where there is no value. */
+/** None is the placeholder for a missing value. */
 export function None() {
   return (
     <span class="quiet">
@@ -64,7 +64,7 @@ export function None() {
   );
 }
 
-/** A Bar draws a share from 0 to 1, beside the figure that says it. */
+/** A Bar draws a fraction from 0 to 1, for use next to its numeric value. */
 export function Bar({ share, tone }: { share: number; tone?: Tone | undefined }) {
   return (
     <span class="bar" data-tone={tone} aria-hidden="true">
@@ -73,7 +73,7 @@ export function Bar({ share, tone }: { share: number; tone?: Tone | undefined })
   );
 }
 
-/** Choice is a few ways of which one is taken. */
+/** Choice lets the user select one of a few options. */
 export function Choice<T extends string>(props: { label: string; of: readonly T[]; value: T; onChange: (value: T) => void }) {
   return (
     <fieldset class="choice" aria-label={props.label}>

@@ -14,7 +14,7 @@ export interface LimitsForm {
   readonly typed: Readonly<Record<keyof ApiKeyLimits, Signal<string>>>;
   /** Only the edited limits, so that saving does not undo someone else's change. It is undefined if there are none. */
   readonly changed: ApiKeyLimits | undefined;
-  /** The same as a request field, and as values of `--limit`. */
+  /** The edited limits as a request field, and as values of `--limit`. */
   readonly request: { limits?: Partial<Record<keyof ApiKeyLimits, bigint>> };
   readonly flags: string[];
   readonly problem: string | undefined;

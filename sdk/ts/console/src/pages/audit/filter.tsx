@@ -6,7 +6,7 @@ import { identity } from "../../session.js";
 import type { Authors } from "../../ui/author.js";
 import { bound, Fields, SelectField, TextField } from "../../ui/form.js";
 
-/** The periods, by their value in the address and in `--since`. */
+/** The periods, keyed by their value in the URL and in `--since`. */
 const periods = [
   { since: "", label: "All time", days: 0 },
   { since: "24h", label: "Last 24 hours", days: 1 },
@@ -36,7 +36,7 @@ export function requestOf({ since, actor, action, subject }: Filter) {
 /** actorOf turns what the log shows for an actor, such as a person's name or a key's ID or description, into the server's name for it. */
 function actorOf(text: string, authors: Authors): string {
   if (/^$|^flotilla$|^(operator|key|issuer|user|node):|@|^[\d.]{7,}$|^[\da-f.]*:[\da-f.]*:[\da-f.:]*$/.test(text)) {
-    return text; // the server understands it
+    return text; // the server accepts this form as is
   }
   const [, shownId] = text.match(/^(?:(?:API )?key )?([a-z2-7]{16})$/) ?? [];
   const [described, ...others] = [...(authors ?? [])].filter(([, description]) => description === text);

@@ -1,17 +1,17 @@
 import { draftStore } from "../../drafts.js";
 
 export interface Draft {
-  /** With line feeds alone, as a text area has it. */
+  /** Uses LF line endings, like a text area. */
   readonly text: string;
   readonly contentType: string;
   readonly comment: string;
-  /** To how many callers it is served at first, as typed. Without it, the audience of a rollout stays. */
+  /** The initial rollout percentage, as typed. If absent, an active rollout keeps its audience. */
   readonly percent?: string;
-  /** What the text was made from. */
+  /** The text that the edit started from. */
   readonly original: string;
-  /** The original ends its lines as Windows does, and so will the new version. */
+  /** Whether the original has CRLF line endings, which the new version keeps. */
   readonly crlf: boolean;
-  /** The newest version that the person has seen. The server refuses the draft if there is a newer one. */
+  /** The newest version that the user has seen. The server rejects the draft if a newer version exists. */
   readonly expected: bigint;
 }
 

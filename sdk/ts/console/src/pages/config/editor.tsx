@@ -27,7 +27,7 @@ function editable(version: ConfigDocument | undefined): Pick<Draft, "original" |
   return { original: text.replace(/\r\n?/g, "\n"), crlf: text.includes("\r\n") };
 }
 
-/** beginDraft opens the editor on a version, or on nothing. `newest` is the document's newest version as the page shows it. */
+/** beginDraft opens the editor with a version, or empty. `newest` is the newest version shown on the page. */
 export function beginDraft(name: string, from: ConfigDocument | undefined, newest: bigint): void {
   const { original, crlf } = editable(from);
   keeper(name)({
@@ -122,7 +122,7 @@ export function Editor(props: EditorProps) {
   );
 }
 
-/** Overtaken says who was faster and what they did. The draft goes on only once the person has chosen how. */
+/** Overtaken shows a concurrent change and its author. The user must resolve the conflict before continuing. */
 function Overtaken({ name, draft, state: { newestVersion }, authors }: EditorProps) {
   const polled = usePoll(async (signal) => ({ theirs: await readVersion(name, newestVersion, signal) }), [newestVersion], {
     everyMs: Number.POSITIVE_INFINITY,
@@ -200,7 +200,7 @@ function publish(name: string, draft: Draft, { rollout }: GetConfigResponse): vo
         return [`Version ${version} is published.`, ...warnings.map((warning) => `Warning: ${warning}.`)].join(" ");
       } catch (error) {
         if (error instanceof ConflictError) {
-          return undefined; // the editor shows who was faster
+          return undefined; // the editor shows the conflict
         }
         throw inOwnWords(error);
       }

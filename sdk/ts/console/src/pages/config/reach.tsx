@@ -1,7 +1,7 @@
 import type { Rollout } from "#sdk/gen/flotilla/v1/config_pb.js";
 import { Name } from "../../ui/values.js";
 
-/** Reach says whom a rollout serves: "10 % of those with region=eu". */
+/** Reach describes a rollout's audience, such as 10 % of the clients with region=eu. */
 export function Reach({ of: { percent, labels } }: { of: Pick<Rollout, "percent" | "labels"> }) {
   const needed = Object.entries(labels).map(([name, value]) => `${name}=${value}`);
   return (

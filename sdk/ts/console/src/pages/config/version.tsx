@@ -16,7 +16,7 @@ import { Name } from "../../ui/values.js";
 import { beginDraft } from "./editor.js";
 import { inOwnWords, readVersion } from "./read.js";
 
-/** versionIn is the version that a parameter of the address names. */
+/** versionIn parses a version number from a URL parameter. */
 export function versionIn(name: string): bigint | undefined {
   return /^[1-9]\d{0,17}$/.test(param(name)) ? BigInt(param(name)) : undefined;
 }
@@ -25,12 +25,12 @@ interface VersionProps {
   readonly name: string;
   readonly number: bigint;
   readonly state: GetConfigResponse;
-  /** Those that it can be compared with. */
+  /** The versions available for comparison. */
   readonly others: readonly ConfigDocument[];
   readonly authors: Authors;
 }
 
-/** Version is one version of a document: how it differs from another, and all of it. */
+/** Version shows one version of a document: its diff against another version, and its full content. */
 export function Version({ name, number, state, others, authors }: VersionProps) {
   // Version numbers jump after a restore or a rewind. The other versions are listed newest first.
   const from = versionIn("from") ?? others.find(({ version }) => version < number)?.version ?? number - 1n;

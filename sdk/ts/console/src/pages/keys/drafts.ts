@@ -11,7 +11,7 @@ export interface Draft {
   readonly base: Entry | undefined;
 }
 
-/** Drafts are stored by the spelled key. */
+/** Drafts are indexed by the escaped key (see `spell`). */
 export const { draftOf, keeper } = draftStore<Draft>();
 
 export function draftFrom(base: Entry | undefined): Draft {

@@ -1,7 +1,7 @@
-// The API has ranges of keys, and no folders. So a folder is listed by jumps: read a few keys, and when the last one lies in a folder
-// below, go on behind that folder. It costs as much for ten keys in a folder as for a million. Nothing here needs a browser.
+// The API has key ranges but no folders. To list a folder, read a few keys, and if the last key is in a subfolder, skip past that
+// subfolder. The cost does not depend on the size of the subfolders. This module does not need a browser.
 
-/** A Path is a key or a prefix with one letter for each byte, so that paths compare as keys do. */
+/** A Path is a key or prefix with one character per byte, so that paths sort like keys. */
 export type Path = string;
 
 export function pathOf(bytes: Uint8Array): Path {
@@ -21,9 +21,9 @@ export interface Child {
 
 export interface Folder {
   readonly children: readonly Child[];
-  /** Where the next children begin, if there are more. */
+  /** The start of the next page, if any. */
   readonly next: Path | undefined;
-  /** What was read for it. */
+  /** The range reads that produced this listing. */
   readonly reads: readonly Read[];
 }
 
@@ -35,10 +35,13 @@ export interface Read {
 /** Range reads keys of the folder, without their values. */
 export type Range = (read: Read) => Promise<{ readonly keys: readonly Required<Child>[]; readonly more: boolean }>;
 
-/** How many keys are read after a jump: few, as the next folder is likely to be as large as the last. */
+/** The number of keys to read after skipping a subfolder. It is small, because the next subfolder is probably large too. */
 const afterJump = 8;
 
-/** listFolder lists up to `limit` children from `from` on. The reads of `earlier` are made all at once, so that listing again takes one trip. */
+/**
+ * listFolder lists up to `limit` children, starting at `from`. It repeats the reads of `earlier` concurrently, so that a refresh takes one
+ * round trip.
+ */
 export async function listFolder(range: Range, prefix: Path, from: Path, limit: number, earlier?: Folder): Promise<Folder> {
   const reads: Read[] = [];
   const ahead = new Map(
@@ -70,7 +73,7 @@ export async function listFolder(range: Range, prefix: Path, from: Path, limit: 
   }
 }
 
-/** foldersAbove are the folders below `root` in which a key lies, the outermost first. */
+/** foldersAbove returns a key's ancestor folders below `root`, outermost first. */
 export function foldersAbove(key: Path, root: Path): Path[] {
   return key.startsWith(root) ? [...key.matchAll(/\//g)].flatMap(({ index }) => (index < root.length ? [] : key.slice(0, index + 1))) : [];
 }

@@ -8,10 +8,10 @@ import { go, here, param } from "../../route.js";
 import { Diff } from "../../ui/diff.js";
 import { Card, Loaded } from "../../ui/page.js";
 
-/** Each version is found from the one after it, so they come one by one. */
+/** Versions load sequentially, because each lookup depends on the next newer version. */
 const versionsAtOnce = 10;
 
-/** History compares two versions of a key: those of the address, else the newest with the one before. */
+/** History compares the two versions of a key given in the URL, or by default the two newest. */
 export function History({ kv, newest }: { kv: KV; newest: Entry }) {
   const [from, to] = [revisionIn("from"), revisionIn("to")];
   const compared = usePoll(
@@ -24,7 +24,7 @@ export function History({ kv, newest }: { kv: KV; newest: Entry }) {
     { everyMs: Number.POSITIVE_INFINITY, keep: true },
   );
   const { before, after } = compared.value ?? {};
-  // The list stays as it is while the key changes, or a version would move from under the pointer.
+  // The list is not refreshed when the key changes, so that rows do not move under the pointer.
   const [listed, setListed] = useState({ upTo: newest, length: versionsAtOnce });
   const { value: found } = usePoll((signal) => versionsOf(kv, listed.upTo, listed.length, signal), [listed], {
     everyMs: Number.POSITIVE_INFINITY,
@@ -78,7 +78,7 @@ function revisionIn(name: string): bigint | undefined {
   return /^[1-9]\d{0,17}$/.test(param(name)) ? BigInt(param(name)) : undefined;
 }
 
-/** versionAt is a key as it was at a revision; undefined if it was not there, or history has been compacted since. */
+/** versionAt returns a key at a revision, or undefined if the key did not exist or the revision was compacted. */
 async function versionAt(kv: KV, key: Uint8Array, revision: bigint, signal: AbortSignal, keysOnly = false): Promise<Entry | undefined> {
   try {
     return (await kv.range(key, { revision, keysOnly, signal }).next()).value ?? undefined;

@@ -19,7 +19,7 @@ import { LeaseOfKey } from "./lease.js";
 import { ChangeTtl, Remaining } from "./ttl.js";
 
 interface Seen {
-  /** The newest version that was seen; absent if there never was one. */
+  /** The newest version seen, if any. */
   readonly entry: Entry | undefined;
   readonly deleted: boolean;
 }
@@ -42,7 +42,7 @@ export function KeyDetails({ name }: { name: Uint8Array }) {
   const top = useRef<HTMLDivElement>(null);
   useEffect(() => {
     if (top.current !== null && top.current.getBoundingClientRect().left < 40) {
-      top.current.scrollIntoView(); // on a phone it stands below the tree
+      top.current.scrollIntoView(); // on a phone, the details are below the tree
     }
   }, []);
   const { entry, deleted } = seen.value ?? {};

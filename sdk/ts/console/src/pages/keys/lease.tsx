@@ -9,7 +9,7 @@ import { api } from "../../session.js";
 import { Notice } from "../../ui/page.js";
 import { Name } from "../../ui/values.js";
 
-/** LeaseOfKey says when a key goes, and which locks go with it, as far as the credential may know. */
+/** LeaseOfKey shows when a key expires and which locks share its lease, subject to the credential's permissions. */
 export function LeaseOfKey({ lease }: { lease: bigint }) {
   const { value: times } = usePoll(
     async (signal) => {
@@ -19,14 +19,14 @@ export function LeaseOfKey({ lease }: { lease: bigint }) {
           : undefined;
       } catch (error) {
         if (error instanceof FlotillaError && error.reason === "LEASE_NOT_FOUND") {
-          return undefined; // and the key is about to be seen as deleted
+          return undefined; // the key will soon show as deleted
         }
         throw error;
       }
     },
     [lease],
   );
-  // No call finds locks by their lease: this looks at the first holders of the first thousand, and seldom.
+  // The API cannot look up locks by lease, so this occasionally scans the first holders of the first 1,000 locks.
   const { value: locks = [] } = usePoll(
     async (signal) => {
       const listed = maySee("lock") ? await api.unary(LockService.method.listLocks, { namespace: namespace.value }, { signal }) : undefined;

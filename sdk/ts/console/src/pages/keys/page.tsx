@@ -14,7 +14,7 @@ import { KeyDetails } from "./key.js";
 import { KeyTree } from "./tree.js";
 import { useTree } from "./use-tree.js";
 
-/** No key is longer, and an address may be. */
+/** The maximum key length, which a URL parameter may exceed. */
 const keyBytesMax = 4096;
 
 export function KeysPage() {

@@ -8,7 +8,7 @@ import { Name } from "../../ui/values.js";
 import { bytesOf, type Child, type Path } from "./folder.js";
 import type { Listed, Tree } from "./use-tree.js";
 
-/** A Row is a child of a folder, or the way to more of them. */
+/** A Row is a child of a folder, or a paging control. */
 interface Row {
   readonly id: string;
   readonly level: number;
@@ -30,12 +30,12 @@ function rowsOf(tree: Tree, listed: Listed, parent: Path, level: number): Row[] 
   ];
 }
 
-/** KeyTree is one stop for the Tab key, within which the arrows move, as in any file manager. */
+/** KeyTree is a single tab stop. The arrow keys navigate within it, as in a file manager. */
 export function KeyTree({ tree, listed, chosen }: { tree: Tree; listed: Listed; chosen: Path }) {
   const rows = rowsOf(tree, listed, tree.root, 1);
   const cursor = useSignal({ id: `key ${chosen}`, at: 0 });
   const found = rows.findIndex(({ id }) => id === cursor.value.id);
-  const at = found >= 0 ? found : Math.min(cursor.value.at, rows.length - 1); // a key that is deleted leaves the cursor in its place
+  const at = found >= 0 ? found : Math.min(cursor.value.at, rows.length - 1); // the cursor keeps its position when its key is deleted
   const point = (to: number) => {
     const id = rows[to]?.id;
     if (id !== undefined) {
@@ -77,7 +77,7 @@ export function KeyTree({ tree, listed, chosen }: { tree: Tree; listed: Listed; 
   return (
     <div class="tree" role="tree" aria-label="Keys" tabIndex={0} aria-activedescendant={`row-${at}`} onKeyDown={pressed}>
       {rows.map((row, i) => (
-        // biome-ignore lint/a11y/useKeyWithClickEvents lint/a11y/useFocusableInteractive: the tree has the focus, and takes the keys
+        // biome-ignore lint/a11y/useKeyWithClickEvents lint/a11y/useFocusableInteractive: the tree has the focus and handles key events
         <div
           key={row.id}
           id={`row-${i}`}

@@ -7,13 +7,13 @@ import { api } from "../../session.js";
 import { pageSize } from "../../ui/list.js";
 import { bytesOf, type Folder, foldersAbove, listFolder, type Path, pathOf, type Range } from "./folder.js";
 
-/** Opened are the folders that are open, in the order in which they were opened, each with where its pages so far begin. */
+/** Opened maps each open folder to the start paths of its visited pages. Folders are in the order in which they were opened. */
 type Opened = ReadonlyMap<Path, readonly Path[]>;
 
 export interface Listed {
-  /** The namespace's, before the folders were read. */
+  /** The namespace's revision before the folders were read. */
   readonly revision: bigint;
-  /** Keys above this revision have changed while somebody looked. */
+  /** Keys with a higher revision changed while the page was open. */
   readonly seen: bigint;
   readonly folders: ReadonlyMap<Path, Folder>;
 }
@@ -23,16 +23,16 @@ export interface Tree {
   readonly opened: Opened;
   readonly listed: Polled<Listed>;
   readonly toggle: (folder: Path) => void;
-  /** Shows the page of a folder that begins at a path, or the one before. */
+  /** Shows the folder's page that starts at a path, or its previous page. */
   readonly turn: (folder: Path, to: Path | "back") => void;
 }
 
-/** The folder that was opened first closes when there are more: each is read again after every change. */
+/** Beyond this limit, the earliest opened folder closes, because every open folder is reloaded after each change. */
 const openedMax = 24;
-/** The pause grows by this for each read, so that a tree costs a node at most 40 reads a second. */
+/** Added to the poll interval per read, which limits a tree to 40 reads per second. */
 const readMs = 25;
 
-/** useTree lists the keys that begin with `root`, with the folders open in which `chosen` lies. */
+/** useTree lists the keys with the prefix `root`, and expands the folders that contain `chosen`. */
 export function useTree(root: Path, chosen: Path): Tree {
   const [opened, setOpened] = useState<Opened>(() => opening(new Map(), foldersAbove(chosen, root)));
   const before = useRef<Listed>(undefined);
@@ -72,7 +72,7 @@ export function useTree(root: Path, chosen: Path): Tree {
       setOpened(opening(opened, closed));
     }
   }, [chosen]);
-  // A folder that is all there is, such as "/" of Kubernetes, opens by itself: once, so that it can be closed.
+  // A folder without siblings, such as "/" in Kubernetes, expands automatically. This happens only once, so that the user can close it.
   const helped = useRef(new Set<Path>());
   useEffect(() => {
     for (const {
@@ -111,7 +111,7 @@ function opening(opened: Opened, folders: readonly Path[]): Opened {
   return next;
 }
 
-/** readRange reads keys without their values. Reads of the same moment travel together. */
+/** readRange reads keys without their values. Concurrent reads are batched. */
 async function readRange(prefix: Path, start: Path, limit: number, signal: AbortSignal): Promise<RangeResponse> {
   const keys = { prefix: bytesOf(prefix), start: bytesOf(start) };
   const value = create(RangeRequestSchema, { namespace: namespace.value, keys, limit: BigInt(limit), keysOnly: true });

@@ -2,7 +2,7 @@ import type { Lock } from "#sdk/gen/flotilla/v1/lock_pb.js";
 import { count } from "../../format.js";
 import { Badge } from "../../ui/values.js";
 
-/** Kind says how a lock is held. */
+/** Kind shows the type of a lock. */
 export function Kind({ lock: { election, permits, holders, holderCount } }: { lock: Lock }) {
   if (election) {
     return (

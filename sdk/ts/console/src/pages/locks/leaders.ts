@@ -1,4 +1,4 @@
-// A lock tells nothing of a leader's value, which takes a call for each election.
+// A lock listing omits leader values, so each election requires a separate call.
 import { FlotillaError } from "#sdk/errors.js";
 import { ElectionService, type Leadership } from "#sdk/gen/flotilla/v1/election_pb.js";
 import type { Lock } from "#sdk/gen/flotilla/v1/lock_pb.js";
@@ -6,9 +6,9 @@ import { namespace } from "../../access.js";
 import { usePoll } from "../../poll.js";
 import { api } from "../../session.js";
 
-/** A leader can change its value: so many of those that are known are asked again in each round. */
+/** The number of cached leaders to refresh per poll, because a leader can change its value. */
 const rechecked = 2;
-/** The pause grows by this for each call, so that a page of elections that all change costs a node little. */
+/** Added to the poll interval per call, to limit the load when many elections change. */
 const callMs = 150;
 
 export async function leaderOf(name: string, signal: AbortSignal): Promise<Leadership | undefined> {
@@ -16,21 +16,21 @@ export async function leaderOf(name: string, signal: AbortSignal): Promise<Leade
     return (await api.unary(ElectionService.method.leader, { namespace: namespace.value, name }, { signal })).leader;
   } catch (error) {
     if (error instanceof FlotillaError && error.reason === "LOCK_DIFFERS") {
-      return undefined; // the name is a lock's by now
+      return undefined; // the name now belongs to a lock
     }
     throw error;
   }
 }
 
 interface Known {
-  /** By the names of the elections, first the one that was asked about longest ago. */
+  /** Keyed by election name, least recently fetched first. */
   readonly leaders: ReadonlyMap<string, Leadership | undefined>;
   readonly calls: number;
 }
 
 /**
- * useLeaderValues finds the values of those who lead the elections among some locks, at once when `page` changes. It never gives that
- * of a former leader.
+ * useLeaderValues polls the leader values of the elections among the given locks, and fetches immediately when `page` changes. It never
+ * returns a former leader's value.
  */
 export function useLeaderValues(locks: readonly Lock[], page: string): (lock: Lock) => Uint8Array | undefined {
   const tokens = new Map(locks.filter(({ election }) => election).map(({ name, holders }) => [name, holders[0]?.token]));

@@ -11,7 +11,7 @@ import { Bar, Name } from "../../ui/values.js";
 
 const keysShown = 8;
 
-/** askLease is undefined if the lease has just ended, or if the credential may not know. */
+/** askLease returns undefined if the lease has just ended or the credential cannot read it. */
 async function askLease(id: bigint, keys: boolean, signal: AbortSignal): Promise<GetLeaseResponse | undefined> {
   try {
     return await api.unary(LeaseService.method.getLease, { namespace: namespace.value, id, keys }, { signal });
@@ -23,7 +23,7 @@ async function askLease(id: bigint, keys: boolean, signal: AbortSignal): Promise
   }
 }
 
-/** Lease shows what can be learned of a holder: whether it is alive, and which keys go with it. */
+/** Lease shows whether a holder is alive, and which keys are attached to its lease. */
 export function Lease({ id }: { id: bigint }) {
   const { value: times } = usePoll(async (signal) => (may("lease") ? askLease(id, false, signal) : undefined), [id]);
   const { value: keys } = usePoll(
@@ -39,7 +39,7 @@ export function Lease({ id }: { id: bigint }) {
     return <p class="quiet small">Viewing the TTL and attached keys requires the lease permission.</p>;
   }
   const [left, ttl] = [times?.remainingTtl, times?.grantedTtl].map((time) => time && msOf(time));
-  // The SDKs renew a lease after a third of its time.
+  // The SDKs renew a lease after a third of its TTL.
   const late = left !== undefined && ttl !== undefined && left < ttl / 3;
   return (
     <>

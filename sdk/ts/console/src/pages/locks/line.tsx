@@ -9,7 +9,7 @@ import { processOf } from "./process.js";
 
 const pageSize = 12;
 
-/** Line draws those who hold a lock, and behind them those who wait, in their order. Each leads to its details. */
+/** Line shows a lock's holders, followed by its waiters in order. Each links to its details. */
 export function Line({ lock, chosen }: { lock: Lock; chosen: LockClaim }) {
   const claims = [...lock.holders, ...lock.waiters];
   const asked = Number.parseInt(param("from"), 10);

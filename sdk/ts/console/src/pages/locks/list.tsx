@@ -111,7 +111,7 @@ function Holder({ lock: { holders, holderCount }, value }: { lock: Lock; value: 
   );
 }
 
-/** Pips draws a line in small: a square for each holder, an empty one for each free permit, and a ring for each who waits. */
+/** Pips is a compact view of a lock: a filled square per holder, an empty square per free permit, and a ring per waiter. */
 function Pips({ lock: { holderCount, waiterCount, permits, election } }: { lock: Lock }) {
   const pips = (kind: string, n: number) => Array.from({ length: Math.max(0, n) }, (_, i) => <i key={kind + i} class={`lock-${kind}`} />);
   return (

@@ -14,7 +14,7 @@ import { type Change, type Some, useLock } from "./use-lock.js";
 export function LockDetails({ name }: { name: string }) {
   const watched = useLock(name);
   const lock = watched.value?.lock;
-  // When the chosen one has left, the page goes on with the holder.
+  // If the selected claim is gone, show the holder instead.
   const chosen = lock && ([...lock.holders, ...lock.waiters].find(({ token }) => String(token) === param("token")) ?? lock.holders[0]);
   return (
     <Page

@@ -4,7 +4,7 @@ import { type Polled, usePoll } from "../../poll.js";
 import { api } from "../../session.js";
 import { leaderOf } from "./leaders.js";
 
-/** A Change is how the holders differ between two looks. Whoever came and went between them is not seen. */
+/** A Change is the difference in holders between two polls. It misses holders that acquired and released in between. */
 export interface Change {
   readonly at: number;
   readonly came: Some | undefined;
@@ -17,16 +17,16 @@ export interface Some {
 }
 
 export interface Watched {
-  /** Absent while it is free. */
+  /** Absent while the lock is free. */
   readonly lock: Lock | undefined;
-  /** The leader's, of an election. */
+  /** The leader's value, for an election. */
   readonly value: Uint8Array | undefined;
-  /** The newest first. */
+  /** Sorted newest first. */
   readonly changes: readonly Change[];
 }
 
 const changesMax = 10;
-/** The pause grows by this for each holder: a shared lock can have a thousand, and the answer has them all. */
+/** Added to the poll interval per holder, because the response lists all holders and a shared lock can have 1,000. */
 const holderMs = 2;
 
 export function useLock(name: string): Polled<Watched> {

@@ -1,7 +1,7 @@
 import type { PlacementWait } from "#sdk/gen/flotilla/admin/v1/placement_pb.js";
 import type { Cluster } from "./model.js";
 
-/** changesOf is what is on its way in a cluster, by kind. */
+/** changesOf returns the cluster's changes in progress, by kind. */
 export function changesOf({ nodes, shards, told }: Cluster) {
   const all = [...shards.values()];
   const drains = nodes.filter((node) => (node.told.drain?.left ?? 0) > 0);

@@ -1,4 +1,4 @@
-// The node or the shard that is chosen.
+// Details of the selected node or shard.
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import type { PlacementStep } from "#sdk/gen/flotilla/admin/v1/placement_pb.js";
@@ -18,7 +18,7 @@ import { percent } from "./zones.js";
 
 const stepsShown = 4;
 
-/** A Panel takes the focus, which also brings it into view on a phone, and gives it back when it is closed. */
+/** A Panel takes the focus, which scrolls it into view on a phone, and restores the focus when it closes. */
 export function Panel({ title, state, children }: { title: string; state?: ComponentChildren; children: ComponentChildren }) {
   const heading = useRef<HTMLHeadingElement>(null);
   const opener = useRef(document.activeElement);
@@ -109,7 +109,7 @@ export function NodeDetails({ node, cluster, steps }: { node: Node; cluster: Clu
   );
 }
 
-/** Why is the steps that brought a replica to its node, and made it lead. */
+/** Why shows the placement steps that moved a replica to its node and made it the leader. */
 function Why({ replica, taken }: { replica: Replica; taken: readonly PlacementStep[] }) {
   const { nodeId, id } = replica.told;
   const added = taken.find((step) => step.kind === "add" && step.nodeId === nodeId);
@@ -140,7 +140,7 @@ interface ShardProps {
   readonly shard: Shard;
   readonly cluster: Cluster;
   readonly steps: Polled<Steps>;
-  /** The namespace by which it was found, as tenant/namespace; empty if it was not. */
+  /** The namespace that was searched for, as tenant/namespace, or empty. */
   readonly of: string;
 }
 

@@ -1,9 +1,9 @@
-// The addresses of what can be chosen on the map.
+// URLs of the selectable items on the map.
 import { href, param } from "../../route.js";
 import { Badge, Name } from "../../ui/values.js";
 import type { Condition, Node } from "./model.js";
 
-/** choose is the map with one thing chosen, or none. The list of shards stays on its page, unless it is narrowed to a node. */
+/** choose returns the map's URL with one item selected, or none. The shard list keeps its page unless it is filtered by node. */
 export function choose(what: { node?: string; shard?: string; of?: string } = {}): string {
   return href("map", { ...what, from: what.node || param("node") ? undefined : param("from") });
 }

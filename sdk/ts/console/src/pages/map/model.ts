@@ -1,4 +1,4 @@
-// What GetPlacement says, joined into nodes, shards, zones and regions that know each other and how they are doing.
+// Converts a GetPlacement response into linked nodes, shards, zones and regions, each with its health.
 import type {
   GetPlacementResponse,
   PlacementNode,
@@ -17,9 +17,9 @@ export interface Condition {
 export interface Node {
   readonly told: PlacementNode;
   readonly name: string;
-  /** It is dead, or does not answer. */
+  /** Whether the node is dead or unresponsive. */
   readonly down: boolean;
-  /** Undefined while there is nothing to say. */
+  /** Undefined if there is nothing to report. */
   readonly condition: Condition | undefined;
   readonly replicas: Replica[];
 }
@@ -39,11 +39,11 @@ export interface Shard {
   readonly replicas: readonly Replica[];
   readonly leader: Node | undefined;
   readonly hasQuorum: boolean;
-  /** How many of its voters work. */
+  /** The number of healthy voters. */
   readonly voters: number;
-  /** How many working voters it has fewer than it should. */
+  /** The shortfall in healthy voters. */
   readonly lacks: number;
-  /** By how many log entries its slowest working replica is behind. */
+  /** The lag of the slowest healthy replica, in log entries. */
   readonly lag: number;
   readonly condition: Condition | undefined;
 }
@@ -68,7 +68,7 @@ export interface Cluster {
   readonly nodes: readonly Node[];
   readonly nodesById: ReadonlyMap<string, Node>;
   readonly shards: ReadonlyMap<number, Shard>;
-  /** A cluster without regions has one, whose name is empty. */
+  /** A cluster without regions has a single entry with an empty name. */
   readonly regions: readonly Region[];
 }
 
@@ -77,7 +77,7 @@ export const systemShard = 1;
 /** The lag, in log entries, at which the server warns too. */
 const farBehind = 10_000;
 
-/** So that n2 comes before n10. */
+/** Sorts numerically, so that n2 comes before n10. */
 const byName = new Intl.Collator("en", { numeric: true }).compare;
 
 export function clusterOf(told: GetPlacementResponse): Cluster {
@@ -124,7 +124,7 @@ function shardOf(told: PlacementShard, nodes: ReadonlyMap<string, Node>): Shard 
   const working = told.replicas.filter(({ nodeId }) => nodes.get(nodeId)?.down === false);
   const voters = (among: readonly PlacementReplica[]) => among.filter(({ state }) => state === "voter").length;
   const hasQuorum = voters(told.replicas) === 0 || voters(working) > voters(told.replicas) / 2;
-  // A node that has no replica of the shard can only name the leader that placement wants, so the replicas' own word comes first.
+  // Prefer the leader that the replicas report. A node without a replica of the shard knows only the leader that placement intends.
   const claiming = working.filter(({ load }) => load?.leads);
   const named = (claiming.length > 0 ? claiming : working).find(({ nodeId }) => nodeId === told.leaderNodeId);
   const leading = hasQuorum ? (named ?? claiming[0]) : undefined;
@@ -139,7 +139,7 @@ function shardOf(told: PlacementShard, nodes: ReadonlyMap<string, Node>): Shard 
     leader: leading && nodes.get(leading.nodeId),
     hasQuorum,
     voters: voters(working),
-    // Whoever runs a single node knows that, and is not warned of it for each shard.
+    // A single-node cluster obviously has no redundancy, so do not warn for each shard.
     lacks: nodes.size === 1 ? 0 : Math.max(0, told.wanted - voters(working)),
     lag: Math.max(0, ...working.map(({ load }) => Number(load?.behind ?? 0))),
   };
@@ -179,7 +179,7 @@ function shardCondition({ told, replicas, leader, hasQuorum, lacks }: Omit<Shard
   return has("comes") || has("goes") || told.move ? { tone: "busy", words: "changing" } : undefined;
 }
 
-/** urgency orders what is listed: the worst first. */
+/** urgency is the sort key that lists the least healthy items first. */
 export function urgency({ condition }: { condition: Condition | undefined }): number {
   return { bad: 3, warn: 2, busy: 1, good: 0 }[condition?.tone ?? "good"];
 }
@@ -192,7 +192,7 @@ export function sum<T>(list: Iterable<T>, of: (one: T) => number | bigint | unde
   return total;
 }
 
-/** totalsOf adds up what some nodes bear. A write counts where it is led. What a node said before it went down is left out. */
+/** totalsOf sums the load of the given nodes. Writes count only on the leader. Stale figures from nodes that are down are excluded. */
 export function totalsOf(nodes: readonly Node[], cluster: Cluster) {
   const up = nodes.filter((node) => !node.down);
   const replicas = up.flatMap((node) => node.replicas);

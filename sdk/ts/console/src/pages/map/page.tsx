@@ -24,7 +24,7 @@ export function MapPage() {
   );
 }
 
-/** Find chooses a node by its name, a shard by its number, and otherwise the shard of a namespace. */
+/** Find selects a node by name, a shard by number, or else the shard of a namespace. */
 function Find({ cluster }: { cluster: Cluster }) {
   const find = (event: Event) => {
     event.preventDefault();

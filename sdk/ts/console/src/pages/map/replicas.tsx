@@ -1,4 +1,4 @@
-// The replicas of a node as a drawing. They are no tab stops: the keyboard finds shards in the list and by the search.
+// Draws a node's replicas. They are not tab stops: keyboard users select shards through the list or the search.
 import { go } from "../../route.js";
 import { choose } from "./links.js";
 import type { Replica, Role } from "./model.js";
@@ -14,11 +14,11 @@ export const roleWords: Readonly<Record<Role, string>> = {
 
 interface Props {
   readonly replicas: readonly Replica[];
-  /** The shards that stand out; undefined if nothing is chosen. */
+  /** The highlighted shards, or undefined if nothing is selected. */
   readonly marked: ReadonlySet<number> | undefined;
 }
 
-/** Tiles are replicas with the numbers of their shards. */
+/** Tiles draws replicas labelled with their shard numbers. */
 export function Tiles({ replicas, marked }: Props) {
   return (
     <div class="map-tiles" data-wide={replicas.some(({ shard }) => shard >= 100) || undefined}>
@@ -45,7 +45,7 @@ export function Tiles({ replicas, marked }: Props) {
 
 const perRow = 32;
 
-/** Dots are hundreds of replicas in a few elements: one path for each role, and one for the marks. */
+/** Dots draws hundreds of replicas with few SVG elements: one path per role, and one for the marks. */
 export function Dots({ replicas, marked }: Props) {
   const paths = new Map<string, string>();
   const add = (kind: string, part: string) => paths.set(kind, (paths.get(kind) ?? "") + part);

@@ -13,7 +13,7 @@ const perPage = 20;
 
 const bytesOf = (shard: Shard) => Math.max(0, ...shard.replicas.map(({ told }) => Number(told.load?.diskBytes ?? 0)));
 
-/** What is greater comes first. */
+/** The sort keys. All sort in descending order. */
 const orders = {
   State: urgency,
   Load: ({ told }: Shard) => (told.load?.reads ?? 0) + (told.load?.writes ?? 0),
@@ -56,7 +56,7 @@ const columns: readonly Column<Shard>[] = [
   { title: "Size", number: true, minor: true, cell: (shard) => (bytesOf(shard) > 0 ? size(bytesOf(shard)) : <None />) },
 ];
 
-/** ShardList is one page of all shards, or of those that a node has. */
+/** ShardList shows one page of shards, optionally filtered by node. */
 export function ShardList({ cluster, node }: { cluster: Cluster; node: Node | undefined }) {
   const order = useSignal<keyof typeof orders>("State");
   const weigh = orders[order.value];

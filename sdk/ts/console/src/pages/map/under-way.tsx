@@ -1,4 +1,4 @@
-// What is on its way, what waits, and what placement has done and will do.
+// Running and pending changes, and the past and planned placement steps.
 import type { ComponentChildren } from "preact";
 import type { NamespaceMove, PlacementPause, PlacementStep } from "#sdk/gen/flotilla/admin/v1/placement_pb.js";
 import { count, counted } from "../../format.js";
@@ -24,7 +24,7 @@ const replicaWords: Readonly<Record<string, string>> = {
   removing: "is being removed",
 };
 
-/** replicaState says how far a replica is that does not vote. */
+/** replicaState describes the progress of a non-voting replica. */
 export function replicaState(state: string): string {
   return replicaWords[state] ?? state;
 }
@@ -47,7 +47,7 @@ function Item(props: { icon?: IconName; done?: number | bigint; of?: number | bi
   );
 }
 
-/** some draws the first few of a list, and says how many more there are. */
+/** some renders the first few items of a list, and a count of the rest. */
 function some<T>(list: readonly T[], noun: string, draw: (one: T) => ComponentChildren) {
   return (
     <>
@@ -167,7 +167,7 @@ export function UnderWay({ cluster, steps }: { cluster: Cluster; steps: Polled<S
   );
 }
 
-/** StepList is steps in the planner's words, which are "what: why". Folded ones show why when they are opened. */
+/** StepList shows the planner's step descriptions, which have the form "action: reason". Expanding a collapsed step shows its reason. */
 export function StepList({ steps, folded = false }: { steps: readonly PlacementStep[]; folded?: boolean }) {
   return (
     <ul class="map-steps">

@@ -1,4 +1,4 @@
-// What the map asks the cluster, and how often.
+// The map's requests and their poll intervals.
 import { AdminService } from "#sdk/gen/flotilla/admin/v1/admin_pb.js";
 import type { GetPlacementResponse, PlacementStep, PlanPlacementResponse } from "#sdk/gen/flotilla/admin/v1/placement_pb.js";
 import { type Polled, usePoll } from "../../poll.js";
@@ -7,12 +7,12 @@ import { type Cluster, clusterOf, sum, totalsOf } from "./model.js";
 
 export interface Seen {
   readonly cluster: Cluster;
-  /** When, in milliseconds since 1970. */
+  /** The timestamp, in Unix milliseconds. */
   readonly at: number;
-  /** Changes when placement may have taken a step, and not with the load. */
+  /** Changes when placement may have taken a step. Load changes do not affect it. */
   readonly layout: string;
   readonly pauseMs: number;
-  /** The cluster's rates at the last answers, the oldest first. */
+  /** The cluster's rates from recent responses, oldest first. */
   readonly rates: readonly { readonly reads: number; readonly writes: number }[];
 }
 
@@ -34,11 +34,11 @@ export function useCluster(): Polled<Seen> {
 }
 
 /**
- * placementPause keeps an open map below 1 % of a core. For each answer the node reads the records of all shards, and connects to every
- * other node to ask for its load, which it does every two seconds at most.
+ * placementPause returns a poll interval that keeps an open map below 1 % of a core. For each response, the node reads all shard records.
+ * It also fetches the load of every other node, at most every two seconds.
  */
 export function placementPause({ nodes }: GetPlacementResponse): number {
-  // The nodes' counts are those of the whole cluster, also in an answer about a few shards.
+  // Per-node counts cover the whole cluster, even if the response lists only some shards.
   return 2000 + sum(nodes, ({ leads, replicas }) => 100 + 2 * leads + replicas);
 }
 
@@ -52,12 +52,12 @@ function layoutOf({ nodes, shards, moves, pause }: GetPlacementResponse): string
 }
 
 export interface Steps {
-  /** The newest first. */
+  /** Sorted newest first. */
   readonly taken: readonly PlacementStep[];
   readonly plan: PlanPlacementResponse;
 }
 
-/** useSteps is what placement has done and will do. That costs more than the map, so it is asked for when the layout changes. */
+/** useSteps returns the past and planned placement steps. They cost more than the map, so they are fetched when the layout changes. */
 export function useSteps({ layout, pauseMs }: Seen): Polled<Steps> {
   return usePoll(
     async (signal) => {
@@ -72,7 +72,7 @@ export function useSteps({ layout, pauseMs }: Seen): Polled<Steps> {
   );
 }
 
-/** useShardOf is the number of the shard that has a namespace, written as tenant/namespace. It follows a move. */
+/** useShardOf returns the shard number of a namespace, given as tenant/namespace. It updates when the namespace moves. */
 export function useShardOf(path: string, { pauseMs }: Seen): Polled<number | undefined> {
   const [, tenant = "", namespace = ""] = path.match(/^([^/]*)\/?(.*)$/s) ?? [];
   return usePoll(

@@ -1,4 +1,4 @@
-// The headline of the map: the worst that is so, and what it means for tenants.
+// The headline of the map: the most severe problem, and its effect on tenants.
 import { clock, count, counted } from "../../format.js";
 import { outage } from "../../poll.js";
 import { spell } from "../../text.js";
@@ -22,7 +22,7 @@ const have = (n: number) => `${counted(n, "shard")} ${n === 1 ? "has" : "have"}`
 function downWords(down: readonly Node[]): string {
   const [first] = down;
   if (down.length === 1 && first) {
-    // The marks keep a name from turning the sentence around.
+    // The Unicode direction marks stop a right-to-left name from reordering the sentence.
     return `\u2068${spell(first.name)}\u2069 ${first.told.state === "dead" ? "is dead" : "is not responding"}`;
   }
   return `${count(down.length)} nodes are down`;

@@ -1,4 +1,4 @@
-// The nodes by region and zone: cards while there are few, and a line each when there are many.
+// Shows nodes by region and zone: as cards in a small cluster, and as rows in a large cluster.
 import type { NodeLoad } from "#sdk/gen/flotilla/admin/v1/placement_pb.js";
 import { about, count, counted, size } from "../../format.js";
 import { Badge, Bar, Name, When } from "../../ui/values.js";
@@ -9,9 +9,9 @@ import { Dots, Legend, roleWords, Tiles } from "./replicas.js";
 
 /** With more nodes, cards would not fit on a few screens. */
 const cardsMax = 18;
-/** With more replicas on a node, their numbers are left out. */
+/** Shard numbers are hidden on nodes with more replicas than this. */
 const tilesMax = 48;
-/** A share of a processor, memory or disk from which it is pointed out. */
+/** The CPU, memory or disk utilisation at which a figure is highlighted. */
 const highShare = 0.85;
 
 interface Props {

@@ -2,7 +2,7 @@ import { Chart } from "../../ui/chart.js";
 import { Card } from "../../ui/page.js";
 import { type Flow, flowBetween, type History, runsOf, type Sample } from "./history.js";
 
-/** A rate is drawn over so many samples: from one to the next it would jump with each message. */
+/** Rates are averaged over this many samples, so that single messages do not cause spikes. */
 const smoothed = 3;
 
 interface Point {

@@ -1,10 +1,10 @@
 import { count } from "../../format.js";
 import { type History, runsOf, type Sample } from "./history.js";
 
-/** The time axis is at least this long, so that the first points do not stretch over all of it. */
+/** The minimum span of the time axis, so that the first few points do not fill the chart. */
 const spanMinMs = 20_000;
 
-/** Depth draws how many messages have waited, by time. Where nothing is known, nothing is drawn. */
+/** Depth charts the queue depth over time, with gaps where there is no data. */
 export function Depth({ history, grows }: { history: History; grows: boolean }) {
   const [first, last] = [history[0], history.at(-1)];
   if (first === undefined || last === undefined) {

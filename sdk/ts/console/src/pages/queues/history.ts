@@ -1,38 +1,38 @@
-// What the page has seen of a queue. The server keeps only the present figures, so rates and trends are made here.
+// A queue's sample history. The server has only current statistics, so rates and trends are computed here.
 
-/** A Sample is a queue's figures at one moment. */
+/** A Sample is a snapshot of a queue's statistics. */
 export interface Sample {
   /** Milliseconds since 1970. */
   readonly at: number;
   readonly waiting: number;
   readonly inFlight: number;
   readonly delayed: number;
-  /** The totals since the queue is there. */
+  /** Totals since the queue was created. */
   readonly sent: number;
   readonly delivered: number;
   readonly acked: number;
   readonly returned: number;
-  /** Those that are gone: acknowledged, dead, expired or canceled. */
+  /** Messages that have left the queue: acknowledged, dead-lettered, expired or canceled. */
   readonly left: number;
-  /** Nothing is known of the time before it, as after an outage. */
+  /** Whether a gap in the data, such as an outage, precedes this sample. */
   readonly afterGap: boolean;
 }
 
 export type History = readonly Sample[];
 
 export const samplesMax = 180;
-/** The newest samples are never thinned out: rates and trends are made of them. */
+/** The newest samples are never downsampled, because rates and trends use them. */
 const samplesFresh = 40;
-/** Rates and trends go by this much of the past. */
+/** The time window for rates and trends. */
 const recentMs = 20_000;
 
-/** extended adds a sample. A full history loses one where the older ones lie closest, so it always reaches back to its beginning. */
+/** extended appends a sample. A full history drops an older sample where they are densest, so it still covers the whole period. */
 export function extended(history: History, sample: Sample): History {
   const last = history.at(-1);
   if (last !== undefined && sample.at <= last.at) {
     return sample.at === last.at ? history : [sample]; // the clock was set back
   }
-  // An idle queue is forgotten by the server, and counts from 0 again.
+  // The server discards an idle queue, which resets its totals to 0.
   const anew = last !== undefined && (sample.sent < last.sent || sample.left < last.left || sample.delivered < last.delivered);
   const next = [...history, anew ? { ...sample, afterGap: true } : sample];
   if (next.length > samplesMax) {
@@ -50,7 +50,7 @@ export function extended(history: History, sample: Sample): History {
   return next;
 }
 
-/** runsOf are the parts of a history that have no gaps. */
+/** runsOf splits a history at its gaps. */
 export function runsOf(history: History): Sample[][] {
   const runs: Sample[][] = [];
   for (const sample of history) {
@@ -62,7 +62,7 @@ export function runsOf(history: History): Sample[][] {
   return runs;
 }
 
-/** Flow is what has happened between two samples, in messages a second. */
+/** Flow holds the rates between two samples, in messages per second. */
 export interface Flow {
   readonly ms: number;
   readonly sent: number;
@@ -81,13 +81,13 @@ export function flowBetween(first: Sample, last: Sample): Flow {
 export interface Recent {
   /** Absent until there are two samples. */
   readonly flow?: Flow;
-  /** Absent until there are enough samples to tell. */
+  /** Absent until there are enough samples. */
   readonly trend?: "grows" | "shrinks" | "steady";
-  /** Messages have waited for several samples: they have not just arrived. */
+  /** Whether messages have been waiting for several samples. */
   readonly standing?: boolean;
 }
 
-/** recentOf says how a queue has moved lately, since the last gap at most. */
+/** recentOf summarises a queue's recent activity. It ignores samples before the last gap. */
 export function recentOf(history: History): Recent {
   const run = runsOf(history.slice(-samplesFresh)).at(-1) ?? [];
   const last = run.at(-1);
@@ -100,7 +100,7 @@ export function recentOf(history: History): Recent {
   if (samples.length < 4) {
     return { flow };
   }
-  // A busy queue goes up and down. It has a trend if its last third lies clear of its first.
+  // A busy queue fluctuates, so report a trend only if the first and last thirds of the samples do not overlap.
   const third = Math.ceil(samples.length / 3);
   const depths = samples.map(({ waiting }) => waiting);
   const [early, late] = [depths.slice(0, third), depths.slice(-third)];

@@ -76,7 +76,7 @@ function Totals({ rows, partial }: { rows: readonly Row[]; partial: boolean }) {
   const working = rows.filter(({ forLetters }) => !forLetters);
   const sum = (of: "ready" | "inFlight") => working.reduce((n, { queue }) => n + queue[of], 0n);
   const growing = working.filter(({ recent }) => recent.trend === "grows").length;
-  // Several queues can share one for dead letters, which can be on the page too.
+  // Count each dead-letter queue once: several queues can share it, and it may be listed itself.
   const letters = new Map(rows.map(({ queue, forLetters }) => (forLetters ? [queue.name, queue.ready] : [lettersOf(queue), queue.dead])));
   const dead = [...letters.values()].reduce((n, more) => n + more, 0n);
   const note = partial && "on this page";

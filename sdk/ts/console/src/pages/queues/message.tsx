@@ -10,7 +10,7 @@ import { Value } from "../../ui/value.js";
 import { Name, When } from "../../ui/values.js";
 import type { Glimpse } from "./peek.js";
 
-/** MessageDialog shows all of one message. A body never changes, so the rest of it is fetched once. */
+/** MessageDialog shows a complete message. Bodies are immutable, so the full body is fetched only once. */
 export function MessageDialog({ queue, glimpse, onClose }: { queue: string; glimpse: Glimpse; onClose: () => void }) {
   const { id, deadFrom, reason } = glimpse;
   const body = usePoll<Uint8Array>(

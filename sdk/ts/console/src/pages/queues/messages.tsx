@@ -15,7 +15,7 @@ interface Props {
   readonly queue: string;
   readonly total: bigint;
   readonly peeked: Polled<Peeked | undefined>;
-  /** The parameter of the address that names the page. */
+  /** The URL parameter that selects the page. */
   readonly pager: string;
 }
 
@@ -65,7 +65,7 @@ export function DelayedMessages(props: Props) {
   );
 }
 
-/** DeadLetters lists the letters in `queue`. `origin` is the queue on whose page they are shown, if that is another one. */
+/** DeadLetters lists the dead letters in `queue`. `origin` is set if they are shown on another queue's page. */
 export function DeadLetters({ origin, ...props }: Props & { origin?: string }) {
   const letters = props.peeked.value?.messages ?? [];
   const columns: (Column<Glimpse> | false)[] = [
@@ -85,7 +85,7 @@ export function DeadLetters({ origin, ...props }: Props & { origin?: string }) {
       cell: (letter) => <SendBack queue={props.queue} letter={letter} />,
     },
   ];
-  // The selection has the letters themselves, so that it survives paging.
+  // The selection stores whole messages, so that it survives paging.
   const selected = useSignal<readonly Glimpse[]>([]);
   const isSelected = ({ id }: Glimpse) => selected.value.some((other) => other.id === id);
   const select = (some: readonly Glimpse[], on: boolean) => {
@@ -181,7 +181,7 @@ export function Reason({ of }: { of: string }) {
 }
 
 function Beginning({ of: { body, size: whole } }: { of: Glimpse }) {
-  // The cut may go through a letter, of which up to three bytes are left.
+  // Truncation may split a UTF-8 character and leave up to three of its bytes.
   const ends = body.length < whole ? [0, 1, 2, 3] : [0];
   const text = ends.map((less) => textOf(body.subarray(0, body.length - less))).find((one) => one !== undefined);
   if (!text) {

@@ -4,12 +4,12 @@ import { type Polled, usePoll } from "../../poll.js";
 import { param } from "../../route.js";
 import { api } from "../../session.js";
 
-/** A Glimpse is a message with only the beginning of its body. */
+/** A Glimpse is a message with a truncated body. */
 export type Glimpse = Message & { readonly size: number };
 
 export interface Peeked {
   readonly messages: readonly Glimpse[];
-  /** How many messages come before these. */
+  /** The offset of this page in the queue. */
   readonly skip: number;
   /** True if the list ends here, although the queue counted more delayed messages when it was requested. */
   readonly endsShort: boolean;
@@ -18,27 +18,27 @@ export interface Peeked {
   readonly changes: number;
 }
 
-/** The server skips no more. */
+/** The largest offset that the server accepts. */
 export const skipMax = 10_000;
 const pageSize = 10;
 /** The server ends a page early after this many bytes of bodies. */
 const pageBytes = 1 << 20;
 const bodyBytesMax = 120;
-/** The messages of a busy queue stand still for this long, so that they can be read. */
+/** The minimum refresh interval, so that the messages of a busy queue stay readable. */
 const restMs = 3000;
-/** Some changes show in no figure, such as one letter for another in a queue that several share. */
+/** Some changes do not affect the statistics, such as one dead letter replacing another in a shared dead-letter queue. */
 const staleMs = 30_000;
 
 let changes = 0;
 
-/** outdatePeeks has the next poll fetch the messages again, whatever the figures say. */
+/** outdatePeeks makes the next poll refetch the messages, even if the statistics are unchanged. */
 export function outdatePeeks(): void {
   changes++;
 }
 
 /**
- * usePeek looks at the page of a queue that the parameter `pager` names, and again when `stamp` says that the queue has changed.
- * Given the count of `delayed` messages, it lists those instead.
+ * usePeek fetches the page of messages selected by the URL parameter `pager`, and refetches it when `stamp` changes. If a count of
+ * `delayed` messages is given, it lists the delayed messages instead.
  */
 export function usePeek(queue: string | undefined, pager: string, stamp: string | undefined, delayed = 0n): Polled<Peeked | undefined> {
   const skip = Math.min(skipMax, Math.max(0, Number.parseInt(param(pager), 10) || 0));

@@ -1,4 +1,4 @@
-// The histories of the queues that were shown. They outlive the pages, so that going to a queue and back loses nothing.
+// The sample histories of viewed queues. They are kept across navigation.
 import type { Queue } from "#sdk/gen/flotilla/v1/queue_pb.js";
 import { namespace } from "../../access.js";
 import { extended, type History } from "./history.js";
@@ -8,14 +8,14 @@ export interface Seen {
   readonly history: History;
 }
 
-/** The queue that was not shown for longest is forgotten when there are more. */
+/** Beyond this limit, the least recently viewed queue is evicted. */
 const queuesMax = 250;
-/** A sample that is later than this comes after a gap. */
+/** A longer interval between samples counts as a gap. */
 const lateMs = 2000;
 
 const kept = new Map<string, { history: History; dueAt: number }>();
 
-/** pauseAfter is the time until the next question. To find a queue's oldest message a node reads the first of up to 100 groups. */
+/** pauseAfter returns the delay until the next poll. To find a queue's oldest message, a node reads the heads of up to 100 groups. */
 export function pauseAfter(queues: readonly Queue[]): number {
   return Math.max(
     1000,
@@ -23,7 +23,7 @@ export function pauseAfter(queues: readonly Queue[]): number {
   );
 }
 
-/** record adds the figures of one answer to the histories. */
+/** record adds the statistics from one response to the histories. */
 export function record(queues: readonly Queue[]): Seen[] {
   const at = Date.now();
   const dueAt = at + pauseAfter(queues) + lateMs;

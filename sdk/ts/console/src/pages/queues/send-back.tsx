@@ -1,4 +1,4 @@
-// Only the letters know where they come from, so leaving that to the server takes `queue-send` on all queues. Other keys name the queue.
+// Redriving each dead letter to its own source queue requires `queue-send` on all queues. Narrower API keys must name the target queue.
 import { FlotillaError } from "#sdk/errors.js";
 import { QueueService } from "#sdk/gen/flotilla/v1/queue_pb.js";
 import { may, namespace } from "../../access.js";
@@ -9,7 +9,7 @@ import { changeCommand } from "../../ui/command.js";
 import { Name } from "../../ui/values.js";
 import { type Glimpse, outdatePeeks } from "./peek.js";
 
-/** The server moves no more in one call. */
+/** The most messages that the server moves in one call. */
 const batchMax = 1000;
 
 export function maySendBack(queue: string, { deadFrom }: Glimpse): boolean {
@@ -128,8 +128,8 @@ export function SendAllBack({ queue, total, shown }: { queue: string; total: big
 }
 
 /**
- * redrive moves as many letters as were counted at the click: those that fail again at once would keep it going for ever. Each batch
- * has an id of its own, so a second attempt gets the answers of the first, and goes on where that has ended.
+ * redrive moves only as many dead letters as existed at the click, so that messages that fail again cannot cause an endless loop. Each
+ * batch has its own request ID, so a retry replays the completed batches' responses and then continues.
  */
 async function redrive(request: { namespace: string; queue: string; to: string }, total: number, id: string): Promise<string> {
   let moved = 0;

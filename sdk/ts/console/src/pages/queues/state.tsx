@@ -6,17 +6,17 @@ import { type Verdict, verdictOf } from "./verdict.js";
 
 const lettersSuffix = "/dead";
 
-/** lettersOf names the queue that gets the dead letters of another one. */
+/** lettersOf returns the name of a queue's dead-letter queue. */
 export function lettersOf(queue: Queue): string {
   return queue.settings?.deadLetterQueue || queue.name + lettersSuffix;
 }
 
-/** isForLetters reports whether a queue gets dead letters, by its name or by the settings of others. */
+/** isForLetters reports whether a queue is a dead-letter queue, based on its name or on other queues' settings. */
 export function isForLetters(name: string, others: readonly Queue[] = []): boolean {
   return name.endsWith(lettersSuffix) || others.some(({ settings }) => settings?.deadLetterQueue === name);
 }
 
-/** judge is the verdict on a queue. That nobody receives from one of dead letters is as it should be. */
+/** judge diagnoses a queue. A dead-letter queue is not expected to have consumers. */
 export function judge(queue: Queue, recent: Recent, forLetters: boolean): Verdict | undefined {
   return forLetters && queue.ready > 0n && !recent.flow?.delivered
     ? { label: "holds dead letters", sentence: "These messages failed in other queues. They stay here until you redrive them." }

@@ -1,8 +1,8 @@
-// Why a queue is as it is. It says only what the figures show: the server does not know who is connected, or why a worker is slow.
+// Diagnoses a queue from its statistics alone. The server does not know who is connected, or why a worker is slow.
 import { about, counted, span } from "../../format.js";
 import type { Recent } from "./history.js";
 
-/** Figures are the part of the API's Queue that a verdict goes by. */
+/** Figures are the fields of the API's Queue that a verdict is based on. */
 export interface Figures {
   readonly ready: bigint;
   readonly inFlight: bigint;
@@ -21,7 +21,7 @@ export interface Verdict {
   readonly sentence: string;
 }
 
-/** verdictOf is undefined while too little has been seen. */
+/** verdictOf returns undefined until there are enough samples. */
 export function verdictOf(queue: Figures, recent: Recent): Verdict | undefined {
   return faultOf(queue, recent) ?? movementOf(queue, recent);
 }

@@ -6,12 +6,12 @@ import { Icon, type IconName } from "../../ui/icon.js";
 import { Card } from "../../ui/page.js";
 import type { Tone } from "../../ui/values.js";
 
-/** dayOf is the day of a moment in the browser's zone, as 2026-03-01. Days compare as their names do. */
+/** dayOf returns the date in the browser's time zone, such as 2026-03-01. These strings sort chronologically. */
 export function dayOf(ms: number): string {
   return moment(ms).slice(0, 10);
 }
 
-/** isOn reports whether an entry of the ledger touches a day: one of times that were left out can cover many. */
+/** isOn reports whether a run history entry overlaps a day. An entry for skipped runs can span several days. */
 export function isOn({ dueAt, lastDueAt = dueAt }: ScheduleRun, day: string): boolean {
   return dueAt !== undefined && lastDueAt !== undefined && dayOf(msOf(dueAt)) <= day && day <= dayOf(msOf(lastDueAt));
 }
@@ -21,9 +21,9 @@ const monthName = new Intl.DateTimeFormat("en", { month: "long", year: "numeric"
 
 interface CalendarProps {
   readonly runs: readonly ScheduleRun[];
-  /** When it is due next, in milliseconds since 1970. */
+  /** The upcoming run times, in Unix milliseconds. */
   readonly coming: readonly number[];
-  /** How many entries are known in each direction, if there may be more. */
+  /** The number of past and of upcoming entries loaded, if the lists may be truncated. */
   readonly cut: number | undefined;
 }
 
@@ -89,7 +89,7 @@ export function Calendar({ runs, coming, cut }: CalendarProps) {
 function Day({ day, runs, due }: { day: string; runs: readonly ScheduleRun[]; due: number }) {
   const sent = runs.filter(({ messageId }) => messageId > 0n).length;
   const skipped = runs.filter((run) => run.skipped !== "");
-  // Of an entry over several days nobody knows how many fell on each.
+  // An entry that spans several days has no count per day.
   const within = skipped.every(({ dueAt, lastDueAt = dueAt }) => [dueAt, lastDueAt].every((at) => at && dayOf(msOf(at)) === day));
   const leftOut = within ? count(skipped.reduce((sum, run) => sum + run.count, 0n)) : "some";
   const content = (
@@ -111,7 +111,7 @@ function Day({ day, runs, due }: { day: string; runs: readonly ScheduleRun[]; du
   );
 }
 
-/** A Mark with a number keeps its words for screen readers; without one it is a part of the legend. */
+/** A Mark with a number exposes its label only to screen readers. A Mark without a number is a legend item. */
 function Mark({ tone, icon, number, says }: { tone?: Tone; icon: IconName; number?: string; says: string }) {
   return (
     <span class="calendar-mark" data-tone={tone}>

@@ -1,4 +1,4 @@
-// What the list and the page of a schedule both show.
+// Components shared by the schedule list and the detail page.
 import type { Timestamp } from "@bufbuild/protobuf/wkt";
 import { type Schedule, type ScheduleRun, ScheduleService } from "#sdk/gen/flotilla/v1/schedule_pb.js";
 import { may, namespace } from "../../access.js";
@@ -57,7 +57,7 @@ export function State({ of: { paused, when }, next, skipping }: StateProps) {
   return when.case === undefined ? <None /> : next === undefined ? <Badge>finished</Badge> : <Badge tone="good">active</Badge>;
 }
 
-/** catchingUp says what becomes of runs that a pause or an outage has kept from being sent. */
+/** catchingUp describes what happens to runs that were missed during a pause or an outage. */
 export function catchingUp({ catchUp = 1 }: Schedule): string {
   return catchUp === 0 ? "skipped" : catchUp === 1 ? "catch up on the latest" : `catch up on the latest ${catchUp}`;
 }

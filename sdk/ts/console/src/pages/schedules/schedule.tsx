@@ -11,7 +11,7 @@ import { Badge, Name, When } from "../../ui/values.js";
 import { Calendar, dayOf, isOn } from "./calendar.js";
 import { catchingUp, Due, PauseButton, QueueLink, State } from "./parts.js";
 
-/** The most that the server tells of runs to come, and of the ledger. */
+/** The most upcoming runs, and the most history entries, that the server returns. */
 const runsMax = 100;
 const nextShown = 5;
 

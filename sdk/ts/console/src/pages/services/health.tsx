@@ -2,7 +2,7 @@ import { Health, type Instance } from "#sdk/gen/flotilla/v1/registry_pb.js";
 import { count } from "../../format.js";
 import { Badge } from "../../ui/values.js";
 
-/** The worst first. */
+/** Sorted by severity, worst first. */
 export const states = ["critical", "doubtful", "warning", "passing"] as const;
 export type State = (typeof states)[number];
 export type Tally = Partial<Record<State, number>>;
@@ -22,7 +22,7 @@ export function StateBadge({ of }: { of: Instance }) {
   );
 }
 
-/** Overall says how a service is doing. Callers use all instances that are not critical. */
+/** Overall shows a service's health. Clients use all instances that are not critical. */
 export function Overall({ instances, critical }: { instances: number; critical: number }) {
   if (instances === 0) {
     return <Badge>no instances</Badge>;
@@ -33,10 +33,10 @@ export function Overall({ instances, critical }: { instances: number; critical: 
   return critical === instances ? <Badge tone="bad">down</Badge> : <Badge tone="warn">{count(critical)} failing</Badge>;
 }
 
-/** More instances are drawn as shares of a bar. */
+/** Above this count, instances are drawn as a stacked bar. */
 const dotsMax = 24;
 
-/** Dots draws instances by their state, each state in a shape of its own. The figures have to stand beside it. */
+/** Dots draws instances with a different shape for each state. The caller must show the counts next to it. */
 export function Dots({ tally }: { tally: Tally }) {
   const parts = [...states].reverse().flatMap((state) => (tally[state] ? [{ state, n: tally[state] }] : []));
   const total = parts.reduce((sum, { n }) => sum + n, 0);

@@ -27,7 +27,7 @@ function wordsOf(instance: Instance): string {
   return [id, addressOf(instance), zone, version, stateOf(instance), healthNote, ...entriesOf(instance)].join("\n").toLowerCase();
 }
 
-/** Instances draws one page of a service's instances, or of those in which something is found. */
+/** Instances shows one page of a service's instances, optionally filtered by a search. */
 export function Instances({ all }: { all: readonly Instance[] }) {
   const opened = useSignal<Instance | undefined>(undefined);
   const find = param("find");
@@ -123,7 +123,7 @@ function Metadata({ of, most, letters }: { of: Instance; most: number; letters: 
   );
 }
 
-/** Details follows one instance. `last` is how it was when it was opened, which is shown once it is gone. */
+/** Details shows one instance live. If the instance disappears, it shows `last`, the state when the view was opened. */
 function Details({ last, all, onClose }: { last: Instance; all: readonly Instance[]; onClose: () => void }) {
   const present = all.find(({ id }) => id === last.id);
   const instance = present ?? last;

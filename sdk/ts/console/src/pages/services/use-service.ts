@@ -12,7 +12,7 @@ export interface Group {
 
 export interface Service {
   readonly version: bigint;
-  /** The worst first, and those of one state by their ids. */
+  /** Sorted by health, worst first, and then by ID. */
   readonly instances: readonly Instance[];
   readonly tally: Tally;
   readonly zones: readonly Group[];
@@ -21,10 +21,10 @@ export interface Service {
   readonly at: number;
 }
 
-/** After a change a node reads and sends all instances, up to some 15,000. The next time is this much later for each of them. */
+/** Added to the poll interval per instance, because after a change the node sends all instances (up to about 15,000). */
 const instanceMs = 1;
 
-/** useService asks each second whether a service has changed, which costs the same however large it is. */
+/** useService checks every second whether a service has changed. The cost of the check does not depend on the service's size. */
 export function useService(service: string): Polled<Service> {
   return usePoll<Service>(
     async (signal, last) => {

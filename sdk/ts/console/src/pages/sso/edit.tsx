@@ -6,7 +6,7 @@ import { api, audience } from "../../session.js";
 import { Conflict } from "../../ui/conflict.js";
 import type { Bound } from "../../ui/form.js";
 
-/** The CLI's noun for this console's settings. */
+/** The CLI command group that manages these settings. */
 export const noun = audience === "tenants" ? "sso" : "operator sso";
 
 export const ifUnknown = "Close this dialog, and check the page before you try again.";
@@ -17,7 +17,7 @@ interface Stored {
   readonly version: bigint;
 }
 
-/** A FieldMerge returns a function that applies their change to one field of the draft, or undefined if the changes overlap. */
+/** A FieldMerge returns a function that applies a concurrent change to one field of the draft, or undefined if the changes overlap. */
 type FieldMerge = (base: SSOProvider | undefined, theirs: SSOProvider) => (() => void) | undefined;
 
 /** mergeField merges the input whose stored value `read` returns. */

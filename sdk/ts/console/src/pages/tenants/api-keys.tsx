@@ -44,7 +44,7 @@ export function ApiKeys({ tenant: { name: tenant, apiKeys: total } }: { tenant: 
     <Card flush title="API keys">
       <Loaded of={listed}>
         {({ apiKeys }) => {
-          // The API lists all of them at once, by id.
+          // The API returns all keys in one response, sorted by ID.
           const rest = apiKeys.filter(({ id }) => id > param("key"));
           return apiKeys.length === 0 ? (
             <Empty command={command("key create", [], { tenant })}>There are no API keys.</Empty>

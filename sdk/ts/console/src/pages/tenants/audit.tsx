@@ -18,7 +18,7 @@ const shown = 10;
 
 export function Audit({ tenant }: { tenant: Tenant }) {
   const { name, number } = tenant;
-  // The number leaves out earlier tenants of the same name.
+  // Filtering by tenant number excludes earlier tenants with the same name.
   const listed = usePoll(
     (signal) => api.unary(AdminService.method.listAudit, { tenant: name, tenantNumber: number }, { signal }),
     [toBinary(TenantSchema, tenant).join()],

@@ -13,7 +13,7 @@ import { placementPause } from "../map/use-cluster.js";
 
 const pageSize = 10;
 
-/** Namespaces is where a tenant's load goes: one page of its namespaces, with their shards and the leaders of those. */
+/** Namespaces shows one page of a tenant's namespaces, with their shards and shard leaders. */
 export function Namespaces({ tenant: { name: tenant, namespaces: total } }: { tenant: Tenant }) {
   const after = param("after");
   const listed = usePoll(

@@ -18,7 +18,7 @@ export function TenantPage({ name }: { name: string }) {
   const polled = usePoll(async (signal) => (await api.unary(AdminService.method.getTenant, { tenant: name }, { signal })).tenant, [], {
     everyMs: 2000,
   });
-  // Of a tenant that is gone, each card would show the same refusal.
+  // For a deleted tenant, every card would show the same error.
   const shown = polled.error ? { error: polled.error } : polled;
   const tenant = polled.error ? undefined : polled.value;
   return (

@@ -23,13 +23,13 @@ export function PeriodChoice() {
   );
 }
 
-/** UsageCharts is what a tenant has used: in all, by hour as charts, and by hour in figures. */
+/** UsageCharts shows a tenant's usage as totals, hourly charts and hourly figures. */
 export function UsageCharts({ used: { usage, hours, at } }: { used: Used }) {
   const byHour = new Map(usage?.hours.map((hour) => [hour.startTime && msOf(hour.startTime), hour.usage]));
   const of = (hour: number, measure: Measure) => Number(byHour.get(hour)?.[measure] ?? 0);
   const total = (measure: Measure) => Number(usage?.total?.[measure] ?? 0);
   const series = (label: string, measure: Measure) => ({ label, values: hours.map((hour) => of(hour, measure)) });
-  // The server adds up bytes times seconds, and the last hour has had only some of its seconds.
+  // The server reports byte-seconds, and the current hour is incomplete.
   const stored = (hour: number) => Math.round(of(hour, "storedByteSeconds") / (Math.min(hourMs, Math.max(1000, at - hour)) / 1000));
   const bytes = (n: number) => size(Math.round(n));
   const active = hours.filter((hour) => byHour.has(hour)).reverse();

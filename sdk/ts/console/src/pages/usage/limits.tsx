@@ -9,7 +9,7 @@ export type Limit = Exclude<keyof Limits, `$${string}`>;
 
 const groups = ["Cluster-wide rates", "Storage", "Per request", "Per node"] as const;
 
-/** A limit that the API gains has to be given words here, or this does not compile. */
+/** Every limit in the API needs a label here, or compilation fails. */
 export const limitWords: Record<Limit, readonly [group: (typeof groups)[number], words: string, format?: (n: bigint) => string]> = {
   requestsPerSecond: [groups[0], "Requests per second"],
   requestsBurst: [groups[0], "Request burst"],
@@ -38,7 +38,7 @@ export const limitWords: Record<Limit, readonly [group: (typeof groups)[number],
 interface Props {
   readonly limits: Limits | undefined;
   readonly plan: string;
-  /** Those that the tenant has in the place of its plan's; only operators are told. */
+  /** The tenant's overrides of its plan's limits. Only operators can see them. */
   readonly own?: Limits | undefined;
   readonly children?: ComponentChildren;
 }

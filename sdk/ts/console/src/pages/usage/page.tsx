@@ -9,7 +9,7 @@ import { Quotas, useQuotas } from "./quotas.js";
 
 export function UsagePage() {
   const used = useUsage((request, signal) => api.unary(TenantService.method.getUsage, request, { signal }));
-  // This call is cheap and not held to the administrators' rate, so it is the one that notices an outage.
+  // This call is cheap and exempt from the administrative rate limit, so it is used to detect outages.
   const limits = usePoll((signal) => api.unary(TenantService.method.getLimits, {}, { signal }), [], { everyMs: 2000 });
   const quotas = useQuotas();
   return (

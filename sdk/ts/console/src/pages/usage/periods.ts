@@ -1,4 +1,4 @@
-// The time that usage is shown for. It stands in the address.
+// The period for which usage is shown. It is stored in the URL.
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { GetUsageResponse } from "#sdk/gen/flotilla/v1/tenant_pb.js";
 import { type Polled, usePoll } from "../../poll.js";
@@ -15,18 +15,18 @@ export function shownPeriod(): Period {
 
 export interface Used {
   readonly usage: GetUsageResponse | undefined;
-  /** The beginning of each hour, in milliseconds since 1970; the last one is still running. */
+  /** The start of each hour, in Unix milliseconds. The last hour is incomplete. */
   readonly hours: readonly number[];
-  /** When it was asked for. */
+  /** When the usage was requested. */
   readonly at: number;
 }
 
-/** For each answer a node asks the shards of all the tenant's namespaces. Other nodes write their counts every ten seconds. */
+/** Each request queries the shards of all the tenant's namespaces. Other nodes flush their counters every ten seconds. */
 const everyMs = 15_000;
 
 type Ask = (request: { startTime: ReturnType<typeof timestampFromMs> }, signal: AbortSignal) => Promise<GetUsageResponse | undefined>;
 
-/** useUsage asks for the usage of the period that is shown: more seldom, the more namespaces the tenant is known to have. */
+/** useUsage polls the usage for the selected period. It polls less often for tenants with more namespaces. */
 export function useUsage(ask: Ask, namespaces = 0): Polled<Used> {
   const length = periods[shownPeriod()];
   return usePoll<Used>(
