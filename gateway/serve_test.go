@@ -45,7 +45,7 @@ type served struct {
 	slow shardstest.Log
 }
 
-// slowFrom is so short that a test can wait for it.
+// slowFrom is the slow log's threshold. It is short, so that tests can exceed it quickly.
 const slowFrom = 20 * time.Millisecond
 
 func serve(t *testing.T, cfg gateway.Config) *served {

@@ -47,7 +47,7 @@ func (h lockHolders) release(name string, token uint64) {
 	require.NoError(h.t, err)
 }
 
-// waiting is a stream of waits as a client sees it.
+// waiting is the client side of a stream of wait requests.
 type waiting struct {
 	*connect.BidiStreamForClientSimple[flotillav1.AwaitRequest, flotillav1.AwaitResponse]
 	t *testing.T

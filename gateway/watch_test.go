@@ -19,7 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// watching is a stream of watches as a client sees it.
+// watching is the client side of a watch stream.
 type watching struct {
 	*connect.BidiStreamForClientSimple[flotillav1.WatchRequest, flotillav1.WatchResponse]
 	t *testing.T

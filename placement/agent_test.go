@@ -225,7 +225,7 @@ func pass(t *testing.T, d time.Duration) {
 }
 
 // As the leader, the agent starts the first replica, adds two more, and then promotes one and removes the other.
-func TestAgentLeads(t *testing.T) {
+func TestLeaderAgentAddsPromotesAndRemovesReplicas(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h, p := startAgent(t)
@@ -248,7 +248,7 @@ func TestAgentLeads(t *testing.T) {
 }
 
 // As a follower, the agent starts a new replica, reports that it has caught up, and drops it after its removal.
-func TestAgentFollows(t *testing.T) {
+func TestFollowerAgentStartsAndDropsItsReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h, p := startAgent(t)
@@ -266,7 +266,7 @@ func TestAgentFollows(t *testing.T) {
 }
 
 // A replica that has lost its log is never started. It is replaced, unless no other voter has the data.
-func TestAgentWithoutALog(t *testing.T) {
+func TestAgentNeverStartsAReplicaThatLostItsLog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h, p := startAgent(t)
@@ -293,7 +293,7 @@ func TestAgentWithoutALog(t *testing.T) {
 
 // A node may restart after a replica that lost its log was removed from its Raft group, but before the replica's data was
 // deleted. The new process must delete that data.
-func TestAgentDropsWhatAnEarlierProcessLeft(t *testing.T) {
+func TestAgentDeletesLeftoverReplicaDataAfterARestart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h, p := startAgent(t, 2, 7)
@@ -347,7 +347,7 @@ func TestAgentRetries(t *testing.T) {
 }
 
 // At most transfersMax leadership transfers run at once.
-func TestAgentHandsOver(t *testing.T) {
+func TestAgentLimitsConcurrentLeadershipTransfers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h, p := startAgent(t)

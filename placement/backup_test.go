@@ -300,7 +300,7 @@ func (h *writingHost) Propose(ctx context.Context, shard shards.ShardID, tenant 
 
 // If a namespace is empty when a restore begins, but is written to before the restore ends, the restore fails. The namespace
 // keeps its data and is available immediately.
-func TestRestoreSparesWhatIsWrittenMeanwhile(t *testing.T) {
+func TestRestoreFailsIfTheNamespaceIsWrittenConcurrently(t *testing.T) {
 	t.Parallel()
 	b := newMoverBench(t)
 	saved := b.save("live")

@@ -61,7 +61,7 @@ func (b *moverBench) remake(name string) {
 
 // A new namespace starts above the revisions of all earlier namespaces, however they were removed. A revision that a client
 // remembers from an old namespace therefore never matches the new one.
-func TestNamespacesBeginAboveThoseThatAreGone(t *testing.T) {
+func TestNewNamespacesStartAboveDeletedRevisions(t *testing.T) {
 	t.Parallel()
 	for name, replace := range map[string]func(t *testing.T, b *moverBench){
 		"deleted": func(_ *testing.T, b *moverBench) { b.remake("live") },

@@ -90,7 +90,7 @@ func startLife(t *testing.T, s *signs) (cloned <-chan error, stop func()) {
 
 // A node counts as alive from its start until it stops, even if renewals fail for two intervals. After a longer outage, it is
 // alive again within a second.
-func TestLife(t *testing.T) {
+func TestLivenessSurvivesFailedRenewals(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &signs{}
@@ -122,7 +122,7 @@ func TestLife(t *testing.T) {
 }
 
 // If another process joins with the node's identity, Life reports the clone and stops.
-func TestLifeOfAClone(t *testing.T) {
+func TestLivenessLoopDetectsAClonedNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &signs{cloned: &catalog.ClonedError{NodeID: "n", BootID: "the process before"}}

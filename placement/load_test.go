@@ -81,7 +81,7 @@ func TestNodesAreAskedForTheirLoad(t *testing.T) {
 }
 
 // Replica reports are combined into shard loads, and node reports are converted to fractions of each node's capacity.
-func TestLoadIsPutTogether(t *testing.T) {
+func TestLoadReportsAreAggregated(t *testing.T) {
 	t.Parallel()
 	view := plan.View{Nodes: []plan.Node{{ID: "a"}, {ID: "b"}, {ID: "silent"}}, Shards: []plan.Shard{{ID: 4}, {ID: 2}, {ID: 3}}}
 	addLoad(&view, map[string]*internalv1.LoadResponse{
@@ -113,7 +113,7 @@ func TestLightCatalogWritesDoNotCountAsApplyLoad(t *testing.T) {
 }
 
 // A namespace's reads are summed over the replicas, and its writes are those of the leader. An older node reports only writes.
-func TestNamespaceLoadIsPutTogether(t *testing.T) {
+func TestNamespaceLoadIsAggregatedAcrossReplicas(t *testing.T) {
 	t.Parallel()
 	report := func(r *internalv1.ReplicaLoad, busiest ...*internalv1.NamespaceLoad) *internalv1.LoadResponse {
 		r.Shard, r.Busiest = 2, busiest

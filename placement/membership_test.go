@@ -141,7 +141,7 @@ func TestJoinIsRefused(t *testing.T) {
 }
 
 // A node that joins with the name of a dead or wiped node replaces it. The replaced node cannot join again.
-func TestJoinInPlaceOfAnother(t *testing.T) {
+func TestJoinReplacesADeadNodeWithTheSameName(t *testing.T) {
 	t.Parallel()
 	j := newJoiners(t)
 	j.join(joining("b", "n2", "boot-b"))
@@ -172,7 +172,7 @@ func TestJoinInPlaceOfAnother(t *testing.T) {
 
 // If there are more records of removed nodes than the limit allows, the oldest are deleted. The records of nodes that still have
 // replicas are kept.
-func TestJoinForgets(t *testing.T) {
+func TestJoinPrunesOldRecordsOfRemovedNodes(t *testing.T) {
 	t.Parallel()
 	j := newJoiners(t)
 	records, err := j.catalog.Records(t.Context())

@@ -69,7 +69,7 @@ func (b *leaseBench) partlyMove(inCatalog, onSource, onTarget int) {
 }
 
 // The catalog, the source and the target of a move can each have stopped at any step.
-func TestRecoveryKeepsOrNamesAPartlyMovedNamespace(t *testing.T) {
+func TestRecoveryKeepsOrReportsAPartlyMovedNamespace(t *testing.T) {
 	t.Parallel()
 	ctx, host := t.Context(), shardstest.Start(t, prometheus.NewRegistry(), 2, 3)
 	shardstest.RaiseLevel(t, host, 2, 3)

@@ -182,7 +182,7 @@ func TestMovesResumeAfterCrash(t *testing.T) {
 
 // Invalid moves are rejected with a reason. A move that is canceled or times out leaves the namespace in place. A namespace that
 // is deleted during a move leaves no data on either shard.
-func TestNamespacesThatDoNotMove(t *testing.T) {
+func TestRejectedAndAbortedMoves(t *testing.T) {
 	t.Parallel()
 	b := newMoverBench(t)
 	ctx := t.Context()

@@ -11,9 +11,10 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-// TestSightings checks the times since which a newly started loop considers each node to be alive or missing. A node that was
+// TestViewTracksWhenNodesBecameAliveOrMissing checks the times since which a newly started loop considers each node
+// to be alive or missing. A node that was
 // marked as dead and comes back counts as alive from the time of its return.
-func TestSightings(t *testing.T) {
+func TestViewTracksWhenNodesBecameAliveOrMissing(t *testing.T) {
 	t.Parallel()
 	start := time.UnixMilli(1_000_000)
 	at := func(seconds int) time.Time { return start.Add(time.Duration(seconds) * time.Second) }
@@ -66,7 +67,7 @@ func TestSightings(t *testing.T) {
 }
 
 // A view lists the shards by ID, so the system shard comes first.
-func TestViewOfShards(t *testing.T) {
+func TestViewListsShardsByID(t *testing.T) {
 	t.Parallel()
 	placements := map[uint64]*internalv1.PlacementRecord{}
 	for id := range uint64(20) {

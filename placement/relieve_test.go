@@ -149,7 +149,7 @@ func TestListNamespacesContinuesAndWrapsAround(t *testing.T) {
 	require.ElementsMatch(t, all, ids)
 }
 
-func TestNoReliefWhilePaused(t *testing.T) {
+func TestHotShardsAreNotRebalancedWhilePaused(t *testing.T) {
 	t.Parallel()
 	b := newHotBench(t)
 	require.NoError(t, b.steering().Pause(t.Context(), ""))
@@ -160,7 +160,7 @@ func TestNoReliefWhilePaused(t *testing.T) {
 }
 
 // While older nodes may be running, hot shards are reported, but nothing moves and no new field is stored.
-func TestNoReliefDuringAnUpgrade(t *testing.T) {
+func TestHotShardsAreNotRebalancedDuringAnUpgrade(t *testing.T) {
 	t.Parallel()
 	b := newHotBench(t)
 	require.NoError(t, b.steering().changeCluster(t.Context(), func(cluster *internalv1.ClusterRecord) string {

@@ -67,7 +67,7 @@ func (u *upgrading) raises(edit func(*plan.View)) bool {
 	return false
 }
 
-func TestHoldKeepsTheLevel(t *testing.T) {
+func TestUpgradeHoldPinsTheFeatureLevel(t *testing.T) {
 	t.Parallel()
 	u := newUpgrading(t)
 	u.restart("n1", 2)

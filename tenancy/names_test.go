@@ -24,7 +24,7 @@ func TestValidateName(t *testing.T) {
 	}
 }
 
-func TestValidateTenantKeepsThePlatformsNames(t *testing.T) {
+func TestValidateTenantRejectsReservedNames(t *testing.T) {
 	t.Parallel()
 	require.NoError(t, tenancy.ValidateTenant("flotilla"))
 	require.NoError(t, tenancy.ValidateTenant("acme"))

@@ -82,7 +82,7 @@ func TestPermissionCoversExactlyItsPrefix(t *testing.T) {
 	})
 }
 
-func TestOneKeyLeavesItsArgumentAlone(t *testing.T) {
+func TestOneKeyDoesNotModifyItsArgument(t *testing.T) {
 	t.Parallel()
 	buffer := []byte("ab")
 	span := tenancy.OneKey(buffer[:1])

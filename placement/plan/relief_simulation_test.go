@@ -384,7 +384,7 @@ func TestBurstsCauseNoMoves(t *testing.T) {
 }
 
 // A shard that is idle for a minute at a time is not mistaken for a cool target.
-func TestAFluctuatingShardIsNoTarget(t *testing.T) {
+func TestFluctuatingShardIsNotAMoveTarget(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3, 2)
 	w.add(2, writes(0.3), writes(0.3))
@@ -447,7 +447,7 @@ func TestNoNamespaceMovesTwiceInAnHour(t *testing.T) {
 }
 
 // Under a steady load, the moves end, and they never make the hottest shard noticeably hotter.
-func TestReliefEnds(t *testing.T) {
+func TestRebalancingConvergesUnderSteadyLoad(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		w := drawWorld(t, func(_ *world, d demand) demand { return d })

@@ -56,7 +56,7 @@ func TestUtilization(t *testing.T) {
 
 // In each case, shard 2 has a dominant namespace and ten quiet ones, and shard 3 is the only other data shard. The namespace moves
 // only if that helps and is safe. Otherwise, the advice says what is in the way.
-func TestReliefAndAdvice(t *testing.T) {
+func TestHotShardCausesAMoveOrAdvice(t *testing.T) {
 	t.Parallel()
 	// Of four nodes, one has a replica of shard 3 but none of shard 2.
 	target := func(w *world) *plan.Node {
@@ -215,7 +215,7 @@ func TestAdviceAfterAMove(t *testing.T) {
 func noNamespace(uint64) (plan.NamespaceInfo, bool) { return plan.NamespaceInfo{}, false }
 
 // After many small writes, a few large ones must not make the whole history count as large.
-func TestHistoryIsNoLargerThanItsShardAllows(t *testing.T) {
+func TestFewLargeWritesDoNotInflateTheHistoryEstimate(t *testing.T) {
 	t.Parallel()
 	for shardBytes, advice := range map[uint64]string{100 << 20: "t/1 will move", 2 << 30: "t/1 has more than 4 GiB"} {
 		w := newWorld(t, 3, 2)

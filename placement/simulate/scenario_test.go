@@ -100,7 +100,7 @@ func told(r *simulate.Result) string {
 }
 
 // A synthetic cluster needs no placement steps, so everything that a simulation reports is caused by its events.
-func TestMadeClustersAreAtRest(t *testing.T) {
+func TestSyntheticClustersNeedNoPlacementSteps(t *testing.T) {
 	t.Parallel()
 	for nodes := 3; nodes <= 12; nodes++ {
 		for zones := 1; zones <= min(nodes, 5); zones++ {

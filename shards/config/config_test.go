@@ -217,7 +217,7 @@ func TestRollouts(t *testing.T) {
 }
 
 // A fetch of several documents waits for a change to any of them, and returns only the changed documents.
-func TestDocumentsChangeTogether(t *testing.T) {
+func TestFetchReturnsOnlyChangedDocuments(t *testing.T) {
 	t.Parallel()
 	n := proceduretest.New(config.Procedure())
 	publish(t, n, &flotillav1.PublishConfigRequest{Name: "a", Body: []byte("1")})

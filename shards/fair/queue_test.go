@@ -50,7 +50,7 @@ func TestBackloggedTenantsShareByCostNotByItems(t *testing.T) {
 	require.InDelta(t, by["small"]*10, by["large"]*1000, 2000)
 }
 
-func TestBoundsRefuseAndLeaveTheQueueAsItWas(t *testing.T) {
+func TestRejectedItemsLeaveTheQueueUnchanged(t *testing.T) {
 	t.Parallel()
 	q := New[string, item](Config{TenantItemsMax: 2, ItemsMax: 10, TenantCostMax: 100, CostMax: 1000}, platform)
 	push(t, q, "a", 2, 10)

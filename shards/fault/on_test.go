@@ -12,7 +12,7 @@ import (
 )
 
 // A clock step changes the wall clock, but not durations measured with the monotonic clock.
-func TestStepSetsTheWallClockAlone(t *testing.T) {
+func TestClockStepChangesOnlyTheWallClock(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	for _, seconds := range []int64{0, 1, 3600, -1, -86400} {

@@ -13,7 +13,7 @@ import (
 )
 
 // A shard can be initialized again on a node from which its first replica was removed.
-func TestShardBeginsAnew(t *testing.T) {
+func TestDroppedShardCanBeInitializedAgain(t *testing.T) {
 	t.Parallel()
 	const shard = shards.ShardID(2)
 	host := shardstest.Start(t, prometheus.NewRegistry(), shard)

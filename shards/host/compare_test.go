@@ -64,7 +64,7 @@ func (g *group) changeLeader(hosts []*host.Host, times int) {
 
 // Two of three nodes are restored from copies that are older than the third node's data, and accept new writes. The third replica
 // must serve nothing, and must report that it needs to be replaced.
-func TestReplicaOfAnotherHistoryServesNothing(t *testing.T) {
+func TestDivergedReplicaServesNoRequests(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		writes int

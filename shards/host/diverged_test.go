@@ -103,7 +103,7 @@ func TestOnlyADivergedReplicaIsSetAside(t *testing.T) {
 	}
 }
 
-func TestReplicaIsKeptWhileNobodyCanBeAsked(t *testing.T) {
+func TestReplicaIsKeptWhilePeersAreUnreachable(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})
 		g.leaveThirdBehind(true, 1)

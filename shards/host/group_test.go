@@ -193,7 +193,7 @@ func TestGroupGrowsAndEveryReplicaReads(t *testing.T) {
 }
 
 // A replica that has just joined must not serve reads from its empty state.
-func TestReplicaThatJoinsHasNoStateToLag(t *testing.T) {
+func TestNewReplicaDoesNotServeReadsFromEmptyState(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})
 		n1, n2 := g.start("01"), g.start("02")
@@ -256,7 +256,7 @@ func TestAnotherNodeLeadsWhenTheLeaderIsGone(t *testing.T) {
 
 // A leader is cut off with proposals in flight. Soon after it learns of the new leader, it reports their outcome as unknown. When
 // it leads again, it can propose at once.
-func TestDeposedLeaderSettles(t *testing.T) {
+func TestDeposedLeaderReportsUnknownOutcomes(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{ProposeTimeout: waitMax})
 		n1, n2, n3 := g.three()
@@ -294,7 +294,7 @@ func TestDeposedLeaderSettles(t *testing.T) {
 
 // A leader loses leadership and quickly regains it. When it then gives up on the entries of its old term, the entries of its new
 // term that are in flight must not be affected.
-func TestSettlingSparesEntriesOfTheNextTerm(t *testing.T) {
+func TestAbandoningOldProposalsDoesNotAffectTheNewTerm(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {
 			t.Skip("only the fake clock rules out a further election")

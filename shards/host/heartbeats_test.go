@@ -49,7 +49,7 @@ func (g *group) startReads(h *host.Host) (end func()) {
 
 // Each ReadIndex round sends a heartbeat to all replicas, and the engine resends all missing entries whenever a lagging replica
 // responds. Reads during a replica's catch-up must not multiply that traffic, or the leader would do nothing else.
-func TestReplicaThatWasAwayIsSentWhatItLacksFewTimes(t *testing.T) {
+func TestCatchUpRarelyResendsEntries(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		const lacks, timesMax = 400, 20
 		g := newGroup(t, host.Config{})
@@ -69,7 +69,7 @@ func TestReplicaThatWasAwayIsSentWhatItLacksFewTimes(t *testing.T) {
 }
 
 // If the lagging replica is the only follower left, it must still complete the quorum for reads and writes.
-func TestReadsNeedAReplicaThatIsBehind(t *testing.T) {
+func TestLaggingReplicaCountsTowardTheQuorum(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})
 		n1, _, n3 := g.three()

@@ -28,7 +28,7 @@ import (
 const dataShard shards.ShardID = 2
 
 // After a read has panicked and the caller has recovered, the host must still be able to stop.
-func TestReadThatPanicsKeepsNothing(t *testing.T) {
+func TestPanickingReadDoesNotLeakItsView(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	require.Panics(t, func() {
@@ -179,7 +179,7 @@ func (n *node) hash() store.Hash {
 	return h
 }
 
-func TestAppliedIndexIsShownAsItIs(t *testing.T) {
+func TestAppliedIndexMetricIsCurrent(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	shown := func() (applied float64) {
@@ -201,7 +201,7 @@ func TestAppliedIndexIsShownAsItIs(t *testing.T) {
 	require.InDelta(t, before+1, shown(), 0)
 }
 
-func TestConcurrentWritesAreAllThereAlsoAfterARestart(t *testing.T) {
+func TestConcurrentWritesSurviveARestart(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	const callers, each = 32, 20
@@ -229,7 +229,7 @@ func TestConcurrentWritesAreAllThereAlsoAfterARestart(t *testing.T) {
 	}
 }
 
-func TestRevisionsOfNamespacesAreTheirOwn(t *testing.T) {
+func TestNamespacesHaveIndependentRevisions(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	require.EqualValues(t, 2, n.put(10, "a", "1"))
@@ -268,7 +268,7 @@ func TestFullTenantQueueRefusesThatTenantOnly(t *testing.T) {
 	require.Equal(t, 2000, refused+done)
 }
 
-func TestTenantsDoNotShutThePlatformOut(t *testing.T) {
+func TestTenantsCannotBlockPlatformRequests(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{Queue: fair.Config{ItemsMax: 20}, InFlightMax: 1, EntryCommandsMax: 1})
 	command := encode(t, putCommand(10, "a", "1"))
@@ -392,7 +392,7 @@ func TestOldRevisionsAreCompactedByAgeAndPurged(t *testing.T) {
 	})
 }
 
-func TestLogIsShortenedByItsBytes(t *testing.T) {
+func TestLogSizeTriggersCompaction(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{MaintenanceInterval: 5 * time.Millisecond, LogBytesMax: 10_000})
 	shortened := func() float64 {
@@ -418,8 +418,8 @@ func TestLogIsShortenedByItsBytes(t *testing.T) {
 	require.Equal(t, before, n.hash(), "entries were flushed to the store before they were removed from the log")
 }
 
-// TestLogIsShortenedWhenAsked compacts a log on request, and then repeats the request although there are no new entries.
-func TestLogIsShortenedWhenAsked(t *testing.T) {
+// TestLogIsCompactedOnRequest compacts a log on request, and then repeats the request although there are no new entries.
+func TestLogIsCompactedOnRequest(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	for i := range 300 {

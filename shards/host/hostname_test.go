@@ -14,7 +14,7 @@ import (
 
 // A test cannot change the machine's hostname. Instead, it modifies the engine's directory so that it appears to have been
 // written under another hostname.
-func TestNodeStartsOnAMachineOfAnotherName(t *testing.T) {
+func TestNodeStartsAfterAHostnameChange(t *testing.T) {
 	t.Parallel()
 	here, err := os.Hostname()
 	require.NoError(t, err)

@@ -93,7 +93,7 @@ func TestHostEndsLeasesInTime(t *testing.T) {
 }
 
 // A restart extends a lease by the downtime. It does not shorten the lease, lose it, or reset its TTL.
-func TestLeaseGoesOnAfterARestart(t *testing.T) {
+func TestRestartExtendsLeasesByTheDowntime(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		n := newNode(t, host.Config{})
 		n.grant(1, 7, 1000)
@@ -120,7 +120,7 @@ func TestLeaseGoesOnAfterARestart(t *testing.T) {
 }
 
 // Leases must still be renewed and expired on a full disk. Otherwise, either all of them would expire, or none would.
-func TestLeasesLiveOnAFullDisk(t *testing.T) {
+func TestLeasesRenewAndExpireOnAFullDisk(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		n := newNode(t, host.Config{})
 		n.grant(1, 7, 1)

@@ -23,7 +23,7 @@ func (n *node) accounts() (bool, error) {
 }
 
 // A shard starts to track its storage usage only after SetLevel reports that all nodes support that.
-func TestShardsComeToTheLevelOfTheCluster(t *testing.T) {
+func TestShardsAdoptTheClusterFeatureLevel(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{MaintenanceInterval: time.Millisecond})
 	n.put(10, "a", "1")
@@ -47,7 +47,7 @@ func TestShardsComeToTheLevelOfTheCluster(t *testing.T) {
 }
 
 // A new shard is raised to the agreed level without waiting for the next round of maintenance.
-func TestNewShardsComeToTheirLevelAtOnce(t *testing.T) {
+func TestNewShardsAdoptTheFeatureLevelImmediately(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{MaintenanceInterval: time.Hour})
 	n.host.SetLevel(machine.Level)

@@ -81,7 +81,7 @@ func TestBusiestNamespacesAreFound(t *testing.T) {
 }
 
 // Under an even load, only a few shards compact their logs at the same time, and no two replicas of one shard do.
-func TestLogsAreShortenedApart(t *testing.T) {
+func TestLogCompactionsAreStaggered(t *testing.T) {
 	t.Parallel()
 	const count, parts = 64, 16
 	due := make([]int, parts)

@@ -54,7 +54,7 @@ func (n *node) gauge(name string) (value float64) {
 
 // A tenant's long reads wait for each other, but nothing else waits for them. The test holds a slot to simulate an endless long
 // read.
-func TestLongReadsWaitForTheirTurn(t *testing.T) {
+func TestLongReadsBlockOnlyOtherLongReads(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{LongReadsMax: 2})
 	n.fill(10, 3000)
@@ -159,7 +159,7 @@ func TestBatchWithALongRead(t *testing.T) {
 }
 
 // If a replica is dropped while a read waits, the read must be sent elsewhere. It must not be served from an empty state.
-func TestReplicaGoesWhileALongReadWaits(t *testing.T) {
+func TestQueuedReadIsNotServedByADroppedReplica(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{LongReadsMax: 1})
 	n.fill(10, 1500)

@@ -36,7 +36,7 @@ func (g *group) surviveWithLog(id string, log slog.Handler) (*host.Host, *host.S
 
 // The leader and one follower are lost. The surviving replica keeps every acknowledged write, including those that it did not
 // know to be committed. It then forms a group that new replicas can join.
-func TestReplicaOutlivesItsGroup(t *testing.T) {
+func TestLastSurvivingReplicaKeepsAcknowledgedWrites(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})
 		n1, n2, n3 := g.three()
@@ -88,7 +88,7 @@ func TestReplicaOutlivesItsGroup(t *testing.T) {
 }
 
 // The node stopped right after its replica had joined the group.
-func TestReplicaThatWasSentNothing(t *testing.T) {
+func TestEmptyReplicaCanBeInspected(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})
 		n1, n2 := g.start("01"), g.start("02")

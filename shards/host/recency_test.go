@@ -31,7 +31,7 @@ func loseNewest(t *testing.T, dir string, stopped func(func())) {
 }
 
 // After a crash, a node serves no data that is older than what it served before.
-func TestRestartedReplicaShowsNothingOlder(t *testing.T) {
+func TestReadsStayMonotonicAcrossACrash(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	n.put(10, "a", "old")
@@ -54,7 +54,7 @@ func TestRestartedReplicaShowsNothingOlder(t *testing.T) {
 }
 
 // A read never sees an older state than a read that finished before it began, even while unacknowledged writes are being applied.
-func TestReadsNeverGoBack(t *testing.T) {
+func TestReadsAreMonotonic(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	const readers, writes = 4, 300
@@ -87,7 +87,7 @@ func TestReadsNeverGoBack(t *testing.T) {
 }
 
 // After a crash, the first response of a watch does not report a revision below one that its caller has already seen.
-func TestWatchOnARestartedReplicaBeginsWhereItWas(t *testing.T) {
+func TestWatchRevisionDoesNotRegressAfterACrash(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	n.put(10, "a", "old")
@@ -109,7 +109,7 @@ func TestWatchOnARestartedReplicaBeginsWhereItWas(t *testing.T) {
 }
 
 // Without a quorum, a replica eventually serves the state that it has, and reports that it is stale.
-func TestReplicaWithoutQuorumShowsWhatItHas(t *testing.T) {
+func TestReplicaWithoutQuorumServesStaleReads(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		const staleAfter = 2 * time.Second
 		g := newGroup(t, host.Config{StaleAfter: staleAfter})

@@ -30,7 +30,7 @@ func sizeOf(dir string) (bytes int64) {
 
 // The test writes many revisions of a few keys next to another namespace's live data, and compacts them. The space must be freed
 // although no later write triggers an LSM compaction.
-func TestRoomOfOldRevisionsIsGivenBack(t *testing.T) {
+func TestCompactionFreesDiskSpace(t *testing.T) {
 	t.Parallel()
 	for name, drop := range map[string]*internalv1.Command{
 		"compaction": {NamespaceId: 10, Epoch: 1, Operation: &internalv1.Command_Compact{Compact: &flotillav1.CompactRequest{Revision: 901}}},
@@ -57,7 +57,7 @@ func TestRoomOfOldRevisionsIsGivenBack(t *testing.T) {
 }
 
 // A log may be large while the disk has free space, but is compacted when the disk is nearly full.
-func TestLogIsShortenedForWantOfRoom(t *testing.T) {
+func TestLogIsCompactedWhenTheDiskIsNearlyFull(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		n := newNode(t, host.Config{MaintenanceInterval: 5 * time.Millisecond})
 		value := make([]byte, 256<<10)
@@ -77,7 +77,7 @@ func TestLogIsShortenedForWantOfRoom(t *testing.T) {
 }
 
 // A log without new entries since its last compaction is not compacted again.
-func TestShortLogIsLeftAlone(t *testing.T) {
+func TestUnchangedLogIsNotCompactedAgain(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{MaintenanceInterval: 5 * time.Millisecond})
 		n1, _, n3 := g.three()

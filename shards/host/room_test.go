@@ -16,7 +16,7 @@ import (
 )
 
 // As the disk fills up, commands that free space are accepted for longer than others. Reads are always served.
-func TestRoomDecidesWhatIsLetIn(t *testing.T) {
+func TestAdmissionDependsOnFreeDiskSpace(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	n.put(10, "a", "1")
@@ -74,7 +74,7 @@ func TestRoomDecidesWhatIsLetIn(t *testing.T) {
 }
 
 // A replica with a full disk accepts no entries. The others continue, and it catches up once it has space again.
-func TestReplicaWithoutRoomTakesNothing(t *testing.T) {
+func TestReplicaWithAFullDiskAcceptsNoEntries(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})
 		n1, n2, n3 := g.three()

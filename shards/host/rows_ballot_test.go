@@ -10,7 +10,7 @@ import (
 )
 
 // Each letter is a voter's hash, and a dash is a voter that does not respond. The replica's own hash is "a".
-func TestRowBallot(t *testing.T) {
+func TestVotingOnRowHashes(t *testing.T) {
 	t.Parallel()
 	for want, ballots := range map[string][]string{
 		"agrees":   {"a", "aa", "aab", "aa-", "aaabb"},

@@ -121,7 +121,7 @@ func TestNodeStopsWhileItRestoresASnapshot(t *testing.T) {
 
 // One node stops reading snapshot data, and it needs more snapshots than may be sent to it at once. Meanwhile, replicas must
 // still start, other nodes must get their snapshots, and all logs must be compacted, including those of the stuck shards.
-func TestSnapshotsThatAreNotTakenHoldUpNobody(t *testing.T) {
+func TestStalledSnapshotReceiverDoesNotBlockOthers(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		const hanging = 5
 		large := make([]string, 16) // these values are more than the engine can buffer
@@ -156,7 +156,7 @@ func TestSnapshotsThatAreNotTakenHoldUpNobody(t *testing.T) {
 }
 
 // An empty node gets all its shards, even if it needs more snapshots than may be sent at once.
-func TestMoreReplicasJoinThanAreSentSnapshotsAtATime(t *testing.T) {
+func TestAllReplicasJoinDespiteTheSnapshotConcurrencyLimit(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		const joining = 6
 		g := newGroup(t, shortLogs())

@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-func TestJudge(t *testing.T) {
+func TestVotesDetermineWhetherAReplicaHasDiverged(t *testing.T) {
 	t.Parallel()
 	same, silent, behind := vote{same: true}, vote{}, vote{behind: true}
 	a, b := vote{index: 7, history: 1}, vote{index: 7, history: 2}

@@ -53,7 +53,7 @@ func (n *node) metric(name string) *dto.Metric {
 // The slow log attributes a write's delay to the right step. If the write waits because too many entries are in flight, the delay
 // counts as time in the queue. If it waits because an earlier entry has not been applied yet, the delay counts as time in the
 // log.
-func TestSlowWritesSayWhereTheirTimeWent(t *testing.T) {
+func TestSlowLogAttributesWriteDelaysToTheRightStep(t *testing.T) {
 	t.Parallel()
 	for inFlight, part := range map[int]string{1: "queued", 2: "logged"} {
 		t.Run(part, func(t *testing.T) {
@@ -115,7 +115,7 @@ func TestReadsAreMeasured(t *testing.T) {
 }
 
 // A node without peers skips ReadIndex, because no other node can have acknowledged a write.
-func TestReadsWithoutPeersAskNobody(t *testing.T) {
+func TestSingleNodeReadsSkipReadIndex(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	before := n.counted("flotilla_shard_read_rounds_total")

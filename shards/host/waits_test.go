@@ -89,7 +89,7 @@ func (n *node) call(req proto.Message) {
 }
 
 // Consumers that wait for messages are woken in order, and a new consumer does not overtake them.
-func TestWhoHasWaitedLongestIsNext(t *testing.T) {
+func TestWaitingConsumersAreWokenInOrder(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) { // on the real clock, a slow run wakes a second worker after one second
 		n := newNode(t, host.Config{})
 		holder := n.lineUp(10, 1)
@@ -131,7 +131,7 @@ func TestWhoHasWaitedLongestIsNext(t *testing.T) {
 }
 
 // Waits keep their order after a leader change, regardless of which one reaches the new leader first.
-func TestPlacesInLineAreKept(t *testing.T) {
+func TestWaitOrderSurvivesALeaderChange(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	n.lineUp(10, 1)

@@ -61,7 +61,7 @@ func TestWatchesShowTheirNamespaceOnly(t *testing.T) {
 	require.ErrorIs(t, err, shards.ErrShardNotFound)
 }
 
-func TestWatchesEndWithTheHostAndGoOnInTheNextOne(t *testing.T) {
+func TestWatchesEndOnShutdownAndResumeAfterARestart(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	stream := n.watchAll(10, watch.Spec{})
@@ -82,7 +82,7 @@ func TestWatchesEndWithTheHostAndGoOnInTheNextOne(t *testing.T) {
 }
 
 // A watch on unchanged keys continues after a compaction, even after the history is purged and the node has restarted.
-func TestWatchesOfWhatDidNotChangeGoOnOverCompaction(t *testing.T) {
+func TestWatchesOnUnchangedKeysSurviveCompaction(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{MaintenanceInterval: time.Millisecond})
 	n.propose(0, &internalv1.Command{Operation: &internalv1.Command_RaiseLevel{RaiseLevel: &internalv1.RaiseLevel{Level: machine.Level}}})

@@ -155,7 +155,7 @@ func TestHoldersAndWaitersAreLimited(t *testing.T) {
 }
 
 // This test checks the wait and leave requests that the server builds for a caller that blocks in a call.
-func TestCallersWaitByTheirToken(t *testing.T) {
+func TestWaitAndLeaveRequestsUseTheCallersToken(t *testing.T) {
 	t.Parallel()
 	table := procedure.NewTable(lock.Procedure())
 	wait := durationpb.New(time.Minute)

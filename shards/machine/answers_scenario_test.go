@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestKeptAnswerScenarios runs the scenarios in testdata/answers, on a shard that stores only a few responses for retries.
+// TestStoredResponseScenarios runs the scenarios in testdata/answers, on a shard that stores only a few responses for retries.
 //
 //	shard     answers=N
 //	entry     at=SECONDS, with lines of commands, which are one log entry:
@@ -26,7 +26,7 @@ import (
 //	restart
 //
 // The expected output is the revision that each put returned, followed by each namespace's stored request IDs, oldest first.
-func TestKeptAnswerScenarios(t *testing.T) {
+func TestStoredResponseScenarios(t *testing.T) {
 	t.Parallel()
 	datadriven.Walk(t, "testdata/answers", func(t *testing.T, path string) {
 		t.Helper()

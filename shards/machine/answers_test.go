@@ -209,7 +209,7 @@ func anyPuts(r *rapid.T) (puts []*internalv1.Command) {
 
 // A namespace that uses less than an equal share of the shard's response storage must lose no response within ten minutes,
 // whatever the others do. Here, a noisy neighbor writes six times the shard's limit, while quiet namespaces write in between.
-func TestQuietNamespacesKeepTheirAnswers(t *testing.T) {
+func TestNoisyNeighborDoesNotEvictStoredResponses(t *testing.T) {
 	t.Parallel()
 	const most, quiet, loud = 1000, 9, 10
 	s := newShard(t)
@@ -244,7 +244,7 @@ func TestQuietNamespacesKeepTheirAnswers(t *testing.T) {
 }
 
 // After an idle period, each entry removes only a limited number of the expired responses.
-func TestForgettingOfOldAnswersIsBounded(t *testing.T) {
+func TestExpiredResponsesAreRemovedIncrementally(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(1, raise(machine.Level))

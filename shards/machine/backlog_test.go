@@ -170,7 +170,7 @@ func TestDropSkipsTheAgeRowsOfEarlierDrops(t *testing.T) {
 
 // The cost of starting a replica or exporting a namespace must not grow with the number of other namespaces, whether or not their
 // history has been compacted.
-func TestOtherNamespacesCostNothing(t *testing.T) {
+func TestStartupAndExportCostIsIndependentOfOtherNamespaces(t *testing.T) {
 	t.Parallel()
 	cost := func(namespaces uint64) (read []int) {
 		s := newShard(t)

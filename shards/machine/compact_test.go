@@ -110,7 +110,7 @@ func TestHistoryIsReadableForItsRetention(t *testing.T) {
 }
 
 // A retention that ends in the middle of an age bucket is rounded up.
-func TestHistoryIsNotCutShort(t *testing.T) {
+func TestHistoryRetentionIsRoundedUp(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	const end = hourMS + machine.AgeBucketMS
@@ -139,7 +139,7 @@ func TestHistoryRetentionIsCapped(t *testing.T) {
 // When a shard purges a deletion from its history, it records the affected key range. It does so only once it has reached
 // the feature level for this, because older replicas would not. These records must survive restarts and be included in
 // snapshots.
-func TestShardsRememberDeletionsFromTheirLevelOn(t *testing.T) {
+func TestRecordingPurgedDeletionsRequiresItsFeatureLevel(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(hourMS, raise(6))
@@ -203,7 +203,7 @@ func compactTo(revision uint64) *internalv1.Command {
 	}}
 }
 
-func TestALargeCompactRevisionIsPurgedInSlices(t *testing.T) {
+func TestLargeCompactRevisionIsPurgedIncrementally(t *testing.T) {
 	t.Parallel()
 	const keys, events = 5000, 500
 	for level, wantSlices := range map[uint32]int{work.Level - 1: keys / events, work.Level: 2 * keys / events} {

@@ -112,7 +112,7 @@ func TestLeasesThatEndWhileTheirNamespaceIsDropped(t *testing.T) {
 	require.False(t, ok)
 }
 
-func TestDroppedNamespaceTakesNoCommand(t *testing.T) {
+func TestDroppedNamespaceRejectsCommands(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(machine.AgeBucketMS, put(1, 3, "k", "v", "id"), put(2, 3, "k", "v", ""))

@@ -14,7 +14,7 @@ import (
 
 // A stale fence must reject a grant, a revocation or a compaction. The exception is a command from an older gateway that does not
 // know these fences, which every replica must apply as older replicas do.
-func TestFenceOfLeasesAndCompactions(t *testing.T) {
+func TestStaleFenceRejectsLeaseOperationsAndCompactions(t *testing.T) {
 	t.Parallel()
 	for name, mutation := range map[string]func(*flotillav1.Fence) *internalv1.Command{
 		"grant": func(f *flotillav1.Fence) *internalv1.Command {

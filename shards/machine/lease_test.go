@@ -101,7 +101,7 @@ func ttls(t *testing.T, r machine.Result) (seconds []int64) {
 	return seconds
 }
 
-func TestLeaseTakesItsKeysAlongInOneRevision(t *testing.T) {
+func TestLeaseExpiryDeletesKeysInOneRevision(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(0, grant(1, 7, 10*time.Second), putOn(1, 7, "a"), putOn(1, 7, "b"), put(1, 1, "c", "v", ""))
@@ -117,7 +117,7 @@ func TestLeaseTakesItsKeysAlongInOneRevision(t *testing.T) {
 	require.ErrorIs(t, s.entry(endMS(0, 10), putOn(1, 7, "d"))[0].Err, mvcc.ErrLeaseNotFound)
 }
 
-func TestGraceSparesOnlyLeasesThatTheOutageHit(t *testing.T) {
+func TestGracePeriodCoversOnlyLeasesAffectedByTheOutage(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(0, grant(1, 1, time.Second), putOn(1, 1, "overdue"), grant(1, 2, 7*time.Second), putOn(1, 2, "spared"))
@@ -132,7 +132,7 @@ func TestGraceSparesOnlyLeasesThatTheOutageHit(t *testing.T) {
 	require.EqualValues(t, 1, s.expire(9000, 10, 10).GetLeases())
 }
 
-func TestRenewedLeaseLastsItsTTLFromThen(t *testing.T) {
+func TestRenewalRestartsTheLeaseTTL(t *testing.T) {
 	t.Parallel()
 	for _, restarts := range []bool{false, true} {
 		s := newShard(t)
@@ -160,7 +160,7 @@ func TestLeaseDoesNotEndByTheWallClock(t *testing.T) {
 	require.EqualValues(t, 1, s.expire(endMS(0, 1), 10, 10).GetLeases())
 }
 
-func TestRevokedLeaseTakesItsKeysAlong(t *testing.T) {
+func TestRevokingALeaseDeletesItsKeys(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(0, grant(1, 7, 10*time.Second), putOn(1, 7, "a"), putOn(1, 7, "b"))
@@ -271,7 +271,7 @@ func TestLeasesOfANamespaceAreBounded(t *testing.T) {
 	require.NoError(t, s.entry(0, bounded(3))[0].Err)
 }
 
-func TestRetriedGrantIsOneLease(t *testing.T) {
+func TestRetriedGrantCreatesOnlyOneLease(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	first, again := grant(1, 7, time.Second), grant(1, 8, time.Second)
@@ -286,7 +286,7 @@ func TestRetriedGrantIsOneLease(t *testing.T) {
 
 // Each command expires a limited number of leases, in deadline order. A replica that has just restarted must expire the same
 // leases as one that has not.
-func TestEndOfManyLeasesIsBounded(t *testing.T) {
+func TestLeaseExpiriesPerCommandAreLimited(t *testing.T) {
 	t.Parallel()
 	for _, restarts := range []bool{false, true} {
 		s := newShard(t)
@@ -311,7 +311,7 @@ func short(r *internalv1.ExpireLeasesResponse) string {
 
 // A revoked lease leaves an obsolete item in the expiry queue. A new lease with the same ID and deadline must not expire twice
 // because of it.
-func TestLeaseThatTakesTheIDOfARevokedOneEndsOnce(t *testing.T) {
+func TestLeaseWithAReusedIDExpiresOnce(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(0, grant(1, 7, time.Second), revoke(1, 7), grant(1, 7, time.Second), grant(1, 8, time.Hour))

@@ -113,7 +113,7 @@ func (s *shard) state(ns tenancy.NamespaceID) mvcc.State {
 }
 
 // A lock is released when its lease ends. The machine restarts between entries, to show that all lock state is stored.
-func TestLockGoesWithItsLease(t *testing.T) {
+func TestLockIsReleasedWhenItsLeaseEnds(t *testing.T) {
 	t.Parallel()
 	for name, end := range map[string]func(*shard) error{
 		"expired": func(s *shard) error { s.expire(endMS(0, 1), 10, 10); return nil },
@@ -209,7 +209,7 @@ func TestLeaseRequiresAccessToItsLocks(t *testing.T) {
 	require.Empty(t, s.locks(1))
 }
 
-func TestLocksGoWithTheirNamespace(t *testing.T) {
+func TestLocksAreDeletedWithTheirNamespace(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(0, grant(1, 7, time.Hour), lockOn(t, 1, 7, "a", ""), grant(2, 7, time.Hour), lockOn(t, 2, 7, "a", ""))

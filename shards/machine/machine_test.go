@@ -126,7 +126,7 @@ func TestRefusedMutationIsNotKept(t *testing.T) {
 	require.EqualValues(t, 3, revision(t, s.entry(3, refused)[0]))
 }
 
-func TestAnswersAreForgottenWithTime(t *testing.T) {
+func TestStoredResponsesExpire(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(0, put(1, 1, "k", "a", "id"))
@@ -137,7 +137,7 @@ func TestAnswersAreForgottenWithTime(t *testing.T) {
 	require.EqualValues(t, 5, revision(t, s.entry(tenMinutes+2, put(1, 1, "k", "a", "id"))[0]), "the request is applied again")
 }
 
-func TestAnswerThatIsTooLargeIsKnownToBeApplied(t *testing.T) {
+func TestRetryReportsAppliedIfTheResponseWasTooLarge(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(1, put(1, 1, "k", string(make([]byte, 8000)), ""))
@@ -159,7 +159,7 @@ func TestOldRouteIsRefused(t *testing.T) {
 	require.ErrorAs(t, s.entry(3, put(1, 1, "k", "b", ""))[0].Err, &old, "the old epoch is still rejected after a restart")
 }
 
-func TestEpochOfARefusedCommandIsKnownAfterARestartToo(t *testing.T) {
+func TestEpochOfARejectedCommandSurvivesARestart(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(1, put(1, 1, "k", "a", ""))
@@ -247,7 +247,7 @@ func TestNamespacesAreCompactedByTheAgeOfTheirRevisions(t *testing.T) {
 	require.EqualValues(t, 9, state().PurgedRevision)
 }
 
-func TestWhatCannotBeDecodedHaltsTheReplica(t *testing.T) {
+func TestUndecodableDataHaltsTheReplica(t *testing.T) {
 	t.Parallel()
 	good := encodeEntry(t, 1, put(1, 1, "k", "v", ""))
 	newer, older := append([]byte{9}, good[1:]...), append([]byte{1}, good[1:]...)

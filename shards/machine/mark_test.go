@@ -79,7 +79,7 @@ func TestShardListsWhatHasChangedSinceAMark(t *testing.T) {
 }
 
 // ExportSmall must return the same rows as Export, including leases, timers and age rows, and no rows of other namespaces.
-func TestSmallNamespaceIsExportedAsAnyOther(t *testing.T) {
+func TestExportSmallMatchesExport(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(5) {
 		chance := rand.New(rand.NewPCG(seed, 0))
@@ -113,7 +113,7 @@ func TestSmallNamespaceIsExportedAsAnyOther(t *testing.T) {
 	}
 }
 
-func TestWhatIsNotSmallIsLeftOut(t *testing.T) {
+func TestExportSmallSkipsLargeNamespaces(t *testing.T) {
 	t.Parallel()
 	s, large := levelled(t), strings.Repeat("x", 100<<10)
 	for i := range 3 {

@@ -110,7 +110,7 @@ func newBackupMover(t *testing.T, chance *rand.Rand) *mover {
 }
 
 // A restored namespace must equal the original at the time of the backup, even if it was written during the backup.
-func TestRestoredNamespaceIsThatOfTheBackup(t *testing.T) {
+func TestRestoredNamespaceMatchesTheBackup(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(20) {
 		chance := rand.New(rand.NewPCG(seed, 2))

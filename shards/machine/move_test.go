@@ -305,7 +305,7 @@ func (m *mover) inNamespace(c *internalv1.Command) *internalv1.Command {
 }
 
 // Leases and visibility timeouts must have the same time left after a move. They are paused while no shard serves the namespace.
-func TestMovedNamespaceKeepsItsTimes(t *testing.T) {
+func TestMovePreservesRemainingTimeouts(t *testing.T) {
 	t.Parallel()
 	for name, stays := range map[string]bool{"moved": false, "given up": true, "moved, and opened again": false} {
 		for _, aheadMS := range []uint64{0, 50_000_000} {
@@ -413,7 +413,7 @@ func TestDroppedLeasesAreTheSameOnAllReplicas(t *testing.T) {
 }
 
 // Move steps that are out of order or have a stale epoch must be rejected.
-func TestStepsOfMovesAreRefused(t *testing.T) {
+func TestStaleOrOutOfOrderMoveStepsAreRejected(t *testing.T) {
 	t.Parallel()
 	one, other := levelled(t), levelled(t)
 	m := &mover{t: t, from: one, to: other, epoch: 1, bytesMax: 1000, now: 1000, ahead: map[*shard]uint64{}}
@@ -446,7 +446,7 @@ func TestStepsOfMovesAreRefused(t *testing.T) {
 }
 
 // Each exported part becomes a command on the target shard, so its size must be limited even if the rows are large.
-func TestPartsAreBounded(t *testing.T) {
+func TestExportedPartsHaveASizeLimit(t *testing.T) {
 	t.Parallel()
 	one, other := levelled(t), levelled(t)
 	m := &mover{t: t, from: one, to: other, epoch: 1, bytesMax: 64 << 10, now: 1000}
@@ -472,7 +472,7 @@ func TestPartsAreBounded(t *testing.T) {
 }
 
 // The STAY step aborts a move. If it is delayed until the next move has begun, it must not abort that move too.
-func TestLateStayDoesNotAbortTheNextMove(t *testing.T) {
+func TestDelayedAbortDoesNotAffectTheNextMove(t *testing.T) {
 	t.Parallel()
 	one, other := levelled(t), levelled(t)
 	m := &mover{t: t, from: one, to: other, epoch: 1, bytesMax: 1 << 20, now: 1000}

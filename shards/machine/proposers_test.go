@@ -23,7 +23,7 @@ func raiseTo(level uint32) *internalv1.Command {
 }
 
 // The test helper uses the timestamp of an entry as its proposer ID too, so the timestamps below identify the proposers.
-func TestProposersAreRecordedFromTheirLevelOn(t *testing.T) {
+func TestRecordingProposersRequiresItsFeatureLevel(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(1, raiseTo(9))

@@ -47,7 +47,7 @@ func TestQuotaHoldsForEachNamespaceAndCommand(t *testing.T) {
 	require.NoError(t, results[5].Err)
 }
 
-func TestRefusalForWantOfQuotaIsNotKept(t *testing.T) {
+func TestQuotaErrorsAreNotStoredForRetries(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(1, put(1, 1, "a", "1", ""))
@@ -57,7 +57,7 @@ func TestRefusalForWantOfQuotaIsNotKept(t *testing.T) {
 		"a retry gets the stored response, regardless of the current quota")
 }
 
-func TestLeasesEndWhateverTheQuota(t *testing.T) {
+func TestLeasesEndRegardlessOfQuota(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(1, grant(1, 7, 1), grant(1, 8, 1), putOn(1, 7, "a"), putOn(1, 8, "b"))
@@ -77,7 +77,7 @@ func TestLeasesEndWhateverTheQuota(t *testing.T) {
 }
 
 // Locks and keys count toward the same namespace quota.
-func TestLocksCountWithKeys(t *testing.T) {
+func TestLocksAndKeysShareAQuota(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(1, grant(1, 7, time.Hour), put(1, 1, "a", "1", ""), lockOn(t, 1, 7, "x", ""), put(1, 1, "b", "1", ""))
@@ -97,7 +97,7 @@ func TestLocksCountWithKeys(t *testing.T) {
 }
 
 // Releasing a lock must succeed in a full namespace, even if granting it to the waiters adds more bytes than the release frees.
-func TestFullNamespaceFreesLocks(t *testing.T) {
+func TestLocksCanBeReleasedInAFullNamespace(t *testing.T) {
 	t.Parallel()
 	for name, free := range map[string]func(token uint64) proto.Message{
 		"release": func(token uint64) proto.Message { return &flotillav1.ReleaseLockRequest{Name: "a", Token: token} },
@@ -116,7 +116,7 @@ func TestFullNamespaceFreesLocks(t *testing.T) {
 	}
 }
 
-func TestLevelsOfCommands(t *testing.T) {
+func TestCommandsReportTheirRequiredFeatureLevel(t *testing.T) {
 	t.Parallel()
 	level := func(c *internalv1.Command) uint32 {
 		encoded, err := proto.Marshal(c)
@@ -146,7 +146,7 @@ func TestLevelsOfCommands(t *testing.T) {
 }
 
 // Nacks and health reports succeed in a full namespace. From level 10 on, their text is dropped if it would exceed the quota.
-func TestRemarksKeepToStoredBytesMax(t *testing.T) {
+func TestNackAndHealthTextIsDroppedOverQuota(t *testing.T) {
 	t.Parallel()
 	remark := strings.Repeat("x", 1000)
 	for _, c := range []struct {

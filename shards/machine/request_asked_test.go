@@ -55,7 +55,7 @@ func putIn(key, value string) *flotillav1.TxnRequest {
 
 // This test sends each kind of request, and then reuses its request ID. An identical retry must get the original response, and a
 // different request must be rejected.
-func TestRequestIDIsForOneRequest(t *testing.T) {
+func TestRequestIDCannotBeReusedForADifferentRequest(t *testing.T) {
 	t.Parallel()
 	bytesOf := func(text string) []byte { return []byte(text) }
 	deletion := func(key string) *flotillav1.DeleteRequest {
@@ -125,7 +125,7 @@ func TestRequestIDIsForOneRequest(t *testing.T) {
 
 // A response that was stored without a request hash matches any retry until it expires. A command that does not ask for the
 // comparison is not rejected either, because its gateway may not have seen the new feature level yet.
-func TestAnswersKeptBeforeRequestsWereComparedAreHonoured(t *testing.T) {
+func TestResponseWithoutARequestHashMatchesAnyRetry(t *testing.T) {
 	t.Parallel()
 	for name, ask := range map[string][2]bool{"kept before": {false, true}, "asked before": {true, false}, "both": {false, false}} {
 		s := newShard(t)
@@ -218,7 +218,7 @@ func BenchmarkKeyedHash(b *testing.B) {
 
 // A node may fill in fields of a request before it proposes the request, and their values can differ on a retry. Those fields
 // must be ignored when a retry is compared with the original request.
-func TestWhatANodeFillsInIsNotCompared(t *testing.T) {
+func TestRetryComparisonIgnoresServerSetFields(t *testing.T) {
 	t.Parallel()
 	filled := func(said, value string) *internalv1.Command {
 		c := mutation(&flotillav1.PutRequest{Key: []byte("a"), Value: []byte(value)})

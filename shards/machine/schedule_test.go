@@ -18,7 +18,7 @@ import (
 
 // Schedules must respect the namespace's limits, even though their messages have no caller. They must also fire by the wall
 // clock: the shard clock is stopped in this test. The machine is reloaded every second.
-func TestSchedulesKeepToLimits(t *testing.T) {
+func TestSchedulesRespectNamespaceLimits(t *testing.T) {
 	t.Parallel()
 	const now = 50 * yearMS
 	s := newShard(t)
@@ -114,7 +114,7 @@ func TestSchedulesFollowCurrentLimits(t *testing.T) {
 
 // Thousands of due schedules in one namespace must not delay the two schedules of another. Schedules that exceed their
 // namespace's rate limit are retried at staggered times.
-func TestSchedulesTakeTurns(t *testing.T) {
+func TestScheduleBacklogDoesNotDelayOtherNamespaces(t *testing.T) {
 	t.Parallel()
 	const now, many, dayMS = 50 * yearMS, 3000, 24 * 60 * minuteMS
 	s := newShard(t)
@@ -170,7 +170,7 @@ func TestSchedulesTakeTurns(t *testing.T) {
 
 // The version numbers of deleted documents are remembered, but must not count as stored data. Otherwise the namespace would not
 // be considered empty.
-func TestDeletedDocumentsHoldNothing(t *testing.T) {
+func TestDeletedDocumentsUseNoQuota(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.at(50*yearMS, 0, raise(machine.Level))

@@ -30,7 +30,7 @@ const (
 
 // A node whose wall clock is a year ahead is the leader for a short time. Once another node leads, the shard's time, the expiry
 // of stored responses and the storage usage must all be correct again.
-func TestOneFastClockDoesNoHarmForLong(t *testing.T) {
+func TestShardRecoversFromALeaderWithAFastClock(t *testing.T) {
 	t.Parallel()
 	const now = 50 * yearMS
 	s := newShard(t)
@@ -60,7 +60,7 @@ func TestOneFastClockDoesNoHarmForLong(t *testing.T) {
 }
 
 // Stored responses expire after ten minutes on the shard clock, regardless of the wall clock.
-func TestAnswersAreKeptByTheShardsClock(t *testing.T) {
+func TestStoredResponsesExpireByTheShardClock(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.at(yearMS, 0, raise(machine.Level))
@@ -72,7 +72,7 @@ func TestAnswersAreKeptByTheShardsClock(t *testing.T) {
 }
 
 // Timers must fire in the order of their due times. The test uses the timers that expire lock waiters.
-func TestTimersWakeInTheirOrder(t *testing.T) {
+func TestTimersFireInDueTimeOrder(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.at(0, 0, raise(machine.Level))

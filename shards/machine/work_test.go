@@ -119,7 +119,7 @@ func (s *shard) ready(ns tenancy.NamespaceID) uint64 {
 }
 
 // A backlog of timers must not delay another namespace's timers or leases, and must survive whatever happens in between.
-func TestTimersFireInTurns(t *testing.T) {
+func TestTimerBacklogDoesNotDelayOtherNamespaces(t *testing.T) {
 	t.Parallel()
 	const now, schedules = 50 * yearMS, 1500
 	const due = now + hourMS

@@ -11,7 +11,7 @@ import (
 )
 
 // Keys with equal sort values must stay in key order. The test uses enough keys that an unstable sort would not pass by chance.
-func TestEqualsStayInKeyOrder(t *testing.T) {
+func TestSortBreaksTiesByKey(t *testing.T) {
 	t.Parallel()
 	s := newSpace()
 	const keys = 100
@@ -35,7 +35,7 @@ func TestEqualsStayInKeyOrder(t *testing.T) {
 
 // Responses must not alias the request, the storage or each other, because callers reuse their buffers. The test overwrites the
 // request, writes to the storage and appends to the returned slices, and checks that no response changes.
-func TestAnswersShareNothing(t *testing.T) {
+func TestResponsesDoNotAliasOtherBuffers(t *testing.T) {
 	t.Parallel()
 	s := newSpace()
 	for _, key := range []string{"a", "ab", "b"} {

@@ -84,7 +84,7 @@ func TestDeletionsDoNotAffectOtherPrefixes(t *testing.T) {
 
 // The record of purged deletions has a limited number of key spans. If all neighboring keys have equally long common prefixes,
 // keys with similar deletion revisions must be merged first. Old deletions then do not appear to be recent.
-func TestWhatWasDeletedLongAgoStaysOld(t *testing.T) {
+func TestDeletionSpansAreMergedBySimilarRevision(t *testing.T) {
 	t.Parallel()
 	s := newSpace()
 	s.state.RememberDeletions()
@@ -136,7 +136,7 @@ func TestNoDeletionIsForgotten(t *testing.T) {
 
 // If tombstones were purged before RememberDeletions was called, they are not recorded, so Unchanged must return false for their
 // revisions.
-func TestWhatWasPurgedBeforeIsUnknown(t *testing.T) {
+func TestUnchangedIsFalseForUnrecordedPurges(t *testing.T) {
 	t.Parallel()
 	s := newSpace()
 	s.put(t, putOf("a"))
@@ -156,7 +156,7 @@ func TestWhatWasPurgedBeforeIsUnknown(t *testing.T) {
 
 // The last purge before RememberDeletions may have stopped in the middle of a revision. Some of that revision's deletions are
 // then not recorded, so the whole revision must count as unknown.
-func TestARevisionThatWasPurgedInPartIsUnknown(t *testing.T) {
+func TestUnchangedIsFalseForAPartlyPurgedRevision(t *testing.T) {
 	t.Parallel()
 	s := newSpace()
 	s.put(t, putOf("a"))
@@ -178,7 +178,7 @@ func TestARevisionThatWasPurgedInPartIsUnknown(t *testing.T) {
 }
 
 // Unchanged limits its cost by returning false for a range with too many keys.
-func TestALargeRangeIsUnknown(t *testing.T) {
+func TestUnchangedIsFalseForALargeRange(t *testing.T) {
 	t.Parallel()
 	s := newSpace()
 	s.state.RememberDeletions()

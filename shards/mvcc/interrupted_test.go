@@ -34,7 +34,7 @@ func TestCanceledReadStops(t *testing.T) {
 
 // A read checks for cancellation after a fixed number of keys. That count must continue across all ranges of a transaction, and
 // must include tombstones. Otherwise, a transaction with many short ranges would never be checked.
-func TestShortRangesOfOneTransactionAreLongTogether(t *testing.T) {
+func TestTransactionWithManyShortRangesCanBeCanceled(t *testing.T) {
 	t.Parallel()
 	s := newSpace()
 	for i := range 1000 {

@@ -48,7 +48,7 @@ func TestBounds(t *testing.T) {
 }
 
 // For random key ranges, a key must be within the result of Bounds exactly if it satisfies the range's prefix, start and end.
-func TestBoundsAreTheKeysThatSatisfyAll(t *testing.T) {
+func TestBoundsIntersectPrefixStartAndEnd(t *testing.T) {
 	t.Parallel()
 	short := rapid.SliceOfN(rapid.SampledFrom([]byte{0, 1, 0xfe, 0xff}), 0, 3)
 	rapid.Check(t, func(t *rapid.T) {

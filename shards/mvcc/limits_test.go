@@ -170,7 +170,7 @@ func TestBoundsOfTransactions(t *testing.T) {
 }
 
 // An encoded response must not exceed its counted size, even if its revisions and lease IDs have the longest encodings.
-func TestAnswersFitTheirBound(t *testing.T) {
+func TestResponsesDoNotExceedTheirEstimatedSize(t *testing.T) {
 	t.Parallel()
 	s := newSpace()
 	s.state.Revision = 1<<63 - 1

@@ -15,7 +15,7 @@ import (
 )
 
 // Slices remove the same data as unlimited purges, however they interleave with writes and compactions.
-func TestPurgeInSlices(t *testing.T) {
+func TestIncrementalPurgeMatchesFullPurge(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		sliced, whole := newSpace(), newSpace()
@@ -57,7 +57,7 @@ func TestPurgeInSlices(t *testing.T) {
 	})
 }
 
-func TestPurgeStaysWithinItsWork(t *testing.T) {
+func TestPurgeStaysWithinItsWorkBudget(t *testing.T) {
 	t.Parallel()
 	const keys, units = 200, 100
 	for _, valueBytes := range []int{1, 200_000} {

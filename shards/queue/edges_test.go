@@ -243,7 +243,7 @@ func TestAfterLeaseMessageStaysWithItsLease(t *testing.T) {
 	require.Empty(t, n.Rows)
 }
 
-func TestRedriveKeepsToBounds(t *testing.T) {
+func TestRedriveRespectsLimits(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{DeliveriesMax: 1, DeadLetterQueue: "dead", MessagesMax: 2})
 	for range 3 {

@@ -58,7 +58,7 @@ func TestQueueInFlightLimit(t *testing.T) {
 	require.Len(t, n.receive("q", 9), 3)
 }
 
-func TestQueuesHaveRates(t *testing.T) {
+func TestQueueRateLimit(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{DeliveriesPerSecond: 3})
 	n.send(text("a", "b", "c", "d", "e", "f", "g", "h", "i")...)
@@ -128,7 +128,7 @@ func TestGroupsHaveLimits(t *testing.T) {
 	require.Equal(t, "a4", bodies(n.receive("q", 9)))
 }
 
-func TestGroupsHaveRates(t *testing.T) {
+func TestGroupRateLimit(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{GroupDeliveriesPerSecond: 2, Fifo: true})
 	n.send(of("a", "a1", "a2", "a3")...)
@@ -179,7 +179,7 @@ func TestPurgedQueuesKeepTheirRate(t *testing.T) {
 }
 
 // Limits are ignored below their feature level, because replicas of the previous version do not support them.
-func TestLimitsWaitForTheirLevel(t *testing.T) {
+func TestLimitsAreIgnoredBelowTheirFeatureLevel(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.OldLevel = 8
@@ -210,7 +210,7 @@ func TestWrongLimitsAreRefused(t *testing.T) {
 
 // For any sequence of sends, receives and pauses, deliveries stay within a token bucket, and the queue becomes ready
 // when tokens are available.
-func TestRatesAreKept(t *testing.T) {
+func TestDeliveriesStayWithinTheRateLimit(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(r *rapid.T) {
 		perSecond := rapid.SampledFrom([]float64{0.3, 1, 7, 90}).Draw(r, "rate")

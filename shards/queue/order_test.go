@@ -14,7 +14,7 @@ import (
 
 // A FIFO group's message is never delivered before all earlier messages are acknowledged or dead-lettered, however the
 // leader's wall clock changes.
-func TestNothingOvertakesWhileClocksAreSet(t *testing.T) {
+func TestFIFOOrderSurvivesClockChanges(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(r *rapid.T) {
 		settings := &flotillav1.QueueSettings{

@@ -13,7 +13,7 @@ import (
 
 // Consecutive pages of a peek neither skip nor repeat messages, even if the queue has several groups, returned messages, and
 // placeholders for canceled messages.
-func TestPeekSkips(t *testing.T) {
+func TestPeekPagesNeitherSkipNorRepeatMessages(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	var messages []*flotillav1.NewMessage
@@ -44,7 +44,7 @@ func TestPeekSkips(t *testing.T) {
 	require.ErrorContains(t, err, "skip: must be at most 10,000")
 }
 
-func TestPeekCutsBodies(t *testing.T) {
+func TestPeekTruncatesBodies(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.send(text("a long one", "ab")...)

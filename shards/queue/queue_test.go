@@ -136,7 +136,7 @@ func TestMessagesLeaveNoTrace(t *testing.T) {
 	require.Empty(t, n.Timers)
 }
 
-func TestVisibilityEnds(t *testing.T) {
+func TestVisibilityTimeoutExpires(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.send(text("a", "b", "c")...)
@@ -200,7 +200,7 @@ func TestQuietGroupsComeFirst(t *testing.T) {
 	require.Equal(t, "o1 t1 o2 t2 loud51", bodies(n.receive("q", 5)), "equally loaded groups are served round-robin")
 }
 
-func TestFIFOGroupsComeOneByOne(t *testing.T) {
+func TestFIFOGroupsDeliverOneMessageAtATime(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true})
 	n.send(of("a", "a1", "a2", "a3")...)
@@ -322,7 +322,7 @@ func TestMessagesExpire(t *testing.T) {
 	require.EqualValues(t, 3, do[*flotillav1.GetQueueResponse](n, &flotillav1.GetQueueRequest{Queue: "q"}).GetQueue().GetCounts().GetExpired())
 }
 
-func TestMessagesComeBackWithTheLease(t *testing.T) {
+func TestMessagesAreRedeliveredWhenTheirLeaseEnds(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.send(text("a", "b", "c")...)
@@ -370,7 +370,7 @@ func TestAfterLeaseMessages(t *testing.T) {
 }
 
 // A retried receive returns the same messages and receipts, however large they are.
-func TestReceiveAgain(t *testing.T) {
+func TestRetriedReceiveReturnsTheSameMessages(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	req := &flotillav1.ReceiveMessagesRequest{RequestId: "once", Queue: "q", Limit: 3}

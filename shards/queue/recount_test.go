@@ -153,7 +153,7 @@ func TestBusyLanesAreCounted(t *testing.T) {
 }
 
 // A queue with no messages in flight is not recounted.
-func TestRecountsSpareOtherQueues(t *testing.T) {
+func TestRecountSkipsQueuesWithNothingInFlight(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.OldLevel = 8

@@ -14,7 +14,7 @@ import (
 
 // In whatever order the messages of a run are acknowledged or returned, a receiver gets a group's oldest messages in order. It
 // gets no messages from a group that has messages in flight.
-func TestRunsKeepTheOrderOfGroups(t *testing.T) {
+func TestBatchDeliveryPreservesGroupOrder(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true})
@@ -95,7 +95,7 @@ func TestQueueThatStopsGivesNoRuns(t *testing.T) {
 
 // In whatever order the messages of a run are returned, those that have used up their deliveries reach the dead-letter queue in
 // their original order. The dead-letter queue is also a FIFO queue.
-func TestRunsKeepTheirOrderAsDeadLetters(t *testing.T) {
+func TestBatchesAreDeadLetteredInOrder(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true, DeliveriesMax: 1, DeadLetterQueue: "dead"})

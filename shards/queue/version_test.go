@@ -67,7 +67,7 @@ func TestNotesStayUntilTheQueueIsRemoved(t *testing.T) {
 	require.Empty(t, n.Rows)
 }
 
-func TestLargeMessagesHaveToBeAskedFor(t *testing.T) {
+func TestLargeMessagesRequireOptIn(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	messages := []*flotillav1.NewMessage{{Body: make([]byte, 3<<19)}, {Body: make([]byte, 3<<19), Attributes: map[string]string{"a": ""}}}
@@ -77,7 +77,7 @@ func TestLargeMessagesHaveToBeAskedFor(t *testing.T) {
 	require.Equal(t, flotillav1.Reason_REASON_TOO_LARGE, results[1].GetError().GetInfo().GetReason())
 }
 
-func TestCameBackFindsOnlyWhatCameBack(t *testing.T) {
+func TestCameBackLookupFindsOnlyReturnedMessages(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	sent := n.send(of("g", "back", "never received")...)

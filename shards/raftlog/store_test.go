@@ -156,7 +156,7 @@ func TestIdleReplicaPinsNoSegments(t *testing.T) {
 	})
 }
 
-func TestBusyLogUsesItsFilesAgain(t *testing.T) {
+func TestBusyLogReusesItsFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := newMemory()
 		l := open(t, dir)
@@ -267,7 +267,7 @@ func TestDamagedEntryIsNotHandedOut(t *testing.T) {
 
 // Tenants control the bytes of log entries, and therefore the old contents of a reused file. The store must never mistake those
 // old contents for batches.
-func TestEntriesCannotPassForBatches(t *testing.T) {
+func TestOldEntryBytesAreNotMistakenForBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := newMemory()
 		l := open(t, dir)

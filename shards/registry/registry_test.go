@@ -179,7 +179,7 @@ func TestResolveFilters(t *testing.T) {
 }
 
 // If too many instances disappear at once, the network is the likely cause, so they stay listed as doubtful.
-func TestInstancesStayWhenTooManyGo(t *testing.T) {
+func TestInstancesStayListedAfterAMassExpiry(t *testing.T) {
 	t.Parallel()
 	n := proceduretest.New(registry.Procedure())
 	proceduretest.Must[*flotillav1.SetServiceResponse](t, n, &flotillav1.SetServiceRequest{

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestPastKeepsTheLastEntries(t *testing.T) {
+func TestHistoryKeepsTheLatestEntries(t *testing.T) {
 	t.Parallel()
 	r := &Replica{}
 	known := func(first, last uint64) {

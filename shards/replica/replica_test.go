@@ -293,7 +293,7 @@ func (f failing) Write([]byte) (int, error) { return 0, f.err }
 
 // If sending a snapshot fails, SaveSnapshot must return one of dragonboat's own errors, because dragonboat terminates the process
 // on any other error.
-func TestSnapshotsEndWithErrorsOfTheLibrary(t *testing.T) {
+func TestFailedSnapshotsReturnDragonboatErrors(t *testing.T) {
 	t.Parallel()
 	in := newInstance(t)
 	stopped := make(chan struct{})

@@ -112,7 +112,7 @@ func every(d time.Duration) *flotillav1.Schedule {
 
 // On the day of a daylight saving change, a cron expression with specific hours is due once. An expression for
 // every hour keeps its interval.
-func TestClocksChange(t *testing.T) {
+func TestSchedulesHandleDaylightSavingChanges(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ name, line, zone, from, want string }{
 		{"before a gap", "30 1 * * *", "Europe/Berlin", "2026-03-28T12:00:00Z", "03-29 01:30 +0100, 03-30 01:30 +0200"},
@@ -183,7 +183,7 @@ func TestDueTimesAreCoveredOnce(t *testing.T) {
 }
 
 // Editing a paused schedule does not run the due times that have passed, even after a pause of a year.
-func TestEditsRunNothingThatHasPassed(t *testing.T) {
+func TestEditsDoNotRunPastDueTimes(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, "2026-01-01T00:00:00Z")
 	paused := cron("* * * * * *", "")
@@ -261,7 +261,7 @@ func TestSchedulesReportThatTheyAreSkipping(t *testing.T) {
 }
 
 // A run finishes when its message is acknowledged, expires, is dead-lettered or is purged.
-func TestRunsEnd(t *testing.T) {
+func TestRunFinishesWhenItsMessageLeavesTheQueue(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, "2026-01-01T00:00:00Z")
 	do[*flotillav1.SetQueueResponse](n, &flotillav1.SetQueueRequest{Queue: "q", Settings: &flotillav1.QueueSettings{
@@ -385,7 +385,7 @@ func TestSchedulesEnd(t *testing.T) {
 
 // A schedule that was created before an upgrade keeps the old meaning of day fields with a step, such as */2, until the schedule
 // is stored again.
-func TestSteppedDaysStayUntilPutAgain(t *testing.T) {
+func TestLegacyCronDayStepsApplyUntilTheScheduleIsUpdated(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, "2026-12-20T12:00:00Z")
 	next := func() (days []int) {
@@ -408,7 +408,7 @@ func TestSteppedDaysStayUntilPutAgain(t *testing.T) {
 }
 
 // A finished schedule can be stored again with the same times, as happens when a deployment is repeated. This starts no run.
-func TestSchedulesThatAreOverCanBePutAgain(t *testing.T) {
+func TestFinishedSchedulesCanBeStoredAgain(t *testing.T) {
 	t.Parallel()
 	once := func(at string) *flotillav1.Schedule {
 		return &flotillav1.Schedule{When: &flotillav1.Schedule_At{At: timestamppb.New(moment(t, at))}, Jitter: durationpb.New(time.Second)}
@@ -443,7 +443,7 @@ func TestSchedulesThatAreOverCanBePutAgain(t *testing.T) {
 }
 
 // The run history drops its oldest entries, and is deleted together with its schedule.
-func TestLedgersForget(t *testing.T) {
+func TestRunHistoryDropsItsOldestEntries(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, "2026-01-01T00:00:00Z")
 	n.mustPut(every(time.Second))

@@ -66,7 +66,7 @@ func TestEnablingValueSeparation(t *testing.T) {
 
 // A store with a low write rate does not accumulate one blob file per flush, even if each flush writes a value that is never
 // overwritten.
-func TestFewValuesShareFewFiles(t *testing.T) {
+func TestLowWriteRateDoesNotAccumulateBlobFiles(t *testing.T) {
 	t.Parallel()
 	const flushes = 60
 	s := openStore(t, testConfig(vfs.NewMem()))

@@ -62,7 +62,7 @@ func appliedIn(tb testing.TB, sh *Shard) int {
 
 // After a crash, each shard has the state after one of its batches, and has every batch that was flushed. Two shards write more
 // than a memtable holds, so Pebble also flushes on its own. Crashes are simulated at random points.
-func TestCrashLeavesAWholePrefix(t *testing.T) {
+func TestCrashRecoversToABatchBoundary(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(3, 14))
 	files := vfs.NewCrashableMem()

@@ -128,7 +128,7 @@ func TestFatalErrorEndsAllFlushes(t *testing.T) {
 
 // A failed flush stops the process. Pebble also cancels a flush when a shard is replaced concurrently, and that must not count
 // as a failure.
-func TestCancelledFlushHasNotFailed(t *testing.T) {
+func TestCancelledFlushIsNotAFailure(t *testing.T) {
 	t.Parallel()
 	s := &Store{flusher: newFlusher()}
 	s.flusher.running = &flushRound{done: make(chan struct{})}

@@ -17,7 +17,7 @@ import (
 
 // After any sequence of writes, deletions, discarded batches and Destroy, Head describes a key's newest version. The cache has
 // only a few buckets, so that keys evict each other.
-func TestHeadsAreThoseOfTheNewestVersions(t *testing.T) {
+func TestHeadDescribesTheNewestVersion(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(r *rapid.T) {
 		s, err := Open(testConfig(vfs.NewMem()))
@@ -131,7 +131,7 @@ func TestDiscardedBatchLeavesNoHeads(t *testing.T) {
 }
 
 // Looking up a cached head does not read from Pebble.
-func TestHeadOfAKnownKeyReadsNothing(t *testing.T) {
+func TestCachedHeadNeedsNoStorageRead(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
 	sh := s.Shard(1)

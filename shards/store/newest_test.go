@@ -42,7 +42,7 @@ func (s *seenState) require(t require.TestingT, ns tenancy.NamespaceID, key stri
 // The version cache never changes what a view or batch reads. Views of several states are read while batches are open, committed
 // and discarded, versions are deleted, namespaces are dropped and rewritten, and snapshots are restored. The cache has space for
 // only a few keys.
-func TestNewestVersionsAreThoseOfTheView(t *testing.T) {
+func TestVersionCacheDoesNotChangeReadResults(t *testing.T) {
 	t.Parallel()
 	keys := []string{"a", "b", "c", "d", "e", "f"}
 	namespaces := []tenancy.NamespaceID{1, 2}

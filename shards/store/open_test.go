@@ -67,7 +67,7 @@ func TestOpenRefusesAForeignDatabase(t *testing.T) {
 	require.ErrorContains(t, err, "not a store of this program")
 }
 
-func TestConfigReportsAllThatIsWrong(t *testing.T) {
+func TestConfigReportsAllValidationErrors(t *testing.T) {
 	t.Parallel()
 	_, err := Open(Config{CacheBytes: -1, MemTableBytes: 1, SnapshotBytesPerSecond: -1})
 	for _, part := range []string{"directory", "cache", "memtable", "snapshot rate"} {

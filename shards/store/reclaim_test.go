@@ -65,7 +65,7 @@ func tablesSize(t *testing.T, s *Store) int64 {
 	return total.TablesSize + int64(m.BlobFiles.LiveSize)
 }
 
-func TestReclaimLeavesAloneWhatIsNotWorthIt(t *testing.T) {
+func TestReclaimSkipsCompactionsThatWouldFreeLittle(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
 	sh := s.Shard(1)
@@ -121,7 +121,7 @@ func TestReclaimAfterARestart(t *testing.T) {
 }
 
 // An open snapshot pins deleted data. Reclaim tries again later, and frees the space once the snapshot is closed.
-func TestReclaimTriesAgainWhatIsPinned(t *testing.T) {
+func TestReclaimRetriesDataPinnedByASnapshot(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
 	sh := s.Shard(1)
@@ -138,7 +138,7 @@ func TestReclaimTriesAgainWhatIsPinned(t *testing.T) {
 
 // If a compaction frees nothing, because Pebble has already removed the deleted data, the next compaction waits for twice as
 // much deleted data.
-func TestReclaimLearns(t *testing.T) {
+func TestReclaimBacksOffAfterFreeingNothing(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
 	sh := s.Shard(1)

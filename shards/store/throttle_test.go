@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestThrottleKeepsTheRateOfAllTogether(t *testing.T) {
+func TestThrottleLimitsTheCombinedRate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		th := &throttle{bytesPerSecond: 1000}

@@ -114,7 +114,7 @@ func TestUnknownHellosAreAnswered(t *testing.T) {
 }
 
 // A response with another protocol version is reported as a version mismatch.
-func TestAnswerOfAnotherVersion(t *testing.T) {
+func TestProtocolVersionMismatchIsReported(t *testing.T) {
 	t.Parallel()
 	dir := newDirectory()
 	a := startNode(t, dir, "a", nil)
@@ -138,7 +138,7 @@ func TestAnswerOfAnotherVersion(t *testing.T) {
 	require.Equal(t, reasonVersion, failed.reason)
 }
 
-func TestBadFramesEndTheirConnectionAlone(t *testing.T) {
+func TestBadFramesCloseOnlyTheirConnection(t *testing.T) {
 	t.Parallel()
 	sent := batch(1, []byte("x"))
 	good := frameOf(encode(t, &sent))

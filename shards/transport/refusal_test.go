@@ -151,7 +151,7 @@ func TestStrictConfigsDoNotModifyTheOriginal(t *testing.T) {
 }
 
 // dragonboat retries a failed connection continuously, but the same failure is logged only once per complaintPause.
-func TestComplaintsDoNotRepeatThemselves(t *testing.T) {
+func TestRepeatedFailuresAreLoggedOncePerInterval(t *testing.T) {
 	t.Parallel()
 	c := complaints{loggedAt: make(map[complaint]time.Time)}
 	now := time.Now()

@@ -70,7 +70,7 @@ func TestSnapshotArrives(t *testing.T) {
 
 // dragonboat treats a snapshot as delivered once SendChunk succeeds for the last chunk. That call must therefore fail if the
 // receiver rejects the snapshot.
-func TestRefusedSnapshotIsNotDone(t *testing.T) {
+func TestSendFailsIfTheSnapshotIsRejected(t *testing.T) {
 	t.Parallel()
 	dir := newDirectory()
 	a, b := startNode(t, dir, "a", nil), startNode(t, dir, "b", nil)
@@ -80,7 +80,7 @@ func TestRefusedSnapshotIsNotDone(t *testing.T) {
 	require.ErrorContains(t, conn.SendChunk(chunk(1, 2, []byte("y"))), "wait until the snapshot is stored")
 }
 
-func TestNodeMayComeBackElsewhere(t *testing.T) {
+func TestNodeCanRestartAtAnotherAddress(t *testing.T) {
 	t.Parallel()
 	dir := newDirectory()
 	a, first := startNode(t, dir, "a", nil), startNode(t, dir, "b", nil)
@@ -97,7 +97,7 @@ func TestNodeMayComeBackElsewhere(t *testing.T) {
 	require.Contains(t, a.log.String(), `msg="node is reachable again" node_id=b`)
 }
 
-func TestConnectionsLeaveFromTheSource(t *testing.T) {
+func TestConnectionsUseTheConfiguredSourceAddress(t *testing.T) {
 	t.Parallel()
 	dir := newDirectory()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")

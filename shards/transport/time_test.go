@@ -235,7 +235,7 @@ func TestThrottledSendEndsWithTheLibrary(t *testing.T) {
 }
 
 // The listener survives temporary accept errors, such as too many open files.
-func TestPortOutlivesErrors(t *testing.T) {
+func TestListenerSurvivesTemporaryAcceptErrors(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		flaky := &flakyPort{pipes: newPipes(), failures: 10}

@@ -77,7 +77,7 @@ func TestTenantsTakeTurns(t *testing.T) {
 
 // Very long reads, such as counting a million keys, delay only each other and the reads of their own tenants. While one of them
 // runs and others are waiting, another tenant's read of a few thousand keys must run immediately.
-func TestVastReadsHoldUpOnlyEachOther(t *testing.T) {
+func TestVeryLongReadsDoNotBlockShorterReadsOfOtherTenants(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := &reading{Turns: New(1)}

@@ -109,7 +109,7 @@ func TestProgressAllSkipsEndedWatches(t *testing.T) {
 }
 
 // A watch that resumes on a lagging replica gets no progress notification below the revision that the client has already seen.
-func TestNoProgressBelowWhatWasSeen(t *testing.T) {
+func TestProgressDoesNotRegressOnALaggingReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{})

@@ -82,7 +82,7 @@ func TestNumberedWatchMayBeZero(t *testing.T) {
 }
 
 // Taken blocks until the client has read the responses, so a relay is at most one message ahead of its client.
-func TestRelayWaitsUntilItsAnswersAreTaken(t *testing.T) {
+func TestRelayWaitsUntilItsResponsesAreRead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newClient(t, newShard(t, watch.Config{}), watch.StreamConfig{})
@@ -100,7 +100,7 @@ func TestRelayWaitsUntilItsAnswersAreTaken(t *testing.T) {
 }
 
 // Relayed responses count as in flight, and Ready blocks while the tenant is over the in-flight limit.
-func TestRelayedAnswersCountAsBeingSent(t *testing.T) {
+func TestRelayedResponsesCountAsInFlight(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		accounts := &watch.Accounts{}
@@ -125,7 +125,7 @@ func TestRelayedAnswersCountAsBeingSent(t *testing.T) {
 	})
 }
 
-func TestRelaysAreStreamsOfTheTenant(t *testing.T) {
+func TestRelaysCountTowardTheTenantStreamLimit(t *testing.T) {
 	t.Parallel()
 	accounts := &watch.Accounts{}
 	one, two := watch.NewStream(watch.StreamConfig{}), watch.NewStream(watch.StreamConfig{})
@@ -145,7 +145,7 @@ func TestRelaysAreStreamsOfTheTenant(t *testing.T) {
 
 // A stream-wide progress notification is sent once every feed and relay with watches has reported its revision. If the stream's
 // watches are spread over more than one feed or relay, the notification has no revision.
-func TestProgressOfAllWithRelays(t *testing.T) {
+func TestStreamWideProgressWaitsForRelays(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{})

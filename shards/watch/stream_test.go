@@ -444,7 +444,7 @@ func TestEventsOfARevisionStayTogether(t *testing.T) {
 // A new namespace starts above revision 1 if other namespaces were deleted before it. A client that has seen no revisions can
 // still watch it from revision 1 or 2. A client that asks for a later revision below the namespace's first has seen an earlier
 // namespace, and gets a CompactedError.
-func TestNamespaceThatBeginsAboveOthers(t *testing.T) {
+func TestWatchOnANamespaceThatStartsAboveRevisionOne(t *testing.T) {
 	t.Parallel()
 	s := newShard(t, watch.Config{})
 	s.state = machine.NewState(machine.FirstMoment)

@@ -85,7 +85,7 @@ func (g group) fenced(lock string, token uint64) bool {
 	return workgroup.Procedure().Fence(g.Namespace, &flotillav1.Fence{Lock: lock, Token: token}) == nil
 }
 
-func TestPartitionsPassOnWhenTheirOwnersHaveStopped(t *testing.T) {
+func TestPartitionsAreReassignedAfterTheirOwnersStop(t *testing.T) {
 	t.Parallel()
 	g := newGroup(t, partitions(5))
 	require.Equal(t, "free[0 1 2 3 4]", g.text(t))
@@ -118,7 +118,7 @@ func TestPartitionsPassOnWhenTheirOwnersHaveStopped(t *testing.T) {
 }
 
 // A worker that restarts under the same name gets its partitions back, and no other partitions move.
-func TestWorkersComeBack(t *testing.T) {
+func TestRestartedWorkerKeepsItsPartitions(t *testing.T) {
 	t.Parallel()
 	g := newGroup(t, &flotillav1.WorkGroupSettings{Partitions: 4, Grace: durationpb.New(time.Minute)})
 	a := g.join(t, "a", 1)
@@ -148,7 +148,7 @@ func TestWorkersComeBack(t *testing.T) {
 }
 
 // A process that joins under the name of a live worker replaces it once that worker has stopped.
-func TestSuccessorsWait(t *testing.T) {
+func TestReplacementWorkerWaitsForItsPredecessor(t *testing.T) {
 	t.Parallel()
 	for name, end := range map[string]func(g group, a uint64){
 		"it stops":           func(g group, a uint64) { g.stop(t, a) },
@@ -314,7 +314,7 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 
 // For any sequence of joins and departures, no partition has two owners (W1), shares are even after all releases (W2), and as
 // few partitions as possible move (W3).
-func TestShares(t *testing.T) {
+func TestPartitionsAreAssignedEvenlyWithMinimalMoves(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		count := rapid.Uint32Range(1, 40).Draw(t, "partitions")

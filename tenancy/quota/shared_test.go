@@ -25,7 +25,7 @@ func (g *gateway) ask(s *quota.Shared, want int64, now time.Time) (inHand int64)
 	return (g.Granted - g.Spent) / milli
 }
 
-func TestSharedGrantsWhatIsWanted(t *testing.T) {
+func TestSharedBucketGrantsRequestedTokens(t *testing.T) {
 	t.Parallel()
 	s := quota.NewShared(quota.Rate{PerSecond: 100, Burst: 100}, begin)
 	a := newGateway("a")
@@ -40,7 +40,7 @@ func TestSharedGrantsWhatIsWanted(t *testing.T) {
 	require.InDelta(t, 90, s.Bucket().Level(begin), 0, "all unspent tokens are back in the bucket")
 }
 
-func TestSharedTakesWhatWasSpentAhead(t *testing.T) {
+func TestSharedBucketChargesTokensSpentInAdvance(t *testing.T) {
 	t.Parallel()
 	s := quota.NewShared(quota.Rate{PerSecond: 100, Burst: 100}, begin)
 	a := newGateway("a")
@@ -52,7 +52,7 @@ func TestSharedTakesWhatWasSpentAhead(t *testing.T) {
 }
 
 // Duplicate requests, late requests and lost responses do not change what the bucket is charged.
-func TestSharedOverALossyNetwork(t *testing.T) {
+func TestSharedBucketToleratesALossyNetwork(t *testing.T) {
 	t.Parallel()
 	s := quota.NewShared(quota.Rate{PerSecond: 100, Burst: 100}, begin)
 	a := newGateway("a")
@@ -69,7 +69,7 @@ func TestSharedOverALossyNetwork(t *testing.T) {
 	require.InDelta(t, 70, s.Bucket().Level(begin), 0)
 }
 
-func TestSharedSplitsByWhatIsWanted(t *testing.T) {
+func TestSharedBucketDividesTokensByDemand(t *testing.T) {
 	t.Parallel()
 	s := quota.NewShared(quota.Rate{PerSecond: 1000, Burst: 200}, begin)
 	a, b := newGateway("a"), newGateway("b")
@@ -91,7 +91,7 @@ func TestSharedSplitsByWhatIsWanted(t *testing.T) {
 }
 
 // If the rate yields less than one token per node between two requests, it is still granted in full, as fractions of a token.
-func TestSharedOfASlowRate(t *testing.T) {
+func TestSharedBucketGrantsFractionalTokens(t *testing.T) {
 	t.Parallel()
 	s := quota.NewShared(quota.Rate{PerSecond: 1, Burst: 1}, begin)
 	nodes := []*gateway{newGateway("a"), newGateway("b"), newGateway("c")}
@@ -109,7 +109,7 @@ func TestSharedOfASlowRate(t *testing.T) {
 }
 
 // When another node takes over the bucket, the grants of its predecessor are not charged again.
-func TestSharedTakeover(t *testing.T) {
+func TestSharedBucketTakeoverDoesNotChargeTwice(t *testing.T) {
 	t.Parallel()
 	rate := quota.Rate{PerSecond: 100, Burst: 100}
 	before := quota.NewShared(rate, begin)
@@ -126,7 +126,7 @@ func TestSharedTakeover(t *testing.T) {
 }
 
 // Tokens that a node granted itself are charged to the tokens that accrued meanwhile, but never cause debt.
-func TestSharedAfterAPause(t *testing.T) {
+func TestSelfGrantedTokensCauseNoDebt(t *testing.T) {
 	t.Parallel()
 	s := quota.NewShared(quota.Rate{PerSecond: 100, Burst: 100}, begin)
 	a := newGateway("a")
@@ -145,7 +145,7 @@ func TestSharedAfterAPause(t *testing.T) {
 	}
 }
 
-func TestSharedForgets(t *testing.T) {
+func TestSharedBucketBecomesIdleAfterAMinute(t *testing.T) {
 	t.Parallel()
 	s := quota.NewShared(quota.Rate{PerSecond: 100, Burst: 100}, begin)
 	require.True(t, s.Idle(begin))

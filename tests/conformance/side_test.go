@@ -32,7 +32,7 @@ type side struct {
 	user, password string
 }
 
-// startTimeout bounds the start of an etcd.
+// startTimeout is the maximum time to wait for an etcd server to start.
 const startTimeout = time.Minute
 
 // startEtcd starts an embedded etcd server that runs until the test ends.

@@ -18,12 +18,12 @@ import (
 )
 
 const (
-	// burstSize is several times the size of any slice of background work.
+	// burstSize is the number of items in a burst. It is large enough that background processing takes several steps.
 	burstSize  = 2000
 	burstQueue = "burst"
 )
 
-// bursts create more work than fits into one slice or entry. Each returns the number of messages that are ready afterward.
+// bursts lists functions that create more work than one log entry can process. Each returns the expected number of ready messages.
 var bursts = []func(client) uint64{delayedBurst, purgeBurst, leaseBurst, attachmentBurst, retentionBurst, groupBurst, keyBurst, largeBurst}
 
 // burst runs a burst in a namespace of its own, among the traffic of the others. It calls meanwhile when the work has begun.

@@ -25,7 +25,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// client is a caller in one namespace, together with its gateway.
+// client simulates a caller in one namespace, and the gateway that validates its requests.
 type client struct {
 	*generator
 	ns *namespace

@@ -78,13 +78,13 @@ func (g *generator) runUntilCovered(required []string) {
 	}
 }
 
-// timerKind is a procedure's ID and its number for a kind of timer.
+// timerKind identifies a type of timer by two bytes: the procedure ID, and the timer type within that procedure.
 type timerKind [2]byte
 
 // backfillTimer takes the place of the procedure ID in the timer that runs after the upgrade to feature level 12.
 const backfillTimer = 0x80
 
-// keysID is the procedure ID in the timer that expires keys.
+// keysID is the procedure ID that identifies key expiry timers.
 const keysID = 7
 
 func kindOf(owner byte, name []byte) timerKind {

@@ -27,7 +27,7 @@ type generator struct {
 	// cold keeps cached permission checks out of the results. The replica restarts before each entry, and only the first
 	// commands of an entry have restricted callers.
 	cold bool
-	// steady prevents jumps of the clocks.
+	// steady disables simulated clock jumps.
 	steady bool
 	// quarantineNext is the namespace to quarantine at the next entry.
 	quarantineNext uint64
@@ -44,7 +44,7 @@ type generator struct {
 	phases  int
 }
 
-// namespace is what the catalog and the clients know about a namespace.
+// namespace holds the state that the simulated catalog and clients keep for a namespace.
 type namespace struct {
 	id, epoch, sleeps uint64
 	// limited selects small quotas.

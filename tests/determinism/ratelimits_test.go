@@ -14,7 +14,7 @@ import (
 
 // These requests are built from text, because this file is also compiled with the last release, which lacks their types.
 
-// rateLimitID is the ID of a procedure whose package is internal.
+// rateLimitID duplicates the ID of the rate limit procedure, whose internal package cannot be imported here.
 const rateLimitID = 8
 
 func rateLimit(c client) proto.Message {

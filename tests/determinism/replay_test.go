@@ -15,7 +15,7 @@ import (
 
 const recordingFile = "testdata/released.gob.zst"
 
-// recording is a log with the outcomes that a release computed.
+// recording holds log entries and the results that a released version produced for them.
 type recording struct {
 	Commit string
 	Level  uint32

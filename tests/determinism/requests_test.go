@@ -382,7 +382,7 @@ func (c client) message() *flotillav1.NewMessage {
 	return m
 }
 
-// attributes returns no entries or several, so that a dependency on the order of a map shows.
+// attributes returns either no attributes or several, to expose any dependency on map iteration order.
 func (c client) attributes() map[string]string {
 	return rarely(c, 4, map[string]string{"x": "1", "y": "2", "z": "3"})
 }

@@ -10,7 +10,7 @@ import (
 
 // These requests are built from text, because this file is also compiled with the last release, which lacks their types.
 
-// triggerID is the ID of a procedure whose package is internal.
+// triggerID duplicates the ID of the trigger procedure, whose internal package cannot be imported here.
 const triggerID = 9
 
 var triggerVersion = regexp.MustCompile(`\bversion:\s*(\d+)`)

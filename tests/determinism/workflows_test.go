@@ -23,7 +23,7 @@ const (
 	stepSleep     = internalv1.MoveStep_MOVE_STEP_SLEEP
 	stepWake      = internalv1.MoveStep_MOVE_STEP_WAKE
 	stepReconcile = internalv1.MoveStep_MOVE_STEP_RECONCILE
-	// stepInvalidate is a number, because this package must also compile with the last release to record its log.
+	// stepInvalidate is defined by its numeric value, because this package must also compile with the last release, which lacks it.
 	stepInvalidate = internalv1.MoveStep(10)
 )
 

@@ -142,7 +142,7 @@ func TestSchemas(t *testing.T) {
 }
 
 // Each of these documents is small, but would exhaust memory or the stack, or take minutes to parse.
-func TestDocumentsThatExplode(t *testing.T) {
+func TestPathologicalDocumentsAreRejected(t *testing.T) {
 	t.Parallel()
 	anchors := func(n int, line string) string {
 		lines := []string{"a0: &a0 [" + strings.Repeat("x", 100) + "]"}
@@ -189,7 +189,7 @@ func TestDocumentsThatExplode(t *testing.T) {
 }
 
 // Each of these schemas is small, but validating with it would take minutes, hours or forever.
-func TestSchemasThatExplode(t *testing.T) {
+func TestPathologicalSchemasAreRejected(t *testing.T) {
 	t.Parallel()
 	deep := strings.Repeat(`{"a":`, 60) + "1" + strings.Repeat("}", 60)
 	many := func(n int, one string) string { return strings.TrimSuffix(strings.Repeat(one+",", n), ",") }

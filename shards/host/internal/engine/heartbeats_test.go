@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRoundsOfReadsSpareReplicasThatAreBehind(t *testing.T) {
+func TestReadIndexRoundsSkipLaggingReplicas(t *testing.T) {
 	t.Parallel()
 	const shard, other, interval = 2, 3, 60 * time.Millisecond
 	began := time.Unix(1000, 0)
@@ -53,7 +53,7 @@ func TestRoundsOfReadsSpareReplicasThatAreBehind(t *testing.T) {
 	require.Empty(t, b.groups)
 }
 
-func TestRepliesOfAReplicaThatIsBehindAreAnsweredOnceAtATime(t *testing.T) {
+func TestLaggingReplicaRepliesAreHandledOneAtATime(t *testing.T) {
 	t.Parallel()
 	const shard = 2
 	began := time.Unix(1000, 0)

@@ -13,7 +13,7 @@ import (
 )
 
 // A stopped replica's snapshot is not sent, and the receiver's node is not reported as unreachable because of that.
-func TestStateOfAReplicaThatHasEndedIsNotSent(t *testing.T) {
+func TestStoppedReplicaSendsNoSnapshot(t *testing.T) {
 	t.Parallel()
 	st, err := store.Open(store.Config{Dir: t.TempDir()})
 	require.NoError(t, err)

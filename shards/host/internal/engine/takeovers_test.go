@@ -10,7 +10,7 @@ import (
 
 // A transfer request is redelivered with other incoming messages, but only during the period in which the old leader is certainly
 // still waiting for the transfer.
-func TestTakeoversAreRepeated(t *testing.T) {
+func TestLeadershipTransferRequestsAreRedelivered(t *testing.T) {
 	t.Parallel()
 	s, began := takeovers{lasts: 20 * time.Millisecond}, time.Now()
 	other := raftpb.MessageBatch{Requests: []raftpb.Message{{Type: raftpb.Heartbeat, ShardID: 1}}}

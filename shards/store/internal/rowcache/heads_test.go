@@ -10,7 +10,7 @@ import (
 )
 
 // A head survives a round trip through the cache, for any field values.
-func TestHeadsKeepAllOfAHead(t *testing.T) {
+func TestHeadCachePreservesAllFields(t *testing.T) {
 	t.Parallel()
 	h := NewHeads(1 << 20)
 	rapid.Check(t, func(r *rapid.T) {

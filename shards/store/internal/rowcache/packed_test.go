@@ -10,7 +10,7 @@ import (
 
 // The table grows with the number of keys and retains nearly all of them until it reaches its size limit. After that, it stays
 // nearly full and retains the most recent keys.
-func TestPackedGrowsUpToItsBound(t *testing.T) {
+func TestPackedTableGrowsUpToItsSizeLimit(t *testing.T) {
 	t.Parallel()
 	const bytes = 1 << 20
 	p := newPacked(bytes)

@@ -20,7 +20,7 @@ const (
 	// compactionPeriod replaces the five-minute compaction interval of kube-apiserver. A shorter period causes more compactions,
 	// but removes the same number of revisions per second.
 	compactionPeriod = 10 * time.Second
-	// largeRevisions is how many old versions the one large namespace drops at once, per small namespace.
+	// largeRevisions scales the history of the large namespace, which gets this many revisions for each small namespace.
 	largeRevisions = 100
 	largeKeys      = 100
 )
@@ -37,7 +37,7 @@ type compactionPhase struct {
 	// Compactions and Purged are rates per second. Purged counts removed versions.
 	Compactions float64 `json:"compactions_per_second"`
 	Purged      float64 `json:"purged_per_second"`
-	// Worst and Last are the backlog at its largest, and at the end.
+	// Worst is the largest compaction backlog during the phase. Last is the backlog when the phase ends.
 	Worst backlog `json:"worst_backlog"`
 	Last  backlog `json:"last_backlog"`
 }
@@ -49,7 +49,7 @@ type backlog struct {
 	purged     float64
 }
 
-// compacted is a namespace with the revisions that its caller knows.
+// compacted holds a namespace's client and the revisions needed to compact the namespace periodically.
 type compacted struct {
 	kv *flotilla.KV
 	// newest is the revision of the last write, noted is its value one period ago, and done is the compact revision.

@@ -53,7 +53,7 @@ func charts() []chart {
 	}
 }
 
-// measure is the metric in one row of plots.
+// measure describes the metric that one row of a chart shows on its Y axis.
 type measure struct {
 	name  string
 	value func(harness.Result) float64

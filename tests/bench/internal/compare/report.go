@@ -7,7 +7,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
 )
 
-// comparison is one workload with one number of callers.
+// comparison holds both servers' results for one workload at one concurrency level.
 type comparison struct {
 	Workload string `json:"workload"`
 	Callers  int    `json:"callers"`

@@ -18,7 +18,7 @@ const (
 	watchedPrefix = "watched/"
 )
 
-// fanOut has watches of one prefix that all see every write.
+// fanOut is a set of watches on the same prefix. Every write is delivered to all of them.
 type fanOut struct {
 	*harness.WatchSide
 	events int

@@ -118,7 +118,7 @@ func listEvents(ctx context.Context, client *clientv3.Client, events int, limit 
 	return nil
 }
 
-// besideLists has a tenant write and read at a fixed rate, while a list begins each second if listing is set.
+// besideLists runs the quiet tenant's reads and writes at a fixed rate. If listing is set, it also starts one list per second.
 func besideLists(ctx context.Context, quiet *harness.EtcdTarget, listing bool, list func(context.Context) error) (eventsLoad, error) {
 	load, result := &harness.OpenLoad{Began: time.Now(), During: eventsPhase}, eventsLoad{Outcomes: make(map[string]int)}
 	var mu sync.Mutex

@@ -12,10 +12,10 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
 )
 
-// backupSlice is the minimum length of a slice. Shorter backups are repeated.
+// backupSlice is the minimum duration of one measurement. Backups are repeated until this time has passed.
 const backupSlice = 4 * time.Second
 
-// backupResult is the latency of puts over all slices.
+// backupResult holds the put latencies with and without a running backup.
 type backupResult struct {
 	Without harness.Quantiles `json:"without"`
 	During  harness.Quantiles `json:"during"`

@@ -20,10 +20,10 @@ const (
 	failoverPoll     = 20 * time.Millisecond
 )
 
-// failoverResult has one binary's times for each round.
+// failoverResult holds the failover timings of one binary, with one entry per round.
 type failoverResult struct {
 	Name string `json:"name"`
-	// Election is measured from the kill, and the others from when they were due.
+	// Election is the time from killing the leader until a new one is elected. Schedule and Lease are how late those timers fired.
 	Election []time.Duration `json:"election_ns"`
 	Schedule []time.Duration `json:"schedule_late_ns"`
 	Lease    []time.Duration `json:"lease_late_ns"`

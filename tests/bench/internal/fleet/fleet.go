@@ -25,7 +25,7 @@ import (
 
 const (
 	fleetKeys = 10
-	// fleetSome is the largest sample of tenants that change between two backups, call at once, and are deleted.
+	// fleetSome is the maximum sample size for steps that use only some of the tenants.
 	fleetSome = 1000
 	// fleetPart is how many tenants are filled between two checkpoints.
 	fleetPart      = 10_000

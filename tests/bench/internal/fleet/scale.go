@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// scaleTenants gives each shard the same number of namespaces.
+	// scaleTenants is the number of tenants. It is chosen so that their namespaces divide evenly among the shards.
 	scaleTenants = 256
 	scaleIdle    = 10 * time.Second
 	scaleLoad    = 8 * time.Second

@@ -16,7 +16,7 @@ const (
 	etcdPackage    = "go.etcd.io/etcd/server/v3"
 )
 
-// Bench is one run.
+// Bench holds the options and shared state of one benchmark run.
 type Bench struct {
 	Opts     Options
 	Out      io.Writer
@@ -24,9 +24,9 @@ type Bench struct {
 	Header   Header
 	results  []any
 	Dir      string // holds all files that the run writes
-	// FirstScrub is when the measured side starts to scrub. It is zero without -scrub.
+	// FirstScrub is when the server under test starts its first disk scrub. It is zero without -scrub.
 	FirstScrub time.Time
-	// ServerCPU is the CPU of all servers. It is empty without -pin.
+	// ServerCPU identifies the CPU that all servers are pinned to. It is empty without -pin.
 	ServerCPU string
 }
 

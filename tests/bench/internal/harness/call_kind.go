@@ -3,7 +3,7 @@ package harness
 // CallKind is the type of a call.
 type CallKind int
 
-// The kinds of call, followed by their number.
+// The kinds of call. The last constant is the number of kinds.
 const (
 	RenewLease CallKind = iota
 	CreatePod

@@ -97,7 +97,7 @@ func probeEtcd(ctx context.Context, address string) error {
 	return Fetch(ctx, "http://"+address+"/health", func(*http.Response) error { return nil })
 }
 
-// EtcdTarget is etcd through clientv3.
+// EtcdTarget implements Target with the etcd client, clientv3.
 type EtcdTarget struct{ Client *clientv3.Client }
 
 // Put implements Target.

@@ -121,7 +121,7 @@ func ProbeFlotilla(ctx context.Context, readInfo func() (DevInfo, error)) error 
 	return err
 }
 
-// FlotillaTarget is Flotilla through its Go SDK.
+// FlotillaTarget implements Target with the Flotilla Go SDK.
 type FlotillaTarget struct {
 	client *flotilla.Client
 	Ns     *flotilla.Namespace

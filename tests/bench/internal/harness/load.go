@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// sample is what a caller measures in a slice.
+// sample holds one caller's measurements for one interval of load.
 type sample struct {
 	latencies []time.Duration
 	// waits holds the lock wait times, in workloads with a contended lock.

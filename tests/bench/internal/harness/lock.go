@@ -56,7 +56,7 @@ func (c *Caller) lock(ctx context.Context, name string, last *atomic.Uint64) err
 	return nil
 }
 
-// flotillaLease is a lease that is held.
+// flotillaLease implements HeldLease with a Flotilla lease.
 type flotillaLease struct {
 	locks *flotilla.Locks
 	lease *flotilla.Lease
@@ -80,7 +80,7 @@ func (s *flotillaLease) Unlock(ctx context.Context) error { return s.held.Releas
 
 func (s *flotillaLease) Close(ctx context.Context) error { return s.lease.Revoke(ctx) }
 
-// etcdLease is a session of etcd's recipe for locks.
+// etcdLease implements HeldLease with a session from the etcd concurrency package.
 type etcdLease struct {
 	session *concurrency.Session
 	held    *concurrency.Mutex

@@ -102,7 +102,7 @@ func DiskBytes(dir string) (total int64, err error) {
 	return total, err
 }
 
-// SliceResult is what one slice of load measured.
+// SliceResult holds the measurements of one slice, which is a short interval of load on one server.
 type SliceResult struct {
 	// Latencies has one entry per operation, unordered.
 	Latencies []time.Duration
@@ -114,8 +114,7 @@ type SliceResult struct {
 	memory               Memory
 }
 
-// Result is what all slices of one server measured for a workload and a number
-// of callers.
+// Result summarizes one server's measurements for one workload at one concurrency level.
 type Result struct {
 	OpsPerSecond float64       `json:"ops_per_second"`
 	P50          time.Duration `json:"p50_ns"`
@@ -127,13 +126,13 @@ type Result struct {
 	ClientCPU float64 `json:"client_cpu_cores"`
 	// Memory is the server's memory use after the last slice.
 	Memory Memory `json:"memory"`
-	// Rounds are the operations per second of each slice.
+	// Rounds holds the throughput of each round, in operations per second.
 	Rounds []float64 `json:"rounds_ops_per_second"`
 	// Waits summarizes the wait times for a contended lock.
 	Waits *WaitSpread `json:"waits,omitempty"`
 }
 
-// WaitSpread is how evenly callers waited for one lock.
+// WaitSpread describes the distribution of wait times for a contended lock.
 type WaitSpread struct {
 	Mean    time.Duration `json:"mean_ns"`
 	Longest time.Duration `json:"longest_ns"`

@@ -44,7 +44,7 @@ type OpenLoad struct {
 // OpenCall records one call of an open-loop load.
 type OpenCall struct {
 	Kind CallKind
-	// Due is the scheduled time, relative to the start of the load. took is the latency from that time.
+	// Due is the scheduled time, relative to the start of the load. Took is the latency, measured from Due.
 	Due, Took time.Duration
 	// Revision is the revision of the write, or 0 if the call failed or got no response.
 	Revision int64

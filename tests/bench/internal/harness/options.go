@@ -96,7 +96,7 @@ func (o *Options) Other() string {
 	return "etcd"
 }
 
-// Compares reports whether the run also measures that server.
+// Compares reports whether the run measures a second server for comparison with Flotilla.
 func (o *Options) Compares() bool {
 	return len(o.Workloads) > 0 || o.Restart || o.Watches > 0 || o.IdleWatches > 0 || o.Steady > 0
 }

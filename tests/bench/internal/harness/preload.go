@@ -14,7 +14,7 @@ import (
 const (
 	// FillKeys is the maximum number of keys per Fill, which is the default etcd limit for a transaction.
 	FillKeys = 128
-	// Fillers is how many Fills run at the same time.
+	// Fillers is the number of concurrent Fill calls while keys are preloaded.
 	Fillers = 8
 )
 

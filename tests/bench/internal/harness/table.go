@@ -15,7 +15,7 @@ func Median(values []float64) float64 {
 	return sorted[(len(sorted)-1)/2]
 }
 
-// Table is rows of cells, the first of which is the heading.
+// Table is a text table. Its first row is the header.
 type Table struct{ Rows [][]string }
 
 // Row appends a row.

@@ -24,8 +24,7 @@ type Target interface {
 	Close() error
 }
 
-// HeldLease is a lease that is kept alive, with one lock at a time. Not safe for
-// concurrent use.
+// HeldLease is an automatically renewed lease that holds at most one lock. It is not safe for concurrent use.
 type HeldLease interface {
 	// Lock waits for a lock and acquires it. Each holder gets a higher token.
 	Lock(ctx context.Context, name string) (token uint64, err error)
@@ -41,7 +40,7 @@ type Found struct {
 	bytes    int
 }
 
-// Pair is a key to write.
+// Pair is a key and the value to write to it.
 type Pair struct {
 	key   string
 	value []byte
@@ -51,9 +50,9 @@ type Pair struct {
 type Side struct {
 	Name   string
 	Server *Server
-	// Dir has the data of all its members.
+	// Dir is the directory that contains the data of all cluster members.
 	Dir string
-	// connect makes a client; callers share a few.
+	// connect creates a client. Each client is shared by several callers.
 	connect func() (Target, error)
 	Clients []Target
 	// created counts the keys that callers have appended after the preloaded keys.

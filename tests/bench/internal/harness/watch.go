@@ -8,7 +8,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// WatchTimeout limits a round of events.
+// WatchTimeout is the maximum time to wait for all watch events of one round.
 const WatchTimeout = 2 * time.Minute
 
 // watchesPerStream is how many watches share a stream, as in the etcd benchmark.

@@ -56,8 +56,7 @@ func WorkloadNames(onlyNamed bool) string {
 	return strings.Join(names, ",")
 }
 
-// Caller is one of the goroutines that call one of the servers, with what it
-// needs to choose keys and values. Not safe for concurrent use.
+// Caller holds the state of one load-generating goroutine. It is not safe for concurrent use.
 type Caller struct {
 	id      int
 	callers int
@@ -69,9 +68,9 @@ type Caller struct {
 	// ranks generates Zipf-distributed numbers below ranked.
 	ranks  *rand.Zipf
 	ranked int
-	// swaps are the keys that it may swap, with the revisions it knows.
+	// swaps lists the keys that this caller updates with compare-and-swap, and their last known revisions.
 	swaps []swap
-	// loads counts the caller's transactions of new keys.
+	// loads is the number of transactions that this caller has sent to insert new keys.
 	loads int
 	// lease holds the caller's locks.
 	lease HeldLease
@@ -213,7 +212,7 @@ func loadOp(ctx context.Context, c *Caller) error {
 	return c.target.Fill(ctx, pairs)
 }
 
-// Data is the keys and values of a run.
+// Data describes the keys and values that a benchmark run uses.
 type Data struct {
 	Keys       int
 	ValueBytes int

@@ -15,10 +15,10 @@ import (
 // The limits of -kubernetes.
 const (
 	NodesMin, NodesMax = 100, 1_000_000
-	// StockBytesMax lets a transaction of FillKeys objects fit into a request.
+	// StockBytesMax is the maximum size of a preloaded object, chosen so that FillKeys objects fit in one request.
 	StockBytesMax = 10_000
 
-	// heldP99 is the p99 latency that every kind of call and the events must stay below for a server to sustain a cluster.
+	// heldP99 is the p99 latency limit for calls and watch events. A server that exceeds it fails at that cluster size.
 	heldP99 = time.Second
 )
 

@@ -17,7 +17,7 @@ import (
 const (
 	// apiServers is the number of connections. Each makes a share of the calls and watches all keys.
 	apiServers = 3
-	// clusterWarmUp is the unmeasured time until pods are deleted as fast as they are created.
+	// clusterWarmUp is the warm-up time before measuring. By then, pods are deleted as fast as they are created.
 	clusterWarmUp = 5 * time.Second
 	// behindTime limits the backlog. The load is aborted once this much time's worth of calls is outstanding.
 	behindTime = 5 * time.Second

@@ -16,7 +16,7 @@ const (
 	renewEvery = 10 * time.Second
 	// podEvery is how often a pod is created for each node.
 	podEvery = 130 * time.Second
-	// podStep is the time from one call of a pod's life to the next.
+	// podStep is the interval between consecutive writes in a pod's lifecycle.
 	podStep = time.Second
 	// stockPerNode13 is the number of preloaded objects per 13 nodes.
 	stockPerNode13 = 100
@@ -71,19 +71,19 @@ func callsDue(nodes int, during time.Duration) int {
 // deletes the object.
 type writeObject func(ctx context.Context, key, value string, known int64) (revision int64, err error)
 
-// clusterLoad makes the calls of a cluster.
+// clusterLoad generates the storage requests of a simulated Kubernetes cluster.
 type clusterLoad struct {
 	*harness.OpenLoad
 	// servers are used round-robin.
 	servers []writeObject
-	// leases have the revision of each node's lease, unless it is being renewed.
+	// leases has one channel per node, which holds the revision of that node's lease. It is empty during a renewal.
 	leases []chan int64
 	// name distinguishes this load's pods from those of other loads.
 	name   string
 	values valuePool
 }
 
-// valuePool is random bytes that values are cut from.
+// valuePool is a string of random bytes. Object values are substrings of it.
 type valuePool string
 
 // cut returns the ith value of the given size. Values rarely repeat.
@@ -155,7 +155,7 @@ func (c *clusterLoad) newest() (revision int64) {
 // arrival is an event that a watcher received.
 type arrival struct {
 	revision int64
-	// at is counted from the beginning of the load.
+	// at is the arrival time, relative to the start of the load.
 	at time.Duration
 }
 

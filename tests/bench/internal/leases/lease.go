@@ -26,9 +26,9 @@ type leasesResult struct {
 	ClientCPU    float64        `json:"client_cpu_percent"`
 	Empty        harness.Memory `json:"empty"`
 	Holding      harness.Memory `json:"holding"`
-	// Expiry is measured meanwhile, on leases that have one key each and are not renewed.
+	// Expiry holds the expiry delays of additional leases, which have one key each and are never renewed.
 	Expiry expirySpread `json:"expiry"`
-	// AllGoneSeconds is how long after their deadline the last leases expired, once their holder had gone.
+	// AllGoneSeconds is how late the last lease expired after the client stopped renewing all leases.
 	AllGoneSeconds float64 `json:"all_gone_seconds"`
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
 )
 
-// abandonedTTL is the TTL of the locks that expire beside the keys.
+// abandonedTTL is the TTL of the unrenewed locks that show whether mass key expiry delays lock expiry.
 const abandonedTTL = time.Second
 
 // massExpiryResult describes keys that all expire within a second.
@@ -21,7 +21,7 @@ type massExpiryResult struct {
 	Keys int `json:"keys"`
 	// Gone is the time from the first deadline until no key is left.
 	Gone time.Duration `json:"gone_ns"`
-	// IdleLate is how long a lock outlasts its TTL on an empty node. LongestLate is the maximum of the Locks that expired with the keys.
+	// IdleLate is how late a lock expires on an empty node. LongestLate is the longest such delay while the keys are expiring.
 	IdleLate    time.Duration `json:"idle_late_ns"`
 	LongestLate time.Duration `json:"longest_late_ns"`
 	Locks       int           `json:"locks"`

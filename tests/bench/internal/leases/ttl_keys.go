@@ -19,7 +19,7 @@ type ttlKeysResult struct {
 	WithTTL filledNode `json:"with_ttl"`
 }
 
-// filledNode has the live heap of a node, which includes its row caches until the restart empties them.
+// filledNode holds a preloaded node's heap sizes and restart times. The heap before the restart includes the row caches.
 type filledNode struct {
 	Heap          int64 `json:"heap_bytes"`
 	RestartedHeap int64 `json:"restarted_heap_bytes"`

@@ -27,7 +27,7 @@ const (
 	scanCallers  = 4
 	listedQueues = 2_000
 	rangedKeys   = 20_000
-	// neighbourWatches are open on the ranged keys, some of which change.
+	// neighbourWatches is the number of watches that a noisy tenant opens. Only some of the watched keys change.
 	neighbourWatches = 10_000
 	// neighbourSlice is the approximate length of each slice, with or without noisy tenants.
 	neighbourSlice = 5 * time.Second
@@ -38,9 +38,9 @@ type neighboursResult struct {
 	Percent int            `json:"percent"`
 	Alone   neighboursCase `json:"alone"`
 	Beside  neighboursCase `json:"beside"`
-	// Apart has the noisy tenants on a second server. It shows contention for the machine, which no server can prevent.
+	// Apart is the result with the noisy tenants on a second server. It shows the unavoidable cost of sharing the machine.
 	Apart neighboursCase `json:"apart"`
-	// Before has all tenants on the binary of -before.
+	// Before is the result with all tenants on the older binary that -before specifies.
 	Before *neighboursCase `json:"before,omitempty"`
 }
 

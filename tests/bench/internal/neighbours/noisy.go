@@ -61,7 +61,7 @@ func startNoisy(ctx context.Context, cfg noisyConfig) (*harness.CallerProcess, e
 	return harness.StartCallers(ctx, NoisyCommand, cfg, "nice", "-n", strconv.Itoa(noisyNice))
 }
 
-// noisy is the callers of the noisy tenants.
+// noisy generates the load of the noisy tenants.
 type noisy struct {
 	cfg                              noisyConfig
 	flooding, ranging, listing       *flotilla.Client

@@ -57,7 +57,7 @@ type pushResult struct {
 	Triggers  *triggerResult       `json:"triggers,omitempty"`
 }
 
-// pushBench is one step, with a node of its own.
+// pushBench holds the state of one step of the push benchmark. Each step runs on a new node.
 type pushBench struct {
 	*Scenario
 	server *harness.Server

@@ -19,7 +19,7 @@ import (
 const (
 	// pushCallers is how many messages are outstanding while throughput is measured.
 	pushCallers = 1024
-	// pushPatience is how long after the end of a load its messages may arrive.
+	// pushPatience is how long to wait for outstanding deliveries after the load stops.
 	pushPatience = 30 * time.Second
 )
 

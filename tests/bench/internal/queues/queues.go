@@ -33,7 +33,7 @@ type queuePeer interface {
 	close()
 }
 
-// queuesResult has the figures of one queue. A message counts if it is sent, received and acknowledged.
+// queuesResult holds one queue's measurements. A message is counted once it is sent, received and acknowledged.
 type queuesResult struct {
 	Name string `json:"name"`
 	// Many is the throughput with 64 producers and 64 consumers. One is the throughput with one of each and a single message in flight.
@@ -220,7 +220,7 @@ func loadQueue(ctx context.Context, peer queuePeer, callers, underWay int, slice
 	consuming, stop := context.WithCancel(ctx)
 	defer stop()
 	var sent, passed atomic.Int64
-	// over stops the producers, and all is set once they have finished.
+	// Setting "over" stops the producers. "all" is set once they have finished.
 	var over, all atomic.Bool
 	var failed atomic.Pointer[error]
 	fail := func(err error) {

@@ -23,7 +23,7 @@ import (
 const (
 	// Count is the number of services. Each has the same number of instances.
 	Count = 100
-	// serviceWatchers follow the first service, over serviceClients connections.
+	// serviceWatchers is the number of watchers of the first service. They share serviceClients connections.
 	serviceWatchers = 1000
 	serviceClients  = 10
 	serviceChanges  = 100

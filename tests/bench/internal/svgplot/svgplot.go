@@ -109,7 +109,7 @@ func AddLine(p *plot.Plot, xys plotter.XYs, side int) (*plotter.Scatter, error) 
 
 func sideInk(i int) color.Color { return inkNamed([]string{"flotilla", "other"}[i]) }
 
-// SideMark has a shape too, for readers who cannot tell the colours apart.
+// SideMark returns a server's plot marker. Markers differ in shape as well as colour, for colour-blind readers.
 func SideMark(i int) draw.GlyphStyle {
 	shapes := []draw.GlyphDrawer{draw.CircleGlyph{}, draw.BoxGlyph{}}
 	return draw.GlyphStyle{Color: sideInk(i), Radius: 2.75, Shape: shapes[i]}

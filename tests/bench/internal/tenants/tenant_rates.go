@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// tenantRounds is the number of alternating slices per side.
+	// tenantRounds is how often each of the two compared setups is measured. They run alternately.
 	tenantRounds = 5
 	tenantSlice  = 3 * time.Second
 	tenantValue  = 256

@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
 )
 
-// tenantsAsked is how many tenants make a first and a second request.
+// tenantsAsked is the number of tenants whose first two requests after a restart are timed.
 const tenantsAsked = 500
 
 // tenantsResult holds the measurements of a node with many tenants, each with a namespace and a key.

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// Min gives each process a waiter to hand the lock over to.
+	// Min is the minimum number of waiters. Each process needs two, so that one can hand the lock to the other.
 	Min = 2 * waiterProcesses
 	// Max is the maximum number of waiters for one lock.
 	Max = 100_000

@@ -29,7 +29,7 @@ type waitersConfig struct {
 	Handovers int
 }
 
-// waiting is the callers of a process that wait for a lock.
+// waiting holds the state that the lock waiters in one client process share.
 type waiting struct {
 	cfg    waitersConfig
 	locks  *flotilla.Locks

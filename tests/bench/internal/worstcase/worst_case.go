@@ -40,7 +40,7 @@ type worstCaseResult struct {
 	LongestWait time.Duration `json:"longest_wait_ns"`
 	Failed      int           `json:"failed_calls"`
 	LockLost    bool          `json:"lock_lost"`
-	// Applying is the fraction of the time in which the shard applied entries, of both tenants.
+	// Applying is the fraction of time that the shard spent applying log entries for either tenant.
 	Applying float64 `json:"applying"`
 	Note     string  `json:"note,omitempty"`
 }

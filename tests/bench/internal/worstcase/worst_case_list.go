@@ -41,7 +41,7 @@ func worstCases() map[string]worstCase {
 
 func jobKey(i int) string { return fmt.Sprintf("jobs/%09d", i) }
 
-// jobKeys returns the nth range of as many keys as one request may visit.
+// jobKeys returns the nth key range. Each range has the maximum number of keys that one request may visit.
 func jobKeys(n int) flotilla.KeyRange {
 	return flotilla.KeyRange{Start: jobKey(n * rangeKeysMax), End: jobKey((n + 1) * rangeKeysMax)}
 }
