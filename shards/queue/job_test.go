@@ -295,6 +295,19 @@ func TestFailedJobIsNotRetriedAfterANewerOneHasStarted(t *testing.T) {
 	}
 }
 
+func TestReplacedJobDoesNotStopItsGroup(t *testing.T) {
+	t.Parallel()
+	n := newTracked(t, &flotillav1.QueueSettings{Fifo: true, Stops: true, DeliveriesMax: 1, DeadLetterQueue: "dead"})
+	send := func(body string) {
+		n.send(&flotillav1.NewMessage{Body: []byte(body), UniqueKey: "k", UniqueUntil: flotillav1.UniqueUntil_UNIQUE_UNTIL_BEGUN, Replace: true})
+	}
+	send("old")
+	running := n.receive("q", 1)
+	send("new")
+	n.nack(0, false, running...)
+	require.Equal(t, "new", bodies(n.receive("q", 10)))
+}
+
 func TestFIFOJobShowsItsRetryDelayAndItsStoppedGroup(t *testing.T) {
 	t.Parallel()
 	n := newTracked(t, &flotillav1.QueueSettings{Fifo: true, Stops: true, DeliveriesMax: 2, DeadLetterQueue: "dead"})

@@ -288,6 +288,10 @@ func (q *queue) comeBack(given *internalv1.QueueDelivered, why comeback) {
 		return
 	}
 
+	if q.superseded(m, overtaken) {
+		return
+	}
+
 	settings := q.GetSettings()
 	if !why.untried && q.countFailure(m, given.GetPushed(), why) {
 		switch {
@@ -302,9 +306,6 @@ func (q *queue) comeBack(given *internalv1.QueueDelivered, why comeback) {
 		return
 	}
 
-	if q.superseded(m, overtaken) {
-		return
-	}
 	q.claim(m)
 	if why.delayMS > 0 && !settings.GetFifo() {
 		q.delay(m, q.after(why.delayMS))
