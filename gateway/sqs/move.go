@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/flotillakv/flotilla/gateway/intercept"
@@ -57,7 +58,7 @@ func (c *call) queueInARN(ctx context.Context, parameter, arn string) (*queue, e
 	if parameter == "DestinationArn" {
 		read = c.readForAnyUse
 	}
-	q, err := read(ctx, name)
+	q, err := read(ctx, c.preferLiteral(ctx, arn, name))
 	if err == nil && !q.exists() {
 		return nil, resourceNotFound.with("The resource that you specified for the %s parameter doesn't exist.", parameter)
 	}
@@ -83,7 +84,7 @@ func (c *call) startMove(ctx context.Context, req *request) (result, error) {
 		if destination.name == source.name {
 			return nil, invalidParameter.with("The destination queue must be another one than the source.")
 		}
-		if destination.settings.GetFifo() != source.settings.GetFifo() {
+		if !sameType(source, destination) {
 			return nil, invalidParameter.with("The destination queue must be same type of queue as the source.")
 		}
 		to, m.DestinationArn = destination.name, c.arnOf(destination.name)
@@ -129,7 +130,8 @@ func (c *call) startMove(ctx context.Context, req *request) (result, error) {
 // It makes at least one request even if the queue is empty, so that permissions are always checked.
 func (c *call) moveAll(ctx context.Context, from, to string, m *move) error {
 	// The source of a default dead-letter queue may have no settings, in which case it is not stored while it is empty.
-	existing := to != "" || !hasAlias(from)
+	// A FIFO queue always has settings.
+	existing := to != "" || !hasAlias(from) || strings.HasSuffix(from, fifoSuffix+deadSuffix)
 	for until := time.Now().Add(waitMax); time.Now().Before(until); {
 		left := m.ApproximateNumberOfMessagesToMove - m.ApproximateNumberOfMessagesMoved
 		done, err := route.Do[*flotillav1.RedriveMessagesResponse](ctx, c.exec, &flotillav1.RedriveMessagesRequest{

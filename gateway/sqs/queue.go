@@ -41,6 +41,22 @@ type queue struct {
 // settings. It always counts as existing, so that its consumers keep polling after they have emptied it.
 func (q *queue) exists() bool { return q.version != 0 || hasAlias(q.name) }
 
+// sameType reports whether two queues are both FIFO or both standard. A default dead-letter queue counts as having the type of its source.
+func sameType(a, b *queue) bool {
+	return a.settings.GetFifo() == b.settings.GetFifo() || a.name == b.name+deadSuffix || b.name == a.name+deadSuffix
+}
+
+// preferLiteral undoes the translation of an alias in an ARN, if a native client has created a queue with exactly that name. Unlike
+// URLs, ARNs can refer to any native queue.
+func (c *call) preferLiteral(ctx context.Context, arn, name string) string {
+	if literal := clientName(name); literal != name && strings.HasSuffix(arn, literal) {
+		if q, err := c.readForAnyUse(ctx, literal); err == nil && q.exists() {
+			return literal
+		}
+	}
+	return name
+}
+
 func (c *call) noSuchQueue() error {
 	if c.form == queryForm {
 		return noSuchQueue.with("The specified queue does not exist for this wsdl version.")
@@ -211,7 +227,7 @@ func (c *call) purgeQueue(ctx context.Context, name string, _ *request) (result,
 	if last, err := time.Parse(time.RFC3339, q.notes[purgedNote]); err == nil && time.Since(last).Abs() < time.Minute {
 		return nil, purgeInProgress.with("Only one PurgeQueue operation on %s is allowed every 60 seconds.", clientName(name))
 	}
-	if err := c.purge(ctx, name, false); err != nil {
+	if err := c.purge(ctx, name, false); err != nil || q.version == 0 { // the note would create an unused default dead-letter queue
 		return nil, err
 	}
 	// Record the time of the purge. The messages are already gone, so the call succeeds even if this write fails, for example

@@ -51,6 +51,8 @@ func (c *call) setRedrivePolicy(ctx context.Context, q *queue, text string) erro
 	name, isARN := nameInARN(p.Target)
 	if current := q.settings.GetDeadLetterQueue(); strings.HasSuffix(p.Target, ":"+current) {
 		name = current // a native client may have chosen a name that looks like an alias
+	} else {
+		name = c.preferLiteral(ctx, p.Target, name)
 	}
 	count, err := strconv.Atoi(p.Count.String())
 	switch {
@@ -71,7 +73,7 @@ func (c *call) setRedrivePolicy(ctx context.Context, q *queue, text string) erro
 			return err
 		case !target.exists():
 			return refuse("Dead letter target does not exist.")
-		case target.settings.GetFifo() != q.settings.GetFifo():
+		case !sameType(q, target):
 			return refuse("Dead-letter queue must be same type of queue as the source.")
 		case !target.allowsSource(q.name):
 			return refuse("The RedriveAllowPolicy of the dead-letter queue does not allow this queue.")

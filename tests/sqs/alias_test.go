@@ -46,3 +46,39 @@ func TestDefaultDeadLetterQueueHasAnAlias(t *testing.T) {
 	restricted("mails/").must("ReceiveMessage", dead.with())
 	restricted("mails.").refused("AccessDenied", "ReceiveMessage", dead.with())
 }
+
+func TestAliasDoesNotHideANativeQueueInARNs(t *testing.T) {
+	t.Parallel()
+	node, e := start(t)
+	u := user{t, e.viaGo()}
+	mails := u.createNamed("mails", long())
+	mustRun(t, node.Home, "queue", "set", "mails", "--dead-letter-queue", "mails.dead")
+	mails.send("failed")
+	received := decoded(t, []byte(mustRun(t, node.Home, "queue", "receive", "mails", "-o", "json")))
+	mustRun(t, node.Home, "queue", "nack", "mails", text(received, "receipt"), "--dead-letter")
+	u.must("StartMessageMoveTask", obj{"SourceArn": mails.attribute("QueueArn") + ".dead"})
+	require.Equal(t, []string{"failed"}, bodies(mails.await()))
+
+	u.must("PurgeQueue", obj{"QueueUrl": mails.url + ".dead"})
+	require.Equal(t, []any{mails.url}, list(u.must("ListQueues", obj{}), "QueueUrls"), "a purge does not create the default dead-letter queue")
+}
+
+func TestAliasOfAFIFOQueueIsRedrivenOnlyWhileThatQueueExists(t *testing.T) {
+	t.Parallel()
+	node, e := start(t)
+	u := user{t, e.viaGo()}
+	mustRun(t, node.Home, "queue", "set", "mails.fifo", "--fifo")
+	mustRun(t, node.Home, "queue", "send", "mails.fifo", "failed")
+	mails := queue{u, "mails.fifo", text(u.must("GetQueueUrl", obj{"QueueName": "mails.fifo"}), "QueueUrl")}
+	arn := mails.attribute("QueueArn")
+	deadLetter := func() {
+		received := decoded(t, []byte(mustRun(t, node.Home, "queue", "receive", mails.name, "-o", "json")))
+		mustRun(t, node.Home, "queue", "nack", mails.name, text(received, "receipt"), "--dead-letter")
+	}
+	deadLetter()
+	u.must("StartMessageMoveTask", obj{"SourceArn": arn + ".dead", "DestinationArn": arn})
+	deadLetter()
+	u.must("DeleteQueue", mails.with())
+	u.must("StartMessageMoveTask", obj{"SourceArn": arn + ".dead"})
+	require.Equal(t, []any{mails.url + ".dead"}, list(u.must("ListQueues", obj{}), "QueueUrls"))
+}
