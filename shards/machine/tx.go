@@ -285,6 +285,17 @@ func (t procedureTx) DeleteRow(key []byte) {
 	row.value, row.exists, row.wrote = nil, false, true
 }
 
+// DropRow implements procedure.DropRow.
+func (t procedureTx) DropRow(key []byte, size int) {
+	t.countWrite(len(key))
+	full := t.s.m.memory.key(t.id, key)
+	row := t.find(full)
+	if row == nil {
+		row = t.hold(heldRow{key: full, existed: true, stored: size})
+	}
+	row.value, row.exists, row.wrote = nil, false, true
+}
+
 // Hang implements procedure.Tx.
 func (t procedureTx) Hang(lease int64, name []byte) error {
 	if err := t.s.checkAttach(leaseName{t.s.id, lease}); mvcc.IsRefusal(err) {

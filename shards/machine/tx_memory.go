@@ -6,8 +6,8 @@ import "slices"
 // would spend more time on allocating them than on reading them. The next command reuses the memory, so responses must not
 // refer to it. Whatever does not fit is allocated as usual.
 type txMemory struct {
-	rows                [rowsFewMax]heldRow
-	bytes               [1024]byte
+	rows                [512]heldRow // enough for a batch of a few hundred messages
+	bytes               [16 << 10]byte
 	rowsUsed, bytesUsed int
 }
 

@@ -95,6 +95,16 @@ func WriteRow(tx Tx, key []byte, message proto.Message) { tx.SetRow(key, encodeR
 // AddRow is like WriteRow, for a row that cannot exist. See Tx.AddRow.
 func AddRow(tx Tx, key []byte, message proto.Message) { tx.AddRow(key, encodeRow(message)) }
 
+// DropRow is like Tx.DeleteRow, but does not read the row first. Use it only for a row that exists and is exempt from quotas. The
+// size of its value can be an estimate.
+func DropRow(tx Tx, key []byte, size int) {
+	if dropper, ok := tx.(interface{ DropRow(key []byte, size int) }); ok {
+		dropper.DropRow(key, size)
+	} else {
+		tx.DeleteRow(key)
+	}
+}
+
 func encodeRow(message proto.Message) []byte {
 	row, err := wire.Marshal(message)
 	if err != nil {

@@ -126,7 +126,7 @@ func (f *finishedJobs) deleteBatch(number uint64) int {
 		return 0
 	}
 	for i, id := range b.GetIds() {
-		f.tx.DeleteRow(finishedKey(b.GetQueue(), flotillav1.JobState(b.GetStates()[i]), id))
+		procedure.DropRow(f.tx, finishedKey(b.GetQueue(), flotillav1.JobState(b.GetStates()[i]), id), int(b.GetBytes())/len(b.GetIds()))
 	}
 	f.tx.DeleteRow(batchKey(number))
 	f.tx.LetSleep(b.GetExpiresMs(), batchTimer(number))
