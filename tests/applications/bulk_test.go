@@ -27,8 +27,8 @@ const (
 	bulkBytes    = 1 << 20
 )
 
-// A bulkLoad asks for far more than the plan's 16 MiB per second in the applications' namespace, with watches, lists and writes.
-// It stays well below the request limit.
+// A bulkLoad runs watches, lists and writes in the applications' namespace that far exceed the plan's limit of 16 MiB per second. It
+// stays well below the limit on requests per second.
 type bulkLoad struct {
 	workers
 	events, lists, writes, throttled atomic.Int64

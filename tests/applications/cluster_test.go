@@ -49,7 +49,7 @@ func startCluster(t *testing.T) *cluster {
 		Nodes: nodes, Program: c.releasedBuild, Flags: []string{"--cert-dir", c.certDir, "--data-shards", "1"},
 	})
 	c.WaitReplicated(t, 0, nodes, setupTimeout)
-	c.Home.Program = currentBuild // for commands; each node has its own Home
+	c.Home.Program = currentBuild // affects only CLI commands, because each node has its own Home
 	c.releasedLevel = c.levels(t)[0]
 	c.Info.Tenant, c.Info.APIKey = tenant, apiKeyPattern.FindString(c.operate(t, "tenant", "create", tenant, "--plan", "standard"))
 	c.kv = c.Client(t, 0).Namespace("default").KV

@@ -28,7 +28,8 @@ const (
 type observer struct {
 	workers
 	cluster *cluster
-	// checksTerm is set from feature level 11 on. Patroni 4 ignores nodes whose raft_term has fallen, but Patroni 3 does not check.
+	// checksTerm enables the check that raft_term never decreases. It is set from feature level 11 on. Patroni 4 ignores nodes whose
+	// raft_term has decreased, although Patroni 3 does not.
 	checksTerm atomic.Bool
 
 	mu              sync.Mutex
@@ -86,7 +87,7 @@ func (o *observer) requireNoLoss(t *testing.T, expired ...string) {
 	}
 }
 
-// watch resumes a view, and updates it until the stream fails.
+// watch opens a watch from the view's last revision, and applies its events to the view until the stream fails.
 func (o *observer) watch(ctx context.Context, conn *grpc.ClientConn, v *view) {
 	request := &pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte(bulkPrefix), StartRevision: v.revision + 1}
 	watch(ctx, conn, request, func(response *pb.WatchResponse) {
@@ -107,7 +108,8 @@ func (o *observer) watch(ctx context.Context, conn *grpc.ClientConn, v *view) {
 	})
 }
 
-// write causes an event, and checks the response header. Calls fail while a node is down, so errors are ignored.
+// write writes a key so that the watches receive an event, and checks the response header. Calls fail while a node is down, so
+// errors are ignored.
 func (o *observer) write(ctx context.Context, conn *grpc.ClientConn, lease int64) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

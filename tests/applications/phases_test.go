@@ -126,7 +126,8 @@ func (d *deployment) outliveKeys(t *testing.T, db *database, keys ...string) {
 		}
 	}
 	t.Log("the old keys have expired")
-	// Patroni must recover on its own, and a change would prompt it to log in. Three cycles outlast the grace period for renewals.
+	// Wait before making a change, because a change would prompt Patroni to log in again, and it must recover on its own. Three Patroni
+	// cycles outlast the grace period in which the old API key can still renew leases.
 	db.awaitCycles(t, 3)
 	d.requireStable(t)
 }

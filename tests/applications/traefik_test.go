@@ -25,7 +25,7 @@ type traefik struct {
 	*daemon
 	login   *login
 	address string
-	route   int // the path that it should serve
+	route   int // the number of the path that Traefik should currently serve
 }
 
 func startTraefik(t *testing.T, c *cluster) *traefik {

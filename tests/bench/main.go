@@ -1,6 +1,5 @@
-// Command bench compares Flotilla with etcd. Both run as local processes and get the same load in short
-// alternating slices, so that background noise affects them equally. README.md describes the measurements and
-// their limits.
+// Command bench compares Flotilla with etcd. Both run as local processes and get the same load in short alternating intervals, so
+// that background noise affects them equally. README.md describes the measurements and their limits.
 //
 // Each group of scenarios has a package under internal, and internal/harness has the code that they share. To add a scenario,
 // add its flag to flags.go and a row to scenarios.

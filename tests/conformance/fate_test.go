@@ -19,8 +19,8 @@ import (
 // withFates returns the reports with the outcome (fate) of each write whose response was lost, where the recorded changes
 // reveal it. Each unknown outcome doubles the validators' search space, and a minute of kills and pauses produces hundreds.
 //
-// This cannot hide a violation. The validators assume that such a write happened at any time after its call, or never, and this
-// only removes some of those possibilities.
+// Resolving outcomes cannot hide a violation. The validators assume that such a write happened at any time after its call, or never,
+// and withFates only removes some of those possibilities.
 func withFates(reports []report.ClientReport, changes []model.EtcdRequest) []report.ClientReport {
 	told := make([]report.ClientReport, len(reports))
 	var requests []porcupine.Operation
@@ -84,7 +84,7 @@ func tellChanges(requests []porcupine.Operation, lost []*porcupine.Operation, ch
 			last = max(last, revision)
 		}
 	}
-	// A revision exists before the first response that reports it or a later revision.
+	// Each revision must have been committed before the first response that reports that revision or a later one.
 	there, first := make([]int64, last+1), int64(math.MaxInt64)
 	for revision := last; revision > 0; revision-- {
 		for _, operation := range answered[revision] {

@@ -15,7 +15,7 @@ import (
 // clientv3 discards any response that arrives between the fragments of another watch. The second node relays its watches.
 func TestFragmentedWatchesShareAStream(t *testing.T) {
 	t.Parallel()
-	const keys, valueBytes = 20, 1 << 20 // more previous values than a watch without fragments gets
+	const keys, valueBytes = 20, 1 << 20 // the previous values exceed the size limit of a watch without fragments
 	cluster := process.NewCluster(t, 1)
 	cluster.Add(t, "--roles", "gateway")
 	for node, endpoint := range cluster.EtcdEndpoints() {

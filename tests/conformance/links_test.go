@@ -13,7 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestClientOfAllNodesSurvivesABlockedPeerPort needs every node to serve, because the client calls them in turn.
+// TestClientOfAllNodesSurvivesABlockedPeerPort requires that every node keeps serving, because the client sends its calls to the
+// nodes round-robin.
 func TestClientOfAllNodesSurvivesABlockedPeerPort(t *testing.T) {
 	t.Parallel()
 	if !faultnet.Supported() {

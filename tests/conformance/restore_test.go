@@ -193,7 +193,7 @@ func TestSnapshotsOfEtcdAreRestored(t *testing.T) {
 			require.NoError(t, err)
 		}
 	}
-	again := restore(restored, "again") // this time from a snapshot that Flotilla produced
+	again := restore(restored, "again") // restores a snapshot that Flotilla produced
 	requireSame(t, moved, again.connect(t), 0)
 	requireCounted(restored, again)
 	for _, id := range w.leases {

@@ -158,8 +158,8 @@ func wait(ctx context.Context, d time.Duration) {
 	}
 }
 
-// A journal lists all changes as requests, in revision order. The etcd tests read them from the WAL. This test reads them from
-// a watch, so compactions must wait for that watch.
+// A journal lists all changes as requests, in revision order. The etcd tests read the changes from the WAL. This test reads them
+// from a watch, so compactions must wait for that watch.
 type journal struct {
 	client   *clientv3.Client
 	mu       sync.Mutex

@@ -21,7 +21,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// follower serves serializable reads as a replica that has applied all but the last revision, and has no keys.
+// follower simulates a lagging replica for serializable reads: it is one revision behind, and returns no keys.
 type follower struct {
 	*host.Host
 	caughtUp, noQuorum atomic.Bool

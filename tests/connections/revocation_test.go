@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/transport"
 )
 
-// A revoked node would not close the connections that other nodes have opened to it.
+// A revoked node cannot be trusted to close its incoming connections, so the nodes that opened them must close them.
 func TestOutgoingConnectionsToARevokedNodeAreClosed(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		f := newFixture(t, nil)

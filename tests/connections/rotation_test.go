@@ -114,7 +114,7 @@ func TestConnectionsDoNotOutliveTheirCertificate(t *testing.T) {
 	})
 }
 
-func TestAClientWithARevokedKeyReconnectsSlowlyUntilItHasNewFiles(t *testing.T) {
+func TestClientWithARevokedKeyReconnectsSlowlyUntilItHasANewCertificate(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		f := newFixture(t, nil)
 		w := f.writers()
@@ -134,7 +134,7 @@ func TestAClientWithARevokedKeyReconnectsSlowlyUntilItHasNewFiles(t *testing.T) 
 	})
 }
 
-func TestWatchesLastThroughTheOverlapAndCanResume(t *testing.T) {
+func TestWatchesStayOpenUntilARotatedKeyExpiresAndCanReopen(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		f := newFixture(t, nil)
 		client := pb.NewWatchClient(f.grpc(f.etcd))
@@ -169,7 +169,7 @@ func TestWatchesLastThroughTheOverlapAndCanResume(t *testing.T) {
 }
 
 // Patroni logs in with its new password only after another call has failed.
-func TestARotatedTokenBrieflyRenewsLeasesOverJSON(t *testing.T) {
+func TestExpiredRotatedKeyCanBrieflyRenewLeasesOverJSON(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		f := newFixture(t, nil)
 		client := f.http(1)

@@ -56,7 +56,7 @@ type fixture struct {
 	dials atomic.Int32
 }
 
-// newFixture starts the servers. If wrap is set, they reach the shards through its result.
+// newFixture starts the servers. If wrap is set, the servers reach the shards through the wrapper that it returns.
 func newFixture(t *testing.T, wrap func(*host.Host) route.Local) *fixture {
 	t.Helper()
 	reg, log, dir := prometheus.NewRegistry(), slog.New(slog.DiscardHandler), t.TempDir()

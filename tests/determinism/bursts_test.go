@@ -26,7 +26,8 @@ const (
 // bursts lists functions that create more work than one log entry can process. Each returns the expected number of ready messages.
 var bursts = []func(client) uint64{delayedBurst, purgeBurst, leaseBurst, attachmentBurst, retentionBurst, groupBurst, keyBurst, largeBurst}
 
-// burst runs a burst in a namespace of its own, among the traffic of the others. It calls meanwhile when the work has begun.
+// burst runs a burst in a namespace of its own, while other namespaces get random traffic. It calls the function meanwhile once the
+// background work has begun.
 func (g *generator) burst(prepare func(client) uint64, meanwhile func(*generator, *namespace)) {
 	c := client{generator: g, ns: g.newNamespace()}
 	g.steady = true
@@ -34,7 +35,7 @@ func (g *generator) burst(prepare func(client) uint64, meanwhile func(*generator
 	g.advance(2 * time.Hour)
 	g.expire(&internalv1.ExpireLeases{LeasesMax: pick[uint32](g, 20, 1000), KeysMax: 10_000})
 	meanwhile(g, c.ns)
-	g.advance(2 * time.Hour) // some workflows renew leases
+	g.advance(2 * time.Hour) // advance again, because the workflow may have renewed leases
 	g.drain()
 	if c.state().Revision != 0 { // the workflow has not deleted the namespace
 		require.Equal(g.t, ready, c.queue().GetReady())
@@ -181,7 +182,7 @@ func (g *generator) fireRareTimers() {
 
 func (c client) call(req proto.Message) proto.Message { return c.do(must(c.admit(req))) }
 
-// flood repeats a request in one entry, ahead of random commands.
+// flood adds one log entry that contains count copies of a request, followed by random commands.
 func (c client) flood(count int, req proto.Message) {
 	results := c.commit(append(slices.Repeat([]command{must(c.admit(req))}, count), c.commands(8)...)...)
 	require.NoError(c.t, results[0].Err)

@@ -59,7 +59,8 @@ func (c client) send(req proto.Message) (command, error) {
 	return next, err
 }
 
-// admit does the work of a gateway. It returns an error for a request that would not reach the log.
+// admit validates a request and converts it to a command, as a gateway does. It returns an error for a request that would not reach
+// the log.
 func (c client) admit(req proto.Message) (command, error) {
 	op, level := opOf(req), uint32(0)
 	for op, part := range machine.Parts(op, req) {

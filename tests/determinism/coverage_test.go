@@ -66,7 +66,7 @@ func memberOf(m proto.Message) string {
 	return string(m.ProtoReflect().WhichOneof(m.ProtoReflect().Descriptor().Oneofs().Get(0)).FullName())
 }
 
-// runUntilCovered adds phases until everything required has happened, so that coverage does not depend on a lucky seed.
+// runUntilCovered adds random log entries until every required item is covered, so that coverage does not depend on a lucky seed.
 func (g *generator) runUntilCovered(required []string) {
 	for phase := 0; ; phase++ {
 		required = slices.DeleteFunc(required, func(name string) bool { return g.covered[name] > 0 })
@@ -101,8 +101,8 @@ func kindOf(owner byte, name []byte) timerKind {
 	}
 }
 
-// timerKinds names all kinds of timers. It reads the timer... constants from the source, because version 0.4.0, which records
-// the log, has no Procedure.Timers.
+// timerKinds maps each kind of timer to its name. It parses the timer... constants from the source instead of using
+// Procedure.Timers. That field is missing in version 0.4.0, and this package must compile there to record the log.
 var timerKinds = sync.OnceValue(func() map[timerKind]string {
 	kinds := map[timerKind]string{{0}: "clock sweep", {lock.ID, 1}: "lock.timerLapse", {registry.ID}: "instance removal"}
 	if machine.Level >= 12 {

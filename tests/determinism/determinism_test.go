@@ -99,7 +99,8 @@ func compareReplicas(t *testing.T, seed, stream uint64, generate func(*generator
 		})
 	})
 	t.Run("restored", func(t *testing.T) {
-		// Two nodes take turns, so that a snapshot also replaces older rows and warm caches.
+		// Two nodes take turns applying the log and restoring the other's snapshot, so that each restore has to replace older rows and warm
+		// caches.
 		n, behind, random := newNode(t), newNode(t), rand.New(rand.NewPCG(seed, 5))
 		n.watch(g.lastID)
 		behind.watch(g.lastID)

@@ -24,8 +24,8 @@ type generator struct {
 	log     []entry
 	covered map[string]int
 	header  machine.Header
-	// cold keeps cached permission checks out of the results. The replica restarts before each entry, and only the first
-	// commands of an entry have restricted callers.
+	// cold prevents cached permission checks from affecting the results. If it is set, the replica restarts before each entry, and only
+	// the first commands of an entry have restricted callers.
 	cold bool
 	// steady disables simulated clock jumps.
 	steady bool
@@ -53,7 +53,7 @@ type namespace struct {
 	receipts map[string][]string
 }
 
-// command is a command, and the client request that it was built from, if any.
+// command pairs a log command with the client request that it was built from, if any.
 type command struct {
 	*internalv1.Command
 	ns      *namespace
@@ -80,7 +80,7 @@ func (g *generator) raise(level uint32) {
 	require.NoError(g.t, g.commit(shardCommand(&internalv1.RaiseLevel{Level: level}))[0].Err)
 }
 
-// run adds phases of random entries, with a workflow in the middle of some.
+// run adds phases of random log entries. Some phases include an administrative workflow, such as a move.
 func (g *generator) run(phases int) {
 	for range phases {
 		g.startPhase()
@@ -210,7 +210,7 @@ func (g *generator) expiry() *internalv1.ExpireLeases {
 
 // commit adds an entry to the log, and returns its results with the responses of calls decoded.
 func (g *generator) commit(commands ...command) []machine.Result {
-	// The generator must also compile in the last release, which has no rounds.
+	// Set Round by reflection, because this file must also compile in the last release, which lacks that field.
 	if round := reflect.ValueOf(&g.header).Elem().FieldByName("Round"); round.IsValid() && g.node.replica.Level() > releasedLevel {
 		round.SetUint(g.header.Sequence + 1)
 	}

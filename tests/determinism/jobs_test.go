@@ -25,7 +25,7 @@ func (c client) withJobFields(m proto.Message) proto.Message {
 		fields = strings.Repeat(`progress: "half" `, len(m.GetReceipts()))
 	case *flotillav1.CancelMessageRequest:
 		fields = "running: true"
-		m.Id = max(m.GetId(), 4) - c.Uint64N(4) // the messages before a waiting one are often in flight
+		m.Id = max(m.GetId(), 4) - c.Uint64N(4) // pick a slightly older message, which is more likely to be in flight
 	case *flotillav1.NewMessage:
 		if c.oneIn(6) {
 			m.UniqueKey, m.UniqueUntil = c.label(), flotillav1.UniqueUntil_UNIQUE_UNTIL_BEGUN

@@ -138,7 +138,8 @@ func (n *node) apply(entries ...entry) {
 	require.NoError(n.t, err)
 }
 
-// replay applies the log and compares the outcomes. It calls prepare before each batch, which returns the batch's maximum size.
+// replay applies the log and compares the outcomes with the recorded ones. Before each batch it calls prepare, which returns the
+// batch's maximum size.
 func (n *node) replay(log []entry, prepare func() int) {
 	for int(n.replica.AppliedIndex()) < len(log) {
 		size := prepare()
@@ -189,8 +190,8 @@ func summarize(result machine.Result) string {
 		rejected, _ := refusal.Of(result.Err)
 		return fmt.Sprint(rejected.Reason, rejected.Facts)
 	}
-	// More only makes the leader propose another expiry, and is never stored. It may be set needlessly, because it is based on a
-	// cached lower bound for the next timer.
+	// Ignore the More field. It only makes the leader propose another expiry, and is never stored. It may be set needlessly, because it
+	// is based on a cached lower bound for the next timer.
 	if expired := as[*internalv1.ExpireLeasesResponse](result.Response); expired != nil {
 		expired = proto.CloneOf(expired)
 		expired.More, result.Response = false, expired

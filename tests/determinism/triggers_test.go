@@ -19,7 +19,7 @@ func changeTrigger(c client) proto.Message {
 	if c.node.replica.Level() < 12 {
 		return put(c)
 	}
-	// A resume succeeds only with the current settings, so there are few variants.
+	// Use only a few different settings, because a resume succeeds only if its settings match those of the trigger.
 	name := c.name()
 	return c.parse("flotilla.internal.v1.ChangeTriggerRequest", "name: %q change: TRIGGER_CHANGE_%s triggers_max: 3 settings {queue: %q include_values: true %s}",
 		name, pick(c, "SET", "SET", "SET", "SET", "PAUSE", "RESUME", "RESUME", "DELETE"), name, pick(c, "", "", `prefix: "a"`, "kinds: [2, 3]"))

@@ -97,7 +97,7 @@ func (g *generator) recreate(ns *namespace) {
 	*ns = *g.newNamespace()
 }
 
-// export appends the parts of a namespace that follow the given ones.
+// export continues the export of a namespace after the last of the given parts, and appends the new parts.
 func (g *generator) export(ns *namespace, parts []*internalv1.MoveNamespace, backup bool) []*internalv1.MoveNamespace {
 	for size := pick[uint32](g, 2000, 1<<20); ; size = min(2*size, 1<<20) {
 		var from []byte
@@ -160,7 +160,7 @@ func (g *generator) drop(ns *namespace, epoch uint64, moved bool) {
 	})
 }
 
-// untilDone runs slices of growing size, until one reports that no work remains.
+// untilDone calls slice with a growing row limit, until slice reports that no work remains.
 func (g *generator) untilDone(slice func(rows uint32) (more bool)) {
 	for i, rows := 0, uint32(3); slice(rows); i, rows = i+1, min(8*rows, 1000) {
 		require.Less(g.t, i, 2000, "the work does not finish")
@@ -175,7 +175,8 @@ func (g *generator) step(ns *namespace, epoch uint64, req *internalv1.MoveNamesp
 	return as[*internalv1.MoveNamespaceResponse](g.do(ns.command(epoch, req)))
 }
 
-// do applies a command that must succeed. It is the first of its entry, so the work of other commands cannot postpone it.
+// do applies a command that must succeed. The command comes first in its log entry, so the work of other commands cannot postpone
+// it.
 func (g *generator) do(c command) proto.Message {
 	g.traffic(rarely(g, 3, 1))
 	result := g.commit(append([]command{c}, g.commands(g.IntN(3))...)...)[0]

@@ -14,7 +14,7 @@ type reader struct {
 	etcd bool
 	// receiver starts an HTTP server at $RECEIVER that responds with 200.
 	receiver bool
-	// installs is set if the page installs the published module. It gets this working tree instead.
+	// installs is set if the page installs the published module. The test serves this working tree as that module.
 	installs bool
 	// has is a setup script that creates the files, programs and keys that the page assumes.
 	has string

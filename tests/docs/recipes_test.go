@@ -92,7 +92,8 @@ func addToCart(ctx context.Context, ns *flotilla.Namespace, item string) ([]stri
 	return cart.Items, err
 }
 
-// TestRecipesOnTheFreePlan lowers leases_max to 1, so that a few records show that keys with a TTL do not use it up.
+// TestRecipesOnTheFreePlan lowers leases_max to 1, so that a few writes are enough to show that keys with a TTL do not count toward
+// that quota.
 func TestRecipesOnTheFreePlan(t *testing.T) {
 	t.Parallel()
 	node, ctx := process.Dev(t), t.Context()

@@ -38,7 +38,7 @@ func readSource(t *testing.T, path string) string {
 	return string(data)
 }
 
-// commandsPage formats the golden file that the tests of ops/cli keep equal to the help output.
+// commandsPage builds the CLI reference page from a golden file. The tests of ops/cli check that the file matches the help output.
 func commandsPage(t *testing.T) string {
 	t.Helper()
 	var page strings.Builder
@@ -51,7 +51,7 @@ func commandsPage(t *testing.T) string {
 	return page.String()
 }
 
-// errorsPage lists each reason with its comment, which descriptors do not keep.
+// errorsPage lists each error reason with its comment from the proto source, because compiled descriptors omit comments.
 func errorsPage(t *testing.T) string {
 	t.Helper()
 	meanings := make(map[string]string)

@@ -99,8 +99,9 @@ func makeClone(t *testing.T, clone, language string) {
 	}
 }
 
-// freePorts returns an address without its last two digits, for which the endings that the tutorial uses are free. A UDP port
-// reserves the range until the test ends. Package process and `flotilla dev` choose higher ports.
+// freePorts finds a port range in which all ports that the tutorial needs are free. It returns their common prefix: an address
+// without the last two digits. A UDP port reserves the range until the test ends. Package process and `flotilla dev` choose higher
+// ports.
 func freePorts(t *testing.T) string {
 	t.Helper()
 	for hundreds := 81; hundreds < 100; hundreds++ {

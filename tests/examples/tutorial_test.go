@@ -97,7 +97,7 @@ func recordFirstOrders(t *testing.T, r *reader) {
 
 	r.run(t, r.command(t, "config publish"))
 	r.run(t, r.command(t, "send orders 103"))
-	// The order can overtake the new price. requireRecordedOnce checks the price of later orders.
+	// The worker may receive the order before it sees the new price. requireRecordedOnce checks the price of later orders.
 	awaitLines(strings.Replace(r.output(t, "price 25"), "price 25", "price (25|10)", 1))
 	first.interrupt(t)
 }
@@ -139,7 +139,8 @@ func killLeader(t *testing.T, r *reader, ns *flotilla.Namespace, workers []worke
 // killNode restarts the nodes as separate processes, and kills one while orders are being recorded.
 func killNode(t *testing.T, r *reader, ns *flotilla.Namespace, dev *terminal) {
 	t.Helper()
-	// A worker exits if the cluster is down while it starts. Joining the election is its last step.
+	// A worker exits if the cluster is down while it starts. So wait until both have joined the election, which is the last step of
+	// their startup.
 	eventually(t, "both workers take part in the election", func(ctx context.Context) bool {
 		info, err := ns.Locks.Get(ctx, "reporter")
 		return err == nil && info.WaiterCount == 1

@@ -40,7 +40,7 @@ type Condition struct {
 	Reset bool
 	// Delay is the added one-way latency.
 	Delay time.Duration
-	// Jitter lengthens or shortens the delay of each write by a random time up to this one. Bytes still arrive in order.
+	// Jitter is the maximum random time that is added to or subtracted from the delay of each write. Bytes still arrive in order.
 	Jitter time.Duration
 	// Loss is the share of the writes that are lost. They arrive after up to three retransmissions, with TCP's exponential backoff.
 	Loss float64

@@ -121,8 +121,8 @@ func TestHealthyLinksCarryBothDirections(t *testing.T) {
 	requireReceived(t, p.from, "more")
 }
 
-// TestOneWayIsCut cuts the link from node 0 to node 1. Whichever node dialed, the reverse direction keeps working and no data is lost.
-func TestOneWayIsCut(t *testing.T) {
+// TestCuttingOneDirectionLeavesTheOtherWorking cuts the link from node 0 to node 1. Whichever node dialed, the reverse direction keeps working and no data is lost.
+func TestCuttingOneDirectionLeavesTheOtherWorking(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	p.net.Set(0, 1, Condition{Cut: true})
@@ -212,7 +212,7 @@ func TestLinksAreThrottled(t *testing.T) {
 }
 
 // A cut link buffers only a limited amount of data.
-func TestSendersWaitForACutLink(t *testing.T) {
+func TestSendersBlockWhileALinkIsCut(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	p.net.Set(0, 1, Condition{Cut: true})

@@ -48,7 +48,7 @@ func (n *Network) Relay(t *testing.T, node int, target string) (address string) 
 	return listener.Addr().String()
 }
 
-// Dial connects to a relay from a node's address. A client can use a number that no node has.
+// Dial connects to a relay from a node's address. To dial as a client, pass an unused node number.
 func (n *Network) Dial(ctx context.Context, from int, relay string) (net.Conn, error) {
 	return n.sockets.Dial(ctx, &net.Dialer{LocalAddr: &net.TCPAddr{IP: IP(from)}}, relay)
 }

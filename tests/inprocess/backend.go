@@ -32,7 +32,7 @@ const clientLatency = 20 * time.Millisecond
 // backend implements process.Backend with goroutines.
 type backend struct {
 	network memnet.Network
-	// clients is the test's own host, and relays that of the listeners that it opens.
+	// clients is the simulated host from which the test connects, and relays is the host on which the test listens.
 	clients, relays *memnet.Host
 	// killing prevents concurrent calls of synctest.Wait.
 	killing waitlock.Mutex
@@ -73,7 +73,7 @@ func (b *backend) Start(t *testing.T, call process.Invocation) process.Instance 
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(t.Context()))
 	i := &instance{t: t, backend: b, host: b.network.Host(latency), stderr: call.Stderr, cancel: cancel, exited: make(chan struct{})}
 
-	// Commands find relative paths and their context file through the process.
+	// Commands use the process's working directory and environment to find relative paths and their context file.
 	variables := call.Home.Environ()
 	lookup := func(name string) (string, bool) {
 		for _, variable := range slices.Backward(variables) {
@@ -121,7 +121,7 @@ func (b *backend) Start(t *testing.T, call process.Invocation) process.Instance 
 type instance struct {
 	t       *testing.T
 	backend *backend
-	// disk is that of a node, and nil for other commands.
+	// disk is the node's simulated disk. It is nil if the instance is not a node.
 	disk   *simdisk.Disk
 	host   *memnet.Host
 	stderr io.Writer
@@ -136,7 +136,7 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
 
-// whileAlive drops what a crashed instance prints while its goroutines shut down.
+// whileAlive wraps w to discard the output that a crashed instance prints while its goroutines shut down.
 func (i *instance) whileAlive(w io.Writer) io.Writer {
 	return writerFunc(func(b []byte) (int, error) {
 		if i.crashCode.Load() != 0 {
@@ -197,7 +197,7 @@ func (i *instance) exit(err error) {
 
 func (i *instance) disconnect() {
 	i.crashCode.CompareAndSwap(0, -1)
-	i.host.Close() // first, so that it cannot send cleanup calls
+	i.host.Close() // disconnect first, so that the instance cannot send cleanup calls
 	i.cancel(node.ErrKilled)
 }
 

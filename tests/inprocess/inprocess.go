@@ -3,7 +3,7 @@
 //
 // The test uses package process as usual, and also runs against real processes: see Test.
 //
-// These need real processes: pausing a node, signals other than SIGTERM, other programs, other builds and
+// The following features need real processes: pausing a node, signals other than SIGTERM, other programs, other builds and
 // ClusterConfig.Faults. Clients that the test builds itself must connect through process.Dial.
 //
 // Each node's data directory is on a simulated disk: see DiskOf.

@@ -85,7 +85,7 @@ func TestAllPodsGetLabelsAndAnnotations(t *testing.T) {
 	require.ElementsMatch(t, []string{"node", "scaling", "scaling"}, components)
 }
 
-// TestLoadBalancersAreNotAskedToProbeHTTPS covers Azure, which probes GET / on a port with that appProtocol.
+// TestLoadBalancersAreNotAskedToProbeHTTPS covers Azure, which probes GET / on a port whose appProtocol is https.
 func TestLoadBalancersAreNotAskedToProbeHTTPS(t *testing.T) {
 	t.Parallel()
 	for kind, https := range map[string]bool{"ClusterIP": true, "LoadBalancer": false} {
@@ -124,7 +124,7 @@ func TestPublicURLs(t *testing.T) {
 	require.ErrorContains(t, err, "publicURLs")
 }
 
-func TestRegionsArePassedOnlyOnRequest(t *testing.T) {
+func TestRegionFlagIsSetOnlyWhenRegionSpreadIsEnabled(t *testing.T) {
 	t.Parallel()
 	for regions, passed := range map[string]bool{"ignored": false, "required": true} {
 		r, err := render(t, "flotilla", "1.37.0", ownSecrets+"spread: {regions: "+regions+"}")
@@ -134,7 +134,7 @@ func TestRegionsArePassedOnlyOnRequest(t *testing.T) {
 	}
 }
 
-func TestNotesWarnOfZonesOnOlderKubernetes(t *testing.T) {
+func TestNotesWarnThatPodsGetNoZoneOnOlderKubernetes(t *testing.T) {
 	t.Parallel()
 	for version, warns := range map[string]bool{"1.34.2-eks.1": true, "1.35.0": false} {
 		r, err := render(t, "flotilla", version, ownSecrets+"replicas: 5")
@@ -217,7 +217,7 @@ priorityClassName: system-cluster-critical
 	require.Len(t, kinds, 10, "some kind is never rendered")
 }
 
-func TestInstallLooksForStorageAndUpgradesKeepSecrets(t *testing.T) {
+func TestInstallChecksTheStorageClassAndUpgradesKeepSecrets(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
 	require.ErrorContains(t, s.install(t, ``)(), "no default StorageClass, so the pods would wait for storage forever. Install a storage driver")

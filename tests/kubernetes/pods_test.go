@@ -90,7 +90,7 @@ func podOf(name string, template corev1.PodTemplateSpec, claims ...string) *core
 	return p
 }
 
-// do runs a command of Helm, and then waits until all pods are up to date and ready.
+// do runs a Helm command, and then waits until all pods are up to date and ready.
 func (m *machines) do(command func() error) (err error) {
 	m.t.Helper()
 	done := make(chan error, 1)

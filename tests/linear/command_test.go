@@ -71,7 +71,8 @@ func TestVerifyDetectsOnlyRealViolations(t *testing.T) {
 	require.Positive(t, told.Nodes[0].Answered)
 	require.Positive(t, told.Nodes[1].Answered)
 
-	// Stale reads are left to TestPlantedBugIsFound: a node that serves them may never learn of the command's new namespaces.
+	// Do not inject stale reads here, because the faulty node might never see the namespaces that the command creates.
+	// TestPlantedBugIsFound covers stale reads.
 	for node := range nodes {
 		c.SetFaults(t, node, process.Faults{UnfencedPuts: true})
 	}

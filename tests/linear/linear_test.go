@@ -49,7 +49,7 @@ func TestCallsAreLinearizableAcrossCrashes(t *testing.T) {
 	w := &verify.Workload{
 		// Several clients, because each has its own retry budget.
 		Ports: clients(t, node, 8), Seed: process.Seed(t), Callers: callers, Calls: calls(),
-		// Slow callers keep running through a restart, even on a busy machine.
+		// The long timeout lets calls outlast a restart, even on a busy machine.
 		Patience: 30 * time.Millisecond, Timeout: recoverMax, Start: time.Now(),
 	}
 	var history []porcupine.Operation

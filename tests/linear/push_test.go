@@ -23,7 +23,7 @@ import (
 const (
 	pushGroups      = 8
 	pushConcurrency = 5
-	// pushBacklog is how far a group's producer may run ahead. It keeps the target at its limits.
+	// pushBacklog is the maximum number of unfinished messages per group. It is large enough to keep the target at its limits.
 	pushBacklog = 10
 	// Every nth message of a group is rejected, or fails once.
 	pushRejectEvery = 31

@@ -14,7 +14,7 @@ import (
 // draft is the state while one request runs.
 type draft struct {
 	model *Model
-	// decided has the responses of the transactions that are still to run, with only the results of their conditions.
+	// decided holds a partial response for each transaction that has yet to run. Only the results of the conditions are filled in.
 	decided []*flotillav1.TxnResponse
 	// buckets has a copy of the rate limits, by name.
 	buckets map[string]bucket
@@ -22,7 +22,7 @@ type draft struct {
 	before  snapshot
 	keys    snapshot
 	changes []string
-	// started has the leases of the writes with a TTL, and granted the IDs that are new.
+	// started holds the leases of this request's writes with a TTL. granted lists the IDs of the leases that the request has created.
 	started map[int64]lease
 	granted []int64
 }

@@ -163,7 +163,7 @@ func anyCompare(t *rapid.T, newest uint64) *flotillav1.Compare {
 	return c
 }
 
-// anyTxn nests no deeper than depth.
+// anyTxn draws a random transaction with at most depth levels of nesting.
 func anyTxn(t *rapid.T, newest uint64, depth int) *flotillav1.TxnRequest {
 	req := &flotillav1.TxnRequest{Fence: anyFence(t)}
 	for range rapid.IntRange(0, 2).Draw(t, "compares") {

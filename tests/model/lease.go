@@ -19,7 +19,7 @@ const ttlSecondsMax = 9_000_000_000
 // Leased models a namespace with lease grants and expiry. Times are milliseconds on a monotonic clock.
 type Leased struct {
 	*Model
-	// NowMS returns the time of a write with a TTL, and ChooseLease the ID of the lease that it grants to a key.
+	// NowMS returns the time of a write with a TTL, and ChooseLease returns the ID of the lease that such a write creates for its key.
 	NowMS       func() uint64
 	ChooseLease func(key string) int64
 
@@ -101,8 +101,8 @@ func (m *Leased) RevokeLease(req *flotillav1.RevokeLeaseRequest) (*flotillav1.Re
 	return &flotillav1.RevokeLeaseResponse{Revision: m.Revision(), Deleted: uint64(deleted)}, nil
 }
 
-// ExpireLeases expires the leases that are due. Leases that count toward the quota expire one by one, earliest first, and the
-// rest then expire together. It returns the number of the former, and the number of deleted keys.
+// ExpireLeases expires the leases that are due. Leases that count toward the quota expire one by one, earliest first, and the rest
+// then expire together. It returns the number of expired leases that counted toward the quota, and the number of deleted keys.
 func (m *Leased) ExpireLeases(nowMS uint64) (leases, keys int) {
 	due := slices.DeleteFunc(m.LeaseIDs(), func(id int64) bool { return m.leases[id].endMS > nowMS })
 	slices.SortStableFunc(due, func(a, b int64) int { return cmp.Compare(m.leases[a].endMS, m.leases[b].endMS) })

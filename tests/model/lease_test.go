@@ -215,7 +215,7 @@ func (p *leasedPair) delete(t *rapid.T) {
 	compareCommand(t, p, req, &internalv1.Command{Operation: &internalv1.Command_Delete{Delete: req}}, p.model.Delete)
 }
 
-// txn puts or deletes a key if it is on a lease. It may also write another key with a TTL.
+// txn puts or deletes a key on the condition that the key is attached to a lease. It may also write another key with a TTL.
 func (p *leasedPair) txn(t *rapid.T) {
 	key := anyKey().Draw(t, "key")
 	req := &flotillav1.TxnRequest{

@@ -160,7 +160,7 @@ func (p *pair) compact(t *rapid.T) {
 }
 
 func (p *pair) purge(t *rapid.T) {
-	if rarely(t, 2, "remember") { // as when all replicas support it
+	if rarely(t, 2, "remember") { // enabled in production once all replicas support it
 		p.state.RememberDeletions()
 	}
 	before := p.state
@@ -213,8 +213,8 @@ func (p *pair) unchanged(t *rapid.T) {
 	}
 }
 
-// unchangedFrom requires that a changed range is never reported as unchanged. The reverse is allowed only if the history was
-// purged without being remembered.
+// unchangedFrom requires that a changed range is never reported as unchanged. An unchanged range may be reported as changed only if
+// its history was purged before the store began to record deletions.
 func (p *pair) unchangedFrom(t *rapid.T, from uint64, start, end []byte) {
 	want := true
 	for r := from; r <= p.model.CompactRevision(); r++ {

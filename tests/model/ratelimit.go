@@ -10,7 +10,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// bucket is a rate limit that lacked some tokens at atMS, and is full from fullMS on. The zero value is full.
+// bucket is the state of a token bucket: how many tokens were missing at the time atMS, and the time fullMS at which it is full
+// again. The zero value is a full bucket.
 type bucket struct {
 	used         *big.Rat
 	atMS, fullMS int64
@@ -46,7 +47,8 @@ func (m *Leased) ResetRateLimit(req *flotillav1.ResetRateLimitRequest) (*flotill
 	return &flotillav1.ResetRateLimitResponse{}, nil
 }
 
-// checkRateLimits adds the results of a transaction's rate limits to its response, and takes the tokens if it still succeeds.
+// checkRateLimits adds the results of a transaction's rate limits to its response, and takes the tokens if the transaction still
+// succeeds.
 func (d *draft) checkRateLimits(limits []*flotillav1.RateLimit, response *flotillav1.TxnResponse) {
 	for _, limit := range limits {
 		result := d.bucket(limit).result(limit)

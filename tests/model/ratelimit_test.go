@@ -14,7 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-// Each call draws its own rate and burst. The model has no sweep, so results must not depend on when it runs.
+// Each call draws its own rate and burst. Only the state machine deletes full buckets, so the comparison also shows that the timing
+// of those deletions does not affect results.
 func TestRateLimitsAgreeWithModel(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -46,7 +47,7 @@ func TestRateLimitsAgreeWithModel(t *testing.T) {
 	})
 }
 
-// anyLimit names one of two buckets, which every quota of anyQuota allows.
+// anyLimit draws a random rate limit. It uses only two bucket names, so that it never exceeds a quota from anyQuota.
 func anyLimit(t *rapid.T) *flotillav1.RateLimit {
 	return &flotillav1.RateLimit{
 		Name: rapid.SampledFrom([]string{"a", "b"}).Draw(t, "name"), Rate: rapid.Uint32Range(2, 3).Draw(t, "rate"),

@@ -70,7 +70,8 @@ func (p *triggeredPair) addTrigger(t *rapid.T) {
 	p.triggers, p.versions = append(p.triggers, added), append(p.versions, set.GetTrigger().GetVersion())
 }
 
-// expire uses one command. With several, keys with a TTL could expire between two leases, unlike in the model.
+// expire expires everything that is due in a single command. With several commands, keys with a TTL could expire between two leases,
+// unlike in the model.
 func (p *triggeredPair) expire(t *rapid.T) {
 	_, err := p.apply(t, machine.CommandOf(&internalv1.ExpireLeases{LeasesMax: 1000, KeysMax: 1000}, nil))
 	require.NoError(t, err)
@@ -87,7 +88,8 @@ func (p *triggeredPair) purge(t *rapid.T) {
 	require.NoError(t, err)
 }
 
-// catchUp runs batches that small sizes and full queues interrupt, also within a revision.
+// catchUp advances the triggers until they have sent all changes, and compares their messages with the model. Size limits and full
+// queues may end a batch in the middle of a revision.
 func (p *triggeredPair) catchUp(t *rapid.T) {
 	req := &internalv1.AdvanceTriggersRequest{ValidVersions: p.versions, BytesMax: rapid.SampledFrom([]uint64{0, 1, 200}).Draw(t, "bytes")}
 	got := make([][]model.KeyChange, len(p.triggers))

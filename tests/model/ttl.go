@@ -35,7 +35,7 @@ func (m *Leased) commitTTLs(d *draft) error {
 		m.Leases[id], m.issued[id] = true, true
 	}
 	maps.Copy(m.leases, d.started)
-	for _, key := range d.changes { // a key that has left its lease never owns it again
+	for _, key := range d.changes { // once a key is detached from its dedicated lease, the lease is no longer dedicated to it
 		if id := d.before[key].GetLease(); m.leases[id].dedicatedTo == key && d.keys[key].GetLease() != id {
 			l := m.leases[id]
 			l.dedicatedTo = ""

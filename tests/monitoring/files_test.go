@@ -122,7 +122,8 @@ func TestAlertsAndRunbooksMatch(t *testing.T) {
 	require.ElementsMatch(t, names, sections)
 }
 
-// TestRunbooksNameRealCommands checks the commands in the text against the program's help. tests/docs runs those in blocks.
+// TestRunbooksNameRealCommands checks the commands in the text against the program's help. tests/docs runs the commands in code
+// blocks.
 func TestRunbooksNameRealCommands(t *testing.T) {
 	t.Parallel()
 	help := make(map[string]string)

@@ -46,7 +46,7 @@ func (c *watched) matchesReference(t *testing.T) error {
 	}
 	page := read(t, referencePage)
 	for _, row := range regexp.MustCompile("(?m)^\\| `(\\w+)` .*\n").FindAllStringSubmatch(page, -1) {
-		// Some metrics have no series until something fails. Their rows stay for as long as the source names them.
+		// Some metrics have no series until something fails. Keep their rows in the manual as long as their names appear in the source code.
 		if name := row[1]; served[name] == "" && exec.Command("git", "-C", root, "grep", "-qF", `"`+name+`"`, "--", "*.go", ":!*_test.go").Run() == nil {
 			served[name] = row[0]
 		}

@@ -37,7 +37,7 @@ func TestIntegrationAlertsFire(t *testing.T) {
 	decoder := yaml.NewDecoder(strings.NewReader(read(t, "testdata/alerts.yaml")))
 	decoder.KnownFields(true)
 	require.NoError(t, decoder.Decode(&file))
-	// Both clusters have the same names, which only the label "cluster" tells apart.
+	// Both clusters use the same names, so their series differ only in the label "cluster".
 	healthy := make(map[string]string)
 	for _, target := range []string{"a/n1", "a/n2", "a/api", "b/n1", "b/api"} {
 		series := file.Node

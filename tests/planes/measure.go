@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// The first control planes are the targets of disturbances. They also carry the normal load, but do not count as quiet.
+// The first control planes are the targets of disturbances. They also carry the normal load, but are excluded from the results of
+// the quiet control planes.
 const (
 	floodedLimited = iota
 	floodedUnlimited
@@ -187,7 +188,7 @@ func (r *runner) load(ctx context.Context, k kind, call func(context.Context, in
 	}
 }
 
-// disturb measures a phase in which one control plane is flooded while meanwhile runs.
+// disturb measures a phase in which one control plane is flooded while the function meanwhile runs.
 func (r *runner) disturb(ctx context.Context, name string, flooded int, meanwhile func()) error {
 	stop, err := startFlood(ctx, r.site, fmt.Sprint("flood-", flooded), r.stores[flooded])
 	if err != nil {
@@ -199,10 +200,10 @@ func (r *runner) disturb(ctx context.Context, name string, flooded int, meanwhil
 	return err
 }
 
-// during records calls in a phase until the minimum time has passed and meanwhile has returned.
+// during records calls in a phase until the minimum time has passed and the function meanwhile has returned.
 func (r *runner) during(ctx context.Context, p *phase, least time.Duration, meanwhile func()) error {
 	runtime.GC()
-	wait(ctx, time.Second) // includes the calls that it delayed
+	wait(ctx, time.Second) // lets the calls that the garbage collection delayed finish
 	say("%s: %s", r.result.name, p.name)
 	before, err := usageOf(r.servers)
 	if err != nil {

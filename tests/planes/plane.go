@@ -144,8 +144,8 @@ func (p *plane) fill(ctx context.Context, objects int) (err error) {
 	return err
 }
 
-// call makes the control plane's nth call. Of ten, four renew a lease, two change a pod, one creates an event
-// that expires, two read a lease, and one lists pods.
+// call makes the control plane's nth call. Of every ten calls, four renew a lease, two change a pod, one creates an event that
+// expires, two read a lease, and one lists pods.
 func (p *plane) call(ctx context.Context, n int, due time.Time) error {
 	const eventSeconds = 3600
 	switch round := n / 10; n % 10 {

@@ -15,8 +15,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/faultnet"
 )
 
-// A Backend runs the nodes and commands of tests, and provides their network.
-// The default starts the binary and uses loopback. Package inprocess has the other one.
+// A Backend runs the nodes and commands of tests, and provides their network. The default starts the binary and uses loopback.
+// Package inprocess provides a backend that runs everything in the test process.
 type Backend interface {
 	// Start starts flotilla.
 	Start(t *testing.T, call Invocation) Instance
@@ -63,7 +63,7 @@ func Listen(t *testing.T) net.Listener {
 	return listener
 }
 
-// NewNetwork returns a network that can be broken, on top of the backend's.
+// NewNetwork returns a network with fault injection, on top of the backend's network.
 func NewNetwork(t *testing.T) *faultnet.Network {
 	t.Helper()
 	return faultnet.NewOn(t, backend)

@@ -51,7 +51,8 @@ func (d *disk) shutDown(t *testing.T) {
 	require.NoError(t, root.Close())
 }
 
-// PowerOff kills nodes at the same moment. Those that have a disk (ClusterConfig.Disks) or run in process lose what was not synced.
+// PowerOff kills nodes at the same moment. A node loses its unsynced writes if it has its own disk (ClusterConfig.Disks) or runs
+// inside the test process.
 func PowerOff(t *testing.T, nodes ...*Process) {
 	t.Helper()
 	for _, p := range nodes {

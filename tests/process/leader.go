@@ -13,7 +13,7 @@ type Progress struct {
 	Term uint64
 	// Leader is the ID of the leader that this node knows, or "" if it knows none.
 	Leader string
-	// Applied is the index that it has applied.
+	// Applied is the last log index that the replica has applied.
 	Applied uint64
 }
 

@@ -46,7 +46,7 @@ type Info struct {
 type Process struct {
 	// Home is the environment in which the node runs.
 	Home *Home
-	// DataDir is its data directory, which it keeps over restarts.
+	// DataDir is the node's data directory, which is kept across restarts.
 	DataDir string
 	// Info has the connection details from the most recent start.
 	Info Info
@@ -59,7 +59,7 @@ type Process struct {
 	job *job
 	out *output
 	api atomic.Pointer[string] // host:port of the API; nil while it does not serve
-	// disk is its own file system, or nil.
+	// disk is the node's own file system, or nil.
 	disk *disk
 }
 

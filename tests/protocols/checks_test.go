@@ -28,10 +28,11 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// outcomes holds the expected result for each family, as a regular expression. An entry for a protocol overrides it.
+// outcomes holds the expected result for each protocol family, as a regular expression. An entry for a single protocol overrides the
+// entry for its family.
 type outcomes map[string]string
 
-// except names a deliberate difference.
+// except overrides the expected outcome for a protocol that deliberately behaves differently.
 func (o outcomes) except(protocol, outcome string) outcomes {
 	o = maps.Clone(o)
 	o[protocol] = outcome
@@ -64,7 +65,8 @@ var checks = []struct {
 		defer func() { require.Zero(f.t, f.stored(), "an etcd candidate's key is deleted") }()
 		return f.interrupt(connect(), func() { require.NoError(f.t, f.catalog.RevokeAPIKey(f.t.Context(), f.tenant, f.keyID)) })
 	}, unauthenticated},
-	// A receive checks its key once per second. etcd waits are watches, which also check before each event.
+	// A waiting receive checks its API key once per second. An etcd client waits with a watch, which also checks the API key before each
+	// event.
 	{"revocation just before a wait succeeds", func(f *fixture, connect func() client) string {
 		return f.interrupt(connect(), func() {
 			require.NoError(f.t, f.catalog.RevokeAPIKey(f.t.Context(), f.tenant, f.keyID))
@@ -129,7 +131,7 @@ var checks = []struct {
 	{"requests_per_second", exceed(&flotillav1.Limits{RequestsPerSecond: 1, RequestsBurst: 2}, 3), throttled},
 	{"bytes_per_second", exceed(&flotillav1.Limits{BytesPerSecond: 1, BytesBurst: 30_000}, 3), throttled},
 	{"small calls during byte debt", smallCallsDuringDebt, everywhere(ok)},
-	// A receive cannot be undone, so the debt stops the next one.
+	// A receive cannot be undone, so when a tenant exceeds its byte rate, it is the next receive that returns no messages.
 	{"a large read during byte debt", largeReadsDuringDebt, throttled.except("SQS", empty)},
 	{"a large read during a short byte debt", largeReadDuringShortDebt, everywhere(ok)},
 	{"large previous values during byte debt", largeSwapsDuringDebt, throttled.except("SQS", empty)},
@@ -191,7 +193,8 @@ var checks = []struct {
 
 	{"an unread response", func(f *fixture, connect func() client) string {
 		c := connect()
-		// The response must be larger than the connection's buffer. A message is smaller, until it is escaped.
+		// The response must be larger than the connection's buffer. Messages cannot be that large, so the fallback uses quotes, which grow
+		// when they are escaped.
 		if c.write("key", strings.Repeat("v", 1400<<10)) != ok {
 			require.Equal(f.t, ok, c.write("key", strings.Repeat(`"`, 700<<10)))
 		}
@@ -206,14 +209,14 @@ var checks = []struct {
 		}
 		return fmt.Sprintf("%d bytes", f.unread.Bytes())
 	}, everywhere("0 bytes")},
-	// A pipeline buffers all of its results, however small, so it is closed instead.
+	// A pipeline buffers all of its results, however small, so the server closes the pipeline when the buffer is full.
 	{"a small response with a full buffer", withFullBuffer(func(c client) string { return c.write("small", "v") }), everywhere(ok).except("pipeline", "OUTCOME_UNKNOWN")},
 	{"a wait with a full buffer", func(f *fixture, connect func() client) string {
 		c := connect()
 		f.fillBuffer()
 		return strings.TrimPrefix(f.interrupt(c, func() {}), "returned early: ")
 	}, throttled.except("pipeline", "still waiting").except("SQS", empty)},
-	// SQS polls never fail for a limit. The messages are redelivered after their visibility timeout.
+	// SQS polls never return an error when a limit is reached. The messages are redelivered after their visibility timeout.
 	{"a large read with a full buffer", withFullBuffer(func(c client) string { return c.read("key") }), throttled.except("pipeline", "OUTCOME_UNKNOWN").except("SQS", empty)},
 	{
 		"an applied write with a full buffer", withFullBuffer(func(c client) string { return c.swap("key") }),
@@ -251,7 +254,7 @@ func TestProtocols(t *testing.T) {
 	}
 }
 
-// interrupt starts a wait, and returns how it ends after event.
+// interrupt starts a blocking call, runs event, and returns the outcome of the call.
 func (f *fixture) interrupt(c client, event func()) string {
 	done := make(chan string, 1)
 	go func() { done <- c.wait() }()

@@ -59,7 +59,8 @@ var protocols = []struct {
 	{"SQS", "SQS", "gateway/sqs", sqsClient},
 }
 
-// TestEveryProtocolHasARow finds protocols by their need to import package route.
+// TestEveryProtocolHasARow checks that the protocols table is complete. It treats each gateway package that imports package route as
+// a protocol.
 func TestEveryProtocolHasARow(t *testing.T) {
 	t.Parallel()
 	known := []string{"gateway", "gateway/admin", "gateway/scrape", "gateway/internal/push"} // these are reached through a protocol
@@ -86,7 +87,7 @@ type client struct {
 	read  func(key string) string
 	// wait blocks for longWait or more.
 	wait func() string
-	// swap overwrites a key or receives a message: it is a write that returns what write stored.
+	// swap overwrites a key or receives a message. Both change data, and return the value that the write function stored.
 	swap func(key string) string
 	// hold acquires a lease, a lock or a message.
 	hold func() held

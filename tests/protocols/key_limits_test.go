@@ -16,8 +16,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// A key sends ten times its limit, and twice the tenant's, to three nodes. Another key uses half of the tenant's limit.
-func TestFloodingKeyCausesNoOtherRejections(t *testing.T) {
+// One API key sends requests to three nodes at ten times its own rate limit, which is twice the tenant's limit. Another key uses
+// half of the tenant's limit, and must not be rejected.
+func TestFloodingAPIKeyDoesNotThrottleOtherKeys(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {
 			t.Skip("the rates depend on the fake clock")

@@ -19,7 +19,7 @@ const delayed = "delayed"
 
 var bulk = strings.Repeat("v", 200_000)
 
-// promptly returns the first outcome of calls that is not an immediate success.
+// promptly runs the calls, and returns the outcome of the first one that fails or is delayed.
 func promptly(calls ...func() string) string {
 	for _, call := range calls {
 		began := time.Now()
@@ -33,7 +33,7 @@ func promptly(calls ...func() string) string {
 	return ok
 }
 
-// owe puts the tenant 150,000 bytes in debt.
+// owe makes the tenant exceed its byte rate limit by 150,000 bytes.
 func (f *fixture) owe(c client, bytesPerSecond uint64) {
 	f.limit(&flotillav1.Limits{BytesPerSecond: bytesPerSecond, BytesBurst: 50_000})
 	require.Equal(f.t, ok, c.write("bulk", bulk))

@@ -138,7 +138,7 @@ func (c *topCluster) activate(count int) {
 	callers.Wait()
 }
 
-// TestTopFindsTheNoisyTenant plants a noisy tenant for each protocol.
+// TestTopFindsTheNoisyTenant creates a noisy tenant for each protocol.
 func TestTopFindsTheNoisyTenant(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		const quiet, hotRate, coldRate, valueBytes = 10_000, 30, 12, 1000
@@ -243,7 +243,7 @@ func TestTopCountsEachRejectionOnce(t *testing.T) {
 					}
 					rejected++
 					if write = connect(f).write; name == "sqs" {
-						rejected++ // it tries to create its queue
+						rejected++ // a new SQS client tries to create its queue, which is rejected too
 					}
 				}
 				for i := range 50 {

@@ -89,7 +89,7 @@ func (c *caller) checkKey(ctx context.Context, key string) error {
 	if err != nil && !errors.Is(err, flotilla.ErrKeyNotFound) {
 		return err
 	}
-	// A later revision is that of a put whose outcome is unknown.
+	// A later revision is acceptable, because a put with an unknown outcome may have been applied.
 	if found == nil || found.ModRevision < last.revision || found.ModRevision == last.revision && !bytes.Equal(found.Value, last.value) {
 		return c.load.breach("the put of %s at revision %d is lost", key, last.revision)
 	}
@@ -171,7 +171,8 @@ func (c *caller) useEtcd(ctx context.Context, _ int) error {
 	return err
 }
 
-// compact keeps the history of the last three steps. A namespace's own limit cannot be less than an hour.
+// compact discards the history from before its last three calls. The test compacts explicitly, because automatic compaction keeps at
+// least an hour of history.
 func (c *caller) compact(ctx context.Context, _ int) error {
 	for i, ns := range []*flotilla.Namespace{c.data, c.work} {
 		put, err := ns.KV.Put(ctx, "compacted", nil, nil)
@@ -217,7 +218,7 @@ func (c *caller) campaign(ctx context.Context, _ int) error {
 
 func (c *caller) send(ctx context.Context, n int) error {
 	id := fmt.Sprintf("%s/%d", c.name, n)
-	c.load.owe(id) // it may be received before Send returns
+	c.load.owe(id) // record the message first, because it may be received before Send returns
 	_, err := c.work.Queue("jobs").Send(ctx, noise(512), &flotilla.SendOptions{Attributes: map[string]string{"id": id}})
 	if err != nil {
 		c.load.settle(id)

@@ -132,8 +132,8 @@ func (r *run) upgrade(t *testing.T) {
 	t.Logf("%s: n2 has joined with an empty directory", r.elapsed())
 }
 
-// injectFaults cycles through the faults until the run is over, and injects each at least once. It returns the count per fault.
-// In a long run, each part has two cycles, so the parts are comparable.
+// injectFaults cycles through the faults until the run is over, and injects each at least once. It returns the count per fault. In a
+// long run, each fifth of the run has two cycles of faults, so their resource use is comparable.
 func (r *run) injectFaults(t *testing.T, length time.Duration) map[string]int {
 	t.Helper()
 	faults := []struct {

@@ -15,7 +15,7 @@ const (
 	// warmRun is the shortest run in which warmPart starts after ten minutes. Shards cache responses by request ID for that long,
 	// in memory and on disk.
 	warmRun = 25 * time.Minute
-	// samplesMin is how many samples a part needs to be judged.
+	// samplesMin is the minimum number of samples that a part of the run needs for the growth check.
 	samplesMin = 4
 
 	mib = 1 << 20
@@ -66,7 +66,7 @@ func level(values []float64) float64 {
 	return slices.Sorted(slices.Values(values))[len(values)/4]
 }
 
-// judge returns an error unless the level has stayed within the allowance.
+// judge returns an error if the lower quartile of last exceeds that of earlier by more than the gauge's allowance.
 func (g gauge) judge(earlier, last []float64) error {
 	if len(earlier) < samplesMin || len(last) < samplesMin {
 		return fmt.Errorf("%s: %d and %d samples are too few", g.name, len(earlier), len(last))

@@ -56,7 +56,7 @@ func startLoad(t *testing.T, c *process.Cluster) *load {
 	require.NoError(t, c.Client(t, 0).CreateNamespaces(t.Context(), "work"))
 	l := &load{successes: tally{}, failures: map[string]int{}, lastError: map[string]error{}, owed: map[string]bool{}}
 	for node := range nodes {
-		// A client that knew all nodes would call only the leader.
+		// Give each client only one node, because a client that knew all nodes would call only the leader.
 		client, err := flotilla.New(flotilla.Config{URL: c.APIURLs(node)[0], APIKey: c.Info.APIKey, TLS: c.TLS})
 		require.NoError(t, err)
 		t.Cleanup(func() { _ = client.Close() })
@@ -109,7 +109,7 @@ func (l *load) repeat(ctx context.Context, r route, s step) {
 	}
 }
 
-// sustain runs something that counts its own successes, and starts it again when it fails.
+// sustain calls a long-running function, and restarts it when it fails. The function counts its own successes.
 func (l *load) sustain(ctx context.Context, r route, run func(context.Context) error) {
 	for {
 		err := run(ctx)

@@ -24,7 +24,7 @@ func (r *run) requireNoAlarm(t *testing.T) {
 	}
 }
 
-// requireScrubbed requires that the scheduled scrubs have run, and that one more finds nothing.
+// requireScrubbed requires that the scheduled scrubs have run, and that an additional scrub finds no damage.
 func (r *run) requireScrubbed(t *testing.T) {
 	t.Helper()
 	for node := range victim {

@@ -198,7 +198,7 @@ func answerTo(t *testing.T, r *http.Request) (int, obj) {
 	return status, obj{"Error": obj{"Code": code, "Type": side, "QueryErrorCode": shape, "Message": answer["message"]}}
 }
 
-// patient waits for "100 Continue" however busy the node is.
+// patient is an HTTP client that waits for "100 Continue" however busy the node is.
 var patient = &http.Client{Transport: &http.Transport{ExpectContinueTimeout: patience}}
 
 func exchange(t *testing.T, r *http.Request) (int, http.Header, []byte) {

@@ -312,7 +312,7 @@ func TestBodiesOfUnknownCallersAreBounded(t *testing.T) {
 	small.must("ListQueues", obj{})
 }
 
-func TestNodesAgreeOverARestart(t *testing.T) {
+func TestQueueStateIsSharedAcrossNodesAndSurvivesARestart(t *testing.T) {
 	t.Parallel()
 	flags := []string{"--nodes", "3", "--data-shards", "1", "--listen-sqs", "127.0.0.1:0"}
 	node, first := start(t, flags...)

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// until repeats a call until it returns an error code; "" is success.
+// until repeats a call until it returns the given error code, or until it succeeds if code is empty.
 func (q queue) until(code, action string, params ...obj) {
 	q.t.Helper()
 	tick := time.NewTicker(50 * time.Millisecond)

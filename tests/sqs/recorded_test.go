@@ -173,7 +173,7 @@ func scripts() map[string]func(*recording) {
 			r.receive("same-dedup-different-grp-2", q)
 		}
 	}
-	// once sends a duplicate, after the first message was deleted or to another group.
+	// once sends a duplicate message, either after the original was deleted or to a different group.
 	once := func(name, again string) func(*recording) {
 		return func(r *recording) {
 			q, how := r.fifo(long()), obj{}

@@ -117,7 +117,7 @@ func TestIntegrationAudit(t *testing.T) {
 	t.Run("a person's changes have a rate limit of their own", func(t *testing.T) {
 		a := c.tenant(t)
 		session := a.signIn(t, "ann")
-		txn := &flotillav1.TxnRequest{} // its puts count, although they never run
+		txn := &flotillav1.TxnRequest{} // its puts count toward the audit limit, although their branch never runs
 		for i := range 100 {
 			txn.Failure = append(txn.Failure, &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Put{Put: putOf(fmt.Sprint(i))}})
 		}

@@ -31,7 +31,7 @@ func TestIntegrationIsolation(t *testing.T) {
 			_, err = victim.exchange(t, code)
 			require.ErrorContains(t, err, "not started here")
 
-			// In a mix-up, the tenant's provider forwards the person to the victim's client.
+			// In an OAuth mix-up attack, the tenant's provider redirects the user to the victim's client.
 			toClient := setting("/auth", "client_id", victim.settings.GetClientId())
 			require.ErrorContains(t, a.trySignIn(t, "ann", toClient), "invalid_redirect_uri")
 			toCallback := setting("/auth", "redirect_uri", victim.get(t).GetRedirectUri())

@@ -108,7 +108,7 @@ func (c *cluster) start(t *testing.T, cfg node.Config) *node.Node {
 	const anyPort = "127.0.0.1:0"
 	cfg.DataDir, cfg.PrivateIssuers, cfg.Push.Allow = t.TempDir(), true, []string{"127.0.0.1"}
 	cfg.ListenAPI, cfg.ListenOps, cfg.ListenEtcd, cfg.ListenPeer = anyPort, anyPort, anyPort, process.FreeAddress(t)
-	if cfg.GatewayOnly { // a host compares its clock with the deadlines of requests
+	if cfg.GatewayOnly { // nodes that host shards keep the real clock, because they compare it with request deadlines
 		cfg.System.Now = func() time.Time { return time.Now().Add(time.Duration(c.ahead.Load())) }
 	}
 	ctx, stop := context.WithCancel(context.Background())
@@ -138,7 +138,8 @@ func (c *cluster) admin(credential string) adminv1connect.AdminServiceClient {
 	return client(adminv1connect.NewAdminServiceClient, c.second.OpsURL(), credential)
 }
 
-// An account is a tenant, or the operators, with the roles "admins" and "readers" for the groups of those names.
+// An account represents either a tenant or the cluster's operators. It maps the provider's groups "admins" and "readers" to roles
+// with the same names.
 type account struct {
 	*cluster
 	name, url, endpoints, key string

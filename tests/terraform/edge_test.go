@@ -110,7 +110,7 @@ func TestManyResourcesWithUnknownValues(t *testing.T) {
 	w.run("destroy", "-auto-approve")
 }
 
-func TestNamespaceWithHiddenContentsIsKept(t *testing.T) {
+func TestDestroyKeepsANamespaceWhoseContentsTheKeyCannotRead(t *testing.T) {
 	w := newWorkspace(t)
 	w.write("main.tf", `
 		resource "flotilla_namespace" "a" {
@@ -128,7 +128,7 @@ func TestNamespaceWithHiddenContentsIsKept(t *testing.T) {
 	}
 }
 
-func TestOlderServerIgnoresSecuritySettings(t *testing.T) {
+func TestProviderReportsSecuritySettingsThatAnOlderServerIgnores(t *testing.T) {
 	w := newWorkspace(t)
 	// These are the requests as an older server decodes them.
 	decoded := map[string]proto.Message{

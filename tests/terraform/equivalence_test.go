@@ -12,7 +12,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-func TestEquivalentPermissionsKeepTheKey(t *testing.T) {
+func TestEquivalentPermissionsDoNotReplaceTheAPIKey(t *testing.T) {
 	w := newWorkspace(t)
 	const address = "flotilla_api_key.a"
 	configure := func(permissions string) {
@@ -122,7 +122,7 @@ func TestEquivalentValuesAreNotChanges(t *testing.T) {
 	w.apply()
 }
 
-func TestRespelledCollectionsWithUnknownValuesApplyOnce(t *testing.T) {
+func TestEquivalentCollectionsWithUnknownValuesNeedOnlyOneApply(t *testing.T) {
 	w := newWorkspace(t)
 	w.write("main.tf", fmt.Sprintf(`
 		resource "terraform_data" "late" {

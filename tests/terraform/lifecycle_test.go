@@ -15,7 +15,7 @@ import (
 func TestLifecycle(t *testing.T) {
 	w := newWorkspace(t)
 	w.write("main.tf", readFile(t, "testdata/everything.tf")+readFile(t, "testdata/trigger.tf"))
-	w.edit(`"1h30m"`, `"1h30m"`+"\n"+`job_retention = "24h"`) // the first released provider, which also applies the file, lacks this
+	w.edit(`"1h30m"`, `"1h30m"`+"\n"+`job_retention = "24h"`) // added here, because the first released provider also applies this file and lacks job_retention
 	output := w.apply()
 	secret, worker := w.attribute("flotilla_api_key.worker", "secret"), w.attribute("flotilla_api_key.worker", "id")
 	require.NotRegexp(t, "flk_|whsec_", output+w.run("show"))

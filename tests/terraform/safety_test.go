@@ -125,7 +125,7 @@ func TestMistakesFailAtPlanTime(t *testing.T) {
 	}
 }
 
-func TestRejectedCredentialDoesNotForgetResources(t *testing.T) {
+func TestRejectedCredentialDoesNotRemoveResourcesFromState(t *testing.T) {
 	w := newWorkspace(t)
 	w.write("main.tf", `resource "flotilla_queue" "a" { name = "a" }`)
 	w.apply()

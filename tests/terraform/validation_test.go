@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestInvalidPermissionKeepsTheKey(t *testing.T) {
+func TestInvalidPermissionDoesNotRevokeTheAPIKey(t *testing.T) {
 	w := newWorkspace(t)
 	w.write("main.tf", `resource "flotilla_api_key" "a" { permissions = [{ actions = ["read"], prefix = "jobs/" }] }`)
 	w.apply()
@@ -20,7 +20,7 @@ func TestInvalidPermissionKeepsTheKey(t *testing.T) {
 	require.Contains(t, w.cli("key list"), id)
 }
 
-func TestPastExpiryKeepsTheKeyButDoesNotBlockADestroy(t *testing.T) {
+func TestPastExpiryFailsApplyWithoutRevokingTheKeyAndAllowsDestroy(t *testing.T) {
 	w := newWorkspace(t)
 	w.write("main.tf", `resource "flotilla_api_key" "a" { expires_at = "2090-01-01T00:00:00Z" }`)
 	w.apply()
@@ -33,7 +33,7 @@ func TestPastExpiryKeepsTheKeyButDoesNotBlockADestroy(t *testing.T) {
 	w.run("destroy", "-auto-approve")
 }
 
-// An example is a resource with some arguments, which are separated by semicolons. The others come from validArguments.
+// An example is a resource with some arguments, which are separated by semicolons. The remaining arguments come from validArguments.
 type example struct{ kind, arguments, problem string }
 
 // validArguments returns the required arguments of each kind of resource. NAME is unique to an example.
@@ -181,8 +181,8 @@ func TestInvalidValuesFailAtPlanTime(t *testing.T) {
 	require.NotContains(t, fmt.Sprint(problems), "hunter2")
 }
 
-// The released provider sends values that it does not check, which shows whether the server has the same rules.
-func TestServerRejectsTheSameValues(t *testing.T) {
+// The released provider sends these values without validating them, so the test uses it to check that the server rejects them too.
+func TestServerRejectsTheValuesThatTheProviderRejects(t *testing.T) {
 	w := newWorkspace(t)
 	w.install(releasedProvider)
 	examples := w.writeExamples(invalidExamples())

@@ -108,7 +108,7 @@ func (w *workspace) run(args ...string) string {
 	return stdout
 }
 
-// fail returns the errors of a command on one line.
+// fail runs a command that must fail, and returns its errors on one line.
 func (w *workspace) fail(args ...string) string {
 	w.t.Helper()
 	stdout, stderr, err := w.tofu(args...)
@@ -116,7 +116,7 @@ func (w *workspace) fail(args ...string) string {
 	return strings.Join(strings.Fields(stderr), " ")
 }
 
-// apply also checks that the next plan is empty.
+// apply applies the configuration, and checks that the next plan is empty.
 func (w *workspace) apply() (output string) {
 	w.t.Helper()
 	output = w.run("apply", "-auto-approve")

@@ -26,7 +26,7 @@ type Finding struct {
 	Why string
 }
 
-// Place is the finding without its reason.
+// Place formats the finding without its Why field.
 func (f Finding) Place() string {
 	if f.Line == 0 {
 		return fmt.Sprintf("%s: %s", f.Path, f.What)
@@ -34,7 +34,7 @@ func (f Finding) Place() string {
 	return fmt.Sprintf("%s:%d: %s", f.Path, f.Line, f.What)
 }
 
-// String is the finding with its reason.
+// String formats the finding, including its Why field.
 func (f Finding) String() string { return f.Place() + ". Why: " + f.Why }
 
 // Checks returns the rules that need no third-party program.

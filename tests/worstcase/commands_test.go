@@ -75,7 +75,7 @@ func commandCases() []worstCase {
 			name: "moving a namespace with unfinished work", n: 300, full: 100_000,
 			bounds: bounds{"MoveNamespace": background, "AckMessages": slice, "DropNamespaceSlice": background},
 			run: func(s *shard, n int) {
-				n += 2000 // more than a lease releases inline when it ends
+				n += 2000 // too many messages to release inline when the lease is revoked
 				s.send(n, plain(200))
 				receipts := s.receive(n, s.lease())
 				s.do(&flotillav1.RevokeLeaseRequest{Id: 1})

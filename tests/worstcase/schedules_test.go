@@ -67,7 +67,7 @@ func scheduleCases() []worstCase {
 			name: "large schedules after the clock is set back", n: 6, full: 2000,
 			bounds: bounds{"schedule timer: clock set back": slice, "ListSchedules": background},
 			run: func(s *shard, n int) {
-				const aheadMS = 50 * 365 * 24 * 3600 * 1000 // past a due time, so that the schedules need a correction
+				const aheadMS = 50 * 365 * 24 * 3600 * 1000 // skips a due time, so the schedules must be corrected when the clock is set back
 				s.timeMS += aheadMS
 				for i := range n {
 					put := cron(i, "0 0 29 2 */7")

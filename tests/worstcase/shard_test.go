@@ -30,11 +30,11 @@ type shard struct {
 	rows    *store.Shard
 	machine *machine.Machine
 	usage   *usage
-	// namespace and epoch address the next command.
+	// namespace and epoch identify the target of the next command.
 	namespace       tenancy.NamespaceID
 	epoch           uint64
 	timeMS, clockMS uint64
-	// level is the feature level under test. The shard is raised to it by the first command, unless startAt came before.
+	// level is the feature level under test. The first command raises the shard to this level, unless startAt was called earlier.
 	level  uint32
 	leases int64
 }
@@ -58,7 +58,7 @@ func (s *shard) startAt(level uint32) {
 	require.NoError(s.tb, err)
 }
 
-// measure ends the preparation.
+// measure ends a case's setup. Only the work after this call is measured.
 func (s *shard) measure() {
 	s.startAt(s.level)
 	s.usage = newUsage()
@@ -81,7 +81,7 @@ func (s *shard) do(requests ...proto.Message) {
 	}
 }
 
-// attempt runs a request that may be rejected for its work.
+// attempt runs a request that may be rejected for exceeding the work limit.
 func (s *shard) attempt(req proto.Message) (accepted bool) {
 	s.tb.Helper()
 	if _, err := s.try(req); err != nil {
@@ -174,7 +174,8 @@ func (s *shard) apply(step string, command *internalv1.Command) (proto.Message, 
 	return results[0].Response, results[0].Err
 }
 
-// read runs a request outside the log. Its work is the size of its response, plus the steps that its checks for interruption reveal.
+// read runs a request outside the log. It estimates the work from the size of the response and from how often the read checks for
+// interruption.
 func (s *shard) read(op *procedure.Op, req proto.Message) (response proto.Message, units int, err error) {
 	view := s.rows.NewView()
 	defer func() { require.NoError(s.tb, view.Close()) }()

@@ -12,10 +12,11 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// triggerID is the ID of a procedure whose package is internal.
+// triggerID duplicates the ID of the trigger procedure, whose internal package cannot be imported here.
 const triggerID = 9
 
-// triggerBatch leaves space for the rows of the groups, which are written after the last message.
+// triggerBatch is the work bound for one batch of trigger messages. It includes a margin for the message groups' rows, which are
+// written after the last message.
 const triggerBatch = procedure.InlineUnits + slice
 
 func triggerCases() []worstCase {

@@ -73,7 +73,8 @@ func workGroupCases() []worstCase {
 	}
 }
 
-// join adds n workers to a group with the most partitions. It returns the token of the first, which owns them all.
+// join adds n workers to a work group with the maximum number of partitions. It returns the token of the first worker, which owns
+// all partitions.
 func (s *shard) join(group string, n int, lease int64) uint64 {
 	return list(n, func(i int) uint64 {
 		req := &flotillav1.JoinWorkGroupRequest{Name: group, Worker: padded(i, 256), Lease: lease, Partitions: 4096}

@@ -21,11 +21,12 @@ import (
 // A worstCase is a scenario that makes some steps as expensive as possible.
 type worstCase struct {
 	name string
-	// n is the smaller size in the test, and full is the size in the benchmark.
+	// n is the smaller of the two sizes at which the test runs the case. full is the size that the benchmark uses.
 	n, full int
 	// bounds lists the steps that the case covers. Each must occur after the call of shard.measure.
 	bounds bounds
-	// failsBefore is set if the case must exceed its bounds below work.Level, which shows that it is large enough.
+	// failsBefore is set if the case must exceed its bounds at feature levels below work.Level, which shows that the case is large
+	// enough.
 	failsBefore bool
 	run         func(s *shard, n int)
 }
@@ -37,14 +38,14 @@ type bounds map[string]int
 const (
 	// few is the bound of a step that accesses a fixed number of small rows.
 	few = 64
-	// slice is the default bound of a timer. largeSlice leaves space for the largest message, which is never split.
+	// slice is the default work bound for one firing of a timer. largeSlice adds a margin for the largest message, which is never split.
 	slice      = 2 * work.SliceUnits
 	largeSlice = 8 * work.SliceUnits
 	// background is the bound of a maintenance command, and the default for ExpireLeases.
 	background = work.BackgroundUnits + largeSlice
-	// inline is the bound of a step that leaves the rest to a timer.
+	// inline is the bound of a step that does some work immediately, and defers the remaining work to a timer.
 	inline = procedure.InlineUnits + largeSlice
-	// request is the bound of an atomic request that is rejected at the limit.
+	// request is the bound of an atomic request that is rejected once it reaches the work limit.
 	request = work.RequestUnitsMax + largeSlice
 	// scan is the bound of a read that may visit a whole namespace. It runs outside the log, and can be interrupted.
 	scan = 10_000_000
@@ -96,13 +97,14 @@ func TestWorkIsBoundedAndLinear(t *testing.T) {
 			for step := range c.bounds {
 				require.Contains(t, large.most, step, "the case does not run a step that it declares")
 			}
-			// The margin is for work that only the larger size leaves to timers. Quadratic work would grow 100 times.
+			// Allow 15 times the work for 10 times the size, because only the larger case defers some work to timers. Quadratic work would grow
+			// 100 times.
 			require.LessOrEqual(t, large.total, 15*small.total+slice, "the total work grows faster than the size")
 		})
 	}
 }
 
-func TestCasesExceedTheirBoundsAtThePreviousLevel(t *testing.T) {
+func TestCasesExceedTheirWorkBoundsAtThePreviousFeatureLevel(t *testing.T) {
 	for _, c := range cases() {
 		if c.failsBefore {
 			t.Run(c.name, func(t *testing.T) {

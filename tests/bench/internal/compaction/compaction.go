@@ -65,8 +65,8 @@ func (c *compacted) compact(ctx context.Context) error {
 	return c.kv.Compact(ctx, revision)
 }
 
-// Measure writes to many namespaces at a fixed rate: without compaction, while each is compacted in every
-// period, and while a large one drops all of its history as well.
+// Measure writes to many namespaces at a fixed rate, in three phases. The first has no compaction, and the second compacts every
+// namespace periodically. The third also compacts the whole history of one large namespace.
 func (b *Scenario) Measure(ctx context.Context) error {
 	s, client, info, err := b.RunFlotilla(ctx, "compaction")
 	if err != nil {
@@ -130,7 +130,7 @@ func (b *Scenario) fillHistory(ctx context.Context, kv *flotilla.KV, versions in
 	return newest, nil
 }
 
-// loadCompacted measures two periods of writes.
+// loadCompacted writes to the namespaces for two compaction periods, and measures those writes.
 func (b *Scenario) loadCompacted(ctx context.Context, name string, namespaces []compacted, compact bool, opsURL string) (compactionPhase, error) {
 	phase, rate := compactionPhase{Name: name}, len(namespaces) // one write per namespace per second
 	first, err := readBacklog(ctx, opsURL)
@@ -166,7 +166,7 @@ func (b *Scenario) loadCompacted(ctx context.Context, name string, namespaces []
 		}
 	}
 	look := func(ctx context.Context) {
-		// Sample out of step with maintenance, which runs once per second.
+		// The node runs maintenance once per second. Sample at a different interval, so that the samples cover all parts of that cycle.
 		for due := time.Duration(0); load.Reach(ctx, due); due += 1300 * time.Millisecond {
 			now, err := readBacklog(ctx, opsURL)
 			if err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
 )
 
-// withSides runs two empty servers until do returns, and then deletes their data.
+// withSides starts both servers without data, calls do, and then stops them and deletes their data.
 func (b *Scenario) withSides(ctx context.Context, do func(harness.Both[*harness.Side]) error) error {
 	ours, err := b.MakeFlotilla("flotilla")
 	if err != nil {

@@ -131,7 +131,7 @@ func (r *report) drawChart(c chart) (string, error) {
 	return svgplot.Themed(svg.String(), c.title), nil
 }
 
-// pointsOf are the points of a workload that a chart shows, in order.
+// pointsOf returns a workload's measurements that belong in a chart, in order.
 func (r *report) pointsOf(c chart, workload string) []comparison {
 	var points []comparison
 	for _, p := range r.Plots {

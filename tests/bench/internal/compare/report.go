@@ -83,7 +83,8 @@ func speedTable(rows []comparison) harness.Table {
 	return t
 }
 
-// waitTable shows how fairly callers waited for the contended lock. Each server's last column is the median over the slices.
+// waitTable shows how fairly callers waited for the contended lock. Each server's last column is the median over the measurement
+// intervals.
 func waitTable(rows []comparison) harness.Table {
 	var t harness.Table
 	t.Row("waits for the lock", "callers", "flotilla mean", "longest", "longest/mean", "of a slice",

@@ -62,7 +62,7 @@ lock-one                 64        10.0 ms  15.0 ms          1.50        1.40   
 `, "\n"+out.String())
 }
 
-func TestReportAsJSONNamesBothSides(t *testing.T) {
+func TestJSONReportNamesBothServers(t *testing.T) {
 	t.Parallel()
 	text, err := json.Marshal(testReport())
 	require.NoError(t, err)

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// steadyCallers is the number of callers for -steady, which also measure the maximum throughput.
+	// steadyCallers is the number of callers that -steady uses, both to find the maximum throughput and to run the steady load.
 	steadyCallers = 256
 	// steadyFull is how long the maximum throughput is measured. A shorter load would end before compactions start, and overestimate it.
 	steadyFull = 20 * time.Second
@@ -134,7 +134,7 @@ func (r *report) printSteady(out io.Writer, other string) {
 	t.Print(out)
 }
 
-// plotSteady draws the longest call of each second.
+// plotSteady draws the highest latency in each second.
 func plotSteady(r *harness.Both[steadyResult], other, file string) error {
 	p := plot.New()
 	p.Title.Text = "Longest put of each second at half load"

@@ -20,7 +20,7 @@ import (
 const (
 	// eventsPage is the page size that kubectl and most controllers use.
 	eventsPage = 500
-	// eventsPhase is how long the quiet tenant is measured, and eventsPatience how long a list may take.
+	// eventsPhase is how long the quiet tenant is measured, and eventsPatience is how long a list may take.
 	eventsPhase    = 20 * time.Second
 	eventsPatience = 10 * time.Second
 	quietRate      = 100

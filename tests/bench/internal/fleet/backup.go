@@ -21,7 +21,8 @@ type backupResult struct {
 	During  harness.Quantiles `json:"during"`
 }
 
-// MeasureBackup writes to a namespace at a fixed rate, in alternating slices with and without full backups of it.
+// MeasureBackup measures how full backups affect put latency. It writes to a namespace at a fixed rate, and alternates between
+// intervals with and without backups.
 func (b *Scenario) MeasureBackup(ctx context.Context) error {
 	s, err := b.MakeCluster("backup", b.Opts.FlotillaPath, b.Opts.Nodes)
 	if err != nil {
@@ -62,7 +63,7 @@ func (b *Scenario) MeasureBackup(ctx context.Context) error {
 	return b.Diagnose(ctx, "backup", harness.URLOf(s.Server, "--listen-ops"), func() error { return slice(&during, backUp) })
 }
 
-// repeatBackups takes full backups for one slice. Each goes to a new location, so that none is incremental.
+// repeatBackups takes full backups for one measurement interval. Each goes to a new location, so that none is incremental.
 func (b *Scenario) repeatBackups(ctx context.Context, s *harness.Side) error {
 	f := &fleet{Scenario: b, result: &fleetResult{Tenants: 1}}
 	if err := f.connect(s.Server.Members()); err != nil {

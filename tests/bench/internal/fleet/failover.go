@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// failoverIdle is how long the shard is idle before its leader is killed. The schedule is due just after that, and
-	// the lease has a second left.
+	// failoverIdle is how long the shard is idle before its leader is killed. The measured schedule is due just after the kill, and the
+	// measured lease expires one second after the kill.
 	failoverIdle     = 4 * time.Second
 	failoverSchedule = failoverIdle + 200*time.Millisecond
 	failoverTTL      = failoverIdle + time.Second
@@ -29,7 +29,8 @@ type failoverResult struct {
 	Lease    []time.Duration `json:"lease_late_ns"`
 }
 
-// MeasureFailover kills the leader of an idle shard. With -before, both clusters run at the same time.
+// MeasureFailover kills the leader of an idle shard, and measures the election time and how late timers fire. With -before, both
+// clusters run at the same time.
 func (b *Scenario) MeasureFailover(ctx context.Context) error {
 	paths, results := []string{b.Opts.FlotillaPath}, []failoverResult{{Name: "flotilla"}}
 	if b.Opts.BeforePath != "" {
@@ -107,7 +108,8 @@ func (r *failoverResult) round(ctx context.Context, cluster *harness.Server) err
 	return err
 }
 
-// awaitLoadedLeader polls the status of nodes, which sends nothing to the shard.
+// awaitLoadedLeader waits until the measured shard has a leader, and returns that node's index. It polls only the nodes' status, so
+// the shard stays idle.
 func awaitLoadedLeader(ctx context.Context, nodes []*harness.Server) (int, error) {
 	for {
 		if leader, err := harness.LoadedLeader(ctx, nodes); !errors.Is(err, harness.ErrNoLeader) {

@@ -111,7 +111,8 @@ func (f *fleet) measure(ctx context.Context) (err error) {
 	return nil
 }
 
-// start starts the nodes. The others join only after the first has created all tenants, which halves the time on a shared machine.
+// start starts the nodes. The first node creates all tenants before the other nodes join, which halves the setup time on a shared
+// machine.
 func (f *fleet) start(ctx context.Context, cluster *harness.Server) error {
 	waiting := cluster.Members()
 	if _, err := os.Stat(filepath.Join(f.home, "1")); err != nil {

@@ -108,7 +108,7 @@ func (f *fleet) grow(ctx context.Context) error {
 	return nil
 }
 
-// list reads pages from all over the list of tenants.
+// list reads pages at positions spread across the tenant list.
 func (f *fleet) list(ctx context.Context) error {
 	var times []time.Duration
 	for _, tenant := range f.someTenants()[:min(200, f.result.Tenants)] {
@@ -145,7 +145,7 @@ func (f *fleet) backUp(ctx context.Context) error {
 		return err
 	}
 	output, err := f.command(ctx, "a backup when up to 1,000 have changed", "backup", "create", "--all", "--incremental", place)
-	const packedFrom = 500 // only packed backups report their changes
+	const packedFrom = 500 // with fewer tenants, a backup is not packed and does not report how many namespaces changed
 	if err != nil || f.result.Tenants >= packedFrom && !strings.Contains(output, fmt.Sprintf(" %d namespaces changed", len(some))) {
 		return errors.Join(err, fmt.Errorf("the backup says: %s", output))
 	}
@@ -228,7 +228,7 @@ func (f *fleet) removal(ctx context.Context, id uint64) (*adminv1.ShardRemoval, 
 	return nil, err
 }
 
-// revoke measures how soon all nodes reject a key that they have accepted.
+// revoke revokes an API key that all nodes have accepted, and measures how soon they all reject it.
 func (f *fleet) revoke(ctx context.Context) error {
 	tenant := f.someTenants()[0]
 	get := func(node int) error {
@@ -367,8 +367,8 @@ func (f *fleet) expire(ctx context.Context) error {
 	return nil
 }
 
-// awaitGone waits until a deleted tenant is gone, as long as its namespace count keeps falling. It calls gone with the number
-// removed since the previous call.
+// awaitGone waits until a deleted tenant is gone, and gives up if its namespace count stops falling. It reports progress by calling
+// gone with the number of newly removed namespaces.
 func (f *fleet) awaitGone(ctx context.Context, tenant string, namespaces int, gone func(int)) error {
 	for exists := true; exists; {
 		if err := persist(ctx, func() error {
@@ -387,7 +387,7 @@ func (f *fleet) awaitGone(ctx context.Context, tenant string, namespaces int, go
 	return nil
 }
 
-// large makes one tenant with a tenth as many namespaces as there are tenants, and removes it again.
+// large creates and then deletes one large tenant. Its number of namespaces is a tenth of the cluster's number of tenants.
 func (f *fleet) large(ctx context.Context) error {
 	const perCall = 100
 	name, namespaces, began := fmt.Sprint("large-", time.Now().Unix()), f.result.Tenants/10, time.Now()

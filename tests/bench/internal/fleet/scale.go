@@ -87,7 +87,7 @@ func (b *Scenario) measureClusterSize(ctx context.Context, r *scaleResult) error
 	return b.Diagnose(ctx, name, harness.URLOf(s.Server.Others[0], "--listen-ops"), load)
 }
 
-// startWithShards adds the shards after all nodes have joined. Otherwise they would all start on the first node, and take
+// startWithShards adds the shards after all nodes have joined. Otherwise the shards would all start on the first node, and take
 // minutes to spread.
 func startWithShards(ctx context.Context, cluster *harness.Server, shards int) error {
 	cluster.Args = append(cluster.Args, "--data-shards", "1")
@@ -112,7 +112,8 @@ func startWithShards(ctx context.Context, cluster *harness.Server, shards int) e
 	return cluster.WaitReady(ctx)
 }
 
-// fillForScale creates the tenants, and warms up the caches of all nodes. put writes with the i-th combination of a tenant and a node.
+// fillForScale creates the tenants, and warms up the caches of all nodes. The returned function writes a key using the i-th
+// combination of a tenant and a node.
 func (b *Scenario) fillForScale(ctx context.Context, cluster *harness.Server) (put func(ctx context.Context, i int) error, err error) {
 	f := &fleet{Scenario: b, result: &fleetResult{Tenants: scaleTenants}}
 	if err := f.connect(cluster.Members()); err != nil {

@@ -11,7 +11,8 @@ const (
 	batchCallsMax   = 1000
 )
 
-// A CallBatcher gives another system's client the batching of the Go SDK: it combines concurrent calls without waiting for more.
+// A CallBatcher gives another system's client the batching of the Go SDK: it combines concurrent calls into one batch, but never
+// waits for a batch to fill.
 type CallBatcher[T any] struct {
 	calls   chan batchedCall[T]
 	senders sync.WaitGroup
@@ -31,7 +32,7 @@ func NewCallBatcher[T any](send func([]T) error) *CallBatcher[T] {
 	return b
 }
 
-// Call returns the error of the batch that contained the item.
+// Call adds an item to a batch, waits until the batch has been sent, and returns the batch's error.
 func (b *CallBatcher[T]) Call(item T) error {
 	done := make(chan error, 1)
 	b.calls <- batchedCall[T]{item, done}

@@ -113,7 +113,7 @@ func command(ctx context.Context, dir, name string, args ...string) (output stri
 	return strings.TrimSpace(string(out)), nil
 }
 
-// MakeSide makes a directory for a server, and its cgroup if one is asked for.
+// MakeSide prepares a server without starting it. It creates the server's directory, and a cgroup if the options require one.
 func (b *Bench) MakeSide(name, path string, describe func(o *Options, path, dir string) (*Side, error)) (*Side, error) {
 	dir := filepath.Join(b.Dir, name)
 	if err := os.Mkdir(dir, 0o700); err != nil {

@@ -50,7 +50,7 @@ func NewEtcdSideAt(o *Options, path, dir string, clients, peers, advertised []st
 				"--listen-peer-urls", "http://" + peers[i], "--initial-advertise-peer-urls", "http://" + advertised[i],
 				"--initial-cluster", strings.Join(cluster, ","),
 				"--quota-backend-bytes", strconv.Itoa(quota),
-				// For -profile. It has no overhead until a profile is requested.
+				// -profile needs pprof, which has no overhead until a profile is requested.
 				"--enable-pprof",
 			},
 		})

@@ -16,7 +16,7 @@ type sample struct {
 	end   time.Time
 }
 
-// RunSlice puts a server under load for one slice, and measures latency and resource use.
+// RunSlice puts a server under load for one measurement interval, and measures latency and resource use.
 func RunSlice(ctx context.Context, s *Side, w Workload, callers []*Caller, length time.Duration) (SliceResult, error) {
 	var r SliceResult
 	before, err := s.Server.Usage()
@@ -78,7 +78,7 @@ func runLoad(ctx context.Context, w Workload, callers []*Caller, length time.Dur
 	return all, end.Sub(begin), nil
 }
 
-// call makes operations, at least one, until the deadline has passed.
+// call repeats the workload's operation until the deadline has passed. It runs the operation at least once.
 func (c *Caller) call(ctx context.Context, w Workload, deadline time.Time) error {
 	c.latencies, c.waits = c.latencies[:0], c.waits[:0]
 	for began := time.Now(); ; {
@@ -132,8 +132,8 @@ func Settle(ctx context.Context, s *Server, pause time.Duration) (putOff time.Du
 	return putOff, err
 }
 
-// Rest lets a server finish the previous slice's background work and collects this process's garbage, so that both servers
-// start under equal conditions.
+// Rest lets a server finish its background work from the previous measurement. It also collects this process's garbage, so that both
+// servers start under equal conditions.
 func Rest(ctx context.Context, pause time.Duration) error {
 	runtime.GC()
 	return Wait(ctx, pause)

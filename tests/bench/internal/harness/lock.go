@@ -92,7 +92,7 @@ func (t *EtcdTarget) HoldLease(context.Context) (HeldLease, error) {
 	return &etcdLease{session: s}, err
 }
 
-// Lock returns the revision at which the lock was held as its token, as etcd's users do.
+// Lock acquires the lock. As is usual with etcd, the fencing token is the revision at which the lock was acquired.
 func (s *etcdLease) Lock(ctx context.Context, name string) (token uint64, err error) {
 	s.held = concurrency.NewMutex(s.session, name)
 	if err := s.held.Lock(ctx); err != nil {

@@ -31,7 +31,7 @@ type Usage struct {
 	Memory
 }
 
-// Plus adds what another process used.
+// Plus returns the combined resource use of two processes.
 func (u Usage) Plus(other Usage) Usage {
 	u.CPU += other.CPU
 	u.RSS += other.RSS
@@ -106,7 +106,7 @@ func DiskBytes(dir string) (total int64, err error) {
 type SliceResult struct {
 	// Latencies has one entry per operation, unordered.
 	Latencies []time.Duration
-	// waits summarizes the wait times for a contended lock.
+	// waits holds the wait times for a contended lock.
 	waits []time.Duration
 	// Elapsed is from the first operation's start to the last one's end.
 	Elapsed              time.Duration
@@ -124,7 +124,7 @@ type Result struct {
 	// client is this process.
 	ServerCPU float64 `json:"server_cpu_cores"`
 	ClientCPU float64 `json:"client_cpu_cores"`
-	// Memory is the server's memory use after the last slice.
+	// Memory is the server's memory use after the last measurement interval.
 	Memory Memory `json:"memory"`
 	// Rounds holds the throughput of each round, in operations per second.
 	Rounds []float64 `json:"rounds_ops_per_second"`
@@ -136,7 +136,8 @@ type Result struct {
 type WaitSpread struct {
 	Mean    time.Duration `json:"mean_ns"`
 	Longest time.Duration `json:"longest_ns"`
-	// Rounds holds each slice's longest wait as a multiple of its mean, so that a single machine stall affects only one value.
+	// Rounds holds the ratio of the longest wait to the mean wait for each measurement interval. A single machine stall therefore
+	// affects only one value.
 	Rounds []float64 `json:"rounds_longest_of_mean"`
 }
 
@@ -165,7 +166,7 @@ func newWaitSpread(slicesOfLoad []SliceResult) *WaitSpread {
 	return &r
 }
 
-// Summarize combines one or more slices into a result, weighted by their length.
+// Summarize combines one or more measurement intervals into a result, weighted by their length.
 func Summarize(slicesOfLoad []SliceResult) Result {
 	var r Result
 	var all []time.Duration
@@ -193,7 +194,7 @@ func PerSecond(n int, elapsed time.Duration) float64 { return float64(n) / elaps
 // Percentile returns the nearest-rank percentile of sorted values, or 0 if there are none.
 func Percentile(sorted []time.Duration, p int) time.Duration { return PerMille(sorted, 10*p) }
 
-// PerMille is like percentile, with p in thousandths.
+// PerMille is like Percentile, with p in thousandths.
 func PerMille(sorted []time.Duration, p int) time.Duration {
 	if len(sorted) == 0 {
 		return 0

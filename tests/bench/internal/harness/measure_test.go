@@ -79,7 +79,7 @@ func TestLongestWaitIsComparedWithTheMean(t *testing.T) {
 		newWaitSpread([]SliceResult{{waits: []time.Duration{1, 3, 2, 2}}, {}, {waits: []time.Duration{8, 0, 4, 4}}}))
 }
 
-func TestSummarizeWeighsSlicesByTheirLength(t *testing.T) {
+func TestSummarizeWeightsIntervalsByTheirLength(t *testing.T) {
 	t.Parallel()
 	r := Summarize([]SliceResult{
 		{

@@ -50,7 +50,8 @@ type OpenCall struct {
 	Revision int64
 }
 
-// Run runs the plans and waits for their calls to finish. It returns ErrBehind if too many calls were outstanding.
+// Run runs the given functions, which schedule calls, and waits for those calls to finish. It returns ErrBehind if too many calls
+// were outstanding.
 func (l *OpenLoad) Run(ctx context.Context, plans ...func(context.Context)) error {
 	ctx, l.GiveUp = context.WithCancelCause(ctx)
 	defer l.GiveUp(nil)
@@ -122,7 +123,7 @@ func (l *OpenLoad) Call(ctx context.Context, kind CallKind, due time.Duration, d
 	return revision, err
 }
 
-// CallAtRate makes open-loop calls for as long as during runs, and returns their latencies, at least one.
+// CallAtRate makes calls at a fixed rate until the function during returns. It makes at least one call, and returns the latencies.
 func CallAtRate(ctx context.Context, rate int, during func() error, call func(context.Context) error) (times []time.Duration, err error) {
 	l := &OpenLoad{Began: time.Now(), During: 24 * time.Hour, WaitingMax: rate * int(AnswerGrace/time.Second)}
 	behind := l.Run(ctx, func(ctx context.Context) {
@@ -156,7 +157,7 @@ type CallStats struct {
 	P999 time.Duration `json:"p99_9_ns"`
 }
 
-// StatsOf summarizes the calls that were due in a time range. There must be at least one.
+// StatsOf summarizes the calls that were due in a time range. There must be at least one such call.
 func StatsOf(calls []OpenCall, from, to time.Duration) CallStats {
 	var took []time.Duration
 	answered := 0

@@ -21,8 +21,7 @@ const (
 	profileSeconds = 5
 )
 
-// Profile writes CPU profiles of a server and of this process, its client,
-// under a load that is not measured.
+// Profile runs an extra, unmeasured load, and writes CPU profiles of the server and of this client process.
 func (b *Bench) Profile(ctx context.Context, s *Side, w Workload, callers []*Caller) error {
 	return b.ProfileUnder(ctx, s, func(process string) string { return profileName(w, len(callers), s, process) }, func() error {
 		_, _, err := runLoad(ctx, w, callers, ProfileLoad)

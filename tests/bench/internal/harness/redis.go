@@ -43,8 +43,8 @@ func (b *Bench) StartRedis(ctx context.Context, connections int) (*Side, *redis.
 	return s, client, nil
 }
 
-// bucketScript takes a token, given the milliseconds per token and the burst. It returns the fields of a RateLimitResult. The key
-// holds the time at which the bucket is full, and expires then.
+// bucketScript takes a token from a token bucket. Its arguments are the milliseconds per token and the burst size. It returns the
+// fields of a RateLimitResult. The key holds the time at which the bucket is full, and expires then.
 const bucketScript = `
 local every, burst = tonumber(ARGV[1]), tonumber(ARGV[2])
 local time = redis.call('TIME')

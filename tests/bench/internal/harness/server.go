@@ -28,18 +28,18 @@ const (
 // Server is a restartable server process.
 type Server struct {
 	Name string
-	// Dir holds its data and its output.
+	// Dir holds the server's data and output.
 	Dir  string
 	Path string
 	Args []string
 	env  []string
 	// Probe returns nil once the server responds to a read.
 	Probe func(context.Context) error
-	// limit, if set, limits its memory.
+	// limit, if set, limits the server's memory.
 	limit *cgroup
-	// syncDelay delays each of its disk syncs.
+	// syncDelay delays each of the server's disk syncs.
 	syncDelay time.Duration
-	// cpu is the only CPU that it may run on, or empty.
+	// cpu is the CPU that the server is pinned to, or empty if it is not pinned.
 	cpu string
 	// Others lists the remaining cluster members, which are started, stopped and measured with this server.
 	Others []*Server
@@ -48,7 +48,7 @@ type Server struct {
 	Exited  chan struct{} // closed when the process has exited
 }
 
-// Start starts the process, and those of other members, and waits until it serves.
+// Start starts this server and the other members of its cluster, and waits until the server responds.
 func (s *Server) Start(ctx context.Context) (took time.Duration, err error) {
 	begin := time.Now()
 	for _, member := range s.Members() {
@@ -211,7 +211,7 @@ func (s *Server) OwnUsage() (Usage, error) {
 
 func (s *Server) logFile() string { return filepath.Join(s.Dir, "output.log") }
 
-// LogTail is the end of what the server printed.
+// LogTail returns the last part of the server's output.
 func (s *Server) LogTail() []byte {
 	const tailBytes = 2000
 	output, err := os.ReadFile(s.logFile())

@@ -93,7 +93,7 @@ func TestWorkloadsRunWithEachSpread(t *testing.T) {
 	}
 }
 
-func TestReadsOfAGrowingLoadAskForTheNewestKeys(t *testing.T) {
+func TestGrowingDistributionReadsFavorTheNewestKeys(t *testing.T) {
 	t.Parallel()
 	_, callers := newSpreadCallers(t, spreadGrowing, 1000, 2)
 	for range 500 {

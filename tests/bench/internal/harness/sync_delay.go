@@ -24,7 +24,7 @@ const (
 	DelaySyncsCommand = "delay-syncs"
 	// HoldSyncsCommand is the argument that makes this binary the process that delays the syncs. The delay follows.
 	HoldSyncsCommand = "hold-syncs"
-	// syncCountFile is the file in the server's directory in which that process counts the syncs.
+	// syncCountFile is the file in the server's directory in which the HoldSyncs process records the number of syncs.
 	syncCountFile = "sync-count"
 )
 
@@ -117,7 +117,7 @@ func HoldSyncs(delay string) error {
 		}
 		time.AfterFunc(held, func() {
 			answer := syncAnswer{id: notice.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
-			// It fails only if the caller has ended.
+			// This ioctl fails only if the thread that called fsync has exited.
 			_, _, _ = unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&answer)))
 		})
 	}

@@ -59,7 +59,8 @@ type Side struct {
 	created atomic.Int64
 	// EtcdAddress is where it serves etcd's API.
 	EtcdAddress string
-	// findLeader waits for stable leaders, and returns the index of the member that leads the measured keys. It may be nil.
+	// findLeader waits for stable leaders, and returns the index of the member that is the leader for the benchmark's keys. It may be
+	// nil.
 	findLeader func(context.Context) (int, error)
 	// leader is the result of findLeader before the clients connected.
 	leader int

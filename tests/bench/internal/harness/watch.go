@@ -21,7 +21,7 @@ type WatchSide struct {
 	watchers []clientv3.Watcher // each has its own stream
 }
 
-// OpenWatchSide connects to a side's etcd API, whatever its other clients use.
+// OpenWatchSide connects to a server's etcd API, even if the other workloads use its native API.
 func OpenWatchSide(s *Side) (*WatchSide, error) {
 	t, err := ConnectEtcd(s.EtcdAddress)
 	if err != nil {

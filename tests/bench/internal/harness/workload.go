@@ -65,7 +65,7 @@ type Caller struct {
 	rng     *rand.Rand
 	// created counts the keys that this side's callers have appended after the preloaded keys.
 	created *atomic.Int64
-	// ranks generates Zipf-distributed numbers below ranked.
+	// ranks generates Zipf-distributed numbers, and ranked is their exclusive upper bound.
 	ranks  *rand.Zipf
 	ranked int
 	// swaps lists the keys that this caller updates with compare-and-swap, and their last known revisions.
@@ -175,7 +175,7 @@ func prepareSwap(ctx context.Context, c *Caller) error {
 	ownKeys := c.data.Keys / c.callers
 	n := min(swapKeys, ownKeys)
 	for i := range n {
-		// Spread over all keys, as the load of the other workloads is.
+		// Spread the chosen keys over the whole key space, as the other workloads do.
 		own := i * ownKeys / n
 		key := KeyName(c.id + c.callers*own)
 		got, err := c.target.Get(ctx, key, false)
@@ -201,7 +201,7 @@ func swapOp(ctx context.Context, c *Caller) error {
 	return nil
 }
 
-// loadOp adds keys that are not there yet, in one transaction.
+// loadOp inserts new keys in one transaction.
 func loadOp(ctx context.Context, c *Caller) error {
 	first := (c.loads*c.callers + c.id) * FillKeys
 	c.loads++

@@ -191,7 +191,7 @@ func (c *kubeCluster) compact(ctx context.Context) error {
 	return err
 }
 
-// watch begins a watch of everything for each API server.
+// watch starts one watch on all objects for each simulated API server.
 func (c *kubeCluster) watch(ctx context.Context) ([]*eventReader, error) {
 	var readers []*eventReader
 	for _, s := range c.apiServers {

@@ -159,8 +159,8 @@ type arrival struct {
 	at time.Duration
 }
 
-// eventsOf returns the expected watch events as calls, each timed from when its write was due until the watcher received it. A
-// missing event is timed until the end of the load.
+// eventsOf returns an OpenCall for each expected watch event. Its latency runs from the scheduled time of the write until the event
+// arrived, or until the end of the load if the event is missing.
 func eventsOf(calls []harness.OpenCall, seen []arrival, end time.Duration) []harness.OpenCall {
 	var events []harness.OpenCall
 	for _, c := range calls {

@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
 )
 
-func TestLoadOfTheLargestCluster(t *testing.T) {
+func TestSimulatedLoadMatchesTheLargestKnownCluster(t *testing.T) {
 	t.Parallel()
 	const nodes = 130_000
 	require.Equal(t, 1_000_000, stockOf(nodes))

@@ -27,7 +27,8 @@ type contender struct {
 
 var errDenied = errors.New("the rate limit denied a check, although its burst is larger than any run")
 
-// MeasureBesidePuts compares puts with a TTL and rate limit checks with plain puts, in alternating slices.
+// MeasureBesidePuts measures puts with a TTL and rate limit checks, and compares both with plain puts. The workloads run in
+// alternating intervals.
 func (b *Scenario) MeasureBesidePuts(ctx context.Context) error {
 	s, client, info, err := b.RunFlotilla(ctx, "beside-puts")
 	if err != nil {
@@ -98,7 +99,8 @@ func (b *Scenario) alternate(ctx context.Context, contenders []contender, caller
 			if err != nil {
 				return err
 			}
-			// Full buckets are deleted up to a second later, which must not fall into the next slice.
+			// The server deletes refilled token buckets up to a second later. Wait for that work, so that it does not affect the next
+			// measurement.
 			putOff, err := harness.Settle(ctx, c.side.Server, time.Second+b.Opts.Pause)
 			if err != nil {
 				return err

@@ -27,7 +27,8 @@ type massExpiryResult struct {
 	Locks       int           `json:"locks"`
 }
 
-// MeasureMassExpiry runs -ttl-expiry.
+// MeasureMassExpiry measures how fast a node deletes many keys that expire together, and whether that delays lock expiry
+// (-ttl-expiry).
 func (b *Scenario) MeasureMassExpiry(ctx context.Context) error {
 	n, err := b.startStandardNode(ctx, "ttl-expiry")
 	if err != nil {
@@ -75,7 +76,8 @@ func (b *Scenario) MeasureMassExpiry(ctx context.Context) error {
 	return nil
 }
 
-// abandonLock acquires a lock without renewing it, and returns how long it outlasts its TTL. The SDK would renew it.
+// abandonLock acquires a lock without renewing it, and returns how long it outlasts its TTL. It avoids the SDK's lock helper, which
+// would renew the lock.
 func (n *standardNode) abandonLock(ctx context.Context) (late time.Duration, err error) {
 	lease, err := n.ns.Leases.Grant(ctx, abandonedTTL, nil)
 	if err != nil {

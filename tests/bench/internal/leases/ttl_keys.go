@@ -23,12 +23,13 @@ type ttlKeysResult struct {
 type filledNode struct {
 	Heap          int64 `json:"heap_bytes"`
 	RestartedHeap int64 `json:"restarted_heap_bytes"`
-	// CrashSeconds is the startup time after kill -9, which includes replaying the log. RestartSeconds follows a graceful stop.
+	// CrashSeconds is the startup time after kill -9, which includes replaying the log. RestartSeconds is the startup time after a
+	// graceful stop.
 	CrashSeconds   float64 `json:"crash_seconds"`
 	RestartSeconds float64 `json:"restart_seconds"`
 }
 
-// MeasureTTLKeys runs -ttl-keys.
+// MeasureTTLKeys compares a node's heap size and restart time when its keys have a TTL and when they do not (-ttl-keys).
 func (b *Scenario) MeasureTTLKeys(ctx context.Context) (err error) {
 	r := &ttlKeysResult{Keys: b.Opts.TTLKeys}
 	if r.Plain, err = b.measureFilled(ctx, "plain-keys", 0); err != nil {
@@ -85,7 +86,8 @@ func (b *Scenario) measureFilled(ctx context.Context, name string, ttl time.Dura
 	return r, err
 }
 
-// standardNode is a node with a tenant that has the standard plan's quotas. Its rates are raised, to shorten the preparation.
+// standardNode is a node with a tenant that has the standard plan's quotas. The tenant's rate limits are raised, to shorten the
+// preparation.
 type standardNode struct {
 	*harness.Side
 	info harness.DevInfo // with the tenant's API key

@@ -19,17 +19,18 @@ import (
 const (
 	// quietPerSecond is the quiet tenant's load, half of it reads.
 	quietPerSecond = 100
-	// FloodLimit is the flooding tenant's default limit; it sends ten times as much.
+	// FloodLimit is the default rate limit of the flooding tenant, which sends requests at ten times that rate.
 	FloodLimit   = 2_000
 	floodFactor  = 10
 	floodCallers = 200
-	// scanCallers is the number of callers that read all rangedKeys without a rate limit. The same number list all listedQueues.
+	// scanCallers is the number of callers that read all rangedKeys without a rate limit. An equal number of callers list all
+	// listedQueues.
 	scanCallers  = 4
 	listedQueues = 2_000
 	rangedKeys   = 20_000
 	// neighbourWatches is the number of watches that a noisy tenant opens. Only some of the watched keys change.
 	neighbourWatches = 10_000
-	// neighbourSlice is the approximate length of each slice, with or without noisy tenants.
+	// neighbourSlice is the approximate length of each measurement interval, with or without noisy tenants.
 	neighbourSlice = 5 * time.Second
 )
 
@@ -52,8 +53,8 @@ type neighboursCase struct {
 	slices []quietCalls
 }
 
-// quietResult holds the quiet tenant's latencies, in total and separately for reads and writes. Each quantile is the median
-// over the slices, so that a single machine stall does not skew it.
+// quietResult holds the quiet tenant's latencies, in total and separately for reads and writes. Each quantile is the median over the
+// measurement intervals, so that a single machine stall does not skew it.
 type quietResult struct {
 	PerSecond float64           `json:"per_second"`
 	Latency   harness.Quantiles `json:"latency"`
@@ -98,7 +99,7 @@ func (b *Scenario) Measure(ctx context.Context) error {
 	return b.Diagnose(ctx, "neighbours", ours.opsURL, func() error { return ours.measure(ctx, ours, harness.ProfileLoad, &neighboursCase{}) })
 }
 
-// alternateNeighbours measures all cases in alternating slices. before may be nil.
+// alternateNeighbours measures all cases in alternating intervals. before is the server with the older binary, and may be nil.
 func (b *Scenario) alternateNeighbours(ctx context.Context, ours, theirs, before *neighbours) (*neighboursResult, error) {
 	r := &neighboursResult{Percent: ours.noisy.Percent}
 	type placement struct {
@@ -152,7 +153,8 @@ func (b *Scenario) startNeighbours(ctx context.Context, name, path string) (*nei
 	return n, nil
 }
 
-// measure adds one slice to a result. The noisy tenants run on others, unless it is nil.
+// measure measures the quiet tenant for one interval, and adds the latencies to the result. others is the server on which the noisy
+// tenants run meanwhile, or nil to measure without them.
 func (n *neighbours) measure(ctx context.Context, others *neighbours, during time.Duration, result *neighboursCase) error {
 	quiet := func() error {
 		calls, err := n.beQuiet(ctx, during)
@@ -232,7 +234,7 @@ func (n *neighbours) preload(ctx context.Context) error {
 
 func rangedKey(i int) string { return fmt.Sprintf("key-%06d", i) }
 
-// quietCalls holds the quiet tenant's calls during one slice.
+// quietCalls holds the quiet tenant's calls during one measurement interval.
 type quietCalls struct {
 	reads, writes []time.Duration
 	failed        int

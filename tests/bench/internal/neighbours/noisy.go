@@ -42,7 +42,7 @@ type noisyResult struct {
 	Refused int64 `json:"refused"`
 	Keys    int64 `json:"keys"`
 	Queues  int64 `json:"queues"`
-	// CPU is the CPU time of their server.
+	// CPU is the CPU time of the noisy tenants' server.
 	CPU     time.Duration `json:"cpu"`
 	Seconds float64       `json:"seconds"`
 }

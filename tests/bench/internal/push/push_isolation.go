@@ -14,7 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
 )
 
-// pushBrokenSlices makes the measurement outlast the default timeout of 30 s, after which the hanging targets are retried.
+// pushBrokenSlices is the number of measurement intervals with broken targets. Together, they outlast the default delivery timeout
+// of 30 s, so they include retries to the hanging targets.
 const pushBrokenSlices = 4
 
 type pushIsolationResult struct {
@@ -64,7 +65,8 @@ func (p *pushBench) isolationStep(ctx context.Context) error {
 	})
 }
 
-// addBroken creates targets with default settings, and with more messages than they can have in flight.
+// addBroken creates push targets for the given URLs, which hang or refuse connections. Each target has default settings, and more
+// queued messages than it can have in flight.
 func (p *pushBench) addBroken(ctx context.Context, urls ...string) error {
 	backlog := slices.Repeat([]flotilla.NewMessage{{Body: make([]byte, p.Opts.ValueBytes)}}, 20)
 	return p.acrossTenants(ctx, "standard", p.Opts.Push.Broken, func(ns *flotilla.Namespace, i int) error {

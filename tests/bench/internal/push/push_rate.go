@@ -102,7 +102,7 @@ func (h *healthyTarget) receive(_ context.Context, m *flotilla.Message) error {
 	return nil
 }
 
-// roundTrip sends a message, and returns when it arrived.
+// roundTrip sends a message, and returns the time at which the target received it.
 func (h *healthyTarget) roundTrip(ctx context.Context) (time.Time, error) {
 	if n := h.duplicates.Load(); n > 0 {
 		return time.Time{}, fmt.Errorf("%d messages were delivered twice", n)
@@ -120,7 +120,7 @@ func (h *healthyTarget) roundTrip(ctx context.Context) (time.Time, error) {
 	}
 }
 
-// saturate runs a closed loop, and returns the number of deliveries.
+// saturate sends messages as fast as they are delivered, and returns the number of deliveries.
 func (h *healthyTarget) saturate(ctx context.Context, during time.Duration) (int, error) {
 	ctx, cancel := context.WithTimeout(ctx, during+pushPatience)
 	defer cancel()
@@ -137,7 +137,8 @@ func (h *healthyTarget) saturate(ctx context.Context, during time.Duration) (int
 	return int(h.sent.Load() - before), cmp.Or(errs...)
 }
 
-// latency runs an open loop. Times count from when a send was due, so that a stall cannot hide slow messages.
+// latency sends messages at a fixed rate, and returns their delivery latencies. Latencies count from when a send was due, so that a
+// stall cannot hide slow messages.
 func (h *healthyTarget) latency(ctx context.Context, rate int, during time.Duration) (harness.Quantiles, error) {
 	took := make([]time.Duration, harness.TimesDue(rate, time.Second, during))
 	load := &harness.OpenLoad{Began: time.Now(), During: during}

@@ -19,7 +19,7 @@ import (
 const (
 	triggerRate = 2000
 	triggerKeys = 1000
-	// triggerRounds is how often the other namespace is measured in each condition, alternately.
+	// triggerRounds is how often the throughput of a neighboring namespace is measured with each trigger setup. The setups alternate.
 	triggerRounds  = 5
 	triggerCallers = 64
 	idleTriggers   = 20
@@ -27,13 +27,14 @@ const (
 
 type triggerResult struct {
 	Latency harness.Quantiles `json:"latency"`
-	// These are the median puts per second of another namespace, while this one gets triggerRate writes per second.
+	// These fields hold the median puts per second of a neighboring namespace, while the namespace with the triggers receives
+	// triggerRate writes per second.
 	Without       float64 `json:"puts_beside_no_triggers"`
 	BesideIdle    float64 `json:"puts_beside_idle_triggers"`
 	BesideSending float64 `json:"puts_beside_a_sending_trigger"`
 }
 
-// triggersStep is the step "triggers" of -push.
+// triggersStep measures the latency of triggers, and their effect on the throughput of another namespace.
 func (p *pushBench) triggersStep(ctx context.Context) (err error) {
 	result := &triggerResult{}
 	if result.Latency, err = p.writeToPost(ctx); err != nil {
@@ -124,7 +125,8 @@ func (p *pushBench) writeToPost(ctx context.Context) (harness.Quantiles, error) 
 	return harness.QuantilesOf(took), err
 }
 
-// putsBeside returns another namespace's puts per second, while this one is written and has triggers on the given prefixes.
+// putsBeside returns the puts per second of the namespace other. Meanwhile, the benchmark's main namespace receives writes and has
+// triggers on the given prefixes.
 func (p *pushBench) putsBeside(ctx context.Context, other *flotilla.Namespace, prefixes []string) (float64, error) {
 	for i, prefix := range prefixes {
 		if _, err := p.ns.Triggers.Set(ctx, strconv.Itoa(i), flotilla.TriggerSettings{Prefix: prefix, Queue: "changes"}, nil); err != nil {

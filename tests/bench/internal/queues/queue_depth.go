@@ -33,7 +33,7 @@ type queueDepthResult struct {
 	// ShallowP99 and DeepP99 are receive latencies in milliseconds, at a depth of 1,000 and of Messages.
 	ShallowP99 float64 `json:"shallow_p99_ms"`
 	DeepP99    float64 `json:"deep_p99_ms"`
-	// Empty is the server's initial memory use. Delayed is its use after the same number of delayed messages was added.
+	// Empty is the server's initial memory use. Delayed is its use after the delayed messages were sent.
 	Empty   harness.Memory `json:"empty"`
 	Delayed harness.Memory `json:"delayed"`
 	// Waiting is the memory use before the delayed messages were sent.

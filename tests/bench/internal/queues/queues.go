@@ -27,7 +27,7 @@ const (
 type queuePeer interface {
 	send(ctx context.Context, body []byte) error
 	// consume handles up to atATime messages at once until ctx is done. It waits for each acknowledgement to be confirmed, and may
-	// handle as many other messages meanwhile.
+	// handle up to atATime further messages meanwhile.
 	consume(ctx context.Context, atATime int, handle func()) error
 	server() *harness.Server
 	close()
@@ -65,7 +65,7 @@ func (b *Scenario) queueKinds() []queueKind {
 		queueKind{"nats", newNATSQueue}, queueKind{"redis", newRedisQueue})
 }
 
-// Measure measures the queues in alternating slices, with all servers on this machine.
+// Measure measures the queues in alternating intervals, with all servers on this machine.
 func (b *Scenario) Measure(ctx context.Context) error {
 	var peers []queuePeer
 	var results []*queuesResult
@@ -135,7 +135,8 @@ func (b *Scenario) printQueues(results []*queuesResult) {
 	}
 }
 
-// countQueueSyncs returns a result that has only the syncs. It uses a server of its own, because counting slows each sync a little.
+// countQueueSyncs measures only the number of disk syncs per message. It uses a server of its own, because counting slows each sync
+// a little.
 func (b *Scenario) countQueueSyncs(ctx context.Context, kind queueKind) (*queuesResult, error) {
 	b.Progress.Say("syncs of %s", kind.name)
 	delay := b.Opts.SyncDelay
@@ -195,14 +196,14 @@ func timeHandlers(ctx context.Context, peer queuePeer, messages int) (times []ti
 	return times, nil
 }
 
-// queueRate is the result of one slice of load. The server's syncs and CPU time are per message, and include the warm-up and the
-// draining of the backlog.
+// queueRate is the result of one measurement interval. The server's syncs and CPU time are per message, and include the warm-up and
+// the draining of the backlog.
 type queueRate struct {
 	perSecond, syncs float64
 	cpu              time.Duration
 }
 
-// passMessages sends and consumes messages for a warm-up and a slice, and then drains the queue.
+// passMessages sends and consumes messages for a warm-up and one measurement interval, and then drains the queue.
 func passMessages(ctx context.Context, peer queuePeer, callers, underWay int, slice time.Duration) (queueRate, error) {
 	syncs := peer.server().Syncs()
 	before, beforeErr := peer.server().Usage()
@@ -282,7 +283,8 @@ type flotillaQueue struct {
 	queue     *flotilla.Queue
 }
 
-// queueLimit exceeds the number of messages in flight, so the benchmark measures a limit's overhead without reaching it.
+// queueLimit is a limit that exceeds the number of messages in flight, so the benchmark measures a limit's overhead without reaching
+// it.
 const queueLimit = 1000
 
 // queueWith describes a Flotilla queue with the given settings.

@@ -42,7 +42,7 @@ type sqsResult struct {
 	PerSecond float64 `json:"per_second"`
 }
 
-// MeasureSQS compares the SQS protocol with the native API on one node, in alternating slices.
+// MeasureSQS compares the SQS protocol with the native API on one node, in alternating intervals.
 func (b *Scenario) MeasureSQS(ctx context.Context) error {
 	address, err := harness.FreeAddress()
 	if err != nil {
@@ -190,7 +190,7 @@ func awsBatcher(ctx context.Context, info harness.DevInfo, endpoint string) (bat
 	}, nil
 }
 
-// rpcBatcher makes the same calls to QueueService: one request for each batch.
+// rpcBatcher sends and receives directly through QueueService, with one request for each batch.
 func rpcBatcher(info harness.DevInfo) batcher {
 	client := flotillav1connect.NewQueueServiceClient(keepingConnections(), info.APIURL, connect.WithInterceptors(process.Bearer(info.APIKey)))
 	return batcher{
@@ -218,7 +218,7 @@ func rpcBatcher(info harness.DevInfo) batcher {
 	}
 }
 
-// sdkBatcher makes the same calls through the Go SDK, which batches concurrent calls.
+// sdkBatcher sends and receives through the Go SDK, which batches concurrent calls.
 func sdkBatcher(queue *flotilla.Queue) batcher {
 	return batcher{
 		name: "the Go SDK",

@@ -63,7 +63,7 @@ func (l *regionLinks) start(ctx context.Context, members []*harness.Server) {
 	}
 }
 
-// close waits until the relays have stopped. The context of start must be done.
+// close waits until the relays have stopped. Cancel the context that was passed to start first.
 func (l *regionLinks) close() {
 	for _, r := range l.relays {
 		_ = r.listener.Close()
@@ -96,7 +96,7 @@ func (r relay) forward(ctx context.Context, conn net.Conn, pids []int) {
 	cancel()
 }
 
-// copyDelayed writes everything that it reads after a delay. It calls end when it can copy no more, which must close both
+// copyDelayed copies data from one connection to the other with a delay. When copying stops, it calls end, which must close both
 // connections and cancel ctx.
 func copyDelayed(ctx context.Context, end func(), to, from net.Conn, delay time.Duration) {
 	type chunk struct {

@@ -124,7 +124,7 @@ func (b *Scenario) measureRegion(ctx context.Context, c *regionCluster, name, re
 	return nil
 }
 
-// callAlone makes one call after the other for the given time, and returns their latencies, at least one.
+// callAlone makes sequential calls for the given time, and returns their latencies. It makes at least one call.
 func callAlone(ctx context.Context, duration time.Duration, call func(context.Context) error) (times []time.Duration, err error) {
 	for began := time.Now(); err == nil && (len(times) == 0 || time.Since(began) < duration); {
 		sent := time.Now()

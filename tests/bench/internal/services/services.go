@@ -175,7 +175,8 @@ func (b *Scenario) reachWatchers(ctx context.Context, info harness.DevInfo, inst
 	return harness.QuantilesOf(took), nil
 }
 
-// measureDNS runs the DNS server as a separate process. It measures its throughput, and then how soon it drops dead instances.
+// measureDNS runs the DNS server as a separate process. It measures the query throughput, and then how soon the server stops
+// returning dead instances.
 func (b *Scenario) measureDNS(ctx context.Context, info harness.DevInfo, ns *flotilla.Namespace, r *servicesResult) error {
 	b.Progress.Say("ask by DNS")
 	front := exec.CommandContext(ctx, b.Opts.FlotillaPath, "service", "dns", "--listen", "127.0.0.1:0", "--namespace", info.Namespace)
@@ -221,7 +222,7 @@ func (b *Scenario) measureDNS(ctx context.Context, info harness.DevInfo, ns *flo
 			return err
 		}
 		lease.Release()
-		renewed := time.Now() // an upper bound
+		renewed := time.Now() // the last renewal happened no later than this
 		err = errors.Join(err, askDNS(address, "dying.flotilla.", func(answer *dns.Msg) bool {
 			return len(answer.Answer) > 0 || time.Since(renewed) < dyingTTL/2
 		}))

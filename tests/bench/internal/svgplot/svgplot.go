@@ -96,7 +96,7 @@ func NewAxes(yLabel string) *plot.Plot {
 	return p
 }
 
-// AddLine draws a line in the style of a side, and returns its marks.
+// AddLine draws a line in the style assigned to one of the two servers, and returns the line's point markers.
 func AddLine(p *plot.Plot, xys plotter.XYs, side int) (*plotter.Scatter, error) {
 	line, dots, err := plotter.NewLinePoints(xys)
 	if err != nil {

@@ -125,8 +125,7 @@ func (w *waiting) joined(ctx context.Context, n int) error {
 	}
 }
 
-// acquire waits for the lock, and hands it over to the next unless all handovers are
-// done.
+// acquire waits for the lock, and hands it over to the next waiter unless all handovers are done.
 func (w *waiting) acquire(ctx context.Context, lease *flotilla.Lease) {
 	lock, err := w.locks.Acquire(ctx, awaitedLock, &flotilla.AcquireOptions{Lease: lease})
 	if err != nil {

@@ -103,7 +103,8 @@ func (b *Scenario) runWorstCase(ctx context.Context, name string, run worstCase)
 	if err != nil {
 		return err
 	}
-	// The higher byte rate shortens the preparation, and leaves it to the shard to slow down repeated requests.
+	// The higher byte rate limit shortens the preparation. It also ensures that repeated requests are slowed down by the shard, and not
+	// by the rate limit.
 	keys, err := harness.CreateTenants(ctx, operator, &adminv1.NewTenant{Name: "quiet", Plan: "standard"},
 		&adminv1.NewTenant{Name: "busy", Plan: "standard", Limits: &flotillav1.Limits{BytesPerSecond: 1e9, BytesBurst: 1e9}})
 	if err != nil {
@@ -171,7 +172,8 @@ func (w *worstCaseRun) repeat(ctx context.Context, name string, txn flotilla.Txn
 	})
 }
 
-// emptyCaches restarts the cluster. If the binary of -before has written the data, it first measures the upgrade.
+// emptyCaches restarts the cluster to empty its caches. If the older binary (-before) wrote the data, emptyCaches first measures the
+// upgrade.
 func (w *worstCaseRun) emptyCaches(ctx context.Context) error {
 	if w.cluster.Path != w.Opts.FlotillaPath {
 		if err := w.upgrade(ctx); err != nil {

@@ -64,7 +64,7 @@ func (w *worstCaseRun) awaitReady(ctx context.Context, count int, since time.Tim
 	})
 }
 
-// whenDue is a step that starts just before a due time, and ends when that time's messages are ready.
+// whenDue measures the quiet tenant from just before the due time until the messages due at that time are ready.
 func (w *worstCaseRun) whenDue(ctx context.Context, name string, count int, due time.Time) error {
 	left := time.Until(due) - 200*time.Millisecond
 	if left < 0 {
@@ -140,7 +140,7 @@ func deadConsumer(ctx context.Context, w *worstCaseRun) error {
 	})
 }
 
-// expiry is a step that ends when only the quiet tenant's lease is left.
+// expiry measures the quiet tenant until all leases except its own have expired.
 func (w *worstCaseRun) expiry(ctx context.Context, name string) error {
 	return w.step(ctx, name, func() error {
 		return await(ctx, func() (bool, error) {
@@ -157,7 +157,7 @@ func expiringKeys(ctx context.Context, w *worstCaseRun) error {
 	return w.expiry(ctx, fmt.Sprintf("expire %d keys with a TTL", standardLeasesMax))
 }
 
-// fillLeases grants leases, and attaches as many keys as they can have.
+// fillLeases grants leases, and attaches the maximum number of keys to each.
 func (w *worstCaseRun) fillLeases(ctx context.Context, count, size int, ttl time.Duration) ([]int64, error) {
 	leases := make([]int64, count)
 	for i := range leases {
