@@ -93,7 +93,7 @@ func addManyTenants(t *testing.T, c *catalog.Catalog, count int) (ids []tenancy.
 	return ids
 }
 
-// subjects reads a tenant's log in small pages.
+// subjects reads a tenant's audit log in small pages, and returns the subject of each entry.
 func subjects(t *testing.T, c *catalog.Catalog, tenant tenancy.TenantRef, f catalog.AuditFilter) (all []string) {
 	t.Helper()
 	for f.Limit = 2; ; {
@@ -187,8 +187,8 @@ func TestTenantAuditIsBackfilled(t *testing.T) {
 	})
 	for range 3 {
 		_, _, err = c.TenantAudit(ctx, acme, catalog.AuditFilter{})
-		requireReason(t, err, flotillav1.Reason_REASON_SHARD_BUSY) // never a partial log
-		_, err = catalogtest.New(t, h, 2).Index(ctx)               // another node continues
+		requireReason(t, err, flotillav1.Reason_REASON_SHARD_BUSY) // the read fails instead of returning a partial log
+		_, err = catalogtest.New(t, h, 2).Index(ctx)               // another node continues the backfill
 		require.NoError(t, err)
 	}
 	require.ElementsMatch(t, []string{"acme", "before numbers", "late"}, subjects(t, c, acme, catalog.AuditFilter{}))

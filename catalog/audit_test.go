@@ -74,7 +74,7 @@ func TestAudit(t *testing.T) {
 	require.Equal(t, clock.Now().UTC(), e.GetTime().AsTime())
 }
 
-// lastDetail returns the detail of the newest entry.
+// lastDetail returns the detail text of the newest audit log entry.
 func lastDetail(t *testing.T, c *catalog.Catalog) string {
 	t.Helper()
 	entries, _, err := c.ListAudit(t.Context(), catalog.AuditFilter{Limit: 1})
@@ -83,7 +83,7 @@ func lastDetail(t *testing.T, c *catalog.Catalog) string {
 	return entries[0].GetDetail()
 }
 
-// detailsSince joins the details of the entries about a subject from a time on.
+// detailsSince concatenates the detail texts of a subject's audit log entries, starting at the given time.
 func detailsSince(t *testing.T, c *catalog.Catalog, since time.Time, subject string) (joined string) {
 	t.Helper()
 	entries, _, err := c.ListAudit(t.Context(), catalog.AuditFilter{Since: since, Subject: subject, Limit: 100})
@@ -95,7 +95,7 @@ func detailsSince(t *testing.T, c *catalog.Catalog, since time.Time, subject str
 	return joined
 }
 
-// An entry stays short even for a key with many permissions.
+// An audit log entry stays short even for an API key with many permissions.
 func TestAuditDetailsAreShort(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
@@ -116,7 +116,7 @@ func TestAuditDetailsAreShort(t *testing.T) {
 	require.Regexp(t, ", and 4[0-9] more, expires 2027-01-15T09:00:00Z$", lastDetail(t, c))
 }
 
-// A key with all permissions is logged as unrestricted, however they were specified.
+// An API key that has all permissions is logged as unrestricted, no matter how those permissions were specified.
 func TestAuditOfKeys(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
@@ -183,7 +183,8 @@ func TestAuditOfIssuers(t *testing.T) {
 	}
 }
 
-// Harmless items must not push a range or a role out of the audit log.
+// The audit log must list every address range and role that is granted. If long lists were truncated, a caller could hide a
+// grant behind harmless items.
 func TestAuditListsEveryGrant(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
@@ -226,7 +227,7 @@ func TestAuditListsEveryGrant(t *testing.T) {
 	require.Contains(t, logged, "client secret set")
 }
 
-// TestNoOpsAreNotAudited: an entry means that something has changed.
+// A request that changes nothing adds no entry to the audit log.
 func TestNoOpsAreNotAudited(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)

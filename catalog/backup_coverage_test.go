@@ -19,7 +19,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-// coverage says how a backup contains something, or why it does not. Exactly one field is set.
+// coverage describes how a kind of record or a field is backed up, or why it is excluded. Exactly one field is set.
 type coverage struct{ by, excluded string }
 
 var (
@@ -30,7 +30,8 @@ var (
 	unsettled = coverage{excluded: "it tracks work in progress in the old cluster"}
 )
 
-// recordKinds has the first segment of every key in the catalog and the ledger.
+// recordKinds lists the backup coverage of each kind of record in the catalog and the usage ledger. A record's kind is the
+// first segment of its key.
 var recordKinds = map[string]coverage{
 	"tenants": inTenant, "issuers": inTenant, "keys": inTenant, "etcd-users": inTenant, "etcd-homes": inTenant,
 	"namespaces": {by: "ReadBackup"}, "operators": {by: "ExportOperators"}, "operator-issuers": {by: "ExportOperators"},
@@ -49,7 +50,7 @@ var recordKinds = map[string]coverage{
 	"token-keys":   {excluded: "a token names its cluster and expires within 15 minutes, so clients get a new one"},
 }
 
-// The records whose fields are copied one by one.
+// These maps list the backup coverage of each field, for the records that a backup copies field by field.
 var (
 	tenantFields = map[string]coverage{
 		"plan": inTenant, "limits": inTenant, "weight": inTenant, "description": inTenant, "origins": inTenant, "state": inTenant, "etcd_user": inTenant,
@@ -139,8 +140,9 @@ func TestEveryCopiedFieldIsBackedUpOrExcluded(t *testing.T) {
 	requireCovered(t, clusterFields, namesOf(&internalv1.ClusterRecord{}))
 }
 
-// kindsIn returns the kinds of record that a source file names: in strings that start like a key, in constants and functions
-// whose names end in Key or Prefix, and in strings and constants that it writes to. Only this package and its store construct keys.
+// kindsIn returns the kinds of record that a source file mentions. It looks at strings that start like a key, at constants and
+// functions whose names end in Key or Prefix, and at strings and constants that are used as the key of a write. Only this
+// package and its store construct keys.
 func kindsIn(t *testing.T, name string, source any) (kinds []string) {
 	t.Helper()
 	file, err := parser.ParseFile(token.NewFileSet(), name, source, parser.SkipObjectResolution)

@@ -41,7 +41,7 @@ func (h *markedHost) Query(ctx context.Context, shard shards.ShardID, ns tenancy
 	return h.Host.Query(ctx, shard, ns, c, request)
 }
 
-// marked is a cluster that was upgraded, with tenants t-0, t-1 and so on of one namespace each.
+// marked is a test cluster at the current feature level. Its tenants are named t-0, t-1 and so on, and have one namespace each.
 type marked struct {
 	*catalog.Catalog
 	t    *testing.T
@@ -102,7 +102,7 @@ func (m marked) changed(since *internalv1.ClusterMark) (mark *internalv1.Cluster
 	return mark, slices.Compact(slices.Sorted(slices.Values(all)))
 }
 
-// TestEveryChangeIsListed includes changes by a node that has not seen the mark (K2).
+// Every change since a backup mark is listed, including changes by a node that has not seen the mark (K2).
 func TestEveryChangeIsListed(t *testing.T) {
 	t.Parallel()
 	m, ctx := newMarked(t, 10), t.Context()
@@ -130,7 +130,8 @@ func TestEveryChangeIsListed(t *testing.T) {
 	}
 }
 
-// The new tenant may reuse the name of a tenant that this backup partly contains (K3).
+// A tenant that is created after the backup mark is left out, because it may reuse the name of a tenant that this backup partly
+// contains (K3).
 func TestTenantCreatedAfterTheMarkIsLeftToTheNextBackup(t *testing.T) {
 	t.Parallel()
 	m, ctx := newMarked(t, 1), t.Context()
@@ -187,7 +188,7 @@ func TestShardCatchesUpOnAMissedMark(t *testing.T) {
 	require.Equal(t, []string{"t-0/default"}, names)
 }
 
-// A mark from another cluster, or from history that the catalog or a shard has lost, is not used as a base.
+// An incremental backup is not based on a mark from another cluster, or on a mark that the catalog or a shard has lost.
 func TestUnknownMarkIsNotUsedAsABase(t *testing.T) {
 	t.Parallel()
 	m := newMarked(t, 1)
@@ -210,7 +211,7 @@ func TestUnknownMarkIsNotUsedAsABase(t *testing.T) {
 	require.ErrorContains(t, err, "backup mark is unknown")
 }
 
-// Records from earlier versions are indexed, and can also be found before that.
+// Records that earlier versions wrote are added to the index. They can also be found before they are indexed.
 func TestIndexIsBackfilled(t *testing.T) {
 	t.Parallel()
 	m, ctx := newMarked(t, 501), t.Context()
@@ -231,7 +232,7 @@ func TestIndexIsBackfilled(t *testing.T) {
 	_, _, err = m.FindNamespace(ctx, last.Namespace)
 	require.ErrorIs(t, err, tenancy.ErrNamespaceNotFound)
 
-	// All of them are backed up in a few reads.
+	// Backing up all tenants and namespaces takes only a few reads.
 	mark, _ := m.changed(nil)
 	before := m.host.reads.Load()
 	tenants, err := m.PackTenants(ctx, mark, catalog.Selection{Limit: 1000})
@@ -243,7 +244,7 @@ func TestIndexIsBackfilled(t *testing.T) {
 	require.Less(t, m.host.reads.Load()-before, uint64(20))
 }
 
-// The records do not fit in one response.
+// All records are read, even if they are too large to fit in one response.
 func TestManyLargeRecordsAreRead(t *testing.T) {
 	t.Parallel()
 	m := newMarked(t, 1)

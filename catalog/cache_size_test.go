@@ -79,7 +79,7 @@ func fillWith(c *store.Cache, record recordMaker, i int) {
 
 func liveHeap() int {
 	runtime.GC()
-	runtime.GC() // the second collection empties the pools
+	runtime.GC() // the second garbage collection empties each sync.Pool
 	var stats runtime.MemStats
 	runtime.ReadMemStats(&stats)
 	return int(stats.HeapAlloc)

@@ -29,7 +29,7 @@ type follower struct {
 	directory *catalog.Directory
 }
 
-// follow runs a catalog over a host.
+// follow starts a catalog that watches the system shard on the given host.
 func follow(t *testing.T, host catalog.Host, cfg catalog.Config) follower {
 	t.Helper()
 	f := follower{directory: catalog.NewDirectory()}

@@ -25,7 +25,8 @@ func addEtcdUser(t *testing.T, c *catalog.Catalog, name string) {
 	require.NoError(t, c.AddEtcdUser(t.Context(), name, catalog.EtcdPassword{}, []string{"default"}))
 }
 
-// useCertificate presents a certificate that is identified by its expiration time.
+// useCertificate records that an etcd user has presented a certificate. Calls with the same expiration time use the same
+// certificate.
 func useCertificate(t *testing.T, c *catalog.Catalog, user string, expire time.Time) error {
 	t.Helper()
 	tenant, err := c.EtcdUser(t.Context(), user)

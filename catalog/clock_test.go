@@ -43,7 +43,7 @@ func newTimed(t *testing.T) (*catalog.Catalog, *clock) {
 	return made, c
 }
 
-// newTimedTenant makes a tenant with a namespace and a key of id "k1".
+// newTimedTenant creates a tenant with a namespace and an API key whose ID is "k1".
 func newTimedTenant(t *testing.T, c *catalog.Catalog, name string) {
 	t.Helper()
 	made := c.CreateTenants(t.Context(), []catalog.NewTenant{{ID: tenantID(name), Namespace: "default", Key: &catalog.APIKey{ID: "k1", SecretHash: []byte("hash")}}})

@@ -32,7 +32,7 @@ func TestKeyLimitsRequireTheFeatureLevel(t *testing.T) {
 	require.NoError(t, limitKey(ctx, c, "acme", "k1", 0))
 }
 
-func TestKeyLimitsFollowRotationsAndBackups(t *testing.T) {
+func TestKeyLimitsSurviveRotationsAndBackups(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	ctx := t.Context()
@@ -48,7 +48,7 @@ func TestKeyLimitsFollowRotationsAndBackups(t *testing.T) {
 	require.NoError(t, limitKey(ctx, c, "acme", "k1", 5))
 	require.ErrorIs(t, c.RevokeAPIKey(ctx, "acme", "admin"), catalog.ErrLastAPIKey)
 
-	stale := tenancy.NewContext(ctx, &tenancy.Principal{Tenant: "acme", KeyID: "k2"}) // authenticated before it had limits
+	stale := tenancy.NewContext(ctx, &tenancy.Principal{Tenant: "acme", KeyID: "k2"}) // this caller was authenticated before its key had limits
 	require.ErrorIs(t, limitKey(stale, c, "acme", "k2", 0), catalog.ErrLimitedKey)
 	require.ErrorIs(t, errorOf(c.CreateAPIKey(stale, catalog.APIKey{ID: "child", Tenant: "acme"})), catalog.ErrLimitedKey)
 	require.ErrorIs(t, rotate(stale, "admin", "child"), catalog.ErrLimitedKey)
@@ -68,7 +68,7 @@ func TestKeyLimitsFollowRotationsAndBackups(t *testing.T) {
 	}
 }
 
-func TestKeyLimitsOutlastAnEtcdUsersKey(t *testing.T) {
+func TestKeyLimitsAreKeptWhenAnEtcdUsersKeyIsReplaced(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	ctx := t.Context()

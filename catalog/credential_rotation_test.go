@@ -28,7 +28,8 @@ var allKeyKinds = []adminv1.MasterKeyKind{
 	adminv1.MasterKeyKind_MASTER_KEY_KIND_TOKENS, adminv1.MasterKeyKind_MASTER_KEY_KIND_AWS, adminv1.MasterKeyKind_MASTER_KEY_KIND_SECRETS,
 }
 
-// steppedHost calls step before and after each proposal, and fails the proposal with its error.
+// steppedHost calls its step function before and after each proposal. If step returns an error, the proposal fails with that
+// error.
 type steppedHost struct {
 	catalog.Host
 	step func() error
@@ -42,7 +43,7 @@ func (h *steppedHost) Propose(ctx context.Context, shard shards.ShardID, tenant 
 	return response, errors.Join(err, h.step())
 }
 
-// keyRig is a one-node cluster below the feature level of root keys.
+// keyRig is a one-node cluster whose feature level is too low to support root keys.
 type keyRig struct {
 	*catalog.Catalog
 	t     *testing.T
@@ -56,7 +57,7 @@ func newKeyRig(t *testing.T) *keyRig {
 	return &keyRig{catalogtest.New(t, host, 2), t, host, &clock{now: time.Now()}}
 }
 
-// restart gives the node a root key for each hexadecimal digit.
+// restart restarts the node with one root key for each of the given hexadecimal digits. Each key repeats its digit.
 func (r *keyRig) restart(digits string) {
 	var text strings.Builder
 	for _, digit := range digits {
@@ -122,7 +123,7 @@ func TestKeyChangesSurviveACrashAtEveryWrite(t *testing.T) {
 		}
 		require.ErrorIs(t, change(), errCrash)
 		r.restart(rootKeys)
-		for range 2 { // before and after the change is repeated
+		for range 2 { // check the credentials before and after the interrupted change is retried
 			issued = append(issued, r.issue())
 			for _, works := range issued {
 				require.Equal(t, [3]bool{true, true, true}, works())

@@ -10,7 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/catalog"
 )
 
-// usedKeys makes up to 500 keys of a tenant.
+// usedKeys creates up to 500 API keys for a tenant.
 func usedKeys(t *testing.T, c *catalog.Catalog, tenant string, n int) (ids []string) {
 	t.Helper()
 	for i := range n {
@@ -44,7 +44,7 @@ func TestAPIKeyUseIsRecorded(t *testing.T) {
 	}
 }
 
-// requireUses checks which keys have a recorded use.
+// requireUses checks that, of the API keys in ids, exactly those in want have a last-use time.
 func requireUses(t *testing.T, c *catalog.Catalog, ids []string, want ...string) {
 	t.Helper()
 	uses, err := c.KeyUses(t.Context(), ids)
@@ -58,8 +58,8 @@ func requireUses(t *testing.T, c *catalog.Catalog, ids []string, want ...string)
 	require.Equal(t, want, known)
 }
 
-// TestUsesOfRevokedKeysAreForgotten includes late reports from a gateway that has not seen the revocation, both before and after
-// the cleanup.
+// The last-use time of a revoked key is deleted. That also holds if a gateway that has not seen the revocation reports a use
+// late, either before or after the cleanup.
 func TestUsesOfRevokedKeysAreForgotten(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
@@ -85,7 +85,7 @@ func TestUsesOfRevokedKeysAreForgotten(t *testing.T) {
 	forget()
 }
 
-// The key usage of other tenants must be kept.
+// Erasing a tenant deletes the last-use times of its API keys, but not those of other tenants' keys.
 func TestUsesOfErasedTenantsAreForgotten(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)

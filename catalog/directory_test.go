@@ -26,7 +26,7 @@ const (
 	voter      = internalv1.ReplicaState_REPLICA_STATE_VOTER
 )
 
-// The local region breaks ties between voters, after the assigned leader and liveness.
+// Voters in the local region are preferred, but being the assigned leader and being alive both take precedence.
 func TestHostsPreferTheLocalRegion(t *testing.T) {
 	t.Parallel()
 	records := &internalv1.Directory{
@@ -89,7 +89,8 @@ func TestHostsAreOrderedByPreference(t *testing.T) {
 	require.Empty(t, d.Nodes())
 }
 
-// Nodes restored from copies of different ages can share records that the catalog has lost, at revisions that it has not reached.
+// If nodes are restored from disk copies of different ages, a node can pass on records that the catalog has lost. The directory
+// must discard them, although their revision is higher than the catalog's.
 func TestDirectoryDiscardsADivergedHistory(t *testing.T) {
 	t.Parallel()
 	host := catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2))

@@ -74,7 +74,7 @@ func TestCacheSurvivesASystemShardOutage(t *testing.T) {
 	}, waitMax, waitTick)
 }
 
-// A replica without a quorum serves cache misses, for example after a restart, where a stale result is safe.
+// A replica without a quorum still serves cache misses, such as those after a restart, but only if a stale result is safe.
 func TestReplicaWithoutQuorumServesCacheMisses(t *testing.T) {
 	t.Parallel()
 	_, gateway, there := followTwoKeys(t, catalog.Config{})

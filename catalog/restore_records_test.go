@@ -50,7 +50,8 @@ func readRecords(t *testing.T, c *catalog.Catalog, since *internalv1.RecordsMark
 	return parts, mark
 }
 
-// beginRestore begins the restore of a cluster's master keys and tenant numbers, and returns the template for its writes.
+// beginRestore starts to restore one cluster's master keys and tenant numbers into another. It returns a RecordsWrite with the
+// fields that identify this restore.
 func beginRestore(t *testing.T, from, to *catalog.Catalog) catalog.RecordsWrite {
 	t.Helper()
 	state, _, err := from.ExportCluster(t.Context(), true)
@@ -138,7 +139,7 @@ func TestLargeLedgerIsRestoredInPartsUnderTheRightNumbers(t *testing.T) {
 	require.EqualValues(t, count+1, requests(restored.Usage))
 	require.EqualValues(t, 7, requests(catalog.UsageSource{Tenant: local}))
 
-	// A later backup has a tenant whose number this cluster has used since.
+	// A later backup contains a tenant whose number the target cluster has meanwhile assigned to another tenant.
 	require.NoError(t, from.CreateTenants(ctx, []catalog.NewTenant{{ID: "late"}})[0].Err)
 	beginRestore(t, from, to)
 	require.EqualValues(t, 5, restoreTenant(t, from, to, "late", "late").Number)

@@ -116,7 +116,7 @@ func TestInvalidTenantRestoresAreRejected(t *testing.T) {
 	refused("gold", func(r *catalog.TenantRestore) { r.Backup.Record.Plan = "gold" })
 	refused("feature level", func(r *catalog.TenantRestore) { r.Backup.Level = 1000 })
 
-	// There is nothing in its namespaces, so it may be replaced.
+	// The tenant's namespaces are empty, so a restore may replace the tenant.
 	found, err := c.BeginTenantRestore(ctx, restore, false)
 	require.NoError(t, err)
 	require.True(t, found.Replaces)

@@ -53,7 +53,7 @@ func (r *revocable) revoke() {
 	})
 }
 
-// keyReads is how often the key was read.
+// keyReads returns the number of times that the API key was read.
 func (r *revocable) keyReads() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -212,7 +212,7 @@ func TestCacheIsReenabled(t *testing.T) {
 		c, r := followRevocable(t)
 		r.change(func() { r.hang = true })
 		r.change(func() { r.revision++ })
-		<-time.After(900 * time.Millisecond) // before another watch takes its place
+		<-time.After(900 * time.Millisecond) // too short for the hung watch to be replaced
 		before := r.keyReads()
 		require.NoError(t, keyHolds(t, c))
 		require.NoError(t, keyHolds(t, c))

@@ -67,7 +67,7 @@ func TestProtectionStopsEveryDeletion(t *testing.T) {
 	requireReason(t, tenant(true), flotillav1.Reason_REASON_WRONG_STATE)
 }
 
-func TestAccountSettingsOfAnEtcdUserOutlastItsKey(t *testing.T) {
+func TestAccountSettingsSurviveTheRemovalOfAnEtcdUsersKey(t *testing.T) {
 	t.Parallel()
 	c, _ := newObserved(t)
 	upgrade(t, c)
@@ -139,7 +139,8 @@ func TestInterruptedRestoreOfAProtectedTenantCanBeRepeated(t *testing.T) {
 	requireReason(t, errorOf(c.DeleteTenant(ctx, "copy", time.Hour)), deletionProtected)
 }
 
-// The restriction commits after the key's own request has read the old list.
+// An API key cannot widen its own allow list. Here, the list is narrowed after the key's request has read the old list, but
+// before that request commits.
 func TestAKeyCannotUndoItsRestriction(t *testing.T) {
 	t.Parallel()
 	c, h := newObserved(t)

@@ -28,7 +28,7 @@ func TestTenantsAreCreatedIndependently(t *testing.T) {
 	}
 	list[0].ID, list[101].ID = "taken", "t-000"
 	list[5].ID, list[6].ID, list[7].Plan, list[8].Namespace = "Bad", "flotilla-x", "gold", "a/b"
-	list[229].ID = "t-100" // given twice
+	list[229].ID = "t-100" // a duplicate ID
 	results := c.CreateTenants(ctx, list)
 	require.Len(t, results, len(list))
 	for i, r := range results {
@@ -123,9 +123,9 @@ func TestTenantStateTransitions(t *testing.T) {
 	require.NoError(t, err, "nobody has begun")
 }
 
-// TestTenantsAreErasedTogether checks that tenants of any size are erased in batches that fit a transaction. Tenants that are not
+// TestTenantsAreErasedInBatches checks that tenants of any size are erased in batches that fit a transaction. Tenants that are not
 // due are kept.
-func TestTenantsAreErasedTogether(t *testing.T) {
+func TestTenantsAreErasedInBatches(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	ctx := t.Context()
@@ -174,8 +174,8 @@ func TestTenantsAreErasedTogether(t *testing.T) {
 	require.Equal(t, purges[:1], rest)
 }
 
-// TestLargeTenantIsErasedInSlices has two catalogs concurrently erase a tenant that needs several slices, and then reuses its name.
-func TestLargeTenantIsErasedInSlices(t *testing.T) {
+// Two catalogs concurrently erase a tenant that is too large to erase in one step. The test then reuses the tenant's name.
+func TestLargeTenantIsErasedInSeveralSteps(t *testing.T) {
 	t.Parallel()
 	catalogs := startCatalogs(t, 2, 2)
 	c := catalogs[0]
@@ -315,7 +315,8 @@ func TestIssuersAreBounded(t *testing.T) {
 	require.Greater(t, after.Revision, before.Revision)
 }
 
-// Limits that an earlier version accepted are raised when read, so that they are valid in a later update.
+// An earlier version accepted limits that are now too low. They are raised when they are read, so that a later update does not
+// fail validation.
 func TestLegacyLimitsAreRaised(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)

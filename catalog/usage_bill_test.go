@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// prepareBills does what the reaper does after an upgrade.
+// prepareBills numbers and indexes the tenants, as the reaper does after an upgrade.
 func (m marked) prepareBills() {
 	m.t.Helper()
 	for more := true; more; {
@@ -31,7 +31,7 @@ func (m marked) store(tenant tenancy.TenantID, namespace string, bytes int) {
 	m.t.Helper()
 	at, err := m.Route(m.t.Context(), tenant, namespace)
 	require.NoError(m.t, err)
-	require.Eventually(m.t, func() bool { // the shard meters storage only once all its nodes support that
+	require.Eventually(m.t, func() bool { // the shard meters storage only once all its nodes support metering
 		_, err := m.host.Propose(m.t.Context(), at.Shard, tenant, &internalv1.Command{
 			NamespaceId: uint64(at.Namespace), Epoch: at.Epoch,
 			Operation: &internalv1.Command_Put{Put: &flotillav1.PutRequest{Key: []byte("k"), Value: make([]byte, bytes)}},
@@ -108,7 +108,7 @@ func TestBillIncludesDeletedNamespacesAfterATenantGap(t *testing.T) {
 	require.EqualValues(t, 1001*3600, page[0].Total.GetStoredByteSeconds())
 }
 
-func TestPagesOfBusyTenantsAreSmaller(t *testing.T) {
+func TestBillPagesAreSmallerForBusyTenants(t *testing.T) {
 	t.Parallel()
 	for entries, want := range map[uint64]uint64{1: 396_039, 720: 555, 1_000_000: 8} {
 		require.Equal(t, want, catalog.BillLimit(slices.Repeat([]catalog.Billed{{Entries: entries}}, 100)), entries)

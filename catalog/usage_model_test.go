@@ -66,7 +66,7 @@ type usageModel struct {
 
 	reader  *ledgerNode
 	packers [2]*ledgerNode
-	// packing says which packers are in the middle of a step, and reading reports whether the reader is.
+	// packing records which packers are in the middle of a step. reading is true while a read is in progress.
 	packing [2]bool
 	reading bool
 	// delayed holds the packers' writes that timed out, and may still be applied.
@@ -112,7 +112,7 @@ func (m *usageModel) step() {
 	switch n := m.rng.IntN(100); {
 	case n < 25:
 		m.write(m.hour())
-	case n < 35: // late, or from a wrong clock
+	case n < 35: // simulate writes that are late, or that come from a node with a wrong clock
 		for range m.rng.IntN(20) {
 			m.write(m.hour() + 30 - m.rng.Uint64N(100))
 		}
@@ -131,7 +131,7 @@ func (m *usageModel) step() {
 	}
 }
 
-// write adds to some totals of an hour, and writes them in any form that the feature level allows.
+// write increases some of an hour's running totals, and stores them in any row format that the feature level allows.
 func (m *usageModel) write(hour uint64) {
 	m.lastHour = hour
 	boot, form := fmt.Sprint("boot-", m.rng.IntN(3)), 0
@@ -166,7 +166,8 @@ func (m *usageModel) write(hour uint64) {
 	}
 }
 
-// restartPacker replaces a packer with one that may have a wrong clock, and whose writes fail in every way.
+// restartPacker replaces a packer with a new packer, which may have a wrong clock and whose writes are subject to injected
+// failures.
 func (m *usageModel) restartPacker(i int) {
 	n := m.startNode()
 	n.skew = []time.Duration{0, 0, -5 * time.Hour, 100 * time.Hour}[m.rng.IntN(4)]
@@ -200,10 +201,10 @@ func (m *usageModel) pack(i int) {
 	}
 	m.packing[i] = true
 	if m.rng.IntN(4) == 0 {
-		m.restartPacker(i) // it sweeps again
+		m.restartPacker(i) // a restarted packer sweeps the ledger again
 	}
 	if _, err := m.packers[i].ForgetUsage(m.t.Context()); err != nil && !errors.Is(err, errInjected) {
-		m.t.Error(err) // a bill calls this on another goroutine
+		m.t.Error(err) // not Fatal, because reading a bill calls pack on another goroutine
 	}
 	m.packing[i] = false
 }

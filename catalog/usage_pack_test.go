@@ -150,7 +150,8 @@ func (c *ledgerCluster) maintain() {
 	}
 }
 
-// use writes a total of a range of tenants, in batches with the given name or in hourly rows.
+// use records the same request total for each tenant in a range. It writes batches with the given name, or hourly rows if the
+// name is empty.
 func (c *ledgerCluster) use(firstTenant, lastTenant int, hour uint64, boot, batch string, requests uint64) {
 	c.t.Helper()
 	var rows []catalog.UsageRow
@@ -179,7 +180,7 @@ func (c *ledgerCluster) requests(number int) map[uint64]uint64 {
 	return requests
 }
 
-// ledgerRows counts the rows of each kind. Versions below packedLevel read only the others.
+// ledgerRows holds the number of ledger rows of each kind. Versions below packedLevel cannot read batches or daily rows.
 type ledgerRows struct{ batches, daily, others int }
 
 func (c *ledgerCluster) rows() (rows ledgerRows) {
@@ -222,7 +223,7 @@ func TestUsageIsConvertedOnlyAfterTheUpgrade(t *testing.T) {
 
 	behind := c.startNode()
 	c.raise(packedLevel)
-	c.use(1, 10, now, "a", "b", now+5) // the process continues its totals in batches
+	c.use(1, 10, now, "a", "b", now+5) // the same process now writes its running totals in batches
 	want[now] += 5
 	for steps, more := 0, true; more; steps++ {
 		require.Equal(t, want, c.requests(9))
@@ -237,7 +238,8 @@ func TestUsageIsConvertedOnlyAfterTheUpgrade(t *testing.T) {
 	require.Equal(t, want, c.requests(9))
 	require.Equal(t, map[uint64]uint64{now - 1: 1}, c.requests(11))
 
-	// A node that has not seen the new level yet reads the new rows, and others read its hourly row.
+	// A node that has not seen the new feature level must be able to read the packed rows. The hourly row that it still writes
+	// must be counted too.
 	require.NoError(t, behind.WriteUsage(ctx, []catalog.UsageRow{{Tenant: numbered(9), Hour: now, Boot: "a", Usage: &flotillav1.Usage{Requests: now + 6}}}))
 	want[now]++
 	c.clock.move(time.Hour)
@@ -250,7 +252,8 @@ func TestUsageIsConvertedOnlyAfterTheUpgrade(t *testing.T) {
 	require.Len(t, hours, 1)
 }
 
-// The batches of this test fill several pages, and a page takes several transactions.
+// Packing loses no usage, whichever of its writes fails. The batches fill several pages, and packing a page takes several
+// transactions.
 func TestPackingSurvivesAFailureAtEachWrite(t *testing.T) {
 	t.Parallel()
 	c := newLedgerCluster(t, "old", packedLevel, 0)
@@ -393,7 +396,7 @@ func TestErasedUsageLeavesSharedBatches(t *testing.T) {
 	require.ErrorIs(t, err, errInjected)
 
 	c.clock.move(401 * 24 * time.Hour)
-	c.use(1, 2, c.hour(), "wrong-clock", "b", 1) // no sweep packs it before the erasure
+	c.use(1, 2, c.hour(), "wrong-clock", "b", 1) // this batch is still unpacked when the tenant's usage is erased
 	c.maintain()
 	require.NoError(t, delayed())
 	require.Empty(t, c.requests(1))

@@ -55,12 +55,12 @@ func testUsageOutlives(t *testing.T, level uint32, rest time.Duration, rowsMax u
 			return 0, err
 		}
 		sum := uint64(0)
-		for _, hour := range response.(*internalv1.StoredUsageResponse).GetHours() { //nolint:forcetypeassert,errcheck // it is
+		for _, hour := range response.(*internalv1.StoredUsageResponse).GetHours() { //nolint:forcetypeassert,errcheck // the request determines the response type
 			sum += hour.GetByteSeconds()
 		}
 		return sum, nil
 	}
-	// The shard meters storage only once all its nodes support that.
+	// The shard meters storage only once all its nodes support metering.
 	require.Eventually(t, func() bool {
 		_, err := host.Propose(t.Context(), route.Shard, "acme", &internalv1.Command{
 			NamespaceId: uint64(route.Namespace), Epoch: route.Epoch,
@@ -87,7 +87,7 @@ func testUsageOutlives(t *testing.T, level uint32, rest time.Duration, rowsMax u
 		}
 		return sums
 	}
-	if level < machine.LevelStoredRuns { // it is deleted before the upgrade, and billed after it
+	if level < machine.LevelStoredRuns { // the namespace is deleted before the upgrade, and billed after the upgrade
 		require.NoError(t, c.DeleteNamespaces(t.Context(), "acme", []string{"a"}))
 		require.NoError(t, c.UpgradeAlone(t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.Level, Version: "newer"}))
 	}
@@ -130,5 +130,5 @@ func testUsageOutlives(t *testing.T, level uint32, rest time.Duration, rowsMax u
 	}
 	rows, err := host.Query(t.Context(), 1, tenancy.LedgerNamespace, 0, &flotillav1.RangeRequest{CountOnly: true})
 	require.NoError(t, err)
-	require.LessOrEqual(t, rows.(*flotillav1.RangeResponse).GetCount(), rowsMax) //nolint:forcetypeassert,errcheck // it is
+	require.LessOrEqual(t, rows.(*flotillav1.RangeResponse).GetCount(), rowsMax) //nolint:forcetypeassert,errcheck // the request determines the response type
 }

@@ -47,7 +47,7 @@ func (s *store) restart() {
 
 func (s *store) hour() uint64 { return uint64(s.clock.Now().Unix()) / 3600 }
 
-// upgrade starts this version on the only node.
+// upgrade simulates upgrading the only node to the current version.
 func (s *store) upgrade() {
 	s.t.Helper()
 	require.NoError(s.t, s.UpgradeAlone(s.t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.Level, Version: "new"}))
@@ -203,7 +203,7 @@ func TestLegacyTenantsGetNumbers(t *testing.T) {
 
 	s.upgrade()
 	s.number()
-	s.number() // a new leader repeats it, and finds nothing to do
+	s.number() // a new leader repeats the numbering, and finds nothing to do
 	acme := s.tenant("acme")
 	require.NotZero(t, acme.Number)
 	s.use(acme.Usage.Tenant, 128)

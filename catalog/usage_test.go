@@ -78,7 +78,8 @@ func TestNamespacesByShard(t *testing.T) {
 	require.Equal(t, 2, pages)
 }
 
-// The search for old usage is skipped only while the tenant's record is recent.
+// Usage expires after 400 days even if its tenant still exists. The search for expired usage may be skipped only for recently
+// created tenants.
 func TestOldUsageOfAnExistingTenantExpires(t *testing.T) {
 	t.Parallel()
 	c, ctx := startCatalogs(t, 1, 2)[0], t.Context()

@@ -110,7 +110,7 @@ func TestNewNamespacesStartAboveDeletedRevisions(t *testing.T) {
 
 // Below the feature level LevelBeginnings, every namespace starts at revision 1, and the revisions of deleted namespaces are not
 // recorded. After the upgrade, new namespaces must nevertheless start above the revisions of those deleted namespaces.
-func TestNamespacesThatWereDeletedBeforeAnUpgrade(t *testing.T) {
+func TestNewNamespacesStartAboveRevisionsDeletedBeforeAnUpgrade(t *testing.T) {
 	t.Parallel()
 	b := newBeginningBench(t, machine.LevelBeginnings-1)
 	b.write("a")

@@ -66,7 +66,8 @@ func TestLeadershipAvoidsBrokenLinksAndSlowDisks(t *testing.T) {
 	}
 }
 
-// Transfers that the planner does not assign follow the same order of regions as the planner, after availability.
+// Leadership transfers that the planner has not assigned prefer available nodes first, and then follow the planner's order of
+// preferred regions.
 func TestTransfersFollowThePreferredRegions(t *testing.T) {
 	t.Parallel()
 	// Each node is in the region with its own name. Node "a" is the leader, and the order of preference is d, c, a, b.

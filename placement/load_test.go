@@ -16,7 +16,8 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-// The first caller waits for at most one second, even if nodes hang. Later callers get the cached reports while a refresh runs.
+// The first request for load reports waits for at most one second, even if nodes hang. Later requests get the cached reports
+// while a refresh runs.
 func TestNodesAreAskedForTheirLoad(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

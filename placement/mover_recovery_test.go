@@ -19,7 +19,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// partlyMove applies only the given number of a move's three steps in the catalog, on the source and on the target.
+// partlyMove simulates an interrupted move. The catalog, the source shard and the target shard each have three steps, and the
+// arguments say how many of them each has applied.
 func (b *leaseBench) partlyMove(inCatalog, onSource, onTarget int) {
 	ctx, from := b.t.Context(), b.route()
 	left, to := from, catalog.Route{Namespace: from.Namespace, Shard: 5 - from.Shard, Epoch: from.Epoch + 1}
@@ -153,7 +154,8 @@ func TestRecoveryFindsAllSurplusCopies(t *testing.T) {
 	}
 }
 
-// The catalog has swapped in a rewound copy that its shard has missed. The original, which awaits its purge, is then the only copy.
+// The catalog has switched to a rewound copy of a namespace, but the shard does not have that copy. Recovery must keep the
+// original, which is waiting to be purged, because it is the only copy left.
 func TestRecoveryKeepsTheOriginalOfAMissedRewind(t *testing.T) {
 	t.Parallel()
 	ctx, b, limits := t.Context(), newLeaseBench(t, machine.Level), tenancy.Limits{}.WithDefaults()
@@ -186,7 +188,8 @@ func TestRecoveryKeepsTheOriginalOfAMissedRewind(t *testing.T) {
 	require.EqualValues(t, 3, b.count())
 }
 
-// The other cluster may not have the namespace yet, so its backups cannot have it either.
+// A backup must not skip a namespace whose move to another cluster is unfinished. The other cluster may not have the namespace
+// yet, so it would be in neither cluster's backups.
 func TestBackupDoesNotSkipAnUnfinishedDeparture(t *testing.T) {
 	t.Parallel()
 	ctx, b := t.Context(), newMoverBench(t)

@@ -274,7 +274,7 @@ func (s *stuck) TakeMoveStep(ctx context.Context, at catalog.Route, _ *internalv
 func (*stuck) Removals(context.Context) ([]catalog.Removal, error) { return nil, nil }
 
 // Moves to an unresponsive shard do not starve other moves.
-func TestMovesDoNotWaitForStuckOnes(t *testing.T) {
+func TestStuckMovesDoNotBlockOtherMoves(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()

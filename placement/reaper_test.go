@@ -271,7 +271,7 @@ func TestStuckTenantDoesNotBlockOthers(t *testing.T) {
 	})
 }
 
-func TestTenantsWaitOnlyWhileSmallNamespacesFillTheList(t *testing.T) {
+func TestTenantErasureWaitsOnlyForABacklogOfSmallNamespaces(t *testing.T) {
 	t.Parallel()
 	small := func() *deletions { return newDeletions(make([]int, 2*listingMax)...) }
 	for name, c := range map[string]struct {

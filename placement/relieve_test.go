@@ -17,7 +17,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// hotBench is a standalone node on which the shard of "live" is always hot. That namespace and another one cause the load.
+// hotBench is a standalone node that always reports the shard of the namespace "live" as hot. The load comes from "live" and
+// from one other namespace.
 type hotBench struct {
 	*moverBench
 	loads *Loads
@@ -39,7 +40,8 @@ func newHotBench(t *testing.T) *hotBench {
 	return b
 }
 
-// lead runs a new mover for long enough to decide, and returns the moves in progress.
+// lead simulates a new placement leader. It runs a new mover for long enough to react to the hot shard, and returns the moves
+// in progress.
 func (b *hotBench) lead() []catalog.Move {
 	b.t.Helper()
 	route := b.route("live")
@@ -111,7 +113,7 @@ func TestANewLeaderDoesNotMoveANamespaceAgainWithinAnHour(t *testing.T) {
 	require.Empty(t, b.lead(), "an operator has canceled the move")
 }
 
-func TestAQuietNeighborLeavesALargeNamespace(t *testing.T) {
+func TestQuietNamespaceIsMovedAwayFromALargeNamespace(t *testing.T) {
 	t.Parallel()
 	b := newHotBench(t)
 	b.large = true

@@ -22,7 +22,8 @@ func TestParseRejects(t *testing.T) {
 	require.ErrorContains(t, err, "the limit is 100")
 }
 
-// The ranges come from two blocks of 16 addresses, so that every address can be tried.
+// An allow list must behave like a set of addresses. The random ranges come from two blocks of 16 addresses, so that the test
+// can check every address.
 func TestListsAreSetsOfAddresses(t *testing.T) {
 	t.Parallel()
 	var all []netip.Addr

@@ -41,7 +41,7 @@ func (n *node) voteOfThree(offsets ...time.Duration) {
 
 func (n *node) defersOverdue() bool { return n.Defers(n.Now().Add(-year / 2)) }
 
-func TestSingleNodeFollowsOnlyLastingJumps(t *testing.T) {
+func TestSingleNodeFollowsOnlyLastingClockJumps(t *testing.T) {
 	t.Parallel()
 	withNode(t, 0, func(t *testing.T, n *node) {
 		t.Helper()

@@ -14,7 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/internal/simdisk"
 )
 
-// Each operation of a task fails in turn. The caller must never see a failure of the disk, and must see all other errors.
+// The test makes each file operation fail in turn. A disk failure must exit the process, and any other error must be returned
+// to the caller.
 func TestOnlyDiskFailuresExit(t *testing.T) {
 	const operations = 9
 	for cause, message := range map[syscall.Errno]string{syscall.EIO: "Check the disk", syscall.ENOSPC: "Free some space", syscall.EMFILE: ""} {

@@ -22,7 +22,7 @@ const (
 	directory = "(directory)"
 )
 
-// A change takes a path from one state to another.
+// A change is a file operation under test, with the state of its path before and after.
 type change struct {
 	before, after string
 	apply         func(path string) error
@@ -61,7 +61,7 @@ func boot(t *testing.T, state string) (*simdisk.Disk, string) {
 	return disk, path
 }
 
-// atSync calls fault before the nth sync, and returns a flag that is set once it has.
+// atSync arranges for fault to be called before the nth sync. It returns a flag that is set once fault has been called.
 func atSync(disk *simdisk.Disk, n int, fault func() error) *bool {
 	reached := false
 	disk.Inject(func(simdisk.Op) error {

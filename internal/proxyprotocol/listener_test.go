@@ -20,10 +20,10 @@ const (
 
 	version1  = "PROXY TCP4 192.0.2.1 192.0.2.2 258 443\r\n"
 	signature = "\r\n\r\n\x00\r\nQUIT\n"
-	addresses = "\xc0\x00\x02\x01\xc0\x00\x02\x02\x01\x02\x01\xbb" // those of version1
+	addresses = "\xc0\x00\x02\x01\xc0\x00\x02\x02\x01\x02\x01\xbb" // the addresses and ports of version1, in binary
 )
 
-// A fixture is a listener in memory, with a server that accepts until the first error.
+// A fixture is an in-memory listener, with a server that accepts connections until Accept fails.
 type fixture struct {
 	net.Listener
 	t        *testing.T
@@ -132,7 +132,7 @@ func TestSilentConnectionsBlockNothing(t *testing.T) {
 	})
 }
 
-// failingListener stands for a process that has run out of file descriptors.
+// failingListener simulates a process that has run out of file descriptors.
 type failingListener struct{ net.Listener }
 
 func (failingListener) Accept() (net.Conn, error) { return nil, os.ErrInvalid }

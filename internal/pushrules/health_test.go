@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOneMessageHoldsTheTargetOnlyOnce(t *testing.T) {
+func TestRateLimitedMessagePausesTheTargetOnlyOnce(t *testing.T) {
 	t.Parallel()
 	h := Health{Concurrency: 10}
 	h.Observe(1000, Result{Kind: RateLimited, MessageID: 1, Attempt: 1, RetryAfterMS: 20_000})

@@ -69,7 +69,8 @@ func drawEncoding(t *rapid.T, message protoreflect.MessageDescriptor, depth int)
 	return b
 }
 
-// requireSameDecoding decodes with both packages. If that succeeds, it also encodes the result with both.
+// requireSameDecoding checks that this package and package proto decode the input identically. If the input is valid, it also
+// compares how they encode the result.
 func requireSameDecoding(t require.TestingT, kind protoreflect.MessageType, encoded []byte) {
 	want, got, input := kind.New().Interface(), kind.New().Interface(), slices.Clone(encoded)
 	got.ProtoReflect().SetUnknown([]byte{0xf8, 0x7, 1}) // decoding must replace earlier contents
@@ -88,7 +89,7 @@ func requireSameDecoding(t require.TestingT, kind protoreflect.MessageType, enco
 }
 
 func requireSameEncoding(t require.TestingT, m proto.Message) {
-	// This package goes first, so that it cannot depend on sizes that package proto has cached.
+	// Encode with this package first, so that it cannot depend on sizes that package proto has cached.
 	got, err := Marshal(m)
 	want, wantErr := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	require.Equal(t, wantErr, err)

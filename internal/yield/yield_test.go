@@ -17,7 +17,7 @@ func TestYieldingTakesAtMostHalfOfTheTime(t *testing.T) {
 			var budget Budget
 			var yielded time.Duration
 			for range 10_000 {
-				<-time.After(time.Millisecond) // a slice of work
+				<-time.After(time.Millisecond) // simulate a millisecond of work
 				budget.Spend(func() {
 					<-time.After(each)
 					yielded += each

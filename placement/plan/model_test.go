@@ -40,7 +40,7 @@ type model struct {
 	lifted bool
 	nodes  map[string]*modelNode
 	joined int
-	// regions are the regions from which new nodes draw theirs, and preferred are the preferred regions.
+	// regions lists the regions that new nodes are randomly assigned to. preferred lists the preferred regions for leaders.
 	regions, preferred []string
 	shards             map[uint64]*modelShard
 	// planner is reused from one plan to the next. records holds the records of the previous plan, so that unchanged records
@@ -170,7 +170,7 @@ func (m *model) kept(v plan.View) plan.View {
 	return v
 }
 
-// take applies a step to the records.
+// take applies one of the planner's steps to the records.
 func (m *model) take(s plan.Step) {
 	switch s.Kind {
 	case plan.KindDead:

@@ -28,7 +28,7 @@ func idleCluster() plan.View {
 	return v
 }
 
-// converge takes all steps, and returns how often each shard's leader moved.
+// converge applies the planner's steps until there are none left, and returns how often each shard's leader moved.
 func converge(t *testing.T, v plan.View) map[uint64]int {
 	t.Helper()
 	moves := make(map[uint64]int)

@@ -35,7 +35,8 @@ func TestPlanUnderRandomEvents(t *testing.T) {
 	})
 }
 
-// randomEvents applies a random sequence of the usual events and the given ones. Afterward, no node reports its load.
+// randomEvents applies a random sequence of events, drawn from a standard set and from the given extra events. Afterward, no
+// node reports its load.
 func (m *model) randomEvents(more ...func()) {
 	events := append([]func(){
 		func() { m.loop() }, func() { m.loop() }, func() { m.agents() }, func() { m.agents() },
@@ -232,7 +233,8 @@ func (m *model) agents() bool {
 	return worked
 }
 
-// loop plans and checks every step before it takes it.
+// loop simulates one round of the placement loop. It runs the planner, and checks each planned step against the invariants
+// before applying the step.
 func (m *model) loop() []plan.Step {
 	v := m.view()
 	steps := plan.Plan(v, m.policy)

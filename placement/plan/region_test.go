@@ -13,8 +13,9 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-// A cluster gains regions and preferences amid random events. It converges to a state in which no region holds a quorum and the
-// leaders are in the preferred regions. Neither load nor the outage of a region changes that spread.
+// Regions and preferred regions are added to a cluster during random events. The cluster must converge to a state in which no
+// region holds a quorum and the leaders are in the preferred regions. Neither load nor the outage of a region may change how
+// replicas are spread over the regions.
 func TestRegionsUnderRandomEvents(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {

@@ -38,14 +38,14 @@ type world struct {
 	reliever plan.Reliever
 	// background is the time that each shard spends applying commands that belong to no namespace.
 	background map[uint64]float64
-	// edit, if set, changes what the planner learns.
+	// edit, if set, modifies the namespace information that is passed to the planner.
 	edit func(*plan.Tenancy)
 	// shardBytes is the size that every shard reports, or 0 if it is unknown.
 	shardBytes uint64
 	// aborts is set if all moves fail.
 	aborts bool
 
-	// listed has the last namespace that was listed on each shard.
+	// listed holds, for each shard, the ID of the namespace at which the last listing stopped.
 	listed map[uint64]uint64
 
 	pending []*pendingMove
@@ -57,13 +57,14 @@ type space struct {
 	id, shard uint64
 	demand    demand
 	bytes     uint64
-	keys      uint64 // if it is 0, the values are small
+	keys      uint64 // the number of keys; 0 means that the values are small
 	occupied  bool
 	movedAt   time.Time
 	// history has the writes of each tick in the last hour, oldest first, and retained is their sum.
 	history  []written
 	retained written
-	// averages has its reported traffic on each shard, by ID, which fades after it has left.
+	// averages holds the moving average of the namespace's traffic, indexed by shard ID. An average decays after the namespace
+	// has left that shard.
 	averages []plan.NamespaceLoad
 }
 
@@ -80,7 +81,7 @@ func (ns *space) write(rate plan.NamespaceLoad) {
 	ns.retained.bytes += added.bytes - expired.bytes
 }
 
-// fillHistory gives a namespace the history of an hour at its initial demand.
+// fillHistory gives a namespace the history that one hour of its initial traffic would produce.
 func (ns *space) fillHistory() {
 	for range historyTicks {
 		ns.write(ns.demand(0))
@@ -115,7 +116,7 @@ func steady(unit plan.NamespaceLoad, load float64) demand {
 	return func(time.Duration) plan.NamespaceLoad { return rate }
 }
 
-// times varies a demand over time.
+// times multiplies a demand by a factor that varies over time.
 func (d demand) times(factor func(at time.Duration) float64) demand {
 	return func(at time.Duration) plan.NamespaceLoad { return plus(plan.NamespaceLoad{}, factor(at), d(at)) }
 }
@@ -287,7 +288,7 @@ func (w *world) loadOf(shard uint64) (load float64, namespaces uint64) {
 	return load, namespaces
 }
 
-// relieved reports whether no namespace shares a hot shard with another.
+// relieved reports whether every hot shard has at most one namespace.
 func (w *world) relieved() bool {
 	return !slices.ContainsFunc(w.view.Shards, func(s plan.Shard) bool {
 		load, namespaces := w.loadOf(s.ID)
@@ -341,7 +342,7 @@ func TestTwoHotShardsAreRelievedInTenMinutes(t *testing.T) {
 			for !w.relieved() {
 				require.Less(t, w.now, 10*time.Minute, name)
 				w.run(worldTick)
-				if failover && w.now == 150*time.Second { // just before the first decision
+				if failover && w.now == 150*time.Second { // just before the first move would be planned
 					w.reliever = plan.Reliever{}
 				}
 			}
@@ -354,7 +355,8 @@ func TestTwoHotShardsAreRelievedInTenMinutes(t *testing.T) {
 	}
 }
 
-// Most of the neighbors are in no load report. Those that are listed first cannot move, and must not hide the others.
+// All quiet namespaces are moved off the shard of a namespace that is too large to move, although most of them appear in no
+// load report. The first 40 cannot move initially, and must not block the rest.
 func TestAllNeighborsOfALargeNamespaceLeave(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3, 3)
@@ -383,7 +385,7 @@ func TestBurstsCauseNoMoves(t *testing.T) {
 	require.Empty(t, w.moves)
 }
 
-// A shard that is idle for a minute at a time is not mistaken for a cool target.
+// A busy shard that is idle for a minute at a time is not mistaken for a lightly loaded shard that can receive namespaces.
 func TestFluctuatingShardIsNotAMoveTarget(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3, 2)
@@ -393,7 +395,7 @@ func TestFluctuatingShardIsNotAMoveTarget(t *testing.T) {
 	require.Empty(t, w.moves)
 }
 
-// Each attempt can pause the namespace's requests, so a move that fails is not repeated for an hour either.
+// A failed move is not retried for an hour, because each attempt can pause the namespace's requests.
 func TestAFailedMoveIsNotRepeatedAtOnce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3, 2)
@@ -416,7 +418,8 @@ func drawWorld(t *rapid.T, vary func(w *world, d demand) demand) *world {
 	return w
 }
 
-// No namespace moves twice in an hour (see world.begin), however the load changes and however often the placement leader does.
+// No namespace moves twice in an hour (see world.begin), regardless of changes in load and of failovers of the placement
+// leader.
 func TestNoNamespaceMovesTwiceInAnHour(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -428,7 +431,7 @@ func TestNoNamespaceMovesTwiceInAnHour(t *testing.T) {
 			case 0:
 				on := minutes("on")
 				return d.times(during(on, on+minutes("off"), minutes("offset")))
-			case 1: // its clients use the capacity that a move has given them, so the hot spot follows it
+			case 1: // the namespace's load grows after a move, so its new shard becomes hot too
 				return d.times(func(time.Duration) float64 {
 					if w.spaces[index].movedAt.IsZero() {
 						return 1
@@ -446,7 +449,7 @@ func TestNoNamespaceMovesTwiceInAnHour(t *testing.T) {
 	})
 }
 
-// Under a steady load, the moves end, and they never make the hottest shard noticeably hotter.
+// Under a steady load, rebalancing eventually stops, and no move makes the hottest shard noticeably hotter.
 func TestRebalancingConvergesUnderSteadyLoad(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {

@@ -54,8 +54,8 @@ func TestUtilization(t *testing.T) {
 	}
 }
 
-// In each case, shard 2 has a dominant namespace and ten quiet ones, and shard 3 is the only other data shard. The namespace moves
-// only if that helps and is safe. Otherwise, the advice says what is in the way.
+// In each case, shard 2 has one busy namespace and ten quiet namespaces, and shard 3 is the only other data shard. The busy
+// namespace moves only if the move helps and is safe. Otherwise, the advice to the operator says what prevents the move.
 func TestHotShardCausesAMoveOrAdvice(t *testing.T) {
 	t.Parallel()
 	// Of four nodes, one has a replica of shard 3 but none of shard 2.
@@ -107,7 +107,7 @@ func TestHotShardCausesAMoveOrAdvice(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t, 4, 2)
-			w.add(2, reads(0.8)) // a writer would become too large to move
+			w.add(2, reads(0.8)) // use reads, because writes would make the namespace too large to move
 			w.addQuiet(2, 10)
 			tt.change(w)
 			w.run(90 * time.Second)
@@ -199,7 +199,8 @@ func TestNeighborsOfALargeNamespace(t *testing.T) {
 	}
 }
 
-// Right after a move, the averages still include the namespace. The advice must not blame the neighbor that is left.
+// Right after a busy namespace has moved, its old shard's load averages still include its traffic. The advice to the operator
+// must not blame the quiet namespace that remains.
 func TestAdviceAfterAMove(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3, 2)
@@ -214,7 +215,7 @@ func TestAdviceAfterAMove(t *testing.T) {
 
 func noNamespace(uint64) (plan.NamespaceInfo, bool) { return plan.NamespaceInfo{}, false }
 
-// After many small writes, a few large ones must not make the whole history count as large.
+// A few large writes after many small writes must not inflate the estimated size of the namespace's whole history.
 func TestFewLargeWritesDoNotInflateTheHistoryEstimate(t *testing.T) {
 	t.Parallel()
 	for shardBytes, advice := range map[uint64]string{100 << 20: "t/1 will move", 2 << 30: "t/1 has more than 4 GiB"} {

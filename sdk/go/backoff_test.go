@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The delay doubles up to five minutes, with 25% jitter.
+// The retry delay doubles up to five minutes, with 25% jitter.
 func TestFailedWorkBacksOffWithJitter(t *testing.T) {
 	t.Parallel()
 	for failures, about := range map[int]time.Duration{

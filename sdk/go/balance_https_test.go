@@ -59,7 +59,7 @@ func TestCertificatesAreVerifiedByServiceName(t *testing.T) {
 	}
 	trusting := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: trusted, MinVersion: tls.VersionTLS12}}
 	used := &http.Transport{}
-	used.Clone() // initializes it as a first request would
+	used.Clone() // Clone initializes the transport, as its first request would
 	used.TLSClientConfig.RootCAs = trusted
 	for protocol, base := range map[int]*http.Transport{1: trusting, 2: used} {
 		got, err := get(base, "secure")

@@ -6,7 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A lock released by a transaction is not reported as lost, even if the notification arrives first.
+// A lock that a transaction releases is not reported as lost, even if the client is notified of the release before the
+// transaction returns.
 func TestLockReleasedByATransactionIsNotLost(t *testing.T) {
 	t.Parallel()
 	for name, want := range map[string]error{"given back": nil, "lost": errLostForTest} {
@@ -18,7 +19,7 @@ func TestLockReleasedByATransactionIsNotLost(t *testing.T) {
 			c.gone(errLostForTest)
 			require.False(t, c.held.over())
 			if want == nil {
-				c.held.end(nil) // simulates the released method
+				c.held.end(nil) // simulate a call to the method named released
 			}
 			over()
 			require.True(t, c.held.over())

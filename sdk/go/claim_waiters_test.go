@@ -47,14 +47,15 @@ func TestDeferredOperationsAreBatched(t *testing.T) {
 
 		clear(p.inFlight)
 		enqueue(true)
-		p.requeue() // fall back from a blocked stream
+		p.requeue() // requeue is called when the client stops using a blocked stream
 		require.Len(t, p.wake, 1)
 		require.Equal(t, []uint64{7}, taken())
 		<-time.After(time.Second)
 	})
 }
 
-// A blocking join is deferred if the client already has a waiter. A non-blocking join never is.
+// A blocking request to join a wait queue is deferred for batching if the client already has a waiter. A non-blocking request
+// is never deferred.
 func TestJoinIsDeferredBehindAnotherWaiter(t *testing.T) {
 	t.Parallel()
 	c := &Client{cfg: Config{Timeout: time.Minute}}

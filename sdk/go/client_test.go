@@ -36,7 +36,7 @@ func (s *server) Pipeline(ctx context.Context, stream *connect.BidiStream[flotil
 	for {
 		message, err := stream.Receive()
 		if err != nil {
-			return nil //nolint:nilerr // the client ended it
+			return nil //nolint:nilerr // the client closed the stream
 		}
 		response := &flotillav1.PipelineResponse{}
 		for _, op := range message.GetOperations() {

@@ -12,7 +12,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// An application can start despite an invalid version or an unreachable server.
+// An application can start even if its configuration document is invalid or the server is unreachable.
 func TestConfigWatchStartsDespiteErrors(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("always-answers")
@@ -79,7 +79,7 @@ func TestConfigWatchStartsDespiteErrors(t *testing.T) {
 			require.Equal(t, it.value, held.Value())
 			require.Equal(t, it.versioned, held.Version() != 0)
 			require.Equal(t, it.stale, held.Stale())
-			if it.away && it.document != saved { // it is confirmed later
+			if it.away && it.document != saved { // the value stops being stale once the server is reachable
 				changed := held.Changed()
 				way.refuses.Store(false)
 				<-changed

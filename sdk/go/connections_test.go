@@ -69,7 +69,7 @@ func newPipeNetwork(t *testing.T, handler http.HandlerFunc, serverTLS, clientTLS
 	if serverTLS != nil {
 		listener = tls.NewListener(n, serverTLS)
 	}
-	go func() { _ = s.Serve(listener) }() // until it is closed
+	go func() { _ = s.Serve(listener) }() // Serve returns when the server is closed
 	c := newHTTPClient(clientTLS, false)
 	c.connections.dial = n.dial
 	t.Cleanup(func() {
@@ -179,7 +179,7 @@ func TestBrokenConnectionsAreNotKeptInMemory(t *testing.T) {
 					synctest.Wait()
 				}
 				require.NoError(t, post(t.Context(), c, scheme+"://localhost/"))
-				pass(30 * time.Second) // net/http's timer for pings holds each one until it fires
+				pass(30 * time.Second) // net/http's ping timer keeps each broken connection in memory until the timer fires
 				all, held := n.dialed()
 				require.Equal(t, broken+1, all)
 				require.Equal(t, 1, held, "only the open connection is needed")

@@ -26,7 +26,7 @@ type oneJob struct {
 	flotillav1connect.UnimplementedQueueServiceHandler
 	flotillav1connect.UnimplementedWaitServiceHandler
 	visibility time.Duration
-	// older rejects nack reasons.
+	// older simulates an older server, which rejects nacks that have a reason.
 	older bool
 
 	mu              sync.Mutex
@@ -78,7 +78,7 @@ func (j *oneJob) Pipeline(_ context.Context, stream *connect.BidiStream[flotilla
 	for {
 		message, err := stream.Receive()
 		if err != nil {
-			return nil //nolint:nilerr // the client ended it
+			return nil //nolint:nilerr // the client closed the stream
 		}
 		response := &flotillav1.PipelineResponse{}
 		for _, op := range message.GetOperations() {
@@ -145,7 +145,8 @@ func (o *outage) Do(req *http.Request) (*http.Response, error) {
 	}
 }
 
-// Results are reported after an outage, and handlers can run for the queue's full visibility timeout.
+// A consumer sends a handler's ack or nack once an outage is over. During the outage, the handler can keep running for the
+// queue's full visibility timeout.
 func TestResultsAreReportedAfterAnOutage(t *testing.T) {
 	t.Parallel()
 	suspended := refusing(refused(connect.CodePermissionDenied, flotillav1.Reason_REASON_TENANT_SUSPENDED))
@@ -181,7 +182,7 @@ func TestResultsAreReportedAfterAnOutage(t *testing.T) {
 				lasted := time.Duration(0)
 				require.NoError(t, client.Namespace("default").Queue("q").Consume(ctx, func(ctx context.Context, _ *flotilla.Message) error {
 					defer stop()
-					time.Sleep(time.Second) //nolint:forbidigo // the bubble's time
+					time.Sleep(time.Second) //nolint:forbidigo // this sleeps on synctest's fake clock
 					begun := time.Now()
 					way.begin(it.away)
 					select {
@@ -207,13 +208,14 @@ func TestResultsAreReportedAfterAnOutage(t *testing.T) {
 	}
 }
 
-// Visibility timers pause while the cluster is down, so late acks count. A stopping consumer does not wait.
+// Visibility timeouts are paused while the cluster is down, so an ack is still valid after a long outage. A consumer that is
+// stopping does not wait for the outage to end.
 func TestAckIsSentAfterALongOutage(t *testing.T) {
 	t.Parallel()
 	for name, it := range map[string]struct {
 		away, stops, returns time.Duration
 		fails                error
-		want                 []int // acks, nacks
+		want                 []int // the expected numbers of acks and nacks
 	}{
 		"done":                        {away: time.Minute, stops: 2 * time.Minute, returns: 2 * time.Minute, want: []int{1, 0}},
 		"done, and away for minutes":  {away: 8 * time.Minute, stops: 9 * time.Minute, returns: 9 * time.Minute, want: []int{1, 0}},
@@ -237,7 +239,7 @@ func TestAckIsSentAfterALongOutage(t *testing.T) {
 				begun, failed := time.Now(), []error(nil)
 				require.NoError(t, client.Namespace("default").Queue("q").Consume(ctx, func(context.Context, *flotilla.Message) error {
 					way.begin(it.away)
-					time.Sleep(time.Second) //nolint:forbidigo // the bubble's time, in which the connections end
+					time.Sleep(time.Second) //nolint:forbidigo // advances the fake clock, so that the connections close
 					return it.fails
 				}, &flotilla.ConsumeOptions{OnError: func(_ *flotilla.Message, err error) { failed = append(failed, err) }}))
 				require.InDelta(t, it.returns.Seconds(), time.Since(begun).Seconds(), 6)

@@ -16,7 +16,8 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// reluctant always has a message. Except at the end, it holds each ack until the next receive arrives.
+// reluctant is a server whose queue always has a message. It delays its response to each ack, except the last, until the next
+// receive arrives.
 type reluctant struct {
 	flotillav1connect.UnimplementedKVServiceHandler
 	last int
@@ -28,7 +29,7 @@ func (r *reluctant) Pipeline(_ context.Context, stream *connect.BidiStream[floti
 	for {
 		message, err := stream.Receive()
 		if err != nil {
-			return nil //nolint:nilerr // the client ended it
+			return nil //nolint:nilerr // the client closed the stream
 		}
 		for _, op := range message.GetOperations() {
 			request, err := op.GetCall().UnmarshalNew()

@@ -16,7 +16,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// servers responds to requests by host.
+// servers is a fake HTTP client whose response depends on the request's host.
 type servers map[string]int // the HTTP status, or 0 for an unreachable host
 
 func (s servers) Do(req *http.Request) (*http.Response, error) {
@@ -78,7 +78,7 @@ func TestLeaderHintsUseOnlyConfiguredEndpoints(t *testing.T) {
 		learn("a", "http://n3:3")
 		require.Equal(t, []int{2, 1}, []int{e.leader("a"), e.leader("b")})
 
-		// All calls leave a failed endpoint and avoid it for a while.
+		// When an endpoint fails, all calls switch to another endpoint and avoid the failed endpoint for a while.
 		broken := unreachable(errors.New("reset"), true)
 		e.noteFailure(2, broken)
 		require.Equal(t, []int{0, 1}, []int{e.leader("a"), e.leader("b")})
@@ -101,7 +101,7 @@ func TestLeaderHintsUseOnlyConfiguredEndpoints(t *testing.T) {
 		e.learn(many)
 		require.Len(t, e.known.Load().leaders, leadersMax)
 
-		// Leaving it again extends that time without copying the routing state.
+		// A repeated failover extends the time for which the endpoint is avoided, without copying the routing state.
 		e.failOver(0)
 		before := e.known.Load()
 		e.failOver(0)
@@ -111,7 +111,7 @@ func TestLeaderHintsUseOnlyConfiguredEndpoints(t *testing.T) {
 	})
 }
 
-func TestEndpointsAreKnownByTheirAddress(t *testing.T) {
+func TestEndpointsAreMatchedBySchemeHostAndPort(t *testing.T) {
 	t.Parallel()
 	e := newEndpoints(servers{}, []string{"https://n1", "http://n2:80/base", "https://[2001:DB8::1]:443", "http://n4:443"})
 	for told, place := range map[string]int{

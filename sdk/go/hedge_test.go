@@ -28,7 +28,7 @@ type slowNode struct {
 	flotillav1connect.UnimplementedWatchServiceHandler
 	delays  map[string]time.Duration
 	rejects bool
-	// revision is reported in its responses.
+	// revision is the revision that the node reports in its responses.
 	revision   uint64
 	requestIDs *sync.Map
 }
@@ -106,7 +106,7 @@ func TestHedgingAvoidsAnEndpointPerNamespace(t *testing.T) {
 	}
 }
 
-func TestHedgingPassesTheEndpointsOfALostRegionQuickly(t *testing.T) {
+func TestHedgingQuicklySkipsTheEndpointsOfALostRegion(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()

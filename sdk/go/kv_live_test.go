@@ -22,7 +22,8 @@ func liveText(l *flotilla.Live) (text string) {
 	return text
 }
 
-// A Live matches the server after random changes, including changes compacted during a disconnect.
+// The entries of a Live view match the server's keys after random changes, even if changes were compacted while the client was
+// disconnected.
 func TestLiveEntriesMatchTheServer(t *testing.T) {
 	t.Parallel()
 	seed, err := strconv.ParseUint(os.Getenv("FLOTILLA_SEED"), 10, 64)

@@ -86,7 +86,7 @@ func (s *leaseServer) renew(ctx context.Context, req *flotillav1.KeepAliveReques
 
 type leaseStream struct {
 	server   *leaseServer
-	ctx      context.Context //nolint:containedctx // it is the stream's
+	ctx      context.Context //nolint:containedctx // a stream keeps its context
 	requests chan *flotillav1.KeepAliveRequest
 }
 
@@ -170,7 +170,8 @@ func TestHeldLeasesShareOneStreamAndFewMessages(t *testing.T) {
 	})
 }
 
-// A waiter's lease does not expire locally until it holds something.
+// During an outage, the client does not report a lease as lost while the lease is used only for waiting. Once the lease holds a
+// lock, its TTL applies again.
 func TestWaitersLeaseOutlastsAnOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -190,7 +191,7 @@ func TestWaitersLeaseOutlastsAnOutage(t *testing.T) {
 		})
 		<-gone.Lost()
 		require.ErrorIs(t, gone.Err(), ErrLeaseNotFound)
-		for !s.renewer.hold(waits) { // it is renewed soon
+		for !s.renewer.hold(waits) { // hold succeeds after the lease's next renewal
 			pass(10 * time.Millisecond)
 		}
 		s.set(func() { s.down = errDown })
@@ -220,7 +221,7 @@ func TestLostLeaseIsReportedImmediately(t *testing.T) {
 	})
 }
 
-// The loss is reported the notice period before expiration.
+// If a lease has a notice period and cannot be renewed, it is reported as lost that long before it expires.
 func TestLeaseLossIsReportedInAdvance(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -242,8 +243,8 @@ func TestLeaseLossIsReportedInAdvance(t *testing.T) {
 	})
 }
 
-// A lease survives an outage shorter than its TTL. Otherwise it is lost exactly at the TTL: until then the
-// server may recover, and after that there may be a new owner.
+// A lease survives an outage that is shorter than its TTL. In a longer outage, it is reported as lost exactly when the TTL has
+// passed. Before then, the server may still recover. After that, another client may hold the lease's locks.
 func TestLeaseIsLostWhenItsTTLHasPassed(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]func(*leaseServer, bool){

@@ -13,7 +13,7 @@ import (
 func TestLocksHonorTheMinimumHoldTime(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("least")
-	const least = 8 * time.Second // a release and an attempt to acquire must fit into it
+	const least = 8 * time.Second // long enough to release the lock and try to acquire it again
 	for name, gone := range map[string]bool{"released": false, "its process has ended": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

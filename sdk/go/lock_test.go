@@ -180,7 +180,7 @@ func TestReleaseReportsALostLock(t *testing.T) {
 	}
 }
 
-// A force-removed waiter gets an error. A waiter whose lease expired rejoins.
+// A waiter that is forcibly removed gets an error. A waiter whose lease has expired rejoins the wait queue.
 func TestRemovedWaiterGetsAnError(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("put-out")
@@ -223,7 +223,8 @@ type onTheWay func(*http.Request) (*http.Response, error)
 
 func (do onTheWay) Do(req *http.Request) (*http.Response, error) { return do(req) }
 
-// A join gets a new lease if its lease has expired, and a non-blocking join returns in time.
+// A caller that joins a wait queue gets a new lease if its first lease has expired. A non-blocking attempt returns within its
+// timeout.
 func TestJoiningAWaitQueue(t *testing.T) {
 	t.Parallel()
 	ns, server := wholeNamespace("joining"), newCutter()
@@ -309,7 +310,7 @@ func TestLeaderCampaignsAgainAfterLosingItsLease(t *testing.T) {
 	require.Zero(t, leader, "it has resigned")
 }
 
-// Observers see each state exactly once.
+// Clients that observe an election see each change exactly once.
 func TestObserversSeeEachState(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("observe")

@@ -185,7 +185,7 @@ func TestMisconfiguredServerDoesNotAffectOthers(t *testing.T) {
 	require.EqualValues(t, 3, put.Revision)
 }
 
-// rotating is a server whose certificate is wrong now and then.
+// rotating is a server that can temporarily present a wrong certificate.
 type rotating struct {
 	servers nodes
 	wrong   atomic.Bool
@@ -239,7 +239,8 @@ func TestWatchSurvivesABadCertificateRotation(t *testing.T) {
 	})
 }
 
-// With TLS 1.3, a rejected certificate can look like a broken connection, so every call needs the result of the diagnosis.
+// With TLS 1.3, a rejected certificate can look like a broken connection, so the client has to diagnose the failure separately.
+// All concurrent calls must get the result of that diagnosis.
 func TestConcurrentCallsShareADiagnosis(t *testing.T) {
 	t.Parallel()
 	kv := patient(t, mistakes(t)["no certificate of the client"].config)

@@ -33,8 +33,9 @@ func TestAnOutageOpensFewConnections(t *testing.T) {
 		}
 		pass(time.Minute)
 		synctest.Wait()
-		// The minimum backoff allows 20 attempts in the first second, 40 until the tenth, and 120 after that. It also allows 20 and
-		// then 30 diagnoses of three connections each. Without backoff, there would be 4,800.
+		// Even the shortest backoff allows only 20 connection attempts in the first second, 40 more in the first ten seconds,
+		// and 120 after that. It also allows 50 diagnoses of three connections each, for a total of 330. Without backoff, there
+		// would be 4,800 connections.
 		all, _ := n.dialed()
 		require.Less(t, all, 330)
 

@@ -21,12 +21,13 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// narrow is a server behind a proxy that blocks streams. A batch can have two operations and one result.
+// narrow is a server behind a proxy that blocks streams. It accepts at most two operations per batch, and only one result fits
+// in a response.
 type narrow struct {
 	flotillav1connect.UnimplementedKVServiceHandler
 	mu      sync.Mutex
 	largest int
-	applied map[string]int // by request id
+	applied map[string]int // how often each request ID was applied
 }
 
 func (n *narrow) Batch(_ context.Context, req *flotillav1.BatchRequest) (*flotillav1.BatchResponse, error) {
@@ -62,7 +63,7 @@ func TestOversizedBatchesAreSplit(t *testing.T) {
 					w.WriteHeader(http.StatusHTTPVersionNotSupported)
 					return
 				}
-				time.Sleep(time.Millisecond) //nolint:forbidigo // the bubble's time, in which all others come
+				time.Sleep(time.Millisecond) //nolint:forbidigo // advances the fake clock, so that the other calls queue up
 				calls.ServeHTTP(w, r)
 			})}},
 		})
@@ -115,7 +116,7 @@ func TestStreamsAreProbedUntilTheyWork(t *testing.T) {
 			through.Store(minute >= 12)
 			_, err := client.Namespace("n").KV.Put(t.Context(), "1", nil, nil)
 			require.NoError(t, err)
-			time.Sleep(time.Minute) //nolint:forbidigo // the bubble's time
+			time.Sleep(time.Minute) //nolint:forbidigo // this sleeps on synctest's fake clock
 		}
 		require.Equal(t, 3, tries, "once in five minutes")
 		require.NotEmpty(t, answers.operations())

@@ -16,7 +16,7 @@ func TestAWorkersCallsAreBatchedTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &pipeline{wake: make(chan struct{}, 1), inFlight: make(map[uint64]*pending)}
 		take := func() int { return len(p.take(nil, messageOperationsMax, messageBytesMax)) }
-		// start returns the number of calls that are sent at once.
+		// start starts a call, and returns the number of calls that are then sent without delay.
 		start := func(url string) int {
 			_, err := p.start(time.Time{}, &flotillav1.Operation{Operation: &flotillav1.Operation_Call{Call: &anypb.Any{TypeUrl: url}}}, 1, false)
 			require.NoError(t, err)
@@ -28,7 +28,7 @@ func TestAWorkersCallsAreBatchedTogether(t *testing.T) {
 		}
 		respond := func() {
 			pass(4 * deferMax)
-			results := []*flotillav1.OperationResult{{}} // an abandoned call
+			results := []*flotillav1.OperationResult{{}} // the first result belongs to a call that was abandoned
 			for id := range p.inFlight {
 				results = append(results, &flotillav1.OperationResult{Id: id})
 			}

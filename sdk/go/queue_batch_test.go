@@ -9,7 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A sequential caller sends its own item. Canceling it affects neither the items that wait nor the request limit.
+// If only one caller uses a batcher, that caller sends its request itself. Canceling the caller must not fail the items that
+// are queued behind it, and must free its slot under the limit on concurrent requests.
 func TestCanceledSequentialCallerReleasesItsSlot(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// limitedQueue is a queue that is at its limit until some time.
+// limitedQueue is a fake queue that delivers no messages until the given time, as if it were at a limit.
 type limitedQueue struct {
 	flotillav1connect.UnimplementedQueueServiceHandler
 	until time.Time
@@ -32,8 +32,8 @@ func (q limitedQueue) AwaitMessages(ctx context.Context, req *flotillav1.AwaitMe
 	return &flotillav1.AwaitMessagesResponse{Ready: !time.Now().Before(q.until)}, nil
 }
 
-// Idle workers receive again only once the queue is ready.
-func TestIdleWorkersWithoutAStreamOnlyWait(t *testing.T) {
+// An idle worker sends its next receive request only after the queue has reported that a message is ready.
+func TestIdleWorkersWithoutAStreamDoNotRepeatReceives(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		queue := limitedQueue{until: time.Now().Add(10 * time.Minute)}
@@ -64,7 +64,7 @@ func TestIdleWorkersWithoutAStreamOnlyWait(t *testing.T) {
 	})
 }
 
-// An idle consumer reports recovery, although it receives no message.
+// An idle consumer reports that it has recovered from an error, even though it receives no message.
 func TestIdleConsumersReportRecoveryAfterARejection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -97,7 +97,8 @@ func TestIdleConsumersReportRecoveryAfterARejection(t *testing.T) {
 	})
 }
 
-// trickle is a queue that gets a message for each value in arrivals. An error also fails the wait.
+// trickle is a fake queue that gains one message for each value on its arrivals channel. If the value is a non-nil error,
+// AwaitMessages also returns that error.
 type trickle struct {
 	flotillav1connect.UnimplementedQueueServiceHandler
 	arrivals        chan error
@@ -151,7 +152,7 @@ func TestAnIdleConsumerReceivesOncePerMessage(t *testing.T) {
 		require.EqualValues(t, 1+5, queue.receives.Load())
 
 		queue.arrivals <- connect.NewError(connect.CodePermissionDenied, nil)
-		<-handled // after a failed wait, it receives without waiting
+		<-handled // after a failed wait, the consumer sends a receive without waiting again
 		stop()
 		require.NoError(t, <-ended)
 	})

@@ -16,7 +16,8 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// Together, the results exceed the size limit of a request. Every third job has none.
+// Each job gets its own result, even though the results together exceed the size limit of one request. Every third job has no
+// result.
 func TestBatchedResultsReachTheirOwnJobs(t *testing.T) {
 	t.Parallel()
 	const count = 450

@@ -144,7 +144,7 @@ func TestHandlersSettleMessagesThemselves(t *testing.T) {
 	require.Equal(t, []int{0, 0}, []int{info.Ready, info.InFlight})
 }
 
-// Consumers extend slow messages and nack failed messages.
+// A consumer extends the visibility timeout while a handler is slow, and nacks the message if the handler fails.
 func TestConsumersExtendAndNackMessages(t *testing.T) {
 	t.Parallel()
 	q := wholeNamespace("consumers-keep").Queue("q")
@@ -169,7 +169,7 @@ func TestConsumersExtendAndNackMessages(t *testing.T) {
 			case "fails":
 				return errors.New("not yet")
 			}
-			select { // longer than its visibility timeout
+			select { // run for longer than the message's visibility timeout
 			case <-ctx.Done():
 				return context.Cause(ctx)
 			case <-time.After(15 * time.Second):
@@ -199,7 +199,7 @@ func TestConsumersExtendAndNackMessages(t *testing.T) {
 }
 
 // Trace context is propagated in message attributes.
-func TestConsumersCarryTraces(t *testing.T) {
+func TestConsumersPropagateTraceContext(t *testing.T) {
 	t.Parallel()
 	wholeNamespace("consumers-trace")
 	type traceKey struct{}
@@ -226,7 +226,8 @@ func TestConsumersCarryTraces(t *testing.T) {
 	require.Equal(t, "00-1", trace)
 }
 
-// When a lease ends, its lock is released and its message becomes available, unless it was withdrawn.
+// When a lease ends, its lock is released. A message that was sent with AfterLease then becomes available, unless the message
+// was withdrawn.
 func TestLeaseEndReleasesItsLockAndMessage(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("left-behind")

@@ -16,7 +16,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// startInProcess is start for tests with a fake clock.
+// startInProcess is like start, but runs the server in memory, so that tests can use a fake clock.
 func startInProcess(t *testing.T, respond func(*flotillav1.Operation) *flotillav1.OperationResult) (*server, *flotilla.Client) {
 	t.Helper()
 	s := &server{answer: respond}
@@ -33,7 +33,7 @@ func TestRateLimiterRemembersDenials(t *testing.T) {
 	const short = 100 * time.Millisecond
 	for name, c := range map[string]struct {
 		retryAfter, wait time.Duration
-		// These are added to the parameters of the first check, which has a cost of 2.
+		// These fields describe how the second check differs from the first, which has a cost of 2.
 		namespace, bucket string
 		rate              uint32
 

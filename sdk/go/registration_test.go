@@ -88,7 +88,7 @@ type meddling func(*http.Request) (*http.Response, error)
 
 func (m meddling) Do(r *http.Request) (*http.Response, error) { return m(r) }
 
-// Re-registration survives another lost lease and lost responses.
+// An instance registers again even if its new lease is lost too, or if responses are lost.
 func TestReregistrationSurvivesFailures(t *testing.T) {
 	ns := wholeNamespace("again")
 	revoke := func() error {
@@ -187,9 +187,9 @@ func TestTransportsSkipUnreachableInstances(t *testing.T) {
 		require.NoError(t, response.Body.Close())
 		require.Equal(t, http.StatusOK, response.StatusCode)
 	}
-	_, err = post("none") //nolint:bodyclose // there is none
+	_, err = post("none") //nolint:bodyclose // a failed request has no response body
 	require.ErrorContains(t, err, `service "none" has no healthy instances`)
 	transport.Close()
-	_, err = post("c") //nolint:bodyclose // there is none
+	_, err = post("c") //nolint:bodyclose // a failed request has no response body
 	require.ErrorIs(t, err, flotilla.ErrClosed)
 }

@@ -12,7 +12,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// Register retries only with Wait, and never on a configuration error.
+// Register retries only if the Wait option is set, and never retries a configuration error.
 func TestRegisterRetriesOnlyWithWait(t *testing.T) {
 	t.Parallel()
 	admin := wholeNamespace("register-waits")

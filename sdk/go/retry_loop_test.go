@@ -192,7 +192,7 @@ func TestLongRunningCallsSurviveASuspension(t *testing.T) {
 	}, time.Minute, time.Millisecond)
 }
 
-// A watch fails after minutes with an unknown credential, and immediately with an invalid name.
+// A watch with an unknown credential fails after several minutes of retries. A watch with an invalid name fails immediately.
 func TestAnUnknownCredentialEndsWatches(t *testing.T) {
 	t.Parallel()
 	for name, it := range map[string]struct {
@@ -225,7 +225,7 @@ func TestAnUnknownCredentialEndsWatches(t *testing.T) {
 	}
 }
 
-// TestWaitsEndWithTheContextsError checks that the failure of the last attempt does not hide why the wait has ended.
+// When a wait's context ends, the wait returns the context's error. The error of the last attempt must not hide it.
 func TestWaitsEndWithTheContextsError(t *testing.T) {
 	t.Parallel()
 	for name, wait := range map[string]func(context.Context, *flotilla.Namespace) error{

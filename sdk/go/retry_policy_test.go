@@ -12,14 +12,14 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// Measures how long each error is retried, up to an hour.
+// This test measures how long each kind of error is retried, up to an hour.
 func TestRetryDurationOfEachError(t *testing.T) {
 	t.Parallel()
 	const forGood = time.Hour
 	told := func(reason flotillav1.Reason) error { return &Error{Reason: reason} }
 	for name, it := range map[string]struct {
 		err         error
-		atFirst     time.Duration // before the first success
+		atFirst     time.Duration // how long the error is retried if no attempt has succeeded yet
 		later       time.Duration
 		pauseAtMost time.Duration
 	}{

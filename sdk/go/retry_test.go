@@ -30,7 +30,8 @@ func TestStreamFailureDoesNotExhaustTheRetryBudget(t *testing.T) {
 	require.False(t, b.spend(unreachable(errStreamsBlocked, true)))
 }
 
-// A node that is cut off gives up on an operation after ten seconds, however long the caller wants to wait.
+// A partitioned node times out an operation after ten seconds, regardless of the caller's deadline. The client must therefore
+// retry until that deadline.
 func TestServerTimeoutsAreRetriedUntilTheCallersDeadline(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

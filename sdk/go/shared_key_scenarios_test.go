@@ -10,7 +10,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// readTTL executes getttl and extend.
+// readTTL executes the scenario commands "getttl" and "extend".
 func (t *typist) readTTL(ctx context.Context, verb, key string, ttl time.Duration) (_ []string, err error) {
 	var read *flotilla.TTLResult
 	if verb == "extend" {
@@ -58,7 +58,7 @@ func (t *typist) typed(ctx context.Context, words []string, ttl time.Duration) (
 	return []string{strconv.Itoa(value.Count)}, err
 }
 
-// compareNumber executes number.
+// compareNumber executes the scenario command "number".
 func (t *typist) compareNumber(ctx context.Context, words []string) ([]string, error) {
 	relations := map[string]flotilla.Relation{"less": flotilla.Less, "greater": flotilla.Greater, "equal": flotilla.Equal, "notequal": flotilla.NotEqual}
 	number, _ := strconv.ParseInt(words[3], 10, 64)

@@ -267,7 +267,7 @@ func (t *typist) hold(ctx context.Context, words []string, options map[string]st
 		}
 	case "got":
 		options["as"] = name
-		return (<-t.held[name].(chan func() ([]string, error)))() //nolint:forcetypeassert,errcheck // the scenario says so
+		return (<-t.held[name].(chan func() ([]string, error)))() //nolint:forcetypeassert,errcheck // the scenario stored this type
 	case "holders":
 		info, err := ns.Locks.Get(ctx, name)
 		if info == nil {
@@ -278,7 +278,7 @@ func (t *typist) hold(ctx context.Context, words []string, options map[string]st
 		out, err := ns.Locks.ForceRelease(ctx, name, nil)
 		return one("%d put out", len(out)), err
 	case "lost":
-		lock := t.held[name].(*flotilla.Lock) //nolint:forcetypeassert,errcheck // the scenario says so
+		lock := t.held[name].(*flotilla.Lock) //nolint:forcetypeassert,errcheck // the scenario stored this type
 		<-lock.Lost()
 		lost, _ := errors.AsType[*flotilla.Error](lock.Err())
 		return one("%s", strings.TrimPrefix(lost.Reason.String(), "REASON_")), nil
@@ -289,7 +289,7 @@ func (t *typist) hold(ctx context.Context, words []string, options map[string]st
 		leadership, err := ns.Elections.TryCampaign(ctx, name, []byte(value), nil)
 		return keep(leadership, "leads", err)
 	case "proclaim":
-		return done, t.held[name].(*flotilla.Leadership).Proclaim(ctx, []byte(value)) //nolint:forcetypeassert,errcheck // the scenario says so
+		return done, t.held[name].(*flotilla.Leadership).Proclaim(ctx, []byte(value)) //nolint:forcetypeassert,errcheck // the scenario stored this type
 	case "leader":
 		leader, err := ns.Elections.Leader(ctx, name)
 		if leader.Token == 0 {
@@ -297,7 +297,7 @@ func (t *typist) hold(ctx context.Context, words []string, options map[string]st
 		}
 		return one("%s", leader.Value), err
 	case "keysof":
-		info, err := ns.Leases.Get(ctx, t.held[name].(*flotilla.Lease).ID(), &flotilla.GetLeaseOptions{Keys: true}) //nolint:forcetypeassert,errcheck // the scenario says so
+		info, err := ns.Leases.Get(ctx, t.held[name].(*flotilla.Lease).ID(), &flotilla.GetLeaseOptions{Keys: true}) //nolint:forcetypeassert,errcheck // the scenario stored this type
 		if err != nil {
 			return nil, err
 		}
@@ -364,9 +364,9 @@ func (t *typist) deliver(
 		}
 		return keep(messages[0], fmt.Sprintf("%s, delivery %d", messages[0].Body, messages[0].Deliveries), nil)
 	case "ack":
-		return done, t.held[name].(*flotilla.Message).Ack(ctx) //nolint:forcetypeassert,errcheck // the scenario says so
+		return done, t.held[name].(*flotilla.Message).Ack(ctx) //nolint:forcetypeassert,errcheck // the scenario stored this type
 	case "nack":
-		return done, t.held[name].(*flotilla.Message).Nack(ctx, 0) //nolint:forcetypeassert,errcheck // the scenario says so
+		return done, t.held[name].(*flotilla.Message).Nack(ctx, 0) //nolint:forcetypeassert,errcheck // the scenario stored this type
 	case "sendall":
 		sent, err := ns.Queue(name).SendAll(ctx, flotilla.NewMessage{Body: []byte(value)}, flotilla.NewMessage{Body: []byte(words[3])})
 		return one("%d sent", len(sent)), err
@@ -389,7 +389,7 @@ func (t *typist) deliver(
 	case "fifo":
 		return done, ns.Queue(name).Set(ctx, flotilla.QueueSettings{FIFO: true})
 	case "finish":
-		message := t.held[name].(*flotilla.Message) //nolint:forcetypeassert,errcheck // the scenario says so
+		message := t.held[name].(*flotilla.Message) //nolint:forcetypeassert,errcheck // the scenario stored this type
 		_, err := ns.KV.Txn(ctx, flotilla.Txn{Then: []flotilla.Op{
 			flotilla.OpAck(message), flotilla.OpPut(value, message.Body, nil), flotilla.OpSend(value, message.Body, nil),
 		}})
@@ -419,7 +419,7 @@ func (t *typist) deliver(
 		registration, err := ns.Registry.Register(ctx, flotilla.Instance{Service: name, Address: value, Port: port, Zone: options["zone"]}, nil)
 		return keep(registration, "done", err)
 	case "health":
-		return done, t.held[name].(*flotilla.Registration).SetHealth(ctx, flotilla.HealthCritical, "") //nolint:forcetypeassert,errcheck // the scenario says so
+		return done, t.held[name].(*flotilla.Registration).SetHealth(ctx, flotilla.HealthCritical, "") //nolint:forcetypeassert,errcheck // the scenario stored this type
 	case "resolve":
 		instances, err := ns.Registry.Resolve(ctx, name, &flotilla.ResolveOptions{Healthy: value == "healthy", Zone: options["zone"]})
 		return instanceLines(instances), err
@@ -482,7 +482,7 @@ func (t *typist) direct(ctx context.Context, words []string, options map[string]
 		perSecond, _ := strconv.ParseFloat(words[3], 64)
 		return done, queue.Set(ctx, flotilla.QueueSettings{InFlightMax: inFlight, DeliveriesPerSecond: perSecond})
 	case "bury":
-		message := t.held[words[1]].(*flotilla.Message) //nolint:forcetypeassert,errcheck // the scenario says so
+		message := t.held[words[1]].(*flotilla.Message) //nolint:forcetypeassert,errcheck // the scenario stored this type
 		return done, message.NackWith(ctx, &flotilla.NackOptions{DeadLetter: true, Reason: words[2]})
 	case "revive":
 		return done, queue.RedriveMessage(ctx, id, "")

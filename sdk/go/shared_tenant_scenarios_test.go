@@ -143,7 +143,7 @@ func argument(args []string, i int) string {
 	return ""
 }
 
-// describeAll returns a line for each item, except those that describe maps to an empty string.
+// describeAll formats each item as a line with the describe function, and omits empty lines.
 func describeAll[T any](items iter.Seq2[T, error], describe func(T) string) ([]string, error) {
 	var lines []string
 	for item, err := range items {

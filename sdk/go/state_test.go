@@ -69,14 +69,14 @@ func TestOutagesAreReported(t *testing.T) {
 					cancel()
 					require.Error(t, err)
 				}
-				time.Sleep(30 * time.Second) //nolint:forbidigo // the bubble's time
+				time.Sleep(30 * time.Second) //nolint:forbidigo // this sleeps on synctest's fake clock
 				if it.told != "" {
 					now := client.State()
 					require.False(t, now.Connected)
 					require.ErrorContains(t, now.Err, it.told)
 					require.WithinDuration(t, begun, now.Since, time.Second)
 				}
-				time.Sleep(40 * time.Second) //nolint:forbidigo // the bubble's time
+				time.Sleep(40 * time.Second) //nolint:forbidigo // this sleeps on synctest's fake clock
 				now := client.State()
 				require.True(t, now.Connected, "%v", now.Err)
 				mu.Lock()
@@ -112,7 +112,7 @@ func (heldLock) AwaitLock(ctx context.Context, req *flotillav1.AwaitLockRequest)
 	return &flotillav1.AwaitLockResponse{Waiting: true}, nil
 }
 
-// A blocked waiter detects recovery within ten seconds, even if nothing changes.
+// A client that is only waiting for a lock detects the end of an outage within ten seconds, even if the lock does not change.
 func TestBlockedWaiterDetectsRecovery(t *testing.T) {
 	t.Parallel()
 	for name, waits := range map[string]func(context.Context, *flotilla.Namespace){
@@ -147,11 +147,11 @@ func TestBlockedWaiterDetectsRecovery(t *testing.T) {
 				defer waiting.Wait()
 				defer stop()
 				waiting.Go(func() { waits(ctx, client.Namespace("default")) })
-				time.Sleep(time.Second) //nolint:forbidigo // the bubble's time
+				time.Sleep(time.Second) //nolint:forbidigo // this sleeps on synctest's fake clock
 				way.begin(time.Minute)
-				time.Sleep(59 * time.Second) //nolint:forbidigo // the bubble's time
+				time.Sleep(59 * time.Second) //nolint:forbidigo // this sleeps on synctest's fake clock
 				require.ErrorIs(t, client.State().Err, flotilla.ErrTenantSuspended)
-				time.Sleep(12 * time.Second) //nolint:forbidigo // the bubble's time
+				time.Sleep(12 * time.Second) //nolint:forbidigo // this sleeps on synctest's fake clock
 				require.NoError(t, client.State().Err)
 			})
 		})

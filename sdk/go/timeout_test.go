@@ -18,7 +18,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// awayUntil is a server that refuses connections until some time.
+// awayUntil is a server that refuses connections until the given time.
 type awayUntil struct {
 	nodes
 	back time.Time
@@ -75,7 +75,7 @@ func TestCallsAreRetriedUntilTheirDeadline(t *testing.T) {
 	}
 }
 
-// busy is a server that rejects every operation and records its time.
+// busy is a server that rejects every operation, and records when each one arrived.
 type busy struct {
 	flotillav1connect.UnimplementedKVServiceHandler
 	mu    sync.Mutex
@@ -86,7 +86,7 @@ func (b *busy) Pipeline(_ context.Context, stream *connect.BidiStream[flotillav1
 	for {
 		message, err := stream.Receive()
 		if err != nil {
-			return nil //nolint:nilerr // the client ended it
+			return nil //nolint:nilerr // the client closed the stream
 		}
 		response := &flotillav1.PipelineResponse{}
 		b.mu.Lock()
@@ -104,7 +104,7 @@ func (b *busy) Pipeline(_ context.Context, stream *connect.BidiStream[flotillav1
 }
 
 // Thousands of rejected calls back off, but none fails before its deadline.
-func TestManyRetriesAreSpread(t *testing.T) {
+func TestManyRetriesAreSpreadOverTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		server := &busy{}

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The HTTP/1.1 fallback is rechecked, even under constant load.
+// A client that has fallen back to HTTP/1.1 tries HTTP/2 again later, even under constant load.
 func TestHTTP1FallbackIsRechecked(t *testing.T) {
 	t.Parallel()
 	s := httptest.NewUnstartedServer(http.NotFoundHandler())

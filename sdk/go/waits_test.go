@@ -44,7 +44,7 @@ func newCutter() *cutter {
 func (c *cutter) Do(r *http.Request) (*http.Response, error) {
 	if strings.HasSuffix(r.URL.Path, "WaitService/Await") {
 		r = r.WithContext(httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{
-			GotConn: func(httptrace.GotConnInfo) { c.streams.Add(1) }, // it can be cut from now on
+			GotConn: func(httptrace.GotConnInfo) { c.streams.Add(1) }, // count a stream once it has a connection to drop
 		}))
 	}
 	return c.Client.Do(r)
@@ -67,7 +67,7 @@ func TestWaitersShareAStream(t *testing.T) {
 	client, err := flotilla.New(flotilla.Config{URL: exampleNode.URL, APIKey: exampleNode.APIKey, HTTPClient: way, Timeout: 30 * time.Second})
 	require.NoError(t, err)
 	defer client.Close()
-	_, err = client.Namespace("share-a-stream").KV.Put(t.Context(), "k", nil, nil) // establishes that streams work
+	_, err = client.Namespace("share-a-stream").KV.Put(t.Context(), "k", nil, nil) // lets the client learn that streams work
 	require.NoError(t, err)
 
 	held, err := ns.Locks.Acquire(t.Context(), "a", nil)
@@ -84,7 +84,7 @@ func TestWaitersShareAStream(t *testing.T) {
 				t.Error(err)
 				return
 			}
-			if order = append(order, i); i == waiters/2 { // the lock guards it
+			if order = append(order, i); i == waiters/2 { // the acquired lock protects order
 				way.cut()
 			}
 			if err := l.Release(t.Context()); err != nil {
@@ -174,7 +174,7 @@ func TestWaitsOutliveStreamsThatBreak(t *testing.T) {
 	require.NoError(t, err)
 	defer client.Close()
 	other := client.Namespace("mute-stream")
-	_, err = other.KV.Put(t.Context(), "k", nil, nil) // establishes that streams work
+	_, err = other.KV.Put(t.Context(), "k", nil, nil) // lets the client learn that streams work
 	require.NoError(t, err)
 	for leader, err := range other.Elections.Observe(t.Context(), "a") {
 		require.NoError(t, err)

@@ -87,7 +87,7 @@ func created(revision uint64) *flotillav1.WatchResponse {
 	return &flotillav1.WatchResponse{WatchId: 1, Created: true, Revision: revision}
 }
 
-// changes are events of a revision, one for each key.
+// changes builds the events of one revision, with one event for each key.
 func changes(revision uint64, fragment bool, keys ...string) *flotillav1.WatchResponse {
 	a := &flotillav1.WatchResponse{WatchId: 1, Revision: revision, Fragment: fragment}
 	for _, key := range keys {

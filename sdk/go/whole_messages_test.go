@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A prefix and its message are returned in one read.
+// A message and its length prefix are returned in one read.
 func TestPrefixAndMessageAreReadTogether(t *testing.T) {
 	t.Parallel()
 	from, to := io.Pipe()

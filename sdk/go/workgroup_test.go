@@ -102,11 +102,11 @@ func TestFailedPartitionIsRetried(t *testing.T) {
 }
 
 // Without OnError, each failure is logged once.
-func TestFailuresOfPartitionsAreLogged(t *testing.T) { //nolint:paralleltest // it has the process log elsewhere
+func TestFailuresOfPartitionsAreLogged(t *testing.T) { //nolint:paralleltest // the test replaces the default logger
 	var logged bytes.Buffer
-	before := slog.Default()                                     //nolint:forbidigo // it is what is tested
-	defer slog.SetDefault(before)                                //nolint:forbidigo // the same
-	slog.SetDefault(slog.New(slog.NewTextHandler(&logged, nil))) //nolint:forbidigo // the same
+	before := slog.Default()                                     //nolint:forbidigo // the test checks the default logger's output
+	defer slog.SetDefault(before)                                //nolint:forbidigo // restores the default logger
+	slog.SetDefault(slog.New(slog.NewTextHandler(&logged, nil))) //nolint:forbidigo // captures the default logger's output
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	failures := 0

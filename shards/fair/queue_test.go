@@ -95,7 +95,7 @@ func TestBackloggedTenantsShareByTheirWeights(t *testing.T) {
 	require.InDelta(t, 1000, count(q.Take(nil, 2000, 1<<30))["three"], 40, "a new weight takes effect immediately")
 }
 
-func TestWeightIsBoundedAndForgotten(t *testing.T) {
+func TestWeightIsCappedAndResetWhenTheQueueEmpties(t *testing.T) {
 	t.Parallel()
 	q := New[string, item](Config{Quantum: 10}, platform)
 	require.NoError(t, q.Push("heavy", 1<<40, item{"heavy", 0}, 10))

@@ -49,7 +49,7 @@ func TestNoisyTenantsLeaveFreeCapacity(t *testing.T) {
 	})
 }
 
-func TestLoneTenantHasItsOwnBounds(t *testing.T) {
+func TestLoneTenantCanUseItsFullLimits(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		q := New[int, int](Config{}, -1)
@@ -65,7 +65,7 @@ func TestLoneTenantHasItsOwnBounds(t *testing.T) {
 	})
 }
 
-func TestThePlatformHasItsOwnBoundsAlways(t *testing.T) {
+func TestPlatformCanAlwaysUseItsFullLimits(t *testing.T) {
 	t.Parallel()
 	q := New[string, int](Config{TenantItemsMax: 10, ItemsMax: 20}, platform)
 	for tenant := 'a'; q.Push(string(tenant), 0, 0, 1) == nil; tenant++ {

@@ -23,7 +23,7 @@ func TestCompactionKeepsUpInShortSteps(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		each    time.Duration // the time to remove one event
-		written int64         // the events written between two slices
+		written int64         // the number of events written between two compaction steps
 		aging   bool
 		want    uint32
 	}{
@@ -45,7 +45,7 @@ func TestCompactionKeepsUpInShortSteps(t *testing.T) {
 	}
 }
 
-func TestCompactorTakesTurns(t *testing.T) {
+func TestCompactorAlternatesBetweenCompactingAndPurging(t *testing.T) {
 	t.Parallel()
 	const aged = 1
 	var c compactor

@@ -16,7 +16,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// submitRewrites submits puts that keep a value of 1 MiB, alternating with small puts, and returns their results in order.
+// submitRewrites submits puts that rewrite an existing value of 1 MiB, alternating with small puts, and returns their results
+// in order.
 func submitRewrites(t *testing.T, calls int, rate uint64) (*node, []machine.Result) {
 	t.Helper()
 	n := newNode(t, host.Config{ProposeTimeout: waitMax, EntryCommandsMax: 40})
@@ -36,7 +37,7 @@ func submitRewrites(t *testing.T, calls int, rate uint64) (*node, []machine.Resu
 		<-queued
 	}}))
 	<-blocked
-	for range 3 { // occupy the other senders
+	for range 3 { // keep the shard's other proposing goroutines busy
 		entries := n.metric("flotilla_shard_proposed_entries_total").GetCounter().GetValue()
 		require.NoError(t, n.host.Submit(dataShard, &shards.Call{Tenant: "tenant", Command: encode(t, small), Done: func(machine.Result) {}}))
 		require.Eventually(t, func() bool {

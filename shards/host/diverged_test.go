@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/store/storetest"
 )
 
-// beyondHistory is a number of entries that is larger than the number for which a replica remembers its history hash.
+// beyondHistory is a number of log entries. A replica remembers its history hashes for fewer entries than this.
 const beyondHistory = 4200
 
 // leaveThirdBehind commits the key "last" on three nodes, stops the third, and writes more on the first two. If diverge is set,
@@ -54,7 +54,8 @@ func (g *group) leaveThirdBehind(diverge bool, writes int) (n1, n2 *host.Host) {
 	return n1, n2
 }
 
-// setAside returns the value of the key "last" in the state that the third node sets aside. ok is false if it sets nothing aside.
+// setAside returns the value of the key "last" in the copy of its diverged state that the third node saves. ok is false if the
+// node saves no copy.
 func (g *group) setAside(n3 *host.Host) (value string, ok bool) {
 	g.t.Helper()
 	var state bytes.Buffer

@@ -46,7 +46,7 @@ func (h *Host) LogBoundedAt(id shards.ShardID) uint64 {
 	return s.logBounds.appliedIndex.Load()
 }
 
-// ReplicasStop reports whether Stop has closed the engine.
+// ReplicasStop reports whether Stop has closed the Raft engine.
 func (h *Host) ReplicasStop() bool {
 	return h.engine.IsClosed()
 }
@@ -64,7 +64,8 @@ func (h *Host) KnowsGroup(id shards.ShardID) bool {
 	return ok
 }
 
-// StallNextEntry sets an idle leader's shard clock ahead. It calls stall once the next entry has that clock, before the engine gets it.
+// StallNextEntry sets an idle leader's shard clock ahead. The leader calls stall after it has stamped its next entry with that
+// clock, and before it passes the entry to the Raft engine.
 func (h *Host) StallNextEntry(id shards.ShardID, ahead time.Duration, stall func()) {
 	s, _ := h.shard(id)
 	s.clock.Observe(0, s.clock.NowMS()+uint64(ahead.Milliseconds()))
@@ -78,7 +79,7 @@ type hookedCounter struct {
 
 func (c hookedCounter) Inc() { c.hook() }
 
-// SetVerdict replaces the result of a replica's last comparison.
+// SetVerdict overrides the result of a replica's last comparison with its peers.
 func (h *Host) SetVerdict(id shards.ShardID, verdict shards.Verdict) {
 	s, _ := h.shard(id)
 	s.history.verdict.Store(int32(verdict))

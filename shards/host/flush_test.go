@@ -14,7 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/store"
 )
 
-// heldFlushes blocks each file of a flush until the test closes the channel that it has received from held.
+// heldFlushes is a file system that blocks flushes. For each file of a flush, it sends a channel on held, and waits until the
+// test closes that channel.
 type heldFlushes struct {
 	vfs.FS
 	holding atomic.Bool
@@ -69,7 +70,7 @@ func TestWritesContinueDuringALogCompaction(t *testing.T) {
 	})
 }
 
-// The Raft library asks for a flush every three minutes.
+// The Raft library requests a flush every three minutes. Writes must continue while that flush runs.
 func TestWritesDoNotWaitForPeriodicFlushes(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g, h, files := startWithHeldFlushes(t)

@@ -69,7 +69,7 @@ func (n *node) awaitGone(ns uint64, key string) {
 	}, waitMax, time.Millisecond)
 }
 
-func TestHostEndsLeasesInTime(t *testing.T) {
+func TestHostExpiresLeasesOnTime(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		n := newNode(t, host.Config{})
 		asked := time.Now()
@@ -133,7 +133,8 @@ func TestLeasesRenewAndExpireOnAFullDisk(t *testing.T) {
 	})
 }
 
-// A leader stalls with an entry whose clock is ahead of its successor's. Meanwhile, the successor grants a lease and hands back.
+// A leader stalls while it proposes an entry whose clock is far ahead. Meanwhile, a new leader grants a lease and transfers
+// leadership back. The stalled entry must not shorten that lease.
 func TestReelectedLeaderShortensNoLease(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {

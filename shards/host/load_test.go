@@ -72,7 +72,7 @@ func TestBusiestNamespacesAreFound(t *testing.T) {
 	l.report(&told)
 	require.Len(t, told.Busiest, busiestReported)
 	require.EqualValues(t, reader, told.Busiest[0].Namespace)
-	require.InEpsilon(t, 40_000, told.Busiest[0].Reads, 0.1) // over ten standard deviations of the sample
+	require.InEpsilon(t, 40_000, told.Busiest[0].Reads, 0.1) // the tolerance is more than ten standard deviations of the sampling error
 	require.InEpsilon(t, 40e6, told.Busiest[0].ReadBytes, 0.1)
 	require.InEpsilon(t, 40e6, told.ReadBytes, 0.1)
 	require.InEpsilon(t, 20e6, told.Busiest[1].WrittenBytes, 0.01)

@@ -87,7 +87,7 @@ func TestLastSurvivingReplicaKeepsAcknowledgedWrites(t *testing.T) {
 	})
 }
 
-// The node stopped right after its replica had joined the group.
+// A replica can be inspected even if it is empty, because its node stopped right after the replica joined the group.
 func TestEmptyReplicaCanBeInspected(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})

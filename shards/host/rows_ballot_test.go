@@ -9,7 +9,8 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// Each letter is a voter's hash, and a dash is a voter that does not respond. The replica's own hash is "a".
+// In the test cases, each letter is a voter's row hash, and a dash is a voter that does not respond. The replica's own hash is
+// "a".
 func TestVotingOnRowHashes(t *testing.T) {
 	t.Parallel()
 	for want, ballots := range map[string][]string{

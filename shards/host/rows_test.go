@@ -31,7 +31,8 @@ func (g *group) Propose(ctx context.Context, shard shards.ShardID, tenant tenanc
 	return nil, &shards.NotLeaderError{Shard: shard}
 }
 
-// withTwoSlices starts three replicas that have the key "first" in one slice, and "last" in another.
+// withTwoSlices starts three replicas with enough data that their rows are compared in two parts, called slices. The key
+// "first" is in one slice, and "last" is in the other.
 func withTwoSlices(t *testing.T) (g *group, hosts []*host.Host) {
 	t.Helper()
 	g = newGroup(t, host.Config{})
@@ -71,7 +72,7 @@ func requireRowsDiffer(t *testing.T, err error, outvoted bool) {
 	require.Equal(t, outvoted, differ.Outvoted)
 }
 
-func TestOutvotedRowsStayOutvoted(t *testing.T) {
+func TestReplicaWithMismatchedRowsStaysOutvoted(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g, hosts := withTwoSlices(t)
 		g.flipValue(hosts[2], "last")
@@ -110,7 +111,7 @@ func TestTwoWrongReplicasOutvoteNobody(t *testing.T) {
 	})
 }
 
-func TestRowComparisonOutlastsTheLeader(t *testing.T) {
+func TestRowComparisonSurvivesALeaderChange(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g, hosts := withTwoSlices(t)
 		require.NoError(t, hosts[1].Current(g.ctx(), dataShard))

@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-func TestTenantsThatWaitTakeTurns(t *testing.T) {
+func TestWaitsOfDifferentTenantsAreServedRoundRobin(t *testing.T) {
 	t.Parallel()
 	line := &waitQueue{}
 	for tenant, n := range map[tenancy.TenantID]int{"loud": 10_000, "quiet": 2, "other": 300} {

@@ -56,7 +56,7 @@ func (n *node) await(ns tenancy.NamespaceID, token uint64) (*shards.Wait, chan e
 	return wait, over
 }
 
-func TestWaitsEnd(t *testing.T) {
+func TestWaitsEndOnCancellationNamespaceDropOrShutdown(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	holder, next := n.lineUp(10, 1), n.lineUp(10, 2)

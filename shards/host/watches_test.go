@@ -124,7 +124,7 @@ func TestWatchesOnUnchangedKeysSurviveCompaction(t *testing.T) {
 	}
 }
 
-func TestDroppedNamespaceEndsItsWatchesAndAnswersNothing(t *testing.T) {
+func TestDroppedNamespaceEndsItsWatchesAndRejectsRequests(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	n.put(10, "a", "1")

@@ -26,7 +26,7 @@ import (
 type simulatedShard struct {
 	t       *testing.T
 	queue   *writeQueue
-	efforts sync.Map // by call
+	efforts sync.Map // maps each call to its effort
 	end     time.Time
 	running sync.WaitGroup
 }
@@ -121,7 +121,8 @@ func TestExpensiveTenantKeepsItsLeases(t *testing.T) {
 	require.NoError(t, err)
 	synctest.Test(t, func(t *testing.T) {
 		s := simulateShard(t, true)
-		// The simulation defers nothing, so the queue must learn the effort from a single call.
+		// The simulated shard never defers calls, so run one expensive call first to let the queue learn the cost of this
+		// tenant's calls.
 		s.end = time.Now().Add(time.Millisecond)
 		s.run(&simulatedCaller{tenant: "a", effort: 300_000})
 		s.end = time.Now().Add(simulatedFor)
@@ -135,7 +136,7 @@ func TestExpensiveTenantKeepsItsLeases(t *testing.T) {
 	})
 }
 
-func TestTimersCountTowardTheShare(t *testing.T) {
+func TestTimerWorkCountsTowardTheTenantsShare(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := simulateShard(t, true)
@@ -150,7 +151,8 @@ func TestTimersCountTowardTheShare(t *testing.T) {
 	})
 }
 
-// A deferred call must not be proposed again if a later call may have run.
+// A deferred call must not be proposed again if a later call may already have been applied, because that would reorder the
+// calls.
 func TestOvertakenCallIsNotProposedAgain(t *testing.T) {
 	t.Parallel()
 	deferred, effort := []machine.Result{{Err: machine.ErrDeferred}}, replica.Effort{Commands: []int{1}}
@@ -169,7 +171,7 @@ func TestOvertakenCallIsNotProposedAgain(t *testing.T) {
 	}
 }
 
-func TestUnusedRunsArePaidForOnce(t *testing.T) {
+func TestUnusedScheduleRunsAreNotChargedTwice(t *testing.T) {
 	t.Parallel()
 	due := []machine.DueSchedules{{Namespace: 1, Runs: 10}, {Namespace: 2, Runs: 3}, {Namespace: 3, Runs: 5}}
 	paid := deductPaidRuns(due, []*internalv1.NamespaceTerms{{NamespaceId: 1, Runs: 4}, {NamespaceId: 2, Runs: 9}})

@@ -189,7 +189,7 @@ func TestStoredUsageIsTheIntegralOfTheSize(t *testing.T) {
 	})
 }
 
-func TestIdleHoursHaveNoRows(t *testing.T) {
+func TestIdleHoursHaveNoUsageRows(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(10*hourMS, raise(machine.Level), put(1, 1, "k", "123", ""))
@@ -207,7 +207,7 @@ func TestIdleHoursHaveNoRows(t *testing.T) {
 	require.Empty(t, s.stored(2, 0, 5001, 5001*hourMS))
 }
 
-func TestRowsOfHoursAreKeptFor400Days(t *testing.T) {
+func TestHourlyUsageRowsAreKeptFor400Days(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(1, raise(machine.Level))
@@ -236,7 +236,7 @@ func TestLastRowBeforeIdleHoursIsKept(t *testing.T) {
 	require.Equal(t, map[uint64]uint64{later - 9000: (1 + 100%7) * 3600}, s.stored(1, later-9000, later-8999, 2*later*hourMS))
 }
 
-func TestNothingIsAccountedBeforeTheLevelIsReached(t *testing.T) {
+func TestStorageIsNotMeteredBelowItsFeatureLevel(t *testing.T) {
 	t.Parallel()
 	old, s := newShard(t), newShard(t)
 	for _, one := range []*shard{old, s} {

@@ -42,7 +42,7 @@ func (s *shard) compactEach(nowMS, from, to uint64) {
 
 // Small namespaces must not wait for the purge of a large namespace with a lower ID. The large namespace must not starve either,
 // even if the small ones keep compacting. Both also hold across restarts.
-func TestNamespacesArePurgedInTurns(t *testing.T) {
+func TestNamespacesArePurgedRoundRobin(t *testing.T) {
 	t.Parallel()
 	const small, events = 300, 30
 	s := newShard(t)

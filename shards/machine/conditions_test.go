@@ -29,7 +29,7 @@ func checkBucket(t *testing.T, name, requestID string) *internalv1.Command {
 	return callOf(t, 1, &flotillav1.CheckRateLimitRequest{RequestId: requestID, Limit: onePerSecond(name)})
 }
 
-// guardedPut returns a transaction that puts a key if all buckets allow it.
+// guardedPut returns a transaction that puts a key only if all of the given rate limits allow the request.
 func guardedPut(key, requestID string, buckets ...string) *internalv1.Command {
 	c := inTxn(put(1, 1, key, "v", ""))
 	c.Level, c.GetTxn().RequestId = machine.Level, requestID
@@ -105,7 +105,8 @@ func TestBucketsHaveTheirOwnQuota(t *testing.T) {
 	require.Zero(t, timerRows(t, s))
 }
 
-// Older gateways pass unknown fields on to the log, and older replicas ignore them.
+// A command of an older feature level can contain the new conditions, because older gateways pass unknown fields on to the log.
+// Older replicas ignore those conditions, so this version must ignore them too.
 func TestNewConditionsAreIgnoredInCommandsOfOlderLevels(t *testing.T) {
 	t.Parallel()
 	for name, unknown := range map[string][]byte{

@@ -157,7 +157,7 @@ func TestDroppedNamespaceRejectsCommands(t *testing.T) {
 	require.Error(t, s.entry(3, drop(0, 9, 1))[0].Err, "namespace 0 is the shard itself, and cannot be dropped")
 }
 
-func TestDropOfANamespaceIsAChange(t *testing.T) {
+func TestNamespaceDropIsReportedOnceAsAChange(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	changes := func(commands ...*internalv1.Command) []machine.Change {

@@ -19,9 +19,9 @@ import (
 
 const largeKeys = 50
 
-// withLargeKeys returns a shard whose namespace has moved in with lease 1 and large keys, and a function that empties its caches.
-// A third of the keys were written before the move, a third during it, and a third afterwards. If the given feature level is
-// old, the shard is then upgraded.
+// withLargeKeys moves a namespace that has lease 1 and keys with large values to another shard. It returns the mover, and a
+// function that empties the target shard's caches. A third of the keys are written before the move, a third during it, and a
+// third afterwards. If the given feature level is old, the shard is then upgraded.
 func withLargeKeys(t *testing.T, level uint32) (m *mover, reopen func()) {
 	t.Helper()
 	disk := storetest.NewDisk()

@@ -69,7 +69,7 @@ func (s *shard) requireNoLeaseRows() {
 	require.Zero(s.t, s.machine.Leases())
 }
 
-func TestKeyLeaseCountsOnlyWhileShared(t *testing.T) {
+func TestKeyLeaseCountsTowardTheQuotaOnlyWhileShared(t *testing.T) {
 	t.Parallel()
 	s := newKeyLeaseShard(t)
 	s.accept(0, txnOf(putWithTTL("a", 3), putWithTTL("b", 3), putWithTTL("c", 3)))
@@ -118,7 +118,7 @@ func TestOldestEmptyLeasesAreDropped(t *testing.T) {
 	s.requireNoLeaseRows()
 }
 
-func TestExtendingWritesNoVersionAndNeverShortens(t *testing.T) {
+func TestExtendingATTLWritesNoVersionAndNeverShortensTheTTL(t *testing.T) {
 	t.Parallel()
 	s := newKeyLeaseShard(t)
 	s.accept(0, putWithTTL("a", 3))
@@ -148,7 +148,7 @@ func TestLockExpiresBeforeABacklogOfKeys(t *testing.T) {
 	s.requireNoLeaseRows()
 }
 
-func TestAfterLeaseMessageFollowsTheKey(t *testing.T) {
+func TestAfterLeaseMessageTracksChangesToTheKeysTTL(t *testing.T) {
 	t.Parallel()
 	permanent := func() *internalv1.Command { return put(1, 1, "a", "v", "") }
 	for name, c := range map[string]struct {
@@ -219,7 +219,8 @@ func TestAfterLeaseMessageFollowsAChangeInItsOwnTransaction(t *testing.T) {
 	}
 }
 
-// keyWithFollower returns a shard on which a message waits for the key "a", which has a TTL of 10 seconds.
+// keyWithFollower returns a shard that has the key "a" with a TTL of 10 seconds, and a message that becomes available when that
+// key expires.
 func keyWithFollower(t *testing.T) *shard {
 	t.Helper()
 	s := newKeyLeaseShard(t)

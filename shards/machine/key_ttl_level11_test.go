@@ -122,7 +122,8 @@ func TestNewTTLDoesNotShortenOtherKeysOnTheLease(t *testing.T) {
 	s.requireExpiry(endMS(0, 60))
 }
 
-// Older gateways pass unknown fields on to the log, and older replicas ignore them.
+// A command of an older feature level can contain a TTL, because older gateways pass unknown fields on to the log. Older
+// replicas ignore the TTL, so this version must ignore it too.
 func TestTTLIsIgnoredInCommandsOfOlderLevels(t *testing.T) {
 	t.Parallel()
 	for _, seconds := range []int64{3, -1} {
@@ -236,8 +237,8 @@ func TestReusedTTLLeaseIsCheckedAgain(t *testing.T) { // replicas must agree whe
 	lease := s.leaseOfOnlyKey()
 	for _, result := range s.entry(1,
 		put(1, 1, "b", "v", ""),            // leaves the lease empty
-		writing(putOn(1, lease, "a"), "a"), // caches that "a" covers its keys
-		put(1, 1, "a", "v", ""),            // leaves it empty again
+		writing(putOn(1, lease, "a"), "a"), // caches that all of the lease's keys have the prefix "a"
+		put(1, 1, "a", "v", ""),            // leaves the lease empty again
 		writing(putWithTTL("b", 60), "b"),
 	) {
 		require.NoError(t, result.Err)

@@ -224,8 +224,8 @@ func TestProceduresDeclareTheirLeasePermissions(t *testing.T) {
 	require.NoError(t, s.entry(1, touching(revoke(1, 'a'), machine.NotesID, "a"))[0].Err)
 }
 
-// The machine's own work is never rejected. When a timer fires or a lease ends, a procedure can attach an object even to a lease
-// that is full and holds locks.
+// Work that the state machine starts itself is never rejected. When a timer fires or a lease ends, a procedure can attach an
+// object even to a lease that is full and holds locks.
 func TestBackgroundWorkIsNeverRejected(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)

@@ -244,7 +244,8 @@ func TestLocksAffectTheHistoryHash(t *testing.T) {
 	require.NotEqual(t, one, other)
 }
 
-// An unknown call was written by a newer version. It must halt the replica, because skipping it would make replicas diverge.
+// A call that the machine does not know must come from a newer version. It must halt the replica, because skipping it would
+// make replicas diverge.
 func TestUnknownCallHalts(t *testing.T) {
 	t.Parallel()
 	for name, call := range map[string]*internalv1.Call{
@@ -258,7 +259,7 @@ func TestUnknownCallHalts(t *testing.T) {
 }
 
 // A retry keeps the waiter's position in the wait queue, and fails once the wait has expired. Both must hold across restarts.
-func TestWaiterKeepsItsPlace(t *testing.T) {
+func TestRetryingWaiterKeepsItsQueuePosition(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(0, &internalv1.Command{Operation: &internalv1.Command_RaiseLevel{RaiseLevel: &internalv1.RaiseLevel{Level: machine.Level}}},

@@ -116,7 +116,7 @@ func TestRetryIsAppliedOnceAndGetsTheFirstAnswer(t *testing.T) {
 	require.EqualValues(t, 2, revision(t, elsewhere[0]), "request IDs are scoped to their namespace")
 }
 
-func TestRefusedMutationIsNotKept(t *testing.T) {
+func TestRejectedWriteStoresNoResponse(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	refused := put(1, 1, "k", "a", "id")

@@ -23,9 +23,9 @@ type operation struct {
 	backup bool
 	source int
 	epoch  uint64
-	// copied counts the steps that have succeeded before the decision, and cleaned counts those after it. Each step up to the
-	// next one may have been sent, so it can arrive at any later time, and any number of times. That covers retries, lost
-	// responses, and movers that have crashed or were deposed.
+	// copied counts the steps that succeeded before the operation was committed or aborted, and cleaned counts the steps that
+	// succeeded afterwards. All of these steps and the next step may have been sent, so each can arrive at any later time, and
+	// any number of times. That covers retries, lost responses, and movers that have crashed or were deposed.
 	copied, cleaned    int
 	committed, aborted bool
 }
@@ -35,7 +35,8 @@ type moveWorld struct {
 	t          *testing.T
 	shards     [2]*shard
 	operations []operation
-	// owner and epoch are the route. busy is set while the last operation has a record.
+	// owner and epoch are the namespace's current route. busy is true while the catalog still has a record of the last
+	// operation.
 	owner   int
 	epoch   uint64
 	busy    bool
@@ -158,7 +159,8 @@ func (w *moveWorld) actionsOf(o *operation, recorded bool) (list []moveAction) {
 		inOrder("SETTLE", &o.cleaned, 1, send(source, e+3, internalv1.MoveStep_MOVE_STEP_SETTLE))
 		inOrder("drop", &o.cleaned, 2, func() bool { return o.backup || w.drop(target, e+2) })
 	default:
-		// After the abort, assume that every step is in flight. That includes the cases in which fewer are.
+		// After an abort, assume that every copy step may still arrive. This also covers the cases in which fewer steps were
+		// sent.
 		add("abort", func() { o.aborted, o.copied, w.epoch = true, allCopied, e+3 })
 		if o.copied == allCopied {
 			add("commit", func() { o.committed, o.cleaned, w.owner, w.epoch = true, 1, target, e+1 })
@@ -200,7 +202,8 @@ func (w *moveWorld) drop(at int, epoch uint64) bool {
 	return w.shards[at].entry(1, command)[0].Err == nil
 }
 
-// write grants a lease, because a backup does not track those.
+// write attempts a write on a shard, and checks that only the namespace's owner accepts it. The write is a lease grant, because
+// a backup does not track changes to leases.
 func (w *moveWorld) write(at int, epoch uint64) {
 	command := grant(moving, int64(w.granted+1), time.Hour)
 	command.Epoch, command.GetGrantLease().LeasesMax = epoch, 100
@@ -224,7 +227,8 @@ func (w *moveWorld) isSettling() bool {
 	return w.record(w.owner).GetMove().GetStage() == internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_SETTLING
 }
 
-// check asserts the invariants, and describes the state without the counters that would make the search endless.
+// check asserts the invariants, and returns a description that identifies the state. It omits counters that grow without limit,
+// because the search would otherwise never end.
 func (w *moveWorld) check() string {
 	state := fmt.Sprint(w.operations, w.busy)
 	for at, s := range w.shards {
@@ -243,7 +247,7 @@ func (w *moveWorld) check() string {
 	return state
 }
 
-func TestPausedSchedulesFollowTheClock(t *testing.T) {
+func TestSchedulesRecoverIfTheClockIsSetBackDuringAMoveOrQuarantine(t *testing.T) {
 	t.Parallel()
 	const now = 50 * yearMS
 	leave := func(m *mover) {

@@ -259,7 +259,7 @@ func TestEndedSchedulesResumeWhenTheTimeIsSetBack(t *testing.T) {
 	const now = 50 * yearMS
 	hourly, end := &flotillav1.Schedule_Every{Every: durationpb.New(time.Hour)}, timestamppb.New(time.UnixMilli(now+3*hourMS+1))
 	once := &flotillav1.Schedule_At{At: timestamppb.New(time.UnixMilli(now + hourMS))}
-	hours := []uint64{9, 6, 0, 1, 2, 3, 4} // the first correction is still after the end
+	hours := []uint64{9, 6, 0, 1, 2, 3, 4} // after the first step back, the time is still past the schedule's end
 	for name, test := range map[string]struct {
 		level    uint32
 		schedule *flotillav1.Schedule

@@ -75,7 +75,7 @@ func TestIsRenewal(t *testing.T) {
 	}
 }
 
-func TestLeasesExpireInTurns(t *testing.T) {
+func TestLeaseExpiryAlternatesBetweenNamespaces(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(0, raise(work.Level), grant(2, 1, 2*time.Second), putOn(2, 1, "lock"))
@@ -118,7 +118,8 @@ func (s *shard) ready(ns tenancy.NamespaceID) uint64 {
 	return got.GetQueue().GetReady()
 }
 
-// A backlog of timers must not delay another namespace's timers or leases, and must survive whatever happens in between.
+// One namespace's backlog of timers must not delay another namespace's timers or leases. No timer of the backlog may be lost if
+// its processing is interrupted.
 func TestTimerBacklogDoesNotDelayOtherNamespaces(t *testing.T) {
 	t.Parallel()
 	const now, schedules = 50 * yearMS, 1500

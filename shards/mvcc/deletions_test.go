@@ -47,7 +47,8 @@ func (s *space) unchanged(tb testing.TB, prefix string, from mvcc.Revision) bool
 	return unchanged
 }
 
-// Many deletions under some prefixes must not make other prefixes appear changed, and the record must stay small.
+// Many deletions under some prefixes must not make other prefixes appear changed, and the record of purged deletions must stay
+// small.
 func TestDeletionsDoNotAffectOtherPrefixes(t *testing.T) {
 	t.Parallel()
 	s := newSpace()

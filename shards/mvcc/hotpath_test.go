@@ -44,7 +44,7 @@ func (c *counted) PutEvent(rev mvcc.Revision, sub uint32, key []byte) error {
 
 // A put is the most frequent request, and must make only three storage calls with any options. It reads the previous value only
 // if the request needs it.
-func TestPutCallsStorageThrice(t *testing.T) {
+func TestPutMakesThreeStorageCalls(t *testing.T) {
 	t.Parallel()
 	s := newSpace()
 	s.put(t, &flotillav1.PutRequest{Key: b("a"), Value: b("1"), Lease: 7})
@@ -64,7 +64,8 @@ func TestPutCallsStorageThrice(t *testing.T) {
 	}
 }
 
-// The transactions are larger than the memory that requests reuse, and another namespace is written while they are open.
+// Requests reuse buffers, which must not mix up their values. The transactions in this test outgrow those buffers, and another
+// namespace is written while they are open.
 func TestReusedMemoryDoesNotMixUpValues(t *testing.T) {
 	t.Parallel()
 	s, other := newSpace(), newSpace()

@@ -14,7 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// Slices remove the same data as unlimited purges, however they interleave with writes and compactions.
+// Purging in small steps removes the same data as purging all at once, however the steps interleave with writes and
+// compactions.
 func TestIncrementalPurgeMatchesFullPurge(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {

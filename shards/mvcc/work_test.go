@@ -20,7 +20,8 @@ type meteredHooks struct {
 
 func (h *meteredHooks) Meter() *work.Meter { return &h.meter }
 
-// cost runs requests as one limited transaction, in a command that has already counted some rows.
+// cost runs requests as one transaction under the work limit, and returns the metered cost. The meter starts at rowsBefore
+// rows.
 func (s *space) cost(rowsBefore int, requests ...proto.Message) (work.Cost, error) {
 	h := &meteredHooks{s.hooks, work.Meter{Cost: work.Cost{Rows: rowsBefore}, Limited: true}}
 	_, err := mvcc.Txn(s.store, &s.state, h, &flotillav1.TxnRequest{Success: operations(requests...)})
@@ -89,7 +90,7 @@ func TestSortLoadsTheValuesThatItReturns(t *testing.T) {
 	require.True(t, proto.Equal(want, got))
 }
 
-func TestTombstonesCountOnlyAtOldRevisions(t *testing.T) {
+func TestTombstonesCountAsWorkOnlyInReadsOfOldRevisions(t *testing.T) {
 	t.Parallel()
 	s := numberedSpace(t, mvcc.TxnKeysMax, 1)
 	_, err := s.cost(0, deleteRange(numberedKeys))

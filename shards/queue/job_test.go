@@ -95,7 +95,7 @@ func TestJobKeepsItsIDThroughRetriesAndRedrive(t *testing.T) {
 	require.Equal(t, strings.Repeat("€", 170), j.GetFailures()[0].GetError())
 	require.Equal(t, "the visibility timeout expired", j.GetFailures()[4].GetError())
 
-	n.pass(2 * jobRetention) // the record lasts as long as the dead letter
+	n.pass(2 * jobRetention) // the job's record is kept for as long as its dead letter exists
 	do[*flotillav1.RedriveMessageResponse](n, &flotillav1.RedriveMessageRequest{Queue: "dead", Id: id})
 	require.Empty(t, n.jobs(jobDead))
 	require.Nil(t, n.job(id).GetFinishedAt())
@@ -192,7 +192,7 @@ func TestCancelingJobsThatAreAttachedToALease(t *testing.T) {
 	sent := n.send(&flotillav1.NewMessage{}, &flotillav1.NewMessage{AfterLease: 1})
 	do[*flotillav1.ReceiveMessagesResponse](n, &flotillav1.ReceiveMessagesRequest{Queue: "q", Lease: 1})
 	require.Equal(t, []uint64{sent[1].GetId()}, n.jobs(jobDelayed))
-	n.Overhead = 1 << 20 // the end of the lease leaves its deliveries to a timer
+	n.Overhead = 1 << 20 // exhaust the work budget, so that a timer has to release the lease's messages
 	n.EndLease(t, 1)
 	n.Overhead = 0
 	for _, s := range sent {

@@ -165,7 +165,7 @@ func TestGroupsAtTheirLimitAreNotRead(t *testing.T) {
 	require.Equal(t, reads(1), reads(300))
 }
 
-func TestPurgedQueuesKeepTheirRate(t *testing.T) {
+func TestPurgeDoesNotResetTheRateLimit(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{DeliveriesPerSecond: 1, GroupDeliveriesPerSecond: 1})
 	n.send(text("a", "b")...)

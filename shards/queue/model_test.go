@@ -122,7 +122,8 @@ func (m *model) is() string {
 	return fmt.Sprintf("%d ready, %d in flight, %d delayed, %d dead, 0 stopped", ready, inFlight, delayed, m.dead)
 }
 
-// requireJobs compares the state and the attempts of every job, and the list of each state.
+// requireJobs checks that every job has the same state and number of attempts as in the model, and that listing jobs by state
+// matches the model too.
 func (m *model) requireJobs(n *namespace, known []*modelMessage) {
 	byState := make(map[flotillav1.JobState][]uint64)
 	for _, one := range known {

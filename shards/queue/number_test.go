@@ -99,7 +99,7 @@ func TestCancelingTheLastMessageLeavesNoRow(t *testing.T) {
 	require.Equal(t, "stays next", bodies(n.receive("q", 9)))
 }
 
-func TestOneDeadLetterIsSentBack(t *testing.T) {
+func TestSingleDeadLetterCanBeRedriven(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.send(text("a", "b", "c")...)

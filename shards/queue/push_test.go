@@ -113,7 +113,7 @@ func TestPushObeysQueueLimits(t *testing.T) {
 	require.Contains(t, []string{"x1", "y1"}, bodies(n.pushed()))
 }
 
-func TestPushRetriesPoisonForThreeDays(t *testing.T) {
+func TestPushRetriesAPoisonMessageForThreeDays(t *testing.T) {
 	t.Parallel()
 	for _, outcome := range []flotillav1.PushOutcome{pushFailed, pushThrottled, pushNoResponse} {
 		// Without Retry-After, the delay doubles from 1 to 2,048 seconds, and is one hour after that. All delays have jitter.

@@ -154,7 +154,7 @@ func TestVisibilityTimeoutExpires(t *testing.T) {
 	require.Empty(t, n.Timers)
 }
 
-func TestShorterVisibilityIsKept(t *testing.T) {
+func TestExtendCanShortenTheVisibilityTimeout(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.send(text("a", "b")...)
@@ -255,7 +255,7 @@ func TestDeadLetters(t *testing.T) {
 	require.Equal(t, "b", bodies(n.receive("other", 9)), "nothing is lost")
 }
 
-func TestGroupsStop(t *testing.T) {
+func TestFailedMessageStopsItsGroupUntilResumed(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true, Stops: true, DeliveriesMax: 1, DeadLetterQueue: "dead"})
 	n.send(of("a", "a1", "a2")...)

@@ -110,7 +110,7 @@ func TestManyLanesAreCountedInSteps(t *testing.T) {
 
 // Messages are received and settled between the steps of a recount. This covers messages before and after the recount's
 // position, among both new and returned messages.
-func TestBusyLanesAreCounted(t *testing.T) {
+func TestRecountToleratesConcurrentDeliveries(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.Overhead = work.SliceUnits * 3 / 4 // the recount needs several steps

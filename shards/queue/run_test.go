@@ -12,8 +12,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// In whatever order the messages of a run are acknowledged or returned, a receiver gets a group's oldest messages in order. It
-// gets no messages from a group that has messages in flight.
+// A run is a batch of messages that are received together from one FIFO group. In whatever order they are acknowledged or
+// returned, a receiver gets a group's oldest messages in order. It gets no messages from a group that has messages in flight.
 func TestBatchDeliveryPreservesGroupOrder(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -86,15 +86,15 @@ func TestBatchDeliveryPreservesGroupOrder(t *testing.T) {
 	})
 }
 
-func TestQueueThatStopsGivesNoRuns(t *testing.T) {
+func TestQueueThatStopsOnFailureDeliversOneMessagePerGroup(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true, Stops: true, DeliveriesMax: 1, DeadLetterQueue: "dead"})
 	n.send(text("a", "b")...)
 	require.Equal(t, "a", bodies(do[*flotillav1.ReceiveMessagesResponse](n, &flotillav1.ReceiveMessagesRequest{Queue: "q", Limit: 10, Runs: true}).GetMessages()))
 }
 
-// In whatever order the messages of a run are returned, those that have used up their deliveries reach the dead-letter queue in
-// their original order. The dead-letter queue is also a FIFO queue.
+// In whatever order the messages of a received batch are returned, those that have reached their delivery limit arrive in the
+// dead-letter queue in their original order. The dead-letter queue is also a FIFO queue.
 func TestBatchesAreDeadLetteredInOrder(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {

@@ -88,7 +88,7 @@ func TestUniqueUntilDone(t *testing.T) {
 	require.Len(t, n.Rows, 1, "no key is left")
 }
 
-func TestUniqueWhileALeaseLasts(t *testing.T) {
+func TestAfterLeaseMessageHoldsItsUniqueKey(t *testing.T) {
 	t.Parallel()
 	for _, until := range []flotillav1.UniqueUntil{untilBegun, untilDone} {
 		n := newNamespace(t, nil)

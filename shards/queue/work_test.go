@@ -17,13 +17,13 @@ func (n *namespace) receiveOnLease(limit uint32, requestID string) []*flotillav1
 	return do[*flotillav1.ReceiveMessagesResponse](n, req).GetMessages()
 }
 
-// finish fires the due timers, and restores the normal size of slices.
+// finish fires the due timers, and restores the normal work budget per step.
 func (n *namespace) finish() {
 	n.pass(0)
 	n.Overhead = 0
 }
 
-func TestLargeLeaseInvalidatesReceiptsAtOnceAndReturnsMessagesInOrder(t *testing.T) {
+func TestEndOfALeaseWithManyMessagesInvalidatesReceiptsAndKeepsOrder(t *testing.T) {
 	t.Parallel()
 	for _, level := range []uint32{work.Level, work.Level - 1} {
 		n := newNamespace(t, nil)
@@ -52,7 +52,7 @@ func TestLargeLeaseInvalidatesReceiptsAtOnceAndReturnsMessagesInOrder(t *testing
 	}
 }
 
-func TestNothingOvertakesAPartlyReturnedRun(t *testing.T) {
+func TestFIFOGroupIsBlockedWhileABatchIsPartlyReturned(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true})
 	n.send(text("a", "b", "c", "d")...)
@@ -67,7 +67,7 @@ func TestNothingOvertakesAPartlyReturnedRun(t *testing.T) {
 	require.Equal(t, "a b c d", bodies(n.receiveOnLease(10, "")))
 }
 
-func TestPurgeRemovesOrphans(t *testing.T) {
+func TestPurgeRemovesUnreleasedMessagesOfEndedLeases(t *testing.T) {
 	t.Parallel()
 	for _, purgeFirst := range []bool{false, true} {
 		n := newNamespace(t, nil)
@@ -128,7 +128,7 @@ func TestReleaseContinuesAfterTheClockIsSetBack(t *testing.T) {
 	require.True(t, n.FireTimer(t))
 	n.Time -= 1000
 	n.pass(0)
-	n.nack(time.Second, false, n.receive("q", 3)...) // "a" gets the same due time, behind the cursor
+	n.nack(time.Second, false, n.receive("q", 3)...) // "a" gets its old due time again, at a position that the timer has already passed
 	n.pass(time.Second)
 	require.Equal(t, "a b c", bodies(n.receive("q", 10)))
 }

@@ -127,8 +127,9 @@ func TestTornTailIsLoggedAndCounted(t *testing.T) {
 	})
 }
 
-// A downgrade to a version that does not know the length file leaves that file outdated.
-func TestUnusableLengthFileIsNoDamage(t *testing.T) {
+// An unusable length file must not be reported as damage. For example, the file becomes outdated after a downgrade to a version
+// that does not maintain it.
+func TestUnusableLengthFileIsNotReportedAsDamage(t *testing.T) {
 	for name, change := range map[string]func(dir *memory, outdated []byte){
 		"missing":  func(d *memory, _ []byte) { delete(d.names, lengthName) },
 		"empty":    func(d *memory, _ []byte) { d.names[lengthName].present = nil },

@@ -39,7 +39,7 @@ func update(shard uint64, state raftpb.State, entries ...raftpb.Entry) []raftpb.
 	return []raftpb.Update{{ShardID: shard, ReplicaID: 1, State: state, EntriesToSave: entries}}
 }
 
-// fill appends entries one at a time, and waits for the tidier after each.
+// fill appends entries one at a time, and waits for the background cleanup after each entry.
 func fill(t *testing.T, l logs, shard, from, to uint64, size int) {
 	t.Helper()
 	for i := from; i <= to; i++ {
@@ -91,11 +91,11 @@ func TestEntryThatLeavesAGapIsRefused(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-func TestOnlyACommitIndexIsNotSynced(t *testing.T) {
-	synctest.Test(t, testOnlyACommitIndexIsNotSynced) // no time passes, so the length file is not synced meanwhile
+func TestSyncIsSkippedIfOnlyTheCommitIndexChanges(t *testing.T) {
+	synctest.Test(t, testSyncIsSkippedIfOnlyTheCommitIndexChanges) // no time passes, so the length file is not synced meanwhile
 }
 
-func testOnlyACommitIndexIsNotSynced(t *testing.T) {
+func testSyncIsSkippedIfOnlyTheCommitIndexChanges(t *testing.T) {
 	dir := newMemory()
 	l := open(t, dir)
 	change := raftpb.Entry{Index: 3, Term: 1, Type: raftpb.ConfigChangeEntry}
@@ -179,7 +179,7 @@ func TestBusyLogReusesItsFiles(t *testing.T) {
 	})
 }
 
-func TestEntriesAreNotMovedForEver(t *testing.T) {
+func TestSegmentCleanupDoesNotRewriteEntriesEndlessly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := newMemory()
 		l := open(t, dir)
@@ -251,7 +251,7 @@ func TestDamageIsDistinguishedFromACrash(t *testing.T) {
 	}
 }
 
-func TestDamagedEntryIsNotHandedOut(t *testing.T) {
+func TestDamagedEntryIsNotReturned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := newMemory()
 		l := open(t, dir)
@@ -357,7 +357,7 @@ func TestShardsAreDividedAmongStoresOnDisk(t *testing.T) {
 	require.NoError(t, db.Close())
 }
 
-func TestLogOfAFormerVersionStaysWithTheLibrary(t *testing.T) {
+func TestLogFromAnOlderVersionKeepsTheRaftLibrarysFormat(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "host", "00000000000000000001", "logdb-0"), 0o700))
 	f, err := Factory(dir, quiet())

@@ -49,7 +49,8 @@ func TestBacklogIsCommittedInSmallBatches(t *testing.T) {
 	require.Empty(t, slots)
 }
 
-// Entries from before work was limited can have any size.
+// Log entries that predate the limit on work per entry can write any amount of data. Such an entry is applied if it fits in an
+// empty batch. Otherwise it fails, and no part of it is committed.
 func TestOversizedOldEntries(t *testing.T) {
 	if os.Getenv("FLOTILLA_SLOW_TESTS") == "" {
 		t.Skip("needs several GiB of memory: run make chaos")

@@ -32,8 +32,8 @@ func TestClockResumesFromTheStoredValue(t *testing.T) {
 	require.EqualValues(t, 5001, c.NowMS())
 }
 
-// An entry carries the estimate from when it was proposed. If the leader adopted that value when it applied the entry, the clock
-// would lose the commit latency of every entry.
+// An entry carries the leader's clock value from the time of its proposal. If the leader adopted that value when it applied the
+// entry, the clock would fall behind by the commit latency of every entry.
 func TestClockDoesNotLoseCommitLatency(t *testing.T) {
 	t.Parallel()
 	f := &fakeTime{}

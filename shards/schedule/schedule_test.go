@@ -154,7 +154,7 @@ func TestSchedulesHandleDaylightSavingChanges(t *testing.T) {
 }
 
 // The run history records each due time exactly once, even across outages, edits and pauses.
-func TestDueTimesAreCoveredOnce(t *testing.T) {
+func TestEachDueTimeIsRecordedOnce(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, "2026-01-01T00:00:00Z")
 	n.mustPut(every(time.Minute))

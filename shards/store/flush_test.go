@@ -68,7 +68,7 @@ func TestCallersShareTheFlushThatBeginsAfterThem(t *testing.T) {
 	})
 }
 
-func TestFailedFlushEndsTheWaiting(t *testing.T) {
+func TestFailedFlushUnblocksItsCallers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeFlushes()

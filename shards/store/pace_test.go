@@ -102,7 +102,7 @@ func (c *categories) Create(name string, category vfs.DiskWriteCategory) (vfs.Fi
 }
 
 // Pebble does not export its write categories, so this test detects a change to their names.
-func TestCompactionsAreKnownByTheirCategory(t *testing.T) {
+func TestCompactionsAreRecognizedByTheirWriteCategory(t *testing.T) {
 	files := &categories{FS: vfs.NewMem()}
 	s := openStore(t, Config{Dir: "store", FS: files})
 	for rev := range mvcc.Revision(2) {

@@ -156,8 +156,9 @@ func TestReclaimBacksOffAfterFreeingNothing(t *testing.T) {
 	require.Less(t, tablesSize(t, s), int64(1<<20))
 }
 
-// When too many namespaces are tracked, small entries are evicted so that a large entry fits.
-func TestGarbageOfLargeNamespacesIsNoted(t *testing.T) {
+// The store tracks deleted data for a limited number of namespaces. At that limit, namespaces with little deleted data are
+// evicted in favor of a namespace with much more.
+func TestGarbageTrackingPrefersLargeNamespaces(t *testing.T) {
 	t.Parallel()
 	var g garbage
 	now := time.Now()

@@ -33,7 +33,8 @@ func newKeySpace(tb testing.TB) *keySpace {
 	return &keySpace{tb: tb, shard: s.Shard(1), state: mvcc.NewState(), hooks: mvcctest.NewHooks()}
 }
 
-// apply commits a batch, waits for its surveys, and returns the steps that it skipped.
+// apply commits a batch, and waits for the background scans for deleted rows (surveys) to finish. It returns the batch's
+// Skipped count.
 func (k *keySpace) apply(f func(b *Batch)) (skipped int) {
 	commit(k.tb, k.shard, func(b *Batch) { f(b); skipped = b.Skipped() })
 	k.awaitSurveys()

@@ -20,7 +20,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// spanModel is the content of namespace 1.
+// spanModel is a reference model of the contents of namespace 1.
 type spanModel struct {
 	rows     map[string]bool
 	versions map[string][]spanVersion // oldest first
@@ -44,7 +44,7 @@ func (m *spanModel) clone() *spanModel {
 	return &spanModel{maps.Clone(m.rows), maps.Clone(m.versions), m.revision}
 }
 
-// spanKey returns one of few keys, many of which are direct successors of others.
+// spanKey returns a key from a small set, in which many keys are directly adjacent in sort order.
 func spanKey(rng *rand.Rand) string {
 	return []string{"", "a", "b", "c", "d", "\xff"}[rng.IntN(6)] + []string{"", "\x00", "\x00\x00", "\x09"}[rng.IntN(4)]
 }
@@ -165,7 +165,8 @@ func (v spanVersion) check(t *testing.T, rng *rand.Rand, it mvcc.VersionIterator
 	}
 }
 
-// Scans return the same rows as a model (S8), with spans that batches, old views and concurrent surveys have found.
+// Scans skip spans, which are key ranges known to have no live rows. They must still return the same rows as a model (S8),
+// whether the spans were found by batches, by old views or by concurrent background surveys.
 func TestSpansMatchModel(t *testing.T) {
 	t.Parallel()
 	for seed := range 8 {

@@ -183,7 +183,7 @@ func TestBadFramesCloseOnlyTheirConnection(t *testing.T) {
 }
 
 // A connection that breaks in the middle of a frame does not count as a bad frame.
-func TestBrokenConnectionIsNoBadFrame(t *testing.T) {
+func TestBrokenConnectionDoesNotCountAsABadFrame(t *testing.T) {
 	t.Parallel()
 	b := startNode(t, newDirectory(), "b", nil)
 	sent := batch(1, []byte("x"))
@@ -197,7 +197,7 @@ func TestBrokenConnectionIsNoBadFrame(t *testing.T) {
 	require.Zero(t, b.metric("bad_frames_total"))
 }
 
-func TestSnapshotFramesAreSmaller(t *testing.T) {
+func TestOversizedSnapshotFramesAreRejected(t *testing.T) {
 	t.Parallel()
 	b := startNode(t, newDirectory(), "b", nil)
 	conn := introduced(t, b, kindSnapshot)

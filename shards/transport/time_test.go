@@ -125,7 +125,7 @@ func TestConnectionLimit(t *testing.T) {
 	})
 }
 
-func TestQuietConnectionsEnd(t *testing.T) {
+func TestIdleConnectionsAreClosed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b, port := inBubble(t, nil)
@@ -217,7 +217,7 @@ func TestSnapshotsShareARateLimit(t *testing.T) {
 	}
 }
 
-func TestThrottledSendEndsWithTheLibrary(t *testing.T) {
+func TestThrottledSendStopsWhenItsContextEnds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()

@@ -130,7 +130,7 @@ func TestVeryLongReadsDoNotBlockShorterReadsOfOtherTenants(t *testing.T) {
 	})
 }
 
-func TestTenantHasOneTurnAtATime(t *testing.T) {
+func TestTenantHoldsOneSlotAtATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := &reading{Turns: New(3)}

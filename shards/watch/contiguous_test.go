@@ -30,7 +30,7 @@ func TestContiguousFragmentsNeitherInterleaveNorStarveOtherWatches(t *testing.T)
 				const revisions, keys, watches = 6, 7, 3
 				s := newShard(t, tt.cfg)
 				write := func() {
-					for range revisions { // four events fill a response, so responses do not end with a revision by chance
+					for range revisions { // a response holds four events and a revision has seven, so their boundaries do not line up
 						s.txn(strings.Repeat("x", 20<<10), "a", "b", "c", "d", "e", "f", "g")
 					}
 					synctest.Wait()

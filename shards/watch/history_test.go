@@ -39,7 +39,7 @@ func TestAWatchThatBeginsWhileTheStateIsReplaced(t *testing.T) {
 
 // The feed's cache of recent events must have no gaps (W3), even after a period in which no watch was lagging and nothing was
 // cached.
-func TestAWatchFallsBehindAgain(t *testing.T) {
+func TestRecentEventsHaveNoGapsWhenAWatchLagsAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{WatchBytesMax: 1000})
@@ -98,7 +98,7 @@ func TestAWatchFallsBehindAgain(t *testing.T) {
 
 // If previous values make a response too large, the stream holds back some of its events for a later response. A progress
 // notification must not cover those events until they have been delivered.
-func TestProgressWaitsForReturnedEvents(t *testing.T) {
+func TestProgressWaitsForHeldBackEvents(t *testing.T) {
 	t.Parallel()
 	large := strings.Repeat("x", 44<<10)
 	for _, test := range []struct {

@@ -135,7 +135,7 @@ func TestProgressDoesNotRegressOnALaggingReplica(t *testing.T) {
 	})
 }
 
-func TestUnaskedProgress(t *testing.T) {
+func TestPeriodicProgressNotifications(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{})

@@ -65,7 +65,7 @@ func TestRelayedWatchesBelongToTheStream(t *testing.T) {
 	})
 }
 
-func TestNumberedWatchMayBeZero(t *testing.T) {
+func TestExplicitWatchIDMayBeZero(t *testing.T) {
 	t.Parallel()
 	s := newShard(t, watch.Config{})
 	c := newClient(t, s, watch.StreamConfig{FromZero: true})

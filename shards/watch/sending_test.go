@@ -19,7 +19,7 @@ import (
 // parallel, because it measures the heap of the whole process.
 //
 //nolint:paralleltest // the test measures the heap of the whole process
-func TestUnreadStreamsHoldNoMoreThanTheTenantsBound(t *testing.T) {
+func TestUnreadStreamsStayWithinTheTenantsInFlightLimit(t *testing.T) {
 	const streams, events, valueBytes, bound = 300, 4, 128 << 10, 4 << 20
 	for _, test := range []struct {
 		name   string

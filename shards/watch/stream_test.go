@@ -169,7 +169,8 @@ func TestPostponedReadOfPreviousValuesLosesNoEvents(t *testing.T) {
 	})
 }
 
-// A response that exceeds the in-flight limit on its own must not wait for itself.
+// A response that exceeds the in-flight limit on its own must still be delivered, instead of waiting for capacity that it holds
+// itself.
 func TestLargeResponseGetsItsPreviousValue(t *testing.T) {
 	t.Parallel()
 	const valueBytes = 70 << 10

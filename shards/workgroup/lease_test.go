@@ -10,12 +10,12 @@ import (
 	"github.com/flotillakv/flotilla/shards/workgroup"
 )
 
-func TestLargeLeaseInvalidatesTokensBeforeRebalancing(t *testing.T) {
+func TestLeaseEndInvalidatesTokensEvenIfRebalancingIsDeferred(t *testing.T) {
 	t.Parallel()
 	g := newGroup(t, partitions(2))
 	a, b := g.join(t, "a", 1), g.join(t, "b", 2)
 	g.stop(t, a)
-	g.join(t, "a", 1) // a successor on the same lease
+	g.join(t, "a", 1) // a replacement for worker "a" joins on the same lease
 	valid := func(lock string, worker uint64) func() error {
 		fence := &flotillav1.Fence{Lock: lock, Token: g.assigned(t, worker).GetPartitions()[0].GetToken()}
 		return func() error { return workgroup.Procedure().Fence(g.Namespace, fence) }

@@ -12,7 +12,7 @@ import (
 
 const milli = quota.Milli
 
-// gateway is a node that spends what it is granted.
+// gateway simulates a node that spends the tokens that the shared bucket grants it.
 type gateway struct {
 	quota.Ask
 }
@@ -108,7 +108,7 @@ func TestSharedBucketGrantsFractionalTokens(t *testing.T) {
 	require.InDelta(t, 60, spent, 3)
 }
 
-// When another node takes over the bucket, the grants of its predecessor are not charged again.
+// When another node takes over the bucket, tokens that the previous node granted are not charged again.
 func TestSharedBucketTakeoverDoesNotChargeTwice(t *testing.T) {
 	t.Parallel()
 	rate := quota.Rate{PerSecond: 100, Burst: 100}
@@ -162,7 +162,7 @@ func TestSharedBucketBecomesIdleAfterAMinute(t *testing.T) {
 
 // When nodes request and spend at random within their grants, the total granted never exceeds the burst plus the tokens that
 // accrued.
-func TestSharedGrantsNoMoreThanItsRate(t *testing.T) {
+func TestSharedBucketGrantsNoMoreThanItsRate(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		rate := quota.Rate{PerSecond: rapid.Uint64Range(1, 1e5).Draw(t, "rate"), Burst: rapid.Uint64Range(0, 1e5).Draw(t, "burst")}

@@ -36,7 +36,8 @@ func TestWaiterReceivesTheChangedRecord(t *testing.T) {
 	require.False(t, c.Get("a").Known)
 }
 
-// Unrelated changes must not prevent caching: waking tenants are cached while others are created.
+// A record is cached even if unrelated records change while it is read. For example, tenants that wake up must be cached while
+// other tenants are being created.
 func TestUnrelatedChangesDoNotPreventCaching(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(c *Cache, key string){
@@ -63,7 +64,7 @@ func TestUnrelatedChangesDoNotPreventCaching(t *testing.T) {
 	}
 }
 
-// After any operations, the counted bytes are those of the entries, and are within the limit.
+// After any sequence of operations, the cache's byte count equals the total size of its entries, and is within the limit.
 func TestCacheStaysWithinItsLimit(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Stale codecs would leave out a new field when they encode a message.
+// The generated codecs must be up to date, because a stale codec would silently omit new fields when it encodes a message.
 func TestCodecsAreUpToDate(t *testing.T) {
 	t.Parallel()
 	want, err := generate()

@@ -129,7 +129,7 @@ func TestExtremeLimits(t *testing.T) {
 	n.requireEmpty()
 }
 
-func TestReadBehindTheLastWrite(t *testing.T) {
+func TestReadToleratesAClockBehindTheLastWrite(t *testing.T) {
 	n, l := newNamespace(t), limit(1, time.Second, 1, 1)
 	n.Clock = 100
 	n.check(l)
@@ -144,7 +144,7 @@ func TestCheckOfAnExistingBucketWritesOneRow(t *testing.T) {
 	require.Equal(t, 1, n.Meter().Rows-n.Reads)
 }
 
-func TestSweepContinuesBehindOtherTimers(t *testing.T) {
+func TestUnfinishedBucketSweepYieldsToOtherTimers(t *testing.T) {
 	n := newNamespace(t)
 	for i := range 500 {
 		n.check(&flotillav1.RateLimit{Name: strconv.Itoa(i), Rate: 1})
@@ -156,7 +156,8 @@ func TestSweepContinuesBehindOtherTimers(t *testing.T) {
 	n.requireEmpty()
 }
 
-// The reference counts each bucket's tokens as a rational number. Sweeps run late and in the smallest slices.
+// The rate limiter must match a reference model that counts each bucket's tokens as an exact fraction. That also holds if the
+// cleanup of buckets runs late and in the smallest possible steps.
 func TestBucketsMatchExactArithmetic(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := newNamespace(t)

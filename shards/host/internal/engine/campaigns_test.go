@@ -8,7 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// newCampaigns returns campaigns that do not time out during a test, and the messages that they deliver.
+// newCampaigns returns a tracker of election campaigns that do not time out during a test, and the messages that the tracker
+// delivers.
 func newCampaigns() (*campaigns, *[]raftpb.Message) {
 	delivered := new([]raftpb.Message)
 	return &campaigns{
@@ -21,7 +22,7 @@ func preVoteFrom(replica, lastIndex uint64) *raftpb.Message {
 	return &raftpb.Message{Type: raftpb.RequestPreVote, ShardID: 8, From: replica, Term: 5, LogTerm: 4, LogIndex: lastIndex}
 }
 
-func TestCampaignRedeliversEarlyRequestsAndStopsOnceItHasAsked(t *testing.T) {
+func TestCampaignRedeliversEarlyRequestsAndStopsAfterRequestingVotes(t *testing.T) {
 	s, delivered := newCampaigns()
 	require.True(t, s.admits(preVoteFrom(3, 10), time.Now()))
 	advance := s.begin(8, 2, 1)
@@ -113,7 +114,7 @@ func TestIgnoredRequestOfABetterRivalIsDeliveredAgain(t *testing.T) {
 			want = append(want, *c.rival)
 		}
 		require.Equal(t, want, *delivered, name)
-		// The replica defers exactly if it has revived the rival's campaign.
+		// The replica must ignore the rival's pre-vote grant if, and only if, the rival's request was delivered again.
 		grant := &raftpb.Message{Type: raftpb.RequestPreVoteResp, ShardID: 8, From: 2}
 		require.Equal(t, !c.again, s.admits(grant, timedOut), name)
 	}
@@ -121,7 +122,7 @@ func TestIgnoredRequestOfABetterRivalIsDeliveredAgain(t *testing.T) {
 
 func TestReplicaDefersToARivalThatItHasJustGranted(t *testing.T) {
 	for name, c := range map[string]struct {
-		// ticks is the time from the response to the replica's own request.
+		// ticks is the time between the replica's response to the rival and the replica's own pre-vote request.
 		ticks                   int
 		rejected, third, defers bool
 	}{
@@ -135,7 +136,7 @@ func TestReplicaDefersToARivalThatItHasJustGranted(t *testing.T) {
 		if c.third {
 			s.admits(preVoteFrom(1, 10), now)
 		}
-		s.admits(preVoteFrom(2, 10), now) // a worse rival, because it loses the tie
+		s.admits(preVoteFrom(2, 10), now) // replica 2 is the worse candidate, because it loses the tie-break
 		sendTo(s, raftpb.RequestPreVoteResp, c.rejected, now)
 		now = now.Add(time.Duration(c.ticks) * s.tick)
 		sendTo(s, raftpb.RequestPreVote, false, now)

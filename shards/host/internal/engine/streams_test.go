@@ -35,7 +35,7 @@ func TestStoppedReplicaSendsNoSnapshot(t *testing.T) {
 	require.NoError(t, st.Close())
 }
 
-func TestLogIsKeptWithinBounds(t *testing.T) {
+func TestLogRetentionForSnapshotReceiversIsLimited(t *testing.T) {
 	t.Parallel()
 	streams := newStreams(nil)
 	streams.await(replicaKey{2, 8}, awaited{index: 70, applied: 1000})

@@ -36,7 +36,7 @@ func TestEveryStateAndEvent(t *testing.T) {
 	}
 }
 
-// allowed lists what a replica may do.
+// allowed lists the actions that a replica is permitted to perform.
 func allowed(s Status) string {
 	var names []string
 	for _, action := range []struct {

@@ -119,7 +119,7 @@ func TestSlotsGrowAndShrink(t *testing.T) {
 	}
 }
 
-func TestSlotsRefuseWhatIsNotAllowed(t *testing.T) {
+func TestSlotsHonorTheConditionsOfSetAndRemove(t *testing.T) {
 	t.Parallel()
 	s := newSlots(PageBytes)
 	defer s.Close()

@@ -17,7 +17,7 @@ func covers(s *spans.Set, key string) bool {
 
 func between(start, end string) spans.Span { return spans.Span{Start: []byte(start), End: []byte(end)} }
 
-func TestDeletionUndoesASplit(t *testing.T) {
+func TestDeletingAKeyRejoinsTheSpanThatItSplit(t *testing.T) {
 	t.Parallel()
 	var s spans.Set
 	s.Add(between("a", "z"), 100)
