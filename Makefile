@@ -74,7 +74,7 @@ CONCURRENT := ./internal/... ./catalog ./catalog/internal/store ./gateway/etcd .
 	./gateway/peer ./placement ./sdk/go ./shards/host/... ./shards/raftlog ./shards/store/... ./shards/transport ./shards/turns ./shards/watch
 CONCURRENT_CLUSTERS := TestRollingRestartFailsNoCall|TestWipedNodeGetsNewReplicas
 # It also runs the tests that depend on cgo, because it is the only target that builds with it.
-CGO_TESTS := TestMemoryIsDivided|TestConfiguredCacheSizeIsUsed|TestContainerKeepsMemoryHeadroom
+CGO_TESTS := TestMemoryIsDividedAmongCachesAndMemTables|TestConfiguredCacheSizeIsUsed|TestContainerKeepsMemoryHeadroom
 # The seed of randomized tests. `make chaos` and a plain `go test` use random ones.
 SEED ?= 1
 # rapid reads its seed too early for Go's test cache to notice it.

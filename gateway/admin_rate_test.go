@@ -53,8 +53,9 @@ func TestAuditEntriesAreShort(t *testing.T) {
 	require.LessOrEqual(t, len(entries[0].GetDetail()), 1024)
 }
 
-// The first attempt may have failed to write the audit entry, so a retry writes it, even if the response was too large to cache.
-func TestAuditOfARetry(t *testing.T) {
+// The first attempt may have failed to write the audit entry. A retry must therefore write the entry, even if the first
+// response was too large to cache.
+func TestRetryWritesTheAuditEntry(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{}).holders()
 	lease, err := s.leases.GrantLease(t.Context(), &flotillav1.GrantLeaseRequest{Ttl: durationpb.New(time.Hour)})

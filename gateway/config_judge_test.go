@@ -11,8 +11,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// A publisher must not learn a document's content by rolling back to it under its own schema, either from the error text or from
-// whether there is an error.
+// A publisher could roll back to a version that it may not read, and have it validated against a schema of its choice. Neither
+// the error text nor the presence of an error may reveal the document's content.
 func TestSchemaValidationDoesNotLeakDocuments(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})

@@ -63,7 +63,8 @@ func TestRevocationEndsPlainWaits(t *testing.T) {
 	}
 }
 
-// A caller with a request ID keeps its position when it is cut off, so that it can retry. A revoked key would get the lock that way.
+// A lock waiter with a request ID normally keeps its queue position when it is disconnected, so that it can retry. If its API
+// key is revoked, it must lose the position, or the revoked key would get the lock.
 func TestRevocationRemovesAWaiterWithARequestID(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})

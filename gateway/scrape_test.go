@@ -160,7 +160,8 @@ func TestMetricsOfAQueue(t *testing.T) {
 	const ns = `ns="default"`
 	require.InDelta(t, 70, s.scrape("").value(t, "queue_messages_max", ns+`,queue="failed"`), 0)
 
-	// An autoscaler needs a zero for a queue that does not exist yet, or was forgotten. It costs one read.
+	// An autoscaler needs a zero for a queue that does not exist yet, or no longer exists. Looking up such a queue costs one
+	// read.
 	unused := s.scrape("?queue=unused")
 	require.Zero(t, unused.value(t, "queue_backlog_messages", ns+`,queue="unused"`))
 	require.Zero(t, unused.value(t, "queue_oldest_ready_age_seconds", ns+`,queue="unused"`))

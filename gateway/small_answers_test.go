@@ -112,7 +112,8 @@ func TestSmallUnreadResponsesAreBounded(t *testing.T) {
 				leave()
 			}
 		}
-		// About 2,000 fit. The rest are cancelled, some after the last check.
+		// About 2,000 responses fit in the limit. The rest are cancelled, but some of them only after the test has stopped
+		// counting.
 		require.Greater(t, ended, connections*streams/4)
 	})
 }

@@ -9,7 +9,8 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-// A mistyped region is reported, because it is next to the region that was meant. A region that has only gateways is not.
+// Two regions with a very short round trip between them are reported, because one name is probably a typo. A region that has
+// only gateways is not reported.
 func TestNearbyRegionsAreReported(t *testing.T) {
 	t.Parallel()
 	var view plan.View

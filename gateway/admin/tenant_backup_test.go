@@ -11,7 +11,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// Issuer tokens name the tenant, which may be restored under a different name.
+// Tokens from an issuer contain the tenant's name, so the issuer must be updated if the tenant is restored under a different
+// name.
 func TestRestoredIssuersUseTheNewTenantName(t *testing.T) {
 	t.Parallel()
 	backup := &internalv1.TenantBackupState{

@@ -10,7 +10,7 @@ import (
 )
 
 // Limits above the platform's maximums are rejected.
-func TestLimitsAboveThePlatformMaximum(t *testing.T) {
+func TestLimitsAboveThePlatformMaximumAreRejected(t *testing.T) {
 	t.Parallel()
 	require.NoError(t, checkLimits(nil))
 	require.NoError(t, checkLimits(&flotillav1.Limits{

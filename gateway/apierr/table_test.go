@@ -450,7 +450,7 @@ func TestEveryRowHasASample(t *testing.T) {
 	}
 }
 
-// Proxies and generic clients retry Unavailable, and any error with a retry delay.
+// An unknown outcome must not look retryable. Proxies and generic clients retry Unavailable, and any error with a retry delay.
 func TestUnknownOutcomeIsNotRetriedBlindly(t *testing.T) {
 	t.Parallel()
 	for i := range table {

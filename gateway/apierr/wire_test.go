@@ -35,7 +35,7 @@ func wireErrors() map[string]error {
 	}
 }
 
-// failing makes Get return the error that the request's key names.
+// failing is a fake service whose Get returns the error that the request's key names.
 type failing struct {
 	flotillav1connect.UnimplementedKVServiceHandler
 }

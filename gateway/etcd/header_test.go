@@ -10,7 +10,8 @@ import (
 	"github.com/flotillakv/flotilla/gateway/etcd"
 )
 
-// Clients remember the highest term, so neither the constant nor its level may ever change.
+// Clients remember the highest Raft term that they have seen. The constant term, and the feature level from which it is
+// reported, must therefore never change.
 func TestTheTermIsOmittedOrConstant(t *testing.T) {
 	t.Parallel()
 	var level atomic.Uint32

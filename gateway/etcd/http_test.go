@@ -370,7 +370,7 @@ func (a *answerSizes) HandleRPC(_ context.Context, s stats.RPCStats) {
 	}
 }
 
-// Compressed requests are accepted. Responses are uncompressed, so their size matches the accounting.
+// Compressed requests are accepted. Responses are uncompressed, so the bytes that are sent match the bytes that are counted.
 func TestCompressedRequests(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})

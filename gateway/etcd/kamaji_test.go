@@ -124,7 +124,7 @@ func (p *platform) rows(routes []catalog.Route) (rows int) {
 	return rows
 }
 
-// purge does the reaper's work.
+// purge removes the data of deleted namespaces, as the background reaper would.
 func (p *platform) purge() {
 	p.t.Helper()
 	ctx := p.t.Context()
@@ -196,7 +196,8 @@ func TestKamajiDeletesManyKeys(t *testing.T) {
 	require.Contains(t, entries[0].GetDetail(), "/big/")
 }
 
-// TestUserIsRestoredWithItsTenant restores a user's tenant on another cluster, also over a user that Kamaji has added again.
+// TestUserIsRestoredWithItsTenant restores an etcd user's tenant on another cluster. This must work even if Kamaji has already
+// created the user again.
 func TestUserIsRestoredWithItsTenant(t *testing.T) {
 	t.Parallel()
 	from, to, ctx := newPlatform(t), newPlatform(t), t.Context()
@@ -227,8 +228,8 @@ func TestUserIsRestoredWithItsTenant(t *testing.T) {
 	}
 }
 
-// TestUsersAndTheirTenants deletes either a user or its tenant, while an unrelated tenant has the user's name.
-func TestUsersAndTheirTenants(t *testing.T) {
+// TestDeletingAUserOrItsTenant deletes either a user or its tenant, while an unrelated tenant has the user's name.
+func TestDeletingAUserOrItsTenant(t *testing.T) {
 	t.Parallel()
 	p, ctx := newPlatform(t), t.Context()
 	key := p.newTenant("acme")

@@ -19,7 +19,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// TestRequestsOverTheRate checks that calls get etcd's own error, that renewals continue, and that a new watch waits.
+// TestRequestsOverTheRate exceeds the tenant's rate limit. Calls must get etcd's own error, lease renewals must continue, and a
+// new watch must wait.
 func TestRequestsOverTheRate(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		s := serve(t, etcd.Config{})
@@ -197,9 +198,9 @@ func TestLargeReadOnlyTransaction(t *testing.T) {
 	require.ErrorContains(t, err, "txn_answer_bytes_max")
 }
 
-// TestAWatchAfterACompaction checks that a watch resumes from a key's last change, even after later writes to other keys were
+// TestWatchResumesAfterOtherKeysAreCompacted checks that a watch resumes from a key's last change, even after later writes to other keys were
 // compacted.
-func TestAWatchAfterACompaction(t *testing.T) {
+func TestWatchResumesAfterOtherKeysAreCompacted(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
 	conn := dial(t, s.address)
@@ -236,7 +237,7 @@ func TestAWatchAfterACompaction(t *testing.T) {
 	require.Equal(t, changed, answer.GetEvents()[0].GetKv().GetModRevision())
 }
 
-// etcdctl divides by the size, so it must not be zero.
+// etcdctl divides by the database size, so the size must not be zero.
 func TestAnEmptyNamespaceHasASize(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})

@@ -10,7 +10,8 @@ import (
 	"github.com/flotillakv/flotilla/gateway/intercept"
 )
 
-// Streams authenticate on one goroutine and respond on another. The race detector checks their access to the headers.
+// Streams authenticate on one goroutine and respond on another. The race detector checks that the two goroutines access the
+// headers safely.
 func TestStreamsRespectTenantOrigins(t *testing.T) {
 	t.Parallel()
 	origins, err := intercept.ParseOrigins([]string{"tenants"})

@@ -226,7 +226,7 @@ func (c client) tearDown(t *testing.T, user, schema string, first int) {
 	}
 }
 
-// tenantOf is the tenant of a user.
+// tenantOf returns the tenant of an etcd user.
 func (p *platform) tenantOf(user string) *catalog.Tenant {
 	p.t.Helper()
 	tenant, err := p.catalog.EtcdUser(p.t.Context(), user)

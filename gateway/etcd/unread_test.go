@@ -23,7 +23,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// stallMax is how long callers of these tests may leave something unread.
+// stallMax is how long a client in these tests may leave a response unread before the server closes its stream.
 const stallMax = 500 * time.Millisecond
 
 // dialSmallWindow connects with a fixed flow control window. The default window can grow until it holds a whole unread response.
@@ -42,7 +42,8 @@ func awaitEnd[A any](t *testing.T, stream grpc.ServerStreamingClient[A]) error {
 	}
 }
 
-// An unread snapshot does not block other tenants. Its own tenant can take another once it is cancelled.
+// An unread snapshot does not block other tenants. The same tenant can take another snapshot once the unread snapshot is
+// cancelled.
 func TestUnreadSnapshots(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		s := serve(t, etcd.Config{StallMax: stallMax})
@@ -118,7 +119,7 @@ func TestRevocationEndsDownloads(t *testing.T) {
 	require.Equal(t, codes.Unauthenticated, status.Code(awaitEnd(t, keys)))
 }
 
-// awaitStall waits until the server ended a stream that is not read.
+// awaitStall waits until the server has closed a stream that the client is not reading.
 func (s *served) awaitStall(t *testing.T, stream grpc.ClientStream, procedure string) {
 	t.Helper()
 	_, err := stream.Header()
@@ -139,7 +140,7 @@ func TestUnreadElection(t *testing.T) {
 	require.NoError(t, unread.SendMsg(&v3electionpb.LeaderRequest{Name: []byte("e")}))
 	require.NoError(t, unread.CloseSend())
 	require.NoError(t, unread.RecvMsg(new(v3electionpb.LeaderResponse)), "the server sends every value after this one")
-	for range 4 { // more than its window holds
+	for range 4 { // more data than fits in the stream's flow control window
 		_, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("e/1"), Value: make([]byte, 1<<20)})
 		require.NoError(t, err)
 	}

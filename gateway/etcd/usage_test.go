@@ -197,7 +197,7 @@ func TestEveryProcedureIsCounted(t *testing.T) {
 // anyUnits matches any nonzero number of units.
 const anyUnits = 1 << 40
 
-// usage is what a tenant has used, without bytes and time.
+// usage holds a tenant's usage counters, except those for bytes and time.
 func (s *served) usage(tenant tenancy.TenantID) *flotillav1.Usage {
 	s.t.Helper()
 	record, err := s.catalog.Tenant(s.t.Context(), tenant)

@@ -15,12 +15,12 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-func TestOperatorsRoles(t *testing.T) {
+func TestUserManagementRequiresTheRightOperatorRole(t *testing.T) {
 	t.Parallel()
 	p, ctx := newPlatform(t), t.Context()
 	p.root.setUp(t, "a", "a")
 	anybody := p.connect("")
-	// The requests are empty or name nothing that exists, so that none changes what the next one finds.
+	// The requests are empty or name nothing that exists, so that no call affects a later call.
 	for least, calls := range map[catalog.Role][]string{
 		catalog.RoleViewer: {"Auth/UserGet", "Auth/UserList", "Auth/RoleGet", "Auth/RoleList", "Auth/AuthEnable"},
 		catalog.RoleOperator: {
@@ -223,7 +223,7 @@ func TestDeletingAUserRevokesItsCertificates(t *testing.T) {
 		func() { must(t)(p.catalog.DeleteTenant(t.Context(), p.tenantOf("ann").ID, 0)) },
 	} {
 		old := p.connect("ann")
-		// A call does not wait for a slow catalog to record its certificate.
+		// A call returns without waiting for the catalog to record the caller's certificate, so the record may appear late.
 		for i := 0; i < 100 && p.tenantOf("ann").EtcdUser.GetUsedCertificates() == nil; i++ {
 			require.NoError(t, old.put(t, "/a/k"))
 		}

@@ -44,7 +44,7 @@ func TestFailedLoginsAreRateLimited(t *testing.T) {
 	}
 	require.NoError(t, try("192.0.2.1:4000", "key", nil))
 
-	// Many credentials from one place, such as one customer's IPv6 addresses.
+	// Many different credentials fail from one source, such as one customer's range of IPv6 addresses.
 	for i := range 400 {
 		require.ErrorIs(t, try(fmt.Sprintf("[2001:db8:0:1::%x]:80", i+1), fmt.Sprint(i), wrong), tenancy.ErrUnauthenticated)
 	}

@@ -93,7 +93,7 @@ func TestParseProxies(t *testing.T) {
 }
 
 // The handler sees the client's address, and the original request is not modified.
-func TestHandlerSeesTheClient(t *testing.T) {
+func TestHandlerSeesTheClientAddress(t *testing.T) {
 	t.Parallel()
 	seen := ""
 	next := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { seen = r.RemoteAddr })

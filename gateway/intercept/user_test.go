@@ -30,7 +30,7 @@ func TestParseUser(t *testing.T) {
 	}
 }
 
-// A browser's client certificate must not authenticate the pages that it shows.
+// A browser sends its client certificate for any web page, so the certificate must not authenticate requests from pages.
 func TestBrowserPagesCannotUseAClientCertificate(t *testing.T) {
 	t.Parallel()
 	for header, want := range map[string]string{"": "k", "Sec-Fetch-Site: none": "k", "Sec-Fetch-Site: cross-site": "", "Origin: https://page.example": ""} {

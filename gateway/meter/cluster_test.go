@@ -100,7 +100,7 @@ func (c *cluster) home(tenant tenancy.TenantID) string {
 	return meter.HomeOf(c.meters[c.names[0]], tenant)
 }
 
-// network is how one node reaches the others.
+// network is one node's simulated connection to the other nodes.
 type network struct {
 	*cluster
 	from string

@@ -70,7 +70,7 @@ func (s *storedLedger) setLevel(level uint32) {
 func (s *storedLedger) Propose(ctx context.Context, shard shards.ShardID, tenant tenancy.TenantID, command *internalv1.Command) (response proto.Message, err error) {
 	s.written.bytes += float64(proto.Size(command))
 	for _, op := range command.GetTxn().GetSuccess() {
-		if op.GetDelete().GetRange() == nil { // a range deletes expired rows, of which there are none
+		if op.GetDelete().GetRange() == nil { // range deletions only remove expired rows, and this test has none
 			s.written.rows++
 		}
 	}
@@ -146,12 +146,14 @@ func (s *storedLedger) kept() (all volume) {
 // ledgerLoad describes the tenants of a measurement. Each uses all three nodes in every hour.
 type ledgerLoad struct {
 	tenants int
-	// A tenant uses a node in one of every period flushes. On average, it makes one request per second on each node.
+	// period is the number of flushes between two uses of a node by a tenant. On average, a tenant makes one request per second
+	// on each node.
 	period int
 }
 
-// measure runs a day, and returns the writes per second and the rows kept per 30 days. Of the 360 flushes in an hour, it runs
-// the first period, and one period in the middle that stands for all others. Packing is included.
+// measure simulates a day, and returns the writes per second and the rows kept per 30 days, including the cost of packing. To
+// save time, it runs only two periods of each hour's 360 flushes: the first period, and a middle period from which it
+// extrapolates the rest.
 func (load ledgerLoad) measure(t *testing.T, level uint32) (perSecond, perMonth volume) {
 	t.Helper()
 	const hours, flushes = 24, 360
@@ -181,7 +183,7 @@ func (load ledgerLoad) measure(t *testing.T, level uint32) (perSecond, perMonth 
 			count(flushes/float64(load.period)-1, func() { flush(turn, 1800) })
 		}
 		s.now = began.Add(time.Hour)
-		flush(load.tenants, 0) // only starts the next hour
+		flush(load.tenants, 0) // this flush only starts the next hour
 		s.now = s.now.Add(time.Minute)
 		count(1, s.pack)
 		s.now = began.Add(time.Hour)
@@ -218,7 +220,7 @@ func TestLedgerCost(t *testing.T) {
 	}
 }
 
-func TestFewActiveTenantsOfManyShareBatches(t *testing.T) {
+func TestUsageIsBatchedEvenIfActiveTenantsAreSparse(t *testing.T) {
 	t.Parallel()
 	s := newStoredLedger(t, batchedLevel)
 	m := s.startMeter(1)

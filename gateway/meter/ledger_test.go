@@ -238,7 +238,7 @@ func TestFlush(t *testing.T) {
 }
 
 // If the clock is set back so that an hour repeats, the usage already written for that hour is kept.
-func TestClockThatIsSetBack(t *testing.T) {
+func TestUsageIsKeptWhenTheClockIsSetBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var step time.Duration

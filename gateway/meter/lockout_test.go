@@ -122,7 +122,7 @@ func TestHomeChangesDuringARequest(t *testing.T) {
 }
 
 // A tenant must get new tokens even if other tenants always have a quota request in flight to the same node.
-func TestBusyHomeRefillsEveryTenant(t *testing.T) {
+func TestBusyHomeNodeGrantsTokensToEveryTenant(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "a", "b")

@@ -128,7 +128,7 @@ func TestOneNodeCanAdmitMostOfTheBurst(t *testing.T) {
 
 // The rate limit holds while the node with the tenant's token buckets is down, after another node takes over, and after the first
 // node returns.
-func TestHomeFailover(t *testing.T) {
+func TestRateLimitHoldsWhenTheHomeNodeFails(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "a", "b", "c")
@@ -154,7 +154,7 @@ func TestHomeFailover(t *testing.T) {
 }
 
 // The rate limit holds if the node with the tenant's token buckets restarts and loses its state without the gateways noticing.
-func TestHomeRestarts(t *testing.T) {
+func TestRateLimitHoldsWhenTheHomeNodeRestarts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "a", "b", "c")
@@ -201,7 +201,7 @@ func TestStandaloneNodeEnforcesTheExactRate(t *testing.T) {
 	})
 }
 
-// Responses that cost more bytes than the tenant has put it in debt, which delays later requests.
+// If responses exceed the tenant's remaining byte allowance, the tenant goes into debt, which delays its later requests.
 func TestByteDebtDelaysLaterRequests(t *testing.T) {
 	t.Parallel()
 	for _, node := range []string{"a", "c"} { // node c holds the tenant's token buckets

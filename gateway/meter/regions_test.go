@@ -49,7 +49,7 @@ func TestRandomTrafficBelowTheRateIsAdmittedAcrossRegions(t *testing.T) {
 	}
 }
 
-// The larger credit of gateways in other regions must not raise the rate.
+// Gateways in other regions get more tokens in advance. That must not let a tenant exceed its rate limit.
 func TestRateHoldsAcrossRegions(t *testing.T) {
 	t.Parallel()
 	for how, demand := range map[string]demand{

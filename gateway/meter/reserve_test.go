@@ -57,7 +57,7 @@ func floodEvents(ctx context.Context, m *meter.Meter, p *tenancy.Principal, byte
 
 // This test overloads a tenant's byte rate with each kind of traffic. The rate limit must hold, the heavy traffic must still make
 // progress, and smaller requests must never be delayed.
-func TestFloodsSlowOnlyThemselves(t *testing.T) {
+func TestHeavyTrafficDoesNotDelaySmallRequests(t *testing.T) {
 	t.Parallel()
 	for name, floods := range map[string][]flood{
 		"writes": {floodWrites}, "reads": {floodReads}, "receives": {floodReceives}, "events": {floodEvents},
@@ -107,7 +107,7 @@ func TestFloodsSlowOnlyThemselves(t *testing.T) {
 	}
 }
 
-func TestLargeWritesGetAShareDuringALongDebt(t *testing.T) {
+func TestLargeWritesProgressWhileTheTenantIsOverItsByteRate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m, p := newCluster(t, "a").meters["a"], standard(t, "tenant")
@@ -127,7 +127,7 @@ func keyed(class meter.Class, key string) meter.Request {
 	return meter.Request{Class: class, Count: 1, Message: &flotillav1.GetRequest{Key: []byte(key)}}
 }
 
-func TestDiscardedReadsStopOnlyTheirKey(t *testing.T) {
+func TestDiscardedReadsThrottleOnlyTheSameKey(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m, p := newCluster(t, "a").meters["a"], standard(t, "tenant")
@@ -149,7 +149,7 @@ func TestDiscardedReadsStopOnlyTheirKey(t *testing.T) {
 	})
 }
 
-func TestLargeResponseToAWriteStopsOnlyItsKey(t *testing.T) {
+func TestLargeResponseToAWriteThrottlesOnlyTheSameKey(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m, p := newCluster(t, "a").meters["a"], standard(t, "tenant")
@@ -173,7 +173,7 @@ func TestLargeResponseToAWriteStopsOnlyItsKey(t *testing.T) {
 	})
 }
 
-func TestQuietConnectionPassesAtTheRequestLimit(t *testing.T) {
+func TestQuietConnectionIsAdmittedWhileAnotherExhaustsTheRateLimit(t *testing.T) {
 	t.Parallel()
 	for _, node := range []string{"a", "c"} { // node c holds the tenant's token buckets
 		synctest.Test(t, func(t *testing.T) {

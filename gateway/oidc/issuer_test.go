@@ -22,7 +22,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// local is a scripted issuer on this machine.
+// local is an OpenID Connect issuer on this machine, whose responses the test controls.
 type local struct {
 	server *httptest.Server
 

@@ -117,7 +117,7 @@ func TestAnyRefusalIsForwardedUnchanged(t *testing.T) {
 }
 
 // Every error kind has exactly one row in the table, and a sample that matches that row.
-func TestEveryKindHasARow(t *testing.T) {
+func TestEveryErrorKindHasATableRow(t *testing.T) {
 	t.Parallel()
 	reached := map[internalv1.PeerErrorKind]bool{internalv1.PeerErrorKind_PEER_ERROR_KIND_UNSPECIFIED: true}
 	for _, err := range samples() {

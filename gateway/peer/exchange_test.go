@@ -25,7 +25,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A tenant's commands arrive in submission order (E2).
+// A tenant's commands arrive in submission order (invariant E2).
 func TestCommandsOfATenantKeepTheirOrder(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
@@ -115,7 +115,7 @@ func TestCanceledAndLateCommandsAreNotSent(t *testing.T) {
 }
 
 // When the stream ends, commands that were sent have an unknown outcome, and queued commands were definitely not applied
-// (E1).
+// (invariant E1).
 func TestOutcomesWhenTheStreamEnds(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, func(pool *peer.PoolConfig, _ *peer.ServerConfig) { pool.InFlightMax = 8 })
@@ -310,7 +310,7 @@ func TestLookupsAreBatched(t *testing.T) {
 	require.Less(t, sizes, 50)
 }
 
-// One tenant's long reads do not wait for those of another tenant (T1).
+// One tenant's long reads do not wait for those of another tenant (invariant T1).
 func TestLongReadsDoNotBlockOtherTenants(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)

@@ -136,7 +136,7 @@ func (f *flown) write(t *rapid.T) {
 	}
 }
 
-// noteOrder checks that each tenant's operations are dequeued in submission order (E2).
+// noteOrder checks that each tenant's operations are dequeued in submission order (invariant E2).
 func (f *flown) noteOrder(ops []*operation) {
 	for _, op := range ops {
 		require.Greater(f.t, int(op.shard), f.sent[op.tenant])

@@ -26,7 +26,7 @@ func (c *notingCatalog) Note(ctx context.Context, _ tenancy.TenantRef, _, detail
 	return errors.Join(ctx.Err(), c.err)
 }
 
-func TestAPersonsWriteIsAuditedUnlessItSurelyFailed(t *testing.T) {
+func TestWriteByAPersonIsAuditedUnlessItDefinitelyFailed(t *testing.T) {
 	t.Parallel()
 	applied := &machine.AlreadyAppliedError{}
 	for name, row := range map[string]struct {

@@ -76,7 +76,7 @@ func TestCommandsCarryTheStorageLimit(t *testing.T) {
 	}
 }
 
-// Ending a lease counts as a write, because it deletes keys. The default retention is omitted.
+// Ending a lease counts as a write, because it deletes keys. Commands omit the history retention if it is the default.
 func TestWritesCarryTheHistoryRetention(t *testing.T) {
 	t.Parallel()
 	day := tenancy.Limits{HistorySeconds: 86_400}.WithDefaults()

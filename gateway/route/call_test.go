@@ -30,7 +30,7 @@ func TestCallsRequireTheFeatureLevel(t *testing.T) {
 	}
 }
 
-// An older node would ignore the new fields.
+// Requests with new fields are rejected below their feature level, because an older node would ignore those fields.
 func TestNewFieldsRequireTheFeatureLevel(t *testing.T) {
 	t.Parallel()
 	kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: &oneCommand{}, Level: func() uint32 { return 8 }}), fakeCatalog{}, nil)

@@ -17,8 +17,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Requests are compared as the client sent them, once the feature level allows it.
-func TestRequestsWithIDsAreCompared(t *testing.T) {
+// A request that reuses a request ID is compared with the original, once the feature level allows it. The comparison uses the
+// requests as the client sent them.
+func TestRetriesAreComparedWithTheOriginalRequest(t *testing.T) {
 	t.Parallel()
 	put := &flotillav1.PutRequest{Key: []byte("k"), Value: []byte("v"), RequestId: "r"}
 	grant := &flotillav1.GrantLeaseRequest{Ttl: durationpb.New(time.Minute), RequestId: "r"}
@@ -66,8 +67,8 @@ func TestRequestsWithIDsAreCompared(t *testing.T) {
 	}
 }
 
-// Pipelined operations are compared in the same way as single calls.
-func TestOperationsOfPipelinesAreCompared(t *testing.T) {
+// Pipelined operations that reuse a request ID are compared with the original in the same way as single calls.
+func TestPipelinedRetriesAreComparedWithTheOriginalRequest(t *testing.T) {
 	t.Parallel()
 	host := &oneCommand{}
 	kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host}), fakeCatalog{}, nil)

@@ -56,7 +56,7 @@ func (h *oneValue) QueryBatch(_ context.Context, _ shards.ShardID, batch *shards
 	return nil
 }
 
-func TestConcurrentReadsOfALimitedKeyLeaveTheTenantsBytes(t *testing.T) {
+func TestConcurrentReadsByALimitedAPIKeyDoNotExhaustTheTenantsByteRate(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{60 << 10, 512 << 10} {
 		synctest.Test(t, func(t *testing.T) {

@@ -9,7 +9,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// When the cache is full, each new namespace evicts one entry. The others get hints no more often than before.
+// When the cache is full, each new namespace evicts one entry. The other entries are kept, so their leader hints stay
+// rate-limited.
 func TestNewNamespaceEvictsOneHintEntry(t *testing.T) {
 	t.Parallel()
 	var led leaderHints

@@ -54,7 +54,7 @@ func (h *leaseHost) Submit(_ shards.ShardID, call *shards.Call) error {
 	return nil
 }
 
-// renewing is the callers of one test.
+// renewing holds the callers that renew leases in one test.
 type renewing struct {
 	t    *testing.T
 	ctx  context.Context //nolint:containedctx // each caller's

@@ -81,7 +81,7 @@ func newAnsweringWith(t *testing.T, f *fleet, routes route.Catalog) *answering {
 	return a
 }
 
-// valued is a put whose value is its id.
+// valued returns a put operation whose value is its ID.
 func valued(id uint64, key string) *flotillav1.Operation {
 	op := put(id, key)
 	op.GetPut().Value = []byte(fmt.Sprint(id))
@@ -374,8 +374,8 @@ func TestPipelineFollowsItsNamespace(t *testing.T) {
 	})
 }
 
-// A write on the new route waits for writes on the old route, which would fail permanently once a later write to their key is
-// applied.
+// A write on the new route waits for earlier writes on the old route. Otherwise those writes would fail permanently, because a
+// later write to their key had been applied.
 func TestWritesToAKeyUseOneRouteAtATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

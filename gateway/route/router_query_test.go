@@ -66,7 +66,7 @@ func TestSystemShardQueriesFailOverQuickly(t *testing.T) {
 }
 
 // In a distant region, a healthy system replica needs two round trips to catch up.
-func TestTheSystemShardIsWaitedForOnASlowNetwork(t *testing.T) {
+func TestQueriesWaitLongerForTheSystemShardOnASlowNetwork(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()
@@ -77,8 +77,8 @@ func TestTheSystemShardIsWaitedForOnASlowNetwork(t *testing.T) {
 	})
 }
 
-// A busy node waits for its replica if that is the only one, because there is no other to try.
-func TestTheOnlyReplicaIsWaitedFor(t *testing.T) {
+// A query keeps waiting for a slow local replica if the shard has no other replica to try.
+func TestQueriesWaitForTheOnlyReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()

@@ -274,7 +274,8 @@ func TestStaleLeaderHintsAreReplaced(t *testing.T) {
 	})
 }
 
-// The first node must write the directory before it can look anything up, so it retries its replica when there is no other.
+// A cluster's first node cannot look up other replicas until it has written the directory. It must therefore keep retrying its
+// local replica.
 func TestTheOnlyReplicaIsRetried(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// The permissions are omitted if the caller may send anywhere, or if they would halt older nodes.
+// Commands omit the caller's send permissions if the caller may send to every queue, or if the field would halt older nodes.
 func TestScheduleCommandsCarrySendPermissions(t *testing.T) {
 	t.Parallel()
 	some := tenancy.Permissions{{Actions: tenancy.ActionQueueSend, Prefix: []byte("a")}}

@@ -18,8 +18,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A rejected retry does not turn an unknown outcome into "not applied". A result from the state machine is final, because it
-// would differ if the write had been applied.
+// If a write's outcome is unknown and its retry is rejected, the outcome stays unknown. The exception is an error from the
+// state machine, which proves that the first attempt was not applied.
 func TestUnknownOutcomeSurvivesRejectedRetries(t *testing.T) {
 	t.Parallel()
 	for name, last := range map[string]error{

@@ -107,7 +107,7 @@ func TestRandomReservationsKeepTheLimitAndTotals(t *testing.T) {
 	})
 }
 
-// N1 holds under concurrent reservations. A small reservation is never rejected because of oversized ones that fail.
+// Invariant N1 holds under concurrent reservations. A small reservation is never rejected because of oversized ones that fail.
 func TestConcurrentReservations(t *testing.T) {
 	t.Parallel()
 	const most = 1 << 20

@@ -88,7 +88,8 @@ func TestWatchesContinueIfTheNodeRecoversDuringAReplay(t *testing.T) {
 	})
 }
 
-// A notification that has not waited for a failed watch must not move that watch's position, because the watch continues.
+// A watch fails over while a progress request is waiting for it. The progress notification must not report a revision that the
+// watch has not reached, because the watch continues on another node.
 func TestProgressDoesNotOvertakeAWatchThatFailsOver(t *testing.T) {
 	replicaTest(t, func(w *caller, r *replica) {
 		t := w.t

@@ -28,7 +28,7 @@ type fleet struct {
 	hosts  []string
 	opened []string
 	refuse map[string]error
-	// every holds all opened sources. Of those opened concurrently, only one is kept.
+	// every holds all opened sources. If several are opened concurrently for a node, only one stays open.
 	every map[string][]*fakeSource
 }
 

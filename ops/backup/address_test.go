@@ -63,7 +63,7 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
-// Split reverses Folder.
+// Split must recover the location and the folder name from an address that Folder returns.
 func TestAddressesOfFolders(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{"backups", "/", ".", "s3://ships", "s3://ships/a/b?region=eu-west-1"} {

@@ -21,7 +21,7 @@ func Seal(text []byte) []byte {
 	return file
 }
 
-// WithPart makes a manifest list the given file as its parts.
+// WithPart edits a manifest so that each of its parts has the size and checksum of the given data.
 func WithPart(text, part []byte) []byte {
 	var m Manifest
 	if json.Unmarshal(text, &m) != nil {

@@ -32,8 +32,8 @@ func writeBackup(t *testing.T, dir Dir) (folder string, err error) {
 	return w.Folder(), err
 }
 
-// Each sync of a backup fails in turn, or the process is killed just before it. The failure is reported, and every
-// backup that a later one could build on survives a reboot (F2).
+// Each sync of a backup fails in turn, or the process is killed just before it. The failure is reported, and every backup that
+// a later backup could use as its base survives a reboot (invariant F2).
 func TestFailedSyncIsNeverTrusted(t *testing.T) {
 	for _, killed := range []bool{false, true} {
 		for failing := 1; ; failing++ {
@@ -74,7 +74,7 @@ func TestFailedSyncIsNeverTrusted(t *testing.T) {
 	}
 }
 
-// The manifest's removal is durable before a part is removed (F1).
+// The manifest's removal is durable before a part is removed (invariant F1).
 func TestRemoveSyncsBeforeItRemovesParts(t *testing.T) {
 	dir := Dir(t.TempDir())
 	folder, err := writeBackup(t, dir)

@@ -104,7 +104,7 @@ func TestRestoreDoesNotPreferAFutureDatedBackup(t *testing.T) {
 	})
 }
 
-func TestFutureDatedBackupIsComparedOnlyWithItsAlternatives(t *testing.T) {
+func TestFutureDatedBackupIsComparedOnlyWithBackupsOfTheSameNamespace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p, c := newPackedCarrier(t)

@@ -31,7 +31,8 @@ func damage(t *testing.T, dir backup.Dir, folder string, do func(string, []byte)
 	require.NoError(t, do(path, data))
 }
 
-// A damaged base results in a restorable full backup and a warning, for a namespace, a tenant and a cluster.
+// If the base of an incremental backup is damaged, a full backup is taken instead, with a warning. This applies to namespace,
+// tenant and cluster backups.
 func TestDamagedBackupIsNotUsedAsABase(t *testing.T) {
 	t.Parallel()
 	for name, do := range damages() {
@@ -81,7 +82,7 @@ func TestDamagedBackupIsNotUsedAsABase(t *testing.T) {
 	}
 }
 
-// A failed member does not fall back to a damaged backup.
+// If the backup of a namespace fails, the backup set must not fall back to an earlier backup that is damaged.
 func TestSetsDoNotReuseDamagedBackups(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

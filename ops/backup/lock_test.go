@@ -24,7 +24,7 @@ import (
 type vault struct {
 	mu    sync.Mutex
 	until map[string]string // by path
-	// deaf makes it accept locks without storing them.
+	// deaf makes the server accept locks without storing them.
 	deaf bool
 }
 
@@ -37,7 +37,7 @@ func (v *vault) answer(w http.ResponseWriter, r *http.Request) (answered bool) {
 		_, _ = io.WriteString(w, "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>")
 		return true
 	case r.Method == http.MethodPut && !hasContentMD5(r):
-		// MinIO requires it to change a retention, and for all writes to a bucket with a default retention.
+		// MinIO requires the Content-MD5 header to change a retention, and for all writes to a bucket with a default retention.
 		http.Error(w, "<Error><Code>MissingContentMD5</Code></Error>", http.StatusBadRequest)
 		return true
 	case q.Has("retention"):
@@ -54,7 +54,7 @@ func (v *vault) answer(w http.ResponseWriter, r *http.Request) (answered bool) {
 		w.Header().Set(mode, "COMPLIANCE")
 		w.Header().Set(date, v.until[r.URL.Path])
 	}
-	r.Header.Del(mode) // the wrapped server would never update them
+	r.Header.Del(mode) // the wrapped server would store the lock headers, and never update them
 	r.Header.Del(date)
 	return false
 }

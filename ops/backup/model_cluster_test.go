@@ -46,7 +46,7 @@ type modelNamespace struct {
 	large, broken bool
 	// departing is set from the handover to the other cluster until the end of the move.
 	departing bool
-	// reader is the job that is backing it up.
+	// reader is the job that is backing up this namespace.
 	reader *job
 	// unreadSince is the time of the oldest write that no backup has read, or zero.
 	unreadSince time.Time
@@ -60,8 +60,8 @@ func (n *modelNamespace) data() string {
 	return n.history + string(protowire.AppendString(nil, fmt.Sprint(n.source, " at ", len(n.history))))
 }
 
-// A job is a backup or a prune. It is its own client of the cluster and of the object storage, and waits for its turn before
-// each call.
+// A job is a running backup or prune. It implements the clients of both the cluster and the object storage, so that each of its
+// calls can block until the model schedules it.
 type job struct {
 	fakeCluster
 	model *model
@@ -73,7 +73,7 @@ type job struct {
 	held map[string][]string
 	// left holds the namespaces that moved to the other cluster after the job had listed them.
 	left map[string]bool
-	// wrote is the folder of the last manifest that it has written.
+	// wrote is the folder of the last manifest that the job has written.
 	wrote string
 
 	waiting      []turn
@@ -88,7 +88,7 @@ type turn struct {
 	resume chan struct{}
 }
 
-// inTurn makes a call when the model chooses it.
+// inTurn blocks until the model schedules this job, and then makes the call.
 func (j *job) inTurn(ctx context.Context, call string, do func() error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -123,7 +123,7 @@ func (j *job) Read(ctx context.Context, name string, take func(int)) ([]byte, er
 }
 
 func (j *job) Remove(ctx context.Context, name string) error {
-	if path.Base(name) != "manifest.json" { // it follows the listing of its folder
+	if path.Base(name) != "manifest.json" { // other files are removed right after their folder is listed, without waiting for the model
 		return j.model.objects.Remove(ctx, name)
 	}
 	return j.inTurn(ctx, "remove "+name, func() error { return j.model.objects.Remove(ctx, name) })

@@ -63,7 +63,7 @@ type model struct {
 // modelBackup is a backup that a job has completed.
 type modelBackup struct {
 	job *job
-	// failed lists the members that it has reported as missing or stale.
+	// failed lists the members of the backup set that the job reported as missing or stale.
 	failed   []string
 	restored *restoreTarget
 }
@@ -102,7 +102,7 @@ func (m *model) note(what ...any) {
 	m.trace = append(m.trace, time.Now().UTC().Format("0102T150405 ")+fmt.Sprintln(what...))
 }
 
-// pass lets the time pass, and waits until all jobs are blocked.
+// pass advances the fake clock, and waits until all jobs are blocked.
 func (m *model) pass(d time.Duration) {
 	m.mu.Unlock()
 	defer m.mu.Lock()
@@ -110,7 +110,7 @@ func (m *model) pass(d time.Duration) {
 	synctest.Wait()
 }
 
-// stop ends the jobs that a failure has left behind.
+// stop ends the jobs that are still running after a test failure.
 func (m *model) stop(seed uint64) {
 	defer m.mu.Unlock()
 	if m.t.Failed() {
@@ -226,7 +226,7 @@ func (m *model) startJobs() {
 		})
 	case 4:
 		m.startBackup(c, path.Dir(name), func(c *backup.Copier) (*backup.Found, error) { return c.SaveTenant(ctx, path.Dir(name), incremental) })
-	case 5, 6: // sets continue these incremental chains, although they would not start one for so little data
+	case 5, 6: // start an incremental chain for later backup sets to extend; a set never starts a chain for such a small namespace
 		m.startBackup(c, name, func(c *backup.Copier) (*backup.Found, error) {
 			list, err := backup.List(ctx, c.Place)
 			if err != nil {
@@ -245,7 +245,8 @@ func (m *model) startJobs() {
 	}
 }
 
-// start runs a job, which backs up the namespaces whose names start with scope. run returns the check of its outcome.
+// start runs a job, which backs up the namespaces whose names start with scope. run returns a function that checks the job's
+// outcome.
 func (m *model) start(c *modelCluster, scope string, skew time.Duration, run func(*job, *backup.Copier) func()) {
 	m.started++
 	j := &job{model: m, on: c, skew: skew, held: make(map[string][]string), left: make(map[string]bool)}
@@ -272,7 +273,7 @@ func (m *model) startBackup(c *modelCluster, scope string, save func(*backup.Cop
 		made, err := save(c)
 		return func() {
 			if m.succeeded(j, err) {
-				m.backups = append(m.backups, &modelBackup{job: j, failed: made.Failed()}) // the CLI fails if there are any
+				m.backups = append(m.backups, &modelBackup{job: j, failed: made.Failed()}) // the CLI reports failed members as an error
 			}
 		}
 	})
@@ -302,7 +303,8 @@ func (m *model) startAutomatic(c *modelCluster, keep backup.Rules) {
 	})
 }
 
-// succeeded accepts only the cluster's errors. A prune or another backup must not make a backup fail.
+// succeeded reports whether a job succeeded, and fails the test on any error that did not come from the cluster. A concurrent
+// prune or backup must not make a backup fail.
 func (m *model) succeeded(j *job, err error) bool {
 	if m.note(j.name, "ends:", err); err != nil {
 		require.ErrorAs(m.t, err, new(*connect.Error), "violated: %s was disturbed", j.name)
@@ -332,7 +334,7 @@ func (m *model) check() {
 	})
 }
 
-// restore compares a backup with the model, unless it has been pruned.
+// restore restores a backup and compares the result with the model. It skips a backup that has been pruned.
 func (m *model) restore(b *modelBackup) (listed bool) {
 	ctx, j := m.t.Context(), b.job
 	b.restored = &restoreTarget{Place: backup.BucketOn(m.objects), rows: make(map[string]string)}

@@ -14,7 +14,8 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// batchCluster restores a limited number of tenants per call. With a negative limit, it is an older version.
+// batchCluster restores a limited number of tenants per call. With a negative limit, it simulates an older version that does
+// not support batches.
 type batchCluster struct {
 	*packedCluster
 	fit   int

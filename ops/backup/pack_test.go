@@ -84,7 +84,8 @@ func revisionIn(t *testing.T, c *backup.Copier, set *backup.Found, namespace str
 	return found[0].Revision
 }
 
-// Until the next set reads an unreachable namespace, its older record is used, but never that of another namespace with the same name.
+// If a namespace is unreachable, the backup set uses its previous record, and the next set reads it again. A record of a
+// different namespace with the same name is never used.
 func TestUnreachedNamespaceIsReadAgain(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
@@ -179,8 +180,9 @@ func TestKeyChangeForcesAFullPackedSet(t *testing.T) {
 	}
 }
 
-// Earlier packs may be newer than the folder. A folder from another namespace with the same name is never used.
-func TestFullSetThatTakesAnOldFolderIsIncomplete(t *testing.T) {
+// A full set that falls back to a namespace's old backup folder counts as incomplete, because earlier packs may have newer
+// data. A folder from another namespace with the same name is never used.
+func TestFullSetThatReusesAnOldBackupIsIncomplete(t *testing.T) {
 	t.Parallel()
 	for source, revision := range map[string]uint64{"one/1": 1, "one/2": 0} {
 		p, c := newPackedCarrier(t)
@@ -194,7 +196,7 @@ func TestFullSetThatTakesAnOldFolderIsIncomplete(t *testing.T) {
 	}
 }
 
-// Older packs may be damaged.
+// Reading the newest record must not depend on older packs, because they may be damaged.
 func TestNewestRecordNeedsNoOlderPack(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
@@ -244,7 +246,8 @@ func TestPruneKeepsTheLastCompleteSet(t *testing.T) {
 	require.Equal(t, []string{"the last that lacks nothing"}, plan[0].Keep)
 }
 
-// A failed large namespace keeps its newest copy. So does one that moves to another cluster during the backup.
+// If the backup of a large namespace fails, the set keeps the namespace's newest earlier backup. The same applies if the
+// namespace moves to another cluster during the backup.
 func TestFailedLargeNamespaceKeepsItsNewestCopy(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)

@@ -32,7 +32,7 @@ func (p *pausedPlace) Write(ctx context.Context, name string, data []byte) error
 	return p.Place.Write(ctx, name, data)
 }
 
-// saveInSteps takes a cluster backup, and calls between before each of its writes, while the backup does nothing else.
+// saveInSteps takes a cluster backup. Before each write, it pauses the backup and calls between.
 func saveInSteps(ctx context.Context, c backup.Copier, between func(next string)) (err error) {
 	paused := &pausedPlace{Place: c.Place}
 	c.Place = paused
@@ -76,7 +76,8 @@ func TestBackupFailsIfAMemberIsDeletedMeanwhile(t *testing.T) {
 		require.ErrorContains(t, saveInSteps(t.Context(), backup.Copier{Cluster: cluster, Place: place}, func(next string) {
 			if strings.HasPrefix(next, "acme.a.") {
 				<-time.After(25 * time.Hour)
-				_, err := backup.Create(t.Context(), place, backup.Keys{}, "other", "live", time.Now()) // confirms the time
+				// A newer file shows the prune that the time has really passed.
+				_, err := backup.Create(t.Context(), place, backup.Keys{}, "other", "live", time.Now())
 				require.NoError(t, err)
 				pruneToLast(t, place)()
 			}

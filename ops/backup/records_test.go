@@ -21,7 +21,7 @@ import (
 // recordsCluster is a fakeCluster with an audit log and master keys.
 type recordsCluster struct {
 	*fakeCluster
-	// old makes it a cluster from before records were backed up.
+	// old simulates an older cluster that cannot back up these records.
 	old bool
 	// log holds the records, in parts. A mark is the number of parts.
 	log          [][]byte
@@ -103,7 +103,8 @@ func TestRecordsAreChainedPrunedVerifiedAndResumed(t *testing.T) {
 	require.Equal(t, full.Records, increment.Base)
 	require.Equal(t, len(from.log[1]), increment.History[0].RowsBytes)
 
-	// A newer backup of the records, whose set was never written, must not displace those that the last set needs.
+	// Leave a newer backup of the records that belongs to no set. Pruning must still keep the older records that the last set
+	// needs.
 	from.grow(1)
 	require.NoError(t, place.Remove(ctx, saveCluster(t, &backup.Copier{Cluster: from, Place: place, Keys: newRecordsKeys(t)}).Folder))
 	plan, err := backup.PlanPrune(ctx, place, backup.Rules{Last: 1}, time.Now())

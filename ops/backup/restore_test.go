@@ -51,8 +51,8 @@ func TestBrokenChainsAreReported(t *testing.T) {
 	require.Nil(t, backup.Latest(t.Context(), dir, list, "acme", "live"), "its first one is missing")
 }
 
-// The recorded Moments determine the revision.
-func TestPointsBetweenBackups(t *testing.T) {
+// A restore to a point in time finds its revision in the Moments that the backups recorded.
+func TestTimesBetweenBackupsResolveToRevisions(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
 	for _, end := range []struct {

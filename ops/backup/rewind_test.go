@@ -43,7 +43,8 @@ func TestRewindUsesOnlyItsOwnBackups(t *testing.T) {
 	}
 }
 
-// A time before a backup's first Moment does not imply that nothing was written.
+// If the requested time is before a backup's first recorded Moment, a rewind must not assume that nothing had been written by
+// then.
 func TestTimeBeforeFirstMoment(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
@@ -70,7 +71,7 @@ func (*rewoundCluster) BeginBackup(context.Context, *adminv1.BeginBackupRequest)
 	return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New("it rewinds"))
 }
 
-func TestRelativeMomentRepeatsOnlyAcrossTheLastRewind(t *testing.T) {
+func TestRelativeRewindCountsAsARetryOnlyIfItTargetsATimeBeforeTheLastRewind(t *testing.T) {
 	t.Parallel()
 	c := &backup.Copier{Cluster: &rewoundCluster{}}
 	done, err := c.Rewind(t.Context(), backup.Rewind{At: time.Unix(999, 0), Ago: 3 * time.Minute})

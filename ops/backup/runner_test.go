@@ -51,7 +51,7 @@ func figures(t *testing.T, metrics prometheus.Gatherer) map[string]float64 {
 }
 
 // Only the leader takes backups. It continues another node's schedule, and retries failures.
-func TestRunnerBacksUpInTime(t *testing.T) {
+func TestRunnerBacksUpOnSchedule(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
 	synctest.Test(t, func(t *testing.T) {

@@ -175,7 +175,7 @@ func TestIntegrationLargeFilesAreOneRequest(t *testing.T) {
 	require.Equal(t, sumOf(data), sumOf(read))
 }
 
-// The key applies to the account in the address, as the error message suggests.
+// The Azure account key is used for the storage account named in the address, as the error message suggests.
 func TestIntegrationAzureUsesTheAccountKey(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)

@@ -99,7 +99,7 @@ func (s *shelf) serveGCS(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serveAzure does the same for Azure Blob Storage.
+// serveAzure implements the part of the Azure Blob Storage API that backups use.
 func (s *shelf) serveAzure(w http.ResponseWriter, r *http.Request) {
 	s.Lock()
 	defer s.Unlock()

@@ -45,7 +45,8 @@ func TestFutureBackupNeitherPrunesNorPostponesOthers(t *testing.T) {
 	})
 }
 
-// To a clock that is behind, the last backup is in the future. A prune may already be deleting the backup before it.
+// If a node's clock is behind, the last backup appears to be in the future. The node must not build on the previous backup
+// instead, because a prune may already be deleting it.
 func TestSlowClockNeitherReusesOldBackupsNorLosesNewOnes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

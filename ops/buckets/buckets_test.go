@@ -121,7 +121,7 @@ func TestErrorsAndObjectNamesReachTheCaller(t *testing.T) {
 	require.ErrorContains(t, err, "have different versions")
 }
 
-func TestOnlyOwnSourcesAreBuilt(t *testing.T) {
+func TestSourcesThatOtherUsersCanChangeAreNotBuilt(t *testing.T) {
 	t.Parallel()
 	root := filepath.Join(t.TempDir(), "clone")
 	require.ErrorContains(t, checkSources(root), "source code is not on this machine")

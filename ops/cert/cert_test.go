@@ -73,7 +73,7 @@ func TestClientCannotImpersonateANode(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestFilesAreSafe(t *testing.T) {
+func TestKeyFilesArePrivateAndNeverOverwritten(t *testing.T) {
 	t.Parallel()
 	a, dir := newAuthority(t)
 	files, err := a.Node("n1", []string{"localhost"}, 20*year)
@@ -97,7 +97,7 @@ func TestFilesAreSafe(t *testing.T) {
 }
 
 // Renewal reuses the key, so only one file is replaced.
-func TestNodeIsRenewed(t *testing.T) {
+func TestNodeCertificateIsRenewed(t *testing.T) {
 	t.Parallel()
 	a, dir := newAuthority(t)
 	files, err := a.Node("n1", []string{"n1.example", "10.0.0.1"}, time.Hour)

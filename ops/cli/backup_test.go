@@ -57,7 +57,8 @@ func TestPrune(t *testing.T) {
 	require.Contains(t, out, "20261219")
 }
 
-// The latest backup may belong to a new, empty cluster.
+// If several clusters share a backup location, a restore must not default to the latest backup, which may belong to a new,
+// empty cluster.
 func TestRestoreDoesNotChooseACluster(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -16,7 +16,7 @@ func TestTxnOperationsAreParsed(t *testing.T) {
 	t.Parallel()
 	put := func(key, value string) flotilla.Op { return flotilla.OpPut(key, []byte(value), nil) }
 	for text, want := range map[string]flotilla.Op{
-		// An unquoted value extends to the end.
+		// An unquoted value extends to the end of the argument.
 		`put a 1`:                      put("a", "1"),
 		` put  a  two words  `:         put("a", " two words"),
 		`put a it's so`:                put("a", "it's so"),

@@ -67,7 +67,7 @@ func TestUsageErrorsAreDistinguished(t *testing.T) {
 	}
 }
 
-// In the environment, the setting would also apply to every later start.
+// The setting is rejected as an environment variable, because it would then also apply to every later start.
 func TestAcceptOlderCopyRequiresTheCommandLine(t *testing.T) {
 	t.Parallel()
 	var stderr bytes.Buffer

@@ -51,7 +51,7 @@ func TestSimulateIsDeterministic(t *testing.T) {
 	}
 }
 
-// A recorded cluster keeps its regions. With only two, the loss of the larger one stops the shard.
+// A recorded cluster keeps its regions. With only two regions, the loss of the larger region stops the shard.
 func TestSimulateTheLossOfARecordedRegion(t *testing.T) {
 	t.Parallel()
 	recorded := &adminv1.GetPlacementResponse{}

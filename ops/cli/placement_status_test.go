@@ -57,7 +57,7 @@ n3            -
 `, "\n"), drawn)
 }
 
-// A command reports only the waits of its own node or shard.
+// A command reports why placement is waiting only if the reason concerns the command's own node or shard.
 func TestCommandsReportOnlyTheirOwnWaits(t *testing.T) {
 	t.Parallel()
 	placement := &adminv1.GetPlacementResponse{

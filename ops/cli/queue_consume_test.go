@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// No group name prevents the command from starting, or is confused with another group.
+// The command must start whatever the message's group name contains, and different groups must stay distinguishable.
 func TestCommandsStartForAnyMessage(t *testing.T) {
 	t.Parallel()
 	for group, want := range map[string]string{"": "", "a=b\n$(c)": "a=b\n$(c)", "a\x00b\x00": "a\uFFFDb\uFFFD"} {
@@ -23,7 +23,7 @@ func TestCommandsStartForAnyMessage(t *testing.T) {
 	}
 }
 
-// The trace context and the schedule have their own variables.
+// The trace context and the schedule are passed to the command in their own environment variables.
 func TestTheTraceAndTheScheduleReachTheCommand(t *testing.T) {
 	t.Parallel()
 	const parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"

@@ -39,7 +39,7 @@ func mustRunLine(t *testing.T, line string) string {
 	return stdout
 }
 
-// startDevNode runs a dev node with one data shard in this process, and makes it the default of commands.
+// startDevNode runs a dev node with one data shard in this process, and makes it the default target of CLI commands.
 func startDevNode(t *testing.T, dataDir string) (opsURL string, stop func()) {
 	t.Helper()
 	system := &node.System{} // leaves the signals and the runtime settings of the test process alone
@@ -117,7 +117,7 @@ func TestLostWritesAreRestoredFromASetAsideReplica(t *testing.T) {
 	mustRunLine(t, "kv put -n other theirs 1")
 	mustRunLine(t, "queue send mails hello")
 	mustRunLine(t, "kv put kept old")
-	for i := range 3 { // more than one read of the export
+	for i := range 3 { // more data than the export reads at once
 		mustRunLine(t, fmt.Sprintf("kv put lost/%d %s", i, strings.Repeat("x", 600_000)))
 	}
 	want := mustRunLine(t, "kv export")

@@ -112,7 +112,7 @@ func TestEveryServerFlagHasATopic(t *testing.T) {
 func TestHelpListsEveryFlagOnce(t *testing.T) {
 	t.Parallel()
 	connection := []string{"api-url", "api-key", "api-token-file", "ca-file", "context", "ops-url", "operator-token-file"}
-	// For these commands, the connection settings are the subject.
+	// These commands are exempt because their purpose is to manage the connection settings.
 	exempt := []string{"context set", "login", "logout", "operator login", "operator logout"}
 	for _, cmd := range allCommands(New(&Env{})) {
 		help := cmd.UsageString()

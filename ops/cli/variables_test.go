@@ -9,7 +9,8 @@ import (
 	"github.com/flotillakv/flotilla/ops/config"
 )
 
-// A variable for one command must not set an unrelated flag with the same name, as in a command that runs under a lock.
+// An environment variable meant for one command must not set another command's flag of the same name. A command that runs under
+// a lock, for example, inherits such variables.
 func TestVariablesDoNotSetUnrelatedFlags(t *testing.T) {
 	t.Parallel()
 	for flag, cases := range map[string]struct {

@@ -31,7 +31,7 @@ func TestDirectoryOutlivesTheProcess(t *testing.T) {
 	require.Empty(t, cmp.Diff(want, got, protocmp.Transform()))
 }
 
-// The directory only caches what other nodes know, so it is safe to ignore.
+// The node directory only caches information that other nodes also have, so an unreadable file is safe to ignore.
 func TestUnreadableDirectoryIsIgnored(t *testing.T) {
 	t.Parallel()
 	for name, text := range map[string]string{

@@ -11,7 +11,8 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// Only the recovery can use the directory until it finishes. It keeps the same cluster ID across interruptions.
+// Until a recovery finishes, nothing else can open the data directory. An interrupted recovery resumes with the same cluster
+// ID.
 func TestInterruptedRecoveryResumes(t *testing.T) {
 	t.Parallel()
 	path := t.TempDir()

@@ -127,7 +127,7 @@ func TestResponsesIncludeAllRecordsThatFit(t *testing.T) {
 	require.False(t, whole.Truncated)
 }
 
-// Clients use the first address, so it must be spread over the instances, even when failed instances are adjacent.
+// Clients use the first address, so each instance must come first equally often, even when failed instances are adjacent.
 func TestClientsAreSpreadOverInstances(t *testing.T) {
 	t.Parallel()
 	instances := many(10)

@@ -11,7 +11,8 @@ import (
 	"github.com/flotillakv/flotilla/ops/dns"
 )
 
-// With 500 of the system's roughly 28,000 ephemeral UDP ports in use, some of 500 servers get a TCP port that is taken for UDP.
+// The test occupies 500 of the system's roughly 28,000 ephemeral UDP ports, and starts 500 servers. Some servers then first get
+// a TCP port whose number is already in use for UDP.
 func TestAnyPortIsFreeForBothProtocols(t *testing.T) {
 	t.Parallel()
 	var taken net.PacketConn

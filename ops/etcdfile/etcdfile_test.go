@@ -211,7 +211,7 @@ event 3.3 b
 old since 7: 1`,
 			state: &internalv1.NamespaceState{Revision: 3, Keys: 1, LiveBytes: 2, AgeBucket: 7},
 		},
-		// The lease of c has ended, and it is not known when the newest revision was reached.
+		// The lease of key c no longer exists, and the file does not record when the newest revision was reached.
 		"leases": {
 			content: rows{
 				"meta": nil, "lease": {leaseName(7): leaseOf(7, 60), leaseName(8): leaseOf(8, 5)},
@@ -255,7 +255,8 @@ old since 7: 1`,
 	}
 }
 
-// Shards assume that no transaction changes this many keys in one revision.
+// The history of a very large change is omitted, because shards assume that no transaction changes this many keys in one
+// revision.
 func TestHistoryOfHugeChangesIsLeftOut(t *testing.T) {
 	t.Parallel()
 	content := rows{"meta": nil, "key": {name(2, 0, ""): written("a", 2, 2, 1, 0, ""), name(4, 0, ""): written("b", 4, 4, 1, 0, "")}}

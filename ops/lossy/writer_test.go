@@ -88,7 +88,7 @@ func TestStalledReaderDoesNotBlockWriters(t *testing.T) {
 	})
 }
 
-func TestCloseDoesNotWaitForEver(t *testing.T) {
+func TestCloseDoesNotWaitForever(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := &reader{room: -1, gone: make(chan struct{})}

@@ -245,9 +245,9 @@ func put(key string, value any, lease int64) *flotilla.Event {
 	return &flotilla.Event{KV: &flotilla.KeyValue{Key: key, Value: fmt.Append(nil, value), Lease: lease}}
 }
 
-// The source is written to while leases expire. For odd seeds, both stores also fail at random and the source
-// is compacted. The stores must be equal at the end. Without failures, every state of the destination must also
-// match a state of the source, in order (Y1).
+// The source is written to while leases expire. For odd seeds, both stores also fail at random and the source is compacted. The
+// stores must be equal at the end. Without failures, every state of the destination must also match a state of the source, in
+// order (invariant Y1).
 func TestMirrorConvergesWithItsSource(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(40) {

@@ -10,7 +10,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-// afterLostDisk is a cluster in which the node "old" was replaced by "new", and whose shard 7 has voters on some nodes.
+// afterLostDisk is a cluster in which the node "old" was replaced by "new", and whose shard 7 has voters on the given nodes.
 func afterLostDisk(voters ...string) *internalv1.Directory {
 	placed := &internalv1.PlacementRecord{}
 	for _, node := range voters {

@@ -14,8 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Tenants share the slots of a command, however many of their schedules are due. Throttled schedules are retried at the tenant's
-// rate, and those of a suspended tenant after a delay.
+// One command runs a limited number of schedules. Tenants share that limit fairly, however many of their schedules are due.
+// Throttled schedules are retried at the tenant's rate, and those of a suspended tenant after a delay.
 func TestDueSchedulesAreSharedFairlyAmongTenants(t *testing.T) {
 	t.Parallel()
 	now := time.Now()

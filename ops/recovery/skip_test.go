@@ -15,7 +15,7 @@ import (
 
 // Advancing the revisions must be repeatable. The test uses a shard at the first feature level. The second run gets no list of
 // namespaces, so it must find them from their rows, and it must keep their history.
-func TestSkipCanBeRepeated(t *testing.T) {
+func TestSkippingRevisionsCanBeRepeated(t *testing.T) {
 	t.Parallel()
 	st, err := store.Open(store.Config{Dir: t.TempDir()})
 	require.NoError(t, err)

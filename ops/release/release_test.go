@@ -204,7 +204,7 @@ func TestSBOMNamesModulesOnce(t *testing.T) {
 	require.Equal(t, fmt.Sprintf("%x", sha256.Sum256([]byte("for linux/arm64"))), (*(*bom.Components)[0].Hashes)[0].Value)
 }
 
-func TestAllHaveOneVersion(t *testing.T) {
+func TestPackagesAndDocsHaveTheSameVersion(t *testing.T) {
 	t.Parallel()
 	tree := os.DirFS(treeRoot)
 	version, err := versionOf(tree)

@@ -312,7 +312,7 @@ func TestAPendingReloadSurvivesARestart(t *testing.T) {
 	})
 }
 
-func TestOnceWaitsIfAsked(t *testing.T) {
+func TestOnceWaitsForMissingKeysUntilItsTimeout(t *testing.T) {
 	withRig(t, func(r *rig) {
 		began := time.Now()
 		require.ErrorContains(r.t, r.renderer(File{Template: `{{key "b"}}`, Path: "out"}).Once(r.t.Context(), time.Minute), `no key "b"`)

@@ -60,7 +60,7 @@ func TestClientCertificatePolicyOfEachPort(t *testing.T) {
 		_, _, err := handshake(t, server, wrong)
 		require.Error(t, err, name)
 	}
-	// They reject certificates that do not belong to a node.
+	// Nodes reject certificates that do not belong to a node.
 	pair, err := tls.LoadX509KeyPair(clientFiles.Cert, clientFiles.Key)
 	require.NoError(t, err)
 	_, _, err = handshake(t, &tls.Config{Certificates: []tls.Certificate{pair}}, client)
@@ -83,7 +83,7 @@ func TestClientCertificatePolicyOfEachPort(t *testing.T) {
 	require.Equal(t, "4tqx", near.Subject.CommonName)
 	_, _, err = handshake(t, identity.Etcd(), clientOf(t, authority, &foreign))
 	require.Error(t, err)
-	// Without a CA, it requests no certificate.
+	// Without a CA, the port requests no certificate.
 	lone, err := Load(own(dir, "node-n1", ""), env())
 	require.NoError(t, err)
 	near, _, err = handshake(t, lone.Etcd(), clientOf(t, authority, &foreign))
@@ -91,7 +91,7 @@ func TestClientCertificatePolicyOfEachPort(t *testing.T) {
 	require.Nil(t, near)
 }
 
-// rotation is a node whose certificate is replaced, and a clock.
+// rotation holds a node whose certificate the test replaces, and a fake clock.
 type rotation struct {
 	t      *testing.T
 	now    time.Time

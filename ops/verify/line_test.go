@@ -143,7 +143,7 @@ func TestClaimsWithUnknownOutcomesAreIdentified(t *testing.T) {
 	require.False(t, porcupine.CheckOperations(lineModel(), identify(append(silent(2, 2, 30), ghost...))), "one silent claim cannot hold two positions")
 	require.True(t, porcupine.CheckOperations(lineModel(), identify(append(append(silent(2, 2, 30), silent(3, 2, 30)...), ghost...))))
 
-	// A shared and an exclusive silent claim can be queued at the same time.
+	// A shared and an exclusive claim can be queued at the same time, although both are silent (their callers got no response).
 	alone := silent(3, 2, 30)
 	for i := range alone {
 		in := as[lineInput](alone[i].Input)
@@ -152,7 +152,8 @@ func TestClaimsWithUnknownOutcomesAreIdentified(t *testing.T) {
 	}
 	require.True(t, porcupine.CheckOperations(lineModel(), identify(append(append(silent(2, 2, 30), alone...), ghost...))))
 
-	// Either of two silent claims, whose spans do not overlap, could have token 2. Only the later one explains the read.
+	// Two claims without a response, made at different times, could each have token 2. Only the later claim is consistent with
+	// the read.
 	later := []porcupine.Operation{
 		op(joins, "a", 1, lineOutput{token: 1, where: holding}, 0, 1),
 		op(looks, "a", 0, lineOutput{holders: []uint64{1}, waiters: []uint64{2}}, 7, 9),
@@ -161,7 +162,8 @@ func TestClaimsWithUnknownOutcomesAreIdentified(t *testing.T) {
 	require.True(t, porcupine.CheckOperations(lineModel(), identify(append(append(silent(2, 2, 4), silent(3, 6, 12)...), later...))))
 	require.False(t, porcupine.CheckOperations(lineModel(), identify(append(silent(2, 2, 4), later...))), "the silent claim had already ended")
 
-	// There are too many silent claims for the checker to try every position without identify.
+	// This history has so many claims without a response that the checker could not try every order. It relies on identify to
+	// match them to tokens.
 	var many []porcupine.Operation
 	for i := range 40 {
 		many = append(many, silent(10+i, 2, int64(20+i))...)

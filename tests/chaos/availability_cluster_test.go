@@ -19,14 +19,14 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// clientHost is the number of the clients' machine in the network.
+// clientHost is the host number of the clients' machine in the simulated network.
 const clientHost = 100
 
 // A degradedCluster is a cluster with tenants, whose faults are never repaired.
 type degradedCluster struct {
 	*faultyCluster
 	network *faultnet.Network
-	// apiRelays has the relay of each API address.
+	// apiRelays maps each API address to the relay in front of it.
 	apiRelays map[string]string
 	// Every broken link has one end in the minority.
 	minority, majority []int
@@ -108,8 +108,9 @@ func (c *degradedCluster) forEachTenant(check func(*tenantLoad) error) {
 
 // A slowLog delays the syncs of a node's Raft log.
 //
-// A delay under a mutex would stop the fake clock. Other files are therefore not delayed. Nor is the log while the engine
-// creates or removes a replica, which always follows a directory sync outside the log.
+// Delaying a sync while a mutex is held would stop the fake clock, so other files are not delayed. For the same reason, the log
+// is not delayed while the engine creates or removes a replica. A directory sync outside the log signals that this is about to
+// happen.
 type slowLog struct {
 	mu                       sync.Mutex
 	delay                    time.Duration

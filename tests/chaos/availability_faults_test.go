@@ -10,7 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/inprocess"
 )
 
-// The default settings must tolerate these.
+// The cluster must tolerate delays up to these limits with its default settings.
 const (
 	syncDelayMax = 400 * time.Millisecond
 	// linkDelayMax applies to each direction.
@@ -125,7 +125,8 @@ func (c *degradedCluster) delayLinks() {
 	}
 }
 
-// pauseNode holds back a node's traffic and log. Unlike after SIGSTOP its timers still fire, because goroutines cannot be stopped.
+// pauseNode delays a node's network traffic and log syncs. Unlike with SIGSTOP, the node's timers still fire, because
+// goroutines cannot be stopped.
 func (c *degradedCluster) pauseNode() {
 	node, pause := pick(c.random, c.minority...), c.between(500*time.Millisecond, nodePauseMax)
 	c.logf("n%d pauses for %s", node+1, pause)
@@ -146,7 +147,7 @@ func (c *degradedCluster) stepClock() {
 	inprocess.StepClock(c.Nodes[node], step)
 }
 
-// addShard also adds a tenant, which gets the new shard if that is ready.
+// addShard adds a shard and a tenant. The tenant is placed on the new shard if the shard is ready.
 func (c *degradedCluster) addShard() {
 	c.operate("shard", "add")
 	<-time.After(c.between(0, recoveryMax))

@@ -25,12 +25,12 @@ type tenantLoad struct {
 	cluster      *degradedCluster
 	name, apiKey string
 	space        *flotilla.Namespace
-	// lease belongs to a client that makes no other calls, so only its renewals can find a working node.
+	// lease belongs to a client that makes no other calls, so the renewals themselves must fail over to a working node.
 	lease *flotilla.Lease
 	lock  *flotilla.Lock
 	// acquired receives the result of the lock's waiter.
 	acquired chan error
-	// watched is the last revision that the watch has delivered. Its client makes no other calls either.
+	// watched is the last revision that the watch has delivered. The watch has a dedicated client that makes no other calls.
 	watched atomic.Uint64
 }
 
@@ -73,7 +73,8 @@ func (l *tenantLoad) newClient(urls []string) (*flotilla.Client, error) {
 	return flotilla.New(flotilla.Config{URLs: urls, APIKey: l.apiKey, DialContext: l.cluster.dial})
 }
 
-// run makes calls from the time of a fault until observeFor after the recovery. If strict is set, even the first must succeed.
+// run makes calls from the time of a fault until observeFor after the recovery. If strict is set, even the first call must
+// succeed.
 func (l *tenantLoad) run(strict bool) error {
 	var written uint64
 	for began := time.Now(); time.Since(began) < recoveryMax+observeFor || written == 0; <-time.After(callEvery) {
@@ -93,7 +94,7 @@ func (l *tenantLoad) run(strict bool) error {
 	return nil
 }
 
-// callOnce uses a new client, as the CLI does.
+// callOnce makes a call with a new client, as the CLI does.
 func (l *tenantLoad) callOnce(urls []string) error {
 	client, err := l.newClient(urls)
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// availabilityVariable selects the schedules. See runSchedules.
+	// availabilityVariable names the environment variable that selects the fault schedules. See runSchedules.
 	availabilityVariable = "FLOTILLA_AVAILABILITY_SCHEDULES"
 	availabilitySeeds    = "1,2,4,56"
 	// recoveryMax is how long after a fault new calls may fail, and observeFor is how long they are checked afterwards.

@@ -126,7 +126,8 @@ func TestBackupsSurviveKills(t *testing.T) {
 		require.NoError(t, err)
 		_, err = ns.KV.Put(t.Context(), "leased", nil, &flotilla.PutOptions{Lease: lease.ID})
 		require.NoError(t, err)
-		// Nothing renews the leases of a copy, so the registration needs a long TTL. A lock would differ in the copy, which rejects its token.
+		// Nothing renews the leases of a restored namespace, so the registration needs a long TTL. The test holds no lock,
+		// because a restore invalidates fencing tokens and the hashes would differ.
 		_, err = ns.Registry.Register(t.Context(), flotilla.Instance{Service: "web", ID: "one", Address: "127.0.0.1", Port: 80}, &flotilla.RegisterOptions{TTL: time.Hour})
 		require.NoError(t, err)
 		_, err = ns.Queue("queue").Send(t.Context(), []byte("message"), nil)
@@ -191,9 +192,9 @@ func TestBackupsSurviveKills(t *testing.T) {
 	})
 }
 
-// TestBackupBesideWrites backs up a namespace during writes, and checks the restored copy's hash. A long run reports the duration
+// TestBackupDuringWrites backs up a namespace during writes, and checks the restored copy's hash. A long run reports the duration
 // and the effect on write throughput.
-func TestBackupBesideWrites(t *testing.T) {
+func TestBackupDuringWrites(t *testing.T) {
 	t.Parallel()
 	keys, measured := 2000, 100*time.Millisecond
 	if process.Slow() {

@@ -28,7 +28,7 @@ const (
 	replicatedMax = time.Minute
 	// gapMax is the expected maximum write pause after a leader is killed on an idle machine. Longer pauses are logged in detail.
 	gapMax = 1500 * time.Millisecond
-	// outageMax is the same limit for a heavily loaded machine. It also bounds replica catch-up and stream responses.
+	// outageMax is the maximum write pause on a heavily loaded machine. It also bounds replica catch-up and stream responses.
 	outageMax = 30 * time.Second
 )
 
@@ -271,8 +271,8 @@ func TestNodeFromAnOlderCopyIsRebuilt(t *testing.T) {
 	})
 }
 
-// TestOlderCopyCannotFormAQuorum restores a node from an older copy, while the only node with the last writes is down. The two running
-// nodes must not continue without those writes unless told to.
+// TestOlderCopyCannotFormAQuorum restores a node from an older copy, while the only node with the last writes is down. The two
+// running nodes must not continue without those writes unless an operator allows it.
 func TestOlderCopyCannotFormAQuorum(t *testing.T) {
 	t.Parallel()
 	for name, it := range map[string]struct{ lost, first, released bool }{

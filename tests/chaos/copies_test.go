@@ -164,7 +164,8 @@ func forgetOthers(t *testing.T, node *process.Process) {
 	require.NoError(t, os.WriteFile(name, data, 0o600))
 }
 
-// According to the copy, the node has the only replica of each shard and could lead alone.
+// The older copy of the data directory says that the node has the only replica of each shard. The node must still not lead
+// alone.
 func TestCopyFromASingleNodeClusterWaitsForPeers(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 1, "--data-shards", "1")
@@ -226,7 +227,8 @@ func TestDevClusterRestartsWithAnOlderCopy(t *testing.T) {
 		dev.Start(t, flags...)
 		_, err := dev.Client(t).Namespace(dev.Info.Namespace).KV.Put(t.Context(), "kept", nil, nil)
 		require.NoError(t, err)
-		// A node that missed this entire run could not detect that the copy is outdated. See docs/operate/troubleshooting.md.
+		// All three nodes must have started. A node that missed this entire run could not detect that the copy is outdated. See
+		// docs/operate/troubleshooting.md.
 		require.Len(t, dev.Info.APIURLs, 3)
 		for _, url := range dev.Info.APIURLs {
 			client, err := flotilla.New(flotilla.Config{URL: url, APIKey: dev.Info.APIKey, DialContext: process.Dial})

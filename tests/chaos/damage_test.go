@@ -65,7 +65,7 @@ func writeKeys(t *testing.T, kv *flotilla.KV) (keys []string) {
 	return keys
 }
 
-// cutLog damages the Raft log of a stopped node where it has a key, and returns the file.
+// cutLog damages the Raft log of a stopped node at the position of the given key, and returns the damaged file.
 func cutLog(t *testing.T, node *process.Process, key string, cut cut) string {
 	t.Helper()
 	segments, err := filepath.Glob(filepath.Join(node.DataDir, "raft/*/*/log-0/*.log"))
@@ -99,7 +99,7 @@ func awaitPage(t *testing.T, c *process.Cluster, node int, path, text string) {
 		"%s of n%d does not have %q", path, node+1, text)
 }
 
-// writeWithoutThird has the first two of three nodes acknowledge writes while the third is down, and then lose their power.
+// writeWithoutThird writes to the first two of three nodes while the third is down, and then cuts the power of those two nodes.
 func writeWithoutThird(t *testing.T) (c *process.Cluster, keys []string) {
 	t.Helper()
 	c = process.StartCluster(t, process.ClusterConfig{Nodes: 3, Flags: []string{"--data-shards", "1", "--replace-after", "10s"}, Disks: true})
@@ -108,7 +108,8 @@ func writeWithoutThird(t *testing.T) (c *process.Cluster, keys []string) {
 	c.WaitCaughtUp(t, tenantShard, outageMax)
 	c.Nodes[2].Stop(t)
 	keys = writeKeys(t, c.Client(t, 0).Namespace(c.Info.Namespace).KV)
-	// A commit index is synced with the next entry. Without one, a power failure leaves the last key uncommitted, and an export omits it.
+	// The commit index is synced only with the next log entry. Without this extra write, a power failure would leave the last
+	// key uncommitted, and an export would omit it.
 	_, err := c.Client(t, 0).Namespace(c.Info.Namespace).Leases.Grant(t.Context(), time.Hour, nil)
 	require.NoError(t, err)
 	<-time.After(lengthLagMax) // this delay is the limit under test
@@ -116,8 +117,8 @@ func writeWithoutThird(t *testing.T) (c *process.Cluster, keys []string) {
 	return c, keys
 }
 
-// TestTruncatedLogCannotFormAQuorum shortens the log of one of the two nodes that have the last writes. It starts together with
-// the node that has none of them. They must wait for the intact node, however long it stays away.
+// TestTruncatedLogCannotFormAQuorum shortens the log of one of the two nodes that have the last writes. The damaged node then
+// starts together with the node that missed those writes. Both must wait for the intact node, however long it stays away.
 func TestTruncatedLogCannotFormAQuorum(t *testing.T) {
 	t.Parallel()
 	for name, cut := range cuts {
@@ -133,12 +134,12 @@ func TestTruncatedLogCannotFormAQuorum(t *testing.T) {
 				awaitPage(t, c, 1, "/metrics", "flotilla_damaged_replicas 2")
 				require.Contains(t, damaged.Output(), filepath.Base(segment)[:10])
 				damaged.Kill(t)
-				damaged.Launch(t, "--accept-older-copy") // neither a restart nor this flag lets it vote
+				damaged.Launch(t, "--accept-older-copy") // neither a restart nor this flag lets the damaged node vote
 				behind.Launch(t)
 				awaitPage(t, c, 1, "/readyz", "flotilla recover")
 
-				// It logs every ten seconds. The longest timeouts are 20 s for older copies, 15 s + --replace-after for a dead node, and
-				// --join-timeout.
+				// The waiting node logs every ten seconds. The longest timeouts that could end its wait are 20 s for older
+				// copies, 15 s + --replace-after for a dead node, and --join-timeout.
 				reports := 1
 				if process.Slow() {
 					reports = 13
@@ -165,7 +166,8 @@ func TestTruncatedLogCannotFormAQuorum(t *testing.T) {
 }
 
 // TestIntactReplicaIsSetAside shortens a log and removes its length file, so that the damage cannot be detected. The cluster
-// continues without the last writes. The node that has them must keep them, whether it returns as a member or was removed.
+// continues without the last writes. The intact node must keep a copy of those writes, whether it returns as a member or was
+// removed.
 func TestIntactReplicaIsSetAside(t *testing.T) {
 	t.Parallel()
 	for name, removed := range map[string]bool{"as a member": false, "after its removal": true} {
@@ -208,8 +210,8 @@ func TestIntactReplicaIsSetAside(t *testing.T) {
 	}
 }
 
-// TestLoneNodeWithDamagedLogIsRecovered: a node without peers refuses to start, and continues after flotilla recover with
-// its state and with the log up to the damage.
+// TestLoneNodeWithDamagedLogIsRecovered checks that a single node with a damaged log fails to start. After `flotilla recover`,
+// the node continues with its stored state and the log entries before the damage.
 func TestLoneNodeWithDamagedLogIsRecovered(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
@@ -362,7 +364,8 @@ func filesIn(t *testing.T, dataDir string) map[string]int64 {
 	return sizes
 }
 
-// TestLogIsLostBeforeTheFirstFlush leaves a catalog that does not know that its data shard has started.
+// TestLogIsLostBeforeTheFirstFlush loses the Raft log so early that the stored catalog has no record that the data shard has
+// started.
 func TestLogIsLostBeforeTheFirstFlush(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t, "--data-shards", "1")

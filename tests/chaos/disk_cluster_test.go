@@ -33,7 +33,7 @@ type faultyCluster struct {
 	random *rand.Rand
 	voters int
 	space  *flotilla.Namespace
-	// bulk has the acknowledged values of writeBulk.
+	// bulk holds the values that writeBulk has written successfully.
 	bulk map[string]string
 	// damaged marks the nodes whose files were damaged on purpose.
 	damaged map[int]bool
@@ -209,7 +209,7 @@ func (c *faultyCluster) flush() {
 	}
 }
 
-// scrub stands in for the daily scrub.
+// scrub runs a scrub now, instead of waiting for the daily scrub.
 func (c *faultyCluster) scrub() process.Result { return c.Operate(c.t, 0, "shard", "check") }
 
 func (c *faultyCluster) requireIntact() {

@@ -16,7 +16,7 @@ const (
 	lengthFile    = "raft/*/*/log-0/length"
 )
 
-// damageable are the kinds of files that are damaged, weighted by repetition.
+// damageable lists the patterns of the files that may be damaged. A repeated pattern is chosen more often.
 var damageable = []string{
 	logFiles, logFiles, logFiles, lengthFile, "state/db/*.sst", "state/db/*.sst", "state/db/*.blob", manifestFiles, manifestFiles, storeFiles,
 	"raft/*.*", "raft/*/*/snapshot-part-*/*/*/*", "[^t]*.json*", // every JSON file except the tenant's credentials
@@ -54,7 +54,7 @@ func (c *faultyCluster) damageFile(node int, pattern string, how harm) (undo fun
 	if len(used) == 0 {
 		how = deleteFile
 	}
-	share := pick(c.random, 1, 0.05) // the end of a file is the hardest to tell from a torn write
+	share := pick(c.random, 1, 0.05) // damage at the end of a file is the hardest to distinguish from a torn write
 	offset := len(used) - 1 - int(c.random.Float64()*share*float64(len(used)))
 	for offset > 0 && used[offset] == 0 { // most of a log is padding
 		offset--
@@ -71,7 +71,7 @@ func (c *faultyCluster) damageFile(node int, pattern string, how harm) (undo fun
 // lengthWindow is how long the recorded length of a log may lag after a power loss. Damage to writes in that window looks like a torn write.
 const lengthWindow = time.Second
 
-// damage damages a minority of the voters or the node that does not vote, while they run or while they are down.
+// damage damages files on a minority of the voters, or on the non-voting node. The nodes may be running or stopped.
 func (c *faultyCluster) damage() {
 	c.writeBulk(2, 20<<10)
 	if !c.oneIn(4) {
@@ -127,7 +127,8 @@ func (c *faultyCluster) damageWhileLagging() {
 	c.repair(damaged)
 }
 
-// damageOnlyCopy requires that a single node either loses nothing, or exits without making things worse. The files are then put back.
+// damageOnlyCopy damages a single-node cluster. The node must either lose no data, or exit without causing more damage. The
+// original files are then restored.
 func (c *faultyCluster) damageOnlyCopy() {
 	node := c.Nodes[0]
 	c.flush()

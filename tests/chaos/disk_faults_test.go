@@ -52,7 +52,8 @@ func chooseDiskFaults(seed uint64) (chosen []diskFault) {
 // rarely hit anything else.
 type activity struct {
 	name string
-	// operations matches "KIND PATH". A fault hits one of the first count matches.
+	// operations is a pattern for disk operations in the form "KIND PATH". The fault hits one of the first matching operations,
+	// up to the count field.
 	operations string
 	count      int
 	// prepare, if set, runs before the fault is armed, and provoke afterwards.
@@ -85,7 +86,7 @@ var catchingUp = activity{
 	},
 }
 
-// during calls an injector for one operation of a random activity of a node.
+// during picks a random activity of a node, and injects a fault into one of its disk operations.
 func (c *faultyCluster) during(node int, inject simdisk.Injector) {
 	a := pick(c.random, activities...)
 	if isSoleVoter := c.voters == 1 && node == 0; c.oneIn(4) && !isSoleVoter {
@@ -202,7 +203,8 @@ func (c *faultyCluster) stall() {
 	require.True(c.t, poll(healMax, func() bool { return c.Operate(c.t, (node+1)%len(c.Nodes), "placement", "resume").Code == 0 }))
 }
 
-// fill takes all free space away at once, so the node has no time to use its reserve. It may exit, and then waits for space.
+// fill removes all free disk space at once, so the node has no time to use its reserve. The node may exit, and then waits for
+// space when it restarts.
 func (c *faultyCluster) fill() {
 	node := c.victims()[0]
 	c.logf("the disk of n%d is full", node+1)

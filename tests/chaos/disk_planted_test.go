@@ -14,17 +14,18 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// plantedVariable names the bug that is active in a build that has all of them.
+// plantedVariable names the environment variable that activates one bug in a build that contains all planted bugs.
 const plantedVariable = "FLOTILLA_PLANTED_BUG"
 
 // A plantedBug is a change of the source that the fault schedules must find.
 type plantedBug struct {
 	name string
-	// firstSeed selects the cluster size, which every fourth seed shares.
+	// firstSeed is the first seed to try. It also selects the cluster size, because every fourth seed has the same size.
 	firstSeed uint64
-	// symptom matches the failure that it causes.
+	// symptom matches the test failure that the bug causes.
 	symptom string
-	// edits are a file, its text, and the replacement, in which PLANTED is true if the bug is active.
+	// edits lists the source changes as a file, the text to find and its replacement. In the replacement, PLANTED is true if
+	// the bug is active.
 	edits [][3]string
 }
 
@@ -91,11 +92,11 @@ func TestPlantedDiskBugs(t *testing.T) {
 // A randomTest is a test whose seed comes from an environment variable.
 type randomTest struct {
 	dir, name, seedVariable string
-	// startsBinary is set if its nodes are real processes.
+	// startsBinary is set if the test's nodes are real processes.
 	startsBinary bool
 }
 
-// findPlanted looks for a schedule of a test that fails with each bug and passes without it.
+// findPlanted searches, for each planted bug, for a seed with which the test fails if the bug is active and passes otherwise.
 func findPlanted(t *testing.T, bugs []plantedBug, test randomTest) {
 	t.Helper()
 	if os.Getenv("FLOTILLA_PLANTED_BUGS") == "" {

@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	// schedulesVariable selects the schedules. See runSchedules.
+	// schedulesVariable names the environment variable that selects the fault schedules. See runSchedules.
 	schedulesVariable = "FLOTILLA_DISK_SCHEDULES"
 	// fixedSeeds are the default seeds. None uses five nodes, which would take too long.
 	fixedSeeds = "68,17,274"
@@ -39,7 +39,8 @@ func TestDiskFaults(t *testing.T) {
 	runSchedules(t, cmp.Or(os.Getenv(schedulesVariable), fixedSeeds), runDiskSchedule)
 }
 
-// runSchedules runs the chosen schedules: seeds separated by commas, a number of random seeds such as 100x, or a duration to fill.
+// runSchedules runs the selected fault schedules. The selection is a comma-separated list of seeds, a number of random seeds
+// such as 100x, or a duration for which to keep running.
 func runSchedules(t *testing.T, chosen string, run func(t *testing.T, seed uint64) (passed bool)) {
 	t.Helper()
 	if fakeclock.Active() {
@@ -125,7 +126,7 @@ func runDiskSchedule(t *testing.T, seed uint64) bool {
 // stageOf returns the environment for a model.
 type stageOf func(namespace string, rate float64) verify.Stage
 
-// prepareModels creates the namespaces. If transport is nil, the clients use that of the SDK.
+// prepareModels creates the namespaces. If transport is nil, the clients use the SDK's default transport.
 func prepareModels(t *testing.T, c *process.Cluster, transport connect.HTTPClient, seed uint64, namespaces ...string) stageOf {
 	t.Helper()
 	target, err := verify.Connect(flotilla.Config{URLs: c.APIURLs(0), APIKey: c.Info.APIKey, AttemptsMax: 1000, DialContext: process.Dial, HTTPClient: transport})

@@ -36,7 +36,8 @@ func startTimedCluster(t *testing.T, nodes int, flags ...string) timedCluster {
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: nodes, Flags: flags, Network: network})
 	c.WaitReplicated(t, 0, nodes, replicatedMax)
 
-	// Both shards start on the first node. A test that counts terms must not see the transfer that balances them.
+	// Both shards start on the first node. Wait for the leadership transfer that balances them, so that tests that count Raft
+	// terms do not mistake it for an election.
 	for deadline := time.Now().Add(time.Minute); c.WaitLeader(t, 1, time.Minute) == c.WaitLeader(t, tenantShard, time.Minute); {
 		require.True(t, time.Now().Before(deadline), "the leaders are not balanced")
 		<-time.After(time.Second)

@@ -28,7 +28,7 @@ import (
 const (
 	// endPromised is how long any node may still accept a revoked credential. On the real clock, a longer time is only logged.
 	endPromised = 2 * time.Second
-	// endMax is the same limit for a heavily loaded machine.
+	// endMax is how long a node on a heavily loaded machine may still accept a revoked credential.
 	endMax = 20 * time.Second
 )
 

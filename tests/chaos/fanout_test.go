@@ -68,7 +68,7 @@ func TestFanOutSlowsOnlyItsWatchers(t *testing.T) {
 			}
 			require.InDelta(t, seconds, time.Since(began).Seconds(), 1, name)
 
-			// A large range waits for the rate, and is then complete.
+			// A large range read is delayed by the rate limit, and then returns its complete result.
 			for range 5 {
 				listed, err := direct.Range(t.Context(), &flotillav1.RangeRequest{Keys: &flotillav1.KeyRange{Prefix: []byte(name)}})
 				require.NoError(t, err)

@@ -170,8 +170,8 @@ func TestHaltedSystemShardResumesWithAFix(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		fix := plantBug(t, func() error { panic("planted") }, c.Nodes...)
-		operate(t, c, 0, "shard", "halts") // this caches the operator
-		put(t, c, 0, "before")             // this caches the key and the route
+		operate(t, c, 0, "shard", "halts") // this makes the node cache the operator's credential
+		put(t, c, 0, "before")             // this makes the node cache the API key and the route
 		require.NotZero(t, c.Home.Run(t, "namespace", "create", poisonKey, "--api-url", c.APIURLs(0)[0], "--api-key", c.Info.APIKey).Code)
 		awaitPage(t, c, 0, "/readyz", "shard 1 is halted")
 		put(t, c, 0, "during")

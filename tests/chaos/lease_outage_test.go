@@ -63,7 +63,8 @@ func (c leaseCluster) exists(id int64) bool {
 	return exists
 }
 
-// killFrom kills nodes, counted from the leader, and returns a function that starts them again.
+// killFrom kills the nodes at the given index offsets from the leader (0 is the leader). It returns a function that restarts
+// them.
 func (c leaseCluster) killFrom(offsets ...int) (heal func()) {
 	leader := c.WaitLeader(c.t, tenantShard, time.Minute)
 	each := func(do func(*process.Process)) {
@@ -154,7 +155,7 @@ func TestLeasesSurviveAStallOfAllDisks(t *testing.T) {
 	})
 }
 
-// Each leader lasts for less time than the grace period, and than the interval at which an idle shard logs its clock.
+// Leaders change so often that none outlasts the lease grace period, or the interval at which an idle shard logs its clock.
 func TestAbandonedLeaseExpiresUnderRepeatedElections(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		for _, nodes := range []int{1, 3} {

@@ -26,7 +26,7 @@ type entry struct {
 // ledger records the responses that the writers received. After a crash, the stored data must match it.
 type ledger struct {
 	mu sync.Mutex
-	// unique has a key for each write.
+	// unique records the writes to unique keys, with one entry per write.
 	unique map[string]entry
 	// counted has the additions to each counter, by outcome.
 	counted map[string][3]int

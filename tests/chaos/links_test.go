@@ -87,8 +87,8 @@ func (c linkCluster) lockThroughEachNode() (requireHeld func()) {
 	}
 }
 
-// requireEachNodeServes writes and reads through each node's etcd API for a while, without retries. An etcd client
-// sends its calls to all nodes in turn, and does not retry writes.
+// requireEachNodeServes writes and reads through each node's etcd API for a while, without retries. This matters because an
+// etcd client sends its calls to all nodes in turn, and does not retry writes.
 func (c linkCluster) requireEachNodeServes(period time.Duration) {
 	errs := make([]error, len(c.Nodes))
 	var callers sync.WaitGroup

@@ -281,7 +281,7 @@ func startWatched(t *testing.T, s *site, scale movedScale) *watched {
 	return w
 }
 
-// takePauses returns the pauses since the last call, the longest last.
+// takePauses returns the write pauses since the last call, sorted from shortest to longest.
 func (w *watched) takePauses() []time.Duration {
 	pauses := make([]time.Duration, len(w.pauses))
 	for i := range w.pauses {

@@ -34,7 +34,8 @@ func (k *keyring) Do(req *http.Request) (*http.Response, error) {
 	return k.Client.Do(req)
 }
 
-// rotateKey rotates the key of the models, which switch at once. The old key stays valid, because open streams still use it.
+// rotateKey rotates the API key that the models use. They switch to the new key at once. The old key stays valid, because open
+// streams still use it.
 func (o *operator) rotateKey() {
 	keys, err := o.client.APIKeys(o.c.t.Context())
 	if i := slices.IndexFunc(keys, func(k flotilla.APIKeyInfo) bool { return k.ReplacedBy == "" && k.Description != retiredKey }); i >= 0 {
@@ -46,7 +47,8 @@ func (o *operator) rotateKey() {
 	o.c.logf("rotate the key of the models: %v", err)
 }
 
-// retireKey rotates a key with a short overlap. Every node must come to reject the old key, and renew its lease with the new key.
+// retireKey rotates an API key with a short overlap. Every node must eventually reject the old key, and let the new key renew
+// the old key's lease.
 func (o *operator) retireKey() {
 	ctx, namespace := o.c.t.Context(), pick(o.random, "keys", "watches")
 	var lease *flotilla.GrantResult
@@ -89,7 +91,7 @@ func (o *operator) checkRetired(id, old, next, namespace string, lease int64) {
 	}
 }
 
-// callWith makes a call with a new client of one node.
+// callWith makes a call with a new client that connects to only one node.
 func (o *operator) callWith(key string, node int, call func(context.Context, *flotilla.Client) error) error {
 	client, err := flotilla.New(flotilla.Config{URL: o.urls[node], APIKey: key, DialContext: process.Dial})
 	if err != nil {

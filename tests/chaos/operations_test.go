@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	// operationsVariable selects the schedules. See runSchedules.
+	// operationsVariable names the environment variable that selects the random schedules. See runSchedules.
 	operationsVariable = "FLOTILLA_OPERATION_SCHEDULES"
 	operationsSeeds    = "1,4"
 	// operatorCount is the number of operations that can overlap.
@@ -86,7 +86,7 @@ func runOperationsSchedule(t *testing.T, seed uint64) bool {
 	})
 }
 
-// otherModels starts the models that the schedules of disk faults leave out.
+// otherModels starts the verification models that TestDiskFaults does not run.
 func otherModels(ctx context.Context, stage stageOf) []*verify.Part {
 	return []*verify.Part{
 		verify.StartContention(ctx, stage("elections", 4), "elections", 2, verify.Election).Part,
@@ -99,7 +99,8 @@ func otherModels(ctx context.Context, stage stageOf) []*verify.Part {
 
 func operationsClusterSize(seed uint64) int { return []int{1, 3, 3, 3}[seed%4] }
 
-// chooseOperationFaults returns two faults. If there are several nodes, one of three schedules has no partition.
+// chooseOperationFaults returns two faults, each a crash or a restart. If there are several nodes, two thirds of the seeds
+// replace one fault with a partition.
 func chooseOperationFaults(seed uint64, links delayedLinks) []diskFault {
 	random := rand.New(rand.NewPCG(seed, 1))
 	stops := []diskFault{{"crash", (*faultyCluster).crash}, {"restart", (*faultyCluster).restart}}
@@ -110,7 +111,7 @@ func chooseOperationFaults(seed uint64, links delayedLinks) []diskFault {
 	return chosen
 }
 
-// delayedLinks has the normal condition of each link between two nodes.
+// delayedLinks holds the settings that each link between two nodes has when it is not broken.
 type delayedLinks struct {
 	network *faultnet.Network
 	normal  map[[2]int]faultnet.Condition
@@ -171,7 +172,7 @@ type operator struct {
 	backups string
 }
 
-// startOperators returns a function that waits for the running operations, and starts no more.
+// startOperators starts the operators. The returned function stops them, and waits for their running operations.
 func (c *faultyCluster) startOperators(seed uint64, keys *keyring) (stop func()) {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	var running sync.WaitGroup
@@ -221,7 +222,7 @@ func (o *operator) backUp() {
 func (o *operator) move() { o.beginMove(o.oneOf(modelNamespaces)) }
 
 func (o *operator) beginMove(name string) {
-	for _, shard := range o.random.Perm(2) { // the namespace is already on one of them
+	for _, shard := range o.random.Perm(2) { // try both shards, because the namespace is already on one of them
 		o.run("placement", "move-namespace", name, fmt.Sprint(tenantShard+shard))
 	}
 }

@@ -204,7 +204,7 @@ func TestLostReplicaNeverRejoins(t *testing.T) {
 		fix := haltShard(t, c)
 		fix(c.Nodes[2])
 
-		// Unlike the command, the call returns before the shard can remove the replica.
+		// Use the API directly. Unlike the CLI command, the call returns before the shard can remove the replica.
 		token, err := os.ReadFile(filepath.Join(c.Nodes[0].DataDir, "operator.token"))
 		require.NoError(t, err)
 		admin := adminv1connect.NewQuarantineServiceClient(http.DefaultClient, c.OpsURL(0), connect.WithInterceptors(process.Bearer(strings.TrimSpace(string(token)))))
@@ -318,7 +318,7 @@ func TestQuarantineOfAFailedLeaseExpiry(t *testing.T) {
 		require.NoError(t, err)
 		c.WaitCaughtUp(t, tenantShard, time.Second)
 		plantBug(t, func() error { panic("planted") }, c.Nodes...)
-		for range 2 { // without a fix, a release halts the shard again
+		for range 2 { // until the bug is fixed, releasing the quarantine halts the shard again
 			awaitPage(t, c, 0, "/readyz", "shard 2 is halted")
 			require.Regexp(t, `ExpireLeases +\d+ +`+qualified(c), operate(t, c, 0, "shard", "halts"))
 			operate(t, c, 0, "shard", "quarantine", "2")

@@ -20,7 +20,8 @@ func TestRateLimitHoldsThroughFailoversAndAMove(t *testing.T) {
 		c := process.NewCluster(t, 3, "--data-shards", "2")
 		c.WaitReplicated(t, 0, 3, replicatedMax)
 		s := clusterSite(t, c)
-		// A fast bucket could have refilled during a failover, so only a slow bucket reveals lost state.
+		// A token bucket with a high rate could have refilled during a failover, so only a bucket with a low rate reveals lost
+		// state.
 		daily := s.namespaces[0].RateLimiter(flotilla.RateLimit{Rate: 1, Period: 24 * time.Hour, Burst: 10}, nil)
 		_, err := daily.Check(t.Context(), "daily", &flotilla.BucketOptions{Cost: 7})
 		require.NoError(t, err)
@@ -53,7 +54,7 @@ func TestRateLimitHoldsThroughFailoversAndAMove(t *testing.T) {
 	})
 }
 
-func TestRestoreAndRewindKeepBuckets(t *testing.T) {
+func TestRestoreAndRewindKeepRateLimitBuckets(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node, backups := process.Dev(t), t.TempDir()
 		client := node.Client(t)
@@ -142,7 +143,8 @@ func (l *limitedLoad) awaitMore(t *testing.T, calls int) {
 	require.Eventually(t, func() bool { return len(l.admitted()) >= calls }, 2*time.Minute, 50*time.Millisecond)
 }
 
-// requireWithinLimit checks every interval from the start of one call to the end of another.
+// requireWithinLimit checks that the admitted calls obey the rate limit in every interval from the start of one call to the end
+// of another.
 func requireWithinLimit(t *testing.T, calls []admittedCall) {
 	t.Helper()
 	for _, first := range calls {

@@ -21,8 +21,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// One survivor has the catalog. The other has the only replica of a shard, and was down while namespaces moved to and from that
-// shard, and while a rewind put its copy there.
+// One surviving node has the catalog. The other has the only remaining replica of a data shard. That node was down while
+// namespaces moved to and from the shard, and while a rewind created a namespace copy on the shard.
 func TestRecoveryFromTwoNodesRepairsMissedMoves(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {
@@ -111,8 +111,9 @@ func stopSettled(t *testing.T, c *process.Cluster, node int) {
 	}))
 }
 
-// rewindAndCrash kills all nodes once a rewind is committed, and before the original is purged. For that, it halts the catalog at the
-// entry that schedules the purge. An earlier entry has scheduled the purge of the copy, in case the rewind is abandoned.
+// rewindAndCrash kills all nodes after a rewind is committed, but before the original namespace is purged. To stop at that
+// point, it halts the catalog at the entry that schedules this purge. A similar, earlier entry schedules the purge of the
+// rewound copy, in case the rewind is abandoned.
 func rewindAndCrash(t *testing.T, c *process.Cluster, node int, args ...string) {
 	t.Helper()
 	var purges, halted sync.Map

@@ -34,7 +34,7 @@ type looked struct {
 	}
 }
 
-// look reports the data of a stopped node.
+// look returns the report of `flotilla recover --dry-run` for a stopped node.
 func look(t *testing.T, c *process.Cluster, node int) (found looked) {
 	t.Helper()
 	before := contentsOf(t, c.Nodes[node].DataDir)
@@ -66,7 +66,7 @@ type issued struct {
 	token    uint64
 }
 
-// issue uses a new revision and a new fencing token, and leaves no key.
+// issue makes the namespace issue a new revision and a new fencing token, without leaving a key behind.
 func issue(t *testing.T, ns *flotilla.Namespace, name string) issued {
 	t.Helper()
 	written, err := ns.KV.Put(t.Context(), "issued", nil, nil)
@@ -79,7 +79,8 @@ func issue(t *testing.T, ns *flotilla.Namespace, name string) issued {
 	return issued{written.Revision, lock.Token()}
 }
 
-// requireSkipped checks that a recovered namespace continues far above what a client has seen, and that its watch fails.
+// requireSkipped checks that a recovered namespace issues revisions and fencing tokens far above those that a client has seen,
+// and that the client's watch fails.
 func requireSkipped(t *testing.T, ns *flotilla.Namespace, name string, seen issued) {
 	t.Helper()
 	now := issue(t, ns, name)
@@ -234,8 +235,8 @@ func startFourNodes(t *testing.T) (c *process.Cluster, first, second int, lost [
 	return c, first, second, lost, missing[0]
 }
 
-// TestClusterIsRecoveredFromTwoNodes loses two of four nodes, each with three of the four shards. The survivors have all shards
-// only between them.
+// TestClusterIsRecoveredFromTwoNodes loses two of four nodes, each with three of the four shards. Neither survivor has every
+// shard, but together they do.
 func TestClusterIsRecoveredFromTwoNodes(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c, first, second, lost, missing := startFourNodes(t)

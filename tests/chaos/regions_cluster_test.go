@@ -59,7 +59,7 @@ func hostsIn(region string) []int { return append(nodesIn(region), clientHostIn(
 type regionConfig struct {
 	// replicas is the number of voters per shard: 3 or 5.
 	replicas int
-	// jitterPercent is by how much each delay varies in both directions.
+	// jitterPercent is the percentage by which each delay randomly varies up or down.
 	jitterPercent int
 	// flags are added to the command line of every node.
 	flags []string
@@ -72,7 +72,7 @@ type regionCluster struct {
 	t       *testing.T
 	cfg     regionConfig
 	network *faultnet.Network
-	// apiRelays has the relay of each API address.
+	// apiRelays maps each API address to the relay in front of it.
 	apiRelays map[string]string
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/inprocess"
 )
 
-// A timedCall is the i-th call of a load.
+// A timedCall makes one call whose latency is measured. It receives the call's sequence number.
 type timedCall func(ctx context.Context, i int) error
 
 func putCall(kv *flotilla.KV) timedCall {
@@ -70,7 +70,8 @@ func TestRegionLatency(t *testing.T) {
 			kv := c.connectTo(node).KV
 			_, err := kv.Put(t.Context(), "key", []byte("value"), nil)
 			require.NoError(t, err)
-			require.NoError(t, getCall(kv)(t.Context(), 0)) // a replica's first read waits until it has compared itself with the others
+			// A replica's first read waits until its history has been compared with the other replicas.
+			require.NoError(t, getCall(kv)(t.Context(), 0))
 			// The goal is 30 ms. CPUs and disks take no time on the fake clock, so the limit leaves 5 ms for them.
 			limit := 25*time.Millisecond + roundTrip(region, preferredRegion)
 			for _, load := range []struct {

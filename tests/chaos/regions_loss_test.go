@@ -27,9 +27,10 @@ const (
 	regionSeeds = "1"
 	// writePauseMax is the longest time for which the loss of a region may stop the writes of the other regions.
 	writePauseMax = 5 * time.Second
-	// regionOutage outlasts a lease, and the time after which a node is marked as dead.
+	// regionOutage is longer than a lease's TTL, and longer than it takes to mark a node as dead.
 	regionOutage = 20 * time.Second
-	// leadersReturnMax is how long leaders may stay away after a region is back, and leadersStayFor is how long they are watched afterwards.
+	// leadersReturnMax is how long leadership may take to return to the preferred region after an outage. leadersStayFor is how
+	// long the test then checks that it stays there.
 	leadersReturnMax, leadersStayFor = 2 * time.Minute, 30 * time.Second
 )
 
@@ -127,7 +128,8 @@ func (s *regionSchedule) requireLeadersReturn(back time.Time) {
 	settled := func() bool { return s.isLedFrom(preferredRegion) && s.isSpread() }
 	require.True(s.t, poll(leadersReturnMax-time.Since(back), settled), "the leaders do not return:\n%s", s.operate("placement", "status"))
 	s.faults.logf("the leaders are back within %s", time.Since(back))
-	// A transfer between the two nodes of the preferred region leaves a shard without a leader for a moment, so this looks at the others.
+	// Check that no other region leads a shard. Requiring a leader in the preferred region would fail during a transfer between
+	// its two nodes, when the shard briefly has no leader.
 	require.False(s.t, poll(leadersStayFor, s.isLedFromElsewhere), "a leader has left the preferred region:\n%s", s.operate("placement", "status"))
 }
 
@@ -151,11 +153,11 @@ func (s *regionSchedule) isLedFromElsewhere() bool {
 type survivor struct {
 	region string
 	space  *flotilla.Namespace
-	// lease belongs to a client that makes no other calls, so only its renewals can find a working node.
+	// lease belongs to a client that makes no other calls, so the renewals themselves must fail over to a working node.
 	lease *flotilla.Lease
 	stop  func()
 
-	// The writer sets these, and they can be read after stop.
+	// The writer goroutine sets these fields. Read them only after stop has returned.
 	prefix  string
 	written int
 	pause   time.Duration
@@ -205,7 +207,7 @@ func (c *survivor) write(ctx context.Context, stopped <-chan struct{}) error {
 	}
 }
 
-// finish stops the writer, and checks that the cluster has all of its writes and its lease.
+// finish stops the writer, and checks that the cluster has all of the survivor's writes and its lease.
 func (c *survivor) finish(ctx context.Context) error {
 	c.stop()
 	if err := errors.Join(c.err, c.lease.Err(), c.lease.Revoke(ctx)); err != nil {

@@ -56,7 +56,7 @@ func TestRegionsTolerateJitter(t *testing.T) {
 		lease, err := c.connectTo(nodesIn("c")[0]).Leases.Hold(t.Context(), ttl, nil)
 		require.NoError(t, err)
 		defer c.startLoad(2, 2)()
-		if fakeclock.Active() { // on the real clock, a busy machine can delay the grants
+		if fakeclock.Active() { // on the real clock, a busy machine can delay the rate limiter's token grants
 			c.requireNoThrottling()
 		}
 		<-over
@@ -132,8 +132,8 @@ func TestRegionsMoveDataUnderLoad(t *testing.T) {
 	})
 }
 
-// requireFreshReads reads each write at once in the farthest region. Under load, older ReadIndex rounds complete there before the
-// write has arrived, so a read that is released by one of them returns the previous value.
+// requireFreshReads reads each written value immediately in the farthest region. Under load, older ReadIndex rounds complete
+// there before the write has arrived. A read that wrongly relied on such a round would return the previous value.
 func (c *regionCluster) requireFreshReads() {
 	writer, reader := c.connectTo(0).KV, c.connectTo(nodesIn("c")[0]).KV
 	for range 5 {
@@ -169,8 +169,9 @@ func fillKilobytes(t *testing.T, kv *flotilla.KV, values int) {
 	})
 }
 
-// requireNearbyWatches replays 1 MB of history through a node without a replica. From another region, that would take 16 flow
-// control windows, and as many round trips. It uses several watches, because each chooses its node at random.
+// requireNearbyWatches replays 1 MB of history through a node without a replica. The node must use a replica in its own region.
+// Another region would need 16 round trips, one per flow control window. The check uses several watches, because each chooses
+// its node at random.
 func (c *regionCluster) requireNearbyWatches(shard int) {
 	_, without := c.nodesOfB(shard)
 	kv := c.connectTo(without).KV

@@ -49,7 +49,7 @@ func requireStoredValues(t *testing.T, kv *flotilla.KV, opts *flotilla.GetOption
 	}
 }
 
-// flipBitIn damages some text in place, in the newest file that has it, and returns that file.
+// flipBitIn finds the newest file that contains the given text, flips a bit in that text, and returns the file.
 func flipBitIn(t *testing.T, node *process.Process, pattern, text string) string {
 	t.Helper()
 	paths, err := filepath.Glob(filepath.Join(node.DataDir, pattern))

@@ -49,7 +49,8 @@ func connectWith(t *testing.T, c *process.Cluster, pair tls.Certificate) (conns 
 	return conns
 }
 
-// countOpen waits for less time than any port allows a silent client.
+// countOpen returns how many connections are still open. Its wait is shorter than every port's idle timeout, so the wait itself
+// closes no connection.
 func countOpen(conns []net.Conn) (open int) {
 	for _, conn := range conns {
 		_ = conn.SetReadDeadline(time.Now().Add(200 * time.Millisecond)) // the read reports a closed connection

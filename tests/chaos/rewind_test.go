@@ -12,7 +12,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/inprocess"
 )
 
-// Over a slow network, a few thousand keys with a TTL take as long to compare as millions do otherwise.
+// The slow network makes a rewind take as long to compare a few thousand keys with a TTL as it would normally take for
+// millions.
 func TestRewindOfExpiringKeysContinuesAcrossCalls(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		const keys = 5200

@@ -12,7 +12,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/inprocess"
 )
 
-// A put that keeps its value counts toward the byte rate like a put that sends it, whichever node leads the shard.
+// A put that keeps the key's existing value counts toward the byte rate as if it had sent that value, whichever node leads the
+// shard.
 func TestRewrittenValuesCountTowardTheByteRate(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)

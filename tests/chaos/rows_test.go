@@ -29,7 +29,8 @@ func plantRow(t *testing.T, node *process.Process, shard uint64, flags ...string
 	node.Start(t, flags...)
 }
 
-// requireOnlySetAside waits until a node has saved and replaced its replica, and requires that no other node was blamed.
+// requireOnlySetAside waits until a node has saved and replaced its replica, and requires that no other node was reported as
+// diverged.
 func requireOnlySetAside(t *testing.T, c *process.Cluster, node int) {
 	t.Helper()
 	hasSaved := func(p *process.Process) bool {
@@ -48,8 +49,9 @@ func requireOnlySetAside(t *testing.T, c *process.Cluster, node int) {
 	}
 }
 
-// The scheduled scrub finds the row. The node restarts before placement has replaced its replica of the system shard.
-func TestRowsOfAFollowerDiffer(t *testing.T) {
+// The scheduled scrub finds the row that only the follower has. The node restarts before placement has replaced its replica of
+// the system shard.
+func TestFollowerWithDivergedRowsIsReplaced(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startWithStoredValues(t)
 		plantRow(t, c.Nodes[1], 1, "--scrub-interval", "1s")
@@ -60,7 +62,7 @@ func TestRowsOfAFollowerDiffer(t *testing.T) {
 	})
 }
 
-func TestRowsOfTheLeaderDiffer(t *testing.T) {
+func TestLeaderWithDivergedRowsIsReplaced(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startWithStoredValues(t)
 		plantRow(t, c.Nodes[2], tenantShard)
@@ -83,7 +85,7 @@ func TestRowsOfTheLeaderDiffer(t *testing.T) {
 	})
 }
 
-func TestRowsDifferWithoutAQuorum(t *testing.T) {
+func TestNoReplicaIsReplacedIfNoQuorumHasMatchingRows(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startWithStoredValues(t)
 		replicas := c.Status(0).ReplicasOf(tenantShard)

@@ -95,7 +95,8 @@ func TestSchedulesRunOnce(t *testing.T) {
 				at, err := time.Parse(time.RFC3339, text)
 				require.NoError(t, err)
 				if i > 0 && at.Sub(until) != time.Second {
-					// An overloaded shard can fall behind by more than CatchUp runs. It then sends exactly that many of the newest.
+					// An overloaded shard can fall behind by more than CatchUp runs. It then sends only the newest CatchUp
+					// runs.
 					last := at.Add(time.Duration(all-1) * time.Second).Format(time.RFC3339)
 					require.True(t, i+all <= len(sorted) && sorted[i+all-1] == last, "schedule %s has missed the times between %s and %s", schedule, until, at)
 				}

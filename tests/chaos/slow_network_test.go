@@ -11,7 +11,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestNodeRejoinsOverSlowLinks restarts a node whose round trips take half a second. Joining takes about a dozen of them in a row.
+// TestNodeRejoinsOverSlowLinks restarts a node whose round trips take half a second. Joining takes about a dozen consecutive
+// round trips.
 func TestNodeRejoinsOverSlowLinks(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		if !faultnet.Supported() {

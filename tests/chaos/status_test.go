@@ -186,7 +186,7 @@ func TestOKToStopWhileARegionIsDown(t *testing.T) {
 	})
 }
 
-// A statusCluster has three nodes and one data shard. Its commands know all nodes, starting with n1.
+// A statusCluster has three nodes and one data shard. CLI commands get the URLs of all nodes, starting with n1.
 type statusCluster struct {
 	*process.Cluster
 	t       *testing.T
@@ -226,7 +226,7 @@ func (c *statusCluster) status() *adminv1.GetStatusResponse {
 	status := &adminv1.GetStatusResponse{}
 	require.NoError(c.t, protojson.Unmarshal([]byte(result.Stdout), status), result.Stderr)
 	require.Equal(c.t, map[string]int{"warning": 1, "degraded": 1, "critical": 5}[status.GetVerdict()], result.Code)
-	// The free space is that of the machine that runs the test.
+	// Ignore problems about free disk space, which depend on the machine that runs the test.
 	status.Problems = slices.DeleteFunc(status.GetProblems(), func(p *adminv1.StatusProblem) bool { return p.GetKind() == "disk_low" })
 	return status
 }
@@ -248,7 +248,7 @@ func (c *statusCluster) write(clients int, every time.Duration) {
 	for _, kv := range clusterKVs(c.t, c.Cluster, clients) {
 		go func(ctx context.Context) {
 			for range clock.Every(ctx, every) {
-				_, _ = kv.Put(ctx, "0-load", nil, nil) // the faults make it fail
+				_, _ = kv.Put(ctx, "0-load", nil, nil) // errors are expected during the faults
 			}
 		}(c.t.Context())
 	}
@@ -273,7 +273,8 @@ func (c *statusCluster) delaySyncs(delay time.Duration, nodes ...int) {
 	}
 }
 
-// damageStores lets a scrub find damage. Placement is paused, because the repair could otherwise finish before anyone asks.
+// damageStores lets a scrub find damage. Placement is paused, because the repair could otherwise finish before the test reads
+// the status.
 func (c *statusCluster) damageStores(nodes ...int) {
 	putStoredValues(c.t, clusterKVs(c.t, c.Cluster, 1)[0])
 	require.Empty(c.t, c.status().GetProblems(), "all replicas have the values")

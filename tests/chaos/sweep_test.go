@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// damages are the ways in which TestEveryFileCanBeDamaged changes a file with some content.
+// damages are the ways in which TestEveryFileCanBeDamaged changes a file, given its content.
 var damages = []struct {
 	name  string
 	apply func(path string, content []byte) error
@@ -41,7 +41,8 @@ func middle(content []byte) int {
 }
 
 // TestEveryFileCanBeDamaged damages each file and directory of a stopped single node in turn. The node must either serve all
-// its data, or name the file and the next step. Damage to a data block of the store is reported by the running node.
+// its data, or report the damaged file and what the operator should do. Damage to a data block of the store is reported by the
+// running node.
 func TestEveryFileCanBeDamaged(t *testing.T) {
 	var (
 		quick    = regexp.MustCompile(`^(flip .*(\.ds|\.ID|\.log|\.blob|identity.json)|truncate .*(\.log|starts.json)|delete (raft|replicas.json|state/db))$`)

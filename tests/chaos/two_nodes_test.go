@@ -26,8 +26,8 @@ func startTwoNodes(t *testing.T, faults bool) *process.Cluster {
 	return c
 }
 
-// TestSecondNodeAppliesOnlySyncedWrites slows down the voter's disk. The other node must not apply a write sooner than that
-// disk can have it.
+// TestSecondNodeAppliesOnlySyncedWrites slows down the voter's disk. The other node must not apply a write before the voter has
+// synced it.
 func TestSecondNodeAppliesOnlySyncedWrites(t *testing.T) {
 	t.Parallel()
 	c := startTwoNodes(t, true)
@@ -69,7 +69,8 @@ type change struct {
 	key, value string
 }
 
-// watchAll returns the changes from the first one until ctx ends, the watch fails, or the key last is written.
+// watchAll collects all changes from the start of the history. It returns when ctx is done, the watch fails, or the key named
+// by last is written.
 func watchAll(ctx context.Context, kv *flotilla.KV, last string) (changes []change) {
 	for event, err := range kv.Watch(ctx, flotilla.AllKeys(), &flotilla.WatchOptions{From: 1}) {
 		if err != nil {
@@ -82,9 +83,9 @@ func watchAll(ctx context.Context, kv *flotilla.KV, last string) (changes []chan
 	return changes
 }
 
-// TestTwoNodesAgreeOverPowerFailures cuts the power of the voter, of the other node or of both, under load. No acknowledged
-// write may be lost, and a watch on the second node may show only what happened.
-func TestTwoNodesAgreeOverPowerFailures(t *testing.T) {
+// TestTwoNodeClusterStaysConsistentAfterPowerFailures cuts the power of the voter, of the other node or of both, under load. No acknowledged
+// write may be lost, and a watch on the second node may show only writes that survive the failure.
+func TestTwoNodeClusterStaysConsistentAfterPowerFailures(t *testing.T) {
 	t.Parallel()
 	rounds := 2
 	if process.Slow() {

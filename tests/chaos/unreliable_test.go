@@ -39,7 +39,7 @@ func TestOnlyTheFirstCutOfAFlappingRegionPausesWrites(t *testing.T) {
 	})
 }
 
-func TestUnreliableNodeGivesUpItsLeaders(t *testing.T) {
+func TestUnreliableNodeGivesUpLeadership(t *testing.T) {
 	t.Parallel()
 	for fault, begin := range map[string]func(c timedCluster, node int){
 		"slow_disk": func(c timedCluster, node int) { c.delaySyncsOf(node, 250*time.Millisecond) },

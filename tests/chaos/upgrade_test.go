@@ -98,7 +98,7 @@ func TestUpgrade(t *testing.T) {
 		}
 	}
 	require.Eventually(t, func() bool { return acquire() == nil }, replicatedMax, 100*time.Millisecond, "locks are not there though all nodes know them")
-	c.Home.Program = "" // for commands; each node has its own Home
+	c.Home.Program = "" // CLI commands now use this tree's binary; nodes are unaffected, because each has its own Home
 	require.Eventually(t, func() bool {
 		var status upgradeStatus
 		return json.Unmarshal([]byte(c.Operate(t, 0, "upgrade", "status", "-o", "json").Stdout), &status) == nil && status.Level == machine.Level
@@ -182,7 +182,7 @@ func TestUpgradeHeld(t *testing.T) {
 	before := releasedProgram(t)
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: 3, Flags: []string{"--data-shards", "1"}, Program: before})
 	c.WaitReplicated(t, 0, 3, replicatedMax)
-	c.Home.Program = "" // for commands; each node has its own Home
+	c.Home.Program = "" // CLI commands now use this tree's binary; nodes are unaffected, because each has its own Home
 	u := &heldUpgrade{
 		kvs: clusterKVs(t, c, 4), ledger: newLedger(), seed: process.Seed(t),
 		operate: func(args ...string) process.Result { return c.Operate(t, 0, args...) },
@@ -208,7 +208,8 @@ func TestUpgradeHeld(t *testing.T) {
 	require.Equal(t, held, u.status(t))
 	requireHeld(t, held)
 
-	// All nodes go back at once, so one of them leads the system shard while every record still describes the new version.
+	// All nodes are rolled back at once, so an old version leads the system shard while every node record still lists the new
+	// version.
 	c.Nodes[0].Stop(t)
 	c.Nodes[1].Kill(t)
 	c.Nodes[2].Kill(t)
@@ -247,7 +248,8 @@ func TestUpgradeHeld(t *testing.T) {
 	}
 }
 
-// TestUpgradeHeldWithoutPeers does the same with a single node, which needs --hold-upgrade at the first start of the new version.
+// TestUpgradeHeldWithoutPeers is like TestUpgradeHeld for a single node, which needs --hold-upgrade at the first start of the
+// new version.
 func TestUpgradeHeldWithoutPeers(t *testing.T) {
 	t.Parallel()
 	before := releasedProgram(t)
@@ -269,7 +271,7 @@ func TestUpgradeHeldWithoutPeers(t *testing.T) {
 	}
 
 	restart("", "--hold-upgrade")
-	if u.status(t).Level == machine.Level { // the flag has no effect; if it failed instead, going back fails below
+	if u.status(t).Level == machine.Level { // with no level to raise, the flag has no effect; a broken flag would make the rollback below fail
 		u.must(t, "upgrade", "hold")
 	}
 	held := u.awaitUpgraded(t)

@@ -81,7 +81,7 @@ func TestUpgradeNeverDropsATTL(t *testing.T) {
 	u.must(t, "upgrade", "finalize")
 	require.Eventually(t, func() bool { return txn() == nil }, time.Minute, 10*time.Millisecond)
 	requireExpiring("new")
-	put("rolled back") // these retries take the new form, and still match
+	put("rolled back") // these retries use the new request format, and must still match the original requests
 	putOverHTTP()
 }
 

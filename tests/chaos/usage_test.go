@@ -42,8 +42,8 @@ func TestReportedUsageMatchesActualUsage(t *testing.T) {
 			}
 			return unsure
 		}
-		// told polls a node until the usage reaches least. Other nodes flush every ten seconds, or later if busy. The request count
-		// must never exceed most.
+		// told polls a node until the reported usage reaches the lower bound least. Other nodes flush every ten seconds, or
+		// later if busy. The request count must never exceed the upper bound most.
 		told := func(node int, least *flotillav1.Usage, most uint64) *flotillav1.Usage {
 			tenant := tenantsAt(c, node, c.Info.APIKey)
 			for deadline := time.Now().Add(time.Minute); ; <-time.After(50 * time.Millisecond) {
@@ -64,7 +64,7 @@ func TestReportedUsageMatchesActualUsage(t *testing.T) {
 			unsure += use(node, times)
 		}
 		most := func() uint64 { return counted.GetRequests() + 2*unsure }
-		// counts compares reported and actual usage. each is the tolerance per call with an unknown outcome.
+		// counts compares reported and actual usage. The parameter each is the tolerance per call with an unknown outcome.
 		counts := func(used, told, each uint64, what string) {
 			require.GreaterOrEqual(t, told, used, what)
 			require.LessOrEqual(t, told, used+unsure*each, what)
@@ -108,7 +108,7 @@ func TestReportedUsageMatchesActualUsage(t *testing.T) {
 	})
 }
 
-// asMuch reports whether used reaches least in every counter that a client can track.
+// asMuch reports whether the usage has reached the given minimum in every counter that a client can track.
 func asMuch(used, least *flotillav1.Usage) bool {
 	return used.GetRequests() >= least.GetRequests() &&
 		used.GetReadUnits() >= least.GetReadUnits() && used.GetWriteUnits() >= least.GetWriteUnits() &&

@@ -25,7 +25,7 @@ const (
 	fakePauseMax = 100 * time.Millisecond
 )
 
-// writers write until they are told to stop.
+// writers is a group of goroutines that write until they are stopped.
 type writers struct {
 	ledger *ledger
 	stop   chan struct{} // closed to prevent new writes
@@ -36,7 +36,7 @@ type writers struct {
 }
 
 // startWriters starts the writers of one round. Each writes sequentially, with the client's default retries. They also stop
-// when the test ends, so that they do not spin against a stopped node if it fails before finish.
+// when the test ends, so that they do not spin against a stopped node if the test fails before finish.
 func startWriters(t *testing.T, kvs []*flotilla.KV, l *ledger, round int, seed uint64) *writers {
 	t.Helper()
 	ctx, end := context.WithCancel(context.WithoutCancel(t.Context()))

@@ -36,8 +36,8 @@ func keysAt(t *testing.T, kv *flotilla.KV, revision uint64) map[string]string {
 	return keys
 }
 
-// TestNamespaceIsBackedUp backs up a namespace during writes and restores it. It must have all data up to the backup's revision,
-// skip the lost revisions, and notify their watchers.
+// TestNamespaceIsBackedUp backs up a namespace during writes and restores it. The restored namespace must have all data up to
+// the backup's revision, and must not reuse the later revisions. Watchers that saw those revisions must be notified.
 func TestNamespaceIsBackedUp(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 1, "--data-shards", "1")

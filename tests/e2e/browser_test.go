@@ -105,7 +105,7 @@ func TestOriginsOfTenants(t *testing.T) {
 	require.False(t, seen(other, rpc))
 }
 
-// browserEvents watches as EventSource does, which sends no Authorization.
+// browserEvents opens watches like a browser's EventSource, which sends no Authorization header.
 func browserEvents(t *testing.T, c curl) {
 	t.Helper()
 	exchange := func(credential, request string) string {

@@ -112,7 +112,8 @@ func TestConfigRunChecksASkippedVersionAgain(t *testing.T) {
 	run.End(t)
 }
 
-// SIGQUIT is how nginx is stopped, and must not be lost while the former program is still ending.
+// SIGQUIT is the signal that stops nginx. It must not be lost if it arrives during a restart, while the previous process is
+// still exiting.
 func TestConfigRunQuitsDuringARestart(t *testing.T) {
 	t.Parallel()
 	home := process.Shared(t).Home

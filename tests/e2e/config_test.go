@@ -111,7 +111,7 @@ func TestConfigCommands(t *testing.T) {
 		require.Equal(t, "max = 20", run(0, "get", "limits").Stdout)
 		require.Contains(t, run(0, "diff", "limits", "1", "3").Stdout, "-max: 10\n+max = 20")
 
-		// The editor changes the document, and it is published over the version that was read.
+		// The edited document is published as the successor of the version that the editor opened.
 		editing := home.With("EDITOR=sed -i s/20/15/")
 		edited := editing.Run(t, "config", "edit", "limits", "-m", "less")
 		require.Zero(t, edited.Code, edited.Stderr)

@@ -142,7 +142,7 @@ func TestDevNodeIsFoundWithoutTheNodeList(t *testing.T) {
 	})
 }
 
-// No target notice is printed for read-only commands, or for a node that only supplies its name.
+// The notice that names the target node is not printed for read-only commands, or if a command uses only that node's name.
 func TestTargetNoticeIsAccurate(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		account, other := process.NewHome(t), process.Dev(t)

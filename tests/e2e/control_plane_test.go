@@ -37,7 +37,7 @@ type plane struct {
 	ctx context.Context //nolint:containedctx // it has the caller's token
 }
 
-// planeOf logs in on home and sends its calls to node, which may be the same.
+// planeOf logs in on the node home, and returns a plane that sends its calls to node. The two may be the same node.
 func planeOf(t *testing.T, home, node *process.Process, user, key string) *plane {
 	t.Helper()
 	login, err := pb.NewAuthClient(dialEtcd(t, home.Info.EtcdURL)).Authenticate(t.Context(), &pb.AuthenticateRequest{Name: user, Password: key})
@@ -295,7 +295,7 @@ func (keyless) ListAPIKeys(context.Context, *adminv1.ListAPIKeysRequest) (*admin
 }
 
 // The destination has a different tenant with the same name.
-func TestTenantWithoutKeysDoesNotMoveIntoAnother(t *testing.T) {
+func TestMoveDoesNotMergeATenantWithoutKeysIntoAnotherTenant(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		east, west, ctx := process.Dev(t), process.Dev(t), t.Context()
 		for _, tenant := range []string{"acme", "taken"} {

@@ -14,10 +14,11 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// drillTTL outlasts the drill, so that the restored leases do not need their clients.
+// drillTTL is longer than the drill, so that the restored leases need no renewals.
 const drillTTL = time.Hour
 
-// coordinate leaves a lock, an election, a service instance and a work group's partition held until the end of the test.
+// coordinate acquires a lock, an election, a service registration and a work group's partition, and holds them until the test
+// ends.
 func (d *drill) coordinate(t *testing.T, node *process.Process) {
 	t.Helper()
 	ctx, shop := t.Context(), clientOf(t, node, d.key).Namespace("default")
@@ -47,8 +48,8 @@ func (d *drill) coordinate(t *testing.T, node *process.Process) {
 	}
 }
 
-// requireCoordination requires that everything from coordinate is still taken, that its tokens are rejected, and that later tokens
-// are higher.
+// requireCoordination checks that everything that coordinate acquired is still held, that the old fencing tokens are rejected,
+// and that new tokens are higher.
 func (d *drill) requireCoordination(t *testing.T, node *process.Process) {
 	t.Helper()
 	ctx, shop := t.Context(), clientOf(t, node, d.key).Namespace("default")

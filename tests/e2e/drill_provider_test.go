@@ -26,8 +26,8 @@ const (
 	drillIssuer = "https://ci.example"
 )
 
-// drillProvider is an OpenID Connect provider that signs in the same person at once. It checks the client secret and the
-// refresh token.
+// drillProvider is an OpenID Connect provider that always signs in the same user, without a prompt. It checks the client secret
+// and the refresh token.
 type drillProvider struct {
 	url       string
 	key       ed25519.PrivateKey

@@ -38,7 +38,7 @@ import (
 
 // A drill holds what the users of a cluster know: their credentials, their bill and their audit log.
 type drill struct {
-	// flags are those of the original cluster.
+	// flags holds the command-line flags of the original cluster.
 	flags    []string
 	provider *drillProvider
 	receiver *pushReceiver
@@ -131,7 +131,7 @@ func (d *drill) useEveryFeature(t *testing.T, node *process.Process) {
 	succeeds(running.SetPushTarget(ctx, &flotillav1.SetPushTargetRequest{Queue: "paused-later", Settings: settings}))(t)
 	held.set(settings)
 	succeeds(held.PausePushTarget(ctx, &flotillav1.PausePushTargetRequest{Namespace: "held", Queue: "q"}))(t)
-	// The queue is full, so the backups have a cursor with an unsent change.
+	// The queue is full, so the backups have a trigger whose cursor points to an unsent change.
 	triggered := newTriggerUser(t, node, d.key, "default")
 	require.NoError(t, errors.Join(triggered.Queue("changes").Set(ctx, flotilla.QueueSettings{MessagesMax: 1}), triggered.set("changes")))
 	triggered.put("k/sent", "")
@@ -203,14 +203,14 @@ func (d *drill) checkSessions(t *testing.T, node *process.Process) error {
 	return errors.Join(ofTenant, ofOperator)
 }
 
-// requireRecords checks what every cluster backup restores.
+// requireRecords checks the records that every cluster backup restores, such as the audit log.
 func (d *drill) requireRecords(t *testing.T, node *process.Process) {
 	t.Helper()
 	require.Equal(t, d.bill, d.billOf(t, node))
 	require.True(t, proto.Equal(d.hourlyUsage, d.usageOf(t, node)), "expected %v, got %v", d.hourlyUsage, d.usageOf(t, node))
 	restored := auditOf(t, node)
 	for _, entry := range d.audit {
-		if entry.GetTenant() == "dev" { // the new cluster has already used its number
+		if entry.GetTenant() == "dev" { // this tenant's original number is already in use in the new cluster
 			entry.TenantNumber = restored[entry.GetId()].GetTenantNumber()
 		}
 		require.True(t, proto.Equal(entry, restored[entry.GetId()]), "expected %v, got %v", entry, restored[entry.GetId()])
@@ -233,7 +233,7 @@ func (d *drill) requireRecords(t *testing.T, node *process.Process) {
 	requireEtcdUsers(t, node)
 }
 
-// requireSecrets checks what only an encrypted backup restores.
+// requireSecrets checks the secrets, which only an encrypted backup restores.
 func (d *drill) requireSecrets(t *testing.T, node *process.Process) {
 	t.Helper()
 	require.Equal(t, http.StatusOK, sqsStatus(t, node, d.aws))
@@ -270,7 +270,7 @@ func (d *drill) requireSecrets(t *testing.T, node *process.Process) {
 	u.drained()
 }
 
-// packingClient packs the backup of a small cluster, and loses the connection before the end of a restore.
+// packingClient forces a small cluster's backup to use the packed format, and drops the connection before a restore finishes.
 type packingClient struct {
 	adminv1connect.AdminServiceClient
 	adminv1connect.ClusterBackupServiceClient
@@ -296,7 +296,8 @@ func (c packingClient) WriteRecords(ctx context.Context, req *adminv1.WriteRecor
 // TestDisasterRecoveryDrill destroys a cluster that uses every feature, and restores it from each kind of cluster backup.
 func TestDisasterRecoveryDrill(t *testing.T) { runDrill(t, false) }
 
-// TestDisasterRecoveryDrillWithRootKey rotates the master keys first, and restores them under another root key and under none.
+// TestDisasterRecoveryDrillWithRootKey rotates the master keys first, and restores them both with a different root key and
+// without a root key.
 func TestDisasterRecoveryDrillWithRootKey(t *testing.T) { runDrill(t, true) }
 
 func runDrill(t *testing.T, rootKey bool) {
@@ -418,7 +419,8 @@ func timestampAt(fromNow time.Duration) *timestamppb.Timestamp {
 	return timestamppb.New(time.Now().Add(fromNow))
 }
 
-// requireOmissions requires that a command names the secrets as missing, and nothing that was backed up.
+// requireOmissions checks that a command reports the secrets as missing from the backup, and does not report anything that was
+// backed up.
 func requireOmissions(t *testing.T, output string) {
 	t.Helper()
 	for _, o := range []backup.Omission{backup.OmitsAWSAccessKeys, backup.OmitsPushSecrets, backup.OmitsSSOSecrets, backup.OmitsSessions} {

@@ -116,7 +116,7 @@ func TestEmptyNodesDoNotHinderARecovery(t *testing.T) {
 	})
 }
 
-// This option is for load balancers that have no other node to use.
+// The readiness check can be told to ignore a full disk. This is for load balancers that have no other node to use.
 func TestFullDiskCanBeLeftOutOfReadiness(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 1, "--data-shards", "1")

@@ -48,7 +48,8 @@ func descriptionOf(t *testing.T, node *process.Process) *description {
 			d.operations[d.text(at+"/operationId")] = at
 		}
 	}
-	// Clients must accept fields that are added later, but this version has none that it does not describe.
+	// Reject undocumented fields. The schemas allow them so that later versions can add fields, but this version must document
+	// all that it returns.
 	for name := range d.object("#/components/schemas") {
 		if schema := d.object("#/components/schemas/" + name); schema["properties"] != nil {
 			schema["additionalProperties"] = false
@@ -181,7 +182,8 @@ func (d *description) pathOf(id string, parts ...string) string {
 	})
 }
 
-// TestOpenAPIDocumentIsComplete checks that the OpenAPI document matches the table and the protos exactly.
+// TestOpenAPIDocumentIsComplete checks that the OpenAPI document matches the table of plain HTTP routes and the proto files
+// exactly.
 func TestOpenAPIDocumentIsComplete(t *testing.T) {
 	t.Parallel()
 	d := descriptionOf(t, process.Shared(t))
@@ -326,7 +328,8 @@ func TestPlainResponsesMatchOpenAPI(t *testing.T) {
 	d.requireAllSeen(t, rest.Base)
 }
 
-// describedCalls succeed in this order. $name stands for that field's most recent value in a response.
+// describedCalls lists RPCs that succeed if they are called in this order. $name stands for that field's most recent value in a
+// response.
 const describedCalls = `
 WhoAmI {}
 ExchangeToken {"ttl": "60s", "permissions": [{"actions": ["ACTION_READ"], "namespace": "default"}]}

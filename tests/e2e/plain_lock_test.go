@@ -123,7 +123,8 @@ func TestDisconnectedCallerLeavesTheWaitQueue(t *testing.T) {
 	})
 }
 
-// The holder never renews, and loses the lock to a waiter that has waited for longer than its own TTL.
+// The holder never renews its lease, so the lock passes to a waiter. This works even though the waiter has waited for longer
+// than the TTL that it requested.
 func TestWaitingByPlainHTTPOutlastsItsTTL(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
@@ -133,7 +134,7 @@ func TestWaitingByPlainHTTPOutlastsItsTTL(t *testing.T) {
 	})
 }
 
-// The application's lease must survive, because more than the lock may be attached to it.
+// The application's lease must survive, because other resources besides the lock may be attached to it.
 func TestPlainHTTPKeepsAnApplicationsLease(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))

@@ -90,7 +90,8 @@ func (r *pushReceiver) next(t *testing.T) *pushed {
 	}
 }
 
-// quiet requires that no request arrives, for longer than catalog changes and the shortest visibility timeout take.
+// quiet checks that no request arrives. It waits long enough for catalog changes to take effect and for the shortest visibility
+// timeout to expire.
 func (r *pushReceiver) quiet(t *testing.T) {
 	t.Helper()
 	require.Never(t, func() bool { return len(r.got) > 0 }, 4*time.Second, 100*time.Millisecond)

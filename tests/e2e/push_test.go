@@ -149,7 +149,7 @@ func TestPushSecrets(t *testing.T) {
 	})
 }
 
-func TestPushDependsOnCredentialAndTenant(t *testing.T) {
+func TestPushRequiresAValidCredentialAndAnActiveTenant(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		u := newPushUser(t, dev.Info.APIURL, dev.Info.APIKey, "")
@@ -314,7 +314,7 @@ func TestPushRejectsLoopbackByDefault(t *testing.T) {
 	})
 }
 
-func TestPushKeepsConcurrencyInAPartition(t *testing.T) {
+func TestPushKeepsItsConcurrencyLimitDuringANetworkPartition(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		network := process.NewNetwork(t)
 		c := process.StartCluster(t, process.ClusterConfig{Nodes: 3, Network: network, Flags: []string{"--data-shards", "1", "--push-allow", "127.0.0.0/8"}})

@@ -15,7 +15,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestClusterGainsRegions gives a running cluster three regions and a preference, and then loses and restores the preferred region.
+// TestClusterGainsRegions gives a running cluster three regions and a preferred leader region, and then loses and restores the
+// preferred region.
 func TestClusterGainsRegions(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		regions := []string{"east", "east", "west", "west", "north"}

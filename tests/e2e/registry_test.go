@@ -187,7 +187,7 @@ func TestGRPCFindsServices(t *testing.T) {
 	}
 }
 
-// TestServiceRegister runs a program as an instance.
+// TestServiceRegister runs a program as a registered service instance.
 func TestServiceRegister(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)

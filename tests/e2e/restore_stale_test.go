@@ -128,7 +128,8 @@ func TestRestoreReusesNoVersionOrRunNumber(t *testing.T) {
 		dev, ctx, place := process.Dev(t), t.Context(), t.TempDir()
 		client := dev.Client(t)
 		schedules := flotillav1connect.NewScheduleServiceClient(http.DefaultClient, dev.Info.APIURL, connect.WithInterceptors(process.Bearer(dev.Info.APIKey)))
-		// issue returns the next numbers of a document and a schedule that are in the backup, and of the named document.
+		// issue returns the next version of a backed-up document, the next run number of a backed-up schedule, and the next
+		// version of the named document.
 		issue := func(namespace, name string) []uint64 {
 			ns := client.Namespace(namespace)
 			succeeds(ns.Schedules.Run(ctx, "s"))(t)
@@ -166,7 +167,7 @@ func TestRestoreReusesNoVersionOrRunNumber(t *testing.T) {
 			require.True(t, succeeds(ns.Schedules.Delete(ctx, "s"))(t))
 		}
 
-		// A rewind to a backup from before the restore does not undo the jump.
+		// The restore skipped ahead in these numbers. A rewind to a backup from before the restore must not undo that.
 		folders := succeeds(filepath.Glob(filepath.Join(place, "dev.default.*")))(t)
 		operate(t, dev, done, "namespace delete --tenant dev default --yes")
 		operate(t, dev, done, "backup restore "+folders[0]+" dev/default")

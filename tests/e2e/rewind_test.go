@@ -44,7 +44,7 @@ func TestRepeatedRewindChangesNothing(t *testing.T) {
 		require.Len(t, p.values(0), 3)
 		require.Regexp(t, fmt.Sprintf(`moment: +\S+ \(revision %d\)\n +source: +its own history\n +lost: `, good), first)
 
-		// A relative time is a little later on each run.
+		// A relative time resolves to a slightly later time on each run.
 		require.Contains(t, operate(t, dev, failed, rewind+at.Add(time.Microsecond).UTC().Format(time.RFC3339Nano)), "--again")
 		require.Len(t, p.values(0), 3)
 
@@ -144,7 +144,8 @@ func TestDamagedBackupIsNotSkipped(t *testing.T) {
 	})
 }
 
-// TestRewindDoesNotReviveStaleState changes half of what a backup has, and rewinds to the backup. The unchanged half stays valid.
+// TestRewindDoesNotReviveStaleState changes half of the state that is in a backup, and rewinds to the backup. The unchanged
+// half stays valid.
 func TestRewindDoesNotReviveStaleState(t *testing.T) {
 	t.Parallel()
 	dev, ctx := process.Dev(t), t.Context()

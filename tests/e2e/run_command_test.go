@@ -45,7 +45,7 @@ func TestRegisteredCommandsStopWithTheirChildren(t *testing.T) {
 	require.False(t, runs(child))
 }
 
-// A job that is interrupted by a deployment, which signals the worker and what it has started, has not failed.
+// A deployment signals both the worker and its child processes. A job that is interrupted this way must not count as failed.
 func TestDeploymentDoesNotCountAsFailedDelivery(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)

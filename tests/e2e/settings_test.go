@@ -110,7 +110,7 @@ func TestInvalidStartsAreRejected(t *testing.T) {
 	require.NoError(t, os.Rename(state, away))
 	refused(t, node.DataDir, "the state is missing")
 	require.NoError(t, os.Rename(away, state))
-	require.NoError(t, os.Remove(identity+".copy")) // the node would repair the file from it
+	require.NoError(t, os.Remove(identity+".copy")) // otherwise the node would repair the identity file from this copy
 	written, err := os.ReadFile(identity)
 	require.NoError(t, err)
 	for name, tt := range map[string]struct{ text, why string }{

@@ -25,7 +25,7 @@ const (
 	triggerRestored = flotillav1.TriggerPauseReason_TRIGGER_PAUSE_REASON_RESTORED
 )
 
-// triggerUser names each trigger after its queue, and uses the prefix "k/".
+// triggerUser manages triggers for a test. Each trigger is named after its queue, and watches the prefix "k/".
 type triggerUser struct {
 	*flotilla.Namespace
 	t *testing.T
@@ -71,7 +71,8 @@ func (u triggerUser) next(name string) *flotilla.KeyChange {
 	return succeeds(flotilla.ParseKeyChange(m.Body))(u.t)
 }
 
-// requireHeld requires that a trigger holds back a change until it is resumed. It returns the number of earlier messages.
+// requireHeld requires that a trigger holds back a change until the trigger is resumed. It returns the number of earlier
+// messages.
 func (u triggerUser) requireHeld(name string, reason flotillav1.TriggerPauseReason) (earlier int) {
 	u.t.Helper()
 	u.await(name, func(t *flotilla.Trigger) bool { return t.PauseReason == reason })

@@ -83,7 +83,7 @@ func TestTTLsSurviveARestoreAndAMove(t *testing.T) {
 		run("kv", "txn", "--then", "put --ttl 1h a v", "--then", "put --ttl 1h b v", "--then", "put --ttl 1h c v")
 		run("backup", "create", "dev/default", backups)
 		run("backup", "restore", backups, "dev/copy", "--from", "dev/default")
-		for _, shard := range []string{"2", "3"} { // it starts on either shard
+		for _, shard := range []string{"2", "3"} { // the namespace may start on either shard
 			moved := node.Home.Run(t, "placement", "move-namespace", "dev/copy", shard, "--wait")
 			require.True(t, moved.Code == 0 || strings.Contains(moved.Stderr, "already on shard 2"), moved.Stderr)
 		}

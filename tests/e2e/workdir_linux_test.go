@@ -23,7 +23,8 @@ func TestInaccessibleWorkingDirectory(t *testing.T) {
 		require.NoError(t, err)
 		defer dir.Close()
 		defer func() { require.NoError(t, os.Chmod(path, 0o700)) }()
-		// Descriptors reach the directory and the binary even if the user cannot search their parents.
+		// Use file descriptors to reach the directory and the binary, because the user may lack permission to search their
+		// parent directories.
 		cmd := exec.Command("sh", "-c", "cd -P /proc/self/fd/4 && chmod 0 . && exec /proc/self/fd/3 "+args)
 		cmd.ExtraFiles, cmd.Env = []*os.File{program, dir}, []string{"PATH=/usr/bin:/bin"}
 		if os.Geteuid() == 0 { // root can search every directory

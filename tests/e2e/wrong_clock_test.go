@@ -81,7 +81,8 @@ func TestNodeThatStartsWithAWrongClockUsesTheMajoritysTime(t *testing.T) {
 	require.Eventually(t, func() bool { return c.Operate(t, 1, "tenant", "resume", "kept").Code == done }, time.Minute, 200*time.Millisecond)
 }
 
-// The first node has nobody to compare its clock with when it starts, and two nodes that disagree have no majority.
+// When the first node starts, it has no peer to compare its clock with. When the second node starts, the two clocks disagree
+// and neither has a majority.
 func TestFirstNodeAfterAnOutageDoesNotRunAheadWithAWrongClock(t *testing.T) {
 	t.Parallel()
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: 3, Faults: true, Flags: []string{"--data-shards", "1"}})

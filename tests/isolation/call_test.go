@@ -119,7 +119,7 @@ func protocolsOf(base, place string) []overConnect {
 		overConnect{"gRPC", base, "proto", []connect.ClientOption{connect.WithGRPC()}, client})
 }
 
-// protocolsOf1 returns callers for the protocols that work over HTTP/1, which the operator port uses.
+// protocolsOf1 returns callers for the protocols that work over HTTP/1, the HTTP version of the operator port.
 func protocolsOf1(base, place string) []overConnect {
 	client := http1(place)
 	return []overConnect{

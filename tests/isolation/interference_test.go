@@ -73,7 +73,7 @@ func sinceBeginning(text string) string {
 	})
 }
 
-// noise writes to a namespace that is excluded from comparisons, and watches, until stop is called.
+// noise keeps writing and watching until stop is called. It uses a namespace that is excluded from comparisons.
 func (a *actor) noise(t *testing.T) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())

@@ -72,7 +72,7 @@ func TestOperatorTokenInvalidation(t *testing.T) {
 	require.NotEqual(t, served, verdictOf(token))
 }
 
-// TestWhoAmI checks that a token's own permissions are reported, not its key's.
+// TestWhoAmI checks that a token's own permissions are reported, not those of its API key.
 func TestWhoAmI(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)

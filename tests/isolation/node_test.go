@@ -119,7 +119,7 @@ type tenant struct {
 	key string
 }
 
-// id is the public part of the first key.
+// id returns the ID, which is the public part, of the tenant's first API key.
 func (a *tenant) id() string { return idOf(a.key) }
 
 func idOf(key string) string { return strings.Split(key, "_")[1] }

@@ -270,7 +270,7 @@ func discoveryScript(value []byte) []step {
 	}
 }
 
-// rateLimitScript leaves a token used, which another tenant would notice if they shared the bucket.
+// rateLimitScript consumes a rate limiter token. Another tenant would notice that if the two shared the bucket.
 func rateLimitScript() []step {
 	limit := &flotillav1.RateLimit{Name: "limit", Rate: 1, Period: durationpb.New(24 * time.Hour), Burst: 100}
 	return []step{

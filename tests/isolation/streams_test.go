@@ -19,10 +19,9 @@ import (
 )
 
 const (
-	// endPromised is how long a stream may outlive its credential. The log names those
-	// that took longer.
+	// endPromised is how long a stream may outlive its credential. Streams that take longer to close are logged.
 	endPromised = 2 * time.Second
-	// endMax is the same limit for a heavily loaded machine.
+	// endMax is how long a stream may outlive its credential on a heavily loaded machine.
 	endMax = 20 * time.Second
 )
 
@@ -130,7 +129,8 @@ func openStreams(t *testing.T, owner, credential string) []opened {
 	return list
 }
 
-// openEtcdStreams calls open for each kind of etcd stream. The lock and campaign calls block behind the tenant's owner.
+// openEtcdStreams calls open for each kind of etcd stream. The lock and campaign calls block, because the tenant's owner holds
+// the lock and the leadership.
 func openEtcdStreams(ctx context.Context, t *testing.T, owner, credential string, open func(string, func() error)) {
 	t.Helper()
 	conn := dialEtcd(t, "").conn

@@ -51,7 +51,8 @@ func walkEtcd() map[string]walked {
 		"Lease.LeaseTimeToLive": leased(&pb.LeaseTimeToLiveRequest{ID: 1, Keys: true}),
 		"Lease.LeaseLeases":     leased(&pb.LeaseLeasesRequest{}),
 
-		// A caller without a lease is granted one, which requires permission for all keys. TestEtcdLockAndElectionPermissions covers the other case.
+		// A caller without a lease is granted one, which requires permission for all keys. TestEtcdLockAndElectionPermissions
+		// covers callers that have a lease.
 		"Lock.Lock":         {request: func() proto.Message { return &v3lockpb.LockRequest{Name: queue()} }, needs: lease | read | write, whole: true},
 		"Lock.Unlock":       {request: always(&v3lockpb.UnlockRequest{Key: key}), needs: write},
 		"Election.Campaign": {request: func() proto.Message { return &v3electionpb.CampaignRequest{Name: queue()} }, needs: lease | read | write, whole: true},

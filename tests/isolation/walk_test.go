@@ -19,8 +19,8 @@ type walked struct {
 	request func() proto.Message
 	// needs is the set of required actions.
 	needs tenancy.Action
-	// whole requires the actions on all keys of the namespace, and tenant on all namespaces. Otherwise the keys start with
-	// walkPrefix.
+	// whole means that the actions are required on all keys of the namespace, and tenant means that they are required on all
+	// namespaces. If neither is set, they are required on the keys under walkPrefix.
 	whole, tenant bool
 	// inspects is set if the `inspect` action also allows the call.
 	inspects bool
@@ -74,7 +74,7 @@ func (w walked) short() map[string]tenancy.Permissions {
 	short["another prefix"] = tenancy.Permissions{{Actions: all, Namespace: walkNamespace, Prefix: elsewhere}}
 	short["another prefix in all namespaces"] = tenancy.Permissions{{Actions: all, Prefix: elsewhere}}
 	for _, a := range actionsOf(w.needs) {
-		if a == tenancy.ActionQueuePush { // all the other actions together are full access, which includes it
+		if a == tenancy.ActionQueuePush { // all the other actions together amount to full access, which includes the push action
 			a |= tenancy.ActionAdmin
 		}
 		short[fmt.Sprintf("all but %s", a)] = tenancy.Permissions{{Actions: all &^ a}}

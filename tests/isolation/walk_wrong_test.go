@@ -20,8 +20,8 @@ import (
 // past returns an expiry time that has just passed.
 func past() time.Time { return time.Now().Add(-time.Second) }
 
-// wrongOf returns credentials that every tenant port must reject, keyed by their defect. The tenant's own would otherwise allow
-// everything.
+// wrongOf returns credentials that every tenant port must reject, keyed by their defect. Without their defect, the credentials
+// of this tenant would allow everything.
 func wrongOf(t *testing.T, a *tenant) map[string]string {
 	t.Helper()
 	admin := as(a.key).tenants

@@ -54,7 +54,8 @@ func TestGRPCAndHTTPShareAPort(t *testing.T) {
 	require.Equal(t, "a page", string(text))
 }
 
-// gRPC sets its own deadline before it hands over a connection. It must not clear the HTTP server's deadline afterwards.
+// gRPC sets its own deadline on a connection before the connection is handed to the HTTP server. gRPC must not clear the HTTP
+// server's deadline afterwards.
 func TestHTTPDeadlineSurvivesTheHandover(t *testing.T) {
 	t.Parallel()
 	address := serve(t, 50*time.Millisecond)

@@ -16,7 +16,7 @@ import (
 )
 
 // A new operation fails this test until someone has decided whether it is audited.
-func TestEveryWriteIsDescribedOrExempt(t *testing.T) {
+func TestEveryWriteHasAnAuditDescriptionOrIsExempt(t *testing.T) {
 	exempt := []string{
 		"LeaseService.GrantLease", "LeaseService.KeepAlive", "LockService.AcquireLock", "LockService.ReleaseLock",
 		"ElectionService.Campaign", "ElectionService.Proclaim", "ElectionService.Resign",

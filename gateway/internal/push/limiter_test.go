@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-func TestHangingTargetsLeaveCapacity(t *testing.T) {
+func TestHangingTargetsLeaveCapacityForOthers(t *testing.T) {
 	t.Parallel()
 	l, none := newLimiter(ConcurrencyDefault, newMetrics(nil)), &tenancy.Limits{}
 	var accounts []*account
@@ -61,7 +61,7 @@ func TestRateCountsOnlyStartedRequests(t *testing.T) {
 	})
 }
 
-func TestUsageFollowsTheRate(t *testing.T) {
+func TestUsageReportsRunningRequestsAndTheirRate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &Sender{limiter: newLimiter(ConcurrencyDefault, newMetrics(nil))}

@@ -67,7 +67,7 @@ func TestEmailIsVerifiedOnlyByItsOwnSource(t *testing.T) {
 	require.False(t, c.match("groups", "*"))
 }
 
-func TestSharedNamesAreBounded(t *testing.T) {
+func TestSizeOfSharedClaimNamesIsLimited(t *testing.T) {
 	long := source{"groups": nil, strings.Repeat("n", claimNamesBytesMax): "v"}
 	names, err := sharedNames(long, source{"groups": nil, "hd": "h"})
 	require.NoError(t, err)
@@ -150,7 +150,7 @@ func TestInvalidProviders(t *testing.T) {
 	}
 }
 
-func TestDiscoveryIsGuarded(t *testing.T) {
+func TestDiscoveryRejectsUnsafeAddressesAndResponses(t *testing.T) {
 	var requests atomic.Int32
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		requests.Add(1)
@@ -184,7 +184,7 @@ func TestDiscoveryIsGuarded(t *testing.T) {
 	require.EqualValues(t, 4, requests.Load(), "results are cached, and redirects are not followed")
 }
 
-// The service has no catalog, so a call that did not wait would panic.
+// The service has no catalog, so a call that did not wait for a concurrency slot would panic.
 func TestSessionListingsWaitForASlot(t *testing.T) {
 	t.Parallel()
 	a := &api{Service: &Service{listings: turns.New(listingsOfNode)}}

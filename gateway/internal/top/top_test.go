@@ -35,7 +35,8 @@ func (numbered) APIKey(context.Context, string) (*catalog.APIKey, error) {
 	return nil, catalog.ErrAPIKeyNotFound
 }
 
-// startCluster runs connected trackers. The absent nodes are "older" or unresponsive.
+// startCluster runs connected trackers. absent names additional nodes that have no tracker: "older" simulates an older version,
+// and any other node is unresponsive.
 func startCluster(t *testing.T, size int, absent ...string) (trackers []*Tracker) {
 	t.Helper()
 	nodes := map[string]*internalv1.NodeRecord{"removed": {State: internalv1.NodeState_NODE_STATE_REMOVED}}
@@ -228,7 +229,7 @@ func TestMissingNodesAreLabelled(t *testing.T) {
 	})
 }
 
-func TestViewersAndFloodsDoNotEvictOtherDetails(t *testing.T) {
+func TestViewersAndFloodsDoNotEvictOtherTenantsKeyStatistics(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		node := startCluster(t, 1)[0]
@@ -257,7 +258,7 @@ func TestViewersAndFloodsDoNotEvictOtherDetails(t *testing.T) {
 	})
 }
 
-func TestReusedNameStartsEmpty(t *testing.T) {
+func TestReusedTenantNameStartsWithoutStatistics(t *testing.T) {
 	t.Parallel()
 	node, former := New(Config{}), getBy("acme")
 	former.Principal.Number = 7
@@ -307,7 +308,7 @@ func TestSortOrders(t *testing.T) {
 	}
 }
 
-func TestRejectedViews(t *testing.T) {
+func TestInvalidOrTooFrequentTopRequestsAreRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		node, e := New(Config{}), getBy("acme")
@@ -343,7 +344,7 @@ func BenchmarkRecord(b *testing.B) {
 	}
 }
 
-func TestLimitedKeysHaveTheirOwnViews(t *testing.T) {
+func TestRateLimitedKeysHaveASeparateLimitOnTopRequests(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tracker, limited := New(Config{}), getBy("acme").Principal

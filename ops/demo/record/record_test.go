@@ -53,7 +53,7 @@ func TestRecordingMatchesTheCurrentDemo(t *testing.T) {
 	require.Empty(t, token.FindString(strings.ReplaceAll(shown, "#token=…", "")))
 }
 
-func TestAFilmHasNoTokensAndNoLongWaits(t *testing.T) {
+func TestRecordingHasNoTokensAndNoLongPauses(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(0, 0)
 	recorded := &tape{now: func() time.Time { return now }}

@@ -21,11 +21,11 @@ import (
 type testCluster struct {
 	t        *testing.T
 	monitors map[string]*Monitor
-	// cut has a key such as "ab" for each link that drops all bytes. pausedUntil has a time by node.
+	// cut has a key such as "ab" for each link that drops all bytes. pausedUntil maps a node to the time when its pause ends.
 	cut, pausedUntil sync.Map
 	// smallMTU has a key for each link that drops large writes.
 	smallMTU sync.Map
-	// dialed numbers the connections. Those up to forgotten drop all bytes.
+	// dialed counts the connections, and gives each a number. Connections whose number is at most forgotten drop all bytes.
 	dialed, forgotten atomic.Int64
 	// delay is how many nanoseconds each write takes.
 	delay atomic.Int64
@@ -219,7 +219,7 @@ func TestOversizedMessageIsRejected(t *testing.T) {
 	require.ErrorContains(t, err, "exceeds the limit")
 }
 
-func TestNodeDiscountsItsRepairedLinkBeforeOthersDo(t *testing.T) {
+func TestNodeSeesItsLinkAsRepairedBeforeOtherNodesDo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		c.cut.Store("ab", true)
@@ -236,7 +236,7 @@ func TestRoundTripsAreMeasuredOnDirectLinks(t *testing.T) {
 		c.delay.Store(int64(10 * time.Millisecond))
 		c.cut.Store("ab", true)
 		<-time.After(2 * roundTripSamples * probeInterval)
-		c.pausedUntil.Store("c", time.Now().Add(probeInterval+probeInterval/2)) // a busy node is not farther away
+		c.pausedUntil.Store("c", time.Now().Add(probeInterval+probeInterval/2)) // a pause must not increase the node's measured round trip
 		<-time.After(2 * probeInterval)
 		require.Equal(t, map[string]time.Duration{"c": 20 * time.Millisecond, "d": 20 * time.Millisecond}, c.monitors["a"].RoundTrips())
 	})

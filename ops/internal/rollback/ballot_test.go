@@ -61,7 +61,8 @@ func TestOlderCopiesVoteOnlyWithoutAnIntactQuorum(t *testing.T) {
 	}
 }
 
-// A copy that has taken part is kept, because other replicas may have deferred to it.
+// A replica from an older copy that has already taken part in Raft is kept if it is needed, because other replicas may have
+// deferred to it.
 func TestParticipatingCopyIsKeptIfNeeded(t *testing.T) {
 	t.Parallel()
 	for name, it := range map[string]struct {
@@ -82,7 +83,7 @@ func TestParticipatingCopyIsKeptIfNeeded(t *testing.T) {
 	}
 }
 
-// If one more older copy voted, two of them could elect a leader that lacks committed entries.
+// If more older copies voted than a quorum needs, two of them could elect a leader that lacks committed entries.
 func TestOnlyEnoughOlderCopiesVoteToReachAQuorum(t *testing.T) {
 	t.Parallel()
 	for voters := 1; voters <= 7; voters++ {

@@ -15,7 +15,7 @@ import (
 
 var errDamaged = errors.New("damaged")
 
-// files has 1,000 blocks. Damage is in the first one.
+// files is a fake scrub target with 1,000 blocks. If damaged is set, the scrub fails at the first block.
 type files struct {
 	bytes   int64
 	damaged atomic.Bool
@@ -93,7 +93,7 @@ func TestCheckStartsANewPass(t *testing.T) {
 	})
 }
 
-func TestRowsArePacedBySlice(t *testing.T) {
+func TestRowScrubPausesBetweenBatches(t *testing.T) {
 	t.Parallel()
 	for interval, takes := range map[time.Duration]time.Duration{24 * time.Hour: 1000 * slicePause, time.Hour: 30 * time.Minute} {
 		synctest.Test(t, func(t *testing.T) {

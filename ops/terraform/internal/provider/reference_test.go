@@ -112,7 +112,7 @@ func details(ctx context.Context, a schema.Attribute) (kind, value string, repla
 	}
 }
 
-// A setting that the provider did not know would be reset by each update.
+// The provider needs an argument for every setting, because each update would reset a setting that has none.
 func TestEverySettingHasAnArgument(t *testing.T) {
 	for message, s := range map[proto.Message]schema.Schema{
 		&flotillav1.QueueSettings{}:   new(queue).schema(),

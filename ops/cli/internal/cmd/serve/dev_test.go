@@ -33,7 +33,7 @@ func TestEachNodeHasItsAddresses(t *testing.T) {
 	require.ErrorContains(t, opts.checkConfigs(), "--listen-api has 2 addresses, but --nodes is 1")
 }
 
-// Clients need every node's URL to fail over, but curl accepts only one.
+// Clients need every node's URL to fail over, but curl accepts only one URL.
 func TestBannerExportsAllNodes(t *testing.T) {
 	t.Parallel()
 	const first, second = "http://127.0.0.1:7710", "http://127.0.0.1:7720"

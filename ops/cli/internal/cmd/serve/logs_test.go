@@ -30,7 +30,7 @@ func TestLogFormat(t *testing.T) {
 	require.Equal(t, 3, bytes.Count(out.Bytes(), []byte{'\n'}))
 }
 
-// Lines go to a rotated file until the rotation is detected.
+// Log lines go to the renamed file until the node detects the rotation.
 func TestLogFileIsReopenedAfterRotation(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "access.log")

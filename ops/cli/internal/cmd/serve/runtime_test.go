@@ -19,7 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/store"
 )
 
-func TestMemoryIsDivided(t *testing.T) {
+func TestMemoryIsDividedAmongCachesAndMemTables(t *testing.T) {
 	t.Parallel()
 	const unset = math.MaxInt64
 	for name, tt := range map[string]struct {
@@ -96,8 +96,8 @@ func TestContainerKeepsMemoryHeadroom(t *testing.T) {
 	require.EqualValues(t, 128<<20, goMemory(memory.Limits{Container: 512 << 20}, 1<<30), "of a cache that was chosen too large")
 }
 
-// With the ballast inside a small GOMEMLIMIT, the process would collect garbage all the time. The test is not parallel, because
-// the limit belongs to the process.
+// If the heap ballast counted toward a small GOMEMLIMIT, the process would collect garbage all the time. The test is not
+// parallel, because the limit belongs to the process.
 func TestBallastIsAddedToTheOperatorsMemoryLimit(t *testing.T) {
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
 	for chosen, want := range map[int64]int64{64 << 30: 64<<30 + ballastBytes, math.MaxInt64: math.MaxInt64} {

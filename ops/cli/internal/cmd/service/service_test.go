@@ -22,7 +22,8 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// Any output of a check makes a valid note, and a failed update is reported once.
+// Any output of a health check is converted to a valid note for the instance. A failure to update the instance is reported
+// once.
 func TestHealthCheckResultsAreReported(t *testing.T) {
 	t.Parallel()
 	ctx, stop := context.WithCancel(t.Context())
