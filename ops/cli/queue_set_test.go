@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"net/http"
 	"strings"
 	"testing"
 
@@ -64,12 +65,23 @@ func TestQueueSetWorksWithoutVersions(t *testing.T) {
 	(&racedQueue{unversioned: true}).setDeliveriesMax(t)
 }
 
+// noJobs is a server that supports tracked jobs, but has none.
+type noJobs struct {
+	flotillav1connect.UnimplementedJobServiceHandler
+}
+
+func (noJobs) ListJobs(context.Context, *flotillav1.ListJobsRequest) (*flotillav1.ListJobsResponse, error) {
+	return &flotillav1.ListJobsResponse{}, nil
+}
+
 func TestEveryQueueSettingCanBeSetAndShown(t *testing.T) {
 	t.Parallel()
 	fields := new(flotillav1.QueueSettings).ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
 		name, queue := string(fields.Get(i).Name()), &racedQueue{version: 1}
-		_, handler := flotillav1connect.NewQueueServiceHandler(queue)
+		handler := http.NewServeMux()
+		handler.Handle(flotillav1connect.NewQueueServiceHandler(queue))
+		handler.Handle(flotillav1connect.NewJobServiceHandler(noJobs{}))
 		server := " --api-key k --api-url " + serveFake(t, handler)
 		mustRunLine(t, "queue set mails --"+strings.ReplaceAll(name, "_", "-")+"=1"+server) // 1 is valid for every type
 		require.True(t, queue.settings.ProtoReflect().Has(fields.Get(i)), name)
