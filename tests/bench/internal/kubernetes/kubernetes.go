@@ -14,7 +14,8 @@ import (
 
 // The limits of -kubernetes.
 const (
-	NodesMin, NodesMax = 100, 1_000_000
+	NodesMin = 100
+	NodesMax = 1_000_000
 	// StockBytesMax is the maximum size of a preloaded object, chosen so that FillKeys objects fit in one request.
 	StockBytesMax = 10_000
 
