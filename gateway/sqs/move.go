@@ -58,7 +58,7 @@ func (c *call) queueInARN(ctx context.Context, parameter, arn string) (*queue, e
 	if parameter == "DestinationArn" {
 		read = c.readForAnyUse
 	}
-	q, err := read(ctx, c.preferLiteral(ctx, arn, name))
+	q, err := read(ctx, name)
 	if err == nil && !q.exists() {
 		return nil, resourceNotFound.with("The resource that you specified for the %s parameter doesn't exist.", parameter)
 	}

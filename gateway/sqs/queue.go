@@ -46,17 +46,6 @@ func sameType(a, b *queue) bool {
 	return a.settings.GetFifo() == b.settings.GetFifo() || a.name == b.name+deadSuffix || b.name == a.name+deadSuffix
 }
 
-// preferLiteral undoes the translation of an alias in an ARN, if a native client has created a queue with exactly that name. Unlike
-// URLs, ARNs can refer to any native queue.
-func (c *call) preferLiteral(ctx context.Context, arn, name string) string {
-	if literal := clientName(name); literal != name && strings.HasSuffix(arn, literal) {
-		if q, err := c.readForAnyUse(ctx, literal); err == nil && q.exists() {
-			return literal
-		}
-	}
-	return name
-}
-
 func (c *call) noSuchQueue() error {
 	if c.form == queryForm {
 		return noSuchQueue.with("The specified queue does not exist for this wsdl version.")

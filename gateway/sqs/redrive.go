@@ -51,8 +51,6 @@ func (c *call) setRedrivePolicy(ctx context.Context, q *queue, text string) erro
 	name, isARN := nameInARN(p.Target)
 	if current := q.settings.GetDeadLetterQueue(); strings.HasSuffix(p.Target, ":"+current) {
 		name = current // a native client may have chosen a name that looks like an alias
-	} else {
-		name = c.preferLiteral(ctx, p.Target, name)
 	}
 	count, err := strconv.Atoi(p.Count.String())
 	switch {

@@ -47,20 +47,13 @@ func TestDefaultDeadLetterQueueHasAnAlias(t *testing.T) {
 	restricted("mails.").refused("AccessDenied", "ReceiveMessage", dead.with())
 }
 
-func TestAliasDoesNotHideANativeQueueInARNs(t *testing.T) {
+func TestPurgingAnUnusedAliasStoresNoQueue(t *testing.T) {
 	t.Parallel()
-	node, e := start(t)
+	_, e := start(t)
 	u := user{t, e.viaGo()}
 	mails := u.createNamed("mails", long())
-	mustRun(t, node.Home, "queue", "set", "mails", "--dead-letter-queue", "mails.dead")
-	mails.send("failed")
-	received := decoded(t, []byte(mustRun(t, node.Home, "queue", "receive", "mails", "-o", "json")))
-	mustRun(t, node.Home, "queue", "nack", "mails", text(received, "receipt"), "--dead-letter")
-	u.must("StartMessageMoveTask", obj{"SourceArn": mails.attribute("QueueArn") + ".dead"})
-	require.Equal(t, []string{"failed"}, bodies(mails.await()))
-
 	u.must("PurgeQueue", obj{"QueueUrl": mails.url + ".dead"})
-	require.Equal(t, []any{mails.url}, list(u.must("ListQueues", obj{}), "QueueUrls"), "a purge does not create the default dead-letter queue")
+	require.Equal(t, []any{mails.url}, list(u.must("ListQueues", obj{}), "QueueUrls"))
 }
 
 func TestAliasOfAFIFOQueueIsRedrivenOnlyWhileThatQueueExists(t *testing.T) {
