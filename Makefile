@@ -272,7 +272,7 @@ endure-python: ## Check the Python SDK for leaks over a million calls (Linux onl
 
 .PHONY: test-openapi
 test-openapi: ## Validate the OpenAPI description with the full libopenapi model; takes minutes to compile
-	cd tests/openapi && $(GO) test -tags model .
+	cd tests/openapi && $(TEST_BUILD) $(GO) test -vet=off -tags model .
 
 .PHONY: install-terraform
 install-terraform: ## Build the provider for Terraform and OpenTofu into ~/.terraform.d/plugins
@@ -300,9 +300,9 @@ test-terraform: opentofu $(GOTESTSUM) faults-program $(FIRST_PROVIDER) ## Test t
 		FLOTILLA_TOFU_PLUGINS_BEFORE=$(CURDIR)/$(FIRST_PROVIDER) $(GO_TEST) -count=1 ./tests/terraform
 
 .PHONY: test-console
-test-console: $(SSO_MODULES) ## Test the console with large lists and a ten-minute session; needs an idle Linux machine
+test-console: $(SSO_MODULES) $(TS_MODULES) ## Test the console with large lists and a ten-minute session; needs an idle Linux machine
 	$(MAKE) program
-	cd $(TS) && npm ci --no-audit --no-fund && npm run build && npx tsc -p console/test
+	cd $(TS) && npm run build && npx tsc -p console/test
 	cd $(TS) && FLOTILLA_SLOW_TESTS=1 FLOTILLA_PROGRAM=$(CURDIR)/bin/flotilla node --test --test-concurrency=1 build/console/console/test/*.test.js
 
 .PHONY: pictures
@@ -337,15 +337,15 @@ chaos: ## Kill, pause, partition and replace cluster nodes; takes about 100 minu
 
 .PHONY: chaos-clusters
 chaos-clusters:
-	FLOTILLA_SLOW_TESTS=1 $(GO) test -timeout 90m -count 1 -v ./tests/linear ./tests/chaos ./shards/replica
+	$(TEST_BUILD) FLOTILLA_SLOW_TESTS=1 $(GO) test -timeout 90m -count 1 -v ./tests/linear ./tests/chaos ./shards/replica
 
 .PHONY: chaos-etcd
 chaos-etcd:
-	cd tests/conformance && FLOTILLA_SLOW_TESTS=1 $(GO) test -timeout 90m -count 1 -v -parallel 4 -run 'TestRobustness|TestWatchesOutlive' .
+	cd tests/conformance && $(TEST_BUILD) FLOTILLA_SLOW_TESTS=1 $(GO) test -timeout 90m -count 1 -v -parallel 4 -run 'TestRobustness|TestWatchesOutlive' .
 
 .PHONY: chaos-processes
 chaos-processes:
-	FLOTILLA_REAL_PROCESSES=1 $(GO) test -timeout 30m -count 1 ./tests/e2e ./shards/host ./gateway/peer ./placement
+	$(TEST_BUILD) FLOTILLA_REAL_PROCESSES=1 $(GO) test -timeout 30m -count 1 ./tests/e2e ./shards/host ./gateway/peer ./placement
 
 .PHONY: chaos-links
 chaos-links:
@@ -370,15 +370,11 @@ chaos-operations: ## Run SCHEDULES (100) random schedules of backups, moves and 
 	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_PLANTED_BUGS=1 $(GO) test -timeout 60m -count 1 -v -run '^TestPlanted(OperationBugs|BackupBugs|WatchBugs|Divergences)$$' ./tests/chaos
 
 .PHONY: test-upgrade
-test-upgrade: ## Test a rolling upgrade from each release, under load
-	@set -e; before=$$(mktemp -d); trap 'rm -rf "$$before"' EXIT; \
-	for released in $(RELEASED); do \
-		echo "upgrade from $$released"; \
-		mkdir "$$before/$$released"; \
-		git archive "$$released" | tar -x -C "$$before/$$released"; \
-		(cd "$$before/$$released" && $(GO) build -o flotilla ./ops/cmd/flotilla); \
-		FLOTILLA_BEFORE="$$before/$$released/flotilla" $(GO) test -count 1 -v -run TestUpgrade ./tests/chaos; \
-	done
+test-upgrade: $(RELEASED:%=bin/released/%/flotilla) ## Test a rolling upgrade from each release, under load
+	@status=0; for before in $(abspath $^); do \
+		echo "upgrade from $$before"; \
+		$(TEST_BUILD) FLOTILLA_BEFORE="$$before" $(GO) test -count 1 -v -run TestUpgrade ./tests/chaos || status=1; \
+	done; exit $$status
 
 .PHONY: test-determinism
 test-determinism: ## Compare replicas on random logs for DETERMINISMTIME (20m)
@@ -417,8 +413,8 @@ release-check: ## Run the checks of a release that this commit has not passed ye
 .PHONY: cross-compile
 cross-compile: ## Compile the binary and the Terraform provider for all PLATFORMS
 	@set -e; for platform in $$(echo $(PLATFORMS) | tr , ' '); do \
-		echo "compile for $$platform"; export CGO_ENABLED=0 GOOS=$${platform%/*} GOARCH=$${platform#*/}; \
-		$(GO) build -o /dev/null ./ops/cmd/flotilla; $(GO) -C ops/terraform build -o /dev/null .; \
+		echo "compile for $$platform"; export $(TEST_BUILD) GOOS=$${platform%/*} GOARCH=$${platform#*/}; \
+		$(GO) build -tags= -o /dev/null ./ops/cmd/flotilla; $(GO) -C ops/terraform build -tags= -o /dev/null .; \
 	done
 
 .PHONY: release-binary
@@ -448,20 +444,23 @@ test-release: opentofu ## Build a release twice, then install and run its artifa
 
 .PHONY: test-chart
 test-chart: ## Test the Helm chart against a kube-apiserver; the first build takes 15 minutes
-	cd tests/kubernetes && $(GO) test -vet=off -timeout 40m -count 1 -v ./...
+	cd tests/kubernetes && $(TEST_BUILD) $(GO) test -vet=off -timeout 40m -count 1 -v ./...
 
 .PHONY: test-control-plane
-test-control-plane: ## Test docs/migrate/kubernetes.md with kubeadm, kube-apiserver and k3s from the PATH
-	cd tests/conformance && FLOTILLA_CONTROL_PLANE_TESTS=1 $(GO) test -vet=off -count 1 -v -run TestControlPlane .
+test-control-plane: export PATH := $(PATH):$(CURDIR)/bin/kubernetes/bin
+test-control-plane: ## Test docs/migrate/kubernetes.md with kubeadm and kube-apiserver, and with k3s if it is in the PATH
+	@{ command -v kubeadm && command -v kube-apiserver; } >/dev/null || micromamba create -q -y -p $(CURDIR)/bin/kubernetes -c conda-forge kubernetes-server || \
+		{ echo "install kubeadm and kube-apiserver, which the tests need"; exit 1; }
+	cd tests/conformance && $(TEST_BUILD) FLOTILLA_CONTROL_PLANE_TESTS=1 $(GO) test -vet=off -count 1 -v -run TestControlPlane .
 
 .PHONY: soak
-soak: ## Run a cluster and its clients through faults and an upgrade for SOAKTIME (30m), and check for leaks
+soak: $(TS_MODULES) ## Run a cluster and its clients through faults and an upgrade for SOAKTIME (30m), and check for leaks
 	@$(call need-modules,httpx,python3-httpx)
-	cd $(TS) && npm ci --no-audit --no-fund && npm run build && npx tsc -p test
+	cd $(TS) && npm run build && npx tsc -p test
 	@set -e; before=$$(mktemp -d); trap 'rm -rf "$$before"' EXIT; \
 	git archive $(lastword $(RELEASED)) | tar -x -C "$$before"; \
-	(cd "$$before" && $(GO) build -tags faults -o flotilla ./ops/cmd/flotilla); mkdir -p bin/soak; \
-	FLOTILLA_SOAK=$(SOAKTIME) FLOTILLA_PYTHON=$(PYTHON) FLOTILLA_BEFORE="$$before/flotilla" $(GO) test -timeout 2h -parallel 2 -count 1 -v -artifacts -outputdir bin/soak ./tests/soak
+	(cd "$$before" && $(TEST_BUILD) $(GO) build -o flotilla ./ops/cmd/flotilla); mkdir -p bin/soak; \
+	$(TEST_BUILD) FLOTILLA_SOAK=$(SOAKTIME) FLOTILLA_PYTHON=$(PYTHON) FLOTILLA_BEFORE="$$before/flotilla" $(GO) test -timeout 2h -parallel 2 -count 1 -v -artifacts -outputdir bin/soak ./tests/soak
 
 .PHONY: fuzz
 fuzz: ## Run each fuzz test for FUZZTIME (30s)
