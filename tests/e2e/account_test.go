@@ -89,7 +89,7 @@ func TestAccountAllowListCommands(t *testing.T) {
 	})
 }
 
-// A leaked key must be revocable while the first of several nodes is down.
+// Account commands try each URL in turn, so that a leaked key can be revoked while the first node is down.
 func TestAccountCommandsFailOver(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
@@ -119,7 +119,7 @@ func TestAccountAuditExport(t *testing.T) {
 		require.NotRegexp(t, `neighbor|127\.0\.0\.1`, byOperators)
 		require.Regexp(t, `127\.0\.0\.1.*a backup of neighbor`, operate(t, dev, done, "audit export --tenant acme --since 0"))
 
-		for batch := range 11 { // more than a page
+		for batch := range 11 { // enough audit entries to need a second page
 			run(done, "namespace create "+hundredNames(batch))
 		}
 		rows, err := csv.NewReader(strings.NewReader(run(done, "audit export --format csv --action createnamespaces --since 1h"))).ReadAll()
@@ -130,7 +130,8 @@ func TestAccountAuditExport(t *testing.T) {
 		run(usage, "audit list --tenant neighbor")
 		require.NotContains(t, operate(t, dev, done, "audit list --own"), "acme")
 
-		// An operator without a credential gets an error, not one tenant's part of the log.
+		// With an operator URL but no operator credential, the export must fail instead of using the API key to return one tenant's
+		// entries.
 		noToken := process.NewHome(t).With("FLOTILLA_API_URL="+dev.Info.APIURL, "FLOTILLA_API_KEY="+dev.Info.APIKey, "FLOTILLA_OPS_URL="+dev.Info.OpsURL)
 		require.Equal(t, usage, noToken.Run(t, "audit", "export").Code)
 		require.NoError(t, os.Remove(dev.Info.OperatorFile))
@@ -164,7 +165,7 @@ func TestAccountSettingsSurviveRestoresAndMoves(t *testing.T) {
 		operate(t, restored, done, "backup restore "+filepath.Join(east.Home.Dir, "backups")+" acme")
 		check(restored)
 
-		for batch := range 6 { // a large cluster is backed up in packs, and restored in batches
+		for batch := range 6 { // enough namespaces for the backup to use the packed format and a batched restore
 			operate(t, east, done, "namespace create "+hundredNames(batch))
 		}
 		packed, batched := filepath.Join(t.TempDir(), "packed"), process.Dev(t)
@@ -181,11 +182,11 @@ func TestAccountSettingsSurviveRestoresAndMoves(t *testing.T) {
 		operate(t, east, done, move+" --allow-wider-access")
 		check(west)
 		operate(t, east, done, "tenant unprotect acme")
-		operate(t, east, done, "tenant delete acme") // the namespace's protection has moved with it
+		operate(t, east, done, "tenant delete acme") // allowed, because the protected namespace is now in the other cluster
 	})
 }
 
-func TestAccountInTheGoSDK(t *testing.T) {
+func TestGoSDKManagesAccountSettings(t *testing.T) {
 	t.Parallel()
 	c, ctx := process.Shared(t).Client(t), t.Context()
 	require.NoError(t, c.SetNamespaceProtection(ctx, "default", true))

@@ -17,7 +17,7 @@ func TestBatchReportsOversizedResponses(t *testing.T) {
 	const reads = 100
 	body := `{"operations":[` + strings.Repeat(`{"get":{"key":"YQ=="}},`, reads-1) + `{"get":{"key":"YQ=="}}]}`
 	answer := c.post(t, kvService+"Batch", body).ok(t)
-	require.Less(t, len(answer.body), 64<<20, "and not 200 MB")
+	require.Less(t, len(answer.body), 64<<20, "the full response would be 200 MB")
 	var got struct {
 		Results []struct {
 			Get   *struct{}
@@ -30,7 +30,7 @@ func TestBatchReportsOversizedResponses(t *testing.T) {
 		}
 	}
 	answer.decode(t, &got)
-	require.Len(t, got.Results, reads, "each operation has its answer")
+	require.Len(t, got.Results, reads, "each operation has a result")
 	require.NotNil(t, got.Results[0].Get)
 	last := got.Results[reads-1].Error
 	require.NotNil(t, last)

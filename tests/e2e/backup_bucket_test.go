@@ -16,8 +16,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestIntegrationEncryptedBackupsInABucket checks that each printed address is valid input for the next command, and that a
-// restore requires the key.
+// TestIntegrationEncryptedBackupsInABucket checks that the S3 URL printed by `backup create` works in the other backup commands, and that a
+// restore requires the decryption key.
 func TestIntegrationEncryptedBackupsInABucket(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
@@ -27,7 +27,7 @@ func TestIntegrationEncryptedBackupsInABucket(t *testing.T) {
 	t.Cleanup(store.Close)
 	c := process.NewCluster(t, 1, "--data-shards", "1")
 	c.Home = c.Home.With("AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test", "AWS_EC2_METADATA_DISABLED=true")
-	c.Home = c.Home.With(process.GoCaches(t)...) // the commands build the bucket helper, as they do for a user with a source checkout
+	c.Home = c.Home.With(process.GoCaches(t)...) // the CLI compiles its S3 helper binary on first use
 	kv := c.Client(t, 0).Namespace("default").KV
 	_, err := kv.Put(t.Context(), "key", []byte("value"), nil)
 	require.NoError(t, err)

@@ -55,7 +55,8 @@ func TestLargeClusterBackupIsPacked(t *testing.T) {
 		}
 
 		acme := newBackedUpTenant(t, node, "acme")
-		// This tenant sorts after "acme", but its qualified namespace names sort before those of "acme".
+		// "acme-2" sorts after "acme", but "acme-2/default" sorts before "acme/default". The backup must not rely on the two orders
+		// agreeing.
 		other := run(node, done, "flk_", "tenant create acme-2 --plan unlimited")
 		run(node, done, "", "namespace create --tenant acme-2 large doomed")
 		large := strings.Repeat("x", 300<<10)
@@ -115,7 +116,7 @@ func TestLargeClusterBackupIsPacked(t *testing.T) {
 
 		require.NoError(t, os.Truncate(filepath.Join(first.Path, "namespaces-000002.zst"), 10))
 		run(node, failed, "namespaces-000002.zst is truncated", "backup restore "+place+" acme-2/damaged --from acme/second")
-		require.Empty(t, backUp().Base, "nothing builds on a damaged backup")
+		require.Empty(t, backUp().Base, "a damaged backup is not used as the base of an incremental backup")
 	})
 }
 

@@ -53,7 +53,7 @@ func TestClusterBacksItselfUp(t *testing.T) {
 			if round == 0 {
 				c.Nodes[acts].Kill(t)
 			}
-			// If a node dies during a backup, other nodes cannot back up that namespace for a minute.
+			// The long timeout is needed because a node that dies during a backup blocks further backups of that namespace for a minute.
 			require.Eventually(t, func() bool {
 				last = c.Home.Run(t, "backup", "list", place).Stdout
 				return strings.Count(last, "_cluster.") > strings.Count(before, "_cluster.")+1

@@ -65,7 +65,7 @@ func clientOf(t *testing.T, node *process.Process, key string) *flotilla.Client 
 	return client
 }
 
-// requireThere checks that the tenant exists unchanged on a node.
+// requireThere checks that the tenant's data, API key permissions and issuer are intact on the given node.
 func (b *backedUpTenant) requireThere(t *testing.T, node *process.Process) {
 	t.Helper()
 	requireData(t, node, b.key)

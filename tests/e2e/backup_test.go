@@ -36,8 +36,8 @@ func keysAt(t *testing.T, kv *flotilla.KV, revision uint64) map[string]string {
 	return keys
 }
 
-// TestNamespaceIsBackedUp backs up a namespace during writes and restores it. The restored namespace must have all data up to
-// the backup's revision, and must not reuse the later revisions. Watchers that saw those revisions must be notified.
+// TestNamespaceIsBackedUp backs up a namespace during writes and restores it. The copy must have all data up to the backup's revision, and
+// must not reuse the revision numbers written after the backup. A watch from such a revision must get a compaction error.
 func TestNamespaceIsBackedUp(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 1, "--data-shards", "1")
@@ -95,7 +95,7 @@ func TestNamespaceIsBackedUp(t *testing.T) {
 		want := keysAt(t, live.KV, made.Revision)
 		require.Greater(t, len(want), 300)
 		require.Equal(t, want, keysAt(t, restored.KV, 0))
-		require.Equal(t, want, keysAt(t, restored.KV, made.Revision), "its history is there")
+		require.Equal(t, want, keysAt(t, restored.KV, made.Revision), "the history is restored too")
 		require.Equal(t, keysAt(t, live.KV, made.Revision-200), keysAt(t, restored.KV, made.Revision-200))
 
 		put, err := restored.KV.Put(ctx, "new", nil, nil)
@@ -139,7 +139,7 @@ func TestNamespaceIsBackedUp(t *testing.T) {
 			require.Equal(t, tt.code, result.Code, "%s: stdout %s\nstderr %s", tt.args, result.Stdout, result.Stderr)
 			require.Contains(t, result.Stdout+result.Stderr, tt.want, tt.args)
 		}
-		// A watcher of a new tenant's empty namespace is notified when the namespace is replaced.
+		// A restore may replace a new tenant's empty namespace. An open watch on that namespace must then get a compaction error.
 		created := run("tenant create acme")
 		require.Equal(t, done, created.Code, created.Stderr)
 		acme, err := flotilla.New(flotilla.Config{URL: c.Info.APIURL, APIKey: strings.TrimSpace(created.Stdout), DialContext: process.Dial})
@@ -185,8 +185,8 @@ func TestNamespaceIsBackedUp(t *testing.T) {
 	})
 }
 
-// TestBackupsSurviveKills kills the only node during a backup and during a restore. Both resume, and a partial namespace is never
-// visible.
+// TestBackupsSurviveKills kills the only node during a backup and during a restore. Both commands must succeed after the node restarts, and
+// the restored namespace must have every key.
 func TestBackupsSurviveKills(t *testing.T) {
 	t.Parallel()
 	c := process.NewCluster(t, 1, "--data-shards", "1")

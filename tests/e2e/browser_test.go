@@ -50,7 +50,7 @@ func TestBrowser(t *testing.T) {
 		require.Equal(t, site, asked.header.Get("Access-Control-Allow-Origin"))
 		require.Empty(t, etcd.do(t, http.MethodPost, "/v3/kv/range", `{"key":"YQ=="}`, "Origin", "https://other.example").header.Get("Access-Control-Allow-Origin"))
 		nobody := (curl{base: etcd.base}).do(t, http.MethodPost, "/v3/kv/range", `{"key":"YQ=="}`, "Origin", site)
-		require.Equal(t, http.StatusBadRequest, nobody.status, "a page is let in by a credential alone")
+		require.Equal(t, http.StatusBadRequest, nobody.status, "a browser request requires a credential")
 	})
 	t.Run("event stream", func(t *testing.T) { browserEvents(t, c) })
 	t.Run("token of a command", func(t *testing.T) {
@@ -65,8 +65,8 @@ func TestBrowser(t *testing.T) {
 	})
 }
 
-// TestOriginsOfTenants checks that each tenant can set its own CORS origins, if the platform allows it.
-func TestOriginsOfTenants(t *testing.T) {
+// TestPerTenantCORSOrigins checks that each tenant can set its own CORS origins, if the platform allows it.
+func TestPerTenantCORSOrigins(t *testing.T) {
 	t.Parallel()
 	const site, other = "https://app.example.com", "https://other.example"
 	node := process.Dev(t) // by default, tenants may set their own origins
@@ -87,12 +87,12 @@ func TestOriginsOfTenants(t *testing.T) {
 		require.True(t, seen(site, path), path)
 		require.False(t, seen(other, path), path)
 		preflight := (curl{base: c.base}).do(t, http.MethodOptions, path, "", "Access-Control-Request-Method", http.MethodPost, "Origin", site)
-		require.Equal(t, http.StatusNoContent, preflight.status, "it tells nothing of who will call")
+		require.Equal(t, http.StatusNoContent, preflight.status, "a preflight request does not identify the tenant")
 	}
 	require.Equal(t, site, etcd(site))
 	require.Empty(t, etcd(other))
 	nobody := curl{base: node.Info.EtcdURL}.do(t, http.MethodPost, "/v3/kv/range", `{"key":"YQ=="}`, "Origin", other)
-	require.Equal(t, http.StatusBadRequest, nobody.status, "a page is let in by a credential alone, also where others need none")
+	require.Equal(t, http.StatusBadRequest, nobody.status, "a browser request requires a credential, even on a dev node")
 	c.post(t, "flotilla.v1.TenantService/SetOrigins", `{"origins": ["app.example.com"]}`).refusedRPC(t, "invalid_argument", flotillav1.Reason_REASON_INVALID_FIELD)
 
 	set := node.Home.Run(t, "origin", "set", other+"/", "http://localhost:5173")

@@ -48,12 +48,12 @@ func unpackBundle(t *testing.T, result process.Result) map[string]string {
 	}
 }
 
-// TestIntegrationBundleReportsProblemsWithoutSecrets plants every kind of secret, and collects bundles from a healthy cluster, a
-// cluster without a quorum, and a stopped node.
+// TestIntegrationBundleReportsProblemsWithoutSecrets collects debug bundles from a healthy cluster, a cluster without a quorum, and a
+// stopped node. The cluster is given recognizable secrets, and none of them may appear in a bundle.
 func TestIntegrationBundleReportsProblemsWithoutSecrets(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
-	// The bucket rejects every request, and echoes request details in the error.
+	// The fake S3 server rejects every request with an error message that contains the AWS secret key.
 	bucket := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "<Error><Code>AccessDenied</Code><Message>not with planted-in-environment</Message></Error>", http.StatusForbidden)
 	}))
@@ -66,7 +66,7 @@ func TestIntegrationBundleReportsProblemsWithoutSecrets(t *testing.T) {
 		},
 	})
 	c.Home = c.Home.With("AWS_ACCESS_KEY_ID=planted-id", "AWS_SECRET_ACCESS_KEY=planted-in-environment", "AWS_EC2_METADATA_DISABLED=true", "OTHER=planted-beside")
-	c.Home = c.Home.With(process.PathWithBuckets(t)) // otherwise each node would start a build that outlives it
+	c.Home = c.Home.With(process.PathWithBuckets(t)) // prebuilt, or each node would compile the S3 helper and leave the build running
 	for range 3 {
 		c.Add(t)
 	}

@@ -79,7 +79,7 @@ func TestMisconfiguredNodesCannotJoin(t *testing.T) {
 		require.Contains(t, said, "is a copy")
 	})
 	t.Run("a second bootstrap of the same directory", func(t *testing.T) {
-		// The data directory determines the identity of the node and its cluster.
+		// A restart with --bootstrap must keep the node ID that is stored in the data directory.
 		before := c.Status(0)
 		require.NotNil(t, before)
 		c.Nodes[0].Stop(t)
@@ -126,7 +126,7 @@ func TestGatewayWithoutReplicas(t *testing.T) {
 		}
 		require.Equal(t, 3, seen)
 
-		// A client that can connect to the leader gets a leader hint.
+		// The gateway's response includes the leader's URL, so that the client can connect to the leader directly.
 		protocols := new(http.Protocols)
 		protocols.SetUnencryptedHTTP2(true)
 		raw := flotillav1connect.NewKVServiceClient(&http.Client{Transport: &http.Transport{Protocols: protocols, DialContext: process.Dial}}, c.APIURLs(1)[0],
@@ -145,7 +145,7 @@ func TestGatewayWithoutReplicas(t *testing.T) {
 	})
 }
 
-// TestClusterOverTLS runs nodes with certificates from 'flotilla cert', and also tries foreign certificates.
+// TestClusterOverTLS runs nodes with certificates from 'flotilla cert', and checks that a node without a valid certificate cannot join.
 func TestClusterOverTLS(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)
@@ -206,7 +206,7 @@ func TestClusterOverTLS(t *testing.T) {
 		require.Contains(t, said, "flotilla cert node")
 	})
 	_, err = kv.Get(t.Context(), "a", nil)
-	require.NoError(t, err, "the cluster goes on")
+	require.NoError(t, err, "the cluster still serves requests")
 }
 
 // TestDevCluster runs three nodes in one process, stops them, and starts them
@@ -216,7 +216,7 @@ func TestDevCluster(t *testing.T) {
 		dev := process.Dev(t, "--nodes", "3", "--data-shards", "2")
 		put := dev.Home.Run(t, "kv", "put", "greeting", "hello")
 		require.Zero(t, put.Code, put.Stderr)
-		for _, url := range dev.Info.APIURLs { // each node must store its usage when it stops
+		for _, url := range dev.Info.APIURLs { // gives every node usage counters to flush at shutdown
 			get := dev.Home.Run(t, "kv", "get", "greeting", "--api-url", url, "--api-key", dev.Info.APIKey)
 			require.Zero(t, get.Code, get.Stderr)
 		}

@@ -20,7 +20,7 @@ func publishYAML(t *testing.T, home *process.Home, name, body string) {
 	require.Zero(t, got.Code, got.Stderr)
 }
 
-// The program logs each start, so the log would reveal an unnecessary restart.
+// The child process appends a line to the file "log" whenever it starts, so an unnecessary restart would show up there.
 func TestConfigRunRestartsItsProgram(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)
@@ -76,7 +76,7 @@ func TestConfigRunSignalsItsProgram(t *testing.T) {
 	run.Kill()
 	require.Eventually(t, func() bool { return !runs(program) && isEmpty() }, time.Minute, 10*time.Millisecond)
 
-	// The command also cleans up when the program exits on its own.
+	// When the child exits by itself, `config run` also kills leftover processes and removes its temporary file.
 	got := home.Run(t, "config", "run", "app", "--as-file", "--once", "--", "sh", "-c", "sleep 1000 >/dev/null 2>&1 & echo $! >pid; cat {}; exit 9")
 	require.Equal(t, process.Result{Stdout: "good: 3\n", Code: 9}, got)
 	child := pidIn(t, filepath.Join(home.Dir, "pid"))
@@ -89,7 +89,8 @@ func TestConfigRunSignalsItsProgram(t *testing.T) {
 	}
 }
 
-// The check command rejects the newest version until the test lets it pass. Each run leaves an orphaned process.
+// The --check script rejects the newest version until the file "passes" exists. The script also leaves an orphaned process, which `config
+// run` must reap.
 func TestConfigRunChecksASkippedVersionAgain(t *testing.T) {
 	t.Parallel()
 	home := process.Shared(t).Home

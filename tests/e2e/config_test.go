@@ -56,7 +56,7 @@ func TestConfigFallsBackToSavedVersion(t *testing.T) {
 		first.Close()
 		second.Close()
 
-		// A corrupt file is reported, and is otherwise harmless.
+		// A corrupt cache file is reported through OnError, and the watch still gets the value from the server.
 		require.NoError(t, os.WriteFile(opts.SaveIn, []byte("{"), 0o600))
 		var told error
 		again, err := flotilla.Watch(t.Context(), configs, "limits", &flotilla.WatchConfigOptions[limits]{SaveIn: opts.SaveIn, OnError: func(err error) { told = err }})
@@ -102,7 +102,7 @@ func TestConfigCommands(t *testing.T) {
 		run(0, "rollout", "limits", "--percent", "50")
 		require.Contains(t, run(0, "list").Stdout, "version 3 to 50 %")
 		run(0, "rollout", "limits", "--label", "zone=a")
-		require.Equal(t, "version 3 to 50 % of map[zone:a]\n", run(0, "rollout", "limits").Stdout, "it reaches no more than before")
+		require.Equal(t, "version 3 to 50 % of map[zone:a]\n", run(0, "rollout", "limits").Stdout, "adding a label keeps the percentage")
 		run(0, "rollout", "limits", "--percent", "60")
 		require.Equal(t, "version 3 to 60 % of map[zone:a]\n", run(0, "rollout", "limits").Stdout)
 		require.Equal(t, "\ufeffmax: 10\r\n", run(0, "watch", "limits", "--count", "1").Stdout)
@@ -111,7 +111,7 @@ func TestConfigCommands(t *testing.T) {
 		require.Equal(t, "max = 20", run(0, "get", "limits").Stdout)
 		require.Contains(t, run(0, "diff", "limits", "1", "3").Stdout, "-max: 10\n+max = 20")
 
-		// The edited document is published as the successor of the version that the editor opened.
+		// `config edit` publishes the editor's result as the next version.
 		editing := home.With("EDITOR=sed -i s/20/15/")
 		edited := editing.Run(t, "config", "edit", "limits", "-m", "less")
 		require.Zero(t, edited.Code, edited.Stderr)
@@ -129,7 +129,8 @@ func TestConfigCommands(t *testing.T) {
 		require.NotZero(t, home.With("EDITOR=false").Run(t, "config", "edit", "limits").Code)
 		require.Contains(t, run(2, "edit", "limits").Stderr, "cannot open an editor without a terminal")
 
-		// Editing a rollout must be explicit, and keeps its audience. A rollback returns to the previously served version.
+		// During a rollout, `config edit` requires --replaces-rollout and keeps the rollout's percentage. A rollback skips aborted
+		// rollouts.
 		require.Equal(t, "5\n", run(0, "publish", "limits", file("more.toml", "max = 16"), "--percent", "0").Stdout)
 		require.Contains(t, home.With("EDITOR=false").Run(t, "config", "edit", "limits").Stderr, "--replaces-rollout 5")
 		edited = home.With("EDITOR=sed -i s/16/17/").Run(t, "config", "edit", "limits", "--replaces-rollout", "5")
@@ -141,7 +142,7 @@ func TestConfigCommands(t *testing.T) {
 		require.Equal(t, "7\n", run(0, "rollback", "limits").Stdout)
 		require.Equal(t, "max = 20", run(0, "get", "limits").Stdout)
 		require.Equal(t, "8\n", run(0, "rollback", "limits").Stdout)
-		require.Equal(t, "\ufeffmax: 10\r\n", run(0, "get", "limits").Stdout, "further back, and not to what the first one has replaced")
+		require.Equal(t, "\ufeffmax: 10\r\n", run(0, "get", "limits").Stdout, "a second rollback goes further back instead of undoing the first")
 		require.Equal(t, "9\n", run(0, "rollback", "limits").Stdout)
 		require.Contains(t, run(1, "rollback", "limits").Stderr, "no other version was served before")
 		history := run(0, "history", "limits").Stdout
@@ -220,7 +221,7 @@ func TestReplacingARolloutKeepsUnspecifiedSettings(t *testing.T) {
 		require.Equal(t, step.rollout, home.Run(t, "config", "rollout", "app").Stdout, step.command)
 	}
 
-	// Somebody narrows the rollout while the editor is open.
+	// The rollout is reduced from 50% to 5% while the editor is open. The edited version must use 5%.
 	require.Equal(t, "8\n", home.RunWithInput(t, "1", "config", "publish", "app", "-", "--percent", "50").Stdout)
 	editor := "EDITOR='" + process.Program(t) + "' config rollout app --percent 5 && echo 2 >"
 	edited := home.With(editor).Run(t, "config", "edit", "app", "--replaces-rollout", "8")

@@ -27,8 +27,8 @@ func in(t *testing.T, home *process.Home, parts ...string) *process.Home {
 	return account
 }
 
-// TestCommandsUseTheCurrentDirectorysNode checks that commands use the current directory's node or another running node, and name
-// it if the choice is not obvious.
+// TestCommandsUseTheCurrentDirectorysNode checks that commands prefer the dev node of the current directory. Elsewhere they use the most
+// recently started dev node, and commands that write print which node they chose.
 func TestCommandsUseTheCurrentDirectorysNode(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		account := process.NewHome(t)
@@ -41,23 +41,24 @@ func TestCommandsUseTheCurrentDirectorysNode(t *testing.T) {
 		}
 		require.Equal(t, "shop", shop.Run(t, "kv", "get", "k").Stdout)
 		require.Equal(t, "shop", in(t, account, "shop", "src", "api").Run(t, "kv", "get", "k").Stdout)
-		require.Equal(t, "game", game.Run(t, "kv", "get", "k").Stdout, "also with another name for its data")
-		require.Equal(t, "game", in(t, account, "elsewhere").Run(t, "kv", "get", "k").Stdout, "it started last")
+		require.Equal(t, "game", game.Run(t, "kv", "get", "k").Stdout, "the data directory may have any name")
+		require.Equal(t, "game", in(t, account, "elsewhere").Run(t, "kv", "get", "k").Stdout, "the most recently started node is used")
 		require.Equal(t, "shop", game.Run(t, "kv", "get", "k", "--data-dir", filepath.Join("..", "shop", "flotilla-data")).Stdout)
 		require.Contains(t, game.Run(t, "kv", "get", "k", "--data-dir", "nowhere").Stderr, "no dev node has run in nowhere")
 
-		require.Empty(t, shop.Run(t, "kv", "put", "other", "1").Stderr, "it is plain where that goes")
+		require.Empty(t, shop.Run(t, "kv", "put", "other", "1").Stderr, "no notice is printed for the current directory's node")
 		far := in(t, account, "elsewhere").Run(t, "kv", "delete", "other").Stderr
 		require.Contains(t, far, "using the dev node in "+filepath.Join(game.Dir, "data")+", tenant dev")
 		require.Contains(t, in(t, account, "elsewhere").Run(t, "tenant", "create", "acme").Stderr, "using the dev node in "+game.Dir)
 		require.Empty(t, in(t, account, "elsewhere").Run(t, "tenant", "list").Stderr)
 
 		nodes["game"].Stop(t)
-		require.Equal(t, "shop", in(t, account, "elsewhere").Run(t, "kv", "get", "k").Stdout, "the other one does not run")
+		require.Equal(t, "shop", in(t, account, "elsewhere").Run(t, "kv", "get", "k").Stdout, "a stopped node is skipped")
 	})
 }
 
-// TestFallbackToAnotherProjectIsReadOnly checks that commands read from another project's node with a notice, and never write to it.
+// TestFallbackToAnotherProjectIsReadOnly stops the current directory's dev node. Commands may then read from another directory's dev node,
+// with a notice, but may write to that node only if the user selects it explicitly.
 func TestFallbackToAnotherProjectIsReadOnly(t *testing.T) {
 	t.Parallel()
 	account := process.NewHome(t)
@@ -76,7 +77,7 @@ func TestFallbackToAnotherProjectIsReadOnly(t *testing.T) {
 		}
 	}
 	refused := game.Run(t, "kv", "put", "k", "game")
-	require.Equal(t, tryAgain, refused.Code, "as where a node does not answer")
+	require.Equal(t, tryAgain, refused.Code, "the exit code is the same as for an unreachable node")
 	require.Contains(t, refused.Stderr, "start it with `flotilla dev`, or select another node with --data-dir or --context")
 	require.Contains(t, in(t, account, "game", "src").Run(t, "kv", "put", "k", "game").Stderr, "`flotilla dev --data-dir "+stopped.DataDir+"`")
 	require.Equal(t, "shop", shop.Run(t, "kv", "get", "k").Stdout)
@@ -120,11 +121,11 @@ func TestKeyOfAStoppedNodeIsNotSent(t *testing.T) {
 	}
 	require.Zero(t, asked.Load())
 	elsewhere := home.Run(t, "kv", "get", "k", "--api-url", "http://127.0.0.1:1")
-	require.Contains(t, elsewhere.Stderr, "no API key", "that node is not asked for")
+	require.Contains(t, elsewhere.Stderr, "no API key", "the dev node's key is not used for another URL")
 	require.Contains(t, home.Run(t, "context", "list").Stdout, node.Info.APIURL)
 }
 
-// Earlier versions overwrite the list of nodes, so discovery must work without it.
+// Older CLI versions drop the list of dev nodes when they rewrite context.json, so the CLI must find a dev node without that list.
 func TestDevNodeIsFoundWithoutTheNodeList(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		account := process.NewHome(t)
@@ -138,12 +139,12 @@ func TestDevNodeIsFoundWithoutTheNodeList(t *testing.T) {
 		file := filepath.Join(node.DataDir, "dev.json")
 		require.NoError(t, os.Chmod(file, 0o644)) // the file mode after a Git checkout
 		got := shop.Run(t, "kv", "get", "k")
-		require.Equal(t, notFound, got.Code, "what others may have put there is not followed")
+		require.Equal(t, notFound, got.Code, "a dev.json that is not private is ignored")
 	})
 }
 
-// The notice that names the target node is not printed for read-only commands, or if a command uses only that node's name.
-func TestTargetNoticeIsAccurate(t *testing.T) {
+// The "using the dev node in ..." notice is not printed for read-only commands, or when --api-url points to a different node.
+func TestDevNodeNoticeIsPrintedOnlyForWritesToThatNode(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		account, other := process.NewHome(t), process.Dev(t)
 		shop, elsewhere := in(t, account, "shop"), in(t, account, "elsewhere")
@@ -191,13 +192,13 @@ func TestNamedContexts(t *testing.T) {
 		run(usage, "context", "set", "dev", "--api-url", other.Info.APIURL)
 		run(usage, "context", "set", "Über", "--api-url", other.Info.APIURL)
 		home.Dev(t, filepath.Join(home.Dir, "another"))
-		require.Equal(t, "new", run(0, "kv", "get", "k").Stdout, "a dev node changes nothing about it")
+		require.Equal(t, "new", run(0, "kv", "get", "k").Stdout, "starting a dev node does not change the current context")
 		run(0, "context", "delete", "production")
 		run(0, "kv", "get", "k", "--data-dir", "flotilla-data")
 	})
 }
 
-// The key and URL in the environment belong to another cluster.
+// The --context flag overrides the URLs and credentials in the environment, which here belong to another cluster.
 func TestCommandLineOverridesEnvironment(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		home := process.NewHome(t)
@@ -218,7 +219,7 @@ func TestCommandLineOverridesEnvironment(t *testing.T) {
 
 		require.Zero(t, exported.Run(t, "context", "set", "bare", "--api-url", other.Info.APIURL).Code)
 		bare := exported.Run(t, "kv", "get", "k", "--context", "bare")
-		require.Equal(t, usage, bare.Code, "the key of the environment was not kept for it")
+		require.Equal(t, usage, bare.Code, "the context must not store the API key from the environment")
 		require.Contains(t, exported.Run(t, "context", "use", "other").Stderr, "FLOTILLA_API_URL is set")
 	})
 }

@@ -28,7 +28,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// plane is a namespace as a kube-apiserver sees it, through the etcd port of a node.
+// plane is an authenticated etcd client for one namespace. It stands in for a Kubernetes control plane.
 type plane struct {
 	t *testing.T
 	pb.KVClient
@@ -37,7 +37,7 @@ type plane struct {
 	ctx context.Context //nolint:containedctx // it has the caller's token
 }
 
-// planeOf logs in on the node home, and returns a plane that sends its calls to node. The two may be the same node.
+// planeOf authenticates against the first node (home), and returns a client that uses the token on the second. They may be the same node.
 func planeOf(t *testing.T, home, node *process.Process, user, key string) *plane {
 	t.Helper()
 	login, err := pb.NewAuthClient(dialEtcd(t, home.Info.EtcdURL)).Authenticate(t.Context(), &pb.AuthenticateRequest{Name: user, Password: key})
@@ -114,10 +114,10 @@ func TestNamespaceIsRewound(t *testing.T) {
 		operate(t, dev, done, fmt.Sprint("backup rewind dev/default --revision ", good))
 		require.Equal(t, map[string]string{"same": "first", "changed": "first", "deleted": "good"}, p.values(last))
 		_, err = next()
-		require.Equal(t, codes.Unavailable, status.Code(err), "clients begin the watch again: %v", err)
+		require.Equal(t, codes.Unavailable, status.Code(err), "the watch must fail with a retryable error: %v", err)
 		resumed, err := p.watch(last + 1)()
 		require.NoError(t, err)
-		require.Greater(t, resumed.GetCompactRevision(), last, "and are told to start over")
+		require.Greater(t, resumed.GetCompactRevision(), last, "the resumed watch must report a compaction")
 
 		lease := p.grant()
 		last = p.put("event", "bad", lease)
@@ -130,7 +130,7 @@ func TestNamespaceIsRewound(t *testing.T) {
 	})
 }
 
-// TestNamespaceSleeps checks that a request or a watch wakes a namespace, but backups, lists and metrics do not.
+// TestNamespaceSleeps checks that a read or a watch wakes a sleeping namespace, but backups, `namespace list` and metrics scrapes do not.
 func TestNamespaceSleeps(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
@@ -294,7 +294,8 @@ func (keyless) ListAPIKeys(context.Context, *adminv1.ListAPIKeysRequest) (*admin
 	return &adminv1.ListAPIKeysResponse{}, nil
 }
 
-// The destination has a different tenant with the same name.
+// The destination cluster has an unrelated tenant with the same name. Without API keys to compare, the move cannot verify that both tenants
+// are the same, so it must fail.
 func TestMoveDoesNotMergeATenantWithoutKeysIntoAnotherTenant(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		east, west, ctx := process.Dev(t), process.Dev(t), t.Context()

@@ -79,7 +79,7 @@ func TestDemoOnATerminal(t *testing.T) {
 		s.waitFor(t, "ended with 0")
 		keys, err := own.Client(t).Namespace("default").KV.Count(ctx, flotilla.AllKeys(), nil)
 		require.NoError(t, err)
-		require.Zero(t, keys, "the user's node has got nothing")
+		require.Zero(t, keys, "the demo must not write to the user's dev node")
 	})
 	t.Run("Ctrl-D ends it", func(t *testing.T) {
 		t.Parallel()

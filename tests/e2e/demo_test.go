@@ -21,7 +21,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// A demoRun is flotilla demo with its output in a pipe.
+// A demoRun is a running `flotilla demo` process whose output the test reads from a pipe.
 type demoRun struct {
 	cmd    *exec.Cmd
 	out    io.ReadCloser

@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestFullDisk asks the node to keep more free space than any disk has.
+// TestFullDisk simulates a full disk by setting --disk-reserve-bytes higher than the free space.
 func TestFullDisk(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
@@ -34,7 +34,7 @@ func TestFullDisk(t *testing.T) {
 		require.ErrorIs(t, err, flotilla.ErrDiskFull)
 		require.False(t, flotilla.OutcomeUnknown(err))
 		require.Equal(t, tryAgain, node.Home.Run(t, "kv", "put", "k", "lost").Code)
-		require.NoError(t, kv.Compact(t.Context(), 2), "what frees space is let in")
+		require.NoError(t, kv.Compact(t.Context(), 2), "compaction is allowed because it frees space")
 		operators := curl{base: node.Info.OpsURL}
 		notReady := operators.get(t, "/readyz")
 		require.Equal(t, http.StatusServiceUnavailable, notReady.status)
@@ -56,7 +56,8 @@ func TestFullDisk(t *testing.T) {
 	})
 }
 
-// TestNewClusterWithoutDiskSpace checks that the node immediately names the setting that blocks it, also on a second attempt.
+// TestNewClusterWithoutDiskSpace checks that bootstrapping on a full disk fails with an error that names --disk-reserve-bytes. A second
+// attempt in the same directory must fail in the same way.
 func TestNewClusterWithoutDiskSpace(t *testing.T) {
 	t.Parallel()
 	home, dir := process.NewHome(t), t.TempDir()

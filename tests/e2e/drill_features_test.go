@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// drillTTL is longer than the drill, so that the restored leases need no renewals.
+// drillTTL is longer than the disaster recovery test runs, so that the restored leases need no renewals.
 const drillTTL = time.Hour
 
 // coordinate acquires a lock, an election, a service registration and a work group's partition, and holds them until the test
@@ -48,8 +48,8 @@ func (d *drill) coordinate(t *testing.T, node *process.Process) {
 	}
 }
 
-// requireCoordination checks that everything that coordinate acquired is still held, that the old fencing tokens are rejected,
-// and that new tokens are higher.
+// requireCoordination checks that the restore kept the lock, election, registration and partition from drill.coordinate. Fencing tokens
+// from before the restore must be rejected, and new tokens must be higher.
 func (d *drill) requireCoordination(t *testing.T, node *process.Process) {
 	t.Helper()
 	ctx, shop := t.Context(), clientOf(t, node, d.key).Namespace("default")

@@ -22,7 +22,7 @@ import (
 const (
 	drillClientSecret = "the-client-secret"
 	drillRefreshToken = "the-refresh-token"
-	// drillIssuer is never contacted, because the tenant stores its keys.
+	// drillIssuer is a JWT issuer URL that is never contacted, because the test configures the issuer's public keys directly.
 	drillIssuer = "https://ci.example"
 )
 
@@ -75,7 +75,7 @@ func newDrillProvider(t *testing.T) *drillProvider {
 	return p
 }
 
-// token returns a signed token for the person.
+// token returns a signed JWT for the test user "ada".
 func (p *drillProvider) token(issuer, audience, nonce string) string {
 	token := jwt.NewWithClaims(jwt.SigningMethodEdDSA, jwt.MapClaims{
 		"iss": issuer, "aud": audience, "sub": "ada", "nonce": nonce, "iat": time.Now().Unix(), "exp": time.Now().Add(time.Hour).Unix(),
@@ -85,8 +85,7 @@ func (p *drillProvider) token(issuer, audience, nonce string) string {
 	return signed
 }
 
-// signIn acts as the CLI and its browser at the endpoints under base. It returns the session's credential, or "" if the
-// sign-in fails.
+// signIn runs the OAuth authorization code flow against the endpoints under base. It returns the access token, or "" if the sign-in fails.
 func signIn(t *testing.T, base string) string {
 	t.Helper()
 	client := oauth2.Config{RedirectURL: "http://127.0.0.1:1/callback", Endpoint: oauth2.Endpoint{

@@ -36,7 +36,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// A drill holds what the users of a cluster know: their credentials, their bill and their audit log.
+// A drill is the state of a disaster recovery test: the credentials, bill and audit log that must survive the loss of the cluster.
 type drill struct {
 	// flags holds the command-line flags of the original cluster.
 	flags    []string
@@ -131,7 +131,7 @@ func (d *drill) useEveryFeature(t *testing.T, node *process.Process) {
 	succeeds(running.SetPushTarget(ctx, &flotillav1.SetPushTargetRequest{Queue: "paused-later", Settings: settings}))(t)
 	held.set(settings)
 	succeeds(held.PausePushTarget(ctx, &flotillav1.PausePushTargetRequest{Namespace: "held", Queue: "q"}))(t)
-	// The queue is full, so the backups have a trigger whose cursor points to an unsent change.
+	// The queue holds one message, so the trigger cannot deliver the second change. The backups must preserve that pending change.
 	triggered := newTriggerUser(t, node, d.key, "default")
 	require.NoError(t, errors.Join(triggered.Queue("changes").Set(ctx, flotilla.QueueSettings{MessagesMax: 1}), triggered.set("changes")))
 	triggered.put("k/sent", "")
@@ -147,7 +147,8 @@ func (d *drill) useEveryFeature(t *testing.T, node *process.Process) {
 	addEtcdUsers(t, node)
 }
 
-// billOf returns the closed month's bill. A tenant in its grace period is restored as a removed tenant.
+// billOf returns the closed month's bill. It always marks the tenant "leaving" as removed, so that bills are comparable: a restore does not
+// bring back a tenant that was pending deletion.
 func (d *drill) billOf(t *testing.T, node *process.Process) string {
 	t.Helper()
 	rows := strings.Split(strings.TrimSpace(operate(t, node, done, "tenant bill --csv --month "+d.month)), "\n")
@@ -270,7 +271,8 @@ func (d *drill) requireSecrets(t *testing.T, node *process.Process) {
 	u.drained()
 }
 
-// packingClient forces a small cluster's backup to use the packed format, and drops the connection before a restore finishes.
+// packingClient forces a small cluster's backup to use the packed format. It also interrupts a restore by failing the last WriteRecords
+// call.
 type packingClient struct {
 	adminv1connect.AdminServiceClient
 	adminv1connect.ClusterBackupServiceClient
@@ -296,8 +298,8 @@ func (c packingClient) WriteRecords(ctx context.Context, req *adminv1.WriteRecor
 // TestDisasterRecoveryDrill destroys a cluster that uses every feature, and restores it from each kind of cluster backup.
 func TestDisasterRecoveryDrill(t *testing.T) { runDrill(t, false) }
 
-// TestDisasterRecoveryDrillWithRootKey rotates the master keys first, and restores them both with a different root key and
-// without a root key.
+// TestDisasterRecoveryDrillWithRootKey encrypts the master keys with a root key, and rotates them between backups. It restores into a
+// cluster that has a different root key, and into clusters that have none.
 func TestDisasterRecoveryDrillWithRootKey(t *testing.T) { runDrill(t, true) }
 
 func runDrill(t *testing.T, rootKey bool) {

@@ -75,7 +75,7 @@ func TestEtcdHTTPS(t *testing.T) {
 		}
 	}
 	got, err := dev.Client(t).Namespace("other").KV.Get(t.Context(), "http", nil)
-	require.NoError(t, err, "the certificate says where")
+	require.NoError(t, err, "the client certificate selects the namespace")
 	require.EqualValues(t, 2, got.Version)
 
 	for _, protocols := range [][]string{{"h2"}, {"h2", "http/1.1"}} {

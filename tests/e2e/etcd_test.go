@@ -208,7 +208,8 @@ func TestEtcdRevokedKey(t *testing.T) {
 	})
 }
 
-// TestEtcdStop stops a node with open streams and a lock waiter. All are told to retry elsewhere, and none delays the shutdown.
+// TestEtcdStop stops a node that has open watch, keep-alive and health streams. The watch and the keep-alive must fail with ErrStopped, and
+// no stream may block the shutdown.
 func TestEtcdStop(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
@@ -345,8 +346,8 @@ func TestEtcdCertificates(t *testing.T) {
 	require.Equal(t, rpctypes.ErrAuthFailed, rpctypes.Error(put(ca, "somebody")))
 	require.Equal(t, rpctypes.ErrAuthFailed, rpctypes.Error(put(ca, "nobody/default/"+id)))
 	require.Equal(t, rpctypes.ErrAuthFailed, rpctypes.Error(put(ca, strings.Repeat("a", len(id)))))
-	require.Equal(t, codes.Unavailable, status.Code(put(newAuthority(t), id)), "another authority's")
-	require.NoError(t, put(nil, "nobody"), "dev lets callers on this machine in")
+	require.Equal(t, codes.Unavailable, status.Code(put(newAuthority(t), id)), "a certificate from another CA is rejected")
+	require.NoError(t, put(nil, "nobody"), "a dev node accepts anonymous local clients")
 }
 
 // authority signs certificates.

@@ -19,7 +19,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// nodeThatCutsOff runs a node that closes etcd streams that are unread for stallMax. It also returns a client's secret.
+// nodeThatCutsOff starts a node that closes an etcd stream once its client has not read for stallMax. It also returns an API key.
 func nodeThatCutsOff(t *testing.T, stallMax time.Duration) (n *node.Node, secret string) {
 	t.Helper()
 	ctx, stop := context.WithCancel(context.WithoutCancel(t.Context()))
@@ -51,8 +51,8 @@ func nodeThatCutsOff(t *testing.T, stallMax time.Duration) (n *node.Node, secret
 	return n, secret
 }
 
-// TestEtcdWatchThatIsNotRead checks that an unread watch is closed with a retryable error under heavy writes. Other watches are
-// not delayed, and memory stays bounded.
+// TestEtcdWatchThatIsNotRead checks that a watch whose client stops reading is closed with a retryable error, instead of buffering all
+// events. Another watch must still receive every event.
 func TestEtcdWatchThatIsNotRead(t *testing.T) {
 	t.Parallel()
 	n, secret := nodeThatCutsOff(t, 2*time.Second)
@@ -84,7 +84,7 @@ func TestEtcdWatchThatIsNotRead(t *testing.T) {
 	for {
 		answer, err := unread.Recv()
 		if err != nil {
-			require.Equal(t, codes.Unavailable, status.Code(err), "clients begin again what is unavailable")
+			require.Equal(t, codes.Unavailable, status.Code(err), "the error must be retryable")
 			break
 		}
 		events += len(answer.GetEvents())
@@ -127,5 +127,5 @@ func TestEtcdWatchFloodWithUnreadResponses(t *testing.T) {
 	for err == nil {
 		_, err = unread.Recv()
 	}
-	require.Equal(t, codes.Unavailable, status.Code(err), "clients begin again what is unavailable")
+	require.Equal(t, codes.Unavailable, status.Code(err), "the error must be retryable")
 }

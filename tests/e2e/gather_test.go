@@ -30,7 +30,8 @@ func TestNodesWithTheSameFlagsMakeOneCluster(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		token := filepath.Join(t.TempDir(), "token")
 		require.NoError(t, os.WriteFile(token, []byte("flo_ada_"+strings.Repeat("a", 52)+"\n"), 0o600))
-		// Two nodes are expected but three are listed, and the third may already have data.
+		// --bootstrap-expect is 2, but --join lists three nodes. Bootstrapping must wait for the third, which might already belong to a
+		// cluster.
 		c := process.NewAlike(t, 3, "--bootstrap-expect", "2", "--data-shards", "1", "--first-operator-file", token)
 		n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
 		n2.Launch(t)
@@ -65,7 +66,7 @@ func TestNodesWithTheSameFlagsMakeOneCluster(t *testing.T) {
 		n1.WaitOutput(t, "waiting for "+c.PeerAddress(1))
 		n2.Launch(t)
 		require.Eventually(t, func() bool { return recordedCluster(t, n1) != "" }, time.Minute, 10*time.Millisecond)
-		require.Equal(t, id, recordedCluster(t, n1), "a node without a quorum has a cluster all the same")
+		require.Equal(t, id, recordedCluster(t, n1), "the wiped node must adopt the existing cluster ID, even without a quorum")
 		n3.Launch(t)
 		n1.WaitReady(t)
 		listed := c.Home.Run(t, "operator", "list", "--ops-url", c.OpsURL(0), "--operator-token-file", token)

@@ -20,7 +20,7 @@ func TestBusyNamespacesMoveOffHotShards(t *testing.T) {
 		c := process.NewCluster(t, 3, "--data-shards", "2", "--hot-shard-percent", "0.02")
 		c.WaitReplicated(t, 0, 3, time.Minute)
 		client := c.Client(t, 0)
-		for _, name := range []string{"reader", "writer", "quiet"} { // they alternate between the shards, after "default"
+		for _, name := range []string{"reader", "writer", "quiet"} { // namespaces are assigned to the two shards in turn, starting with "default"
 			require.NoError(t, client.CreateNamespaces(t.Context(), name))
 		}
 		reader, writer, value := client.Namespace("reader").KV, client.Namespace("writer").KV, make([]byte, 2000)

@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// curl makes requests as curl --path-as-is does.
+// curl is a minimal HTTP client for tests. Like `curl --path-as-is`, it does not normalize paths.
 type curl struct {
 	base string
 	key  string
@@ -71,7 +71,7 @@ func (c curl) post(t *testing.T, procedure, body string) answer {
 	return c.do(t, http.MethodPost, "/"+procedure, body, "Content-Type", "application/json")
 }
 
-// ok requires a success.
+// ok requires status 200.
 func (a answer) ok(t *testing.T) answer {
 	t.Helper()
 	require.Equal(t, http.StatusOK, a.status, "%s", a.body)

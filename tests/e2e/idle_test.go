@@ -58,7 +58,7 @@ func goroutines(ctx context.Context, node *process.Process) (int, error) {
 	}
 	found := goroutinesLine.FindSubmatch(body)
 	if found == nil {
-		return 0, errors.New("the node does not tell how many goroutines it has")
+		return 0, errors.New("the metric go_goroutines is missing")
 	}
 	return strconv.Atoi(string(found[1]))
 }

@@ -142,7 +142,7 @@ func TestAnSDKWaitsForAJobThroughAFailover(t *testing.T) {
 			_, err := q.WaitJob(t.Context(), sent)
 			ended <- err
 		}()
-		<-time.After(20 * time.Second) // into the second long poll
+		<-time.After(20 * time.Second) // long enough for WaitJob to start its second long poll
 		c.Nodes[leader].Kill(t)
 		require.ErrorIs(t, <-ended, flotilla.ErrJobExpired)
 	})

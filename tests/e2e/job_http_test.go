@@ -39,7 +39,7 @@ func (c curl) awaitJob(t *testing.T, j plainJob) plainJob {
 	return j
 }
 
-// finishJob returns a job whose result is 42.
+// finishJob sends a job, completes it with the result "42", and returns the job.
 func finishJob(t *testing.T, c curl) plainJob {
 	t.Helper()
 	c.trackJobs(t, "reports")

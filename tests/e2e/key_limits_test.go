@@ -80,7 +80,7 @@ func TestKeyLimitsCannotBeEscaped(t *testing.T) {
 			require.ErrorContains(t, err, rejected)
 		}
 
-		<-time.After(time.Second) // refills the bucket
+		<-time.After(time.Second) // lets the rate limiter's token bucket refill
 		for _, want := range []int{http.StatusNotFound, http.StatusTooManyRequests} {
 			for _, credential := range credentials {
 				status, _ := openGet(t, url+"/v1/kv/k", "Authorization", "Bearer "+credential)
@@ -100,7 +100,7 @@ func TestKeyLimitsCannotBeEscaped(t *testing.T) {
 	})
 }
 
-// Only one node has the replica, so the other forwards its watch.
+// Only one of the two nodes hosts the shard, so the test covers both a local watch and a forwarded watch.
 func TestKeyLimitsApplyToOpenWatches(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		requireFakeClock(t)
@@ -149,7 +149,7 @@ func TestKeyLimitsApplyToPushTargets(t *testing.T) {
 	})
 }
 
-func TestVisitorsLeaveConnectionsForTheBackend(t *testing.T) {
+func TestBrowserWatchesCannotUseAllConnections(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		requireFakeClock(t)
 		for _, limit := range []string{"connections_max", "watch_streams_max"} {

@@ -22,7 +22,7 @@ func TestWrongKeys(t *testing.T) {
 		good := node.Info.APIKey
 		parts := strings.Split(good, "_")
 		answers := make(map[string]bool)
-		for name, key := range map[string]string{ // keyed by defect
+		for name, key := range map[string]string{ // each name says what is wrong with the API key
 			"missing":        "",
 			"garbled":        "flk_%%%",
 			"no key at all":  "hello",
@@ -44,7 +44,7 @@ func TestWrongKeys(t *testing.T) {
 			answers[e.Message] = true
 			require.NotContains(t, e.Message, parts[1], name)
 		}
-		require.Len(t, answers, 1, "the message tells one wrong key from another")
+		require.Len(t, answers, 1, "all invalid keys must get the same message")
 	})
 }
 

@@ -43,12 +43,12 @@ func TestLockRunsCommands(t *testing.T) {
 	ns := node.Client(t).Namespace("default")
 
 	ran := home.Run(t, "lock", "reports", "--", "sh", "-c", `echo "token $FLOTILLA_FENCING_TOKEN"; sleep 1000 & echo $!; exit 7`)
-	require.Equal(t, 7, ran.Code, "the command's own: %s", ran.Stderr)
+	require.Equal(t, 7, ran.Code, "expected the command's exit code: %s", ran.Stderr)
 	lines := strings.Fields(ran.Stdout)
 	require.Equal(t, []string{"token", "1"}, lines[:2])
 	child, err := strconv.Atoi(lines[2])
 	require.NoError(t, err)
-	require.False(t, runs(child), "what the command has started ends with it")
+	require.False(t, runs(child), "child processes must exit with the command")
 
 	for what, tt := range map[string]struct {
 		code int
@@ -71,7 +71,7 @@ func TestLockRunsCommands(t *testing.T) {
 	}
 
 	require.Zero(t, home.Run(t, "lock", "nightly", "--at-least", "20s", "--", "true").Code)
-	require.Equal(t, 5, home.Run(t, "lock", "nightly", "--wait", "0", "--", "true").Code, "it is kept, though nobody runs")
+	require.Equal(t, 5, home.Run(t, "lock", "nightly", "--wait", "0", "--", "true").Code, "--at-least keeps the lock after the command exits")
 
 	held, err := ns.Locks.Acquire(t.Context(), "reports", nil)
 	require.NoError(t, err)
@@ -85,7 +85,7 @@ func TestLockRunsCommands(t *testing.T) {
 		return err == nil && info.WaiterCount == 1
 	}, time.Minute, 10*time.Millisecond)
 	require.NoError(t, held.Release(t.Context()))
-	require.Equal(t, 127, waiting().Code, "it had its turn")
+	require.Equal(t, 127, waiting().Code, "the waiter acquired the lock and tried to run its command")
 
 	fenced := func(token string) int {
 		return home.Run(t, "kv", "put", "reports/today", "done", "--fence", "reports:"+token).Code
@@ -162,7 +162,7 @@ func TestCommandStopsWhenItsLockHolderDies(t *testing.T) {
 	for name, tt := range map[string]struct {
 		signal syscall.Signal
 		to     func(holder, guard, command int) []int
-		code   int // the holder's exit code after it resumes, or -1 if it never does
+		code   int // the expected exit code of `flotilla lock`, or -1 if the test kills it
 	}{
 		"holder-killed":  {syscall.SIGKILL, func(holder, _, _ int) []int { return []int{holder} }, -1},
 		"holder-stopped": {syscall.SIGSTOP, func(holder, _, _ int) []int { return []int{holder} }, 5},
@@ -181,14 +181,14 @@ func TestCommandStopsWhenItsLockHolderDies(t *testing.T) {
 			}
 			next, err := ns.Locks.Acquire(t.Context(), name, nil)
 			require.NoError(t, err)
-			require.False(t, runs(child), "what the command has started runs on")
-			require.False(t, runs(command), "the command runs on")
+			require.False(t, runs(child), "the command's child is still running")
+			require.False(t, runs(command), "the command is still running")
 			if tt.code >= 0 {
 				require.NoError(t, syscall.Kill(holder, syscall.SIGCONT))
 				got := ended()
 				require.Equal(t, tt.code, got.Code, got.Stderr)
 			}
-			require.Eventually(t, func() bool { return !runs(guard) }, time.Minute, 10*time.Millisecond, "the guard has done its work")
+			require.Eventually(t, func() bool { return !runs(guard) }, time.Minute, 10*time.Millisecond, "the supervisor process must exit")
 			require.NoError(t, next.Release(t.Context()))
 		})
 	}

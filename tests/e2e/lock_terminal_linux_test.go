@@ -98,7 +98,7 @@ func waitEnd(t *testing.T, ended <-chan struct{}) {
 	select {
 	case <-ended:
 	case <-time.After(time.Minute):
-		require.Fail(t, "the script goes on")
+		require.Fail(t, "the script did not exit")
 	}
 }
 
@@ -130,7 +130,7 @@ func TestLockOnATerminal(t *testing.T) {
 		waitEnd(t, ended)
 		require.NotContains(t, s.text(), "ended")
 	})
-	t.Run("what is ignored stays ignored", func(t *testing.T) {
+	t.Run("an ignored signal stays ignored", func(t *testing.T) {
 		t.Parallel()
 		s, ended := runScript(t, home, `trap "" INT; flotilla lock e -- sh -c 'kill -INT $$; echo alive'`)
 		waitEnd(t, ended)

@@ -101,7 +101,7 @@ func TestLockJSONWaits(t *testing.T) {
 			require.False(t, first.Waiting)
 			c.post(t, "flotilla.v1."+of.take, name+`"lease":"7","wait":"0.01s"}`).refusedRPC(t, "failed_precondition", held)
 			second := call(of.take, name+`"lease":"7","line_up":true}`)
-			require.Equal(t, claim{second.Token, true, 0}, second, "who gave up has left the line")
+			require.Equal(t, claim{second.Token, true, 0}, second, "the waiter that timed out has left the wait queue")
 			require.True(t, call(of.await, name+`"token":"`+second.Token+`","wait":"0.01s"}`).Waiting)
 
 			type answer struct {
@@ -127,7 +127,7 @@ func TestLockJSONWaits(t *testing.T) {
 	})
 }
 
-// TestLocksOfTheSDK has workers on two nodes of a cluster. One of them dies.
+// TestLocksOfTheSDK runs two clients on different nodes. One closes while it holds a lock, and the other then acquires that lock.
 func TestLocksOfTheSDK(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		cluster := process.NewCluster(t, 3)
@@ -223,9 +223,9 @@ func TestWaitersKeepTheirQueuePosition(t *testing.T) {
 	})
 }
 
-// TestWaitingAndLeadingOutlastOutages uses outages longer than the TTLs. Waiters and candidates keep waiting, holders are
+// TestLockWaitersAndCandidatesSurviveOutages uses outages longer than the TTLs. Waiters and candidates keep waiting, holders are
 // notified of their loss, and Lead regains leadership.
-func TestWaitingAndLeadingOutlastOutages(t *testing.T) {
+func TestLockWaitersAndCandidatesSurviveOutages(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -268,7 +268,7 @@ func TestWaitingAndLeadingOutlastOutages(t *testing.T) {
 			_, err := late.Locks.Acquire(ctx, "b", nil)
 			waiting <- err
 		}()
-		<-held.Lost() // detected by the client's clock, long after the other TTLs have expired
+		<-held.Lost() // this 3 s TTL is the longest, so the waiters' 1 s leases have expired too
 		require.ErrorIs(t, held.Err(), flotilla.ErrLeaseNotFound)
 		select {
 		case err := <-waiting:
@@ -288,7 +288,7 @@ func TestWaitingAndLeadingOutlastOutages(t *testing.T) {
 	})
 }
 
-// A candidate that stayed in the wait queue would be elected, and block the election for its TTL.
+// If a closed client's candidate stayed in the wait queue, it could be elected and block the election until its lease expired.
 func TestClosingAClientWithdrawsItsCandidates(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {

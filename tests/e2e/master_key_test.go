@@ -23,7 +23,7 @@ import (
 
 const heldHeader = "the value of a secret header"
 
-// A keyHolder is the dev tenant, with every kind of credential that depends on a master key.
+// A keyHolder holds one of each kind of credential that depends on a master key, all for the dev tenant.
 type keyHolder struct {
 	t        *testing.T
 	node     *process.Process
@@ -96,7 +96,7 @@ func oldMasterKeys(t *testing.T, node *process.Process, kind string) (ids []stri
 	return ids
 }
 
-func TestMasterKeyRotationFailsNoCall(t *testing.T) {
+func TestRequestsSucceedDuringMasterKeyRotation(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := drillCluster(t, 3)
 		h := newKeyHolder(t, node)
@@ -116,7 +116,7 @@ func TestMasterKeyRotationFailsNoCall(t *testing.T) {
 			require.Contains(t, operate(t, node, failed, "master-key retire "+id), "wait, or use --force")
 			operate(t, node, done, "master-key retire --force "+id)
 		}
-		require.Error(t, h.whoAmI(h.token), "although the node has verified it before")
+		require.Error(t, h.whoAmI(h.token), "a token signed with a retired key is rejected, even if it was verified before")
 		h.issue()
 		h.requireWorking()
 	})

@@ -29,7 +29,7 @@ func TestNodeStartedOnAnotherNodesData(t *testing.T) {
 		require.Eventually(t, func() bool {
 			status := c.Status(0)
 			return status != nil && status.NodeState("n4") != "" && len(status.Nodes) == 3 && strings.Contains(c.Nodes[2].Output(), "was=n3 is=n4")
-		}, time.Minute, 10*time.Millisecond, "under a name that is free it is renamed, and says so")
+		}, time.Minute, 10*time.Millisecond, "a node started with an unused name is renamed, and logs the change")
 
 		etcd := t.TempDir()
 		require.NoError(t, os.MkdirAll(filepath.Join(etcd, "member", "snap"), 0o700))
@@ -76,7 +76,7 @@ func TestUnresolvableHostNames(t *testing.T) {
 	empty := func() string { return filepath.Join(t.TempDir(), "data") }
 	require.Contains(t, c.Refused(t, "--data-dir", empty(), "--bootstrap", "--insecure", "--listen-api", nowhere+":0"), "an address of this machine")
 
-	// The node is unreachable, so it can become ready only before it is assigned a replica.
+	// Do not wait for readiness: peers cannot reach this node, so it may never become ready.
 	p := c.Launch(t, "--insecure", "--join", nowhere+":7701", "--advertise-raft", nowhere+":0")
 	for _, told := range []string{"flag=--join name=" + nowhere + ` advice="correct it`, "flag=--advertise-raft name=" + nowhere + ` advice="other nodes may not find`} {
 		require.Eventually(t, func() bool { return strings.Contains(p.Output(), told) }, time.Minute, 10*time.Millisecond, told)

@@ -149,7 +149,7 @@ func (d *description) requireAllSeen(t *testing.T, prefix string) {
 	for id, at := range d.operations {
 		for status := range d.object(at + "/responses") {
 			if strings.HasPrefix(nameIn(at, 2), prefix) {
-				require.True(t, d.seen[id+" "+status], "no request here gets the answer %s of %s", status, id)
+				require.True(t, d.seen[id+" "+status], "no request in this test covers response %s of %s", status, id)
 			}
 		}
 	}
@@ -232,7 +232,7 @@ func TestPlainResponsesMatchOpenAPI(t *testing.T) {
 	d.curl.post(t, "flotilla.v1.LeaseService/GrantLease", `{"id": "7", "ttl": "3600s"}`).ok(t)
 	d.curl.post(t, "flotilla.v1.RegistryService/RegisterInstance", `{"lease": "7", "instance": {"service": "s", "id": "i", "address": "::1", "port": 80}}`).ok(t)
 	for _, suffix := range []string{"", "InNamespace"} {
-		// call takes an operation ID, path parameters and a query, separated by spaces.
+		// call sends a request written as "OPERATION_ID PATH_PARAMETER... ?QUERY", and validates the response.
 		call := func(request, body string, headers ...string) answer {
 			t.Helper()
 			request, query, _ := strings.Cut(request, " ?")

@@ -24,7 +24,7 @@ func operatorOf(t *testing.T, c *process.Cluster, node int) func(args string) pr
 	}
 }
 
-// A standalone node has no liveness lease and cannot get more replicas. Neither is a problem to report.
+// A standalone node sends no heartbeats and has one replica per shard. `placement status` must not report either as a problem.
 func TestPlacementOfDevNodeIsHealthy(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
@@ -108,7 +108,7 @@ func TestOperatorControlsPlacement(t *testing.T) {
 		}
 		require.Contains(t, run("placement history").Stdout, "its node is drained")
 
-		// Placement is paused again, and one replica is moved back manually.
+		// Placement pauses again once the applied plan has finished. The test then moves one replica back to n4 manually.
 		require.Eventually(t, func() bool { return strings.Contains(run("placement status").Stdout, "is paused since") }, time.Minute, 50*time.Millisecond)
 		// The move is requested during the pause, because balancing could otherwise give n4 that replica first.
 		require.Equal(t, done, run("placement undrain n4").Code)
@@ -131,7 +131,7 @@ func TestOperatorControlsPlacement(t *testing.T) {
 			require.Contains(t, log, `"act":"AdminService.`+act+`"`)
 		}
 
-		// The output distinguishes a replica that cannot truncate its log from those that did.
+		// With n4 down, `placement snapshot` reports an error for n4's replica and success for the other replicas.
 		c.Nodes[3].Kill(t)
 		require.Eventually(t, func() bool {
 			result = run("placement snapshot 2")

@@ -67,8 +67,8 @@ func TestLocksByPlainHTTP(t *testing.T) {
 	})
 }
 
-// TestARetryTakesALockOnce checks that retries are idempotent, and that a rejected request can succeed once the lock is free.
-func TestARetryTakesALockOnce(t *testing.T) {
+// TestRetriedLockRequestIsIdempotent checks that retries are idempotent, and that a rejected request can succeed once the lock is free.
+func TestRetriedLockRequestIsIdempotent(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
 		const lock = "/v1/locks/once"
@@ -80,7 +80,8 @@ func TestARetryTakesALockOnce(t *testing.T) {
 	})
 }
 
-// A request for an exclusive lock must not get the token of a shared lock.
+// Reusing an idempotency key with a different lock mode is rejected. Otherwise a request for an exclusive lock could get a shared lock's
+// token.
 func TestRetryMustRequestTheSameLockMode(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
@@ -125,7 +126,7 @@ func TestDisconnectedCallerLeavesTheWaitQueue(t *testing.T) {
 
 // The holder never renews its lease, so the lock passes to a waiter. This works even though the waiter has waited for longer
 // than the TTL that it requested.
-func TestWaitingByPlainHTTPOutlastsItsTTL(t *testing.T) {
+func TestPlainHTTPLockWaitCanExceedTheTTL(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
 		first := takeByHTTP(t, c, "/v1/locks/l?ttl=12s")
@@ -134,7 +135,7 @@ func TestWaitingByPlainHTTPOutlastsItsTTL(t *testing.T) {
 	})
 }
 
-// The application's lease must survive, because other resources besides the lock may be attached to it.
+// Releasing a lock over plain HTTP must not revoke a lease that the application granted, because keys or other locks may use that lease.
 func TestPlainHTTPKeepsAnApplicationsLease(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
@@ -146,7 +147,7 @@ func TestPlainHTTPKeepsAnApplicationsLease(t *testing.T) {
 	})
 }
 
-// TestPlainHTTPExtendsAndNacksMessages also covers dead-lettering.
+// TestPlainHTTPExtendsAndNacksMessages changes a message's visibility timeout, nacks the message, and finally dead-letters it.
 func TestPlainHTTPExtendsAndNacksMessages(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)

@@ -58,7 +58,7 @@ func TestPrometheusGetsAllTargetsOrNone(t *testing.T) {
 		requireRefused("many", "at most 1000 services")
 		requireTargets("many0", 1000)
 
-		// Each instance has some 5.6 KB of labels.
+		// Each instance gets about 5.6 KB of labels, so 3,200 instances exceed the 16 MiB response limit.
 		var metadata []string
 		for i := range 64 {
 			metadata = append(metadata, fmt.Sprintf(`"k%02d": %q`, i, strings.Repeat("x", 52)))

@@ -48,17 +48,17 @@ func TestPlainHTTP(t *testing.T) {
 		require.True(t, first.More)
 		c.put(t, "/v1/kv/list/d", "later").ok(t)
 		c.get(t, "/v1/kv?prefix=list/&start="+url.QueryEscape(first.Next)+"&revision="+first.Revision).ok(t).decode(t, &rest)
-		require.Len(t, rest.Keys, 1, "a list goes on as of its revision")
+		require.Len(t, rest.Keys, 1, "the next page is read at the first page's revision")
 		require.False(t, rest.More)
 		var on plainList
-		require.Regexp(t, `^[\w-]+$`, first.Cursor, "shells drop a zero byte, and URLs need no escapes")
+		require.Regexp(t, `^[\w-]+$`, first.Cursor, "a cursor must be safe to use in shells and URLs")
 		c.get(t, "/v1/kv?cursor="+first.Cursor).ok(t).decode(t, &on)
-		require.Equal(t, rest, on, "the cursor alone goes on with the same list")
+		require.Equal(t, rest, on, "the cursor alone is enough to get the next page")
 		c.get(t, "/v1/kv?prefix=list/&limit=2&cursor="+first.Cursor).ok(t)
 		var keys, without plainList
 		c.get(t, "/v1/kv?prefix=list/&limit=2&keys_only=true").ok(t).decode(t, &keys)
 		c.get(t, "/v1/kv?cursor="+keys.Cursor).ok(t).decode(t, &without)
-		require.Empty(t, without.Keys[0].Value, "it goes on without the values")
+		require.Empty(t, without.Keys[0].Value, "the cursor preserves keys_only")
 		c.get(t, "/v1/kv?prefix=list/&limit=&revision=&keys_only").ok(t) // empty parameters, as a URL template produces them
 		for _, query := range []string{"prefix=other/&cursor=" + first.Cursor, "revision=1&cursor=" + first.Cursor, "cursor=", "cursor=bGlzdA", "cursor=" + first.Cursor[1:]} {
 			c.get(t, "/v1/kv?"+query).refused(t, http.StatusBadRequest, flotillav1.Reason_REASON_INVALID_FIELD)
@@ -136,9 +136,9 @@ func TestPlainHTTP(t *testing.T) {
 		c.put(t, "/v1/ns/emptied/kv/a", "a").ok(t)
 		require.Contains(t, c.delete(t, "/v1/ns/emptied/kv?all=true").ok(t).body, `"deleted":"1"`)
 	})
-	t.Run("for a time", func(t *testing.T) {
+	t.Run("TTL", func(t *testing.T) {
 		first := c.put(t, "/v1/kv/session?ttl=1h", "eve", "Idempotency-Key", "session").ok(t)
-		require.Equal(t, first.body, c.put(t, "/v1/kv/session?ttl=1h", "eve", "Idempotency-Key", "session").ok(t).body, "a retry is no other write")
+		require.Equal(t, first.body, c.put(t, "/v1/kv/session?ttl=1h", "eve", "Idempotency-Key", "session").ok(t).body, "a retry does not write again")
 		var got struct{ KV struct{ Lease string } }
 		c.post(t, "flotilla.v1.KVService/Get", `{"key":"`+base64.StdEncoding.EncodeToString([]byte("session"))+`"}`).ok(t).decode(t, &got)
 		var lease struct{ GrantedTTL string }
@@ -156,7 +156,7 @@ func TestPlainHTTP(t *testing.T) {
 		c.put(t, "/v1/kv/session?ttl=30", "adam", once...).refused(t, http.StatusPreconditionFailed, flotillav1.Reason_REASON_KEY_EXISTS)
 		c.delete(t, "/v1/kv/session").ok(t)
 		c.put(t, "/v1/kv/session?ttl=30", "adam", once...).ok(t)
-		require.Equal(t, "adam", c.get(t, "/v1/kv/session").ok(t).body, "what was refused may be tried again")
+		require.Equal(t, "adam", c.get(t, "/v1/kv/session").ok(t).body, "a rejected request can be retried with the same idempotency key")
 		for _, ttl := range []string{"", "0", "-1", "soon"} {
 			c.put(t, "/v1/kv/session?ttl="+ttl, "eve").refused(t, http.StatusBadRequest, flotillav1.Reason_REASON_INVALID_FIELD)
 		}
@@ -220,7 +220,7 @@ func plainBodies(t *testing.T, c curl) {
 	kept := func() {
 		t.Helper()
 		now := c.get(t, "/v1/kv/b", "Range", "bytes=0-2").ok(t)
-		require.Equal(t, whole, now.body, "a range that is asked for may be ignored")
+		require.Equal(t, whole, now.body, "the Range header is ignored")
 		require.Equal(t, etag, now.header.Get("ETag"))
 	}
 	c.put(t, "/v1/kv/b", "part", "Content-Range", "bytes 0-3/15").refused(t, http.StatusBadRequest, invalid)
@@ -251,7 +251,7 @@ func plainBodies(t *testing.T, c curl) {
 	require.Equal(t, http.StatusBadRequest, send("Content-Length: 15", "the who", (*net.TCPConn).CloseWrite), "it is cut short")
 	require.Equal(t, http.StatusBadRequest, send("Transfer-Encoding: chunked", "7\r\nthe who\r\n", (*net.TCPConn).CloseWrite), "the last chunk is missing")
 	require.Equal(t, http.StatusExpectationFailed, send("Content-Length: 1\r\nExpect: a miracle", "v", nil))
-	require.Equal(t, http.StatusRequestEntityTooLarge, send("Content-Length: 100000000\r\nExpect: 100-continue", "", nil), "nobody need send it")
+	require.Equal(t, http.StatusRequestEntityTooLarge, send("Content-Length: 100000000\r\nExpect: 100-continue", "", nil), "rejected before the body is sent")
 	kept()
 	require.Equal(t, http.StatusOK, send("Transfer-Encoding: chunked", "7\r\nthe who\r\n8\r\nle value\r\n0\r\n\r\n", nil))
 	require.Equal(t, whole, c.get(t, "/v1/kv/b").ok(t).body)

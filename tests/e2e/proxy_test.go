@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// proxy stands between a client and a node, as nginx or a cloud's balancer does.
+// proxy is a reverse proxy between a client and a node. It imitates nginx or a cloud load balancer.
 type proxy struct {
 	// keeps makes the proxy buffer each whole request before forwarding it.
 	keeps bool
@@ -85,7 +85,7 @@ func TestTheClientWorksThroughProxies(t *testing.T) {
 			ns := client.Namespace("default")
 			key := strings.ReplaceAll(name, " ", "-") + "/"
 
-			// Holding a lease is the client's first call, and the lease must not be lost.
+			// Hold is the client's first call, so it must work before the client has detected whether the proxy supports streams.
 			lease, err := ns.Leases.Hold(t.Context(), 30*time.Second, nil)
 			require.NoError(t, err)
 			put, err := ns.KV.Put(t.Context(), key+"owner", []byte("1"), &flotilla.PutOptions{Lease: lease.ID()})
@@ -110,7 +110,7 @@ func TestTheClientWorksThroughProxies(t *testing.T) {
 				_, err = ns.KV.Put(t.Context(), key+"count", nil, nil)
 				require.NoError(t, err)
 			}
-			require.Less(t, p.streams.Load(), int32(8), "what was found out is remembered: there were more calls")
+			require.Less(t, p.streams.Load(), int32(8), "the client must not try a new stream for every call")
 
 			for left, renewed := lease.TTL(), false; !renewed; {
 				info, err := ns.Leases.Get(t.Context(), lease.ID(), nil)

@@ -97,7 +97,7 @@ func (r *pushReceiver) quiet(t *testing.T) {
 	require.Never(t, func() bool { return len(r.got) > 0 }, 4*time.Second, 100*time.Millisecond)
 }
 
-// pushUser manages the queue "q" of a namespace.
+// pushUser is a test client that manages the queue "q" of one namespace, and that queue's push target.
 type pushUser struct {
 	flotillav1connect.PushServiceClient
 	flotillav1connect.QueueServiceClient

@@ -122,7 +122,7 @@ func TestPushSecrets(t *testing.T) {
 		}
 
 		secret := succeeds(u.RotatePushSecret(t.Context(), &flotillav1.RotatePushSecretRequest{Queue: "q", Overlap: durationpb.New(4 * time.Second)}))(t).GetSigningSecret()
-		set.SigningSecret = secret // supplying the current secret again must not change the overlap
+		set.SigningSecret = secret // resubmitting the current secret must not change when the old secret expires
 		succeeds(u.SetPushTarget(t.Context(), set))(t)
 		succeeds(u.RotatePushSecret(t.Context(), &flotillav1.RotatePushSecretRequest{Queue: "q", SigningSecret: secret}))(t)
 		for _, overlaps := range []bool{true, false} {
@@ -279,7 +279,7 @@ func TestPushSurvivesMovesAndFailures(t *testing.T) {
 	})
 }
 
-func TestPushUsesOnlyChosenNodes(t *testing.T) {
+func TestPushRunsOnlyOnNodesThatEnableIt(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 1, "--data-shards", "1", "--push=false", "--push-allow", "127.0.0.0/8")
 		release := make(chan struct{}, 1)
@@ -334,7 +334,7 @@ func TestPushKeepsItsConcurrencyLimitDuringANetworkPartition(t *testing.T) {
 	})
 }
 
-func TestPushToTheClusterLosesNothing(t *testing.T) {
+func TestPushToTheClustersOwnPortsIsDeadLettered(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		u := newPushUser(t, dev.Info.APIURL, dev.Info.APIKey, "")

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// Only the exit status given in the flag dead-letters a message.
+// Only the exit status in --dead-letter-status sends a message to the dead-letter queue. Other failures are retried.
 func TestExitStatusDeadLettersAMessage(t *testing.T) {
 	t.Parallel()
 	dev := process.Shared(t)
@@ -35,7 +35,7 @@ func TestExitStatusDeadLettersAMessage(t *testing.T) {
 	require.Contains(t, dead[0].Reason, "exit status 65")
 	info, err := ns.Queue("jobs").Info(t.Context())
 	require.NoError(t, err)
-	require.EqualValues(t, 1, info.DeadLettered, "the other one comes again")
+	require.EqualValues(t, 1, info.DeadLettered, "the other message is retried")
 }
 
 func TestADeadLetterKeepsTheEndOfStderr(t *testing.T) {

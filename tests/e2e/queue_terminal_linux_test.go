@@ -10,7 +10,7 @@ import (
 
 func TestForwardingStderrDoesNotStopTheCommand(t *testing.T) {
 	t.Parallel()
-	// The output is larger than a pipe, so the command finishes only if the supervisor keeps reading.
+	// The output exceeds the pipe buffer, so the command finishes only if `queue consume` keeps reading its stderr.
 	const consume = `flotilla queue consume jobs -- sh -c 'seq 60000 >&2; echo finished'`
 	for name, script := range map[string]string{
 		"the terminal stops background output": `stty tostop; ` + consume + ` | cat`,

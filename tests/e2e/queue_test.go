@@ -29,7 +29,7 @@ func TestQueuesByPlainHTTP(t *testing.T) {
 		require.GreaterOrEqual(t, time.Since(asked), time.Second)
 		reads, err := strconv.Atoi(waited.header.Get("Flotilla-Read-Units"))
 		require.NoError(t, err)
-		require.Less(t, reads, 10, "who waits does not ask again and again")
+		require.Less(t, reads, 10, "a long poll must not read the queue repeatedly")
 
 		var sent struct {
 			ID        string
@@ -50,7 +50,7 @@ func TestQueuesByPlainHTTP(t *testing.T) {
 		require.Equal(t, http.StatusNoContent, c.delete(t, receipt).status)
 		c.delete(t, receipt).refused(t, http.StatusGone, flotillav1.Reason_REASON_RECEIPT_STALE)
 
-		// A retried receive returns immediately if its messages are already settled.
+		// A receive that is retried with the same idempotency key returns 204 immediately if its message was already acknowledged.
 		c.do(t, http.MethodPost, queue+"/messages", "one").ok(t)
 		once := c.do(t, http.MethodPost, queue+"/receive?wait=50s", "", "Idempotency-Key", "r").ok(t)
 		require.Equal(t, http.StatusNoContent, c.delete(t, queue+"/messages/"+once.header.Get("Flotilla-Receipt")).status)
@@ -69,7 +69,7 @@ func TestQueuesByPlainHTTP(t *testing.T) {
 	})
 }
 
-// A message, a key, a lock and a schedule change atomically, also through the CLI.
+// One `kv txn` command can atomically write a key, send and acknowledge messages, release a lock and change a schedule.
 func TestTransactionsSpanPrimitives(t *testing.T) {
 	t.Parallel()
 	home := process.Shared(t).Home

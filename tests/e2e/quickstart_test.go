@@ -26,8 +26,8 @@ func TestQuickStart(t *testing.T) {
 	line, _, _ = strings.Cut(line, "\n")
 	key, err := exec.Command("sh", "-c", "printf %s "+line).Output()
 	require.NoError(t, err)
-	require.Equal(t, node.Info.APIKey, string(key), "the line can be pasted all the same")
-	require.Contains(t, node.Output(), "\n  flotilla kv get greeting\n", "it is no go run here")
+	require.Equal(t, node.Info.APIKey, string(key), "the printed export line evaluates to the API key")
+	require.Contains(t, node.Output(), "\n  flotilla kv get greeting\n", "the hint uses the binary's name, not go run")
 	c := curlOf(node)
 	c.put(t, "/v1/kv/greeting", "hello").ok(t)
 	require.Equal(t, "hello", c.get(t, "/v1/kv/greeting").ok(t).body)
@@ -59,7 +59,7 @@ func TestQuickStart(t *testing.T) {
 	former := node.Info.APIKey
 	node.Start(t)
 	require.Equal(t, former, node.Info.APIKey, "a second start keeps the key")
-	require.Equal(t, "hello", curlOf(node).get(t, "/v1/kv/greeting").ok(t).body, "and the data")
+	require.Equal(t, "hello", curlOf(node).get(t, "/v1/kv/greeting").ok(t).body, "a second start keeps the data")
 
 	// If dev.json is damaged or lost, the node issues a new API key and keeps its data.
 	node.Stop(t)

@@ -41,7 +41,7 @@ func TestClusterGainsRegions(t *testing.T) {
 			node.Stop(t)
 			spelled := regions[i]
 			if i == 1 {
-				spelled = strings.ToUpper(spelled) // the same region as n1's
+				spelled = strings.ToUpper(spelled) // region names are case-insensitive
 			}
 			node.Start(t, "--region", spelled, "--zone", "a")
 			if i == 0 {
@@ -66,7 +66,7 @@ func TestClusterGainsRegions(t *testing.T) {
 		await("the first region leads", ledFrom("west"))
 		require.Regexp(t, `west +2 +3 +#1 +yes +[\d.]+ ms`, run("placement status").Stdout)
 
-		// Each shard has one voter in the region, so its leader must hand over to another region.
+		// Stop both nodes in "west". Leadership must move to "east", the next preferred region.
 		c.Nodes[2].Stop(t)
 		c.Nodes[3].Stop(t)
 		require.Equal(t, []string{"east"}, leaderRegions(regions, c.Status(0), c.Status(1)), "a shutdown follows the preference")

@@ -71,9 +71,9 @@ func TestInstancesOutliveAnOutage(t *testing.T) {
 		cancel()
 		known, err = cache.Instances(t.Context(), "orders")
 		require.NoError(t, err)
-		require.Len(t, known, 1, "what was known stays good")
+		require.Len(t, known, 1, "the cache keeps its instances during the outage")
 		node.Start(t)
-		require.NoError(t, <-watched, "it is on another lease, and was never gone")
+		require.NoError(t, <-watched, "the instance gets a new lease without disappearing from the watch")
 	})
 }
 
@@ -102,13 +102,13 @@ func TestDNS(t *testing.T) {
 		require.NoError(t, err)
 		var records []string
 		for _, record := range answer.Answer {
-			require.Zero(t, record.Header().Ttl, "nobody may keep it")
+			require.Zero(t, record.Header().Ttl, "records must not be cached")
 			records = append(records, strings.ReplaceAll(strings.TrimPrefix(record.String(), record.Header().String()), "\t", " "))
 		}
 		return answer, records
 	}
 	answer, records := ask("udp", "oRdErS.FLOTILLA.", dns.TypeA)
-	require.Len(t, records, 29, "those that fit")
+	require.Len(t, records, 29, "only 29 records fit in a UDP response")
 	require.True(t, answer.Truncated, "there are more than fit")
 	_, records = ask("tcp", "orders.flotilla.", dns.TypeA)
 	require.Len(t, records, 40, "the healthy ones")
@@ -209,7 +209,7 @@ func TestServiceRegister(t *testing.T) {
 		_, err := os.Stat(filepath.Join(node.Home.Dir, "started"))
 		return err == nil
 	}, time.Minute, 10*time.Millisecond)
-	require.Equal(t, 7, began.End(t), "the command had the signal, and its status is told")
+	require.Equal(t, 7, began.End(t), "the signal is forwarded, and the command's exit code is returned")
 	until(t, ns.Registry, "web", listed(0, 0))
 
 	require.Equal(t, 3, node.Home.Run(t, "service", "register", "web", "--", "sh", "-c", "exit 3").Code)

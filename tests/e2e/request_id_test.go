@@ -102,7 +102,8 @@ func TestRequestIDCannotBeReusedForAnotherWrite(t *testing.T) {
 	}
 }
 
-// TestCachedResponseRequiresPermission replays other callers' request IDs with restricted API keys.
+// TestCachedResponseRequiresPermission checks that replaying another caller's request ID returns the cached response only to an API key
+// that is allowed to make the original request.
 func TestCachedResponseRequiresPermission(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)

@@ -10,7 +10,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestRepeatedRestoreKeepsOperatorsDeleted runs a finished restore again, for a backup without tenants and for a removed tenant.
+// TestRepeatedRestoreKeepsOperatorsDeleted deletes an operator after a cluster restore, and checks that repeating the restore does not
+// bring the operator back.
 func TestRepeatedRestoreKeepsOperatorsDeleted(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		remove := func(node *process.Process, tenant string) {

@@ -72,7 +72,7 @@ func TestRestoreRejectsOldTokensAndReceipts(t *testing.T) {
 		require.Len(t, succeeds(restored.Queue("q").TryReceive(ctx, nil))(t), 1)
 		require.Len(t, succeeds(restored.WorkGroups.Get(ctx, "g"))(t).Workers[0].Partitions, 1)
 
-		// Renewing the former holder's lease keeps its key, but not its lock.
+		// Renewing the restored lease keeps its key alive. The restored locks must still expire one TTL after the restore.
 		<-time.After(ttl / 2)
 		require.True(t, renews(session))
 		for _, name := range []string{"a", "b"} {
@@ -128,8 +128,8 @@ func TestRestoreReusesNoVersionOrRunNumber(t *testing.T) {
 		dev, ctx, place := process.Dev(t), t.Context(), t.TempDir()
 		client := dev.Client(t)
 		schedules := flotillav1connect.NewScheduleServiceClient(http.DefaultClient, dev.Info.APIURL, connect.WithInterceptors(process.Bearer(dev.Info.APIKey)))
-		// issue returns the next version of a backed-up document, the next run number of a backed-up schedule, and the next
-		// version of the named document.
+		// issue publishes the document "old", runs the schedule "s" and publishes the named document. It returns the resulting version, run
+		// number and version.
 		issue := func(namespace, name string) []uint64 {
 			ns := client.Namespace(namespace)
 			succeeds(ns.Schedules.Run(ctx, "s"))(t)
@@ -167,7 +167,8 @@ func TestRestoreReusesNoVersionOrRunNumber(t *testing.T) {
 			require.True(t, succeeds(ns.Schedules.Delete(ctx, "s"))(t))
 		}
 
-		// The restore skipped ahead in these numbers. A rewind to a backup from before the restore must not undo that.
+		// A restore advances the version and run counters so that no number is reused. Rewinding to the same backup must not reset those
+		// counters.
 		folders := succeeds(filepath.Glob(filepath.Join(place, "dev.default.*")))(t)
 		operate(t, dev, done, "namespace delete --tenant dev default --yes")
 		operate(t, dev, done, "backup restore "+folders[0]+" dev/default")

@@ -54,7 +54,7 @@ func TestWatchAfterDataDirectoryRollback(t *testing.T) {
 			_, compacted := errors.AsType[*flotilla.CompactedError](err)
 			require.True(t, compacted, "%v", err)
 		case <-time.After(time.Minute):
-			require.Fail(t, "the watch was told nothing")
+			require.Fail(t, "the watch did not return an error")
 		}
 	})
 }

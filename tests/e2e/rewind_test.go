@@ -44,7 +44,7 @@ func TestRepeatedRewindChangesNothing(t *testing.T) {
 		require.Len(t, p.values(0), 3)
 		require.Regexp(t, fmt.Sprintf(`moment: +\S+ \(revision %d\)\n +source: +its own history\n +lost: `, good), first)
 
-		// A relative time resolves to a slightly later time on each run.
+		// Repeating a command with a relative --at gives a slightly later time. Such a repeat must be rejected without --again.
 		require.Contains(t, operate(t, dev, failed, rewind+at.Add(time.Microsecond).UTC().Format(time.RFC3339Nano)), "--again")
 		require.Len(t, p.values(0), 3)
 
@@ -85,7 +85,7 @@ func TestRepeatedRewindToTheNewestBackupChangesNothing(t *testing.T) {
 	})
 }
 
-func TestNamespaceRestoreDoesNotChooseBetweenClusters(t *testing.T) {
+func TestRestoreRequiresFromClusterIfBackupsAreAmbiguous(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		production, drill, place := process.Dev(t), process.Dev(t), t.TempDir()
 		planeOf(t, production, production, "dev/default", production.Info.APIKey).put("production", "", 0)
@@ -108,7 +108,7 @@ func TestNamespaceRestoreDoesNotChooseBetweenClusters(t *testing.T) {
 }
 
 // A rewind to the time just after an earlier rewind must not fall back to a backup from before that rewind.
-func TestMomentRightAfterARewindIsInTheHistory(t *testing.T) {
+func TestSecondRewindUsesHistoryInsteadOfAnOlderBackup(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		p := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey)
@@ -144,8 +144,8 @@ func TestDamagedBackupIsNotSkipped(t *testing.T) {
 	})
 }
 
-// TestRewindDoesNotReviveStaleState changes half of the state that is in a backup, and rewinds to the backup. The unchanged
-// half stays valid.
+// TestRewindDoesNotReviveStaleState takes a backup, invalidates some fencing tokens, receipts and leases, and rewinds to the backup. They
+// must stay invalid, and the untouched ones must stay valid.
 func TestRewindDoesNotReviveStaleState(t *testing.T) {
 	t.Parallel()
 	dev, ctx := process.Dev(t), t.Context()

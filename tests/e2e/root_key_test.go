@@ -37,7 +37,8 @@ func newRootKey() []byte {
 	return key
 }
 
-// rootKeyFlags writes a key file as a Windows editor would.
+// rootKeyFlags writes the keys to a file, and returns the flags that use it. The file has a BOM and CRLF line endings, as if edited on
+// Windows.
 func rootKeyFlags(t *testing.T, keys ...[]byte) []string {
 	t.Helper()
 	lines, path := []string{"\ufeff# root keys"}, filepath.Join(t.TempDir(), "root.key")
@@ -95,7 +96,8 @@ func readDisk(t *testing.T, path string) diskContents {
 	return disk
 }
 
-// unwrapAll returns the master keys that are wrapped anywhere in data. No API exports the token keys.
+// unwrapAll scans data for master keys that are encrypted with the root key, and returns them decrypted. The scan is needed because no API
+// exports the token signing keys.
 func unwrapAll(t *testing.T, root, data []byte) map[string]bool {
 	t.Helper()
 	const sealedBytes = 12 + keyring.KeyBytes + 16 // with the nonce and the tag

@@ -160,5 +160,5 @@ func TestConnectJSON(t *testing.T) {
 		refusedRPC(t, "out_of_range", flotillav1.Reason_REASON_REVISION_COMPACTED)
 	c.post(t, kvService+"Get", `{"key":"aw=="}`).ok(t).decode(t, &got)
 	require.Equal(t, "djI=", got.KV.Value, "nothing was lost")
-	require.Equal(t, "3", got.KV.ModRevision, "what was refused took no revision")
+	require.Equal(t, "3", got.KV.ModRevision, "rejected requests do not advance the revision")
 }

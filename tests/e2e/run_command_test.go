@@ -34,7 +34,8 @@ func TestCommandsExitWhenTheirRunnerIsKilled(t *testing.T) {
 	}
 }
 
-// A server is asked to shut down gracefully. The children of a shell that does not forward the signal are stopped afterwards.
+// SIGTERM to `service register` is forwarded to its command. The command's children are stopped too, even if it does not forward the
+// signal.
 func TestRegisteredCommandsStopWithTheirChildren(t *testing.T) {
 	t.Parallel()
 	home := process.Shared(t).Home

@@ -32,7 +32,7 @@ import (
 // secrets holds the values that must not leak, with their descriptions.
 type secrets map[string]string
 
-// add records a credential and its stored form, in every encoding.
+// add records a credential, its secret part, and the secret's SHA-256 hash in several encodings.
 func (s secrets) add(what, text string) {
 	s[what] = text
 	parts := strings.Split(text, "_")
@@ -124,7 +124,7 @@ func TestSecretsDoNotLeak(t *testing.T) {
 	}
 	etcdCalls(ctx, t, c, found, tell)
 	logs := c.Nodes[0].Output()
-	require.Contains(t, logs, "level=DEBUG msg=rpc", "the log is one of everything")
+	require.Contains(t, logs, "level=DEBUG msg=rpc", "debug logging is enabled")
 	audit, err := admins(operator).ListAudit(ctx, &adminv1.ListAuditRequest{PageSize: 1000})
 	require.NoError(t, err)
 	require.Greater(t, len(audit.GetEntries()), 5)
@@ -143,7 +143,7 @@ func TestSecretsDoNotLeak(t *testing.T) {
 	for place, text := range places {
 		for what, secret := range found {
 			if strings.Contains(text, secret) { // NotContains would print it all
-				require.Fail(t, "a secret is told", "%s is in %s", what, place)
+				require.Fail(t, "a secret has leaked", "%s is in %s", what, place)
 			}
 		}
 	}
@@ -182,7 +182,7 @@ func requireSealed(t *testing.T, dir string, found secrets) {
 		}
 		for what, secret := range found {
 			if strings.Contains(what, "hash") || what == "a value" || !bytes.Contains(data, []byte(secret)) {
-				continue // the stored form is expected on disk
+				continue // hashes and user values are expected on disk
 			}
 			name := filepath.Base(path)
 			require.True(t, name == "operator.token" || name == "tenant-test.json", "%s is in %s", what, path)
@@ -194,8 +194,8 @@ func requireSealed(t *testing.T, dir string, found secrets) {
 	}))
 }
 
-// TestFirstOperator checks that a new cluster writes one operator credential to an owner-only file, and reuses it after an
-// interrupted start.
+// TestFirstOperator checks that a new cluster writes one operator credential to a file with mode 0600. A restart must not create another
+// credential, even if the file was deleted.
 func TestFirstOperator(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
@@ -220,13 +220,13 @@ func TestFirstOperator(t *testing.T) {
 		require.Equal(t, first, again)
 		after, err := list(string(first))
 		require.NoError(t, err)
-		require.True(t, proto.Equal(before, after), "no other one is made")
+		require.True(t, proto.Equal(before, after), "a restart creates no second operator")
 
 		require.NoError(t, os.Remove(path))
 		node.Stop(t)
 		node.Start(t)
 		_, err = os.Stat(path)
-		require.True(t, os.IsNotExist(err), "who has removed the file gets no other credential")
+		require.True(t, os.IsNotExist(err), "a deleted credential file is not recreated")
 		_, err = list(string(first))
 		require.NoError(t, err)
 	})

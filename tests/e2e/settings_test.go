@@ -22,7 +22,7 @@ func TestSettings(t *testing.T) {
 	directory := func(name string) string { return filepath.Join(home.Dir, name) }
 	ports := []string{"--listen-api", "127.0.0.1:0", "--listen-ops", "127.0.0.1:0", "--listen-etcd", "127.0.0.1:0"}
 
-	// The startup error names the directory, which reveals the setting that took precedence.
+	// Each source sets a different invalid data directory, so the startup error shows which source took precedence.
 	write("data_dir: " + directory("from-file") + "\nlisten_ops: nonsense\n")
 	for _, dir := range []string{"from-file", "from-environment", "from-flag"} {
 		require.NoError(t, os.WriteFile(directory(dir), nil, 0o600)) // not a directory
@@ -37,7 +37,7 @@ func TestSettings(t *testing.T) {
 	wrong := home.With("FLOTILLA_DATA_SHARDS=many").Run(t, "dev", "--config", file)
 	require.Equal(t, usage, wrong.Code)
 	require.Contains(t, wrong.Stderr, "data_dri is not a setting")
-	require.Contains(t, wrong.Stderr, "FLOTILLA_DATA_SHARDS", "all that is wrong is told at once")
+	require.Contains(t, wrong.Stderr, "FLOTILLA_DATA_SHARDS", "all errors are reported together")
 	require.Equal(t, usage, home.Run(t, "dev", "--config", directory("missing.yaml")).Code)
 	require.Equal(t, usage, home.Run(t, "dev", "--nonsense").Code)
 }

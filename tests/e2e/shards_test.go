@@ -54,7 +54,7 @@ func TestShardsAreAddedAndRemoved(t *testing.T) {
 		require.Equal(t, "value", string(found.Value))
 		require.Contains(t, run("placement history").Stdout, "removed shard "+home)
 
-		// Restarted nodes do not revive the removed shards, and delete their data.
+		// The removed shards must not come back after a restart.
 		for _, node := range c.Nodes {
 			node.Stop(t)
 			node.Start(t)

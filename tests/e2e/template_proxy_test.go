@@ -178,7 +178,7 @@ func keepCalling(t *testing.T, url string) (stop func() (requests int, failures 
 
 // Instances are replaced under load, and each closes its port once the proxy stops using it. The proxy must reload exactly once
 // per change to the address list, and not for updates that leave the list unchanged.
-func TestIntegrationProxiesServeOverATemplate(t *testing.T) {
+func TestIntegrationTemplateReloadsProxiesWithoutFailedRequests(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	for name, newProxy := range map[string]func(*testing.T, *process.Home, string) realProxy{"HAProxy": newHAProxy, "nginx": newNginx} {

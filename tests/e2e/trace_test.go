@@ -97,7 +97,7 @@ func (c *collector) find(t *testing.T, what string, want func(toldSpan) bool) to
 	}
 }
 
-// caller returns a client span and a context that carries it.
+// caller creates a random span context that stands in for the client's span, and returns it with a context that carries it.
 func caller(ctx context.Context, flags trace.TraceFlags) (context.Context, trace.SpanContext) {
 	var id trace.TraceID
 	var span trace.SpanID
@@ -200,8 +200,8 @@ func TestTraces(t *testing.T) {
 	for _, span := range c.seen {
 		require.NotContains(t, strings.ToLower(span.all), "hidden")
 		require.NotContains(t, span.all, node.Info.APIKey)
-		require.NotEqual(t, unsampled.TraceID().String(), span.trace, "its caller does not trace it")
-		require.False(t, span.parent == "" && (span.name == "put" || strings.HasPrefix(span.name, "PUT")), "and no other trace is begun for it")
+		require.NotEqual(t, unsampled.TraceID().String(), span.trace, "an unsampled call must export no span")
+		require.False(t, span.parent == "" && (span.name == "put" || strings.HasPrefix(span.name, "PUT")), "an unsampled call must not start a new trace")
 	}
 	other := process.NewHome(t).With("OTEL_TRACES_EXPORTER=zipkin").Dev(t, t.TempDir())
 	require.Contains(t, other.Output(), `must be otlp or none`)

@@ -71,8 +71,8 @@ func (u triggerUser) next(name string) *flotilla.KeyChange {
 	return succeeds(flotilla.ParseKeyChange(m.Body))(u.t)
 }
 
-// requireHeld requires that a trigger holds back a change until the trigger is resumed. It returns the number of earlier
-// messages.
+// requireHeld checks that a trigger is paused for the given reason, and delivers a new change only after it is resumed. It returns the
+// number of messages that arrived before that change.
 func (u triggerUser) requireHeld(name string, reason flotillav1.TriggerPauseReason) (earlier int) {
 	u.t.Helper()
 	u.await(name, func(t *flotilla.Trigger) bool { return t.PauseReason == reason })
@@ -161,7 +161,7 @@ func TestTriggersWaitForSpace(t *testing.T) {
 			u.put(fmt.Sprint("new/", i), "")
 		}
 		require.NoError(t, succeeds(u.Locks.Acquire(ctx, "lock", nil))(t).Release(ctx))
-		for range 3 { // a consumer that keeps up is still served
+		for range 3 { // the trigger with the short queue must keep delivering
 			u.next("small")
 		}
 		succeeds(u.Queue("large").Purge(ctx))(t)
@@ -169,7 +169,7 @@ func TestTriggersWaitForSpace(t *testing.T) {
 	})
 }
 
-func TestTriggersDependOnCredentialAndLocation(t *testing.T) {
+func TestTriggersArePausedByRevocationsAndRestores(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		ctx, u, tenant := t.Context(), newTriggerUser(t, dev, dev.Info.APIKey, "default"), tenantService(dev, dev.Info.APIKey)

@@ -77,7 +77,7 @@ func rewindDeadlines(t *testing.T, fromBackup bool) {
 	require.Len(t, planeOf(t, dev, dev, "dev/default", dev.Info.APIKey).values(0), 1)
 }
 
-func TestRewindRestoresTheTTLThatAMessageWaitsFor(t *testing.T) {
+func TestRewindKeepsMessagesWaitingForLeaseExpiry(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev, ctx := process.Dev(t), t.Context()
 		ns := dev.Client(t).Namespace("default")

@@ -12,8 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestUpgradeHoldWithoutAnUpgrade runs the commands on a cluster that is up to date. The tests in tests/chaos run them
-// during upgrades from the releases.
+// TestUpgradeHoldWithoutAnUpgrade runs the `upgrade` commands on a cluster that has no pending upgrade. tests/chaos covers real upgrades.
 func TestUpgradeHoldWithoutAnUpgrade(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t, "--hold-upgrade")

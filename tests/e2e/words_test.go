@@ -40,7 +40,7 @@ func TestGuessedCommandsWorkOrGiveAHint(t *testing.T) {
 		require.Contains(t, home.Run(t, "key", verb, "--allow", "read:defalt:cfg/").Stderr, `namespace "defalt" does not exist`, verb)
 	}
 	require.Zero(t, home.With("FLOTILLA_TTL=1h").Run(t, "kv", "put", "stays", "v").Code)
-	require.NotContains(t, home.Run(t, "kv", "get", "stays", "-o", "json").Stdout, `"lease"`, "the variable is that of locks")
+	require.NotContains(t, home.Run(t, "kv", "get", "stays", "-o", "json").Stdout, `"lease"`, "FLOTILLA_TTL does not apply to kv put")
 	require.Zero(t, home.Run(t, "kv", "put", "wild\x1b[31m", "v").Code)
 	wild := home.Run(t, "kv", "range", "--prefix", "wild", "--limit", "1")
 	require.Contains(t, wild.Stderr, `continue with --after $'wild\x1b[31m'`)
@@ -49,9 +49,9 @@ func TestGuessedCommandsWorkOrGiveAHint(t *testing.T) {
 	misspelt := home.With("FLOTILLA_API_ULR=x", "FLOTILLA_SERVICE_HOST=10.0.0.1", "FLOTILLA_PORT_7700_TCP=x", "FLOTILLA_NAMESPACE=default")
 	require.Equal(t, "flotilla: ignoring unknown setting FLOTILLA_API_ULR\n", misspelt.Run(t, "kv", "ls").Stderr)
 	broken := home.With("FLOTILLA_API_URL="+node.Info.APIURL, "FLOTILLA_API_KEY="+node.Info.APIKey+"\r\n")
-	require.Zero(t, broken.Run(t, "kv", "get", "s").Code, "a key that ends in a line break is one")
+	require.Zero(t, broken.Run(t, "kv", "get", "s").Code, "a line break after the API key is ignored")
 	marked := home.With("FLOTILLA_API_URL="+node.Info.APIURL, "FLOTILLA_API_KEY=\ufeff"+node.Info.APIKey)
-	require.Zero(t, marked.Run(t, "kv", "get", "s").Code, "the mark of a file is no part of a key")
+	require.Zero(t, marked.Run(t, "kv", "get", "s").Code, "a byte order mark before the API key is ignored")
 	curlOf(node).put(t, "/v1/kv/day?ttl=1d", "v").ok(t)
 }
 

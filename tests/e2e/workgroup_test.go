@@ -71,7 +71,7 @@ func (s *shift) until(t *testing.T, want map[string]int) {
 		select {
 		case <-s.changed:
 		case <-time.After(time.Minute):
-			require.FailNow(t, "the shares stay as they are", "%v, and not %v", got, want)
+			require.FailNow(t, "the partitions were not rebalanced", "%v, and not %v", got, want)
 		}
 	}
 }
@@ -156,7 +156,7 @@ func TestStuckWorkersLoseTheirPartitions(t *testing.T) {
 		tokens := make(chan uint64, 3)
 		err := ns.WorkGroups.Run(ctx, "g", &flotilla.WorkOptions{Partitions: 1}, func(ctx context.Context, p *flotilla.Partition) error {
 			tokens <- p.Token
-			if len(tokens) == 3 { // this attempt makes progress
+			if len(tokens) == 3 { // end the test on the third assignment, after the stuck worker has lost the partition twice
 				cancel()
 			}
 			if len(tokens) == 1 { // the progress deadline is set while the worker is already running
@@ -238,7 +238,7 @@ func TestPublishInATransactionIsAtomic(t *testing.T) {
 		publish.Fence = nil
 		_, err = ns.KV.Txn(t.Context(), publish)
 		require.NoError(t, err)
-		require.Equal(t, "12", <-seen, "nothing of what was refused has reached anybody")
+		require.Equal(t, "12", <-seen, "the rejected transactions published nothing")
 		info, err := ns.Queue("mails").Info(t.Context())
 		require.NoError(t, err)
 		require.Equal(t, 2, info.Ready)

@@ -61,7 +61,7 @@ func readFile(t *testing.T, path ...string) string {
 	return string(data)
 }
 
-func TestTutorialEndsWithTheSample(t *testing.T) {
+func TestTutorialCodeMatchesTheSampleApplication(t *testing.T) {
 	t.Parallel()
 	for language, extension := range map[string]string{"go": ".go", "typescript": ".ts", "python": ".py"} {
 		t.Run(language, func(t *testing.T) {

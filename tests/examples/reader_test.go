@@ -26,14 +26,14 @@ const (
 	poll     = 50 * time.Millisecond
 )
 
-// A reader follows the tutorial in one language, from top to bottom.
+// A reader simulates a user who follows the tutorial in one language, from top to bottom.
 type reader struct {
-	// clone is the reader's clone, and project is the directory that the tutorial creates next to it.
+	// clone is the path of the Flotilla checkout, and project is the directory that the tutorial creates next to it.
 	clone, project string
-	// host replaces "127.0.0.1:77", with which all of the tutorial's addresses begin.
+	// host replaces the prefix "127.0.0.1:77" in the tutorial's addresses, so that each test uses its own port range.
 	host string
 	env  []string
-	// profile runs before each command.
+	// profile is shell code that runs before each command.
 	profile string
 	// adapt changes the page's commands for the test.
 	adapt *strings.Replacer
@@ -99,9 +99,8 @@ func makeClone(t *testing.T, clone, language string) {
 	}
 }
 
-// freePorts finds a port range in which all ports that the tutorial needs are free. It returns their common prefix: an address
-// without the last two digits. A UDP port reserves the range until the test ends. Package process and `flotilla dev` choose higher
-// ports.
+// freePorts finds a block of 100 ports in which the tutorial's ports are free, and returns its address prefix, such as "127.0.0.1:81". It
+// binds the block's first UDP port as a lock against parallel tests. Other suites use higher ports.
 func freePorts(t *testing.T) string {
 	t.Helper()
 	for hundreds := 81; hundreds < 100; hundreds++ {
@@ -127,7 +126,8 @@ func inUse(address string) bool {
 	return err != nil
 }
 
-// next creates the files that the page shows next, and returns the block after them. That block must contain part.
+// next returns the tutorial's next command or output block, which must contain the substring part. It first writes any source files that
+// precede that block.
 func (r *reader) next(t *testing.T, syntax, part string) string {
 	t.Helper()
 	for {

@@ -66,7 +66,7 @@ func TestIntegrationTutorial(t *testing.T) {
 	}
 }
 
-// startCluster starts `flotilla dev`, and returns the test's own view of the namespace.
+// startCluster starts `flotilla dev`, and returns its terminal and an SDK client for the default namespace.
 func startCluster(t *testing.T, r *reader) (*terminal, *flotilla.Namespace) {
 	t.Helper()
 	r.command(t, "go install") // the binary is already built

@@ -100,7 +100,7 @@ func requireEnded(t *testing.T, conn net.Conn) {
 	require.NotErrorIs(t, err, io.EOF)
 	var timeout net.Error
 	if require.ErrorAs(t, err, &timeout); timeout.Timeout() {
-		require.FailNow(t, "the connection goes on")
+		require.FailNow(t, "the connection is still open")
 	}
 }
 

@@ -26,7 +26,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// clientLatency delays each request of a client. Without it, the fake clock would stand still under a client that calls in a loop.
+// clientLatency delays each client request. The fake clock advances only when all goroutines are blocked, so a client that calls in a tight
+// loop would otherwise stop time.
 const clientLatency = 20 * time.Millisecond
 
 // backend implements process.Backend with goroutines.
@@ -56,7 +57,7 @@ func (b *backend) Listen(ctx context.Context, address string) (net.Listener, err
 
 // Dial implements process.Backend.
 func (b *backend) Dial(ctx context.Context, dialer *net.Dialer, address string) (net.Conn, error) {
-	if dialer.LocalAddr != nil { // a relay between nodes
+	if dialer.LocalAddr != nil { // only faultnet sets a source address
 		return b.relays.Dial(ctx, dialer, address)
 	}
 	return b.clients.Dial(ctx, dialer, address)
@@ -146,8 +147,8 @@ func (i *instance) whileAlive(w io.Writer) io.Writer {
 	})
 }
 
-// listen replaces port 0 with a port that is reserved on the real loopback too. A client that does not use
-// process.Dial is then refused, and cannot reach the server of another test.
+// listen listens on the in-memory network. For port 0 it picks a port that is also reserved on the real loopback interface, so that a
+// client that forgets process.Dial fails to connect instead of reaching another test's server.
 func (i *instance) listen(ctx context.Context, address string) (net.Listener, error) {
 	if address == "127.0.0.1:0" {
 		address = process.FreeAddress(i.t)

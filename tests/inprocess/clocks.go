@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// clocks has the *wallClock of each data directory.
+// clocks maps each node's data directory to its *wallClock.
 var clocks sync.Map
 
 // processStart has a monotonic reading, unlike the times of the fake clock.
@@ -29,7 +29,8 @@ func clockAt(dataDir string) *wallClock {
 	return clock
 }
 
-// now changes the wall time in the same way as package fault, because Add would also move the monotonic reading.
+// now returns the current time plus the offset. It edits the wall-clock seconds inside the time.Time directly, because Time.Add would also
+// move the monotonic reading.
 func (c *wallClock) now() time.Time {
 	now := processStart.Add(time.Since(processStart.Round(0)))
 	*(*uint64)(unsafe.Pointer(&now)) += uint64(c.offsetSeconds.Load()) << 30

@@ -10,7 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// disks has the simulated disk of each data directory. A process runs only one test.
+// disks maps each data directory to its simulated disk. A global is safe because each test runs in its own process.
 var disks = struct {
 	sync.Mutex
 	byDir map[string]*simdisk.Disk
@@ -29,7 +29,8 @@ func diskAt(dataDir string) *simdisk.Disk {
 	return disks.byDir[dataDir]
 }
 
-// syncFile is passed to fsync.Replace. Files outside data directories never lose power, so they need no sync.
+// syncFile replaces fsync during the test, and syncs a file on its simulated disk. Files outside data directories are not affected by
+// simulated power failures, so they need no sync.
 func syncFile(file *os.File) error {
 	disks.Lock()
 	for _, disk := range disks.byDir {

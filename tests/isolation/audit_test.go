@@ -23,7 +23,7 @@ type act struct {
 	method   string
 	request  proto.Message
 	subjects []string
-	// refused explains why the call is rejected here, and so has no entry.
+	// refused is the reason why the call is expected to fail and write no audit entry. It is empty if the call must succeed.
 	refused string
 }
 
@@ -97,8 +97,8 @@ func acts(a *tenant, second string) []act {
 	}
 }
 
-// ofClusters lists the actions that need several nodes or a dedicated node. TestOperatorControlsPlacement checks the entries for
-// placement. TestNamespaceIsBackedUp and TestTenantIsBackedUp check those for backups, whose calls share one entry.
+// ofClusters lists the admin RPCs that cannot run on this package's shared node. Their audit entries are left to tests/e2e: see
+// TestOperatorControlsPlacement, TestNamespaceIsBackedUp and TestTenantIsBackedUp.
 func ofClusters() []string {
 	return []string{
 		"AdminService.RemoveNode", "AdminService.ApplyPlacement", "AdminService.ResumePlacement", "AdminService.DrainNode",
@@ -106,7 +106,7 @@ func ofClusters() []string {
 		"AdminService.PreferRegions", // see TestClusterGainsRegions
 		"AdminService.AddShards", "AdminService.RemoveShard", "AdminService.KeepShard", "AdminService.MoveNamespace", "AdminService.CancelNamespaceMove",
 		"AdminService.BeginBackup", "AdminService.ReadBackup", "AdminService.EndBackup", "AdminService.BeginRestore", "AdminService.WriteRestore", "AdminService.EndRestore",
-		"AdminService.ListChanged", "AdminService.ReadPacked", // these require the mark that MarkCluster returns
+		"AdminService.ListChanged", "AdminService.ReadPacked", // these require the result of MarkCluster
 		"AdminService.CompleteRestore", "AdminService.AlignRestore", "AdminService.BeginTenantRestore", "AdminService.EndTenantRestore", "AdminService.RestoreOperators",
 		"AdminService.ReplaceNamespace", "AdminService.SendNamespace", "AdminService.ReceiveNamespace",
 		"AdminService.RestoreTenants", // see TestLargeClusterBackupIsPacked
@@ -168,12 +168,12 @@ func TestEveryAdminActionIsAudited(t *testing.T) {
 	for _, method := range append(methodsOf("flotilla.v1"), methodsOf("flotilla.admin.v1")...) {
 		service := string(method.Parent().Name())
 		if (service == "TenantService" || service == "AdminService" || strings.HasPrefix(service, "Settings")) && changes(method) {
-			require.True(t, done[service+"."+string(method.Name())], "nobody looks for the entry of %s.%s", service, method.Name())
+			require.True(t, done[service+"."+string(method.Name())], "no test checks the audit entry of %s.%s", service, method.Name())
 		}
 	}
 }
 
-// doAct makes a call as the tenant's owner or as an operator, and returns its id.
+// doAct makes a call with the tenant's API key, or as an operator for admin services, and returns the request ID.
 func doAct(t *testing.T, a *tenant, one act) (id string, err error) {
 	t.Helper()
 	base, credential, pkg := shared.node.APIURL(), a.key, "/flotilla.v1."

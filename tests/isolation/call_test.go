@@ -51,7 +51,7 @@ type answer struct {
 	err     error
 }
 
-// A caller calls any procedure of a port.
+// A caller can invoke any RPC, given its method descriptor.
 type caller interface {
 	call(ctx context.Context, method protoreflect.MethodDescriptor, credential string, requests ...proto.Message) answer
 }
@@ -59,7 +59,7 @@ type caller interface {
 // frame is a pre-encoded message, which lets one client type call every procedure.
 type frame struct{ data []byte }
 
-// frames is a pass-through codec that uses the name of the codec that encoded the frames.
+// frames is a Connect codec that passes pre-encoded messages through unchanged. name is their real encoding, "proto" or "json".
 type frames struct{ name string }
 
 func (c frames) Name() string { return c.name }
@@ -247,7 +247,7 @@ func (c overGRPC) call(ctx context.Context, method protoreflect.MethodDescriptor
 			return answer{err: err}
 		}
 	}
-	if method.Name() == "Snapshot" { // a tenant's concurrent snapshots are limited
+	if method.Name() == "Snapshot" { // drain the stream, because a tenant's concurrent snapshots are limited
 		for stream.RecvMsg(dynamicpb.NewMessage(method.Output())) == nil {
 			continue
 		}

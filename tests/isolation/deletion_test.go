@@ -41,7 +41,7 @@ func TestDeletedTenantsLeaveNoData(t *testing.T) {
 	_, err = operators.DeleteTenant(t.Context(), &adminv1.DeleteTenantRequest{Tenant: a.name, Grace: durationpb.New(0)})
 	require.NoError(t, err)
 	_, err = operators.ResumeTenant(t.Context(), &adminv1.ResumeTenantRequest{Tenant: a.name})
-	require.Error(t, err, "there is no grace")
+	require.Error(t, err, "a tenant deleted without a grace period cannot be resumed")
 	require.Eventually(t, func() bool {
 		_, err := operators.GetTenant(t.Context(), &adminv1.GetTenantRequest{Tenant: a.name})
 		return err != nil
@@ -60,7 +60,7 @@ func TestDeletedTenantsLeaveNoData(t *testing.T) {
 	b := createTenant(t, &adminv1.NewTenant{Name: a.name, Plan: "unlimited"})
 	own, err := as(b.key).tenants.GetUsage(t.Context(), &flotillav1.GetUsageRequest{})
 	require.NoError(t, err)
-	require.Empty(t, own.GetHours(), "what the former tenant has used")
+	require.Empty(t, own.GetHours(), "the new tenant must not see the deleted tenant's usage")
 	requireFinalUsage(t, had.GetTenant(), used.GetUsage())
 	next := newActor(t, b)
 	for _, s := range []step{
@@ -76,7 +76,7 @@ func TestDeletedTenantsLeaveNoData(t *testing.T) {
 	}
 	empty, err := as(b.key).kv.Range(t.Context(), &flotillav1.RangeRequest{})
 	require.NoError(t, err)
-	require.Greater(t, empty.GetRevision(), highest, "nothing that somebody has seen of the former one holds")
+	require.Greater(t, empty.GetRevision(), highest, "the deleted tenant's revisions must not be reused")
 	require.Empty(t, empty.GetKvs())
 	keys, err := as(b.key).tenants.ListAPIKeys(t.Context(), &flotillav1.ListAPIKeysRequest{})
 	require.NoError(t, err)
@@ -143,12 +143,12 @@ func TestDeletedNamespacesLeaveNoData(t *testing.T) {
 	require.Empty(t, leases.GetIds())
 	put, err := s.kv.Put(t.Context(), &flotillav1.PutRequest{Namespace: ns, Key: walkKey(), RequestId: "id"})
 	require.NoError(t, err)
-	require.Equal(t, found.GetRevision()+1, put.GetRevision(), "a request id of the former one is none of this one")
+	require.Equal(t, found.GetRevision()+1, put.GetRevision(), "the deleted namespace's request IDs are forgotten")
 
 	var told *flotillav1.WatchResponse
 	for stream.Receive() {
 		told = stream.Msg().GetWatch()
-		require.Empty(t, told.GetEvents(), "a watch of the former one sees the new one")
+		require.Empty(t, told.GetEvents(), "a watch on the deleted namespace got events from the new namespace")
 	}
 	reason := told.GetError().GetInfo().GetReason()
 	if stream.Err() != nil {

@@ -20,7 +20,7 @@ var varying = []protoreflect.Name{
 	"remaining_ttl", "cluster_id", "request_id", "since", "sent_at", "oldest_at", "due_at", "next_at", "next", "publish_time",
 }
 
-// ofCaller are the fields that contain the caller's own key IDs, or a hash of what it has sent.
+// ofCaller lists the fields that differ between tenants because they hold an API key ID or a request hash. Only their presence is compared.
 var ofCaller = []protoreflect.FullName{
 	"flotilla.v1.APIKey.id", "flotilla.v1.APIKey.created_by", "flotilla.v1.SetIssuerResponse.version", "flotilla.v1.ListIssuersResponse.versions",
 }

@@ -153,7 +153,7 @@ func TestRotationOverlaps(t *testing.T) {
 	require.Equal(t, served, get(old))
 	require.Equal(t, served, get(rotated.GetSecret()))
 	_, err = as(rotated.GetSecret()).kv.Put(t.Context(), &flotillav1.PutRequest{Key: walkKey()})
-	require.Equal(t, denied, answer{err: err}.verdict(), "it allows the same")
+	require.Equal(t, denied, answer{err: err}.verdict(), "the new key has the old key's permissions")
 	require.Eventually(t, func() bool { return get(old) == unauthenticated }, overlap+endMax, 10*time.Millisecond)
 	require.False(t, time.Now().Before(rotated.GetReplaced().GetExpireTime().AsTime()), "it ended too early")
 	require.Equal(t, served, get(rotated.GetSecret()))

@@ -49,10 +49,10 @@ func inNamespace(m protoreflect.Message, name string) (ok bool) {
 func requireSame(t *testing.T, what string, ask func(said string) string, foreign, absent string) {
 	t.Helper()
 	got, want := ask(foreign), ask(absent)
-	require.Equal(t, want, got, "%s tells that it exists", what)
+	require.Equal(t, want, got, "%s reveals that the resource exists", what)
 }
 
-// neighbors creates two tenants. Tenant a has the namespace ofA, a key, a lease and an issuer. Tenant b makes the calls.
+// neighbors creates two tenants. Tenant a has the namespace ofA, a second API key and an issuer. Tenant b makes the calls.
 func neighbors(t *testing.T) (a, b *tenant) {
 	t.Helper()
 	a, b = newTenant(t), newTenant(t)
@@ -240,7 +240,7 @@ func TestIssuersCannotBeProbed(t *testing.T) {
 
 	listed, err := as(a.key).tenants.ListIssuers(t.Context(), &flotillav1.ListIssuersRequest{})
 	require.NoError(t, err)
-	require.Equal(t, []string{"ci"}, listed.GetUnreachable(), "its administrators are")
+	require.Equal(t, []string{"ci"}, listed.GetUnreachable(), "the tenant's administrators can see that the issuer is unreachable")
 }
 
 func login(t *testing.T, etcd overGRPC, as func(said string) (name, password string)) func(string) string {
@@ -258,8 +258,8 @@ func suspend(t *testing.T, a *tenant) {
 	require.NoError(t, err)
 }
 
-// TestMetricsDoNotIdentifyTenants searches the unauthenticated pages of the operator port for tenant names and keys.
-func TestMetricsDoNotIdentifyTenants(t *testing.T) {
+// TestMetricsDoNotLeakTenantData searches the unauthenticated pages of the operator port for a tenant's namespace name, data and API key.
+func TestMetricsDoNotLeakTenantData(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
 	_, err := as(a.key).tenants.CreateNamespaces(t.Context(), &flotillav1.CreateNamespacesRequest{Names: []string{"zebra-crossing"}})

@@ -28,7 +28,8 @@ func TestResponsesDoNotDependOnOtherTenants(t *testing.T) {
 	}
 	known(t, called, append(methodsOf("flotilla.v1"), etcdMethods...))
 
-	// After this, new namespaces start at a time-based revision.
+	// Once any namespace has been deleted, new namespaces start at a revision derived from the time. Delete one now, so that all tenants in
+	// this test behave alike.
 	gone := as(newTenant(t).key).tenants
 	_, err := gone.DeleteNamespaces(t.Context(), &flotillav1.DeleteNamespacesRequest{Names: []string{"default"}})
 	require.NoError(t, err)
@@ -59,8 +60,8 @@ func TestResponsesDoNotDependOnOtherTenants(t *testing.T) {
 	require.Equal(t, before, other.possessions(t), "what another tenant has was changed")
 }
 
-// sinceBeginning makes revisions and fencing tokens, including those in receipts, relative to the namespace's start, which is a
-// timestamp times 1,000.
+// sinceBeginning makes responses from different namespaces comparable. Revisions and fencing tokens start at a timestamp times 1,000, so it
+// keeps only their last three digits, also inside receipts.
 func sinceBeginning(text string) string {
 	text = regexp.MustCompile(`\b\d{13}(\d{3})\b`).ReplaceAllString(text, "+$1")
 	return regexp.MustCompile(`\b[0-9a-z]{10,11}-[0-9a-z]+-[0-9a-z]+\b`).ReplaceAllStringFunc(text, func(receipt string) string {
@@ -73,7 +74,7 @@ func sinceBeginning(text string) string {
 	})
 }
 
-// noise keeps writing and watching until stop is called. It uses a namespace that is excluded from comparisons.
+// noise keeps writing until stop is called. It uses the namespace "other", which is excluded from comparisons.
 func (a *actor) noise(t *testing.T) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())

@@ -93,7 +93,8 @@ func TestWhoAmI(t *testing.T) {
 	require.NotNil(t, me.GetExpireTime())
 }
 
-// A caller with lock permission must not be able to inspect queues through a token.
+// The inspect permission covers locks, queues and work groups. An API key that lacks access to any of them must not get a token with
+// inspect.
 func TestDelegatingInspectRequiresEqualAccess(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
@@ -105,7 +106,7 @@ func TestDelegatingInspectRequiresEqualAccess(t *testing.T) {
 }
 
 // A schedule's message belongs to its queue, so inspecting it requires access to that queue.
-func TestInspectShowsSchedulesOfItsQueues(t *testing.T) {
+func TestInspectingAScheduleRequiresAccessToItsQueue(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
 	protocol := protocolsOf1(shared.node.APIURL(), "")[0]

@@ -35,7 +35,7 @@ func rooms(t *testing.T) []*room {
 		a := createTenant(t, &adminv1.NewTenant{Name: name, Plan: "unlimited"})
 		namespaces := []string{"a", "a--b", "a-b", "b-a", "default"}
 		_, err := as(a.key).tenants.CreateNamespaces(t.Context(), &flotillav1.CreateNamespacesRequest{Names: namespaces[:4]})
-		require.NoError(t, err, "the names of one tenant's namespaces are nothing to another's")
+		require.NoError(t, err, "namespace names are scoped to a tenant")
 		for _, ns := range namespaces {
 			begins, err := as(a.key).kv.Range(t.Context(), &flotillav1.RangeRequest{Namespace: ns})
 			require.NoError(t, err)
@@ -148,8 +148,8 @@ func (at *room) requireUnder(ctx context.Context, t require.TestingT, by service
 	require.Equal(t, at.list(func(k string) bool { return strings.HasPrefix(k, prefix) }), got)
 }
 
-// TestPrefixPermissionsAreEnforced reads and watches with API keys that are limited to a prefix. Results must match the model, and any access
-// outside the prefix is rejected.
+// TestPrefixPermissionsAreEnforced reads with API keys that are limited to a prefix. Results must match the model, and reads outside the
+// prefix or namespace must be rejected.
 func TestPrefixPermissionsAreEnforced(t *testing.T) {
 	t.Parallel()
 	list := rooms(t)[:5]

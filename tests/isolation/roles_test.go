@@ -34,7 +34,7 @@ func TestOperatorsCannotEscalateThroughCredentials(t *testing.T) {
 		for name, credential := range maps.Clone(credentials) {
 			own := as(credential).tenants
 			made, err := own.CreateAPIKey(t.Context(), &flotillav1.CreateAPIKeyRequest{})
-			require.NoError(t, err, "it may all that its maker may")
+			require.NoError(t, err, "a new key inherits its creator's permissions")
 			credentials["a key of "+name] = made.GetSecret()
 			replaced, err := own.RotateAPIKey(t.Context(), &flotillav1.RotateAPIKeyRequest{Id: idOf(a.allow(t))})
 			require.NoError(t, err)

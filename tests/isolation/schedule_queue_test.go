@@ -13,8 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Requests for a schedule do not name its queue. A caller who may not send to that queue can neither run the schedule nor see its
-// message, but can pause and delete it.
+// Running, resuming or reading a schedule requires send permission on its target queue, although those requests do not name the queue.
+// Pausing and deleting the schedule do not.
 func TestSchedulesRequireAccessToTheirQueue(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
@@ -59,7 +59,7 @@ func TestSchedulesRequireAccessToTheirQueue(t *testing.T) {
 	require.Contains(t, listed(both), `queue:"theirs/q" body:`)
 	require.Equal(t, `schedules:[{schedule:{name:"mine/s" } }] `, listed(some))
 
-	// The caller cannot get a cached response either.
+	// Replaying an authorized caller's request ID must not bypass the permission check.
 	run := &flotillav1.RunScheduleRequest{Name: "mine/s", RequestId: "again"}
 	require.Equal(t, served, do(both, "ScheduleService.RunSchedule", run).verdict())
 	require.Error(t, do(some, "ScheduleService.RunSchedule", run).err)

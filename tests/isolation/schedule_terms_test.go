@@ -13,8 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestSchedulesFollowLimits checks that new tenant limits apply to schedules immediately, even in an idle namespace, and that a
-// suspension pauses them.
+// TestSchedulesFollowLimits checks that a changed tenant limit applies to an existing schedule, that scheduled runs count as usage, and
+// that the catalog reports a suspension for the schedule's namespace.
 func TestSchedulesFollowLimits(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)

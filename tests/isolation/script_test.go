@@ -34,8 +34,8 @@ func call(method string, requests ...proto.Message) step {
 	return step{method: method, requests: requests}
 }
 
-// script calls every procedure of both tenant ports, ordered so that each returns data. All tenants use the same names, keys and
-// IDs. Values contain mark, and have equal lengths.
+// script returns a call sequence that covers every RPC of the API and etcd ports. Every tenant uses the same names, keys and IDs, but its
+// values contain mark, so that a leak is recognizable. All marks must have the same length.
 func script(mark string) []step {
 	key, value := func(name string) []byte { return []byte("app/" + name) }, []byte(mark)
 	all := &flotillav1.KeyRange{Prefix: []byte("app/")}
@@ -166,7 +166,7 @@ func queueScript(value []byte) []step {
 	schedule := &flotillav1.Schedule{
 		Name: "schedule", When: &flotillav1.Schedule_Every{Every: durationpb.New(time.Hour)}, Queue: "queue", Body: value, Overlap: flotillav1.Overlap_OVERLAP_ALLOW,
 	}
-	// Receipts identify a delivery and its message, and contain nothing tenant-specific.
+	// A receipt contains nothing tenant-specific, so the script can compute it in advance.
 	receipt := func(which int, id uint64, group string) string {
 		hash := fnv.New32a()
 		_, _ = hash.Write(append(binary.BigEndian.AppendUint64([]byte(group), id), value...))
@@ -317,10 +317,10 @@ func etcdScript(mark string) []step {
 		call("Election.Proclaim", &v3electionpb.ProclaimRequest{Leader: leader, Value: value}),
 		call("Election.Resign", &v3electionpb.ResignRequest{Leader: leader}),
 		call("Cluster.MemberList", &pb.MemberListRequest{}),
-		{"Maintenance.Status", []proto.Message{&pb.StatusRequest{}}, "the size counts moments that stand in rows, some of which take a byte more"},
+		{"Maintenance.Status", []proto.Message{&pb.StatusRequest{}}, "the size includes variable-length timestamps"},
 		call("Maintenance.Alarm", &pb.AlarmRequest{}),
-		{method: "Maintenance.Hash", requests: []proto.Message{&pb.HashRequest{}}, varies: "it is over the revisions, too"},
-		{method: "Maintenance.HashKV", requests: []proto.Message{&pb.HashKVRequest{}}, varies: "it is over the revisions, too"},
+		{method: "Maintenance.Hash", requests: []proto.Message{&pb.HashRequest{}}, varies: "the hash includes the revisions"},
+		{method: "Maintenance.HashKV", requests: []proto.Message{&pb.HashKVRequest{}}, varies: "the hash includes the revisions"},
 		{method: "Maintenance.Snapshot", requests: []proto.Message{&pb.SnapshotRequest{}}, varies: "it has the revisions, as bytes"},
 		call("Maintenance.Defragment", &pb.DefragmentRequest{}),
 		call("Auth.Authenticate", &pb.AuthenticateRequest{Name: noSuchID, Password: mark}),

@@ -25,7 +25,7 @@ const (
 	endMax = 20 * time.Second
 )
 
-// opened is an open stream, and receives its error when it closes.
+// opened is an open stream. The channel ended receives the stream's error when it closes.
 type opened struct {
 	name  string
 	ended chan error

@@ -63,7 +63,7 @@ func TestTokenExchangeOnlyNarrowsPermissions(t *testing.T) {
 	ends := time.Now().Add(time.Minute)
 	soon, err := as(a.newKey(t, ends)).auth.ExchangeToken(t.Context(), &flotillav1.ExchangeTokenRequest{})
 	require.NoError(t, err)
-	require.False(t, soon.GetExpireTime().AsTime().After(ends), "it ends with its key")
+	require.False(t, soon.GetExpireTime().AsTime().After(ends), "a token must not outlive its API key")
 }
 
 // TestTokensCanBeVerifiedWithPublishedKeys verifies tokens with the published keys and a third-party library.
@@ -83,7 +83,7 @@ func TestTokensCanBeVerifiedWithPublishedKeys(t *testing.T) {
 	claims := jwt.MapClaims{}
 	token, err := jwt.ParseWithClaims(text, claims, func(token *jwt.Token) (any, error) {
 		for _, key := range set.Keys {
-			require.Empty(t, key["d"], "the private half is told")
+			require.Empty(t, key["d"], "the private key must not be published")
 			if key["kid"] == token.Header["kid"] {
 				require.Equal(t, "OKP", key["kty"])
 				x, err := base64.RawURLEncoding.DecodeString(key["x"])
@@ -138,5 +138,5 @@ func TestIssuersAreScopedToTheirTenant(t *testing.T) {
 	i.record.Audience = "flotilla:" + a.name
 	_, err = as(b.key).tenants.SetIssuer(t.Context(), &flotillav1.SetIssuerRequest{Issuer: i.record})
 	requireReason(t, err, flotillav1.Reason_REASON_INVALID_FIELD)
-	require.ErrorContains(t, err, "audience", "nobody lets in for another tenant")
+	require.ErrorContains(t, err, "audience", "a tenant cannot use another tenant's audience")
 }

@@ -130,7 +130,7 @@ func known[R any](t *testing.T, table map[string]R, methods []protoreflect.Metho
 	for _, method := range methods {
 		name := string(method.Parent().Name()) + "." + string(method.Name())
 		names[name] = true
-		require.Contains(t, table, name, "who may call it is not written down: add it to the table")
+		require.Contains(t, table, name, "this RPC is not covered: add it to the table")
 	}
 	for name := range table {
 		require.True(t, names[name], "%s does not exist any more", name)

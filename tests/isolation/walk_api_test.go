@@ -171,7 +171,7 @@ func walkAPI() map[string]walked {
 		"SettingsService.ListAudit":       administers(&flotillav1.ListAuditRequest{}),
 
 		"AuthService.ExchangeToken": {request: always(&flotillav1.ExchangeTokenRequest{}), needs: read, anybody: "a token allows no more than its key"},
-		"AuthService.WhoAmI":        {request: always(&flotillav1.WhoAmIRequest{}), needs: read, anybody: "it tells of the credential alone"},
+		"AuthService.WhoAmI":        {request: always(&flotillav1.WhoAmIRequest{}), needs: read, anybody: "it describes only the caller's credential"},
 	}
 	for _, method := range methodsOf("flotilla.v1") {
 		if op := operationOf(method); op != nil {

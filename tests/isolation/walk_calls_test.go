@@ -18,8 +18,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// callsApart lists, by request type, the exceptions to the rule that an operation needs the `lock` permission on its name or
-// prefix. Other operations come from the procedure table. The permissions are repeated here because that table is under test.
+// callsApart maps request types to a sample request and its required permissions. Operations that are not listed need the `lock`
+// permission. The permissions deliberately duplicate the server's own table, because that table is under test.
 func callsApart() map[protoreflect.Name]walked {
 	const (
 		sends, receives = tenancy.ActionQueueSend, tenancy.ActionQueueReceive
@@ -104,7 +104,7 @@ func callsApart() map[protoreflect.Name]walked {
 
 func walkLimit() *flotillav1.RateLimit { return &flotillav1.RateLimit{Name: walkPrefix + "r", Rate: 1} }
 
-// walkedCall returns the permissions that a procedure operation requires.
+// walkedCall returns a sample request and the required permissions for a state machine operation.
 func walkedCall(op *procedure.Op) walked {
 	request := op.Request().ProtoReflect()
 	inspects := slices.Contains(inspecting(), strings.TrimSuffix(string(request.Descriptor().Name()), "Request"))
@@ -120,7 +120,7 @@ func walkedCall(op *procedure.Op) walked {
 	return walked{request: always(request.Interface()), needs: lock, inspects: inspects}
 }
 
-// inspecting are all operations that the action `inspect` allows.
+// inspecting lists the operations that the `inspect` permission allows.
 func inspecting() []string {
 	return []string{
 		"GetLock", "ListLocks", "Leader", "GetQueue", "ListQueues", "PeekMessages", "GetMessage", "GetJob", "ListJobs",
@@ -138,8 +138,8 @@ func operationOf(method protoreflect.MethodDescriptor) *procedure.Op {
 	return nil
 }
 
-// TestEmbeddedCallsRequireTheirPermissions is like TestEmbeddedOperationsRequireTheirPermissions for procedure operations in batches, pipelines and the await stream. If a new
-// operation fails here, add its permissions to callsApart.
+// TestEmbeddedCallsRequireTheirPermissions checks the permissions of every state machine operation when it is sent inside a batch, a
+// pipeline or an Await stream. If a new operation fails here, add its permissions to callsApart.
 func TestEmbeddedCallsRequireTheirPermissions(t *testing.T) {
 	t.Parallel()
 	w := newWalker(t)

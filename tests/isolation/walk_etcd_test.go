@@ -27,10 +27,10 @@ func walkEtcd() map[string]walked {
 	leased := func(m proto.Message) walked { return walked{request: always(m), needs: lease, whole: true} }
 	anybody := func(m proto.Message, why string) walked { return walked{request: always(m), anybody: why} }
 	nobody := func(m proto.Message) walked {
-		return walked{request: always(m), nobody: "it is the platform's, or API keys do it"}
+		return walked{request: always(m), nobody: "it is reserved for operators, or replaced by API keys"}
 	}
 	leader := &v3electionpb.LeaderKey{Name: key, Key: key, Rev: 1, Lease: 1}
-	const own = "it tells of the namespace as a whole, and of the platform"
+	const own = "it returns only the status of the namespace and the cluster"
 	queue := func() []byte { return fmt.Appendf(nil, "%squeue-%d", walkPrefix, fresh.Add(1)) }
 	return map[string]walked{
 		"KV.Range":       {request: always(&pb.RangeRequest{Key: []byte(walkPrefix), RangeEnd: end}), needs: read},
@@ -51,8 +51,8 @@ func walkEtcd() map[string]walked {
 		"Lease.LeaseTimeToLive": leased(&pb.LeaseTimeToLiveRequest{ID: 1, Keys: true}),
 		"Lease.LeaseLeases":     leased(&pb.LeaseLeasesRequest{}),
 
-		// A caller without a lease is granted one, which requires permission for all keys. TestEtcdLockAndElectionPermissions
-		// covers callers that have a lease.
+		// Lock and Campaign grant a lease if the request has none, so they need permissions on the whole namespace.
+		// TestEtcdLockAndElectionPermissions covers requests with a lease.
 		"Lock.Lock":         {request: func() proto.Message { return &v3lockpb.LockRequest{Name: queue()} }, needs: lease | read | write, whole: true},
 		"Lock.Unlock":       {request: always(&v3lockpb.UnlockRequest{Key: key}), needs: write},
 		"Election.Campaign": {request: func() proto.Message { return &v3electionpb.CampaignRequest{Name: queue()} }, needs: lease | read | write, whole: true},
@@ -131,8 +131,8 @@ func TestEveryEtcdRPCRequiresItsPermissions(t *testing.T) {
 	}
 }
 
-// TestEtcdServices lists the port's services. Any that walkEtcd does not cover must have a stated reason to be public.
-func TestEtcdServices(t *testing.T) {
+// TestEveryEtcdServiceIsPermissionTestedOrPublic requires that each gRPC service on the etcd port is in walkEtcd or is listed as public.
+func TestEveryEtcdServiceIsPermissionTestedOrPublic(t *testing.T) {
 	t.Parallel()
 	stream, err := reflection.NewServerReflectionClient(dialEtcd(t, "").conn).ServerReflectionInfo(t.Context())
 	require.NoError(t, err)
@@ -150,7 +150,7 @@ func TestEtcdServices(t *testing.T) {
 	}
 	require.NotEmpty(t, listed.GetListServicesResponse().GetService())
 	for _, service := range listed.GetListServicesResponse().GetService() {
-		require.True(t, walked[service.GetName()] || slices.Contains(public, service.GetName()), "nobody walks %s", service.GetName())
+		require.True(t, walked[service.GetName()] || slices.Contains(public, service.GetName()), "no permission test covers %s", service.GetName())
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// walked describes the permissions that a procedure on a tenant port requires.
+// walked is a row of a permission table: a sample request for one RPC, and the permissions that the RPC requires.
 type walked struct {
 	// request builds a valid request.
 	request func() proto.Message
@@ -61,7 +61,7 @@ func (w walked) enough() tenancy.Permissions {
 	}
 }
 
-// short returns broad permission sets that do not allow the call.
+// short returns permission sets that are broad but still insufficient for the call, keyed by a description.
 func (w walked) short() map[string]tenancy.Permissions {
 	const all = tenancy.AllActions | tenancy.ActionQueuePush
 	short := map[string]tenancy.Permissions{
@@ -74,7 +74,7 @@ func (w walked) short() map[string]tenancy.Permissions {
 	short["another prefix"] = tenancy.Permissions{{Actions: all, Namespace: walkNamespace, Prefix: elsewhere}}
 	short["another prefix in all namespaces"] = tenancy.Permissions{{Actions: all, Prefix: elsewhere}}
 	for _, a := range actionsOf(w.needs) {
-		if a == tenancy.ActionQueuePush { // all the other actions together amount to full access, which includes the push action
+		if a == tenancy.ActionQueuePush { // remove admin too, or the remaining actions would count as full access, which implies push
 			a |= tenancy.ActionAdmin
 		}
 		short[fmt.Sprintf("all but %s", a)] = tenancy.Permissions{{Actions: all &^ a}}

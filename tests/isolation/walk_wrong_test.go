@@ -20,8 +20,8 @@ import (
 // past returns an expiry time that has just passed.
 func past() time.Time { return time.Now().Add(-time.Second) }
 
-// wrongOf returns credentials that every tenant port must reject, keyed by their defect. Without their defect, the credentials
-// of this tenant would allow everything.
+// wrongOf returns invalid credentials that the API and etcd ports must reject, keyed by what is wrong with each. Most are derived from a
+// full-access credential of tenant a, so missing permissions cannot explain a rejection.
 func wrongOf(t *testing.T, a *tenant) map[string]string {
 	t.Helper()
 	admin := as(a.key).tenants

@@ -48,7 +48,7 @@ func render(t *testing.T, name, kubeVersion, values string) (*release.Release, e
 	return rendered.(*release.Release), nil
 }
 
-// ownSecrets are the values without which the chart cannot be rendered offline.
+// ownSecrets holds Helm values that stop the chart from generating secrets. Rendering without an API server requires them.
 const ownSecrets = "tls: {source: certManager}\noperator: {existingSecret: own}\n"
 
 // preview does what helm install --dry-run=server does.
@@ -63,7 +63,7 @@ func (s *server) preview(t *testing.T, name, values string) (*release.Release, e
 	return rendered.(*release.Release), nil
 }
 
-// objectsOf are all manifests of a release, with its hooks.
+// objectsOf returns all manifests of a release, including its hooks.
 func objectsOf(t *testing.T, r *release.Release) (objects []*unstructured.Unstructured) {
 	t.Helper()
 	text := r.Manifest
@@ -123,7 +123,8 @@ func (s *server) upgrade(t *testing.T, values string) func() error {
 	}
 }
 
-// upgradeReusingValues also keeps the installed chart's defaults, so values that were added later are unset.
+// upgradeReusingValues prepares `helm upgrade --reuse-values`. That keeps the old chart's defaults, so values that only the new chart
+// defines are unset.
 func (s *server) upgradeReusingValues(t *testing.T, values string) func() error {
 	t.Helper()
 	upgrade := action.NewUpgrade(s.helm(t))

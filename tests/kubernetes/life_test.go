@@ -35,7 +35,7 @@ func TestReleaseLifecycle(t *testing.T) {
 		return "extraArgs: [--data-shards=4]\nbackup: {to: /backups, existingClaim: shared, every: 1m}\n" + more
 	}
 
-	t.Log("install: pods that cannot find each other yet live, and say what they wait for")
+	t.Log("install: a pod without peers passes its liveness probe, and reports which peers it waits for")
 	require.NoError(t, m.install(t, values(""))())
 	set, err := m.AppsV1().StatefulSets(namespace).Get(t.Context(), "flotilla", metav1.GetOptions{})
 	require.NoError(t, err)
@@ -107,7 +107,7 @@ func TestReleaseLifecycle(t *testing.T) {
 	require.Same(t, before, m.pods["flotilla-0"])
 	c.whole(5)
 
-	t.Log("five become three, though the two that go have the quorum of a shard")
+	t.Log("scale from five pods to three while the two removed pods hold a shard's quorum")
 	c.gather("flotilla-3", "flotilla-4")
 	require.NoError(t, m.do(m.upgrade(t, sized(3))), m.jobs)
 	c.whole(3)
@@ -205,7 +205,7 @@ operator: {existingSecret: credential}
 backup: {to: "s3://ships/kv?region=here&endpoint=`+bucket.URL+`", existingSecret: bucket, every: 1m}
 `)))
 	require.Contains(t, m.exec("flotilla-0", "operator", "list"), "ada")
-	until(t, "the bucket is asked with the key of the Secret", signed.Load)
+	until(t, "the bucket gets a request signed with the Secret's access key", signed.Load)
 }
 
 // A caller is an application in the Kubernetes namespace, with the CA certificate and a tenant's API key.
@@ -215,7 +215,7 @@ type caller struct {
 	key    string
 
 	mu sync.Mutex
-	// acknowledged are the keys that were written; nil while nothing writes.
+	// acknowledged lists the keys whose writes succeeded. It is nil until write is called.
 	acknowledged []string
 }
 

@@ -227,7 +227,7 @@ func TestInstallChecksTheStorageClassAndUpgradesKeepSecrets(t *testing.T) {
 	require.NoError(t, s.install(t, `persistence: {checkClass: false}`)())
 	s.addStorageClass(t, "usual", true)
 
-	// No Job runs here, so these upgrades also show that they need no running node.
+	// This test runs no pods or Jobs, so it also shows that these upgrades work without a running Flotilla node.
 	first, operator := s.secret(t, "flotilla-tls"), s.secret(t, "flotilla-operator")
 	root := s.secret(t, "flotilla-root-key")
 	require.NoError(t, s.upgrade(t, `image: {tag: next}`)())

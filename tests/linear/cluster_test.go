@@ -44,7 +44,7 @@ func startCluster(t *testing.T, flags ...string) (*process.Cluster, *faultnet.Ne
 	c.WaitReplicated(t, 0, nodes, recoverMax)
 	for from := range nodes {
 		for to := range nodes {
-			// A node may also call itself, when it repeats a slow join.
+			// Traffic between every pair of nodes must pass through faultnet, or the injected faults would have no effect.
 			require.True(t, from == to || network.Carried(from, to) > 0, "the link from %d to %d", from, to)
 		}
 	}
@@ -149,10 +149,10 @@ func TestClusterKeepsItsGuaranteesUnderFaults(t *testing.T) {
 	requirePasses(t, ending, (6+6+15)*time.Second)
 	for _, contention := range []*verify.Contention{locks, elections} {
 		requirePasses(t, contention.Part, 2*recoverMax)
-		require.Zero(t, contention.AskedAgain, "somebody had to ask again, though the nodes are well")
+		require.Zero(t, contention.AskedAgain, "a client had to retry although the nodes are healthy")
 	}
 	before := limits.Count()
-	require.Eventually(t, func() bool { return limits.Count() > before+20 }, recoverMax, 10*time.Millisecond, "the queue stands still")
+	require.Eventually(t, func() bool { return limits.Count() > before+20 }, recoverMax, 10*time.Millisecond, "the queue makes no progress")
 	requirePasses(t, limits, recoverMax)
 	requirePasses(t, messages, 2*recoverMax)
 	for _, part := range services {
@@ -160,7 +160,7 @@ func TestClusterKeepsItsGuaranteesUnderFaults(t *testing.T) {
 	}
 }
 
-// stages returns a function that creates a stage in a namespace, with its own clients and seed.
+// stages returns a function that creates a verify.Stage for a namespace. Each stage gets its own clients and seed.
 func stages(t *testing.T, c *process.Cluster, seed uint64) func(namespace string) verify.Stage {
 	t.Helper()
 	return func(namespace string) verify.Stage {

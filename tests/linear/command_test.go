@@ -46,7 +46,8 @@ func namespacesOf(t *testing.T, c *process.Cluster) (names []string) {
 	return names
 }
 
-// TestVerifyDetectsOnlyRealViolations checks that the command passes when a node dies, and fails on a planted fault.
+// TestVerifyDetectsOnlyRealViolations checks that `flotilla verify` passes when a node is killed, and fails when nodes ignore fencing
+// tokens.
 func TestVerifyDetectsOnlyRealViolations(t *testing.T) {
 	t.Parallel()
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: nodes, Flags: []string{"--data-shards", "1"}, Faults: true})
@@ -56,7 +57,7 @@ func TestVerifyDetectsOnlyRealViolations(t *testing.T) {
 	own, err := kv.Put(t.Context(), "own", nil, nil)
 	require.NoError(t, err)
 
-	// Revisions and tokens of new namespaces then begin far above 1.
+	// After a namespace is deleted, new namespaces start with very high revisions and fencing tokens. The command must handle that.
 	require.NoError(t, c.Client(t, 0).CreateNamespaces(t.Context(), "former"))
 	require.NoError(t, c.Client(t, 0).DeleteNamespaces(t.Context(), "former"))
 

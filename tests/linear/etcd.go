@@ -57,7 +57,7 @@ func (c *etcd) close() error {
 	return errors.Join(errs...)
 }
 
-// Ask implements port.
+// Ask implements verify.Port.
 func (c *etcd) Ask(ctx context.Context, in verify.Input) (verify.Output, error) {
 	ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, c.token)
 	asked := c.present.Load()
@@ -143,8 +143,8 @@ func foundAll(in verify.Input, kvs []*mvccpb.KeyValue, err error) (verify.Output
 	return out, err
 }
 
-// Unknown implements port. Unavailable means that a write was not applied if it comes from a node (except for a timeout), or
-// from gRPC while it has no connection. Otherwise the connection broke after the write was sent.
+// Unknown implements verify.Port, and reports whether a failed write may still have been applied. An Unavailable error is a definite
+// failure only if it reports no leader, a leader change, a stopped server or a dial error.
 func (*etcd) Unknown(err error) bool {
 	switch status.Code(err) {
 	case codes.Unavailable:
@@ -162,7 +162,7 @@ func (*etcd) Unknown(err error) bool {
 	}
 }
 
-// Outage implements port.
+// Outage implements verify.Port.
 func (*etcd) Outage(err error) bool {
 	switch status.Code(err) {
 	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled, codes.ResourceExhausted:

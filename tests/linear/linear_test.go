@@ -103,7 +103,7 @@ func clients(t *testing.T, node *process.Process, n int) []verify.Port {
 	return handles
 }
 
-// settled resolves writes with unknown outcomes from the namespace's journal.
+// settled uses the namespace's revision history to determine whether each write with an unknown outcome was applied.
 func settled(t *testing.T, kv *flotilla.KV, history []porcupine.Operation) []porcupine.Operation {
 	t.Helper()
 	history, err := verify.Settled(t.Context(), kv, 1, history)

@@ -135,7 +135,7 @@ func (n *nemesis) say(format string, args ...any) {
 	n.t.Logf("%6.2fs %s", time.Since(n.began).Seconds(), fmt.Sprintf(format, args...))
 }
 
-// moment sleeps for a random time. It waits for no condition, because the timing is under test.
+// moment sleeps for a random duration between from and to, to vary the timing of faults.
 func (n *nemesis) moment(from, to time.Duration) {
 	<-time.After(from + time.Duration(n.random.Int64N(int64(to-from))))
 }
@@ -233,8 +233,8 @@ func (n *nemesis) slowDisk(node int) func() {
 	return func() { n.set(node, func(f *process.Faults) { f.SyncDelayMS = 0 }) }
 }
 
-// setClock skews a node's clock, moves its leaderships to other nodes, and then corrects the clock. The skew must not trigger
-// the compaction of hour-old history, which is needed to resolve unknown write outcomes.
+// setClock skews a node's clock and restarts the node, so that leadership moves between clocks that disagree. The skew is at most 20
+// minutes: an hour would trigger compaction of the history that the checker needs.
 func (n *nemesis) setClock(node int) func() {
 	seconds := 1 + n.random.Int64N(1200)
 	if n.random.IntN(2) == 0 {

@@ -54,7 +54,7 @@ func roundWithNodeCutOff(t *testing.T, c *process.Cluster, network *faultnet.Net
 	leader := c.WaitLeader(t, tenantShard, recoverMax)
 	w := &verify.Workload{
 		Ports: clusterPorts(t, c), Seed: seed + uint64(round), Callers: 18, Readers: 9, Calls: math.MaxInt64,
-		// Writes to the partitioned node have unknown outcomes, and many of those make the check slow.
+		// The pause between calls limits the writes with unknown outcomes, because many of those make the linearizability check slow.
 		Rest: 5 * time.Millisecond, Timeout: 500 * time.Millisecond, Start: time.Now(),
 	}
 	w.Epoch.Store(int64(round))
@@ -86,7 +86,7 @@ func TestPlantedFencingBugIsFound(t *testing.T) {
 	require.Eventually(t, func() bool {
 		_, err := kv.Put(t.Context(), "a", nil, &flotilla.PutOptions{Fence: &flotilla.Fence{Lock: "free", Token: 1}})
 		return err == nil
-	}, time.Minute, time.Millisecond, "the fence holds")
+	}, time.Minute, time.Millisecond, "the node still enforces fencing tokens")
 
 	require.NoError(t, c.Client(t, 0).CreateNamespaces(t.Context(), contended, elected))
 	on, seen := stages(t, c, process.Seed(t)), ""

@@ -25,7 +25,7 @@ const (
 	pushConcurrency = 5
 	// pushBacklog is the maximum number of unfinished messages per group. It is large enough to keep the target at its limits.
 	pushBacklog = 10
-	// Every nth message of a group is rejected, or fails once.
+	// Within each group, the receiver dead-letters every 31st message, and fails the first attempt of every 7th.
 	pushRejectEvery = 31
 	pushFailEvery   = 7
 )

@@ -33,7 +33,7 @@ func TestNodeWithAHungDiskShutsDown(t *testing.T) {
 				acknowledged++
 			}
 			code, took := node.End(t, twice)
-			require.NotZero(t, code, "it did not end well, and says so")
+			require.NotZero(t, code, "a failed shutdown must return a nonzero exit code")
 			if twice {
 				require.Less(t, took, 5*time.Second)
 			} else {

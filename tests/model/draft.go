@@ -14,7 +14,7 @@ import (
 // draft is the state while one request runs.
 type draft struct {
 	model *Model
-	// decided holds a partial response for each transaction that has yet to run. Only the results of the conditions are filled in.
+	// decided holds the comparison results of the request's transactions, including nested ones, in the order in which they will run.
 	decided []*flotillav1.TxnResponse
 	// buckets has a copy of the rate limits, by name.
 	buckets map[string]bucket
@@ -22,7 +22,7 @@ type draft struct {
 	before  snapshot
 	keys    snapshot
 	changes []string
-	// started holds the leases of this request's writes with a TTL. granted lists the IDs of the leases that the request has created.
+	// started holds the leases that this request's TTL writes create or renew. granted lists the IDs of the newly created leases.
 	started map[int64]lease
 	granted []int64
 }

@@ -19,7 +19,7 @@ const ttlSecondsMax = 9_000_000_000
 // Leased models a namespace with lease grants and expiry. Times are milliseconds on a monotonic clock.
 type Leased struct {
 	*Model
-	// NowMS returns the time of a write with a TTL, and ChooseLease returns the ID of the lease that such a write creates for its key.
+	// NowMS returns the current time. ChooseLease returns the ID for the lease that a write with a TTL creates for its key.
 	NowMS       func() uint64
 	ChooseLease func(key string) int64
 
@@ -53,7 +53,7 @@ func wholeSeconds(ttl *durationpb.Duration) (int64, bool) {
 	return seconds, seconds >= 1 && seconds <= ttlSecondsMax
 }
 
-// GrantLease is LeaseService.GrantLease with an id.
+// GrantLease models LeaseService.GrantLease. The request must specify the lease ID.
 func (m *Leased) GrantLease(nowMS uint64, req *flotillav1.GrantLeaseRequest) (*flotillav1.GrantLeaseResponse, error) {
 	seconds, ok := wholeSeconds(req.GetTtl())
 	if req.GetId() <= 0 || !ok {

@@ -135,7 +135,7 @@ func anyLease(t *rapid.T) int64 {
 	return rapid.SampledFrom([]int64{1, 2, 3, 4, 1, 2, 0}).Draw(t, "lease")
 }
 
-// usedLease is like anyLease, but also returns dedicated leases.
+// usedLease draws a lease ID. Unlike anyLease, it can also return a lease that was created by a write with a TTL.
 func (p *leasedPair) usedLease(t *rapid.T) int64 {
 	return rapid.SampledFrom(append(p.model.LeaseIDs(), anyLease(t))).Draw(t, "used lease")
 }
@@ -181,7 +181,7 @@ func (p *leasedPair) put(t *rapid.T) {
 	compareCommand(t, p, req, p.bounded(&internalv1.Command{Operation: &internalv1.Command_Put{Put: req}}), p.model.Put)
 }
 
-// add runs an Add outside a transaction, which is logged as a call.
+// add runs an Add outside a transaction. Such a request is stored in the Raft log as a generic Call command.
 func (p *leasedPair) add(t *rapid.T) {
 	req := anyAdd(t, p.model.Revision())
 	req.Fence, req.Ttl = nil, anyTTL(t)
@@ -192,7 +192,7 @@ func (p *leasedPair) extend(t *rapid.T) {
 	compareKeyCall(t, p, &flotillav1.ExtendTTLRequest{Key: anyKey().Draw(t, "key"), Ttl: anyTTL(t)}, p.model.ExtendTTL)
 }
 
-// compareKeyCall is like compareCommand, for a key operation that is logged as a call.
+// compareKeyCall is like compareCommand, for a key operation that is wrapped in a generic Call command.
 func compareKeyCall[Req, Res proto.Message](t *rapid.T, p *leasedPair, req Req, specified func(Req) (Res, error)) {
 	op := machine.OpOf(req)
 	call, err := op.Call(req)
@@ -271,7 +271,7 @@ func (p *leasedPair) expire(t *rapid.T) {
 		LeasesMax: rapid.Uint32Range(1, 3).Draw(t, "leases max"), KeysMax: rapid.Uint32Range(0, 3).Draw(t, "keys max"),
 	}
 	var leases, keys uint64
-	uncounted := uint64(len(slices.DeleteFunc(p.model.LeaseIDs(), p.model.CountsTowardQuota))) // a timer expires their keys
+	uncounted := uint64(len(slices.DeleteFunc(p.model.LeaseIDs(), p.model.CountsTowardQuota))) // keys with a TTL may exceed the batch's KeysMax
 	for more := true; more; {
 		response, err := p.apply(t, &internalv1.Command{Operation: &internalv1.Command_ExpireLeases{ExpireLeases: bounds}})
 		expired, ok := response.(*internalv1.ExpireLeasesResponse)

@@ -127,7 +127,7 @@ func (p *pair) txn(t *rapid.T) {
 func (p *pair) readTxn(t *rapid.T) {
 	req := onlyReads(anyTxn(t, p.model.Revision(), 2))
 	if !machine.ReadOnly(machine.OpOf(req), req) {
-		t.Fatalf("taken for one that writes: %v", req)
+		t.Fatalf("a read-only transaction was classified as a write: %v", req)
 	}
 	compare(t, req, func() (*flotillav1.TxnResponse, error) {
 		return mvcc.ReadTxn(p.store, &p.state, nil, req)
@@ -177,7 +177,7 @@ func (p *pair) purge(t *rapid.T) {
 		t.Fatalf("done is %v with state %+v", result.Done, p.state)
 	}
 	if !result.Done && result.Events == 0 {
-		t.Fatal("purging comes no further")
+		t.Fatal("purging makes no progress")
 	}
 	if result.Done {
 		p.checkStored(t)

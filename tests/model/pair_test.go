@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/model"
 )
 
-// pair is the key space and the model of one run.
+// pair holds the real MVCC store and the reference model, which receive the same requests.
 type pair struct {
 	store *mvcctest.Store
 	hooks *mvcctest.Hooks

@@ -10,8 +10,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// startTTL returns the lease of a key that is written with a TTL. The key keeps its dedicated lease, unless that
-// would change the TTL of other keys.
+// startTTL returns the lease for a key that is written with a TTL. It reuses the lease from the key's previous TTL write, unless that would
+// change the TTL of other keys on that lease.
 func (m *Leased) startTTL(d *draft, key string, ttl *durationpb.Duration) (int64, error) {
 	seconds, ok := wholeSeconds(ttl)
 	if !ok {

@@ -295,7 +295,7 @@ func sensible(samples []sample, unit, legend string, mayBeZero bool) error {
 		names[name] = true
 	}
 	if !found {
-		return fmt.Errorf("nothing is to be seen in %v", samples)
+		return fmt.Errorf("no positive value in %v", samples)
 	}
 	return nil
 }
@@ -304,7 +304,8 @@ func sensible(samples []sample, unit, legend string, mayBeZero bool) error {
 func checksOfAlert(t *testing.T, p *prometheus, a alert) (checks []check) {
 	t.Helper()
 	for _, selector := range selectors.FindAllString(a.Expr, -1) {
-		// Error series appear only after the first error, so check only that the codes match those that the port reports.
+		// Series with error codes do not exist until an error occurs. Check how the alert spells the codes, and query the same metric with
+		// a code that this test does produce.
 		if metric, failures, ok := strings.Cut(strings.TrimSuffix(selector, `"}`), `{code=~"`); ok {
 			spell := func(code codes.Code) string { return connect.Code(code).String() }
 			selector = metric + `{code=~"ok|not_found"}`

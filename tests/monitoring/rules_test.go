@@ -25,8 +25,8 @@ type scenario struct {
 	Fires  []string
 }
 
-// TestIntegrationAlertsFire runs promtool on two healthy clusters, of which each scenario changes one. Exactly the
-// alerts that the scenario lists must fire, so each scenario also shows that all others stay quiet.
+// TestIntegrationAlertsFire gives promtool the metrics of two healthy clusters. Each scenario changes the metrics of one cluster, and
+// exactly the alerts that the scenario lists must fire.
 func TestIntegrationAlertsFire(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)

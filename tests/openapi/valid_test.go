@@ -38,7 +38,7 @@ func check(t *testing.T, text []byte) error {
 	return errors.Join(errors.Join(indexed.GetReferenceIndexErrors()...), errors.Join(indexed.GetOperationParametersIndexErrors()...), schema.Validate(document))
 }
 
-func TestTheDescriptionIsValid(t *testing.T) {
+func TestOpenAPIDescriptionIsValid(t *testing.T) {
 	t.Parallel()
 	text, err := openapi.Description()
 	require.NoError(t, err)

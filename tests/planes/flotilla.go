@@ -95,7 +95,7 @@ func startCluster(ctx context.Context, s *site, name string, nodes int) (*cluste
 		c.servers, c.endpoints = append(c.servers, p), append(c.endpoints, "https://"+etcd)
 		err = p.await(ctx, func(context.Context) error {
 			if !strings.Contains(p.text(), "flotilla is ready") {
-				return errors.New("it has not said so")
+				return errors.New("the node has not reported that it is ready")
 			}
 			return nil
 		})

@@ -20,7 +20,7 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// callersBytes is the memory limit at which the callers collect garbage even during a phase.
+// callersBytes is this process's soft memory limit. Below it, garbage is collected only between measurement phases.
 const callersBytes = 3 << 30
 
 type options struct {

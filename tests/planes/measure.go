@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// The first control planes are the targets of disturbances. They also carry the normal load, but are excluded from the results of
-// the quiet control planes.
+// The indexes of the control planes that are flooded, restored, moved or used by the storage suite. Control planes from firstQuiet on carry
+// only the normal load, and are reported separately.
 const (
 	floodedLimited = iota
 	floodedUnlimited
@@ -46,7 +46,7 @@ func measure(ctx context.Context, o *options, name string) (*result, error) {
 	result := &result{name: name}
 	start := map[string]func(context.Context, *site) (*system, error){"flotilla": startFlotilla, "etcd": startEtcds, "kine": startKines}[name]
 	if start == nil {
-		return result, errors.New("there are flotilla, etcd and kine")
+		return result, errors.New("unknown system: expected flotilla, etcd or kine")
 	}
 	s, err := newSite(o, name)
 	if err != nil {
@@ -188,7 +188,7 @@ func (r *runner) load(ctx context.Context, k kind, call func(context.Context, in
 	}
 }
 
-// disturb measures a phase in which one control plane is flooded while the function meanwhile runs.
+// disturb measures a phase in which one control plane is flooded with writes. The optional callback runs during the flood.
 func (r *runner) disturb(ctx context.Context, name string, flooded int, meanwhile func()) error {
 	stop, err := startFlood(ctx, r.site, fmt.Sprint("flood-", flooded), r.stores[flooded])
 	if err != nil {
@@ -200,7 +200,7 @@ func (r *runner) disturb(ctx context.Context, name string, flooded int, meanwhil
 	return err
 }
 
-// during records calls in a phase until the minimum time has passed and the function meanwhile has returned.
+// during measures one phase. The phase lasts for the given minimum duration, or until the optional callback returns if that is later.
 func (r *runner) during(ctx context.Context, p *phase, least time.Duration, meanwhile func()) error {
 	runtime.GC()
 	wait(ctx, time.Second) // lets the calls that the garbage collection delayed finish

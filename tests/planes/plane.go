@@ -92,7 +92,7 @@ func (p *plane) close() {
 	_ = p.client.Close() // the error is irrelevant during cleanup
 }
 
-// dueAnnotation says when the write of an object was due, in nanoseconds since 1970.
+// dueAnnotation holds the scheduled time of an object's write, in Unix nanoseconds. Watchers use it to measure event latency.
 const dueAnnotation = "due"
 
 func newObject(name string, bytes int) *example.Pod {
