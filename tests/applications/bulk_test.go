@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// bulkPrefix sorts after the applications' keys.
+	// bulkPrefix sorts after the applications' keys, so the observer can watch all of those keys without receiving the bulk load.
 	bulkPrefix   = "~bulk/"
 	bulkWatchers = 400
 	bulkListers  = 30
@@ -83,7 +83,8 @@ func (b *bulkLoad) startListers(t *testing.T, c *cluster) {
 	}
 }
 
-// startWriters uses the native API, because etcd errors do not distinguish rate limits from other limits.
+// startWriters starts one writer per node, and counts the writes that the byte rate limit rejects. It uses the native API, because etcd
+// errors do not name the limit that was exceeded.
 func (b *bulkLoad) startWriters(t *testing.T, c *cluster, value []byte) {
 	t.Helper()
 	for _, url := range c.APIURLs(0) {

@@ -26,7 +26,7 @@ import (
 const (
 	nodes  = 3
 	tenant = "acme"
-	// currentBuild selects this tree's binary in process.Home.
+	// currentBuild is the value of process.Home.Program that runs the binary built from this source tree.
 	currentBuild = ""
 )
 

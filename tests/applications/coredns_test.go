@@ -15,7 +15,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// dnsHost is not 127.0.0.1, because process.FreeAddress keeps the UDP port on that address open.
+// dnsHost is the address that CoreDNS binds. It cannot be 127.0.0.1, because process.FreeAddress reserves a port by keeping a UDP socket
+// open on that address.
 const dnsHost = "127.0.0.2"
 
 // coreDNS reads a record from Flotilla for each query.

@@ -46,7 +46,8 @@ func (l *login) rotate(t *testing.T) string {
 	return old
 }
 
-// install switches to the API key in a command's output.
+// install extracts a new API key from a command's output, issues a client certificate for the key, and copies the certificate files into
+// the application's directory.
 func (l *login) install(t *testing.T, output string) {
 	t.Helper()
 	l.apiKey = apiKeyPattern.FindString(output)
@@ -72,7 +73,7 @@ func fromManual(t *testing.T, pattern string) string {
 	return string(match[1])
 }
 
-// writeFile replaces a file atomically. Patroni may run as another user, so only the directory restricts access.
+// writeFile replaces a file atomically. The file is world-readable, because Patroni may run as another user.
 func writeFile(t *testing.T, path, content string) {
 	t.Helper()
 	require.NoError(t, os.WriteFile(path+".new", []byte(content), 0o600))

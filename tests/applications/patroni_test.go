@@ -83,8 +83,8 @@ func (db *database) change(t *testing.T, n int) {
 	db.primary.mustQuery(t, fmt.Sprintf("insert into changes values (%d)", n))
 }
 
-// requireStable checks that both members have applied change n, and have kept their roles. A primary applies settings only
-// after a cycle in which it had to renew its lease.
+// requireStable checks that both members have applied change n, and have kept their roles. This also proves that the primary can renew
+// its lease, because Patroni renews the lease before it applies new settings.
 func (db *database) requireStable(t *testing.T, n int) {
 	t.Helper()
 	for _, m := range []*member{db.primary, db.replica} {

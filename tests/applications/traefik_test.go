@@ -20,7 +20,7 @@ entryPoints:
   web: {address: %q}
 `
 
-// traefik watches its routes in Flotilla.
+// traefik is a Traefik proxy that reads its routes from Flotilla and watches them for changes.
 type traefik struct {
 	*daemon
 	login   *login

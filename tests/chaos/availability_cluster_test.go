@@ -22,13 +22,14 @@ import (
 // clientHost is the host number of the clients' machine in the simulated network.
 const clientHost = 100
 
-// A degradedCluster is a cluster with tenants, whose faults are never repaired.
+// A degradedCluster is a cluster under tenant load, in which injected faults accumulate and are never repaired.
 type degradedCluster struct {
 	*faultyCluster
 	network *faultnet.Network
 	// apiRelays maps each API address to the relay in front of it.
 	apiRelays map[string]string
-	// Every broken link has one end in the minority.
+	// minority and majority split the nodes by index. Every broken link has an end in the minority, so the majority stays fully
+	// connected.
 	minority, majority []int
 	tenants            []*tenantLoad
 
@@ -70,7 +71,8 @@ func (c *degradedCluster) apiAddress(node int) string {
 	return strings.TrimPrefix(c.APIURLs(node)[0], "http://")
 }
 
-// dial connects through a relay. Clients keep the nodes' own URLs, so that they follow leader hints.
+// dial connects a client to a node through the relay that injects network faults. The address is translated here, because clients must be
+// configured with the nodes' real URLs to follow leader hints.
 func (c *degradedCluster) dial(ctx context.Context, _, address string) (net.Conn, error) {
 	return c.network.Dial(ctx, clientHost, c.apiRelays[address])
 }

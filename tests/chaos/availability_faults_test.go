@@ -13,7 +13,7 @@ import (
 // The cluster must tolerate delays up to these limits with its default settings.
 const (
 	syncDelayMax = 400 * time.Millisecond
-	// linkDelayMax applies to each direction.
+	// linkDelayMax is the maximum one-way network delay.
 	linkDelayMax = 50 * time.Millisecond
 	nodePauseMax = 8 * time.Second
 )
@@ -87,7 +87,7 @@ func (c *degradedCluster) cutOneWay() {
 	}
 }
 
-// firewallRule drops or rejects connections.
+// firewallRule randomly chooses between silently dropping packets and resetting connections.
 func (c *degradedCluster) firewallRule() faultnet.Condition {
 	rejects := c.oneIn(3)
 	return faultnet.Condition{Cut: !rejects, Reset: rejects}

@@ -73,8 +73,8 @@ func (l *tenantLoad) newClient(urls []string) (*flotilla.Client, error) {
 	return flotilla.New(flotilla.Config{URLs: urls, APIKey: l.apiKey, DialContext: l.cluster.dial})
 }
 
-// run makes calls from the time of a fault until observeFor after the recovery. If strict is set, even the first call must
-// succeed.
+// run writes and reads repeatedly after a fault, and checks the tenant's lease, lock and watch. Calls may fail during the first
+// recoveryMax, unless strict is set. They must then succeed for observeFor.
 func (l *tenantLoad) run(strict bool) error {
 	var written uint64
 	for began := time.Now(); time.Since(began) < recoveryMax+observeFor || written == 0; <-time.After(callEvery) {

@@ -62,7 +62,8 @@ func runAvailabilitySchedule(t *testing.T, seed uint64) bool {
 	})
 }
 
-// requireAvailable checks that the cluster serves clients after a fault.
+// requireAvailable checks that the cluster serves clients after a fault. singleBreak means that this is the first fault to break links or
+// ports, and that nothing is slow. In that case no call may fail, and each majority node must serve its own clients.
 func (c *degradedCluster) requireAvailable(singleBreak bool) {
 	began := time.Now()
 	c.forEachTenant(func(l *tenantLoad) error { return l.run(singleBreak) })

@@ -27,7 +27,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// made is the output of `backup create -o json`.
+// made describes a backup, as printed by `backup create -o json`.
 type made struct {
 	Path     string
 	Revision uint64 `json:",string"`
@@ -135,7 +135,8 @@ func TestBackupsSurviveKills(t *testing.T) {
 
 		random := rand.New(rand.NewPCG(process.Seed(t), 0))
 		within, interrupted := map[string]time.Duration{"backup": time.Second, "restore": time.Second}, map[string]bool{}
-		// killing kills and restarts a node during an operation. If the operation finishes first, the next kill comes earlier.
+		// killing schedules the kill and restart of a random node during a backup or restore. If the operation finishes before the kill,
+		// later rounds use a shorter delay.
 		killing := func(operation string) (wait func()) {
 			node, began := c.Nodes[random.IntN(len(c.Nodes))], time.Now()
 			var killedAfter time.Duration
@@ -231,7 +232,7 @@ func TestBackupDuringWrites(t *testing.T) {
 	}
 }
 
-// steady writes at a constant rate.
+// steady is a group of background writers that write at a constant total rate.
 type steady struct {
 	stop    context.CancelFunc
 	writing sync.WaitGroup

@@ -50,7 +50,7 @@ func clusterKVs(t *testing.T, c *process.Cluster, n int) []*flotilla.KV {
 	return kvs
 }
 
-// pulse writes continuously and records failures.
+// pulse is a group of background writers that count successful writes and record errors.
 type pulse struct {
 	stop context.CancelFunc
 	done sync.WaitGroup
@@ -135,21 +135,21 @@ func TestWritesResumeWhenTheLeaderDies(t *testing.T) {
 			gap := l.gap()
 			gaps = append(gaps, gap)
 			if account := a.stop(); gap > gapMax {
-				t.Logf("writes stood still for %s. What the nodes said of the shard:\n%s", gap.Round(time.Millisecond), account)
+				t.Logf("writes paused for %s. The shard's state on each node:\n%s", gap.Round(time.Millisecond), account)
 				c.LogOutputs(t)
 			}
-			require.Less(t, gap, outageMax, "writes do not go on")
+			require.Less(t, gap, outageMax, "writes did not resume")
 			moment(random, 0, 500*time.Millisecond)
 			c.Nodes[leader].Start(t)
 			require.NoError(t, w.finish())
 			before := l.outcomes()
 			l.verify(t, clusterKVs(t, c, 1)[0])
-			t.Logf("round %d: killed n%d, writes went on after %s; %s", round, leader+1, gap.Round(time.Millisecond), before)
+			t.Logf("round %d: killed n%d, writes resumed after %s; %s", round, leader+1, gap.Round(time.Millisecond), before)
 			c.WaitReplicated(t, leader, 3, replicatedMax)
 			c.WaitCaughtUp(t, tenantShard, outageMax)
 		}
 		slices.Sort(gaps)
-		t.Logf("writes went on after %s in the median and %s at most, of %d kills", gaps[len(gaps)/2], gaps[len(gaps)-1], kills)
+		t.Logf("write pause: median %s, maximum %s, over %d kills", gaps[len(gaps)/2], gaps[len(gaps)-1], kills)
 	})
 }
 
@@ -168,7 +168,7 @@ func TestWipedNodeGetsNewReplicas(t *testing.T) {
 		started := time.Now()
 		c.Nodes[wiped].Start(t)
 		c.WaitReplicated(t, wiped, 3, replicatedMax)
-		t.Logf("all replicas were there again after %s", time.Since(started).Round(time.Millisecond))
+		t.Logf("all replicas were restored after %s", time.Since(started).Round(time.Millisecond))
 		// The new replicas vote, so the cluster survives the loss of another node.
 		other := (wiped + 1) % 3
 		c.Nodes[other].Kill(t)
@@ -199,8 +199,8 @@ func TestRollingRestartFailsNoCall(t *testing.T) {
 	})
 }
 
-// TestReplicaWithoutItsLogIsReplaced deletes only a node's Raft logs. Its replicas must be replaced instead of restarted, and the
-// node's markers for them removed.
+// TestReplicaWithoutItsLogIsReplaced deletes a node's Raft logs, but keeps its other files. The cluster must replace the node's replicas
+// with new replicas that have new IDs.
 func TestReplicaWithoutItsLogIsReplaced(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		seed := process.Seed(t)
@@ -223,14 +223,14 @@ func TestReplicaWithoutItsLogIsReplaced(t *testing.T) {
 				}
 			}
 			return false
-		}, replicatedMax, 20*time.Millisecond, "the replicas have no successors")
+		}, replicatedMax, 20*time.Millisecond, "the node's replicas were not replaced")
 		require.NoError(t, w.finish())
 		l.verify(t, c.Client(t, lost).Namespace(c.Info.Namespace).KV)
 	})
 }
 
-// TestNodeFromAnOlderCopyIsRebuilt restores an older copy of a node's disk under load. One copy predates a restart, and the
-// other is a crash image of the running node. The replicas have lost acknowledged entries, so they must be replaced.
+// TestNodeFromAnOlderCopyIsRebuilt restores an older copy of a node's data directory under load. It runs two rounds, with and without an
+// extra graceful restart after the copy is taken. The restored replicas have lost acknowledged entries, so they must be replaced.
 func TestNodeFromAnOlderCopyIsRebuilt(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		seed := process.Seed(t)
@@ -253,9 +253,9 @@ func TestNodeFromAnOlderCopyIsRebuilt(t *testing.T) {
 				node.Start(t)
 			}
 			before := c.Status(0).ReplicasOf(tenantShard)
-			copyHas := max(c.Progress(0, tenantShard).Applied, c.Progress(1, tenantShard).Applied) // an upper bound
+			copyHas := max(c.Progress(0, tenantShard).Applied, c.Progress(1, tenantShard).Applied) // the copy has no later entry
 			require.Eventually(t, func() bool { return c.Progress(put, tenantShard).Applied > copyHas }, outageMax, 20*time.Millisecond,
-				"the node learns of no writes")
+				"the node has applied no write since the copy was taken")
 			moment(random, 0, 500*time.Millisecond)
 			node.Kill(t)
 			node.Wipe(t)
@@ -264,7 +264,7 @@ func TestNodeFromAnOlderCopyIsRebuilt(t *testing.T) {
 			require.Eventually(t, func() bool {
 				status := c.Status(put)
 				return status != nil && status.Replicated(3) && !maps.Equal(before, status.ReplicasOf(tenantShard))
-			}, replicatedMax, 20*time.Millisecond, "the replicas have no successors")
+			}, replicatedMax, 20*time.Millisecond, "the node's replicas were not replaced")
 		}
 		require.NoError(t, w.finish())
 		l.verify(t, c.Client(t, put).Namespace(c.Info.Namespace).KV)
@@ -276,8 +276,8 @@ func TestNodeFromAnOlderCopyIsRebuilt(t *testing.T) {
 func TestOlderCopyCannotFormAQuorum(t *testing.T) {
 	t.Parallel()
 	for name, it := range map[string]struct{ lost, first, released bool }{
-		"the third comes back":            {},
-		"the third is lost":               {lost: true},
+		"the up-to-date node returns":     {},
+		"the up-to-date node is lost":     {lost: true},
 		"the older copy starts first":     {first: true},
 		"the copy is of an older version": {released: true},
 	} {
@@ -298,7 +298,7 @@ func TestOlderCopyCannotFormAQuorum(t *testing.T) {
 				require.Eventually(t, func() bool { return c.Status(1).NodeState("n3") == "draining" }, replicatedMax, 20*time.Millisecond)
 				older.Start(t)
 				c.WaitReplicated(t, 1, 3, replicatedMax)
-				behind.Stop(t) // this node has seen the restart
+				behind.Stop(t) // this node knows that n3 restarted after the copy was taken, so it can detect the outdated copy
 				for i := range 20 {
 					_, err := kv.Put(t.Context(), fmt.Sprint("after/", i), nil, nil)
 					require.NoError(t, err)
@@ -317,7 +317,7 @@ func TestOlderCopyCannotFormAQuorum(t *testing.T) {
 					require.Eventually(t, func() bool { s := c.Status(i); return s != nil }, replicatedMax, 20*time.Millisecond)
 				}
 				require.Eventually(t, func() bool { return strings.Contains(older.Output(), "this data directory is an older copy") },
-					replicatedMax, 20*time.Millisecond, "the node does not say what to do")
+					replicatedMax, 20*time.Millisecond, "the node did not log that its data directory is outdated")
 				want := 21
 				if it.lost {
 					older.Kill(t)
@@ -378,7 +378,8 @@ func TestClusterRestartsWithAnOlderCopy(t *testing.T) {
 	})
 }
 
-// TestNodeWithoutQuorumServesLocalData starts one of three stopped nodes. It also authenticates callers from its local state.
+// TestNodeWithoutQuorumServesLocalData kills all three nodes and restarts only one. That node must authenticate callers and serve
+// serializable reads and watches from its local state.
 func TestNodeWithoutQuorumServesLocalData(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)

@@ -58,11 +58,12 @@ func requireKeys(t *testing.T, c *process.Cluster, want ...string) {
 	}
 }
 
-// TestClusterContinuesFromOlderCopies restores two of three nodes from copies of different ages. If the third is up, its data is
-// kept. Otherwise the two continue without it, and it later adopts their state.
+// TestClusterContinuesFromOlderCopies restores two of three nodes from outdated copies of their data directories. If the third node is
+// running, the cluster keeps that node's newer writes. Otherwise the restored nodes continue without those writes, and the third node
+// adopts their state when it returns.
 func TestClusterContinuesFromOlderCopies(t *testing.T) {
 	t.Parallel()
-	for name, late := range map[string]bool{"the third runs": false, "the third comes later": true} {
+	for name, late := range map[string]bool{"the third node is running": false, "the third node starts later": true} {
 		t.Run(name, func(t *testing.T) {
 			inprocess.Test(t, func(t *testing.T) {
 				c := startCluster(t)
@@ -119,7 +120,8 @@ func TestSingleRestoredNodeWaitsForAbsentPeer(t *testing.T) {
 		for _, i := range []int{0, 1} {
 			c.Nodes[i].Launch(t)
 		}
-		// The node logs this every ten seconds. Two restored nodes would stop waiting after twenty.
+		// The node logs this message every 10 s. Three messages show that it has waited beyond 20 s, the timeout after which a majority
+		// of restored nodes would continue without the absent node.
 		require.Eventually(t, func() bool {
 			return strings.Count(c.Nodes[0].Output(), "the node is not ready yet") >= 3
 		}, 2*time.Minute, 100*time.Millisecond)
@@ -133,7 +135,8 @@ func TestSingleRestoredNodeWaitsForAbsentPeer(t *testing.T) {
 	})
 }
 
-// forgetOthers makes a stopped node forget all but the initial voters, as if it had exited before learning of the others.
+// forgetOthers edits a stopped node's directory.json so that only each shard's first replica is listed as a voter. This simulates a node
+// that exited before it learned that the other replicas were promoted.
 func forgetOthers(t *testing.T, node *process.Process) {
 	t.Helper()
 	name := filepath.Join(node.DataDir, "directory.json")
@@ -203,7 +206,8 @@ func TestCopyFromASingleNodeClusterWaitsForPeers(t *testing.T) {
 	})
 }
 
-// Dev nodes get new ports at each start, and are given only the address of the first node.
+// The nodes of a `flotilla dev` cluster get new ports at each start, and find each other through the first node. The cluster must still
+// recover if that first node is restored from an outdated copy.
 func TestDevClusterRestartsWithAnOlderCopy(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		flags := []string{"--nodes", "3", "--data-shards", "1"}

@@ -61,7 +61,7 @@ func (c linkCluster) requireStreamsNoticeCutOff(node int) {
 	}
 	require.NotEmpty(t, strict, name)
 	require.ErrorIs(t, <-strict, rpctypes.ErrGRPCNoLeader)
-	for range 10 { // until after the replica has begun to serve stale reads
+	for range 10 { // long enough for the isolated replica to start serving stale reads
 		for kind, l := range pinned {
 			require.False(t, l.client.State().Connected, "%s: %s", name, kind)
 		}

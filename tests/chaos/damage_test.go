@@ -26,7 +26,7 @@ const (
 	lengthLagMax = time.Second
 )
 
-// A cut damages a segment of the Raft log from an offset on, which is inside a batch.
+// A cut damages a Raft log segment from around the given offset to its end. The offset lies inside a batch of entries.
 type cut func(t *testing.T, segment string, at int64)
 
 func truncate(round func(int64) int64) cut {
@@ -54,7 +54,7 @@ var cuts = map[string]cut{
 	"zeroed":              zeroTail,
 }
 
-// writeKeys writes 30 keys, each in a batch of two blocks, and returns them.
+// writeKeys writes 30 keys, and returns them. Each value is large enough that its write occupies two blocks of the Raft log.
 func writeKeys(t *testing.T, kv *flotilla.KV) (keys []string) {
 	t.Helper()
 	for i := range 30 {
@@ -112,7 +112,7 @@ func writeWithoutThird(t *testing.T) (c *process.Cluster, keys []string) {
 	// key uncommitted, and an export would omit it.
 	_, err := c.Client(t, 0).Namespace(c.Info.Namespace).Leases.Grant(t.Context(), time.Hour, nil)
 	require.NoError(t, err)
-	<-time.After(lengthLagMax) // this delay is the limit under test
+	<-time.After(lengthLagMax) // lets the nodes record the length of their logs, so that a truncation is detectable
 	process.PowerOff(t, c.Nodes[0], c.Nodes[1])
 	return c, keys
 }
@@ -138,8 +138,8 @@ func TestTruncatedLogCannotFormAQuorum(t *testing.T) {
 				behind.Launch(t)
 				awaitPage(t, c, 1, "/readyz", "flotilla recover")
 
-				// The waiting node logs every ten seconds. The longest timeouts that could end its wait are 20 s for older
-				// copies, 15 s + --replace-after for a dead node, and --join-timeout.
+				// The waiting node logs a message every 10 s. The slow test waits for enough messages to outlast every timeout that could
+				// wrongly end the wait: 20 s for restored copies, 15 s plus --replace-after for a dead node, and --join-timeout.
 				reports := 1
 				if process.Slow() {
 					reports = 13
@@ -282,7 +282,7 @@ func TestDamagedNodeIsRecoveredWithoutTheOthers(t *testing.T) {
 		}
 		c.WaitReplicated(t, 1, 3, replicatedMax)
 		put(t, c, 0, "later")
-		// The last write before the cut may be in the log without the commit index that covers it.
+		// keys[19] may be missing too, because the log may have lost the record that marks it as committed.
 		have := keysOf(t, clientOf(t, c, 2).Namespace(c.Info.Namespace).KV)
 		require.Subset(t, have, append(keys[:19:19], "first", "later"))
 		require.NotContains(t, have, keys[20])

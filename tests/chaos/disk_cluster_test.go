@@ -95,7 +95,7 @@ func poll(within time.Duration, condition func() bool) bool {
 	return true
 }
 
-// kill is like kill -9, and also accepts a node that has exited.
+// kill crashes the nodes as kill -9 would, and removes their injected disk faults. The nodes may have exited already.
 func (c *faultyCluster) kill(nodes ...int) {
 	for _, node := range nodes {
 		c.disk(node).Crash()
@@ -147,7 +147,7 @@ func (c *faultyCluster) heal() {
 			return c.isReady(node) && c.isReplicated(node)
 		})
 		if !healthy {
-			for other := range c.Nodes { // report the cause, if a node knows it
+			for other := range c.Nodes { // a damage or divergence alarm in a node's log would explain the failure better
 				c.requireNoFalseAlarm(other)
 			}
 			c.t.Fatalf("n%d does not heal: %s\n%+v", node+1, opsPage(c.Cluster, node, "/readyz"), c.Status(node))

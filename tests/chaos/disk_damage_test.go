@@ -112,7 +112,8 @@ func (c *faultyCluster) repair(nodes ...int) {
 	c.requireIntact()
 }
 
-// damageWhileLagging leaves the only intact copy of some writes on the node that starts last.
+// damageWhileLagging writes while one node is down, and then damages the log of a second node. Those two nodes restart first, so the only
+// intact copy of the writes is on the node that starts last.
 func (c *faultyCluster) damageWhileLagging() {
 	nodes := c.victims()
 	lagging, damaged, intact := nodes[0], nodes[1], nodes[2]

@@ -52,8 +52,8 @@ func chooseDiskFaults(seed uint64) (chosen []diskFault) {
 // rarely hit anything else.
 type activity struct {
 	name string
-	// operations is a pattern for disk operations in the form "KIND PATH". The fault hits one of the first matching operations,
-	// up to the count field.
+	// operations is a regular expression that matches disk operations in the form "KIND PATH". The fault hits the nth match, where n is
+	// chosen at random between 1 and count.
 	operations string
 	count      int
 	// prepare, if set, runs before the fault is armed, and provoke afterwards.
@@ -132,7 +132,8 @@ func (c *faultyCluster) powerLoss() {
 	}
 }
 
-// ioError fails one operation. The node may exit, and then restarts with the page cache as the error has left it.
+// ioError makes one disk operation fail with EIO. If the node exits, it normally restarts without a power loss, so it can still read data
+// that is only in the page cache.
 func (c *faultyCluster) ioError() {
 	node := c.victims()[0]
 	var journalFailed atomic.Bool
@@ -162,7 +163,8 @@ func stallUntil[T any](release <-chan T, op simdisk.Op) {
 // stall blocks the writes or syncs of a leader's log. If there are other voters, one must take over, and no lease may expire.
 func (c *faultyCluster) stall() {
 	const ttl = 10 * time.Second
-	// The engine holds a mutex while it creates a replica or flushes the store, and waiting for that would stop the fake clock.
+	// Pause placement, so that no replica is created during the stall. The Raft engine would hold a mutex while it waits for the disk,
+	// and a goroutine that blocks on that mutex stops the fake clock.
 	require.Zero(c.t, c.Operate(c.t, 0, "placement", "pause").Code)
 	node, kind := c.WaitLeader(c.t, tenantShard, healMax), pick(c.random, simdisk.Sync, simdisk.Sync, simdisk.Write)
 	var leases []*flotilla.Lease

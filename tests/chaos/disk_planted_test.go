@@ -17,7 +17,7 @@ import (
 // plantedVariable names the environment variable that activates one bug in a build that contains all planted bugs.
 const plantedVariable = "FLOTILLA_PLANTED_BUG"
 
-// A plantedBug is a change of the source that the fault schedules must find.
+// A plantedBug is a bug that is deliberately patched into the source, to check that a randomized test detects it.
 type plantedBug struct {
 	name string
 	// firstSeed is the first seed to try. It also selects the cluster size, because every fourth seed has the same size.

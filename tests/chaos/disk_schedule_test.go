@@ -26,9 +26,9 @@ import (
 const (
 	// schedulesVariable names the environment variable that selects the fault schedules. See runSchedules.
 	schedulesVariable = "FLOTILLA_DISK_SCHEDULES"
-	// fixedSeeds are the default seeds. None uses five nodes, which would take too long.
+	// fixedSeeds are the default seeds. None of them selects a five-node cluster, which would take too long.
 	fixedSeeds = "68,17,274"
-	// faultsPerSchedule does not count the power loss on all nodes that ends each schedule.
+	// faultsPerSchedule is the number of random faults in one run. TestDiskFaults adds a final power loss on all nodes.
 	faultsPerSchedule = 4
 )
 
@@ -123,10 +123,11 @@ func runDiskSchedule(t *testing.T, seed uint64) bool {
 	})
 }
 
-// stageOf returns the environment for a model.
+// stageOf returns the settings with which a workload of package verify runs in a namespace, at the given rate.
 type stageOf func(namespace string, rate float64) verify.Stage
 
-// prepareModels creates the namespaces. If transport is nil, the clients use the SDK's default transport.
+// prepareModels creates the namespaces and the client for the workloads of package verify. If transport is nil, the client uses the SDK's
+// default transport.
 func prepareModels(t *testing.T, c *process.Cluster, transport connect.HTTPClient, seed uint64, namespaces ...string) stageOf {
 	t.Helper()
 	target, err := verify.Connect(flotilla.Config{URLs: c.APIURLs(0), APIKey: c.Info.APIKey, AttemptsMax: 1000, DialContext: process.Dial, HTTPClient: transport})

@@ -36,8 +36,8 @@ func startTimedCluster(t *testing.T, nodes int, flags ...string) timedCluster {
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: nodes, Flags: flags, Network: network})
 	c.WaitReplicated(t, 0, nodes, replicatedMax)
 
-	// Both shards start on the first node. Wait for the leadership transfer that balances them, so that tests that count Raft
-	// terms do not mistake it for an election.
+	// Initially, the first node leads both shards. Wait until one leader has moved to another node, so that tests that count Raft terms
+	// do not mistake that transfer for an election.
 	for deadline := time.Now().Add(time.Minute); c.WaitLeader(t, 1, time.Minute) == c.WaitLeader(t, tenantShard, time.Minute); {
 		require.True(t, time.Now().Before(deadline), "the leaders are not balanced")
 		<-time.After(time.Second)
@@ -176,7 +176,7 @@ func requireSlowButAvailable(t *testing.T, syncTime time.Duration, flags ...stri
 		require.NotContains(t, c.Nodes[i].Output(), "cannot renew the liveness lease")
 	}
 	require.Equal(t, term, c.Progress(0, tenantShard).Term)
-	require.False(t, leaseCluster{c.Cluster, t}.exists(abandoned), "a slow disk is not an outage")
+	require.False(t, leaseCluster{c.Cluster, t}.exists(abandoned), "an unrenewed lease must still expire while the disks are slow")
 }
 
 func TestSlowDisksFailNoWrite(t *testing.T) {
@@ -187,8 +187,9 @@ func TestVerySlowDisksFailNoWriteWithALongerElectionTimeout(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) { requireSlowButAvailable(t, 2*time.Second, "--election-timeout", "10s") })
 }
 
-// A leader with a slow disk still sends heartbeats in time, so no election replaces it.
-func TestLeadershipLeavesOneVerySlowDisk(t *testing.T) {
+// A leader with a slow disk still sends heartbeats in time, so no follower starts an election. The leader must hand over leadership on
+// its own.
+func TestLeaderWithAVerySlowDiskHandsOverLeadership(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startTimedCluster(t, 3)
 		operate(t, c.Cluster, 0, "placement", "pause")

@@ -98,7 +98,7 @@ func TestRevocationReachesAllNodes(t *testing.T) {
 					t.Logf("%s: %s", s.name, end.at.Sub(ended).Round(time.Millisecond))
 				case <-late:
 					c.LogOutputs(t)
-					require.FailNow(t, "a credential is good for too long", s.name)
+					require.FailNow(t, "the credential is still accepted after the deadline", s.name)
 				}
 			}
 			if slowest > endPromised {

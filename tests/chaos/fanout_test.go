@@ -16,14 +16,14 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// One update for many watchers is delivered at the tenant's byte rate. Meanwhile, small writes, ranges and events are not
-// delayed. The second node has no replicas, so it forwards its watches.
+// When one large update fans out to many watchers, delivery is throttled to the tenant's byte rate limit. Meanwhile, small writes, range
+// reads and events are not delayed. The second node has no replicas, so it tests forwarded watches.
 func TestFanOutSlowsOnlyItsWatchers(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {
 			t.Skip("it measures durations, which depend on the load with a real clock")
 		}
-		const watchers, valueBytes, seconds = 100, 100_000, 9 // the duration excludes the one-second burst
+		const watchers, valueBytes, seconds = 100, 100_000, 9 // 10 MB at 1 MB/s takes 9 s after the 1 MB burst
 		c := process.NewCluster(t, 1)
 		c.Add(t, "--roles", "gateway")
 		setLimits(t, c, "bytes_per_second=1000000", "bytes_burst=1000000", "requests_per_second=5000")
@@ -68,7 +68,7 @@ func TestFanOutSlowsOnlyItsWatchers(t *testing.T) {
 			}
 			require.InDelta(t, seconds, time.Since(began).Seconds(), 1, name)
 
-			// A large range read is delayed by the rate limit, and then returns its complete result.
+			// With the byte allowance used up, a large range read must still return its complete result instead of failing.
 			for range 5 {
 				listed, err := direct.Range(t.Context(), &flotillav1.RangeRequest{Keys: &flotillav1.KeyRange{Prefix: []byte(name)}})
 				require.NoError(t, err)

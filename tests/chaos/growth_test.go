@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// bearing is the load of each node, as reported to an operator.
+// bearing is the output of `placement status -o json`: each node's replica and leader counts, and each shard's leader.
 type bearing struct {
 	Nodes []struct {
 		ID       string `json:"id"`
@@ -39,7 +39,7 @@ func bearingAt(t *testing.T, c *process.Cluster, node int) (b bearing) {
 	return b
 }
 
-// killActing kills and restarts the placement leader.
+// killActing kills and restarts the leader of the system shard, which makes the placement decisions.
 func killActing(t *testing.T, c *process.Cluster, ask int) {
 	t.Helper()
 	b := bearingAt(t, c, ask)
@@ -48,13 +48,13 @@ func killActing(t *testing.T, c *process.Cluster, ask int) {
 			p := c.Nodes[strings.Index("123456789", n.Name[1:])]
 			p.Kill(t)
 			p.Start(t)
-			t.Logf("%s decided, and was killed", n.Name)
+			t.Logf("killed the placement leader %s", n.Name)
 		}
 	}
 }
 
-// awaitSettled waits until the named nodes lead all shards, the others have none, and placement is idle. The load is then
-// balanced, though shard counts may differ.
+// awaitSettled waits until each named node leads at least one shard, the other nodes have no replicas, and placement has no steps left to
+// take.
 func awaitSettled(t *testing.T, c *process.Cluster, ask int, names ...string) {
 	t.Helper()
 	began := time.Now()

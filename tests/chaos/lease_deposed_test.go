@@ -17,7 +17,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// The leader's disk stalls until its successor has granted a lease. Raft then forwards the entries that were queued during the stall.
+// The old leader's disk stalls until a new leader has granted a lease. Raft then forwards the proposals that the old leader queued during
+// the stall. Those stale proposals must not make the lease expire early.
 func TestDeposedLeaderShortensNoLease(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {
@@ -61,6 +62,6 @@ func TestDeposedLeaderShortensNoLease(t *testing.T) {
 			_, err = leases.GetLease(t.Context(), &flotillav1.GetLeaseRequest{Id: lease.GetId()})
 		}
 		require.Equal(t, connect.CodeNotFound, connect.CodeOf(err))
-		require.GreaterOrEqual(t, time.Since(sent), ttl+240*time.Millisecond, "the TTL and its margin, less rounding")
+		require.GreaterOrEqual(t, time.Since(sent), ttl+240*time.Millisecond, "the lease must last for its TTL plus the expiry margin")
 	})
 }

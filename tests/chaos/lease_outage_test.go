@@ -33,7 +33,7 @@ func startLeaseCluster(t *testing.T, nodes int) leaseCluster {
 	c := process.NewCluster(t, nodes, "--data-shards", "1")
 	c.WaitReplicated(t, 0, nodes, replicatedMax)
 	operate(t, c, 0, "placement", "pause")
-	<-time.After(30 * time.Second) // by now, an idle shard logs its clock only rarely
+	<-time.After(30 * time.Second) // waits until the idle shard writes its clock to the Raft log only rarely
 	return leaseCluster{c, t}
 }
 
@@ -92,7 +92,7 @@ func requireLeasesSurvive(t *testing.T, outage func(leaseCluster) (heal func()))
 
 	heal := outage(c)
 	<-time.After(40 * time.Second)
-	require.Error(t, handle.Err(), "the SDK cannot know that nobody else has a quorum")
+	require.Error(t, handle.Err(), "the SDK must report the lease as lost, because it cannot tell an outage from a partition")
 	healing := time.Now()
 	heal()
 
@@ -145,7 +145,7 @@ func TestLeasesSurviveAStallOfAllDisks(t *testing.T) {
 					return nil
 				})
 			}
-			// A stall begins with the next write.
+			// Send a write, because the disks stall only once they have something to sync.
 			leases := c.leases()
 			go func() {
 				_, _ = leases.GrantLease(t.Context(), &flotillav1.GrantLeaseRequest{Ttl: durationpb.New(time.Second)})
@@ -155,7 +155,8 @@ func TestLeasesSurviveAStallOfAllDisks(t *testing.T) {
 	})
 }
 
-// Leaders change so often that none outlasts the lease grace period, or the interval at which an idle shard logs its clock.
+// An unrenewed lease must expire even if the leader is killed again and again. No leader stays long enough to finish the lease grace
+// period, or to reach the interval at which an idle shard writes its clock to the Raft log.
 func TestAbandonedLeaseExpiresUnderRepeatedElections(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		for _, nodes := range []int{1, 3} {

@@ -28,7 +28,7 @@ type ledger struct {
 	mu sync.Mutex
 	// unique records the writes to unique keys, with one entry per write.
 	unique map[string]entry
-	// counted has the additions to each counter, by outcome.
+	// counted has the number of increments of each counter, indexed by outcome.
 	counted map[string][3]int
 	// listed has the items appended to each list, by outcome.
 	listed map[string][3][]string

@@ -42,7 +42,7 @@ func startLinkCluster(t *testing.T, nodes int, flags ...string) linkCluster {
 	network := process.NewNetwork(t)
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: nodes, Flags: append(flags, "--data-shards", "1"), Network: network})
 	c.WaitReplicated(t, 0, 3, replicatedMax)
-	<-time.After(35 * time.Second) // by now, the assigned leaders have taken over
+	<-time.After(35 * time.Second) // waits until placement has balanced the leaders
 	return linkCluster{c, t, network}
 }
 

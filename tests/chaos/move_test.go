@@ -20,7 +20,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// site locates the namespace that is being moved.
+// site holds the clients of a namespace, and the means to move the namespace between shards.
 type site struct {
 	namespaces []*flotilla.Namespace // one handle per client
 	name       string                // the name used in operator commands
@@ -44,7 +44,7 @@ func (s *site) shard(t *testing.T) (shard int) {
 	return shard
 }
 
-// begin starts a move between the first two shards, and returns the destination.
+// begin starts moving the namespace from shard 2 to shard 3 or vice versa, and returns the destination.
 func (s *site) begin(t *testing.T) (to int) {
 	t.Helper()
 	to = 2 + 3 - s.shard(t)
@@ -281,7 +281,7 @@ func startWatched(t *testing.T, s *site, scale movedScale) *watched {
 	return w
 }
 
-// takePauses returns the write pauses since the last call, sorted from shortest to longest.
+// takePauses returns each writer's highest write latency since the last call, in ascending order.
 func (w *watched) takePauses() []time.Duration {
 	pauses := make([]time.Duration, len(w.pauses))
 	for i := range w.pauses {
@@ -333,7 +333,7 @@ func (w *watched) finish(t *testing.T, kv *flotilla.KV) (writes int64) {
 	select {
 	case <-seen:
 	case <-time.After(time.Minute):
-		require.Fail(t, "watches do not come to the last events")
+		require.Fail(t, "the watches did not receive their final events")
 	}
 	close(w.failed)
 	for err := range w.failed {

@@ -15,8 +15,8 @@ import (
 // retiredKey is the description of the API keys that retireKey creates.
 const retiredKey = "retired soon"
 
-// A keyring is an HTTP client that sends the newest API key with each request. A model can thus acquire a lock, lease or message with
-// one key, and renew or release it with the next.
+// A keyring is an HTTP client that sends the newest API key with each request. After a rotation, a workload therefore uses the new key to
+// renew or release the locks, leases and messages that it acquired with the old key.
 type keyring struct {
 	*http.Client
 	newest atomic.Pointer[string]

@@ -21,8 +21,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// requireNoLeftovers stops a node and inspects its store. It tries again for a while, because an abandoned backup or restore takes a
-// minute to time out.
+// requireNoLeftovers stops a node, and checks that its store has no orphaned data or unfinished operations. It retries for a while,
+// because an abandoned backup or restore takes a minute to time out.
 func (c *faultyCluster) requireNoLeftovers() {
 	var found []string
 	for _, wait := range []time.Duration{3 * time.Second, time.Minute, healMax} {

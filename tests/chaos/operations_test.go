@@ -117,7 +117,8 @@ type delayedLinks struct {
 	normal  map[[2]int]faultnet.Condition
 }
 
-// delayLinks makes the steps of an operation take time on the fake clock, so that requests and faults can come between them.
+// delayLinks adds latency to every link between nodes. Without it, a multi-step operation would take no time on the fake clock, and no
+// request or fault could fall between its steps.
 func (c *faultyCluster) delayLinks(network *faultnet.Network) delayedLinks {
 	links := delayedLinks{network, make(map[[2]int]faultnet.Condition)}
 	for from := range c.Nodes {

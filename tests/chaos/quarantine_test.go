@@ -143,7 +143,7 @@ func TestQuarantineResumesTheOtherNamespaces(t *testing.T) {
 func TestQuarantineAppliesToFixedAndNewReplicas(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
-		c.Nodes[2].Stop(t) // it never receives the entry
+		c.Nodes[2].Stop(t) // this node misses the log entry that halts the shard
 		fix := haltShard(t, c)
 		holdEntry(t, c, 0, 1)
 		for _, node := range c.Nodes[:2] {
@@ -245,7 +245,8 @@ func TestQuarantineReplacesALostReplicaThatAppliedTheEntry(t *testing.T) {
 	})
 }
 
-// holdEntry simulates a quarantine coordinator that crashes after asking the nodes to hold the entry.
+// holdEntry runs only the first phase of a quarantine, as if its coordinator had crashed. That phase tells the nodes not to apply the
+// failed log entry until a decision is made.
 func holdEntry(t *testing.T, c *process.Cluster, nodes ...int) {
 	t.Helper()
 	ask := func(i int, record *internalv1.QuarantineRecord) *internalv1.HaltResponse {

@@ -67,7 +67,7 @@ func TestRestoreAndRewindKeepRateLimitBuckets(t *testing.T) {
 			require.NoError(t, err)
 			return result.Remaining
 		}
-		for range 2 { // the second backup must notice a change that has no revision
+		for range 2 { // a rate limit check does not advance the revision, but the second backup must still include it
 			check("default")
 			run("backup", "create", "dev/default", backups)
 		}
@@ -79,7 +79,7 @@ func TestRestoreAndRewindKeepRateLimitBuckets(t *testing.T) {
 		require.EqualValues(t, 7, check("default"))
 		run("kv", "delete", "k")
 		run("backup", "rewind", "dev/default", "--revision", fmt.Sprint(good.Revision))
-		require.EqualValues(t, 6, check("default"), "buckets have no history to return to")
+		require.EqualValues(t, 6, check("default"), "rewinding to a revision must not change token buckets, which have no history")
 	})
 }
 
@@ -87,7 +87,7 @@ const (
 	limitedCallers = 64
 	limitedRate    = 60
 	limitedBurst   = 40
-	// limitedPause makes the callers ask for about twice the rate.
+	// limitedPause is the interval between one caller's checks. Together, the callers attempt about twice limitedRate.
 	limitedPause = 500 * time.Millisecond
 )
 

@@ -40,7 +40,8 @@ func TestRecoveryFromTwoNodesRepairsMissedMoves(t *testing.T) {
 			_, err := c.Client(t, first).Namespace(name).KV.Put(t.Context(), "key", []byte(value), nil)
 			require.NoError(t, err)
 		}
-		// In the end, the outdated shard has the fewest namespaces, so the rewind chooses it.
+		// Place the namespaces so that the shard whose replica will be outdated ends up with the fewest. The rewind then creates its copy
+		// on that shard.
 		move(c.Info.Namespace, current[0])
 		for name, shard := range map[string]uint64{"arrived": current[0], "rewound": current[0], "filler": current[1], "left": missing} {
 			operate(t, c, first, "namespace", "create", name, "--tenant", c.Info.Tenant)

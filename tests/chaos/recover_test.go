@@ -137,7 +137,7 @@ func TestClusterIsRecoveredFromItsLastNode(t *testing.T) {
 
 		last.Start(t) // its --join flag still names a lost node
 		put(t, c, 2, "third")
-		require.Empty(t, c.Status(2).NodeState("n1"), "it is removed")
+		require.Empty(t, c.Status(2).NodeState("n1"), "the lost node must be removed from the cluster")
 		acts := c.Home.Run(t, "audit", "list", "--ops-url", c.OpsURL(2), "--operator-token-file", filepath.Join(old[0], "operator.token"))
 		require.Contains(t, acts.Stdout, "without n1, n2")
 

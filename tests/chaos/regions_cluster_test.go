@@ -94,7 +94,8 @@ func startRegionCluster(t *testing.T, cfg regionConfig) *regionCluster {
 	}
 	t.Cleanup(c.network.Heal)
 	c.operate("placement", "prefer-regions", preferredRegion)
-	// The planner may take another step after both conditions were first met.
+	// Wait until the replicas and leaders have stayed in place for a while, because placement may still move one after the layout first
+	// looks right.
 	const stableFor = 2 * time.Second
 	unsettledAt := time.Now()
 	require.True(t, poll(5*time.Minute, func() bool {

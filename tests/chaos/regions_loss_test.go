@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	// regionSeeds includes the hardest case, in which the preferred region is cut off.
+	// regionSeeds lists the default seeds. They cover the hardest case, in which the preferred region is cut off.
 	regionSeeds = "1"
 	// writePauseMax is the longest time for which the loss of a region may stop the writes of the other regions.
 	writePauseMax = 5 * time.Second
@@ -79,7 +79,8 @@ type regionSchedule struct {
 // lose kills a region or cuts it off, brings it back, and checks the whole period.
 func (s *regionSchedule) lose(lost string, killed bool) {
 	t := s.t
-	// The command's connections bypass the relays, so it also sees whatever a region serves while it is cut off.
+	// `flotilla verify` connects to the nodes directly, not through the faulty network. It therefore also checks the responses of a
+	// region that is cut off.
 	home := process.NewHome(t).With("FLOTILLA_API_URL="+strings.Join(s.APIURLs(0), ","), "FLOTILLA_API_KEY="+s.Info.APIKey)
 	verified := home.Begin(t, "", "verify", "--duration", (regionOutage + 15*time.Second).String(), "--rate", "150", "--history-dir", t.TempDir())
 	var survivors []*survivor

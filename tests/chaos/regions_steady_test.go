@@ -175,7 +175,7 @@ func fillKilobytes(t *testing.T, kv *flotilla.KV, values int) {
 func (c *regionCluster) requireNearbyWatches(shard int) {
 	_, without := c.nodesOfB(shard)
 	kv := c.connectTo(without).KV
-	_, err := kv.Put(c.t.Context(), "key", nil, nil) // the node reads the API key from the catalog
+	_, err := kv.Put(c.t.Context(), "key", nil, nil) // caches the API key on the node, so that the lookup is not timed
 	require.NoError(c.t, err)
 	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
 	defer cancel()

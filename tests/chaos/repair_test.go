@@ -27,7 +27,8 @@ const (
 // storedValues do not compress, so they can be found in the files. A small value is kept in a table, and a large one in a blob file.
 var storedValues = map[string]string{"small": storetest.Noise(80, 1), "large": storetest.Noise(20_000, 2)}
 
-// putStoredValues surrounds the values with other keys, so that they share no block with rows that a replica reads when it starts.
+// putStoredValues writes storedValues between padding keys. The padding keeps the values out of the storage blocks that a replica reads
+// at startup, so damage to them does not prevent a start.
 func putStoredValues(t *testing.T, kv *flotilla.KV) {
 	t.Helper()
 	for i, prefix := range []string{"a", "b", "c", "d", "w", "x", "y", "z"} {
@@ -85,7 +86,8 @@ func startWithStoredValues(t *testing.T) *process.Cluster {
 	return c
 }
 
-// requireRebuilt calls a node until it has rebuilt its store. No call may fail. Then the node must serve the values without the others.
+// requireRebuilt sends requests to a node until the node has rebuilt its store, and requires that none fails. It then kills the other
+// nodes, and checks that the rebuilt node serves the values from its own store.
 func requireRebuilt(t *testing.T, c *process.Cluster, node int) {
 	t.Helper()
 	kv := clientOf(t, c, node).Namespace(c.Info.Namespace).KV

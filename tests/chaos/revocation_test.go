@@ -43,7 +43,7 @@ func connectWith(t *testing.T, c *process.Cluster, pair tls.Certificate) (conns 
 		require.NoError(t, err)
 		t.Cleanup(func() { _ = raw.Close() })
 		conn := tls.Client(raw, &tls.Config{RootCAs: c.TLS.RootCAs, ServerName: "localhost", NextProtos: []string{protocol}, Certificates: []tls.Certificate{pair}})
-		require.NoError(t, conn.HandshakeContext(t.Context())) // in TLS 1.3, a rejection arrives afterwards
+		require.NoError(t, conn.HandshakeContext(t.Context())) // in TLS 1.3, this succeeds even if the server rejects the certificate
 		conns = append(conns, conn)
 	}
 	return conns
@@ -75,7 +75,7 @@ func TestRemovedNodeCannotRejoinWithARevokedCertificate(t *testing.T) {
 
 		conns, others := connectWith(t, c, removed), connectWith(t, c, kept)
 		require.Equal(t, len(conns), countOpen(conns))
-		runtime.GC() // the nodes track connections with weak pointers
+		runtime.GC() // the nodes track connections with weak pointers, which must survive a collection
 		operate(t, c, 0, "cert", "revoke", strings.ToUpper(fingerprints.Certificate))
 		require.Zero(t, countOpen(conns))
 		require.Equal(t, len(others), countOpen(others))
@@ -109,7 +109,7 @@ func TestSilentClientsDoNotBlockAShutdown(t *testing.T) {
 		c, certs := startClusterWithTLS(t)
 		conns := connectWith(t, c, loadPair(t, cert.NodeFiles(certs, "n2")))
 		require.Equal(t, len(conns), countOpen(conns))
-		c.Nodes[0].Stop(t) // requires the exit code 0
+		c.Nodes[0].Stop(t) // fails the test unless the node exits with code 0
 	})
 }
 

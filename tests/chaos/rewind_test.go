@@ -12,8 +12,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/inprocess"
 )
 
-// The slow network makes a rewind take as long to compare a few thousand keys with a TTL as it would normally take for
-// millions.
+// A rewind of millions of keys with a TTL needs several calls to compare them all. This test adds network latency to get the same effect
+// with a few thousand keys.
 func TestRewindOfExpiringKeysContinuesAcrossCalls(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		const keys = 5200

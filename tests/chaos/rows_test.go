@@ -15,7 +15,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// plantRow restarts a node with a row that no other replica has. Neither checksums nor histories reveal it.
+// plantRow restarts a node with an extra row in its store that no other replica has. File checksums and Raft history hashes stay valid,
+// so only a comparison of the replicas' rows can detect it.
 func plantRow(t *testing.T, node *process.Process, shard uint64, flags ...string) {
 	t.Helper()
 	node.Stop(t)

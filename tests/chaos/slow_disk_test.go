@@ -28,7 +28,7 @@ func TestReadsSucceedOnASlowDisk(t *testing.T) {
 	defer writers.Wait()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	for _, key := range []string{"b", "c", "d", "e"} { // the disk is never idle
+	for _, key := range []string{"b", "c", "d", "e"} { // background writers keep the disk busy
 		writer := c.Client(t, 0).Namespace(c.Info.Namespace).KV
 		writers.Go(func() {
 			for ctx.Err() == nil {

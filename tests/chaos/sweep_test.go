@@ -29,7 +29,7 @@ var damages = []struct {
 	}},
 }
 
-// middle returns the offset of the median byte that is not padding.
+// middle returns the offset of the middle nonzero byte, so that damage hits data instead of padding.
 func middle(content []byte) int {
 	used := []int{0}
 	for i, b := range content {
@@ -61,7 +61,8 @@ func TestEveryFileCanBeDamaged(t *testing.T) {
 		require.NoError(t, os.CopyFS(saved, os.DirFS(node.DataDir)))
 		intact := os.DirFS(saved)
 
-		// complaint starts the node, and returns why it has exited or is not ready.
+		// complaint starts the node, and returns the reason why it exited or is not ready. If the node is healthy, complaint checks its
+		// data and returns "".
 		complaint := func() string {
 			node.Launch(t, "--scrub-interval", "1s")
 			var page string

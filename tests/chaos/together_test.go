@@ -61,7 +61,8 @@ func TestTransactionsAreAtomicAcrossCrashes(t *testing.T) {
 	}
 }
 
-// passOn performs one step, unless another worker does. It ignores the result.
+// passOn receives the message and acquires the lock, and then commits the transaction that advances to the next step. It ignores errors,
+// because workers compete and the node may be down.
 func passOn(ctx context.Context, ns *flotilla.Namespace) {
 	got, err := ns.Queue("relay").Receive(ctx, &flotilla.ReceiveOptions{Visibility: 300 * time.Millisecond})
 	if err != nil {

@@ -28,7 +28,8 @@ func TestOnlyTheFirstCutOfAFlappingRegionPausesWrites(t *testing.T) {
 			return longest
 		}
 		longestWrite(time.Second)
-		// The last gap outlasts the first backoff.
+		// The region is cut off three times, and stays connected for the given time after each cut. The 75 s period outlasts the initial
+		// backoff that keeps leaders away from an unreliable region.
 		for i, up := range []time.Duration{30 * time.Second, 75 * time.Second, time.Second} {
 			s.cutOff(preferredRegion)
 			pause := longestWrite(7 * time.Second)

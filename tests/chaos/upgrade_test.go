@@ -49,7 +49,7 @@ func TestUpgrade(t *testing.T) {
 		stored = storeBefore(t, c.Client(t, 0).Namespace(c.Info.Namespace))
 		hasUniqueKeys = strings.Contains(c.Home.Run(t, "queue", "send", "--help").Stdout, "--unique")
 	} else {
-		require.ErrorContains(t, err, "one of get, range, put, delete and txn must be set", "it knows no other operations")
+		require.ErrorContains(t, err, "one of get, range, put, delete and txn must be set", "the first release does not support locks")
 	}
 	var billed *billedTenant
 	if stored != nil {
@@ -97,7 +97,7 @@ func TestUpgrade(t *testing.T) {
 			require.ErrorContains(t, refused, "once all nodes run the newer version")
 		}
 	}
-	require.Eventually(t, func() bool { return acquire() == nil }, replicatedMax, 100*time.Millisecond, "locks are not there though all nodes know them")
+	require.Eventually(t, func() bool { return acquire() == nil }, replicatedMax, 100*time.Millisecond, "locks are still unavailable after all nodes were upgraded")
 	c.Home.Program = "" // CLI commands now use this tree's binary; nodes are unaffected, because each has its own Home
 	require.Eventually(t, func() bool {
 		var status upgradeStatus
@@ -271,7 +271,7 @@ func TestUpgradeHeldWithoutPeers(t *testing.T) {
 	}
 
 	restart("", "--hold-upgrade")
-	if u.status(t).Level == machine.Level { // with no level to raise, the flag has no effect; a broken flag would make the rollback below fail
+	if u.status(t).Level == machine.Level { // --hold-upgrade has no effect if the release already has this feature level
 		u.must(t, "upgrade", "hold")
 	}
 	held := u.awaitUpgraded(t)

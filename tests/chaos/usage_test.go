@@ -12,8 +12,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/inprocess"
 )
 
-// TestReportedUsageMatchesActualUsage compares a client's own counts on three nodes with the reported usage. Only a killed node's last seconds
-// may be missing.
+// TestReportedUsageMatchesActualUsage counts the requests that it sends to three nodes, and compares the counts with the usage that the
+// cluster reports. Only the usage that a killed node had not flushed yet may be missing.
 func TestReportedUsageMatchesActualUsage(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
@@ -64,13 +64,14 @@ func TestReportedUsageMatchesActualUsage(t *testing.T) {
 			unsure += use(node, times)
 		}
 		most := func() uint64 { return counted.GetRequests() + 2*unsure }
-		// counts compares reported and actual usage. The parameter each is the tolerance per call with an unknown outcome.
+		// counts checks that the reported usage (told) is at least the actual usage (used). Each failed attempt may have added up to the
+		// given amount (each), because its outcome is unknown.
 		counts := func(used, told, each uint64, what string) {
 			require.GreaterOrEqual(t, told, used, what)
 			require.LessOrEqual(t, told, used+unsure*each, what)
 		}
-		<-time.After(time.Second) // a queried node reuses its previous flush for this long
-		require.GreaterOrEqual(t, told(0, requests(0), most()).GetRequests(), uint64(2*times)-2*min(unsure, times), "that of the node that is asked is fresh")
+		<-time.After(time.Second) // a usage query triggers a flush only if the previous flush is at least a second old
+		require.GreaterOrEqual(t, told(0, requests(0), most()).GetRequests(), uint64(2*times)-2*min(unsure, times), "the queried node must report its own usage immediately")
 		before := told(0, &counted, most())
 		counts(counted.GetRequests(), before.GetRequests(), 2, "requests, each once")
 		counts(counted.GetReadUnits(), before.GetReadUnits(), 1, "read units")
@@ -95,7 +96,7 @@ func TestReportedUsageMatchesActualUsage(t *testing.T) {
 			told(node, requests(0), most())
 		}
 		after := told(0, requests(kept+sure), most())
-		t.Logf("%d requests counted here, %d told, %d unsure", counted.GetRequests(), after.GetRequests(), unsure)
+		t.Logf("%d requests counted by the client, %d reported, %d attempts with an unknown outcome", counted.GetRequests(), after.GetRequests(), unsure)
 
 		// A graceful shutdown loses no usage.
 		used = counted.GetRequests()

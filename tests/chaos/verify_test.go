@@ -28,7 +28,7 @@ func (l *ledger) verify(t *testing.T, kv *flotilla.KV) {
 	}
 
 	require.GreaterOrEqual(t, revision, l.revision, "the revision went back")
-	require.Equal(t, 1+writes, revision, "each write takes one revision, from 2")
+	require.Equal(t, 1+writes, revision, "the revision must start at 1 and increase by one per write")
 	l.revision = revision
 }
 
@@ -55,11 +55,11 @@ func (l *ledger) verifyUnique(t *testing.T, stored map[string]*flotilla.KeyValue
 			require.NotEqual(t, acknowledged, e.outcome, "%s was acknowledged at revision %d and is gone", key, e.revision)
 			continue
 		case e.outcome == refused:
-			require.Fail(t, "a refused write happened", key)
+			require.Fail(t, "a rejected write was applied", key)
 		case e.outcome == acknowledged:
 			require.Equal(t, e.revision, found.ModRevision, "%s is at another revision than was acknowledged", key)
 		}
-		require.Equal(t, uint64(1), found.Version, "%s was written once and is there twice", key)
+		require.Equal(t, uint64(1), found.Version, "the write of %s was applied more than once", key)
 		require.Equal(t, e.value, string(found.Value), "%s has another value", key)
 		// The outcome is now known, and must not change.
 		l.unique[key] = entry{value: e.value, outcome: acknowledged, revision: found.ModRevision}
@@ -78,7 +78,7 @@ func (l *ledger) verifyCounter(t *testing.T, counter string, counts [3]int, foun
 		var err error
 		value, err = strconv.Atoi(string(found.Value))
 		require.NoError(t, err)
-		require.Equal(t, uint64(value), found.Version, "%s was added to by writes that happened twice", counter)
+		require.Equal(t, uint64(value), found.Version, "an increment of %s was applied more than once", counter)
 	}
 	require.GreaterOrEqual(t, value, counts[acknowledged], "%s lost acknowledged additions", counter)
 	require.LessOrEqual(t, value, counts[acknowledged]+counts[unknown], "%s has refused or repeated additions", counter)
@@ -93,7 +93,7 @@ func (l *ledger) verifyList(t *testing.T, list string, items [3][]string, found 
 	if found != nil {
 		order = slices.Collect(strings.SplitAfterSeq(strings.TrimSuffix(string(found.Value), ","), ","))
 		order[len(order)-1] += ","
-		require.Equal(t, uint64(len(order)), found.Version, "%s was appended to by writes that happened twice", list)
+		require.Equal(t, uint64(len(order)), found.Version, "an append to %s was applied more than once", list)
 	}
 	for _, item := range order {
 		there[item]++

@@ -32,7 +32,7 @@ type world struct {
 	transcript
 	side side
 	ctx  context.Context //nolint:containedctx // it lives as long as its test
-	// client is the clientv3 client. The other fields are raw gRPC clients.
+	// client is the clientv3 client, and kv is a raw gRPC client on the same connection.
 	client *clientv3.Client
 	kv     pb.KVClient
 }
@@ -112,7 +112,7 @@ func (g group) run(t *testing.T, node *process.Process) {
 				c.run(t, w)
 				saw[i] = w.lines
 			}
-			require.NotEmpty(t, saw[0], "the case notes nothing")
+			require.NotEmpty(t, saw[0], "the case recorded no responses")
 			want, got := strings.Join(saw[0], "\n"), strings.Join(saw[1], "\n")
 			if c.differs != "" {
 				require.NotEqual(t, want, got, "this difference is gone: %s", c.differs)

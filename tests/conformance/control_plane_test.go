@@ -66,8 +66,8 @@ func TestControlPlane(t *testing.T) {
 	})
 }
 
-// kubeadm runs the kubeadm phases that need no kubelet, with the manual's configuration, and returns the kube-apiserver flags.
-// It changes nothing outside dir, and cannot reach a container runtime or other programs.
+// kubeadm runs the kubeadm phases that need no kubelet, with the manual's configuration, and returns the kube-apiserver flags. PATH, HOME
+// and the CRI socket all point into dir, so kubeadm cannot affect the host or reach a container runtime.
 func (s *secured) kubeadm(t *testing.T, dir, client string) (flags []string) {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/migrate/kubernetes.md")

@@ -117,7 +117,7 @@ func (asItIs) Name() string { return "proto" }
 func (asItIs) Marshal(v any) (mem.BufferSlice, error) {
 	m, ok := v.(*message)
 	if !ok {
-		return nil, fmt.Errorf("%T is not passed on", v)
+		return nil, fmt.Errorf("unsupported message type %T", v)
 	}
 	return mem.BufferSlice{mem.SliceBuffer(*m)}, nil
 }
@@ -126,7 +126,7 @@ func (asItIs) Marshal(v any) (mem.BufferSlice, error) {
 func (asItIs) Unmarshal(data mem.BufferSlice, v any) error {
 	m, ok := v.(*message)
 	if !ok {
-		return fmt.Errorf("%T is not passed on", v)
+		return fmt.Errorf("unsupported message type %T", v)
 	}
 	*m = data.Materialize()
 	return nil

@@ -31,7 +31,7 @@ var tools struct {
 func tool(t *testing.T, name string) string {
 	t.Helper()
 	tools.build.Do(func() {
-		//nolint:usetesting // it is there for later tests too
+		//nolint:usetesting // the directory must outlive this test, because all tests share the binaries
 		if tools.dir, tools.err = os.MkdirTemp("", "etcd-tools-"); tools.err != nil {
 			return
 		}
@@ -97,7 +97,7 @@ func (w *world) watchLines(t *testing.T, count int, args ...string) {
 
 func (w *world) number(n int64) string { return strconv.FormatInt(n, 10) }
 
-// dropNumbers removes the numbers from all lines, because revisions and remaining TTLs differ between the servers.
+// dropNumbers replaces every number in the transcript with N, because revisions and remaining TTLs differ between the servers.
 func (w *world) dropNumbers() {
 	for i, line := range w.lines {
 		w.lines[i] = numbers.ReplaceAllString(line, "N")
@@ -213,7 +213,7 @@ func etcdctlCases() []testCase {
 			require.NoError(t, err, "%s", output)
 			var status struct{ Revision int64 }
 			require.NoError(t, json.Unmarshal(output, &status))
-			require.Equal(t, deleted.Header.Revision, status.Revision, "a deletion is a change as any other")
+			require.Equal(t, deleted.Header.Revision, status.Revision, "the snapshot's revision must include the final deletion")
 			w.restore(t, file)
 			// Bump the revision as the Kubernetes guide recommends, so that existing watchers do not mistake new changes for changes they have seen.
 			const bump = 1000
@@ -241,7 +241,7 @@ func (w *world) restore(t *testing.T, file string, flags ...string) (revision in
 func TestEtcdctlOutputIsNormalized(t *testing.T) {
 	t.Parallel()
 	w := &world{transcript: transcript{prefix: "case/"}}
-	require.Equal(t, `"MemberID" : N`, w.plain(`"MemberID" : 102938475610293`), "fifteen digits could be those of a lease")
+	require.Equal(t, `"MemberID" : N`, w.plain(`"MemberID" : 102938475610293`), "a 15-digit member ID must not be mistaken for a lease ID")
 	require.Equal(t, "lease ID granted with TTL(10s)", w.plain("lease 694d9a5e5b1c2d03 granted with TTL(10s)"))
 	require.Equal(t, "a at URL took", w.plain("case/a at http://127.0.0.1:2379 took 1.5ms"))
 }

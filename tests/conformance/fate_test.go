@@ -16,8 +16,9 @@ import (
 	"go.uber.org/zap"
 )
 
-// withFates returns the reports with the outcome (fate) of each write whose response was lost, where the recorded changes
-// reveal it. Each unknown outcome doubles the validators' search space, and a minute of kills and pauses produces hundreds.
+// withFates returns a copy of the reports in which writes without a response have a known outcome (fate). The outcomes are inferred from
+// the changes that the server committed. This keeps validation fast: each unknown outcome doubles the validators' search space, and a
+// minute of kills and pauses produces hundreds.
 //
 // Resolving outcomes cannot hide a violation. The validators assume that such a write happened at any time after its call, or never,
 // and withFates only removes some of those possibilities.
@@ -75,7 +76,8 @@ func isLost(o *porcupine.Operation) bool {
 	return answerOf(o).Error != "" && !request.IsRead()
 }
 
-// tellChanges matches each change that no acknowledged request explains to a request whose response was lost.
+// tellChanges finds the committed changes that no acknowledged request explains. For each, it marks a matching request whose response was
+// lost as persisted.
 func tellChanges(requests []porcupine.Operation, lost []*porcupine.Operation, changes []model.EtcdRequest) {
 	answered, last := make(map[int64][]*porcupine.Operation), int64(0)
 	for i := range requests {
@@ -133,8 +135,9 @@ func tellChanges(requests []porcupine.Operation, lost []*porcupine.Operation, ch
 	}
 }
 
-// callInOrder moves each request's start time after those of the requests that saw an earlier revision, since it took effect
-// after them. The validators would find this order by search, which is slow when a paused node makes many calls overlap.
+// callInOrder delays each request's recorded start time until all requests that returned a lower revision have started. This is safe,
+// because the request took effect after those requests. The validators would otherwise have to search for this order, which is slow when
+// a paused node makes many calls overlap.
 func callInOrder(reports []report.ClientReport) {
 	var saw []*porcupine.Operation
 	revision := func(o *porcupine.Operation) int64 { return max(answerOf(o).Revision, answerOf(o).PersistedRevision) }
@@ -165,8 +168,8 @@ func sameKeys(a, b model.EtcdState) bool {
 	})
 }
 
-// tellCompactions finds the compactions with lost responses that must have succeeded, because another compaction was rejected.
-// That is the only evidence, since failed reads of old revisions are not validated.
+// tellCompactions marks a compaction whose response was lost as persisted, if nothing else explains why another compaction failed with
+// ErrCompacted. That is the only evidence available, because failed reads of old revisions are not validated.
 func tellCompactions(compactions []*porcupine.Operation) {
 	slices.SortFunc(compactions, func(a, b *porcupine.Operation) int {
 		return cmp.Compare(requestOf(a).Compact.Revision, requestOf(b).Compact.Revision)
@@ -283,7 +286,7 @@ func TestOutcomesOfLostWritesAreResolved(t *testing.T) {
 			fates: []int64{3}, illegal: true,
 		},
 		{
-			name:    "deletions that are the same",
+			name:    "identical deletions",
 			changes: []model.EtcdOperation{put("a", "1"), remove("a"), put("a", "2"), remove("a"), put("b", "1")},
 			history: []porcupine.Operation{
 				wrote(put("a", "1"), 2), lost(txn(remove("a"))), wrote(put("a", "2"), 4),
@@ -306,7 +309,7 @@ func TestOutcomesOfLostWritesAreResolved(t *testing.T) {
 			fates:   []int64{gone}, illegal: true,
 		},
 		{
-			name:    "deletions on conditions",
+			name:    "conditional deletions",
 			changes: []model.EtcdOperation{put("a", "1"), put("a", "2"), remove("a"), put("b", "1")},
 			history: []porcupine.Operation{
 				wrote(put("a", "1"), 2), lost(txn(remove("a"), model.EtcdCondition{Key: "a", ExpectedRevision: 2})),
@@ -316,7 +319,7 @@ func TestOutcomesOfLostWritesAreResolved(t *testing.T) {
 			fates: []int64{gone, 4},
 		},
 		{
-			name:    "the end of a lease",
+			name:    "a lease revocation",
 			changes: []model.EtcdOperation{leased("a", "1"), remove("a"), put("b", "1")},
 			history: []porcupine.Operation{
 				granted, wrote(leased("a", "1"), 2), lost(txn(remove("a"))), lost(revoke), lost(txn(leased("a", "2"))), wrote(put("b", "1"), 4),
@@ -338,7 +341,7 @@ func TestOutcomesOfLostWritesAreResolved(t *testing.T) {
 			fates:   []int64{2}, illegal: true,
 		},
 		{
-			name:    "a compaction that another shows",
+			name:    "a lost compaction explains a rejected compaction",
 			changes: []model.EtcdOperation{put("a", "1"), put("a", "2"), put("a", "3")},
 			history: []porcupine.Operation{
 				wrote(put("a", "1"), 2), wrote(put("a", "2"), 3), wrote(put("a", "3"), 4),
@@ -347,13 +350,13 @@ func TestOutcomesOfLostWritesAreResolved(t *testing.T) {
 			fates: []int64{gone, happened, gone},
 		},
 		{
-			name:    "a compaction that shows nothing",
+			name:    "a lost compaction without a visible effect",
 			changes: []model.EtcdOperation{put("a", "1"), put("a", "2")},
 			history: []porcupine.Operation{wrote(put("a", "1"), 2), wrote(put("a", "2"), 3), lost(compact(2)), compacted(3), refused(2)},
 			fates:   []int64{gone},
 		},
 		{
-			name:    "a compaction refused for nothing",
+			name:    "a compaction that is rejected without cause",
 			changes: []model.EtcdOperation{put("a", "1"), put("a", "2")},
 			history: []porcupine.Operation{wrote(put("a", "1"), 2), wrote(put("a", "2"), 3), refused(2), lost(compact(3))},
 			fates:   []int64{gone}, illegal: true,

@@ -12,7 +12,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// clientv3 discards any response that arrives between the fragments of another watch. The second node relays its watches.
+// The server must send all fragments of a response consecutively, because clientv3 discards any response that arrives between the
+// fragments of another watch. The second node has no replicas, so it tests forwarded watches.
 func TestFragmentedWatchesShareAStream(t *testing.T) {
 	t.Parallel()
 	const keys, valueBytes = 20, 1 << 20 // the previous values exceed the size limit of a watch without fragments
@@ -40,7 +41,7 @@ func TestFragmentedWatchesShareAStream(t *testing.T) {
 
 		for _, responses := range fragmented {
 			events := (<-responses).Events
-			require.Equal(t, keys, len(events), "node %d", node) // Len would print the values
+			require.Equal(t, keys, len(events), "node %d", node) // require.Len would print the huge values on failure
 			for _, event := range events {
 				require.Equal(t, valueBytes, len(event.PrevKv.GetValue()))
 			}

@@ -14,7 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// objects creates, updates, deletes, lists and watches objects with exactly the requests that the kube-apiserver storage layer uses.
+// objects creates, updates, deletes and lists objects with the same requests as the kube-apiserver storage layer.
 type objects struct{ w *world }
 
 func (o objects) create(name, value string) (revision int64, created bool, err error) {

@@ -112,7 +112,7 @@ func TestNamespaceMirrorsAnEtcdPrefix(t *testing.T) {
 		require.NoError(t, err)
 		leases++
 	}
-	require.Equal(t, 1, leases, "the other one is another team's")
+	require.Equal(t, 1, leases, "the lease of a key outside the prefix must not be mirrored")
 }
 
 // requireSameKeys compares keys with their values and leases.

@@ -27,7 +27,7 @@ type writer struct {
 	leases []clientv3.LeaseID
 }
 
-// write performs the given number of key operations. Each creates at most one revision.
+// write performs up to the given number of random key and lease operations. Each creates at most one revision.
 func (w *writer) write(ctx context.Context, t *testing.T, times int) {
 	t.Helper()
 	key := func() string { return fmt.Sprintf("key/%02d", w.IntN(40)) }
@@ -112,7 +112,7 @@ func (s side) save(t *testing.T) (path string) {
 	return path
 }
 
-// requireSame compares the keys of two servers at a revision, and their leases.
+// requireSame compares the keys of two servers at a revision. Revision 0 compares the current keys, and also the leases.
 func requireSame(t *testing.T, a, b *clientv3.Client, revision int64) {
 	t.Helper()
 	ctx := callContext(t)

@@ -125,7 +125,7 @@ func robustness(t *testing.T, nodes int, kind traffic.Traffic, lasts time.Durati
 	judged := time.Now()
 	result := validate.ValidateAndReturnVisualize(log, validate.Config{ExpectRevisionUnique: kind.ExpectUniqueRevision()},
 		withFates(reports, changes), changes, 5*time.Minute)
-	t.Logf("judged %d requests, which made revision %d, in %v", count(reports), last, time.Since(judged).Round(time.Millisecond))
+	t.Logf("validated %d requests up to revision %d in %v", count(reports), last, time.Since(judged).Round(time.Millisecond))
 	require.NoError(t, result.Error())
 }
 
@@ -158,8 +158,8 @@ func wait(ctx context.Context, d time.Duration) {
 	}
 }
 
-// A journal lists all changes as requests, in revision order. The etcd tests read the changes from the WAL. This test reads them
-// from a watch, so compactions must wait for that watch.
+// A journal lists all committed changes in revision order, as input for the validators. etcd's own robustness tests read these changes
+// from the WAL. This test reads them from a watch, so a compaction must wait until the watch has caught up.
 type journal struct {
 	client   *clientv3.Client
 	mu       sync.Mutex

@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 type side struct {
 	name     string
 	endpoint string
-	// user and password are empty where they are not needed.
+	// user and password are empty for etcd, which runs without authentication.
 	user, password string
 }
 
@@ -109,8 +109,7 @@ func dataDir(t *testing.T, name string) string {
 	return filepath.Join(t.TempDir(), name)
 }
 
-// callTimeout bounds each case. All groups run at once, beside other packages, so
-// a case that takes a second alone may take many.
+// callTimeout bounds each case. It is generous, because all groups of cases run in parallel with other packages' tests.
 const callTimeout = time.Minute
 
 func callContext(t *testing.T) context.Context {

@@ -73,7 +73,7 @@ func setOperand(w *world, c *pb.Compare, operand int64) {
 	}
 }
 
-// at converts a revision that is relative to the start of the case. Zero and negative values are returned unchanged.
+// at converts a revision relative to the start of the case into an absolute revision. It returns zero and negative values unchanged.
 func (w *world) at(n int64) int64 {
 	if n <= 0 {
 		return n
@@ -222,7 +222,7 @@ func nestedCases() []testCase {
 	}
 }
 
-// txnErrorCases covers rejected transactions.
+// txnErrorCases covers rejected transactions. A case whose name ends in "not" is a similar transaction that must be accepted.
 func txnErrorCases() []testCase {
 	txn := func(name string, build func(w *world) *pb.TxnRequest) testCase {
 		return testCase{name: "refuse " + name, run: func(t *testing.T, w *world) {

@@ -12,9 +12,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// secured is a node with the settings in docs/migrate/kubernetes.md. Its main address is an IP address. The server name
-// "localhost" selects the namespace "events", and an extra port selects "leases". The certificate "root" authenticates the
-// first operator.
+// secured is a TLS node with the settings in docs/migrate/kubernetes.md. The endpoint that a client uses selects its namespace: main (an
+// IP address) selects the default namespace, events uses the server name "localhost", and leases uses a separate port. The client
+// certificate "root" authenticates the first operator.
 type secured struct {
 	*process.Process
 	certs                string

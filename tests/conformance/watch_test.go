@@ -78,8 +78,8 @@ func (s *rawStream) create(t *testing.T, r *pb.WatchCreateRequest) {
 	require.NoError(t, s.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: r}}))
 }
 
-// createInPast creates a watch, and records the response without its revision. The revision differs deliberately between the
-// servers: etcd reports its newest revision, so a client that resumes from there misses events.
+// createInPast creates a watch that starts at a past revision, and records the response without its header revision. Flotilla
+// deliberately differs there: etcd reports its newest revision, so a client that resumed from it would miss events.
 func (s *rawStream) createInPast(t *testing.T, r *pb.WatchCreateRequest) {
 	t.Helper()
 	s.create(t, r)

@@ -52,7 +52,7 @@ func TestOutgoingConnectionsToARevokedNodeAreClosed(t *testing.T) {
 			revoked.Store(false)
 			conn := accept()
 			require.NoError(t, conn.HandshakeContext(t.Context()), port)
-			runtime.GC() // the guard has only a weak pointer
+			runtime.GC() // the guard's weak pointer to the connection must survive a collection
 			began := time.Now()
 			revoked.Store(true)
 			guard.CloseRevoked()

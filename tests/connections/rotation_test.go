@@ -50,7 +50,8 @@ func (f *fixture) writers() writers {
 	}
 }
 
-// during writes for a while, and checks every result. The writes do not coincide with the server's timers.
+// during calls all writers repeatedly for d, and checks every result. The odd interval of 701 ms keeps the writes from coinciding with
+// the server's timers.
 func (w writers) during(t *testing.T, d time.Duration, check require.ErrorAssertionFunc) {
 	t.Helper()
 	for end := time.Now().Add(d); time.Now().Before(end); <-time.After(701 * time.Millisecond) {
@@ -168,7 +169,8 @@ func TestWatchesStayOpenUntilARotatedKeyExpiresAndCanReopen(t *testing.T) {
 	})
 }
 
-// Patroni logs in with its new password only after another call has failed.
+// A rotated key can still renew leases for a moment after it expires. Patroni needs this grace period, because it logs in with its new
+// password only after a call other than a renewal has failed.
 func TestExpiredRotatedKeyCanBrieflyRenewLeasesOverJSON(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		f := newFixture(t, nil)

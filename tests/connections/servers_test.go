@@ -90,7 +90,7 @@ func newFixture(t *testing.T, wrap func(*host.Host) route.Local) *fixture {
 	listen := func(serve func(net.Listener) error) string {
 		listener, err := fakeclock.Listen(t.Context())
 		require.NoError(t, err)
-		serving.Go(func() { _ = serve(listener) }) // the clients notice a server that fails
+		serving.Go(func() { _ = serve(listener) }) // if the server fails, the clients' calls fail the test
 		return listener.Addr().String()
 	}
 	f.api, f.etcd = listen(apiServer.Serve), listen(etcdServer.Serve)

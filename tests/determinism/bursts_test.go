@@ -26,8 +26,8 @@ const (
 // bursts lists functions that create more work than one log entry can process. Each returns the expected number of ready messages.
 var bursts = []func(client) uint64{delayedBurst, purgeBurst, leaseBurst, attachmentBurst, retentionBurst, groupBurst, keyBurst, largeBurst}
 
-// burst runs a burst in a namespace of its own, while other namespaces get random traffic. It calls the function meanwhile once the
-// background work has begun.
+// burst calls prepare to create a large amount of background work in a new namespace, while other namespaces get random traffic. Once
+// that work has begun, it calls meanwhile. It then finishes the work, and checks the number of ready messages.
 func (g *generator) burst(prepare func(client) uint64, meanwhile func(*generator, *namespace)) {
 	c := client{generator: g, ns: g.newNamespace()}
 	g.steady = true
@@ -76,7 +76,7 @@ func purgeBurst(c client) uint64 {
 	return 0
 }
 
-// leaseBurst ends a lease that holds a key, a lock and many messages.
+// leaseBurst attaches a key, a lock and many messages to a lease. It then either revokes the lease or leaves it to expire.
 func leaseBurst(c client) uint64 {
 	c.call(&flotillav1.GrantLeaseRequest{Id: 1, Ttl: seconds(3600)})
 	c.call(&flotillav1.PutRequest{Key: []byte("k"), Lease: 1})
@@ -148,7 +148,8 @@ func largeBurst(c client) uint64 {
 	return messages
 }
 
-// upgradeLegacyQueue creates a queue at feature level 8 and raises the level, because only such queues have certain timers.
+// upgradeLegacyQueue creates a queue at feature level 8, and then raises the level. This covers the timers that exist only for queues
+// created by older versions.
 func (g *generator) upgradeLegacyQueue(level uint32) {
 	c := client{generator: g, ns: g.newNamespace()}
 	messages := &flotillav1.SendMessagesRequest{Queue: burstQueue, Messages: []*flotillav1.NewMessage{{}, {Delay: seconds(1)}}}
@@ -160,7 +161,7 @@ func (g *generator) upgradeLegacyQueue(level uint32) {
 	g.drain()
 }
 
-// fireRareTimers sets and fires the timers that random commands take longest to reach.
+// fireRareTimers sets and fires the kinds of timer that random commands rarely trigger, so that full coverage takes fewer entries.
 func (g *generator) fireRareTimers() {
 	c := client{generator: g, ns: g.newNamespace()}
 	g.steady = true

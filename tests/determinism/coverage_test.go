@@ -27,7 +27,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/workgroup"
 )
 
-// requiredOperations lists everything that a log can contain. A read reaches the log only as part of a transaction.
+// requiredOperations lists the operations that the generated log must cover. Standalone reads are excluded, because a read is written to
+// the log only as part of a transaction.
 func requiredOperations() (names []string) {
 	for _, op := range slices.Concat(machine.Ops(), machine.Requests()) {
 		if !op.Reads() {
@@ -81,7 +82,7 @@ func (g *generator) runUntilCovered(required []string) {
 // timerKind identifies a type of timer by two bytes: the procedure ID, and the timer type within that procedure.
 type timerKind [2]byte
 
-// backfillTimer takes the place of the procedure ID in the timer that runs after the upgrade to feature level 12.
+// backfillTimer is the pseudo procedure ID of the timer that backfills existing data after the upgrade to feature level 12.
 const backfillTimer = 0x80
 
 // keysID is the procedure ID that identifies key expiry timers.
@@ -121,7 +122,7 @@ var timerKinds = sync.OnceValue(func() map[timerKind]string {
 		// The imports are not resolved, which does not affect these constants.
 		pkg, _ := (&types.Config{IgnoreFuncBodies: true, Error: func(error) {}}).Check(name, fset, files, nil)
 		for _, declared := range pkg.Scope().Names() {
-			// timerSetBack is never stored: the clock sweep delivers it.
+			// Skip timerSetBack. It never appears in the timer table, because the clock sweep timer fires it directly.
 			if c, ok := pkg.Scope().Lookup(declared).(*types.Const); ok && isKind.MatchString(declared) && declared != "timerSetBack" {
 				kinds[timerKind{id, byte(must(strconv.Atoi(c.Val().String())))}] = name + "." + declared
 			}

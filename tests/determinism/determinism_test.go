@@ -60,7 +60,7 @@ func atReleasedLevel(g *generator) {
 func acrossUpgrade(g *generator) {
 	g.raise(releasedLevel)
 	g.run(12)
-	// The backfill of these values takes several entries.
+	// Write values so large that the backfill after the upgrade needs several log entries to process them.
 	c := client{generator: g, ns: g.newNamespace()}
 	g.steady = true
 	for i := range 12 {

@@ -24,8 +24,8 @@ type generator struct {
 	log     []entry
 	covered map[string]int
 	header  machine.Header
-	// cold prevents cached permission checks from affecting the results. If it is set, the replica restarts before each entry, and only
-	// the first commands of an entry have restricted callers.
+	// cold keeps the state machine's cache of permission checks from affecting the results. If it is set, the replica restarts before
+	// each entry, and only an entry's first three commands may come from callers that are restricted to a prefix.
 	cold bool
 	// steady disables simulated clock jumps.
 	steady bool
@@ -37,7 +37,8 @@ type generator struct {
 	requestIDs int
 	retries    []command
 
-	// A phase concentrates on one namespace, one feature and a few names, because bugs need several related commands in a row.
+	// The log is generated in phases. Each phase concentrates on one namespace (focus), one group of requests (feature) and a few
+	// distinct names, because most bugs appear only after several related commands in a row.
 	focus   *namespace
 	feature []request
 	names   int
@@ -92,7 +93,7 @@ func (g *generator) run(phases int) {
 	}
 }
 
-// runKeys adds phases of key operations only. They are cheap, and pass through the most caches.
+// runKeys adds phases that focus on puts and deletes. These commands are cheap to generate, and exercise the most caches.
 func (g *generator) runKeys(phases int) {
 	for range phases {
 		g.startPhase()
@@ -107,7 +108,7 @@ func (g *generator) startPhase() {
 	g.focus.limited = g.oneIn(5)
 }
 
-// finish returns the log.
+// finish records the final row hash in the last entry, and returns the log.
 func (g *generator) finish() []entry {
 	g.log[len(g.log)-1].Rows = g.node.rowHash()
 	return g.log
@@ -221,7 +222,8 @@ func (g *generator) commit(commands ...command) []machine.Result {
 	return results
 }
 
-// commitInRound is like commit, but stays in the round of the previous entry.
+// commitInRound appends and applies one log entry. Unlike commit, it leaves the header's Round unchanged, as for an entry that was
+// proposed before the previous entry's results were known.
 func (g *generator) commitInRound(commands ...command) []machine.Result {
 	g.header.Sequence++
 	e := entry{Index: g.header.Sequence}
@@ -289,7 +291,7 @@ func pick[T any](g interface{ IntN(int) int }, values ...T) (value T) {
 	return value
 }
 
-// rarely returns the value once in n calls, and the zero value otherwise.
+// rarely returns the value with a probability of 1/n, and the zero value otherwise.
 func rarely[T any](g interface{ IntN(int) int }, n int, value T) (zero T) {
 	if g.IntN(n) == 0 {
 		return value

@@ -69,7 +69,7 @@ func (*node) Signaled([]machine.Signal) {}
 func (*node) Halted(error)              {} // Update returns the same error
 func (n *node) Unsent(err error)        { require.NoError(n.t, err) }
 
-// open replaces the store, and with it all caches.
+// open closes the current store, if any, and opens a new store on the disk. This empties all caches.
 func (n *node) open(disk *storetest.Disk) {
 	if n.store != nil {
 		require.NoError(n.t, n.store.Close())
@@ -95,7 +95,7 @@ func (n *node) restart() {
 	require.NoError(n.t, err)
 }
 
-// watch starts watches that nobody reads. The replica then writes through the wrappers that record events.
+// watch starts a watch on every namespace, so that the replica also runs the code that records watch events. The events are never read.
 func (n *node) watch(lastNamespace uint64) {
 	stream := watch.NewStream(watch.StreamConfig{})
 	n.t.Cleanup(stream.Close)

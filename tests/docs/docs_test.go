@@ -41,7 +41,7 @@ func TestIntegrationManual(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			reader, ok := readers[name]
-			require.True(t, ok, "say in readers what a reader of this page has")
+			require.True(t, ok, "add an entry for this page to the readers map")
 			reader.follow(t, commands)
 		})
 	}
@@ -90,7 +90,7 @@ func commandsOf(t *testing.T, path string) (commands []command) {
 			commands = append(commands, command{text: strings.TrimSpace(text), line: filepath.Base(path) + ":" + strconv.Itoa(line)})
 			text = ""
 		}
-		require.Empty(t, text, "%s has half a command", path)
+		require.Empty(t, text, "%s has an incomplete shell command", path)
 	}
 	return commands
 }
@@ -157,12 +157,12 @@ until etcdctl --endpoints $ETCD endpoint health; do :; done`)
 		if typed == "" {
 			_, of := lookUp(r.shows, c.text)
 			delete(unused, of)
-			t.Logf("%s: left out, it takes long: %s", c.line, c.text)
+			t.Logf("%s: skipped because it is slow: %s", c.line, c.text)
 			continue
 		}
 		if why, of := lookUp(r.leaves, c.text); of != "" {
 			delete(unused, of)
-			t.Logf("%s: left out, %s: %s", c.line, why, c.text)
+			t.Logf("%s: skipped because %s: %s", c.line, why, c.text)
 			continue
 		}
 		if strings.HasPrefix(typed, "dig ") {
@@ -182,8 +182,8 @@ until etcdctl --endpoints $ETCD endpoint health; do :; done`)
 		}
 		terminal.ended(t, c.text)
 	}
-	require.Empty(t, terminal.running, "what goes on is ended")
-	require.Empty(t, unused, "the page has no such commands any more")
+	require.Empty(t, terminal.running, "background commands are still running at the end of the page")
+	require.Empty(t, unused, "these entries in readers match no command on the page")
 }
 
 // buildEtcd builds an etcd binary from the module of the conformance tests.

@@ -33,7 +33,7 @@ type reader struct {
 
 // goesOn describes how to check a long-running command.
 type goesOn struct {
-	// then is a command to run concurrently.
+	// then is a command that is run repeatedly until the long-running command prints the expected output.
 	then string
 	// shows is a regular expression that the output must eventually match.
 	shows string
@@ -73,7 +73,7 @@ var readers = map[string]reader{
 	"README.md": {
 		etcdctl: true,
 		shows:   map[string]string{"etcdctl get": "hello", "queue receive": "hello", "kv txn": `(?s)put.*send`},
-		leaves:  map[string]string{"go install ./ops": "the tests have built it like this", "flotilla dev": "it runs already", "make test": "it runs this"},
+		leaves:  map[string]string{"go install ./ops": "the test has already built the binary", "flotilla dev": "the test has already started a node", "make test": "it would run the tests recursively"},
 	},
 	"quickstart.md": {
 		etcdctl: true,
@@ -81,13 +81,13 @@ var readers = map[string]reader{
 			"kv watch":   {then: "flotilla kv put great again", shows: "great"},
 			"watch=true": {then: "flotilla kv put great again", shows: "great"},
 		},
-		leaves: map[string]string{"go install ./ops": "the tests have built it like this", "flotilla dev": "it runs already"},
+		leaves: map[string]string{"go install ./ops": "the test has already built the binary", "flotilla dev": "the test has already started a node"},
 	},
 	"sso.md": {
 		shows: map[string]string{"sso get": "/sso/tenants/dev/callback"},
 		leaves: map[string]string{
 			"sso set": needsProvider, "role set": needsProvider, "login": needsProvider, "session revoke": needsProvider, "provider.js": needsProvider,
-			"flotilla dev": "it runs already", "sso offboard": needsProvider,
+			"flotilla dev": "the test has already started a node", "sso offboard": needsProvider,
 		},
 	},
 	"sdks.md": {
@@ -110,7 +110,7 @@ var readers = map[string]reader{
 			" --node-name own --data-dir own-node --bootstrap --listen-api 127.0.0.1:0 --listen-etcd 127.0.0.1:0 --listen-ops 127.0.0.1:0 --listen-peer 127.0.0.1:0 --listen-raft 127.0.0.1:0",
 		},
 		goOn:   map[string]goesOn{"serve --backup-to": {shows: "flotilla is ready"}},
-		leaves: map[string]string{"--at 2h": "nobody was there then", "--at 40m": "nobody was there then"},
+		leaves: map[string]string{"--at 2h": "the namespace did not exist that long ago", "--at 40m": "the namespace did not exist that long ago"},
 	},
 	"control-planes.md": {
 		alone: true,
@@ -125,7 +125,7 @@ flotilla tenant create acme; flotilla namespace create --tenant acme prod; floti
 `,
 		names:  []string{"--at 3m", "--revision 1", "--at 2h", "--at 1ms"}, // the namespace did not exist that long ago
 		shows:  map[string]string{"# prod: served": `prod .* served by https://west`, "# rehearsal: asleep": `rehearsal .* asleep`},
-		leaves: map[string]string{"s3://vault": "it takes a bucket with object lock"},
+		leaves: map[string]string{"s3://vault": "it needs an S3 bucket with Object Lock"},
 	},
 	"cli.md": {
 		has:   "flotilla namespace create shop; echo $KEY > ~/production.key; flotilla kv put greeting hello -n shop\n",
@@ -178,7 +178,7 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 		names:  []string{"reports:7", "reports:1"},
 		shows:  map[string]string{"$token/renew": `"ttl_seconds":30`, "format=json": `^\{"orders_max":1000\}`},
 		goOn:   map[string]goesOn{"watch=true": {then: "flotilla kv put config/a 1", shows: `"key":"config/a"`}},
-		leaves: map[string]string{"flotilla dev --allow": "it runs already", "...": "it is a part of a command"},
+		leaves: map[string]string{"flotilla dev --allow": "the test has already started a node", "...": "it is only a fragment of a command"},
 	},
 	"jobs.md": {
 		has:   plain,
@@ -212,7 +212,7 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 		},
 		goOn: map[string]goesOn{"status --watch": {shows: "LEADS"}},
 		leaves: map[string]string{
-			"...": "it is a part of a command", "placement drain": "two nodes are too few", "move-replica": "two nodes are too few",
+			"...": "it is only a fragment of a command", "placement drain": "two nodes are too few", "move-replica": "two nodes are too few",
 			"placement replicas": "two nodes are too few", "transfer-leader": "two nodes are too few",
 		},
 	},
@@ -267,7 +267,7 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 	},
 	"sqs.md": {
 		leaves: map[string]string{
-			"flotilla dev": "it runs already", "aws --endpoint-url": "tests/sqs makes these calls with the library of that program",
+			"flotilla dev": "the test has already started a node", "aws --endpoint-url": "tests/sqs makes these calls with the AWS SDK",
 			"cat ca.crt": "it would change this machine's CA bundle",
 		},
 	},

@@ -21,8 +21,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// commandTimeout limits the wait for a command to exit or print its expected output. One command compiles the whole project,
-// possibly on a busy machine. The limit is below the ten-minute test timeout, which would not name the command.
+// commandTimeout limits the wait for a command to exit or print its expected output. It is long because one command compiles the whole
+// project. It stays below the ten-minute timeout of go test, so that a failure names the command that hung.
 const commandTimeout = 8 * time.Minute
 
 // A shell is a terminal session that keeps its state between commands.
@@ -31,7 +31,7 @@ type shell struct {
 	input  io.Writer
 	output *os.File
 	lines  *bufio.Reader
-	// mark ends the output of each command.
+	// mark is a random string that the shell prints after each command, to delimit the command's output.
 	mark string
 	// running lists the background processes, keyed by the command after which they are stopped.
 	running map[string][]string
@@ -142,7 +142,7 @@ func (s *shell) watch(t *testing.T, command string, until goesOn) {
 		}
 		printed, _ = os.ReadFile(out)
 		return shown.Match(printed)
-	}, commandTimeout, 5*time.Millisecond, "%s prints %q in\n%s", command, until.shows, lazy{&printed})
+	}, commandTimeout, 5*time.Millisecond, "the output of %s does not match %q:\n%s", command, until.shows, lazy{&printed})
 	if until.through == "" {
 		s.end(t, pid)
 		return

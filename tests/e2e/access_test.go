@@ -21,7 +21,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// accessLog is the access log of a node.
+// accessLog is the path of a node's access log.
 type accessLog string
 
 // lines returns the lines logged so far.
@@ -118,7 +118,7 @@ func TestAccessLog(t *testing.T) {
 	require.Equal(t, "operator:bootstrap", line.Credential)
 	require.Empty(t, line.Tenant)
 
-	// Log rotation renames the file.
+	// Rename the file as logrotate would. The node must then create a new file.
 	before := len(log.lines(t))
 	require.NoError(t, os.Rename(string(log), string(log)+".1"))
 	require.Eventually(t, func() bool {

@@ -49,10 +49,11 @@ type backlog struct {
 	purged     float64
 }
 
-// compacted holds a namespace's client and the revisions needed to compact the namespace periodically.
+// compacted is a namespace that the benchmark compacts periodically.
 type compacted struct {
 	kv *flotilla.KV
-	// newest is the revision of the last write, noted is its value one period ago, and done is the compact revision.
+	// newest is the revision of the last write. noted is the value that newest had one period ago. done is the revision of the last
+	// compaction.
 	newest, noted, done atomic.Uint64
 }
 
@@ -202,7 +203,7 @@ func parseBacklog(metrics io.Reader) (b backlog, err error) {
 	lines, found := bufio.NewScanner(metrics), false
 	for lines.Scan() {
 		name, rest, _ := strings.Cut(lines.Text(), "{")
-		value, _ := strconv.ParseFloat(rest[strings.LastIndexByte(rest, ' ')+1:], 64) // other lines do not matter
+		value, _ := strconv.ParseFloat(rest[strings.LastIndexByte(rest, ' ')+1:], 64) // a parse error can only affect lines that the switch ignores
 		switch name {
 		case "flotilla_shard_purge_backlog_namespaces":
 			b.Namespaces, found = b.Namespaces+value, true

@@ -21,7 +21,7 @@ func (b *Scenario) withSides(ctx context.Context, do func(harness.Both[*harness.
 		if err != nil {
 			return err
 		}
-		defer stop() //nolint:errcheck // what it still has is dropped either way
+		defer stop() //nolint:errcheck // the collector discards all spans anyway
 	}
 	if b.Opts.Scrub > 0 {
 		for _, member := range ours.Server.Members() {

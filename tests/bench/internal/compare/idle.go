@@ -11,7 +11,7 @@ import (
 const (
 	// idleAfter is how long new servers get to finish starting and to balance their leaders.
 	idleAfter = 30 * time.Second
-	// idleSamples is how often memory is sampled. It rises and falls with garbage collection.
+	// idleSamples is the number of sampling intervals. Memory use is averaged over them, because it varies with garbage collection.
 	idleSamples = 20
 )
 
@@ -25,7 +25,7 @@ type idleResult struct {
 	Anon int64 `json:"anon_bytes"`
 }
 
-// MeasureIdle measures both sides at the same time, and prints the results.
+// MeasureIdle measures the CPU and memory use of both servers while they are idle, and prints the results.
 func (b *Scenario) MeasureIdle(ctx context.Context) error {
 	return b.withSides(ctx, func(sides harness.Both[*harness.Side]) error {
 		b.Progress.Say("leave the servers idle for %v", idleAfter+b.Opts.Idle)

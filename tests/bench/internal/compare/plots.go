@@ -31,8 +31,8 @@ type plotSetting struct {
 	callers          []int
 }
 
-// plotSettings lists the settings that -plots measures. Each gets new servers and starts with plotCallers, so that comparable
-// points are measured after the same writes.
+// plotSettings lists the settings that -plots measures. Each setting gets new servers, and is measured with plotCallers callers first.
+// That way, the points that are compared across settings all come from freshly preloaded servers.
 func plotSettings(keysMost int) []plotSetting {
 	settings := []plotSetting{
 		{PlotKeys, plotValueBytes, []int{plotCallers, 1, 16, 64, 1024}},

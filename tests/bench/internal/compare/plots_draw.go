@@ -103,7 +103,7 @@ func (r *report) drawChart(c chart) (string, error) {
 				row[j].X.Label.Text = c.axis
 			}
 		}
-		// One scale for the row, so that puts can be compared with gets.
+		// Use the same Y scale for the whole row, so that puts can be compared with gets.
 		least, most := min(row[0].Y.Min, row[1].Y.Min), max(row[0].Y.Max, row[1].Y.Max)
 		for _, p := range row {
 			p.Y.Min, p.Y.Max = least, most

@@ -20,7 +20,7 @@ type comparison struct {
 // footprint is a server's memory and disk use.
 type footprint struct {
 	harness.Memory
-	// Disk is the size of its files.
+	// Disk is the total size of the server's files.
 	Disk int64 `json:"disk_bytes"`
 }
 

@@ -81,7 +81,8 @@ func (b *Scenario) measureSteady(ctx context.Context, sides harness.Both[*harnes
 // runPaced runs the callers at the given total rate per second.
 func runPaced(ctx context.Context, w harness.Workload, callers []*harness.Caller, rate float64, during time.Duration) ([]steadyCall, error) {
 	between := time.Duration(float64(time.Second) / rate)
-	// All callers would otherwise grow their lists at the same moment, and that pause would count as the server's latency.
+	// Allocate and touch the result slices in advance. Otherwise all callers would grow their slices at the same moment, and that pause
+	// would count as server latency.
 	calls := make([][]steadyCall, len(callers))
 	for i := range calls {
 		calls[i] = slices.Repeat([]steadyCall{{}}, int(during/between)/len(callers)+1)[:0]

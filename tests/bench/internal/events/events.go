@@ -43,7 +43,8 @@ type eventsLoad struct {
 	Memory int64 `json:"memory_bytes"`
 }
 
-// Measure lists a namespace through the etcd ports of all nodes: once, and then each second, whether or not earlier lists have ended.
+// Measure times one tenant's listing of a large namespace through the etcd API. It then starts a new listing every second, even if
+// earlier ones are still running, and measures the latency of a second, lightly loaded tenant.
 func (b *Scenario) Measure(ctx context.Context) error {
 	s, err := b.MakeSide("events", b.Opts.FlotillaPath, harness.NewFlotillaCluster)
 	if err != nil {

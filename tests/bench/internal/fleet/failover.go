@@ -64,7 +64,8 @@ func (b *Scenario) MeasureFailover(ctx context.Context) error {
 	return nil
 }
 
-// round kills and restarts the leader. It records nothing if placement moves the leader first.
+// round kills the leader, records the failover timings, and restarts the node. It skips the round if leadership moves to another node
+// before the kill.
 func (r *failoverResult) round(ctx context.Context, cluster *harness.Server) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()

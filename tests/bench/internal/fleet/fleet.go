@@ -27,7 +27,7 @@ const (
 	fleetKeys = 10
 	// fleetSome is the maximum sample size for steps that use only some of the tenants.
 	fleetSome = 1000
-	// fleetPart is how many tenants are filled between two checkpoints.
+	// fleetPart is the number of tenants whose keys are written before fleetState.Written is updated.
 	fleetPart      = 10_000
 	fleetStateFile = "state.json"
 )
@@ -68,11 +68,11 @@ type fleet struct {
 // fleetState is the saved state that lets a later run reuse a cluster.
 type fleetState struct {
 	Addresses []string `json:"addresses"`
-	// Secrets holds the tenants' API keys, by tenant number. It is empty for deleted tenants.
+	// Secrets holds the tenants' API keys, indexed by tenant number. A deleted tenant's entry is empty.
 	Secrets []string `json:"secrets"`
 	// Written is the number of tenants whose keys have been written.
 	Written int `json:"written"`
-	// Empty is the memory of a node without tenants.
+	// Empty is a node's resident memory, in bytes, before the tenants are created.
 	Empty int64 `json:"empty"`
 }
 

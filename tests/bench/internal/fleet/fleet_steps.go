@@ -22,7 +22,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
 )
 
-// StepNames are all steps, in their usual order.
+// StepNames lists the valid values of -fleet-steps, in their default order.
 const StepNames = "list,bill,backup,move,revoke,restart,wake,empty,expire,large,bulk"
 
 // HasStep reports whether name is a step of -fleet-steps.
@@ -92,7 +92,7 @@ func (f *fleet) grow(ctx context.Context) error {
 	}
 	f.Progress.Begin("write their keys", len(f.Secrets)-f.Written, "tenants")
 	defer f.Progress.End()
-	for f.Written < len(f.Secrets) { // in parts, so that an interrupted run loses little
+	for f.Written < len(f.Secrets) { // in batches, so that an interrupted run can resume after the last complete batch
 		part := min(fleetPart, len(f.Secrets)-f.Written)
 		if err := harness.InParallel(ctx, harness.TenantCallers, part, func(ctx context.Context, i int) error {
 			defer f.Progress.Add(1)
@@ -179,8 +179,8 @@ func (f *fleet) someNamespace(ctx context.Context) (name string, own, other uint
 	return tenant + "/default", own, other, err
 }
 
-// empty removes a shard, and cancels the removal once fleetSome namespaces have moved. A smaller shard is removed
-// completely, and then replaced.
+// empty measures how fast namespaces move off a shard that is being removed. It cancels the removal once fleetSome namespaces have moved.
+// If the removal has already finished, it adds a replacement shard.
 func (f *fleet) empty(ctx context.Context) error {
 	_, id, _, err := f.someNamespace(ctx)
 	if err != nil {
@@ -333,7 +333,8 @@ func (*fleet) startNode(ctx context.Context, node *harness.Server) (time.Duratio
 	return time.Since(began), err
 }
 
-// wake makes simultaneous calls, without retries, for tenants that no node has cached since it started.
+// wake measures cold-cache reads. It sends one read for each sampled tenant, all at once and without retries. The nodes' caches are cold
+// because the restart step normally runs first.
 func (f *fleet) wake(ctx context.Context) error {
 	some, began := f.someTenants(), time.Now()
 	var failed atomic.Int64
@@ -375,7 +376,7 @@ func (f *fleet) awaitGone(ctx context.Context, tenant string, namespaces int, go
 			found, err := f.operator.GetTenant(ctx, &adminv1.GetTenantRequest{Tenant: tenant})
 			left := int(found.GetTenant().GetNamespaces())
 			if exists = connect.CodeOf(err) != connect.CodeNotFound; exists && (err != nil || left >= namespaces) {
-				return errors.Join(errors.New("a deleted tenant stays"), err)
+				return errors.Join(errors.New("the removal of a deleted tenant is making no progress"), err)
 			}
 			gone(namespaces - left)
 			namespaces = left

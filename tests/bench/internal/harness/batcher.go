@@ -11,8 +11,8 @@ const (
 	batchCallsMax   = 1000
 )
 
-// A CallBatcher gives another system's client the batching of the Go SDK: it combines concurrent calls into one batch, but never
-// waits for a batch to fill.
+// A CallBatcher combines concurrent calls into one batch, but never waits for a batch to fill. The Flotilla Go SDK batches in the same
+// way, so the Redis and NATS clients use a CallBatcher to make the comparison fair.
 type CallBatcher[T any] struct {
 	calls   chan batchedCall[T]
 	senders sync.WaitGroup

@@ -1,6 +1,6 @@
 package harness
 
-// CallKind is the type of a call.
+// CallKind identifies a kind of write in the simulated Kubernetes load.
 type CallKind int
 
 // The kinds of call. The last constant is the number of kinds.

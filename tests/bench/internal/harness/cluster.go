@@ -121,10 +121,10 @@ func ProbeReplicated(ctx context.Context, ops string, voters int) error {
 	})
 }
 
-// LoadedShard is the shard of the tenant's namespace: the first data shard.
+// LoadedShard is the shard that receives the benchmark's load. It is the first data shard, which holds the tenant's namespace.
 const LoadedShard = 2
 
-// MakeCluster describes a cluster whose size does not depend on -nodes.
+// MakeCluster prepares a cluster with the given number of nodes, regardless of -nodes. It does not start the nodes.
 func (b *Bench) MakeCluster(name, path string, nodes int) (*Side, error) {
 	return b.MakeSide(name, path, func(o *Options, path, dir string) (*Side, error) {
 		sized := *o

@@ -13,9 +13,10 @@ import (
 )
 
 const (
-	// etcdQuotaBytes keeps etcd's default of 2 GiB from ending a long run.
+	// etcdQuotaBytes raises etcd's storage quota, because a long run would exceed the default of 2 GiB.
 	etcdQuotaBytes = 8 << 30
-	// kubernetesQuotaBytes exceeds the size that etcd recommends, but the largest clusters need it.
+	// kubernetesQuotaBytes is etcd's storage quota for -kubernetes. The largest simulated clusters need more than etcd's recommended
+	// maximum.
 	kubernetesQuotaBytes = 32 << 30
 )
 

@@ -20,7 +20,7 @@ type DevInfo struct {
 	APIKey    string `json:"api_key"`
 }
 
-// NewFlotillaSide describes `flotilla dev` with its default settings, or a cluster.
+// NewFlotillaSide configures a `flotilla dev` server with default settings, or a cluster if -nodes is above 1. It starts nothing.
 func NewFlotillaSide(o *Options, path, dir string) (*Side, error) {
 	if o.Nodes > 1 {
 		return NewFlotillaCluster(o, path, dir)

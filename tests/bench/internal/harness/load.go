@@ -115,8 +115,8 @@ func eachOnce(ctx context.Context, do func(context.Context, *Caller) error, call
 // settleMax limits the wait for a server's background work after a load.
 const settleMax = time.Minute
 
-// Settle waits until a server uses less than a fifth of a CPU during a pause, so that its deferred work does not affect the
-// other server. It returns the CPU time of that work.
+// Settle waits until a server is idle, so that its background work does not affect the next measurement. Idle means that it uses at most
+// 20% of a CPU for the length of pause. Settle gives up after settleMax, and returns the CPU time of the background work.
 func Settle(ctx context.Context, s *Server, pause time.Duration) (putOff time.Duration, err error) {
 	before, err := s.Usage()
 	for end := time.Now().Add(settleMax); err == nil && time.Now().Before(end); {

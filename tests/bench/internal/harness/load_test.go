@@ -132,7 +132,7 @@ func (s *fakeLease) Close(context.Context) error {
 	return nil
 }
 
-// newFake returns a preloaded fake and its side.
+// newFake returns a preloaded fakeTarget, and a Side that uses it as its only client.
 func newFake(t *testing.T, d Data) (*fakeTarget, *Side) {
 	t.Helper()
 	f := &fakeTarget{kvs: make(map[string]Found), locks: make(map[string]chan struct{})}
@@ -165,7 +165,7 @@ func TestEveryWorkloadRunsAndDetectsWrongResponses(t *testing.T) {
 			require.GreaterOrEqual(t, len(latencies), len(callers))
 			require.Positive(t, elapsed)
 			if w.Name == "load" {
-				require.Len(t, f.kvs, d.Keys+len(latencies)*FillKeys, "each key is a new one")
+				require.Len(t, f.kvs, d.Keys+len(latencies)*FillKeys, "the load workload must write only new keys")
 			} else {
 				require.Len(t, f.kvs, d.Keys, "a workload writes preloaded keys only")
 			}
@@ -221,13 +221,13 @@ func TestCallersWriteDisjointKeys(t *testing.T) {
 		known := make(map[string]bool)
 		for _, swap := range c.swaps {
 			require.Equal(t, c.id, ownerOf(owner, swap.key, c.id), swap.key)
-			require.False(t, known[swap.key], "a key has one revision")
+			require.False(t, known[swap.key], "a caller must not track the same key twice")
 			known[swap.key] = true
 		}
 	}
 }
 
-// ownerOf is the first caller that asked for a key.
+// ownerOf returns the first caller that used a key. If the key is new, it records the given caller as the owner.
 func ownerOf(owner map[string]int, key string, caller int) int {
 	if first, ok := owner[key]; ok {
 		return first

@@ -21,7 +21,7 @@ type Memory struct {
 	RSS int64 `json:"rss_bytes"`
 	// Anon is the anonymous part, which the kernel cannot reclaim.
 	Anon int64 `json:"anon_bytes"`
-	// Peak is the largest RSS since it started.
+	// Peak is the highest RSS since the process started.
 	Peak int64 `json:"peak_rss_bytes"`
 }
 

@@ -133,7 +133,7 @@ func CallAtRate(ctx context.Context, rate int, during func() error, call func(co
 			err = during()
 		})
 		l.Each(issuing, rate, time.Second, func(_ context.Context, _ int, due time.Duration) {
-			_, _ = l.Call(ctx, 0, due, func(ctx context.Context) (int64, error) { return 0, call(ctx) }) // sets l.failure
+			_, _ = l.Call(ctx, 0, due, func(ctx context.Context) (int64, error) { return 0, call(ctx) }) // an error is recorded in l.Failure
 		})
 	})
 	for _, c := range l.Calls {

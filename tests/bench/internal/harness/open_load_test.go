@@ -26,7 +26,7 @@ func TestOpenLoadDoesNotWaitForEarlierCalls(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		// At 3 s, the next call can start before the 100 waiting calls have returned.
+		// The server stalls from 2 s to 3 s, so 100 calls pile up. Allow 101, because the call due at 3 s may start before those return.
 		l, err := runOpen(t, 101, func(context.Context) (int64, error) {
 			if since := time.Since(began); since >= 2*time.Second && since < 3*time.Second {
 				time.Sleep(3*time.Second - since) //nolint:forbidigo // the bubble's time
@@ -44,8 +44,8 @@ func TestOpenLoadDoesNotWaitForEarlierCalls(t *testing.T) {
 		require.Equal(t, time.Second, stats.P999)
 
 		stats = StatsOf(l.Calls, 2*time.Second, 3*time.Second)
-		require.Zero(t, stats.Reached, "they were answered later")
-		require.Equal(t, 500*time.Millisecond, stats.P50, "they count from when they were due")
+		require.Zero(t, stats.Reached, "no response arrived during the stall")
+		require.Equal(t, 500*time.Millisecond, stats.P50, "latency is measured from each call's scheduled time")
 	})
 }
 
@@ -58,11 +58,11 @@ func TestLoadEndsWhenTheServerIsBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, err := runOpen(t, 150, unanswered)
 		require.ErrorIs(t, err, ErrBehind)
-		require.Equal(t, 1500*time.Millisecond, l.Ended, "when the 151st was due")
+		require.Equal(t, 1500*time.Millisecond, l.Ended, "the load ends when the 151st call is due")
 		require.NoError(t, l.Failure)
 		stats := StatsOf(l.Calls, 0, time.Second)
 		require.Zero(t, stats.Reached)
-		require.Equal(t, time.Second, stats.P50, "they took at least until the end")
+		require.Equal(t, time.Second, stats.P50, "a call without a response is timed until the load ends")
 	})
 	synctest.Test(t, func(t *testing.T) {
 		l, err := runOpen(t, 1000, unanswered)

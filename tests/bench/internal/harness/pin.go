@@ -34,7 +34,7 @@ func PinClients() (serverCPU string, err error) {
 			return "", err
 		}
 		for _, thread := range threads {
-			id, _ := strconv.Atoi(thread.Name()) // the names are numbers
+			id, _ := strconv.Atoi(thread.Name()) // the directory names are numeric thread IDs
 			if err := unix.SchedSetaffinity(id, &allowed); err != nil && !errors.Is(err, unix.ESRCH) {
 				return "", fmt.Errorf("pin the clients: %w", err)
 			}

@@ -64,7 +64,7 @@ func InParallel(ctx context.Context, goroutines, n int, do func(context.Context,
 	return context.Cause(ctx)
 }
 
-// FillQueue sends many messages.
+// FillQueue sends at least count messages with the given delivery delay, in batches of up to 1,000.
 func (b *Bench) FillQueue(ctx context.Context, q *flotilla.Queue, count int, delay time.Duration) error {
 	b.Progress.Begin("fill a queue", count, "messages")
 	defer b.Progress.End()

@@ -98,7 +98,7 @@ func (s *Server) Launch() error {
 	exited := make(chan struct{})
 	s.Process, s.Exited = cmd.Process, exited
 	go func() {
-		_ = cmd.Wait() // its output has the cause of the exit
+		_ = cmd.Wait() // the server's log file shows why it exited
 		close(exited)
 	}()
 	if err := s.limit.add(s.Process.Pid); err != nil {

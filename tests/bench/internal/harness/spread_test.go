@@ -61,7 +61,7 @@ func TestHotKeysAreScatteredOverAllKeys(t *testing.T) {
 		seen := make([]bool, keys)
 		for rank := range keys {
 			i := (rank + 1) * scatter % keys
-			require.False(t, seen[i], "two of %d keys are one", keys)
+			require.False(t, seen[i], "two ranks map to the same key out of %d keys", keys)
 			seen[i] = true
 		}
 	}

@@ -105,7 +105,7 @@ func HoldSyncs(delay string) error {
 	for count := uint64(0); ; {
 		var notice syncNotice
 		_, _, errno := unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_RECV, uintptr(unsafe.Pointer(&notice)))
-		if errors.Is(errno, unix.EINTR) || errors.Is(errno, unix.ENOENT) { // the caller has ended meanwhile
+		if errors.Is(errno, unix.EINTR) || errors.Is(errno, unix.ENOENT) { // interrupted, or the thread that called fsync has exited
 			continue
 		}
 		if errno != 0 {

@@ -21,7 +21,7 @@ type Table struct{ Rows [][]string }
 // Row appends a row.
 func (t *Table) Row(cells ...string) { t.Rows = append(t.Rows, cells) }
 
-// Beside puts the name of the other server into the heading.
+// Beside replaces "etcd" in every cell with the name of the server that Flotilla is compared with.
 func (t Table) Beside(name string) Table {
 	for _, row := range t.Rows {
 		for i := range row {

@@ -18,7 +18,7 @@ type Target interface {
 	Swap(ctx context.Context, key string, value []byte, known uint64) (revision uint64, err error)
 	// Fill writes up to FillKeys keys in one transaction.
 	Fill(ctx context.Context, pairs []Pair) error
-	// HoldLease begins a lease for a caller's locks, and keeps it alive.
+	// HoldLease grants a lease for a caller's locks, and keeps it alive.
 	HoldLease(ctx context.Context) (HeldLease, error)
 	// Close ends the connections.
 	Close() error
@@ -30,7 +30,7 @@ type HeldLease interface {
 	Lock(ctx context.Context, name string) (token uint64, err error)
 	// Unlock releases the lock.
 	Unlock(ctx context.Context) error
-	// Close ends the lease.
+	// Close revokes the lease.
 	Close(ctx context.Context) error
 }
 
@@ -57,14 +57,14 @@ type Side struct {
 	Clients []Target
 	// created counts the keys that callers have appended after the preloaded keys.
 	created atomic.Int64
-	// EtcdAddress is where it serves etcd's API.
+	// EtcdAddress is the address of the server's etcd API.
 	EtcdAddress string
 	// findLeader waits for stable leaders, and returns the index of the member that is the leader for the benchmark's keys. It may be
 	// nil.
 	findLeader func(context.Context) (int, error)
 	// leader is the result of findLeader before the clients connected.
 	leader int
-	// ProfileURL returns the URL of the server's CPU profile, or "" if it has none.
+	// ProfileURL returns the URL of the server's CPU profile. It is nil for servers that cannot be profiled.
 	ProfileURL func() (string, error)
 }
 

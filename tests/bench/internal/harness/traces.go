@@ -12,7 +12,7 @@ import (
 func SendTraces(s *Server, ratio float64) (stop func() error, err error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
-		return nil, fmt.Errorf("take spans: %w", err)
+		return nil, fmt.Errorf("start the span collector: %w", err)
 	}
 	collector := &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)

@@ -44,7 +44,7 @@ type kubernetesTry struct {
 	ServerCPU float64        `json:"server_cpu_cores"`
 	ClientCPU float64        `json:"client_cpu_cores"`
 	Memory    harness.Memory `json:"memory"`
-	// Failure is the first call that failed.
+	// Failure holds the error of the first failed call, and any watch errors.
 	Failure string `json:"failure,omitempty"`
 }
 

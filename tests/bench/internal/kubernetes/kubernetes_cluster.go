@@ -125,8 +125,8 @@ func (c *kubeCluster) try(ctx context.Context, nodes int) (kubernetesTry, error)
 	return t, nil
 }
 
-// prepare writes the objects for the given number of nodes, and waits until the server is idle. Objects from an earlier, larger
-// cluster are kept.
+// prepare writes the objects for the given number of Kubernetes nodes, and waits until the server is idle. It keeps the objects of
+// earlier attempts, even if those simulated a larger cluster.
 func (c *kubeCluster) prepare(ctx context.Context, nodes int) error {
 	if c.tries > 0 {
 		_, err := harness.Settle(ctx, c.server, time.Second)

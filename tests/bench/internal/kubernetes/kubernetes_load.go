@@ -18,7 +18,7 @@ const (
 	podEvery = 130 * time.Second
 	// podStep is the interval between consecutive writes in a pod's lifecycle.
 	podStep = time.Second
-	// stockPerNode13 is the number of preloaded objects per 13 nodes.
+	// stockPerNode13 is the number of preloaded objects per 13 nodes, which gives a million objects for 130,000 nodes.
 	stockPerNode13 = 100
 
 	podBytes       = 10_000
@@ -74,7 +74,7 @@ type writeObject func(ctx context.Context, key, value string, known int64) (revi
 // clusterLoad generates the storage requests of a simulated Kubernetes cluster.
 type clusterLoad struct {
 	*harness.OpenLoad
-	// servers are used round-robin.
+	// servers has a write function for each simulated API server. They are used round-robin.
 	servers []writeObject
 	// leases has one channel per node, which holds the revision of that node's lease. It is empty during a renewal.
 	leases []chan int64

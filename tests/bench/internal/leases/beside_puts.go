@@ -68,7 +68,8 @@ func (b *Scenario) MeasureBesidePuts(ctx context.Context) error {
 	return nil
 }
 
-// checkContenders returns the workloads of a rate limiter. No check is denied, so each is a durable write.
+// checkContenders returns three rate limiter workloads: many token buckets, one shared bucket, and buckets that refill almost
+// immediately. The burst is so large that every check is allowed, so each check is a durable write.
 func checkContenders(name string, s *harness.Side, check func(context.Context, string, flotilla.RateLimit) (allowed bool, err error)) []contender {
 	of := func(name string, period time.Duration, bucket func(*harness.Caller) string) contender {
 		return contender{side: s, Workload: harness.Workload{Name: name, Op: func(ctx context.Context, c *harness.Caller) error {

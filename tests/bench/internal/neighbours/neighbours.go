@@ -19,16 +19,17 @@ import (
 const (
 	// quietPerSecond is the quiet tenant's load, half of it reads.
 	quietPerSecond = 100
-	// FloodLimit is the default rate limit of the flooding tenant, which sends requests at ten times that rate.
+	// FloodLimit is the default rate limit of the flooding tenant, in requests per second. That tenant attempts floodFactor times as
+	// many.
 	FloodLimit   = 2_000
 	floodFactor  = 10
 	floodCallers = 200
-	// scanCallers is the number of callers that read all rangedKeys without a rate limit. An equal number of callers list all
-	// listedQueues.
+	// scanCallers is the number of callers that repeatedly scan all keys of a tenant without rate limits. An equal number of callers
+	// repeatedly list another tenant's queues.
 	scanCallers  = 4
 	listedQueues = 2_000
 	rangedKeys   = 20_000
-	// neighbourWatches is the number of watches that a noisy tenant opens. Only some of the watched keys change.
+	// neighbourWatches is the number of watches that a noisy tenant opens, each on a different key.
 	neighbourWatches = 10_000
 	// neighbourSlice is the approximate length of each measurement interval, with or without noisy tenants.
 	neighbourSlice = 5 * time.Second
@@ -45,7 +46,7 @@ type neighboursResult struct {
 	Before *neighboursCase `json:"before,omitempty"`
 }
 
-// neighboursCase is the result for one placement of the tenants.
+// neighboursCase is the result of one setup: the noisy tenants are absent, on the quiet tenant's server, or on a separate server.
 type neighboursCase struct {
 	quietResult
 	Noisy noisyResult `json:"noisy"`
@@ -215,7 +216,7 @@ func connectNeighbours(ctx context.Context, info harness.DevInfo, data string, w
 }
 
 func (n *neighbours) close() {
-	_ = n.quiet.Close() // only the load matters
+	_ = n.quiet.Close()
 	_ = n.ranging.Close()
 	_ = n.listing.Close()
 	n.side.Close()

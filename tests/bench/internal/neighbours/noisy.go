@@ -23,7 +23,7 @@ import (
 // other machines.
 const NoisyCommand = "noisy"
 
-// noisyNice is the callers' priority: the lowest.
+// noisyNice is the nice value of the noisy tenants' client process, which is the lowest scheduling priority.
 const noisyNice = 19
 
 // noisyConfig is the noisy tenants' server and credentials.
@@ -33,7 +33,7 @@ type noisyConfig struct {
 	Percent int
 }
 
-// scaled returns the share of n that the load uses, rounded up.
+// scaled returns c.Percent percent of n, rounded up.
 func (c noisyConfig) scaled(n int) int { return (n*c.Percent + 99) / 100 }
 
 // noisyResult counts the noisy tenants' completed work.
@@ -114,7 +114,7 @@ func RunNoisy(ctx context.Context, in io.Reader, out io.Writer) error {
 	})
 }
 
-// flood sends evenly spaced requests at ten times the tenant's rate limit.
+// flood starts the callers that write far above the tenant's rate limit. At 100% load, they attempt floodFactor times FloodLimit.
 func (l *noisy) flood(ctx context.Context, making *sync.WaitGroup) {
 	kv, value := l.flooding.Namespace("default").KV, make([]byte, 256)
 	const every = time.Second * floodCallers / (FloodLimit * floodFactor)

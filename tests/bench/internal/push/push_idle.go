@@ -22,7 +22,8 @@ type pushIdleNode struct {
 	pushFootprint
 }
 
-// pushFootprint is a node's resource use. Anon includes garbage and the store's caches, and Heap only live objects.
+// pushFootprint is a node's resource use. Anon is its anonymous memory, including garbage and the store's caches. Heap counts only live
+// Go objects.
 type pushFootprint struct {
 	Anon        int64 `json:"anon_bytes"`
 	Heap        int64 `json:"heap_bytes"`
@@ -54,7 +55,7 @@ func (p *pushBench) idleStep(ctx context.Context) error {
 	if r.Filled, err = p.observeIdle(ctx, r.Targets); err != nil {
 		return err
 	}
-	p.server.Stop() // drops what the writes left in buffers and caches
+	p.server.Stop() // the restart frees the buffers and caches that the writes filled
 	if _, err = p.server.Start(ctx); err != nil {
 		return err
 	}

@@ -100,8 +100,8 @@ func meanP99(all []pushSlice) (seconds float64) {
 	return seconds
 }
 
-// hangingURL accepts connections and never responds. An HTTP server would need thousands of goroutines, and the longer
-// garbage collections would delay the healthy receiver in this process.
+// hangingURL returns the URL of a TCP listener that accepts connections and never responds. A real HTTP server would need thousands of
+// goroutines, and the longer garbage collections would delay the healthy receiver in this process.
 func hangingURL(ctx context.Context, accepted *atomic.Int64) (url string, hangUp func(), err error) {
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
@@ -120,7 +120,8 @@ func hangingURL(ctx context.Context, accepted *atomic.Int64) (url string, hangUp
 	return "http://" + listener.Addr().String(), func() { _ = listener.Close() }, nil
 }
 
-// refusingURL binds a loopback port without listening, so that no other process can take it.
+// refusingURL returns a URL that refuses connections. It binds a loopback port without listening, so that no other process can take the
+// port.
 func refusingURL() (url string, unbind func(), err error) {
 	socket, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
 	if err != nil {

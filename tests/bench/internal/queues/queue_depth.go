@@ -38,8 +38,8 @@ type queueDepthResult struct {
 	Delayed harness.Memory `json:"delayed"`
 	// Waiting is the memory use before the delayed messages were sent.
 	Waiting harness.Memory `json:"waiting"`
-	// QuietP95 is the wait time in milliseconds for a group that sends 50 messages per second. It is measured alone and beside a
-	// saturated group.
+	// QuietP95 is the p95 queueing delay, in milliseconds, of a message group that sends 50 messages per second. BesideP95 is the same
+	// delay while another group in the queue has a large backlog.
 	QuietP95  float64 `json:"quiet_p95_ms"`
 	BesideP95 float64 `json:"beside_p95_ms"`
 }

@@ -23,7 +23,7 @@ const (
 	queueSlice      = 5 * time.Second
 )
 
-// A queuePeer is a queue whose messages are durable before a call returns.
+// A queuePeer is one of the queue systems under comparison. Each syncs a message to disk before send returns.
 type queuePeer interface {
 	send(ctx context.Context, body []byte) error
 	// consume handles up to atATime messages at once until ctx is done. It waits for each acknowledgement to be confirmed, and may
@@ -36,7 +36,8 @@ type queuePeer interface {
 // queuesResult holds one queue's measurements. A message is counted once it is sent, received and acknowledged.
 type queuesResult struct {
 	Name string `json:"name"`
-	// Many is the throughput with 64 producers and 64 consumers. One is the throughput with one of each and a single message in flight.
+	// Many is the throughput with 64 producers and 64 consumers. One is the throughput with one producer and one consumer, which each
+	// handle one message at a time.
 	Many float64 `json:"many_per_second"`
 	One  float64 `json:"one_per_second"`
 	// The server's CPU time and syncs are per message.
@@ -283,8 +284,8 @@ type flotillaQueue struct {
 	queue     *flotilla.Queue
 }
 
-// queueLimit is a limit that exceeds the number of messages in flight, so the benchmark measures a limit's overhead without reaching
-// it.
+// queueLimit is the InFlightMax of the "limited" queue. It is high enough that the benchmark measures the overhead of enforcing a limit,
+// rather than the throttling.
 const queueLimit = 1000
 
 // queueWith describes a Flotilla queue with the given settings.

@@ -63,7 +63,7 @@ func (l *regionLinks) start(ctx context.Context, members []*harness.Server) {
 	}
 }
 
-// close waits until the relays have stopped. Cancel the context that was passed to start first.
+// close stops the relays and waits for their goroutines. The caller must first cancel the context that it passed to start.
 func (l *regionLinks) close() {
 	for _, r := range l.relays {
 		_ = r.listener.Close()

@@ -43,7 +43,7 @@ func Inks() []Ink {
 	}
 }
 
-// inkNamed returns a drawing colour, which is later replaced to support dark mode.
+// inkNamed returns the light-mode value of a named color. Themed later replaces that value with a CSS variable, to support dark mode.
 func inkNamed(name string) color.Color {
 	list := Inks()
 	i := slices.IndexFunc(list, func(k Ink) bool { return k.Name == name })

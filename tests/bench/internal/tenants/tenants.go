@@ -88,7 +88,7 @@ func (b *Scenario) Measure(ctx context.Context) error {
 	return nil
 }
 
-// some returns up to n evenly spaced elements of a list.
+// some returns evenly spaced elements of a list: at least n and fewer than 2n, or all of them if the list is shorter than n.
 func some(list []string, n int) []string {
 	step := max(1, len(list)/n)
 	var picked []string

@@ -38,7 +38,8 @@ type waitersResult struct {
 	TTLSeconds  float64 `json:"ttl_seconds"`
 }
 
-// Measure queues many waiters on a lock, hands it over among the first of them, and kills the process with the last waiters.
+// Measure queues many waiters on one lock, and times how fast the lock passes from one waiter to the next. It then kills the client
+// process at the end of the wait queue, and times the removal of that process's waiters.
 func (b *Scenario) Measure(ctx context.Context) error {
 	s, client, info, err := b.RunFlotilla(ctx, "waiters")
 	if err != nil {
@@ -88,7 +89,7 @@ func (b *Scenario) Measure(ctx context.Context) error {
 	}
 	r.Handovers, r.HandoverTimes = len(handovers), harness.QuantilesOf(handovers)
 
-	b.Progress.Say("kill a process whose waiters are the last")
+	b.Progress.Say("kill the process at the end of the wait queue")
 	last := len(processes) - 1
 	if err := r.killOne(ctx, locks, processes[last], waitersOf(last, r.Waiters)); err != nil {
 		return err
@@ -96,7 +97,7 @@ func (b *Scenario) Measure(ctx context.Context) error {
 	for _, p := range processes[:last] {
 		var waited bool
 		if err := p.End(&waited); err != nil {
-			return fmt.Errorf("some did not wait until the end: %w", err)
+			return fmt.Errorf("a waiter process failed before the measurement ended: %w", err)
 		}
 	}
 	b.report.Waiters = r
@@ -133,7 +134,7 @@ func (b *Scenario) lineUp(ctx context.Context, info harness.DevInfo, r *waitersR
 	return started, nil
 }
 
-// KillOne kills a process, and waits until exactly its waiters have left the wait queue.
+// killOne kills a client process, and waits until its waiters have left the wait queue. It fails if any other waiter leaves too.
 func (r *waitersResult) killOne(ctx context.Context, locks *flotilla.Locks, p *harness.CallerProcess, waiters int) error {
 	began := time.Now()
 	_ = p.Kill() // the error only reports the kill
@@ -147,11 +148,11 @@ func (r *waitersResult) killOne(ctx context.Context, locks *flotilla.Locks, p *h
 		r.GoneSeconds = time.Since(began).Seconds()
 		switch {
 		case info == nil || info.WaiterCount < left:
-			return fmt.Errorf("of %d others who wait some are out of the line: %+v", left, info)
+			return fmt.Errorf("expected the %d waiters of the other processes to stay queued, got %+v", left, info)
 		case info.WaiterCount == left:
 			return nil
 		case r.GoneSeconds > time.Minute.Seconds():
-			return fmt.Errorf("%d wait a minute after their process was killed", info.WaiterCount-left)
+			return fmt.Errorf("%d waiters are still queued a minute after their process was killed", info.WaiterCount-left)
 		}
 		if err := harness.Wait(ctx, 10*time.Millisecond); err != nil {
 			return err

@@ -228,7 +228,7 @@ func largePrefix(ranges, size int) worstCase {
 				}
 				revision = result.Revision
 			}
-			_, err := w.busy.KV.Put(ctx, "done", nil, nil) // waits for the last pause
+			_, err := w.busy.KV.Put(ctx, "done", nil, nil) // waits out the throttling that the last deletion caused
 			return err
 		})
 		return errors.Join(compared, deleted, w.step(ctx, "  compact that revision", func() error {
