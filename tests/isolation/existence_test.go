@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -52,14 +53,17 @@ func requireSame(t *testing.T, what string, ask func(said string) string, foreig
 	require.Equal(t, want, got, "%s reveals that the resource exists", what)
 }
 
-// neighbors creates two tenants. Tenant a has the namespace ofA, a second API key and an issuer. Tenant b makes the calls.
+// neighbors creates two tenants. Tenant a has the namespace ofA, a second API key, an issuer, lease 7 and a key.
+// Tenant b makes the calls.
 func neighbors(t *testing.T) (a, b *tenant) {
 	t.Helper()
 	a, b = newTenant(t), newTenant(t)
 	ofTenant := newActor(t, a)
 	_, err := as(a.key).tenants.CreateNamespaces(t.Context(), &flotillav1.CreateNamespacesRequest{Names: []string{ofA}})
 	require.NoError(t, err)
-	for _, s := range script("belongs-to-a")[:20] {
+	steps := script("belongs-to-a")
+	firstPut := slices.IndexFunc(steps, func(s step) bool { return s.method == "KVService.Put" })
+	for _, s := range steps[:firstPut+1] {
 		for _, request := range s.requests {
 			inNamespace(request.ProtoReflect(), ofA)
 		}
@@ -166,8 +170,8 @@ func TestOtherTenantsRecordsLookNonexistent(t *testing.T) {
 			return actor.do(t, call(method, &flotillav1.RevokeLeaseRequest{Id: id}))
 		}, "7", "8")
 	}
-	_, err := as(a.key).kv.Get(t.Context(), &flotillav1.GetRequest{Namespace: ofA, Key: []byte("app/a")})
-	require.NoError(t, err, "the key is good")
+	_, err := as(a.key).kv.Put(t.Context(), &flotillav1.PutRequest{Namespace: ofA, Key: []byte("app/a"), Lease: 7})
+	require.NoError(t, err, "tenant a still has its API key, its namespace and its lease")
 }
 
 // TestAPIKeyIDsCannotBeProbed checks that without the secret, existing and nonexistent key IDs get the same response on every
