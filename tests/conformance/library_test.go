@@ -109,7 +109,7 @@ func libraryCases() []testCase {
 					wait.Go(func() {
 						for move := range moves {
 							from, to := w.key(strconv.Itoa((mover+move)%accounts)), w.key(strconv.Itoa((mover*move+1)%accounts))
-							_, _ = concurrency.NewSTM(w.client, func(stm concurrency.STM) error {
+							_, err := concurrency.NewSTM(w.client, func(stm concurrency.STM) error {
 								if from == to {
 									return nil
 								}
@@ -119,6 +119,9 @@ func libraryCases() []testCase {
 								stm.Put(to, strconv.Itoa(b+1))
 								return nil
 							}, concurrency.WithIsolation(isolation))
+							if err != nil {
+								t.Errorf("transfer from %s to %s: %v", from, to, err)
+							}
 						}
 					})
 				}
