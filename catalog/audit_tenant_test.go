@@ -168,7 +168,8 @@ func TestTenantAuditIsBackfilled(t *testing.T) {
 		require.NoError(t, err)
 	}
 	require.NoError(t, c.Note(ctx, acme, "late", ""))
-	_, err = h.Propose(ctx, shards.SystemShard, tenancy.SystemTenant, &internalv1.Command{ // older versions wrote no index
+	// Delete the per-tenant audit index, to simulate entries from a version that did not write it.
+	_, err = h.Propose(ctx, shards.SystemShard, tenancy.SystemTenant, &internalv1.Command{
 		NamespaceId: uint64(tenancy.SystemNamespace), Epoch: 1,
 		Operation: &internalv1.Command_Delete{Delete: &flotillav1.DeleteRequest{
 			Target: &flotillav1.DeleteRequest_Range{Range: &flotillav1.KeyRange{Prefix: []byte("tenant-audit/")}},
@@ -197,7 +198,8 @@ func TestTenantAuditIsBackfilled(t *testing.T) {
 	require.Len(t, removed, 3, "operators still see that the predecessor was created, deleted and removed")
 }
 
-// A backup mark adds an operation for each changed tenant and namespace.
+// The largest batch requests must fit in a transaction, including their audit index entries. The test sets a backup mark first, because
+// change tracking for backups adds an operation for each tenant and namespace.
 func TestLargestBatchesFitWithTheAuditIndex(t *testing.T) {
 	t.Parallel()
 	c, _ := newObserved(t)

@@ -266,6 +266,6 @@ func TestNoOpsAreNotAudited(t *testing.T) {
 	}
 	after, err := c.ResumeTenant(ctx, "acme")
 	require.NoError(t, err)
-	require.Equal(t, catalog.TenantActive, after.State, "it is answered as it is")
+	require.Equal(t, catalog.TenantActive, after.State, "a no-op returns the tenant's current state")
 	require.Equal(t, uint64(7), after.Own.GetKeysMax())
 }

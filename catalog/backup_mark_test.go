@@ -41,7 +41,8 @@ func (h *markedHost) Query(ctx context.Context, shard shards.ShardID, ns tenancy
 	return h.Host.Query(ctx, shard, ns, c, request)
 }
 
-// marked is a test cluster at the current feature level. Its tenants are named t-0, t-1 and so on, and have one namespace each.
+// marked is a test cluster for backup marks, the checkpoints from which incremental backups list changes. Its tenants are named t-0, t-1
+// and so on, and have one namespace each.
 type marked struct {
 	*catalog.Catalog
 	t    *testing.T
@@ -102,7 +103,7 @@ func (m marked) changed(since *internalv1.ClusterMark) (mark *internalv1.Cluster
 	return mark, slices.Compact(slices.Sorted(slices.Values(all)))
 }
 
-// Every change since a backup mark is listed, including changes by a node that has not seen the mark (K2).
+// Every change since a backup mark is listed, including changes by a node that has not seen the mark (invariant K2 in backup_mark.go).
 func TestEveryChangeIsListed(t *testing.T) {
 	t.Parallel()
 	m, ctx := newMarked(t, 10), t.Context()
@@ -130,8 +131,8 @@ func TestEveryChangeIsListed(t *testing.T) {
 	}
 }
 
-// A tenant that is created after the backup mark is left out, because it may reuse the name of a tenant that this backup partly
-// contains (K3).
+// A backup omits a tenant that is created after the backup has started. That tenant might reuse the name of a deleted tenant, and the
+// backup would then mix their data (invariant K3 in backup_mark.go).
 func TestTenantCreatedAfterTheMarkIsLeftToTheNextBackup(t *testing.T) {
 	t.Parallel()
 	m, ctx := newMarked(t, 1), t.Context()
@@ -211,7 +212,8 @@ func TestUnknownMarkIsNotUsedAsABase(t *testing.T) {
 	require.ErrorContains(t, err, "backup mark is unknown")
 }
 
-// Records that earlier versions wrote are added to the index. They can also be found before they are indexed.
+// Earlier versions did not write the index of namespace IDs, so the test deletes it. FindNamespace must work both before and after the
+// index is rebuilt.
 func TestIndexIsBackfilled(t *testing.T) {
 	t.Parallel()
 	m, ctx := newMarked(t, 501), t.Context()
@@ -257,7 +259,8 @@ func TestManyLargeRecordsAreRead(t *testing.T) {
 	require.Len(t, state.GetApiKeys(), 41)
 }
 
-// Listing requires that tenants from earlier versions are indexed. A tenant that reuses a name is listed once.
+// Billing lists tenants in the order of their numbers, and fails until the index of those numbers is built. A tenant that was deleted and
+// recreated is listed once, under its new number.
 func TestTenantsAreListedByNumber(t *testing.T) {
 	t.Parallel()
 	m, ctx := newMarked(t, 12), t.Context()

@@ -23,7 +23,7 @@ const (
 	waitTick = time.Millisecond
 )
 
-// follower is a catalog that follows changes, as on a real node.
+// follower is a catalog that watches the system shard for changes, as it does on a real node. It is unrelated to Raft followers.
 type follower struct {
 	*catalog.Catalog
 	directory *catalog.Directory
@@ -47,8 +47,8 @@ func follow(t *testing.T, host catalog.Host, cfg catalog.Config) follower {
 	return f
 }
 
-// startCatalogs starts catalogs that share a host, like the gateways of a cluster. They see each other's changes only by
-// following the shard.
+// startCatalogs starts n catalogs on the same shards, like the gateways of a cluster. Each has its own cache, and learns of the others'
+// changes by watching the system shard.
 func startCatalogs(t *testing.T, n int, data ...shards.ShardID) []*catalog.Catalog {
 	t.Helper()
 	host := catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), data...))
@@ -87,14 +87,14 @@ func TestChangesReachOtherGateways(t *testing.T) {
 
 	require.NoError(t, here.RevokeAPIKey(ctx, "t", "key1"))
 	_, err = here.APIKey(ctx, "key1")
-	require.ErrorIs(t, err, tenancy.ErrUnauthenticated, "who revokes knows at once")
+	require.ErrorIs(t, err, tenancy.ErrUnauthenticated, "the gateway that revoked the key rejects it immediately")
 	require.Eventually(t, func() bool {
 		_, err := there.APIKey(ctx, "key1")
 		return err != nil
 	}, waitMax, waitTick)
 }
 
-// Concurrent placements assign unique numbers and keep the per-shard counts correct.
+// Namespaces that are created concurrently get unique IDs, and are spread evenly over the shards.
 func TestConcurrentPlacement(t *testing.T) {
 	t.Parallel()
 	const each = 30
@@ -106,7 +106,7 @@ func TestConcurrentPlacement(t *testing.T) {
 		require.NoError(t, c.CreateTenant(ctx, tenant))
 		placing.Go(func() {
 			for n := range each {
-				// A conflict that outlasts all retries changes nothing, so the caller can retry.
+				// CreateNamespaces can fail after repeated transaction conflicts. It has then changed nothing, so a retry is safe.
 				for {
 					_, err := c.CreateNamespaces(ctx, tenant, []string{fmt.Sprintf("ns-%d", n)}, tenancy.Limits{}.WithDefaults())
 					if err == nil {
@@ -131,7 +131,7 @@ func TestConcurrentPlacement(t *testing.T) {
 		for _, ns := range list {
 			route, err := c.Route(ctx, tenancy.TenantID(fmt.Sprintf("tenant-%d", g)), ns.Name)
 			require.NoError(t, err)
-			require.False(t, numbers[route.Namespace], "a number was given twice")
+			require.False(t, numbers[route.Namespace], "a namespace ID was assigned twice")
 			numbers[route.Namespace] = true
 			placed[route.Shard]++
 		}

@@ -68,7 +68,7 @@ func TestBootstrapOfAnOlderCluster(t *testing.T) {
 	}
 }
 
-// A node without a peer port must raise the feature level itself.
+// A standalone node raises the cluster's feature level itself, but not once the cluster has a second node.
 func TestStandaloneNodeRaisesTheFeatureLevel(t *testing.T) {
 	t.Parallel()
 	c := catalogtest.New(t, catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2)), 2)
@@ -90,7 +90,7 @@ func TestStandaloneNodeRaisesTheFeatureLevel(t *testing.T) {
 	change := records.Change()
 	change.PutNode("another", &internalv1.NodeRecord{Name: "two", Level: 4})
 	require.NoError(t, c.Commit(t.Context(), change))
-	require.EqualValues(t, 4, upgrade(5).GetCluster().GetLevel(), "another node does not know it")
+	require.EqualValues(t, 4, upgrade(5).GetCluster().GetLevel(), "the node is no longer alone")
 }
 
 // Each added shard starts on the live node with the fewest shards, and then receives namespaces.
@@ -101,7 +101,7 @@ func TestGrowShards(t *testing.T) {
 	require.NoError(t, c.CreateTenant(ctx, "t"))
 	_, err := c.CreateNamespaces(ctx, "t", []string{"a"}, limits)
 	require.ErrorIs(t, err, catalog.ErrNoShard)
-	require.NoError(t, c.GrowShards(ctx, 1), "on the only node, which shows no sign of life")
+	require.NoError(t, c.GrowShards(ctx, 1), "the only node gets the shard, even without a liveness lease")
 
 	records, err := c.Records(ctx)
 	require.NoError(t, err)
@@ -119,12 +119,12 @@ func TestGrowShards(t *testing.T) {
 	require.NoError(t, c.ShowLive(ctx, "n2", "b", lease))
 	var nodes sync.WaitGroup
 	errs := make([]error, 3)
-	for i := range errs { // each node requests the count from its --data-shards flag
+	for i := range errs { // simulates three nodes that start with --data-shards=5
 		nodes.Go(func() { errs[i] = c.GrowShards(ctx, 5) })
 	}
 	nodes.Wait()
 	require.NoError(t, errors.Join(errs...))
-	require.NoError(t, c.GrowShards(ctx, 2), "none is taken away")
+	require.NoError(t, c.GrowShards(ctx, 2), "a lower count is accepted, and removes no shards")
 
 	records, err = c.Records(ctx)
 	require.NoError(t, err)
@@ -182,7 +182,7 @@ func TestCommitConflicts(t *testing.T) {
 	require.EqualValues(t, 1, placed.GetNextReplicaId())
 }
 
-// The liveness lease belongs to the process that joined last.
+// If two processes claim the same node ID, only the one that joined last can mark the node as live.
 func TestLivenessLeaseBelongsToTheLatestProcess(t *testing.T) {
 	t.Parallel()
 	c := catalogtest.New(t, catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry())))
@@ -211,7 +211,7 @@ func TestLivenessLeaseBelongsToTheLatestProcess(t *testing.T) {
 	require.NoError(t, c.EndLive(ctx, lease))
 	records, err = c.Records(ctx)
 	require.NoError(t, err)
-	require.Equal(t, map[string]string{catalogtest.NodeID: "another"}, records.Live, "the earlier lease does not hold it")
+	require.Equal(t, map[string]string{catalogtest.NodeID: "another"}, records.Live, "revoking the old process's lease does not affect the new process")
 	require.NoError(t, c.EndLive(ctx, other))
 	kept, err = c.KeepLive(ctx, other)
 	require.NoError(t, err)

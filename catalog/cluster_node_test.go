@@ -25,9 +25,9 @@ func TestRemoveNode(t *testing.T) {
 		require.NoError(t, c.Commit(ctx, change))
 	}
 	require.ErrorIs(t, c.RemoveNode(ctx, "none"), catalog.ErrNodeNotFound)
-	require.ErrorAs(t, c.RemoveNode(ctx, "one"), new(*tenancy.WrongStateError), "it gives no sign of life, and is all that there is")
+	require.ErrorAs(t, c.RemoveNode(ctx, "one"), new(*tenancy.WrongStateError), "the only node cannot be removed, even if it is down")
 	add("gateway", &internalv1.NodeRecord{Name: "two"})
-	require.ErrorAs(t, c.RemoveNode(ctx, "one"), new(*tenancy.WrongStateError), "the other one has no replicas")
+	require.ErrorAs(t, c.RemoveNode(ctx, "one"), new(*tenancy.WrongStateError), "the only other node cannot host replicas")
 	add("host", &internalv1.NodeRecord{Name: "three", Hosts: true})
 	require.NoError(t, c.RemoveNode(ctx, "one"))
 	require.ErrorIs(t, c.RemoveNode(ctx, catalogtest.NodeID), catalog.ErrNodeRemoved)

@@ -41,7 +41,7 @@ func TestStandaloneNodeHoldsAnUpgrade(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, changed)
 	placed, cluster := start(2)
-	require.False(t, placed, "the flag can stay")
+	require.False(t, placed, "a restart with --hold-upgrade after finalizing places no new hold")
 	require.EqualValues(t, 2, cluster.GetLevel())
 	placed, cluster = start(3)
 	require.True(t, placed, "it holds the next upgrade too")

@@ -31,7 +31,7 @@ func TestLastAdminKeySurvivesAStaleCache(t *testing.T) {
 		there.SetHang(true)
 		next := catalog.APIKey{ID: "key3", Tenant: "t", SecretHash: []byte("key3"), Expire: time.Now().Add(time.Hour)}
 		_, _, err = operator.RotateAPIKey(ctx, "key1", next, time.Hour)
-		require.NoError(t, err, "key2 administrates")
+		require.NoError(t, err, "key2 is still a permanent admin key")
 		known, err := gateway.APIKey(ctx, "key1")
 		require.NoError(t, err)
 		require.Zero(t, known.Expire, "this gateway does not know yet")

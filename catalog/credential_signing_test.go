@@ -45,7 +45,7 @@ func TestSigningKeys(t *testing.T) {
 	second := list[0].ID
 	told(second, first)
 	clock.move(day - time.Millisecond)
-	require.Equal(t, first, signing(), "the next key is told for a day before it signs")
+	require.Equal(t, first, signing(), "the next key is published for a day before it signs tokens")
 	clock.move(time.Millisecond)
 	require.Equal(t, second, signing())
 	told(second, first) // tokens signed by the first key are still valid

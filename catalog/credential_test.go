@@ -22,7 +22,7 @@ func TestRotateAPIKey(t *testing.T) {
 	_, _, err := c.RotateAPIKey(ctx, "none", next("k2"), 0)
 	require.ErrorIs(t, err, catalog.ErrAPIKeyNotFound)
 	_, _, err = c.RotateAPIKey(ctx, "k1", catalog.APIKey{ID: "k2", Tenant: "other"}, 0)
-	require.ErrorIs(t, err, catalog.ErrAPIKeyNotFound, "another tenant's")
+	require.ErrorIs(t, err, catalog.ErrAPIKeyNotFound, "the key belongs to another tenant")
 	ending := next("k2")
 	ending.Expire = clock.Now().Add(time.Hour)
 	_, _, err = c.RotateAPIKey(ctx, "k1", ending, 0)
@@ -36,7 +36,7 @@ func TestRotateAPIKey(t *testing.T) {
 	_, _, err = c.RotateAPIKey(ctx, "k1", next("k3"), time.Hour)
 	require.ErrorAs(t, err, new(*tenancy.WrongStateError), "it was replaced already")
 	require.ErrorIs(t, c.RevokeAPIKey(ctx, "acme", "k2"), catalog.ErrLastAPIKey)
-	require.NoError(t, c.RevokeAPIKey(ctx, "acme", "k1"), "one that ends may end sooner")
+	require.NoError(t, c.RevokeAPIKey(ctx, "acme", "k1"), "a key that will expire anyway can be revoked")
 
 	limited := catalog.APIKey{ID: "r1", Tenant: "acme", Description: "reads", Expire: clock.Now().Add(time.Minute), Permissions: tenancy.Permissions{{Actions: tenancy.ActionRead}}}
 	_, err = c.CreateAPIKey(ctx, limited)
@@ -45,7 +45,7 @@ func TestRotateAPIKey(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, limited.Permissions, made.Permissions)
 	require.Equal(t, "reads", made.Description)
-	require.Equal(t, limited.Expire, replaced.Expire, "an overlap makes nothing last longer")
+	require.Equal(t, limited.Expire, replaced.Expire, "the overlap does not extend the old key's lifetime")
 	tenant, err := c.Tenant(ctx, "acme")
 	require.NoError(t, err)
 	require.Equal(t, uint64(3), tenant.APIKeys)
@@ -67,7 +67,7 @@ func TestRotatedKeysKeepTheirLifetime(t *testing.T) {
 	day := 24 * time.Hour
 	for _, test := range []struct {
 		id, next     string
-		given, wants time.Duration // lifetimes from the rotation; 0 means unset
+		given, wants time.Duration // requested and expected lifetime of the new key; 0 means none
 	}{
 		{"ending", "ending-2", 0, lifetime},
 		{"ending-2", "ending-3", 0, lifetime},
@@ -158,7 +158,7 @@ func TestOperators(t *testing.T) {
 	require.ErrorAs(t, create("eve", catalog.RoleOwner, time.Time{}), new(*tenancy.AlreadyExistsError))
 	require.ErrorAs(t, create("a/b", catalog.RoleOwner, time.Time{}), new(*tenancy.InvalidNameError))
 	require.ErrorIs(t, c.DeleteOperator(ctx, "nobody"), catalog.ErrOperatorNotFound)
-	require.ErrorIs(t, c.DeleteOperator(ctx, "first"), catalog.ErrLastOwner, "the other one ends by itself")
+	require.ErrorIs(t, c.DeleteOperator(ctx, "first"), catalog.ErrLastOwner, "the only other owner will expire")
 	require.NoError(t, create("second", catalog.RoleOwner, time.Time{}))
 	require.NoError(t, c.DeleteOperator(ctx, "first"))
 	require.ErrorIs(t, c.DeleteOperator(ctx, "second"), catalog.ErrLastOwner)

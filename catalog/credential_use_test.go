@@ -75,7 +75,7 @@ func TestUsesOfRevokedKeysAreForgotten(t *testing.T) {
 		require.False(t, more)
 	}
 	forget()
-	requireUses(t, c, ids, ids...) // a usage report may still be in flight
+	requireUses(t, c, ids, ids...) // kept for a minute, because a gateway may still report a use of the key
 	clock.move(time.Minute + time.Millisecond)
 	forget()
 	requireUses(t, c, ids, ids[0], ids[2])

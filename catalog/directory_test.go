@@ -26,7 +26,7 @@ const (
 	voter      = internalv1.ReplicaState_REPLICA_STATE_VOTER
 )
 
-// Voters in the local region are preferred, but being the assigned leader and being alive both take precedence.
+// Hosts lists voters in the local region before remote voters. The leader still comes first and dead nodes last, whatever their region.
 func TestHostsPreferTheLocalRegion(t *testing.T) {
 	t.Parallel()
 	records := &internalv1.Directory{
@@ -47,8 +47,8 @@ func TestHostsPreferTheLocalRegion(t *testing.T) {
 	}
 }
 
-// Hosts are ordered: the assigned leader, voters, other replicas, then nodes that are unlikely to respond. A replica that is
-// still to be added is not running yet.
+// Hosts lists the assigned leader first, then voters, then other replicas, and finally draining or dead nodes. It omits a replica that is
+// still being added, because that replica is not running yet.
 func TestHostsAreOrderedByPreference(t *testing.T) {
 	t.Parallel()
 	d := catalog.NewDirectory()
@@ -82,7 +82,7 @@ func TestHostsAreOrderedByPreference(t *testing.T) {
 	earlier := proto.CloneOf(seed)
 	earlier.Revision, earlier.Nodes = 4, nil
 	d.Seed(earlier)
-	require.Len(t, d.Nodes(), 6, "D1")
+	require.Len(t, d.Nodes(), 6, "records with an older revision are ignored (D1)")
 	later := proto.CloneOf(earlier)
 	later.Revision = 6
 	d.Seed(later)
@@ -112,7 +112,8 @@ func TestDirectoryDiscardsADivergedHistory(t *testing.T) {
 	}
 }
 
-// A directory follows the records and signals changes. It ignores changes that affect only tenants.
+// The directory, a node's copy of the cluster topology, is updated and calls OnChange when a node or shard record changes. Creating a
+// tenant or namespace does not update it.
 func TestDirectoryTracksRecordChanges(t *testing.T) {
 	t.Parallel()
 	host := catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2))
@@ -137,7 +138,7 @@ func TestDirectoryTracksRecordChanges(t *testing.T) {
 					return
 				}
 			case <-ctx.Done():
-				require.Fail(t, "it was not told")
+				require.Fail(t, "OnChange did not report the expected change")
 			}
 		}
 	}
@@ -165,7 +166,7 @@ func TestDirectoryTracksRecordChanges(t *testing.T) {
 		require.NoError(t, err)
 		return records.Directory.GetNodes()[catalogtest.NodeID].GetState()
 	}
-	require.Equal(t, internalv1.NodeState_NODE_STATE_DRAINING, state(), "a node that stops is not taken back for its room")
+	require.Equal(t, internalv1.NodeState_NODE_STATE_DRAINING, state(), "regaining disk space does not reactivate a draining node")
 	require.NoError(t, operator.Activate(ctx, catalogtest.NodeID))
 	require.NoError(t, operator.NoteRoom(ctx, catalogtest.NodeID, "another process", false))
 	require.Equal(t, internalv1.NodeState_NODE_STATE_ACTIVE, state())
@@ -175,7 +176,7 @@ func TestDirectoryTracksRecordChanges(t *testing.T) {
 	require.NoError(t, operator.Drain(ctx, catalogtest.NodeID, "another process"))
 	records, err := operator.Records(ctx)
 	require.NoError(t, err)
-	require.Equal(t, internalv1.NodeState_NODE_STATE_ACTIVE, records.Directory.GetNodes()[catalogtest.NodeID].GetState(), "it is another one's to say")
+	require.Equal(t, internalv1.NodeState_NODE_STATE_ACTIVE, records.Directory.GetNodes()[catalogtest.NodeID].GetState(), "a drain with another process's boot ID is ignored")
 	change, gone := records.Change(), proto.CloneOf(records.Directory.GetNodes()[catalogtest.NodeID])
 	gone.State = internalv1.NodeState_NODE_STATE_REMOVED
 	change.PutNode(catalogtest.NodeID, gone)

@@ -56,13 +56,13 @@ func TestCacheSurvivesASystemShardOutage(t *testing.T) {
 	there.SetDown(down)
 	there.EndWatches()
 	_, err = gateway.APIKey(ctx, "key1")
-	require.NoError(t, err, "it is known")
+	require.NoError(t, err, "key1 is cached")
 	_, err = gateway.APIKey(ctx, "key2")
-	require.ErrorIs(t, err, down, "it is not")
-	require.Eventually(t, func() bool { // once FreshFor has passed
+	require.ErrorIs(t, err, down, "key2 is not cached")
+	require.Eventually(t, func() bool { // a cached "not found" result expires after FreshFor
 		_, err := gateway.APIKey(ctx, "later")
 		return errors.Is(err, down)
-	}, waitMax, waitTick, "a no may be wrong by now")
+	}, waitMax, waitTick, "a stale negative result is not used, because the key may exist by now")
 
 	createKey(t, operator, "later")
 	require.NoError(t, operator.RevokeAPIKey(ctx, "t", "key1"))
@@ -74,7 +74,8 @@ func TestCacheSurvivesASystemShardOutage(t *testing.T) {
 	}, waitMax, waitTick)
 }
 
-// A replica without a quorum still serves cache misses, such as those after a restart, but only if a stale result is safe.
+// If the system shard has no quorum, a cache miss is served from a replica's local data. That result is not used if the key is missing
+// there, or if the replica is known to be behind.
 func TestReplicaWithoutQuorumServesCacheMisses(t *testing.T) {
 	t.Parallel()
 	_, gateway, there := followTwoKeys(t, catalog.Config{})
@@ -85,7 +86,7 @@ func TestReplicaWithoutQuorumServesCacheMisses(t *testing.T) {
 		return err == nil
 	}, waitMax, waitTick)
 	_, err := gateway.APIKey(t.Context(), "later")
-	require.ErrorIs(t, err, leaderless, "a no may be wrong by now")
+	require.ErrorIs(t, err, leaderless, "a stale negative result is not used, because the key may exist by now")
 
 	newer := proto.CloneOf(gateway.directory.Records())
 	newer.Revision += 1000
@@ -124,7 +125,7 @@ func TestCatalogCatchesUpAfterItsWatchCloses(t *testing.T) {
 			there.SetDown(errors.New("nothing is to be repaired by reading"))
 			_, err := gateway.APIKey(ctx, id)
 			return err == nil
-		}, waitMax, waitTick, "it is remembered")
+		}, waitMax, waitTick, "the key is cached")
 		there.EndWatches()
 		require.NoError(t, operator.RevokeAPIKey(ctx, "t", id))
 		require.NoError(t, operator.Drain(ctx, catalogtest.NodeID, ""))

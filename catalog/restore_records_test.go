@@ -37,7 +37,8 @@ func newNamedCluster(t *testing.T, id string, tenants ...string) *catalog.Catalo
 	return c
 }
 
-// readRecords returns a backup's parts and mark.
+// readRecords backs up the catalog records that changed after since, or all of them if since is nil. It returns the records in parts, and
+// the mark from which the next incremental backup starts.
 func readRecords(t *testing.T, c *catalog.Catalog, since *internalv1.RecordsMark) (parts [][]*internalv1.BackupRecord, mark *internalv1.RecordsMark) {
 	t.Helper()
 	mark, at, err := c.BeginRecords(t.Context(), since)

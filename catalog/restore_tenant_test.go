@@ -43,7 +43,7 @@ func erase(t *testing.T, c *catalog.Catalog, id tenancy.TenantID) {
 	}
 }
 
-// TestTenantRestoreStepsAreIdempotent restores a tenant in idempotent steps, and enables it at the end.
+// TestTenantRestoreStepsAreIdempotent runs each step of a tenant restore twice. The tenant stays suspended until the last step.
 func TestTenantRestoreStepsAreIdempotent(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
@@ -56,18 +56,18 @@ func TestTenantRestoreStepsAreIdempotent(t *testing.T) {
 	_, err := c.BeginTenantRestore(ctx, restore, true)
 	require.NoError(t, err)
 	_, err = c.Tenant(ctx, "acme")
-	require.ErrorIs(t, err, tenancy.ErrTenantNotFound, "it was only looked at")
+	require.ErrorIs(t, err, tenancy.ErrTenantNotFound, "a dry run creates no tenant")
 	for range 2 {
 		found, err := c.BeginTenantRestore(ctx, restore, false)
 		require.NoError(t, err)
 		require.Equal(t, catalog.TenantFound{}, found)
 		is, err := c.Tenant(ctx, "acme")
 		require.NoError(t, err)
-		require.Equal(t, catalog.TenantSuspended, is.State, "nobody sees a part of it")
+		require.Equal(t, catalog.TenantSuspended, is.State, "a partly restored tenant is suspended")
 	}
 	_, _, err = c.ExportTenant(ctx, "acme")
 	requireReason(t, err, flotillav1.Reason_REASON_WRONG_STATE)
-	require.ErrorContains(t, err, "the tenant acme is being restored", "nor backs it up")
+	require.ErrorContains(t, err, "the tenant acme is being restored", "a partly restored tenant cannot be backed up")
 	other := restore
 	other.Digest = []byte("two")
 	found, err := c.BeginTenantRestore(ctx, other, true)

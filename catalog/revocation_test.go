@@ -149,7 +149,7 @@ func followRevocable(t *testing.T) (*catalog.Catalog, *revocable) {
 	require.NoError(t, keyHolds(t, c))
 	before := r.keyReads()
 	require.NoError(t, keyHolds(t, c))
-	require.Equal(t, before, r.keyReads(), "it is in memory")
+	require.Equal(t, before, r.keyReads(), "the key is cached")
 	return c, r
 }
 
@@ -159,13 +159,14 @@ func keyHolds(t *testing.T, c *catalog.Catalog) error {
 	return err
 }
 
-// K3: even if every watch hangs, streams close within 2 s of a revocation and requests fail within 1 s, regardless of timing.
+// Even if the catalog's watch on the system shard hangs, a revoked API key is rejected within 1 s, so that its streams close within 2 s
+// (invariant K3 in internal/store/freshness.go).
 func TestRevokedWhileTheWatchHangs(t *testing.T) {
 	t.Parallel()
 	const streamsAsk = time.Second // how often the gateway rechecks a stream's key
 	for _, delay := range []time.Duration{0, time.Millisecond, 100 * time.Millisecond, 140 * time.Millisecond} {
 		for after := time.Duration(1); after < 500*time.Millisecond; after += 61 * time.Millisecond {
-			t.Run(fmt.Sprintf("%s after a look, which takes %s", after, delay), func(t *testing.T) {
+			t.Run(fmt.Sprintf("%s after a poll, with a read latency of %s", after, delay), func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {
 					c, r := followRevocable(t)
@@ -177,21 +178,21 @@ func TestRevokedWhileTheWatchHangs(t *testing.T) {
 						<-time.After(time.Millisecond)
 					}
 					ended := time.Since(began)
-					// A stream may have checked its key just before, so allow one more interval.
+					// A stream may have checked its key just before the catalog saw the revocation, so add one recheck interval.
 					require.LessOrEqual(t, ended+streamsAsk, 2*time.Second)
 					for range 500 { // the key stays rejected, whatever the watches do
 						require.ErrorIs(t, keyHolds(t, c), tenancy.ErrUnauthenticated)
 						<-time.After(10 * time.Millisecond)
 					}
-					synctest.Wait() // a watch may have just begun
-					require.Greater(t, r.watches, 2, "another one is tried, again and again")
+					synctest.Wait() // let a starting watch block before reading r.watches without the mutex
+					require.Greater(t, r.watches, 2, "the catalog keeps replacing the hung watch")
 				})
 			})
 		}
 	}
 }
 
-// A poll that gets no response does not block later polls.
+// The catalog polls the system shard's revision to detect a hung watch. A poll that gets no response must not block later polls.
 func TestRevokedWhileAPollHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -205,7 +206,7 @@ func TestRevokedWhileAPollHangs(t *testing.T) {
 	})
 }
 
-// The cache is used again once a new watch works.
+// The cache is bypassed while the watch hangs, and is used again once the watch catches up.
 func TestCacheIsReenabled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -118,7 +118,8 @@ func TestAccountSettingsRequireTheFeatureLevel(t *testing.T) {
 	}
 }
 
-// A move exports the tenant again when it is rerun, so the second attempt has a different digest.
+// Retrying a move to another cluster exports the tenant again, which yields a backup with a different digest. Deletion protection must not
+// keep that backup from replacing the partly restored tenant.
 func TestInterruptedRestoreOfAProtectedTenantCanBeRepeated(t *testing.T) {
 	t.Parallel()
 	c, _ := newObserved(t)

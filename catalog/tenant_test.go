@@ -51,12 +51,12 @@ func TestTenantsAreCreatedIndependently(t *testing.T) {
 		if r.Err != nil {
 			require.Nil(t, r.Tenant)
 			_, err := c.APIKey(ctx, list[i].Key.ID)
-			require.ErrorIs(t, err, tenancy.ErrUnauthenticated, "of a tenant that was not created there is nothing")
+			require.ErrorIs(t, err, tenancy.ErrUnauthenticated, "a rejected tenant has no API key")
 		}
 	}
 	entries, _, err := c.ListAudit(ctx, catalog.AuditFilter{Limit: 1000})
 	require.NoError(t, err)
-	require.Len(t, entries, 1+230-6, "refusals are no acts")
+	require.Len(t, entries, 1+230-6, "rejected tenants are not audited")
 }
 
 func TestTenantStateTransitions(t *testing.T) {
@@ -95,7 +95,7 @@ func TestTenantStateTransitions(t *testing.T) {
 	_, err = c.SuspendTenant(ctx, "acme")
 	require.ErrorAs(t, err, new(*tenancy.WrongStateError))
 	_, err = c.DeleteTenant(ctx, "acme", 0)
-	require.ErrorAs(t, err, new(*tenancy.WrongStateError), "it is deleted already, and not sooner")
+	require.ErrorAs(t, err, new(*tenancy.WrongStateError), "a second deletion cannot shorten the grace period")
 	_, err = c.CreateNamespaces(ctx, "acme", []string{"late"}, tenancy.Limits{}.WithDefaults())
 	require.ErrorAs(t, err, new(*tenancy.WrongStateError))
 	due := func() []tenancy.TenantID {
@@ -106,9 +106,9 @@ func TestTenantStateTransitions(t *testing.T) {
 	clock.move(time.Hour - time.Millisecond)
 	require.Empty(t, due())
 	_, err = c.EraseTenant(ctx, "acme")
-	require.Error(t, err, "its time has not come")
+	require.Error(t, err, "the grace period has not ended")
 	_, err = c.ResumeTenant(ctx, "acme")
-	require.NoError(t, err, "at the last moment")
+	require.NoError(t, err, "a tenant can be resumed until its grace period ends")
 	state(catalog.TenantActive)
 	clock.move(time.Hour)
 	require.Empty(t, due())
@@ -120,11 +120,11 @@ func TestTenantStateTransitions(t *testing.T) {
 	_, err = c.ResumeTenant(ctx, "acme")
 	require.ErrorAs(t, err, new(*tenancy.WrongStateError), "its data is being removed")
 	_, err = c.APIKey(ctx, "k1")
-	require.NoError(t, err, "nobody has begun")
+	require.NoError(t, err, "the erasure has not started")
 }
 
-// TestTenantsAreErasedInBatches checks that tenants of any size are erased in batches that fit a transaction. Tenants that are not
-// due are kept.
+// TestTenantsAreErasedInBatches checks that deleted tenants of any size are erased in batches that fit in a transaction. A tenant that was
+// not deleted is kept.
 func TestTenantsAreErasedInBatches(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
@@ -233,7 +233,7 @@ func TestLargeTenantIsErasedInSeveralSteps(t *testing.T) {
 	require.Empty(t, keys)
 	neighbor, err := c.Tenant(ctx, "acme-b")
 	require.NoError(t, err)
-	require.Equal(t, uint64(225), neighbor.Namespaces, "whose name begins with its own")
+	require.Equal(t, uint64(225), neighbor.Namespaces, "a tenant whose name has the same prefix is unaffected")
 	require.Equal(t, uint64(130), neighbor.APIKeys)
 	list, _, err := c.ListNamespaces(ctx, "acme", "", 1000)
 	require.NoError(t, err)
@@ -274,7 +274,7 @@ func TestNamespacesAreDeletedAtomically(t *testing.T) {
 			require.NoError(t, err)
 		}
 		more, err := c.DropSlice(ctx, p, 1)
-		require.NoError(t, err, "once more does no harm")
+		require.NoError(t, err, "DropSlice is idempotent")
 		require.False(t, more)
 		require.NoError(t, c.Purged(ctx, p))
 		require.NoError(t, c.Purged(ctx, p))
@@ -296,7 +296,7 @@ func TestIssuersAreBounded(t *testing.T) {
 		require.NoError(t, c.SetIssuer(ctx, "acme", &flotillav1.Issuer{Name: fmt.Sprintf("i-%02d", i)}, false))
 	}
 	require.ErrorAs(t, c.SetIssuer(ctx, "acme", &flotillav1.Issuer{Name: "one-more"}, false), new(*tenancy.QuotaError))
-	require.NoError(t, c.SetIssuer(ctx, "acme", &flotillav1.Issuer{Name: "i-03", Issuer: "https://other.example"}, false), "in the place of the one of its name")
+	require.NoError(t, c.SetIssuer(ctx, "acme", &flotillav1.Issuer{Name: "i-03", Issuer: "https://other.example"}, false), "an existing issuer can be replaced at the limit")
 	var refused *tenancy.QuotaError
 	for i := 0; refused == nil; i++ {
 		err := c.SetIssuer(ctx, "acme", &flotillav1.Issuer{Name: fmt.Sprintf("i-%02d", i), Jwks: strings.Repeat("k", 64<<10)}, false)

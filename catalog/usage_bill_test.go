@@ -15,7 +15,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// prepareBills numbers and indexes the tenants, as the reaper does after an upgrade.
+// prepareBills assigns tenant numbers and builds the indexes that billing needs. In production, a background task does that after an
+// upgrade.
 func (m marked) prepareBills() {
 	m.t.Helper()
 	for more := true; more; {
@@ -88,7 +89,8 @@ func TestBillIsTheSameInPagesOfAnySize(t *testing.T) {
 	}
 }
 
-// A deleted namespace is billed until its data is purged, even after a long gap in the tenant numbers.
+// A deleted namespace is billed until its data is purged. The test also erases the first three tenants, so that the first page of the bill
+// has to skip their numbers.
 func TestBillIncludesDeletedNamespacesAfterATenantGap(t *testing.T) {
 	t.Parallel()
 	m, ctx := newMarked(t, 4), t.Context()

@@ -22,8 +22,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestUsageMatchesTheModel compares the ledger with a map of running totals. Other actions run between any two calls that a
-// reader, backup or packer makes to the ledger, so a seed determines the interleaving. FLOTILLA_SEED selects one seed.
+// TestUsageMatchesTheModel runs random operations on the usage ledger, and compares the results with an in-memory map. To simulate
+// concurrency, hooks run other operations between the ledger calls of a read, a backup or a packer (the task that merges usage into daily
+// rows). The interleaving depends only on the seed, which FLOTILLA_SEED can set.
 func TestUsageMatchesTheModel(t *testing.T) {
 	t.Parallel()
 	first, seeds := uint64(1), uint64(3)
@@ -160,7 +161,7 @@ func (m *usageModel) write(hour uint64) {
 		}
 	}
 	require.NoError(m.t, m.WriteUsage(m.t.Context(), rows))
-	if m.rng.IntN(5) == 0 { // an earlier write is applied late, which is why the meter repeats its writes
+	if m.rng.IntN(5) == 0 { // simulate a delayed write of older totals, which the meter repairs by writing the totals again
 		require.NoError(m.t, m.WriteUsage(m.t.Context(), older))
 		require.NoError(m.t, m.WriteUsage(m.t.Context(), rows))
 	}
@@ -178,7 +179,7 @@ func (m *usageModel) restartPacker(i int) {
 		case choice == 1 && !m.reading:
 			m.read()
 		case choice == 2 && !m.reading:
-			m.write(m.lastHour) // likely a row that is being packed
+			m.write(m.lastHour) // this hour's rows are likely to be the ones that the packer is merging
 		}
 	}
 	n.onWrite = func(apply func() error) error {
@@ -201,7 +202,7 @@ func (m *usageModel) pack(i int) {
 	}
 	m.packing[i] = true
 	if m.rng.IntN(4) == 0 {
-		m.restartPacker(i) // a restarted packer sweeps the ledger again
+		m.restartPacker(i) // a packer scans the ledger only once per hour, unless it restarts
 	}
 	if _, err := m.packers[i].ForgetUsage(m.t.Context()); err != nil && !errors.Is(err, errInjected) {
 		m.t.Error(err) // not Fatal, because reading a bill calls pack on another goroutine
@@ -262,7 +263,8 @@ func (m *usageModel) backUp() {
 	m.backup, m.mark, m.reading = append(m.backup, parts...), mark, false
 }
 
-// requireRestored restores the backups into a cluster in which some tenants get other numbers and groups.
+// requireRestored restores the backups into another cluster, and checks the usage there. That cluster already uses tenant numbers 1 and 2,
+// so the restore must renumber those tenants.
 func (m *usageModel) requireRestored() {
 	m.t.Helper()
 	m.backUp()

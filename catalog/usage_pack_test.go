@@ -24,7 +24,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// packedLevel is the feature level from which usage is batched and packed.
+// packedLevel is the first feature level at which usage is written in batches that cover many tenants, and is later packed (merged) into
+// daily rows per tenant.
 const packedLevel = 11
 
 var errInjected = errors.New("injected failure")
@@ -115,7 +116,7 @@ func numbered(number int) tenancy.TenantRef {
 	return tenancy.TenantRef{ID: tenantID(fmt.Sprint("t-", number)), Number: tenancy.TenantNumber(number)}
 }
 
-// startNode returns a new process that knows the current feature level.
+// startNode returns a new node with no in-memory state, apart from the current feature level.
 func (c *ledgerCluster) startNode() *ledgerNode {
 	c.t.Helper()
 	n := &ledgerNode{directory: catalog.NewDirectory()}
@@ -130,7 +131,7 @@ func (n *ledgerNode) learn(level uint32) {
 	n.directory.Seed(&internalv1.Directory{Revision: uint64(level), Cluster: &internalv1.ClusterRecord{Level: level}})
 }
 
-// raise raises the feature level. Only the embedded node learns of it.
+// raise raises the cluster's feature level. Nodes that the test has started with startNode still see the old level.
 func (c *ledgerCluster) raise(level uint32) {
 	c.t.Helper()
 	require.NoError(c.t, c.UpgradeAlone(c.t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: level}))
@@ -229,7 +230,7 @@ func TestUsageIsConvertedOnlyAfterTheUpgrade(t *testing.T) {
 		require.Equal(t, want, c.requests(9))
 		require.Less(t, steps, 2, "each new leader continues the conversion")
 		leader := c.startNode()
-		for range 2 { // the first step is a sweep
+		for range 2 { // the first call scans for batches, and the second converts hourly rows
 			more, err = leader.ForgetUsage(ctx)
 			require.NoError(t, err)
 		}
@@ -301,7 +302,8 @@ func TestPackerKeepsATotalThatIsWrittenMeanwhile(t *testing.T) {
 	}
 }
 
-// Everything is packed just before the reader's first call to the ledger, then before its second call, and so on.
+// A reader must see all usage even if the rows are merged into daily rows during its read. The test runs that merge before the reader's
+// first ledger call, then repeats with the second call, and so on.
 func TestReadersMissNothingThatIsPackedMeanwhile(t *testing.T) {
 	t.Parallel()
 	for name, read := range map[string]func(*ledgerCluster) map[uint64]uint64{
@@ -379,7 +381,7 @@ func TestDailyRowsExpire(t *testing.T) {
 	require.Len(t, c.requests(2), 2)
 }
 
-func TestErasedUsageLeavesSharedBatches(t *testing.T) {
+func TestErasedUsageIsRemovedFromSharedBatches(t *testing.T) {
 	t.Parallel()
 	c := newLedgerCluster(t, "old", packedLevel, 2)
 	c.use(1, 1, c.hour(), "a", "b", 1)

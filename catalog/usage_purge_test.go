@@ -17,8 +17,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A deleted namespace's storage is billed exactly once at every step of its removal. An idle year produces monthly rows, once all
-// nodes can read them.
+// The bill for a deleted namespace's storage stays the same at every step of its removal. The usage is saved as one row per month, or as
+// one row per hour at older feature levels.
 func TestUsageOutlivesTheNamespace(t *testing.T) {
 	t.Parallel()
 	t.Run("by month", func(t *testing.T) {
@@ -99,7 +99,7 @@ func testUsageOutlives(t *testing.T, level uint32, rest time.Duration, rowsMax u
 
 	if level >= machine.LevelStoredRuns {
 		require.NoError(t, c.DeleteNamespaces(t.Context(), "acme", []string{"a"}))
-		require.Equal(t, want, billed(), "before the reaper has come")
+		require.Equal(t, want, billed(), "before the purge starts")
 	}
 	purges, err := c.Purges(t.Context(), 10)
 	require.NoError(t, err)
@@ -113,7 +113,7 @@ func testUsageOutlives(t *testing.T, level uint32, rest time.Duration, rowsMax u
 		more, err = c.DropSlice(t.Context(), purges[0], 1)
 		require.NoError(t, err)
 	}
-	_, err = c.DropSlice(t.Context(), purges[0], 1) // simulates a reaper that missed the completion
+	_, err = c.DropSlice(t.Context(), purges[0], 1) // simulates a repeated purge after the data is gone
 	require.NoError(t, err)
 	require.Equal(t, want, billed(), "once the data is gone")
 	require.NoError(t, c.Purged(t.Context(), purges[0]))

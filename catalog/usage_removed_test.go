@@ -131,7 +131,7 @@ func TestUsageIsKeyedByTenantNumber(t *testing.T) {
 		made := s.tenant("acme")
 		require.NotZero(t, made.Number)
 		require.NotContains(t, numbers, made.Number)
-		require.Zero(t, s.requests(made.Usage), "what others have used that had its name")
+		require.Zero(t, s.requests(made.Usage), "usage of earlier tenants with the same name is not inherited")
 		s.use(made.Usage.Tenant, uint64(i+1))
 		require.EqualValues(t, i+1, s.requests(made.Usage))
 		numbers = append(numbers, made.Number)
@@ -154,7 +154,7 @@ func TestUsageIsKeyedByTenantNumber(t *testing.T) {
 	require.Equal(t, list[1:2], page)
 	entries, _, err := s.ListAudit(ctx, catalog.AuditFilter{Tenant: "acme", Number: numbers[1], Limit: 100})
 	require.NoError(t, err)
-	require.Len(t, entries, 3, "created, deleted and removed, of the second alone")
+	require.Len(t, entries, 3, "only the second tenant's creation, deletion and removal are listed")
 
 	s.clock.move(400*24*time.Hour - time.Minute)
 	more, err = s.ForgetUsage(ctx)
@@ -198,7 +198,7 @@ func TestLegacyTenantsGetNumbers(t *testing.T) {
 	s.use(named("gone"), 64)
 	more, err := s.NumberTenants(ctx)
 	require.NoError(t, err)
-	require.False(t, more, "not all nodes know numbers")
+	require.False(t, more, "the feature level does not support tenant numbers yet")
 	require.Zero(t, s.tenant("acme").Number)
 
 	s.upgrade()
@@ -247,7 +247,7 @@ func TestNumberingResumes(t *testing.T) {
 		s.restart()
 	}
 	s.number()
-	require.Len(t, s.removed(), 120, "each name had one before")
+	require.Len(t, s.removed(), 120, "each name has usage from a removed tenant")
 	numbers := make(map[tenancy.TenantNumber]bool)
 	for _, r := range s.removed() {
 		numbers[r.Tenant.Number] = true

@@ -49,8 +49,8 @@ func TestUsage(t *testing.T) {
 	require.Len(t, text("acme", 0, 1<<30), 3)
 	later.First = true
 	require.NoError(t, c.WriteUsage(t.Context(), []catalog.UsageRow{later}))
-	require.Equal(t, []string{"500002:100", "509601:7"}, text("acme", 0, 1<<30), "what is older than 400 days goes")
-	require.Equal(t, []string{"500000:1000"}, text("acme-2", 0, 1<<30), "of that tenant alone")
+	require.Equal(t, []string{"500002:100", "509601:7"}, text("acme", 0, 1<<30), "usage older than 400 days is deleted")
+	require.Equal(t, []string{"500000:1000"}, text("acme-2", 0, 1<<30), "other tenants' usage is kept")
 }
 
 func TestNamespacesByShard(t *testing.T) {

@@ -33,9 +33,9 @@ func TestAdminActionsAreRateLimited(t *testing.T) {
 		require.Equal(t, "acts_per_second", info.GetMetadata()["limit"])
 		require.Positive(t, info.GetRetryAfter().AsDuration())
 		_, err := client.GetLimits(t.Context(), &flotillav1.GetLimitsRequest{})
-		require.NoError(t, err, "it changes nothing")
+		require.NoError(t, err, "reads do not count as administrative actions")
 		_, err = s.holders().locks.ForceReleaseLock(t.Context(), &flotillav1.ForceReleaseLockRequest{Name: "a"})
-		require.Equal(t, "acts_per_second", infoOf(t, err).GetMetadata()["limit"], "the audit log tells of it too")
+		require.Equal(t, "acts_per_second", infoOf(t, err).GetMetadata()["limit"], "a forced release is audited, so it has the same limit")
 	})
 }
 
@@ -98,5 +98,5 @@ func TestUnusableKeysAreRejected(t *testing.T) {
 	require.Equal(t, connect.CodeInvalidArgument, connect.CodeOf(err))
 	list, err := client.ListAPIKeys(t.Context(), &flotillav1.ListAPIKeysRequest{})
 	require.NoError(t, err)
-	require.Len(t, list.GetApiKeys(), 1, "none was made")
+	require.Len(t, list.GetApiKeys(), 1, "no key was created")
 }

@@ -49,9 +49,9 @@ func TestUnreadResponsesShareATenantLimit(t *testing.T) {
 		protocols.SetUnencryptedHTTP2(true)
 		client := &http.Client{Transport: &http.Transport{Protocols: protocols, DisableCompression: true}}
 		var leave []func()
-		for range 10 { // all responses together would exceed 300 MB
+		for range 10 { // ten responses exceed the tenant's 64 MiB
 			status, close := s.begin(client, call[0], call[1], call[2])
-			if name != "batch" && len(leave) > 5 { // a batch rejects each read individually
+			if name != "batch" && len(leave) > 5 { // a batch returns 200, with an error for each rejected read
 				require.Equal(t, http.StatusTooManyRequests, status, name)
 			}
 			leave = append(leave, close)
@@ -61,7 +61,7 @@ func TestUnreadResponsesShareATenantLimit(t *testing.T) {
 		status, answer := s.send(http.MethodPut, "/v1/kv/small", "")
 		require.Equal(t, http.StatusOK, status, answer)
 		status, answer = s.send(http.MethodPost, "/flotilla.v1.TenantService/ListAPIKeys", "{}")
-		require.Equal(t, http.StatusOK, status, "who has filled the room can still be found and stopped: %s", answer)
+		require.Equal(t, http.StatusOK, status, "API keys can still be listed while the buffer is full: %s", answer)
 		for _, close := range leave {
 			close()
 		}
@@ -73,7 +73,7 @@ func TestUnreadResponsesShareATenantLimit(t *testing.T) {
 	require.Len(t, answer, len(value))
 }
 
-// Waits are limited by their size as well as their number.
+// Pending waits on an Await stream count toward the tenant's memory limit for unread responses.
 func TestWaitsAreLimitedBySize(t *testing.T) {
 	t.Parallel()
 	answers := unread.New(1 << 20)

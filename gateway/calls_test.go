@@ -13,7 +13,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// A batch can mix procedure calls with key operations, except calls that would delay others or need special care.
+// A batch can mix key operations with other calls, such as acquiring a lock. Blocking calls and administrative calls are rejected.
 func TestBatchesCanContainProcedureCalls(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{}).holders()
@@ -49,14 +49,14 @@ func TestBatchesCanContainProcedureCalls(t *testing.T) {
 	sum := &flotillav1.AddResponse{}
 	require.NoError(t, counted[1].GetCall().UnmarshalTo(sum))
 	require.EqualValues(t, 7, sum.GetValue())
-	require.Equal(t, "-3", string(counted[3].GetGet().GetKv().GetValue()), "they keep the order of their key")
+	require.Equal(t, "-3", string(counted[3].GetGet().GetKv().GetValue()), "operations on the same key run in order")
 
 	waits := &flotillav1.AcquireLockRequest{Name: "a", Lease: lease.GetId(), Wait: durationpb.New(time.Second)}
 	for name, op := range map[string]*flotillav1.Operation{
-		"it would wait":           call(waits),
-		"an administrator's":      call(&flotillav1.ForceReleaseLockRequest{Name: "a"}),
-		"of the key space":        call(&flotillav1.GetRequest{Key: []byte("k")}),
-		"none that anybody knows": {Operation: &flotillav1.Operation_Call{Call: &anypb.Any{TypeUrl: "x/y"}}},
+		"a blocking call":         call(waits),
+		"an administrative call":  call(&flotillav1.ForceReleaseLockRequest{Name: "a"}),
+		"a Get wrapped as a call": call(&flotillav1.GetRequest{Key: []byte("k")}),
+		"an unknown request type": {Operation: &flotillav1.Operation_Call{Call: &anypb.Any{TypeUrl: "x/y"}}},
 	} {
 		require.Equal(t, flotillav1.Reason_REASON_INVALID_FIELD, batch(op)[0].GetError().GetInfo().GetReason(), name)
 	}

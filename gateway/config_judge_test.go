@@ -25,7 +25,7 @@ func TestSchemaValidationDoesNotLeakDocuments(t *testing.T) {
 	owner := s.key
 	s.key = s.newKey(&flotillav1.Permission{Actions: []flotillav1.Action{flotillav1.Action_ACTION_CONFIG_PUBLISH}})
 	status, answer = call("RollbackConfig", `{"name": "db", "version": "1"}`)
-	require.Equal(t, http.StatusOK, status, "without a schema nothing is judged: %s", answer)
+	require.Equal(t, http.StatusOK, status, "without a schema, a rollback needs no read permission: %s", answer)
 	for _, pattern := range []string{"^a", "^h"} {
 		status, answer = call("PublishConfig", fmt.Sprintf(`{"name": "db", "body": "e30=", "schema": "{\"properties\": {\"password\": {\"pattern\": \"%s\"}}}"}`, pattern))
 		require.Equal(t, http.StatusOK, status, answer)
@@ -47,7 +47,7 @@ func TestSchemaValidationDoesNotLeakDocuments(t *testing.T) {
 	s.key = reader
 	status, answer = call("PublishConfig", wrong)
 	require.Equal(t, http.StatusBadRequest, status)
-	require.NotContains(t, answer, "hunter3", "a refusal does not quote the schema either")
+	require.NotContains(t, answer, "hunter3", "the error does not reveal the schema either")
 	s.key = owner
 	status, answer = call("RollbackConfig", `{"name": "db", "version": "1"}`)
 	require.Equal(t, http.StatusOK, status, answer)

@@ -11,7 +11,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// A browser must reconnect after a temporary error, but it gives up on any status other than 200.
+// A browser's EventSource stops reconnecting after any status other than 200. The server therefore sends it a temporary error as an event
+// in a 200 response.
 func TestEventSourceReconnectsAfterTemporaryErrors(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
@@ -42,7 +43,7 @@ func TestEventSourceReconnectsAfterTemporaryErrors(t *testing.T) {
 	require.Regexp(t, `^retry: \d{4,}\nevent: error\ndata: \{.*REASON_QUOTA_EXCEEDED.*\}\n\n$`, answer)
 
 	status, _, _ = watch("/v1/kv?watch=true", "*/*")
-	require.Equal(t, http.StatusTooManyRequests, status, "programs look at the status")
+	require.Equal(t, http.StatusTooManyRequests, status, "other clients get the error status")
 	status, _, _ = watch("/v1/ns/none/kv?watch=true", "text/event-stream")
-	require.Equal(t, http.StatusNotFound, status, "it would never succeed")
+	require.Equal(t, http.StatusNotFound, status, "a permanent error keeps its status")
 }

@@ -14,7 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/gateway"
 )
 
-// fencedCalls lists the mutations of a namespace, all of which accept a fence. %s is the placeholder for the fence.
+// fencedCalls returns a JSON request for each RPC that changes a namespace. %s is the placeholder for the fence: a lock name and a fencing
+// token that must still be valid.
 func fencedCalls() map[string]string {
 	return map[string]string{
 		"KVService/Put":                  `{"key": "aw==", "fence": %s}`,
@@ -128,7 +129,7 @@ func TestFencedCallsListIsComplete(t *testing.T) {
 					continue
 				}
 				call := string(methods.Get(j).Parent().Name()) + "/" + string(methods.Get(j).Name())
-				require.Contains(t, calls, call, "say how it is called with a fence")
+				require.Contains(t, calls, call, "add this RPC to fencedCalls")
 			}
 		}
 		return true

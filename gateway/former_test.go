@@ -49,7 +49,7 @@ func TestResponsesAreNotCacheable(t *testing.T) {
 		require.Equal(t, "no-store", header.Get("Cache-Control"), path)
 	}
 	status, header := s.ask(http.MethodGet, "/v1/kv/a", "", "If-None-Match", tag)
-	require.Equal(t, http.StatusNotModified, status, "who keeps a value himself can still ask whether it has changed")
+	require.Equal(t, http.StatusNotModified, status, "conditional requests still work")
 	require.Equal(t, "no-store", header.Get("Cache-Control"))
 	_, header = s.ask(http.MethodGet, "/.well-known/jwks.json", "", "", "")
 	require.Contains(t, header.Get("Cache-Control"), "public")

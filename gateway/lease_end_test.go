@@ -10,8 +10,8 @@ import (
 	"github.com/flotillakv/flotilla/gateway"
 )
 
-// TestLeaseEndReleasesEverythingAtomically checks that a worker's lock, leadership, registration, partitions and keys are released in
-// one commit, and that its pending message becomes available.
+// TestLeaseEndReleasesEverythingAtomically checks that a lease's key, lock, leadership, service registration and work group membership are
+// all gone when RevokeLease returns. A message sent with afterLease must then be available.
 func TestLeaseEndReleasesEverythingAtomically(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})

@@ -109,8 +109,9 @@ func costs(t *testing.T, read, write string) connect.Interceptor {
 	})
 }
 
-// TestErrorsNameTheCallAndItsCost uses a rejected call, which costs one unit.
-func TestErrorsNameTheCallAndItsCost(t *testing.T) {
+// TestErrorsIncludeTheRequestIDAndCost checks the request ID and cost headers of errors. A failed write costs one unit, and an unauthenticated
+// call is free.
+func TestErrorsIncludeTheRequestIDAndCost(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	for _, protocol := range [][]connect.ClientOption{nil, {connect.WithGRPC()}, {connect.WithGRPCWeb()}, {connect.WithProtoJSON()}} {
@@ -156,5 +157,5 @@ func TestWaitingStreamsShareALimit(t *testing.T) {
 	_, err := s.await().Receive()
 	require.Equal(t, "watch_streams_max", infoOf(t, err).GetMetadata()["limit"])
 	leave()
-	require.Eventually(t, func() bool { return observe(t.Context()) == nil }, waitMax, 10*time.Millisecond, "who leaves makes room")
+	require.Eventually(t, func() bool { return observe(t.Context()) == nil }, waitMax, 10*time.Millisecond, "closing a stream frees its slot")
 }

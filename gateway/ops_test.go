@@ -56,17 +56,17 @@ func TestProfilesAreLocalOnly(t *testing.T) {
 		peer, forwarded string
 		want            int
 	}{
-		"here":                             {"127.0.0.1:4000", "", http.StatusOK},
-		"here, by IPv6":                    {"[::1]:4000", "", http.StatusOK},
-		"elsewhere":                        {"192.0.2.1:4000", "", http.StatusForbidden},
-		"a stranger who says here":         {"192.0.2.1:4000", "127.0.0.1", http.StatusForbidden},
+		"loopback":                         {"127.0.0.1:4000", "", http.StatusOK},
+		"IPv6 loopback":                    {"[::1]:4000", "", http.StatusOK},
+		"a remote client":                  {"192.0.2.1:4000", "", http.StatusForbidden},
+		"a remote client claims loopback":  {"192.0.2.1:4000", "127.0.0.1", http.StatusForbidden},
 		"a proxy":                          {"10.0.0.1:4000", "", http.StatusForbidden},
-		"a proxy for another":              {"10.0.0.1:4000", "192.0.2.1", http.StatusForbidden},
-		"a proxy that says here":           {"10.0.0.1:4000", "127.0.0.1", http.StatusForbidden},
-		"and a port":                       {"10.0.0.1:4000", "127.0.0.1:80", http.StatusForbidden},
-		"by IPv6":                          {"10.0.0.1:4000", "::1", http.StatusForbidden},
-		"by IPv6 with a port":              {"10.0.0.1:4000", "[::1]:80", http.StatusForbidden},
-		"a proxy here for one who says so": {"127.0.0.1:4000", "127.0.0.1", http.StatusForbidden},
+		"a proxy forwards a remote client": {"10.0.0.1:4000", "192.0.2.1", http.StatusForbidden},
+		"a proxy forwards loopback":        {"10.0.0.1:4000", "127.0.0.1", http.StatusForbidden},
+		"forwarded loopback with a port":   {"10.0.0.1:4000", "127.0.0.1:80", http.StatusForbidden},
+		"forwarded IPv6 loopback":          {"10.0.0.1:4000", "::1", http.StatusForbidden},
+		"forwarded IPv6 with a port":       {"10.0.0.1:4000", "[::1]:80", http.StatusForbidden},
+		"a local proxy forwards loopback":  {"127.0.0.1:4000", "127.0.0.1", http.StatusForbidden},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -11,8 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// Tokens from an issuer contain the tenant's name, so the issuer must be updated if the tenant is restored under a different
-// name.
+// An OIDC issuer's audience contains the tenant's name, so it must be updated if the tenant is restored under a different name.
 func TestRestoredIssuersUseTheNewTenantName(t *testing.T) {
 	t.Parallel()
 	backup := &internalv1.TenantBackupState{

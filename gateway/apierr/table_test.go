@@ -35,8 +35,7 @@ type sample struct {
 	message    string
 }
 
-// samples has at least one error for each row of the table, and one that the
-// table does not know.
+// samples returns at least one error for each row of the error mapping table, and one error that matches no row.
 func samples() []sample {
 	return []sample{
 		{
@@ -130,7 +129,7 @@ func samples() []sample {
 			message: "the lock is held",
 		},
 		{
-			name: "somebody leads", err: lock.ErrLed,
+			name: "election has a leader", err: lock.ErrLed,
 			code: connect.CodeFailedPrecondition, status: 409, reason: flotillav1.Reason_REASON_LOCK_HELD,
 			message: "another candidate is the leader",
 		},
@@ -212,7 +211,7 @@ func samples() []sample {
 			retryAfter: 50 * time.Millisecond, message: "try again",
 		},
 		{
-			name: "a command that not all nodes know", err: &shards.LevelError{Needs: 2, Has: 1},
+			name: "feature level too low", err: &shards.LevelError{Needs: 2, Has: 1},
 			code: connect.CodeUnimplemented, status: 501, reason: flotillav1.Reason_REASON_UNIMPLEMENTED,
 			message: "flotilla upgrade status",
 		},
@@ -247,7 +246,7 @@ func samples() []sample {
 			message: "the tenant does not exist",
 		},
 		{
-			name: "who keeps namespaces", err: tenancy.ErrKeepsNamespaces,
+			name: "credential may not delete namespaces", err: tenancy.ErrKeepsNamespaces,
 			code: connect.CodePermissionDenied, status: 403, reason: flotillav1.Reason_REASON_PERMISSION_DENIED,
 			message: "because its creator may not: ask an operator with the owner role",
 		},
@@ -376,7 +375,7 @@ func samples() []sample {
 			message: "nothing was applied",
 		},
 		{
-			name: "request that is no message", err: connect.NewError(connect.CodeInvalidArgument, errors.New("unknown field \"kye\"")),
+			name: "malformed request", err: connect.NewError(connect.CodeInvalidArgument, errors.New("unknown field \"kye\"")),
 			code: connect.CodeInvalidArgument, status: 400, reason: flotillav1.Reason_REASON_INVALID_FIELD,
 			message: `unknown field "kye"`,
 		},
@@ -413,7 +412,7 @@ func TestErrorsMapToAPIErrors(t *testing.T) {
 	for _, s := range samples() {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
-			// The wrapping text appears only in the log.
+			// Context that is added by wrapping an error must not reach the client.
 			wrapped := fmt.Errorf("propose to shard 3: %w", s.err)
 			for _, err := range []error{s.err, wrapped, ToConnect(wrapped, "req-1")} {
 				got := ToProto(err, "req-1")

@@ -161,7 +161,7 @@ func TestWriteHTTP(t *testing.T) {
 	require.Equal(t, "REASON_INVALID_FIELD", decoded.Info.Reason)
 }
 
-// startServer serves the failing service without a port.
+// startServer serves the failing service over in-memory connections, and returns a client for it.
 func startServer(t *testing.T) *http.Client {
 	t.Helper()
 	mux := http.NewServeMux()

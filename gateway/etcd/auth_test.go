@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/etcd"
 )
 
-// A secret that starts like a token is still an ordinary password.
+// A password that starts with "ey", as every JWT does, must not be mistaken for a token.
 func TestSecretsWithATokenPrefix(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})

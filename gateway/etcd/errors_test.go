@@ -79,7 +79,7 @@ func TestErrorsWithoutAnEtcdEquivalent(t *testing.T) {
 	require.False(t, fault)
 }
 
-// These errors keep their native code and message.
+// A Flotilla error that etcd does not have keeps its own gRPC code and message, with the prefix "flotilla: ".
 func TestRejectionsWithoutAnEtcdEquivalent(t *testing.T) {
 	t.Parallel()
 	err := refusal.ByState(refusal.Error{
@@ -92,8 +92,8 @@ func TestRejectionsWithoutAnEtcdEquivalent(t *testing.T) {
 	require.Equal(t, "flotilla: the lock is a semaphore: name its count", reason)
 }
 
-// TestSizeErrorsNameTheOversizedItem checks that other size errors name the item that exceeded its limit.
-func TestSizeErrorsNameTheOversizedItem(t *testing.T) {
+// TestSizeErrorsNameTheExceededLimit checks that the error names the exceeded limit, for size limits that have no etcd error.
+func TestSizeErrorsNameTheExceededLimit(t *testing.T) {
 	t.Parallel()
 	for _, limit := range []string{
 		"lease_keys_max", "txn_keys_max", "txn_answer_bytes_max", "sort_keys_max", "key_bytes_max",
@@ -106,7 +106,8 @@ func TestSizeErrorsNameTheOversizedItem(t *testing.T) {
 	}
 }
 
-// Losing the leader is a final error only for streams that require a leader.
+// Only a stream that was opened with etcd's require-leader option ends with "no leader". Other streams get "leader changed", so that their
+// clients reconnect.
 func TestStreamErrorsWithoutALeader(t *testing.T) {
 	t.Parallel()
 	waits := t.Context()

@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/etcd"
 )
 
-// TestHealthOfGRPC checks that gRPC health checks and watches match GET /readyz.
+// TestHealthOfGRPC checks that Check, List and Watch of the gRPC health service follow the node's readiness.
 func TestHealthOfGRPC(t *testing.T) {
 	t.Parallel()
 	var leaderless atomic.Bool
@@ -50,5 +50,5 @@ func TestHealthOfGRPC(t *testing.T) {
 	leaderless.Store(true)
 	checked, err := c.Check(t.Context(), &grpc_health_v1.HealthCheckRequest{})
 	require.NoError(t, err)
-	require.Equal(t, grpc_health_v1.HealthCheckResponse_NOT_SERVING, checked.GetStatus(), "it is asked anew each time")
+	require.Equal(t, grpc_health_v1.HealthCheckResponse_NOT_SERVING, checked.GetStatus(), "each Check evaluates the readiness again")
 }

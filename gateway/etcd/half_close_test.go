@@ -35,7 +35,7 @@ func TestAHalfClosedStreamEndsAfterItsLastWatch(t *testing.T) {
 			return stream
 		}
 
-		stream := open() // open a watch, and close it as jetcd does
+		stream := open() // jetcd, the Java client, cancels a watch and then half-closes its stream
 		require.NoError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: new(pb.WatchCancelRequest)}}))
 		require.NoError(t, stream.CloseSend())
 		response, err := stream.Recv()

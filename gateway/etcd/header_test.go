@@ -10,8 +10,8 @@ import (
 	"github.com/flotillakv/flotilla/gateway/etcd"
 )
 
-// Clients remember the highest Raft term that they have seen. The constant term, and the feature level from which it is
-// reported, must therefore never change.
+// The etcd API reports a constant Raft term from feature level 11, and 0 below that level. Neither the constant nor the level may ever
+// change, because clients remember the highest term that they have seen.
 func TestTheTermIsOmittedOrConstant(t *testing.T) {
 	t.Parallel()
 	var level atomic.Uint32

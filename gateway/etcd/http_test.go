@@ -85,7 +85,7 @@ func (s *served) web(token string) webCaller {
 	return webCaller{t: s.t, url: "http://" + s.address, token: token}
 }
 
-// TestJSON calls every service without gRPC.
+// TestJSON calls the etcd services through the JSON gateway at /v3.
 func TestJSON(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
@@ -129,7 +129,7 @@ func TestJSON(t *testing.T) {
 	require.NotEmpty(t, header(answer))
 }
 
-// TestJSONErrorsMatchGRPC compares the errors that JSON and gRPC clients get.
+// TestJSONErrorsMatchGRPC checks that JSON error responses contain etcd's gRPC code and message.
 func TestJSONErrorsMatchGRPC(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
@@ -143,11 +143,11 @@ func TestJSONErrorsMatchGRPC(t *testing.T) {
 		code              float64
 		message           string
 	}{
-		"nobody":       {"", "/v3/kv/range", `{"key": "YQ=="}`, 400, 3, "etcdserver: user name is empty"},
-		"who is wrong": {key + "x", "/v3/kv/range", `{"key": "YQ=="}`, 401, 16, "etcdserver: invalid auth token"},
-		"no key":       {key, "/v3/kv/range", `{}`, 400, 3, "etcdserver: key is not provided"},
-		"no lease":     {key, "/v3/kv/put", `{"key": "YQ==", "lease": 5}`, 404, 5, "etcdserver: requested lease not found"},
-		"a body that never ends": {
+		"no credential":         {"", "/v3/kv/range", `{"key": "YQ=="}`, 400, 3, "etcdserver: user name is empty"},
+		"an invalid credential": {key + "x", "/v3/kv/range", `{"key": "YQ=="}`, 401, 16, "etcdserver: invalid auth token"},
+		"no key":                {key, "/v3/kv/range", `{}`, 400, 3, "etcdserver: key is not provided"},
+		"no lease":              {key, "/v3/kv/put", `{"key": "YQ==", "lease": 5}`, 404, 5, "etcdserver: requested lease not found"},
+		"an oversized body": {
 			key, "/v3/kv/put", `{"key": "YQ==", "value": "` + strings.Repeat("YWFh", 2<<20) + `"}`, 400, 3, "etcdserver: request is too large",
 		},
 		"a write that is a little too large": {key, "/v3/kv/put", put(1_573_000), 400, 3, "etcdserver: request is too large"},
@@ -155,7 +155,7 @@ func TestJSONErrorsMatchGRPC(t *testing.T) {
 		"a write that is far too large":      {key, "/v3/kv/put", put(5_000_000), 400, 3, "etcdserver: request is too large"},
 		"the member list without a login":    {"", "/v3/cluster/member/list", `{}`, 400, 3, "etcdserver: user name is empty"},
 		"no such procedure":                  {key, "/v3/kv/none", `{}`, 404, 5, "Not Found"},
-		"not managed here":                   {key, "/v3/auth/user/add", `{"name": "a"}`, 501, 12, ""},
+		"user management":                    {key, "/v3/auth/user/add", `{"name": "a"}`, 501, 12, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -247,7 +247,7 @@ func TestJSONWatch(t *testing.T) {
 	lines = bufio.NewScanner(c.ask(http.MethodPost, "/v3/watch", `{"create_request": {"key": "YQ=="}}`).body)
 	require.True(t, next().Result.Created)
 	s.stop()
-	require.True(t, lines.Scan(), "it is told why it ends")
+	require.True(t, lines.Scan(), "the stream ends with an error message")
 	require.JSONEq(t, `{"error": {
 		"code": 14, "grpc_code": 14, "http_code": 503, "http_status": "Service Unavailable", "message": "etcdserver: server stopped"
 	}}`, lines.Text())
@@ -335,13 +335,13 @@ func TestBrowserPagesGetNoAnonymousAccess(t *testing.T) {
 		token   string
 		status  int
 	}{
-		"a program":          {status: 200},
-		"a program, by name": {headers: map[string]string{"Host": "localhost:2379"}, status: 200},
-		"another page":       {headers: map[string]string{"Origin": "https://page.example"}, status: 400},
-		"a page without a word of where it is from": {headers: map[string]string{"Sec-Fetch-Site": "cross-site"}, status: 400},
-		"a page whose name leads here":              {headers: map[string]string{"Host": "page.example:2379"}, status: 400},
-		"somebody at the browser":                   {headers: map[string]string{"Sec-Fetch-Site": "none"}, status: 200},
-		"a page with a credential":                  {headers: map[string]string{"Origin": "https://page.example"}, token: key, status: 200},
+		"a program":                           {status: 200},
+		"a program, by name":                  {headers: map[string]string{"Host": "localhost:2379"}, status: 200},
+		"another page":                        {headers: map[string]string{"Origin": "https://page.example"}, status: 400},
+		"a cross-site page without an Origin": {headers: map[string]string{"Sec-Fetch-Site": "cross-site"}, status: 400},
+		"DNS rebinding":                       {headers: map[string]string{"Host": "page.example:2379"}, status: 400},
+		"a URL typed into the browser":        {headers: map[string]string{"Sec-Fetch-Site": "none"}, status: 200},
+		"a page with a credential":            {headers: map[string]string{"Origin": "https://page.example"}, token: key, status: 200},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -409,16 +409,16 @@ func TestSilentConnectionsDoNotDelayShutdown(t *testing.T) {
 		require.NoError(t, err)
 	}
 	status, _ := s.web("").get("/health")
-	require.Equal(t, http.StatusOK, status, "those before it were accepted")
+	require.Equal(t, http.StatusOK, status, "the earlier connections have been accepted")
 	begin := time.Now()
 	s.stop()
-	require.Less(t, time.Since(begin), 10*time.Second, "they would have longer to speak")
+	require.Less(t, time.Since(begin), 10*time.Second, "shutdown does not wait for the connections to time out")
 }
 
-// An unread response counts toward the limit until it is read or times out.
+// A JSON response counts toward the tenant's limit on unread responses, until the server stops waiting for the client to read it.
 func TestUnreadJSONResponses(t *testing.T) {
 	t.Parallel()
-	s := serve(t, etcd.Config{StallMax: 8 * time.Second, Unread: unread.New(256 << 20)}) // the client may be slow too
+	s := serve(t, etcd.Config{StallMax: 8 * time.Second, Unread: unread.New(256 << 20)}) // StallMax allows for a slow test client
 	c := s.web(s.newTenant("tenant"))
 	fill(as(t.Context(), c.token), t, dial(t, s.address), 12, 1<<20)
 	const all = `{"key": "aw==", "range_end": "bA=="}`
@@ -448,7 +448,7 @@ func TestUnreadJSONResponses(t *testing.T) {
 	}
 }
 
-// JSON has a separate size limit, because it uses several times as much memory.
+// JSON responses have a lower size limit than gRPC responses, because encoding them takes several times as much memory.
 func TestLargeJSON(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})

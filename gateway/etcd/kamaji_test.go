@@ -22,8 +22,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestKamajiTeardownLeavesNoData creates, uses and removes control planes with the calls of the Kamaji driver. Slow tests use a
-// hundred control planes.
+// TestKamajiTeardownLeavesNoData replays the etcd calls with which Kamaji, a manager of hosted Kubernetes control planes, creates and
+// deletes control planes. No catalog records or rows may remain.
 func TestKamajiTeardownLeavesNoData(t *testing.T) {
 	t.Parallel()
 	planes := 12
@@ -167,7 +167,8 @@ func TestKamajiMigrates(t *testing.T) {
 	}
 }
 
-// TestKamajiDeletesManyKeys deletes more keys than fit in one batch of an operator's deletion.
+// TestKamajiDeletesManyKeys deletes a prefix as root. The prefix has so many keys that the server splits the deletion into several
+// revisions.
 func TestKamajiDeletesManyKeys(t *testing.T) {
 	t.Parallel()
 	const txns, puts = 81, 128
@@ -179,7 +180,7 @@ func TestKamajiDeletesManyKeys(t *testing.T) {
 		for j := range puts {
 			txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: fmt.Appendf(nil, "/big/%d/%d", i, j)}}})
 		}
-		require.Eventually(t, func() bool { return errorOf(plane.Txn(t.Context(), txn)) == nil }, waitMax, pollEvery, "the plan has a rate")
+		require.Eventually(t, func() bool { return errorOf(plane.Txn(t.Context(), txn)) == nil }, waitMax, pollEvery, "the write succeeds once the rate limit allows it")
 	}
 	last, err := plane.Put(t.Context(), &pb.PutRequest{Key: []byte("/big/0/0")})
 	require.NoError(t, err)
@@ -228,14 +229,15 @@ func TestUserIsRestoredWithItsTenant(t *testing.T) {
 	}
 }
 
-// TestDeletingAUserOrItsTenant deletes either a user or its tenant, while an unrelated tenant has the user's name.
+// TestDeletingAUserOrItsTenant deletes the etcd user "acme", or the tenant that was created for it. An unrelated tenant that is also named
+// "acme" must be unaffected.
 func TestDeletingAUserOrItsTenant(t *testing.T) {
 	t.Parallel()
 	p, ctx := newPlatform(t), t.Context()
 	key := p.newTenant("acme")
 	before := p.records()
 	require.ErrorIs(t, errorOf(p.root.UserDelete(ctx, &pb.AuthUserDeleteRequest{Name: "acme"})), rpctypes.ErrGRPCUserNotFound)
-	for range 2 { // the name is free again at once
+	for range 2 { // the user name can be reused immediately after the deletion
 		p.root.setUp(t, "acme", "acme")
 		require.EqualValues(t, "acme-822b33ad87c1", p.tenantOf("acme").ID)
 		p.root.tearDown(t, "acme", "acme", 0)
@@ -248,7 +250,8 @@ func TestDeletingAUserOrItsTenant(t *testing.T) {
 	must(t)(p.connect("").Put(as(ctx, key), &pb.PutRequest{Key: []byte("k")}))
 }
 
-// TestKamajiPlanesShareAUser removes one of two control planes that have the same user name.
+// TestKamajiPlanesShareAUser deletes one of two control planes that share an etcd user. The other control plane's keys must survive the
+// deletion of that user.
 func TestKamajiPlanesShareAUser(t *testing.T) {
 	t.Parallel()
 	p, ctx := newPlatform(t), t.Context()

@@ -194,12 +194,12 @@ func TestLargeReadOnlyTransaction(t *testing.T) {
 	require.True(t, proto.Equal(&pb.RangeResponse{Kvs: wanted.GetKvs()}, &pb.RangeResponse{Kvs: answer.GetResponses()[0].GetResponseRange().GetKvs()}))
 
 	_, err = kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{read(all), {Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("a")}}}}})
-	require.ErrorContains(t, err, "flotilla: ", "what it reads is too much, and not the request")
+	require.ErrorContains(t, err, "flotilla: ", "the error is about the response size, not the request size")
 	require.ErrorContains(t, err, "txn_answer_bytes_max")
 }
 
-// TestWatchResumesAfterOtherKeysAreCompacted checks that a watch resumes from a key's last change, even after later writes to other keys were
-// compacted.
+// TestWatchResumesAfterOtherKeysAreCompacted checks that a watch can start at a compacted revision, provided that the compaction removed no
+// events for its key. Otherwise the watch is canceled.
 func TestWatchResumesAfterOtherKeysAreCompacted(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
@@ -228,7 +228,7 @@ func TestWatchResumesAfterOtherKeysAreCompacted(t *testing.T) {
 	}
 	answer, err := stream.Recv()
 	require.NoError(t, err)
-	require.True(t, answer.GetCanceled(), "something was missed")
+	require.True(t, answer.GetCanceled(), "events of the second watch were compacted")
 	require.EqualValues(t, 1, answer.GetWatchId())
 	require.Equal(t, seen+4, answer.GetCompactRevision())
 	changed := put("seldom")

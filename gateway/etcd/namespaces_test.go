@@ -27,7 +27,7 @@ func TestAddressChoosesNamespace(t *testing.T) {
 	for key, at := range map[string]struct{ address, host, member string }{
 		"/a/pod":   {p.address, mainHost, "https://one:2379 https://two:2379"},
 		"/a/event": {p.address, eventsHost, "https://" + eventsHost + ":" + mainPort},
-		"/a/lease": {p.leasesPort, eventsHost, "https://" + eventsHost + ":" + leasesPort}, // the port takes precedence
+		"/a/lease": {p.leasesPort, eventsHost, "https://" + eventsHost + ":" + leasesPort}, // the port overrides the TLS server name
 	} {
 		user := p.connectTo(at.address, at.host, "a")
 		require.NoError(t, user.put(t, key))
@@ -55,7 +55,8 @@ func TestAddressChoosesNamespace(t *testing.T) {
 	require.Contains(t, string(body), `"count":"1"`, "JSON finds /a/lease there too")
 }
 
-// TestAddressGrantsNoExtraAccess uses the certificates of API keys, which name a namespace of their own.
+// TestAddressGrantsNoExtraAccess checks that an API key's permissions still apply when the server name or port selects the namespace. The
+// clients authenticate with certificates that name their API keys.
 func TestAddressGrantsNoExtraAccess(t *testing.T) {
 	t.Parallel()
 	p, ctx := newPlatform(t), t.Context()

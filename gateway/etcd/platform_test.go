@@ -36,8 +36,9 @@ const (
 	eventsHost = "events.etcd.test"
 )
 
-// platform is a TLS etcd port on which operators manage users. The certificate "root" authenticates an owner, and the operators
-// "eve" and "dash" have the other two roles. A server name selects the namespace "events", and a port selects "leases".
+// platform is a test etcd server with TLS and user management. The client certificate "root" authenticates the operator "kamaji", who has
+// the owner role; "eve" has the operator role, and "dash" the viewer role. Connecting to eventsHost selects the namespace "events", and
+// connecting to leasesPort selects "leases".
 type platform struct {
 	*served
 	store      *store.Store
@@ -86,7 +87,7 @@ func newPlatform(t *testing.T) *platform {
 	return p
 }
 
-// certificate issues a certificate for a common name. The first certificate is the CA's.
+// certificate issues a certificate with the given common name. The first call creates the self-signed CA certificate.
 func (p *platform) certificate(name string) tls.Certificate {
 	p.t.Helper()
 	public, private, err := ed25519.GenerateKey(rand.Reader)
@@ -204,7 +205,8 @@ func (c client) requireGranted(t *testing.T, user, role string) {
 	require.Equal(t, []string{role}, got.GetRoles())
 }
 
-// tearDown replays Kamaji's calls for deleting a control plane, starting with the call at index first. Kamaji starts at 0.
+// tearDown deletes a control plane's role, keys and user. With first set to 0, it uses that order, as Kamaji does. Other values rotate the
+// order.
 func (c client) tearDown(t *testing.T, user, schema string, first int) {
 	t.Helper()
 	ctx := t.Context()

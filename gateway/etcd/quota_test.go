@@ -57,12 +57,12 @@ func TestFullNamespace(t *testing.T) {
 			}
 			require.Len(t, status.GetErrors(), 1)
 			require.Contains(t, status.GetErrors()[0], "NOSPACE")
-			require.Empty(t, alarms(other), "it is one namespace's")
+			require.Empty(t, alarms(other), "the alarm applies only to the full namespace")
 			require.NoError(t, put(other, "a"))
 
 			_, err = maintenance.Alarm(full, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, Alarm: pb.AlarmType_NOSPACE})
 			require.NoError(t, err)
-			require.Len(t, alarms(full), 1, "it is on while it is so")
+			require.Len(t, alarms(full), 1, "the alarm stays on while the namespace is full")
 			_, err = kv.DeleteRange(full, &pb.DeleteRangeRequest{Key: []byte("a")})
 			require.NoError(t, err)
 			require.Empty(t, alarms(full))

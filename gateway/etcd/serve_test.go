@@ -32,7 +32,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// node is a host with free disk space.
+// node wraps a shard host. It never reports a full disk, and can pretend that its shards have no leader.
 type node struct {
 	*host.Host
 	leaderless *atomic.Bool
@@ -77,7 +77,7 @@ func serve(t *testing.T, cfg etcd.Config) *served {
 	return s
 }
 
-// serve serves the shards until the end of the test.
+// serve starts the etcd server, which runs until the end of the test, and returns its address.
 func (s *served) serve(cfg etcd.Config, log *slog.Logger) (address string) {
 	s.t.Helper()
 	cfg.TempDir = s.t.TempDir()

@@ -10,7 +10,8 @@ import (
 	"github.com/flotillakv/flotilla/gateway/etcd"
 )
 
-// A watch that requested progress notifications gets one before a proxy's idle timeout, regardless of the etcd interval.
+// An idle watch that requested progress notifications gets one after SilenceMax, even if ProgressInterval is longer. That keeps proxies
+// from closing the stream.
 func TestProgressNotificationsPreventIdleTimeouts(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{SilenceMax: time.Millisecond, ProgressInterval: time.Hour})
@@ -27,7 +28,7 @@ func TestProgressNotificationsPreventIdleTimeouts(t *testing.T) {
 	for range 2 {
 		notice, err := stream.Recv()
 		require.NoError(t, err)
-		require.EqualValues(t, 1, notice.GetWatchId(), "the one that asked")
+		require.EqualValues(t, 1, notice.GetWatchId(), "only the watch with ProgressNotify is notified")
 		require.Empty(t, notice.GetEvents())
 		require.EqualValues(t, 1, notice.GetHeader().GetRevision())
 	}

@@ -52,8 +52,8 @@ func TestSnapshotHasTheLeasesOfItsKeys(t *testing.T) {
 	require.NotZero(t, attached, "some snapshot has keys with leases")
 }
 
-// attachAndRevoke grants a lease, puts keys with it at both ends of the
-// namespace, and revokes it.
+// attachAndRevoke grants a lease, attaches two keys to it, and revokes it. The keys sort first and last, so a snapshot reads them in
+// different pages.
 func attachAndRevoke(ctx context.Context, leases pb.LeaseClient, kv pb.KVClient, who int) error {
 	granted, err := leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 60})
 	if err != nil {
@@ -68,7 +68,7 @@ func attachAndRevoke(ctx context.Context, leases pb.LeaseClient, kv pb.KVClient,
 	return err
 }
 
-// takeSnapshot returns the path of the database.
+// takeSnapshot downloads a snapshot to a file, and returns the file's path.
 func takeSnapshot(ctx context.Context, t *testing.T, client pb.MaintenanceClient) string {
 	t.Helper()
 	stream, err := client.Snapshot(ctx, new(pb.SnapshotRequest))

@@ -47,7 +47,8 @@ func newTestServer() (*Server, *caller) {
 	return s, &caller{place: catalog.Route{Namespace: 1024, Shard: 2}}
 }
 
-// The etcd cluster and member IDs depend only on the Flotilla IDs.
+// The etcd cluster ID is derived from the Flotilla cluster and the namespace, so all nodes report the same ID. Each node has its own stable
+// member ID.
 func TestClusterAndMemberIDsAreStable(t *testing.T) {
 	t.Parallel()
 	a, b := newIdentity("c1", "n1"), newIdentity("c1", "n2")
@@ -57,7 +58,7 @@ func TestClusterAndMemberIDsAreStable(t *testing.T) {
 	for ns := range tenancy.NamespaceID(10_000) {
 		number := a.clusterOf(ns)
 		require.NotZero(t, number)
-		require.Equal(t, number, b.clusterOf(ns), "every node tells the same cluster")
+		require.Equal(t, number, b.clusterOf(ns), "every node reports the same cluster ID")
 		_, twice := seen[number]
 		require.False(t, twice)
 		seen[number] = ns
@@ -94,7 +95,7 @@ func TestEncodedEvents(t *testing.T) {
 	}
 }
 
-// TestLargeEventsAreNotCopied encodes the same event for two streams.
+// TestLargeEventsAreNotCopied checks that two streams share the encoded bytes of a large event.
 func TestLargeEventsAreNotCopied(t *testing.T) {
 	t.Parallel()
 	large := &watch.Event{Revision: 11, Key: []byte("l"), Version: mvcc.Version{CreateRevision: 11, Version: 1, Value: make([]byte, sharedBytesMin)}}

@@ -76,7 +76,7 @@ func TestUnreadSnapshots(t *testing.T) {
 	})
 }
 
-// TestUnreadRangeStream leaves a streamed range unread.
+// TestUnreadRangeStream checks that the server closes a RangeStream that the client does not read.
 func TestUnreadRangeStream(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		s := serve(t, etcd.Config{StallMax: stallMax})
@@ -127,7 +127,7 @@ func (s *served) awaitStall(t *testing.T, stream grpc.ClientStream, procedure st
 	require.Eventually(t, func() bool { return s.openStreams(procedure) == 0 }, waitMax, 10*time.Millisecond)
 }
 
-// TestUnreadElection observes an election and reads only the first response.
+// TestUnreadElection checks that the server closes an Observe stream whose client stops reading.
 func TestUnreadElection(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{StallMax: stallMax})
@@ -193,7 +193,7 @@ func TestUnreadResponses(t *testing.T) {
 			RequestRange: &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")},
 		}}}})
 		require.Equal(t, rpctypes.ErrTooManyRequests, rpctypes.Error(err), name)
-		require.NoError(t, whole(other), "%s: others have their own", name)
+		require.NoError(t, whole(other), "%s: another tenant has its own limit", name)
 		_, err = pb.NewKVClient(conn).Range(mine, &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), KeysOnly: true})
 		require.NoError(t, err, "%s: a small answer does not count", name)
 
@@ -206,8 +206,9 @@ func TestUnreadResponses(t *testing.T) {
 	}
 }
 
-// TestSortedRangeKeepsItsLimit sorts more data than fits in the tenant's response buffer.
-func TestSortedRangeKeepsItsLimit(t *testing.T) {
+// TestSortedRangeBuffersOnlyTheKeysItReturns sorts 24 MiB of values with Limit set to 1, while the tenant may buffer only 12 MiB. That succeeds only if
+// the server discards keys beyond the limit as it reads.
+func TestSortedRangeBuffersOnlyTheKeysItReturns(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{Unread: unread.New(4 * 12 << 20)})
 	conn := dial(t, s.address)

@@ -162,7 +162,7 @@ func TestEveryProcedureIsCounted(t *testing.T) {
 			require.NoError(t, stream.CloseSend())
 			return stream.RecvMsg(new(v3electionpb.LeaderResponse))
 		}, 2, anyUnits, 2},
-		"what is not about keys": {func(ctx context.Context) error {
+		"MemberList and Defragment": {func(ctx context.Context) error {
 			_, err := pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{})
 			require.NoError(t, err)
 			_, err = maintenance.Defragment(ctx, &pb.DefragmentRequest{})
@@ -197,7 +197,7 @@ func TestEveryProcedureIsCounted(t *testing.T) {
 // anyUnits matches any nonzero number of units.
 const anyUnits = 1 << 40
 
-// usage holds a tenant's usage counters, except those for bytes and time.
+// usage flushes the meter, and returns a tenant's usage with the byte and time counters set to zero.
 func (s *served) usage(tenant tenancy.TenantID) *flotillav1.Usage {
 	s.t.Helper()
 	record, err := s.catalog.Tenant(s.t.Context(), tenant)

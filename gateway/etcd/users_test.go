@@ -50,7 +50,7 @@ func TestUserManagementRequiresTheRightOperatorRole(t *testing.T) {
 	require.ErrorIs(t, login("kamaji", p.operators["eve"]), rpctypes.ErrGRPCAuthFailed)
 	require.ErrorIs(t, login("other", p.operators["other"]), rpctypes.ErrGRPCAuthFailed)
 	require.ErrorIs(t, login("kamaji", strings.Replace(p.operators["eve"], "eve", "kamaji", 1)), rpctypes.ErrGRPCAuthFailed)
-	require.ErrorIs(t, p.connect("eve").addUser(t, "b"), rpctypes.ErrGRPCAuthFailed, "no certificate stands for her")
+	require.ErrorIs(t, p.connect("eve").addUser(t, "b"), rpctypes.ErrGRPCAuthFailed, "no certificate name is mapped to the operator eve")
 
 	entries, _, err := p.catalog.ListAudit(ctx, catalog.AuditFilter{Actor: "operator:kamaji", Limit: 10})
 	require.NoError(t, err)
@@ -154,7 +154,7 @@ func TestRevocationEndsStreams(t *testing.T) {
 		require.False(t, created.GetCanceled())
 		had := p.tenantOf(name).EtcdUser.GetKeyId()
 		require.NoError(t, p.root.permit(t, name, "other", authpb.Permission_READ))
-		require.Equal(t, had, p.tenantOf(name).EtcdUser.GetKeyId(), "a further permission ends nothing")
+		require.Equal(t, had, p.tenantOf(name).EtcdUser.GetKeyId(), "adding a permission keeps the user's API key")
 
 		require.NoError(t, revoke(name), name)
 		require.Error(t, errorOf(user.Range(ctx, &pb.RangeRequest{Key: key})), name)
@@ -177,7 +177,7 @@ func TestPasswords(t *testing.T) {
 	}
 	p.root.setUp(t, "a", "a")
 	for _, password := range []string{"", "ignored"} {
-		require.ErrorIs(t, errorOf(login(password)), rpctypes.ErrGRPCAuthFailed, "it has none")
+		require.ErrorIs(t, errorOf(login(password)), rpctypes.ErrGRPCAuthFailed, "the user has no password")
 	}
 	must(t)(p.root.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{Name: "a", Password: "secret"}))
 	require.ErrorIs(t, errorOf(login("wrong")), rpctypes.ErrGRPCAuthFailed)
@@ -193,7 +193,8 @@ func TestPasswords(t *testing.T) {
 	require.NoError(t, p.connect("a").put(t, "/a/k"), "its certificate still works")
 }
 
-// A revoked secret stays invalid after the user gets a new key, although keys are derived from the password.
+// After an etcd user's API key is revoked, granting a role creates a new key. That key must not reuse the revoked secret, which was derived
+// from the user's password.
 func TestRevokedSecretStaysRevoked(t *testing.T) {
 	t.Parallel()
 	p, ctx := newPlatform(t), t.Context()

@@ -16,7 +16,7 @@ func TestNothingIsSentBetweenFragments(t *testing.T) {
 	last := func(id int64) watch.Answer { return watch.Answer{WatchID: id, Events: events} }
 	for name, tt := range map[string]struct {
 		responses []watch.Answer
-		want      []int // indexes of responses
+		want      []int // the expected send order, as indexes into responses
 	}{
 		"no fragments":   {[]watch.Answer{last(0), {All: true}, last(1)}, []int{0, 1, 2}},
 		"three watches":  {[]watch.Answer{part(0), part(1), last(2), part(1), last(0), last(0), last(1)}, []int{0, 4, 1, 3, 6, 2, 5}},

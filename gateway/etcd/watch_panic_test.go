@@ -17,7 +17,8 @@ type panicking struct{ watchServerStream }
 
 func (panicking) Recv() (*pb.WatchRequest, error) { panic("recv") }
 
-// The receive and send loops run on goroutines that no interceptor protects.
+// The receive and send loops must recover from panics themselves, because they run on their own goroutines, outside the recovery
+// interceptor.
 func TestWatchPanicClosesOnlyItsStream(t *testing.T) {
 	t.Parallel()
 	newStream := func() *watchStream {
@@ -32,5 +33,5 @@ func TestWatchPanicClosesOnlyItsStream(t *testing.T) {
 	require.ErrorContains(t, newStream().receive(t.Context()), "panic: recv")
 	w := newStream()
 	w.watches.Refuse(noWatch, &mvcc.CompactedError{})
-	require.ErrorContains(t, w.send(t.Context()), "panic", "the server has no node to ask for its term")
+	require.ErrorContains(t, w.send(t.Context()), "panic", "sending on the incomplete test stream panics")
 }

@@ -35,13 +35,13 @@ func TestItemsAreBatchedByKind(t *testing.T) {
 		}
 		add("b", 9)
 		require.Equal(t, [][]int{{1}, {2}}, groups["a"], "the others wait for a worker")
-		require.Equal(t, [][]int{{9}}, groups["b"], "another kind does not")
+		require.Equal(t, [][]int{{9}}, groups["b"], "another kind has its own workers")
 		for range 5 {
 			release <- struct{}{}
 			synctest.Wait()
 		}
 		require.Equal(t, [][]int{{1}, {2}, {3, 4, 5}, {6, 7}}, groups["a"])
-		add("a", 8) // starts new workers
+		add("a", 8) // the earlier workers have exited, so this starts a new one
 		close(release)
 		synctest.Wait()
 		require.Equal(t, []int{8}, groups["a"][4])

@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// follow returns a catalog that follows changes, as on a real node.
+// follow returns a catalog that watches for changes, which enables its cache.
 func follow(b *testing.B, host catalog.Host) *catalog.Catalog {
 	b.Helper()
 	c, err := catalog.New(host, catalog.NewDirectory(), catalog.Config{}, time.Now, slog.New(slog.DiscardHandler))

@@ -62,7 +62,7 @@ func (r *records) Issuers(_ context.Context, id tenancy.TenantID) (*catalog.Issu
 	return &catalog.Issuers{}, r.down
 }
 
-// fixture is an authenticator over records of one tenant with one key.
+// fixture is an Authenticator with a fake catalog that contains one tenant and one API key.
 type fixture struct {
 	*Authenticator
 	records *records
@@ -128,7 +128,7 @@ func TestAPIKeyCredential(t *testing.T) {
 	require.NoError(t, err)
 	f.now = f.key.Expire
 	_, err = f.credential(t, f.text)
-	require.ErrorIs(t, err, tenancy.ErrUnauthenticated, "at its end a key has ended")
+	require.ErrorIs(t, err, tenancy.ErrUnauthenticated, "a key is invalid at its exact expiration time")
 	f.key.Expire = time.Time{}
 
 	for state, want := range map[catalog.TenantState]error{
@@ -140,11 +140,11 @@ func TestAPIKeyCredential(t *testing.T) {
 	}
 	delete(f.records.tenants, "acme")
 	_, err = f.credential(t, f.text)
-	require.Equal(t, tenancy.ErrUnauthenticated, err, "its keys are being removed")
+	require.Equal(t, tenancy.ErrUnauthenticated, err, "the key of a removed tenant is invalid")
 
 	f.records.down = errors.New("the catalog cannot be reached")
 	_, err = f.credential(t, f.text)
-	require.Equal(t, f.records.down, err, "nobody is told that a key is wrong which was not looked at")
+	require.Equal(t, f.records.down, err, "a catalog outage is not reported as an invalid key")
 }
 
 // Neither the lookups nor the error may reveal whether a key ID exists.
@@ -191,7 +191,7 @@ func TestTokenCredential(t *testing.T) {
 	f := newFixture(t)
 	narrow := tenancy.Permissions{{Actions: tenancy.ActionRead}}
 	text := f.token(t, func(c *auth.Claims) { c.Permissions = narrow })
-	for range 2 { // first verified, then cached
+	for range 2 { // the first call verifies the token, and the second uses the cache
 		p, err := f.credential(t, text)
 		require.NoError(t, err)
 		require.True(t, p.FromToken)
@@ -201,12 +201,12 @@ func TestTokenCredential(t *testing.T) {
 	}
 	p, err := f.credential(t, f.token(t, unchanged))
 	require.NoError(t, err)
-	require.Equal(t, tenancy.FullAccess(), p.Permissions, "what the key allows")
+	require.Equal(t, tenancy.FullAccess(), p.Permissions, "a token without permissions inherits those of its API key")
 
 	f.key.Expire = f.now.Add(time.Minute)
 	p, err = f.credential(t, text)
 	require.NoError(t, err)
-	require.Equal(t, f.key.Expire, p.Expire, "it ends with its key")
+	require.Equal(t, f.key.Expire, p.Expire, "the token expires with its API key")
 	ctx := tenancy.NewContext(t.Context(), p)
 	f.now = f.key.Expire
 	_, err = f.credential(t, text)
@@ -225,7 +225,7 @@ func TestTokenCredential(t *testing.T) {
 	f.records.keys[f.key.ID] = f.key
 	f.now = f.now.Add(time.Hour)
 	_, err = f.credential(t, text)
-	require.ErrorIs(t, err, tenancy.ErrUnauthenticated, "what is remembered ends as well")
+	require.ErrorIs(t, err, tenancy.ErrUnauthenticated, "a cached token expires too")
 }
 
 // issuerToken returns a token from one of the tenant's issuers, signed with the fixture's key.
@@ -279,7 +279,7 @@ func TestIssuerCredential(t *testing.T) {
 	f.records.issuers["acme"] = &catalog.Issuers{Revision: 6, List: []*flotillav1.Issuer{f.issuer(t, "ci", stranger)}}
 	require.ErrorIs(t, f.StillValid(ctx), tenancy.ErrUnauthenticated, "the issuer was changed")
 	_, err = f.credential(t, text)
-	require.ErrorIs(t, err, tenancy.ErrUnauthenticated, "what is remembered does not outlive it")
+	require.ErrorIs(t, err, tenancy.ErrUnauthenticated, "changing the issuer invalidates its cached tokens")
 }
 
 // A cached token is verified again after a while, because the issuer may have retired its key.
@@ -300,7 +300,7 @@ func TestRetiredIssuerKeys(t *testing.T) {
 	f.now = f.now.Add(9 * time.Minute)
 	_, err = f.credential(t, text)
 	require.NoError(t, err)
-	require.Equal(t, 1, fetched.asked, "it was remembered")
+	require.Equal(t, 1, fetched.asked, "the token was cached")
 	f.now = f.now.Add(time.Minute)
 	_, err = f.credential(t, text)
 	require.ErrorIs(t, err, tenancy.ErrUnauthenticated)
@@ -309,8 +309,8 @@ func TestRetiredIssuerKeys(t *testing.T) {
 
 	fetched.down = true
 	_, err = f.credential(t, text)
-	require.ErrorIs(t, err, tenancy.ErrUnauthenticated, "who cannot be known is told no more than a stranger")
-	require.ErrorIs(t, err, tenancy.ErrIssuerUnreachable, "the log is")
+	require.ErrorIs(t, err, tenancy.ErrUnauthenticated, "the client gets the usual authentication error")
+	require.ErrorIs(t, err, tenancy.ErrIssuerUnreachable, "the error keeps its cause for the log")
 	require.True(t, f.IssuerFailed(issuer))
 	f.tokens.keys = nil
 	_, err = f.credential(t, text)
@@ -349,7 +349,7 @@ func TestCertificates(t *testing.T) {
 		}
 	}
 	_, err := f.Authenticate(t.Context(), Caller{CommonName: id, Authorization: "Bearer wrong"})
-	require.ErrorIs(t, err, tenancy.ErrUnauthenticated, "a credential that is sent is what counts")
+	require.ErrorIs(t, err, tenancy.ErrUnauthenticated, "the Authorization header takes precedence over the certificate")
 	f.key.Expire = f.now
 	_, err = f.Authenticate(t.Context(), Caller{CommonName: id})
 	require.ErrorIs(t, err, tenancy.ErrUnauthenticated)
@@ -369,5 +369,5 @@ func TestCredentialRecheckPicksUpNewLimits(t *testing.T) {
 	require.Equal(t, 5, renewed.Weight)
 	delete(f.records.keys, f.key.ID)
 	require.ErrorIs(t, f.StillValid(ctx), tenancy.ErrUnauthenticated)
-	require.ErrorIs(t, f.StillValid(t.Context()), tenancy.ErrUnauthenticated, "nobody")
+	require.ErrorIs(t, f.StillValid(t.Context()), tenancy.ErrUnauthenticated, "the context has no principal")
 }

@@ -71,7 +71,7 @@ func TestAPIKeyUseIsRecordedPeriodically(t *testing.T) {
 		require.Equal(t, keyUsesWaiting, written)
 		uses.note(fmt.Sprint(keyUsesWaiting + 1))
 		pass(6 * time.Second)
-		require.Equal(t, []string{fmt.Sprint(keyUsesWaiting + 1)}, kept.writes[len(kept.writes)-1], "what was left out is noted later")
+		require.Equal(t, []string{fmt.Sprint(keyUsesWaiting + 1)}, kept.writes[len(kept.writes)-1], "a key that was dropped from the full buffer is recorded at its next use")
 		stop()
 		require.NoError(t, <-ended)
 	})

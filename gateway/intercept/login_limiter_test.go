@@ -29,12 +29,12 @@ func TestFailedLoginsAreRateLimited(t *testing.T) {
 		require.ErrorIs(t, try("192.0.2.1:4000", "key", wrong), tenancy.ErrUnauthenticated)
 	}
 	var refused *tenancy.QuotaError
-	require.ErrorAs(t, try("192.0.2.1:4001", "key", nil), &refused, "a right one is refused too")
+	require.ErrorAs(t, try("192.0.2.1:4001", "key", nil), &refused, "a correct secret is rejected too")
 	require.Equal(t, "failed_logins_per_minute", refused.Limit)
 	require.Equal(t, time.Second, refused.RetryAfter)
 	require.Equal(t, 20, looks)
-	require.NoError(t, try("192.0.2.1:4000", "other", nil), "others at the place are let in")
-	require.NoError(t, try("192.0.2.2:4000", "key", nil), "the credential elsewhere too")
+	require.NoError(t, try("192.0.2.1:4000", "other", nil), "other credentials from the same address are accepted")
+	require.NoError(t, try("192.0.2.2:4000", "key", nil), "the same credential is accepted from another address")
 
 	now = now.Add(time.Second)
 	require.NoError(t, try("192.0.2.1:4000", "key", nil))
@@ -44,7 +44,7 @@ func TestFailedLoginsAreRateLimited(t *testing.T) {
 	}
 	require.NoError(t, try("192.0.2.1:4000", "key", nil))
 
-	// Many different credentials fail from one source, such as one customer's range of IPv6 addresses.
+	// Failures are also limited per source, across all credentials. All addresses in an IPv6 /64 count as one source.
 	for i := range 400 {
 		require.ErrorIs(t, try(fmt.Sprintf("[2001:db8:0:1::%x]:80", i+1), fmt.Sprint(i), wrong), tenancy.ErrUnauthenticated)
 	}
@@ -59,7 +59,7 @@ func TestFailedLoginsAreRateLimited(t *testing.T) {
 	}
 	before := count("wrong")
 	require.ErrorIs(t, try("192.0.2.9:1", "", auth.ErrNoCredential), auth.ErrNoCredential)
-	require.ErrorIs(t, try("a pipe", "key", wrong), wrong, "an address that is none is only counted")
+	require.ErrorIs(t, try("a pipe", "key", wrong), wrong, "a failure from an unparsable address is counted, but not limited")
 	require.InDelta(t, before+1, count("wrong"), 0)
 	require.InDelta(t, 2, count("refused"), 0)
 }
@@ -82,11 +82,11 @@ func TestLoginLimiterDistinguishesTokens(t *testing.T) {
 	}
 	require.NotNil(t, refused)
 	require.Equal(t, uint64(60), refused.Value)
-	require.ErrorIs(t, login("eyOther"), tenancy.ErrUnauthenticated, "it is looked at")
+	require.ErrorIs(t, login("eyOther"), tenancy.ErrUnauthenticated, "another token is still verified")
 
 	for i := range 1000 {
 		if errors.As(login(fmt.Sprint("eyNew", i)), &refused) {
-			require.Equal(t, 400-21, i, "all of the address together")
+			require.Equal(t, 400-21, i, "all tokens from an address share one limit")
 			break
 		}
 	}

@@ -77,27 +77,27 @@ func TestOriginsHandler(t *testing.T) {
 	for _, w := range refusals {
 		require.Equal(t, http.StatusForbidden, w.Code)
 		require.Empty(t, w.Header().Get("Access-Control-Allow-Origin"))
-		require.Contains(t, w.Body.String(), "--allow-origins", "it is told how to change that")
+		require.Contains(t, w.Body.String(), "--allow-origins", "the error names the flag that allows the origin")
 	}
 }
 
-// theirs holds the records of tenants without allowed origins.
+// theirs is a fake catalog whose tenants allow no CORS origins.
 type theirs struct{ Records }
 
 func (theirs) Tenant(context.Context, tenancy.TenantID) (*catalog.Tenant, error) {
 	return &catalog.Tenant{}, nil
 }
 
-// A disallowed origin must not get the response, however the handler writes it.
-func TestDisallowedOriginsGetNoResponse(t *testing.T) {
+// The response to a disallowed origin must have no Access-Control-Allow-Origin header, however the handler writes that response.
+func TestDisallowedOriginsGetNoCORSHeader(t *testing.T) {
 	t.Parallel()
 	o, err := ParseOrigins([]string{"tenants"})
 	require.NoError(t, err)
 	a := NewAuthenticator(AuthConfig{Records: theirs{}})
 	for name, write := range map[string]func(http.ResponseWriter){
-		"by nobody":       func(http.ResponseWriter) {},
+		"without a write": func(http.ResponseWriter) {},
 		"with a status":   func(w http.ResponseWriter) { w.WriteHeader(http.StatusOK) },
-		"with words":      func(w http.ResponseWriter) { _, _ = w.Write([]byte("words")) },
+		"with a body":     func(w http.ResponseWriter) { _, _ = w.Write([]byte("words")) },
 		"as a stream":     func(w http.ResponseWriter) { w.(http.Flusher).Flush() }, //nolint:errcheck,forcetypeassert // it has to be one
 		"by a controller": func(w http.ResponseWriter) { _ = http.NewResponseController(w).Flush() },
 	} {
@@ -109,7 +109,7 @@ func TestDisallowedOriginsGetNoResponse(t *testing.T) {
 				}
 				write(w)
 				if err := http.NewResponseController(w).SetWriteDeadline(time.Time{}); err != nil {
-					t.Errorf("what is below the writer cannot be reached: %v", err)
+					t.Errorf("cannot reach the underlying ResponseWriter: %v", err)
 				}
 			})))
 			t.Cleanup(server.Close)

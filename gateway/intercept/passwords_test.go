@@ -40,7 +40,7 @@ func TestOnlyCorrectPasswordsSkipHashing(t *testing.T) {
 	impatient, cancel := context.WithCancel(t.Context())
 	cancel()
 	require.True(t, a.passwords.slot.Try("another"))
-	require.NoError(t, login(impatient, "right"), "it needs no turn again")
+	require.NoError(t, login(impatient, "right"), "a cached correct password needs no hashing slot")
 	require.ErrorIs(t, login(impatient, "wrong"), context.Canceled)
 	require.ErrorIs(t, login(impatient, "right"), context.Canceled, "the next guess is slow, even if it is right")
 	a.passwords.slot.End("another")
@@ -52,7 +52,7 @@ func TestOnlyCorrectPasswordsSkipHashing(t *testing.T) {
 		}
 	}
 	var refused *tenancy.QuotaError
-	require.ErrorAs(t, login(t.Context(), "right"), &refused, "guesses ahead of it in the line have failed")
+	require.ErrorAs(t, login(t.Context(), "right"), &refused, "guesses that failed during the login count toward the limit")
 }
 
 // Any number of queued password guesses delays other logins by at most one hash.

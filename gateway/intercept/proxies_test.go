@@ -58,7 +58,7 @@ func TestClientBehindProxies(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			require.Equal(t, test.want, proxies.Client(test.peer, test.forwarded))
-			require.Equal(t, test.peer, Proxies{}.Client(test.peer, test.forwarded), "nobody is believed by default")
+			require.Equal(t, test.peer, Proxies{}.Client(test.peer, test.forwarded), "no proxy is trusted by default")
 		})
 	}
 }
@@ -116,7 +116,7 @@ func TestHandlerSeesTheClientAddress(t *testing.T) {
 	}
 }
 
-// For any header, the result is the peer or an address from the header. Headers from untrusted peers are ignored.
+// For any X-Forwarded-For header, Client returns the peer or a valid, normalized IP address. Headers from untrusted peers are ignored.
 func FuzzClientBehindProxies(f *testing.F) {
 	f.Add("10.0.0.1:4000", "203.0.113.9, 10.0.0.2", "10.0.0.3")
 	f.Add("203.0.113.9:4000", "[2001:db8::1]:443", "fe80::1%eth0")
@@ -128,7 +128,7 @@ func FuzzClientBehindProxies(f *testing.F) {
 			return
 		}
 		from, ok := parseHop(peer)
-		require.True(t, ok && proxies.Trusts(from), "%q is not to be believed", peer)
+		require.True(t, ok && proxies.Trusts(from), "%q is not a trusted proxy", peer)
 		address, err := netip.ParseAddr(client)
 		require.NoError(t, err)
 		require.Empty(t, address.Zone())

@@ -21,5 +21,5 @@ func TestRecoveredConvertsAPanicToAnError(t *testing.T) {
 	none := func() []error { return nil }
 	err := call(func() error { return none()[0] })
 	require.ErrorContains(t, err, "panic: runtime error: index out of range")
-	require.ErrorContains(t, err, "recover_test.go", "where it was")
+	require.ErrorContains(t, err, "recover_test.go", "the error includes the stack trace")
 }

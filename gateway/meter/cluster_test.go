@@ -26,7 +26,7 @@ type cluster struct {
 	// jitter is added to the latency at random.
 	jitter time.Duration
 	random *rand.Rand
-	// regions has the region of each node. It takes effect with the next call of tell.
+	// regions maps each node to its region. Call c.tell to publish a change.
 	regions map[string]string
 
 	mu      sync.Mutex

@@ -151,9 +151,9 @@ type ledgerLoad struct {
 	period int
 }
 
-// measure simulates a day, and returns the writes per second and the rows kept per 30 days, including the cost of packing. To
-// save time, it runs only two periods of each hour's 360 flushes: the first period, and a middle period from which it
-// extrapolates the rest.
+// measure simulates a day of usage. It returns the ledger's writes per second, including those that merge usage into daily rows, and the
+// data stored per 30 days. A real hour has 360 flushes. To save time, measure runs load.period flushes at the start of each hour and again
+// in the middle, and extrapolates from the second set.
 func (load ledgerLoad) measure(t *testing.T, level uint32) (perSecond, perMonth volume) {
 	t.Helper()
 	const hours, flushes = 24, 360
@@ -183,7 +183,7 @@ func (load ledgerLoad) measure(t *testing.T, level uint32) (perSecond, perMonth 
 			count(flushes/float64(load.period)-1, func() { flush(turn, 1800) })
 		}
 		s.now = began.Add(time.Hour)
-		flush(load.tenants, 0) // this flush only starts the next hour
+		flush(load.tenants, 0) // records no usage, but moves the meters to the next hour
 		s.now = s.now.Add(time.Minute)
 		count(1, s.pack)
 		s.now = began.Add(time.Hour)
@@ -272,7 +272,7 @@ func TestBatchedUsageIsCountedOnce(t *testing.T) {
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
-			const tenants = 40 // tenant 0 has no number
+			const tenants = 40 // tenant 0 represents a legacy tenant, whose usage is keyed by name
 			rng := rand.New(rand.NewPCG(seed, 0))
 			s, ctx := newStoredLedger(t, batchedLevel-1), t.Context()
 			m, hour := s.startMeter(1), uint64(s.now.Unix())/3600

@@ -155,7 +155,7 @@ func TestLedger(t *testing.T) {
 	})
 }
 
-func TestLedgerThatFails(t *testing.T) {
+func TestUsageIsCountedOnceDespiteFailedLedgerWrites(t *testing.T) {
 	t.Parallel()
 	for name, lose := range map[string]bool{"nothing is written": false, "answers are lost": true} {
 		t.Run(name, func(t *testing.T) {
@@ -268,7 +268,7 @@ func TestUsageIsKeptWhenTheClockIsSetBack(t *testing.T) {
 	})
 }
 
-// A tenant that reuses the name of a removed tenant inherits neither its usage nor its debt.
+// A tenant that reuses the name of a removed tenant does not inherit its usage, and is not throttled for its excess traffic.
 func TestReusedTenantNameStartsWithoutUsageOrDebt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -78,15 +78,15 @@ func TestOverloadedTenantGetsItsFullByteRate(t *testing.T) {
 			got = c.write(p, w, 40*time.Second)
 		})
 
-		// The bounds include an extra 0.1 for the initial burst, which equals 4 of the 40 seconds at the tenant's rate. The
-		// remaining tolerance allows for debt that the gateways still have at the end.
+		// Expect the tenant's rate within 10%, plus 0.1 for the initial burst, which is worth 4 of the 40 seconds. The tolerance covers
+		// bytes that gateways have admitted before getting tokens for them.
 		require.GreaterOrEqual(rt, got, 0.9+0.1)
 		require.LessOrEqual(rt, got, 1.1+0.1)
 	})
 }
 
-// A client's request is rejected while the gateway's last quota request is in flight. The response to that quota request makes
-// the gateway stop polling for tokens. The client's next request must restart the polling.
+// A gateway stops polling for rate limit tokens when a tenant goes quiet. The tenant's next request must restart the polling, even if a
+// request was rejected during the last poll. The test varies the pause to hit that race.
 func TestPollingRestartsAfterAPause(t *testing.T) {
 	t.Parallel()
 	for seed := range 40 {
@@ -103,8 +103,8 @@ func TestPollingRestartsAfterAPause(t *testing.T) {
 	}
 }
 
-// When a tenant moves to a new home node, a late response from the previous node must not make the new node's responses look
-// outdated.
+// A tenant's home node holds its token buckets. When the home node changes, a late response from the previous node must not make the
+// gateway discard the new node's responses as outdated.
 func TestHomeChangesDuringARequest(t *testing.T) {
 	t.Parallel()
 	for offset := time.Duration(0); offset < 250*time.Millisecond; offset += 50 * time.Millisecond {

@@ -300,7 +300,7 @@ func TestTakeRejectsInvalidRequests(t *testing.T) {
 		return &internalv1.TakeRequest{NodeId: "b", Asks: []*internalv1.QuotaAsk{{Tenant: "tenant", Requests: a}}}
 	}
 	for name, request := range map[string]*internalv1.TakeRequest{
-		"nobody asks":      {},
+		"no node ID":       {},
 		"too many tenants": {NodeId: "b", Asks: make([]*internalv1.QuotaAsk, 1001)},
 		"no tenant":        {NodeId: "b", Asks: []*internalv1.QuotaAsk{{}}},
 		"rate":             ask(&internalv1.RateAsk{PerSecond: 1 << 50}),
@@ -318,8 +318,8 @@ func TestTakeRejectsInvalidRequests(t *testing.T) {
 	require.Nil(t, response.GetGrants()[0].GetBytes())
 }
 
-// Occasional client requests are admitted even if the tenant's home node is so slow that a gateway has several quota requests in
-// flight. The response to an earlier quota request must not revoke the gateway's credit.
+// Traffic far below the limit is admitted even if the node with the tenant's token buckets responds slowly. A gateway then has several
+// token requests in flight, and an outdated response must not make it reject clients.
 func TestSlowHomeRejectsNothingBelowTheRate(t *testing.T) {
 	t.Parallel()
 	for _, latency := range []time.Duration{50 * time.Millisecond, 200 * time.Millisecond, 400 * time.Millisecond} {

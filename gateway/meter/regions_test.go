@@ -22,7 +22,8 @@ func newRegionCluster(t *testing.T, roundTrip time.Duration) *cluster {
 	return c
 }
 
-// Requests arrive at random times, so the demand in one round trip is a poor forecast for the next.
+// Random traffic at 80% of the limit must never be rejected, even though gateways have to prefetch tokens from another region and cannot
+// predict the demand.
 func TestRandomTrafficBelowTheRateIsAdmittedAcrossRegions(t *testing.T) {
 	t.Parallel()
 	for _, roundTrip := range []time.Duration{70 * time.Millisecond, 150 * time.Millisecond} {

@@ -22,7 +22,7 @@ type flood func(ctx context.Context, m *meter.Meter, p *tenancy.Principal, bytes
 
 func floodWrites(ctx context.Context, m *meter.Meter, p *tenancy.Principal, bytes int) bool {
 	ctx, _ = meter.WithCall(ctx)
-	_, err := m.Admit(ctx, p, 1, 0) // this is admitted like the lookup of an SQS queue
+	_, err := m.Admit(ctx, p, 1, 0) // a small read comes first, like the queue lookup of an SQS send
 	if err == nil {
 		_, err = m.AdmitRequest(ctx, p, meter.Request{Class: meter.Write, Count: 1, Bytes: bytes})
 	}

@@ -125,7 +125,7 @@ func TestIssuerKeysAreCached(t *testing.T) {
 	require.Equal(t, 1, issuer.count(jwksPath))
 
 	issuer.set(func(i *local) { i.ids = []string{"one", "two"} })
-	require.True(t, find("two"), "a key that is not known is asked for")
+	require.True(t, find("two"), "an unknown key ID triggers a fetch")
 	for range 100 {
 		require.False(t, find("three"))
 	}
@@ -177,11 +177,11 @@ func TestCanceledCallerStopsWaitingForTheIssuer(t *testing.T) {
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.Equal(t, time.Second, time.Since(begin))
 		require.ErrorIs(t, <-first, tenancy.ErrIssuerUnreachable)
-		require.Equal(t, fetchTimeout, time.Since(begin), "nobody is waited for longer")
+		require.Equal(t, fetchTimeout, time.Since(begin), "the fetch ends at its timeout")
 	})
 }
 
-// silent never responds.
+// silent is an HTTP transport that never responds.
 type silent struct{}
 
 func (silent) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -209,17 +209,17 @@ func TestInvalidIssuerResponses(t *testing.T) {
 		"keys in a file": func(i *local) {
 			i.discovery = text(fmt.Sprintf(`{"issuer":%q,"jwks_uri":"file:///etc/passwd"}`, i.server.URL))
 		},
-		"elsewhere":             func(i *local) { i.discovery = redirectTo(elsewhere.server.URL + discoveryPath) },
-		"keys elsewhere":        func(i *local) { i.jwks = redirectTo(elsewhere.server.URL + jwksPath) },
-		"a huge document":       func(i *local) { i.discovery = endless },
-		"huge keys":             func(i *local) { i.jwks = endless },
-		"keys that are none":    func(i *local) { i.jwks = text(`{"keys":[]}`) },
-		"a document of another": func(i *local) { i.discovery = text("[]") },
-		"an error of its own": func(i *local) {
+		"redirected discovery": func(i *local) { i.discovery = redirectTo(elsewhere.server.URL + discoveryPath) },
+		"redirected keys":      func(i *local) { i.jwks = redirectTo(elsewhere.server.URL + jwksPath) },
+		"a huge document":      func(i *local) { i.discovery = endless },
+		"huge keys":            func(i *local) { i.jwks = endless },
+		"an empty key set":     func(i *local) { i.jwks = text(`{"keys":[]}`) },
+		"a JSON array":         func(i *local) { i.discovery = text("[]") },
+		"a server error": func(i *local) {
 			i.jwks = func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) }
 		},
-		"an answer that is cut":    func(i *local) { i.jwks = func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) } },
-		"a document without a end": func(i *local) { i.discovery = text(`{"issuer":`) },
+		"an aborted response": func(i *local) { i.jwks = func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) } },
+		"truncated JSON":      func(i *local) { i.discovery = text(`{"issuer":`) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -237,7 +237,7 @@ func TestInvalidIssuerResponses(t *testing.T) {
 			old, err := good.Find(t.Context(), issuer.server.URL, "one")
 			require.NoError(t, err)
 			require.True(t, old.Has("one"))
-			require.True(t, good.Failed(issuer.server.URL), "old keys do not hide it")
+			require.True(t, good.Failed(issuer.server.URL), "the failure is reported although cached keys still work")
 			issuer.set(func(i *local) { i.discovery, i.jwks = nil, nil })
 			c.move(time.Hour)
 			_, err = good.Find(t.Context(), issuer.server.URL, "one")

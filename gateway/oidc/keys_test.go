@@ -50,7 +50,7 @@ func TestCanceledCallerDoesNotFailTheFetch(t *testing.T) {
 
 	_, err = keys.Find(t.Context(), issuerURL, "unknown")
 	require.NoError(t, err)
-	require.Equal(t, 1, issuer.asked, "it was asked just now")
+	require.Equal(t, 1, issuer.asked, "the keys are not fetched again within 30 s")
 	now = now.Add(30 * time.Second)
 	_, err = keys.Find(t.Context(), issuerURL, "unknown")
 	require.NoError(t, err)

@@ -45,7 +45,7 @@ type cluster struct {
 
 	mu    sync.Mutex
 	nodes map[string]*node
-	// only, if it is not empty, is the single node that Hosts returns.
+	// only, if set, is the ID of the one node that Hosts returns. It forces requests to be routed to that node.
 	only string
 }
 

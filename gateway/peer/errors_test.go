@@ -90,7 +90,8 @@ func TestUnknownErrorsBecomeInternalErrors(t *testing.T) {
 	require.LessOrEqual(t, len(encodeError(errors.New(string(make([]byte, 1<<20)))).GetText()), textBytesMax)
 }
 
-// Any declared client error reaches the client unchanged through a forwarding node, without needing its own row in the table.
+// Any refusal.Error, the type for rejected requests, reaches the client unchanged through a forwarding node. It needs no entry of its own
+// in the table of error encodings.
 func TestAnyRefusalIsForwardedUnchanged(t *testing.T) {
 	t.Parallel()
 	text := rapid.OneOf(rapid.String(), rapid.Just("not text: \xff"))

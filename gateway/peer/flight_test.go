@@ -35,7 +35,8 @@ func (*fakeStream) CloseSend() error                            { return nil }
 func (*fakeStream) Context() context.Context                    { return context.Background() }
 func (w *fakeStream) Send(_ *internalv1.ExchangeRequest) error  { return w.send() }
 
-// flown is a link without a remote node. The test plays the roles of the sender and receiver goroutines.
+// flown wraps a link, the connection to a peer, for property tests. There is no real peer, and the test calls the send and receive code
+// directly.
 type flown struct {
 	*link
 	t        *rapid.T

@@ -19,10 +19,10 @@ func TestWrongNodeReceivesNoOperations(t *testing.T) {
 		cluster, node string
 		meant         bool
 	}{
-		"the node":               {"cluster", there, true},
-		"another node":           {"cluster", "node-elsewhere", false},
-		"a node of another":      {"another", there, false},
-		"both are somebody else": {"another", "node-elsewhere", false},
+		"the node":                 {"cluster", there, true},
+		"another node":             {"cluster", "node-elsewhere", false},
+		"another cluster":          {"another", there, false},
+		"another cluster and node": {"another", "node-elsewhere", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -115,7 +115,7 @@ func (p *pair) flood(tenant tenancy.TenantID, n int, value []byte) (submitted in
 	return submitted, results
 }
 
-// quietly checks that tenants with nothing in flight still get responses.
+// quietly checks that requests from tenants other than the flooding tenants still succeed.
 func (p *pair) quietly() {
 	p.t.Helper()
 	for _, tenant := range []tenancy.TenantID{"quiet", tenancy.SystemTenant} {

@@ -18,7 +18,7 @@ import (
 	"time"
 )
 
-// site is the directory, the ports and the processes of one system's run.
+// site holds the directory, ports and processes that the benchmark uses for one datastore (Flotilla, etcd or kine).
 type site struct {
 	*options
 	dir       string
@@ -69,7 +69,7 @@ func (s *site) address(ctx context.Context) string {
 		if err == nil {
 			listener.Close()
 		}
-		if !errors.Is(err, syscall.EADDRINUSE) { // the server will report other errors
+		if !errors.Is(err, syscall.EADDRINUSE) { // any other error is reported later, when the server listens on the address
 			return address
 		}
 	}
@@ -108,7 +108,7 @@ func (s *site) start(name string, cmd *exec.Cmd) (*process, error) {
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
 	go func() {
-		_ = cmd.Wait() // its log has the cause of the exit
+		_ = cmd.Wait() // the process's log file shows why it exited
 		close(p.done)
 	}()
 	s.mu.Lock()

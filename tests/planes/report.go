@@ -19,7 +19,7 @@ const (
 	quietEvents
 	throughAPIServer
 	ofDisturbed
-	// ofFlooded are the calls of the control plane whose tenant is over its limit. They are expected to fail.
+	// ofFlooded is the category for calls from the control plane whose tenant exceeds its rate limit. These calls are expected to fail.
 	ofFlooded
 	kinds
 )
@@ -27,11 +27,11 @@ const (
 // never is the latency recorded for a failed call.
 const never = time.Duration(math.MaxInt64)
 
-// phase is a part of a run.
+// phase holds the measurements of one stage of a benchmark run.
 type phase struct {
 	name  string
 	took  time.Duration
-	usage usage // the memory at its end, and the CPU time during it
+	usage usage // memory use at the end of the phase, and CPU time used during the phase
 
 	mu     sync.Mutex
 	times  [kinds][]time.Duration
@@ -104,7 +104,7 @@ func (r *result) failure() error {
 	return errors.Join(r.errs...)
 }
 
-// split returns the phases in which nothing was disturbed, and the others.
+// split separates the finished phases into baseline phases, which have only the normal load, and phases with a disturbance.
 func (r *result) split() (alone, disturbed []*phase) {
 	for _, p := range r.phases {
 		switch {
@@ -142,7 +142,7 @@ func (r *result) print(out io.Writer) {
 	fmt.Fprintln(out)
 }
 
-// printGoals compares the systems.
+// printGoals prints the latency and memory ratios of the datastores, next to Flotilla's targets.
 func printGoals(out io.Writer, o *options, results []*result) {
 	if len(results) == 0 {
 		return

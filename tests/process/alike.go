@@ -30,5 +30,5 @@ func NewAlike(t *testing.T, nodes int, flags ...string) *Cluster {
 // WaitOutput waits until the node has printed a text since its last start.
 func (p *Process) WaitOutput(t *testing.T, text string) {
 	t.Helper()
-	require.Eventually(t, func() bool { return strings.Contains(p.Output(), text) }, startTimeout, 10*time.Millisecond, "the node does not say %q", text)
+	require.Eventually(t, func() bool { return strings.Contains(p.Output(), text) }, startTimeout, 10*time.Millisecond, "the node did not print %q", text)
 }

@@ -46,7 +46,7 @@ type Instance interface {
 
 var backend Backend = binary{}
 
-// Use replaces the backend for the whole test binary, which must run no other test.
+// Use replaces the backend for the whole test binary. The backend is global, so the binary must run only the calling test.
 func Use(b Backend) { backend = b }
 
 // Dial connects to a node over the backend's network. It has the signature of net.Dialer.DialContext.
@@ -69,7 +69,7 @@ func NewNetwork(t *testing.T) *faultnet.Network {
 	return faultnet.NewOn(t, backend)
 }
 
-// binary is the backend of real processes.
+// binary is the default Backend. It runs the flotilla binary in child processes.
 type binary struct{ faultnet.Loopback }
 
 // Start implements Backend.

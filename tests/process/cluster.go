@@ -141,7 +141,7 @@ func (c *Cluster) args(i int, join string) []string {
 	return args
 }
 
-// Move assigns new ports to all nodes, which must be stopped. Each is given the next node's new peer address.
+// Move assigns new ports to all nodes, which must be stopped. Each node's --join flag is set to the new peer address of the next node.
 func (c *Cluster) Move(t *testing.T) {
 	t.Helper()
 	for i := range c.ports {
@@ -181,7 +181,7 @@ func (c *Cluster) Refused(t *testing.T, args ...string) string {
 // Wipe deletes a stopped node's data.
 func (p *Process) Wipe(t *testing.T) {
 	t.Helper()
-	require.False(t, p.running(), "the node runs")
+	require.False(t, p.running(), "the node is still running")
 	require.NoError(t, os.RemoveAll(p.DataDir))
 }
 
@@ -302,7 +302,7 @@ func (s *ClusterStatus) NodeState(name string) string {
 	return ""
 }
 
-// ReplicasOf are the nodes of a shard's replicas, by replica id.
+// ReplicasOf maps the ID of each replica of a shard to the ID of the node that hosts it.
 func (s *ClusterStatus) ReplicasOf(shard uint64) map[uint64]string {
 	nodes := make(map[uint64]string)
 	for _, placed := range s.Placements {

@@ -34,7 +34,7 @@ func (c *Command) Await(t *testing.T, text string) (rest string) {
 		line, _, whole := strings.Cut(after, "\n")
 		rest = line
 		return found && whole
-	}, commandTimeout, time.Millisecond, "%q in what the command prints", text)
+	}, commandTimeout, time.Millisecond, "the command did not print %q", text)
 	return rest
 }
 
@@ -45,7 +45,7 @@ func (c *Command) End(t *testing.T) int {
 	select {
 	case <-c.job.exited:
 	case <-time.After(commandTimeout):
-		require.FailNow(t, "the command does not end", c.out.String())
+		require.FailNow(t, "the command did not exit", c.out.String())
 	}
 	return c.job.code
 }

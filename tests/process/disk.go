@@ -35,11 +35,11 @@ func newDisk(t *testing.T, mount string) *disk {
 
 func run(t *testing.T, program string, args ...string) {
 	t.Helper()
-	output, err := exec.Command(program, args...).CombinedOutput() // it also runs after the test's context has ended
+	output, err := exec.Command(program, args...).CombinedOutput() // no context, because cleanups run after it is cancelled
 	require.NoError(t, err, "%s", output)
 }
 
-// shutDown stops the file system at once. It writes neither its journal nor its cache.
+// shutDown stops the file system immediately, without flushing its journal or the page cache.
 func (d *disk) shutDown(t *testing.T) {
 	t.Helper()
 	const shutdown, noLogFlush = 0x8004587D, 2 // EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH
@@ -57,7 +57,7 @@ func PowerOff(t *testing.T, nodes ...*Process) {
 	t.Helper()
 	for _, p := range nodes {
 		if p.disk != nil {
-			p.Pause(t) // otherwise it would see disk errors and exit on its own
+			p.Pause(t) // a running node would see disk errors and exit before it is killed
 		} else {
 			require.NoError(t, p.job.Signal(os.Kill))
 		}

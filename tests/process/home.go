@@ -23,7 +23,7 @@ const coverageVariable = "FLOTILLA_COVERAGE"
 type Home struct {
 	// Dir is the home directory.
 	Dir string
-	// Env are further variables, as NAME=value.
+	// Env holds additional environment variables, as NAME=value.
 	Env []string
 	// Program is the path of a binary to run instead of this tree's, such as an earlier release.
 	Program string
@@ -54,7 +54,7 @@ func (h *Home) Environ() []string {
 	}, h.Env...)
 }
 
-// IsOtherBuild reports whether the home runs another version, or a build with tags.
+// IsOtherBuild reports whether commands use a binary other than the default: another version, or a build with tags.
 func (h *Home) IsOtherBuild() bool { return h.Program != "" || h.tags != "" }
 
 func (h *Home) command(t *testing.T, args []string) *exec.Cmd {

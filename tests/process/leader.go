@@ -52,7 +52,7 @@ func (c *Cluster) WaitCaughtUp(t *testing.T, shard uint64, within time.Duration)
 		if alike && said[0].Leader != "" {
 			return
 		}
-		require.True(t, time.Now().Before(deadline), "the replicas are not as far as each other: %v", said)
+		require.True(t, time.Now().Before(deadline), "the replicas have not caught up with each other: %v", said)
 		<-time.After(20 * time.Millisecond)
 	}
 }

@@ -8,7 +8,7 @@ import (
 // outputBytesMax bounds what is kept of a program's output.
 const outputBytesMax = 1 << 20
 
-// readyLine is what a node prints when it serves.
+// readyLine is the line that a node prints once it is ready for requests.
 const readyLine = "flotilla is ready"
 
 // output collects a process's output and detects the ready line.
@@ -17,7 +17,7 @@ type output struct {
 	earlier string
 
 	mu    sync.Mutex
-	text  []byte // its last outputBytesMax bytes
+	text  []byte // the last outputBytesMax bytes of the current run
 	ready chan struct{}
 	seen  bool
 }

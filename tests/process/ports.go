@@ -24,7 +24,8 @@ func (p nodePorts) flags() []string {
 	}
 }
 
-// newPorts reserves a node's ports. With a fault network, the node advertises relays instead.
+// newPorts reserves a node's ports. If the cluster injects network faults, the node advertises the addresses of proxies in front of its
+// peer and Raft ports.
 func (c *Cluster) newPorts(t *testing.T, node int) nodePorts {
 	t.Helper()
 	if c.cfg.Network == nil {

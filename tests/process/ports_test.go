@@ -11,12 +11,12 @@ import (
 func TestPortsAreReserved(t *testing.T) {
 	t.Parallel()
 	var address string
-	t.Run("while a test has them", func(t *testing.T) {
+	t.Run("during the test that reserved them", func(t *testing.T) {
 		address = freePorts(t, "127.0.0.1").raft
 		_, err := net.ListenPacket("udp", address)
-		require.Error(t, err, "who takes ports passes over this one")
+		require.Error(t, err, "the UDP port is held, so other tests skip this port number")
 		listener, err := net.Listen("tcp", address)
-		require.NoError(t, err, "its node can listen there")
+		require.NoError(t, err, "the TCP port is free for the node")
 		require.NoError(t, listener.Close())
 	})
 	claim, err := net.ListenPacket("udp", address)

@@ -28,7 +28,7 @@ const (
 	stopTimeout = 60 * time.Second
 )
 
-// Info is the content of dev.json.
+// Info holds the connection details that a node writes to its data directory, in dev.json or tenant-NAME.json.
 type Info struct {
 	APIURL  string   `json:"api_url"`
 	APIURLs []string `json:"api_urls"`
@@ -52,13 +52,13 @@ type Process struct {
 	Info Info
 
 	args     []string // command and flags of every start
-	infoFile string   // written by the node in its data directory
+	infoFile string   // name of the file in DataDir from which Info is read
 
-	unread *os.File // if set, receives the output instead of out
+	unread *os.File // if set, the node's output goes to this file and is not collected
 
 	job *job
 	out *output
-	api atomic.Pointer[string] // host:port of the API; nil while it does not serve
+	api atomic.Pointer[string] // host:port of the API, or nil while the node is down
 	// disk is the node's own file system, or nil.
 	disk *disk
 }
@@ -102,7 +102,7 @@ func (p *Process) Start(t *testing.T, flags ...string) {
 // Launch starts the node and does not wait.
 func (p *Process) Launch(t *testing.T, flags ...string) {
 	t.Helper()
-	require.False(t, p.running(), "the node runs")
+	require.False(t, p.running(), "the node is already running")
 	// If a flag is repeated, the last value wins.
 	args := append(slices.Clone(p.args), flags...)
 	p.out = newOutput(p.out)
@@ -173,7 +173,8 @@ func (p *Process) End(t *testing.T, twice bool) (code int, took time.Duration) {
 	began := time.Now()
 	if twice {
 		require.NoError(t, p.job.Signal(syscall.SIGTERM))
-		require.Eventually(t, func() bool { // wait for the first signal to be handled, so that the two are not merged
+		// Repeat the signal until the node exits, because two signals in quick succession can be delivered as one.
+		require.Eventually(t, func() bool {
 			_ = p.job.Signal(syscall.SIGTERM)
 			return !p.running()
 		}, stopTimeout, 100*time.Millisecond)
@@ -194,7 +195,7 @@ func (p *Process) signal(t *testing.T, signal os.Signal) {
 	case <-p.job.exited:
 	case <-time.After(stopTimeout):
 		p.endWithStacks()
-		require.FailNow(t, "the node does not end", "%s\n%s", signal, p.out)
+		require.FailNow(t, "the node did not exit", "%s\n%s", signal, p.out)
 	}
 }
 
@@ -203,7 +204,7 @@ func (p *Process) endWithStacks() {
 	if p.job.Signal(syscall.SIGQUIT) != nil {
 		return
 	}
-	_ = p.job.Signal(syscall.SIGCONT) // it may be paused
+	_ = p.job.Signal(syscall.SIGCONT) // a paused node cannot handle SIGQUIT
 	select {
 	case <-p.job.exited:
 	case <-time.After(stopTimeout): // the cleanup kills it

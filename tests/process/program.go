@@ -28,7 +28,7 @@ var builds = map[string]func() (path string, err error){
 	"faults": sync.OnceValues(func() (string, error) { return build("faults") }),
 }
 
-// buildDir holds those binaries. Main creates and removes it.
+// buildDir is the temporary directory for the binaries that the tests build. Main creates and removes it.
 var buildDir string
 
 // Main runs the tests of a package, then stops their shared node and removes what they built. It returns the
@@ -67,7 +67,8 @@ func Program(t *testing.T) string {
 	return programPath(t, "")
 }
 
-// GoCaches returns the environment variables that let a command in an isolated home find the bucket helper in this machine's Go caches.
+// GoCaches returns environment variables that point to this machine's Go caches. A command in an isolated home needs them to find
+// flotilla-buckets, the helper binary for object storage.
 func GoCaches(t *testing.T) (env []string) {
 	t.Helper()
 	buildBuckets(t) // build it now, because the first build can exceed a command's timeout
@@ -81,7 +82,7 @@ func GoCaches(t *testing.T) (env []string) {
 	return env
 }
 
-// PathWithBuckets returns a PATH variable that includes the bucket helper, as if it were installed.
+// PathWithBuckets returns a PATH variable that includes flotilla-buckets, the helper binary for object storage, as if it were installed.
 func PathWithBuckets(t *testing.T) string {
 	t.Helper()
 	return "PATH=" + filepath.Dir(buildBuckets(t)) + string(filepath.ListSeparator) + os.Getenv("PATH")
@@ -107,8 +108,9 @@ func programPath(t *testing.T, tags string) string {
 	return path
 }
 
-// readSources lists the product's directories. That makes them inputs of Go's test cache, which cannot see what a
-// subprocess builds. The cache ignores files of other modules, so the Makefile runs nested modules with -count=1.
+// readSources walks the source directories of the flotilla binary, so that a change to them invalidates cached test results. Go's test
+// cache tracks only what the test process itself opens. It ignores files of other modules, so the Makefile runs nested modules with
+// -count=1.
 func readSources() error {
 	for _, dir := range []string{"go.mod", "catalog", "gateway", "internal", "ops", "placement", "proto", "sdk/go", "shards", "tenancy"} {
 		err := filepath.WalkDir(filepath.Join(moduleRoot(), dir), func(_ string, entry fs.DirEntry, err error) error {
@@ -124,7 +126,7 @@ func readSources() error {
 	return nil
 }
 
-// build builds the program, unless the Makefile has built a suitable one for the whole run.
+// build builds the flotilla binary, unless FLOTILLA_PROGRAM names a suitable prebuilt binary.
 func build(tags string) (path string, err error) {
 	if err := readSources(); err != nil {
 		return "", err

@@ -26,7 +26,7 @@ func Seed(t *testing.T) uint64 {
 // Slow reports whether slow tests are enabled.
 func Slow() bool { return os.Getenv("FLOTILLA_SLOW_TESTS") != "" }
 
-// Keys returns the number of keys for slow tests with large data sets. The default leaves capacity for other work. Set
+// Keys returns the number of keys for slow tests with large data sets. The default is small enough to run alongside other tests. Set
 // FLOTILLA_KEYS to override it for measurements.
 func Keys() int {
 	if n, err := strconv.Atoi(os.Getenv("FLOTILLA_KEYS")); err == nil && n > 0 {

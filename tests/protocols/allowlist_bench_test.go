@@ -40,7 +40,7 @@ func BenchmarkAllowList(b *testing.B) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(b, err)
 	var running sync.WaitGroup
-	running.Go(func() { _ = cat.Run(b.Context()) }) // enables the cache
+	running.Go(func() { _ = cat.Run(b.Context()) }) // the catalog caches records only while Run is active
 	running.Go(func() { _ = server.Serve(listener) })
 	b.Cleanup(func() { _ = server.Stop(b.Context()); running.Wait() })
 
@@ -79,7 +79,7 @@ func BenchmarkAllowList(b *testing.B) {
 		}
 	}
 	b.Run("unary", func(b *testing.B) { compareGets(b, unary) })
-	// One get per message is a pipeline's worst case, because each message checks the lists once.
+	// The server checks the allow-lists once per pipeline message, so sending one get per message has the highest overhead.
 	b.Run("pipelined", func(b *testing.B) { compareGets(b, pipelined) })
 }
 

@@ -52,7 +52,7 @@ var (
 	tooLarge        = outcomes{"native": "TOO_LARGE", "etcd": rpctypes.ErrRequestTooLarge.Error(), "SQS": "InvalidParameterValueException"}
 	internal        = outcomes{"native": "INTERNAL", "etcd": "flotilla: .*server.*", "SQS": "InternalFailure"}
 
-	// large is just over the size at which a response counts toward the response buffer.
+	// large is a value that is just big enough to count toward the node's memory limit for unread responses. Smaller responses are exempt.
 	large = strings.Repeat("v", intercept.SmallAnswerBytes+1)
 )
 
@@ -65,8 +65,8 @@ var checks = []struct {
 		defer func() { require.Zero(f.t, f.stored(), "an etcd candidate's key is deleted") }()
 		return f.interrupt(connect(), func() { require.NoError(f.t, f.catalog.RevokeAPIKey(f.t.Context(), f.tenant, f.keyID)) })
 	}, unauthenticated},
-	// A waiting receive checks its API key once per second. An etcd client waits with a watch, which also checks the API key before each
-	// event.
+	// A blocked queue receive rechecks its API key only once per second, so it still returns the message. An etcd client waits with a
+	// watch, which rechecks the key before each event, so that call fails.
 	{"revocation just before a wait succeeds", func(f *fixture, connect func() client) string {
 		return f.interrupt(connect(), func() {
 			require.NoError(f.t, f.catalog.RevokeAPIKey(f.t.Context(), f.tenant, f.keyID))
@@ -85,7 +85,7 @@ var checks = []struct {
 			require.NoError(f.t, err)
 		})
 	}, denied.except("native", "TENANT_SUSPENDED")},
-	// An SQS client polls again after an empty response, but may exit after an error.
+	// SQS returns an empty response here, because its clients poll again after that, but may exit after an error.
 	{"shutdown during a wait", func(f *fixture, connect func() client) string {
 		return f.interrupt(connect(), f.stop)
 	}, outcomes{"native": "SHUTTING_DOWN", "etcd": rpctypes.ErrStopped.Error(), "SQS": empty}},
@@ -131,17 +131,19 @@ var checks = []struct {
 	{"requests_per_second", exceed(&flotillav1.Limits{RequestsPerSecond: 1, RequestsBurst: 2}, 3), throttled},
 	{"bytes_per_second", exceed(&flotillav1.Limits{BytesPerSecond: 1, BytesBurst: 30_000}, 3), throttled},
 	{"small calls during byte debt", smallCallsDuringDebt, everywhere(ok)},
-	// A receive cannot be undone, so when a tenant exceeds its byte rate, it is the next receive that returns no messages.
+	// "Byte debt" means that the tenant has exceeded its byte rate limit. An SQS receive cannot be undone, so the first large receive
+	// succeeds and the next one returns no messages.
 	{"a large read during byte debt", largeReadsDuringDebt, throttled.except("SQS", empty)},
 	{"a large read during a short byte debt", largeReadDuringShortDebt, everywhere(ok)},
 	{"large previous values during byte debt", largeSwapsDuringDebt, throttled.except("SQS", empty)},
 	{"renewals and a release at the request limit", renewalsAtRequestLimit(20), everywhere(ok)},
-	// etcd clients would mistake an error for a lost lease.
+	// The etcd API delays excess renewals instead of rejecting them, because etcd clients would mistake an error for a lost lease.
 	{"too many renewals", renewalsAtRequestLimit(200), throttled.except("etcd", delayed)},
 	{"request_bytes_max", exceed(&flotillav1.Limits{RequestBytesMax: 17_000}, 1), tooLarge},
 	{"stored_bytes_max", exceed(&flotillav1.Limits{StoredBytesMax: 30_000}, 3), full},
 	{"keys_max and messages_max", exceed(&flotillav1.Limits{KeysMax: 2, MessagesMax: 2}, 3), full},
-	// Messages have no keys, and each queue has its own limit for bodies. etcd has no error for a long key.
+	// The next two limits do not apply to SQS: messages have no keys, and each queue has its own size limit. etcd defines no error for a
+	// key that is too long, so the etcd API returns Flotilla's message.
 	{"value_bytes_max", exceed(&flotillav1.Limits{ValueBytesMax: 17_000}, 1), tooLarge.except("SQS", ok)},
 	{"key_bytes_max", exceed(&flotillav1.Limits{KeyBytesMax: 2}, 1), tooLarge.except("SQS", ok).except("etcd", ".*key_bytes_max.*")},
 	{"an API key's byte rate", func(f *fixture, connect func() client) string {
@@ -167,7 +169,7 @@ var checks = []struct {
 		return f.writeUntilRejected(connect(), 1)
 	}, throttled.except("SQS", "OverLimit")},
 
-	// Receiving a message changes it, so it costs write units, as it does in the native API.
+	// SQS is billed one more write unit, because its read is a receive, which updates the message.
 	{"the bill for a write and a read", func(f *fixture, connect func() client) string {
 		c := connect()
 		before := f.usage()
@@ -193,8 +195,8 @@ var checks = []struct {
 
 	{"an unread response", func(f *fixture, connect func() client) string {
 		c := connect()
-		// The response must be larger than the connection's buffer. Messages cannot be that large, so the fallback uses quotes, which grow
-		// when they are escaped.
+		// The response must be larger than the connection's buffer. SQS rejects a message of that size, so it gets a smaller message of
+		// quote characters, which double in size when they are escaped in JSON.
 		if c.write("key", strings.Repeat("v", 1400<<10)) != ok {
 			require.Equal(f.t, ok, c.write("key", strings.Repeat(`"`, 700<<10)))
 		}
@@ -205,7 +207,7 @@ var checks = []struct {
 		require.Greater(f.t, f.unread.Bytes(), 1<<20, "it counts toward the response buffer")
 		<-time.After(intercept.TimeoutMax + intercept.StallDefault)
 		for i := 0; i < 100 && f.unread.Bytes() > 0; i++ {
-			runtime.GC() // grpc-go leaves the buffers of a closed connection to the collector
+			runtime.GC() // grpc-go releases a closed connection's buffers only during garbage collection
 		}
 		return fmt.Sprintf("%d bytes", f.unread.Bytes())
 	}, everywhere("0 bytes")},
@@ -261,7 +263,7 @@ func (f *fixture) interrupt(c client, event func()) string {
 	select {
 	case outcome := <-done:
 		return "returned early: " + outcome
-	case <-time.After(2500 * time.Millisecond): // between two checks of the key
+	case <-time.After(2500 * time.Millisecond): // so that the event falls between two periodic checks of the API key
 	}
 	event()
 	select {
@@ -272,7 +274,8 @@ func (f *fixture) interrupt(c client, event func()) string {
 	}
 }
 
-// writeUntilRejected returns the first error of some writes, and checks that the rejected write changed nothing.
+// writeUntilRejected makes up to the given number of writes, and returns the first error, or ok. It checks that a rejected write stored
+// nothing.
 func (f *fixture) writeUntilRejected(c client, writes int) string {
 	for i := range writes {
 		before := f.stored()
@@ -285,7 +288,8 @@ func (f *fixture) writeUntilRejected(c client, writes int) string {
 	return ok
 }
 
-// exclude returns the outcome of a write after one of the two allow-lists has stopped allowing the client.
+// exclude removes the client's address from the allow-list of an API key, or of the tenant if keyID is empty. It returns the outcome of the
+// next write.
 func (f *fixture) exclude(c client, keyID string) string {
 	f.forwardedFor = "192.0.2.1" // ignored, because the client is not a trusted proxy
 	f.allow("", clientAddress)

@@ -63,7 +63,8 @@ var protocols = []struct {
 // a protocol.
 func TestEveryProtocolHasARow(t *testing.T) {
 	t.Parallel()
-	known := []string{"gateway", "gateway/admin", "gateway/scrape", "gateway/internal/push"} // these are reached through a protocol
+	// These packages import route, but do not implement a client protocol.
+	known := []string{"gateway", "gateway/admin", "gateway/scrape", "gateway/internal/push"}
 	for _, p := range protocols {
 		known = append(known, p.pkg)
 	}
@@ -93,7 +94,7 @@ type client struct {
 	hold func() held
 }
 
-// held is something that expires unless it is renewed.
+// held has the operations on an acquired lease, lock or message.
 type held struct{ renew, release func() string }
 
 const (
@@ -191,7 +192,7 @@ func pipelineClient(f *fixture) client {
 		read: func(key string) string {
 			return run(&flotillav1.Operation{Operation: &flotillav1.Operation_Get{Get: &flotillav1.GetRequest{Key: []byte(key)}}})
 		},
-		wait: func() string { return run() }, // operations cannot block, but the stream stays open
+		wait: func() string { return run() }, // pipelined operations never block, so wait on an idle stream
 		swap: func(key string) string { return put(&flotillav1.PutRequest{Key: []byte(key), PrevKv: true}) },
 	}
 }
@@ -247,7 +248,7 @@ func restClient(f *fixture) client {
 		write: func(key, value string) string { return call(http.MethodPut, "kv/"+key, value) },
 		read:  func(key string) string { return call(http.MethodGet, "kv/"+key, "") },
 		wait:  func() string { return call(http.MethodPost, "queues/"+queue+"/receive?wait="+longWait.String(), "") },
-		swap: func(string) string { // a put cannot return the previous value
+		swap: func(string) string { // an HTTP put cannot return the previous value, so receive a large message instead
 			require.Equal(f.t, ok, call(http.MethodPost, "queues/"+queue+"/messages", large))
 			return call(http.MethodPost, "queues/"+queue+"/receive", "")
 		},

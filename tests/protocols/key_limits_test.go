@@ -16,8 +16,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// One API key sends requests to three nodes at ten times its own rate limit, which is twice the tenant's limit. Another key uses
-// half of the tenant's limit, and must not be rejected.
+// One API key, limited to 10 requests per second, sends 100 per second across three nodes. The tenant's limit is 50 per second. A second
+// key sends 25 per second, and none of its requests may be rejected.
 func TestFloodingAPIKeyDoesNotThrottleOtherKeys(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {

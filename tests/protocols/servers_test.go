@@ -42,7 +42,7 @@ import (
 
 const clientAddress, proxyAddress, balancerAddress = "127.0.0.1", "127.0.0.2", "127.0.0.3"
 
-// A fixture is a new tenant, and new servers for all protocols. The fixtures of a test share their shards.
+// A fixture holds a new tenant and a new server for each protocol. All fixtures of a test use the same shards.
 type fixture struct {
 	t       *testing.T
 	catalog *catalog.Catalog
@@ -63,7 +63,7 @@ type fixture struct {
 	viaProxy     bool
 	// balancedFor makes connections come from a TCP load balancer, which reports this client address.
 	balancedFor string
-	// inCluster is set if the addresses belong to nodes from package process.
+	// inCluster is set if the clients connect to complete nodes started by package process, instead of the fixture's own servers.
 	inCluster bool
 	// frozen makes the clients' connections stop reading.
 	frozen atomic.Bool
@@ -77,7 +77,7 @@ func newFixture(t *testing.T, h *host.Host, cat *catalog.Catalog, tenant tenancy
 	require.NoError(t, cat.CreateTenant(ctx, tenant))
 	_, err := cat.CreateNamespaces(ctx, tenant, []string{"default"}, tenancy.Limits{}.WithDefaults())
 	require.NoError(t, err)
-	f.newKey(tenancy.FullAccess()) // the last admin key cannot be revoked
+	f.newKey(tenancy.FullAccess()) // a spare key, because a tenant's last admin key cannot be revoked
 	f.newKey(tenancy.FullAccess())
 
 	reg, log, logged := prometheus.NewRegistry(), slog.New(slog.NewTextHandler(&f.log, nil)), access.New(&f.access)
@@ -99,7 +99,7 @@ func newFixture(t *testing.T, h *host.Host, cat *catalog.Catalog, tenant tenancy
 			IsProxy: func(a netip.Addr) bool { return a.String() == balancerAddress },
 			OnError: func(_ net.Addr, err error) { t.Error(err) },
 		})
-		f.serving.Go(func() { _ = serve(listener) }) // the clients notice a server that fails
+		f.serving.Go(func() { _ = serve(listener) }) // a server failure shows up as client errors
 		return listener.Addr().String()
 	}
 	f.api, f.etcd, f.sqs = listen(apiServer.Serve), listen(etcdServer.Serve), listen(sqsServer.Serve)

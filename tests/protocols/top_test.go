@@ -25,7 +25,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// topCluster runs the protocols' clients against whole nodes.
+// topCluster is a cluster of complete nodes for testing `flotilla top` with the client of each protocol.
 type topCluster struct {
 	*process.Cluster
 	t     *testing.T
@@ -94,7 +94,8 @@ func (c *topCluster) ownTop(key string) *flotillav1.GetTopResponse {
 	return c.parse(c.Home.Run(c.t, "top", "-o", "json", "--api-url", c.APIURLs(0)[0], "--api-key", key)).GetTraffic()
 }
 
-// writers returns the protocols and batches, by a name that is valid for a tenant.
+// writers returns a client constructor for each protocol, and one for the Batch RPC. The map keys are lowercase, because tests use them as
+// tenant names.
 func writers() map[string]func(*fixture) client {
 	all := map[string]func(*fixture) client{"batch": func(f *fixture) client {
 		kv := flotillav1connect.NewKVServiceClient(f.httpClient(true), "http://"+f.api)
@@ -138,7 +139,7 @@ func (c *topCluster) activate(count int) {
 	callers.Wait()
 }
 
-// TestTopFindsTheNoisyTenant creates a noisy tenant for each protocol.
+// TestTopFindsTheNoisyTenant runs one busy tenant per protocol among 10,000 quiet tenants. `flotilla top` must list the busy tenants first.
 func TestTopFindsTheNoisyTenant(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		const quiet, hotRate, coldRate, valueBytes = 10_000, 30, 12, 1000
@@ -238,7 +239,7 @@ func TestTopCountsEachRejectionOnce(t *testing.T) {
 				f := create(tenant, limits)
 				write := connect(f).write
 				if limit == "connections_max" {
-					for i := 0; restClient(f).write("k", "v") == ok; i++ { // each client keeps a connection
+					for i := 0; restClient(f).write("k", "v") == ok; i++ { // each new client holds a connection open, until the limit is reached
 						require.Less(t, i, 4)
 					}
 					rejected++

@@ -15,11 +15,11 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// claimTTL is short, so that claims made through a killed node expire quickly.
+// claimTTL is the TTL of leases, locks and registrations. It is short, so that those acquired through a killed node expire quickly.
 const claimTTL = 5 * time.Second
 
-// A caller is the part of the load that uses one node. Where possible, it uses each name once and then deletes it. Live data
-// thus stays bounded, and any per-name leak shows up as growth.
+// A caller generates the load for one node. Where possible, it uses each key or lock name once and then deletes it. Live data thus stays
+// bounded, and any memory that the server leaks per name shows up as growth.
 type caller struct {
 	load         *load
 	node         int
@@ -27,7 +27,7 @@ type caller struct {
 	data, work   *flotilla.Namespace
 	etcd         etcdserverpb.KVClient
 
-	// Each of these fields is used by only one step.
+	// These fields need no mutex, because each is used by only one goroutine.
 	written     map[string]write
 	pairVersion uint64
 	revisions   [2][]uint64
@@ -64,7 +64,7 @@ func noise(size int) []byte {
 	return b
 }
 
-// contested returns a name that all callers use for a few seconds, and then never again.
+// contested returns a lock or election name for the callers to compete for. The name changes every four seconds.
 func contested() string { return fmt.Sprint(time.Now().Unix() / 4) }
 
 // put overwrites a key, after checking that the last write to it is still there.
@@ -129,7 +129,7 @@ func (c *caller) watch(ctx context.Context) error {
 	return nil
 }
 
-// watchOnce starts a watch in the past, and ends it after one event.
+// watchOnce puts a key, watches it from the revision of that put, and cancels the watch after the first event.
 func (c *caller) watchOnce(ctx context.Context, n int) error {
 	key := fmt.Sprintf("once/%s/%d", c.name, n)
 	put, err := c.data.KV.Put(ctx, key, nil, &flotilla.PutOptions{TTL: claimTTL})
@@ -171,8 +171,8 @@ func (c *caller) useEtcd(ctx context.Context, _ int) error {
 	return err
 }
 
-// compact discards the history from before its last three calls. The test compacts explicitly, because automatic compaction keeps at
-// least an hour of history.
+// compact compacts both namespaces to the revision that they had three calls ago. The test compacts explicitly, because automatic
+// compaction keeps at least an hour of history.
 func (c *caller) compact(ctx context.Context, _ int) error {
 	for i, ns := range []*flotilla.Namespace{c.data, c.work} {
 		put, err := ns.KV.Put(ctx, "compacted", nil, nil)
@@ -201,7 +201,8 @@ func (c *caller) lock(ctx context.Context, _ int) error {
 	return errors.Join(err, release(ctx, lock.Release))
 }
 
-// release calls giveUp even if the step has timed out, because the client would otherwise keep renewing the claim.
+// release calls giveUp with a new timeout, even if ctx has expired. Otherwise the client would keep renewing the lock, leadership or
+// registration.
 func release(ctx context.Context, giveUp func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stepTimeout)
 	defer cancel()

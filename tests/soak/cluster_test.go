@@ -77,7 +77,7 @@ func startRun(t *testing.T) *run {
 	r.mounted = mountDisk(t, dir)
 	require.Equal(t, dir, r.Add(t).DataDir)
 	r.Home.Program = ""
-	require.Zero(t, r.Home.Run(t, "--version").Code) // builds this version now, and not while a node is down
+	require.Zero(t, r.Home.Run(t, "--version").Code) // build the current binary now, to keep the upgrade's downtime short
 	r.awaitWhole(t, victim)
 	r.admin = r.Client(t, 0)
 	r.load, r.began = startLoad(t, r.Cluster), time.Now()
@@ -104,8 +104,8 @@ func (r *run) awaitWhole(t *testing.T, node int) {
 	}, settled, 250*time.Millisecond, "%s is not a ready voter of each shard", nodeName(node))
 }
 
-// upgrade replaces the nodes' program one by one. Then n2 joins with an empty directory, so that one node
-// has only data that this version wrote.
+// upgrade performs a rolling upgrade to the current binary. It then wipes n2 and lets it rejoin, so that one node has only data written by
+// the current version.
 func (r *run) upgrade(t *testing.T) {
 	t.Helper()
 	for node, p := range r.Nodes {
@@ -116,11 +116,11 @@ func (r *run) upgrade(t *testing.T) {
 		r.awaitWhole(t, node)
 		r.load.awaitWrites(t, node)
 		t.Logf("%s: %s is upgraded", r.elapsed(), nodeName(node))
-		if node < victim { // lets both versions apply the same log entries
+		if node < victim { // the cluster still has mixed versions, so both versions apply these operations
 			r.moveAndRestore(t, node)
 		}
 	}
-	// Compare the rows that both versions wrote before n2 loses its copy.
+	// Before wiping n2, wait until a scrub (a background integrity check) has found that its data matches the other replicas.
 	require.Eventually(t, func() bool {
 		return metrics(t.Context(), r.Cluster, 1)["flotilla_scrub_last_match_timestamp_seconds"] > 0
 	}, settled, 250*time.Millisecond, "the rows of n2 do not match")
@@ -196,7 +196,7 @@ func (r *run) startSampling(t *testing.T, every time.Duration) (end func() []sam
 	}
 }
 
-// verify requires that `flotilla verify` passes. It may take longer than Home.Run allows.
+// verify requires that `flotilla verify` passes against the cluster.
 func (r *run) verify(t *testing.T) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// diskBytes is the size of the victim's disk, and reserveBytes what nodes keep free.
+	// diskBytes is the size of the disk that the test fills. reserveBytes is the free space below which a node becomes read-only.
 	diskBytes, reserveBytes = 768 * mib, 128 * mib
 	// fillerName is the file that fills the disk.
 	fillerName = "filler"
@@ -92,8 +92,8 @@ func (r *run) fillDisk(t *testing.T, _ int) {
 	filler, err := os.Create(filepath.Join(p.DataDir, fillerName))
 	require.NoError(t, err)
 	defer filler.Close()
-	// A node checks its free space once per second, and exits if a write runs out of space. So fill the last megabytes only after
-	// it has stopped writing, which happens at an eighth of the reserve.
+	// A node checks its free space once per second, and exits if a write runs out of space. So fill the last megabytes only after the node
+	// has stopped all disk writes, which it does when free space falls below reserveBytes/8.
 	block := make([]byte, mib)
 	fillTo := func(left uint64) {
 		for {
@@ -110,10 +110,10 @@ func (r *run) fillDisk(t *testing.T, _ int) {
 	}
 	fillTo(reserveBytes / 2)
 	r.awaitMetric(t, victim, readOnly, 1)
-	r.endure(t) // the node now uses the reserve to truncate its logs
+	r.endure(t) // meanwhile, the node uses the remaining space to truncate its Raft logs
 	for deadline := time.Now().Add(settled); strings.Count(p.Output(), writesNothing) == said && !p.HasEnded(); <-time.After(100 * time.Millisecond) {
 		require.True(t, time.Now().Before(deadline), "the node does not say that it has stopped writing")
-		fillTo(reserveBytes/8 - mib) // again, because the node frees what it can
+		fillTo(reserveBytes/8 - mib) // refill on each iteration, because the node keeps freeing space
 	}
 	for err == nil {
 		_, err = filler.Write(block)

@@ -10,10 +10,11 @@ import (
 )
 
 const (
-	// A run has this many parts of equal length. Its last part is compared with warmPart, counted from 0.
+	// A run is divided into parts of equal length. warmPart is the index of the first part after the warm-up, which is the baseline for the
+	// last part.
 	parts, warmPart = 5, 2
-	// warmRun is the shortest run in which warmPart starts after ten minutes. Shards cache responses by request ID for that long,
-	// in memory and on disk.
+	// warmRun is the shortest run that has ten minutes of warm-up. Memory and disk use grow for that long, because shards keep each
+	// response for ten minutes to deduplicate retries.
 	warmRun = 25 * time.Minute
 	// samplesMin is the minimum number of samples that a part of the run needs for the growth check.
 	samplesMin = 4
@@ -35,11 +36,11 @@ const (
 	openFiles  = "open files"
 	diskSpace  = "disk MiB"
 	diskFiles  = "files on disk"
-	// logCuts is not a gauge: it counts how often the node has shortened a Raft log.
+	// logCuts counts how often the node has truncated a Raft log. It is sampled with the gauges, but is expected to grow.
 	logCuts = "log cuts"
 )
 
-// gauges returns the gauges to check. Each allowance covers one step of normal fluctuation.
+// gauges returns the gauges to check. Each allowance is the size of a normal fluctuation of that resource.
 func gauges() []gauge {
 	return []gauge{
 		// The store allocates and frees memtables of 32 MiB.
@@ -48,11 +49,11 @@ func gauges() []gauge {
 		{heap, 8},
 		// Allows for calls and streams in progress, but still detects a leak of one goroutine per fault.
 		{goroutines, 10},
-		// The store keeps its tables open.
+		// The store keeps its SSTables open, and their number varies.
 		{openFiles, 16},
-		// Each of the two busy logs takes and frees space in segments of 16 MiB.
+		// The Raft logs of the two data shards each allocate and free space in segments of 16 MiB.
 		{diskSpace, 32},
-		// The store compacts after up to eight flushes, each of which leaves a table and a file of values.
+		// The store compacts after up to eight memtable flushes. Each flush creates two files: an SSTable and a value file.
 		{diskFiles, 16},
 	}
 }
@@ -93,7 +94,7 @@ func TestJudgeDetectsGrowth(t *testing.T) {
 		grows bool
 	}{
 		"constant":                {func(int) float64 { return 100 }, false},
-		"grows and is cut":        {sawtooth, false},
+		"sawtooth":                {sawtooth, false},
 		"fills up in ten minutes": {func(s int) float64 { return float64(min(s, 600)) }, false},
 		"peak at the end":         {func(s int) float64 { return 100 + 500*float64(s/1700) }, false},
 		"leaks 1 MiB a minute":    {func(s int) float64 { return 100 + float64(s)/60 }, true},
@@ -108,5 +109,5 @@ func TestJudgeDetectsGrowth(t *testing.T) {
 		err := gauge{name: heap, allowance: 8}.judge(divided[warmPart], divided[parts-1])
 		require.Equal(t, c.grows, err != nil, "%s: %v", name, err)
 	}
-	require.ErrorContains(t, gauge{}.judge([]float64{1, 1, 1, 1}, nil), "too few", "a node that does not answer is not flat")
+	require.ErrorContains(t, gauge{}.judge([]float64{1, 1, 1, 1}, nil), "too few", "a node without samples must not pass the check")
 }

@@ -21,7 +21,7 @@ type line struct {
 	goroutines atomic.Int64
 
 	mu    sync.Mutex
-	whole chan struct{} // closed unless the line is cut
+	whole chan struct{} // closed while traffic may pass; cut replaces it with an open channel
 }
 
 func newLine(t *testing.T, target string) *line {

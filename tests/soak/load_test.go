@@ -21,7 +21,7 @@ import (
 // stepTimeout limits each step of the load. Steps may fail during node faults.
 const stepTimeout = 15 * time.Second
 
-// A route is a primitive that is used through one node.
+// A route identifies a success counter by the feature used, such as locks, and the node that received the calls.
 type route struct {
 	primitive string
 	node      int
@@ -82,7 +82,7 @@ func startLoad(t *testing.T, c *process.Cluster) *load {
 	return l
 }
 
-// A step is one use of a primitive. n counts its calls from 0.
+// A step is an operation that the load repeats at a fixed interval. The argument n is the iteration number, starting at 0.
 type step struct {
 	primitive string
 	every     time.Duration
@@ -167,7 +167,7 @@ func (l *load) awaitWrites(t *testing.T, through ...int) {
 	t.Helper()
 	before := l.tally()
 	for _, node := range through {
-		for _, r := range []route{{"keys", node}, {"sent", node}} { // one on each shard
+		for _, r := range []route{{"keys", node}, {"sent", node}} { // these two workloads write to different shards
 			require.Eventually(t, func() bool { return l.tally()[r] > before[r]+10 }, settled, 100*time.Millisecond,
 				"%s: nothing succeeds through %s", r.primitive, nodeName(node))
 		}

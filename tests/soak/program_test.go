@@ -25,7 +25,7 @@ import (
 // jobTime is how long a job takes.
 const jobTime = 500 * time.Millisecond
 
-// settings are the configuration of the programs.
+// settings is the configuration document that the test applications watch.
 type settings struct {
 	Number int `json:"number"`
 }

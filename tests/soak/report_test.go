@@ -50,7 +50,7 @@ func judgeGauges(out *strings.Builder, samples []sample, warm bool) error {
 	for node := range victim {
 		cuts := series(samples[warmPart*len(samples)/parts:], node, logCuts)
 		if len(cuts) == 0 {
-			continue // the gauges have too few samples as well
+			continue // the loop above already handles missing samples
 		}
 		n := cuts[len(cuts)-1] - cuts[0]
 		fmt.Fprintf(out, "%s cut its Raft logs %.0f times after the warm-up\n", nodeName(node), n)

@@ -112,7 +112,7 @@ func saveProfiles(ctx context.Context, c *process.Cluster, dir string, at time.D
 	return errors.Join(errs...)
 }
 
-// directorySize counts the files of a data directory, without the filler.
+// directorySize returns the total size and number of files in a data directory, excluding the file that the test uses to fill the disk.
 func directorySize(dir string) (bytes int64, files int, err error) {
 	err = filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
 		if err == nil && !entry.IsDir() && entry.Name() != fillerName {

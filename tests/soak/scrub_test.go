@@ -10,13 +10,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// scrubContinuously is an environment variable for the upgraded nodes.
+// scrubContinuously is the environment setting that makes a node check its stored data for corruption every ten seconds.
 const scrubContinuously = "FLOTILLA_SCRUB_INTERVAL=10s"
 
 // alarms matches the log lines that report damage or a mismatch, even an unconfirmed one.
 var alarms = regexp.MustCompile(`.*(damaged|row hash does not match|rows differ|set aside|another history|diverged from a quorum|different histories).*`)
 
-// requireNoAlarm reads the nodes' logs since their last start, so it must be called before each restart.
+// requireNoAlarm fails the test if a node has logged data corruption. It sees only the output since each node's last start, so call it
+// before a restart.
 func (r *run) requireNoAlarm(t *testing.T) {
 	t.Helper()
 	for node, p := range r.Nodes {
@@ -50,7 +51,7 @@ func (r *run) moveAndRestore(t *testing.T, round int) {
 	backups, restored := t.TempDir(), fmt.Sprint("restored-", r.elapsed().Seconds())
 	r.operate(t, "backup", "create", name, backups)
 	r.operate(t, "backup", "restore", backups, r.Info.Tenant+"/"+restored, "--from", name)
-	r.endure(t) // scrubs see the copy meanwhile
+	r.endure(t) // give the background scrubs time to check the restored namespace
 	require.NoError(t, r.admin.DeleteNamespaces(t.Context(), restored))
 }
 

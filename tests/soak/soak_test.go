@@ -20,7 +20,8 @@ func TestMain(m *testing.M) { os.Exit(process.Main(m)) }
 const (
 	// jobEvery is the interval between jobs.
 	jobEvery = 200 * time.Millisecond
-	// faultEvery is the interval between faults, and faultTime is their duration. longTime exceeds the visibility timeout.
+	// faultEvery is the interval between faults, and faultTime is their usual duration. longTime is the duration of an outage that outlasts
+	// the queues' visibility timeout.
 	faultEvery, faultTime, longTime = 20 * time.Second, 8 * time.Second, time.Minute
 	// settled is how long applications may take to catch up after the last fault.
 	settled = 2 * time.Minute
@@ -95,13 +96,15 @@ func TestApplicationsSurviveFaults(t *testing.T) {
 			require.Eventually(t, func() bool {
 				s := p.state(t)
 				return s.Number == number && fmt.Sprint(s.Instances) == fmt.Sprint(all)
-			}, settled, 500*time.Millisecond, "%s does not have what is current", name)
+			}, settled, 500*time.Millisecond, "%s has a stale configuration or instance list", name)
 		}
 	}
 	current(0)
 	measure := func(name string) state {
 		s := programs[name].state(t)
-		if name == "go" { // the Go application shares its process with the proxies, whose goroutines vary with Python's connections
+		// The TCP proxies run in the same process as the Go application. Exclude the goroutines of Python's proxy, because their number
+		// varies with Python's connections.
+		if name == "go" {
 			s.Workers -= int(lines["python"].goroutines.Load())
 		}
 		return s
@@ -154,7 +157,7 @@ func TestApplicationsSurviveFaults(t *testing.T) {
 	for began := time.Now(); time.Since(began) < length; number++ {
 		next := time.After(faultEvery)
 		published := make(chan struct{})
-		go func() { // in the middle of the fault
+		go func() { // publish a new configuration halfway through the fault
 			defer close(published)
 			<-time.After(faultTime / 2)
 			publish(number + 1)
@@ -174,7 +177,7 @@ func TestApplicationsSurviveFaults(t *testing.T) {
 			stale[job] = true
 		}
 		for job, times := range after.Done {
-			require.True(t, times == 1 || stale[job], "%s has done the job %s %d times, and its receipt had not ended", name, job, times)
+			require.True(t, times == 1 || stale[job], "%s ran job %s %d times, although its receipt had not expired", name, job, times)
 		}
 		t.Logf("%s: %d jobs after %d faults, %d with ended receipts; memory %d KiB, was %d; %d workers, were %d; %d connections",
 			name, jobs, number, len(stale), after.MemoryBytes>>10, before[name].MemoryBytes>>10, after.Workers, before[name].Workers,

@@ -125,7 +125,7 @@ func (e endpoint) viaJavaScript(t *testing.T) client {
 	return e.bridge(t, "node", "testdata/bridge.js")
 }
 
-// bridge starts a program that makes the calls with its own SDK.
+// bridge starts a Python or JavaScript script, and returns a client that makes its calls through that script's AWS SDK.
 func (e endpoint) bridge(t *testing.T, program, script string) client {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), program, script, e.url, e.pair.AccessKeyID, e.pair.SecretAccessKey)
@@ -138,7 +138,7 @@ func (e endpoint) bridge(t *testing.T, program, script string) client {
 	require.NoError(t, cmd.Start())
 	t.Cleanup(func() { _ = errors.Join(input.Close(), cmd.Wait()) }) // killed when the test's context was cancelled
 	port, err := bufio.NewReader(output).ReadString('\n')
-	require.NoError(t, err, "%s has ended: `make test-integration` installs what it needs", script)
+	require.NoError(t, err, "%s has exited: `make test-integration` installs its dependencies", script)
 	return func(t *testing.T, action string, params obj) (int, obj) {
 		t.Helper()
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://127.0.0.1:"+strings.TrimSpace(port)+"/"+action, bytes.NewReader(encoded(t, params)))

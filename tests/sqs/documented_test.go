@@ -43,7 +43,7 @@ func TestDocumentedSQSBehavior(t *testing.T) {
 
 type documentedCase struct {
 	name string
-	// recent is for actions that Debian's botocore does not have yet.
+	// recent is set if the case uses SQS actions that Debian's botocore is too old to support.
 	recent bool
 	run    func(*testing.T, user)
 }
@@ -65,7 +65,7 @@ func documented() []documentedCase {
 			q.requireEmpty()
 			require.Contains(t, q.fails(invalidValue, "ChangeMessageVisibility", handle(m), hidden(5)), "Message does not exist")
 		}},
-		{name: "a message comes back, and is counted", run: func(t *testing.T, u user) {
+		{name: "a redelivery increments the receive count", run: func(t *testing.T, u user) {
 			q := u.create(obj{"VisibilityTimeout": "1"})
 			q.send("again")
 			begin := time.Now()
@@ -88,7 +88,7 @@ func documented() []documentedCase {
 			require.Equal(t, "3", at(m, "Attributes", "ApproximateReceiveCount"))
 			q.fails(invalidValue, "ChangeMessageVisibility", handle(m), hidden(43_201))
 		}},
-		{name: "a slow worker still deletes its message, or hides it again", run: func(t *testing.T, u user) {
+		{name: "a receipt handle still works after the visibility timeout", run: func(t *testing.T, u user) {
 			q := u.create(obj{"VisibilityTimeout": "1"})
 			q.do("SendMessageBatch", entries(merged(body("a"), group("with.group")), body("b")))
 			got := q.poll()
@@ -99,7 +99,7 @@ func documented() []documentedCase {
 			q.do("DeleteMessage", handle(got[1]))
 			q.requireEmpty()
 		}},
-		{name: "a queue without visibility shows a message each time", run: func(t *testing.T, u user) {
+		{name: "a zero visibility timeout redelivers on every receive", run: func(t *testing.T, u user) {
 			q := u.create(obj{"VisibilityTimeout": "0"})
 			q.send("m")
 			require.Len(t, q.poll(), 1)
@@ -116,7 +116,7 @@ func documented() []documentedCase {
 			require.Equal(t, "1", q.attribute("ApproximateNumberOfMessagesDelayed"))
 			q.fails(invalidValue, "SendMessage", body("m"), obj{"DelaySeconds": 901})
 		}},
-		{name: "a long poll lasts as long as the queue says", run: func(t *testing.T, u user) {
+		{name: "a long poll uses the queue's default wait time", run: func(t *testing.T, u user) {
 			q := u.create(obj{"ReceiveMessageWaitTimeSeconds": "1"})
 			begin := time.Now()
 			require.Empty(t, q.poll())
@@ -134,7 +134,7 @@ func documented() []documentedCase {
 			require.Len(t, sent["MD5OfMessageAttributes"], 32)
 			require.Equal(t, sent["MD5OfMessageAttributes"], at(m, "MD5OfMessageAttributes"))
 		}},
-		{name: "attributes are refused", run: func(_ *testing.T, u user) {
+		{name: "invalid message attributes are rejected", run: func(_ *testing.T, u user) {
 			q, eleven := u.create(nil), obj{}
 			for i := range 11 {
 				eleven["a"+strconv.Itoa(i)] = stringValue("v")
@@ -158,7 +158,7 @@ func documented() []documentedCase {
 			}
 			q.requireEmpty()
 		}},
-		{name: "text stays as it is, and forbidden characters are refused", run: func(t *testing.T, u user) {
+		{name: "bodies are preserved, and forbidden characters are rejected", run: func(t *testing.T, u user) {
 			q := u.create(long())
 			const odd = " \t<a href=\"x\">&amp;]]> +%20=&\\ud800\r\n\r\u0085\ufeff\ufffd😀 "
 			q.send(odd)
@@ -177,7 +177,7 @@ func documented() []documentedCase {
 			q.set(obj{"MaximumMessageSize": "2048"})
 			q.send(largest[:1025])
 		}},
-		{name: "a bad member of a batch keeps no other out", run: func(t *testing.T, u user) {
+		{name: "an invalid batch entry does not fail the other entries", run: func(t *testing.T, u user) {
 			q := u.create(long())
 			sent := q.do("SendMessageBatch", entries(body("a"), body("\x00"), merged(body("late"), obj{"DelaySeconds": 901}), body("b")))
 			require.Equal(t, []string{"0", "3"}, texts(list(sent, "Successful"), "Id"))
@@ -192,7 +192,7 @@ func documented() []documentedCase {
 			q.fails("AWS.SimpleQueueService.EmptyBatchRequest", "DeleteMessageBatch", entries())
 			q.fails("AWS.SimpleQueueService.BatchEntryIdsNotDistinct", "SendMessageBatch", entries(body("a"), merged(body("b"), obj{"Id": "0"})))
 		}},
-		{name: "a handle is of its own queue", run: func(_ *testing.T, u user) {
+		{name: "a receipt handle is invalid for another queue", run: func(_ *testing.T, u user) {
 			q, other := u.create(long()), u.create(nil)
 			q.send("m")
 			other.fails("ReceiptHandleIsInvalid", "DeleteMessage", handle(q.poll()[0]))
@@ -206,7 +206,7 @@ func documented() []documentedCase {
 			require.True(t, slices.IsSorted(numbers), numbers)
 			got := q.poll(obj{"MaxNumberOfMessages": 3})
 			require.Equal(t, []string{"a1", "a2", "a3"}, bodies(got))
-			require.Equal(t, []string{"b1"}, bodies(q.poll()), "a group waits while some of it is under way")
+			require.Equal(t, []string{"b1"}, bodies(q.poll()), "a group is blocked while any of its messages is in flight")
 			for _, i := range []int{2, 0, 1} {
 				q.do("ChangeMessageVisibility", handle(got[i]), hidden(0))
 			}
@@ -226,7 +226,7 @@ func documented() []documentedCase {
 			q.fails(invalidValue, "SendMessage", body("m"), group("g"))
 			u.create(nil).fails(invalidValue, "SendMessage", body("m"), obj{"MessageDeduplicationId": "own"})
 		}},
-		{name: "a receive is tried again by its attempt id", run: func(t *testing.T, u user) {
+		{name: "a receive with the same attempt ID returns the same messages", run: func(t *testing.T, u user) {
 			q, attempt := u.fifo(long()), obj{"ReceiveRequestAttemptId": rand.Text()}
 			q.send("a", group("g"))
 			got := q.poll(attempt)
@@ -273,7 +273,7 @@ func documented() []documentedCase {
 			q.send("m", group("g"), obj{"MessageDeduplicationId": id})
 			require.Len(t, q.poll(), 1)
 		}},
-		{name: "duplicates stay out when the scope changes", run: func(t *testing.T, u user) {
+		{name: "duplicates are still detected after the deduplication scope changes", run: func(t *testing.T, u user) {
 			q := u.fifo(long())
 			send := func(body, to string) any { return q.send(body, group(to))["MessageId"] }
 			first := send("a", "g")
@@ -300,7 +300,7 @@ func documented() []documentedCase {
 			q.set(deadLettersTo(letters, 3))
 			require.Contains(t, q.attribute("RedrivePolicy"), letters.attribute("QueueArn"))
 		}},
-		{name: "policies of dead letters are refused", run: func(_ *testing.T, u user) {
+		{name: "invalid redrive policies are rejected", run: func(_ *testing.T, u user) {
 			q, letters := u.create(nil), u.create(nil)
 			closed := u.create(obj{"RedriveAllowPolicy": `{"redrivePermission":"denyAll"}`})
 			for _, given := range []obj{
@@ -332,7 +332,7 @@ func documented() []documentedCase {
 			u.refused(invalidValue, "StartMessageMoveTask", obj{"SourceArn": elsewhere.attribute("QueueArn")})
 			u.refused("AWS.SimpleQueueService.UnsupportedOperation", "StartMessageMoveTask", merged(source, obj{"MaxNumberOfMessagesPerSecond": 5}))
 		}},
-		{name: "a move makes no queue that was deleted", recent: true, run: func(t *testing.T, u user) {
+		{name: "a move task does not recreate a deleted queue", recent: true, run: func(t *testing.T, u user) {
 			letters := u.fifo(long())
 			q, source := u.fifo(merged(long(), deadLettersTo(letters, 1))), obj{"SourceArn": letters.attribute("QueueArn")}
 			u.fifo(deadLettersTo(letters, 1))
@@ -347,7 +347,7 @@ func documented() []documentedCase {
 			q.fails(noSuchQueue, "ListQueueTags")
 			require.Equal(t, []string{"a", "b"}, bodies(letters.poll()))
 		}},
-		{name: "the life of a queue", run: func(t *testing.T, u user) {
+		{name: "queue lifecycle", run: func(t *testing.T, u user) {
 			q := u.create(obj{"DelaySeconds": "0"})
 			require.Equal(t, q.url, u.createNamed(q.name, obj{"VisibilityTimeout": "30"}).url)
 			require.Equal(t, q.url, u.must("GetQueueUrl", obj{"QueueName": q.name})["QueueUrl"])
@@ -373,7 +373,7 @@ func documented() []documentedCase {
 			again.requireEmpty()
 			require.Empty(t, again.do("ListQueueTags")["Tags"])
 		}},
-		{name: "names and attributes of queues are refused", run: func(_ *testing.T, u user) {
+		{name: "invalid queue names and attributes are rejected", run: func(_ *testing.T, u user) {
 			for _, name := range []string{"a/b", "a.fifo", "ä", strings.Repeat("a", 81)} {
 				u.refused(invalidValue, "CreateQueue", obj{"QueueName": name})
 			}

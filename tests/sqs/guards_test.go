@@ -154,7 +154,7 @@ func TestAuthenticationAndRequestLimits(t *testing.T) {
 			}
 			q.requireEmpty()
 		},
-		"a key does only what it allows": func(t *testing.T) {
+		"an API key's permissions are enforced": func(t *testing.T) {
 			owner := user{t, e.viaJSON()}
 			q, other := owner.createNamed("allowed-q", long()), owner.create(nil)
 			other.send("known to the node")
@@ -182,7 +182,7 @@ func TestAuthenticationAndRequestLimits(t *testing.T) {
 			}
 			user{t, with(t, "--allow", "queue-receive").viaJSON()}.refused("AccessDenied", "SendMessage", q.with(body("m")))
 		},
-		"tenants and namespaces are apart": func(t *testing.T) {
+		"tenants and namespaces are isolated": func(t *testing.T) {
 			mustRun(t, node.Home, "tenant", "create", "acme")
 			mustRun(t, node.Home, "namespace", "create", "staging")
 			q := user{t, e.viaJSON()}.create(long())
@@ -199,7 +199,7 @@ func TestAuthenticationAndRequestLimits(t *testing.T) {
 			}
 			require.Equal(t, "1", q.attribute("ApproximateNumberOfMessagesNotVisible"))
 		},
-		"a pair ends with its key, also in a long poll": func(t *testing.T) {
+		"revoking an API key fails a long poll that uses its AWS access key": func(t *testing.T) {
 			q, first := user{t, e.viaJSON()}.create(nil), with(t)
 			second := endpoint{e.url, pairOf(t, node.Home, "key", "rotate", keyID(first.pair), "--aws")}
 			user{t, second.viaJSON()}.must("SendMessage", q.with(body("m"), obj{"DelaySeconds": 900}))
@@ -236,14 +236,14 @@ func TestAuthenticationAndRequestLimits(t *testing.T) {
 			mustRun(t, node.Home, "queue", "send", "bare", "m")
 			require.Equal(t, "345600", u.createNamed("bare", long()).attribute("MessageRetentionPeriod"))
 		},
-		"a send whose answer was lost is not doubled": func(t *testing.T) {
+		"retrying a send after a lost response creates no duplicate": func(t *testing.T) {
 			q, lossy := user{t, e.viaJSON()}.create(nil), &losesFirstAnswer{}
 			_, err := e.sdk(func(o *awssqs.Options) { o.HTTPClient = lossy }).SendMessage(t.Context(), &awssqs.SendMessageInput{QueueUrl: &q.url, MessageBody: new("once")})
 			require.NoError(t, err)
 			require.EqualValues(t, 2, lossy.requests.Load())
 			require.Equal(t, []string{"once"}, bodies(q.poll()))
 		},
-		"changes at the same time are all kept": func(t *testing.T) {
+		"concurrent tag updates are all kept": func(t *testing.T) {
 			q := user{t, e.viaJSON()}.create(nil)
 			errs := make([]error, 8)
 			var tagging sync.WaitGroup
@@ -290,13 +290,13 @@ func longPoll(t *testing.T, e endpoint, q queue) <-chan int {
 	return polled
 }
 
-func TestBodiesOfUnknownCallersAreBounded(t *testing.T) {
+func TestMemoryForUnauthenticatedRequestBodiesIsBounded(t *testing.T) {
 	t.Parallel()
 	_, e := start(t)
 	small := user{t, e.viaJSON()}
 	header := e.signed(t, "ListQueues", "{}", signing{}).Header
 	var answers []string
-	for range 11 { // the limit is 64 MiB per client address
+	for range 11 { // ten bodies of 6 MiB fit in the limit of 64 MiB per client address, and the eleventh does not
 		conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", strings.TrimPrefix(e.url, "http://"))
 		require.NoError(t, err)
 		defer conn.Close()

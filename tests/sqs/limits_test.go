@@ -47,7 +47,7 @@ func TestLimits(t *testing.T) {
 		return q
 	}
 	each(t, map[string]func(*testing.T){
-		"a call with several steps needs one token": func(t *testing.T) {
+		"a call with several steps counts once toward the rate limit": func(t *testing.T) {
 			q := tenant(t, "steps", "requests_per_second=1", "requests_burst=1")
 			q.until(throttled, "ListQueueTags")
 			q.until("", "PurgeQueue")
@@ -88,7 +88,7 @@ func TestLimits(t *testing.T) {
 			q.until("OverLimit", "SendMessage", body("m"))
 			q.do("PurgeQueue")
 		},
-		"a throttled receive waits for the rate": func(t *testing.T) {
+		"a throttled receive waits until the rate limit allows it": func(t *testing.T) {
 			q := tenant(t, "waits", "requests_per_second=1", "requests_burst=1")
 			q.until(throttled, "ListQueueTags")
 			require.Equal(t, []string{"work"}, bodies(q.poll(obj{"WaitTimeSeconds": 20})))
@@ -111,7 +111,7 @@ func TestLimits(t *testing.T) {
 			require.Equal(t, uncached.url, lookUp(q.user, uncached.name))
 			require.Contains(t, lookUp(q.user, deleted.name), "NonExistentQueue")
 			require.Contains(t, lookUp(q.user, "unknown"), "NonExistentQueue")
-			require.Equal(t, throttled, lookUp(user{t, sender.viaJSON()}, q.name), "only consumers poll")
+			require.Equal(t, throttled, lookUp(user{t, sender.viaJSON()}, q.name), "only consumers may look up a URL while throttled")
 		},
 		"a worker can start while the tenant stays throttled": func(t *testing.T) {
 			q := tenant(t, "starts")

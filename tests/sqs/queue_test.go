@@ -14,7 +14,7 @@ import (
 // patience limits each wait for an expected result.
 const patience = time.Minute
 
-// A user is a client in a test.
+// A user wraps an SQS client with helpers that fail the test on an unexpected response.
 type user struct {
 	t    *testing.T
 	call client

@@ -19,7 +19,7 @@ import (
 // answersFile has real SQS responses that the LocalStack contributors recorded (Apache License 2.0). It is stored outside the repository.
 const answersFile = "../../../shared/sqs/answers.json"
 
-// A recording holds the responses of one scenario, which a script must reproduce one by one.
+// A recording holds the responses that real SQS returned in one scenario. A function from scripts makes the calls that must reproduce them.
 type recording struct {
 	user
 	// query is the client for the query protocol.
@@ -33,7 +33,7 @@ func TestResponsesMatchRecordedSQSResponses(t *testing.T) {
 	t.Parallel()
 	data, err := os.ReadFile(answersFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		t.Skip("there are no recorded answers beside the project")
+		t.Skip("the file of recorded SQS responses is missing")
 	}
 	require.NoError(t, err)
 	_, e := start(t)
@@ -57,7 +57,7 @@ func TestResponsesMatchRecordedSQSResponses(t *testing.T) {
 				t.Skip("Debian's botocore lacks the parameter MessageSystemAttributeNames")
 			}
 			all[short](r)
-			require.Empty(t, slices.Collect(maps.Keys(r.answers)), "answers that the script has not asked for")
+			require.Empty(t, slices.Collect(maps.Keys(r.answers)), "recorded responses that the script did not check")
 		}
 	}
 	each(t, cases)
@@ -93,8 +93,8 @@ func (r *recording) compare(name string, got any) {
 			delete(metadata, "HTTPHeaders")
 		}
 	}
-	// Query protocol errors have an empty Detail, and JSON protocol errors have the name of the error's shape. Some recordings
-	// labeled as query were made with JSON, and some lack the Detail.
+	// Errors differ by protocol: the query protocol adds an empty Detail field, and JSON adds QueryErrorCode. The recordings are
+	// inconsistent about both fields, so for a query protocol response, convert the expected error to that format.
 	if refusal, ok := at(got, "Error").(obj); ok {
 		if _, ofQuery := refusal["Detail"]; ofQuery {
 			want = merged(obj{"Error": merged(refusalIn(want), obj{"Detail": nil})}, obj{"ResponseMetadata": at(want, "ResponseMetadata")})
@@ -162,7 +162,7 @@ func scripts() map[string]func(*recording) {
 	twenty := func(member obj) obj { return entries(slices.Repeat([]obj{member}, 20)...) }
 	oneMiB := obj{"MessageBody": strings.Repeat("a", 1<<20-8), "MessageAttributes": obj{"k": stringValue("x")}}
 	invalidLabels := map[string]string{"empty": "", "too_long": strings.Repeat("a", 129), "spaces": "group 123"}
-	// duplicates sends the same message to two groups.
+	// duplicates returns a script that sends messages with the same deduplication ID to different groups.
 	duplicates := func(attributes obj, bodies ...string) func(*recording) {
 		return func(r *recording) {
 			q := r.fifo(merged(long(), byID, attributes))
@@ -173,7 +173,7 @@ func scripts() map[string]func(*recording) {
 			r.receive("same-dedup-different-grp-2", q)
 		}
 	}
-	// once sends a duplicate message, either after the original was deleted or to a different group.
+	// once returns a script that sends, receives and deletes a message, and then sends a duplicate to the group named by again.
 	once := func(name, again string) func(*recording) {
 		return func(r *recording) {
 			q, how := r.fifo(long()), obj{}
@@ -308,7 +308,7 @@ func scripts() map[string]func(*recording) {
 			q := r.fifo(byID)
 			r.match("invalid-parameter-value", "SendMessage", q.with(body("m"), group("g")))
 			r.match("missing-parameter", "SendMessage", q.with(body("m"), dedup("d")))
-			r.take("invalid-parameter-value-query") // a duplicate, because both recordings used the JSON protocol
+			r.take("invalid-parameter-value-query") // skip the two "-query" responses, which repeat the JSON responses above
 			r.take("missing-parameter-query")
 		},
 		"send_message_to_standard_queue_with_invalid_message_group_id": func(r *recording) {

@@ -107,7 +107,7 @@ func TestIntegrationAudit(t *testing.T) {
 			require.NotContains(t, e.GetActor(), "operator:", "a tenant must not learn an operator's address")
 		}
 	})
-	t.Run("an application's changes are not, even with a person's key", func(t *testing.T) {
+	t.Run("changes made with an API key are not listed, even if a person created the key", func(t *testing.T) {
 		a := c.tenant(t)
 		key := a.createKey(t, a.signIn(t, "ann")).GetSecret()
 		before := a.audit(t)

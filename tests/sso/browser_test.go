@@ -16,8 +16,8 @@ import (
 // returnTo is the client's redirect URI. browse stops there without connecting.
 const returnTo = "http://127.0.0.1:1/callback"
 
-// browse follows redirects like a browser, and signs in at the provider. edit may change each URL first. It returns
-// the parameters for the client, or the text of the page on which it stops.
+// browse follows redirects like a browser, and signs in at the identity provider. If set, edit changes each URL before it is requested.
+// browse returns the query parameters of the redirect to returnTo, or the text of the first page that does not redirect.
 func browse(t *testing.T, link, user string, edit func(*url.URL)) (result url.Values, page string) {
 	t.Helper()
 	jar, err := cookiejar.New(nil)
@@ -47,7 +47,7 @@ func browse(t *testing.T, link, user string, edit func(*url.URL)) (result url.Va
 	return at.Query(), ""
 }
 
-// setting returns an edit that sets a parameter in URLs whose path has a suffix.
+// setting returns an edit function for browse, which sets a query parameter in each URL whose path ends with suffix.
 func setting(suffix, name, value string) func(*url.URL) {
 	return func(at *url.URL) {
 		if query := at.Query(); strings.HasSuffix(at.Path, suffix) {
@@ -106,7 +106,8 @@ func (a *account) signIn(t *testing.T, user string) string {
 	return session
 }
 
-// approve enters a device's code. The browser must not receive the session.
+// approve signs in to approve a user code of the OAuth device flow. It checks that the browser gets no access token, because the token is
+// meant for the device.
 func (a *account) approve(t *testing.T, user, code string) {
 	t.Helper()
 	require.ErrorContains(t, a.trySignIn(t, user, setting("/authorize", "user_code", code)), "missing access_token")

@@ -146,7 +146,7 @@ func TestIntegrationSettings(t *testing.T) {
 			require.NoError(t, a.save(t, ""))
 		}
 	})
-	t.Run("the secret stays with its issuer", func(t *testing.T) {
+	t.Run("changing the issuer requires the client secret again", func(t *testing.T) {
 		a := c.tenant(t)
 		session := a.signIn(t, "ann")
 		a.settings.Issuer += "/"
@@ -176,7 +176,7 @@ func TestIntegrationSettings(t *testing.T) {
 		batch, err := admin.RestoreTenants(t.Context(), &adminv1.RestoreTenantsRequest{Tenants: []*adminv1.TenantBackup{{Tenant: a.name, State: backup.GetState()}}})
 		require.NoError(t, err)
 		require.Equal(t, []string{a.name}, batch.GetRestored())
-		eventually(t, func() bool { return a.trySignIn(t, "bob", nil) == nil }) // once both nodes have seen the tenant
+		eventually(t, func() bool { return a.trySignIn(t, "bob", nil) == nil }) // retry until both nodes see the restored tenant
 		a.purge(t)
 		renamed := restore("renamed")
 		require.True(t, renamed.get(t).GetNeedsClientSecret())

@@ -114,8 +114,8 @@ func TestIntegrationRefreshErrors(t *testing.T) {
 		status int
 		ends   bool
 	}{
-		"invalid_request":         {http.StatusBadRequest, true}, // Dex, after a second sign-in
-		"mfa_required":            {http.StatusForbidden, true},  // Auth0
+		"invalid_request":         {http.StatusBadRequest, true}, // Dex returns this after the user signs in a second time
+		"mfa_required":            {http.StatusForbidden, true},  // returned by Auth0
 		"invalid_client":          {http.StatusUnauthorized, false},
 		"too_many_requests":       {http.StatusTooManyRequests, false},
 		"temporarily_unavailable": {http.StatusBadRequest, false},

@@ -78,8 +78,8 @@ func (p provider) setGroups(t *testing.T, user string, groups ...string) {
 	p.control(t, object{"accounts": object{user: object{"groups": groups}}})
 }
 
-// A cluster is a provider and two gateway nodes whose clock can be advanced. Callbacks reach the first node, and all other
-// requests the second, so every sign-in crosses nodes.
+// A cluster has an identity provider, a node that hosts the shards, and two gateway nodes whose clock can be advanced. OAuth callbacks go
+// to the first gateway and other requests to the second, so every sign-in involves both.
 type cluster struct {
 	provider
 	first, second *node.Node
@@ -177,7 +177,7 @@ func (c *cluster) operators(t *testing.T) *account {
 	return a
 }
 
-// register creates a client at the provider, and configures it.
+// register creates an OAuth client at the identity provider, and saves it in the account's single sign-on settings.
 func (a *account) register(t *testing.T, metadata object) {
 	t.Helper()
 	metadata["redirect_uris"] = []string{a.get(t).GetRedirectUri()}
@@ -216,7 +216,7 @@ func (a *account) save(t *testing.T, secret string) error {
 	return err
 }
 
-// check returns nil if the account's port accepts a credential.
+// check makes an authenticated call with the credential, and returns nil if the server accepts it.
 func (a *account) check(t *testing.T, credential string) error {
 	t.Helper()
 	_, err := a.sso(credential).GetSSOSession(t.Context(), &flotillav1.GetSSOSessionRequest{})

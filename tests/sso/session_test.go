@@ -212,7 +212,7 @@ func TestIntegrationRefresh(t *testing.T) {
 		require.ErrorContains(t, a.put(t, session), "flotilla login")
 		require.Empty(t, a.stored(t))
 	})
-	for _, path := range []string{"/token", "/me"} { // the second fails after the refresh token was rotated
+	for _, path := range []string{"/token", "/me"} { // a refresh calls /me (UserInfo) after /token has rotated the refresh token
 		t.Run("an outage of "+path+" suspends a session", func(t *testing.T) {
 			a := c.tenant(t)
 			session := a.signIn(t, "ann")

@@ -130,7 +130,7 @@ func TestDestroyKeepsANamespaceWhoseContentsTheKeyCannotRead(t *testing.T) {
 
 func TestProviderReportsSecuritySettingsThatAnOlderServerIgnores(t *testing.T) {
 	w := newWorkspace(t)
-	// These are the requests as an older server decodes them.
+	// A proxy simulates an older server by substituting these requests, which lack the allow-list and deletion protection fields.
 	decoded := map[string]proto.Message{
 		"CreateAPIKey":     &flotillav1.CreateAPIKeyRequest{Description: "unrestricted"},
 		"CreateNamespaces": &flotillav1.CreateNamespacesRequest{Names: []string{"a"}},

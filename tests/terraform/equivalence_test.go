@@ -114,7 +114,7 @@ func TestEquivalentValuesAreNotChanges(t *testing.T) {
 	w.edit("shop", "Shop")
 	w.edit(`\":5`, `\":6`)
 	w.edit("0 7 ", "0 8 ")
-	w.edit(`body   = "{}"`, `body = "{ }"`) // clients receive the exact bytes
+	w.edit(`body   = "{}"`, `body = "{ }"`) // whitespace in a body is a real change, because clients receive the exact bytes
 	require.Equal(t, map[string]string{
 		"flotilla_issuer.a": "rules", "flotilla_sso_provider.a": "roles", "flotilla_allow_list.a": "ranges", "flotilla_api_key.a": "allow_list",
 		"flotilla_push_target.a": "headers", "flotilla_schedule.a": "cron", "flotilla_config_document.a": "body schema",
@@ -172,7 +172,8 @@ func TestEquivalentCollectionsWithUnknownValuesNeedOnlyOneApply(t *testing.T) {
 	require.Empty(t, w.plan())
 }
 
-// Terraform normalizes the server's "e" and combining accent to one character.
+// Terraform normalizes strings to Unicode NFC, but the server stores them unchanged. That difference must not count as drift or as a
+// concurrent change.
 func TestCombiningAccentsDoNotBlockUpdates(t *testing.T) {
 	w := newWorkspace(t)
 	const decomposed = "cafe\u0301"

@@ -15,7 +15,8 @@ import (
 func TestLifecycle(t *testing.T) {
 	w := newWorkspace(t)
 	w.write("main.tf", readFile(t, "testdata/everything.tf")+readFile(t, "testdata/trigger.tf"))
-	w.edit(`"1h30m"`, `"1h30m"`+"\n"+`job_retention = "24h"`) // added here, because the first released provider also applies this file and lacks job_retention
+	// The shared file everything.tf omits job_retention, because the upgrade test applies it with an older provider that lacks the setting.
+	w.edit(`"1h30m"`, `"1h30m"`+"\n"+`job_retention = "24h"`)
 	output := w.apply()
 	secret, worker := w.attribute("flotilla_api_key.worker", "secret"), w.attribute("flotilla_api_key.worker", "id")
 	require.NotRegexp(t, "flk_|whsec_", output+w.run("show"))

@@ -7,7 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// tenantWithContents has objects that Terraform destroys before their namespace or tenant.
+// tenantWithContents configures a tenant and a namespace with dependent resources. Terraform destroys those resources first, so deletion
+// protection saves them only if it fails the plan.
 const tenantWithContents = `
 	resource "flotilla_tenant" "acme" {
 		name = "acme"
@@ -99,7 +100,7 @@ func TestRenamingATenantRequiresAnOptIn(t *testing.T) {
 	w.edit("# tenant", "allow_replacement = true")
 	w.run("apply", "-auto-approve")
 	require.NotEqual(t, first, w.attribute("flotilla_tenant.acme", "api_key"))
-	w.apply() // the objects are now missing from the new tenant
+	w.apply() // a second apply recreates the resources in the new tenant
 
 	t.Log("a name that is in use would fail only after the deletion")
 	require.Contains(t, w.fail("plan", "-replace=flotilla_tenant.acme"), `tenant "renamed" already exists`)

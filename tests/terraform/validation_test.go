@@ -172,7 +172,7 @@ func invalidExamples() []example {
 
 func TestInvalidValuesFailAtPlanTime(t *testing.T) {
 	w := newWorkspace(t)
-	// The server sees a grace period only when it deletes the tenant.
+	// The grace period is not in invalidExamples, because the server rejects it only when deleting a tenant, not when creating one.
 	examples := w.writeExamples(append(invalidExamples(), example{"tenant", `deletion_grace_period = "90d1s"`, "deletion_grace_period"}))
 	problems := w.errors("plan")
 	for address, e := range examples {

@@ -65,7 +65,7 @@ func newWorkspace(t *testing.T) *workspace {
 	return w
 }
 
-// These environment variables name plugin directories.
+// These environment variables name the plugin directories of the current provider build and of the released provider.
 const (
 	currentProvider  = "FLOTILLA_TOFU_PLUGINS"
 	releasedProvider = "FLOTILLA_TOFU_PLUGINS_BEFORE"

@@ -12,7 +12,8 @@ var (
 	errorText = regexp.MustCompile(`\b(?:Advice|What|Message|advice):\s*("(?:[^"\\]|\\.)*")`)
 	// quoted matches any string. It is used for the arguments of the catalog's stateError.
 	quoted = regexp.MustCompile(`("(?:[^"\\]|\\.)*")`)
-	// severalWords matches compound names. Names such as Leader and Put are also ordinary words.
+	// severalWords matches CamelCase names of two or more words. One-word RPC names such as Put are ignored, because they are also ordinary
+	// words.
 	severalWords = regexp.MustCompile(`\b[A-Z][a-z]+[A-Z]\w*\b`)
 )
 

@@ -8,7 +8,7 @@ import (
 
 // Check is one rule of the repository.
 type Check struct {
-	// Name is also the name of the archive in testdata that breaks the rule.
+	// Name identifies the check. The testdata archive with the same name contains example violations.
 	Name string
 	// Run returns every violation of the rule. An error means that the rule could not be checked.
 	Run func(*Tree) ([]Finding, error)

@@ -22,7 +22,7 @@ const (
 	examplesLayer = "examples"
 )
 
-// library is a third-party library that few packages may import.
+// library is a third-party library that only certain packages may import.
 type library struct {
 	name    string
 	imports func(path string) bool
@@ -35,7 +35,8 @@ func libraries() []library {
 		{
 			name: "Pebble",
 			imports: func(path string) bool {
-				return under(path, "github.com/cockroachdb/pebble") && path != "github.com/cockroachdb/pebble/v2/vfs" // a general file system interface
+				// Any package may import vfs, which is a general file system interface.
+				return under(path, "github.com/cockroachdb/pebble") && path != "github.com/cockroachdb/pebble/v2/vfs"
 			},
 			allowed: func(f *File) bool { return under(f.Dir(), "shards/store") },
 			why:     "only shards/store knows how rows are stored, so that the storage engine can be changed in one place",
@@ -97,7 +98,7 @@ func importProblems(module string, f *File, imported string) []Finding {
 			findings = append(findings, Finding{What: fmt.Sprintf("%s imports %s (%s)", f.Dir(), lib.name, imported), Why: lib.why})
 		}
 	}
-	// proto/gen already depends on protobuf.
+	// The SDK may import protobuf, because it already depends on it through proto/gen.
 	free := isStandard(imported) || under(imported, "connectrpc.com/connect") || under(imported, "google.golang.org/protobuf")
 	free = free || f.Dir() == grpcDir && under(imported, "google.golang.org/grpc")
 	if layerOf(f.Dir()) == sdkLayer && !f.IsTest() && !free {
@@ -146,7 +147,8 @@ func layerViolation(dir, inner string) string {
 
 // layerOf returns the layer that a directory belongs to, or "".
 func layerOf(dir string) string {
-	for _, layer := range slices.Backward(append(layers(), sdkLayer, testsLayer, examplesLayer)) { // internal/wire before internal
+	// Search backward, so that internal/wire matches before its parent, internal.
+	for _, layer := range slices.Backward(append(layers(), sdkLayer, testsLayer, examplesLayer)) {
 		if under(dir, layer) {
 			return layer
 		}

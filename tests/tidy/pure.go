@@ -16,7 +16,8 @@ import (
 
 const whyPure = "this package must produce the same result on every replica (R4): pass times, IDs and random values as arguments"
 
-// purePackages lists the directories whose packages and subpackages must be pure. A directory may be listed before it exists.
+// purePackages lists the directories whose packages and subpackages must be pure: deterministic, and free of I/O, clocks and goroutines. A
+// directory may be listed before it exists.
 func purePackages() []string {
 	return []string{
 		"shards/machine", "shards/mvcc", "shards/procedure",
@@ -27,7 +28,7 @@ func purePackages() []string {
 	}
 }
 
-// impureAmongPure are packages for tests and code generation that live beside a pure package.
+// impureAmongPure lists the test helpers and code generators that are exempt from the purity rules, although their parent package is pure.
 func impureAmongPure() []string {
 	return []string{"shards/mvcc/mvcctest", "shards/procedure/proceduretest", "internal/wire/generate"}
 }

@@ -88,7 +88,8 @@ func TestStateMachineLinksNoServer(t *testing.T) {
 	require.NotContains(t, linked, "net/http")
 }
 
-// The gateway depends only on the types in package shards. Only the node knows their implementation.
+// The gateway must not link the shard host or the Raft library. It uses only the types in package shards, and the node supplies their
+// implementation.
 func TestGatewayLinksNoEngine(t *testing.T) {
 	t.Parallel()
 	linked := linkedBy(t, "gateway/...")

@@ -100,8 +100,7 @@ func skipDir(rel string) bool {
 	return rel == "bin" || rel == "flotilla-data" || rel == "sdk/python/dist"
 }
 
-// builtProgram is what `go build ./ops/cmd/flotilla` leaves in the root, which
-// git ignores.
+// builtProgram is the binary that `go build ./ops/cmd/flotilla` writes to the repository root. Load skips it, as git does.
 const builtProgram = "flotilla"
 
 func (t *Tree) add(name, rel string) error {
@@ -153,7 +152,7 @@ func (f *File) lines() []string {
 	return strings.Split(text, "\n")
 }
 
-// under reports whether a directory is dir or inside it.
+// under reports whether the path name equals dir or is inside dir.
 func under(name, dir string) bool {
 	return name == dir || strings.HasPrefix(name, dir+"/")
 }

@@ -50,7 +50,7 @@ func checkWords(t *Tree) ([]Finding, error) {
 	return findings, nil
 }
 
-// isSignIn reports whether "session" means a person's sign-in, which is not a lease.
+// isSignIn reports whether word is "session" in sign-in code, where it is allowed because it does not mean a lease.
 func isSignIn(f *File, word string) bool {
 	return word == "session" && (strings.Contains(f.Path, "/sso") || f.Path == "tenancy/principal.go" || f.Path == "catalog/internal/store/keys.go" ||
 		slices.Contains([]string{"tenancy/auth", "gateway/intercept", "ops/cli/internal/target"}, f.Dir()))
@@ -115,8 +115,8 @@ func splitName(name string) []string {
 	return slices.DeleteFunc(words, func(word string) bool { return word == "" })
 }
 
-// startsWord reports whether a word begins at runes[i]: at an upper-case letter after another kind of letter, or at the last of
-// several before a lower-case one.
+// startsWord reports whether a word begins at runes[i]. Words begin after an underscore, at the S of RangeStream, and at the second D of
+// DLQDepth.
 func startsWord(runes []rune, i int) bool {
 	switch {
 	case runes[i-1] == '_':

@@ -75,7 +75,7 @@ func TestWatchesMatchTheHistoryAcrossRestarts(t *testing.T) {
 
 func etcdWatcher(t *testing.T, address string) pb.WatchClient {
 	t.Helper()
-	const redial = 50 * time.Millisecond // the default is longer than the node runs between restarts
+	const redial = 50 * time.Millisecond // gRPC's default backoff exceeds the node's uptime between restarts
 	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: redial, Multiplier: 1, MaxDelay: redial}, MinConnectTimeout: time.Minute}),
 		grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(math.MaxInt32)))
@@ -87,8 +87,9 @@ func etcdWatcher(t *testing.T, address string) pb.WatchClient {
 // positionsMin is the number of responses with events that checkPositions must have checked.
 const positionsMin = 20
 
-// checkPositions runs random etcd watches until ctx is done. A client may resume after the revision of any header, so no event of
-// that revision or an earlier one may follow it. checked counts the responses with events.
+// checkPositions runs etcd watches with random options until ctx is done. It checks that events are newer than the revision in the previous
+// response's header, because a client that resumes from that header would otherwise miss them. It counts the responses that have events in
+// checked.
 func checkPositions(ctx context.Context, client pb.WatchClient, seed uint64, checked *atomic.Int64) error {
 	random := rand.New(rand.NewPCG(seed, 1))
 	for position := int64(0); ctx.Err() == nil; moment(random, 0, 100*time.Millisecond) {
@@ -118,7 +119,7 @@ func checkPositions(ctx context.Context, client pb.WatchClient, seed uint64, che
 	return nil
 }
 
-// moment sleeps for a random time. It waits for no condition, because the timing is under test.
+// moment sleeps for a random duration between from and to, so that restarts and new watches happen at arbitrary points.
 func moment(random *rand.Rand, from, to time.Duration) {
 	<-time.After(from + time.Duration(random.Int64N(int64(to-from))))
 }

@@ -96,7 +96,7 @@ func commandCases() []worstCase {
 					s.do(&flotillav1.AcquireLockRequest{Name: strconv.Itoa(i / 2), Lease: s.lease(), LineUp: true})
 				}
 				s.do(&internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_FOLLOW})
-				s.do(&internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_STAY}) // the same stage as after a restore
+				s.do(&internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_STAY}) // leaves the namespace in the state that a restore would
 				s.measure()
 				s.repeat(&internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_INVALIDATE})
 				s.requireReady("q", n)
@@ -105,7 +105,8 @@ func commandCases() []worstCase {
 	}
 }
 
-// leasesMax is the standard plan's quota. A move pauses and resumes all of a namespace's leases in one command.
+// leasesMax is the standard plan's lease quota. It adds to the work bound of a move, which pauses or resumes all of a namespace's leases in
+// one command.
 const leasesMax = 100_000
 
 // countRows counts a table's rows in all namespaces up to the current one.
@@ -131,7 +132,7 @@ func (s *shard) populate(n int) {
 	}
 }
 
-// move moves the namespace off the shard and back, so that one shard runs the steps of both sides.
+// move moves the namespace off the shard and back, so that one shard runs the steps of both the source and the destination.
 func (s *shard) move() {
 	var parts []*internalv1.MoveNamespace
 	var from []byte

@@ -14,7 +14,7 @@ func jobCases() []worstCase {
 	return []worstCase{
 		jobLookupCase(),
 		{
-			name: "jobs with the largest results", n: 250, full: 20_000, // the larger size exceeds the limit on finished jobs
+			name: "jobs with the largest results", n: 250, full: 20_000, // at size 10*n, the queue exceeds its limit on finished jobs
 			bounds: bounds{"AckMessages": work.EntryUnits, "queue timer: finished jobs": slice, "ListJobs": inline},
 			run: func(s *shard, n int) {
 				s.trackJobs()

@@ -194,7 +194,7 @@ func (s *shard) receive(n int, lease int64) (receipts []string) {
 	return receipts
 }
 
-// requireReady fires the due timers, and checks that they have finished their work.
+// requireReady fires the due timers, and requires that the named queue then has n messages ready for delivery.
 func (s *shard) requireReady(in string, n int) {
 	s.tb.Helper()
 	s.pass(0)

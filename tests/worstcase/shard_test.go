@@ -22,7 +22,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A shard applies each command as its own log entry and batch.
+// A shard is a state machine and its store, without Raft. It applies each command as a separate log entry and write batch.
 type shard struct {
 	leasesMax uint64
 
@@ -52,7 +52,7 @@ func newShard(tb testing.TB, rows *store.Shard, level uint32) *shard {
 	return s
 }
 
-// startAt makes the preparation run at an older feature level.
+// startAt raises the shard to the given feature level. A case calls it first to run its setup at an older level.
 func (s *shard) startAt(level uint32) {
 	_, err := s.apply("RaiseLevel", machine.CommandOf(&internalv1.RaiseLevel{Level: level}, nil))
 	require.NoError(s.tb, err)
@@ -102,7 +102,7 @@ func (s *shard) largest(n int, op func(i int) proto.Message) {
 	}
 }
 
-// pass advances both clocks, and then expires leases and fires timers as a leader does.
+// pass advances the wall clock and the shard's clock by d, and then expires leases and fires timers as a leader does.
 func (s *shard) pass(d time.Duration) {
 	s.advance(d)
 	for entries := 0; call[*internalv1.ExpireLeasesResponse](s, &internalv1.ExpireLeases{LeasesMax: 1000, KeysMax: 2000}).GetMore(); entries++ {
@@ -174,8 +174,8 @@ func (s *shard) apply(step string, command *internalv1.Command) (proto.Message, 
 	return results[0].Response, results[0].Err
 }
 
-// read runs a request outside the log. It estimates the work from the size of the response and from how often the read checks for
-// interruption.
+// read runs a read-only request, which needs no log entry. It estimates the work from the size of the response, and from how often the read
+// checks for cancellation, which is once per 128 steps.
 func (s *shard) read(op *procedure.Op, req proto.Message) (response proto.Message, units int, err error) {
 	view := s.rows.NewView()
 	defer func() { require.NoError(s.tb, view.Close()) }()

@@ -25,7 +25,7 @@ type usage struct {
 	// most has the highest number of units for each step, and total is the sum over all entries and reads.
 	most  map[string]int
 	total int
-	// uncounted describes the steps that wrote much more than they counted.
+	// uncounted has an error message for each step that wrote far more bytes than the state machine's cost accounting reported.
 	uncounted map[string]string
 
 	cpu, longest, longestExpiry time.Duration

@@ -10,7 +10,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// rebalance is the bound of a step that reassigns all partitions of the largest group, which is never split.
+// rebalance is the work bound for reassigning all partitions of the largest work group, which always happens in a single step.
 const rebalance = 14 * work.SliceUnits
 
 func workGroupCases() []worstCase {

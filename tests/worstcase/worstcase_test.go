@@ -25,14 +25,14 @@ type worstCase struct {
 	n, full int
 	// bounds lists the steps that the case covers. Each must occur after the call of shard.measure.
 	bounds bounds
-	// failsBefore is set if the case must exceed its bounds at feature levels below work.Level, which shows that the case is large
-	// enough.
+	// failsBefore is set if the case must exceed its bounds at the feature level before work.Level, which introduced the work limits. That
+	// proves that the case is large enough to exercise those limits.
 	failsBefore bool
 	run         func(s *shard, n int)
 }
 
-// bounds maps a step to the most units of work that it may do at once, at any size. A step is a request or command such as "Put",
-// a kind of timer such as "queue timer: purge", or the end of a lease for one attachment, such as "queue lease".
+// bounds maps a step's name to the maximum units of work for one run of that step, regardless of the case's size. A step is a request or
+// command ("Put"), a kind of timer ("queue timer: purge"), or the cleanup of one item whose lease has ended ("queue lease").
 type bounds map[string]int
 
 const (
@@ -137,13 +137,13 @@ func BenchmarkWorstCase(b *testing.B) {
 
 func inMemory() store.Config {
 	cfg := storetest.NewDisk().Config()
-	cfg.MemTableBytes = 32 << 20 // so that compactions do not hide deleted rows
+	cfg.MemTableBytes = 32 << 20 // avoids compactions, which would remove the tombstones whose cost is measured
 	return cfg
 }
 
 func (c worstCase) runAt(tb testing.TB, cfg store.Config, level uint32, n int) *usage {
 	tb.Helper()
-	runtime.LockOSThread() // for threadCPU
+	runtime.LockOSThread() // threadCPU measures a single OS thread
 	defer runtime.UnlockOSThread()
 	st, err := store.Open(cfg)
 	require.NoError(tb, err)

@@ -16,7 +16,7 @@ func TestWaiterReceivesTheChangedRecord(t *testing.T) {
 		c.Observe("a", revision, func() (any, error) { return value, nil })
 	}
 	show(1, "one")
-	require.False(t, c.Get("a").Known, "nobody waits for it")
+	require.False(t, c.Get("a").Known, "a watch event is not cached unless a caller is waiting for the key")
 
 	changed, leave := c.Await("a")
 	defer leave()
@@ -36,8 +36,8 @@ func TestWaiterReceivesTheChangedRecord(t *testing.T) {
 	require.False(t, c.Get("a").Known)
 }
 
-// A record is cached even if unrelated records change while it is read. For example, tenants that wake up must be cached while
-// other tenants are being created.
+// A value that was read is cached unless its own key changed during the read. If changes to other keys prevented caching, nothing would be
+// cached while many tenants are being created.
 func TestUnrelatedChangesDoNotPreventCaching(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(c *Cache, key string){

@@ -22,19 +22,20 @@ func TestWatchIsNotStalledByLoadingTheDirectory(t *testing.T) {
 	require.True(t, f.Stalled())
 }
 
-// A starting node reports neither that the system shard is unreachable, nor its first successful contact.
+// Failed and Succeeded return true when a change in the system shard's reachability should be reported. Failures during startup and the
+// first success do not count as changes.
 func TestReachabilityIsReportedOnlyAfterFirstContact(t *testing.T) {
 	t.Parallel()
 	for _, reached := range []time.Duration{0, time.Second} {
 		tr := &Freshness{}
 		tr.init(time.Minute, time.Now)
 		if reached > 0 {
-			require.False(t, tr.Failed(0), "it never was")
+			require.False(t, tr.Failed(0), "the shard has never been reachable")
 			require.True(t, tr.Unreachable.Load())
 		}
-		require.False(t, tr.Succeeded(reached, 1), "for the first time")
+		require.False(t, tr.Succeeded(reached, 1), "the first success is not a recovery")
 		require.True(t, tr.Failed(2*time.Second))
-		require.False(t, tr.Failed(3*time.Second), "it is known")
+		require.False(t, tr.Failed(3*time.Second), "the outage was already reported")
 		require.True(t, tr.Succeeded(4*time.Second, 1))
 	}
 }

@@ -39,7 +39,7 @@ func TestSlowRequestBodyTimesOut(t *testing.T) {
 	case err := <-read:
 		require.Error(t, err)
 	case <-time.After(30 * time.Second):
-		require.Fail(t, "the request goes on")
+		require.Fail(t, "the request did not time out")
 	}
 	require.NoError(t, unary.Close())
 

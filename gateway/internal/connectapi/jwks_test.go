@@ -22,7 +22,7 @@ func TestConcurrentJWKSRequestsShareOneRead(t *testing.T) {
 		j.read = func(ctx context.Context) ([]byte, error) {
 			reads++
 			<-time.After(3 * time.Second)
-			require.NoError(t, ctx.Err(), "it goes on when its caller has gone")
+			require.NoError(t, ctx.Err(), "the read continues after its caller is cancelled")
 			return text, failed
 		}
 		begun := time.Now()
@@ -48,10 +48,10 @@ func TestConcurrentJWKSRequestsShareOneRead(t *testing.T) {
 		failed = errors.New("the system shard is down")
 		got, err = j.current(t.Context())
 		require.NoError(t, err)
-		require.Equal(t, "keys", string(got), "as they were")
+		require.Equal(t, "keys", string(got), "the previous keys are returned")
 		_, err = j.current(t.Context())
 		require.NoError(t, err)
-		require.Equal(t, 2, reads, "not at once again")
+		require.Equal(t, 2, reads, "a failed read is not retried immediately")
 	})
 }
 

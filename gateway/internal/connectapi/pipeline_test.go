@@ -21,7 +21,8 @@ func largeAnswer() *flotillav1.OperationResult {
 	}}}
 }
 
-// A few bytes of requests can produce gigabytes of responses.
+// A pipeline pauses its reads while responses are waiting to be sent, because small requests could otherwise fill memory with large
+// responses.
 func TestReadsPauseWhileResponsesAreUnread(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -58,8 +59,8 @@ func TestSendReturnsTheCallersDisconnectError(t *testing.T) {
 	require.ErrorIs(t, q.send(func(*flotillav1.PipelineResponse) error { return gone }), gone)
 }
 
-// Write responses are produced on the apply path, which cannot block. If the client does not read them, its stream is closed to
-// bound memory.
+// Responses to writes are queued while Raft entries are applied, which must not block. If the client does not read them, the server closes
+// its stream to bound memory.
 func TestUnreadResponsesAreBounded(t *testing.T) {
 	t.Parallel()
 	q := newResponseQueue(unread.New(unread.BytesMax).Open("tenant"))
@@ -87,9 +88,9 @@ func TestUnsentResponsesShareATenantLimit(t *testing.T) {
 		require.NoError(t, idle.awaitCapacity(t.Context()))
 	}
 	before := account.Max()
-	require.False(t, full.add(largeAnswer(), 0), "its caller loses the stream")
+	require.False(t, full.add(largeAnswer(), 0), "a response over the limit is dropped")
 	require.Equal(t, before, account.Max(), "what was dropped does not count")
-	require.NoError(t, others.awaitCapacity(t.Context()), "of another tenant")
+	require.NoError(t, others.awaitCapacity(t.Context()), "another tenant is unaffected")
 	require.True(t, others.add(largeAnswer(), 0))
 
 	full.giveUp()

@@ -184,7 +184,8 @@ func TestDiscoveryRejectsUnsafeAddressesAndResponses(t *testing.T) {
 	require.EqualValues(t, 4, requests.Load(), "results are cached, and redirects are not followed")
 }
 
-// The service has no catalog, so a call that did not wait for a concurrency slot would panic.
+// The test takes the tenant's concurrency slot, so both calls must wait and return the context's error. A call that did not wait would
+// panic, because the service has no catalog.
 func TestSessionListingsWaitForASlot(t *testing.T) {
 	t.Parallel()
 	a := &api{Service: &Service{listings: turns.New(listingsOfNode)}}

@@ -22,10 +22,11 @@ import (
 // used counts the namespaces handed out to tests.
 var used atomic.Int64 //nolint:gochecknoglobals // the tests pass nothing that could hold it
 
-// NewTestConfig returns settings that are ignored: the cluster has its own.
+// NewTestConfig returns an empty etcd configuration. RunEtcd ignores it, because the Flotilla cluster is already running.
 func NewTestConfig(testing.TB) *embed.Config { return new(embed.Config) }
 
-// RunEtcd returns a client of a namespace that no test has used. PLANES_SUITE says where the namespaces are.
+// RunEtcd returns a client for a namespace that no test has used. It reads the endpoints and credentials from the PLANES_SUITE environment
+// variable.
 func RunEtcd(tb testing.TB, _ *embed.Config) *kubernetes.Client {
 	tb.Helper()
 	var at struct {
@@ -41,8 +42,8 @@ func RunEtcd(tb testing.TB, _ *embed.Config) *kubernetes.Client {
 		Username: fmt.Sprintf(at.UserFormat, used.Add(1)-1), Password: at.Password,
 	})
 	require.NoError(tb, err)
-	tb.Cleanup(func() { _ = client.Close() })                        // some tests have closed it
-	lists := storagetesting.NewKubernetesRecorder(client.Kubernetes) // tests count the calls
+	tb.Cleanup(func() { _ = client.Close() })                        // some tests close the client themselves
+	lists := storagetesting.NewKubernetesRecorder(client.Kubernetes) // the Kubernetes tests count calls with these recorders
 	client.KV, client.Kubernetes = storagetesting.NewKVRecorder(client.KV, lists), lists
 	return client
 }
