@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// quotaUsage returns the entries of each limit as text.
+// quotaUsage calls GetQuotaUsage with the given API key. It returns the entries by limit name, as "namespace/queue used of max warning".
 func (s *served) quotaUsage(key string) map[string][]string {
 	s.t.Helper()
 	client := flotillav1connect.NewQuotaServiceClient(http2(), s.url, connect.WithInterceptors(bearer(key)))
@@ -37,7 +37,7 @@ func TestQuotaUsageWarnsFrom80Percent(t *testing.T) {
 	s.makeNamespaces(2)
 	s.put("a", "bc")
 	require.Equal(t, []string{"default/ 3 of 1000 false"}, s.quotaUsage(s.key)["stored_bytes_max"])
-	s.holders().join("lock") // counts as two keys
+	s.holders().join("lock") // a held lock counts as two keys
 	require.Equal(t, []string{"default/ 3 of 5 false"}, s.quotaUsage(s.key)["keys_max"])
 	s.put("b", "")
 	w := s.watch(s.key)

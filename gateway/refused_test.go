@@ -42,7 +42,7 @@ func TestOversizedRequestsAreRejected(t *testing.T) {
 				require.Equal(t, connect.CodeInvalidArgument, connect.CodeOf(err), "%v", err)
 				require.Equal(t, flotillav1.Reason_REASON_TOO_LARGE, infoIn(t, err).GetReason(), "%v", err)
 			}
-			require.NoError(t, put(1), "the connection goes on")
+			require.NoError(t, put(1), "the connection is still usable")
 		})
 	}
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// request sends a plain HTTP request in the background, and returns the status once the server responds.
+// request sends a plain HTTP request in the background. The response's status code arrives on the returned channel.
 func (s *served) request(ctx context.Context, key, method, path string, body io.Reader) <-chan int {
 	s.t.Helper()
 	request, err := http.NewRequestWithContext(ctx, method, s.url+path, body)
@@ -45,8 +45,8 @@ func (s *served) revoke(key string) {
 	require.NoError(s.t, s.catalog.RevokeAPIKey(s.t.Context(), "tenant", id))
 }
 
-// TestRevocationEndsPlainWaits expects 401. A wait that outlived its key would end with 204 or 409.
-func TestRevocationEndsPlainWaits(t *testing.T) {
+// A long-polling HTTP request fails with 401 when its API key is revoked. If it kept waiting, it would time out with 204 or 409.
+func TestRevocationCancelsHTTPLongPolls(t *testing.T) {
 	t.Parallel()
 	for _, path := range []string{"/v1/queues/mails/receive?wait=30s", "/v1/locks/deploy?ttl=24h&wait=30s"} {
 		t.Run(path, func(t *testing.T) {

@@ -46,7 +46,7 @@ func (s *served) scrape(query string) scraped {
 	return scraped{response.StatusCode, response.Header, string(text)}
 }
 
-// value returns the value of a series. labels omits the tenant label.
+// value returns the value of a time series. It adds the tenant label to the given labels.
 func (a scraped) value(t *testing.T, name, labels string) float64 {
 	t.Helper()
 	series := "\nflotilla_" + name + "{" + strings.TrimSuffix(`tenant="tenant",`+labels, ",") + "} "
@@ -91,7 +91,7 @@ func (s *served) makeQueues(namespace string, count int) {
 	}
 }
 
-// makeNamespaces makes n0000, n0001 and so on.
+// makeNamespaces creates count namespaces, named n0000, n0001 and so on.
 func (s *served) makeNamespaces(count int) {
 	s.t.Helper()
 	var names []string
@@ -208,7 +208,7 @@ func TestMetricsStopAtTheQueueLimit(t *testing.T) {
 	require.Equal(t, []string{"queues"}, got.incomplete(t))
 	require.Contains(t, got.text, `ns="n0001",queue="q0248"`)
 	require.NotContains(t, got.text, `ns="n0001",queue="q0249"`)
-	require.Equal(t, 21, got.count("namespace_keys"), "namespaces go on after the last queue")
+	require.Equal(t, 21, got.count("namespace_keys"), "namespaces are still reported after the queue limit is reached")
 	require.Empty(t, s.scrape("?namespace=n0001").incomplete(t))
 }
 

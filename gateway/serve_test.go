@@ -85,7 +85,7 @@ func serve(t *testing.T, cfg gateway.Config) *served {
 	return s
 }
 
-// newKey makes another API key of the tenant, which allows everything unless permissions are given.
+// newKey creates another API key for the tenant. The key has full access unless permissions are given.
 func (s *served) newKey(allows ...*flotillav1.Permission) string {
 	s.t.Helper()
 	key, text, err := auth.GenerateAPIKey(rand.Reader)
@@ -105,7 +105,7 @@ func (s *served) limit(own *flotillav1.Limits) {
 	require.NoError(s.t, err)
 }
 
-// metric is the value of a gauge without labels.
+// metric returns the value of a gauge that has no labels.
 func (s *served) metric(name string) float64 {
 	s.t.Helper()
 	families, err := s.metrics.Gather()

@@ -52,7 +52,8 @@ func (s *served) holdShard() (release func()) {
 	return sync.OnceFunc(func() { close(end) })
 }
 
-// awaitSlow waits until the given number of additional commands are in flight and count as slow.
+// awaitSlow calls begin, and waits until the shard has proposed the given number of new commands. It then waits for slowFrom, so that these
+// commands count as slow.
 func (s *served) awaitSlow(more int, begin func()) {
 	s.t.Helper()
 	proposed := func() float64 {
@@ -65,7 +66,7 @@ func (s *served) awaitSlow(more int, begin func()) {
 	require.Eventually(s.t, func() bool { return time.Since(began) > slowFrom }, waitMax, time.Millisecond)
 }
 
-// A slow request is logged once for any protocol, with its time attributed to the right phase.
+// A slow put is logged once, whether it is sent alone or in a batch. The log line attributes the delay to the right phase.
 func TestSlowRequestsLogTheirPhases(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
@@ -85,7 +86,7 @@ func TestSlowRequestsLogTheirPhases(t *testing.T) {
 		calls.Go(func() {
 			_, err := s.kv().Batch(t.Context(), &flotillav1.BatchRequest{Operations: []*flotillav1.Operation{
 				{Operation: &flotillav1.Operation_Put{Put: put("in a batch")}},
-				{Operation: &flotillav1.Operation_Get{Get: &flotillav1.GetRequest{}}}, // refused at once
+				{Operation: &flotillav1.Operation_Get{Get: &flotillav1.GetRequest{}}}, // rejected immediately, because it has no key
 			}})
 			if err != nil {
 				t.Error(err)
@@ -109,13 +110,14 @@ func TestSlowRequestsLogTheirPhases(t *testing.T) {
 	require.NotContains(t, s.slow.Text(), "secret")
 
 	h := s.series("flotilla_gateway_operation_duration_seconds", "ok", "Put").GetHistogram()
-	require.EqualValues(t, 1, h.GetSampleCount(), "the other one is a call")
+	require.EqualValues(t, 1, h.GetSampleCount(), "only the batched put counts as an operation")
 	require.GreaterOrEqual(t, h.GetSampleSum(), slowFrom.Seconds())
 	require.EqualValues(t, 1, s.series("flotilla_gateway_operation_duration_seconds", "invalid_argument", "Get").GetHistogram().GetSampleCount())
 }
 
-// Plain HTTP calls have distinct names, because queue calls may block and watches are long-lived.
-func TestPlainCallsHaveDistinctNames(t *testing.T) {
+// Each kind of plain HTTP request has its own procedure label in the latency metric. Otherwise long-polling queue requests and watches
+// would distort the latency of fast requests.
+func TestPlainHTTPRequestsHaveDistinctMetricLabels(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	ctx, leave := context.WithCancel(t.Context())

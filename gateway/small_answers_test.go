@@ -16,12 +16,12 @@ import (
 	"github.com/flotillakv/flotilla/internal/fakeclock"
 )
 
-// The frames of HTTP/2 that the tests below write and read (RFC 9113).
+// HTTP/2 frame types and flags (RFC 9113).
 const (
 	frameHeaders  = 1
 	frameReset    = 3
 	frameSettings = 4
-	flagsWhole    = 0x5 // the headers are complete, and nothing follows them
+	flagsWhole    = 0x5 // END_HEADERS and END_STREAM
 )
 
 func frame(kind, flags byte, stream uint32, payload []byte) []byte {
@@ -29,7 +29,7 @@ func frame(kind, flags byte, stream uint32, payload []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(head, stream), payload...)
 }
 
-// literal is a header that is not compressed (RFC 7541, 6.2.2).
+// literal encodes a header field without compression (RFC 7541, 6.2.2).
 func literal(name, value string) []byte {
 	field := append([]byte{0, byte(len(name))}, name...)
 	if field = append(field, byte(min(len(value), 0x7f))); len(value) >= 0x7f {
@@ -38,7 +38,7 @@ func literal(name, value string) []byte {
 	return append(field, value...)
 }
 
-// ungrateful is a connection that sends requests and never reads a response body.
+// ungrateful is an HTTP/2 connection with a flow control window of zero, so the server can never send it a response body.
 type ungrateful struct {
 	t    *testing.T
 	conn net.Conn
@@ -71,7 +71,7 @@ func (u *ungrateful) ask(key, path string, times int) {
 	require.NoError(u.t, err)
 }
 
-// read returns how many responses are cancelled within a duration.
+// read reads frames for the given duration, and returns the number of streams that the server has reset.
 func (u *ungrateful) read(within time.Duration) (ended int) {
 	u.t.Helper()
 	require.NoError(u.t, u.conn.SetReadDeadline(time.Now().Add(within)))

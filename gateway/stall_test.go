@@ -52,7 +52,7 @@ func TestUnreadPipelinesAndRangesAreClosed(t *testing.T) {
 			s.put(strings.Repeat("k", i+1), strings.Repeat("v", size))
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		t.Cleanup(cancel) // before the server stops, which waits for streams
+		t.Cleanup(cancel) // must run before the server stops, because Stop waits for open streams
 
 		pipeline, err := s.kvClient().Pipeline(ctx)
 		require.NoError(t, err)

@@ -93,7 +93,7 @@ func operations() []*flotillav1.Operation {
 	}
 }
 
-// procedures returns a call for each key space procedure, with its expected usage.
+// procedures returns a test call for each KV, lease and watch RPC, with the usage that the call must be billed for.
 func procedures() map[string]struct {
 	call func(c *caller) error
 	want *flotillav1.Usage
@@ -291,7 +291,7 @@ func procedures() map[string]struct {
 	}
 }
 
-// TestEveryProcedureIsCounted calls each key space procedure as a separate tenant, and checks that tenant's usage.
+// TestEveryProcedureIsCounted calls each KV, lease and watch RPC as a separate tenant, and checks that tenant's usage.
 func TestEveryProcedureIsCounted(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
@@ -301,7 +301,7 @@ func TestEveryProcedureIsCounted(t *testing.T) {
 	} {
 		methods := file.Services().Get(0).Methods()
 		for i := range methods.Len() {
-			require.Contains(t, list, string(methods.Get(i).Parent().Name())+"."+string(methods.Get(i).Name()), "it is not in the list")
+			require.Contains(t, list, string(methods.Get(i).Parent().Name())+"."+string(methods.Get(i).Name()), "add this RPC to procedures()")
 		}
 	}
 	n := 0

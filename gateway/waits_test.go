@@ -91,7 +91,7 @@ func (w *waiting) next() string {
 	return strings.Join(told, ", ")
 }
 
-// sign requests a heartbeat, which arrives after all earlier responses.
+// sign requests a heartbeat and waits for it. It fails the test if a result arrives first.
 func (w *waiting) sign() {
 	w.t.Helper()
 	require.NoError(w.t, w.Send(&flotillav1.AwaitRequest{}))
@@ -107,7 +107,7 @@ func TestWaits(t *testing.T) {
 	w.ask(2, &flotillav1.AwaitLockRequest{Name: "a", Token: third})
 	w.sign()
 	w.ask(1, &flotillav1.AwaitLockRequest{Name: "a", Token: third})
-	require.Equal(t, "1: INVALID_FIELD", w.next(), "the id waits already")
+	require.Equal(t, "1: INVALID_FIELD", w.next(), "the wait ID is already in use")
 	s.release("a", holder)
 	require.Equal(t, "1: AcquireLockResponse", w.next())
 
@@ -144,7 +144,7 @@ func TestWaits(t *testing.T) {
 	require.Equal(t, connect.CodeInvalidArgument, connect.CodeOf(err), "%v", err)
 }
 
-// The server stops reading from a client that sends requests without reading responses, which bounds its cost.
+// If a client sends requests without reading the responses, the server stops reading from it and eventually closes the stream.
 func TestUnreadWaitStreamAppliesBackpressure(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{StallMax: time.Second})
@@ -155,8 +155,8 @@ func TestUnreadWaitStreamAppliesBackpressure(t *testing.T) {
 	}
 	for range 10_000 {
 		if err := w.Send(message); err != nil {
-			return // the stream was ended
+			return // the server has closed the stream
 		}
 	}
-	require.Fail(t, "all was read")
+	require.Fail(t, "the server kept reading requests")
 }

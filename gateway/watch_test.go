@@ -194,7 +194,7 @@ func TestBadWatchRequests(t *testing.T) {
 	s.put("a", "still here")
 	require.Equal(t, "5: a=still here @2", w.next())
 
-	// The same errors immediately close a single-watch stream.
+	// On a single-watch stream, an invalid request closes the stream immediately.
 	client := flotillav1connect.NewWatchServiceClient(http2(), s.url, connect.WithInterceptors(bearer(s.key)))
 	one, err := client.WatchOne(t.Context(), &flotillav1.WatchOneRequest{})
 	require.NoError(t, err)
@@ -293,7 +293,7 @@ func TestWatchesEndWhenTheServerStops(t *testing.T) {
 	s.put("b", "1")
 	stopped := make(chan error, 1)
 	go func() { stopped <- s.server.Stop(t.Context()) }()
-	require.Regexp(t, `^1: canceled SHUTTING_DOWN resume=[23] @1$`, w.next(), "with or without what did not concern it")
+	require.Regexp(t, `^1: canceled SHUTTING_DOWN resume=[23] @1$`, w.next(), "the resume revision may or may not skip the unrelated write")
 	_, err := w.Receive()
 	require.Equal(t, connect.CodeUnavailable, connect.CodeOf(err))
 	require.NoError(t, <-stopped)
@@ -321,7 +321,7 @@ func TestUnreadWatchIsClosed(t *testing.T) {
 		}
 		require.LessOrEqual(t, most, float64(34*size), "of %d MiB written", writes*size>>20)
 		require.Eventually(t, func() bool { return s.metric("flotilla_watch_watches") == 1 }, waitMax, 10*time.Millisecond,
-			"the one that takes its events is left")
+			"only the watch whose client reads its events remains")
 
 		// The client receives the data in flight, and then the stream error.
 		last := uint64(1)

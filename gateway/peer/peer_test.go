@@ -201,7 +201,7 @@ func command(key string) *internalv1.Command {
 	}}
 }
 
-// put submits a put command. Its result arrives on the returned channel.
+// put submits a put command. The command's result arrives on the returned channel.
 func (p *pair) put(tenant tenancy.TenantID, key string) (*shards.Call, <-chan machine.Result) {
 	p.t.Helper()
 	encoded, err := proto.Marshal(command(key))
@@ -248,7 +248,7 @@ func (n onNode) QueryBatch(ctx context.Context, shard shards.ShardID, b *shards.
 	return n.pool.QueryBatch(ctx, there, shard, b)
 }
 
-func TestCommandsAndQueriesAreAnswered(t *testing.T) {
+func TestCommandsAndQueriesGetResponses(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	p.host.setQuery(echo([]byte("w")))

@@ -35,9 +35,9 @@ func TestTakeChecksTheNodesIdentity(t *testing.T) {
 		cluster, node string
 		meant         bool
 	}{
-		"the node":            {"cluster", there, true},
-		"another node":        {"cluster", "node-elsewhere", false},
-		"a node of elsewhere": {"another", there, false},
+		"the node":                  {"cluster", there, true},
+		"another node":              {"cluster", "node-elsewhere", false},
+		"a node of another cluster": {"another", there, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

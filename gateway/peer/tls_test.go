@@ -76,13 +76,13 @@ func TestNodesRequireMutualTLS(t *testing.T) {
 		server, client *tls.Config
 		ok             bool
 	}{
-		"both of the authority":             {server, client, true},
-		"a caller of another authority":     {server, stranger, false},
-		"a node of another authority":       {server, trusting, false},
-		"a certificate of another address":  {elsewhere, client, false},
-		"a caller that encrypts nothing":    {server, nil, false},
-		"a node that encrypts nothing":      {nil, client, false},
-		"nobody encrypts, if they agree so": {nil, nil, true},
+		"both of the authority":            {server, client, true},
+		"a caller of another authority":    {server, stranger, false},
+		"a node of another authority":      {server, trusting, false},
+		"a certificate of another address": {elsewhere, client, false},
+		"a caller that encrypts nothing":   {server, nil, false},
+		"a node that encrypts nothing":     {nil, client, false},
+		"neither side uses TLS":            {nil, nil, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -38,7 +38,7 @@ func call(ctx context.Context, r *route.Router, req proto.Message) (proto.Messag
 	return op.Answer(answer)
 }
 
-// lineUp grants a lease and uses it to join the wait queue of lock "l". It returns the claim's fencing token.
+// lineUp grants a lease and uses it to acquire lock "l", or to join the lock's wait queue. It returns the claim's fencing token.
 func lineUp(ctx context.Context, t *testing.T, r *route.Router, lease int64) (token uint64) {
 	t.Helper()
 	_, err := r.Propose(ctx, shard, "t", &internalv1.Command{NamespaceId: 7, Epoch: 1, Operation: &internalv1.Command_GrantLease{

@@ -14,7 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/gateway/apierr"
 )
 
-// TestRouting includes odd paths that released versions serve.
+// TestRouting checks which operation or error status each request maps to. It includes unusual paths, such as those with empty segments,
+// because released versions accept them.
 func TestRouting(t *testing.T) {
 	t.Parallel()
 	for request, want := range map[string]string{
@@ -85,7 +86,7 @@ func TestEveryOperationCanBeReached(t *testing.T) {
 	}
 }
 
-// Clients must not control metric labels.
+// Metric labels never contain text from the request path. Otherwise clients could create any number of time series.
 func TestCallersDoNotChooseLabels(t *testing.T) {
 	t.Parallel()
 	for path, want := range map[string]string{

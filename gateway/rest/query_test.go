@@ -46,7 +46,7 @@ func TestQueryOf(t *testing.T) {
 		require.ErrorContains(t, err, wrong)
 		require.Less(t, len(err.Error()), 300)
 		_, err = asksToWatch(of(query), target{})
-		require.ErrorContains(t, err, wrong, "a watch of other keys than those asked for")
+		require.ErrorContains(t, err, wrong, "ignoring the error would watch the wrong keys")
 	}
 }
 
@@ -70,7 +70,7 @@ func TestParamsAreKnownAndWellFormed(t *testing.T) {
 		query.bool(name)
 		require.ErrorContains(t, query.err, name)
 		query.uint("limit")
-		require.ErrorContains(t, query.err, name, "the first error is told")
+		require.ErrorContains(t, query.err, name, "only the first error is reported")
 	}
 	query := known()
 	require.Equal(t, uint64(7), query.uint("revision"))

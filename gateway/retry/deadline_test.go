@@ -14,7 +14,7 @@ import (
 
 type contextKey struct{}
 
-// The context behaves like a standard deadline context, whether or not anything waits on it.
+// The context that Within returns behaves like a standard deadline context, whether or not its Done method has been called.
 func TestWithinMatchesAStandardDeadlineContext(t *testing.T) {
 	t.Parallel()
 	why := errors.New("why")
@@ -58,7 +58,7 @@ func TestWithinMatchesAStandardDeadlineContext(t *testing.T) {
 				time.Sleep(time.Second) //nolint:forbidigo // the bubble's time
 				requireEnd(ctx, child, context.DeadlineExceeded, context.DeadlineExceeded)
 				cancel()
-				require.ErrorIs(t, ctx.Err(), context.DeadlineExceeded, "the first end counts")
+				require.ErrorIs(t, ctx.Err(), context.DeadlineExceeded, "canceling an expired context does not change its error")
 
 				ctx, child, cancel = within()
 				cancel()
@@ -76,6 +76,6 @@ func TestWithinMatchesAStandardDeadlineContext(t *testing.T) {
 	defer cancel()
 	same, end := retry.Within(ctx, time.Second)
 	end()
-	require.Equal(t, ctx, same, "it has a deadline")
+	require.Equal(t, ctx, same, "a context that already has a deadline is returned unchanged")
 	require.NoError(t, same.Err())
 }

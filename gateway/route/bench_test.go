@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// promptHost responds immediately.
+// promptHost is a fake host that completes every command and query immediately.
 type promptHost struct{ fakeHost }
 
 func (*promptHost) Submit(_ shards.ShardID, call *shards.Call) error {

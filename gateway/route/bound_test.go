@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// oneCommand is a host that keeps the last command that it got.
+// oneCommand is a fake host that records the last command that it received, and fails every command with ErrPermissionDenied.
 type oneCommand struct {
 	fakeHost
 	last   internalv1.Command
@@ -46,14 +46,14 @@ func TestCommandsCarryTheStorageLimit(t *testing.T) {
 		request route.Request
 		bounded bool
 	}{
-		"put":                             {machine.LevelQuotas, limited, &flotillav1.PutRequest{Key: []byte("k")}, true},
-		"transaction":                     {machine.LevelQuotas, limited, &flotillav1.TxnRequest{RequestId: "r"}, true},
-		"delete":                          {machine.LevelQuotas, limited, deleteOf("k"), false},
-		"compact":                         {machine.LevelQuotas, limited, &flotillav1.CompactRequest{Revision: 1}, false},
-		"without a limit":                 {machine.LevelQuotas, tenancy.Limits{}.WithDefaults(), &flotillav1.PutRequest{Key: []byte("k")}, false},
-		"older nodes are in the cluster":  {1, limited, &flotillav1.PutRequest{Key: []byte("k")}, false},
-		"the level is not known yet":      {0, limited, &flotillav1.PutRequest{Key: []byte("k")}, false},
-		"a later level is one with these": {machine.LevelQuotas + 1, limited, &flotillav1.PutRequest{Key: []byte("k")}, true},
+		"put":                            {machine.LevelQuotas, limited, &flotillav1.PutRequest{Key: []byte("k")}, true},
+		"transaction":                    {machine.LevelQuotas, limited, &flotillav1.TxnRequest{RequestId: "r"}, true},
+		"delete":                         {machine.LevelQuotas, limited, deleteOf("k"), false},
+		"compact":                        {machine.LevelQuotas, limited, &flotillav1.CompactRequest{Revision: 1}, false},
+		"without a limit":                {machine.LevelQuotas, tenancy.Limits{}.WithDefaults(), &flotillav1.PutRequest{Key: []byte("k")}, false},
+		"older nodes are in the cluster": {1, limited, &flotillav1.PutRequest{Key: []byte("k")}, false},
+		"the level is not known yet":     {0, limited, &flotillav1.PutRequest{Key: []byte("k")}, false},
+		"a later feature level":          {machine.LevelQuotas + 1, limited, &flotillav1.PutRequest{Key: []byte("k")}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -76,7 +76,8 @@ func TestCommandsCarryTheStorageLimit(t *testing.T) {
 	}
 }
 
-// Ending a lease counts as a write, because it deletes keys. Commands omit the history retention if it is the default.
+// Write commands carry the tenant's history retention, unless it is the default. Revoking a lease counts as a write, because it deletes
+// keys.
 func TestWritesCarryTheHistoryRetention(t *testing.T) {
 	t.Parallel()
 	day := tenancy.Limits{HistorySeconds: 86_400}.WithDefaults()
@@ -114,7 +115,8 @@ func deleteOf(key string) *flotillav1.DeleteRequest {
 	return &flotillav1.DeleteRequest{Target: &flotillav1.DeleteRequest_Key{Key: []byte(key)}}
 }
 
-// A command is retried if a node has not yet seen the new feature level. An unsupported command fails immediately.
+// If a node rejects a command because it has not yet seen the cluster's new feature level, the command is retried. A command that requires
+// a level above the cluster's fails immediately.
 func TestLevelIsRaisedWhileCommandsRun(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -171,11 +173,11 @@ func TestCommandsHaveTheWeightOfTheirTenant(t *testing.T) {
 
 		_, err = router.Propose(ctx, 2, tenancy.SystemTenant, putOf(""))
 		require.ErrorIs(t, err, tenancy.ErrPermissionDenied)
-		require.Zero(t, host.weight, "what the platform does for a tenant is not in the tenant's line")
+		require.Zero(t, host.weight, "system commands do not use the calling tenant's weight")
 	}
 }
 
-// A nearly full disk accepts only the calls that are marked as freeing space.
+// A pipelined lock release must be marked as freeing space, because a node with a nearly full disk accepts only such commands.
 func TestPipelinedReleaseFreesSpace(t *testing.T) {
 	t.Parallel()
 	host := &oneCommand{}

@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A call is neither proposed nor queried until every node supports it.
+// A lock request, whether it reads or writes, is rejected until the cluster's feature level shows that every node supports it.
 func TestCallsRequireTheFeatureLevel(t *testing.T) {
 	t.Parallel()
 	for _, request := range []route.Request{
@@ -54,7 +54,7 @@ func TestNewFieldsRequireTheFeatureLevel(t *testing.T) {
 	require.ErrorAs(t, kv.CheckActions(tenancy.Permissions{{Actions: tenancy.ActionInspect}}), new(*shards.LevelError))
 }
 
-// A call carries everything that the state machine needs to know about its caller.
+// The command for a lock request carries the caller's request ID, limits and permissions, because the state machine enforces them.
 func TestCallsCarryCallerDetails(t *testing.T) {
 	t.Parallel()
 	host := &oneCommand{}
@@ -73,11 +73,11 @@ func TestCallsCarryCallerDetails(t *testing.T) {
 	require.True(t, host.last.GetCompared())
 	require.EqualValues(t, 3, host.last.GetKeysMax())
 	require.Equal(t, machine.OpOf(sent).Level, host.last.GetLevel())
-	require.Nil(t, host.last.GetWritable(), "it may write everything")
+	require.Nil(t, host.last.GetWritable(), "the caller may write every key")
 	require.Len(t, host.last.GetTouchable(), len(machine.OnLeases()))
 	require.EqualValues(t, machine.OnLeases()[0].ID, host.last.GetTouchable()[0].GetProcedure())
 	require.Equal(t, [][]byte{[]byte("a/")}, host.last.GetTouchable()[0].GetNames().GetPrefixes())
-	require.Empty(t, host.last.GetTouchable()[1].GetNames().GetPrefixes(), "it may receive from no queue")
+	require.Empty(t, host.last.GetTouchable()[1].GetNames().GetPrefixes(), "the caller may not receive from any queue")
 
 	host.last.Reset()
 	_, err = route.Do[proto.Message](ctx, kv, &flotillav1.AcquireLockRequest{Name: "b/1", Lease: 7})

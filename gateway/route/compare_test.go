@@ -17,8 +17,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A request that reuses a request ID is compared with the original, once the feature level allows it. The comparison uses the
-// requests as the client sent them.
+// A command with a request ID is marked as Compared, once the feature level allows it. The shard then checks that a retry equals the
+// original request. The gateway must therefore leave the request as the client sent it, even when it chooses a lease ID.
 func TestRetriesAreComparedWithTheOriginalRequest(t *testing.T) {
 	t.Parallel()
 	put := &flotillav1.PutRequest{Key: []byte("k"), Value: []byte("v"), RequestId: "r"}
@@ -52,13 +52,13 @@ func TestRetriesAreComparedWithTheOriginalRequest(t *testing.T) {
 			require.Equal(t, c.compared, host.last.GetCompared())
 			chosen := host.last.GetGrantLease()
 			if !c.compared {
-				require.Zero(t, chosen.GetId(), "older nodes do not know it")
+				require.Zero(t, chosen.GetId(), "older nodes do not support this field")
 				require.Equal(t, chosen != nil, chosen.GetRequest().GetId() != 0)
 				return
 			}
 			if chosen != nil {
 				require.True(t, proto.Equal(c.request, chosen.GetRequest()), "%v", chosen)
-				require.NotEqual(t, chosen.GetId() != 0, chosen.GetRequest().GetId() != 0, "one of them is chosen")
+				require.NotEqual(t, chosen.GetId() != 0, chosen.GetRequest().GetId() != 0, "either the gateway or the client chooses the lease ID")
 			}
 			encoded, err := proto.Marshal(&host.last)
 			require.NoError(t, err)

@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// New kinds of fence require their feature level. Unfenced requests are unaffected.
+// A lease grant, lease revocation or compaction requires LevelFences only if it has a fencing token. A fenced put works at every level.
 func TestNewFenceKindsRequireTheFeatureLevel(t *testing.T) {
 	t.Parallel()
 	fence := &flotillav1.Fence{Lock: "a", Token: 1}

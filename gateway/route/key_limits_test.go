@@ -88,7 +88,7 @@ func TestConcurrentRewritesOfALimitedKeyAreBounded(t *testing.T) {
 	} {
 		host := &fakeHost{}
 		p, succeeded := countingPipeline(newMetered(host))
-		for range 2 { // completed rewrites no longer count
+		for range 2 { // the second round checks that completed writes no longer count toward the limit
 			for i := range 10 {
 				rewrite := put(uint64(i), "k")
 				rewrite.GetPut().Value, rewrite.GetPut().IgnoreValue = nil, true

@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Clients get rate-limited hints about leaders on other nodes.
+// A pipeline notifies its client when another node leads a namespace's shard. It repeats the same hint at most once per second.
 func TestRemoteLeadersAreHinted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -34,18 +34,18 @@ func TestRemoteLeadersAreHinted(t *testing.T) {
 		require.Equal(t, []string{"default n2"}, run(put(1, "a"), put(2, "b"), get(3, "c")))
 		require.Empty(t, run(put(4, "a")))
 		<-time.After(time.Second)
-		require.Equal(t, []string{"default n2"}, run(get(5, "a")), "one who was told may have forgotten it")
+		require.Equal(t, []string{"default n2"}, run(get(5, "a")), "the hint is repeated after a second")
 		f.set(func() { f.leader, f.believed = "n3", "n3" })
-		require.Equal(t, []string{"default n3"}, run(put(6, "a")), "a new leader is told at once")
+		require.Equal(t, []string{"default n3"}, run(put(6, "a")), "a new leader is reported immediately")
 
 		<-time.After(time.Second)
 		replica := get(7, "a")
 		replica.GetGet().Serializable = true
-		require.Empty(t, run(replica), "any node answers this one")
+		require.Empty(t, run(replica), "any node can serve a serializable read")
 		f.set(func() { f.fail["n3"] = func() error { return errors.New("broken") } })
-		require.Empty(t, run(put(8, "a")), "one who fails is recommended to nobody")
+		require.Empty(t, run(put(8, "a")), "there is no hint for a failing node")
 		f.set(func() { f.leader, f.believed = "n1", "n1" })
-		require.Empty(t, run(put(9, "a")), "it is here")
+		require.Empty(t, run(put(9, "a")), "there is no hint if the local node is the leader")
 		p.Wait()
 	})
 }

@@ -54,7 +54,7 @@ func (h *leaseHost) Submit(_ shards.ShardID, call *shards.Call) error {
 	return nil
 }
 
-// renewing holds the callers that renew leases in one test.
+// renewing is a fixture for tests in which several callers renew leases concurrently.
 type renewing struct {
 	t    *testing.T
 	ctx  context.Context //nolint:containedctx // each caller's
@@ -97,7 +97,7 @@ func TestRenewalsAreBatchedWhileOneIsInFlight(t *testing.T) {
 			synctest.Wait()
 		}
 		start(1)
-		require.Equal(t, []int{1}, r.host.commands, "a lone one waits for nobody")
+		require.Equal(t, []int{1}, r.host.commands, "the first renewal is sent immediately")
 		for i := range int64(100) {
 			start(100+i, 200+i, 1)
 		}
@@ -117,7 +117,7 @@ func TestRenewalsAreBatchedWhileOneIsInFlight(t *testing.T) {
 		start2 := make(chan error, 1)
 		go func() { start2 <- r.renew(r.ctx, 6) }()
 		synctest.Wait()
-		require.Len(t, r.host.commands, 5, "then the line begins anew")
+		require.Len(t, r.host.commands, 5, "a renewal is sent immediately once the queue is empty")
 		r.host.answer <- nil
 		require.NoError(t, <-start2)
 	})
@@ -181,7 +181,7 @@ func TestQueuedRenewalsAreBounded(t *testing.T) {
 	})
 }
 
-// brokenHost panics.
+// brokenHost is a fake host that panics on every command.
 type brokenHost struct{ fakeHost }
 
 func (*brokenHost) Submit(shards.ShardID, *shards.Call) error { panic("a bug") }

@@ -22,7 +22,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// answering is a pipeline on a cluster node. The test completes its calls.
+// answering is a pipeline whose writes are captured instead of being sent to other nodes. The test completes each with the answer method.
 type answering struct {
 	*route.Pipeline
 	t *testing.T
@@ -31,9 +31,9 @@ type answering struct {
 	nodes    []string       // the target node of each call
 	values   []string       // the value of each call
 	epochs   []uint64       // the route epoch of each call
-	calls    []*shards.Call // not yet answered
+	calls    []*shards.Call // the calls that are still pending
 	answered map[uint64]error
-	// came, if set, is called with each call's value.
+	// came, if set, is called with the value of each submitted write.
 	came func(value string)
 }
 
@@ -138,11 +138,11 @@ func TestRejectedWritesAreRetriedInOrder(t *testing.T) {
 		a.answer(1, moved()) // write 2 is rejected first
 		a.Start(ctx, []*flotillav1.Operation{valued(4, "a"), get(5, "a")})
 		time.Sleep(pauseOver) //nolint:forbidigo // the bubble's time
-		require.Len(t, a.wrote(), 3, "2 waits for 1, and what is later of its key for 2")
+		require.Len(t, a.wrote(), 3, "write 2 waits for write 1, and later operations on the key wait for write 2")
 		a.answer(0, moved())
 		time.Sleep(pauseOver) //nolint:forbidigo // the bubble's time
-		require.Equal(t, []string{"1", "2", "3", "1", "2"}, a.wrote(), "both again, in their order")
-		require.Equal(t, []string{"n2", "n2", "n2", "n3", "n3"}, a.nodes, "where they were led")
+		require.Equal(t, []string{"1", "2", "3", "1", "2"}, a.wrote(), "both writes are retried in order")
+		require.Equal(t, []string{"n2", "n2", "n2", "n3", "n3"}, a.nodes, "the retries follow the leader hint")
 		a.answer(0, nil) // write 3
 		a.answer(0, nil) // write 1
 		require.Len(t, a.wrote(), 5)
@@ -158,7 +158,7 @@ func TestRejectedWritesAreRetriedInOrder(t *testing.T) {
 	})
 }
 
-// A write is not retried once a later write to its key has overtaken it.
+// A rejected write is not retried if a later write to the same key may have been applied, because that would reorder the writes.
 func TestOvertakenWriteIsRejected(t *testing.T) {
 	t.Parallel()
 	for name, later := range map[string]error{"applied": nil, "refused by the state": mvcc.ErrKeyExists, "unknown": shards.ErrOutcomeUnknown} {
@@ -172,7 +172,7 @@ func TestOvertakenWriteIsRejected(t *testing.T) {
 				a.answer(0, moved())
 				a.answer(0, later)    // write 2
 				time.Sleep(pauseOver) //nolint:forbidigo // the bubble's time
-				require.Equal(t, []string{"1", "2", "3", "3"}, a.wrote(), "3 may, 1 may not")
+				require.Equal(t, []string{"1", "2", "3", "3"}, a.wrote(), "write 3 is retried, but write 1 is not")
 				a.answer(0, nil)
 				a.Wait()
 				var noLeader *shards.NotLeaderError
@@ -345,7 +345,7 @@ func TestStaleRouteIsRefreshed(t *testing.T) {
 	})
 }
 
-// A pipeline also refreshes its routes, and preserves per-key order meanwhile.
+// When a namespace moves, a pipeline looks up the new route and retries its rejected writes there, in order for each key.
 func TestPipelineFollowsItsNamespace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -365,7 +365,7 @@ func TestPipelineFollowsItsNamespace(t *testing.T) {
 		}
 		require.Equal(t, 2, moving.found, "one look-up serves all that need it")
 		require.ElementsMatch(t, []string{"1", "2", "3"}, a.wrote()[5:])
-		require.Equal(t, []uint64{2, 2, 2}, a.epochs[5:], "at once, by the new route")
+		require.Equal(t, []uint64{2, 2, 2}, a.epochs[5:], "the writes are retried immediately on the new route")
 		for range 3 {
 			a.answer(0, nil)
 		}
@@ -404,7 +404,7 @@ func TestWritesToAKeyUseOneRouteAtATime(t *testing.T) {
 	})
 }
 
-// Reads also follow a moved namespace, and get an error if it was deleted.
+// A pipelined read is retried on the new route if its namespace has moved, and fails if the namespace was deleted.
 func TestPipelinedReadFollowsItsNamespace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -160,13 +160,13 @@ func TestReadAndWriteOfOneKeyDoNotOvertakeEachOther(t *testing.T) {
 		ctx := asTenant(t.Context(), tenancy.FullAccess())
 		p.Start(ctx, []*flotillav1.Operation{put(1, "a"), put(2, "a"), get(3, "a"), get(4, "a"), put(5, "a"), put(6, "b")})
 		synctest.Wait()
-		require.Equal(t, []string{"put a", "put a", "put b"}, host.seen(), "writes go on together, other keys at once")
+		require.Equal(t, []string{"put a", "put a", "put b"}, host.seen(), "consecutive writes and writes to other keys do not wait")
 		host.answerPut()
 		synctest.Wait()
 		require.Len(t, host.seen(), 3, "the reads wait for both writes")
 		host.answerPut()
 		synctest.Wait()
-		require.Equal(t, []string{"put a", "put a", "put b", "get"}, host.seen(), "both reads share one state")
+		require.Equal(t, []string{"put a", "put a", "put b", "get"}, host.seen(), "both reads are sent in one batch")
 		host.endRead()
 		synctest.Wait()
 		require.Equal(t, "put a", host.seen()[4], "and the write after them goes last")
@@ -304,14 +304,14 @@ func TestEveryPartOfARequestMustBeAllowed(t *testing.T) {
 		permissions tenancy.Permissions
 		operation   *flotillav1.Operation
 	}{
-		"a read needs to read":                      {writeOnA, get(1, "a")},
-		"a write needs to write":                    {readOnA, put(1, "a")},
-		"another key":                               {bothOnA, put(1, "b")},
-		"a write that answers what was there reads": {writeOnA, putPrev},
-		"a comparison reads":                        {writeOnA, txn("a", "a")},
-		"a comparison of another key":               {bothOnA, txn("b", "a")},
-		"a write deep in a transaction":             {bothOnA, txn("a", "b")},
-		"a range of all keys":                       {bothOnA, everything},
+		"a read needs to read":   {writeOnA, get(1, "a")},
+		"a write needs to write": {readOnA, put(1, "a")},
+		"another key":            {bothOnA, put(1, "b")},
+		"returning the previous value requires read access": {writeOnA, putPrev},
+		"a comparison reads":            {writeOnA, txn("a", "a")},
+		"a comparison of another key":   {bothOnA, txn("b", "a")},
+		"a write deep in a transaction": {bothOnA, txn("a", "b")},
+		"a range of all keys":           {bothOnA, everything},
 	} {
 		host := &fakeHost{}
 		p := newPipeline(host)

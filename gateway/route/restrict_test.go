@@ -13,8 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Only the shard knows a lease's keys, so commands carry the caller's write permissions. They are omitted for unrestricted
-// callers, and while older nodes would ignore them.
+// Commands that use a lease carry the key prefixes that the caller may write, because only the shard knows which keys are attached to the
+// lease. The prefixes are omitted if the caller may write every key, or if the cluster still has older nodes.
 func TestLeaseCommandsCarryWritePermissions(t *testing.T) {
 	t.Parallel()
 	some := tenancy.Permissions{
@@ -39,16 +39,16 @@ func TestLeaseCommandsCarryWritePermissions(t *testing.T) {
 		request     route.Request
 		writable    []string // nil if the command omits the permissions
 	}{
-		"put on a lease":       {machine.LevelCallers, some, put(7), []string{"a", "b"}},
-		"put":                  {machine.LevelCallers, some, put(0), nil},
-		"transaction":          {machine.LevelCallers, some, putIn(7), []string{"a", "b"}},
-		"nested transaction":   {machine.LevelCallers, some, txn(&flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Txn{Txn: putIn(7)}}), []string{"a", "b"}},
-		"without a lease":      {machine.LevelCallers, some, putIn(0), nil},
-		"revoke":               {machine.LevelCallers, some, &flotillav1.RevokeLeaseRequest{Id: 7}, []string{"a", "b"}},
-		"revoke and no more":   {machine.LevelCallers, some[:1], &flotillav1.RevokeLeaseRequest{Id: 7}, []string{}},
-		"delete":               {machine.LevelCallers, some, deleteOf("a"), nil},
-		"by who may do it all": {machine.LevelCallers, tenancy.FullAccess(), &flotillav1.RevokeLeaseRequest{Id: 7}, nil},
-		"older nodes":          {machine.LevelCallers - 1, some, &flotillav1.RevokeLeaseRequest{Id: 7}, nil},
+		"put on a lease":                  {machine.LevelCallers, some, put(7), []string{"a", "b"}},
+		"put":                             {machine.LevelCallers, some, put(0), nil},
+		"transaction":                     {machine.LevelCallers, some, putIn(7), []string{"a", "b"}},
+		"nested transaction":              {machine.LevelCallers, some, txn(&flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Txn{Txn: putIn(7)}}), []string{"a", "b"}},
+		"without a lease":                 {machine.LevelCallers, some, putIn(0), nil},
+		"revoke":                          {machine.LevelCallers, some, &flotillav1.RevokeLeaseRequest{Id: 7}, []string{"a", "b"}},
+		"revoke without write permission": {machine.LevelCallers, some[:1], &flotillav1.RevokeLeaseRequest{Id: 7}, []string{}},
+		"delete":                          {machine.LevelCallers, some, deleteOf("a"), nil},
+		"with full access":                {machine.LevelCallers, tenancy.FullAccess(), &flotillav1.RevokeLeaseRequest{Id: 7}, nil},
+		"older nodes":                     {machine.LevelCallers - 1, some, &flotillav1.RevokeLeaseRequest{Id: 7}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -57,7 +57,7 @@ func TestLeaseCommandsCarryWritePermissions(t *testing.T) {
 			ctx := tenancy.NewContext(t.Context(), &tenancy.Principal{Tenant: "t", Permissions: c.permissions, Limits: tenancy.Limits{}.WithDefaults()})
 			_, err := route.Do[proto.Message](ctx, kv, c.request)
 			require.Error(t, err)
-			require.NotZero(t, host.last.GetNamespaceId(), "it was let in")
+			require.NotZero(t, host.last.GetNamespaceId(), "the request was admitted")
 			var want *internalv1.KeyPrefixes
 			if c.writable != nil {
 				want = &internalv1.KeyPrefixes{}

@@ -35,14 +35,14 @@ func TestQueriesPreferTheLocalReplica(t *testing.T) {
 		require.Equal(t, []string{"get n1", "get n2"}, f.attempts(), "a replica that is cut off is not waited for")
 		require.Equal(t, time.Second, time.Since(start))
 		require.NoError(t, getOne(t.Context(), r, shards.Linearizable))
-		require.Equal(t, []string{"get n1", "get n2", "get n2"}, f.attempts(), "not by each query")
+		require.Equal(t, []string{"get n1", "get n2", "get n2"}, f.attempts(), "the next query skips the lagging replica")
 		require.NoError(t, getOne(t.Context(), r, shards.Serializable))
-		require.Equal(t, "get n1", f.attempts()[3], "it may lag")
+		require.Equal(t, "get n1", f.attempts()[3], "a serializable read may use the lagging replica")
 
 		f.set(func() { f.behind, f.asked = false, nil })
 		time.Sleep(3 * time.Second) //nolint:forbidigo // the bubble's time
 		require.NoError(t, getOne(t.Context(), r, shards.Linearizable))
-		require.Equal(t, []string{"get n1"}, f.attempts(), "until later")
+		require.Equal(t, []string{"get n1"}, f.attempts(), "the local replica is tried again after a while")
 
 		f.set(func() { f.here, f.asked = false, nil })
 		f.set(func() { f.fail["n1"], f.fail["n2"] = unreachable, unreachable })
@@ -92,7 +92,7 @@ func TestQueriesWaitForTheOnlyReplica(t *testing.T) {
 	})
 }
 
-// A replica may catch up just as the query is about to fail over.
+// A query succeeds even if the local replica catches up at the exact moment when the query would fail over to another node.
 func TestReplicaCatchesUpJustBeforeFailover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -104,7 +104,7 @@ func TestReplicaCatchesUpJustBeforeFailover(t *testing.T) {
 	})
 }
 
-// Backups read from a follower, and fall back to the leader.
+// A full backup reads from a follower, and falls back to the leader. Other exports read from the local replica.
 func TestBackupsPreferAFollower(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -215,9 +215,9 @@ func TestCommandsFindTheLeader(t *testing.T) {
 		prepare func(f *fleet)
 		want    []string
 	}{
-		"where the replica here says it is": {func(*fleet) {}, []string{"put n2"}},
-		"which is here":                     {func(f *fleet) { f.leader, f.believed = "n1", "n1" }, []string{"put n1"}},
-		"where those say who are asked in error": {
+		"as reported by the local replica": {func(*fleet) {}, []string{"put n2"}},
+		"on the local node":                {func(f *fleet) { f.leader, f.believed = "n1", "n1" }, []string{"put n1"}},
+		"by a hint from a follower": {
 			func(f *fleet) { f.leader, f.named = "n3", "n3" }, []string{"put n2", "put n3"},
 		},
 		"without a replica here, by asking in turn": {
@@ -228,7 +228,7 @@ func TestCommandsFindTheLeader(t *testing.T) {
 			func(f *fleet) { f.here, f.hosts, f.leader, f.named = false, []string{"n4", "n5", "n6"}, "n6", "n6" },
 			[]string{"put n4", "put n6"},
 		},
-		"when the one that is believed in is gone": {
+		"when the presumed leader is unreachable": {
 			func(f *fleet) { f.fail["n2"], f.leader = unreachable, "n3" }, []string{"put n2", "put n3"},
 		},
 		"when its replica was moved away": {
@@ -254,7 +254,7 @@ func TestCommandsFindTheLeader(t *testing.T) {
 				require.Zero(t, time.Since(start), "a hint is followed at once")
 				_, err = r.Propose(t.Context(), 2, "t", putOf(""))
 				require.NoError(t, err)
-				require.Equal(t, append(slices.Clone(c.want), c.want[len(c.want)-1]), f.attempts(), "it remembers")
+				require.Equal(t, append(slices.Clone(c.want), c.want[len(c.want)-1]), f.attempts(), "the router remembers the leader")
 			})
 		})
 	}
@@ -283,7 +283,7 @@ func TestTheOnlyReplicaIsRetried(t *testing.T) {
 		f.hosts, f.leader, f.named, f.believed = nil, "n1", "", "n1"
 		f.fail["n1"] = func() error {
 			delete(f.fail, "n1")
-			return &shards.NotLeaderError{Shard: 2} // it is not ready to lead yet
+			return &shards.NotLeaderError{Shard: 2} // the replica is not ready to lead yet
 		}
 		_, err := f.router().Propose(t.Context(), 2, "t", putOf(""))
 		require.NoError(t, err)
@@ -291,7 +291,7 @@ func TestTheOnlyReplicaIsRetried(t *testing.T) {
 	})
 }
 
-// Retries stop at the caller's deadline, regardless of their number.
+// While a shard has no leader, a command is retried until the caller's deadline. There is no limit on the number of attempts.
 func TestShardWithoutALeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -303,7 +303,7 @@ func TestShardWithoutALeader(t *testing.T) {
 		defer cancel()
 		_, err := r.Propose(ctx, 2, "t", putOf("r"))
 		var noLeader *shards.NotLeaderError
-		require.ErrorAs(t, err, &noLeader, "it surely was not applied, and the caller is told so")
+		require.ErrorAs(t, err, &noLeader, "the error shows that the command was not applied")
 		require.LessOrEqual(t, time.Since(start), 3*time.Second)
 		require.Greater(t, time.Since(start), 2*time.Second)
 		require.Less(t, len(f.attempts()), 200)
@@ -316,7 +316,7 @@ func TestShardWithoutALeader(t *testing.T) {
 		start = time.Now()
 		_, err = r.Propose(t.Context(), 2, "t", putOf(""))
 		require.NoError(t, err)
-		require.Less(t, time.Since(start), time.Second, "it notices the new one soon")
+		require.Less(t, time.Since(start), time.Second, "the router finds the new leader quickly")
 	})
 }
 

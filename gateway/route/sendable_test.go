@@ -24,11 +24,11 @@ func TestScheduleCommandsCarrySendPermissions(t *testing.T) {
 		request     route.Request
 		says        bool
 	}{
-		"run":                  {machine.LevelSendable, some, run, true},
-		"resume":               {machine.LevelSendable, some, &flotillav1.PauseScheduleRequest{Name: "a", Resume: true}, true},
-		"delete":               {machine.LevelSendable, some, &flotillav1.DeleteScheduleRequest{Name: "a"}, false},
-		"by who may do it all": {machine.LevelSendable, tenancy.FullAccess(), run, false},
-		"older nodes":          {machine.LevelSendable - 1, some, run, false},
+		"run":              {machine.LevelSendable, some, run, true},
+		"resume":           {machine.LevelSendable, some, &flotillav1.PauseScheduleRequest{Name: "a", Resume: true}, true},
+		"delete":           {machine.LevelSendable, some, &flotillav1.DeleteScheduleRequest{Name: "a"}, false},
+		"with full access": {machine.LevelSendable, tenancy.FullAccess(), run, false},
+		"older nodes":      {machine.LevelSendable - 1, some, run, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -37,7 +37,7 @@ func TestScheduleCommandsCarrySendPermissions(t *testing.T) {
 			ctx := tenancy.NewContext(t.Context(), &tenancy.Principal{Tenant: "t", Permissions: c.permissions, Limits: tenancy.Limits{}.WithDefaults()})
 			_, err := route.Do[proto.Message](ctx, kv, proto.CloneOf(c.request))
 			require.Error(t, err)
-			require.NotZero(t, host.last.GetNamespaceId(), "it was let in")
+			require.NotZero(t, host.last.GetNamespaceId(), "the request was admitted")
 			var want *internalv1.KeyPrefixes
 			if c.says {
 				want = &internalv1.KeyPrefixes{Prefixes: [][]byte{[]byte("a")}}

@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A slow write reports its wait for a leader, and the node that finally served it.
+// The slow log shows how long a forwarded request waited for a leader or replica, and which node finally served the request.
 func TestSlowRequestsReportForwarding(t *testing.T) {
 	t.Parallel()
 	for _, pipelined := range []bool{false, true} {

@@ -20,7 +20,7 @@ func TestTopTargets(t *testing.T) {
 	require.NoError(t, prototext.Unmarshal([]byte(`compare {key: "a"} success {put {key: "a"}} success {delete {key: "b"}}
 		failure {range {keys {prefix: "a"}}} failure {}`), txn))
 	require.Equal(t, []top.Target{{Key: []byte("a")}, {Key: []byte("b")}, {Key: []byte("a"), Range: true}}, appendTargets(nil, machine.OpOf(txn), txn))
-	for _, op := range machine.Requests() { // a throttled request has not been validated
+	for _, op := range machine.Requests() { // empty requests must not panic, because throttled requests are not validated
 		require.NotPanics(t, func() { appendTargets(nil, op, op.Request()) })
 	}
 }

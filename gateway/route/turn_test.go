@@ -10,7 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Operations queued behind a read are not cancelled when it finishes.
+// Operations that are queued behind a read are not cancelled when that read finishes.
 func TestQueuedReadOutlivesThePreviousRead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -29,7 +29,7 @@ func TestQueuedReadOutlivesThePreviousRead(t *testing.T) {
 	})
 }
 
-// Single-key reads that arrive while others are in flight are sent as a batch when one finishes.
+// A pipeline has at most two batches of single-key reads in flight. Further reads wait, and are then sent together as one batch.
 func TestConcurrentReadsAreBatched(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -13,7 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A watch requires read access to its whole range. A rejection is sent on the stream, which stays open.
+// A watch requires the watch permission for its whole range, and the read permission is not enough. A rejection is sent as a response on
+// the stream, which stays open.
 func TestWatchPermissions(t *testing.T) {
 	t.Parallel()
 	watching := tenancy.Permissions{{Actions: tenancy.ActionWatch, Namespace: "default", Prefix: []byte("mine/")}}

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/traces"
 )
 
-// ended counts the spans that were recorded.
+// ended makes the given number of calls. It returns how many of them started a span, and how many were recorded.
 func ended(t *testing.T, sampling traces.Sampling, calls int, parent func(i int) string) (begun, recorded int) {
 	t.Helper()
 	spans := tracetest.NewSpanRecorder()
@@ -25,14 +25,15 @@ func ended(t *testing.T, sampling traces.Sampling, calls int, parent func(i int)
 		}
 		begun++
 		_, part := tracer.Part(ctx, "part")
-		require.Equal(t, span.IsRecording(), part != nil, "a trace is whole or nothing")
+		require.Equal(t, span.IsRecording(), part != nil, "a child span is recorded if and only if its parent is")
 		traces.End(part, nil)
 		traces.End(span, nil)
 	}
 	return begun, len(spans.Ended()) / 2
 }
 
-// Each OTEL_TRACES_SAMPLER value behaves as in the OpenTelemetry SDK. Calls without a parent trace are not sampled twice.
+// Each OTEL_TRACES_SAMPLER value behaves as in the OpenTelemetry SDK. For calls without a parent trace, the sampling ratio is applied only
+// once, although both the tracer and the SDK sample.
 func TestSamplers(t *testing.T) {
 	const calls = 5000
 	about := func(t *testing.T, ratio float64, got int) {
@@ -69,7 +70,7 @@ func TestSamplers(t *testing.T) {
 			for parent, want := range map[string]float64{"": c.without, "nonsense": c.without, "00-00-00-00": c.without} {
 				begun, recorded := ended(t, sampling, calls, func(int) string { return parent })
 				about(t, want, recorded)
-				require.Equal(t, recorded, begun, "nothing is begun in vain")
+				require.Equal(t, recorded, begun, "every started span is recorded")
 			}
 			_, recorded := ended(t, sampling, calls, traceOf("01"))
 			about(t, c.sampled, recorded)

@@ -113,9 +113,9 @@ func TestWaits(t *testing.T) {
 func TestFullQueueRejectsResponses(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct{ bytesMax, ofOthers int }{
-		"the bound":         {100, 0},
-		"that of a tenant":  {1 << 20, 1<<18 - 100},
-		"both at one place": {100, 1<<18 - 100},
+		"the bound":           {100, 0},
+		"the tenant's limit":  {1 << 20, 1<<18 - 100},
+		"both limits at once": {100, 1<<18 - 100},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -27,7 +27,7 @@ func TestOneTenantCanUseAQuarterOfTheBuffer(t *testing.T) {
 	require.True(t, part.Take(1<<20))
 }
 
-// Any number of tenants with unread responses leave capacity for others, and stay within the total limit.
+// Even when many tenants fill their shares of the buffer with unread responses, another tenant can still reserve space.
 func TestSlowTenantsLeaveCapacityForOthers(t *testing.T) {
 	t.Parallel()
 	for _, tenants := range []int{1, 4, 16, 100, 1000} {
@@ -107,7 +107,8 @@ func TestRandomReservationsKeepTheLimitAndTotals(t *testing.T) {
 	})
 }
 
-// Invariant N1 holds under concurrent reservations. A small reservation is never rejected because of oversized ones that fail.
+// Concurrent reservations never exceed the total limit (invariant N1). A small reservation is never rejected because an oversized
+// reservation is being attempted at the same time.
 func TestConcurrentReservations(t *testing.T) {
 	t.Parallel()
 	const most = 1 << 20

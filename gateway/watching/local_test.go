@@ -19,7 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// replica gives this node a replica, whose namespaces are at revision 10.
+// replica extends the fake fleet with a replica on the local node. All namespaces of this replica are at revision 10.
 type replica struct {
 	*fleet
 	hub    *watch.Hub

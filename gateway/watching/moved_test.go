@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-// After a move, watches fail over from a lost node without looking up the namespace again.
+// After a namespace has moved, its watches remember the new shard. When their node fails, they fail over without another lookup.
 func TestMovedWatchesFailOverImmediately(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -59,7 +59,7 @@ func TestMovedWatchesFailOverImmediately(t *testing.T) {
 	})
 }
 
-// Only a few watches restart at a time, and an unresponsive node delays the others only briefly.
+// After a namespace moves, only four of its watches restart at a time. If they get no response, the next four start after 100 ms.
 func TestWatchRestartsAfterAMoveAreThrottled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

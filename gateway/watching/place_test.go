@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-// The lookup is retried while the catalog is unreachable, and the previous shard is remembered.
+// If the lookup of a moved namespace fails because the catalog is unreachable, the next FindAgain repeats it with the same old shard.
 func TestNamespaceLookupIsRetried(t *testing.T) {
 	t.Parallel()
 	down, asked := errors.New("the catalog cannot be reached"), []shards.ShardID(nil)

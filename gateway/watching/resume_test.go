@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-// interrupt cancels watch 1, like a replica that accepted it but cannot read its history.
+// interrupt cancels watch 1, as a replica does if it has accepted the watch but cannot read the history.
 func (s *fakeSource) interrupt() {
 	s.answers <- []watch.Answer{{WatchID: 1, Canceled: true, Err: &shards.NotLeaderError{Shard: 2}}}
 	synctest.Wait()

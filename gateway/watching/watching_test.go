@@ -70,8 +70,8 @@ func (f *fleet) OpenWatches(_ context.Context, node string, _ watch.Owner, _ tim
 	return s, nil
 }
 
-// source returns the last source of a node that got a request. Watches that move concurrently may each open a source,
-// and all but one are closed unused.
+// source returns the most recent stream to the given node that has received a request. It skips unused streams, because watches that fail
+// over concurrently may each open a stream, of which only one is kept.
 func (f *fleet) source(node string) *fakeSource {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -83,7 +83,7 @@ func (f *fleet) source(node string) *fakeSource {
 	return nil
 }
 
-// fakeSource records requests, and starts watches immediately at revision 10.
+// fakeSource fakes a watch stream to another node. It records requests, and starts watches immediately at revision 10.
 type fakeSource struct {
 	answers chan []watch.Answer
 	broken  chan error
@@ -170,7 +170,7 @@ func (s *fakeSource) breaks() {
 	s.broken <- &shards.UnreachableError{Node: "n", Cause: errors.New("broken")}
 }
 
-// told returns the caller's responses as text.
+// told waits for the caller's next responses, and returns them as text.
 func told(t *testing.T, w *caller) string {
 	t.Helper()
 	answers, err := w.Next(t.Context(), nil)
@@ -351,13 +351,13 @@ func TestWatchFailsOver(t *testing.T) {
 		n3 := f.source("n3")
 		require.Contains(t, n3.seen(), "begin 1 of 1024 on 2 from 15")
 		require.Contains(t, n3.seen(), "begin 2 of 1024 on 2 from 5")
-		require.Contains(t, n3.seen(), "progress 2", "what was asked is asked again")
+		require.Contains(t, n3.seen(), "progress 2", "the pending progress request is sent again")
 		silent(t, w)
 		n3.give(1, false, 15)
 		synctest.Wait()
 		require.Equal(t, "1 15", told(t, w))
 
-		// Watches also fail over when the node cancels them individually and reports their progress.
+		// A watch also fails over if a stopping node cancels it. The watch resumes at the revision that this node reported.
 		f.setHosts("n4")
 		n3.answers <- []watch.Answer{{WatchID: 1, Canceled: true, Err: shards.ErrStopping, Resume: 20}}
 		synctest.Wait()
@@ -392,7 +392,7 @@ func TestSplitRevisionResumesAfterFailover(t *testing.T) {
 		n3.give(1, true, 12, 12)
 		n3.give(1, true, 12, 12)
 		synctest.Wait()
-		require.Equal(t, "1 12-", told(t, w), "three of them were given before")
+		require.Equal(t, "1 12-", told(t, w), "three events of revision 12 were already delivered")
 		f.setHosts("n4")
 		n3.breaks()
 		synctest.Wait()
@@ -400,7 +400,7 @@ func TestSplitRevisionResumesAfterFailover(t *testing.T) {
 		n4.give(1, true, 12, 12, 12, 12)
 		n4.give(1, false, 12, 13)
 		synctest.Wait()
-		require.Equal(t, "1 12 13", told(t, w), "four of them")
+		require.Equal(t, "1 12 13", told(t, w), "four events of revision 12 were already delivered")
 	})
 }
 
@@ -457,7 +457,7 @@ func TestWatchesLeaveAnUnresponsiveNode(t *testing.T) {
 		var gone *shards.UnreachableError
 		require.ErrorAs(t, w.Begin(short, place(), watch.Spec{ID: 2}), &gone)
 		synctest.Wait()
-		require.NotSame(t, n2, f.source("n2"), "the other watch is begun anew")
+		require.NotSame(t, n2, f.source("n2"), "the other watch restarts on a new stream")
 		require.Equal(t, "begin 1 of 1024 on 2 from 5", f.source("n2").seen())
 		silent(t, w)
 	})

@@ -28,7 +28,7 @@ func rowsOf(n int) (rows []byte) {
 	return rows
 }
 
-// write makes a backup of three parts.
+// write writes a backup that is large enough to need several part files. It returns the backup's folder and rows.
 func write(t *testing.T, dir string, keys backup.Keys) (folder string, rows []byte) {
 	t.Helper()
 	w, err := backup.Create(t.Context(), backup.Dir(dir), keys, "acme", "live", time.Unix(1, 0))
@@ -47,7 +47,7 @@ func write(t *testing.T, dir string, keys backup.Keys) (folder string, rows []by
 	return w.Folder(), append(history, rest...)
 }
 
-// read reads all of a backup.
+// read returns all rows of a backup.
 func read(t *testing.T, dir string, keys backup.Keys, folder string) (rows []byte, err error) {
 	t.Helper()
 	m, err := backup.Open(t.Context(), backup.Dir(dir), folder)
@@ -88,19 +88,19 @@ func TestDamagedFilesAreRejected(t *testing.T) {
 	const first, second, manifest = "part-000001.zst", "part-000002.zst", "manifest.json"
 	for name, tt := range map[string]struct {
 		file string
-		edit func(data []byte) []byte // nil deletes it
+		edit func(data []byte) []byte // if nil, the file is deleted
 		want string
 	}{
-		"a part is missing":        {file: second, want: "is missing"},
-		"a part is cut off":        {file: first, edit: func(data []byte) []byte { return data[:len(data)/2] }, want: "is truncated"},
-		"a part is empty":          {file: first, edit: func([]byte) []byte { return nil }, want: "is truncated"},
-		"a bit of a part":          {file: second, edit: func(data []byte) []byte { data[len(data)/2] ^= 1; return data }, want: "is damaged"},
-		"a part is longer":         {file: second, edit: func(data []byte) []byte { return append(data, 0) }, want: "is damaged"},
-		"a foreign manifest":       {file: manifest, edit: func([]byte) []byte { return []byte(`{"name": "left-pad"}`) }, want: "not a backup manifest"},
-		"the manifest is no JSON":  {file: manifest, edit: func(data []byte) []byte { return data[:len(data)-20] }, want: "is damaged"},
-		"a digit of the manifest":  {file: manifest, edit: replace(`"revision":"7"`, `"revision":"8"`), want: "checksum mismatch"},
-		"the manifest is missing":  {file: manifest, want: "is incomplete"},
-		"a manifest from upstream": {file: manifest, edit: func([]byte) []byte { return newer }, want: "use a newer flotilla"},
+		"a part is missing":            {file: second, want: "is missing"},
+		"a part is cut off":            {file: first, edit: func(data []byte) []byte { return data[:len(data)/2] }, want: "is truncated"},
+		"a part is empty":              {file: first, edit: func([]byte) []byte { return nil }, want: "is truncated"},
+		"a bit of a part":              {file: second, edit: func(data []byte) []byte { data[len(data)/2] ^= 1; return data }, want: "is damaged"},
+		"a part is longer":             {file: second, edit: func(data []byte) []byte { return append(data, 0) }, want: "is damaged"},
+		"a foreign manifest":           {file: manifest, edit: func([]byte) []byte { return []byte(`{"name": "left-pad"}`) }, want: "not a backup manifest"},
+		"the manifest is no JSON":      {file: manifest, edit: func(data []byte) []byte { return data[:len(data)-20] }, want: "is damaged"},
+		"a digit of the manifest":      {file: manifest, edit: replace(`"revision":"7"`, `"revision":"8"`), want: "checksum mismatch"},
+		"the manifest is missing":      {file: manifest, want: "is incomplete"},
+		"a manifest in a newer format": {file: manifest, edit: func([]byte) []byte { return newer }, want: "use a newer flotilla"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -136,10 +136,10 @@ func replace(old, with string) func([]byte) []byte {
 	return func(data []byte) []byte { return []byte(strings.Replace(string(data), old, with, 1)) }
 }
 
-// newer returns a manifest in a future format.
+// newer is a manifest in a future format.
 var newer = backup.Seal([]byte(`{"format":2,"parts":"elsewhere"}`))
 
-// Arbitrary files are either rejected or yield whole rows.
+// FuzzFiles checks that reading a backup with arbitrary file contents either fails or returns only complete rows.
 func FuzzFiles(f *testing.F) {
 	dir := backup.Dir(f.TempDir())
 	w, err := backup.Create(f.Context(), dir, backup.Keys{}, "acme", "live", time.Unix(1, 0))
@@ -154,7 +154,7 @@ func FuzzFiles(f *testing.F) {
 	f.Add(manifest, part, false)
 	f.Add([]byte(`{"format":1,"parts":[{"name":"p","rows_bytes":9}]}`), part, true)
 	f.Fuzz(func(t *testing.T, manifest, part []byte, seal bool) {
-		if seal { // give it a valid checksum
+		if seal { // give the manifest a valid checksum
 			manifest = backup.Seal(backup.WithPart(manifest, part))
 		}
 		files := memory{"f/manifest.json": manifest}

@@ -111,7 +111,7 @@ func testPlace(t *testing.T, place Place) {
 	}
 	free, err = place.Claim(ctx, "acme.live.2")
 	require.NoError(t, err)
-	require.False(t, free, "another backup has it")
+	require.False(t, free, "another backup has claimed the folder")
 	folders, err := place.Folders(ctx)
 	require.NoError(t, err)
 	require.ElementsMatch(t, []string{"acme.live.1", "acme.live.2", "acme.live.10"}, folders)
@@ -119,7 +119,7 @@ func testPlace(t *testing.T, place Place) {
 	require.NoError(t, err)
 	require.WithinDuration(t, time.Now(), written, time.Minute)
 	require.NoError(t, place.Remove(ctx, "acme.live.1"))
-	require.NoError(t, place.Remove(ctx, "acme.live.1"), "it may be gone already")
+	require.NoError(t, place.Remove(ctx, "acme.live.1"), "removing a missing folder succeeds")
 	_, err = place.Read(ctx, "acme.live.1/part-000001.zst")
 	require.ErrorIs(t, err, fs.ErrNotExist)
 	folders, err = place.Folders(ctx)

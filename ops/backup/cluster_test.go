@@ -25,12 +25,12 @@ func TestTransientErrorsAreRetried(t *testing.T) {
 		answers []error
 		want    error
 	}{
-		"answered":             {answers: []error{nil}},
-		"cut off":              {answers: []error{cut, nobody, nil}},
-		"reset on connect":     {answers: []error{reset, nobody, nil}},
-		"refused":              {answers: []error{refused}, want: refused},
-		"refused after it was": {answers: []error{cut, refused}, want: refused},
-		"nobody is there":      {answers: []error{nobody}, want: nobody},
+		"answered":               {answers: []error{nil}},
+		"cut off":                {answers: []error{cut, nobody, nil}},
+		"reset on connect":       {answers: []error{reset, nobody, nil}},
+		"refused":                {answers: []error{refused}, want: refused},
+		"rejected after a retry": {answers: []error{cut, refused}, want: refused},
+		"nobody is there":        {answers: []error{nobody}, want: nobody},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -45,7 +45,8 @@ func TestTransientErrorsAreRetried(t *testing.T) {
 	}
 }
 
-// A hung node is abandoned quickly, a large part gets more time, and retries eventually stop.
+// A call to a hung node times out quickly. Each retry has a longer timeout, so that a large part can still be read. Retries stop after
+// retryFor.
 func TestBackupsFailOverFromHungNodes(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {

@@ -34,7 +34,7 @@ func WithPart(text, part []byte) []byte {
 	return text
 }
 
-// WritePacks writes a packed set with one arbitrary record of each kind.
+// WritePacks writes a packed backup set with one tenant record and one namespace record, which may contain arbitrary bytes.
 func WritePacks(ctx context.Context, place Place, tenant, namespace []byte) (*Found, error) {
 	w, err := (&Copier{Place: place}).beginSet(ctx, "", time.Now(), nil)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/internal/disktest"
 )
 
-// These tests are not parallel because they replace fsync.
+// useSync replaces fsync for the whole process until the test ends. Tests that call it must therefore not run in parallel.
 func useSync(t *testing.T, sync func(*os.File) error) {
 	t.Helper()
 	t.Cleanup(fsync.Replace(sync))
@@ -74,7 +74,8 @@ func TestFailedSyncIsNeverTrusted(t *testing.T) {
 	}
 }
 
-// The manifest's removal is durable before a part is removed (invariant F1).
+// Remove makes the deletion of the manifest durable before it deletes any part file (invariant F1). Otherwise a crash could leave a backup
+// that looks complete but lacks data.
 func TestRemoveSyncsBeforeItRemovesParts(t *testing.T) {
 	dir := Dir(t.TempDir())
 	folder, err := writeBackup(t, dir)

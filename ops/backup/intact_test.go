@@ -22,7 +22,7 @@ func damages() map[string]func(path string, data []byte) error {
 	}
 }
 
-// damage damages a backup's history.
+// damage applies do to the first history file of a backup.
 func damage(t *testing.T, dir backup.Dir, folder string, do func(string, []byte) error) {
 	t.Helper()
 	path := filepath.Join(string(dir), folder, "history-000001.zst")
@@ -60,7 +60,7 @@ func TestDamagedBackupIsNotUsedAsABase(t *testing.T) {
 				func() *backup.Found { return of(c.SaveTenant(ctx, "acme", true)) },
 				func() *backup.Found { set, _, err := c.SaveCluster(ctx, true); return of(set, err) },
 			} {
-				for _, place := range []backup.Place{dir, c.Place} { // with and without checker
+				for _, place := range []backup.Place{dir, c.Place} { // the wrapped Place does not implement the checker interface
 					c.Place, told = place, nil
 					first := save()
 					for first.Base != "" {

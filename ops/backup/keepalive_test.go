@@ -43,7 +43,7 @@ func (s sleepy) Read(ctx context.Context, name string) ([]byte, error) {
 	return s.Place.Read(ctx, name)
 }
 
-// A slow file must not let the backup or restore expire.
+// While a file is slow to read or write, the copier keeps calling the cluster, so that the backup or restore does not expire there.
 func TestSlowStorageDoesNotExpireABackup(t *testing.T) {
 	t.Parallel()
 	dir := Dir(t.TempDir())

@@ -23,7 +23,7 @@ import (
 // vault adds Object Lock to a local S3 server.
 type vault struct {
 	mu    sync.Mutex
-	until map[string]string // by path
+	until map[string]string // the retain-until date of each object, by path
 	// deaf makes the server accept locks without storing them.
 	deaf bool
 }
@@ -66,7 +66,7 @@ func hasContentMD5(r *http.Request) bool {
 	return err == nil && r.Header.Get("Content-Md5") == base64.StdEncoding.EncodeToString(sum[:])
 }
 
-// locksOf returns the distinct locks of a folder's files.
+// locksOf returns the distinct retain-until dates of a folder's files.
 func (v *vault) locksOf(folder string) map[string]bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -96,7 +96,7 @@ func writeOne(t *testing.T, place Place, now time.Time, base string, meanwhile f
 	return w.Folder()
 }
 
-// A base stays locked, and is not pruned, as long as any backup that depends on it.
+// A base backup stays locked, and is not pruned, for as long as any incremental backup that depends on it is locked.
 func TestIntegrationLockedBackups(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
@@ -136,7 +136,7 @@ func TestIntegrationLockedBackups(t *testing.T) {
 
 	require.NoError(t, place.Remove(t.Context(), third))
 	_, err = Open(t.Context(), plain, third)
-	require.NoError(t, err, "what is locked is not hidden")
+	require.NoError(t, err, "Remove leaves a locked backup readable")
 }
 
 func TestIntegrationLocationsWithoutObjectLockAreRejected(t *testing.T) {
@@ -161,7 +161,7 @@ func TestIntegrationLocationsWithoutObjectLockAreRejected(t *testing.T) {
 	require.ErrorContains(t, place.Write(t.Context(), "folder/part", []byte("rows")), "cannot confirm the lock")
 }
 
-// as_of reads a backup that has since been deleted and overwritten.
+// With the as_of parameter, a versioned bucket is read as it was at the given time, even if a backup was later deleted or overwritten.
 func TestIntegrationAsOfReadsOldObjectVersions(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)

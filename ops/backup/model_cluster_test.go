@@ -27,7 +27,7 @@ var (
 	errKilled       = errors.New("the process was killed")
 )
 
-// modelCluster is the state of a cluster. Its jobs implement the API.
+// modelCluster is the state of a simulated cluster. The job type implements the cluster's admin API on top of this state.
 type modelCluster struct {
 	id         string
 	packed     bool
@@ -35,7 +35,7 @@ type modelCluster struct {
 	namespaces map[string]*modelNamespace
 	// departed holds the names that have moved to the other cluster.
 	departed map[string]bool
-	// changes lists the changed namespaces. A mark is an index into it.
+	// changes lists the namespaces in the order in which they changed. The mark that MarkCluster returns is an index into this list.
 	changes []string
 }
 
@@ -67,7 +67,7 @@ type job struct {
 	model *model
 	name  string
 	on    *modelCluster
-	// skew is the error of the job's own clock.
+	// skew is the offset of the job's clock from the true time.
 	skew time.Duration
 	// held lists the data that each namespace in the backup's scope has had since the job began.
 	held map[string][]string
@@ -109,7 +109,7 @@ func (j *job) inTurn(ctx context.Context, call string, do func() error) error {
 func (j *job) now() time.Time { return time.Now().Add(j.skew) }
 
 func (j *job) Write(ctx context.Context, name string, data []byte) error {
-	call, _, _ := strings.Cut(name, "-") // without the random part of a claim
+	call, _, _ := strings.Cut(name, "-") // strip the random suffix of claim files, to keep the schedule deterministic
 	return j.inTurn(ctx, "write "+call, func() error {
 		if path.Base(name) == "manifest.json" {
 			j.wrote = path.Dir(name)

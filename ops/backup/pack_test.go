@@ -24,7 +24,7 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// packedCluster returns the test's records in small pages.
+// packedCluster is a fake cluster that supports packed backups. It returns the test's records in small pages.
 type packedCluster struct {
 	fakeCluster
 	records map[string]*adminv1.Packed
@@ -73,7 +73,7 @@ func (p *packedCluster) save(t *testing.T, c *backup.Copier) *backup.Found {
 	return set
 }
 
-// revisionIn returns the revision of one of acme's namespaces in a set, or 0.
+// revisionIn returns the revision at which a backup set holds a namespace of the tenant acme, or 0 if the set lacks that namespace.
 func revisionIn(t *testing.T, c *backup.Copier, set *backup.Found, namespace string) uint64 {
 	t.Helper()
 	found, err := c.Unpack(t.Context(), []backup.Found{*set}, "acme", namespace, time.Time{})
@@ -109,10 +109,11 @@ func TestUnreachedNamespaceIsReadAgain(t *testing.T) {
 		p.set(&adminv1.Packed{Name: fmt.Sprint("acme/n", i), Unreached: true})
 	}
 	require.Contains(t, p.save(t, c).Missing, "1 more")
-	require.Empty(t, p.save(t, c).Base, "too many to name are read again with all others")
+	require.Empty(t, p.save(t, c).Base, "a full backup follows if too many namespaces are missing to list them")
 }
 
-// A full backup is taken once the increments are as large as the base. No private key is needed.
+// A full backup is taken once the incremental backups have outgrown their base. This decision works for encrypted backups without the
+// private key.
 func TestLargeIncrementsForceAFullPackedSet(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
@@ -133,7 +134,7 @@ func TestLargeIncrementsForceAFullPackedSet(t *testing.T) {
 	_, err = c.NewestSet(t.Context(), "acme")
 	require.ErrorIs(t, err, backup.ErrNoKey)
 	c.Keys.With = []age.Identity{identity}
-	for i := range uint64(5) { // in three packs
+	for i := range uint64(5) { // the five namespaces span three pack files
 		require.Equal(t, 30+i, revisionIn(t, c, set, fmt.Sprint("n", i)))
 	}
 	tenant, err := c.NewestSet(t.Context(), "acme")
@@ -155,7 +156,7 @@ func TestDamagedPackedSetIsNotSkipped(t *testing.T) {
 	require.ErrorContains(t, err, "is damaged")
 }
 
-// A key change forces a full backup, so that no data stays unencrypted or needs a discarded key.
+// Changing the encryption key forces a full backup, so that new backups depend neither on unencrypted data nor on a discarded key.
 func TestKeyChangeForcesAFullPackedSet(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
@@ -180,8 +181,8 @@ func TestKeyChangeForcesAFullPackedSet(t *testing.T) {
 	}
 }
 
-// A full set that falls back to a namespace's old backup folder counts as incomplete, because earlier packs may have newer
-// data. A folder from another namespace with the same name is never used.
+// If a namespace fails during a full backup, the backup set reuses that namespace's old backup folder. It still reports the namespace as
+// missing, because earlier pack files may have newer data. A folder from a different namespace with the same name is never reused.
 func TestFullSetThatReusesAnOldBackupIsIncomplete(t *testing.T) {
 	t.Parallel()
 	for source, revision := range map[string]uint64{"one/1": 1, "one/2": 0} {
@@ -208,7 +209,7 @@ func TestNewestRecordNeedsNoOlderPack(t *testing.T) {
 	require.EqualValues(t, 6, revisionIn(t, c, set, "live"))
 }
 
-// Arbitrary records are either rejected or yield whole rows.
+// FuzzPacks checks that unpacking arbitrary records either fails or returns only complete rows.
 func FuzzPacks(f *testing.F) {
 	for _, r := range []*adminv1.Packed{{Name: "acme"}, {Name: "acme/live", Rows: []byte("\x03row")}, {Name: "acme/live", Folder: "../x"}, {Name: "acme/live", Rows: []byte("\x09")}} {
 		record, err := proto.Marshal(r)

@@ -30,7 +30,7 @@ func TestFullDisk(t *testing.T) {
 	require.Empty(t, entries)
 }
 
-// The thread accesses files as the user nobody, because root bypasses permissions.
+// Permission errors suggest a fix. If the test runs as root, it accesses files as the user nobody, because root bypasses permissions.
 func TestDirWithoutPermission(t *testing.T) {
 	dir := Dir(filepath.Join(t.TempDir(), "backups"))
 	require.NoError(t, dir.Write(t.Context(), "f/part", []byte("rows")))

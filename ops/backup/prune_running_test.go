@@ -19,7 +19,7 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// pausedPlace hands each write to the test, which decides when it happens.
+// pausedPlace is a backup location whose writes block until the test resumes them.
 type pausedPlace struct {
 	backup.Place
 	waiting sync.Map // maps the name of a file to the channel that resumes its write
@@ -76,7 +76,7 @@ func TestBackupFailsIfAMemberIsDeletedMeanwhile(t *testing.T) {
 		require.ErrorContains(t, saveInSteps(t.Context(), backup.Copier{Cluster: cluster, Place: place}, func(next string) {
 			if strings.HasPrefix(next, "acme.a.") {
 				<-time.After(25 * time.Hour)
-				// A newer file shows the prune that the time has really passed.
+				// Write a newer file, because pruning does not rely on the local clock alone to decide that a day has passed.
 				_, err := backup.Create(t.Context(), place, backup.Keys{}, "other", "live", time.Now())
 				require.NoError(t, err)
 				pruneToLast(t, place)()
@@ -117,7 +117,7 @@ func TestDeletedLargeNamespaceIsPrunedWithItsSets(t *testing.T) {
 	})
 }
 
-// Version 0.4.0 did not mark the folders that a packed set wrote.
+// Version 0.4.0 did not set ForPackedSet in the manifests of a packed set's members. Their folders must still be pruned.
 func TestUnmarkedFolderOfADeletedNamespaceIsPruned(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 // noon is the time of the newest test backup, on a Sunday.
 var noon = time.Date(2026, 12, 20, 12, 0, 0, 0, time.UTC)
 
-// made writes a backup with dependencies, and returns its folder.
+// made writes a backup that is dated at the given time, with an optional base and members. It returns the backup's folder.
 func made(t *testing.T, place Dir, name string, at time.Time, base string, members ...string) string {
 	t.Helper()
 	tenant, namespace, _ := strings.Cut(name, "/")
@@ -51,7 +51,7 @@ func kept(t *testing.T, place Place, rules Rules) map[string]string {
 func TestRulesKeepBackups(t *testing.T) {
 	t.Parallel()
 	place := Dir(t.TempDir())
-	for i := range 50 { // two per day, at noon and earlier
+	for i := range 50 { // two per day, at noon and at midnight
 		made(t, place, "acme/live", noon.Add(-time.Duration(i)*12*time.Hour), "")
 	}
 	made(t, place, "acme/old", noon.AddDate(-1, 0, 0), "")
@@ -69,7 +69,7 @@ func TestRulesKeepBackups(t *testing.T) {
 		{Rules{Last: 2, Daily: 2}, "1220T12 1220T00 1219T12"},
 	} {
 		list := kept(t, place, tt.rules)
-		require.Contains(t, list, "acme.old.20251220T120000Z", "each namespace by itself")
+		require.Contains(t, list, "acme.old.20251220T120000Z", "the rules apply to each namespace separately")
 		delete(list, "acme.old.20251220T120000Z")
 		var times []string
 		for _, folder := range slices.Backward(slices.Sorted(maps.Keys(list))) {

@@ -63,7 +63,6 @@ func (*slowly) WriteRestore(context.Context, *adminv1.WriteRestoreRequest) (*adm
 	return &adminv1.WriteRestoreResponse{}, nil
 }
 
-// The rate limit applies to both backups and restores.
 func TestRateLimitAppliesToBackupsAndRestores(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

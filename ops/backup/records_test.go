@@ -23,7 +23,7 @@ type recordsCluster struct {
 	*fakeCluster
 	// old simulates an older cluster that cannot back up these records.
 	old bool
-	// log holds the records, in parts. A mark is the number of parts.
+	// log holds the audit records, in parts. The mark from which an incremental backup continues is the number of parts.
 	log          [][]byte
 	askedSecrets bool
 
@@ -103,8 +103,8 @@ func TestRecordsAreChainedPrunedVerifiedAndResumed(t *testing.T) {
 	require.Equal(t, full.Records, increment.Base)
 	require.Equal(t, len(from.log[1]), increment.History[0].RowsBytes)
 
-	// Leave a newer backup of the records that belongs to no set. Pruning must still keep the older records that the last set
-	// needs.
+	// Create a newer backup of the audit records, and delete the backup set that it belongs to. Pruning must still keep the older records,
+	// because the last remaining set needs them.
 	from.grow(1)
 	require.NoError(t, place.Remove(ctx, saveCluster(t, &backup.Copier{Cluster: from, Place: place, Keys: newRecordsKeys(t)}).Folder))
 	plan, err := backup.PlanPrune(ctx, place, backup.Rules{Last: 1}, time.Now())
@@ -153,7 +153,7 @@ func TestSecretsAreRequestedOnlyForAnEncryptedBackup(t *testing.T) {
 	require.True(t, from.askedSecrets)
 	records, err := backup.Open(t.Context(), place, set.Records)
 	require.NoError(t, err)
-	require.Empty(t, records.Base, "an unencrypted backup is no base")
+	require.Empty(t, records.Base, "an encrypted backup must not build on an unencrypted backup")
 	_, err = (&backup.Copier{Cluster: newRecordsCluster("new"), Place: place}).PlanRecords(t.Context(), set, false)
 	require.ErrorIs(t, err, backup.ErrNoKey)
 }

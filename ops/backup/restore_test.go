@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/backup"
 )
 
-// link writes an incremental backup.
+// link writes an empty backup at the given Unix time. The backup is incremental if end.Base is set.
 func link(t *testing.T, place backup.Place, at int64, end backup.End) *backup.Found {
 	t.Helper()
 	w, err := backup.Create(t.Context(), place, backup.Keys{}, "acme", "live", time.Unix(at, 0))
@@ -48,10 +48,10 @@ func TestBrokenChainsAreReported(t *testing.T) {
 	require.ErrorContains(t, err, second.Folder+" depends on "+first.Folder)
 	list, err := backup.List(t.Context(), dir)
 	require.NoError(t, err)
-	require.Nil(t, backup.Latest(t.Context(), dir, list, "acme", "live"), "its first one is missing")
+	require.Nil(t, backup.Latest(t.Context(), dir, list, "acme", "live"), "the chain's full backup is missing")
 }
 
-// A restore to a point in time finds its revision in the Moments that the backups recorded.
+// A point-in-time restore looks up its revision in the backups' Moments, which map times to revisions.
 func TestTimesBetweenBackupsResolveToRevisions(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
@@ -75,7 +75,7 @@ func TestTimesBetweenBackupsResolveToRevisions(t *testing.T) {
 	}{
 		{at: 99, wrong: "the oldest backup"},
 		{at: 100, revision: 5},
-		{at: 120, revision: 5}, // nothing was written since
+		{at: 120, revision: 5}, // nothing was written since the first backup
 		{at: 150, revision: 7, between: true},
 		{at: 199, revision: 9, between: true},
 		{at: 200, revision: 9},

@@ -25,7 +25,8 @@ func (*echoingCluster) SendNamespace(context.Context, *adminv1.SendNamespaceRequ
 	return &adminv1.SendNamespaceResponse{}, nil
 }
 
-// Another cluster or an earlier tenant may use the same names, so its backups must be named explicitly.
+// A rewind ignores the backups of another cluster, and those of a deleted tenant with the same name, unless the user selects them
+// explicitly.
 func TestRewindUsesOnlyItsOwnBackups(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
@@ -60,7 +61,7 @@ func TestTimeBeforeFirstMoment(t *testing.T) {
 	}
 }
 
-// rewoundCluster has a namespace that was rewound by three minutes at the time 1000.
+// rewoundCluster is a fake cluster whose namespace was rewound by three minutes at Unix time 1000.
 type rewoundCluster struct{ fakeCluster }
 
 func (*rewoundCluster) SendNamespace(context.Context, *adminv1.SendNamespaceRequest) (*adminv1.SendNamespaceResponse, error) {

@@ -18,7 +18,7 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// deserted is a cluster without tenants that can reject backups.
+// deserted is a fake cluster without tenants. Backups of it fail while refuses is set.
 type deserted struct {
 	backup.Cluster
 	id      string
@@ -50,7 +50,7 @@ func figures(t *testing.T, metrics prometheus.Gatherer) map[string]float64 {
 	return found
 }
 
-// Only the leader takes backups. It continues another node's schedule, and retries failures.
+// Only the leader takes backups. A new runner continues the schedule from the last existing backup, and retries failures with backoff.
 func TestRunnerBacksUpOnSchedule(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
@@ -77,7 +77,7 @@ func TestRunnerBacksUpOnSchedule(t *testing.T) {
 		}
 		metrics := keep()
 		pass(10 * time.Minute)
-		require.Zero(t, sets(), "it is another one's turn")
+		require.Zero(t, sets(), "this node is not the leader")
 		require.NotContains(t, figures(t, metrics), "flotilla_backup_age_seconds")
 
 		mine.Store(true)
@@ -100,14 +100,14 @@ func TestRunnerBacksUpOnSchedule(t *testing.T) {
 		require.Equal(t, 2, sets())
 		tries := cluster.asked.Load() - asked
 		require.Positive(t, tries)
-		require.Less(t, tries, int64(60), "less and less often")
+		require.Less(t, tries, int64(60), "retries back off")
 		require.Greater(t, figures(t, metrics)["flotilla_backup_age_seconds"], 3*3600.0)
 		require.Positive(t, figures(t, metrics)["flotilla_backup_failures_total"])
 		cluster.refuses.Store(false)
 		pass(16 * time.Minute)
 		require.Greater(t, sets(), 2)
 		pass(24 * time.Hour)
-		require.LessOrEqual(t, sets(), 2*7, "old ones are removed, of both keepers")
+		require.LessOrEqual(t, sets(), 2*7, "the old backups of both runners are pruned")
 	})
 }
 

@@ -51,7 +51,7 @@ func TestEncryptedBackup(t *testing.T) {
 	require.ErrorContains(t, anybody.Verify(t.Context(), &list[0]), "part-000002.zst is damaged")
 }
 
-// Common file encodings are accepted, and errors suggest a fix.
+// Key files are accepted in common text encodings, and the errors for invalid keys suggest a fix.
 func TestKeyFiles(t *testing.T) {
 	t.Parallel()
 	key := newKey(t)
@@ -79,7 +79,7 @@ func TestKeyFiles(t *testing.T) {
 		"a key":              {" " + public + "\n"},
 		"a file":             {file("\ufeff# the operators\r\n" + public + " \r\n\r\n")},
 		"both":               {public, file(newKey(t).Recipient().String())},
-		"of another century": {hybrid.Recipient().String()},
+		"a post-quantum key": {hybrid.Recipient().String()},
 	} {
 		keys, err := backup.ReadRecipients(texts)
 		require.NoError(t, err, name)
@@ -133,7 +133,7 @@ func FuzzKeyFiles(f *testing.F) {
 		require.NoError(t, os.WriteFile(path, text, 0o600))
 		_, public := backup.ReadRecipients([]string{path})
 		_, private := backup.ReadIdentities([]string{path})
-		require.False(t, public == nil && private == nil, "no file is for both")
+		require.False(t, public == nil && private == nil, "a file cannot be both a public and a private key")
 		for _, err := range []error{public, private} {
 			require.False(t, err != nil && strings.Contains(err.Error(), key.String()))
 		}

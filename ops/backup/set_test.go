@@ -28,7 +28,7 @@ type fakeCluster struct {
 	tenants map[string][]string
 	// refuses holds the error for each attempt to back up a namespace. The last error repeats.
 	refuses map[string][]error
-	// large names the namespace that has data, or all.
+	// large names the namespace that has 1 MiB of history. The value "all" selects every namespace.
 	large string
 	// created is the creation time of all tenants.
 	created time.Time
@@ -126,7 +126,7 @@ func membersOf(b *backup.Found) (names []string) {
 	return slices.Sorted(slices.Values(names))
 }
 
-// A set waits for moving namespaces, omits deleted namespaces, and reports failures by name.
+// A tenant or cluster backup waits for namespaces that are moving, omits deleted namespaces, and reports failures by name.
 func TestSetsWaitForNamespaces(t *testing.T) {
 	t.Parallel()
 	moves := connect.NewError(connect.CodeFailedPrecondition, errors.New("it is moving to shard 7"))
@@ -154,7 +154,7 @@ func TestSetsWaitForNamespaces(t *testing.T) {
 		require.Equal(t, []string{"acme"}, membersOf(set))
 		require.Equal(t, []string{"beta"}, set.Missing)
 		_, err = c.SaveTenant(t.Context(), "beta", false)
-		require.EqualError(t, err, "beta/default: it is moving to shard 7", "a set of nothing is none")
+		require.EqualError(t, err, "beta/default: it is moving to shard 7", "the backup fails if no namespace could be backed up")
 		newest, err := backup.NewestSet(t.Context(), c.Place, "")
 		require.NoError(t, err)
 		require.Equal(t, set.Folder, newest.Folder)
@@ -162,7 +162,7 @@ func TestSetsWaitForNamespaces(t *testing.T) {
 		require.NoError(t, err)
 		newest, err = backup.NewestSet(t.Context(), c.Place, "")
 		require.NoError(t, err)
-		require.Equal(t, set.Folder, newest.Folder, "the other one was cut short")
+		require.Equal(t, set.Folder, newest.Folder, "the newer set is unfinished")
 		f.refuses["beta/default"] = []error{moves}
 		before, err := backup.NewestSet(t.Context(), c.Place, "beta")
 		require.NoError(t, err)
@@ -170,17 +170,18 @@ func TestSetsWaitForNamespaces(t *testing.T) {
 		c.Trouble = func(err error) { told = err }
 		after, err := c.SaveTenant(t.Context(), "beta", true)
 		require.NoError(t, err)
-		require.Equal(t, before.Members, after.Members, "what there is of it is better than no backup of the others")
+		require.Equal(t, before.Members, after.Members, "the set reuses the namespace's last backup")
 		require.ErrorContains(t, told, "beta/default: it is moving to shard 7: using its last backup")
 		f.created = time.Now()
 		_, err = c.SaveTenant(t.Context(), "beta", true)
-		require.EqualError(t, err, "beta/default: it is moving to shard 7", "what there is may be of another tenant that had the name")
+		require.EqualError(t, err, "beta/default: it is moving to shard 7", "the last backup may belong to an earlier tenant with the same name")
 		_, err = c.SaveTenant(t.Context(), "nobody", false)
 		require.EqualError(t, err, "nobody: the tenant does not exist")
 	})
 }
 
-// A namespace without a quorum does not block the others. A rejected caller fails the whole backup.
+// If a namespace has no quorum, it is reported as missing and the other namespaces are backed up. A permission error fails the whole
+// backup.
 func TestSetsReportMissingNamespaces(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -203,8 +204,8 @@ func TestSetsReportMissingNamespaces(t *testing.T) {
 	})
 }
 
-// A restore resumes from its original set even if newer sets exist. Meanwhile, cluster sets keep the tenant's
-// previous backup.
+// An interrupted restore resumes from the backup set that it started with, even if newer sets exist. While a tenant is being restored,
+// incremental cluster backups reuse that tenant's previous backup.
 func TestRestoreResumesFromItsSet(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -233,10 +234,10 @@ func TestRestoreResumesFromItsSet(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, first.Folder, plan.Set.Folder)
 	_, err = c.PlanTenant(ctx, second, "acme", false)
-	require.ErrorContains(t, err, "acme: it is being restored from another backup", "somebody has named this one")
+	require.ErrorContains(t, err, "acme: it is being restored from another backup", "an explicitly selected set is not replaced with another")
 }
 
-// slow is a Place that takes a second per file, and counts concurrent large writes.
+// slow is a Place that takes a second to write each large file, and records the highest number of concurrent large writes.
 type slow struct {
 	backup.Dir
 	writing, most atomic.Int64
@@ -253,7 +254,7 @@ func (s *slow) Write(ctx context.Context, name string, data []byte) error {
 	return s.Dir.Write(ctx, name, data)
 }
 
-// Concurrency is limited because each large namespace uses memory.
+// At most two large namespaces are backed up at a time, to limit memory use.
 func TestLargeNamespaceConcurrencyIsLimited(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -282,8 +283,8 @@ func TestIncrementalSets(t *testing.T) {
 	}
 }
 
-// A cluster never uses another cluster's backups. A restore does not default to the newest set, which may be
-// from a new cluster.
+// A cluster never uses another cluster's backup as a base. If several clusters share a location, NewestSet returns an error, because the
+// newest backup may be from a new, empty cluster.
 func TestClustersShareABackupLocation(t *testing.T) {
 	t.Parallel()
 	ctx, place := t.Context(), backup.Dir(t.TempDir())
@@ -310,7 +311,7 @@ func TestClustersShareABackupLocation(t *testing.T) {
 	require.NoError(t, err)
 	first, err := backup.Within(ctx, place, old, "acme", "live")
 	require.NoError(t, err)
-	require.Equal(t, first.Folder, live.Base, "it goes on with its own")
+	require.Equal(t, first.Folder, live.Base, "a cluster builds on its own backup")
 
 	plan, err := backup.PlanPrune(ctx, place, backup.Rules{Last: 1, Cluster: "new"}, time.Now())
 	require.NoError(t, err)

@@ -28,7 +28,7 @@ func use(ctx context.Context, address string) error {
 	if b, ok := place.(*bucket); ok {
 		b.tries = 1
 	}
-	folder := sumOf([]byte(address)) // the bucket is shared
+	folder := sumOf([]byte(address)) // a unique folder, because parallel subtests share the bucket
 	err = place.Write(ctx, folder+"/part", []byte("rows"))
 	_, read := place.Read(ctx, folder+"/part")
 	_, listed := place.Folders(ctx)
@@ -155,7 +155,7 @@ func TestIntegrationNoAddressCausesACrash(t *testing.T) {
 	}
 }
 
-// An interrupted upload must leave nothing in the bucket.
+// Large files are uploaded in a single request, because an interrupted multipart upload would leave its parts in the bucket.
 func TestIntegrationLargeFilesAreOneRequest(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
@@ -169,7 +169,7 @@ func TestIntegrationLargeFilesAreOneRequest(t *testing.T) {
 	data := make([]byte, 20<<20)
 	_, _ = rand.Read(data)
 	require.NoError(t, b.Write(t.Context(), "f../part", data))
-	require.Len(t, writes, 1, "an upload in parts stays until somebody ends it")
+	require.Len(t, writes, 1, "multipart uploads must not be used")
 	read, err := b.Read(t.Context(), "f../part")
 	require.NoError(t, err)
 	require.Equal(t, sumOf(data), sumOf(read))

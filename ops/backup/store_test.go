@@ -48,7 +48,7 @@ func (s *shelf) list(prefix, delimiter, from string) (files, folders []string, n
 	return files, folders, next
 }
 
-// take serves reads and deletes, which are the same for both stores.
+// take serves reads and deletes, which are the same for GCS and Azure.
 func (s *shelf) take(w http.ResponseWriter, r *http.Request, name, missing string) {
 	data, ok := s.files[name]
 	switch {

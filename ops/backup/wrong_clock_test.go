@@ -15,7 +15,8 @@ import (
 	"github.com/flotillakv/flotilla/ops/backup"
 )
 
-// The clock is wrong for long enough that a backup is dated a year ahead.
+// The clock temporarily jumps a year ahead, so one backup is dated in the future. This must neither cause the other backups to be pruned
+// nor delay later backups.
 func TestFutureBackupNeitherPrunesNorPostponesOthers(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())

@@ -32,7 +32,7 @@ func TestQuantilesAreCloseAndNeverTooLow(t *testing.T) {
 	})
 }
 
-// measure runs one caller. answer supplies each operation's latency and result.
+// measure runs a benchmark with one caller on a fake clock. The answer function returns the latency and the error of the nth operation.
 func measure(t *testing.T, cfg Config, answer func(n int) (time.Duration, error)) (result Result) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {

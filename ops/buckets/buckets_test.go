@@ -81,7 +81,7 @@ func TestHelperIsRestartedAfterACrash(t *testing.T) {
 	require.Equal(t, first, pid(), "one program serves all requests")
 	_, err := objects.Read(t.Context(), "dies", nil)
 	failure, ok := errors.AsType[*Failure](err)
-	require.True(t, ok, "half an answer is none: %v", err)
+	require.True(t, ok, "a truncated response is a failure: %v", err)
 	require.True(t, failure.Interrupted)
 	require.NotEqual(t, first, pid())
 }

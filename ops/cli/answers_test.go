@@ -55,7 +55,7 @@ func TestOutputCannotControlATerminal(t *testing.T) {
 	require.NoError(t, output.JSON(&out, map[string]string{wild: "\u00e9\u2069<\n"}))
 	require.JSONEq(t, `{"a\u001b[31m\u009b2J\u202eb\u007f": "\u00e9\u2069<\n"}`, out.String())
 	require.Contains(t, out.String(), `a\u001b[31m\u009b2J\u202eb\u007f`)
-	require.Contains(t, out.String(), "\u00e9"+`\u2069<\n`, "what is no command is as it was")
+	require.Contains(t, out.String(), "\u00e9"+`\u2069<\n`, "printable characters are unchanged")
 	out.Reset()
 	require.NoError(t, output.Value(&term.Env{Out: &out, Terminal: true}, []byte(wild+"\xff\tc\n")))
 	require.Equal(t, `a\x1b[31m\u009b2J\u202eb\x7f\xff`+"\tc\n\n", out.String())

@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 )
 
-// No bar is shown during the first second.
+// The progress bar is not shown during the first second.
 func TestProgressBarIsDelayed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -24,7 +24,7 @@ func TestProgressBarIsDelayed(t *testing.T) {
 		require.Empty(t, shown.String())
 		<-time.After(time.Second)
 		bar.Draw(2, 4, "keys")
-		bar.Draw(3, 4, "keys") // rate-limited without a terminal
+		bar.Draw(3, 4, "keys") // not shown, because updates are rate-limited without a terminal
 		require.Equal(t, "██████████░░░░░░░░░░ 2 of 4 keys\n", shown.String())
 	})
 }

@@ -15,7 +15,7 @@ import (
 // olderConfigs is a cluster below feature level 10, in which version 2 of a document is rolled out to 10 %.
 type olderConfigs struct {
 	flotillav1connect.UnimplementedConfigServiceHandler
-	// held simulates a new node during a held upgrade. Otherwise the node is version 0.2.0.
+	// held simulates an upgraded node in a cluster whose upgrade is not finalized yet. If it is false, the node behaves like version 0.2.0.
 	held       bool
 	unreadable bool
 

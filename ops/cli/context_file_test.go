@@ -13,8 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/target"
 )
 
-// Nodes that start concurrently are all registered, and nodes without a data directory are dropped.
-func TestNodesThatStartTogetherAreAllKnown(t *testing.T) {
+// Dev nodes that start concurrently are all recorded in context.json. A node is removed from that file once its data directory is gone.
+func TestConcurrentlyStartedDevNodesAreAllRecorded(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)
 	t.Setenv("XDG_CONFIG_HOME", filepath.Join(home, "config"))

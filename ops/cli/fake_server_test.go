@@ -30,7 +30,7 @@ func serveFake(t *testing.T, handler http.Handler) string {
 
 func rejection(code connect.Code, reason flotillav1.Reason) error {
 	err := connect.NewError(code, errors.New(reason.String()))
-	detail, _ := connect.NewErrorDetail(&flotillav1.ErrorInfo{Reason: reason}) // the message can be encoded
+	detail, _ := connect.NewErrorDetail(&flotillav1.ErrorInfo{Reason: reason}) // cannot fail for this message
 	err.AddDetail(detail)
 	return err
 }

@@ -40,7 +40,7 @@ func (heldForever) Token() uint64         { return 1 }
 func (heldForever) Lost() <-chan struct{} { return nil }
 func (heldForever) LostBy() time.Time     { return time.Now().Add(time.Hour) }
 
-// Signals are handled even when no command is running.
+// A signal is handled even if it arrives while the lock is being acquired or released, when no child process is running.
 func TestSignalsAreNotMissed(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(nil)

@@ -104,7 +104,7 @@ type keysOf struct {
 	choose func(*flotillav1.Operation) answers
 }
 
-// Pipeline responds to key operations and packed procedure calls.
+// Pipeline responds to KV operations, and to other requests that are wrapped in an Any.
 func (k keysOf) Pipeline(_ context.Context, stream *connect.BidiStream[flotillav1.PipelineRequest, flotillav1.PipelineResponse]) error {
 	for {
 		message, err := stream.Receive()

@@ -37,13 +37,13 @@ const (
 	denies
 )
 
-// A moodyServer returns empty responses, or fails calls.
+// A moodyServer is a fake server that the test can switch between returning empty responses and failing every call.
 type moodyServer struct {
 	flotillav1connect.UnimplementedLeaseServiceHandler
 	url       string
 	mood      atomic.Int32
 	leaseGone atomic.Bool
-	// resumed counts the calls of KeepAlive that were rejected.
+	// resumed gets one line for each rejected KeepAlive call.
 	resumed transcript
 }
 
@@ -174,7 +174,7 @@ func TestLongRunningCommandsReportOutages(t *testing.T) {
 	}
 }
 
-// The command runs while the registration is retried.
+// `service register` starts its child command even while the registration is still being retried.
 func TestRegisterWaitsForTheServer(t *testing.T) {
 	t.Parallel()
 	s := newMoodyServer(t, suspends)
@@ -192,7 +192,7 @@ func TestRegisterWaitsForTheServer(t *testing.T) {
 	require.Equal(t, 9, <-r.code)
 
 	s.mood.Store(denies)
-	require.Equal(t, exit.NotAllowed, <-s.begin(t, line).code, "a mistake ends it")
+	require.Equal(t, exit.NotAllowed, <-s.begin(t, line).code, "a permanent error stops the command")
 }
 
 // Keep-alive stops only when the server reports that the lease is gone.
@@ -202,7 +202,7 @@ func TestKeepAliveOutlastsTheTTL(t *testing.T) {
 	r := s.begin(t, "lease keep-alive 7")
 	r.out.await(t, "lease 7 lasts", 1)
 	s.mood.Store(suspends)
-	s.resumed.await(t, "refused", 3) // only sent after the TTL has passed
+	s.resumed.await(t, "refused", 3) // KeepAlive is only called after the TTL has passed
 	r.err.await(t, saysInterrupted, 1)
 	s.mood.Store(serves)
 	r.err.await(t, saysGoingOn, 1)
@@ -212,7 +212,7 @@ func TestKeepAliveOutlastsTheTTL(t *testing.T) {
 	require.Contains(t, r.err.String(), "does not exist or has expired")
 }
 
-// --watch retries a rejected call, unless it is the first call.
+// `queue stats --watch` exits if its first call is rejected, but retries if a later call is rejected.
 func TestStatsWatchSurvivesARejection(t *testing.T) {
 	t.Parallel()
 	s := newMoodyServer(t, suspends)
@@ -239,7 +239,7 @@ func TestRetriesStopOnPermanentErrors(t *testing.T) {
 		<-time.After(api.UnknownTimeout + time.Second)
 		require.False(t, p.ShouldRetry(unknown))
 		require.True(t, p.ShouldRetry(&flotilla.Error{Code: connect.CodeUnavailable}))
-		require.True(t, p.ShouldRetry(unknown), "it counts anew")
+		require.True(t, p.ShouldRetry(unknown), "a different error resets the timeout")
 	})
 }
 

@@ -39,7 +39,7 @@ func TestNodeReadyReportsTheReasonAndWaits(t *testing.T) {
 	require.Equal(t, 1, strings.Count(told, "waiting: the node is not ready: n2: connection refused"), told)
 
 	code, _ = ready(node.URL+"/other", "--wait", "1h")
-	require.Equal(t, exit.BadUsage, code, "no wait makes it the operators' port")
+	require.Equal(t, exit.BadUsage, code, "a wrong URL fails without waiting")
 	node.Close()
 	code, told = ready(node.URL, "--wait", "1ms")
 	require.Equal(t, exit.TryAgain, code)

@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 )
 
-// An older node ignores the request fields that it does not know.
+// An older node ignores request fields that it does not know. The CLI must then either filter the results itself or report an error.
 func TestFlagsThatAnOlderNodeIgnores(t *testing.T) {
 	t.Parallel()
 	node := serveAnswers(t, `admin.v1.ListAuditResponse entries { act: "Delete" subject: "hidden" time { seconds: 4000000000 } } entries { act: "Create" subject: "shop" }

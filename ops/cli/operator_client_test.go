@@ -19,8 +19,9 @@ import (
 	"github.com/flotillakv/flotilla/ops/datadir"
 )
 
-// All operator commands select the same node, whatever their credential. An unrelated node may use the default port.
-func TestOperatorsCommandsFindTheNodeOfTheDirectory(t *testing.T) {
+// Every operator command connects to the dev node of the working directory, even if it is given a token. It must not use the default port,
+// because an unrelated node may be listening there.
+func TestOperatorCommandsUseTheDevNodeOfTheWorkingDirectory(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)
 	t.Setenv("XDG_CONFIG_HOME", filepath.Join(home, "config"))
@@ -50,7 +51,7 @@ func TestOperatorsCommandsFindTheNodeOfTheDirectory(t *testing.T) {
 	for _, noun := range New(&Env{}).Commands() {
 		asksPort := slices.ContainsFunc(allCommands(noun), func(cmd *cobra.Command) bool { return cmd.Flags().Lookup("ops-url") != nil })
 		if noun.Name() != "context" && noun.Name() != "etcd" { // context only stores URLs, and etcd needs a snapshot
-			require.Equal(t, asksPort, lines[noun.Name()] != "", "%s is tested if it asks the port", noun.Name())
+			require.Equal(t, asksPort, lines[noun.Name()] != "", "%s must be in lines if and only if it has --ops-url", noun.Name())
 		}
 	}
 	for noun, rest := range lines {

@@ -27,7 +27,6 @@ func run(t *testing.T, line ...string) (code int, out, errOut string) {
 	return code, stdout.String(), stderr.String()
 }
 
-// Tables show times in UTC.
 func TestTablesShowTimesInUTC(t *testing.T) {
 	t.Parallel()
 	require.Equal(t, "-", output.Timestamp(nil))
@@ -67,7 +66,7 @@ func TestUsageErrorsAreDistinguished(t *testing.T) {
 	}
 }
 
-// The setting is rejected as an environment variable, because it would then also apply to every later start.
+// FLOTILLA_ACCEPT_OLDER_COPY is rejected, because an environment variable would also apply to every later start.
 func TestAcceptOlderCopyRequiresTheCommandLine(t *testing.T) {
 	t.Parallel()
 	var stderr bytes.Buffer

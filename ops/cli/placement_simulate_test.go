@@ -51,7 +51,8 @@ func TestSimulateIsDeterministic(t *testing.T) {
 	}
 }
 
-// A recorded cluster keeps its regions. With only two regions, the loss of the larger region stops the shard.
+// A simulation that starts from saved `placement status` output uses the regions in that output. With only two regions, the shard loses its
+// quorum when the larger region fails.
 func TestSimulateTheLossOfARecordedRegion(t *testing.T) {
 	t.Parallel()
 	recorded := &adminv1.GetPlacementResponse{}
@@ -75,7 +76,7 @@ func TestSimulateTheLossOfARecordedRegion(t *testing.T) {
 	require.Contains(t, out, "surviving the loss of any region requires three")
 }
 
-// A recorded cluster keeps its node names.
+// A simulation that starts from saved `placement status` output uses the node names in that output.
 func TestSimulateARecordedCluster(t *testing.T) {
 	t.Parallel()
 	recorded := &adminv1.GetPlacementResponse{}
@@ -110,7 +111,6 @@ func TestSimulateARecordedCluster(t *testing.T) {
 	require.Contains(t, told.End, "nodes differ by 0 in replicas")
 }
 
-// Errors explain how to fix the input.
 func TestSimulateErrorsSuggestAFix(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "file")

@@ -13,7 +13,7 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// TestPlacementIsDrawn shows the whole map: a shard that grows, one that moves, a dead node and a gateway.
+// TestPlacementIsDrawn checks the output of `placement status` for a cluster with a moving replica, a dead node and a gateway.
 func TestPlacementIsDrawn(t *testing.T) {
 	t.Parallel()
 	moment := timestamppb.New(time.Unix(1_700_000_000, 0))
@@ -76,7 +76,7 @@ func TestCommandsReportOnlyTheirOwnWaits(t *testing.T) {
 	require.Len(t, placementcmd.WaitsOn(placement, nil), 6, "five waits and a line about the rest")
 }
 
-// n3 reports no load, and n2 lags.
+// TestLoadIsDrawn checks the load figures in `placement status`. The replicas on n2 lag, and n3 reports no load.
 func TestLoadIsDrawn(t *testing.T) {
 	t.Parallel()
 	on := func(node string, behind uint64) *adminv1.PlacementReplica {

@@ -13,7 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// The command must start whatever the message's group name contains, and different groups must stay distinguishable.
+// `queue consume` must start its child command even if the message's group or attributes contain NUL bytes, which environment variables
+// cannot hold. Each NUL is replaced with U+FFFD.
 func TestCommandsStartForAnyMessage(t *testing.T) {
 	t.Parallel()
 	for group, want := range map[string]string{"": "", "a=b\n$(c)": "a=b\n$(c)", "a\x00b\x00": "a\uFFFDb\uFFFD"} {

@@ -123,7 +123,7 @@ func TestLostWritesAreRestoredFromASetAsideReplica(t *testing.T) {
 	want := mustRunLine(t, "kv export")
 	stop()
 
-	// Without a catalog, namespaces are exported by number.
+	// While the namespace names are unknown, the export identifies namespaces by their IDs.
 	data := setShardAside(t, "data", 2)
 	before := fileVersions(t, "data")
 	require.Regexp(t, `flotilla backup restore \S*unnamed/flotilla-unknown\.\d+\.\w+ TENANT/recovered`, mustRunLine(t, export+"unnamed"))
@@ -131,7 +131,7 @@ func TestLostWritesAreRestoredFromASetAsideReplica(t *testing.T) {
 	_, _, stderr := runLine(t, "recover --data-dir data --dry-run")
 	require.Contains(t, stderr, data.Path)
 
-	// A set-aside system shard provides the names.
+	// If the system shard was also set aside, the export reads the namespace names from its catalog.
 	system := setShardAside(t, "data", 1)
 	var named struct {
 		Replicas []struct {
@@ -143,7 +143,7 @@ func TestLostWritesAreRestoredFromASetAsideReplica(t *testing.T) {
 	require.Equal(t, "{[{dev default} {dev other}]}", fmt.Sprint(named.Replicas[1]))
 	mustRunLine(t, "recover --data-dir data --yes --delete-set-aside "+system.Path)
 
-	// The running node also provides the names.
+	// A running node saves the namespace names next to the set-aside replica, so the export no longer needs the system shard.
 	opsURL, _ := startDevNode(t, "data")
 	require.Contains(t, scrape(t, opsURL), "\nflotilla_set_aside_replicas 1\n")
 	mustRunLine(t, "kv delete lost/1")

@@ -16,7 +16,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// scratchTenant is a tenant with only namespaces.
+// scratchTenant is a fake tenant service that can only create and delete namespaces.
 type scratchTenant struct {
 	flotillav1connect.UnimplementedTenantServiceHandler
 	namespaces map[string]bool

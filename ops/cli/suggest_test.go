@@ -69,7 +69,7 @@ func withOneTypo(word string) []string {
 
 func TestAMistypedReadNeverSuggestsAWrite(t *testing.T) {
 	t.Parallel()
-	// This list is independent of readVerbs, so that a write added there fails the test.
+	// This list deliberately does not use readVerbs, so that the test fails if a command that writes is added to readVerbs.
 	reads := strings.Fields("get list range resolve status stats peek runs next history diff watch observe usage bill plan explain simulate export halts entry ready version compare verify")
 	suggested := 0
 	for _, parent := range allCommands(New(&Env{})) {

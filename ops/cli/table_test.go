@@ -14,7 +14,6 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// Table rows have no trailing spaces.
 func TestTableRowsHaveNoTrailingSpaces(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer

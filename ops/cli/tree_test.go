@@ -30,7 +30,7 @@ func TestNounsHaveTheStandardVerbs(t *testing.T) {
 		"backup":       "get delete",      // backups depend on each other, so only `prune` deletes them
 		"cert":         "get delete",      // certificates are local files, which the cluster can only revoke
 		"debug":        "get list delete", // not a resource
-		"election":     "delete",          // it ends when its candidates exit
+		"election":     "delete",          // an election ends when its candidates exit
 		"etcd":         "get list delete", // not a resource
 		"job":          "delete",          // `cancel` deletes the message, and the record expires
 		"lock":         "delete",          // `lock delete -- COMMAND` acquires the lock named "delete"
@@ -77,7 +77,8 @@ func TestAliasesSelectTheSameCommand(t *testing.T) {
 	}
 }
 
-// Any other word after `lock` is the name of a lock, so a new subcommand or alias would break scripts.
+// `flotilla lock NAME` treats any word that is not a subcommand as a lock name. A new subcommand or alias would therefore break scripts
+// that use a lock of that name.
 func TestLockReservesNoMoreNames(t *testing.T) {
 	t.Parallel()
 	var reserved []string

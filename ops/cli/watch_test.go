@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A watch reports that it is waiting for a connection.
 func TestWatchReportsWaitingForAConnection(t *testing.T) {
 	t.Parallel()
 	says, stderr := io.Pipe()
@@ -25,6 +24,6 @@ func TestWatchReportsWaitingForAConnection(t *testing.T) {
 	require.True(t, lines.Scan())
 	require.Contains(t, lines.Text(), "connection refused")
 	cancel()
-	require.False(t, lines.Scan(), "the same again is not said: %s", lines.Text())
+	require.False(t, lines.Scan(), "the error must not be repeated: %s", lines.Text())
 	require.Zero(t, <-ended)
 }

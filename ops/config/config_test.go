@@ -136,7 +136,7 @@ func TestFileFormatVariants(t *testing.T) {
 		require.NoError(t, s.flags.Parse(args))
 		require.NoError(t, config.Fill(s.flags, env(map[string]string{"FLOTILLA_PREFIX": "~/x"})))
 		require.Equal(t, filepath.Join(home, "x"), *dir)
-		require.Equal(t, "~/x", *key, "it is no path")
+		require.Equal(t, "~/x", *key, "~ is expanded only in paths")
 	}
 	for text, want := range map[string]string{"listen_api: a\nlisten-api: b\n": "listen_api is set twice", "listen_api: [[a]]\n": "line 1: listen_api must be a list of plain values"} {
 		require.ErrorContains(t, config.Fill(newSettings(t, "--config", yamlFile(t, text)).flags, env(nil)), want)
@@ -161,7 +161,7 @@ func TestAmbiguousFilesAreRejected(t *testing.T) {
 	} {
 		err := fill(text, nil)
 		require.ErrorContains(t, err, want, text)
-		require.NotContains(t, err.Error(), "unmarshal", "nobody knows the library: %s", text)
+		require.NotContains(t, err.Error(), "unmarshal", "the YAML library's error must not be shown: %s", text)
 	}
 	err := fill("", map[string]string{"FLOTILLA_DATA_SHARDS": "010"})
 	require.ErrorContains(t, err, "FLOTILLA_DATA_SHARDS: 010 could be decimal or octal")

@@ -102,7 +102,7 @@ func TestOpenRejectsMismatchedOptions(t *testing.T) {
 	require.ErrorAs(t, err, &cluster)
 	require.Equal(t, first.Identity().ClusterID, cluster.Recorded)
 
-	// A failed Open releases the directory.
+	// A failed Open must release the directory's lock.
 	open(t, path, datadir.Options{})
 }
 
@@ -171,7 +171,7 @@ func TestOpenRejectsDamage(t *testing.T) {
 	}
 }
 
-// A newly generated identity would not match the existing data.
+// Open fails if a directory has data but no identity file, because a newly generated identity would not match that data.
 func TestOpenRejectsDataWithoutIdentity(t *testing.T) {
 	t.Parallel()
 	for _, left := range []string{"state", "raft", "replicas.json"} {

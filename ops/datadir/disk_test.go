@@ -44,7 +44,7 @@ func TestWatermark(t *testing.T) {
 		{"above the half", maintenance, 600, deletions},
 		{"not yet above the floor", nothing, 199, nothing},
 		{"above the floor", nothing, 200, maintenance},
-		{"room at a blow", nothing, 5000, all},
+		{"from full to plenty in one step", nothing, 5000, all},
 	} {
 		require.Equal(t, test.want, mark.Room(test.before, test.free), test.name)
 	}
@@ -155,7 +155,7 @@ func TestStartWaitsForDiskSpace(t *testing.T) {
 		began = time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second/2)
 		defer cancel()
-		require.NoError(t, watch.AwaitStart(ctx), "it is told to stop")
+		require.NoError(t, watch.AwaitStart(ctx), "cancellation is not an error")
 		require.Equal(t, time.Second/2, time.Since(began))
 	})
 }

@@ -23,7 +23,7 @@ func TestFailedSyncIsNeverTrusted(t *testing.T) {
 		text, _ := os.ReadFile(secret(d))
 		return fmt.Sprint(d.Identity(), d.Replicas(), d.Outdated(), d.IsFounding(), d.IsRecovering(), string(text))
 	}
-	// Each task has steps that are repeated until they succeed, by a new process each time.
+	// Each step of a task simulates a separate process. If a step fails, it is repeated once and must then succeed.
 	for name, steps := range map[string][]func(*Dir) error{
 		"open": {func(*Dir) error { return nil }},
 		"mark": {

@@ -54,7 +54,7 @@ func TestInterruptedRecoveryResumes(t *testing.T) {
 	after := before
 	after.ClusterID = cluster
 	require.Equal(t, after, dir.Identity())
-	require.False(t, dir.IsCopied(), "its identity was written anew")
+	require.False(t, dir.IsCopied(), "rewriting the identity file does not make the directory a copy")
 	require.False(t, dir.IsOlderCopy("process"))
 	require.Equal(t, []datadir.Replica{givenUp}, dir.Outdated())
 }

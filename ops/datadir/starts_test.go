@@ -22,7 +22,7 @@ func restart(t *testing.T, dir *datadir.Dir) *datadir.Dir {
 func TestOlderCopyIsDetectedByItsStartHistory(t *testing.T) {
 	t.Parallel()
 	dir := open(t, t.TempDir(), datadir.Options{})
-	require.True(t, dir.IsOlderCopy("first"), "it is a copy of before the first start that was noted")
+	require.True(t, dir.IsOlderCopy("first"), "the directory predates the start that the cluster knows")
 	require.NoError(t, dir.NoteStart("first", ""))
 	require.False(t, dir.IsOlderCopy(""), "the cluster does not know the node")
 	require.False(t, dir.IsOlderCopy("first"))
@@ -43,13 +43,13 @@ func TestOlderCopyIsDetectedByItsStartHistory(t *testing.T) {
 	require.NoError(t, older.DistrustReplica(4, 7))
 	require.NoError(t, older.NoteStart("third", ""))
 	older = restart(t, older)
-	require.True(t, older.IsOlderCopy("second"), "nothing was settled")
+	require.True(t, older.IsOlderCopy("second"), "the start that the cluster knows is still not recorded")
 	require.NoError(t, older.NoteStart("third", "second"))
 	older = restart(t, older)
-	require.False(t, older.IsOlderCopy("second"), "it is told once")
+	require.False(t, older.IsOlderCopy("second"), "an older copy is reported only once")
 	require.NoError(t, older.NoteStart("fourth", "third"))
-	require.Equal(t, []datadir.Replica{replica, {Shard: 4, Replica: 7}}, older.Outdated(), "its replicas stay what they are")
-	require.NoError(t, older.UnmarkReplica(4, 7), "one that never ran here")
+	require.Equal(t, []datadir.Replica{replica, {Shard: 4, Replica: 7}}, older.Outdated(), "the replicas remain outdated")
+	require.NoError(t, older.UnmarkReplica(4, 7), "a replica that never ran on this node")
 	require.Equal(t, []datadir.Replica{replica}, older.Outdated())
 	require.NoError(t, older.DistrustReplica(5, 1))
 	require.NoError(t, older.DistrustReplica(5, 1))
@@ -59,7 +59,7 @@ func TestOlderCopyIsDetectedByItsStartHistory(t *testing.T) {
 	require.Empty(t, restart(t, older).Outdated())
 }
 
-// A copy is detected by the identity of its files, not their content.
+// A copied data directory is detected by file creation times, which a copy changes but a rename preserves.
 func TestCopiedDirectoryIsDetected(t *testing.T) {
 	t.Parallel()
 	dir := open(t, t.TempDir(), datadir.Options{})
@@ -68,7 +68,7 @@ func TestCopiedDirectoryIsDetected(t *testing.T) {
 	data, err := os.ReadFile(filepath.Join(dir.Path(), "starts.json"))
 	require.NoError(t, err)
 	if !strings.Contains(string(data), `"birth"`) {
-		t.Skip("the file system does not tell when a file was made")
+		t.Skip("the file system does not record file creation times")
 	}
 	dir = restart(t, dir)
 	require.False(t, dir.IsCopied())
@@ -77,7 +77,7 @@ func TestCopiedDirectoryIsDetected(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "moved")
 	require.NoError(t, os.Rename(dir.Path(), path))
 	dir = open(t, path, datadir.Options{})
-	require.False(t, dir.IsCopied(), "it has only another name")
+	require.False(t, dir.IsCopied(), "a renamed directory is not a copy")
 
 	copied := filepath.Join(t.TempDir(), "copy")
 	require.NoError(t, os.CopyFS(copied, os.DirFS(path)))
@@ -85,7 +85,7 @@ func TestCopiedDirectoryIsDetected(t *testing.T) {
 	require.True(t, later.IsCopied())
 	require.NoError(t, later.NoteStart("second", "first"))
 	later = restart(t, later)
-	require.True(t, later.IsCopied(), "a start settles nothing")
+	require.True(t, later.IsCopied(), "a restart does not clear the flag")
 	require.NoError(t, later.Settle())
 	require.False(t, later.IsCopied())
 	require.False(t, restart(t, later).IsCopied())
@@ -99,14 +99,15 @@ func TestLegacyStartHistoryIsRead(t *testing.T) {
 	old := `{"format_version": 1, "starts": ["first"], "outdated": [{"shard": 2, "replica": 1}]}`
 	require.NoError(t, os.WriteFile(filepath.Join(dir.Path(), "starts.json"), []byte(old), 0o600))
 	dir = open(t, dir.Path(), datadir.Options{})
-	require.False(t, dir.IsCopied(), "that is not known")
+	require.False(t, dir.IsCopied(), "a copy cannot be detected without a recorded creation time")
 	require.False(t, dir.IsOlderCopy("first"))
 	require.Equal(t, []datadir.Replica{{Shard: 2, Replica: 1}}, dir.Outdated())
 	require.NoError(t, dir.NoteStart("second", "first"))
 	require.False(t, restart(t, dir).IsCopied())
 }
 
-// A node may restart many times before it reaches its peers again.
+// A node may restart many times without reaching its peers. Its start history is bounded, but must keep the last start that the peers know
+// about. Otherwise the node would mistake its data directory for an older copy.
 func TestManyRestartsWithoutPeerContact(t *testing.T) {
 	t.Parallel()
 	dir := open(t, t.TempDir(), datadir.Options{})
@@ -116,5 +117,5 @@ func TestManyRestartsWithoutPeerContact(t *testing.T) {
 	}
 	require.False(t, dir.IsOlderCopy("known"))
 	require.False(t, dir.IsOlderCopy("1009"))
-	require.True(t, dir.IsOlderCopy("3"), "there is a bound")
+	require.True(t, dir.IsOlderCopy("3"), "the start history is bounded")
 }

@@ -23,7 +23,7 @@ func TestScenesFitTheirSlides(t *testing.T) {
 	}
 }
 
-func TestBoxesStayAlignedWhateverIsInThem(t *testing.T) {
+func TestBoxesStayAlignedWithAnyContent(t *testing.T) {
 	t.Parallel()
 	drawn := beside(1, box(good, 12, "n1", bar(good, 1, 2, 8), bad.of("far too")+" long"), box(bad, 12, "a long title", "✗"))
 	require.Equal(t, `╭─ n1 ─────╮ ╭╌ a lon… ╌╮

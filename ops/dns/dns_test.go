@@ -112,7 +112,7 @@ func TestResponsesIncludeAllRecordsThatFit(t *testing.T) {
 	ports = ask(t, server, "udp", "twelve.flotilla.", miekg.TypeSRV, 700)
 	require.Len(t, ports.Answer, 12)
 	require.Less(t, len(ports.Extra), 13, "not all addresses fit, beside the record of EDNS")
-	require.False(t, ports.Truncated, "nothing is missing that was asked for")
+	require.False(t, ports.Truncated, "omitting additional records does not count as truncation")
 
 	for size, fits := range map[uint16]int{0: 30, 100: 29, 800: 47, 1232: 74, 4096: 74} {
 		first := ask(t, server, "udp", "many.flotilla.", miekg.TypeA, size)
@@ -170,7 +170,8 @@ func TestEmptyNonTerminalsExist(t *testing.T) {
 	require.EqualValues(t, 7, answer.Answer[0].Header().Ttl)
 }
 
-// The server resolves host names, because applications cannot follow an alias.
+// If an instance is registered with a host name, the server resolves that name where it can, because applications do not follow CNAME
+// records themselves.
 func TestHostsAreLookedUp(t *testing.T) {
 	t.Parallel()
 	known := services{
@@ -216,10 +217,10 @@ func TestHostsAreLookedUp(t *testing.T) {
 		require.Equal(t, miekg.RcodeSuccess, answer.Rcode, name)
 		require.ElementsMatch(t, want.helped, values(answer), name)
 		for _, record := range answer.Answer {
-			require.Equal(t, name+".flotilla.", record.Header().Name, "as programs expect it")
+			require.Equal(t, name+".flotilla.", record.Header().Name, "the record has the queried name")
 		}
 	}
-	require.EqualValues(t, 5, ask(t, helped, "udp", "named.flotilla.", miekg.TypeA, 0).Answer[0].Header().Ttl, "as long as the alias holds")
+	require.EqualValues(t, 5, ask(t, helped, "udp", "named.flotilla.", miekg.TypeA, 0).Answer[0].Header().Ttl, "the TTL is that of the CNAME record")
 	require.Zero(t, ask(t, alone, "udp", "named.flotilla.", miekg.TypeA, 0).Answer[0].Header().Ttl)
 	require.Empty(t, ask(t, helped, "udp", "named.flotilla.", miekg.TypeAAAA, 0).Answer)
 	for _, name := range []string{"loop", "ill"} {
@@ -269,7 +270,7 @@ func TestParseResolver(t *testing.T) {
 	}
 }
 
-// TestEveryQueryIsAnswered includes an instance whose host name does not fit in a response.
+// If an instance's host name is not a valid DNS name, the query gets SERVFAIL instead of timing out.
 func TestEveryQueryIsAnswered(t *testing.T) {
 	t.Parallel()
 	server := serve(t, services{"good": at("db.example.com"), "long": at(strings.Repeat("x", 64) + ".example"), "empty": at("a..b")}, nil)

@@ -11,9 +11,9 @@ import (
 	"github.com/flotillakv/flotilla/ops/dns"
 )
 
-// The test occupies 500 of the system's roughly 28,000 ephemeral UDP ports, and starts 500 servers. Some servers then first get
-// a TCP port whose number is already in use for UDP.
-func TestAnyPortIsFreeForBothProtocols(t *testing.T) {
+// With port 0, Listen must find a port that is free for both TCP and UDP. The test occupies 500 of the roughly 28,000 ephemeral UDP ports
+// and starts 500 servers, so some of the servers are likely to get a conflict on their first attempt.
+func TestPortZeroSelectsAPortThatIsFreeForTCPAndUDP(t *testing.T) {
 	t.Parallel()
 	var taken net.PacketConn
 	for range 500 {

@@ -31,7 +31,7 @@ import (
 // rows holds a database's contents, by bucket and key.
 type rows map[string]map[string][]byte
 
-// name returns the database key of a change.
+// name returns the bbolt key under which etcd stores a change. mark is "t" for a tombstone.
 func name(revision, sub uint64, mark string) string {
 	b := binary.BigEndian.AppendUint64(nil, revision)
 	return string(binary.BigEndian.AppendUint64(append(b, '_'), sub)) + mark
@@ -211,7 +211,7 @@ event 3.3 b
 old since 7: 1`,
 			state: &internalv1.NamespaceState{Revision: 3, Keys: 1, LiveBytes: 2, AgeBucket: 7},
 		},
-		// The lease of key c no longer exists, and the file does not record when the newest revision was reached.
+		// The lease of key c no longer exists. Revision 900 is an empty row, which advances the revision without changing a key.
 		"leases": {
 			content: rows{
 				"meta": nil, "lease": {leaseName(7): leaseOf(7, 60), leaseName(8): leaseOf(8, 5)},
@@ -368,7 +368,7 @@ func TestMissingChangesAreNoticed(t *testing.T) {
 	t.Parallel()
 	compacted := map[string][]byte{"scheduledCompactRev": []byte(name(3, 0, "")), "finishedCompactRev": []byte(name(3, 0, ""))}
 	all := map[string][]byte{
-		name(3, 0, ""):  written("a", 2, 3, 2, 0, "2"), // 2 is compacted
+		name(3, 0, ""):  written("a", 2, 3, 2, 0, "2"), // revision 2 has been compacted
 		name(4, 0, ""):  written("b", 4, 4, 1, 0, ""),
 		name(4, 1, ""):  written("c", 4, 4, 1, 0, ""),
 		name(5, 0, "t"): deleted("b"),
@@ -400,7 +400,7 @@ func TestTornCopiesAreRejected(t *testing.T) {
 	require.NoError(t, err)
 	revision, root := 1, 0
 	versions := make(map[int][]byte, keys) // the last row of each key
-	// Each round writes some keys, and compacts, as an etcd does.
+	// round writes every nth key, compacts the history as etcd does, and returns the contents of the file.
 	round := func(version, every int) []byte {
 		require.NoError(t, db.Update(func(tx *bolt.Tx) error {
 			changes, err := tx.CreateBucketIfNotExists(bucketKey)
@@ -441,7 +441,7 @@ func TestTornCopiesAreRejected(t *testing.T) {
 		page := later[i : i+pageBytes]
 		if isNew := i >= len(torn) || !bytes.Equal(page, torn[i:i+pageBytes]); isNew && page[8] == 2 && page[10] > 2 { // a leaf with some rows
 			leaves++
-			file := slices.Concat(torn[:at+8], page[8:], later[at+pageBytes:]) // the page has the root's number
+			file := slices.Concat(torn[:at+8], page[8:], later[at+pageBytes:]) // overwrite the root page, but keep its page ID
 			require.NoError(t, os.WriteFile(path, file, 0o600))
 			found, _, _, err := read(path, 1000)
 			require.ErrorAs(t, err, new(*UnusableError), "it has %d keys", found.Keys)

@@ -31,7 +31,7 @@ func TestLimits(t *testing.T) {
 		"a group that is slowed down": {map[string]string{
 			"proc/meminfo": info, "proc/self/cgroup": "0::/a\n", "sys/fs/cgroup/a/memory.max": "8388608\n", "sys/fs/cgroup/a/memory.high": "6291456\n",
 		}, Limits{machine, 6 << 20}, 6 << 20, true},
-		"a group above": {map[string]string{
+		"a limit on the parent cgroup": {map[string]string{
 			"proc/meminfo": info, "proc/self/cgroup": "0::/a/b\n", "sys/fs/cgroup/a/memory.max": "4194304\n", "sys/fs/cgroup/a/b/memory.max": "8388608\n",
 		}, Limits{machine, 4 << 20}, 4 << 20, true},
 		"a container that has the path of the machine": {map[string]string{
@@ -40,14 +40,14 @@ func TestLimits(t *testing.T) {
 		"a path outside of the container": {map[string]string{
 			"proc/meminfo": info, "proc/self/cgroup": "0::/../../x\n", "sys/fs/cgroup/memory.max": "2097152\n",
 		}, Limits{machine, 2 << 20}, 2 << 20, true},
-		"the first version": {map[string]string{
+		"cgroup v1": {map[string]string{
 			"proc/meminfo": info, "proc/self/cgroup": "5:cpu:/a\n4:memory:/a\n0::/\n", "sys/fs/cgroup/memory/a/memory.limit_in_bytes": "1048576\n",
 		}, Limits{machine, 1 << 20}, 1 << 20, true},
-		"the first version, above what can be seen": {map[string]string{
+		"cgroup v1 with a limit on a hidden parent": {map[string]string{
 			"proc/meminfo": info, "proc/self/cgroup": "4:memory:/a\n",
 			"sys/fs/cgroup/memory/memory.limit_in_bytes": unlimited, "sys/fs/cgroup/memory/memory.stat": "cache 5\nhierarchical_memory_limit 3145728\n",
 		}, Limits{machine, 3 << 20}, 3 << 20, true},
-		"the first version without a limit": {map[string]string{
+		"cgroup v1 without a limit": {map[string]string{
 			"proc/self/cgroup": "4:memory:/\n", "sys/fs/cgroup/memory/memory.limit_in_bytes": unlimited,
 		}, Limits{}, 0, false},
 		"a limit above what there is": {map[string]string{

@@ -14,16 +14,15 @@ func record(boot uint64, address string) *internalv1.NodeRecord {
 	return &internalv1.NodeRecord{BootId: fmt.Sprintf("boot-%d", boot), BootTimeMs: boot, PeerAddress: address}
 }
 
-// TestAnnouncementAppliesUntilTheCatalogIsNewer follows a node through
-// restarts under other addresses.
+// A node that restarts with a new address announces that address to its peers. The peers use it until the catalog has a newer record.
 func TestAnnouncementAppliesUntilTheCatalogIsNewer(t *testing.T) {
 	t.Parallel()
 	var s announcements
 	first := record(1, "a:1")
-	require.Equal(t, "a:1", s.current("n", first).GetPeerAddress(), "nobody said anything else")
+	require.Equal(t, "a:1", s.current("n", first).GetPeerAddress(), "there is no announcement")
 
 	s.add("n", record(1, "a:1"), first)
-	require.Empty(t, s.byNode, "it says what is known")
+	require.Empty(t, s.byNode, "an announcement that matches the catalog is not stored")
 
 	s.add("n", record(2, "b:1"), first)
 	require.Equal(t, "b:1", s.current("n", first).GetPeerAddress(), "it moved, and the catalog does not know")
@@ -34,12 +33,12 @@ func TestAnnouncementAppliesUntilTheCatalogIsNewer(t *testing.T) {
 	require.Equal(t, "a:1", s.current("n", first).GetPeerAddress())
 
 	s.add("n", record(2, "b:1"), third)
-	require.Equal(t, "c:1", s.current("n", third).GetPeerAddress(), "an earlier process speaks late")
+	require.Equal(t, "c:1", s.current("n", third).GetPeerAddress(), "a late announcement from an earlier process is ignored")
 
 	s.add("", record(4, "d:1"), nil)
 	s.add("other", &internalv1.NodeRecord{BootTimeMs: 4, PeerAddress: "d:1"}, nil)
 	s.add("other", record(4, ""), nil)
-	require.Empty(t, s.byNode, "who names no node, no process or no address says nothing")
+	require.Empty(t, s.byNode, "announcements without a node ID, boot ID or address are ignored")
 }
 
 func TestAnnouncementsArePropagated(t *testing.T) {
@@ -51,7 +50,7 @@ func TestAnnouncementsArePropagated(t *testing.T) {
 	news := s.newerThan(map[string]*internalv1.NodeRecord{"moved": first, "stays": record(1, "d:1")})
 	require.Len(t, news, 1)
 	require.Equal(t, "b:1", news["moved"].GetPeerAddress())
-	require.Empty(t, s.newerThan(map[string]*internalv1.NodeRecord{"moved": record(2, "b:1")}), "the catalog has followed")
+	require.Empty(t, s.newerThan(map[string]*internalv1.NodeRecord{"moved": record(2, "b:1")}), "the catalog has caught up")
 }
 
 func TestAnnouncementsAreBounded(t *testing.T) {

@@ -41,7 +41,8 @@ func TestBootstrapDecision(t *testing.T) {
 	}
 }
 
-// Nodes poll, decide and restart in any order, and some are missing from every join list.
+// Nodes poll each other, decide and restart in random order, and some nodes are not in the join list. At most one of them may create the
+// cluster.
 func TestAtMostOneNodeBootstrapsTheCluster(t *testing.T) {
 	t.Parallel()
 	type gatherer struct {

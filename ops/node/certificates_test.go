@@ -38,6 +38,6 @@ func TestExpiringCertificatesAreReported(t *testing.T) {
 	require.Contains(t, logged.String(), "port=cluster")
 	require.Contains(t, logged.String(), "days_left=21")
 	end = end.Add(365 * 24 * time.Hour)
-	require.InDelta(t, float64(end.Unix()), testutil.ToFloat64(metrics), 0, "the metric does not wait for the next look")
+	require.InDelta(t, float64(end.Unix()), testutil.ToFloat64(metrics), 0, "the metric is updated without waiting for the next check")
 	require.Zero(t, warnings(30), "it was renewed")
 }

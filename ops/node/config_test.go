@@ -13,7 +13,7 @@ func TestConfigIsChecked(t *testing.T) {
 	certificate := CertFiles{CertFile: "n.crt", KeyFile: "n.key"}
 	for name, test := range map[string]struct {
 		change func(*Config)
-		want   string // "" for none
+		want   string // the expected error text, or "" if the configuration is valid
 	}{
 		"as it is":                 {func(*Config) {}, ""},
 		"no directory":             {func(c *Config) { c.DataDir = "" }, "--data-dir"},
@@ -23,7 +23,7 @@ func TestConfigIsChecked(t *testing.T) {
 		"an even number of voters": {func(c *Config) { c.Replication = 2 }, "--replicas"},
 		"replaced at once":         {func(c *Config) { c.ReplaceAfter = time.Second }, "--replace-after"},
 		"always hot":               {func(c *Config) { c.HotShardPercent = -1 }, "--hot-shard-percent"},
-		"both ways in":             {func(c *Config) { c.Bootstrap, c.Join = true, []string{"n:1"} }, "--bootstrap creates a new cluster and --join"},
+		"both bootstrap and join":  {func(c *Config) { c.Bootstrap, c.Join = true, []string{"n:1"} }, "--bootstrap creates a new cluster and --join"},
 		"a join without a port":    {func(c *Config) { c.Join = []string{"n2"} }, `--join has "n2"`},
 		"a join without a port of its own": {func(c *Config) {
 			c.Join, c.ListenPeer = []string{"n2:7701"}, ""

@@ -8,7 +8,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-// A node that was left out of the recovery may still be running.
+// After a disaster recovery, a node of the old cluster may still be running. New nodes must ignore it, and join the recovered cluster.
 func TestNewNodesJoinTheRecoveredCluster(t *testing.T) {
 	t.Parallel()
 	answer := func(cluster, node string, removed ...string) *internalv1.HelloResponse {

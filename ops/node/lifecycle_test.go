@@ -12,7 +12,7 @@ import (
 
 var errBroken = errors.New("broken")
 
-// traced returns parts that record when they start and stop.
+// traced returns node components (parts) that append to trace when they start and stop.
 func traced(trace *[]string, names ...string) []part {
 	var parts []part
 	for _, name := range names {
@@ -56,7 +56,7 @@ func TestFailedStartIsRolledBack(t *testing.T) {
 	})
 }
 
-// A failed part stops the node, both while it serves and while another part, which may depend on the failed one, is starting.
+// A failed component stops the node. This also holds during startup, when another component may be waiting for the failed component.
 func TestFailedPartStopsTheNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -77,7 +77,8 @@ func TestFailedPartStopsTheNode(t *testing.T) {
 	})
 }
 
-// Wherever a part hangs, the node exits with an explanation before a container runtime would kill it.
+// If a component hangs while starting or stopping, shutdown gives up after stopMax and names that component. The node thus exits before a
+// container runtime would kill it.
 func TestHungPartDoesNotBlockShutdown(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -115,14 +116,14 @@ func TestHungPartDoesNotBlockShutdown(t *testing.T) {
 	}
 }
 
-// The last shutdown step must finish before the node's own deadline.
+// Each shutdown step has a later deadline than the previous step, and the last deadline is below Docker's grace period of ten seconds.
 func TestShutdownStepsLeaveTimeForLaterSteps(t *testing.T) {
 	t.Parallel()
 	steps := []time.Duration{0, drainDeadline, clientsDeadline, peersDeadline, shardsDeadline, stopMax}
 	for i, by := range steps[1:] {
 		require.Greater(t, by, steps[i])
 	}
-	require.Less(t, stopMax, 9*time.Second, "the last lines are still to be printed")
+	require.Less(t, stopMax, 9*time.Second, "there must be time left to flush the log")
 }
 
 func TestKilledNodeSkipsGracefulShutdown(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/tlsfiles"
 )
 
-// withEcho returns a configuration with one more row in the listener table, and its flags by name.
+// withEcho returns a configuration that has an extra listener named "echo". It also returns the flags of all listeners, by name.
 func withEcho(t *testing.T, dev bool, onStartAndStop func(*Node)) (*Config, map[string]Flag) {
 	t.Helper()
 	cfg := &Config{DataDir: filepath.Join(t.TempDir(), "data"), Bootstrap: true, DataShards: 1, Name: "n1"}

@@ -6,7 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The order must be stable, because nodes retry until a peer responds and log each new reason.
+// Errors from peers are always joined in the same order. A node logs the combined error whenever its text changes, so a random order would
+// log it on every retry.
 func TestPeerErrorsHaveAStableOrder(t *testing.T) {
 	t.Parallel()
 	n := newNode(Config{}.WithDefaults()).peers

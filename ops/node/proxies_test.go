@@ -63,8 +63,8 @@ func from(credential, address string) connect.ClientOption {
 	}))
 }
 
-// doors returns a function per protocol that sends a fixed invalid credential from a claimed address. It reports whether the call
-// was blocked before authentication.
+// doors returns one function per protocol. Each function sends a fixed invalid credential, with the given address in X-Forwarded-For, and
+// reports whether the login rate limit blocked the call.
 func doors(t *testing.T, n *node.Node) map[string]func(address string) (refused bool) {
 	t.Helper()
 	wrong := func() (auth.APIKey, string) {
@@ -145,7 +145,7 @@ func TestFailedLoginsAreCountedPerClient(t *testing.T) {
 				tries++
 				require.Less(t, tries, triesMax, name)
 			}
-			require.False(t, login("203.0.113.2"), "%s: another client is looked at", name)
+			require.False(t, login("203.0.113.2"), "%s: another client is not blocked", name)
 		}
 	})
 	t.Run("not trusted", func(t *testing.T) {

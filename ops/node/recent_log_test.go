@@ -25,5 +25,5 @@ func TestRecentLogIsBoundedAndHasNoKeys(t *testing.T) {
 	require.True(t, strings.HasSuffix(lines[0], "number=2"), lines[0])
 	require.Contains(t, lines[recentLinesMax-2], "read REDACTED: broken")
 	require.NotContains(t, recent.String(), "private")
-	require.Equal(t, 1003, strings.Count(whole.String(), "private"), "the log itself is as it was")
+	require.Equal(t, 1003, strings.Count(whole.String(), "private"), "the main log is not redacted")
 }

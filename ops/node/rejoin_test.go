@@ -10,7 +10,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-// afterLostDisk is a cluster in which the node "old" was replaced by "new", and whose shard 7 has voters on the given nodes.
+// afterLostDisk returns the records of a cluster in which node "old" was replaced by node "new". Shard 7 has voters on the given nodes.
 func afterLostDisk(voters ...string) *internalv1.Directory {
 	placed := &internalv1.PlacementRecord{}
 	for _, node := range voters {
@@ -35,7 +35,7 @@ func TestNodeIsNotReadyWhileAShardWaitsForIt(t *testing.T) {
 	require.False(t, waits(afterLostDisk("a", "b", "new"), "new"))
 
 	records.Nodes["c"] = &internalv1.NodeRecord{Hosts: true, Drain: &internalv1.NodeDrain{}}
-	require.False(t, waits(records, "c"), "it is to stay empty")
+	require.False(t, waits(records, "c"), "a draining node gets no replicas")
 
 	two := afterLostDisk("a")
 	delete(two.Nodes, "b")

@@ -14,11 +14,11 @@ func TestClockSkewIsReportedOnce(t *testing.T) {
 	var s skews
 	known := map[string]*internalv1.NodeRecord{"n2": {}, "n3": {}}
 	require.False(t, s.record("n2", 20*time.Millisecond, known))
-	require.False(t, s.record("n3", -skewMax, known), "as far as is allowed")
+	require.False(t, s.record("n3", -skewMax, known), "exactly at the limit")
 	require.True(t, s.record("n3", -skewMax-time.Millisecond, known))
-	require.False(t, s.record("n3", -time.Hour, known), "it was told")
+	require.False(t, s.record("n3", -time.Hour, known), "the skew was already reported")
 	require.False(t, s.record("n3", 0, known))
-	require.True(t, s.record("n3", time.Second, known), "anew")
+	require.True(t, s.record("n3", time.Second, known), "skew is reported again after it had recovered")
 
 	skew, ok := s.of("n3")
 	require.True(t, ok)
@@ -28,5 +28,5 @@ func TestClockSkewIsReportedOnce(t *testing.T) {
 	delete(known, "n3")
 	s.record("n2", 0, known)
 	_, ok = s.of("n3")
-	require.False(t, ok, "it is no node any more")
+	require.False(t, ok, "removed nodes are forgotten")
 }

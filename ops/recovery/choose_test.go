@@ -52,7 +52,7 @@ func TestRecoveryObstaclesAreReported(t *testing.T) {
 			report: Report{Shards: []Shard{has(1, 2, 9, "n2", "n3")}, Others: []Other{living("n2"), node("n3")}},
 		},
 		{
-			name: "one lives, and is too few", report: Report{Shards: []Shard{has(1, 2, 9, "n2", "n3", "n4", "n5")}, Others: []Other{living("n2"), node("n3")}},
+			name: "a peer is running, but there is no quorum", report: Report{Shards: []Shard{has(1, 2, 9, "n2", "n3", "n4", "n5")}, Others: []Other{living("n2"), node("n3")}},
 			says: "n2 responds at n2:7701, but no node may run during a recovery: stop it",
 		},
 		{

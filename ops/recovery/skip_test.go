@@ -13,8 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Advancing the revisions must be repeatable. The test uses a shard at the first feature level. The second run gets no list of
-// namespaces, so it must find them from their rows, and it must keep their history.
+// A recovery advances the revisions of all namespaces, and must be able to repeat this step, even at the first feature level. The second
+// run gets no list of namespaces, so it must find them in the store. Their history must be kept.
 func TestSkippingRevisionsCanBeRepeated(t *testing.T) {
 	t.Parallel()
 	st, err := store.Open(store.Config{Dir: t.TempDir()})

@@ -30,7 +30,8 @@ const confine = `hostname "$1"; root=$2
 mount --bind -o ro "$root" "$root"; mount --bind "$3" "$root$4"; mount -t proc proc "$root/proc"; mount --rbind /dev "$root/dev"
 shift 4; exec "$@"`
 
-// No container engine is needed. Each service runs on the image's file system, as the image's user, with its own address.
+// TestComposeFileRunsTheImage runs the services of compose.yaml in Linux namespaces, so it needs no container engine. Each service runs on
+// the image's file system, as the image's user, with its own IP address.
 func TestComposeFileRunsTheImage(t *testing.T) {
 	dir, version := made(t)
 	var compose struct{ Services map[string]service }

@@ -68,7 +68,8 @@ func (d *debian) files() string {
 	return d.run("find /etc /usr /var -xdev -ipath '*flotilla*' ! -path '/var/cache/man/*'; getent passwd flotilla || true; getent group flotilla || true")
 }
 
-// formerPackage is a package of version 0.1.0 with the binary of the last release. The low version makes this tree's package an upgrade.
+// formerPackage builds a Debian package with the binary of the last release. Its version is 0.1.0, so that the current package counts as an
+// upgrade.
 func formerPackage(t *testing.T) []byte {
 	t.Helper()
 	dir := t.TempDir()
@@ -121,7 +122,7 @@ func TestDebianPackageLifecycle(t *testing.T) {
 	before := d.run(pid)
 	d.run("dpkg -i /root/new.deb; " + ready)
 	require.NotEqual(t, before, d.run(pid))
-	require.Eventually(t, func() bool { // a node serves before the catalog has its new record
+	require.Eventually(t, func() bool { // the node becomes ready before the catalog lists its new version
 		nodes, _ := d.try("flotilla node list")
 		return strings.Contains(nodes, "v"+version+"+")
 	}, patience, 200*time.Millisecond)
@@ -130,20 +131,20 @@ func TestDebianPackageLifecycle(t *testing.T) {
 	require.Equal(t, "flotilla 700", d.run("stat -c '%U %a' /var/lib/flotilla"))
 	require.Regexp(t, `NoNewPrivs:\s+1\s+Seccomp:\s+2`, d.run("cat /proc/$("+pid+")/status"))
 
-	t.Log("a node that is killed comes back, and in its confinement it can start the program for buckets")
+	t.Log("a killed node is restarted, and can run flotilla-buckets in its systemd sandbox")
 	d.run(`echo "backup_to: s3://ships?endpoint=http://127.0.0.1:1&region=here" >> /etc/flotilla/flotilla.yaml
 		printf 'AWS_ACCESS_KEY_ID=test\nAWS_SECRET_ACCESS_KEY=test\n' > /etc/flotilla/environment; kill -KILL $(` + pid + ")")
 	d.awaitLog("127.0.0.1:1: connect: connection refused")
 	d.run("rm /etc/flotilla/environment; sed -i /^backup_to/d /etc/flotilla/flotilla.yaml; systemctl restart flotilla; " + ready)
 
-	t.Log("a node that crashes with the status of a panic comes back")
+	t.Log("a node is restarted after it exits with the status of a panic")
 	before = d.run(pid)
 	d.run("kill -QUIT " + before)
 	d.awaitLog("status=2/INVALIDARGUMENT")
 	d.run(ready)
 	require.NotEqual(t, before, d.run(pid))
 
-	t.Log("going back is refused before anything has changed")
+	t.Log("a downgrade is rejected before anything changes")
 	before = d.run(pid)
 	refusal, err := d.try("dpkg -i /root/old.deb")
 	require.Error(t, err)

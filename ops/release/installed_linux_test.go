@@ -22,7 +22,7 @@ const patience = 3 * time.Minute
 func made(t *testing.T) (dir, version string) {
 	t.Helper()
 	if dir = os.Getenv("FLOTILLA_RELEASE"); dir == "" {
-		t.Skip("make test-release runs this: it takes a build, root and Debian's packages")
+		t.Skip("run make test-release: this test needs a release build, root and Debian packages")
 	}
 	require.Zero(t, os.Geteuid(), "only root can make containers")
 	version, err := versionOf(os.DirFS(treeRoot))
@@ -65,7 +65,8 @@ func background(t *testing.T, command ...string) (process *os.Process, stop func
 	return cmd.Process, stop
 }
 
-// TestBuildIsReproducible builds at another path, with changed files, other settings and an empty Go cache.
+// A second build must produce the same checksums, despite a different path, uncommitted changes, a different environment and an empty Go
+// cache.
 func TestBuildIsReproducible(t *testing.T) {
 	dir, _ := made(t)
 	clone, again, tool := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "release")
@@ -88,7 +89,7 @@ func TestArchiveRuns(t *testing.T) {
 	program := filepath.Join(unpacked, "flotilla")
 	require.Contains(t, must(t, "env", "-i", program, "--version"), "flotilla v"+version+"+"+must(t, "git", "rev-parse", "HEAD")[:8])
 	printed, _ := try(t, "env", "-i", program, "backup", "list", "s3://ships?endpoint=http://127.0.0.1:1&anonymous=true")
-	require.Contains(t, printed, "no region is set", "which only the program for buckets knows")
+	require.Contains(t, printed, "no region is set", "this error proves that flotilla-buckets was started")
 	const sizeMax = 60e6
 	size := len(read(t, program))
 	t.Logf("flotilla has %.1f MB", float64(size)/1e6)

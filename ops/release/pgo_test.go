@@ -9,7 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The Go toolchain must find exactly the listed calls in the profile that a release is built with.
+// The profile for profile-guided optimization is generated from a list of hot calls. The Go toolchain must read exactly that list back from
+// the profile.
 func TestTheCompilerGetsTheHotCalls(t *testing.T) {
 	t.Parallel()
 	s := &source{root: "../..", work: t.TempDir()}

@@ -92,7 +92,7 @@ func TestChecksumsAreCompleteAndReproducible(t *testing.T) {
 	r := standIn()
 	r.version = "1.2.2"
 	dir := written(t, r)
-	require.NoError(t, standIn().write(dir, func(string) {}), "in place of the release before")
+	require.NoError(t, standIn().write(dir, func(string) {}), "a release replaces the previous release in the directory")
 	files, err := os.ReadDir(dir)
 	require.NoError(t, err)
 	var names []string
@@ -133,7 +133,7 @@ func TestArchiveHasProgramsAndManual(t *testing.T) {
 	}
 }
 
-// tests/gosdk adds the generated module to applications, so the archive must contain exactly that module.
+// The archive must contain the generated Go module unchanged, because tests/gosdk tests the generated module and not the archive.
 func TestGoSDKArchiveUnpacksToTheGeneratedModule(t *testing.T) {
 	t.Parallel()
 	module, err := (&source{root: treeRoot, work: t.TempDir()}).goSDK(t.Context())

@@ -143,7 +143,7 @@ func TestErrorsIncludeTheirPosition(t *testing.T) {
 		`{{template "gone"}}`:                      "is not defined",
 		`{{template "t"}}`:                         "more than 100 deep",
 
-		// These templates exceed the limits of an execution.
+		// These templates exceed the size and step limits.
 		`{{range 9999999}}{{printf "%999d" 1}}{{end}}`:                                      "larger than 16 MiB",
 		`{{$x := "aa"}}{{range 99}}{{$x = print $x $x}}{{end}}`:                             "larger than 16 MiB",
 		`{{$x := printf "%999d" 1}}{{$x | replaceAll "" $x | replaceAll "" $x}}`:            "larger than 16 MiB",

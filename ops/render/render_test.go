@@ -27,7 +27,7 @@ type rig struct {
 	t *testing.T
 
 	mu sync.Mutex
-	// If a value is an error, the follower fails with it. If it has the type silent, the follower never responds.
+	// values holds the fake server's data. For an error value, the watch fails with that error. For a silent value, it never responds.
 	values    map[dependency]any
 	changed   chan struct{}
 	following int
@@ -83,7 +83,7 @@ func (r *rig) set(of kind, name string, value any) {
 	synctest.Wait()
 }
 
-// change sets a key, and waits for the quiet time to pass.
+// change sets a key, and waits for the renderer's debounce period (Quiet) to pass.
 func (r *rig) change(key string, value any) {
 	r.set(kindKey, key, value)
 	r.pass(QuietDefault)
@@ -155,7 +155,7 @@ func TestManyChangesMakeOneReload(t *testing.T) {
 		r.has("one", "19", 2)
 		r.has("two", "2", 2)
 
-		for i := range 20 { // keep changing the key, so that the data never becomes quiet
+		for i := range 20 { // keep changing the key, so that only DelayMax can trigger a render
 			r.has("one", "19", 2)
 			r.set(kindKey, "a", strconv.Itoa(20+i))
 			r.pass(DelayMaxDefault / 20)

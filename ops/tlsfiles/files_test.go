@@ -214,7 +214,7 @@ func TestInvalidFilesAreReported(t *testing.T) {
 	}
 }
 
-// These certificates are valid for client connections, but not between nodes.
+// These certificates are good enough to serve clients, but must be rejected for mutual TLS between nodes.
 func TestCertificatesUnfitForPeersAreRejected(t *testing.T) {
 	t.Parallel()
 	dir, _ := newDir(t)
@@ -235,7 +235,7 @@ func TestCertificatesUnfitForPeersAreRejected(t *testing.T) {
 			own(selfMade(t, t.TempDir(), func(c *x509.Certificate) { c.ExtKeyUsage = c.ExtKeyUsage[:1] }), "self", filepath.Join(dir, "ca.crt")),
 			[]string{"not a node certificate: it must allow both server and client use", "'flotilla cert node n7 --host self.example'"},
 		},
-		"good for whatever": {
+		"no extended key usage": {
 			own(selfMade(t, t.TempDir(), func(c *x509.Certificate) { c.ExtKeyUsage = nil }), "self", filepath.Join(dir, "ca.crt")),
 			[]string{"not a node certificate"},
 		},

@@ -113,7 +113,8 @@ func newRotation(t *testing.T, dir string) *rotation {
 	return r
 }
 
-// serial returns the serial number that both sides present, and the log output since the last call.
+// serial returns the serial number of the certificate that the node presents as both server and client. It also returns the log output
+// since the last call.
 func (r *rotation) serial() (serial, logged string) {
 	r.t.Helper()
 	a, err := r.server.GetCertificate(nil)
@@ -145,7 +146,7 @@ func TestCertificateIsReplacedWithoutARestart(t *testing.T) {
 	_, err := authority.RenewNode("n1", nil, year)
 	require.NoError(t, err)
 	same, _ = r.serial()
-	require.Equal(t, first, same, "it was looked at just now")
+	require.Equal(t, first, same, "the reload interval has not passed")
 	second, logged := r.later()
 	require.NotEqual(t, first, second)
 	require.Contains(t, logged, "certificate replaced")
@@ -154,7 +155,7 @@ func TestCertificateIsReplacedWithoutARestart(t *testing.T) {
 	require.Empty(t, logged)
 }
 
-// The two files cannot be replaced atomically, so a mismatch is reported only if it persists.
+// The certificate and key files cannot be replaced together atomically, so a brief mismatch between them is not logged.
 func TestCertificateAndKeyAreReplaced(t *testing.T) {
 	t.Parallel()
 	dir, _ := newDir(t)

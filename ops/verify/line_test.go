@@ -115,7 +115,8 @@ func TestLockCheckerRejectsInvalidHistories(t *testing.T) {
 	}
 }
 
-// Claims with an unknown outcome must be matched to the tokens that no caller received.
+// If a lock request gets no response, its fencing token is unknown. identify must match such "silent" claims to the tokens that no caller
+// received.
 func TestClaimsWithUnknownOutcomesAreIdentified(t *testing.T) {
 	t.Parallel()
 	op := func(act act, name string, claim int, out lineOutput, call, until int64) porcupine.Operation {

@@ -14,7 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// This test checks that a part's verdict follows invariants V1 and V2.
+// A workload passes only if its history was fully checked. If the check runs out of time or memory, or the workload does not complete, the
+// verdict is Inconclusive (invariants V1 and V2).
 func TestUncheckedHistoryDoesNotPass(t *testing.T) {
 	t.Parallel()
 	read := func(value int) []porcupine.Operation {

@@ -64,7 +64,7 @@ func TestCertificatesAreVerifiedByServiceName(t *testing.T) {
 	for protocol, base := range map[int]*http.Transport{1: trusting, 2: used} {
 		got, err := get(base, "secure")
 		require.NoError(t, err)
-		require.Equal(t, protocol, got, "as the base does")
+		require.Equal(t, protocol, got, "the HTTP version is that of the base transport")
 		_, err = get(base, "other")
 		require.ErrorAs(t, err, new(x509.HostnameError))
 		require.Empty(t, base.TLSClientConfig.ServerName, "it is the caller's")
@@ -72,5 +72,5 @@ func TestCertificatesAreVerifiedByServiceName(t *testing.T) {
 	named := trusting.Clone()
 	named.TLSClientConfig.ServerName = "secure"
 	_, err := get(named, "other")
-	require.NoError(t, err, "the caller has said whose certificates to take")
+	require.NoError(t, err, "an explicit ServerName overrides the service name")
 }

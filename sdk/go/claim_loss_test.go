@@ -19,7 +19,7 @@ func TestLockReleasedByATransactionIsNotLost(t *testing.T) {
 			c.gone(errLostForTest)
 			require.False(t, c.held.over())
 			if want == nil {
-				c.held.end(nil) // simulate a call to the method named released
+				c.held.end(nil) // does what claim.released would do
 			}
 			over()
 			require.True(t, c.held.over())

@@ -29,7 +29,7 @@ func TestDeferredOperationsAreBatched(t *testing.T) {
 		enqueue(true)
 		enqueue(true)
 		require.Empty(t, p.wake)
-		require.Empty(t, taken(), "also while others are sent")
+		require.Empty(t, taken(), "take does not return deferred operations on their own")
 		enqueue(false)
 		require.Len(t, p.wake, 1)
 		enqueue(true)
@@ -43,7 +43,7 @@ func TestDeferredOperationsAreBatched(t *testing.T) {
 		require.Empty(t, p.wake)
 		<-time.After(deferMax / 2)
 		<-p.wake
-		require.Equal(t, []uint64{5, 6}, taken(), "nothing came to go with")
+		require.Equal(t, []uint64{5, 6}, taken(), "deferred operations are sent on their own after deferMax")
 
 		clear(p.inFlight)
 		enqueue(true)
@@ -54,8 +54,8 @@ func TestDeferredOperationsAreBatched(t *testing.T) {
 	})
 }
 
-// A blocking request to join a wait queue is deferred for batching if the client already has a waiter. A non-blocking request
-// is never deferred.
+// If the client is already waiting for a lock, another blocking request for that lock is briefly delayed so that it can be batched. A
+// non-blocking request is never delayed.
 func TestJoinIsDeferredBehindAnotherWaiter(t *testing.T) {
 	t.Parallel()
 	c := &Client{cfg: Config{Timeout: time.Minute}}

@@ -274,7 +274,7 @@ func TestRangeContinuesAtItsFirstRevision(t *testing.T) {
 		require.NoError(t, err)
 		break
 	}
-	require.Len(t, s.operations(), 3, "a loop that is broken off asks for no more")
+	require.Len(t, s.operations(), 3, "breaking out of the loop fetches no more pages")
 }
 
 func TestSortedRangeIsNotSilentlyTruncated(t *testing.T) {
@@ -325,7 +325,7 @@ func TestFailedReadsAndDialsHaveAKnownOutcome(t *testing.T) {
 	require.Error(t, err)
 	require.False(t, flotilla.OutcomeUnknown(err), "a read did nothing")
 	_, err = kv.Put(t.Context(), "k", nil, nil)
-	require.True(t, flotilla.OutcomeUnknown(err), "a write may have")
+	require.True(t, flotilla.OutcomeUnknown(err), "a write may have been applied")
 
 	client, err := flotilla.New(flotilla.Config{URL: "http://127.0.0.1:1", APIKey: "flk_test", AttemptsMax: 2})
 	require.NoError(t, err)

@@ -43,7 +43,7 @@ func (c *pipeConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// drop discards all data on the current connections, like a gateway that has lost their state.
+// drop silently discards all further writes on the current connections, like a NAT gateway that has lost their state.
 func (n *pipeNetwork) drop() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -54,7 +54,7 @@ func (n *pipeNetwork) drop() {
 	}
 }
 
-// newPipeNetwork serves with TLS if it is given a configuration, and returns a client of the server.
+// newPipeNetwork starts an in-memory server, which uses TLS if serverTLS is set. It returns the network and a client for that server.
 func newPipeNetwork(t *testing.T, handler http.HandlerFunc, serverTLS, clientTLS *tls.Config) (*pipeNetwork, *httpClient) {
 	t.Helper()
 	n := &pipeNetwork{accepted: make(chan net.Conn), closed: make(chan struct{})}

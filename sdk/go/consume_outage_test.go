@@ -107,7 +107,7 @@ type outage struct {
 	nodes
 	mu       sync.Mutex
 	until    time.Time
-	refusing http.Handler // nil refuses connections
+	refusing http.Handler // if nil, connections are refused
 	open     map[int]context.CancelFunc
 	last     int
 }
@@ -156,15 +156,15 @@ func TestResultsAreReportedAfterAnOutage(t *testing.T) {
 		fails                   error
 		lost, older             bool
 	}{
-		"done while the server is away":         {away: 28 * time.Second, works: 4 * time.Second},
-		"done while the tenant is suspended":    {away: 28 * time.Second, works: 4 * time.Second, refusing: suspended},
-		"failed while the server is away":       {away: 28 * time.Second, works: 4 * time.Second, fails: context.Canceled},
-		"failed, and the server is older":       {works: time.Second, fails: flotilla.Permanent(context.Canceled), older: true},
-		"goes on for what the queue gives":      {visibility: 10 * time.Minute, away: 9 * time.Minute, works: 9*time.Minute + time.Second},
-		"goes on for as long as it has it":      {away: 25 * time.Second, works: time.Minute},
-		"ends when the queue's time is over":    {away: time.Hour, works: time.Minute, lost: true},
-		"ends when the longer time is over":     {visibility: 2 * time.Minute, away: time.Hour, works: time.Hour, lost: true},
-		"suspended for longer than the queue's": {away: time.Hour, works: time.Minute, refusing: suspended, lost: true},
+		"done while the server is away":           {away: 28 * time.Second, works: 4 * time.Second},
+		"done while the tenant is suspended":      {away: 28 * time.Second, works: 4 * time.Second, refusing: suspended},
+		"failed while the server is away":         {away: 28 * time.Second, works: 4 * time.Second, fails: context.Canceled},
+		"failed, and the server is older":         {works: time.Second, fails: flotilla.Permanent(context.Canceled), older: true},
+		"runs within a long visibility timeout":   {visibility: 10 * time.Minute, away: 9 * time.Minute, works: 9*time.Minute + time.Second},
+		"keeps running after a short outage":      {away: 25 * time.Second, works: time.Minute},
+		"ends when the queue's time is over":      {away: time.Hour, works: time.Minute, lost: true},
+		"ends when the longer time is over":       {visibility: 2 * time.Minute, away: time.Hour, works: time.Hour, lost: true},
+		"suspended beyond the visibility timeout": {away: time.Hour, works: time.Minute, refusing: suspended, lost: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -200,7 +200,7 @@ func TestResultsAreReportedAfterAnOutage(t *testing.T) {
 				case it.fails != nil:
 					require.Equal(t, []int{0, 1}, []int{server.acked, server.returned})
 				default:
-					require.Zero(t, lasted, "it was ended")
+					require.Zero(t, lasted, "the handler must not be canceled")
 					require.Equal(t, []int{1, 0}, []int{server.acked, server.returned})
 				}
 			})

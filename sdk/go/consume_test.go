@@ -81,7 +81,7 @@ func TestNextReceiveOverlapsThePreviousAck(t *testing.T) {
 			case atOnce <- struct{}{}:
 				defer func() { <-atOnce }()
 			default:
-				t.Error("two messages are dealt with at once")
+				t.Error("two handlers ran concurrently")
 			}
 			if dealt++; dealt == messages {
 				stop()

@@ -47,17 +47,17 @@ func TestFailedEndpointIsSkipped(t *testing.T) {
 	up["n1"] = 0
 	require.Empty(t, ask(t, e))
 	require.Equal(t, "https://n2/rpc/Put", ask(t, e))
-	require.Equal(t, "https://n2/rpc/Put", ask(t, e), "it stays where it is served")
+	require.Equal(t, "https://n2/rpc/Put", ask(t, e), "the client keeps using a working endpoint")
 	for range 5 {
 		e.noteFailure(1, &Error{Reason: flotillav1.Reason_REASON_SHUTTING_DOWN})
 	}
-	require.Equal(t, "http://n3/other/rpc/Put", ask(t, e), "many that fail together move on once")
+	require.Equal(t, "http://n3/other/rpc/Put", ask(t, e), "concurrent failures cause only one failover")
 	up["n3"] = http.StatusServiceUnavailable
 	ask(t, e)
 	require.Empty(t, ask(t, e), "n1 is down")
 	require.Equal(t, "https://n2/rpc/Put", ask(t, e))
 	e.noteFailure(1, &Error{Reason: flotillav1.Reason_REASON_INVALID_FIELD})
-	require.Equal(t, "https://n2/rpc/Put", ask(t, e), "what the caller did wrong is no fault of the endpoint")
+	require.Equal(t, "https://n2/rpc/Put", ask(t, e), "an invalid request does not cause a failover")
 }
 
 func TestLeaderHintsUseOnlyConfiguredEndpoints(t *testing.T) {
@@ -92,7 +92,7 @@ func TestLeaderHintsUseOnlyConfiguredEndpoints(t *testing.T) {
 
 		for i := range 2 * leadersMax {
 			learn(strconv.Itoa(i), "http://n3:3")
-			require.Len(t, e.known.Load().leaders, min(3+i, leadersMax), "a new one takes the place of one")
+			require.Len(t, e.known.Load().leaders, min(3+i, leadersMax), "a new hint evicts at most one entry")
 		}
 		many := make([]*flotillav1.NamespaceLeader, 256)
 		for i := range many {
@@ -155,7 +155,7 @@ func TestFailoversAreRateLimited(t *testing.T) {
 			}
 			<-time.After(10 * time.Millisecond)
 		}
-		require.Equal(t, 1, hops, "in a second")
+		require.Equal(t, 1, hops, "only one failover in a second")
 	})
 }
 
@@ -175,11 +175,11 @@ func TestEndpointFailsOverWhenNoCallSucceeds(t *testing.T) {
 		require.Zero(t, call(timedOut))
 		require.Zero(t, call(nil))
 		<-time.After(time.Millisecond)
-		require.Zero(t, call(timedOut), "one got through")
+		require.Zero(t, call(timedOut), "a successful call resets the failure timer")
 		require.Zero(t, call(interrupted(context.Canceled, context.Canceled, true)))
 		<-time.After(failingMax)
 		require.Zero(t, call(&Error{Reason: flotillav1.Reason_REASON_REVISION_MISMATCH}))
 		require.Equal(t, 1, call(timedOut))
-		require.Equal(t, 1, call(timedOut), "the next is judged anew")
+		require.Equal(t, 1, call(timedOut), "the next endpoint has its own failure timer")
 	})
 }

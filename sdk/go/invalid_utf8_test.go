@@ -34,7 +34,7 @@ func TestInvalidUTF8FailsImmediately(t *testing.T) {
 		})
 	}
 	calls.Wait()
-	require.EqualValues(t, 1, s.streams.Load(), "the stream goes on")
+	require.EqualValues(t, 1, s.streams.Load(), "the stream stays open")
 	require.Len(t, s.operations(), 180)
 }
 

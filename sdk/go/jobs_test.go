@@ -79,14 +79,14 @@ func TestJobsGoToTheHandlersOfTheirKinds(t *testing.T) {
 	require.Contains(t, failed, `flotilla: no handler for job kind "other"; registered kinds: resize, welcome`)
 	dead, err := ns.Queue("q/dead").Peek(t.Context(), 10)
 	require.NoError(t, err)
-	require.Len(t, dead, 1, "no attempt would read its arguments")
+	require.Len(t, dead, 1, "a job that cannot be decoded is not retried")
 	require.Contains(t, dead[0].Reason, "cannot decode")
 	info, err := q.Info(t.Context())
 	require.NoError(t, err)
-	require.Equal(t, 1, info.Delayed, "a newer program may know it")
+	require.Equal(t, 1, info.Delayed, "an unknown job kind is retried, because a newer worker may support it")
 }
 
-// Jobs.Do behaves like a real delivery.
+// Jobs.Do calls a job's handler directly, with the same encoding and errors as a real delivery.
 func TestJobsCanBeTestedWithoutAServer(t *testing.T) {
 	t.Parallel()
 	var jobs flotilla.Jobs
@@ -111,7 +111,7 @@ func TestJobsCanBeTestedWithoutAServer(t *testing.T) {
 	require.Equal(t, 7, width, "the arguments may be a pointer")
 }
 
-// With Jobs.Do, a transaction writes its result and OpAck does nothing.
+// When a handler runs through Jobs.Do, its transactions are still applied, but OpAck does nothing because there is no real message.
 func TestJobsThatAcknowledgeInATransactionCanBeTested(t *testing.T) {
 	t.Parallel()
 	kv := wholeNamespace("jobs-alone").KV

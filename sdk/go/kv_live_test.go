@@ -92,7 +92,7 @@ func TestLiveEntriesMatchTheServer(t *testing.T) {
 		for _, kv := range lent {
 			after += fmt.Sprintf("%s=%s@%d ", kv.Key, kv.Value, kv.ModRevision)
 		}
-		require.Equal(t, before, after, "what was lent stays as it was")
+		require.Equal(t, before, after, "entries that were returned earlier do not change")
 	}
 	require.Nil(t, live.Get("q"))
 	require.NoError(t, live.Err())

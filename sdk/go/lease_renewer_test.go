@@ -166,7 +166,7 @@ func TestHeldLeasesShareOneStreamAndFewMessages(t *testing.T) {
 			require.Zero(t, s.overdue())
 		}
 		require.Equal(t, 1, s.streams)
-		require.Less(t, s.messages, 700, "a minute's, of 95,000 renewals")
+		require.Less(t, s.messages, 700, "the 95,000 renewals in one minute are batched")
 	})
 }
 
@@ -184,7 +184,7 @@ func TestWaitersLeaseOutlastsAnOutage(t *testing.T) {
 		require.True(t, isLost(holds))
 		require.False(t, isLost(waits))
 		require.False(t, isLost(gone))
-		require.False(t, s.renewer.hold(waits), "nothing is known of it")
+		require.False(t, s.renewer.hold(waits), "the lease cannot hold a lock until it has been renewed")
 		s.set(func() {
 			s.down = nil
 			delete(s.ends, 2)
@@ -239,7 +239,7 @@ func TestLeaseLossIsReportedInAdvance(t *testing.T) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		require.GreaterOrEqual(t, time.Until(s.ends[2]), 4*time.Second)
-		require.Less(t, time.Until(s.ends[2]), 5*time.Second, "and no earlier than need be")
+		require.Less(t, time.Until(s.ends[2]), 5*time.Second, "the loss is not reported too early")
 	})
 }
 
@@ -276,7 +276,7 @@ func TestLeaseIsLostWhenItsTTLHasPassed(t *testing.T) {
 				s.mu.Unlock()
 				<-l.Lost()
 				require.ErrorIs(t, l.Err(), ErrLeaseNotFound)
-				require.False(t, time.Now().After(end), "the server counts from later on")
+				require.False(t, time.Now().After(end), "the client reports the loss before the server expires the lease")
 				require.WithinDuration(t, end, time.Now(), 10*time.Millisecond)
 			})
 		})

@@ -76,7 +76,7 @@ func TestLocksAreServedInOrder(t *testing.T) {
 	require.Nil(t, info)
 }
 
-func TestLocksAreSharedAndCounted(t *testing.T) {
+func TestSharedLocksAndSemaphores(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("shared")
 	for name, opts := range map[string]flotilla.AcquireOptions{"shared": {Shared: true}, "counted": {Permits: 2}} {
@@ -108,10 +108,10 @@ func TestLocksAreSharedAndCounted(t *testing.T) {
 		require.Positive(t, id)
 		left++
 	}
-	require.Equal(t, 4, left, "who was refused leaves no lease")
+	require.Equal(t, 4, left, "rejected attempts do not leak leases")
 }
 
-// Two locks share one lease.
+// Two locks can share a lease. Releasing one lock affects neither the lease nor the other lock, but losing the lease loses its locks.
 func TestLocksCanShareTheCallersLease(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("callers-lease")
@@ -144,12 +144,12 @@ func TestLocksCanShareTheCallersLease(t *testing.T) {
 	waitFor(t, ns, "b", 1)
 	_, err = ns.Leases.Revoke(t.Context(), lease.ID()) // simulate expiration
 	require.NoError(t, err)
-	require.ErrorIs(t, <-waiting, flotilla.ErrLeaseNotFound, "who waits on it is told")
+	require.ErrorIs(t, <-waiting, flotilla.ErrLeaseNotFound, "a waiter that uses the lease gets an error")
 	<-other.Lost()
 	require.ErrorIs(t, other.Err(), flotilla.ErrLeaseNotFound)
 }
 
-// Release reports a lost lock and is idempotent, with either kind of lease.
+// Release is idempotent, and returns an error if the lock was lost. This holds whether the lock has its own lease or uses the caller's.
 func TestReleaseReportsALostLock(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("release")
@@ -176,7 +176,7 @@ func TestReleaseReportsALostLock(t *testing.T) {
 	}
 	for id, err := range ns.Leases.List(t.Context()) {
 		require.NoError(t, err)
-		require.Equal(t, lease.ID(), id, "the locks' own have ended")
+		require.Equal(t, lease.ID(), id, "the leases that the locks created were revoked")
 	}
 }
 
@@ -258,7 +258,7 @@ func TestJoiningAWaitQueue(t *testing.T) {
 	late, cancel := context.WithTimeout(t.Context(), 40*time.Millisecond) // too short for a second attempt
 	defer cancel()
 	_, gaveUp := gone.Acquire(late, "a", nil)
-	require.ErrorIs(t, gaveUp, context.DeadlineExceeded, "whatever the last attempt has met")
+	require.ErrorIs(t, gaveUp, context.DeadlineExceeded, "the last attempt's error must not hide the deadline")
 
 	silent := with(time.Second, func(req *http.Request) (*http.Response, error) {
 		if strings.Contains(req.URL.Path, "KVService") { // joins use the pipeline
@@ -276,11 +276,11 @@ func TestJoiningAWaitQueue(t *testing.T) {
 	case err := <-tried:
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 	case <-time.After(time.Minute):
-		require.Fail(t, "it waits")
+		require.Fail(t, "TryAcquire did not return")
 	}
 }
 
-// When a leader loses its lease, its work stops before a successor is elected, and it campaigns again.
+// When a leader loses its lease, Lead cancels the callback's context and campaigns again.
 func TestLeaderCampaignsAgainAfterLosingItsLease(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("lead-again")
@@ -380,7 +380,7 @@ func TestHoldersDetectAForcedRelease(t *testing.T) {
 			require.ErrorIs(t, out.Release(t.Context()), flotilla.ErrLeaseNotFound)
 			for _, one := range held {
 				if one != out {
-					require.NoError(t, one.Release(t.Context()), "the others hold it on")
+					require.NoError(t, one.Release(t.Context()), "the other holders keep the lock")
 					require.NoError(t, one.Err())
 				}
 			}
@@ -398,7 +398,7 @@ func TestHoldersDetectAForcedRelease(t *testing.T) {
 			return err
 		})
 		require.NoError(t, err)
-		require.Len(t, terms, 2, "who has lost the leadership stands again")
+		require.Len(t, terms, 2, "a deposed leader campaigns again")
 	})
 }
 

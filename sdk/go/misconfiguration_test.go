@@ -35,7 +35,7 @@ func patient(t *testing.T, cfg flotilla.Config) *flotilla.KV {
 	return client.Namespace("default").KV
 }
 
-// mistakes returns misconfigured servers and their expected error messages.
+// mistakes returns client configurations that do not match their servers, with the expected error message for each.
 func mistakes(t *testing.T) map[string]struct {
 	config flotilla.Config
 	told   string
@@ -72,7 +72,7 @@ func mistakes(t *testing.T) map[string]struct {
 		_, _ = w.Write([]byte("<html>"))
 	})
 	absent := plain(nothing.ServeHTTP)
-	pathless := plain(func(w http.ResponseWriter, _ *http.Request) { // like the real API
+	pathless := plain(func(w http.ResponseWriter, _ *http.Request) { // the real API's response to an unknown path
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(http.StatusNotFound)
 		_, _ = w.Write([]byte(`{"code":12,"message":"path not found"}`))
@@ -111,14 +111,14 @@ func mistakes(t *testing.T) map[string]struct {
 		"no version of TLS in common": {
 			flotilla.Config{URL: older.URL, TLS: trusted(func(c *tls.Config) { c.MinVersion = tls.VersionTLS13 })}, "incompatible TLS",
 		},
-		"http to an https port":     {flotilla.Config{URL: strings.Replace(secure.URL, "https", "http", 1)}, "https://"},
-		"https to an http port":     {flotilla.Config{URL: strings.Replace(page.URL, "http", "https", 1)}, "http://"},
-		"a web page":                {flotilla.Config{URL: page.URL}, "not the Flotilla API"},
-		"no API there":              {flotilla.Config{URL: absent.URL}, "is the URL correct"},
-		"a path too many":           {flotilla.Config{URL: pathless.URL + "/foo"}, `It has the path "/foo"`},
-		"a port for gRPC alone":     {flotilla.Config{URL: "http://" + calls.Addr().String()}, "etcd or peer port"},
-		"a server that sends along": {flotilla.Config{URL: moved.URL}, "https://api.example/"},
-		"a mistake at each of two":  {flotilla.Config{URLs: []string{page.URL, secure.URL}}, ""},
+		"http to an https port":    {flotilla.Config{URL: strings.Replace(secure.URL, "https", "http", 1)}, "https://"},
+		"https to an http port":    {flotilla.Config{URL: strings.Replace(page.URL, "http", "https", 1)}, "http://"},
+		"a web page":               {flotilla.Config{URL: page.URL}, "not the Flotilla API"},
+		"no API there":             {flotilla.Config{URL: absent.URL}, "is the URL correct"},
+		"a path too many":          {flotilla.Config{URL: pathless.URL + "/foo"}, `It has the path "/foo"`},
+		"a port for gRPC alone":    {flotilla.Config{URL: "http://" + calls.Addr().String()}, "etcd or peer port"},
+		"a redirect":               {flotilla.Config{URL: moved.URL}, "https://api.example/"},
+		"a mistake at each of two": {flotilla.Config{URLs: []string{page.URL, secure.URL}}, ""},
 	}
 }
 
@@ -134,13 +134,13 @@ func TestMisconfigurationFailsImmediately(t *testing.T) {
 			}
 			_, err := kv.Put(t.Context(), "k", nil, nil)
 			require.ErrorContains(t, err, mistake.told)
-			require.False(t, flotilla.OutcomeUnknown(err), "nobody was asked: %v", err)
+			require.False(t, flotilla.OutcomeUnknown(err), "the request never reached the API: %v", err)
 			var e *flotilla.Error
 			require.ErrorAs(t, err, &e)
-			require.NotEqual(t, connect.CodeUnavailable, e.Code, "which asks to try again")
+			require.NotEqual(t, connect.CodeUnavailable, e.Code, "Unavailable would invite a retry")
 			_, err = kv.Get(t.Context(), "k", nil)
 			require.ErrorContains(t, err, mistake.told)
-			require.ErrorContains(t, kv.Compact(t.Context(), 1), mistake.told, "a call of its own")
+			require.ErrorContains(t, kv.Compact(t.Context(), 1), mistake.told, "a unary call")
 		})
 	}
 }

@@ -50,7 +50,7 @@ func (n *narrow) Batch(_ context.Context, req *flotillav1.BatchRequest) (*flotil
 	return response, nil
 }
 
-// Batching must not cause an operation to be rejected.
+// If a batch is too large for the server, the client splits it instead of failing its operations.
 func TestOversizedBatchesAreSplit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -79,7 +79,7 @@ func TestOversizedBatchesAreSplit(t *testing.T) {
 			})
 		}
 		all.Wait()
-		require.Greater(t, server.largest, 2, "they batchItem")
+		require.Greater(t, server.largest, 2, "the calls were batched")
 		require.Len(t, server.applied, 200)
 		for id, times := range server.applied {
 			require.Equal(t, 1, times, id)
@@ -123,7 +123,8 @@ func TestStreamsAreProbedUntilTheyWork(t *testing.T) {
 	})
 }
 
-// Once the response headers have arrived, Go's HTTP/2 client does not notice a cancellation while it waits for more of the request body.
+// If a proxy sends a stream's response headers and then stalls, the client must fall back to unary calls. This is a special case, because
+// Go's HTTP/2 client ignores cancellation after the headers while it waits for more of the request body.
 func TestStreamThatStallsAfterItsHeadersIsAbandoned(t *testing.T) {
 	t.Parallel()
 	_, calls := flotillav1connect.NewKVServiceHandler(&narrow{applied: make(map[string]int)})

@@ -83,13 +83,12 @@ type node struct {
 	mu      sync.Mutex
 	down    bool
 	cutOff  bool   // partitioned from the leader
-	leader  string // sent with every response
+	leader  string // the leader hint to send with every response
 	asked   int    // the number of operations received
-	streams int    // opened so far
+	streams int    // the number of streams opened so far
 	rested  int    // streams that the client closed cleanly
 }
 
-// counts returns the node's counters.
 func (n *node) counts() (asked, streams, rested int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -172,9 +171,9 @@ func TestIdleStreamIsClosed(t *testing.T) {
 			<-time.After(50 * time.Second)
 			put()
 		}
-		counted(11, 1, 0, "it is used, however little")
+		counted(11, 1, 0, "a stream that is used occasionally stays open")
 		<-time.After(2 * time.Minute)
-		counted(11, 1, 1, "it costs the server nothing any more")
+		counted(11, 1, 1, "the idle stream is closed")
 		<-time.After(time.Hour)
 		put()
 		counted(12, 2, 1, "nothing was tried twice")
@@ -235,7 +234,7 @@ func TestOperationsGoToTheLeader(t *testing.T) {
 	})
 }
 
-// A partitioned node keeps reporting that there is no leader.
+// If a node keeps reporting that there is no leader, it is probably partitioned, so the client switches to another node.
 func TestClientLeavesAPartitionedNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -248,7 +247,7 @@ func TestClientLeavesAPartitionedNode(t *testing.T) {
 			require.Equal(t, [2]int{want1, want2}, [2]int{asked1, asked2}, why)
 		}
 		put()
-		asked(2, 1, "the second answer is enough")
+		asked(2, 1, "the client fails over after two errors")
 		put()
 		asked(2, 2, "all calls go elsewhere")
 
@@ -257,15 +256,15 @@ func TestClientLeavesAPartitionedNode(t *testing.T) {
 		n1.set(func(n *node) { n.cutOff, n.leader = true, "" })
 		n2.set(func(n *node) { n.leader = "http://n1" })
 		put()
-		asked(2, 3, "the leader is told")
+		asked(2, 3, "n2 hints that n1 is the leader")
 		put()
-		asked(4, 4, "it is gone to, and left")
+		asked(4, 4, "the client tries n1, and fails over again")
 		put()
-		asked(4, 5, "it is not gone to again at once")
+		asked(4, 5, "the client avoids n1 for a while")
 		<-time.After(5 * time.Second)
 		n1.set(func(n *node) { n.cutOff = false })
 		put()
 		put()
-		asked(5, 6, "it is well")
+		asked(5, 6, "the client returns to n1 after it has recovered")
 	})
 }

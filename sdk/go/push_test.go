@@ -46,7 +46,7 @@ func pushHandler(t *testing.T, handle func(context.Context, *flotilla.Message) e
 	return handler
 }
 
-// It is not parallel, because it replaces the output of the default logger.
+// This test is not parallel, because it replaces the output of the default logger.
 func TestPushHandlerLogsFailuresByDefault(t *testing.T) {
 	var logged strings.Builder
 	defer log.SetOutput(log.Writer())

@@ -15,8 +15,8 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// Concurrent sends are batched, and each gets its own result.
-func TestConcurrentSendsAreBatched(t *testing.T) {
+// Each of many concurrent sends gets its own result, even though the client batches them.
+func TestConcurrentSendsGetTheirOwnResults(t *testing.T) {
 	t.Parallel()
 	q := wholeNamespace("sends-together").Queue("q")
 	var all sync.WaitGroup
@@ -48,7 +48,6 @@ func TestConcurrentSendsAreBatched(t *testing.T) {
 	require.Nil(t, results[1])
 }
 
-// An invalid message does not fail the rest of its batch.
 func TestInvalidMessageDoesNotFailItsBatch(t *testing.T) {
 	t.Parallel()
 	q := wholeNamespace("refused-alone").Queue("q")
@@ -95,8 +94,8 @@ func TestStoppedConsumersLeaveNoMessagesInFlight(t *testing.T) {
 	}
 }
 
-// Receipts and tokens from another namespace are rejected.
-func TestTransactionsRejectReceiptsAndTokensOfOtherNamespaces(t *testing.T) {
+// A transaction cannot acknowledge a message that was received in another namespace.
+func TestTransactionsRejectReceiptsOfOtherNamespaces(t *testing.T) {
 	t.Parallel()
 	ns, other := wholeNamespace("txn-own"), wholeNamespace("txn-other")
 	_, err := ns.Queue("q").Send(t.Context(), nil, nil)
@@ -108,7 +107,7 @@ func TestTransactionsRejectReceiptsAndTokensOfOtherNamespaces(t *testing.T) {
 	require.NoError(t, got[0].Ack(t.Context()))
 }
 
-// A handler can settle its message early, or in a transaction with its result.
+// A handler can ack or nack its message itself, either directly or in the transaction that writes its result.
 func TestHandlersSettleMessagesThemselves(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("consumers-settle")
@@ -245,7 +244,7 @@ func TestLeaseEndReleasesItsLockAndMessage(t *testing.T) {
 		if withdrawn {
 			_, err = ns.KV.Txn(t.Context(), flotilla.Txn{Then: []flotilla.Op{flotilla.OpAckReceipts("inspect", left.Receipt), flotilla.OpReleaseLock(lock)}})
 			require.NoError(t, err)
-			require.NoError(t, lock.Release(t.Context()), "it is given back already")
+			require.NoError(t, lock.Release(t.Context()), "the transaction has already released the lock")
 		}
 		require.NoError(t, lease.Revoke(t.Context()))
 		got, err := q.TryReceive(t.Context(), nil)

@@ -45,7 +45,7 @@ func TestSecretsAreNotShown(t *testing.T) {
 		}
 	}
 	require.Contains(t, fmt.Sprintf("%+v", cfg), "APIKey:flk_abcdefgh_[redacted]")
-	require.Equal(t, secret, cfg.APIKey[len(cfg.APIKey)-len(secret):], "the caller's own stays")
+	require.Equal(t, secret, cfg.APIKey[len(cfg.APIKey)-len(secret):], "the caller's Config is not modified")
 
 	for _, wrong := range []flotilla.Config{
 		{URL: cfg.APIKey, APIKey: cfg.APIKey}, // the API key in the wrong field

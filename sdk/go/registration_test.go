@@ -35,7 +35,7 @@ func TestRegistrationSurvivesALostLease(t *testing.T) {
 	require.NoError(t, r.Update(t.Context(), func(i *flotilla.Instance) { i.Version, i.ID = "2", "another" }))
 	require.NoError(t, r.SetHealth(t.Context(), flotilla.HealthWarning, "slow"))
 	require.ErrorIs(t, r.Update(t.Context(), func(i *flotilla.Instance) { i.Address = "" }), flotilla.ErrInvalid)
-	require.Equal(t, "10.0.0.1", r.Instance().Address, "what was refused is not said again")
+	require.Equal(t, "10.0.0.1", r.Instance().Address, "a rejected update is discarded")
 
 	// After losing its lease, the instance re-registers with its latest state.
 	first := awaitInstances(t, ns.Registry, "a", func(i []flotilla.Instance) bool { return len(i) == 1 })[0]
@@ -160,7 +160,7 @@ func TestPickUsesZoneAndWeight(t *testing.T) {
 	require.Equal(t, "10", count(nil, ""))
 }
 
-// Unreachable instances are skipped for every kind of request.
+// The transport skips an unreachable instance even for a POST request with a body.
 func TestTransportsSkipUnreachableInstances(t *testing.T) {
 	ns := wholeNamespace("transports")
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = fmt.Fprint(w, r.Host, r.ContentLength) }))

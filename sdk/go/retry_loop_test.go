@@ -62,7 +62,7 @@ type moody struct {
 	*cutter
 	refuses atomic.Bool
 	asked   atomic.Int32 // the number of rejected calls
-	handler http.Handler // nil refuses connections
+	handler http.Handler // if nil, connections are refused
 }
 
 func newMoody(err error) *moody { return &moody{cutter: newCutter(), handler: refusing(err)} }
@@ -175,8 +175,8 @@ func TestLongRunningCallsSurviveASuspension(t *testing.T) {
 	require.NoError(t, lock.Release(ctx))
 	require.Eventually(t, func() bool { return way.asked.Load() > 30 }, time.Minute, time.Millisecond)
 	_, err = ns.KV.Get(ctx, "k", nil)
-	require.ErrorIs(t, err, flotilla.ErrTenantSuspended, "a call of its own is told at once")
-	require.Equal(t, 1, limits.Value(), "it serves what it has")
+	require.ErrorIs(t, err, flotilla.ErrTenantSuspended, "a single call fails immediately")
+	require.Equal(t, 1, limits.Value(), "the last known value is still served")
 	instances, err = services.Instances(ctx, "a")
 	require.NoError(t, err)
 	require.Len(t, instances, 1)
@@ -219,7 +219,7 @@ func TestAnUnknownCredentialEndsWatches(t *testing.T) {
 				require.ErrorAs(t, err, &told)
 				require.Equal(t, it.reason, told.Reason)
 				require.InDelta(t, it.minutes, time.Since(begun).Minutes(), 0.2)
-				require.Less(t, node.played, 60, "it asks less and less often")
+				require.Less(t, node.played, 60, "retries back off")
 			})
 		})
 	}

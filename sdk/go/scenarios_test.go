@@ -384,7 +384,7 @@ func TestQueuesAsInTheManual(t *testing.T) {
 	require.Equal(t, "machine/7", string(inspect[0].Body))
 	require.NoError(t, inspect[0].Ack(t.Context()))
 	require.NoError(t, leftBehind(t.Context(), ns, func(_ context.Context, job *flotilla.Message) error {
-		require.Equal(t, "drill", string(job.Body), "it is back")
+		require.Equal(t, "drill", string(job.Body), "the job is redelivered")
 		return nil
 	}))
 	inspect, err = ns.Queue("inspect").TryReceive(t.Context(), nil)
@@ -633,8 +633,8 @@ func TestWorkGroupsAsInTheManual(t *testing.T) {
 	require.NotZero(t, written)
 }
 
-// TestManualSnippetsMatchTestedCode: every Go snippet in the README and docs must appear in a function above or in the
-// recipes of tests/docs, except for whole programs, which tests/docs runs.
+// TestManualSnippetsMatchTestedCode checks that every Go snippet in the README and docs appears in a function above, or in the recipes of
+// tests/docs. Whole programs are exempt, because tests/docs runs them.
 func TestManualSnippetsMatchTestedCode(t *testing.T) {
 	t.Parallel()
 	source, err := os.ReadFile("scenarios_test.go")

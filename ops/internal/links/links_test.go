@@ -25,7 +25,7 @@ type testCluster struct {
 	cut, pausedUntil sync.Map
 	// smallMTU has a key for each link that drops large writes.
 	smallMTU sync.Map
-	// dialed counts the connections, and gives each a number. Connections whose number is at most forgotten drop all bytes.
+	// dialed is the sequence number of the last connection. Connections with a number up to the value of forgotten drop all bytes.
 	dialed, forgotten atomic.Int64
 	// delay is how many nanoseconds each write takes.
 	delay atomic.Int64

@@ -18,7 +18,7 @@ const (
 	replaced = internalv1.Memory_MEMORY_REPLACED
 )
 
-// ballotOf returns a ballot for the nodes a, b and so on.
+// ballotOf returns a ballot whose voters a, b and so on report the given states of their data directories.
 func ballotOf(voters ...internalv1.Memory) ballot {
 	b := ballot{memory: make(map[string]internalv1.Memory)}
 	for i, memory := range voters {
@@ -61,8 +61,8 @@ func TestOlderCopiesVoteOnlyWithoutAnIntactQuorum(t *testing.T) {
 	}
 }
 
-// A replica from an older copy that has already taken part in Raft is kept if it is needed, because other replicas may have
-// deferred to it.
+// A replica turns out to come from an older copy of a data directory after it has already taken part in Raft. It is kept if the shard needs
+// it for a quorum, because other replicas may have been replaced on the assumption that it stays.
 func TestParticipatingCopyIsKeptIfNeeded(t *testing.T) {
 	t.Parallel()
 	for name, it := range map[string]struct {
@@ -83,7 +83,8 @@ func TestParticipatingCopyIsKeptIfNeeded(t *testing.T) {
 	}
 }
 
-// If more older copies voted than a quorum needs, two of them could elect a leader that lacks committed entries.
+// Replicas that were restored from older copies of their data directories vote only as far as needed to reach a quorum. If more of them
+// voted, they could elect a leader that lacks committed entries.
 func TestOnlyEnoughOlderCopiesVoteToReachAQuorum(t *testing.T) {
 	t.Parallel()
 	for voters := 1; voters <= 7; voters++ {

@@ -84,7 +84,7 @@ func TestCheckStartsANewPass(t *testing.T) {
 		require.InDelta(t, fastRate*checkWait.Seconds(), running.ReadBytes, 2<<20)
 		f.damaged.Store(true)
 		require.ErrorIs(t, finish(t, s, 0).Err, errDamaged, "a pass that began earlier proves nothing")
-		require.ErrorIs(t, finish(t, start(t, f), first.Pass).Err, errDamaged, "nor does one from before a restart")
+		require.ErrorIs(t, finish(t, start(t, f), first.Pass).Err, errDamaged, "a pass from before a restart is not reused")
 
 		f.damaged.Store(false)
 		failed := time.Now()

@@ -49,7 +49,7 @@ func TestReferenceIsCurrent(t *testing.T) {
 	require.Equal(t, page.String(), string(committed), "run this test with -update")
 }
 
-// describe lists required arguments, then optional arguments, then outputs.
+// describe writes a Markdown table row for each attribute: first required arguments, then optional arguments, then outputs.
 func describe(ctx context.Context, page io.Writer, prefix string, all map[string]schema.Attribute) {
 	for _, group := range []string{"required", "", "output"} {
 		for _, name := range slices.Sorted(maps.Keys(all)) {
@@ -68,7 +68,7 @@ func describe(ctx context.Context, page io.Writer, prefix string, all map[string
 				description += " A change replaces the resource."
 			}
 			if value != "" {
-				value = "`" + value[strings.Index(value, " to ")+len(" to "):] + "`" // "value defaults to 1"
+				value = "`" + value[strings.Index(value, " to ")+len(" to "):] + "`" // extracts 1 from "value defaults to 1"
 			}
 			fmt.Fprintf(page, "| `%s%s` | %s | %s | %s |\n", prefix, name, kind, cmp.Or(group, value), description)
 			if list, ok := a.(schema.ListNestedAttribute); ok && prefix == "" {

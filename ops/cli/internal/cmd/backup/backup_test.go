@@ -35,7 +35,7 @@ func TestRewindWarnsOnOlderClusters(t *testing.T) {
 	require.False(t, revivesStaleTokens(t.Context(), clusterAtLevel{level: 10}))
 }
 
-// The state shows a backup's dependencies and missing parts.
+// The state column of `backup list` shows a backup's base, and the tenants and namespaces that the backup lacks.
 func TestListShowsBackupDependencies(t *testing.T) {
 	t.Parallel()
 	require.Empty(t, stateText(backupJSON{}, ""))
@@ -44,7 +44,7 @@ func TestListShowsBackupDependencies(t *testing.T) {
 	require.Equal(t, "is damaged", stateText(backupJSON{Error: "is damaged", Encrypted: true}, "verified"))
 }
 
-// Each key is printed immediately, because the command may die before all tenants are restored.
+// A restore prints each tenant's new API key immediately, because the command may be killed before all tenants are restored.
 func TestNewKeysAreShownAtOnce(t *testing.T) {
 	t.Parallel()
 	plan := &backup.TenantPlan{Tenant: "boats-of-acme", Set: &backup.Found{Manifest: &backup.Manifest{}}}
@@ -88,7 +88,7 @@ func (halfRestored) ExportTenant(_ context.Context, req *adminv1.ExportTenantReq
 	return &adminv1.ExportTenantResponse{}, nil
 }
 
-// An incomplete backup is an error, but is kept.
+// If a tenant cannot be backed up, the command returns an error but keeps the incomplete backup.
 func TestCreateReportsAnIncompleteBackup(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer

@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/node"
 )
 
-// A node without an address uses a free port.
+// Each dev node gets one address from each comma-separated list. If a list is too short, the remaining nodes use free ports.
 func TestEachNodeHasItsAddresses(t *testing.T) {
 	t.Parallel()
 	opts := &devOptions{nodes: 3}
@@ -33,7 +33,7 @@ func TestEachNodeHasItsAddresses(t *testing.T) {
 	require.ErrorContains(t, opts.checkConfigs(), "--listen-api has 2 addresses, but --nodes is 1")
 }
 
-// Clients need every node's URL to fail over, but curl accepts only one URL.
+// The banner exports the URLs of all nodes, so that clients can fail over. Its curl examples use only the first URL.
 func TestBannerExportsAllNodes(t *testing.T) {
 	t.Parallel()
 	const first, second = "http://127.0.0.1:7710", "http://127.0.0.1:7720"

@@ -93,7 +93,7 @@ func TestContainerKeepsMemoryHeadroom(t *testing.T) {
 			require.LessOrEqual(t, others+goMemory(limits, others), size-size/8, "%d nodes in %d bytes", nodes, size)
 		}
 	}
-	require.EqualValues(t, 128<<20, goMemory(memory.Limits{Container: 512 << 20}, 1<<30), "of a cache that was chosen too large")
+	require.EqualValues(t, 128<<20, goMemory(memory.Limits{Container: 512 << 20}, 1<<30), "Go still gets memory if the configured cache is too large")
 }
 
 // If the heap ballast counted toward a small GOMEMLIMIT, the process would collect garbage all the time. The test is not

@@ -38,7 +38,7 @@ func TestHealthCheckResultsAreReported(t *testing.T) {
 		}
 		return errors.New("nobody serves there")
 	})
-	require.Len(t, notes, 3, "until it is stored")
+	require.Len(t, notes, 3, "a failed update is retried")
 	require.True(t, utf8.ValidString(notes[0]))
 	require.Len(t, notes[0], 999)
 	require.True(t, strings.HasPrefix(notes[0], "the check failed (exit status 1) üü"), notes[0])
@@ -47,7 +47,7 @@ func TestHealthCheckResultsAreReported(t *testing.T) {
 
 func TestCheckPassesWhileItsOutputStaysOpen(t *testing.T) {
 	t.Parallel()
-	// The background process exits when the pipe is closed.
+	// The background process keeps the check's stdout open. It exits when that pipe is closed.
 	check := healthCheck{command: `while echo; do sleep 0.1; done & exit 0`, timeout: time.Minute}
 	require.NoError(t, check.once(t.Context(), &flotilla.Instance{}))
 }
