@@ -61,9 +61,9 @@ func TestCanceledCallerDoesNotFailTheFetch(t *testing.T) {
 func TestAddressesThatAreNotPublic(t *testing.T) {
 	t.Parallel()
 	keys := oidc.New(oidc.Config{Now: time.Now, Log: slog.New(slog.DiscardHandler)})
-	for _, host := range []string{
-		"127.0.0.1:1", "[::1]:1", "10.1.2.3", "192.168.0.1", "169.254.169.254", "100.64.0.1", "[fd00::1]", "[fe80::1]", "[::ffff:10.0.0.1]", "0.0.0.0:1",
-	} {
+	// These are all loopback addresses, so that a broken guard cannot make the test connect to another host.
+	// issuer_test.go checks the other address ranges without dialing.
+	for _, host := range []string{"127.0.0.1:1", "[::1]:1", "[::ffff:127.0.0.1]:1"} {
 		_, err := keys.Find(t.Context(), "https://"+host, "")
 		require.ErrorIs(t, err, tenancy.ErrIssuerUnreachable, host)
 		require.ErrorContains(t, err, "is not public", host)
