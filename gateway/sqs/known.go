@@ -76,6 +76,11 @@ func (c *call) remember(q *queue) known {
 		dedupByContent: q.attribute(contentDedup) == "true", dedupByGroup: q.attribute(dedupScope) == "messageGroup", dedupScopeChanged: q.attribute(scopeChanged) != "",
 		messageBytesMax: q.number(maximumSize), wait: seconds(q.number(receiveWait)), visibility: q.visibility(),
 	}
+	// A default dead-letter queue gets a version with its first message. Request IDs depend on the version, so a retry of that
+	// send would be applied again. Without a version, every call reads the attributes instead of using the cache.
+	if hasAlias(q.name) {
+		k.version = 0
+	}
 	c.known.add(c.ref(q.name), k)
 	return k
 }
