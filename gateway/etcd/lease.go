@@ -96,7 +96,11 @@ func (s *leaseServer) getLease(ctx context.Context, c *caller, r *pb.LeaseTimeTo
 	})
 }
 
-// LeaseLeases implements Lease.
+// listedLeaseBytes estimates the memory that one lease uses in a list response.
+const listedLeaseBytes = 64
+
+// LeaseLeases implements Lease. The call has no pages, and leases_max does not limit the leases of keys with a TTL, so the
+// response has the same limits as a range response.
 func (s *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
 	c := callerFrom(ctx)
 	response := new(pb.LeaseLeasesResponse)
@@ -116,13 +120,16 @@ func (s *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest)
 		if !page.GetMore() {
 			return response, nil
 		}
-		// The leases of keys with a TTL do not count toward leases_max, and this call has no pages.
-		if p, ok := tenancy.FromContext(ctx); ok && len(response.GetLeases()) >= 2*p.Limits.LeasesMax {
+		bytes := len(response.GetLeases()) * listedLeaseBytes
+		if c.answer.tooLarge(bytes) {
 			return nil, &refusal.Error{
 				Reason: flotillav1.Reason_REASON_TOO_LARGE, Code: codes.InvalidArgument,
-				What:   "the namespace has more than twice leases_max leases, including those of keys with a TTL",
+				What:   "the namespace has too many leases for one response, including those of keys with a TTL",
 				Advice: "list them with `flotilla lease list`",
 			}
+		}
+		if err := c.answer.resize(bytes); err != nil {
+			return nil, err
 		}
 	}
 }
