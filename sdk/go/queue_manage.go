@@ -124,7 +124,8 @@ func (q *Queue) Set(ctx context.Context, settings QueueSettings) error {
 	return q.set(ctx, settings, nil)
 }
 
-func (q *Queue) set(ctx context.Context, settings QueueSettings, ifVersion *uint64) error {
+// set stores the settings. If current is not nil, it requires that version, and keeps the settings that only a newer server knows.
+func (q *Queue) set(ctx context.Context, settings QueueSettings, current *flotillav1.GetQueueResponse) error {
 	if err := settings.check(); err != nil {
 		return err
 	}
@@ -133,7 +134,11 @@ func (q *Queue) set(ctx context.Context, settings QueueSettings, ifVersion *uint
 			return err
 		}
 	}
-	req := &flotillav1.SetQueueRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Settings: settings.proto(), IfVersion: ifVersion}
+	req := &flotillav1.SetQueueRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Settings: settings.proto()}
+	if current != nil {
+		req.IfVersion = new(current.GetVersion())
+		req.GetSettings().ProtoReflect().SetUnknown(current.GetQueue().GetSettings().ProtoReflect().GetUnknown())
+	}
 	_, err := callWithRetry(ctx, q.client, req, q.client.queues.SetQueue)
 	return err
 }
@@ -152,7 +157,7 @@ func (q *Queue) Update(ctx context.Context, change func(*QueueSettings)) error {
 		}
 		settings := queueInfo(current.GetQueue()).Settings
 		change(&settings)
-		err = q.set(ctx, settings, new(current.GetVersion()))
+		err = q.set(ctx, settings, current)
 		if rejected, ok := errors.AsType[*Error](err); ok && rejected.Code == connect.CodeUnimplemented {
 			return q.Set(ctx, settings)
 		}

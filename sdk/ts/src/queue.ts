@@ -1,3 +1,4 @@
+import { create } from "@bufbuild/protobuf";
 import { timestampDate, timestampFromDate } from "@bufbuild/protobuf/wkt";
 import { type Data, decode, encode, parse } from "./bytes.js";
 import type { CallOptions } from "./call.js";
@@ -5,7 +6,12 @@ import type { Connection } from "./connection.js";
 import { type ConsumeOptions, consume } from "./consume.js";
 import { FlotillaError, fromMessage, unsupported } from "./errors.js";
 import type { Error as ErrorMessage } from "./gen/flotilla/v1/error_pb.js";
-import { QueueService, type SendResult as SendResultMessage, MessageState as State } from "./gen/flotilla/v1/queue_pb.js";
+import {
+  QueueService,
+  QueueSettingsSchema,
+  type SendResult as SendResultMessage,
+  MessageState as State,
+} from "./gen/flotilla/v1/queue_pb.js";
 import type { JobInfo, JobState } from "./job-info.js";
 import { JobLookup, type JobRef, type WaitJobOptions } from "./job-lookup.js";
 import { type JobKind, type JobKindWithResult, newJob } from "./jobs.js";
@@ -413,7 +419,9 @@ export class Queue {
     for (let attempt = 1; ; attempt++) {
       const current = await this.#connection.unary(QueueService.method.getQueue, { namespace: this.namespace, queue: this.name }, options);
       const settings = await change(queueInfo(this.name, current.queue).settings);
-      const request = { ...this.#change(undefined), settings: queueSettings(settings), ifVersion: current.version };
+      const updated = create(QueueSettingsSchema, queueSettings(settings));
+      updated.$unknown = current.queue?.settings?.$unknown ?? []; // settings that only a newer server knows
+      const request = { ...this.#change(undefined), settings: updated, ifVersion: current.version };
       if (settings.jobRetentionMs) {
         await this.#jobs.requireSupport(options);
       }

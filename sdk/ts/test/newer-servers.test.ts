@@ -1,0 +1,26 @@
+import assert from "node:assert/strict";
+import { it } from "node:test";
+import { create } from "@bufbuild/protobuf";
+import { WireType } from "@bufbuild/protobuf/wire";
+import { createRouterTransport } from "@connectrpc/connect";
+import { createClient } from "@flotilla/client";
+import { QueueService, type QueueSettings, QueueSettingsSchema } from "../dist/gen/flotilla/v1/queue_pb.js";
+
+it("keeps unknown settings when it updates a queue", async () => {
+  const settings = create(QueueSettingsSchema);
+  settings.$unknown = [{ no: 1000, wireType: WireType.Varint, data: Uint8Array.of(7) }];
+  let stored: QueueSettings | undefined;
+  const transport = createRouterTransport((router) => {
+    router.service(QueueService, {
+      getQueue: () => ({ queue: { settings } }),
+      setQueue: (request) => {
+        stored = request.settings;
+        return {};
+      },
+    });
+  });
+  using client = createClient({ transport, serverless: true });
+  await client.queue("jobs").update((current) => ({ ...current, inFlightMax: 5 }));
+  assert.equal(stored?.inFlightMax, 5);
+  assert.deepEqual(stored?.$unknown, settings.$unknown);
+});
