@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// fakeHost simulates a node's host and the Raft groups of its shards.
+// fakeHost is a fake of the shard host, the component that runs a node's replicas. It also simulates their Raft group membership.
 type fakeHost struct {
 	mu      sync.Mutex
 	running map[shards.ShardID]shards.ReplicaStatus
@@ -300,14 +300,15 @@ func TestAgentDeletesLeftoverReplicaDataAfterARestart(t *testing.T) {
 		h.noLog[2] = true
 		p.set(2, placedOn("", "a", voter, "me", removing, "b", voter))
 		pass(t, time.Minute)
-		require.Equal(t, []uint64{7}, h.dropped, "the replica of shard 2 is still a member")
+		require.Equal(t, []uint64{7}, h.dropped, "replica 2 must be kept while the placement record lists it")
 		p.set(2, placedOn("", "a", voter))
 		pass(t, time.Minute)
 		require.Equal(t, []uint64{7, 2}, h.dropped)
 	})
 }
 
-// A replica that has diverged from a quorum is replaced, unless no other voter has the data.
+// A replica whose history differs from that of a quorum ("outvoted") is replaced, unless it is the only voter. If no quorum agrees on a
+// history ("split"), the replica is kept.
 func TestAgentReplacesAnOutvotedReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -393,8 +394,8 @@ func TestAgentBacksOffAfterFailedTransfer(t *testing.T) {
 	}
 }
 
-// The leader removes group members that are missing from the record. It leaves a group alone if the record does not list the
-// leader's own replica either.
+// The leader removes group members that are missing from the record. It leaves a Raft group unchanged if the shard has no placement
+// record.
 func TestAgentRemovesUnknownMembers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -36,7 +36,7 @@ func (h hookedHost) Propose(ctx context.Context, shard shards.ShardID, tenant te
 	return h.Host.Propose(ctx, shard, tenant, command)
 }
 
-// catalogOn returns a separate catalog on the given host, as another node would have.
+// catalogOn returns a new Catalog instance that uses the given host. It simulates another node's access to the same catalog data.
 func (b *moverBench) catalogOn(host catalog.Host) *catalog.Catalog {
 	b.t.Helper()
 	c, err := catalog.New(host, catalog.NewDirectory(), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
@@ -129,7 +129,7 @@ func TestTenantsAreRestoredAndDeletedInBatches(t *testing.T) {
 	hour := uint64(b.now.Unix()) / 3600
 	usage, err := c.Usage(ctx, tenant.Usage, hour-1, hour)
 	require.NoError(t, err)
-	require.NotEmpty(t, usage, "its storage is still billed")
+	require.NotEmpty(t, usage, "a deleted tenant's usage records must be kept for billing")
 }
 
 func TestInterruptedBatchRestoreCanBeRepeated(t *testing.T) {
@@ -167,7 +167,7 @@ func TestStalledBatchRestoreCreatesNoTenant(t *testing.T) {
 	require.ErrorIs(t, err, tenancy.ErrTenantNotFound)
 }
 
-func TestDueTenantsResumeAfterAFullPage(t *testing.T) {
+func TestListingOfTenantsDueForErasureResumesAfterFullPage(t *testing.T) {
 	t.Parallel()
 	b, ctx := newMoverBench(t), t.Context()
 	require.NoError(t, b.CreateTenant(ctx, "late"))
@@ -185,7 +185,7 @@ func TestDueTenantsResumeAfterAFullPage(t *testing.T) {
 	requireDue(2, "late", "acme")
 }
 
-func TestBatchRestoreSkipsAllTenantsBelowItsLevel(t *testing.T) {
+func TestBatchRestoreSkipsAllTenantsIfFeatureLevelIsTooLow(t *testing.T) {
 	t.Parallel()
 	list := newMoverBench(t).smallTenants(1)
 	list[0].Backup.Level, list[0].Namespaces = machine.LevelBatchRestores-1, nil

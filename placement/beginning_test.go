@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// stateOf returns a namespace's counters.
+// stateOf returns the state that a namespace's shard stores for it, such as its revision and key count.
 func (b *moverBench) stateOf(name string) *internalv1.NamespaceState {
 	b.t.Helper()
 	route, err := b.Route(b.t.Context(), "acme", name)
@@ -123,7 +123,7 @@ func TestNewNamespacesStartAboveRevisionsDeletedBeforeAnUpgrade(t *testing.T) {
 	require.Greater(t, b.stateOf("live").GetRevision(), uint64(1_000_000_000_000_000))
 }
 
-func TestRestoreBeginsAboveRecoveryFloor(t *testing.T) {
+func TestRestoredNamespaceStartsAboveRevisionsSkippedByRecovery(t *testing.T) {
 	t.Parallel()
 	for _, level := range []uint32{machine.LevelBeginnings - 1, machine.Level} {
 		b := newBeginningBench(t, level)

@@ -52,7 +52,7 @@ func newCluster(t *testing.T) *cluster {
 	return &cluster{t: t, nodes: make(map[string]*testNode), log: slog.New(slog.NewTextHandler(t.Output(), nil))}
 }
 
-// testNode is one node with all parts of placement.
+// testNode is a node that runs only a shard host, a catalog and the components of this package.
 type testNode struct {
 	cluster    *cluster
 	id, name   string
@@ -294,7 +294,7 @@ func (c *cluster) Watch(ctx context.Context, shard shards.ShardID, owner watch.O
 	return func(yield func(watch.Answer, error) bool) { yield(watch.Answer{}, shards.ErrShardNotFound) }
 }
 
-// settled waits until every shard has three voters on the named nodes, both in the placement records and in the Raft groups.
+// settled waits until every shard has exactly one voter on each of the named nodes, and its Raft group has that many members.
 func (c *cluster) settled(on *testNode, names ...string) {
 	c.t.Helper()
 	state := ""

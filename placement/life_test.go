@@ -121,7 +121,7 @@ func TestLivenessSurvivesFailedRenewals(t *testing.T) {
 	})
 }
 
-// If another process joins with the node's identity, Life reports the clone and stops.
+// If another process joins with the same node ID, the liveness loop reports a ClonedError.
 func TestLivenessLoopDetectsAClonedNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

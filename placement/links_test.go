@@ -37,7 +37,7 @@ func TestLeadershipAvoidsBrokenLinksAndSlowDisks(t *testing.T) {
 		"leaves a very slow disk":           {assigned: "a", slowDisk: true, verySlowDisk: true, slow: "b", want: "c"},
 		"stays if all disks are slow":       {assigned: "a", slowDisk: true, verySlowDisk: true, slow: "bc"},
 		"does not return to a slow disk":    {assigned: "b", slow: "b"},
-		"prefers a detour to a slow disk":   {cuts: cuts{"a": 1, "b": 1}, assigned: "a", slow: "c"},
+		"prefers a bad link to a slow disk": {cuts: cuts{"a": 1, "b": 1}, assigned: "a", slow: "c"},
 		"moves to the third node":           {cuts: cuts{"a": 1, "b": 1}, assigned: "a", want: "c"},
 		"stays on a slow disk":              {cuts: cuts{"a": 1, "b": 1}, assigned: "a", slowDisk: true},
 		"does not move back":                {cuts: cuts{"b": 1, "c": 1}, assigned: "b"},
@@ -83,8 +83,8 @@ func TestTransfersFollowThePreferredRegions(t *testing.T) {
 		"is removed":                       {assigned: "a", removed: true, drained: "d", want: "c", successors: "cbd"},
 		"avoids a broken link":             {assigned: "a", cuts: cuts{"a": 1, "d": 1}, want: "c", successors: "cbd"},
 		"puts links before the preference": {assigned: "d", cuts: cuts{"a": 1, "c": 1, "d": 2}, want: "b", successors: "bcd"},
-		"yields to a better substitute":    {assigned: "d", slow: "d", want: "c", successors: "cbd"},
-		"is the best substitute":           {assigned: "d", slow: "cd", successors: "bdc"},
+		"moves to the next-best region":    {assigned: "d", slow: "d", want: "c", successors: "cbd"},
+		"stays in the best healthy region": {assigned: "d", slow: "cd", successors: "bdc"},
 	} {
 		placed := placedOn(test.assigned, "a", voter, "b", voter, "c", voter, "d", voter)
 		if test.removed {

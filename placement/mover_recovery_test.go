@@ -69,7 +69,8 @@ func (b *leaseBench) partlyMove(inCatalog, onSource, onTarget int) {
 	}
 }
 
-// The catalog, the source and the target of a move can each have stopped at any step.
+// After a disaster recovery, the catalog, the source shard and the target shard may each be at a different step of a namespace move. For
+// every combination, the recovery must either keep the namespace's data or report the namespace as lost.
 func TestRecoveryKeepsOrReportsAPartlyMovedNamespace(t *testing.T) {
 	t.Parallel()
 	ctx, host := t.Context(), shardstest.Start(t, prometheus.NewRegistry(), 2, 3)
@@ -110,7 +111,7 @@ func TestRecoveryKeepsOrReportsAPartlyMovedNamespace(t *testing.T) {
 		missed, err = b.RepairRoutes(ctx, copies(id), nil, false)
 		require.NoError(t, err)
 		require.Equal(t, planned, missed, steps)
-		_, err = b.RepairRoutes(ctx, copies(id), nil, false) // a resumed recovery
+		_, err = b.RepairRoutes(ctx, copies(id), nil, false) // repeat the repair, as a resumed recovery would
 		require.NoError(t, err)
 
 		if b.forget(); onSource == 3 && onTarget < 2 {
@@ -134,7 +135,8 @@ func TestRecoveryKeepsOrReportsAPartlyMovedNamespace(t *testing.T) {
 	}
 }
 
-// After several missed moves, more shards have a copy than a move record or a purge record can name.
+// If a recovered catalog has missed several moves of a namespace, several shards can hold leftover copies. The catalog's move or purge
+// record covers only one of those shards, so SurplusCopies must find the others.
 func TestRecoveryFindsAllSurplusCopies(t *testing.T) {
 	t.Parallel()
 	for _, lost := range []bool{false, true} {
@@ -148,7 +150,7 @@ func TestRecoveryFindsAllSurplusCopies(t *testing.T) {
 		require.NoError(t, err)
 		surplus, err := b.SurplusCopies(ctx, held)
 		require.NoError(t, err)
-		require.Len(t, surplus, 2, "the record names shard 6")
+		require.Len(t, surplus, 2, "the catalog's record already covers the copy on shard 6")
 		require.Contains(t, surplus[4], at.Namespace)
 		require.Contains(t, surplus[5], at.Namespace)
 	}
@@ -190,7 +192,7 @@ func TestRecoveryKeepsTheOriginalOfAMissedRewind(t *testing.T) {
 
 // A backup must not skip a namespace whose move to another cluster is unfinished. The other cluster may not have the namespace
 // yet, so it would be in neither cluster's backups.
-func TestBackupDoesNotSkipAnUnfinishedDeparture(t *testing.T) {
+func TestBackupDoesNotSkipNamespaceMovingToAnotherCluster(t *testing.T) {
 	t.Parallel()
 	ctx, b := t.Context(), newMoverBench(t)
 	departure, _, err := b.BeginDeparture(ctx, "acme", "live")

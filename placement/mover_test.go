@@ -101,7 +101,7 @@ type steps = Moves // an alias, so that the embedded field does not clash with t
 type dying struct {
 	steps
 	calls, last int
-	done        bool // whether the last call takes effect
+	done        bool // whether the call during which the mover crashes still takes effect
 }
 
 var errDied = errors.New("it has died")

@@ -12,8 +12,7 @@ import (
 )
 
 // TestViewTracksWhenNodesBecameAliveOrMissing checks the times since which a newly started loop considers each node
-// to be alive or missing. A node that was
-// marked as dead and comes back counts as alive from the time of its return.
+// to be alive or missing. A node that was marked as dead and comes back counts as alive from the time of its return.
 func TestViewTracksWhenNodesBecameAliveOrMissing(t *testing.T) {
 	t.Parallel()
 	start := time.UnixMilli(1_000_000)

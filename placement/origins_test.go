@@ -39,8 +39,8 @@ func TestCallOriginDetectionHasHysteresis(t *testing.T) {
 	require.Equal(t, [2]int{0, 2}, run(2, 0, 1000), "a burst")
 	require.Zero(t, run(60, 400, 600), "no clear majority")
 	require.Equal(t, [2]int{1, 3}, run(4, 100, 900))
-	require.Zero(t, run(299, 1000, 0), "held after a move")
+	require.Zero(t, run(299, 1000, 0), "the leader must stay for five minutes after a move")
 	require.Equal(t, [2]int{1, 0}, run(600, 1000, 0))
 	record.LeaderNodeId = "b"
-	require.Zero(t, run(299, 1000, 0), "held after an operator's choice")
+	require.Zero(t, run(299, 1000, 0), "the leader must stay for five minutes after an operator has moved it")
 }

@@ -31,7 +31,7 @@ func newHotBench(t *testing.T) *hotBench {
 	b := &hotBench{moverBench: newMoverBench(t)}
 	_, err := b.CreateNamespaces(t.Context(), "acme", []string{"n1", "n2"}, tenancy.Limits{}.WithDefaults())
 	require.NoError(t, err)
-	for _, id := range []shards.ShardID{2, 3} { // as the node's agent would
+	for _, id := range []shards.ShardID{2, 3} { // mark each first replica as a voter, as the node's agent would
 		require.NoError(t, b.ChangePlacement(t.Context(), id, func(placed *internalv1.PlacementRecord) bool {
 			placed.GetReplicas()[0].State = internalv1.ReplicaState_REPLICA_STATE_VOTER
 			return true

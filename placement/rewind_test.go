@@ -17,7 +17,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestRewindIsReconciledInPages rewinds a namespace with more keys and leases to reconcile than fit in one page or command.
+// A rewind compares the restored backup with the live namespace, to find the keys and leases that were deleted after the backup. This test
+// uses more keys than fit in one page or command of that comparison.
 func TestRewindIsReconciledInPages(t *testing.T) {
 	t.Parallel()
 	b, ctx, limits := newMoverBench(t), t.Context(), tenancy.Limits{}.WithDefaults()

@@ -67,7 +67,7 @@ func TestMajorityOverridesTheSystemClock(t *testing.T) {
 	withNode(t, year, func(t *testing.T, n *node) {
 		t.Helper()
 		n.voteOfThree(year, 0)
-		require.Zero(t, n.offsetAfter(0), "the earlier time applies")
+		require.Zero(t, n.offsetAfter(0), "without a majority, the earlier clock must be used")
 		require.Zero(t, n.offsetAfter(2*probation))
 		require.True(t, n.defersOverdue(), "no majority agrees")
 		n.voteOfThree(0, year, 0)

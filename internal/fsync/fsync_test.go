@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/internal/simdisk"
 )
 
-// These tests are not parallel because they replace the sync call.
+// These tests are not parallel because fsync.Replace swaps the sync function for the whole process.
 
 const (
 	missing   = "(missing)"
@@ -145,7 +145,7 @@ func TestFileIsSyncedBeforeItReplacesAnother(t *testing.T) {
 	require.Equal(t, filepath.Dir(path), last)
 }
 
-func TestSymbolicLinkIsReplacedByAFileWithTheMode(t *testing.T) {
+func TestWriteReplacesSymlinkWithRegularFileOfRequestedMode(t *testing.T) {
 	for name, mode := range map[string]fs.FileMode{"replace": 0o600, "replace shared": 0o644} {
 		target, link := filepath.Join(t.TempDir(), "target"), filepath.Join(t.TempDir(), "link")
 		require.NoError(t, os.Symlink(target, link))

@@ -32,7 +32,7 @@ func TestConnBehavesLikeTCP(t *testing.T) {
 	})
 }
 
-func TestClosedHostDeliversWhatItSent(t *testing.T) {
+func TestDataSentBeforeHostClosesIsStillDelivered(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var network Network

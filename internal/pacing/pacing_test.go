@@ -71,5 +71,5 @@ func TestBucketRefillsUntilFull(t *testing.T) {
 
 	now = now.Add(24 * time.Hour)
 	require.Zero(t, b.Spend(time.Second, now))
-	require.Equal(t, time.Second, b.Debt(now), "a full bucket saves no more tokens")
+	require.Equal(t, time.Second, b.Debt(now), "a full bucket must not accumulate more tokens")
 }

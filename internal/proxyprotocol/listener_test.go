@@ -79,7 +79,7 @@ func TestClientAddress(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := listen(t)
-				data := strings.Repeat("PROXY TCP4 203.0.113.1 192.0.2.2 1 1\r\n", 20) // a client's own header is only data
+				data := strings.Repeat("PROXY TCP4 203.0.113.1 192.0.2.2 1 1\r\n", 20) // PROXY lines sent by the client must pass through as payload
 				require.NoError(t, f.send(row.from, row.header+data).Close())
 				conn := <-f.accepted
 				require.Contains(t, conn.RemoteAddr().String(), row.client)
@@ -113,7 +113,7 @@ func TestInvalidHeadersAreRejected(t *testing.T) {
 	}
 }
 
-func TestSilentConnectionsBlockNothing(t *testing.T) {
+func TestConnectionWithoutHeaderDoesNotBlockAcceptOrClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, start := listen(t), time.Now()
 		silent := f.send(proxy, "")
@@ -132,7 +132,7 @@ func TestSilentConnectionsBlockNothing(t *testing.T) {
 	})
 }
 
-// failingListener simulates a process that has run out of file descriptors.
+// failingListener is a listener whose Accept always fails, as it does when a process has run out of file descriptors.
 type failingListener struct{ net.Listener }
 
 func (failingListener) Accept() (net.Conn, error) { return nil, os.ErrInvalid }

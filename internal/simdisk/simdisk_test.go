@@ -64,7 +64,7 @@ func (m machine) afterPowerLoss(random *rand.Rand) map[string]string {
 	return m.files()
 }
 
-func TestCrashKeepsTheCacheAndPowerLossDropsIt(t *testing.T) {
+func TestUnsyncedDataSurvivesProcessCrashButNotPowerLoss(t *testing.T) {
 	m := boot(t)
 	require.NoError(t, m.write("durable", 0, "old").Sync())
 	require.NoError(t, m.write("removed", 0, "back").Sync())
@@ -84,7 +84,7 @@ func TestCrashKeepsTheCacheAndPowerLossDropsIt(t *testing.T) {
 	require.Equal(t, map[string]string{"durable": "old", "removed": "back", "unsynced": ""}, m.afterPowerLoss(nil))
 }
 
-func TestFailedSyncIsNotRepairedByAnother(t *testing.T) {
+func TestLaterSyncDoesNotPersistDataOfFailedSync(t *testing.T) {
 	m := boot(t)
 	m.Inject(func(op simdisk.Op) error { return map[simdisk.Kind]error{simdisk.Sync: syscall.EIO}[op.Kind] })
 	for _, name := range []string{"trusted", "rewritten"} {
@@ -129,7 +129,8 @@ func TestDamageIsVisibleAndDurable(t *testing.T) {
 	require.Equal(t, want, m.afterPowerLoss(nil))
 }
 
-// The race detector checks this test: syncing a directory also updates the inodes in it.
+// Syncing a directory also updates the simulated inodes of its files, which must not race with a sync of one of those files. Only the race
+// detector can detect a violation.
 func TestFileAndItsDirectoryCanSyncConcurrently(t *testing.T) {
 	m := boot(t)
 	file, synced := m.write("file", 0, "text"), make(chan error)

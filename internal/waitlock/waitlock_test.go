@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestClockAdvancesWhileOthersWait(t *testing.T) {
+func TestFakeClockAdvancesWhileGoroutinesWaitForMutex(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var m Mutex

@@ -31,7 +31,7 @@ func newTarget(tb testing.TB, cfg Config, address string) *Target {
 	return target
 }
 
-// pipeConn is an in-memory connection that claims a remote address.
+// pipeConn is an in-memory connection that reports a fake remote address.
 type pipeConn struct {
 	net.Conn
 	remote string
@@ -82,7 +82,7 @@ func TestResponses(t *testing.T) {
 		{"200 OK\nLarge: " + strings.Repeat("x", 1<<20), NoResponse, 0, "too large"},
 		{"hunter2" + end, NoResponse, 0, "invalid HTTP"},
 	} {
-		synctest.Test(t, func(t *testing.T) { // also fails if a goroutine is left behind
+		synctest.Test(t, func(t *testing.T) { // synctest also fails the test if a goroutine leaks
 			cfg := inMemory("127.0.0.1:80", func(conn net.Conn, _ *http.Request) { fmt.Fprint(conn, "HTTP/1.1 "+c.response) })
 			result := newTarget(t, cfg, "http://receiver.test/?token=hunter2").Deliver(t.Context(), "id", TestEnvelope("n", "q"))
 			require.Equal(t, c.outcome, result.Outcome, result.Reason)
@@ -123,7 +123,7 @@ func TestEscapedSecretsAreMasked(t *testing.T) {
 	require.Equal(t, `got *******\/*******&#43;*******%3D`, excerpt([]byte(`got Zq8vN2c\/xLw7Rk4&#43;Tb9aa1d%3D`), masked))
 }
 
-func TestHandshakeEndsWithItsRequest(t *testing.T) {
+func TestTLSHandshakeIsAbortedWhenRequestTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
 		target := newTarget(t, Config{Dial: func(context.Context, string, string) (net.Conn, error) { return near, nil }}, "https://receiver.test")
@@ -175,7 +175,7 @@ func TestAddressesAreCheckedWhenDialing(t *testing.T) {
 	}
 }
 
-func TestProxyMayBePrivate(t *testing.T) {
+func TestEgressProxyMayHaveAPrivateAddress(t *testing.T) {
 	requests := make(chan string, 1)
 	cfg := inMemory("10.0.0.1:3128", func(conn net.Conn, r *http.Request) {
 		requests <- r.Method + " " + r.Host + r.Header.Get("Authorization")

@@ -17,7 +17,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// testedTypes returns the types that have generated code, and one that has none.
+// testedTypes returns all message types that have a generated codec. It adds RangeRequest to cover a type without such a codec.
 func testedTypes() []protoreflect.MessageType {
 	types := []protoreflect.MessageType{(&flotillav1.RangeRequest{}).ProtoReflect().Type()}
 	protoregistry.GlobalTypes.RangeMessages(func(kind protoreflect.MessageType) bool {
@@ -144,7 +144,7 @@ func TestMapsAndLists(t *testing.T) {
 	}
 }
 
-func TestMessagesThatNoDecoderProduces(t *testing.T) {
+func TestNilAndInvalidMessagesEncodeLikePackageProto(t *testing.T) {
 	t.Parallel()
 	for _, m := range []proto.Message{
 		nil,
@@ -187,9 +187,9 @@ func TestLargeMessagesAreEncodedInSlices(t *testing.T) {
 	}
 }
 
-func TestSameRecursionLimit(t *testing.T) {
+func TestRecursionLimitMatchesPackageProto(t *testing.T) {
 	t.Parallel()
-	// A transaction contains operations, which contain transactions.
+	// nested builds a message of the given depth, by alternating transactions and operations that contain a transaction.
 	nested := func(levels int) proto.Message {
 		txn := &flotillav1.TxnRequest{}
 		for range levels/2 - 1 {

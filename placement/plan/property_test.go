@@ -14,8 +14,8 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-// For any sequence of node events, and any interleaving of the loop and the agents, no step violates Q1 to Q3 or the policy's
-// limits. Once the events stop, every shard converges to its desired state.
+// For any sequence of node events, and any interleaving of the loop and the agents, no step violates the policy's limits or the
+// safety invariants Q1 to Q3 in doc.go. Once the events stop, every shard converges to its desired state.
 func TestPlanUnderRandomEvents(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -298,7 +298,7 @@ func (m *model) check(s plan.Step) {
 	}
 }
 
-// checkBounds verifies Q3 and the policy's concurrency limits on all records.
+// checkBounds verifies that each shard has at most one change in progress (Q3), and that the policy's concurrency limits hold.
 func (m *model) checkBounds() {
 	coming, comingTo := 0, map[string]int{}
 	for id, s := range m.shards {

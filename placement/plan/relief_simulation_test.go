@@ -21,7 +21,7 @@ const (
 	hotShard = 0.4
 	// worldTick is the interval at which nodes measure their load. A move takes at least that long.
 	worldTick = 5 * time.Second
-	// historyTicks is how long a namespace keeps its history.
+	// historyTicks is the number of ticks for which a namespace keeps old revisions before they are compacted.
 	historyTicks = int(time.Hour / worldTick)
 	// copyRate is the assumed speed of a move in bytes per second: one part of 256 KiB about every 5 ms. A move copies the data,
 	// the history, and everything that is written until it has caught up.
@@ -36,13 +36,13 @@ type world struct {
 	now      time.Duration
 	spaces   []*space
 	reliever plan.Reliever
-	// background is the time that each shard spends applying commands that belong to no namespace.
+	// background maps a shard ID to the fraction of time that the shard spends applying commands that belong to no namespace.
 	background map[uint64]float64
 	// edit, if set, modifies the namespace information that is passed to the planner.
 	edit func(*plan.Tenancy)
 	// shardBytes is the size that every shard reports, or 0 if it is unknown.
 	shardBytes uint64
-	// aborts is set if all moves fail.
+	// aborts makes every move fail, so the namespace stays on its shard.
 	aborts bool
 
 	// listed holds, for each shard, the ID of the namespace at which the last listing stopped.
@@ -57,7 +57,7 @@ type space struct {
 	id, shard uint64
 	demand    demand
 	bytes     uint64
-	keys      uint64 // the number of keys; 0 means that the values are small
+	keys      uint64 // the number of keys; if 0, it is derived from bytes, at 256 bytes per key
 	occupied  bool
 	movedAt   time.Time
 	// history has the writes of each tick in the last hour, oldest first, and retained is their sum.
@@ -93,7 +93,7 @@ type pendingMove struct {
 	left float64 // the bytes that remain to be copied
 }
 
-// A demand returns a namespace's traffic at a time.
+// A demand returns a namespace's read and write rates at the given simulated time.
 type demand func(at time.Duration) plan.NamespaceLoad
 
 // writes, largeWrites, reads and largeReads return a steady demand for a fraction of a shard's capacity.
@@ -299,7 +299,7 @@ func (w *world) relieved() bool {
 // hotScenario lists the namespaces that make shards 2 and 3 hot.
 type hotScenario struct {
 	second, third []demand
-	// prepare, if set, changes the first of these namespaces before the simulation starts.
+	// prepare, if set, modifies the first namespace of shard 2 before the simulation starts.
 	prepare func(*space)
 }
 
@@ -350,7 +350,7 @@ func TestTwoHotShardsAreRelievedInTenMinutes(t *testing.T) {
 			w.run(3 * time.Hour)
 			t.Logf("%s, failover %t: relieved after %v, %d moves in 3 h", name, failover, took, len(w.moves))
 			require.True(t, w.relieved(), name)
-			require.Less(t, w.moves[len(w.moves)-1], 10*time.Minute, "%s: the moves end", name)
+			require.Less(t, w.moves[len(w.moves)-1], 10*time.Minute, "%s: no move may start after the first ten minutes", name)
 		}
 	}
 }

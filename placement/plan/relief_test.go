@@ -26,12 +26,12 @@ func TestDeprecatedRelieve(t *testing.T) {
 		shards []plan.Shard
 		moves  uint64
 	}{
-		"one of two that are busy goes":            {[]plan.Shard{busyShard(2, 0.8, 4000, 3900), busyShard(3, 0.01, 10)}, 201},
-		"a shard that has time to spare is left":   {[]plan.Shard{busyShard(2, 0.3, 4000, 3900), busyShard(3, 0.01, 10)}, 0},
-		"one that is alone brings its load along":  {[]plan.Shard{busyShard(2, 0.8, 8000, 10), busyShard(3, 0.01, 10)}, 0},
-		"others leave a shard to its busiest one":  {[]plan.Shard{busyShard(2, 0.9, 6000, 2000), busyShard(3, 0.01, 10)}, 201},
-		"all are as busy":                          {[]plan.Shard{busyShard(2, 0.8, 4000, 3900), busyShard(3, 0.75, 10)}, 0},
-		"nobody says what the other one has to do": {[]plan.Shard{busyShard(2, 0.8, 4000, 3900), busyShard(3, 0)}, 0},
+		"one of two busy namespaces moves":         {[]plan.Shard{busyShard(2, 0.8, 4000, 3900), busyShard(3, 0.01, 10)}, 201},
+		"nothing moves off a lightly loaded shard": {[]plan.Shard{busyShard(2, 0.3, 4000, 3900), busyShard(3, 0.01, 10)}, 0},
+		"the only busy namespace does not move":    {[]plan.Shard{busyShard(2, 0.8, 8000, 10), busyShard(3, 0.01, 10)}, 0},
+		"the smaller of two namespaces moves":      {[]plan.Shard{busyShard(2, 0.9, 6000, 2000), busyShard(3, 0.01, 10)}, 201},
+		"all shards are about equally busy":        {[]plan.Shard{busyShard(2, 0.8, 4000, 3900), busyShard(3, 0.75, 10)}, 0},
+		"the other shard reports no load":          {[]plan.Shard{busyShard(2, 0.8, 4000, 3900), busyShard(3, 0)}, 0},
 		"there is no other shard":                  {[]plan.Shard{busyShard(2, 0.8, 4000, 3900)}, 0},
 	} {
 		relief, ok := plan.Relieve(tt.shards)
@@ -58,7 +58,7 @@ func TestUtilization(t *testing.T) {
 // namespace moves only if the move helps and is safe. Otherwise, the advice to the operator says what prevents the move.
 func TestHotShardCausesAMoveOrAdvice(t *testing.T) {
 	t.Parallel()
-	// Of four nodes, one has a replica of shard 3 but none of shard 2.
+	// target returns the node that has a replica of shard 3 but none of shard 2, and would therefore gain load from the move.
 	target := func(w *world) *plan.Node {
 		return &w.view.Nodes[slices.IndexFunc(w.view.Nodes, func(n plan.Node) bool { return w.hosts(3, n.ID) && !w.hosts(2, n.ID) })]
 	}
@@ -127,7 +127,7 @@ func TestHotShardCausesAMoveOrAdvice(t *testing.T) {
 	}
 }
 
-func TestReliefDoesNotWaitForReplicasThatHaveNoNode(t *testing.T) {
+func TestHotShardIsRebalancedWithFewerNodesThanReplicationFactor(t *testing.T) {
 	t.Parallel()
 	for _, nodes := range []int{1, 2} {
 		w := newWorld(t, 3, 2)
@@ -146,7 +146,7 @@ func TestReliefDoesNotWaitForReplicasThatHaveNoNode(t *testing.T) {
 
 // In each case, shard 2 has a dominant namespace that is too large to move and two idle neighbors, and shard 3 is the only other
 // data shard.
-func TestNeighborsOfALargeNamespace(t *testing.T) {
+func TestNeighborsMoveWhenHotNamespaceIsTooLargeToMove(t *testing.T) {
 	t.Parallel()
 	neighbors := func(change func(*world, *space)) func(*world) {
 		return func(w *world) {
@@ -201,7 +201,7 @@ func TestNeighborsOfALargeNamespace(t *testing.T) {
 
 // Right after a busy namespace has moved, its old shard's load averages still include its traffic. The advice to the operator
 // must not blame the quiet namespace that remains.
-func TestAdviceAfterAMove(t *testing.T) {
+func TestHotShardAdviceNamesTheNamespaceThatJustLeft(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3, 2)
 	w.add(2, writes(0.9))

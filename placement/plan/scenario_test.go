@@ -132,7 +132,7 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 		s.rest()
 		return s.shares()
 	default:
-		d.Fatalf(t, "%q is no command", d.Cmd)
+		d.Fatalf(t, "unknown command %q", d.Cmd)
 		return ""
 	}
 }
@@ -154,7 +154,7 @@ func (s *scenario) may(args []datadriven.CmdArg) error {
 	case "lead":
 		return plan.MayLead(v, number(1), arg(2))
 	default:
-		require.Fail(s.t, "unknown wish", arg(0))
+		require.Fail(s.t, "unknown operator request", arg(0))
 		return nil
 	}
 }

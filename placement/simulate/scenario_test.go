@@ -55,7 +55,7 @@ func TestScenarios(t *testing.T) {
 				}
 				return told(result)
 			default:
-				d.Fatalf(t, "%q is no command", d.Cmd)
+				d.Fatalf(t, "unknown command %q", d.Cmd)
 				return ""
 			}
 		})

@@ -57,10 +57,10 @@ func runScenarios(t *testing.T, pattern string, begin func(t *testing.T, name st
 	}
 }
 
-// A typist executes the lines of a scenario.
+// A typist executes the lines of a scenario file as SDK calls on one namespace.
 type typist struct {
 	ns *flotilla.Namespace
-	// held stores leases, locks, leaderships, messages and registrations for later lines.
+	// held stores the lease, lock, leadership, message or registration from a line that ends in "as NAME", so later lines can use it.
 	held map[string]any
 }
 
@@ -230,7 +230,7 @@ func (t *typist) call(ctx context.Context, words []string, options map[string]st
 	}
 }
 
-// hold executes commands other than key operations.
+// hold executes the scenario commands for leases, locks and elections. It passes other commands to deliver.
 func (t *typist) hold(ctx context.Context, words []string, options map[string]string, one func(string, ...any) []string) ([]string, error) {
 	done := one("done")
 	ns, name, value := t.ns, words[1], words[2]

@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/sdk/go/flotillatest"
 )
 
-// TestSharedScenariosOfATenant runs the scenarios for push targets and account settings. Each has its own tenant.
+// TestSharedScenariosOfATenant runs the scenarios for push targets, triggers and tenant settings. Each scenario has its own tenant.
 func TestSharedScenariosOfATenant(t *testing.T) {
 	t.Parallel()
 	runScenarios(t, "../scenarios/tenant/*.txt", func(t *testing.T, _ string) scenarioStep {
@@ -36,7 +36,7 @@ func TestSharedScenariosOfATenant(t *testing.T) {
 type tenantScenario struct {
 	node    *flotillatest.Node
 	secrets map[string]bool   // the signing secrets seen so far
-	keyIDs  map[string]string // the newest API key with each description
+	keyIDs  map[string]string // maps a description to the ID of the newest API key with that description
 }
 
 func (s *tenantScenario) push(ctx context.Context, verb string, args []string) ([]string, error) {

@@ -16,7 +16,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// batching is a server with one job that also responds to probes.
+// batching adds the Batch RPC to the fake server oneJob. The client calls Batch to probe whether an outage is over.
 type batching struct{ *oneJob }
 
 func (batching) Batch(_ context.Context, req *flotillav1.BatchRequest) (*flotillav1.BatchResponse, error) {
@@ -33,11 +33,11 @@ func TestOutagesAreReported(t *testing.T) {
 		consumes bool
 		told     string
 	}{
-		"a consumer with a wrong port": {away: time.Minute, consumes: true, told: "connection refused"},
-		"one call, then none":          {away: time.Minute, told: "connection refused"},
-		"a tenant that is suspended":   {away: time.Minute, refusing: suspended, told: "refused"},
-		"a moment":                     {away: 500 * time.Millisecond, consumes: true},
-		"almost a second":              {away: 790 * time.Millisecond},
+		"a consumer with a wrong port":  {away: time.Minute, consumes: true, told: "connection refused"},
+		"one call, then none":           {away: time.Minute, told: "connection refused"},
+		"a tenant that is suspended":    {away: time.Minute, refusing: suspended, told: "refused"},
+		"a half-second outage":          {away: 500 * time.Millisecond, consumes: true},
+		"an outage just under a second": {away: 790 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -118,12 +118,12 @@ func TestBlockedWaiterDetectsRecovery(t *testing.T) {
 	for name, waits := range map[string]func(context.Context, *flotilla.Namespace){
 		"a watch": func(ctx context.Context, ns *flotilla.Namespace) {
 			for _, err := range ns.KV.Watch(ctx, flotilla.AllKeys(), nil) {
-				_ = err // checked through State
+				_ = err // the test checks errors with client.State instead
 			}
 		},
 		"an idle consumer": func(ctx context.Context, ns *flotilla.Namespace) { _ = ns.Queue("q").Consume(ctx, nil, nil) },
 		"a receiver":       func(ctx context.Context, ns *flotilla.Namespace) { _, _ = ns.Queue("q").Receive(ctx, nil) },
-		"a place in a line": func(ctx context.Context, ns *flotilla.Namespace) {
+		"a lock waiter": func(ctx context.Context, ns *flotilla.Namespace) {
 			_, _ = ns.Locks.Acquire(ctx, "l", &flotilla.AcquireOptions{TTL: time.Hour})
 		},
 	} {

@@ -50,13 +50,13 @@ func TestCallsAreRetriedUntilTheirDeadline(t *testing.T) {
 		timeout, away, atLeast, atMost time.Duration
 		fails, unknown, broken         bool
 	}{
-		"a server that comes back in time":          {timeout: time.Minute, away: 50 * time.Second, atLeast: 50 * time.Second, atMost: 52 * time.Second},
-		"one that comes back late":                  {timeout: time.Minute, away: 59500 * time.Millisecond, atLeast: 59500 * time.Millisecond, atMost: time.Minute},
-		"one that does not":                         {timeout: time.Minute, away: time.Hour, atLeast: 59 * time.Second, atMost: time.Minute, fails: true},
-		"no deadline":                               {away: time.Hour, atLeast: 9 * time.Second, atMost: 10 * time.Second, fails: true},
-		"hours, if nothing can have been applied":   {timeout: 3 * time.Hour, away: 2 * time.Hour, atLeast: 2 * time.Hour, atMost: 2*time.Hour + 2*time.Second},
-		"ten minutes, if something may be":          {timeout: time.Hour, broken: true, atLeast: 8 * time.Minute, atMost: 10 * time.Minute, fails: true, unknown: true},
-		"less, if the caller has less time than it": {timeout: time.Minute, broken: true, atLeast: 59 * time.Second, atMost: time.Minute, fails: true, unknown: true},
+		"a server that comes back in time":        {timeout: time.Minute, away: 50 * time.Second, atLeast: 50 * time.Second, atMost: 52 * time.Second},
+		"a server that comes back just in time":   {timeout: time.Minute, away: 59500 * time.Millisecond, atLeast: 59500 * time.Millisecond, atMost: time.Minute},
+		"a server that stays down":                {timeout: time.Minute, away: time.Hour, atLeast: 59 * time.Second, atMost: time.Minute, fails: true},
+		"no deadline":                             {away: time.Hour, atLeast: 9 * time.Second, atMost: 10 * time.Second, fails: true},
+		"hours of retries if nothing was applied": {timeout: 3 * time.Hour, away: 2 * time.Hour, atLeast: 2 * time.Hour, atMost: 2*time.Hour + 2*time.Second},
+		"ten minutes if the outcome is unknown":   {timeout: time.Hour, broken: true, atLeast: 8 * time.Minute, atMost: 10 * time.Minute, fails: true, unknown: true},
+		"unknown outcome with a shorter deadline": {timeout: time.Minute, broken: true, atLeast: 59 * time.Second, atMost: time.Minute, fails: true, unknown: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -103,7 +103,7 @@ func (b *busy) Pipeline(_ context.Context, stream *connect.BidiStream[flotillav1
 	}
 }
 
-// Thousands of rejected calls back off, but none fails before its deadline.
+// When a busy server rejects 1,000 concurrent calls, the calls back off and keep retrying until their deadline.
 func TestManyRetriesAreSpreadOverTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -121,7 +121,7 @@ func TestManyRetriesAreSpreadOverTime(t *testing.T) {
 				defer cancel()
 				_, err := client.Namespace("default").KV.Put(ctx, "k", nil, nil)
 				if err == nil || time.Since(begun) < 59*time.Second {
-					t.Errorf("it ended after %v: %v", time.Since(begun), err)
+					t.Errorf("the call returned after %v: %v", time.Since(begun), err)
 				}
 			})
 		}

@@ -35,7 +35,7 @@ func TestHTTP1FallbackIsRechecked(t *testing.T) {
 	until := time.Now().Add(time.Hour).UnixNano()
 	old.http1Until.Store(until)
 	require.Equal(t, 1, spoken())
-	require.Equal(t, until, old.http1Until.Load(), "an answer says nothing of what was not asked")
+	require.Equal(t, until, old.http1Until.Load(), "an HTTP/1.1 response must not extend the fallback period")
 	old.http1Until.Store(1)
 	require.Eventually(t, func() bool { return spoken() == 2 }, time.Minute, time.Millisecond)
 }

@@ -16,7 +16,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// cutter is a transport that can drop its connections. It counts wait streams.
+// cutter is a transport that can drop its connections. It counts the WaitService/Await streams that the client opens.
 type cutter struct {
 	http.Client
 	streams atomic.Int32
@@ -59,7 +59,7 @@ func (c *cutter) cut() {
 	c.conns = nil
 }
 
-// Waiters share one stream, and keep their positions if it fails.
+// A client's lock waiters share one stream, and keep their positions in the wait queue if that stream fails.
 func TestWaitersShareAStream(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("share-a-stream")
@@ -95,14 +95,14 @@ func TestWaitersShareAStream(t *testing.T) {
 	}
 	require.Eventually(t, func() bool { return way.streams.Load() >= 1 }, time.Minute, time.Millisecond)
 	way.cut()
-	require.Eventually(t, func() bool { return way.streams.Load() >= 2 }, time.Minute, time.Millisecond, "they wait again on another stream")
+	require.Eventually(t, func() bool { return way.streams.Load() >= 2 }, time.Minute, time.Millisecond, "the waiters must open a new stream")
 	require.NoError(t, held.Release(t.Context()))
 	all.Wait()
 	require.Len(t, order, waiters)
 	require.IsIncreasing(t, order)
 }
 
-// Close ends waits immediately.
+// Closing a client makes its blocked Acquire call return ErrClosed.
 func TestClosingAClientEndsItsWaits(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("close-waits")
@@ -163,7 +163,7 @@ func (u untilCanceled) Read([]byte) (int, error) {
 
 func (untilCanceled) Close() error { return nil }
 
-// Waits survive a failed stream, even if the client has to cancel it.
+// A blocked call continues on a new stream after its stream fails, even if the client has to cancel the failed stream itself.
 func TestWaitsOutliveStreamsThatBreak(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("mute-stream")

@@ -105,7 +105,7 @@ func ended(reason flotillav1.Reason, metadata map[string]string) *flotillav1.Wat
 	}}
 }
 
-// show collects the given number of batches, or stops at an error.
+// show watches "p/" and formats each batch as "@REVISION KEY...". It stops after the given number of batches (0: no limit) or at an error.
 func show(ctx context.Context, client *flotilla.Client, opts *flotilla.WatchOptions, batches int) (shown []string, err error) {
 	for batch, err := range client.Namespace("n").KV.WatchBatches(ctx, flotilla.Prefix("p/"), opts) {
 		if err != nil {
@@ -212,7 +212,7 @@ func TestAWatchEndsWithItsContextAndItsClient(t *testing.T) {
 	<-s.gone
 }
 
-// A connection can stay open after its backend has died.
+// A connection can stay open after the server has died, so a watch reconnects after three missed heartbeats.
 func TestWatchFailsOverFromASilentServer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -39,7 +39,7 @@ func TestPrefixAndMessageAreReadTogether(t *testing.T) {
 	require.EqualError(t, err, "over")
 }
 
-// pieces returns its data in fixed chunks.
+// pieces is a reader that returns at most one of its chunks per Read call.
 type pieces [][]byte
 
 func (p *pieces) Read(b []byte) (int, error) {

@@ -264,7 +264,7 @@ func TestReplacingARolloutKeepsItsAudience(t *testing.T) {
 		require.EqualValues(t, 1, kept.GetCurrentVersion(), name)
 		require.True(t, proto.Equal(&flotillav1.Rollout{Version: 3, Percent: new(50.0), Labels: canary}, kept.GetRollout()), name)
 		require.EqualValues(t, 3, servedTo(t, replace(10, true), "", nil), name)
-		require.EqualValues(t, 3, servedTo(t, replace(9, false), "", nil), "%s: old log entries keep their meaning", name)
+		require.EqualValues(t, 3, servedTo(t, replace(9, false), "", nil), "%s: below level 10, the new version goes to all clients", name)
 
 		op := procedure.NewTable(config.Procedure()).Op(replacing(false))
 		require.EqualValues(t, 10, op.LevelFor(replacing(false)), name)

@@ -18,7 +18,7 @@ func TestFits(t *testing.T) {
 		{0, 501, 0, false},
 		{0, 1, 999, true}, // a new tenant may take the last free unit
 		{0, 1, 1000, false},
-		{0, 1, 2000, false}, // the platform can push usage above the capacity
+		{0, 1, 2000, false}, // the system tenant can push usage above the capacity
 		{100, 150, 100, true},
 		{100, 151, 100, false}, // the new total would exceed tenantMax
 		{100, 16, 300, true},   // the new total of 116 is within Share(684), which is 218
@@ -30,7 +30,7 @@ func TestFits(t *testing.T) {
 }
 
 // For any sequence of Take and GiveBack calls, a budget stays within its limits, a lone busy tenant can use a full quarter, and
-// a new tenant and the platform are still admitted.
+// a new tenant and the system tenant (ID -1) are still admitted.
 func TestBudgetProperties(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -73,7 +73,7 @@ func TestBudgetProperties(t *testing.T) {
 					require.Equal(t, sum, r.held[tenant])
 				}
 				require.Equal(t, used, r.Used())
-				least := int(math.Cbrt(1/float64(3*(loud+2)+1))*most) - most/4 // the platform may hold another quarter
+				least := int(math.Cbrt(1/float64(3*(loud+2)+1))*most) - most/4 // the system tenant may hold another quarter
 				require.GreaterOrEqual(t, most-used, max(0, least))
 				require.True(t, r.Fits(loud+1, 1))
 				require.True(t, len(held[-1]) > 0 || r.Fits(-1, largest))

@@ -87,7 +87,7 @@ func TestPauseProperties(t *testing.T) {
 				ready := 0
 				for tenant, items := range waiting {
 					tenantQueue := q.queues[tenant]
-					require.Equal(t, len(items) > 0, tenantQueue != nil, "F1")
+					require.Equal(t, len(items) > 0, tenantQueue != nil, "F1: a tenant must have a queue exactly when it has items")
 					if tenantQueue != nil && !tenantQueue.paused {
 						ready++
 					}

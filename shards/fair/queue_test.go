@@ -109,7 +109,7 @@ func TestWeightIsCappedAndResetWhenTheQueueEmpties(t *testing.T) {
 	require.Equal(t, 50, count(q.Take(nil, 100, 1<<20))["heavy"], "a tenant's weight is reset once its queue has emptied")
 }
 
-// This test checks invariant F2 after every Take, with random costs. A tenant's share is the total cost that it has
+// This test checks weighted fairness (invariant F2) after every Take. A tenant's share is the total cost that it has
 // dequeued, divided by its weight. The shares of two backlogged tenants differ by at most one item's cost plus one quantum.
 func TestSharesAreProportionalToWeights(t *testing.T) {
 	t.Parallel()

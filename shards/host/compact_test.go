@@ -27,12 +27,12 @@ func TestCompactionKeepsUpInShortSteps(t *testing.T) {
 		aging   bool
 		want    uint32
 	}{
-		"cheap events":                 {each: 4 * time.Microsecond, want: sliceEventsMax},
-		"dear events":                  {each: 80 * time.Microsecond, want: 250},
-		"very dear events":             {each: time.Millisecond, want: sliceEventsMin},
-		"dear events and busy callers": {each: 80 * time.Microsecond, written: 1000, want: 2000},
-		"the same while it is aging":   {each: 80 * time.Microsecond, written: 1000, aging: true, want: 4000},
-		"a flood":                      {each: 80 * time.Microsecond, written: 100_000, want: sliceEventsMax},
+		"cheap events":                {each: 4 * time.Microsecond, want: sliceEventsMax},
+		"costly events":               {each: 80 * time.Microsecond, want: 250},
+		"very costly events":          {each: time.Millisecond, want: sliceEventsMin},
+		"costly events, many writes":  {each: 80 * time.Microsecond, written: 1000, want: 2000},
+		"many writes, age compaction": {each: 80 * time.Microsecond, written: 1000, aging: true, want: 4000},
+		"a flood":                     {each: 80 * time.Microsecond, written: 100_000, want: sliceEventsMax},
 	} {
 		var pace slicePace
 		var now applied

@@ -38,7 +38,8 @@ func (g *group) again(id string, replica uint64) *host.Host {
 	return h
 }
 
-// keepHistory raises the data shard to the feature level at which replicas track their history.
+// keepHistory raises the data shard to the feature level at which replicas keep hashes of their log history, which lets them detect
+// divergence.
 func (g *group) keepHistory(h *host.Host) {
 	g.t.Helper()
 	command := &internalv1.Command{Operation: &internalv1.Command_RaiseLevel{RaiseLevel: &internalv1.RaiseLevel{Level: machine.Level}}}

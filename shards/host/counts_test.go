@@ -15,7 +15,7 @@ import (
 // Each page reports the right count, although keys are added and another namespace has the same keys and revisions. Only the
 // first page visits all keys, even if other nodes serve some pages. The test proves this by occupying the only slot for long
 // reads: the later pages succeed, so they must be short reads.
-func TestPagedListCountsOnce(t *testing.T) {
+func TestPagedRangeCountsKeysOnlyOnFirstPage(t *testing.T) {
 	t.Parallel()
 	const keys, limit = 4000, 200
 	n := newNode(t, host.Config{LongReadsMax: 1})

@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/store/storetest"
 )
 
-// beyondHistory is a number of log entries. A replica remembers its history hashes for fewer entries than this.
+// beyondHistory is more log entries than a replica keeps history hashes for. Replicas compare those hashes to detect divergence.
 const beyondHistory = 4200
 
 // leaveThirdBehind commits the key "last" on three nodes, stops the third, and writes more on the first two. If diverge is set,
@@ -54,8 +54,8 @@ func (g *group) leaveThirdBehind(diverge bool, writes int) (n1, n2 *host.Host) {
 	return n1, n2
 }
 
-// setAside returns the value of the key "last" in the copy of its diverged state that the third node saves. ok is false if the
-// node saves no copy.
+// setAside calls SetAside on the third node, which saves a copy of its replica's state if the replica has diverged. It returns the value of
+// the key "last" in that copy. ok is false if the node saves no copy.
 func (g *group) setAside(n3 *host.Host) (value string, ok bool) {
 	g.t.Helper()
 	var state bytes.Buffer
@@ -84,7 +84,7 @@ func (g *group) setAside(n3 *host.Host) (value string, ok bool) {
 	return string(response.GetKv().GetValue()), true
 }
 
-func TestOnlyADivergedReplicaIsSetAside(t *testing.T) {
+func TestReplicaStateIsSavedOnlyIfItHasDiverged(t *testing.T) {
 	t.Parallel()
 	for _, writes := range []int{0, 20} {
 		for _, diverge := range []bool{false, true} {
@@ -117,7 +117,7 @@ func TestReplicaIsKeptWhilePeersAreUnreachable(t *testing.T) {
 
 // When the third node comes back, the other two have compacted their logs. They no longer remember their history at the index of
 // the third node's last entry.
-func TestSnapshotOverwritesNoDivergedReplica(t *testing.T) {
+func TestSnapshotDoesNotOverwriteADivergedReplica(t *testing.T) {
 	t.Parallel()
 	for _, diverge := range []bool{false, true} {
 		t.Run(fmt.Sprint("diverged ", diverge), func(t *testing.T) {
@@ -138,7 +138,7 @@ func TestSnapshotOverwritesNoDivergedReplica(t *testing.T) {
 				value, _ := g.setAside(n3)
 				require.Equal(t, "acknowledged", value)
 
-				g.stop("03") // after a restart, the replica no longer remembers that it was outvoted
+				g.stop("03") // after a restart, the replica has forgotten that it diverged, and must detect that again
 				value, _ = g.setAside(g.start("03"))
 				require.Equal(t, "acknowledged", value)
 			})

@@ -10,7 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// HoldTurn occupies a tenant's slot for long reads, until end is called.
+// HoldTurn acquires one of the host's concurrency slots for long reads on behalf of a tenant. Calling end releases the slot.
 func (h *Host) HoldTurn(tenant tenancy.TenantID) (end func(), ok bool) {
 	return func() { h.readSlots.End(tenant) }, h.readSlots.Try(tenant)
 }

@@ -171,7 +171,7 @@ func (g *group) get(h *host.Host, key string) string {
 	return value
 }
 
-func TestGroupGrowsAndEveryReplicaReads(t *testing.T) {
+func TestAddedReplicasServeLinearizableReads(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})
 		n1, n2, n3 := g.three()
@@ -297,7 +297,7 @@ func TestDeposedLeaderReportsUnknownOutcomes(t *testing.T) {
 func TestAbandoningOldProposalsDoesNotAffectTheNewTerm(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {
-			t.Skip("only the fake clock rules out a further election")
+			t.Skip("requires the fake clock: in real time, an unplanned election could fail the test")
 		}
 		g := newGroup(t, host.Config{})
 		n1, n2, _ := g.three()
@@ -385,7 +385,7 @@ func TestWatchesEndOnAReplicaThatIsCutOff(t *testing.T) {
 	})
 }
 
-// TestReplicaIsReplaced wipes a node after many writes, and gives it a new replica, which catches up from a snapshot.
+// TestReplicaIsReplaced drops a node's replica after many writes, and adds a new replica there, which catches up from a snapshot.
 func TestReplicaIsReplaced(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{SnapshotEntries: 64})
@@ -450,7 +450,7 @@ func TestReplicaComesBackAfterARestart(t *testing.T) {
 
 // Replicas that joined as non-voting members and were promoted are still voters after a restart. That holds whether the promotion
 // is still in their logs or only in a snapshot.
-func TestJoinedReplicasElectAfterARestart(t *testing.T) {
+func TestPromotedReplicasElectALeaderAfterARestart(t *testing.T) {
 	t.Parallel()
 	for name, entries := range map[string]uint64{"log": 10_000, "snapshot": 32} {
 		t.Run(name, func(t *testing.T) {

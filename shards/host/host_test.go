@@ -292,7 +292,7 @@ func TestTenantsCannotBlockPlatformRequests(t *testing.T) {
 	wg.Wait()
 }
 
-func TestCanceledCallerIsToldWhetherItsWriteMayHaveHappened(t *testing.T) {
+func TestCanceledProposalReportsWhetherItMayHaveBeenApplied(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	ctx, cancel := context.WithCancel(t.Context())
@@ -319,7 +319,7 @@ func TestCallAfterItsDeadlineIsNotApplied(t *testing.T) {
 	require.Nil(t, n.get(10, "a"))
 }
 
-func TestCallsAreAnsweredWhenTheHostStops(t *testing.T) {
+func TestStopCompletesQueuedCalls(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	var wg sync.WaitGroup
@@ -368,7 +368,7 @@ func TestReplicaWithoutItsLogIsNotStarted(t *testing.T) {
 	require.False(t, host.HasReplica(dataShard))
 }
 
-func TestOldRevisionsAreCompactedByAgeAndPurged(t *testing.T) {
+func TestCompactedRevisionsArePurgedInTheBackground(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		n := newNode(t, host.Config{MaintenanceInterval: 5 * time.Millisecond, CompactionAge: time.Nanosecond})
 		for i := range 50 {
@@ -439,7 +439,7 @@ func TestLogIsCompactedOnRequest(t *testing.T) {
 }
 
 // If Stop runs out of time, it closes the engine while workers are still running. Their calls to the closed engine must be safe.
-func TestWorkersMayOutliveTheEngine(t *testing.T) {
+func TestCallingTheRaftEngineAfterStopIsSafe(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	n.put(1, "a", "1")

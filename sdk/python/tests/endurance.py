@@ -25,7 +25,7 @@ BLOCKS_SPARE, FILES_SPARE = 15_000, 2 * CALLERS
 
 
 async def one_round(client, name, number):
-    """Make some calls, and return how many."""
+    """Make one round of key, queue and lock calls, and return the number of calls."""
     kv, queue = client.kv, client.queue("jobs")
     for _ in range(6):
         await done(kv.put(name, "x" * 100))
@@ -89,7 +89,7 @@ async def endure(calls):
                 print("{:8} {:8.0f} {:7} {:6} {:8} {:13}".format(*row), flush=True)
     (blocks, files, threads, _), last = samples[1], samples[-1]
     if last[0] > blocks + BLOCKS_SPARE or last[1] > files + FILES_SPARE or last[2] > threads + 10:
-        sys.exit("the client has grown")
+        sys.exit("the client leaks memory, file descriptors or threads")
 
 
 if __name__ == "__main__":

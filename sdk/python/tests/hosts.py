@@ -178,7 +178,7 @@ class Gevent(Hosted):
             pass
         lock.release()
         waiter.get().release()
-        # Handlers run on the application's hub, which does not raise LoopExit meanwhile.
+        # Message handlers run on the application's gevent hub. Waiting for a handler must not raise gevent's LoopExit.
         hub = gevent.event.AsyncResult()
         with client.queue("jobs").consume(lambda message: hub.set(gevent.get_hub())):
             client.queue("jobs").send("job", delay=0.1)
@@ -191,11 +191,11 @@ class Gevent(Hosted):
         program = self.start(sys.executable, "-Wignore", "-c", "\n".join([*preamble, textwrap.dedent(self.PROGRAM)]))
         self.assertEqual((program.wait(PATIENCE), self.log.read_text()), (0, ""))
 
-    def test_patched_first(self) -> None:
+    def test_client_created_after_monkey_patching(self) -> None:
         self.run_program(self.PATCH, self.CREATE)
 
-    def test_created_before_patching(self) -> None:
+    def test_client_created_before_monkey_patching(self) -> None:
         self.run_program(self.CREATE, self.PATCH)
 
-    def test_used_before_patching(self) -> None:
+    def test_client_used_before_monkey_patching(self) -> None:
         self.run_program(self.CREATE, "client.kv.get('a')", self.PATCH)

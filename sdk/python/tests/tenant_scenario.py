@@ -6,7 +6,7 @@ import flotilla
 
 
 async def done(result):
-    """Return the result of a call of either client."""
+    """Return the result of a call, awaiting it first if it came from the asyncio client."""
     return await result if inspect.isawaitable(result) else result
 
 

@@ -16,7 +16,7 @@ HANGS = 3600
 
 
 class FakeClock(selectors.SelectSelector):
-    """Advances the time instead of waiting."""
+    """An event loop selector that advances a fake clock instead of blocking."""
 
     now = 0.0
 
@@ -26,7 +26,7 @@ class FakeClock(selectors.SelectSelector):
 
 
 async def put(client, namespace="a"):
-    """Return the whole seconds that a write takes."""
+    """Write a key, and return the duration of the write in whole seconds."""
     began = time.monotonic()
     await client.namespace(namespace).kv.put("k", "")
     return int(time.monotonic() - began)
@@ -34,7 +34,7 @@ async def put(client, namespace="a"):
 
 class Hedging(unittest.TestCase):
     def against(self, servers, work):
-        """Run work against fake servers, each defined by its delay per namespace."""
+        """Run work(client) against fake servers. Each server is a dict from namespace to response delay in seconds."""
         clock, by_url = FakeClock(), {f"http://n{number}.invalid": server for number, server in enumerate(servers)}
         self.request_ids = set()
 
@@ -78,7 +78,7 @@ class Hedging(unittest.TestCase):
         self.assertEqual(self.against([{"a": 9}, {"a": 9}], put), 9)
         self.assertEqual(len(self.request_ids), 1)
 
-    def test_a_write_that_is_applied_after_a_rejection_succeeds(self):
+    def test_a_write_succeeds_if_the_first_request_is_rejected_but_the_hedged_request_is_applied(self):
         self.assertEqual(self.against([{"a": 3, "rejects": True}, {"a": 3}], put), 5)
 
     def test_the_outcome_is_unknown_while_the_first_request_hangs(self):

@@ -33,7 +33,7 @@ class TrackedJobs(Case):
         self.jobs = flotilla.Jobs()
         self.jobs.handler(repeat)(lambda args, _: Text("é" * args.count) if args.count else "not a Text")
 
-    def test_only_valid_results_of_kinds_with_a_result_class_are_stored(self) -> None:
+    def test_a_result_is_stored_only_if_it_is_valid_and_the_job_kind_declares_its_type(self) -> None:
         plain = flotilla.JobKind("plain", Repeat)
         self.jobs.handler(plain)(lambda *_: object())
         good, large, wrong, other = self.queue.send_all([*(repeat(Repeat(n)) for n in (2, 9000, 0)), plain(Repeat(1))])

@@ -87,7 +87,7 @@ class Keys(Case):
         self.client.transaction(txn.put(f"k{number}", bytes(300_000)) for number in range(8))
         self.assertEqual([changes.poll(PATIENCE).key for _ in range(8)], [f"k{number}" for number in range(8)])
 
-    def test_watches_are_bounded_and_end_when_they_are_dropped(self):
+    def test_the_watch_count_is_limited_and_a_garbage_collected_watch_frees_its_slot(self):
         client = self.connect(watches_max=1)
         changes = client.kv.watch("a")
         with self.refused(flotilla.QuotaError, "TOO_MANY_WATCHES"):

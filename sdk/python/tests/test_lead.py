@@ -41,7 +41,7 @@ class Lead(Case):
                 return "finished"
             self.client.leases.revoke(self.client.locks.get("boss").holders[0].lease)
             if len(tokens) == 1:
-                self.client.kv.put("a", "", fence=leadership.fence)  # usually fails before the loss is reported
+                self.client.kv.put("a", "", fence=leadership.fence)  # usually fails before the client detects the loss
             line.cut()
             self.assertTrue(leadership.wait_lost(PATIENCE))
             if len(tokens) == 2:
@@ -69,7 +69,7 @@ class Lead(Case):
             if len(terms) == 1:
                 await client.locks.force_release("boss")
                 await asyncio.Future()
-            await leadership.release()  # resigning early is not a loss
+            await leadership.release()  # resigning early must not start another campaign
             return len(terms)
 
         self.assertEqual(await client.elections.lead("boss", work, ttl=3600), 2)
@@ -187,6 +187,6 @@ class Resume(Case):
         lease = await client.leases.resume(first.id)
         self.assertLessEqual(lease._renewal.when() - time.monotonic(), 1200)
         await client.leases.revoke(lease.id)
-        lease._due()  # instead of waiting for the timer
+        lease._due()  # renew the lease now instead of waiting for the timer
         self.assertTrue(await lease.wait_lost(PATIENCE))
         self.assertEqual(lease.lost.reason, "LEASE_NOT_FOUND")

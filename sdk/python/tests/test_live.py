@@ -63,7 +63,7 @@ class Live(Case):
     def test_a_view_stops_when_the_keys_exceed_its_limit(self):
         kv = self.client.kv
         live = self.closing(kv.live("f/", bytes_max=200))
-        for key in ("f/a", "f/b"):  # replaced and deleted values do not count
+        for key in ("f/a", "f/b"):  # replaced and deleted values do not count toward bytes_max
             kv.delete("f/a")
             kv.put(key, "x" * 100)
             self.assertTrue(live.wait_revision(kv.put(key, "y" * 100), PATIENCE))

@@ -28,7 +28,7 @@ class Locks(Case):
         self.assertEqual(tokens, sorted(set(tokens)))
         self.assertEqual(list(self.client.leases.ids()), [])
 
-    def test_a_holder_reports_its_process_unless_it_is_hidden(self):
+    def test_a_lock_holder_reports_its_host_and_pid_unless_hide_process_is_set(self):
         with self.client.elections.campaign("led"), self.connect(hide_process=True).locks.acquire("hidden"):
             named, hidden = (self.client.locks.get(name).holders[0] for name in ("led", "hidden"))
         self.assertEqual((named.host, named.pid), (socket.gethostname(), os.getpid()))
@@ -40,7 +40,8 @@ class Locks(Case):
         call = Http.call
 
         async def older(http, rpc, body, *rest, **options):
-            # This request has no such field, so the server rejects it as an older version would.
+            # GetLock has no "process" field, so the server returns the same unknown-field error as an older server
+            # would.
             if '"process"' in body:
                 rpc, body = "LockService/GetLock", '{"process":{}}'
             return await call(http, rpc, body, *rest, **options)
@@ -48,7 +49,7 @@ class Locks(Case):
         with mock.patch.object(Http, "call", older), self.client.locks.acquire("reports"):
             self.assertEqual(self.client.locks.get("reports").holders[0].pid, 0)
 
-    def test_a_lock_outlives_its_ttl(self):
+    def test_renewals_keep_a_lock_held_beyond_its_ttl(self):
         with self.client.locks.acquire("reports", ttl=SHORT_TTL) as lock:
             self.outlive(2 * SHORT_TTL)
             holders = [holder.token for info in self.client.locks.scan() for holder in info.holders]

@@ -18,7 +18,7 @@ class Queues(Case):
 
         def change(settings):
             seen.append(settings.in_flight_max)
-            if len(seen) < 3:  # the first conflict creates the queue, and the second changes it
+            if len(seen) < 3:  # simulate a concurrent writer that first creates the queue, then changes it
                 mails.configure(QueueSettings(in_flight_max=len(seen), retention=3600))
             return replace(settings, messages_max=7)
 

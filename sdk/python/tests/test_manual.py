@@ -34,7 +34,7 @@ class Manual(Case):
             self.assertEqual(output.getvalue().splitlines(), re.findall(r"print\(.*  # (.*)", example), example)
 
     def use_free_plan(self) -> None:
-        """With only one lease, a few records show that keys with a TTL do not use up leases_max."""
+        """Switch to a tenant limited to one lease, to show that keys with a TTL do not count toward leases_max."""
         self.client = self.globals["client"] = self.connect(api_key=self.node.new_tenant("free", leases_max=1))
 
     def in_one_call(self, function: Callable[..., Any], *args: object) -> Any:
@@ -94,7 +94,7 @@ class Manual(Case):
 
         def mail(text):
             mailed.append(text)
-            # The handler can run before the example has assigned its variable.
+            # This handler can run before the example has assigned its `consumer` variable, so wait for the variable.
             eventually(lambda: self.globals.get("consumer")).stop()
 
         self.client.queue("mails").send("hello")

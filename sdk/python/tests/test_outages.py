@@ -140,7 +140,7 @@ class Outages(Case):
         changes = client.kv.watch("a")
         relay.silent = True
         self.assertEqual(client.kv.add("a").value, 2)
-        self.assertEqual(changes.poll(30).entry.text, "2")  # before the stream times out
+        self.assertEqual(changes.poll(30).entry.text, "2")  # the watch fails over before its idle timeout
 
     def test_a_non_flotilla_server_is_reported_as_wrong_server(self):
         for status, body in [(404, b"not found"), (200, b"<html>"), (200, b"[]"), (301, b"")]:

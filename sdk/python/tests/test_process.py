@@ -96,7 +96,7 @@ class Programs(Case):
     def test_a_finalizer_can_release_a_lock_on_the_clients_own_thread(self) -> None:
         program = self.start("""
             held = []
-            def api_key():  # runs on that thread, as the garbage collector may
+            def api_key():  # runs on the client's own thread, as a finalizer might
                 while held:
                     held.pop().release()
                 return os.environ["FLOTILLA_API_KEY"]

@@ -66,7 +66,7 @@ class Handlers(unittest.TestCase):
             self.assertEqual(handler_for(mock.Mock()).respond(*signed("{}")).status, 422)
             self.assertIn("use ASGI", handler_for(mock.AsyncMock()).respond(*signed()).body)
 
-    def test_a_returned_failure_is_not_acknowledged(self):
+    def test_a_job_is_not_acknowledged_if_its_handler_returns_an_http_error(self):
         with self.assertLogs("flotilla"):
             for returned, headers, status, name, value in [
                 (200, {}, 204, "Flotilla-Defer-Ack", None),
@@ -81,7 +81,7 @@ class Handlers(unittest.TestCase):
                     for response in [blocking, asyncio.run(awaited)]:
                         self.assertEqual((response.status, response.headers.get(name)), (status, value))
 
-    def test_tuples_and_streams_are_not_acknowledged(self):
+    def test_a_job_is_not_acknowledged_if_its_handler_returns_an_error_tuple_or_a_stream(self):
         streamed = types.SimpleNamespace(status_code=200, body_iterator=iter([]))
         with self.assertLogs("flotilla"):
             for result in [("no", 500), ({}, 404, {}), flotilla.PushResponse("", 500, {}), (x for x in ""), streamed]:
@@ -204,7 +204,7 @@ class Serverless(Case):
                 key.return_value = "wrong"
                 with self.assertRaises(flotilla.AccessError):
                     await client.kv.get("a")
-                for _ in range(100):  # lets tasks that are ending run
+                for _ in range(100):  # yield to the event loop so that cancelled tasks can finish
                     await asyncio.sleep(0)
                 self.assertEqual(asyncio.all_tasks(), {asyncio.current_task()})
                 self.assertEqual([t for t in asyncio.get_running_loop()._scheduled if not t.cancelled()], [])

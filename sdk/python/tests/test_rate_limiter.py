@@ -1,4 +1,4 @@
-"""The denial cache, failing open and older servers. The shared scenarios cover the buckets."""
+"""Rate limiters: cached denials, failing open and older servers. The shared scenarios test the token buckets."""
 
 import asyncio
 from collections.abc import Callable
@@ -25,13 +25,13 @@ class Denials(Case):
         self.limiter = self.client.rate_limiter(1, HOUR, burst=3)
 
     def cache_stale_denial(self, name: str) -> flotilla.RateLimitResult:
-        """Another client fills the bucket afterwards, so only the cache can deny a check."""
+        """Get a check denied, then refill the bucket from another client. Any later denial must come from the cache."""
         self.assertTrue(self.limiter.check(name, 3))
         denial = self.limiter.check(name)
         self.connect().rate_limiter(1).reset(name)
         return denial
 
-    def test_cached_denials_count_down_for_a_second(self) -> None:
+    def test_a_denial_is_cached_for_one_second_and_its_retry_delay_decreases(self) -> None:
         first, age = self.cache_stale_denial("a"), timedelta(seconds=0.75)
         self.now.return_value = age.total_seconds()
         cached = self.client.rate_limiter(1, HOUR, burst=3).check("a", 2)

@@ -55,7 +55,7 @@ class AllowLists(Case):
         tenant.set_allow_list([], if_version=version)
         self.assertEqual(tenant.allow_list().ranges, [])
 
-    def test_a_lockout_requires_force(self):
+    def test_an_allow_list_that_excludes_the_caller_requires_force(self):
         tenant = self.client.tenant
         with self.refused(flotilla.FlotillaError, "LOCKOUT"):
             tenant.set_allow_list([ELSEWHERE])
@@ -167,7 +167,7 @@ class Quotas(Case):
 
 
 def rejection(client):
-    """Return the reason why the client has no access, or None if it has."""
+    """Try a read. Return the error reason if access is denied, or None if the read succeeds."""
     try:
         client.kv.get("a/1")
     except flotilla.AccessError as error:

@@ -23,7 +23,7 @@ class Nodes(TestCase):
             patch.start()
             self.addCleanup(patch.stop)
 
-    def test_a_plan_and_key_limits_apply_and_waits_are_logged_once(self):
+    def test_plan_and_api_key_limits_apply_and_throttling_is_logged_once(self):
         with DevNode(plan="free", flags=["--data-shards", "1"]) as node, node.client() as admin:
             tenant = admin.with_timeout(PATIENCE).tenant
             key = tenant.create_api_key(limits=ApiKeyLimits(connections_max=5))

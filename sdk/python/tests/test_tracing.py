@@ -77,7 +77,7 @@ class Tracing(Case):
             with trace(parent(3)):
                 lease = await client.leases.hold(3600)
                 await client.leases.revoke(lease.id)
-                lease._due()  # instead of waiting for the timer
+                lease._due()  # renew the lease now instead of waiting for the timer
             await lease.wait_lost()
 
         self.run_async(test)

@@ -24,7 +24,7 @@ class Transactions(Case):
             self.client.transaction([txn.put("a", "1"), txn.release(term)])
             self.assertEqual((term.held, term.lost, self.client.elections.leader("boss")), (False, None, None))
 
-    def test_a_release_keeps_the_lease_of_the_caller(self):
+    def test_releasing_a_lock_does_not_revoke_a_lease_that_the_caller_supplied(self):
         with self.client.leases.hold(3600) as lease:
             self.client.transaction([txn.release(self.client.locks.acquire("reports", lease=lease))])
             self.assertIsNotNone(self.client.leases.get(lease.id))
@@ -52,7 +52,7 @@ class Transactions(Case):
                 raise
             if rpc == "KVService/Txn":
                 await noticed.wait()
-                await client.kv.get("a")  # gives the lock time to react
+                await client.kv.get("a")  # gives the lock's background task time to handle the error
             return response
 
         with mock.patch.object(_calls.Caller, "call", delayed):

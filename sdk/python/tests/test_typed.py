@@ -1,4 +1,4 @@
-"""Typed values, beyond the shared scenarios."""
+"""Tests of typed values that the shared scenarios do not cover."""
 
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
@@ -14,7 +14,7 @@ def increment(current: Count | None) -> Count:
 
 
 class TypedValues(Case):
-    def test_concurrent_updates_keep_the_deadline(self) -> None:
+    def test_concurrent_updates_keep_the_expiry_time_of_the_key(self) -> None:
         counts = self.client.typed_kv(Count)
         counts.put("a", Count(0), ttl=3600)
         before = counts.extend_ttl("a", 7200)
@@ -31,7 +31,7 @@ class TypedValues(Case):
         counts.update("a", increment)
         self.assertIsNone(counts.get_with_ttl("a").remaining)
 
-    def test_mismatch_changes_nothing(self) -> None:
+    def test_a_value_of_the_wrong_type_is_rejected_and_the_key_is_unchanged(self) -> None:
         counts = self.client.typed_kv(Count)
         for value in b"\xff", b"[]", b"{}":
             self.client.kv.put("a", value)

@@ -11,7 +11,7 @@ const elsewhere = "203.0.113.0/24";
 describe("the audit log", () => {
   it("is read across pages, newest first", async () => {
     using own = (await newTenant()).client();
-    // Each namespace gets an entry, and a page has 1,000.
+    // Creating a namespace adds one audit entry, and a page holds 1,000 entries, so this fills more than one page.
     const names = Array.from({ length: 1001 }, (_, i) => `n${i}`);
     for (let i = 0; i < names.length; i += 100) {
       await own.tenant.createNamespaces(names.slice(i, i + 100));
@@ -21,7 +21,7 @@ describe("the audit log", () => {
     assert.deepEqual(subjects.sort(), names.sort());
   });
 
-  it("is filtered", async () => {
+  it("can be filtered by subject, actor and time", async () => {
     const { id } = await client.tenant.createApiKey();
     const { actor } = await client.tenant.whoAmI();
     const [entry, ...others] = await all(client.tenant.auditLog({ subject: id, actor }));
@@ -44,7 +44,7 @@ describe("an allow-list", () => {
     assert.deepEqual((await client.tenant.allowList()).ranges, []);
   });
 
-  it("locks out the caller only with force", async () => {
+  it("cannot exclude the caller's own address unless force is set", async () => {
     const { id: keyId, secret } = await client.tenant.createApiKey();
     using own = createClient({ url: node.url, apiKey: secret, timeoutMs: patienceMs });
     await refused(own.tenant.setAllowList([elsewhere], { keyId }), "LOCKOUT");

@@ -70,7 +70,7 @@ describe("a work group", () => {
     await refused(client.workGroups.set("g/set", { partitions: 0 }), "INVALID_FIELD");
   });
 
-  it("waits for a worker to return, unless it has left permanently", async () => {
+  it("reserves a stopped worker's partitions for the grace period, unless the worker left permanently", async () => {
     await client.workGroups.set("g/wait", { partitions: 1, graceMs: 3_600_000 });
     const once = async (forGood: boolean) => {
       const ended = new AbortController();

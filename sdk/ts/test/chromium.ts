@@ -1,6 +1,6 @@
 import { execFileSync } from "node:child_process";
 
-/** browser finds the first installed browser in the list. */
+/** browser returns the path of an installed Chromium or Chrome. The CHROMIUM environment variable takes precedence. */
 export function browser(): string {
   for (const name of [process.env["CHROMIUM"], "chromium", "chromium-browser", "google-chrome"]) {
     if (name) {
@@ -11,5 +11,5 @@ export function browser(): string {
       }
     }
   }
-  throw new Error("install chromium, or name one as CHROMIUM");
+  throw new Error("no browser found: install chromium, or set CHROMIUM to a browser's path");
 }

@@ -79,7 +79,7 @@ describe("a rollout", () => {
     await refused(client.configs.publish("flag", "3"), "ROLLOUT_DIFFERS");
     await client.configs.setRollout("flag", { percent: 99.9 });
     assert.equal(await served("eve"), "2");
-    assert.equal(await served(), "1", "nobody in particular");
+    assert.equal(await served(), "1", "a client without a subject is not part of a percentage rollout");
     assert.deepEqual((await client.configs.info("flag"))?.rollout, { version, percent: 99.9, labels: {} });
     await refused(client.configs.setRollout("flag", { percent: 101 }), "INVALID_FIELD");
     await refused(client.configs.setRollout("flag", {}, { version: 1n }), "ROLLOUT_DIFFERS");
@@ -95,7 +95,7 @@ describe("a rollout", () => {
 
     const canary = await client.configs.publish("flag", "5", { rollout: { labels: { ring: "first" } } });
     const fixed = await client.configs.publish("flag", "6", { replacesRollout: canary });
-    assert.equal(await served("eve"), "2", "the audience stays");
+    assert.equal(await served("eve"), "2", "a replacement must keep the rollout's audience");
     await client.configs.publish("flag", "7", { replacesRollout: fixed, promote: true });
     assert.equal(await served("eve"), "7");
   });
@@ -159,7 +159,7 @@ describe("a watched value", () => {
     away.close();
 
     const third = await client.configs.watch("w/limits", max, { store, startWaitMs: 60_000 });
-    assert.equal(third.stale, false, "the server has confirmed it");
+    assert.equal(third.stale, false, "the saved copy is not stale once the server has confirmed it");
     await third.release();
   });
 
@@ -201,7 +201,7 @@ describe("a watched value", () => {
     assert.match(String(watched.error), new RegExp(`version ${bad} of "w/bad" does not match the schema`));
     assert.deepEqual(errors, [watched.error]);
     await using alone = await client.configs.watch("w/bad", max);
-    assert.equal(alone.value, 2, "it needs no fallback for that");
+    assert.equal(alone.value, 2, "the newest valid version must be used without a fallback too");
     const changed = new Promise((resolve) => watched.onChange(resolve));
     await client.configs.publish("w/bad", json({ max: 6 }));
     assert.equal(await changed, 6);

@@ -34,20 +34,20 @@ function ended(child: ChildProcess): Promise<number | null> {
   return code;
 }
 
-it("ships each order once", async () => {
+it("runs the worker example, which ships each order once", async () => {
   const node = await DevNode.start();
   const { child } = await example("worker.js", { FLOTILLA_API_URL: node.url, FLOTILLA_API_KEY: node.apiKey }, /95 left/);
-  assert.equal(await ended(child), 0, "it ends by itself");
+  assert.equal(await ended(child), 0, "the worker must exit cleanly on SIGINT");
   await node.stop();
 });
 
-it("shows flags as they change", async () => {
+it("runs the flags example, whose page shows flags as they change", async () => {
   const node = await DevNode.start({ flags: ["--allow-origins", "*"] });
   const client = node.client();
   await client.kv.put("flags/old", "on");
   await client.kv.put("flags/gone", "on");
   await client.kv.delete("flags/gone");
-  await client.kv.compact((await client.kv.put("now", "")).revision); // the page loads long after the flags were written
+  await client.kv.compact((await client.kv.put("now", "")).revision); // the page must work without the flags' history
   const { child, found } = await example("flags.js", { FLOTILLA_API_URL: node.url, FLOTILLA_API_KEY: node.apiKey, PORT: "0" }, /http:\S+/);
   const chrome = await chromium.launch({ executablePath: browser(), args: ["--no-sandbox"] });
   try {

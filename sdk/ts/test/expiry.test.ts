@@ -31,7 +31,7 @@ for (const [where, open] of Object.entries({ "on a node": () => client, "in memo
       }
     });
 
-    it("do not extend the lifetime of other keys", async () => {
+    it("do not extend another key that shares their lease when their TTL is extended", async () => {
       const { kv } = open();
       await kv.put("parent", "", { ttlMs });
       await kv.put("child", "", { lease: (await kv.get("parent"))?.lease ?? 0n });
@@ -60,7 +60,7 @@ for (const [where, open] of Object.entries({ "on a node": () => client, "in memo
 }
 
 describe("a typed value", () => {
-  it("keeps its deadline in an update, but not in an extension", async () => {
+  it("keeps its expiry time when updated, and gets a new expiry time from extendTtl", async () => {
     const memory = createMemoryClient();
     memory.advance(0);
     const counts = new TypedKV(memory.kv, Count);

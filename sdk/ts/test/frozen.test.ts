@@ -10,7 +10,10 @@ import { newTransport } from "../dist/transport/node.js";
 const options = { timeout: 60_000 };
 const turn = () => new Promise((resolve) => setImmediate(resolve));
 
-/** mockClock returns a function that advances the clock. Node 20's mock timers let one test cancel the timers of the next. */
+/**
+ * mockClock replaces Date.now and the timeout functions, and returns a function that advances the fake clock. It avoids Node 20's built-in
+ * mock timers, with which one test can cancel the timers of the next test.
+ */
 function mockClock(t: TestContext): (ms: number) => void {
   let now = 0;
   const timers = new Set<{ at: number; run: () => void }>();

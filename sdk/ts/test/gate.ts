@@ -7,7 +7,7 @@ import { patienceMs } from "./timing.js";
 
 type Refusal = Extract<FailureReason, keyof typeof Reason>;
 
-/** A Gate is a proxy in front of a node that injects server errors on demand. */
+/** A Gate provides a client whose transport can reject calls with a chosen server error, and counts the calls by method. */
 export class Gate {
   readonly client: Client;
   /** The number of rejected calls, by method. */
@@ -49,7 +49,7 @@ export class Gate {
     this.#closed = new AbortController();
   }
 
-  /** Waits until a method reaches `count` in `calls`, which defaults to the rejected calls. */
+  /** Waits until `count` calls of a method have been rejected. Pass `answered` as `calls` to count successful calls instead. */
   async until(method: string, count: number, calls = this.refused): Promise<void> {
     while ((calls.get(method) ?? 0) < count) {
       await new Promise<void>((resolve) => {

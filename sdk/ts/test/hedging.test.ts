@@ -19,10 +19,13 @@ const Keys = KV as unknown as new (connection: Caller, namespace: string) => KV;
 const hangs = 3_600_000;
 const noLeader = { reason: Reason.NOT_LEADER };
 
-/** The delays of a node by namespace, whether it rejects writes, and whether it cannot reach the leader. */
+/**
+ * A fake node's behavior. `a` and `b` are its response delays in milliseconds for the namespaces with those names, and `watch` is its delay
+ * in starting a watch. With `rejects` it rejects writes, and with `cutOff` it cannot reach the leader.
+ */
 type SlowNode = { a?: number; b?: number; watch?: number; rejects?: boolean; cutOff?: boolean };
 
-/** Connects to fake nodes on a fake clock. Each responds with its number as the revision. */
+/** Connects to fake nodes on a fake clock. Each node returns its own number as the revision, so a test can see which node responded. */
 function cluster(t: TestContext, ...nodes: SlowNode[]) {
   t.mock.timers.enable({ apis: ["setTimeout", "Date"] });
   t.mock.method(performance, "now", () => Date.now());
@@ -98,7 +101,7 @@ it("completes a call if all nodes are slow", async (t) => {
   assert.equal(requestIds.size, 1);
 });
 
-it("reports a hedged write that is applied after a rejection", async (t) => {
+it("succeeds if the first request is rejected but the hedged request is applied", async (t) => {
   const { seconds, put } = cluster(t, { a: 3000, rejects: true }, { a: 3000 });
   assert.equal(await seconds(put()), 5);
 });
@@ -137,7 +140,7 @@ for (const [name, first] of Object.entries({ "does not start it": { watch: hangs
   });
 }
 
-it("moves a watch from a node that is cut off", async (t) => {
+it("moves a watch to another node if its node cannot reach the leader", async (t) => {
   const { seconds, connection } = cluster(t, { cutOff: true }, {});
   const batches = new Keys(connection, "a").watchBatches({ prefix: "" });
   await seconds(batches.next());
@@ -146,7 +149,7 @@ it("moves a watch from a node that is cut off", async (t) => {
   assert.equal((await resumed).value?.revision, 2n);
 });
 
-it("repeats a long poll without waiting if its node is cut off", async (t) => {
+it("retries a long poll immediately on another node if its node cannot reach the leader", async (t) => {
   const { seconds, connection } = cluster(t, { cutOff: true }, {});
   assert.equal(await seconds(connection.unary(ElectionService.method.leader, { wait: { seconds: 15n } })), 0);
 });

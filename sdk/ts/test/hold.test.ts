@@ -28,7 +28,7 @@ describe("a lock", () => {
     const lock = await client.locks.acquire("with", { lease });
     assert.equal((await client.locks.get("with")).holders[0]?.lease, lease.id);
     await lock.release();
-    assert.equal(lease.signal.aborted, false, "it may have other things");
+    assert.equal(lease.signal.aborted, false, "releasing a lock must not revoke the caller's lease");
     assert.equal((await client.locks.get("with")).holderCount, 0);
     const again = await client.locks.tryAcquire("with", { lease });
     await lease.release();
@@ -105,10 +105,10 @@ describe("a lock", () => {
         await one.locks.forceRelease(claim.name, { token: claim.token });
         await ended(claim.signal);
         assert.equal(claim.lost?.reason, "LEASE_NOT_FOUND");
-        relay.cut(); // the other client is waiting again
+        relay.cut(); // a dropped connection must not make the client lose its remaining locks
       }
       await one.transaction({ do: [{ release: held[1] }] });
-      assert.equal(held[1].lost, undefined, "it was given back");
+      assert.equal(held[1].lost, undefined, "a released lock must not be reported as lost");
     }
     far.close();
     await relay.stop();
@@ -171,8 +171,8 @@ describe("a lock", () => {
     const began = performance.now();
     await client.locks.run("short", async () => {}, { atLeastMs: 1500, ttlMs: 60_000 });
     const next = await client.locks.acquire("short");
-    assert.ok(performance.now() - began >= 1500, "the time is over");
-    assert.ok(performance.now() - began < 30_000, "it does not take the whole lease");
+    assert.ok(performance.now() - began >= 1500, "the lock must stay held for atLeastMs");
+    assert.ok(performance.now() - began < 30_000, "the lock must be free before its full TTL has passed");
     await next.release();
     const long = await client.locks.acquire("short", { atLeastMs: 1 });
     const acquired = performance.now();

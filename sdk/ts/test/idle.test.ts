@@ -6,10 +6,13 @@ import { client } from "./node.js";
 
 const hourMs = 3_600_000;
 
-/** Blocks the message "next" for an hour, and returns a function that unblocks it, through the server's timer if there is one. */
+/**
+ * An Obstacle makes the message "next" undeliverable for an hour. It returns a function that makes the message deliverable, either
+ * immediately or after a short timer on the server.
+ */
 type Obstacle = (queue: Queue) => Promise<() => Promise<unknown>>;
 
-/** limited exhausts a limit with a message ahead of "next", and returns that message. */
+/** limited applies the queue limits, sends "first" and "next", and receives "first" to use up the limit. It returns "first". */
 async function limited(queue: Queue, settings: QueueSettings) {
   await queue.set(settings);
   await queue.sendAll(["first", "next"].map((body) => ({ body, group: "a" })));

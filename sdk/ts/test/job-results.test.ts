@@ -1,4 +1,4 @@
-// The shared scenarios cover the individual calls.
+// Tests of tracked jobs and their results. The scenarios in sdk/scenarios/jobs cover the individual calls.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
@@ -35,7 +35,7 @@ function consume(t: TestContext, queue: Queue, handler: Jobs["handle"], options:
   return stop;
 }
 
-it("stores only valid results of kinds with a result schema", async (t) => {
+it("stores a job's result only if its kind has a result schema and the result is valid", async (t) => {
   const queue = await tracked("typed");
   consume(t, queue, jobs.handle);
   const { text } = await queue.jobResult(repeat, await queue.sendJob(repeat, 2));
@@ -90,7 +90,7 @@ it("aborts the handler of a canceled job after ten seconds, without a nack", asy
   assert.deepEqual(errors, ["Error: stopped"], "a nack would have reported a stale receipt");
 });
 
-it("waits over fetch for the result of a push handler, through a failure", async (t) => {
+it("waits for a push handler's job result over the fetch transport, and retries a failed poll", async (t) => {
   await tracked("pushed");
   const server = createServer().listen(0, "127.0.0.1");
   await once(server, "listening");
@@ -115,7 +115,7 @@ it("waits over fetch for the result of a push handler, through a failure", async
   assert.ok(polls > 1);
 });
 
-it("does not let an older server ignore the job retention", async () => {
+it("rejects jobRetentionMs if the server is too old to support tracked jobs", async () => {
   const transport = createConnectTransport({
     baseUrl: node.url,
     fetch: async (url) => (String(url).includes("JobService") ? new Response("404 page not found", { status: 404 }) : Response.json({})),
@@ -127,7 +127,7 @@ it("does not let an older server ignore the job retention", async () => {
   await assert.rejects(updating, /does not support tracked jobs/);
 });
 
-it("points to DevNode for jobs in memory", async () => {
+it("rejects tracked jobs in the in-memory client, and suggests DevNode", async () => {
   using memory = createMemoryClient();
   const [queue, expected] = [memory.queue("jobs"), { reason: "UNIMPLEMENTED", message: /start a DevNode/ }];
   await assert.rejects(queue.set({ jobRetentionMs: hourMs }), expected);

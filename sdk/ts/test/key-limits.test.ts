@@ -4,7 +4,7 @@ import { createClient } from "@flotilla/client";
 import { DevNode } from "@flotilla/client/testing";
 import { patienceMs } from "./timing.js";
 
-it("applies a plan and a key's limits, and logs a wait once", async (t) => {
+it("enforces plan and API key limits, and logs throttling only once", async (t) => {
   await using node = await DevNode.start({ plan: "free", flags: ["--data-shards", "1"] });
   using admin = createClient({ url: node.url, apiKey: node.apiKey, timeoutMs: patienceMs });
   const { id, secret } = await admin.tenant.createApiKey({ limits: { connectionsMax: 5 } });

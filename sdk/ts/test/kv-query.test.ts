@@ -22,7 +22,7 @@ describe("a range", () => {
     assert.equal(await keys({ maxCreateRevision: first.revision }), "a");
   });
 
-  it("that is not ordered by key ends with an error if it is too long", async () => {
+  it("fails with TOO_LARGE if it has over 10,000 keys and is not sorted by key", async () => {
     await Promise.all(Array.from({ length: 10_001 }, (_, i) => client.kv.put(`long/${i}`, "")));
     let seen = 0;
     const read = async () => {

@@ -35,8 +35,8 @@ describe("live entries", () => {
       live.onChange((entries) => seen.push(entries.size));
       const { revision } = await one.transaction({ do: [{ put: "l/0", value: "2" }, { delete: "l/b" }, { put: "l/a", value: "2" }] });
       await until(live, ["l/0=2", "l/a=2"]);
-      assert.deepEqual([seen, live.revision], [[2], revision], "what was committed together changes together");
-      assert.deepEqual([...before.keys()], ["l/a", "l/b"], "what was shown does not change");
+      assert.deepEqual([seen, live.revision], [[2], revision], "a transaction must cause exactly one notification");
+      assert.deepEqual([...before.keys()], ["l/a", "l/b"], "a previously returned map must not be modified");
       assert.equal(live.get("l/a")?.text(), "2");
     }
   });
@@ -51,7 +51,7 @@ describe("live entries", () => {
     relay.cut();
     await client.kv.delete("o/a");
     await client.kv.compact((await client.kv.put("o/b", "2")).revision);
-    assert.deepEqual(texts(live), ["o/a=1", "o/b=1"], "they stay meanwhile");
+    assert.deepEqual(texts(live), ["o/a=1", "o/b=1"], "the old entries must stay readable during the outage");
     relay.lead(node.url);
     await until(live, ["o/b=2"]);
     await live.release();

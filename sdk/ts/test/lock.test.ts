@@ -17,7 +17,7 @@ describe("a lease", () => {
     const lease = await client.leases.hold(shortTtlMs);
     await client.kv.put("worker", "here", { lease: lease.id });
     await throughout(2.5 * shortTtlMs, async () => {
-      assert.equal((await client.kv.get("worker"))?.lease, lease.id, "it is kept alive for longer than it lasts by itself");
+      assert.equal((await client.kv.get("worker"))?.lease, lease.id, "renewals must keep the lease alive beyond its TTL");
     });
     assert.deepEqual((await client.leases.get(lease.id)).keys, ["worker"]);
     await lease.release();
@@ -67,7 +67,7 @@ describe("a lock", () => {
     await client.kv.put("a", "1", { fence: lock.fence });
     await lock.release();
     await assert.rejects(client.kv.put("a", "2", { fence: lock.fence }), LostError);
-    assert.equal(lock.lost, undefined, "it was given back");
+    assert.equal(lock.lost, undefined, "a released lock must not be reported as lost");
   });
 
   it("is reported as lost while the server is unreachable", async () => {

@@ -18,14 +18,14 @@ function unimplemented(feature: string) {
   };
 }
 
-it("points to DevNode for a method without a handler", async () => {
+it("suggests DevNode when the in-memory server does not implement a method", async () => {
   using memory = createMemoryClient();
   const expected = { reason: "UNIMPLEMENTED", message: /start a DevNode/, outcomeUnknown: false };
   await assert.rejects(memory.tenant.createApiKey(), expected);
   await assert.rejects(memory.configs.endRollout("limits", "abort", { version: 1n }), expected);
 });
 
-it("points to DevNode for an unknown service or stream", async () => {
+it("suggests DevNode when the in-memory server does not implement a service or stream", async () => {
   const transport = new Server().transport();
   const future = { ...QueueService.method.getQueue, name: "Predict", parent: { ...QueueService, typeName: "flotilla.v1.FutureService" } };
   await assert.rejects(transport.unary(future, undefined, undefined, undefined, {}), unimplemented("Predict"));
@@ -35,7 +35,7 @@ it("points to DevNode for an unknown service or stream", async () => {
   await assert.rejects(transport.stream(WaitService.method.await, undefined, undefined, undefined, requests()), unimplemented("Await"));
 });
 
-it("points to DevNode for a newer queue setting, and changes nothing", async () => {
+it("rejects a queue setting that the in-memory server does not know, and suggests DevNode", async () => {
   const queues = createClient(QueueService, new Server().transport());
   const known = create(QueueSettingsSchema, { delay: { seconds: 1n }, groupDeliveriesPerSecond: 2 });
   await queues.setQueue({ queue: "mails", settings: known });

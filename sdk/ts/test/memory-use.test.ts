@@ -3,7 +3,7 @@ import { it } from "node:test";
 import { queryObjects } from "node:v8";
 import { client } from "./node.js";
 
-/** grown returns the growth in live promises over the last four fifths of the steps. */
+/** grown calls `step` repeatedly, and returns the increase in live promises. The first fifth of the calls is a warm-up. */
 async function grown(steps: number, step: () => Promise<unknown>): Promise<number> {
   let early = 0;
   for (let i = 0; i < steps; i++) {
@@ -15,7 +15,7 @@ async function grown(steps: number, step: () => Promise<unknown>): Promise<numbe
   return queryObjects(Promise, { format: "count" }) - early;
 }
 
-// Version 2.3 of @connectrpc/connect keeps each message of a stream until that ends, and streams may last for months.
+// Version 2.3 of @connectrpc/connect retains every message of a stream until the stream ends, and a stream can stay open for months.
 it("does not leak stream messages", async () => {
   const { revision } = await client.kv.put("counter", "0");
   const changes = client.kv.watch("counter", { from: revision });

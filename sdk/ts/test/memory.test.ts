@@ -116,7 +116,7 @@ describe("the in-memory clock", () => {
     await queue.set({ deliveriesPerSecond: 1 });
     await queue.send("d");
     await queue.send("e");
-    assert.equal(await receive(), "", "a new rate begins where the old one was");
+    assert.equal(await receive(), "", "changing the rate must not refill the token bucket");
     memory.advance(334);
     assert.equal(await receive(), "d");
     await queue.set({});
@@ -317,7 +317,7 @@ describe("an in-memory client and a real node", () => {
     const lines = ["0 3 * * *", "30 2 * * *", "*/20 1-3 * * sun", "0 0 31 * *", "15 10 13 * fri", "0 12 29 feb ?", "5/20 0 8 1 1-6/2 *"];
     const others = ["@weekly", "30 * * * *", "0 0 * * 5-7", "0 0 * * 7", "0 0 1 1", "0 24 * * *", "0 0 30 2 *", "0 5-3 * * *", "0 x * * *"];
     const zones = ["", "Europe/Berlin", "Australia/Lord_Howe", "Mars/Crater"];
-    const from = Date.now() + 60_000; // both have begun by then
+    const from = Date.now() + 60_000; // skip the first minute, because the two servers create each schedule at different times
     const due = async (ns: Namespace, cron: string, zone: string) => {
       const name = `${cron} ${zone}`;
       try {
@@ -347,10 +347,10 @@ const limited: Readonly<Record<string, QueueSettings>> = {
   slow: { groupDeliveriesPerSecond: 1 / 86_000 },
 };
 
-/** Longer than any walk, however slow the machine is. */
+/** A TTL and visibility timeout that cannot elapse during a random test run, even on a slow machine. */
 const lastingMs = 3_600_000;
 
-/** told omits the server-generated values, which differ between servers. */
+/** told is a JSON.stringify replacer. It converts bigints, and omits timestamps and lease IDs, which differ between servers. */
 function told(field: string, value: unknown): unknown {
   return field === "since" || field === "lease" ? undefined : typeof value === "bigint" ? String(value) : value;
 }
@@ -495,7 +495,7 @@ class Walk {
       { uniqueKey: String(number % 3), uniqueUntil: "done" },
       { delayMs: 3_600_000 },
     ]);
-    // A real server applies changed group limits asynchronously.
+    // Never change a queue's group limits: a real server applies such changes asynchronously, so the results could differ.
     const limits = limited[name] ?? this.#one([{}, { inFlightMax: 2 }]);
     const [of, message] = this.#one(this.#messages) ?? [];
     const nth = this.#random(this.#sent.length);

@@ -95,7 +95,7 @@ describe("a consumer", () => {
     );
     await client.queue("away").send("1");
     await begun;
-    await assert.rejects(far.kv.get("a", { timeoutMs: 5000 }), "the server is away for longer than a call takes");
+    await assert.rejects(far.kv.get("a", { timeoutMs: 5000 }), "the outage must outlast the client's call timeout");
     relay.lead(node.url);
     await eventually(async () => (await client.queue("away").get()).counts.acked !== 0n);
     ended.abort();
@@ -122,7 +122,7 @@ describe("a consumer", () => {
     assert.equal(ids.size, 1, "only the first request ID returns the messages of the lost response");
   });
 
-  it("that is disconnected continues until redelivery or the queue's visibility timeout", async () => {
+  it("keeps its handler running while disconnected, and aborts it on learning that the message was redelivered", async () => {
     const visibilityMs = 600;
     await client.queue("long").set({ visibilityMs: 600_000 });
     const gate = new Gate(node);
@@ -137,14 +137,14 @@ describe("a consumer", () => {
             assert.equal(signal.aborted, false);
           }
           await client.queue("long").receive({ waitMs: 60_000 });
-          gate.open(); // only now, so that no renewal races with the other receiver
+          gate.open(); // reconnect only now, so that no visibility extension races with the receive above
           await new Promise((aborted) => (signal.aborted ? aborted(0) : signal.addEventListener("abort", aborted)));
           resolve(signal.reason);
         },
         { signal: ended.signal, visibilityMs, concurrency: 1, onError: reject },
       );
     });
-    await gate.until("GetQueue", 1, gate.answered); // returns the queue's visibility timeout
+    await gate.until("GetQueue", 1, gate.answered); // wait until the consumer has fetched the queue's visibility timeout
     await client.queue("long").send("1");
     try {
       const reason = await lost;
@@ -155,7 +155,7 @@ describe("a consumer", () => {
     }
   });
 
-  it("that stays disconnected aborts its handler at the last renewal within the queue's visibility timeout", async (t) => {
+  it("aborts its handler after being disconnected for the queue's whole visibility timeout", async (t) => {
     const [queueMs, renewalMs] = [600_000, 10_000];
     using memory = createMemoryClient();
     memory.advance(0);
@@ -178,11 +178,11 @@ describe("a consumer", () => {
       };
       consumer = queue.consume(handler, { signal: ended.signal, concurrency: 1 });
     });
-    await asked.mock.calls[0]?.result; // returns the queue's visibility timeout
+    await asked.mock.calls[0]?.result; // wait until the consumer has fetched the queue's visibility timeout
     while (!signal.aborted && passed < 2 * queueMs) {
       passed += renewalMs;
       t.mock.timers.tick(renewalMs);
-      await setImmediate(); // the renewal has failed by then
+      await setImmediate(); // let the attempt to extend the visibility timeout fail
     }
     ended.abort();
     await consumer;

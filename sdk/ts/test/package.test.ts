@@ -11,13 +11,13 @@ it("is loaded by require as CommonJS, which test runners such as jest need", asy
   const testing: typeof import("@flotilla/client/testing") = require("@flotilla/client/testing");
   const common: typeof import("@flotilla/client") = require("@flotilla/client");
   for (const loaded of [testing, common, require("@flotilla/client/keys")]) {
-    assert.equal(types.isModuleNamespaceObject(loaded), false, "Node can load modules this way, and test runners cannot");
+    assert.equal(types.isModuleNamespaceObject(loaded), false, "require must return CommonJS, not an ES module");
   }
   const client = testing.createMemoryClient();
   await client.kv.put("a", "1");
   const refused = await client.kv.put("a", "2", { ifAbsent: true }).catch((error: unknown) => error);
   assert.ok(refused instanceof common.ConflictError);
-  assert.ok(refused instanceof ConflictError, "errors of both copies are known");
+  assert.ok(refused instanceof ConflictError, "instanceof must work across the CommonJS and ES module builds");
   client.close();
   const far = common.createClient({ url: "http://127.0.0.1:1", apiKey: "a", timeoutMs: 10 });
   await assert.rejects(far.kv.get("a"), common.UnavailableError);

@@ -29,7 +29,10 @@ async function listen(server: Server): Promise<string> {
   return `http://127.0.0.1:${typeof address === "object" ? address?.port : ""}`;
 }
 
-/** burst writes many keys at once, each of them new, and returns how often each was written. */
+/**
+ * burst writes many keys at once, each of them new, and returns the set of their versions. A version above 1 means that a write was applied
+ * twice.
+ */
 async function burst(client: Client, prefix: string, count: number): Promise<Set<bigint>> {
   await Promise.all(Array.from({ length: count }, (_, i) => client.kv.put(`${prefix}${i}`, "x")));
   const versions = new Set<bigint>();

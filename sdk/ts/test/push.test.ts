@@ -33,7 +33,7 @@ async function serve(t: TestContext, listener: RequestListener): Promise<string>
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
 
-/** Returns a request that the reference library has signed. */
+/** Returns a push request signed by the standardwebhooks library, an independent implementation of the signature scheme. */
 function signed(at = new Date(), fields = {}) {
   const body = JSON.stringify({ type: "message", queue: "q", message_id: "9007199254740993", body: "héllo", sent_at: at, ...fields });
   const headers = {
@@ -70,7 +70,7 @@ describe("a push handler", () => {
     }
   });
 
-  it("does not acknowledge a returned response that reports a failure", async () => {
+  it("does not acknowledge a message if the callback returns an HTTP error response", async () => {
     const job = () => signed(new Date(), { body: '{"address":"ada"}', attributes: { kind: "welcome" } });
     const options = { secret, onError: () => {} };
     for (const [returned, headers, status, name, value] of [
@@ -115,7 +115,7 @@ describe("a push handler", () => {
     assert.throws(() => nodePushHandler(() => {}, { secret: undefined }), /signing secret/);
   });
 
-  it("gives typed jobs the ID that detects duplicates", async () => {
+  it("passes the webhook ID to typed job handlers, so that they can detect duplicates", async () => {
     const ids: string[] = [];
     const jobs = new PushJobs().handleJob(welcome, ({ message }) => ids.push(message.push.id));
     await pushHandler(jobs.handle, { secret })(request(signed(new Date(), { body: '{"address":"ada"}', attributes: { kind: "welcome" } })));

@@ -18,7 +18,7 @@ describe("many messages", () => {
     const found = await queue.peek();
     assert.deepEqual(found.map(text).toSorted(), ["plain", "urgent"]);
     assert.ok((found[0]?.sentAt?.getTime() ?? 0) > Date.now() - 60_000);
-    assert.equal((await queue.get()).ready, 2n, "who looks at messages does not receive them");
+    assert.equal((await queue.get()).ready, 2n, "peeking must not receive the messages");
     assert.equal((await queue.peek({ max: 1 })).length, 1);
     await refused(queue.peek({ max: 101 }), "TOO_LARGE");
     await refused(queue.sendAll(Array.from({ length: 1001 }, String)), "TOO_LARGE");

@@ -23,7 +23,7 @@ describe("a queue", () => {
     assert.equal((await queue.get()).ready, 0n);
   });
 
-  it("costs an idle consumer one receive per message", async () => {
+  it("needs only one receive call per message from an idle consumer", async () => {
     const queue = client.queue("trickle");
     const internals = queue as unknown as Record<"receiveOnce" | "ready", () => Promise<unknown>>;
     const receives = mock.method(internals, "receiveOnce").mock;
@@ -185,6 +185,6 @@ describe("a queue", () => {
       },
     );
     assert.equal(deliveries, 4);
-    assert.equal(told, 4, "of each failure, and of that of the pauses");
+    assert.equal(told, 4, "onError must get the three handler errors and the error from backoffMs");
   });
 });

@@ -19,7 +19,7 @@ for (const [where, open] of Object.entries({ "on a node": () => client, "in memo
       assert.equal(results.filter(({ allowed }) => allowed).length, 7);
     });
 
-    it("stores the request ID only of an allowed call", async () => {
+    it("deduplicates an allowed check by request ID, but evaluates a denied check again", async () => {
       const ns = open();
       const limiter = ns.rateLimiter(hourly);
       const check = async (requestId: string) => (await limiter.check("ids", 1, { requestId })).allowed;
@@ -79,7 +79,7 @@ function intercepted(t: TestContext) {
 }
 
 describe("a cached denial", () => {
-  it("counts down, and lasts a second or until the retry time", async (t) => {
+  it("reports a decreasing retry delay, and expires after a second or at the retry time", async (t) => {
     let now = 0;
     t.mock.method(performance, "now", () => now);
     for (const periodMs of [400, hourMs]) {

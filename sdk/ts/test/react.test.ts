@@ -8,7 +8,7 @@ import { build } from "esbuild";
 import { chromium } from "playwright-core";
 import { browser } from "./chromium.js";
 
-/** page renders the flags under a prefix and a configured limit, and supports unmounting and remounting. */
+/** page is a React application that renders live keys and configuration values. Its button switches to another key prefix. */
 const page = `
   import { createElement, StrictMode, useState } from "react";
   import { createRoot } from "react-dom/client";

@@ -8,7 +8,7 @@ export interface Reader {
   readonly namespace?: string;
 }
 
-/** terminates is the code that stops a long-running example. */
+/** terminates is a statement that stops a long-running example by sending SIGTERM to its own process. */
 const terminates = 'process.kill(process.pid, "SIGTERM")';
 
 /** The fixtures for all pages with TypeScript examples. */
@@ -72,7 +72,7 @@ export const readers: Readonly<Record<string, Reader>> = {
       assert.deepEqual(used, [{ color: "blue", size: "7" }, { color: "green", size: "7" }, { color: "green" }].map((all) =>
         Object.fromEntries(Object.entries(all).map(([name, value]) => ["config/" + name, value]))));
       assert.deepEqual((await client.kv.get("carts/eve"))?.json(), { items: ["tea"] });
-      assert.equal(await client.kv.get("workers/7"), undefined, "it goes with its lease");`,
+      assert.equal(await client.kv.get("workers/7"), undefined, "the key must be deleted with its lease");`,
   },
   "docs/use/rate-limits.md": {
     finds: 'assert.equal((await client.queue("exports").get()).ready, 1n);',
@@ -93,7 +93,7 @@ export const readers: Readonly<Record<string, Reader>> = {
       };`,
     finds: `
       assert.equal((await client.kv.get("reports/today"))?.text(), "all is well");
-      assert.deepEqual((await client.locks.get("reports")).holders, [], "the lock is given back");
+      assert.deepEqual((await client.locks.get("reports")).holders, [], "the lock must be released");
       assert.equal((await client.kv.get("scheduled"))?.text(), "yes");`,
   },
   "docs/use/jobs.md": {},

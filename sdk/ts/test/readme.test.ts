@@ -52,7 +52,7 @@ assert.ok(first);
 
 /** programOf joins a page's snippets into one program. Each snippet gets its own client and signal. */
 function programOf(snippets: readonly Snippet[], page: string, program: string): string {
-  const { has = "", finds = "", namespace = program }: Reader = readers[page] ?? assert.fail(`say in readers what a reader of ${page} has`);
+  const { has = "", finds = "", namespace = program }: Reader = readers[page] ?? assert.fail(`add a fixture for ${page} to readers.ts`);
   const imported = /^ *import .*$/gm;
   const imports = [has, ...snippets.map(({ text }) => text)].flatMap((text) => text.match(imported) ?? []).map((line) => line.trim());
   const blocks = snippets.map(

@@ -11,9 +11,12 @@ import { z } from "zod";
 import { newTenant } from "./node.js";
 import { patienceMs } from "./timing.js";
 
-/** Loads functions from a page. The tenant has one lease, so a few records show that keys with a TTL do not use up leases_max. */
+/**
+ * Loads the named functions from the examples on a manual page. Their tenant is limited to one lease, which shows that keys with a TTL do
+ * not count toward leases_max.
+ */
 async function load(t: TestContext, page: string, names: readonly string[]) {
-  const traceparent = t.mock.fn(() => undefined); // called once per call
+  const traceparent = t.mock.fn(() => undefined); // the client calls this once per API call, so the mock counts API calls
   const client = createClient({ ...(await newTenant({ leases_max: 1 }, "free")), timeoutMs: patienceMs, traceparent });
   t.after(() => client.close());
   const text = await readFile(new URL(`../../../docs/use/${page}`, import.meta.url), "utf8");

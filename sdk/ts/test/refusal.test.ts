@@ -23,7 +23,7 @@ async function seen<T>(states: AsyncIterator<T>, wanted: (state: T) => boolean):
       return;
     }
   }
-  assert.fail("it has ended");
+  assert.fail("the iterator ended before yielding the expected value");
 }
 
 const kinds: Readonly<Record<string, Lasts>> = {

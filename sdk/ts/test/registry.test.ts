@@ -22,7 +22,7 @@ describe("services", () => {
       { name: "list-b", instances: 0, healthy: 0, settings: { keepPercent: 30, keepForMs: 60_000 } },
     ]);
     await client.registry.set("list-b", {});
-    assert.equal((await all(client.registry.services({ prefix: "list-" }))).length, 1, "there is nothing left of it");
+    assert.equal((await all(client.registry.services({ prefix: "list-" }))).length, 1, "an empty service must not be listed");
     await refused(client.registry.set("list-b", { keepPercent: 101 }), "INVALID_FIELD");
     await refused(client.registry.register({ service: "No Name", address: "a", port: 1 }), "INVALID_FIELD");
     await one.release();
@@ -51,7 +51,7 @@ describe("an instance of another process", () => {
     assert.equal((await client.registry.resolve("leased"))[0]?.lease, lease.id);
     await lease.release();
     await ended(registration.signal);
-    assert.equal(registration.lost, undefined, "the program gave the lease up itself");
+    assert.equal(registration.lost, undefined, "a deliberate release must not be reported as a loss");
     assert.deepEqual(await client.registry.resolve("leased"), []);
     await refused(client.registry.register({ service: "leased", address: "10.0.0.7", port: 80 }, { lease }), "LEASE_NOT_FOUND");
   });
@@ -101,7 +101,8 @@ async function serve(name: string): Promise<{ server: Server; port: number }> {
 describe("a cache of services", () => {
   it("routes requests to instances, and skips an unreachable instance", async () => {
     const { server, port } = await serve("seven");
-    // Nothing listens on the local port of a connection, and no other process is assigned that port meanwhile.
+    // The test needs a port that refuses connections. The local port of an open connection has no listener, and the OS does not assign it
+    // to another process.
     const reserved = connect(port, "127.0.0.1").unref();
     await once(reserved, "connect");
     const closedPort = (reserved.address() as AddressInfo).port;

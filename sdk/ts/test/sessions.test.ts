@@ -46,7 +46,7 @@ it("does not leak a connection that closed after a GOAWAY", async (t) => {
     answer(stream, false); // respond, so that this does not count as an outage
     stream.session?.ping(() => socket.destroy());
   });
-  const sample = connect(url); // its class is not exported
+  const sample = connect(url); // gives access to the HTTP/2 session class, which Node does not export
   await once(sample, "connect");
   sample.destroy();
   for (let i = 0; i < 30; i++) {
@@ -55,7 +55,7 @@ it("does not leak a connection that closed after a GOAWAY", async (t) => {
   }
   const held = queryObjects(sample.constructor, { format: "count" });
   assert.ok(held < 5, `${held} connections are in memory`);
-  await call().catch(() => {}); // the transport is in use until here
+  await call().catch(() => {}); // keeps the transport from being garbage collected before the count above
 });
 
 it("opens few connections during an outage, and finds the server within a second", async (t) => {
@@ -67,9 +67,10 @@ it("opens few connections during an outage, and finds the server within a second
     const opened = sockets.length;
     const { cause } = await call().then(() => assert.fail("it succeeded"), ConnectError.from);
     const notSent = cause instanceof FlotillaError && cause.reason === "UNREACHABLE" && !cause.outcomeUnknown;
-    assert.equal(notSent, sockets.length === opened, "only what was sent may have changed something");
+    assert.equal(notSent, sockets.length === opened, "the outcome must be unknown only if the request was sent");
   }
-  // The minimum backoff allows 20 connections in the first second, 47 up to the tenth and 100 after it. Without backoff there are 1,200.
+  // Even the shortest backoff allows only 167 connections: 20 in the first second, 47 in the next 9 seconds and 100 in the last 50. Without
+  // backoff, there would be 1,200.
   assert.ok(sockets.length < 170, `${sockets.length} connections were opened`);
   down = false;
   now += 1000;

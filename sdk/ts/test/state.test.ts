@@ -98,7 +98,7 @@ describe("the state of a client", () => {
     gate.refuse("QUOTA_EXCEEDED", ["KeepAlive", "GrantLease"]);
     assert.equal((await states.next()).error?.reason, "QUOTA_EXCEEDED");
     await gate.client.kv.get("a");
-    assert.equal(gate.client.state.connected, false, "others go on");
+    assert.equal(gate.client.state.connected, false, "an unrelated successful call must not clear the error");
     gate.open();
     assert.equal((await states.next()).connected, true);
     await registration.release();

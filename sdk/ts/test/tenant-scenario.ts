@@ -6,7 +6,7 @@ export class TenantScenario {
   readonly #client: Client;
   /** The signing secrets seen so far. */
   readonly #secrets = new Set<string>();
-  /** The newest API key with each description. */
+  /** Maps a description to the ID of the newest API key with that description. */
   readonly #keyIds = new Map<string, string>();
 
   constructor(client: Client) {

@@ -74,7 +74,7 @@ describe("a transaction", () => {
     await refused(job.ack(), "RECEIPT_STALE");
     const [message] = await client.queue("out").receive();
     assert.deepEqual([message?.id, message?.priority, message?.attributes["kind"]], [results[3]?.sent?.id, 3, "mail"]);
-    assert.ok(lock.signal.aborted, "the lock knows that it was given back");
+    assert.ok(lock.signal.aborted, "releasing the lock in a transaction must abort its signal");
     assert.equal(lock.lost, undefined);
     assert.deepEqual(await all(client.locks.list({ prefix: "t/" })), []);
     assert.equal((await client.registry.resolve("t-web")).length, 1);
@@ -106,7 +106,7 @@ describe("a transaction", () => {
     const second = await send("done");
     assert.equal(second?.duplicate, false);
     const [message] = await client.queue("t-unique").receive();
-    assert.equal((await send("begun"))?.id, second?.id, "it is not done yet");
+    assert.equal((await send("begun"))?.id, second?.id, "the unique key must stay taken until the message is acknowledged");
     await message?.ack();
     assert.equal((await send("begun"))?.duplicate, false);
   });

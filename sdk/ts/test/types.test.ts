@@ -3,7 +3,7 @@ import { readdir, readFile } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { it } from "node:test";
 
-it("says the type of everything: no any, written or inferred, reaches a program", async () => {
+it("has no `any` type in its published type declarations", async () => {
   const dist = resolve(import.meta.dirname ?? "build", "..", "dist");
   const files = (await readdir(dist, { recursive: true })).filter((file) => file.endsWith(".d.ts") && !file.startsWith("gen"));
   assert.ok(files.includes("index.d.ts"));

@@ -37,8 +37,8 @@ async function shown(watches: ReadonlyMap<string, Watch>): Promise<(string | und
 }
 
 /**
- * Limited is a proxy that counts watches and streams as the server does: from the request until the stream closes. It notices a closed
- * stream only after the next stream has started.
+ * Limited provides a client whose transport enforces watch and stream limits like the server. A watch counts from its request until its
+ * stream closes. To simulate the server's delay, Limited notices a closed stream only after the next stream has started.
  */
 class Limited {
   readonly client: Client;

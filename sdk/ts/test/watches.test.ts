@@ -95,7 +95,7 @@ describe("watches of one client", () => {
       await seen,
       names.map((name) => [name]),
     );
-    assert.deepEqual([tally.openMax, tally.beginnings, tally.open], [2, 1100, 0], "a stream takes a thousand, and ends with its last one");
+    assert.deepEqual([tally.openMax, tally.beginnings, tally.open], [2, 1100, 0], "a stream holds 1,000 watches, and closes with the last");
     tally.client.close();
   });
 
@@ -110,8 +110,8 @@ describe("watches of one client", () => {
       watches.push(await begin(tally.client, `turn/${i}/`));
     }
     postponed.mock.restore();
-    assert.ok(tally.openMax <= 3, `${tally.openMax} streams were open, and one of them is to take the place of another`);
-    assert.ok(tally.beginnings < 1.5 * count ** 1.5, `${tally.beginnings} beginnings`);
+    assert.ok(tally.openMax <= 3, `${tally.openMax} streams were open; expected at most two plus one replacement`);
+    assert.ok(tally.beginnings < 1.5 * count ** 1.5, `${tally.beginnings} watches were started or restarted`);
     const seen = Promise.all(watches.map((watch) => texts(watch, 1)));
     await Promise.all(numbers(count).map((i) => client.kv.put(`turn/${i}/a`, i)));
     assert.deepEqual(
@@ -152,19 +152,19 @@ describe("watches of one client", () => {
     const { revision } = await client.kv.put("old/a", "1");
     await client.kv.put("old/a", "2");
     await client.kv.compact((await client.kv.put("old/a", "3")).revision);
-    const interrupted = () => assert.fail("the others are not to notice");
+    const interrupted = () => assert.fail("the other watches must not be interrupted");
     const others = Promise.all([begin(tally.client, "well/", { interrupted }), begin(tally.client, "well/", { interrupted })]);
     await refused(tally.client.kv.watch("old/a", { from: revision }).next(), "REVISION_COMPACTED");
     const seen = (await others).map((watch) => texts(watch, 1));
     await client.kv.put("well/a", "4");
     assert.deepEqual(await Promise.all(seen), [["4"], ["4"]]);
-    assert.equal(tally.begun[0]?.length, 3, "they have begun together");
+    assert.equal(tally.begun[0]?.length, 3, "all three watches must start on the same stream");
     tally.client.close();
   });
 
   it("stay on their old stream until the new stream is established", async () => {
     const tally = new Tally();
-    const first = await begin(tally.client, "stay/", { interrupted: () => assert.fail("its stream is well") });
+    const first = await begin(tally.client, "stay/", { interrupted: () => assert.fail("the first watch must not be interrupted") });
     tally.refuses = true;
     let second: Promise<AsyncGenerator<ChangeBatch, void, undefined>> | undefined;
     await new Promise<void>((resolve) => {
@@ -198,7 +198,7 @@ describe("watches of one client", () => {
     assert.deepEqual(await texts(slow, written.length + 1), ["first", ...written]);
     const again = tally.begun.slice(before).flat();
     const [from = 0n] = again.map(({ startRevision }) => startRevision);
-    assert.ok(from > first && from < first + 30n, `what waited is bounded: the slow one went on from ${from - first} changes on`);
+    assert.ok(from > first && from < first + 30n, `buffering must be bounded: the slow watch resumed after ${from - first} changes`);
     tally.client.close();
   });
 
@@ -221,7 +221,7 @@ describe("watches of one client", () => {
     });
     await new Promise<void>((resolve) => old.listen(0, "127.0.0.1", resolve));
     const far = createClient({ url: `http://127.0.0.1:${(old.address() as AddressInfo).port}`, apiKey: node.apiKey });
-    const interrupted = () => assert.fail("there was no interruption");
+    const interrupted = () => assert.fail("falling back to WatchOne must not be reported as an interruption");
     const watches = await Promise.all(numbers(5).map((i) => begin(far, `apart/${i}/`, { interrupted })));
     watches.push(await begin(far, "apart/5/", { interrupted }));
     const seen = Promise.all(watches.map((watch) => texts(watch, 1)));

@@ -4,12 +4,12 @@ import { setImmediate } from "node:timers/promises";
 import type { Client } from "@flotilla/client";
 import { patienceMs } from "./timing.js";
 
-// The type declarations omit the internals with which two clients can share a server.
+// Two clients can share an in-memory server only through internal constructors. The type declarations omit those, hence the casts.
 const { Server } = (await import("../dist/memory/server.js")) as unknown as { Server: new () => object };
 const { MemoryClient } = (await import("../dist/memory.js")) as unknown as { MemoryClient: new (server: object) => Client };
 
 it("withdraws the candidates of a closed client", { timeout: patienceMs }, async (t) => {
-  // The clock is fake, because the client gives up after two seconds.
+  // A closing client spends at most two seconds on leaving its elections. A fake clock keeps a slow machine from exceeding that limit.
   t.mock.timers.enable({ apis: ["setTimeout", "Date"] });
   t.mock.method(performance, "now", () => Date.now());
   const ttlMs = 3_600_000;

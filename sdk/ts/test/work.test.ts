@@ -54,7 +54,7 @@ describe("a work group", () => {
       clearInterval(working);
     };
     const groups = ["progress/asked", "progress/changed"];
-    const asked = { partitions: 1, progressWithinMs: 2 * shortTtlMs }; // a report times out after an eighth of this
+    const asked = { partitions: 1, progressWithinMs: 2 * shortTtlMs }; // ReportProgress times out after an eighth of this
     await Promise.all(groups.map((group) => workGroups.set(group, asked)));
     const running = Promise.all(groups.map((group) => workGroups.run(group, work, { signal: ended.signal })));
     const reports = (count: number) => gate.until("ReportProgress", (gate.answered.get("ReportProgress") ?? 0) + count, gate.answered);
@@ -62,7 +62,7 @@ describe("a work group", () => {
     const known = gate.answered.get("AwaitAssignment") ?? 0;
     await workGroups.set("progress/changed", { partitions: 1 });
     await gate.until("AwaitAssignment", known + 1, gate.answered);
-    await reports(4); // reports from the other group
+    await reports(4); // let time pass, measured in progress reports from the unchanged group
     assert.deepEqual(calls.toSorted(), groups);
     ended.abort();
     await running;
@@ -101,7 +101,7 @@ describe("a work group", () => {
     assert.deepEqual(calls, [1, 4, 1]);
     assert.deepEqual(failures, ["1: Error: failure 1", "1: Error: failure 2", "1: Error: failure 3"]);
     assert.deepEqual(rested, [1, 2, 3]);
-    assert.deepEqual(stopped.toSorted(), [0, 2, 3, 3], "the others have ended with the last failure");
+    assert.deepEqual(stopped.toSorted(), [0, 2, 3, 3], "the other partitions must stop only after the permanent failure");
   });
 
   it("doubles the backoff of a failing partition, up to five minutes", async (t) => {

@@ -201,14 +201,14 @@ func TestPathologicalSchemasAreRejected(t *testing.T) {
 	values := strings.Join(numbers, ",")
 	for name, c := range map[string]struct{ schema, text string }{
 		"refers to itself twice":  {`{"allOf": [{"properties": {"a": {"$ref": "#"}}}, {"properties": {"a": {"$ref": "#"}}}]}`, deep},
-		"and fails within":        {`{"not": {"$ref": "#/$defs/a"}, "$defs": {"a": {"type": "object", "anyOf": [{"properties": {"a": {"$ref": "#/$defs/a"}}}, {"properties": {"a": {"$ref": "#/$defs/a"}}}]}}}`, deep},
-		"lists values":            {`{"items": {"enum": [` + values + `]}}`, "[" + many(200_000, "-1") + "]"},
-		"lists them in a failure": {`{"not": {"contains": {"enum": [` + values + `]}}}`, "[" + many(200_000, "-1") + "]"},
+		"recursion inside not":    {`{"not": {"$ref": "#/$defs/a"}, "$defs": {"a": {"type": "object", "anyOf": [{"properties": {"a": {"$ref": "#/$defs/a"}}}, {"properties": {"a": {"$ref": "#/$defs/a"}}}]}}}`, deep},
+		"a large enum":            {`{"items": {"enum": [` + values + `]}}`, "[" + many(200_000, "-1") + "]"},
+		"a large enum inside not": {`{"not": {"contains": {"enum": [` + values + `]}}}`, "[" + many(200_000, "-1") + "]"},
 		"matches long texts":      {`{"items": {"allOf": [` + many(500, `{"pattern": "(a|b)*c[ab]{500}$"}`) + `]}}`, `["` + strings.Repeat("abc", 300_000) + `"]`},
 		"matches names":           {`{"patternProperties": {"(a|b)*c[ab]{900}$": true}}`, `{"` + strings.Repeat("abc", 300_000) + `": 1}`},
-		"tries everything":        {`{"items": {"anyOf": [` + many(3000, `{"type": "null"}`) + `]}}`, "[" + many(200_000, "1") + "]"},
-		"compares everything":     {`{"$defs": {"a": {"uniqueItems": true, "items": {"$ref": "#/$defs/a"}}}, "allOf": [` + many(3000, `{"$ref": "#/$defs/a"}`) + `]}`, "[" + many(200_000, "[]") + "]"},
-		"counts long texts":       {`{"allOf": [` + many(3000, `{"maxLength": 10000000}`) + `]}`, `"` + strings.Repeat("a", 1_000_000) + `"`},
+		"a large anyOf":           {`{"items": {"anyOf": [` + many(3000, `{"type": "null"}`) + `]}}`, "[" + many(200_000, "1") + "]"},
+		"repeated uniqueItems":    {`{"$defs": {"a": {"uniqueItems": true, "items": {"$ref": "#/$defs/a"}}}, "allOf": [` + many(3000, `{"$ref": "#/$defs/a"}`) + `]}`, "[" + many(200_000, "[]") + "]"},
+		"repeated maxLength":      {`{"allOf": [` + many(3000, `{"maxLength": 10000000}`) + `]}`, `"` + strings.Repeat("a", 1_000_000) + `"`},
 	} {
 		schema, err := document.ParseSchema([]byte(c.schema))
 		require.NoError(t, err, name)

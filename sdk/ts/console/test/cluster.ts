@@ -132,7 +132,10 @@ export class Cluster {
   }
 }
 
-/** claim reserves a port number against all other tests until this process exits, by binding its UDP port. The Go tests do the same. */
+/**
+ * claim reserves a TCP port number until this process exits, by binding the UDP port with the same number. All test processes, including
+ * the Go tests, use the UDP port as a lock.
+ */
 function claim(port: number): Promise<boolean> {
   const socket = createSocket("udp4").unref();
   return new Promise((resolve) => {

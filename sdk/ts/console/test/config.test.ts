@@ -89,7 +89,7 @@ it("shows a conflict to the second editor, and keeps both edits", async (t) => {
     [second, limits(100, "us")],
   ] as const) {
     await page.getByText("Full document").waitFor();
-    assert.equal(await text(page).count(), 0, "editing begins by a click");
+    assert.equal(await text(page).count(), 0, "the editor must stay hidden until Edit is pressed");
     await press(page, button(page, "Edit"));
     await text(page).fill(typed);
     await press(page, button(page, "Review and publish"));

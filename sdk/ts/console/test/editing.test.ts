@@ -1,4 +1,5 @@
-// What must hold for every change: concurrent edits lose nothing, bytes are kept, commands work, and permissions are respected.
+// Tests of editing in the console: concurrent edits lose nothing, unedited bytes are preserved, the displayed CLI commands work, and
+// permissions are respected.
 import assert from "node:assert/strict";
 import { it, type TestContext } from "node:test";
 import { cluster, inspect, open, overOutage, setUp } from "./rig.js";
@@ -8,7 +9,7 @@ setUp({ flags: ["--data-shards", "1"] }, async () => void (await cluster.client.
 
 const visit = async (t: TestContext, address: string, key = cluster.apiKey) => new User(await open(t, address, { key }));
 const stored = async (key: string) => (await cluster.client.kv.get(key))?.text();
-/** It looks like a flag, and has quotes, expansions and markup. */
+/** odd is a name that is hard to escape: it starts like a flag, and contains quotes, shell expansions and HTML. */
 const odd = `-it's "$(echo x)" <b>é,:*!`;
 
 async function save(user: User): Promise<void> {
@@ -74,7 +75,7 @@ it("does not overwrite or delete a version that the user has not seen", async (t
   assert.equal(await stored("taken"), "newer");
 });
 
-it("preserves an edited key's lease and untouched bytes, as does the offered command", async (t) => {
+it("preserves a key's lease and unedited bytes, whether saved by button or by the displayed CLI command", async (t) => {
   const lease = await cluster.client.leases.hold(600_000);
   const user = await visit(t, "#/keys");
   const values: Record<string, (word: string) => Buffer> = {
@@ -99,7 +100,7 @@ it("preserves an edited key's lease and untouched bytes, as does the offered com
   }
 });
 
-it("offers working commands for keys", async (t) => {
+it("displays working CLI commands for creating and deleting keys", async (t) => {
   const { kv } = cluster.client.namespace("other");
   const user = await visit(t, `#/keys?ns=other&key=${encodeURIComponent(odd)}`);
   for (const value of [odd, "-", ""]) {
@@ -118,7 +119,7 @@ it("offers working commands for keys", async (t) => {
   assert.match(await user.command(), /^# There is no command/);
 });
 
-it("offers commands that change the shown namespace, even if the CLI selects another", async (t) => {
+it("displays CLI commands that target the page's namespace, even if the CLI defaults to another", async (t) => {
   const user = await visit(t, "#/keys");
   const run = async () => {
     await cluster.shell(`export FLOTILLA_NAMESPACE=other; ${await user.command()}`);
@@ -164,7 +165,7 @@ it("promotes or aborts only the rollout that the user saw", async (t) => {
   await user.page.getByText("version 4 is served", { exact: true }).waitFor();
 });
 
-it("offers working commands for queues", async (t) => {
+it("displays working CLI commands for queue actions", async (t) => {
   const queue = cluster.client.namespace("other").queue(odd);
   const sent = await queue.sendAll(Array.from({ length: 12 }, (_, i) => `m${i}`));
   for (const message of await queue.receive({ max: 12 })) {
@@ -201,7 +202,7 @@ it("offers working commands for queues", async (t) => {
   assert.equal((await cluster.shell("flotilla queue list -n other -o json")).match(/"name"/g)?.length, 1, "only the dead letters remain");
 });
 
-it("offers working commands for namespaces and API keys", async (t) => {
+it("displays working CLI commands for managing namespaces and API keys", async (t) => {
   const user = await visit(t, "#/namespaces?ns=other");
   const run = async () => {
     await user.runCommand();
@@ -255,7 +256,7 @@ it("offers working commands for namespaces and API keys", async (t) => {
   assert.equal(await user.button(`Revoke ${odd}`).count(), 1);
 });
 
-it("offers only the changes that a credential allows", async (t) => {
+it("shows buttons only for the changes that the API key permits", async (t) => {
   await cluster.shell(`set -e; flotilla kv put a/1 x; flotilla kv put b/1 x; flotilla queue send a/q hello
     echo 1 | flotilla config publish doc - --type json; echo 2 | flotilla config publish doc - --type json --percent 5`);
   await (await cluster.client.queue("a/q").receive())[0]?.nack({ deadLetter: true });

@@ -39,7 +39,7 @@ function percentOfCore(seconds: number): Promise<number> {
 it("uses at most 1 % of a core on the node", slow, async (t) => {
   await work(cluster.client, AbortSignal.timeout(15_000));
   const alone = await percentOfCore(30);
-  t.diagnostic(`nobody looks: ${alone.toFixed(2)} %`);
+  t.diagnostic(`with no console open: ${alone.toFixed(2)} %`);
   const over = [];
   for (const address of addresses) {
     const page = await show(t, address);

@@ -10,7 +10,7 @@ setUp({ flags: ["--data-shards", "1"] });
 const phone = { width: 390, height: 800 };
 const lines = (inline: Locator) => inline.evaluate((element) => new Set(Array.from(element.getClientRects(), ({ y }) => y)).size);
 
-it("does not break a long namespace, address or flag on a phone", async (t) => {
+it("does not wrap or truncate a long namespace, IP range or CLI flag on a phone screen", async (t) => {
   const [namespace, range] = ["payments-production-eu", "2001:db8:1234:5678::/64"];
   const { tenant } = cluster.client;
   await tenant.createNamespaces([namespace]);
@@ -61,7 +61,7 @@ it("shows a scroll hint in a long dialog, and keeps the focused field above its 
   await hint("none");
 });
 
-it("checks every action that full access grants", async (t) => {
+it("selects the checkbox of every action that full access grants", async (t) => {
   const user = new User(await open(t, "#/api-keys"));
   await user.click("New API key");
   await user.choose("Access", "Full access");
@@ -91,7 +91,7 @@ it("mentions --after-lease only if delayed messages are missing from the list", 
   await inspect(user.page, "queue-after-lease");
 });
 
-it("continues after a page of delayed messages that large bodies have shortened", async (t) => {
+it("pages through delayed messages when large bodies make a page shorter than usual", async (t) => {
   for (let i = 0; i < 8; i++) {
     await cluster.client.queue("reports").send("x".repeat(200_000), { delayMs: 3_600_000 });
   }

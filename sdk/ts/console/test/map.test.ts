@@ -103,7 +103,7 @@ it("shows a killed node, and does not report a healthy cluster during an outage"
   await verdict(page, "Cluster is healthy").waitFor();
 });
 
-// A real cluster passes through these states too quickly, and rejects such names.
+// This test uses a mock because a real cluster leaves these states too quickly, and rejects node names that contain HTML.
 it("shows every kind of problem and change in progress, from a mock response", async (t) => {
   const page = await open(t, "#/tenants", { operator: true });
   const answer = madeUp(9, 24);

@@ -5,7 +5,7 @@ import { merge } from "../src/merge.js";
 const block = (name: string, cpu: number) => `${name}:\n  limits:\n    cpu: ${cpu}\n    memory: 1\n`;
 const limits = (staging: number, production: number) => block("staging", staging) + block("production", production);
 
-it("never moves a change to a similar block", () => {
+it("never applies an edit to a different block of text that looks the same", () => {
   assert.equal(merge(limits(1, 1), limits(2, 1), limits(9, 1)), undefined);
   assert.equal(merge(limits(1, 1), block("test", 1) + limits(1, 1), limits(1, 9)), block("test", 1) + limits(1, 9));
 });

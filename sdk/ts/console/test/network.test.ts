@@ -21,7 +21,7 @@ async function save(page: Page): Promise<void> {
   await page.getByRole("dialog").waitFor({ state: "detached" });
 }
 
-it("edits the lists by keyboard, and keeps them on screen during an outage", async (t) => {
+it("edits allow-lists and origins by keyboard, and keeps them on screen during an outage", async (t) => {
   const { id } = await cluster.client.tenant.createApiKey({ description: "billing service" });
   const page = await open(t, "#/network");
   await page.getByText("Every IP address is allowed").waitFor();
@@ -37,7 +37,7 @@ it("edits the lists by keyboard, and keeps them on screen during an outage", asy
   await type(page, "Allowed addresses", "203.0.113.0/24");
   await cluster.shell(await page.getByRole("dialog").locator("code", { hasText: "203.0.113.0/24" }).innerText());
   assert.deepEqual(await ranges(id), ["203.0.113.0/24"]);
-  await save(page); // the same list is not a conflict
+  await save(page); // the CLI has just stored an identical list, so saving does not conflict
 
   await click(page, "Edit origins");
   await type(page, "Allowed origins", "https://app.example.com");
@@ -54,7 +54,7 @@ it("edits the lists by keyboard, and keeps them on screen during an outage", asy
   assert.deepEqual(await ranges(), []);
 });
 
-it("shows a concurrent change, and keeps both", async (t) => {
+it("reports a concurrent change to the allow-list, and merges both edits", async (t) => {
   await cluster.client.tenant.setAllowList(["127.0.0.1", "192.0.2.0/24"]);
   const page = await open(t, "#/network");
   await click(page, "Edit allow-list");
@@ -69,7 +69,7 @@ it("shows a concurrent change, and keeps both", async (t) => {
   assert.deepEqual(await ranges(), ["127.0.0.1", "198.51.100.7", "203.0.113.0/24"]);
 });
 
-it("offers a command for origins that keeps a concurrent change", async (t) => {
+it("displays a CLI command for allowed origins that does not overwrite a concurrent change", async (t) => {
   await cluster.client.tenant.setOrigins(["https://old.example"]);
   const page = await open(t, "#/network");
   await click(page, "Edit origins");
@@ -96,7 +96,7 @@ it("locks the user out only after confirmation, and recovers after the operator'
   await page.getByText("Only these addresses are allowed").waitFor();
 });
 
-it("reads and sets the same settings through the SDK", async () => {
+it("manages deletion protection, origins and token issuers through the SDK", async () => {
   const { tenant } = cluster.client;
   await tenant.setProtection(true);
   assert.equal(await tenant.protection(), true);

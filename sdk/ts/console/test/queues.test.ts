@@ -72,7 +72,7 @@ it("shows which queue is growing and why, and keeps its chart history", async (t
   await page.unrouteAll({ behavior: "wait" });
 });
 
-it("starts empty, and shows an outage as a gap", async (t) => {
+it("shows an empty queue list, and draws an outage as a gap in the depth chart", async (t) => {
   const queue = (await space("gaps")).queue("mails");
   const page = await open(t, "#/queues?ns=gaps");
   await page.getByText("There are no queues yet.").waitFor();
@@ -83,8 +83,8 @@ it("starts empty, and shows an outage as a gap", async (t) => {
   await queue.send("another");
   await page.getByRole("img", { name: "from 1 to 2 waiting" }).waitFor();
   const lines = await page.locator(".queue-depth polyline").evaluateAll((all) => all.map((line) => line.getAttribute("points")));
-  assert.ok(lines.length >= 2, "the line is broken");
-  assert.doesNotMatch(lines.join(" "), /,26\.0/, "it does not fall to zero");
+  assert.ok(lines.length >= 2, "the chart must have a gap for the outage");
+  assert.doesNotMatch(lines.join(" "), /,26\.0/, "the chart must not drop to zero during the outage");
 });
 
 it("pages through dead letters, and redrives one, or all after a typed confirmation", async (t) => {
@@ -172,7 +172,7 @@ it("shows unusual names, reasons and bodies unchanged, and fetches a body once",
   await press(page, button(page, "Close"));
   assert.equal(await page.locator("main img").count(), 0);
   assert.equal(fetched, 1);
-  assert.equal((await queue.get()).counts.delivered, 4n, "looking delivers nothing");
+  assert.equal((await queue.get()).counts.delivered, 4n, "viewing a message must not count as a delivery");
 
   await button(page, "Redrive all…").click();
   assert.match(await cluster.shell(await commandOf(page)), /^4 redriven/);

@@ -11,7 +11,7 @@ import { browser as chromiumPath } from "../../test/chromium.js";
 import { Cluster, type ClusterOptions } from "./cluster.js";
 
 /** The scale, timing and memory tests take minutes and need an idle machine. `make test-console` runs them. */
-export const slow = { skip: process.env["FLOTILLA_SLOW_TESTS"] ? false : "make test-console runs it" };
+export const slow = { skip: process.env["FLOTILLA_SLOW_TESTS"] ? false : "slow test: run it with make test-console" };
 
 export let cluster: Cluster;
 let browser: Browser;
@@ -19,7 +19,8 @@ let browser: Browser;
 /** setUp starts one cluster for all tests in a file. `fill` adds the test data. */
 export function setUp(options: ClusterOptions = {}, fill?: () => Promise<void>): void {
   before(async () => {
-    // Start them sequentially: if one fails, `after` must be able to stop the other, or the process would never exit.
+    // Start the cluster and the browser sequentially: if one fails, `after` must be able to stop the other, or the process would never
+    // exit.
     cluster = await Cluster.start(options);
     browser = await launch();
     await fill?.();
@@ -36,7 +37,7 @@ export interface OpenOptions {
   readonly key?: string | null;
   /** Opens the console of the operators' port. */
   readonly operator?: boolean;
-  /** Default: the file's cluster. */
+  /** The cluster to connect to. Default: the cluster that setUp started. */
   readonly of?: Cluster;
 }
 

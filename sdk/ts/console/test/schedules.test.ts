@@ -18,7 +18,7 @@ it("pauses a schedule by keyboard, and resumes it with the offered command", asy
   await page.getByRole("row", { name: /tick .* skipping runs/ }).waitFor();
   await press(page, page.getByRole("button", { name: "Pause <i>launch</i>" }));
   await inspect(page, "schedules-pause");
-  assert.equal(await isPaused("<i>launch</i>"), false, "nothing happens before the yes");
+  assert.equal(await isPaused("<i>launch</i>"), false, "the schedule must not pause before the user confirms");
   await press(page, page.getByRole("button", { name: "Pause", exact: true }));
   await page.getByRole("row", { name: /launch.* paused/ }).waitFor();
   assert.equal(await isPaused("<i>launch</i>"), true);

@@ -123,7 +123,7 @@ it("sends no requests while the tab is hidden", async (t) => {
   for (let i = 0; i < 10; i++) {
     await page.clock.runFor(1500);
   }
-  assert.ok((await page.evaluate<number>("asked")) <= 3, "only what was under way is finished");
+  assert.ok((await page.evaluate<number>("asked")) <= 3, "a hidden tab may only finish the refresh that was in progress");
   await hide(false);
   await page.locator("pre", { hasText: "changed meanwhile" }).waitFor();
 });

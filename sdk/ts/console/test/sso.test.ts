@@ -1,4 +1,4 @@
-// The tests build on each other: the first sets up the provider through which the others sign in.
+// These tests depend on their order: the first two configure the identity providers through which the later tests sign in.
 import assert from "node:assert/strict";
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -89,7 +89,7 @@ for (const operator of [false, true]) {
   });
 }
 
-it("says why no role matches", async (t) => {
+it("explains a rejected sign-in when the user's claims match no role", async (t) => {
   const page = await signInAs(t, "bob");
   assert.match(await page.getByRole("alert").innerText(), /no role matches bob@example.com: the claim "groups" is \["<b>sales<\/b>"\]/);
   await inspect(page, "sso-denied");
@@ -136,7 +136,7 @@ it("keeps a draft through a revocation, and shows a conflicting edit", async (t)
   await ann.getByText("8 h", { exact: true }).waitFor();
 });
 
-it("merges concurrent edits of different fields, with the choice in view on a phone", async (t) => {
+it("merges concurrent edits of different fields, and keeps the merge button visible on a phone", async (t) => {
   await cluster.shell("flotilla sso role set support --claim groups=support --allow read,write");
   const page = await open(t, "#/sso");
   const merge = async (name: string) => {
@@ -166,7 +166,7 @@ it("merges concurrent edits of different fields, with the choice in view on a ph
   await page.getByText("6 h", { exact: true }).waitFor();
 });
 
-it("does not merge a secret into another client, and warns before replacing that client", async (t) => {
+it("does not merge a new secret with a concurrently changed client ID, and warns before overwriting", async (t) => {
   const page = await open(t, "#/sso", { operator: true });
   await press(page, button(page, "Edit provider"));
   await type(page, "Client secret", "rotated");
@@ -192,7 +192,7 @@ it("shows a conflict when two people replace only the client secret", async (t) 
   await submit(page, "Save");
 });
 
-it("sets and clears the compatibility settings, also with its command", async (t) => {
+it("sets the provider's compatibility options, and clears them with the displayed CLI command", async (t) => {
   const page = await open(t, "#/sso");
   await press(page, button(page, "Edit provider"));
   await type(page, "Omitted scopes", "profile, email");
@@ -300,7 +300,8 @@ it("signs a device in", async (t) => {
   assert.match(token.access_token, /^fls_acme_/);
 });
 
-// A node sends this error only after 15 minutes. tests/sso checks that with a faster clock.
+// The error for a session that the identity provider has not confirmed is mocked, because a node returns it only after 15 minutes.
+// tests/sso tests the real error with a faster clock.
 const info = create(ErrorInfoSchema, { reason: Reason.UNAUTHENTICATED, domain: "flotilla", metadata: { session: "unconfirmed" } });
 const details = [{ type: ErrorInfoSchema.typeName, value: Buffer.from(toBinary(ErrorInfoSchema, info)).toString("base64") }];
 const message = "the identity provider has not confirmed the session";
@@ -318,7 +319,7 @@ it("keeps a session while the provider is down", async (t) => {
   await ann.getByText("this session").waitFor();
 });
 
-it("offers a new sign-in while a session is not confirmed", async (t) => {
+it("offers to sign in again while the identity provider has not confirmed the session", async (t) => {
   const ann = await signInAs(t, "ann");
   await ann.getByText("this session").waitFor();
   const session = await ann.evaluate(() => sessionStorage.getItem("flotilla.token"));

@@ -58,7 +58,7 @@ try {
       break;
     }
   }
-  await sleep(5000); // the page polls
+  await sleep(5000); // wait for the pages to poll the latest state
   await mkdir(folder, { recursive: true });
   for (const [name, page] of Object.entries(pages)) {
     await page.screenshot({ path: `${folder}/${name}.png` });

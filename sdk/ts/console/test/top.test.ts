@@ -14,7 +14,7 @@ setUp({}, async () => {
 
 const rows = (page: Page, table: string): Locator => page.getByRole("table", { name: table }).locator("tbody tr");
 
-/** load sends requests until the test ends. The key quota rejects its writes. */
+/** load sends requests until the test ends. The writes are rejected because the tenant is at its keys_max limit. */
 function load(t: TestContext): void {
   const { kv } = cluster.client;
   const timer = setInterval(() => void Promise.allSettled([kv.get("large"), kv.get(markup), kv.put(markup, "v")]), 500);

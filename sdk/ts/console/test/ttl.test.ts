@@ -7,7 +7,7 @@ setUp({ flags: ["--data-shards", "1"] });
 
 const hourMs = 3_600_000;
 
-/** Returns a key's value and its remaining hours. */
+/** Returns a key's value and its remaining TTL, rounded to hours. */
 async function stored(key: string): Promise<[string | undefined, number | undefined]> {
   const entry = await cluster.client.kv.getWithTtl(key);
   return [entry?.text(), entry?.remainingMs && Math.round(entry.remainingMs / hourMs)];

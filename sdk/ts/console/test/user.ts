@@ -71,7 +71,7 @@ export class User {
     }
   }
 
-  /** Submits the dialog, and waits until it has succeeded. */
+  /** Presses the dialog's submit button, and waits until that button disappears. */
   async submit(verb: string): Promise<void> {
     await this.click(verb);
     await this.dialog.getByRole("button", { name: verb, exact: true }).waitFor({ state: "detached" });
@@ -92,7 +92,7 @@ export class User {
     return (await this.dialog.locator(".command code").first().textContent()) ?? "";
   }
 
-  /** Cancels the dialog, runs its command instead, and returns the output. */
+  /** Cancels the dialog, runs the equivalent CLI command that the dialog displayed, and returns the command's output. */
   async runCommand(): Promise<string> {
     const command = await this.command();
     await this.submit("Cancel");
