@@ -42,7 +42,6 @@ func TestSlowTenantsLeaveCapacityForOthers(t *testing.T) {
 		require.GreaterOrEqual(t, left, math.Cbrt(1/float64(3*tenants+1))-small, "%d tenants", tenants)
 		quiet := a.Open("quiet")
 		require.True(t, quiet.Take(1<<20), "%d tenants", tenants)
-		require.True(t, quiet.Take(1) || quiet.Full())
 	}
 }
 

@@ -55,7 +55,7 @@ func TestUsageErrorsAreDistinguished(t *testing.T) {
 		"not an address":     {[]string{"dev", "--data-dir", t.TempDir(), "--listen-ops", "7703"}, "host:port"},
 		"too many shards":    {[]string{"dev", "--data-dir", t.TempDir(), "--data-shards", "1000"}, "between 1 and 64"},
 		"a setting unknown":  {[]string{"dev", "--config", "no/such.yaml"}, "no such file"},
-		"a node but no key":  {[]string{"kv", "get", "a", "--api-url", "http://127.0.0.1:1"}, "no"},
+		"a node but no key":  {[]string{"kv", "get", "a", "--api-url", "http://127.0.0.1:1"}, "FLOTILLA_API_KEY"},
 		"a key that ended":   {[]string{"key", "create", "--expires", "-3h"}, "invalid --expires -3h0m0s: expected"},
 		"a rotated one":      {[]string{"key", "rotate", "kvu2hbl4ykk5xtsq", "--expires", "-1s"}, "invalid --expires -1s"},
 		"a URL of no scheme": {[]string{"kv", "get", "a", "--api-url", "127.0.0.1:1", "--api-key", "k"}, "http://"},
