@@ -166,7 +166,8 @@ func TestPermissionsWithin(t *testing.T) {
 	require.False(t, tenancy.Permissions{{Actions: tenancy.ActionAdmin, Namespace: "app", Prefix: []byte("a/")}}.Within(wide))
 }
 
-// Permissions that could never allow a request are rejected for new credentials, but still accepted in stored ones.
+// The admin action cannot be limited to a namespace or prefix, and the lease action cannot be limited to a prefix. Such permissions
+// are rejected for new credentials, but still accepted in stored credentials.
 func TestUnusablePermissionsAreRejected(t *testing.T) {
 	t.Parallel()
 	const read, lease, admin = tenancy.ActionRead, tenancy.ActionLease, tenancy.ActionAdmin

@@ -23,7 +23,7 @@ func TestCachedViewsAreNeverStale(t *testing.T) {
 		require.Nil(t, k.take(), "a view has only one reader at a time")
 
 		require.True(t, k.keep(kept))
-		k.changes.Add(1) // the state begins to change
+		k.changes.Add(1) // an odd count means that a change of the shard's state is in progress
 		require.Nil(t, k.take())
 		during := opened()
 		require.False(t, k.keep(during))

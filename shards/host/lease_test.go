@@ -133,8 +133,8 @@ func TestLeasesRenewAndExpireOnAFullDisk(t *testing.T) {
 	})
 }
 
-// A leader stalls while it proposes an entry whose clock is far ahead. Meanwhile, a new leader grants a lease and transfers
-// leadership back. The stalled entry must not shorten that lease.
+// A leader stalls while it proposes an entry whose timestamp is an hour ahead. Meanwhile, a new leader grants a lease and transfers
+// leadership back. The stalled entry must not advance the shard's clock, because that would shorten the lease.
 func TestReelectedLeaderShortensNoLease(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {

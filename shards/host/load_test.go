@@ -14,8 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A steady load is reported accurately from the first measurement on. A lasting change shows within a minute or two, and a brief
-// spike has little effect.
+// The reported load is a moving average. It must be accurate from the first measurement of a steady load, follow a lasting change
+// within two minutes, and react little to a brief spike.
 func TestLoadIsSmoothed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -48,7 +48,8 @@ func TestLoadIsSmoothed(t *testing.T) {
 	})
 }
 
-// Namespaces that are busy with reads, with large values or with small writes are all found among many quiet namespaces.
+// The load report must pick out three busy namespaces among thousands of quiet ones. The first has many reads, the second writes
+// large values, and the third has many small writes.
 func TestBusiestNamespacesAreFound(t *testing.T) {
 	t.Parallel()
 	const reader, uploader, writer = 1, 2, 3

@@ -43,7 +43,8 @@ func TestLongReadsOfProceduresWaitForASlot(t *testing.T) {
 	require.NoError(t, <-listed)
 }
 
-// Reads that visit few rows and return little data must still wait for a slot for long reads if they need much CPU time.
+// A node limits the number of concurrent long reads. A read that needs much CPU time counts as long, even if it visits few rows and
+// returns little data.
 func TestExpensiveReadsOfFewRowsWaitForASlot(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{LongReadsMax: 2})
@@ -80,9 +81,9 @@ func TestExpensiveReadsOfFewRowsWaitForASlot(t *testing.T) {
 	}
 }
 
-// One goroutine checks the waits of all tenants on a shard. If a check needs a long read, that goroutine must therefore let the
-// caller do the read, even if the result is small.
-func TestWaitsLeaveLongReadsToTheirCallers(t *testing.T) {
+// One goroutine evaluates the blocking queries of all tenants on a shard, so that goroutine must not run long reads. If a query
+// visits many rows, the response is marked as withheld, and the caller must run the query itself.
+func TestExpensiveBlockingQueriesAreRunByTheirCallers(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	_, err := n.host.Propose(t.Context(), dataShard, "tenant", &internalv1.Command{NamespaceId: 10, Epoch: 1, Operation: &internalv1.Command_GrantLease{

@@ -52,8 +52,8 @@ func (n *node) gauge(name string) (value float64) {
 	return 0
 }
 
-// A tenant's long reads wait for each other, but nothing else waits for them. The test holds a slot to simulate an endless long
-// read.
+// A long read waits if its tenant or the node has reached its limit of concurrent long reads. Short reads never wait. The test
+// occupies a concurrency slot to simulate a long read that never ends.
 func TestLongReadsBlockOnlyOtherLongReads(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{LongReadsMax: 2})
@@ -149,7 +149,7 @@ func TestBatchWithALongRead(t *testing.T) {
 	go func() { over <- n.host.QueryBatch(t.Context(), dataShard, &batch) }()
 	require.Equal(t, 1, <-answered)
 	require.Equal(t, 3, <-answered)
-	<-ended // the batch has released its resources while it waits
+	<-ended // the batch releases its resources before its long reads start to wait
 	require.Eventually(t, func() bool { return n.host.LongReadsWaiting() == 1 }, waitMax, time.Millisecond)
 	end()
 	require.Equal(t, 0, <-answered)
@@ -158,7 +158,8 @@ func TestBatchWithALongRead(t *testing.T) {
 	require.Equal(t, 1, begun)
 }
 
-// If a replica is dropped while a read waits, the read must be sent elsewhere. It must not be served from an empty state.
+// If a replica is dropped while a read is queued, the read must fail with ErrShardNotFound, so that the caller tries another node.
+// The read must not be served from the now empty state.
 func TestQueuedReadIsNotServedByADroppedReplica(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{LongReadsMax: 1})

@@ -16,7 +16,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/store"
 )
 
-// survive starts one node of a stopped group, with a StandIn for the other members.
+// survive restarts one node of a stopped Raft group as the only survivor. Its transport is a StandIn, which simulates the responses
+// of the lost members.
 func (g *group) survive(id string) (*host.Host, *host.StandIn) {
 	g.t.Helper()
 	return g.surviveWithLog(id, slog.DiscardHandler)
@@ -67,7 +68,7 @@ func TestLastSurvivingReplicaKeepsAcknowledgedWrites(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, found, again, "inspecting the replica does not modify it")
 		standIn.Speak()
-		for range 2 { // Outlive can be repeated
+		for range 2 { // the second call checks that Outlive is idempotent
 			require.NoError(t, h.Outlive(g.ctx(), dataShard))
 		}
 		g.stop("03")
@@ -87,7 +88,7 @@ func TestLastSurvivingReplicaKeepsAcknowledgedWrites(t *testing.T) {
 	})
 }
 
-// A replica can be inspected even if it is empty, because its node stopped right after the replica joined the group.
+// Inspect must work on an empty replica. A replica is empty if its node stopped right after the replica joined the group.
 func TestEmptyReplicaCanBeInspected(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})
@@ -106,7 +107,7 @@ func TestEmptyReplicaCanBeInspected(t *testing.T) {
 	})
 }
 
-// slowReplay is a log handler that delays the engine at each membership change, as a busy machine may.
+// slowReplay is a log writer that blocks briefly whenever the Raft engine logs an added member. This simulates a busy machine.
 type slowReplay struct{}
 
 func (slowReplay) Write(line []byte) (int, error) {

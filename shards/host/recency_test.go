@@ -19,7 +19,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-// loseNewest simulates a crash of a stopped node. Its unflushed writes are removed from the state, and remain only in the log.
+// loseNewest simulates a crash that loses unflushed writes. It copies a stopped node's state directory, and passes the callback a
+// function that restores the copy. Writes made in between then remain only in the Raft log.
 func loseNewest(t *testing.T, dir string, stopped func(func())) {
 	t.Helper()
 	kept := t.TempDir() + "/state"
@@ -133,8 +134,8 @@ func TestReplicaWithoutQuorumServesStaleReads(t *testing.T) {
 		status, _ := n1.ShardStatus(dataShard)
 		require.True(t, status.Stale)
 
-		// A watch that starts now receives events again once there is a leader. If that takes long, the watch is ended once, and
-		// resumes from its last revision.
+		// A watch that starts without a leader must receive events after the next election. If the election is slow, the watch fails
+		// with NotLeaderError, and the test resumes the watch from its last revision.
 		stream := watch.NewStream(watch.StreamConfig{})
 		defer stream.Close()
 		begin := func(from mvcc.Revision) {

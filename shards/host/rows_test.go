@@ -31,8 +31,8 @@ func (g *group) Propose(ctx context.Context, shard shards.ShardID, tenant tenanc
 	return nil, &shards.NotLeaderError{Shard: shard}
 }
 
-// withTwoSlices starts three replicas with enough data that their rows are compared in two parts, called slices. The key
-// "first" is in one slice, and "last" is in the other.
+// withTwoSlices starts three replicas. Replicas compare their rows one key range, or slice, at a time, and these replicas have
+// enough data for two slices. The key "first" is in one slice, and "last" is in the other.
 func withTwoSlices(t *testing.T) (g *group, hosts []*host.Host) {
 	t.Helper()
 	g = newGroup(t, host.Config{})
@@ -82,7 +82,8 @@ func TestReplicaWithMismatchedRowsStaysOutvoted(t *testing.T) {
 		g.stop("03")
 		n3 := g.again("03", 3)
 		require.Never(t, func() bool {
-			// The comparison of histories runs during this time and finds no difference. That must not reset the verdict.
+			// Meanwhile, the replicas compare their history hashes, which do not reveal the flipped bit. The replica must stay
+			// marked as differing from the majority although those hashes match.
 			status, _ := n3.ShardStatus(dataShard)
 			return status.Verdict != shards.VerdictOutvoted
 		}, 8*time.Second, time.Second)
@@ -95,7 +96,7 @@ func TestReplicaWithMismatchedRowsStaysOutvoted(t *testing.T) {
 	})
 }
 
-func TestTwoWrongReplicasOutvoteNobody(t *testing.T) {
+func TestNoReplicaIsOutvotedIfAllThreeDiffer(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g, hosts := withTwoSlices(t)
 		g.flipValue(hosts[1], "first")

@@ -63,8 +63,8 @@ func TestLogIsScrubbedWhileTheStoreIsDamaged(t *testing.T) {
 	})
 }
 
-// A replica whose log is frozen must not save a snapshot. To check this, the test restores the state to a point before the second
-// snapshot, as if the replica had skipped those entries.
+// A halted replica skips entries, so it must not save a snapshot that claims to include them. The test freezes the log as a halt
+// would, writes a key, requests a snapshot and rolls the state back. A restart must then replay the write.
 func TestHaltedReplicaSavesNoSnapshot(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})

@@ -13,7 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// timeScans runs concurrent scans that work for a millisecond after each check, and returns the elapsed fake time.
+// timeScans runs concurrent scans, and returns the elapsed fake time. Each scan calls the pacer's check function the given number of
+// times, and simulates a millisecond of work after each call.
 func timeScans(p *scanPacer, scans, checks int) time.Duration {
 	began := time.Now()
 	var running sync.WaitGroup

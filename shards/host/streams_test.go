@@ -124,7 +124,7 @@ func TestNodeStopsWhileItRestoresASnapshot(t *testing.T) {
 func TestStalledSnapshotReceiverDoesNotBlockOthers(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		const hanging = 5
-		large := make([]string, 16) // these values are more than the engine can buffer
+		large := make([]string, 16) // together, these values exceed the Raft engine's send buffer
 		for i := range large {
 			large[i] = storetest.Noise(1<<20, uint64(i))
 		}

@@ -50,9 +50,8 @@ func (n *node) metric(name string) *dto.Metric {
 	return nil
 }
 
-// The slow log attributes a write's delay to the right step. If the write waits because too many entries are in flight, the delay
-// counts as time in the queue. If it waits because an earlier entry has not been applied yet, the delay counts as time in the
-// log.
+// The slow-operation log must report where a write was delayed. Waiting to be proposed, because too many entries are in flight, is
+// reported as "queued". Waiting for an earlier Raft entry to be applied is reported as "logged".
 func TestSlowLogAttributesWriteDelaysToTheRightStep(t *testing.T) {
 	t.Parallel()
 	for inFlight, part := range map[int]string{1: "queued", 2: "logged"} {
@@ -80,7 +79,7 @@ func TestSlowLogAttributesWriteDelaysToTheRightStep(t *testing.T) {
 				require.True(t, ok)
 				return map[string]time.Duration{"queued": at.Queued, "logged": at.Logged}[part]
 			}
-			require.Eventually(t, func() bool { return times() >= held }, waitMax, time.Millisecond, "the delay is visible in the metrics while it is still in progress")
+			require.Eventually(t, func() bool { return times() >= held }, waitMax, time.Millisecond, "the delay is reported by Times while it is still in progress")
 			close(release)
 			require.NoError(t, (<-answered).Err)
 

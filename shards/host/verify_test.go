@@ -19,8 +19,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/store"
 )
 
-// verify opens a stopped node's store with the startup checks. It returns the reason why the log is damaged, and the store's
-// error.
+// verify runs the startup checks on a stopped node, and repairs its Raft log if possible. It returns a description of any damage to
+// the log, and any error from opening the store.
 func (g *group) verify(id string, replica uint64) (logDamage string, err error) {
 	g.t.Helper()
 	dir := g.members[id].dir
@@ -178,8 +178,8 @@ func TestStateBehindAReceivedSnapshot(t *testing.T) {
 		_, err = g.verify("03", 3)
 		require.ErrorAs(t, err, new(*store.DamagedError), "the snapshot was shrunk, so its state cannot be recovered")
 
-		// The snapshot file contains the state until the engine shrinks it. If the file is still complete, the next start
-		// restores the state from it, so nothing is reported as damaged.
+		// The Raft engine removes the data from a snapshot file after restoring it. Build a file that still has its data. The next
+		// start could restore the state from that file, so no damage must be reported.
 		full := slices.Clone(shrunk[:1024])
 		for _, block := range [][]byte{make([]byte, 2<<20), []byte("the rest")} {
 			full = binary.BigEndian.AppendUint32(append(full, block...), crc32.ChecksumIEEE(block))

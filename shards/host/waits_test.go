@@ -82,7 +82,7 @@ func TestWaitsEndOnCancellationNamespaceDropOrShutdown(t *testing.T) {
 	}
 }
 
-// call runs an operation of a procedure in namespace 10.
+// call applies a write request, such as SendMessagesRequest, in namespace 10.
 func (n *node) call(req proto.Message) {
 	n.t.Helper()
 	n.propose(10, &internalv1.Command{Level: machine.LevelQueues, Operation: &internalv1.Command_Call{Call: callOf(n.t, req)}})
@@ -104,7 +104,9 @@ func TestWaitingConsumersAreWokenInOrder(t *testing.T) {
 				},
 			}))
 		}
-		settled := func() { // waits are checked in order, so a response to a later wait proves that the earlier ones were checked
+		// settled returns once the host has evaluated all earlier waits. The host evaluates waits in order, so it is enough to start
+		// a wait that succeeds immediately.
+		settled := func() {
 			_, had := n.await(10, holder)
 			require.NoError(t, <-had)
 		}
@@ -130,7 +132,8 @@ func TestWaitingConsumersAreWokenInOrder(t *testing.T) {
 	})
 }
 
-// Waits keep their order after a leader change, regardless of which one reaches the new leader first.
+// After a leader change, waiting consumers reach the new leader in any order. They must be woken in the order in which they
+// originally started to wait.
 func TestWaitOrderSurvivesALeaderChange(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})

@@ -22,7 +22,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// simulatedShard applies the entries of a writeQueue on the fake clock. A unit of effort takes a microsecond.
+// simulatedShard takes calls from a writeQueue, and simulates applying them on the fake clock. The effort of a call is the number of
+// microseconds that applying it takes.
 type simulatedShard struct {
 	t       *testing.T
 	queue   *writeQueue
@@ -55,7 +56,7 @@ func simulateShard(t *testing.T, shared bool) *simulatedShard {
 	return s
 }
 
-// simulatedCaller repeats one call.
+// simulatedCaller is a client that sends the same call in a loop. It records its share of the shard's time, and its highest latency.
 type simulatedCaller struct {
 	tenant         tenancy.TenantID
 	weight, effort int
@@ -85,7 +86,7 @@ func (s *simulatedShard) run(callers ...*simulatedCaller) {
 	s.running.Wait()
 }
 
-func TestExpensiveTenantGetsItsShare(t *testing.T) {
+func TestTenantWithExpensiveCallsGetsAFairShareOfApplyTime(t *testing.T) {
 	t.Parallel()
 	const expensive = 300_000
 	for name, it := range map[string]struct {
@@ -115,14 +116,14 @@ func TestExpensiveTenantGetsItsShare(t *testing.T) {
 	}
 }
 
-func TestExpensiveTenantKeepsItsLeases(t *testing.T) {
+func TestLeaseRenewalsOvertakeATenantsExpensiveCalls(t *testing.T) {
 	t.Parallel()
 	command, err := shards.Encode(&internalv1.Command{Operation: &internalv1.Command_KeepAlive{KeepAlive: &flotillav1.KeepAliveRequest{Ids: []int64{1}}}})
 	require.NoError(t, err)
 	synctest.Test(t, func(t *testing.T) {
 		s := simulateShard(t, true)
-		// The simulated shard never defers calls, so run one expensive call first to let the queue learn the cost of this
-		// tenant's calls.
+		// Run one expensive call first, so that the queue learns the cost of this tenant's calls. Otherwise, the queue would put
+		// them all in one entry, which the simulated shard cannot interrupt as a real shard would.
 		s.end = time.Now().Add(time.Millisecond)
 		s.run(&simulatedCaller{tenant: "a", effort: 300_000})
 		s.end = time.Now().Add(simulatedFor)
@@ -151,8 +152,8 @@ func TestTimerWorkCountsTowardTheTenantsShare(t *testing.T) {
 	})
 }
 
-// A deferred call must not be proposed again if a later call may already have been applied, because that would reorder the
-// calls.
+// The state machine defers the calls that exceed an entry's work limit, and the queue normally proposes them again. If a later call
+// may already have been applied, the deferred call must fail instead, so that calls are not reordered.
 func TestOvertakenCallIsNotProposedAgain(t *testing.T) {
 	t.Parallel()
 	deferred, effort := []machine.Result{{Err: machine.ErrDeferred}}, replica.Effort{Commands: []int{1}}
@@ -200,7 +201,7 @@ func TestCheapCallsAreNotDeferredAgainAndAgain(t *testing.T) {
 	const count = 10_000
 	q := newWriteQueue(2, fair.Config{}, func() bool { return false }, nil)
 	for i := range count {
-		require.NoError(t, q.push(&shards.Call{Tenant: "a", FreesSpace: i%100 == 99})) // the flag marks the expensive calls
+		require.NoError(t, q.push(&shards.Call{Tenant: "a", FreesSpace: i%100 == 99})) // the test reuses FreesSpace to mark every 100th call as expensive
 	}
 	proposed := 0
 	for q.len() > 0 {
@@ -233,7 +234,8 @@ func TestCorkedCallsShareAnEntry(t *testing.T) {
 			synctest.Wait()
 			require.NoError(t, q.push(&shards.Call{Tenant: tenant, SubmitCork: c}))
 		}
-		together := cork.For(3) // the third call never reaches the queue
+		// A cork holds calls back so that they are proposed together. This cork expects three calls, but only two arrive.
+		together := cork.For(3)
 		push("t7", together)
 		push("t7", together)
 		together.Release()

@@ -12,7 +12,7 @@ import (
 
 // During an upgrade, a replica must store the same rows as a replica of the older version, which does not know the request's
 // process field.
-func TestProcessIsIgnoredBelowLevel10(t *testing.T) {
+func TestClientProcessFieldIsIgnoredBelowLevel10(t *testing.T) {
 	t.Parallel()
 	with, without := newNamespace(), newNamespace()
 	with.OldLevel, without.OldLevel = 9, 9
@@ -21,7 +21,7 @@ func TestProcessIsIgnoredBelowLevel10(t *testing.T) {
 	require.Equal(t, without.Rows, with.Rows)
 }
 
-func TestProcessIsBounded(t *testing.T) {
+func TestClientHostAndProcessNamesHaveASizeLimit(t *testing.T) {
 	t.Parallel()
 	n, longest := newNamespace(), strings.Repeat("x", 255)
 	for limit, p := range map[string]*flotillav1.ClientProcess{"process_host_bytes_max": {Host: longest + "x"}, "process_name_bytes_max": {Name: longest + "x"}} {

@@ -27,7 +27,7 @@ func (n *namespace) acquire(t *testing.T, req *flotillav1.AcquireLockRequest) ui
 	return must[*flotillav1.AcquireLockResponse](t, n, req).GetToken()
 }
 
-func TestOnlyHoldersPassTheFence(t *testing.T) {
+func TestOnlyAHoldersFencingTokenIsAccepted(t *testing.T) {
 	t.Parallel()
 	n := newNamespace()
 	first := n.acquire(t, &flotillav1.AcquireLockRequest{Name: "a", Lease: 1})
@@ -154,7 +154,8 @@ func TestHoldersAndWaitersAreLimited(t *testing.T) {
 	require.Equal(t, "lock_waiters_max", full.Limit)
 }
 
-// This test checks the wait and leave requests that the server builds for a caller that blocks in a call.
+// When a blocking call has to queue for a lock, the server builds two more requests: one waits for the lock, and the other leaves
+// the wait queue. Both must carry the token that the caller was given.
 func TestWaitAndLeaveRequestsUseTheCallersToken(t *testing.T) {
 	t.Parallel()
 	table := procedure.NewTable(lock.Procedure())
@@ -233,7 +234,7 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 	}
 }
 
-// A claim with a wait timeout is removed soon after that timeout, even if no request removes it from the wait queue.
+// A waiter is removed from the lock's wait queue 10 seconds after its timeout, even if no request removes it.
 func TestWaitingClaimsTimeOut(t *testing.T) {
 	t.Parallel()
 	n := newNamespace()
@@ -287,7 +288,7 @@ func TestRetriesKeepTheirQueuePosition(t *testing.T) {
 				require.False(t, n.Ready(t, await))
 				return n, await, leave
 			}
-			t.Run("and its time", func(t *testing.T) {
+			t.Run("a retry extends the timeout", func(t *testing.T) {
 				t.Parallel()
 				n, await, _ := begin(t)
 				for range 3 { // the caller is disconnected after 18 s, and each retry allows another 20 s
@@ -301,7 +302,7 @@ func TestRetriesKeepTheirQueuePosition(t *testing.T) {
 				must[proto.Message](t, n, tt.request)
 				require.Empty(t, n.Timers, "a holder has no wait timer")
 			})
-			t.Run("unless it was late", func(t *testing.T) {
+			t.Run("a retry fails after leaving the queue", func(t *testing.T) {
 				t.Parallel()
 				n, _, leave := begin(t)
 				must[proto.Message](t, n, leave)
@@ -310,7 +311,7 @@ func TestRetriesKeepTheirQueuePosition(t *testing.T) {
 					require.ErrorIs(t, err, tt.late, "a retry gets the same error")
 				}
 			})
-			t.Run("unless it stays away", func(t *testing.T) {
+			t.Run("a retry fails after the timeout", func(t *testing.T) {
 				t.Parallel()
 				n, _, leave := begin(t)
 				n.Pass(t, 30_000)
@@ -318,7 +319,7 @@ func TestRetriesKeepTheirQueuePosition(t *testing.T) {
 				require.ErrorIs(t, err, tt.late)
 				must[proto.Message](t, n, leave)
 			})
-			t.Run("unless its lease has ended", func(t *testing.T) {
+			t.Run("a retry fails after the lease has ended", func(t *testing.T) {
 				t.Parallel()
 				n, _, _ := begin(t)
 				n.EndLease(t, 2)
@@ -362,7 +363,8 @@ func TestTransactionsReleaseLeadershipsFromLevel12(t *testing.T) {
 	}
 }
 
-// The size limits for names and values are the same for all tenants, so the advice must not refer to the tenant's limits.
+// The size limits for names and values are fixed, and GetLimits does not report them. The advice in a size error must therefore not
+// suggest calling GetLimits.
 func TestSizeErrorsHaveUsefulAdvice(t *testing.T) {
 	t.Parallel()
 	for limit, req := range map[string]proto.Message{

@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure/proceduretest"
 )
 
-// namespace is a test namespace with only the lock procedure.
+// namespace is an in-memory namespace that supports only locks and elections.
 type namespace struct{ *proceduretest.Namespace }
 
 func newNamespace() *namespace { return &namespace{proceduretest.New(lock.Procedure())} }

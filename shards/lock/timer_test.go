@@ -9,7 +9,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-func TestTimerGrantsTheWaitersThatDoNotFitInACommit(t *testing.T) {
+func TestGrantsBeyondAnEntrysWorkLimitAreFinishedByATimer(t *testing.T) {
 	t.Parallel()
 	n := newNamespace()
 	holders := func() int {

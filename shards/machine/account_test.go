@@ -126,7 +126,8 @@ func TestStoredUsageIsTheIntegralOfTheSize(t *testing.T) {
 		shards++
 		s := &shard{t: t, rows: st.Shard(shards)}
 		s.load()
-		now := rapid.Uint64Range(1, 30*24*hourMS).Draw(r, "start") // the start is never 0, because that would be before the start of accounting
+		// The test starts after time 0, because an accounting time of 0 means that metering has not begun.
+		now := rapid.Uint64Range(1, 30*24*hourMS).Draw(r, "start")
 		var want integral
 		held := func() uint64 {
 			view := s.rows.NewView()
@@ -257,7 +258,7 @@ func TestStorageIsNotMeteredBelowItsFeatureLevel(t *testing.T) {
 	require.ErrorIs(t, err, machine.ErrBadEntry)
 }
 
-func TestStoredUsageRefusals(t *testing.T) {
+func TestStoredUsageHandlesInvalidAndExtremeRanges(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(hourMS, raise(machine.Level), put(1, 1, "k", "v", ""))

@@ -15,7 +15,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// answersModel is a reference model of the stored responses. Its list has one element per entry and namespace, oldest first.
+// answersModel is a reference model of the responses that a shard stores to deduplicate retries. Its list has one element per log
+// entry and namespace, oldest first.
 type answersModel struct {
 	max    int
 	fairly bool
@@ -78,7 +79,8 @@ func (m *answersModel) endEntry(now uint64) {
 		if total <= m.max {
 			return
 		}
-		// Below levelFairAnswers, all responses of an entry are evicted together.
+		// Evict the oldest response of the namespace that has the most. Below levelFairAnswers, the owner is 0, and all responses of
+		// the oldest entry are evicted together.
 		oldest := slices.IndexFunc(m.list, func(a modelAnswers) bool {
 			for owner, count := range counts {
 				if count > counts[a.owner] || count == counts[a.owner] && owner < a.owner {

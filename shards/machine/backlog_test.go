@@ -122,8 +122,8 @@ func (v scannedView) Row(table machine.Table, ns tenancy.NamespaceID, key []byte
 	return v.View.Row(table, ns, key)
 }
 
-// Scans must skip deleted rows. If maintenance always scanned from the start of a table, its cost would be quadratic in the
-// number of namespaces.
+// Each maintenance scan must resume where the previous scan stopped. A scan from the start of the table would step over all the
+// tombstones again, so the cost would be quadratic in the number of namespaces.
 func TestMaintenanceDoesNotRescanDeletedRows(t *testing.T) {
 	t.Parallel()
 	const namespaces = 200

@@ -10,8 +10,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/store"
 )
 
-// A namespace's ID determines its first revision. All replicas must agree on it (R4), regardless of restarts, even if the
-// namespace moves away and returns.
+// A namespace's ID determines its first revision. The stored state must not depend on whether the replica has restarted, even if the
+// namespace moves to another shard and returns.
 func TestNamespaceIDDeterminesTheFirstRevision(t *testing.T) {
 	t.Parallel()
 	const id = machine.FirstMoment + 7

@@ -12,8 +12,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-// A logged call must encode its request without the namespace, request ID and fence, which are carried separately. The exact
-// bytes matter, because replicas hash them and compare retries with them.
+// A Call in the Raft log must encode its request without the namespace, request ID and fence, which have fields of their own. The
+// exact bytes matter, because replicas hash them to recognize retries.
 func TestCallsOmitEnvelopeFields(t *testing.T) {
 	t.Parallel()
 	for _, op := range machine.Requests() {

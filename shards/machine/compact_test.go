@@ -51,10 +51,9 @@ func keeping(history time.Duration, c *internalv1.Command) *internalv1.Command {
 	return c
 }
 
-// This test checks how long history stays readable. Each write carries a retention, and the revision that it replaces must stay
-// readable for that long. If a later write carries a shorter retention, the shorter one may apply. Once writes stop, all history
-// must be compacted after the last write's retention plus a few age buckets. The test applies random writes, lease expiries and
-// restarts at random times, and raises and lowers the retention.
+// Each write carries the namespace's history retention, and the revision that the write replaces must stay readable for that long,
+// unless a later write lowers the retention. Once writes stop, all history must be compacted soon after the retention has passed.
+// The test applies random writes, lease expiries and restarts at random times, and varies the retention.
 func TestHistoryIsReadableForItsRetention(t *testing.T) {
 	t.Parallel()
 	st, err := store.Open(storetest.NewDisk().Config())
@@ -109,7 +108,7 @@ func TestHistoryIsReadableForItsRetention(t *testing.T) {
 	})
 }
 
-// A retention that ends in the middle of an age bucket is rounded up.
+// The age of revisions is tracked in intervals of AgeBucketMS. A retention that ends within an interval is rounded up to its end.
 func TestHistoryRetentionIsRoundedUp(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)

@@ -54,7 +54,7 @@ func (s *shard) allows(atMS uint64, c *internalv1.Command) bool {
 	return checked.GetResult().GetAllowed()
 }
 
-func TestDenialsStoreNoRequestID(t *testing.T) {
+func TestRateLimitDenialsAreNotStoredForRetries(t *testing.T) {
 	t.Parallel()
 	for _, command := range []func(id string) *internalv1.Command{
 		func(id string) *internalv1.Command { return checkBucket(t, "a", id) },
@@ -84,13 +84,13 @@ func TestDeniedTransactionThatWritesIsNotRepeated(t *testing.T) {
 	}
 }
 
-func TestBucketsHaveTheirOwnQuota(t *testing.T) {
+func TestRateLimitBucketsHaveTheirOwnQuota(t *testing.T) {
 	t.Parallel()
 	s := newBucketShard(t)
 	limited := func(c *internalv1.Command) *internalv1.Command { return within(2, 4, c) }
 	require.True(t, s.allows(0, limited(guardedPut("k", "", "a"))))
 	requireQuota(t, tenancy.LimitRateLimitBuckets, s.entry(0, limited(guardedPut("k", "", "b", "c")))[0])
-	require.True(t, s.allows(0, limited(guardedPut("l", "", "b"))), "the rejected transaction took nothing")
+	require.True(t, s.allows(0, limited(guardedPut("l", "", "b"))), "the rejected transaction consumed no tokens")
 	full := s.state(1)
 
 	requireQuota(t, tenancy.LimitRateLimitBuckets, s.entry(0, limited(checkBucket(t, "c", "")))[0])
@@ -105,8 +105,8 @@ func TestBucketsHaveTheirOwnQuota(t *testing.T) {
 	require.Zero(t, timerRows(t, s))
 }
 
-// A command of an older feature level can contain the new conditions, because older gateways pass unknown fields on to the log.
-// Older replicas ignore those conditions, so this version must ignore them too.
+// Older gateways pass unknown fields on to the log, so a command of an older feature level can contain a number comparison or a rate
+// limit condition. Older replicas ignore those fields, so this version must ignore them too.
 func TestNewConditionsAreIgnoredInCommandsOfOlderLevels(t *testing.T) {
 	t.Parallel()
 	for name, unknown := range map[string][]byte{

@@ -34,9 +34,8 @@ func (s *shard) hash() store.Hash {
 	return h
 }
 
-// Dropping a namespace must leave only its tombstone and must not affect other namespaces, regardless of restarts (R4). The test
-// compares the hash of a shard that had the namespace with that of a shard that never had it, but applied the same entries
-// otherwise.
+// Dropping a namespace must leave only its tombstone and must not affect other namespaces, regardless of restarts. The test compares
+// the hashes of two shards that apply the same entries, except that only one shard ever writes to the namespace.
 func TestDroppedNamespaceLeavesOnlyATombstone(t *testing.T) {
 	t.Parallel()
 	const bucket = machine.AgeBucketMS

@@ -91,7 +91,7 @@ func (m *Machine) AnswerBytes() (stored, kept int) {
 	return m.requests.entries.stored, m.requests.entries.kept
 }
 
-// AnswersIndex formats all state that affects the future behavior of the response index.
+// AnswersIndex dumps the in-memory index of stored responses as text, so that tests can compare the indexes of two machines.
 func (m *Machine) AnswersIndex() string {
 	var out strings.Builder
 	r := m.requests

@@ -12,8 +12,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// A stale fence must reject a grant, a revocation or a compaction. The exception is a command from an older gateway that does not
-// know these fences, which every replica must apply as older replicas do.
+// A lease grant, a lease revocation or a compaction with a stale fencing token must be rejected. However, the token is ignored in a
+// command from an older gateway, because older replicas ignore it too, and all replicas must agree.
 func TestStaleFenceRejectsLeaseOperationsAndCompactions(t *testing.T) {
 	t.Parallel()
 	for name, mutation := range map[string]func(*flotillav1.Fence) *internalv1.Command{

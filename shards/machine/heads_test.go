@@ -104,7 +104,7 @@ func removeLargeValues(t *testing.T, level uint32) {
 			_, finishErr := m.to.machine.Finish(batch, nil)
 			skipped := batch.Skipped()
 			require.NoError(t, errors.Join(err, finishErr, batch.Commit(), batch.Close()))
-			require.Less(t, skipped, largeKeys, "a single loaded value counts more")
+			require.Less(t, skipped, largeKeys, "loading even one large value would exceed this count")
 			require.Equal(t, warm.to.hash(), m.to.hash())
 
 			newest := revision(t, m.do(m.to, put(moving, m.epoch, "last", "", "")))

@@ -24,7 +24,7 @@ func newKeyLeaseShard(t *testing.T) *shard {
 	return s
 }
 
-// accept applies commands that must succeed, with a limit of two leases.
+// accept applies commands and requires them to succeed. It sets the namespace's quota to two leases in each command.
 func (s *shard) accept(atMS uint64, commands ...*internalv1.Command) {
 	s.t.Helper()
 	for _, c := range commands {
@@ -55,7 +55,7 @@ func (s *shard) extendKey(key string, ttl time.Duration) *internalv1.Command {
 	return callOf(s.t, 1, &flotillav1.ExtendTTLRequest{Key: []byte(key), Ttl: durationpb.New(ttl), RequestId: "never stored"})
 }
 
-// requireNoLeaseRows checks that expiry has left nothing behind.
+// requireNoLeaseRows checks that the shard has no leases, and that namespace 1 has no rows in the lease tables.
 func (s *shard) requireNoLeaseRows() {
 	s.t.Helper()
 	view := s.rows.NewView()

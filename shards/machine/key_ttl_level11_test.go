@@ -195,12 +195,13 @@ func TestOlderAndNewerClientsShareAKeyWithATTL(t *testing.T) {
 	}
 	require.Equal(t, 2, s.machine.Leases())
 	s.entry(0, putWithTTL("a", 3))
-	// An older client renews the legacy lease before it sends its put, even if that put is then rejected.
+	// An older client emulates a TTL with a lease, which it renews before each put. That renewal must not extend the TTL that the
+	// newer client has set.
 	s.entry(2000, keepAlive(1, legacy))
 	s.requireExpiry(endMS(0, 3))
 }
 
-func TestRetryWithATTLMatchesInEitherForm(t *testing.T) {
+func TestRetryIsDeduplicatedAcrossNativeAndEmulatedTTLs(t *testing.T) {
 	t.Parallel()
 	legacy := machine.LegacyTTLLease([]byte("a"), durationpb.New(3*time.Second))
 	for kind, withID := range map[string]func(*internalv1.Command) *internalv1.Command{
@@ -230,7 +231,9 @@ func TestRetryWithATTLMatchesInEitherForm(t *testing.T) {
 	}
 }
 
-func TestReusedTTLLeaseIsCheckedAgain(t *testing.T) { // replicas must agree whether or not they have restarted (R4)
+// A lease caches the result of its last permission check. That result must be discarded when a put with a TTL reuses the lease.
+// Otherwise, this replica would disagree with a replica that has restarted and has no cache.
+func TestPermissionsAreRecheckedWhenATTLLeaseIsReused(t *testing.T) {
 	t.Parallel()
 	s := newTTLShard(t)
 	require.NoError(t, s.entry(1, putWithTTL("b", 60))[0].Err)

@@ -8,7 +8,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// If leases with very long TTLs are revoked immediately, their obsolete queue items must not accumulate in memory.
+// A revoked lease leaves an obsolete item in the expiry queue. Such items must not accumulate, even if their deadlines are far away.
 func TestQueueItemsOfRevokedLeasesAreBounded(t *testing.T) {
 	t.Parallel()
 	table := newLeaseTable()

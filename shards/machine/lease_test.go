@@ -220,7 +220,7 @@ func TestKeyIsOnTheLeaseOfItsLastWrite(t *testing.T) {
 	}
 }
 
-func TestLeaseRefusals(t *testing.T) {
+func TestInvalidLeaseRequestsAreRejected(t *testing.T) {
 	t.Parallel()
 	var invalid *mvcc.InvalidError
 	ttl := func(d *durationpb.Duration) *internalv1.Command {
@@ -336,8 +336,8 @@ func TestNextExpiryAccountsForRenewals(t *testing.T) {
 	require.Equal(t, endMS(9500, 10), next)
 }
 
-// A revoked lease's obsolete queue item must not move the lease that reuses its slot to the front. A restarted replica has no
-// such item, and would expire leases in a different order (R4).
+// A revoked lease leaves an obsolete item in the expiry queue. That item must not make a new lease in the same table slot expire
+// first. A restarted replica has no such item, so the replicas would expire leases in different orders.
 func TestRevokedLeaseDoesNotChangeTheOrderOfTheOthers(t *testing.T) {
 	t.Parallel()
 	for _, restarts := range []bool{false, true} {

@@ -24,7 +24,8 @@ func writing(c *internalv1.Command, prefixes ...string) *internalv1.Command {
 	return c
 }
 
-// touching restricts a command's caller to a procedure's objects with the given prefixes.
+// touching restricts which objects of a procedure, such as locks, a command's caller may use. Their names must have one of the given
+// prefixes.
 func touching(c *internalv1.Command, procedure uint32, prefixes ...string) *internalv1.Command {
 	c.Touchable = append(c.Touchable, &internalv1.ProcedureNames{
 		Procedure: procedure, Names: writing(&internalv1.Command{}, prefixes...).GetWritable(),
@@ -174,8 +175,8 @@ func TestAttachingToALargeLeaseLooksAtFewKeys(t *testing.T) {
 	require.Zero(t, rows, "a caller with full write access needs no check")
 }
 
-// A transaction can name many leases, and each can have keys under every permitted prefix. The limit on the resulting seeks must
-// apply whether or not a replica has cached the checks.
+// Checking the permissions on a lease can take one seek per permitted prefix, and a transaction can use many leases. A transaction
+// that could need too many seeks must be rejected, whether or not the replica has cached the checks.
 func TestLeaseChecksOfATransactionAreBounded(t *testing.T) {
 	t.Parallel()
 	var prefixes []string
@@ -201,14 +202,15 @@ func TestLeaseChecksOfATransactionAreBounded(t *testing.T) {
 	}
 }
 
-// note returns a call of the test procedure. It attaches a note to the lease whose ID is the first byte of name.
+// note returns a command for the test-only procedure NotesID. The command attaches an object with the given name to the lease whose
+// ID is the first byte of that name.
 func note(t *testing.T, name string) *internalv1.Command {
 	t.Helper()
 	return callOf(t, 1, &internalv1.Call{Request: []byte(name)})
 }
 
-// The permission check on leases must cover the objects of any procedure in the table, and report the action that the procedure
-// declares.
+// To use a lease, a caller needs permission for every object that is attached to it. That must also hold for the objects of a newly
+// added procedure, and the error must name the permission that this procedure declares.
 func TestProceduresDeclareTheirLeasePermissions(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)

@@ -59,7 +59,7 @@ func (l *modelLock) serve() {
 	}
 }
 
-// claims returns all claims, keyed by claimName.
+// claims returns the holders and waiters of all locks, keyed by claimName.
 func (m *lockModel) claims() map[string]modelClaim {
 	all := make(map[string]modelClaim)
 	for name, l := range m.locks {
@@ -70,7 +70,7 @@ func (m *lockModel) claims() map[string]modelClaim {
 	return all
 }
 
-// claimName returns the name of the signal that wakes a claim's waiter.
+// claimName identifies a holder or waiter of a lock. The machine uses the same string to name the signal that wakes that caller.
 func claimName(name string, token uint64) string {
 	return string(binary.BigEndian.AppendUint64([]byte{lock.ID, name[0], 0xff}, token))
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// callOf returns the command that runs a procedure's operation.
+// callOf wraps a request, such as AcquireLockRequest, in a command for the Raft log.
 func callOf(t *testing.T, ns uint64, req proto.Message) *internalv1.Command {
 	t.Helper()
 	op := machine.OpOf(req)
@@ -223,7 +223,7 @@ func TestLocksAreDeletedWithTheirNamespace(t *testing.T) {
 	require.Empty(t, s.locks(2))
 }
 
-// Two replicas that differ only in a lock must have different history hashes.
+// If one replica has lost a lock's row, the next request for that lock must make its history hash differ from that of the others.
 func TestLocksAffectTheHistoryHash(t *testing.T) {
 	t.Parallel()
 	history := func(forget bool) uint64 {

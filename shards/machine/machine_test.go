@@ -95,7 +95,7 @@ func revision(t *testing.T, r machine.Result) uint64 {
 	return response.GetRevision()
 }
 
-func TestRetryIsAppliedOnceAndGetsTheFirstAnswer(t *testing.T) {
+func TestRetryIsAppliedOnceAndGetsTheOriginalResponse(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	first := s.entry(1, put(1, 1, "k", "a", "id"), put(1, 1, "k", "b", ""))
@@ -149,7 +149,7 @@ func TestRetryReportsAppliedIfTheResponseWasTooLarge(t *testing.T) {
 	require.EqualValues(t, 3, applied.Revision)
 }
 
-func TestOldRouteIsRefused(t *testing.T) {
+func TestCommandWithAStaleEpochIsRejected(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(1, put(1, 2, "k", "a", ""))
@@ -183,7 +183,7 @@ func TestTimeNeverGoesBackwards(t *testing.T) {
 	require.EqualValues(t, 100, s.machine.Clock())
 }
 
-func TestRowsOfManyNamespacesOutliveTheCache(t *testing.T) {
+func TestNamespaceStateSurvivesCacheEviction(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	for round := range 2 {

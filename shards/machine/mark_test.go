@@ -15,7 +15,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-// mark sets a backup mark on the shard. It reports whether the shard still remembers the given earlier mark.
+// mark sets a backup mark, which is a point from which the shard tracks changed namespaces. It reports whether the shard still knows
+// the earlier mark that is passed as since.
 func (s *shard) mark(number, token uint64, since *internalv1.Mark) bool {
 	s.t.Helper()
 	result := s.entry(1000, &internalv1.Command{Operation: &internalv1.Command_SetMark{SetMark: &internalv1.SetMark{
@@ -78,7 +79,8 @@ func TestShardListsWhatHasChangedSinceAMark(t *testing.T) {
 	require.Len(t, s.changedSince(2+machine.MarksKept), 2500)
 }
 
-// ExportSmall must return the same rows as Export, including leases, timers and age rows, and no rows of other namespaces.
+// ExportSmall must return the same rows as Export, including the rows of the lease, timer and revision age tables. It must return no
+// rows of other namespaces.
 func TestExportSmallMatchesExport(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(5) {

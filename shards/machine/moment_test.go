@@ -10,9 +10,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-// The shard records moments, which map a time to the revision that a namespace had then. While the namespace is being written,
-// the moments must be only seconds apart, and they must include the last write before an idle period. That must also hold across
-// restarts and age buckets.
+// A moment records the revision that a namespace had at a certain time. The test writes once per second, with idle periods and
+// restarts. For any time, the latest moment up to that time must be at most 10 revisions behind, and never ahead.
 func TestMomentsMapTimesToRevisions(t *testing.T) {
 	t.Parallel()
 	s := levelled(t)

@@ -26,8 +26,8 @@ type backedUp struct {
 	goesOn  bool
 }
 
-// backUp backs up the namespace, and calls the given function between the parts of the backup. If possible, it makes an
-// incremental backup, which omits the history up to the given revision.
+// backUp backs up the namespace, and calls write before exporting each part. If possible, it makes an incremental backup, which
+// omits the history up to the revision since.
 func (m *mover) backUp(since uint64, write func()) (b backedUp) {
 	m.t.Helper()
 	m.step(m.from, m.epoch, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_FOLLOW, WithoutLeases: true})

@@ -24,8 +24,8 @@ type operation struct {
 	source int
 	epoch  uint64
 	// copied counts the steps that succeeded before the operation was committed or aborted, and cleaned counts the steps that
-	// succeeded afterwards. All of these steps and the next step may have been sent, so each can arrive at any later time, and
-	// any number of times. That covers retries, lost responses, and movers that have crashed or were deposed.
+	// succeeded afterwards. The test may deliver each of those steps, and the next step, again at any later time. That simulates
+	// retries, lost responses, and late requests from a node that no longer runs the move.
 	copied, cleaned    int
 	committed, aborted bool
 }
@@ -49,8 +49,8 @@ type moveAction struct {
 	do   func()
 }
 
-// TestEveryOrderOfMoveSteps visits every state that two consecutive operations can reach. In each state, it tries every step that
-// may be in flight, each decision of the catalog, and a write with each route that was ever published.
+// TestEveryOrderOfMoveSteps explores every state that two consecutive moves or backups of a namespace can reach. In each state, it
+// tries every step that may be in flight, a commit, an abort, and writes with current and stale routes.
 func TestEveryOrderOfMoveSteps(t *testing.T) {
 	t.Parallel()
 	st, err := store.Open(storetest.NewDisk().Config())
@@ -240,7 +240,7 @@ func (w *moveWorld) check() string {
 			require.Zero(w.t, s.machine.Leases(), "leases can expire on a shard that clients cannot reach after %q", w.trace)
 			require.True(w.t, w.busy || leases == 0, "rows are left after %q", w.trace)
 		}
-		require.True(w.t, w.busy || r.GetMove() == nil, "a stage is left after %q", w.trace)
+		require.True(w.t, w.busy || r.GetMove() == nil, "the namespace is still marked as moving after %q", w.trace)
 		state += fmt.Sprintln(r.GetEpoch(), r.GetMove().GetStage(), r.GetMove().GetWithoutLeases(), r.GetMove().GetChanges() > 0,
 			r.GetDrop() != nil, leases == w.granted, s.machine.Leases() > 0)
 	}

@@ -27,7 +27,7 @@ func step(epoch uint64, req *internalv1.MoveNamespace) *internalv1.Command {
 type mover struct {
 	t        *testing.T
 	from, to *shard
-	epoch    uint64 // the epoch of the shard that serves the namespace
+	epoch    uint64 // the namespace's current ownership epoch
 	place    []byte
 	bytesMax uint32
 	// now is the wall clock, and ahead is the offset of each shard's clock from it.
@@ -56,7 +56,7 @@ func (m *mover) begin() {
 	m.place = m.step(m.to, m.epoch+1, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_RECEIVE}).GetTo()
 }
 
-// copy copies the next part, and reports whether there is more.
+// copy copies the next part of the namespace to the target shard, and reports whether more parts remain.
 func (m *mover) copy() (more bool) {
 	m.t.Helper()
 	view := m.from.rows.NewView()
@@ -105,7 +105,8 @@ func (m *mover) drop(at *shard, epoch uint64) {
 	}
 }
 
-// contentOf returns the rows of the namespace's own tables on a shard, except for its counters and the state of the move.
+// contentOf returns the rows of the test namespace on a shard, so that shards can be compared. It omits the namespace's counters,
+// its leases and the state of the move.
 func contentOf(t *testing.T, s *shard) map[string]string {
 	t.Helper()
 	view := s.rows.NewView()
@@ -162,7 +163,8 @@ func levelled(t *testing.T) *shard {
 	return s
 }
 
-func TestReturningNamespaceIsTheSameAfterARestart(t *testing.T) { // replicas must agree whether or not they have restarted (R4)
+// A replica that has restarted must store the same state as a replica that has kept running.
+func TestReturningNamespaceIsTheSameAfterARestart(t *testing.T) {
 	t.Parallel()
 	running, restarted := levelled(t), levelled(t)
 	for _, s := range []*shard{running, restarted} {
@@ -178,7 +180,8 @@ func TestReturningNamespaceIsTheSameAfterARestart(t *testing.T) { // replicas mu
 	require.Equal(t, running.hash(), restarted.hash())
 }
 
-func TestSkippedTimersOfADroppedNamespaceAreDeletedWithoutARestart(t *testing.T) { // replicas must agree whether or not they have restarted (R4)
+// A replica that has restarted must store the same state as a replica that has kept running.
+func TestSkippedTimersOfADroppedNamespaceAreDeletedWithoutARestart(t *testing.T) {
 	t.Parallel()
 	running, restarted := levelled(t), levelled(t)
 	expire := &internalv1.Command{Operation: &internalv1.Command_ExpireLeases{ExpireLeases: &internalv1.ExpireLeases{LeasesMax: 10, KeysMax: 10}}}
@@ -374,8 +377,8 @@ func TestMovePreservesRemainingTimeouts(t *testing.T) {
 	}
 }
 
-// While a namespace is being dropped, a replica must have the same leases in memory whether or not it has restarted. The test
-// covers the source of a move, a target that served the namespace, and a target on which it never arrived.
+// While a namespace is being dropped, a replica must have the same leases in memory whether or not it has restarted. The test covers
+// three shards: the source of a completed move, its target, and the target of an unfinished move.
 func TestDroppedLeasesAreTheSameOnAllReplicas(t *testing.T) {
 	t.Parallel()
 	one, other := levelled(t), levelled(t)

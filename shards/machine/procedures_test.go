@@ -12,8 +12,9 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// A malformed procedure row must cause a machine error, which halts the replica, rather than a response. The test covers
-// operations, fence checks, lease revocation and reads. A failed read must also close its iterators.
+// If a stored row of a procedure (here, a lock) is malformed, Apply must fail, which halts the replica. It must not merely reject
+// the request. The test covers acquiring the lock, checking its fencing token and revoking its lease. A read must fail too, and must
+// close its iterators.
 func TestMalformedRowsOfProcedures(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)

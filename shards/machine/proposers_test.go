@@ -22,7 +22,8 @@ func raiseTo(level uint32) *internalv1.Command {
 	return &internalv1.Command{Operation: &internalv1.Command_RaiseLevel{RaiseLevel: &internalv1.RaiseLevel{Level: level}}}
 }
 
-// The test helper uses the timestamp of an entry as its proposer ID too, so the timestamps below identify the proposers.
+// From feature level 10 on, the shard records which proposer wrote each log entry. The helper s.entry uses its first argument as
+// both the timestamp and the proposer ID.
 func TestRecordingProposersRequiresItsFeatureLevel(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)

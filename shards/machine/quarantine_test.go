@@ -13,7 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-// quarantine quarantines the test namespace, and then applies the given commands as the log entry that failed.
+// quarantine simulates recovery from a log entry that could not be applied. It quarantines the test namespace, and then applies that
+// entry, which consists of the given commands.
 func (s *shard) quarantine(timeMS uint64, operation string, commands ...*internalv1.Command) []machine.Result {
 	s.t.Helper()
 	batch, entry := s.rows.NewBatch(), encodeEntry(s.t, timeMS, commands...)

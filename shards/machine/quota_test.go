@@ -145,7 +145,8 @@ func TestCommandsReportTheirRequiredFeatureLevel(t *testing.T) {
 	require.Greater(t, machine.LevelOf([]byte{0xfa, 0x3f, 1, 0}), uint32(machine.Level), "an unknown field requires a higher level than this version supports")
 }
 
-// Nacks and health reports succeed in a full namespace. From level 10 on, their text is dropped if it would exceed the quota.
+// Nacks and health reports succeed in a full namespace. From feature level 10 on, a nack's reason or a health note is dropped if
+// storing it would exceed the quota.
 func TestNackAndHealthTextIsDroppedOverQuota(t *testing.T) {
 	t.Parallel()
 	remark := strings.Repeat("x", 1000)

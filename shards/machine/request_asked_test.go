@@ -14,7 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// compared marks a command so that retries are compared with its request.
+// compared sets a command's Compared flag. The machine then stores a hash of the request, and rejects a different request that
+// reuses the request ID.
 func compared(c *internalv1.Command) *internalv1.Command {
 	c.Compared = true
 	return c
@@ -123,8 +124,8 @@ func TestRequestIDCannotBeReusedForADifferentRequest(t *testing.T) {
 	}
 }
 
-// A response that was stored without a request hash matches any retry until it expires. A command that does not ask for the
-// comparison is not rejected either, because its gateway may not have seen the new feature level yet.
+// A reused request ID is detected only if both commands have the Compared flag, which a gateway may omit during an upgrade. If
+// either command lacks the flag, the second counts as a retry and gets the stored response.
 func TestResponseWithoutARequestHashMatchesAnyRetry(t *testing.T) {
 	t.Parallel()
 	for name, ask := range map[string][2]bool{"kept before": {false, true}, "asked before": {true, false}, "both": {false, false}} {
@@ -147,8 +148,8 @@ func TestResponseWithoutARequestHashMatchesAnyRetry(t *testing.T) {
 	}
 }
 
-// A stored response for a lease operation must not be returned to a restricted caller with different permissions. The request
-// does not list the lease's keys, and they may have been deleted, so they cannot be checked again.
+// If a caller is restricted to some key prefixes, it gets the stored response of a lease operation only if the original caller had
+// the same prefixes. Access to the lease's keys cannot be checked again, because they may have been deleted.
 func TestLeaseRetryRequiresTheSamePermissions(t *testing.T) {
 	t.Parallel()
 	for name, operation := range map[string]func() *internalv1.Command{

@@ -14,7 +14,8 @@ import (
 func TestPendingAnswersStayIntactWhileTheirMemoryGrows(t *testing.T) {
 	t.Parallel()
 	var p pendingAnswers
-	// The second entry outgrows the memory that it reuses. The third starts after that memory was released.
+	// Each iteration simulates one log entry. The second outgrows the buffers that it reuses from the first, and the third starts
+	// after those oversized buffers were released.
 	for _, count := range []int{10, 4 * pendingReusedMax, 10} {
 		answers := make([]*internalv1.RequestAnswer, count)
 		for i := range answers {

@@ -16,8 +16,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Schedules must respect the namespace's limits, even though their messages have no caller. They must also fire by the wall
-// clock: the shard clock is stopped in this test. The machine is reloaded every second.
+// Messages that schedules send must respect the namespace's quotas, although no client request is involved. The test advances only
+// the wall clock, which schedules use, and reloads the machine after each simulated second.
 func TestSchedulesRespectNamespaceLimits(t *testing.T) {
 	t.Parallel()
 	const now = 50 * yearMS
@@ -63,8 +63,8 @@ func TestSchedulesRespectNamespaceLimits(t *testing.T) {
 	require.EqualValues(t, 2, ready(4), "the schedule that was created in a transaction")
 }
 
-// Schedules must follow the limits in the command that fires them, even if the tenant makes no calls. They must not run while
-// that command defers them, as it does for a suspended tenant.
+// The leader includes the tenant's current limits in the command that fires schedules, so changed limits must apply even if the
+// tenant makes no calls. That command can also postpone the schedules, as it does for a suspended tenant.
 func TestSchedulesFollowCurrentLimits(t *testing.T) {
 	t.Parallel()
 	const now = 50 * yearMS
@@ -168,8 +168,8 @@ func TestScheduleBacklogDoesNotDelayOtherNamespaces(t *testing.T) {
 	require.EqualValues(t, many, ready(1), "no run is lost")
 }
 
-// The version numbers of deleted documents are remembered, but must not count as stored data. Otherwise the namespace would not
-// be considered empty.
+// The shard remembers the last version number of a deleted configuration document. That record must not count as stored data, or the
+// namespace would never be empty again.
 func TestDeletedDocumentsUseNoQuota(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
@@ -232,7 +232,7 @@ func TestCatchUpIsSpreadOverCommands(t *testing.T) {
 
 func TestSchedulesResumeWhenTheTimeIsSetBack(t *testing.T) {
 	t.Parallel()
-	const now, schedules = 50 * yearMS, 300 // more schedules than one step of the sweep visits
+	const now, schedules = 50 * yearMS, 300 // too many schedules to recompute in one step
 	for level, want := range map[uint32][]uint64{10: {1, 1, 1, 1, 1, 2}, 11: {1, 1, 2, 3, 3, 4}} {
 		s := newShard(t)
 		s.at(now, 0, raise(level))

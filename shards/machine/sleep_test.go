@@ -10,8 +10,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-// The leases of a sleeping namespace must not expire or use memory, also after a restart or a move. They get their full TTL when
-// the namespace wakes, whatever wakes it.
+// While an idle namespace is asleep, its leases must neither expire nor use memory, even after a restart or a move. The leases get
+// their full TTL again when a gateway or a write wakes the namespace.
 func TestSleepingLeasesDoNotEnd(t *testing.T) {
 	t.Parallel()
 	sleep := &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_SLEEP, Sleep: 1}

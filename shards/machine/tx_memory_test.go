@@ -10,7 +10,7 @@ import (
 func TestTxMemoryKeepsRowsBeyondItsCapacity(t *testing.T) {
 	t.Parallel()
 	var m txMemory
-	rows := make([]*heldRow, len(m.rows)+len(m.bytes)) // exceeds both capacities
+	rows := make([]*heldRow, len(m.rows)+len(m.bytes)) // more than the preallocated rows and bytes can hold
 	for i := range rows {
 		rows[i] = m.row(heldRow{key: m.key('p', fmt.Append(nil, i)), stored: i})
 	}

@@ -19,7 +19,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// inRound applies commands as one entry of a round, and reports which of them were deferred.
+// inRound applies commands as one log entry with the given round number, and reports which commands were deferred. Once an entry
+// reaches its work limit, the machine defers later commands with the same round number, to preserve their order.
 func (s *shard) inRound(round uint64, commands ...*internalv1.Command) (deferred []bool) {
 	s.t.Helper()
 	_, encoded, err := machine.DecodeHeader(encodeEntry(s.t, 0, commands...))
@@ -52,7 +53,7 @@ func TestFullEntryDefersTheRestOfItsRound(t *testing.T) {
 	s.load()
 	small := put(2, 1, "small", "", "id")
 	expiry := &internalv1.Command{Operation: &internalv1.Command_ExpireLeases{ExpireLeases: &internalv1.ExpireLeases{LeasesMax: 1}}}
-	require.Equal(t, []bool{true, false, false}, s.inRound(7, small, keepAlive(2, 1), expiry), "only leases are served in an ended round")
+	require.Equal(t, []bool{true, false, false}, s.inRound(7, small, keepAlive(2, 1), expiry), "after a deferral, only lease renewals and expiries of the same round are applied")
 	require.Zero(t, s.state(2).Keys)
 	require.Equal(t, []bool{false}, s.inRound(8, small))
 	require.EqualValues(t, 1, s.state(2).Keys, "a deferred command does not use up its request ID")
@@ -89,7 +90,7 @@ func TestLeaseExpiryAlternatesBetweenNamespaces(t *testing.T) {
 
 	s.entry(5000, keepAlive(1, 50))
 	require.False(t, s.expire(5000, 1000, 1000).GetMore())
-	require.EqualValues(t, 1, s.state(1).Keys, "a lease that is renewed while it waits for its turn stays")
+	require.EqualValues(t, 1, s.state(1).Keys, "a lease that is renewed while it is queued for expiry does not expire")
 	require.EqualValues(t, 1, s.expire(endMS(5000, 1), 1000, 1000).GetLeases())
 }
 
@@ -108,7 +109,7 @@ func TestSmallLeaseDoesNotWaitForLargeLeases(t *testing.T) {
 	for ns := tenancy.NamespaceID(1); ns <= large; ns++ {
 		require.EqualValues(t, keys, s.state(ns).Keys)
 		require.Equal(t, ns < large, s.expire(5000, 1000, 2000).GetMore())
-		require.Zero(t, s.state(ns).Keys, "the large leases keep their turns")
+		require.Zero(t, s.state(ns).Keys, "each command expires one large lease")
 		require.Zero(t, s.state(large+1).Keys)
 	}
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// TestChecks validates each kind of request, at each limit and with each kind of mistake. testdata/txn_duplicates covers
+// TestRequestValidation validates each kind of request, at each limit and with each kind of mistake. testdata/txn_duplicates covers
 // DuplicateKeyError.
-func TestChecks(t *testing.T) {
+func TestRequestValidation(t *testing.T) {
 	t.Parallel()
 	lim := mvcc.Limits{KeyBytesMax: 4, ValueBytesMax: 3, TxnOperationsMax: 2}
 	tooLarge := func(limit string, value, most uint64) error {
@@ -89,7 +89,7 @@ func TestChecks(t *testing.T) {
 		"compare, no key":     {req: &flotillav1.TxnRequest{Compare: []*flotillav1.Compare{exists("")}}, want: invalid("compare[0].key", "must not be empty")},
 		"compare, no target":  {req: &flotillav1.TxnRequest{Compare: []*flotillav1.Compare{{Subject: &flotillav1.Compare_Key{Key: b("k")}}}}, want: invalid("compare[0].target", "one of value, number, version, create_revision, mod_revision and lease must be set")},
 		"compare, long value": {req: &flotillav1.TxnRequest{Compare: []*flotillav1.Compare{{Subject: &flotillav1.Compare_Key{Key: b("k")}, Target: &flotillav1.Compare_Value{Value: make([]byte, 4<<20+1)}}}}, want: tooLarge("value_bytes_max", 4<<20+1, 4<<20)},
-		// Keys and values that were written under higher limits must remain accessible.
+		// Reads, deletes and comparisons may exceed the size limits, so that data stays accessible after a limit is lowered.
 		"txn, over the sizes": {req: &flotillav1.TxnRequest{
 			Compare: []*flotillav1.Compare{{Subject: &flotillav1.Compare_Key{Key: b("key-5")}, Target: &flotillav1.Compare_Value{Value: b("abcd")}}},
 			Success: operations(deleteKey("key-5"), &flotillav1.GetRequest{Key: b("key-5")}),

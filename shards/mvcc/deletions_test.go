@@ -83,8 +83,9 @@ func TestDeletionsDoNotAffectOtherPrefixes(t *testing.T) {
 	require.Less(t, len(record), 20<<10)
 }
 
-// The record of purged deletions has a limited number of key spans. If all neighboring keys have equally long common prefixes,
-// keys with similar deletion revisions must be merged first. Old deletions then do not appear to be recent.
+// Purged deletions are summarized in a limited number of key spans, each with its newest deletion revision. When spans must be
+// merged and their keys are equally similar, spans with close revisions are merged first. Otherwise, old deletions would appear to
+// be recent.
 func TestDeletionSpansAreMergedBySimilarRevision(t *testing.T) {
 	t.Parallel()
 	s := newSpace()
@@ -108,8 +109,8 @@ func TestDeletionSpansAreMergedBySimilarRevision(t *testing.T) {
 	}
 }
 
-// This test deletes far more keys than there are spans. Unchanged must still detect every deletion, and must not report one at a
-// revision after all deletions.
+// The test deletes so many keys that the summary of purged deletions has to merge its key spans. Unchanged must still detect every
+// deletion, and must report no change when it starts from a revision after the last deletion.
 func TestNoDeletionIsForgotten(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(r *rapid.T) {

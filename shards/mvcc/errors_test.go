@@ -10,7 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-func TestRefusalsAreDistinctFromFailures(t *testing.T) {
+func TestRequestErrorsAreDistinctFromStorageFailures(t *testing.T) {
 	t.Parallel()
 	refusals := []error{
 		mvcc.ErrKeyNotFound, mvcc.ErrKeyExists, mvcc.ErrLeaseNotFound, mvcc.ErrFencingTokenStale,
@@ -27,7 +27,7 @@ func TestRefusalsAreDistinctFromFailures(t *testing.T) {
 }
 
 // Error messages must name the field or limit, so that the caller can fix the request.
-func TestMessages(t *testing.T) {
+func TestErrorMessagesNameTheFieldOrLimit(t *testing.T) {
 	t.Parallel()
 	require.EqualError(t, &mvcc.TooLargeError{Limit: "key_bytes_max", Value: 5000, Max: 4096}, "5000 is more than the limit key_bytes_max of 4096")
 	require.EqualError(t, &mvcc.InvalidError{Field: "key", Message: "must not be empty"}, "key: must not be empty")

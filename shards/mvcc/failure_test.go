@@ -11,8 +11,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc/mvcctest"
 )
 
-// TestFailuresOfStorage makes each storage call fail in turn. Every failure must be returned, must not count as a refusal, and
-// must leave the State unchanged, because the caller discards the batch.
+// TestFailuresOfStorage makes each storage call fail in turn. The error must be returned, and must not be classified as a rejected
+// request. The State must stay unchanged, because the caller discards the batch.
 func TestFailuresOfStorage(t *testing.T) {
 	t.Parallel()
 	everything := &flotillav1.KeyRange{}
@@ -141,7 +141,8 @@ func TestFailuresOfHooks(t *testing.T) {
 	}
 }
 
-// Every operation that reads an undecodable version must fail with ErrCorruptVersion, which is not a refusal.
+// Every operation that reads an undecodable version must fail with ErrCorruptVersion. That error is a storage failure, so it must
+// not be classified as a rejected request.
 func TestCorruptVersions(t *testing.T) {
 	t.Parallel()
 	requests := map[string]func(*space) error{

@@ -169,7 +169,8 @@ func TestBoundsOfTransactions(t *testing.T) {
 	})
 }
 
-// An encoded response must not exceed its counted size, even if its revisions and lease IDs have the longest encodings.
+// Range enforces BytesMax with an estimate of the response's size. The encoded response must stay within that limit even if its
+// revisions and lease IDs have the longest possible encodings.
 func TestResponsesDoNotExceedTheirEstimatedSize(t *testing.T) {
 	t.Parallel()
 	s := newSpace()

@@ -20,8 +20,8 @@ type meteredHooks struct {
 
 func (h *meteredHooks) Meter() *work.Meter { return &h.meter }
 
-// cost runs requests as one transaction under the work limit, and returns the metered cost. The meter starts at rowsBefore
-// rows.
+// cost runs requests as one transaction with the per-request work limit enabled, and returns the measured cost. To simulate earlier
+// work in the same request, the row count starts at rowsBefore.
 func (s *space) cost(rowsBefore int, requests ...proto.Message) (work.Cost, error) {
 	h := &meteredHooks{s.hooks, work.Meter{Cost: work.Cost{Rows: rowsBefore}, Limited: true}}
 	_, err := mvcc.Txn(s.store, &s.state, h, &flotillav1.TxnRequest{Success: operations(requests...)})
@@ -42,7 +42,7 @@ func numberedSpace(t *testing.T, keys, valueBytes int) *space {
 	return s
 }
 
-func TestCountedWork(t *testing.T) {
+func TestCostOfEachKindOfRequest(t *testing.T) {
 	t.Parallel()
 	const keys, valueBytes = 10, 1000
 	type list = []proto.Message
@@ -117,7 +117,7 @@ func TestWrittenBytesAreLimited(t *testing.T) {
 	require.ErrorContains(t, mvcc.CheckWork(&m), "request_written_bytes_max")
 }
 
-func TestKeptValuesCountAsWritten(t *testing.T) {
+func TestIgnoreValuePutsCountTowardTheRewriteLimit(t *testing.T) {
 	t.Parallel()
 	const keys = 9
 	s := numberedSpace(t, keys, mvcc.HardLimits.ValueBytesMax)
@@ -131,7 +131,7 @@ func TestKeptValuesCountAsWritten(t *testing.T) {
 	})
 }
 
-func TestLookupsCountPartOfAnUnusedValue(t *testing.T) {
+func TestMetadataLookupsAreChargedAFractionOfTheValueSize(t *testing.T) {
 	t.Parallel()
 	const valueBytes = 160_000
 	key := numbered(0)
@@ -148,7 +148,7 @@ func TestLookupsCountPartOfAnUnusedValue(t *testing.T) {
 	}
 }
 
-func TestWorkBeforeARequestIsNotLimited(t *testing.T) {
+func TestExemptUnitsDoNotCountTowardTheWorkLimit(t *testing.T) {
 	t.Parallel()
 	m := work.Meter{Cost: work.Cost{Rows: work.RequestUnitsMax + 10}, Limited: true, ExemptUnits: 10}
 	require.NoError(t, mvcc.CheckWork(&m))

@@ -106,7 +106,8 @@ func TestDelaysFromBeforeAnUpgrade(t *testing.T) {
 	require.Len(t, n.Timers, 1, "only the visibility timer remains")
 }
 
-// A delay that began while the wall clock was ahead ends on time by the shard clock, and the message does not expire early.
+// Setting the wall clock back by an hour must not add an hour to existing delays. They end at most a second late, as measured by the
+// monotonic shard clock, and the messages then get their full retention period.
 func TestClockSetBackDoesNotExtendDelays(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Retention: durationpb.New(time.Minute)})
@@ -175,7 +176,8 @@ func TestRetentionCountsFromWhenAMessageIsDue(t *testing.T) {
 	}
 }
 
-// A message expires even if it is queued behind a message with a longer retention period.
+// Messages pass their retention period while they are queued behind a message that never expires. They must be removed as soon as
+// that message has been consumed.
 func TestMessagesExpireBehindOthers(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
@@ -227,8 +229,8 @@ func TestDelayedFIFOQueueKeepsOrder(t *testing.T) {
 	require.Equal(t, "second", bodies(n.receive("q", 9)))
 }
 
-// A message sent with after_lease stays hidden while its lease exists, even if its receipt is extended.
-// Deleting the queue removes it.
+// A message sent with after_lease stays hidden while its lease exists. Extending the message must not give it a visibility timeout.
+// Deleting the queue removes the message and detaches it from the lease.
 func TestAfterLeaseMessageStaysWithItsLease(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
@@ -277,7 +279,7 @@ func TestSkipRequiresADeadLetterQueue(t *testing.T) {
 	require.Equal(t, "a", bodies(n.receive("q", 1)))
 }
 
-// A receipt from another namespace is rejected, although both namespaces generate the same numbers.
+// A receipt from another namespace is rejected, although the messages in both namespaces have the same IDs.
 func TestForeignReceiptsAreRejected(t *testing.T) {
 	t.Parallel()
 	one, other := newNamespace(t, nil), newNamespace(t, nil)

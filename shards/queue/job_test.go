@@ -113,7 +113,7 @@ func TestJobKeepsItsIDThroughRetriesAndRedrive(t *testing.T) {
 	n.requireNothingLeft()
 }
 
-func TestEveryEndOfAJobWakesItsWaiters(t *testing.T) {
+func TestEveryFinalJobStateWakesWaiters(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		state flotillav1.JobState
@@ -237,7 +237,7 @@ func TestReplacementIsNotDroppedWhileTheJobRuns(t *testing.T) {
 	require.Equal(t, "b", bodies(n.receive("q", 10)))
 }
 
-func TestReplacementsBehindAWaitingMessageAreBounded(t *testing.T) {
+func TestRepeatedReplacementsDoNotAccumulateRows(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true})
 	n.Most = 5

@@ -149,7 +149,7 @@ func TestGroupRateLimit(t *testing.T) {
 	require.Empty(t, n.Timers)
 }
 
-// A receive reads no rows of groups that are at their limit (Q2).
+// A receive must not read the rows of groups that are at their in-flight limit, so its cost is the same with 1 and 300 such groups.
 func TestGroupsAtTheirLimitAreNotRead(t *testing.T) {
 	t.Parallel()
 	reads := func(groups int) int {
@@ -261,7 +261,8 @@ func TestQueueLimitsNeedNoExtraReads(t *testing.T) {
 	require.Equal(t, reads(&flotillav1.QueueSettings{}), reads(&flotillav1.QueueSettings{InFlightMax: 1000, DeliveriesPerSecond: 1000}))
 }
 
-// A message that expires while in flight frees its capacity, even if it is returned because its lease ended.
+// A message passes its retention period while it is in flight, and then its consumer's lease ends. The message must no longer count
+// toward the queue's in-flight limit.
 func TestExpiredMessagesFreeTheirCapacity(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{InFlightMax: 1, Retention: durationpb.New(time.Minute)})

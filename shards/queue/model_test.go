@@ -77,7 +77,7 @@ func (m *model) left(could []*modelMessage) int {
 	return count
 }
 
-// full reports whether a group is at its limit.
+// full reports whether groups have an in-flight limit, and no further message of the given group may be delivered.
 func (m *model) full(group string) bool {
 	return m.mostEach > 0 && m.left([]*modelMessage{{group: group}}) == 0
 }

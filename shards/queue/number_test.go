@@ -55,7 +55,7 @@ func TestOperationsByMessageID(t *testing.T) {
 	require.ErrorIs(t, n.cancel(99), queue.ErrMessageNotFound)
 	require.Equal(t, before, fmt.Sprint(n.Rows), "nothing changes")
 
-	require.NoError(t, n.cancel(c)) // cancel a message in the middle of the lane
+	require.NoError(t, n.cancel(c)) // cancel a message that is neither first nor last
 	require.NoError(t, n.cancel(b))
 	require.Zero(t, n.keptOut(untilDone), "canceling the message frees its unique key")
 	require.ErrorIs(t, n.cancel(b), queue.ErrMessageNotFound)
@@ -77,8 +77,8 @@ func TestOperationsByMessageID(t *testing.T) {
 	require.Empty(t, n.Timers)
 }
 
-// Canceling the last message of a lane leaves no placeholder. Otherwise, repeated sends and cancellations would accumulate
-// placeholder rows, which do not count toward the queue's size limit.
+// A canceled message normally leaves a placeholder row, but not if it is the last of its group and priority. Otherwise, repeated
+// sends and cancellations would accumulate placeholders, which do not count toward the queue's size limit.
 func TestCancelingTheLastMessageLeavesNoRow(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
@@ -118,10 +118,9 @@ func TestSingleDeadLetterCanBeRedriven(t *testing.T) {
 	require.EqualValues(t, 2, do[*flotillav1.RedriveMessagesResponse](n, &flotillav1.RedriveMessagesRequest{Queue: "q/dead"}).GetMoved())
 }
 
-// A FIFO queue rejects a request to delay a single message, because that would change the order. The only change that a
-// reschedule request can make is to end the retry delay of a group's first message early. Canceling the message that has stopped
-// a group lets the group continue.
-func TestOrderedMessagesKeepTheirOrder(t *testing.T) {
+// A FIFO queue rejects a request to delay a single message, because that would change the order. Rescheduling can only end the retry
+// delay of a group's first message early. If a failed message has stopped its group, canceling that message resumes the group.
+func TestRescheduleAndCancelPreserveFIFOOrder(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true, DeliveriesMax: 2, DeadLetterQueue: "dead", Stops: true})
 	first := n.send(text("a", "b", "c")...)[0].GetId()

@@ -34,7 +34,8 @@ const (
 	simHung    = 3
 )
 
-// pushSim runs a sender and a receiver against a queue. Like a node, the sender acts only on signals and results.
+// pushSim simulates push delivery from a queue to an HTTP endpoint, the receiver. Like a real node, the simulated sender calls the
+// queue only after a signal from the queue, or when it has results to report.
 type pushSim struct {
 	*namespace
 	rand          *rand.Rand
@@ -54,7 +55,7 @@ type pushSim struct {
 
 type simJob struct {
 	group string
-	// status and retryAfter are how a healthy receiver responds.
+	// status and retryAfter are the receiver's response to this message when there is no incident.
 	status     int
 	retryAfter time.Duration
 	sent       time.Duration
@@ -277,7 +278,8 @@ func (s *pushSim) checkLatency() {
 	require.LessOrEqual(s.t, recovered-simIncidentEnd, probeMax+poisonProbes+backlog, "recovery")
 }
 
-// checkProbes checks the requests that are sent during an outage, from the time at which the target must be considered down.
+// checkProbes checks the requests that probe the receiver once it is considered down. They must be at least a second apart, and must
+// prefer messages that have not been tried yet.
 func (s *pushSim) checkProbes() {
 	if s.incident != "refused" && s.incident != "unavailable" {
 		return

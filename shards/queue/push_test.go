@@ -25,7 +25,7 @@ const (
 	pushUnreachable = flotillav1.PushOutcome_PUSH_OUTCOME_UNREACHABLE
 )
 
-// withTarget returns a namespace whose queue has a target with a concurrency of 4.
+// withTarget returns a namespace whose queue "q" has a push target that allows four concurrent requests.
 func withTarget(t *testing.T, settings *flotillav1.QueueSettings) *namespace {
 	t.Helper()
 	n := newNamespace(t, settings)
@@ -167,7 +167,8 @@ func TestPushKeepsAnAbandonedRequestUntilItsTimeout(t *testing.T) {
 
 func TestPushOutageUsesNoAttempts(t *testing.T) {
 	t.Parallel()
-	// A request that gets no response counts as a delivery of its message, but only until the target is considered down.
+	// The map gives the queue's delivery limit for each outcome. pushNoResponse needs a higher limit, because such requests count as
+	// deliveries until the push target is considered down.
 	for outcome, deliveries := range map[flotillav1.PushOutcome]uint32{pushUnreachable: 1, pushThrottled: 1, pushNoResponse: 3} {
 		n := withTarget(t, &flotillav1.QueueSettings{DeliveriesMax: deliveries, DeadLetterQueue: "dead"})
 		n.send(&flotillav1.NewMessage{Body: []byte("urgent"), Priority: 9})
@@ -216,7 +217,7 @@ func TestPushHonorsRetryAfter(t *testing.T) {
 	running := n.pushed()
 	require.Equal(t, "b a", bodies(running), "at half the concurrency, and an untried message first")
 	n.respond(pushThrottled, time.Minute, running[1])
-	require.Equal(t, "c", bodies(n.pushed()), "the same message does not hold the target again")
+	require.Equal(t, "c", bodies(n.pushed()), "a second Retry-After for the same message does not delay other messages")
 }
 
 func TestPushStopsUntilResumed(t *testing.T) {
@@ -265,10 +266,10 @@ func TestPushReencryptionChangesOnlyTheSecrets(t *testing.T) {
 	require.True(t, proto.Equal(want, do[*internalv1.PushView](n, &internalv1.ReadPushRequest{Queue: "q"})))
 	n.changeTarget(internalv1.PushChange_PUSH_CHANGE_ROTATE)
 	_, err := n.Do(n.t, req)
-	require.Error(t, err, "it must not undo the tenant's change")
+	require.Error(t, err, "re-encryption must not undo a secret rotation")
 }
 
-func TestPushOutageUsesNoAttemptsOfALoneMessage(t *testing.T) {
+func TestPushOutageDoesNotDeadLetterTheOnlyMessage(t *testing.T) {
 	t.Parallel()
 	for _, fifo := range []bool{false, true} {
 		n := withTarget(t, &flotillav1.QueueSettings{Fifo: fifo, DeliveriesMax: 2, DeadLetterQueue: "dead"})
@@ -283,7 +284,7 @@ func TestPushOutageUsesNoAttemptsOfALoneMessage(t *testing.T) {
 	}
 }
 
-func TestPushBlamesAMessageIfOthersSucceed(t *testing.T) {
+func TestPushCountsThrottledAttemptsIfOtherMessagesSucceed(t *testing.T) {
 	t.Parallel()
 	n := withTarget(t, &flotillav1.QueueSettings{DeliveriesMax: 2, DeadLetterQueue: "dead"})
 	n.send(text("poison")...)

@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/queue"
 )
 
-// namespace is a test namespace with only the queue procedure. Helpers that take no queue name use the queue "q".
+// namespace is an in-memory namespace that supports only queues. Helpers that take no queue name use the queue "q".
 type namespace struct {
 	*proceduretest.Namespace
 	t proceduretest.T
@@ -115,7 +115,7 @@ func (n *namespace) is(name string) string {
 	return fmt.Sprintf("%d ready, %d in flight, %d delayed, %d dead, %d stopped", q.GetReady(), q.GetInFlight(), q.GetDelayed(), q.GetDead(), q.GetStopped())
 }
 
-func TestMessagesLeaveNoTrace(t *testing.T) {
+func TestAcknowledgedMessagesLeaveNoRowsOrTimers(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	results := n.send(text("a", "b", "c")...)
@@ -186,7 +186,7 @@ func TestPrioritiesAndDelays(t *testing.T) {
 }
 
 // A group with few messages in flight does not wait behind a group with many.
-func TestQuietGroupsComeFirst(t *testing.T) {
+func TestGroupsWithFewerMessagesInFlightAreServedFirst(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	for i := range 100 {

@@ -54,7 +54,8 @@ func TestInFlightMessagesAreRecounted(t *testing.T) {
 	require.Equal(t, "a", bodies(n.receive("q", 9)))
 }
 
-// The recount unblocks a FIFO group that a deleted message was blocking.
+// At feature level 8, a deleted message could stay counted as in flight, which blocked its FIFO group. After an upgrade, the queue
+// recounts its in-flight messages, and the group must resume.
 func TestRecountUnblocksFIFOGroups(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
@@ -67,7 +68,8 @@ func TestRecountUnblocksFIFOGroups(t *testing.T) {
 	require.Equal(t, "next", bodies(n.receive("q", 9)))
 }
 
-// A receive starts the recount, so that a blocked queue recovers without waiting for a send.
+// After an upgrade, a receive triggers the recount of in-flight messages. A queue that is blocked by a wrong count therefore
+// recovers even if nothing is sent.
 func TestReceiveStartsTheRecount(t *testing.T) {
 	t.Parallel()
 	for name, settings := range map[string]*flotillav1.QueueSettings{"in order": {Fifo: true}, "with a limit": {InFlightMax: 1}} {
@@ -85,8 +87,8 @@ func TestReceiveStartsTheRecount(t *testing.T) {
 	}
 }
 
-// A recount of many lanes must pause between its steps. A command fires all timers that are due, so without the pauses, one
-// command would run the whole recount.
+// Recounting the in-flight messages of many groups must pause between steps. A command fires all timers that are due, so without the
+// pauses, one command would run the whole recount.
 func TestManyLanesAreCountedInSteps(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
@@ -108,8 +110,8 @@ func TestManyLanesAreCountedInSteps(t *testing.T) {
 	require.Empty(t, n.Timers)
 }
 
-// Messages are received and settled between the steps of a recount. This covers messages before and after the recount's
-// position, among both new and returned messages.
+// The in-flight count must end up correct even if messages are received, acknowledged and nacked between the steps of a recount.
+// That includes messages that the recount has already visited, and messages that it has not reached yet.
 func TestRecountToleratesConcurrentDeliveries(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)

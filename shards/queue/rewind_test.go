@@ -21,7 +21,8 @@ func TestRewindKeepsMessagesWithStaleReceipts(t *testing.T) {
 	left := n.send(&flotillav1.NewMessage{Body: []byte("left"), AfterLease: 1})[0]
 
 	rewind := queue.Procedure().Rewind
-	for range 2 { // a rewind reconciles twice: before and while it swaps the namespaces
+	// A real rewind also calls Reconcile twice: before and during the switch to the restored data.
+	for range 2 {
 		for _, key := range slices.Sorted(maps.Keys(n.Rows)) {
 			if numbers, _ := rewind.Issued(n.Namespace, []byte(key)); len(numbers) > 0 {
 				rewind.Reconcile(n.Namespace, []byte(key), nil)

@@ -12,8 +12,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// A run is a batch of messages that are received together from one FIFO group. In whatever order they are acknowledged or
-// returned, a receiver gets a group's oldest messages in order. It gets no messages from a group that has messages in flight.
+// With the Runs option, one receive returns several messages of a FIFO group. They must be the group's oldest messages, in order,
+// however earlier messages were acknowledged or nacked. A group with messages in flight must return nothing.
 func TestBatchDeliveryPreservesGroupOrder(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -121,7 +121,7 @@ func TestBatchesAreDeadLetteredInOrder(t *testing.T) {
 	})
 }
 
-func TestSpentMessageBehindAnUntriedOneIsNotDeliveredAgain(t *testing.T) {
+func TestMessageAtItsDeliveryLimitIsDeadLetteredFromTheMiddleOfABatch(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true, DeliveriesMax: 1, DeadLetterQueue: "dead"})
 	n.send(text("a", "b", "c")...)
@@ -133,7 +133,7 @@ func TestSpentMessageBehindAnUntriedOneIsNotDeliveredAgain(t *testing.T) {
 	require.Equal(t, "b", bodies(n.receive("dead", 10)))
 }
 
-func TestGroupStopsOnceForAWholeRun(t *testing.T) {
+func TestFailedBatchStopsItsGroupOnlyOnce(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true})
 	n.send(text("a", "b")...)

@@ -23,7 +23,7 @@ func (n *namespace) receiveAsSQS(limit uint32) []*flotillav1.Message {
 
 // With sqs_rules, a receive returns the oldest messages of a group, but stops at the first message that is in flight. The queue's
 // statistics report the age of the oldest message that a receive would return.
-func TestReturnedMessagesOvertakeOnlyLaterOnes(t *testing.T) {
+func TestSQSReceiveStopsAtTheFirstMessageInFlight(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true})
@@ -85,7 +85,7 @@ func TestReturnedMessagesOvertakeOnlyLaterOnes(t *testing.T) {
 				clear(inFlight)
 			},
 			"statistics": func(t *rapid.T) {
-				n.pass(0) // this removes canceled messages from the head of the lane
+				n.pass(0) // fire the timer that removes canceled messages from the front of the queue
 				oldest := n.described().GetQueue().GetOldestAt()
 				if first := visible(); len(first) > 0 {
 					require.Equal(t, sentMS[first[0]], oldest.AsTime().UnixMilli())
@@ -149,8 +149,8 @@ func TestStatisticsReadNoMessages(t *testing.T) {
 	require.NotNil(t, want.GetQueue().GetOldestAt())
 }
 
-// After the receive in this test, many lanes have a large message at the front. Because of headBytesMax, the receive records the
-// send time of only some of those messages. The statistics must still report the oldest message correctly.
+// Each group caches the send time of its first message. The receive below leaves a large message at the front of every group, and
+// headBytesMax prevents it from refreshing all of those times. GetQueue must still report the oldest send time.
 func TestStatisticsBehindLargeMessages(t *testing.T) {
 	t.Parallel()
 	const groups = 40
@@ -159,7 +159,8 @@ func TestStatisticsBehindLargeMessages(t *testing.T) {
 		n.send(of(strconv.Itoa(i), "small")...)
 	}
 	oldest := n.Time + 1
-	for i := groups - 1; i >= 0; i-- { // send in reverse order, so that the oldest message is in the lane that is saved last
+	// Send in reverse order, so that the oldest message is in the group that the receive updates last.
+	for i := groups - 1; i >= 0; i-- {
 		n.Time++
 		n.send(of(strconv.Itoa(i), strings.Repeat("x", 256<<10))...)
 	}

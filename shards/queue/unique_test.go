@@ -21,8 +21,8 @@ func only(body string, until flotillav1.UniqueUntil) *flotillav1.NewMessage {
 	return &flotillav1.NewMessage{Body: []byte(body), UniqueKey: "k", UniqueUntil: until}
 }
 
-// keptOut sends another message with the key "k". It returns the ID of the key's holder if the message was a
-// duplicate, and otherwise 0.
+// keptOut sends another message with the unique key "k". If the message is dropped as a duplicate, it returns the ID of the existing
+// message with that key. Otherwise, it returns 0.
 func (n *namespace) keptOut(until flotillav1.UniqueUntil) uint64 {
 	n.t.Helper()
 	sent := n.send(only("another", until))[0]

@@ -77,7 +77,7 @@ func TestLargeMessagesRequireOptIn(t *testing.T) {
 	require.Equal(t, flotillav1.Reason_REASON_TOO_LARGE, results[1].GetError().GetInfo().GetReason())
 }
 
-func TestCameBackLookupFindsOnlyReturnedMessages(t *testing.T) {
+func TestLookupOfRequeuedMessagesSkipsNewMessagesAndOtherGroups(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	sent := n.send(of("g", "back", "never received")...)
@@ -89,7 +89,7 @@ func TestCameBackLookupFindsOnlyReturnedMessages(t *testing.T) {
 	require.Equal(t, []bool{true, false, false}, []bool{found(sent[0].GetId(), "g"), found(sent[0].GetId(), "other"), found(sent[1].GetId(), "g")})
 }
 
-func TestCameBackSearchIsLimited(t *testing.T) {
+func TestLookupOfRequeuedMessagesHasAScanLimit(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Delay: durationpb.New(time.Hour)})
 	var last uint64

@@ -17,7 +17,7 @@ func (n *namespace) receiveOnLease(limit uint32, requestID string) []*flotillav1
 	return do[*flotillav1.ReceiveMessagesResponse](n, req).GetMessages()
 }
 
-// finish fires the due timers, and restores the normal work budget per step.
+// finish fires the due timers, and then removes the artificial overhead that forced the queue to work in small steps.
 func (n *namespace) finish() {
 	n.pass(0)
 	n.Overhead = 0
@@ -102,7 +102,7 @@ func TestDeferredAcknowledgmentIsFinal(t *testing.T) {
 	}
 }
 
-func TestLaggingReleaseKeepsFIFOOrder(t *testing.T) {
+func TestDelayedMessagesKeepFIFOOrderWhenTheirTimerLags(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true, Delay: durationpb.New(time.Second)})
 	n.OldLevel = work.Level - 1
@@ -118,7 +118,7 @@ func TestLaggingReleaseKeepsFIFOOrder(t *testing.T) {
 	require.Equal(t, "a b c d e f g h i", bodies(n.receiveOnLease(10, "")))
 }
 
-func TestReleaseContinuesAfterTheClockIsSetBack(t *testing.T) {
+func TestDelayedMessagesBecomeReadyAfterTheClockIsSetBack(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.send(text("a", "b", "c")...)

@@ -49,7 +49,7 @@ func (m model) step(random *rand.Rand) func(logs) error {
 		return func(l logs) error {
 			return l.SaveSnapshots([]raftpb.Update{{ShardID: shard, ReplicaID: 1, Snapshot: raftpb.Snapshot{Index: k.snapshot}}})
 		}
-	// Shard 1 never drops its entries, so the tidier has to move them out of old segments.
+	// Shard 1 never calls RemoveEntriesTo, so the background cleanup has to move its entries out of old segments.
 	case choice < 14 && k.snapshot >= k.first && shard > 1:
 		upTo := k.first + random.Uint64N(k.snapshot-k.first+1)
 		k.first, k.entries = upTo+1, k.entries[upTo+1-k.first:]

@@ -29,8 +29,8 @@ type memory struct {
 type memoryFile struct {
 	dir             *memory
 	present, synced []byte
-	// dropped holds the offsets of the sectors that a failed sync has marked clean, as Linux does. They are still readable, but
-	// later syncs skip them until they are written again.
+	// dropped holds the offsets of the sectors whose sync has failed. As in the Linux page cache, those sectors stay readable but
+	// count as clean, so later syncs skip them until they are written again.
 	dropped map[int]bool
 }
 

@@ -73,7 +73,7 @@ func TestLogThatEndsEarlyIsDamaged(t *testing.T) {
 	}
 }
 
-func TestLengthLagsByLessThanASecondUnderLoad(t *testing.T) {
+func TestLengthFileIsLessThanASecondBehindUnderLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := newMemory()
 		// With the usual sizes the log stays in one segment, so the only syncs are those of the writes and of the length file.
@@ -127,8 +127,8 @@ func TestTornTailIsLoggedAndCounted(t *testing.T) {
 	})
 }
 
-// An unusable length file must not be reported as damage. For example, the file becomes outdated after a downgrade to a version
-// that does not maintain it.
+// The length file records where the log ends. If that file is missing, corrupt or outdated, the log must still open. For example,
+// the file becomes outdated after a downgrade to a version that does not maintain it.
 func TestUnusableLengthFileIsNotReportedAsDamage(t *testing.T) {
 	for name, change := range map[string]func(dir *memory, outdated []byte){
 		"missing":  func(d *memory, _ []byte) { delete(d.names, lengthName) },

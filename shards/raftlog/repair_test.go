@@ -38,7 +38,7 @@ func sampleLog(t *testing.T, sealed bool) (dir *memory, file string, places []pl
 	), 1))
 	s := l[0]
 	file, places = s.active.name(), s.replica(replicaID{1, 1}).places
-	s.stopTidier() // the tidier would otherwise move the entries
+	s.stopTidier() // the background cleanup would otherwise move the entries
 	if sealed {
 		require.NoError(t, s.prepareNext(2))
 		require.NoError(t, s.rotate())

@@ -45,7 +45,7 @@ func TestScrubRepairsALogInUse(t *testing.T) {
 
 				reader, err := openReader(path)
 				require.NoError(t, err)
-				require.True(t, reader.Damage != nil || reader.CheckEntries(1, 1) != nil, "a start would find it too")
+				require.True(t, reader.Damage != nil || reader.CheckEntries(1, 1) != nil, "the startup check also detects the damage")
 				require.NoError(t, reader.Close())
 
 				found := scrub()

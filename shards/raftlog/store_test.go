@@ -188,7 +188,8 @@ func TestSegmentCleanupDoesNotRewriteEntriesEndlessly(t *testing.T) {
 			last++
 			fill(t, l, 1, last, last, size)
 		}
-		for range 4 { // this creates files of twice the segment size, which are later released as spare files
+		// Create four files of twice the segment size. The log reuses them once their entries have been removed.
+		for range 4 {
 			for s := l[0]; s.tail < s.full*7/8 || s.tail >= s.full; {
 				add(3 << 10)
 			}
@@ -265,8 +266,8 @@ func TestDamagedEntryIsNotReturned(t *testing.T) {
 	})
 }
 
-// Tenants control the bytes of log entries, and therefore the old contents of a reused file. The store must never mistake those
-// old contents for batches.
+// A reused segment file still contains old entries, whose bytes tenants control. Those bytes must never be parsed as valid write
+// batches, so each batch starts with a random salt that is unique to its segment.
 func TestOldEntryBytesAreNotMistakenForBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := newMemory()

@@ -35,7 +35,8 @@ func resolve(t proceduretest.T, n *proceduretest.Namespace) *flotillav1.ResolveS
 	return proceduretest.Must[*flotillav1.ResolveServiceResponse](t, n, &flotillav1.ResolveServiceRequest{Service: "orders"})
 }
 
-// listed formats the IDs of the resolved instances. "?" marks a doubtful instance.
+// listed formats the IDs of the resolved instances. "?" marks a doubtful instance, which is still listed although its lease has
+// ended.
 func listed(t proceduretest.T, n *proceduretest.Namespace) string {
 	t.Helper()
 	var ids []string
@@ -107,7 +108,7 @@ func TestLateRequestsDoNotRestoreInstances(t *testing.T) {
 	proceduretest.Must[*flotillav1.SetHealthResponse](t, n, &flotillav1.SetHealthRequest{Service: "orders", Id: "a", Token: other})
 }
 
-// When a registration ends for any reason, its waiters are signaled and learn whether it was replaced (V4).
+// When a registration ends for any reason, blocked AwaitInstance calls wake up and report whether it was replaced.
 func TestEndedRegistrationsAreSignaled(t *testing.T) {
 	t.Parallel()
 	n := proceduretest.New(registry.Procedure())
@@ -178,7 +179,8 @@ func TestResolveFilters(t *testing.T) {
 	require.EqualValues(t, 2, services[0].GetHealthy())
 }
 
-// If too many instances disappear at once, the network is the likely cause, so they stay listed as doubtful.
+// If the leases of too many instances expire at once, a network failure is the likely cause. The instances therefore stay listed,
+// with their Doubtful flag set.
 func TestInstancesStayListedAfterAMassExpiry(t *testing.T) {
 	t.Parallel()
 	n := proceduretest.New(registry.Procedure())

@@ -71,15 +71,15 @@ func TestClockStopsUnlessItIsExtended(t *testing.T) {
 	require.EqualValues(t, 1005, c.NowMS())
 }
 
-func TestClockTakesAnyNumberOfMilliseconds(t *testing.T) {
+func TestClockDoesNotOverflow(t *testing.T) {
 	t.Parallel()
 	c := replica.NewClock(1, (&fakeTime{}).monotonic)
 	c.Observe(0, 1<<64-1)
 	require.Greater(t, c.NowMS(), uint64(1)<<40)
 }
 
-// TestClockNeverRunsFasterThanTime checks C1 under random leader changes, restarts and apply delays. No entry's clock may be
-// further ahead of an earlier entry's than the real time between them, or a lease could expire early.
+// TestClockNeverRunsFasterThanTime simulates random leader changes, restarts and apply delays. Between any two log entries, the
+// shard clock must not advance by more than the real time, or a lease could expire early.
 func TestClockNeverRunsFasterThanTime(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -107,7 +107,8 @@ func TestClockNeverRunsFasterThanTime(t *testing.T) {
 		for i := range nodes {
 			restart(i)
 		}
-		machine, ahead := int64(0), int64(math.MaxInt64) // ahead is the smallest lead of the machine's clock over real time
+		// machine is the state machine's clock, and ahead is the smallest difference so far between that clock and the elapsed time.
+		machine, ahead := int64(0), int64(math.MaxInt64)
 		for range 200 {
 			f.now += time.Duration(rng.Int64N(int64(50 * time.Millisecond)))
 			passed := int64((f.now - start) / time.Millisecond)

@@ -201,8 +201,8 @@ func anyLog(t *rapid.T) [][]byte {
 	return log
 }
 
-// This test checks R1 and R4. The same log must produce the same bytes and responses, however it is split into batches. That also
-// holds if the process crashes and loses unflushed data, or if the replica receives a snapshot halfway.
+// The same log must produce the same stored bytes and responses, however it is split into batches. That also holds if the process
+// crashes and loses unflushed data, or if the replica receives a snapshot halfway.
 func TestSameLogGivesTheSameStateOverCrashesAndSnapshots(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {

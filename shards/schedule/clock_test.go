@@ -28,8 +28,8 @@ func TestScheduleCreatedWithAWrongClockRuns(t *testing.T) {
 	}
 }
 
-// No due time runs twice, even if the runs happen before and after an upgrade, and the times that have run form more separate
-// ranges than a schedule can store.
+// After the clock is set back, a schedule must not repeat a run, including a run from before an upgrade. A schedule remembers past
+// runs as a limited number of time ranges, and the test exceeds that limit by missing every other run.
 func TestNoDueTimeRunsTwice(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, "2026-01-01T00:00:00Z")

@@ -119,12 +119,12 @@ func TestSchedulesHandleDaylightSavingChanges(t *testing.T) {
 		{"in a gap", "30 2 * * *", "Europe/Berlin", "2026-03-28T12:00:00Z", "03-29 03:00 +0200, 03-30 02:30 +0200"},
 		{"in a gap, from within that day", "30 2 * * *", "Europe/Berlin", "2026-03-29T00:59:59Z", "03-29 03:00 +0200, 03-30 02:30 +0200"},
 		{"at the end of a gap", "0 2,3 * * *", "Europe/Berlin", "2026-03-28T12:00:00Z", "03-29 03:00 +0200, 03-30 02:00 +0200, 03-30 03:00 +0200"},
-		{"what comes twice", "30 2 * * *", "Europe/Berlin", "2026-10-24T12:00:00Z", "10-25 02:30 +0200, 10-26 02:30 +0100"},
-		{"what comes twice, after the first", "30 2 * * *", "Europe/Berlin", "2026-10-25T00:30:00Z", "10-26 02:30 +0100"},
+		{"a repeated hour", "30 2 * * *", "Europe/Berlin", "2026-10-24T12:00:00Z", "10-25 02:30 +0200, 10-26 02:30 +0100"},
+		{"a repeated hour, after its first occurrence", "30 2 * * *", "Europe/Berlin", "2026-10-25T00:30:00Z", "10-26 02:30 +0100"},
 		{"every half an hour, over a gap", "*/30 * * * *", "Europe/Berlin", "2026-03-29T00:20:00Z", "03-29 01:30 +0100, 03-29 03:00 +0200, 03-29 03:30 +0200"},
 		{"every half an hour, twice", "*/30 * * * *", "Europe/Berlin", "2026-10-25T00:20:00Z", "10-25 02:30 +0200, 10-25 02:00 +0100, 10-25 02:30 +0100, 10-25 03:00 +0100"},
 		{"half an hour's change", "15 2 * * *", "Australia/Lord_Howe", "2026-10-02T20:00:00Z", "10-04 02:30 +1100, 10-05 02:15 +1100"},
-		{"a day that there was none of", "0 12 * * *", "Pacific/Apia", "2011-12-29T00:00:00Z", "12-29 12:00 -1000, 12-31 00:00 +1400, 12-31 12:00 +1400"},
+		{"a day that the time zone skipped", "0 12 * * *", "Pacific/Apia", "2011-12-29T00:00:00Z", "12-29 12:00 -1000, 12-31 00:00 +1400, 12-31 12:00 +1400"},
 		{"no zone", "@daily", "", "2026-03-28T12:00:00Z", "03-29 00:00 +0000"},
 		{"seconds", "30 0 0 1 1 *", "UTC", "2026-03-28T12:00:00Z", "01-01 00:00 +0000"},
 		{"Sunday is 0 and 7", "0 0 * * 7", "", "2026-12-19T12:00:00Z", "12-20 00:00 +0000, 12-27 00:00 +0000"},
@@ -134,7 +134,7 @@ func TestSchedulesHandleDaylightSavingChanges(t *testing.T) {
 		{"the 10th if it is on an even day of the week", "0 0 10 * */2", "", "2026-12-20T12:00:00Z", "01-10 00:00 +0000, 04-10 00:00 +0000, 06-10 00:00 +0000"},
 		{"odd dates, and Mondays", "0 0 1-31/2 * 1", "", "2026-12-20T12:00:00Z", "12-21 00:00 +0000, 12-23 00:00 +0000, 12-25 00:00 +0000, 12-27 00:00 +0000, 12-28 00:00 +0000"},
 		{"the 1st of January if it is a Monday, in ten years", "0 0 */31 1 1", "", "2035-01-02T00:00:00Z", "01-01 00:00 +0000"},
-		{"typed with care for nothing", "\ufeff 0\t0 *  * SUN\r\n", "", "2026-12-19T12:00:00Z", "12-20 00:00 +0000"},
+		{"byte order mark and extra whitespace", "\ufeff 0\t0 *  * SUN\r\n", "", "2026-12-19T12:00:00Z", "12-20 00:00 +0000"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -383,8 +383,8 @@ func TestSchedulesEnd(t *testing.T) {
 	require.Empty(t, n.Rows)
 }
 
-// A schedule that was created before an upgrade keeps the old meaning of day fields with a step, such as */2, until the schedule
-// is stored again.
+// Up to feature level 8, "0 0 */2 * 1" meant odd dates or Mondays. It now means odd dates that are Mondays. A schedule from before
+// the upgrade keeps the old meaning until it is stored again.
 func TestLegacyCronDayStepsApplyUntilTheScheduleIsUpdated(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, "2026-12-20T12:00:00Z")
@@ -454,7 +454,7 @@ func TestRunHistoryDropsItsOldestEntries(t *testing.T) {
 	runs := do[*flotillav1.ListRunsResponse](n, &flotillav1.ListRunsRequest{Name: "s"}).GetRuns()
 	require.Len(t, runs, 100)
 	require.EqualValues(t, 150, runs[0].GetNumber())
-	require.Len(t, n.Rows, 102, "the ledger, the state and the spans")
+	require.Len(t, n.Rows, 102, "100 history entries, the schedule's state, and the time ranges that have run")
 	do[*flotillav1.DeleteScheduleResponse](n, &flotillav1.DeleteScheduleRequest{Name: "s"})
 	require.Empty(t, n.Rows)
 }

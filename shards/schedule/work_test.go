@@ -13,7 +13,7 @@ import (
 func TestIncrementalCatchUpProducesTheSameRuns(t *testing.T) {
 	t.Parallel()
 	catchUp := func(level uint32) string {
-		n := newNamespace(t, "2026-03-29T00:30:00Z") // clocks change half an hour later
+		n := newNamespace(t, "2026-03-29T00:30:00Z") // daylight saving time starts half an hour later
 		n.OldLevel, n.Overhead = level, work.SliceUnits
 		s := cron("*/10 * 0-22 * * *", "Europe/Berlin")
 		s.CatchUp, s.Overlap = new(uint32(7)), flotillav1.Overlap_OVERLAP_ALLOW

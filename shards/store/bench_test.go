@@ -54,8 +54,8 @@ func benchPut(b *testing.B, ns mvcc.Writer, n uint64, rev mvcc.Revision, value [
 	}
 }
 
-// BenchmarkPut measures the apply path of one put: a head lookup, writing a version and an event, and its share of committing a
-// batch of 2000 puts.
+// BenchmarkPut measures the store's work for one put: looking up the key's current metadata, writing a version and an event, and a
+// share of committing a batch of 2,000 puts.
 func BenchmarkPut(b *testing.B) {
 	for _, test := range []struct {
 		name      string

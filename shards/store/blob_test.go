@@ -24,7 +24,8 @@ func valuesAt(t *testing.T, view *View, at mvcc.Revision, descending bool) (valu
 	return values
 }
 
-// Value separation can be enabled on an existing store, and the existing data stays readable.
+// Pebble's value separation, which keeps values in blob files, can be enabled on an existing store. The existing data stays
+// readable, but a release that predates blob files can no longer open the store.
 func TestEnablingValueSeparation(t *testing.T) {
 	t.Parallel()
 	files := vfs.NewMem()

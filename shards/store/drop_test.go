@@ -78,7 +78,8 @@ func TestDroppedNamespaceLeavesNothing(t *testing.T) {
 	}
 }
 
-// A batch buffers its events separately until it commits. DropNamespace must delete those events too.
+// A batch buffers its events until it commits. DropNamespace must also delete the events that the same batch has written so far, but
+// not later events.
 func TestDropHidesTheEventsOfItsBatch(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))

@@ -108,8 +108,8 @@ func (p *process) do(write func() error) error {
 	return write()
 }
 
-// link records that the directory entry with the given name has been written again. If the entry was linked or renamed from
-// another file, the first argument is that file's path. Otherwise, it is empty.
+// link updates the simulated disk after the directory entry name was created, replaced or removed. For a link or rename, from is the
+// source path, whose lost byte range the entry inherits. Otherwise, from is empty.
 func (p *process) link(from, name string) {
 	delete(p.cache.unwritten, name)
 	delete(p.cache.unremoved, name)
@@ -161,16 +161,17 @@ func (f *processFile) Sync() error {
 
 func (f *processFile) SyncData() error { return f.Sync() }
 
-// This test runs once for each sync that a store makes in its lifetime, and makes that sync fail. The simulated process exits at
-// the first error and restarts. All data that the restarted store can read and has flushed must then survive a reboot (S6).
+// This test runs once for each sync that a store makes in its lifetime, and makes that sync fail. The simulated process exits at the
+// first error and restarts, with the unsynced data still in the page cache. Whatever the restarted store can read after a flush must
+// then survive a reboot.
 func TestFailedSyncIsNeverTrusted(t *testing.T) {
 	t.Parallel()
 	from := openStore(t, testConfig(vfs.NewMem()))
 	fill(t, from.Shard(2), 10, "restored")
 	stream := streamOf(t, from.Shard(2))
 
-	// live runs one process lifetime, and returns at the first error. After an error, the store is not closed, because Pebble may
-	// still hold its locks and Close could block.
+	// live simulates one run of the process, from opening the store to closing it. At the first error, it returns without closing
+	// the store, because Pebble may still hold its locks and Close could block.
 	live := func(t *testing.T, p *process, life int) error {
 		t.Helper()
 		defer p.exit()

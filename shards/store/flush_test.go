@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// fakeFlushes lets a test end flushes one by one.
+// fakeFlushes is a flusher that does not use Pebble. A test completes a flush by closing that flush's channel in begun.
 type fakeFlushes struct {
 	*flusher
 	begun     []chan struct{}

@@ -39,7 +39,7 @@ func TestSortedImportSkipsLookups(t *testing.T) {
 	})
 }
 
-func TestGapsHideNoKey(t *testing.T) {
+func TestCachedEmptyKeyRangesHideNoKey(t *testing.T) {
 	t.Parallel()
 	sh := openStore(t, testConfig(vfs.NewMem())).Shard(1)
 	key := rapid.Map(rapid.SliceOfN(rapid.SampledFrom([]byte{0, versionSuffixBytes, 'a', 0xff}), 1, 3), func(b []byte) string { return string(b) })

@@ -82,8 +82,8 @@ func TestHeadDescribesTheNewestVersion(t *testing.T) {
 	})
 }
 
-// A discarded batch must evict the heads that it wrote from the head cache. It must do so before it frees the memory that holds
-// its keys, because the batches of other shards reuse that memory immediately.
+// The head cache holds the metadata of each key's newest version. A discarded batch must evict the entries that it wrote, before it
+// frees the memory that holds their keys. The batches of other shards reuse that memory immediately.
 func TestDiscardedBatchLeavesNoHeads(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(vfs.NewMem())
@@ -130,7 +130,7 @@ func TestDiscardedBatchLeavesNoHeads(t *testing.T) {
 	others.Wait()
 }
 
-// Looking up a cached head does not read from Pebble.
+// If the metadata of a key's newest version is cached, Head does not read from Pebble.
 func TestCachedHeadNeedsNoStorageRead(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))

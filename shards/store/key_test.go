@@ -30,7 +30,8 @@ func (p place) compare(q place) int {
 		cmp.Compare(p.Shard, q.Shard), cmp.Compare(p.NS, q.NS), bytes.Compare(p.Key, q.Key), cmp.Compare(q.Rev, p.Rev))
 }
 
-// awkward generates bytes that collide with sentinels, suffix lengths and range bounds.
+// awkward generates keys from bytes that have a special meaning in the key encoding, such as the separator 0x00, the suffix length
+// 0x09 and the upper bound 0xff.
 func awkward() *rapid.Generator[[]byte] {
 	return rapid.SliceOfN(rapid.SampledFrom([]byte{0x00, 0x01, 0x09, 0x0a, 'a', 0xfe, 0xff}), 0, 12)
 }
@@ -62,7 +63,7 @@ func TestVersionKeysKeepTheOrder(t *testing.T) {
 		require.Equal(t, p.Rev, rev)
 		require.True(t, bytes.Equal(p.Key, key))
 
-		// A bare prefix sorts before all of its versions, and after all versions of smaller keys.
+		// A key without a revision suffix sorts before all versions of that key, and after all versions of smaller keys.
 		prefix := appendRow(nil, q.Shard, q.NS, machine.TableVersions, q.Key)
 		q.Rev = 1<<64 - 1
 		require.Equal(t, p.compare(q) < 0, compareKeys(a, prefix) < 0)

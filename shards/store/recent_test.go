@@ -72,8 +72,9 @@ func TestLookupsSeeWhatScansSee(t *testing.T) {
 	background.Wait()
 }
 
-// A flush must not start between the time that a commit records its keys in recents and the time that the commit takes effect.
-// Such a flush would remove the keys from recents without having written their rows to tables.
+// recents tracks the keys that may be in a memtable, so that lookups of other keys can skip the memtables. A flush must not start
+// while a commit has recorded its keys there but has not taken effect. That flush would clear the keys although their rows are not
+// in any table yet.
 func TestSealingWaitsForCommits(t *testing.T) {
 	t.Parallel()
 	r := newRecents(memTableBytesMin)
@@ -90,14 +91,14 @@ func TestSealingWaitsForCommits(t *testing.T) {
 	require.False(t, (*r.generations.Load())[0].has(12345))
 }
 
-func TestLookupsPinTheGenerationsOfTheirState(t *testing.T) {
+func TestLookupsReopenTheIteratorIfTheRecentKeySetsChange(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
 	opened := 0
 	l, err := s.recents.lookups(func() (*pebble.Iterator, error) {
 		if opened++; opened == 1 {
-			// Start a new generation while the iterator is being opened. The iterator could see a commit whose keys are recorded
-			// only in that generation, so lookups must notice the change and open the iterator again.
+			// Start a new set of recently written keys while the iterator is being opened. The iterator could see a commit whose
+			// keys are only in the new set, so lookups must notice the change and reopen the iterator.
 			s.recents.seal()
 		}
 		return s.db.NewIter(nil)

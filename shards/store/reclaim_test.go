@@ -47,7 +47,7 @@ func reclaimAll(t *testing.T, s *Store, urgent bool) (worked int) {
 	}
 }
 
-// later backdates the recorded deletions, so that the quiet period and any retry delay have passed.
+// later simulates the passing of time, so that Reclaim no longer waits for more deletions or for a retry delay.
 func later(s *Store) {
 	s.garbage.mu.Lock()
 	defer s.garbage.mu.Unlock()
@@ -101,7 +101,7 @@ func TestReclaimManySmallNamespaces(t *testing.T) {
 	require.NotZero(t, reclaimAll(t, s, false))
 	later(s)
 	reclaimAll(t, s, false)
-	require.InDelta(t, 100*64<<10, tablesSize(t, s), 1<<20, "only the neighboring namespace's data remains")
+	require.InDelta(t, 100*64<<10, tablesSize(t, s), 1<<20, "only the neighboring shard's data remains")
 }
 
 // Space is reclaimed after a restart, even though the in-memory record of deletions is lost.

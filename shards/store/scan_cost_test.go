@@ -33,8 +33,8 @@ func newKeySpace(tb testing.TB) *keySpace {
 	return &keySpace{tb: tb, shard: s.Shard(1), state: mvcc.NewState(), hooks: mvcctest.NewHooks()}
 }
 
-// apply commits a batch, and waits for the background scans for deleted rows (surveys) to finish. It returns the batch's
-// Skipped count.
+// apply commits a batch, and waits for the background scans that find ranges of deleted rows. It returns Batch.Skipped, which
+// measures the batch's overhead, such as stepping over deleted rows.
 func (k *keySpace) apply(f func(b *Batch)) (skipped int) {
 	commit(k.tb, k.shard, func(b *Batch) { f(b); skipped = b.Skipped() })
 	k.awaitSurveys()
@@ -50,7 +50,7 @@ func (k *keySpace) awaitSurveys() {
 	}, waitMax, waitTick)
 }
 
-// forget empties the memtables and caches, as a restart does.
+// forget flushes the memtables, and clears the cached key metadata and deleted ranges, as a restart would.
 func (k *keySpace) forget() {
 	require.NoError(k.tb, k.shard.spans.replace(k.shard.store.flush))
 	k.shard.store.heads.Clear()
@@ -142,7 +142,7 @@ func TestScansSkipDeletedKeys(t *testing.T) {
 				}
 				require.Less(t, k.apply(lock), 100*locks, "even the first scan is cheap")
 				k.forget()
-				require.Less(t, k.apply(lock), 3*keys+100*locks, "one scan passes the deleted keys")
+				require.Less(t, k.apply(lock), 3*keys+100*locks, "only the first scan steps over the deleted keys")
 				require.Less(t, k.readInView(req), 100)
 				k.forget()
 				k.readInView(req)

@@ -179,7 +179,8 @@ func readScrubKeys(t *testing.T, s *Store) (errs []error) {
 	return errs
 }
 
-func TestDamagedReadsFailAndNameTheFile(t *testing.T) { // checks invariant S7
+// A read of a corrupt file must return either the correct data or an error that identifies the file (invariant S7).
+func TestDamagedReadsFailAndNameTheFile(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		im := newScrubImage(t)
 		for _, name := range []string{im.last(tableSuffix), im.last(blobSuffix)} {

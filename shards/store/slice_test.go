@@ -23,7 +23,7 @@ func sliceHashes(t *testing.T, sh *Shard) (hashes []Hash) {
 	}
 }
 
-func TestSlicesCoverAllRowsButResponses(t *testing.T) {
+func TestRowHashesCoverAllTablesExceptStoredResponses(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
 	set := func(shard uint64, table Table, value string) {
@@ -53,7 +53,7 @@ func TestSlicesCoverAllRowsButResponses(t *testing.T) {
 	require.NoError(t, view.Close())
 }
 
-func TestMismatchSurvivesACrashButNotDestroy(t *testing.T) {
+func TestRecordedHashMismatchSurvivesACrashButNotDestroy(t *testing.T) {
 	t.Parallel()
 	files := vfs.NewCrashableMem()
 	sh := openStore(t, testConfig(files)).Shard(1)

@@ -165,8 +165,8 @@ func (v spanVersion) check(t *testing.T, rng *rand.Rand, it mvcc.VersionIterator
 	}
 }
 
-// Scans skip spans, which are key ranges known to have no live rows. They must still return the same rows as a model (S8),
-// whether the spans were found by batches, by old views or by concurrent background surveys.
+// Scans skip spans, which are key ranges known to have no live rows. Scans must still return the same rows as a reference model,
+// whether the spans were found by batches, by old views or by concurrent background scans.
 func TestSpansMatchModel(t *testing.T) {
 	t.Parallel()
 	for seed := range 8 {
@@ -213,7 +213,8 @@ func TestSpansMatchModel(t *testing.T) {
 	}
 }
 
-// One live row moves among deleted rows. Every view must find it, including those that are opened during a commit.
+// Each commit deletes the only live row and creates another. Every view must find exactly one row, even if the view is opened during
+// a commit.
 func TestViewsOverlappingCommitsMissNoRows(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))

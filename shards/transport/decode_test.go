@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// panicked is a substring of every runtime panic's message.
+// panicked is the text by which tests recognize an error that came from a recovered runtime panic, such as an index out of range.
 const panicked = "runtime error"
 
 // A frame's buffer is reused for the next frame, so decoded messages must not share its memory. This test verifies that
@@ -37,7 +37,7 @@ func TestDecodedMessagesDoNotAliasTheBuffer(t *testing.T) {
 	require.Equal(t, want, encode(t, &gotChunk))
 }
 
-// Input that is cheap to send but expensive to decode is rejected.
+// A batch with too many messages or entries is rejected. Empty messages take only a few bytes to send, but much memory to decode.
 func TestCountsAreBounded(t *testing.T) {
 	t.Parallel()
 	field := func(tag byte, inner []byte) []byte {

@@ -12,7 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// FuzzHello checks that a parsed hello encodes to the same bytes, and that the parser reads nothing beyond it.
+// FuzzHello fuzzes the parser for the hello, the first message of the handshake. A parsed hello must encode to exactly the bytes
+// that the parser consumed.
 func FuzzHello(f *testing.F) {
 	f.Add(hello{kind: kindMessages, cluster: "c", from: "a", to: "b"}.encode())
 	f.Add(hello{kind: 9, cluster: strings.Repeat("c", idBytesMax), from: "a", to: "b"}.encode())
@@ -28,7 +29,7 @@ func FuzzHello(f *testing.F) {
 	})
 }
 
-// FuzzAnswer runs the same checks as FuzzHello on the response to a hello.
+// FuzzAnswer checks that a parsed handshake response encodes to exactly the bytes that the parser consumed.
 func FuzzAnswer(f *testing.F) {
 	f.Add(answer{}.encode())
 	f.Add(answer{otherNode, strings.Repeat("why", 100)}.encode())

@@ -84,7 +84,7 @@ func TestGarbageInsteadOfAHello(t *testing.T) {
 	}
 }
 
-// A hello with an unknown kind or version is rejected with an explanation.
+// A handshake with an unknown connection kind or protocol version is rejected with an explanation.
 func TestUnknownHellosAreAnswered(t *testing.T) {
 	t.Parallel()
 	b := startNode(t, newDirectory(), "b", nil)

@@ -11,8 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Each kind of mismatch between two nodes is reported by the dialing node, counted on both nodes, and closes only that connection.
-func TestRefusals(t *testing.T) {
+// Each misconfiguration makes the connection attempt fail with an error that explains the cause. The dialing node logs the failure
+// once and counts every attempt. The other node counts the attempts that reach it.
+func TestMisconfiguredConnectionsAreRejected(t *testing.T) {
 	t.Parallel()
 	ca, foreign := newAuthority(t), newAuthority(t)
 	with := func(from *authority, change func(*x509.Certificate)) func(*Config) {

@@ -18,7 +18,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// reading runs simulated long reads, each of which takes one second.
+// reading wraps the concurrency limiter Turns. It runs simulated long reads of one second each, and records the order in which they
+// start.
 type reading struct {
 	*Turns
 	started []string
@@ -55,7 +56,7 @@ func (r *reading) requireEmpty(t *testing.T) {
 	require.Zero(t, r.ready.Len())
 }
 
-func TestTenantsTakeTurns(t *testing.T) {
+func TestTenantsGetSlotsRoundRobin(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := &reading{Turns: New(1)}
@@ -113,7 +114,7 @@ func TestVeryLongReadsDoNotBlockShorterReadsOfOtherTenants(t *testing.T) {
 		_, err = r.Briefly(t.Context(), "c", read("c0", 2*longChecks))
 		require.ErrorIs(t, err, ErrLong)
 		_, err = r.Briefly(t.Context(), "b", read("b1", longChecks/2))
-		require.ErrorIs(t, err, ErrLong, "a tenant has only one turn at a time, across both kinds of reads")
+		require.ErrorIs(t, err, ErrLong, "a tenant has only one slot at a time, for long and very long reads together")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err = r.AtLength(ctx, "c", 2, read("c0", 2*longChecks))
@@ -140,7 +141,7 @@ func TestTenantHoldsOneSlotAtATime(t *testing.T) {
 		}
 		go r.begin(t.Context(), "b", "b0", nil)
 		synctest.Wait()
-		require.Equal(t, []string{"a0", "b0"}, r.names(), "the third turn stays free")
+		require.Equal(t, []string{"a0", "b0"}, r.names(), "the third slot stays free")
 		time.Sleep(5 * time.Second) //nolint:forbidigo // this sleeps on synctest's fake clock
 		synctest.Wait()
 		require.Equal(t, []string{"a0", "b0", "a1", "a2"}, r.names())
@@ -148,7 +149,7 @@ func TestTenantHoldsOneSlotAtATime(t *testing.T) {
 	})
 }
 
-func TestReadThatTurnsOutToBeLong(t *testing.T) {
+func TestReadNeedsASlotOnlyOnceItBecomesLong(t *testing.T) {
 	t.Parallel()
 	r := New(1)
 	read := func(checks int) ReadFunc {
@@ -163,10 +164,10 @@ func TestReadThatTurnsOutToBeLong(t *testing.T) {
 	}
 
 	_, err := r.Briefly(t.Context(), "a", read(5*shortChecks))
-	require.NoError(t, err, "the read takes the free turn")
-	require.True(t, r.Try("a"), "the read released its turn")
+	require.NoError(t, err, "the read takes the free slot")
+	require.True(t, r.Try("a"), "the read released its slot")
 	_, err = r.Briefly(t.Context(), "b", read(shortChecks-1))
-	require.NoError(t, err, "a short read needs no turn")
+	require.NoError(t, err, "a short read needs no slot")
 	_, err = r.Briefly(t.Context(), "b", read(shortChecks))
 	require.ErrorIs(t, err, ErrLong)
 	require.Len(t, r.lines, 1)
@@ -217,7 +218,7 @@ func TestCanceledReadLeavesTheQueue(t *testing.T) {
 
 		time.Sleep(3 * time.Second) //nolint:forbidigo // this sleeps on synctest's fake clock
 		synctest.Wait()
-		require.Contains(t, r.names(), "c0", "an abandoned turn passes to the next waiter")
+		require.Contains(t, r.names(), "c0", "an abandoned slot passes to the next waiter")
 		require.NotContains(t, r.names(), "b0")
 		r.requireEmpty(t)
 	})
@@ -284,7 +285,8 @@ func TestFullQueuesDoNotLockOutNewTenants(t *testing.T) {
 	})
 }
 
-// This test checks the invariants U1 to U3 against a simple model, for random sequences of operations.
+// This test starts, finishes and cancels reads at random. Running reads must never exceed the limit, and each tenant runs one read
+// at a time, in FIFO order. No slot may stay free while a read could use it, and idle tenants must use no memory.
 func TestTurnsProperties(t *testing.T) {
 	t.Parallel()
 	type waits struct {
@@ -320,7 +322,7 @@ func TestTurnsProperties(t *testing.T) {
 		t.Repeat(map[string]func(*rapid.T){
 			"take": func(t *rapid.T) {
 				tenant := rapid.SampledFrom([]tenancy.TenantID{"a", "b", "c", "d"}).Draw(t, "tenant")
-				// Sometimes skip Try, because in Take a slot can become free between Try and join.
+				// Take calls Try and then join, and a slot can become free in between. Simulate that by sometimes calling only join.
 				if rapid.Bool().Draw(t, "try") && r.Try(tenant) {
 					require.Empty(t, lines[tenant])
 
@@ -370,7 +372,7 @@ func TestTurnsProperties(t *testing.T) {
 						require.NotContains(t, r.lines, tenant)
 					}
 					if running[tenant] == 0 && len(lines[tenant]) > 0 {
-						require.Equal(t, most, r.taken, "a turn is free while a read is waiting")
+						require.Equal(t, most, r.taken, "a slot is free while a read is waiting")
 					}
 				}
 				require.LessOrEqual(t, total, most)

@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Each tenant's limit shrinks as total usage grows, so a tenant that arrives later still gets some capacity.
+// Each tenant's limit on buffered events shrinks as the node's total grows, so a tenant that arrives later can still buffer events.
 func TestTenantsShareNodeCapacity(t *testing.T) {
 	t.Parallel()
 	const most = 64 << 20
@@ -28,7 +28,7 @@ func TestTenantsShareNodeCapacity(t *testing.T) {
 		}
 
 		if tenants == 1 {
-			require.InDelta(t, most, owns[0].bytes.Load(), 200<<10, "a lone tenant has all that it may have")
+			require.InDelta(t, most, owns[0].bytes.Load(), 200<<10, "a single tenant can use its full limit")
 		}
 		require.Less(t, accounts.WaitingBytes(), int64(capacityTenants*most))
 		late, err := accounts.open("late", 0)
@@ -50,13 +50,13 @@ func TestLimitsWhenNodeCapacityIsExhausted(t *testing.T) {
 	accounts.sending.Store(capacityTenants * 100)
 	own, err := accounts.open("t", 0)
 	require.NoError(t, err)
-	require.Negative(t, own.bytes.most(100), "its watches read the history")
+	require.Negative(t, own.bytes.most(100), "the tenant cannot buffer events, so its watches must read from history")
 	s := NewStream(StreamConfig{})
 	defer s.Close()
-	require.False(t, own.sending.full(s, 100), "it waits for nobody else's callers")
+	require.False(t, own.sending.full(s, 100), "a tenant with nothing in flight does not wait for other tenants")
 	own.sending.add(1, 100)
 	require.True(t, own.sending.full(s, 100))
 	own.sending.add(-1, 100)
-	require.Len(t, s.wake, 1, "it is woken by its own")
+	require.Len(t, s.wake, 1, "the stream wakes when its own tenant's response has been sent")
 	require.False(t, own.sending.full(s, 100))
 }

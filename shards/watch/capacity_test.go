@@ -21,9 +21,9 @@ func TestUnreadResponsesBlockRequests(t *testing.T) {
 	}{
 		{"creates", func(c *client, _ int) { c.create(keySpec("a")) }},
 		{"creates that are refused", func(c *client, _ int) { c.Refuse(0, tenancy.ErrPermissionDenied) }},
-		{"cancels of nothing", func(c *client, n int) { c.Cancel(int64(n) + 1) }},
-		{"progress of no watch", func(c *client, n int) { c.Progress(int64(n) + 1) }},
-		{"progress of all watches, which are none", func(c *client, _ int) { c.ProgressAll() }},
+		{"cancellations of unknown watches", func(c *client, n int) { c.Cancel(int64(n) + 1) }},
+		{"progress requests for unknown watches", func(c *client, n int) { c.Progress(int64(n) + 1) }},
+		{"stream-wide progress requests without watches", func(c *client, _ int) { c.ProgressAll() }},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -49,7 +49,7 @@ func TestUnreadResponsesBlockRequests(t *testing.T) {
 				require.NoError(t, err)
 				require.Len(t, answers, 16)
 				synctest.Wait()
-				require.Equal(t, 32, asked, "it is heard again")
+				require.Equal(t, 32, asked, "the stream accepts requests again once its responses are read")
 				gone := errors.New("the caller left")
 				cancel(gone)
 				require.ErrorIs(t, <-ended, gone)

@@ -35,7 +35,7 @@ func TestRevokedCredentialEndsTheWatches(t *testing.T) {
 		require.Equal(t, []string{
 			`1: canceled "the credential is missing or not valid" resume=3 @1`,
 			`2: canceled "the credential is missing or not valid" resume=2 @1`,
-		}, c.next(), "no event is given out any more")
+		}, c.next(), "no event is delivered after the revocation")
 		_, err := c.Next(t.Context(), nil)
 		require.ErrorIs(t, err, tenancy.ErrUnauthenticated)
 
@@ -114,7 +114,8 @@ func TestEndedStreamReturnsItsError(t *testing.T) {
 	require.Zero(t, s.accounts.Watches())
 }
 
-// A watch can fail while Next loads previous values, for example because its namespace moves.
+// A watch can fail while Next loads previous values, for example because its namespace moves. The resume revision must then be that
+// of the first undelivered event.
 func TestWatchResumesAtEventsThatWereNotDelivered(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -146,7 +147,8 @@ func TestReplicaWithoutALeaderRejectsWatchesThatRequireOne(t *testing.T) {
 	c.create(keySpec("a"))
 }
 
-// A lagging watch that stayed on an isolated replica would catch up there, and then miss all changes without an error.
+// EndAll must also cancel watches that are still reading history. On a partitioned replica, such a watch would otherwise catch up
+// and then silently miss all later changes.
 func TestEndAllEndsLaggingWatches(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -20,7 +20,8 @@ import (
 
 const testNamespace tenancy.NamespaceID = 7
 
-// shard is an in-memory replica with one namespace. Writes go through a recorder to a hub, and can be read back as history.
+// shard is an in-memory replica with one namespace. It publishes its writes to watches through a watch.Hub, and also stores them, so
+// that watches can read them as history.
 type shard struct {
 	t        require.TestingT
 	hub      *watch.Hub
@@ -33,8 +34,8 @@ type shard struct {
 	state mvcc.State
 	fail  error // if set, reads return this error
 	reads int
-	// remembers decides whether the store pretends to have cached a version that is about to be replaced. If it is nil, no
-	// version is cached.
+	// remembers simulates the store's version cache. It reports whether looking up a key's previous version is a cache hit. If it is
+	// nil, every lookup misses.
 	remembers func() bool
 	// afterRead is called once after the next read, without the lock.
 	afterRead func()
@@ -169,7 +170,7 @@ func (s *shard) purge() {
 	})
 }
 
-// writeUnseen writes without the recorder, to simulate changes that arrive in a snapshot from another replica.
+// writeUnseen writes to the store without publishing events, to simulate changes that arrive in a snapshot from another replica.
 func (s *shard) writeUnseen(commands ...func(w mvcc.Writer, st *mvcc.State) error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

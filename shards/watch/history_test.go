@@ -37,8 +37,8 @@ func TestAWatchThatBeginsWhileTheStateIsReplaced(t *testing.T) {
 	})
 }
 
-// The feed's cache of recent events must have no gaps (W3), even after a period in which no watch was lagging and nothing was
-// cached.
+// A namespace caches its recent events only while a watch is lagging. When caching stops and later restarts, watches must not miss
+// the events that were written in between.
 func TestRecentEventsHaveNoGapsWhenAWatchLagsAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -71,7 +71,7 @@ func TestRecentEventsHaveNoGapsWhenAWatchLagsAgain(t *testing.T) {
 		}
 		burst(20)
 		burst(1)
-		require.Equal(t, 1, s.reads, "of the revision, when the watch began")
+		require.Equal(t, 1, s.reads, "the store is read only once, to get the revision when the watch starts")
 
 		// While the first watch is lagging again, start a second watch at a revision that was never cached.
 		for range 20 {
@@ -212,8 +212,8 @@ func TestWatchOnUnchangedKeysSurvivesCompaction(t *testing.T) {
 	}
 }
 
-// When an idle watch ends, it must report a resume revision that is based on the feed's current revision. A resume revision that
-// was based on the watch's last event might already have been compacted.
+// When an idle watch ends, its resume revision must follow the namespace's latest published revision. The revision of the watch's
+// own last event might already have been compacted.
 func TestIdleWatchResumesFromFeedRevision(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -233,9 +233,8 @@ func TestIdleWatchResumesFromFeedRevision(t *testing.T) {
 	})
 }
 
-// A watch that has just gone live reads the last page of its history, but can deliver only a part of that page, because the
-// previous values are large. The watch's buffer overflows while those values are being loaded. The rest of the page must still be
-// delivered.
+// A watch that is catching up starts to buffer live events, and reads its last page of history. Large previous values let it deliver
+// only part of that page, and its buffer overflows while it loads them. The rest of the page must still be delivered.
 func TestOverflowDuringTheLastHistoryPageLosesNoEvent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -246,7 +245,8 @@ func TestOverflowDuringTheLastHistoryPageLosesNoEvent(t *testing.T) {
 		spec := prefixSpec("k/")
 		spec.From, spec.PrevKV = s.put("k/first", "1"), true
 		c.create(spec)
-		newClient(t, s, watch.StreamConfig{}).create(spec) // a lagging watch makes the feed keep its recent events
+		// A second, lagging watch keeps the cache of recent events enabled.
+		newClient(t, s, watch.StreamConfig{}).create(spec)
 
 		s.afterRead = func() { // this callback runs before the watch goes live
 			s.put("k/a", "2")
@@ -281,7 +281,7 @@ func TestAResumedKeyWatchReadsOnlyItsKey(t *testing.T) {
 			s.put("other", "v")
 		}
 		s.put("a", "last")
-		s.store.FailAt(20) // limits the number of storage calls
+		s.store.FailAt(20) // the 20th storage call fails, so the watch cannot scan the whole history
 		c, spec := newClient(t, s, watch.StreamConfig{}), keySpec("a")
 		spec.From = 3
 		c.create(spec)

@@ -93,7 +93,7 @@ func TestIndexLooksAtFewOfManyWatches(t *testing.T) {
 	require.Less(t, x.visits, 5*depth)
 }
 
-// Watches of the same range share one node.
+// Watches of the same key range share one node of the interval tree.
 func TestIndexSharesEqualRanges(t *testing.T) {
 	t.Parallel()
 	var x index

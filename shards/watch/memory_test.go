@@ -22,8 +22,7 @@ func heapBytes() uint64 {
 	return m.HeapAlloc
 }
 
-// Idle watches use little memory, and an unwatched namespace uses none. The test is not parallel, because it measures the heap
-// of the whole process.
+// An idle watch uses less than 1,500 bytes, and closing its stream frees that memory.
 //
 //nolint:paralleltest // the test measures the heap of the whole process
 func TestIdleWatchesTakeLittleMemory(t *testing.T) {
@@ -48,7 +47,7 @@ func TestIdleWatchesTakeLittleMemory(t *testing.T) {
 		}
 	}
 	each := (heapBytes() - before) / watches
-	t.Logf("%d bytes a watch", each)
+	t.Logf("%d bytes per watch", each)
 	require.Less(t, each, uint64(1500))
 	require.Equal(t, watches, s.accounts.Watches())
 
@@ -56,7 +55,7 @@ func TestIdleWatchesTakeLittleMemory(t *testing.T) {
 		c.Close()
 	}
 	require.Zero(t, s.accounts.Watches())
-	require.Less(t, heapBytes(), before+watches*50, "what the watches took is given back")
+	require.Less(t, heapBytes(), before+watches*50, "closing the streams frees the memory of their watches")
 }
 
 // The buffers of a client that reads nothing stay within the limit, however much is written.

@@ -44,19 +44,21 @@ func TestProgress(t *testing.T) {
 		got = c.next()
 		require.Len(t, got, 1)
 		require.True(t, strings.HasSuffix(got[0], "k=later/53 @53"), "%s", got)
-		require.Equal(t, []string{"all: progress @53"}, c.next(), "nothing older than was given")
+		require.Equal(t, []string{"all: progress @53"}, c.next(), "the progress revision is not below that of the last delivered event")
 		c.nothing()
 	})
 }
 
-// A watch that reads history can deliver a revision that has not been published to the feed yet. Once the stream has reported
-// that revision as its progress, it must never report a lower one, even after that watch has ended.
+// A watch that reads history can deliver a revision that is stored but not yet published to live watches. Once the stream has
+// reported that revision as its progress, it must not report an earlier revision, even after that watch has ended. It reports 0,
+// which means no revision, until the revision is published.
 func TestProgressDoesNotRegressAfterAWatchEnds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{})
 		s.put("a", "1")
-		other := newClient(t, s, watch.StreamConfig{}) // creates the feed, which stays at revision 2
+		// This client subscribes to the namespace at revision 2, which stays the latest published revision.
+		other := newClient(t, s, watch.StreamConfig{})
 		other.create(keySpec("z"))
 		other.next()
 		_, unpublished := s.begin(s.putting("a", "2"))
@@ -124,7 +126,7 @@ func TestProgressDoesNotRegressOnALaggingReplica(t *testing.T) {
 		c.nothing()
 		c.ProgressAll()
 		synctest.Wait()
-		require.Equal(t, []string{"all: progress @0"}, c.next(), "no revision holds for it")
+		require.Equal(t, []string{"all: progress @0"}, c.next(), "the notification has no revision while the replica is behind the client")
 
 		s.put("b", "1")
 		s.put("b", "2")

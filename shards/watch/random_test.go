@@ -128,7 +128,7 @@ func (w *randomWriter) write() {
 	}
 
 	switch w.random.IntN(40) {
-	case 0: // publish with an incomplete recording
+	case 0: // publish the new revision without its events
 		s.begin() // start an empty batch, so that the next writes are not recorded
 		s.writeUnseen(commands...)
 		s.mu.Lock()
@@ -291,13 +291,13 @@ func (r *randomReader) take(patience time.Duration) (progressed bool) {
 func (r *randomReader) note(a *watch.Answer) {
 	if a.All {
 		if a.Revision != 0 && a.Revision < r.allAt {
-			r.failure = fmt.Errorf("a notice at %d after one at %d", a.Revision, r.allAt)
+			r.failure = fmt.Errorf("progress notification at revision %d after a notification at %d", a.Revision, r.allAt)
 		}
 		r.allAt = max(r.allAt, a.Revision)
 
 		for id, w := range r.watches {
 			if n := len(w.events); a.Revision != 0 && n > 0 && w.events[n-1].Revision > a.Revision {
-				r.failure = fmt.Errorf("a notice at %d when watch %d was given revision %d", a.Revision, id, w.events[n-1].Revision)
+				r.failure = fmt.Errorf("progress notification at revision %d after watch %d received revision %d", a.Revision, id, w.events[n-1].Revision)
 			}
 			if w.from != 0 { // the watch's Created response has arrived
 				w.upTo = max(w.upTo, a.Revision)
@@ -416,7 +416,7 @@ func (w *seenWatch) verifyEnd(t *testing.T, history []happened) {
 	}
 	require.True(t, slices.ContainsFunc(history, func(h happened) bool {
 		return h.revision >= w.resume && h.revision <= w.compact && h.key >= string(w.spec.Start) && (len(w.spec.End) == 0 || h.key < string(w.spec.End))
-	}), "ended in vain: from %d, compacted at %d, %+v", w.resume, w.compact, w.spec)
+	}), "canceled by compaction without missing an event: from %d, compacted at %d, %+v", w.resume, w.compact, w.spec)
 }
 
 func (w *seenWatch) verify(t *testing.T, history []happened, upTo mvcc.Revision) {
@@ -449,5 +449,5 @@ func (w *seenWatch) verify(t *testing.T, history []happened, upTo mvcc.Revision)
 		}
 		require.Equal(t, h, got)
 	}
-	require.Equal(t, len(w.events), i, "events that did not happen, or twice")
+	require.Equal(t, len(w.events), i, "the watch received unexpected or duplicate events")
 }

@@ -15,7 +15,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// relayOf returns a relay for tenant "t", and a counter of its progress requests.
+// relayOf returns a relay for tenant "t", and a counter of the progress requests that the relay receives. A relay passes responses
+// from watches on another node to a local stream.
 func relayOf(t *testing.T, s *watch.Stream, accounts *watch.Accounts) (*watch.Relay, *int) {
 	t.Helper()
 	asked := 0
@@ -44,7 +45,7 @@ func TestRelayedWatchesBelongToTheStream(t *testing.T) {
 		r, _ := relayOf(t, c.Stream, &watch.Accounts{})
 		id, err := r.Take(&watch.Spec{})
 		require.NoError(t, err)
-		require.Equal(t, int64(2), id, "the next one")
+		require.Equal(t, int64(2), id, "a relayed watch gets the stream's next ID")
 		_, err = r.Take(&watch.Spec{ID: 1})
 		require.ErrorIs(t, err, watch.ErrWatchIDInUse)
 		require.ErrorIs(t, c.Create(s.hub, watch.Owner{Tenant: "t", Namespace: testNamespace}, watch.Spec{ID: 2}), watch.ErrWatchIDInUse)
@@ -99,7 +100,8 @@ func TestRelayWaitsUntilItsResponsesAreRead(t *testing.T) {
 	})
 }
 
-// Relayed responses count as in flight, and Ready blocks while the tenant is over the in-flight limit.
+// Responses that are relayed from another node count toward the tenant's limit on unsent bytes. Ready blocks while the tenant is
+// over that limit.
 func TestRelayedResponsesCountAsInFlight(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -134,7 +136,7 @@ func TestRelaysCountTowardTheTenantStreamLimit(t *testing.T) {
 	_, err := one.NewRelay(accounts, owner, nil)
 	require.NoError(t, err)
 	_, err = one.NewRelay(accounts, owner, nil)
-	require.NoError(t, err, "of the same stream")
+	require.NoError(t, err, "a second relay of the same stream does not count again")
 	_, err = two.NewRelay(accounts, owner, nil)
 	var quota *tenancy.QuotaError
 	require.ErrorAs(t, err, &quota)
@@ -143,8 +145,8 @@ func TestRelaysCountTowardTheTenantStreamLimit(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// A stream-wide progress notification is sent once every feed and relay with watches has reported its revision. If the stream's
-// watches are spread over more than one feed or relay, the notification has no revision.
+// A stream-wide progress notification is sent once every source of the stream's watches, local or relayed, has reported its
+// revision. If there are several sources, the notification has no revision.
 func TestStreamWideProgressWaitsForRelays(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -157,7 +159,7 @@ func TestStreamWideProgressWaitsForRelays(t *testing.T) {
 
 		c.ProgressAll()
 		require.Equal(t, 1, *asked)
-		require.Zero(t, *askedIdle, "it has no watches")
+		require.Zero(t, *askedIdle, "a relay without watches gets no progress request")
 		c.nothing()
 		r.Put([]watch.Answer{{All: true, Revision: 30}})
 		require.Equal(t, []string{"all: progress @30"}, c.next())
@@ -180,7 +182,7 @@ func TestStreamWideProgressWaitsForRelays(t *testing.T) {
 		require.Equal(t, []string{"all: progress @0"}, c.next())
 		c.ProgressAll()
 		synctest.Wait()
-		require.Equal(t, []string{"all: progress @0"}, c.next(), "some of its watches are served by nobody")
+		require.Equal(t, []string{"all: progress @0"}, c.next(), "the notification has no revision while a watch is disconnected")
 		require.Equal(t, 3, *asked)
 
 		require.True(t, idle.Adopt(id))

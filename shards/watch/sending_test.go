@@ -14,9 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Any number of clients that read one response and then stall stay within the tenant's in-flight limit, both for live events and
-// for events that each reads from history. When they disconnect or read again, the other streams continue. The test is not
-// parallel, because it measures the heap of the whole process.
+// Many clients read one response and then stall. The memory for their unsent responses must stay close to the tenant's limit, both
+// for live events and for events from history. Once the clients read again, every stream must receive all events.
 //
 //nolint:paralleltest // the test measures the heap of the whole process
 func TestUnreadStreamsStayWithinTheTenantsInFlightLimit(t *testing.T) {
@@ -81,7 +80,7 @@ func TestUnreadStreamsStayWithinTheTenantsInFlightLimit(t *testing.T) {
 				grown := int64(heapBytes()) - int64(before)
 				t.Logf("%d MiB for %d streams", grown>>20, streams)
 				require.Less(t, grown, int64(2*bound+16*valueBytes))
-				require.Greater(t, s.accounts.SendingBytes(), int64(bound), "some wait")
+				require.Greater(t, s.accounts.SendingBytes(), int64(bound), "the limit is reached, so some streams are waiting")
 
 				close(goOn)
 				read.Wait()
@@ -108,15 +107,16 @@ func TestStreamsAreBounded(t *testing.T) {
 	require.Zero(t, three.Watches())
 	other := owner
 	other.Tenant = "u"
-	require.NoError(t, newClient(t, s, watch.StreamConfig{}).Create(s.hub, other, keySpec("a")), "each tenant has its own")
+	require.NoError(t, newClient(t, s, watch.StreamConfig{}).Create(s.hub, other, keySpec("a")), "each tenant has its own limit")
 
 	one.Cancel(1)
-	require.ErrorAs(t, three.Create(s.hub, owner, keySpec("a")), &quota, "it is a stream still")
+	require.ErrorAs(t, three.Create(s.hub, owner, keySpec("a")), &quota, "a stream still counts after its last watch is canceled")
 	one.Close()
 	require.NoError(t, three.Create(s.hub, owner, keySpec("a")))
 }
 
-// A large deletion does not cancel a watch that requested previous values.
+// If the previous values of a deletion are too large for one response, the watch is not canceled. It gets every event, but some
+// events lack their previous value unless the watch accepts fragments.
 func TestLargeDeletionWithPreviousValues(t *testing.T) {
 	t.Parallel()
 	const keys, valueBytes = 20, 1 << 20

@@ -10,7 +10,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// tenantFeeds returns one feed per entry in tenants, all on the same hub. Each feed counts one watch.
+// tenantFeeds returns a feed for each of the given tenants, all on the same hub. A feed distributes the events of one namespace to
+// its watches.
 func tenantFeeds(t *testing.T, cfg Config, tenants ...tenancy.TenantID) []*feed {
 	t.Helper()
 	accounts := new(Accounts)
@@ -29,7 +30,8 @@ func eventsOf(rev mvcc.Revision, size int) []*Event {
 	return []*Event{{Revision: rev, Key: make([]byte, size-eventOverheadBytes)}}
 }
 
-// When a tenant's feed queues are full, only that tenant's watches fall back to history.
+// When a tenant has too many events queued for distribution, further events are replaced by a gap marker, which makes its watches
+// read from history. Other tenants are not affected.
 func TestTenantsHaveTheirOwnQueues(t *testing.T) {
 	t.Parallel()
 	feeds := tenantFeeds(t, Config{}, "a", "a", "a", "b")
@@ -88,7 +90,7 @@ func TestTenantsHaveTheirOwnRecentEvents(t *testing.T) {
 	feeds[0].countBehind(behind[0], false)
 	require.Equal(t, int64(size), feeds[0].account.recent.Load())
 	write(11, 11)
-	require.Equal(t, []int{0, 2, 2}, kept(), "the share is the other namespace's now")
+	require.Equal(t, []int{0, 2, 2}, kept(), "the tenant's other namespace can use the freed capacity")
 	for i, f := range feeds {
 		f.countBehind(behind[i], false)
 	}

@@ -27,7 +27,7 @@ func TestIdleStreamSendsProgress(t *testing.T) {
 		for range 20 {
 			before := time.Now()
 			told := c.next()
-			require.Len(t, told, 1, "one of them speaks for all")
+			require.Len(t, told, 1, "only one of the three watches gets a notification")
 			require.Contains(t, told[0], "progress @2")
 			silent := time.Since(before)
 			require.GreaterOrEqual(t, silent, 10*time.Second)

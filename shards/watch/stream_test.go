@@ -36,7 +36,7 @@ func TestLiveEvents(t *testing.T) {
 		s.put("c", "not watched")
 		synctest.Wait()
 		c.nothing()
-		require.Equal(t, 1, s.reads, "of the revision, when the first watch began")
+		require.Equal(t, 1, s.reads, "the store is read only once, to get the revision when the first watch starts")
 	})
 }
 
@@ -109,7 +109,8 @@ func TestPreviousValuesComeFromTheCache(t *testing.T) {
 	})
 }
 
-// One call of Next can return several responses of a watch, of which only the last needs to read previous values.
+// One call of Next returns two responses for the same watch. The first response's previous value is cached, but the second's must be
+// read from the store. Both responses must include their previous value.
 func TestPreviousValuesAreReadForALaterResponse(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -227,7 +228,7 @@ func TestFiltersAndPreviousVersions(t *testing.T) {
 	})
 }
 
-func TestIDs(t *testing.T) {
+func TestWatchIDsAreAssignedAndValidated(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{})
@@ -283,7 +284,7 @@ func TestASlowWatchFallsBackToTheHistory(t *testing.T) {
 		t.Parallel()
 		fallBack(t, 1, 2)
 	})
-	t.Run("that others share", func(t *testing.T) {
+	t.Run("in the cache of recent events", func(t *testing.T) {
 		t.Parallel()
 		fallBack(t, 100_000, 1)
 	})
@@ -308,7 +309,7 @@ func fallBack(t *testing.T, recent, reads int) {
 			require.Equal(t, []string{fmt.Sprintf("1: %s @%d", one, i+2)}, quick.next())
 		}
 		require.Equal(t, 1, s.reads, "the quick watch needs no history")
-		require.Equal(t, []string{"1: " + strings.Join(want[:7], " ") + " @8"}, c.next(), "what it had when it fell behind")
+		require.Equal(t, []string{"1: " + strings.Join(want[:7], " ") + " @8"}, c.next(), "the events that were buffered before the watch fell behind")
 		require.Equal(t, []string{"1: " + strings.Join(want[7:], " ") + " @101"}, c.next())
 		require.Equal(t, reads, s.reads)
 
@@ -319,7 +320,7 @@ func fallBack(t *testing.T, recent, reads int) {
 	})
 }
 
-func TestCompactionOvertakesASlowWatch(t *testing.T) {
+func TestCompactionCancelsASlowWatch(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{WatchBytesMax: 2000, RecentBytesMax: 1})
@@ -341,7 +342,7 @@ func TestCompactionOvertakesASlowWatch(t *testing.T) {
 	})
 }
 
-func TestAnOldWatchIsNotOvertakenWhenItFallsBehindLater(t *testing.T) {
+func TestIdleWatchThatFallsBehindAfterACompactionIsNotCanceled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{WatchBytesMax: 2000})
@@ -359,7 +360,7 @@ func TestAnOldWatchIsNotOvertakenWhenItFallsBehindLater(t *testing.T) {
 	})
 }
 
-func TestTenantsDoNotShareTheirBounds(t *testing.T) {
+func TestWatchesOfATenantShareItsBufferLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{TenantBytesMax: 2000})
@@ -371,7 +372,7 @@ func TestTenantsDoNotShareTheirBounds(t *testing.T) {
 			s.put("k", fmt.Sprint(i))
 			synctest.Wait()
 		}
-		require.LessOrEqual(t, s.accounts.WaitingBytes(), int64(2500), "events that both wait for count once")
+		require.LessOrEqual(t, s.accounts.WaitingBytes(), int64(2500), "an event that is buffered for both watches counts once")
 		events := map[int64]int{}
 		for events[1] < 20 || events[2] < 20 {
 			answers, err := c.Next(t.Context(), nil)
@@ -442,9 +443,9 @@ func TestEventsOfARevisionStayTogether(t *testing.T) {
 	}
 }
 
-// A new namespace starts above revision 1 if other namespaces were deleted before it. A client that has seen no revisions can
-// still watch it from revision 1 or 2. A client that asks for a later revision below the namespace's first has seen an earlier
-// namespace, and gets a CompactedError.
+// A namespace can start at a high revision, so that it does not reuse the revisions of a deleted namespace. A watch from revision 1
+// or 2 means "from the beginning", and must work. Any other revision below the first must belong to a deleted namespace, so that
+// watch gets a CompactedError.
 func TestWatchOnANamespaceThatStartsAboveRevisionOne(t *testing.T) {
 	t.Parallel()
 	s := newShard(t, watch.Config{})

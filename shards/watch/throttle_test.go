@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-// randomThrottle makes every other response wait, but only briefly.
+// randomThrottle throttles a random half of the responses. Its Wait method returns immediately.
 type randomThrottle struct{ random *rand.Rand }
 
 func (r randomThrottle) Try(int) bool                  { return r.random.IntN(2) == 0 }

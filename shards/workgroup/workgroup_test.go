@@ -53,7 +53,8 @@ func (g group) stop(t proceduretest.T, token uint64) int {
 	return len(asked)
 }
 
-// text formats each worker with its partitions. "!" marks a revoked partition, and parentheses mark an absent worker.
+// text formats each worker with its partitions. "!" marks a partition that the worker was asked to release. Parentheses mark a
+// worker that has left, but whose partitions are reserved for the grace period.
 func (g group) text(t proceduretest.T) string {
 	t.Helper()
 	told := proceduretest.Must[*flotillav1.GetWorkGroupResponse](t, g.Namespace, &flotillav1.GetWorkGroupRequest{Name: "g"})
@@ -85,7 +86,7 @@ func (g group) fenced(lock string, token uint64) bool {
 	return workgroup.Procedure().Fence(g.Namespace, &flotillav1.Fence{Lock: lock, Token: token}) == nil
 }
 
-func TestPartitionsAreReassignedAfterTheirOwnersStop(t *testing.T) {
+func TestPartitionsAreReassignedAfterTheirOwnersReleaseThem(t *testing.T) {
 	t.Parallel()
 	g := newGroup(t, partitions(5))
 	require.Equal(t, "free[0 1 2 3 4]", g.text(t))
@@ -220,7 +221,8 @@ func TestWorkersWithoutProgressAreEvicted(t *testing.T) {
 	require.Empty(t, g.Timers)
 }
 
-// A progress timeout is enforced only once the worker knows about it.
+// A new or shorter progress timeout applies to a worker only after the worker has confirmed it in a progress report, or if the
+// worker joined after the change. Otherwise, the worker could be evicted for missing a deadline that it does not know.
 func TestProgressTimeoutAppliesOnceKnown(t *testing.T) {
 	t.Parallel()
 	within := func(d time.Duration) *flotillav1.SetWorkGroupRequest {

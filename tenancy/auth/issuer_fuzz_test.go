@@ -40,7 +40,7 @@ func FuzzIssuerToken(f *testing.F) {
 		} else {
 			require.ErrorIs(t, err, auth.ErrBadToken)
 		}
-		// Each process generates new keys, so only the seed inputs can have valid signatures.
+		// Each test process generates new keys, so the fuzzer cannot produce a valid signature for modified claims.
 		if permissions, _, err := auth.VerifyIssuerToken(text, issuer, keys, issuedAt); err == nil {
 			require.Equal(t, tenancy.Permissions{{Actions: tenancy.ActionRead}}, permissions)
 		}

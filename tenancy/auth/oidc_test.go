@@ -10,7 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// The size of an issuer is limited, because nodes keep each tenant's issuers in memory.
+// The size of an OIDC issuer's configuration is limited, because nodes keep each tenant's issuers in memory.
 func TestIssuersAreOfABoundedSize(t *testing.T) {
 	t.Parallel()
 	rule := func(prefixBytes int) *flotillav1.IssuerRule {

@@ -73,7 +73,8 @@ func TestBucketWhoseRateChanges(t *testing.T) {
 	require.InDelta(t, 15, b.Level(after(100*time.Millisecond)), 1e-9)
 }
 
-// With random requests, the total spent never exceeds the burst, plus the tokens that accrued, plus one request's debt.
+// With random requests, the total spent never exceeds the burst, plus the tokens that accrued, plus the cost of the largest request,
+// which may overdraw the bucket.
 func TestBucketLetsInNoMoreThanItsRate(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {

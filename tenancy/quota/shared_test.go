@@ -90,7 +90,8 @@ func TestSharedBucketDividesTokensByDemand(t *testing.T) {
 	require.True(t, s.Alone("a", now.Add(time.Second)), "a gateway that stopped asking has no demand")
 }
 
-// If the rate yields less than one token per node between two requests, it is still granted in full, as fractions of a token.
+// Three nodes share one token per second, and each asks every 50 ms. The bucket must grant fractions of a token, so that the nodes
+// together still reach the full rate.
 func TestSharedBucketGrantsFractionalTokens(t *testing.T) {
 	t.Parallel()
 	s := quota.NewShared(quota.Rate{PerSecond: 1, Burst: 1}, begin)
@@ -125,7 +126,8 @@ func TestSharedBucketTakeoverDoesNotChargeTwice(t *testing.T) {
 	require.InDelta(t, 25, s.Bucket().Level(begin), 0)
 }
 
-// Tokens that a node granted itself are charged to the tokens that accrued meanwhile, but never cause debt.
+// A node grants itself tokens while it cannot reach the shared bucket. When the node reports those tokens, they are deducted from
+// the bucket, but never take it below zero.
 func TestSelfGrantedTokensCauseNoDebt(t *testing.T) {
 	t.Parallel()
 	s := quota.NewShared(quota.Rate{PerSecond: 100, Burst: 100}, begin)

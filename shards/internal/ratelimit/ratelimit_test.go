@@ -111,7 +111,7 @@ func TestChangedLimit(t *testing.T) {
 	n.check(limit(10, time.Minute, 0, 10))
 	require.Equal(t, "true, 90 left, retry 0s, reset 6s", show(n.get(limit(100, time.Minute, 0, 1))), "used tokens stay used")
 	require.Equal(t, "false, 0 left, retry 100ms, reset 1s", show(n.check(limit(10, time.Second, 0, 1))), "a higher rate applies at once")
-	require.Equal(t, "false, 0 left, retry 54s, reset 1m0s", show(n.check(limit(10, time.Minute, 2, 1))), "a lower burst forgives nothing")
+	require.Equal(t, "false, 0 left, retry 54s, reset 1m0s", show(n.check(limit(10, time.Minute, 2, 1))), "a lower burst does not refund used tokens")
 	require.Equal(t, "false, 0 left, retry 1m0s, reset 1m0s", show(n.check(limit(1, year, 0, 1))), "a lower rate does not postpone the reset")
 	n.Pass(t, 9000)
 	n.check(limit(10, time.Minute, 0, 1))

@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// newCampaigns returns a tracker of election campaigns that do not time out during a test, and the messages that the tracker
-// delivers.
+// newCampaigns returns a tracker of election campaigns, and a slice that collects the messages that the tracker passes to Raft. A
+// tick lasts an hour, so that no campaign times out during a test.
 func newCampaigns() (*campaigns, *[]raftpb.Message) {
 	delivered := new([]raftpb.Message)
 	return &campaigns{
@@ -43,7 +43,7 @@ func TestHeartbeatEndsACampaign(t *testing.T) {
 	require.Empty(t, *delivered)
 }
 
-func TestOrdinaryPreVoteIgnoresOnlyTheGrantOfABetterConcurrentRival(t *testing.T) {
+func TestPreVoteIsIgnoredOnlyIfGrantedByABetterCompetingCandidate(t *testing.T) {
 	for name, c := range map[string]struct {
 		rival            *raftpb.Message
 		earlier          time.Duration
@@ -64,7 +64,7 @@ func TestOrdinaryPreVoteIgnoresOnlyTheGrantOfABetterConcurrentRival(t *testing.T
 	}
 }
 
-func TestCampaignYieldsOnlyToABetterRival(t *testing.T) {
+func TestCandidateYieldsOnlyToABetterCandidate(t *testing.T) {
 	for name, c := range map[string]struct {
 		rival  *raftpb.Message
 		yields bool
@@ -92,7 +92,7 @@ func sendTo(s *campaigns, kind raftpb.MessageType, reject bool, at time.Time) {
 	s.sent(m, at)
 }
 
-func TestIgnoredRequestOfABetterRivalIsDeliveredAgain(t *testing.T) {
+func TestIgnoredPreVoteRequestOfABetterCandidateIsRedelivered(t *testing.T) {
 	for name, c := range map[string]struct {
 		rival            *raftpb.Message
 		responded, again bool
@@ -114,13 +114,14 @@ func TestIgnoredRequestOfABetterRivalIsDeliveredAgain(t *testing.T) {
 			want = append(want, *c.rival)
 		}
 		require.Equal(t, want, *delivered, name)
-		// The replica must ignore the rival's pre-vote grant if, and only if, the rival's request was delivered again.
+		// The rival is another candidate. If its request was redelivered, the local replica lets the rival win by ignoring the
+		// pre-vote that the rival grants. Otherwise, that pre-vote counts.
 		grant := &raftpb.Message{Type: raftpb.RequestPreVoteResp, ShardID: 8, From: 2}
 		require.Equal(t, !c.again, s.admits(grant, timedOut), name)
 	}
 }
 
-func TestReplicaDefersToARivalThatItHasJustGranted(t *testing.T) {
+func TestReplicaDefersToACandidateAfterGrantingItAPreVote(t *testing.T) {
 	for name, c := range map[string]struct {
 		// ticks is the time between the replica's response to the rival and the replica's own pre-vote request.
 		ticks                   int

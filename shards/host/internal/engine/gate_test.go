@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-func TestGateCopiesMessagesOnlyToDropSome(t *testing.T) {
+func TestGateCopiesABatchOnlyWhenItDropsMessages(t *testing.T) {
 	g := &Gate{hooks: Hooks{Rejects: func(m Message) bool { return m.Shard == 2 }}}
 	g.Isolate([]shards.ShardID{4})
 	messages := []raftpb.Message{{ShardID: 1}, {ShardID: 2}, {ShardID: 3}, {ShardID: 4}, {ShardID: 5}}

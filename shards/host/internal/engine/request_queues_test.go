@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The variables must be linked to dragonboat's own. If they were not, they would be zero.
+// The queue lengths are bound to dragonboat's private variables with go:linkname. They would be zero if that binding broke.
 func TestRequestQueuesAreLinked(t *testing.T) {
 	require.EqualValues(t, requestQueueLength, proposalQueueLength)
 	require.EqualValues(t, requestQueueLength, readQueueLength)

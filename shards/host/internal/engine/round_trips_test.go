@@ -23,7 +23,7 @@ func TestRoundTripExcludesTheFollowersDisk(t *testing.T) {
 		response := raftpb.Message{Type: raftpb.HeartbeatResp, ShardID: shard, From: to, To: 1, HintHigh: heartbeat.HintHigh}
 		follower.roundTrips.send(&response, now)
 		now = now.Add(roundTrip / 2)
-		require.Zero(t, leader.roundTrips.receive([]raftpb.Message{response}, now)[0].Hint, "a stamp must not confirm a read")
+		require.Zero(t, leader.roundTrips.receive([]raftpb.Message{response}, now)[0].Hint, "a timestamp must not be mistaken for a ReadIndex confirmation")
 	}
 
 	beat(2, time.Millisecond)
@@ -38,7 +38,7 @@ func TestRoundTripExcludesTheFollowersDisk(t *testing.T) {
 	require.Equal(t, time.Millisecond, leader.RoundTrip(shard), "the far follower has left")
 }
 
-func TestReadIndexHeartbeatsAreNotStamped(t *testing.T) {
+func TestReadIndexHeartbeatsCarryNoTimestamp(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1000, 0)
 	r := roundTrips{started: now.Add(-time.Hour)}

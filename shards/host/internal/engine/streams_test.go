@@ -12,7 +12,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/store"
 )
 
-// A stopped replica's snapshot is not sent, and the receiver's node is not reported as unreachable because of that.
+// The transport discards a snapshot whose sending replica has stopped. It returns no error, because an error would mark the
+// receiving node as unreachable.
 func TestStoppedReplicaSendsNoSnapshot(t *testing.T) {
 	t.Parallel()
 	st, err := store.Open(store.Config{Dir: t.TempDir()})

@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A transfer request is redelivered with other incoming messages, but only during the period in which the old leader is certainly
-// still waiting for the transfer.
+// A leadership transfer request (TimeoutNow) is passed to Raft again when later messages arrive. That stops before the old leader
+// can have abandoned the transfer.
 func TestLeadershipTransferRequestsAreRedelivered(t *testing.T) {
 	t.Parallel()
 	s, began := takeovers{lasts: 20 * time.Millisecond}, time.Now()

@@ -90,7 +90,7 @@ func TestSoleVoterSendsSnapshotsFromADamagedStore(t *testing.T) {
 	require.False(t, Status{State: Halted}.MaySendSnapshot(true))
 }
 
-func TestOnlyAnEmptyReplicaIsDeletedUnchecked(t *testing.T) {
+func TestOnlyAnEmptyReplicaIsDeletedWithoutComparingOrSavingIt(t *testing.T) {
 	t.Parallel()
 	for state := range Stopped + 1 {
 		require.Equal(t, DeleteNow, Status{State: state}.MayDelete(false))

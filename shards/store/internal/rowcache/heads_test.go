@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// A head survives a round trip through the cache, for any field values.
+// The cache returns an mvcc.Head exactly as it was stored, for any field values.
 func TestHeadCachePreservesAllFields(t *testing.T) {
 	t.Parallel()
 	h := NewHeads(1 << 20)

@@ -133,7 +133,7 @@ func TestSlotsHonorTheConditionsOfSetAndRemove(t *testing.T) {
 	require.Equal(t, "v", string(value))
 }
 
-// Rows of many size classes do not constantly evict each other's pages, even in a small cache.
+// Each cache page holds rows of one size class. With rows of many sizes, at least half of the cache must still hold live rows.
 func TestSlotsHoldRowsOfAllSizes(t *testing.T) {
 	t.Parallel()
 	const most = 85 << 20
