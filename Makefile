@@ -337,7 +337,7 @@ chaos: ## Kill, pause, partition and replace cluster nodes; takes about 100 minu
 
 .PHONY: chaos-clusters
 chaos-clusters:
-	$(TEST_BUILD) FLOTILLA_SLOW_TESTS=1 $(GO) test -timeout 90m -count 1 -v ./tests/linear ./tests/chaos ./shards/replica
+	$(TEST_BUILD) FLOTILLA_SLOW_TESTS=1 $(GO) test -p 1 -timeout 90m -count 1 -v ./tests/linear ./tests/chaos ./shards/replica
 
 .PHONY: chaos-etcd
 chaos-etcd:

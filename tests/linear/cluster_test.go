@@ -100,10 +100,11 @@ func (r *running) finish(t *testing.T) []porcupine.Operation {
 // The history must be linearizable and match the watches, no lease may expire early, and every other primitive must keep its
 // guarantees.
 func TestClusterKeepsItsGuaranteesUnderFaults(t *testing.T) {
-	t.Parallel()
-	strikes := 3
-	if process.Slow() {
-		strikes = 40
+	// The long variant runs alone. The long variants of the other tests would use so much CPU that a node could not join in time.
+	strikes := 40
+	if !process.Slow() {
+		t.Parallel()
+		strikes = 3
 	}
 	seed := process.Seed(t)
 	random := rand.New(rand.NewPCG(seed, 0))
