@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-func TestForwardedWatchRequiresALeaderIfItsOwnerDoes(t *testing.T) {
+func TestForwardedWatchKeepsTheRequireLeaderOption(t *testing.T) {
 	t.Parallel()
 	accounts := new(watch.Accounts)
 	leaderless := watch.Config{CheckLeader: func() error { return &shards.NotLeaderError{Shard: shard} }}

@@ -231,7 +231,7 @@ func TestDelayedFIFOQueueKeepsOrder(t *testing.T) {
 
 // A message sent with after_lease stays hidden while its lease exists. Extending the message must not give it a visibility timeout.
 // Deleting the queue removes the message and detaches it from the lease.
-func TestAfterLeaseMessageStaysWithItsLease(t *testing.T) {
+func TestMessageWaitingForALeaseStaysHidden(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	left := n.send(&flotillav1.NewMessage{Body: []byte("a"), AfterLease: 1})[0].GetReceipt()

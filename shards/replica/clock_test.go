@@ -107,7 +107,8 @@ func TestClockNeverRunsFasterThanTime(t *testing.T) {
 		for i := range nodes {
 			restart(i)
 		}
-		// machine is the state machine's clock, and ahead is the smallest difference so far between that clock and the elapsed time.
+		// The state machine's clock must never run faster than real time. The test therefore tracks the clock's smallest lead over
+		// the elapsed time, and checks that no leader exceeds it.
 		machine, ahead := int64(0), int64(math.MaxInt64)
 		for range 200 {
 			f.now += time.Duration(rng.Int64N(int64(50 * time.Millisecond)))

@@ -12,7 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// leaseCases covers leases and their keys. Remaining TTLs are compared only before they can have changed.
+// leaseCases covers leases and their keys. A remaining TTL counts down, so the cases compare it only right after a grant or renewal.
 func leaseCases() []testCase {
 	rpc := func(w *world) pb.LeaseClient { return pb.NewLeaseClient(w.client.ActiveConnection()) }
 	grant := func(t *testing.T, w *world, ttl int64) int64 {

@@ -16,7 +16,7 @@ type reader struct {
 	receiver bool
 	// installs is set if the page installs the published module. The test serves this working tree as that module.
 	installs bool
-	// has is a setup script that creates the files, programs and keys that the page assumes.
+	// This setup script creates the files, programs and keys that the page assumes.
 	has string
 	// names holds pairs of a text in the page and its replacement.
 	names []string

@@ -20,7 +20,7 @@ func TestInvalidPermissionDoesNotRevokeTheAPIKey(t *testing.T) {
 	require.Contains(t, w.cli("key list"), id)
 }
 
-func TestPastExpiryFailsApplyWithoutRevokingTheKeyAndAllowsDestroy(t *testing.T) {
+func TestExpiryInThePastDoesNotRevokeTheKey(t *testing.T) {
 	w := newWorkspace(t)
 	w.write("main.tf", `resource "flotilla_api_key" "a" { expires_at = "2090-01-01T00:00:00Z" }`)
 	w.apply()

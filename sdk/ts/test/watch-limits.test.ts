@@ -101,7 +101,7 @@ async function* each<T>(first: readonly T[], then?: AsyncIterable<T>): AsyncGene
 }
 
 describe("watches near a limit", () => {
-  it("reuse the slots of closed watches, and start after the existing watches", { timeout: 60_000 }, async () => {
+  it("reuse the slots of closed watches, without losing the unread events of open watches", { timeout: 60_000 }, async () => {
     const limited = new Limited(10, 100);
     const interrupted = (error: FlotillaError) => assert.fail(error);
     const names = numbers(9).map((i) => `places/${i}/`);
