@@ -11,6 +11,8 @@ runs:
     - uses: actions/setup-node@v6
       with:
         node-version: 22
-    # In a container, the checkout belongs to another user.
-    - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+    # In a container, the checkout belongs to another user. tests/gosdk clones it, and a clone checks the .git directory.
+    - run: |
+        git config --global --add safe.directory "$GITHUB_WORKSPACE"
+        git config --global --add safe.directory "$GITHUB_WORKSPACE/.git"
       shell: bash
