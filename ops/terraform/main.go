@@ -3,19 +3,17 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"os"
 	_ "time/tzdata" // plans validate time zones, which many CI images lack
 
-	"github.com/hashicorp/terraform-plugin-framework/providerserver"
+	"github.com/hashicorp/terraform-plugin-go/tfprotov6/tf6server"
 
 	"github.com/flotillakv/flotilla/ops/terraform/internal/provider"
 )
 
 func main() {
-	options := providerserver.ServeOpts{Address: "registry.opentofu.org/flotillakv/flotilla"}
-	if err := providerserver.Serve(context.Background(), provider.New, options); err != nil { //nolint:forbidigo // main creates the root context
+	if err := tf6server.Serve("registry.opentofu.org/flotillakv/flotilla", provider.NewServer); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
