@@ -5,7 +5,6 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/flotillakv/flotilla/gateway/intercept"
@@ -89,7 +88,7 @@ func (c *call) startMove(ctx context.Context, req *request) (result, error) {
 		}
 		to, m.DestinationArn = destination.name, c.arnOf(destination.name)
 	}
-	if sources, next, err := c.list(c.unrestricted(ctx), &request{}, sourceOf(source.name)); err == nil && len(sources) == 0 && next == "" && !hasAlias(source.name) {
+	if sources, next, err := c.list(c.unrestricted(ctx), &request{}, sourceOf(source.name)); err == nil && len(sources) == 0 && next == "" {
 		return nil, invalidParameter.with("Source queue must be configured as a Dead Letter Queue.")
 	}
 
@@ -129,13 +128,10 @@ func (c *call) startMove(ctx context.Context, req *request) (result, error) {
 // the start, because moved messages may fail again and return to the dead-letter queue, which would keep the move going forever.
 // It makes at least one request even if the queue is empty, so that permissions are always checked.
 func (c *call) moveAll(ctx context.Context, from, to string, m *move) error {
-	// The source of a default dead-letter queue may have no settings, in which case it is not stored while it is empty.
-	// A FIFO queue always has settings.
-	existing := to != "" || !hasAlias(from) || strings.HasSuffix(from, fifoSuffix+deadSuffix)
 	for until := time.Now().Add(waitMax); time.Now().Before(until); {
 		left := m.ApproximateNumberOfMessagesToMove - m.ApproximateNumberOfMessagesMoved
 		done, err := route.Do[*flotillav1.RedriveMessagesResponse](ctx, c.exec, &flotillav1.RedriveMessagesRequest{
-			Namespace: c.namespace, Queue: from, To: to, Existing: existing, Limit: uint32(min(max(left, 1), movedAtOnce)),
+			Namespace: c.namespace, Queue: from, To: to, Existing: true, Limit: uint32(min(max(left, 1), movedAtOnce)),
 		})
 		m.ApproximateNumberOfMessagesMoved += uint64(done.GetMoved())
 		if err != nil || !done.GetMore() || uint64(done.GetMoved()) >= left {

@@ -28,6 +28,15 @@ func nativePrefix(prefix string) string {
 	return prefix
 }
 
+// aliasAfter returns the native name of QUEUE.dead for the prefix "QUEUE.", and "" for other prefixes. nativePrefix cannot
+// translate that prefix, because it also matches QUEUE.fifo. The result sorts after every native name with the prefix.
+func aliasAfter(prefix string) string {
+	if source, ok := strings.CutSuffix(prefix, "."); ok && isSQSName(source) {
+		return source + deadSuffix
+	}
+	return ""
+}
+
 // clientName reverses nativeName.
 func clientName(name string) string {
 	if hasAlias(name) {

@@ -282,7 +282,7 @@ func (c *call) list(ctx context.Context, req *request, wanted func(*flotillav1.Q
 	}
 
 	for range pagesMax {
-		page, err := route.Do[*flotillav1.ListQueuesResponse](ctx, c.exec, &flotillav1.ListQueuesRequest{Namespace: c.namespace, Prefix: prefix, After: after})
+		page, err := c.listPage(ctx, prefix, after)
 		if err != nil {
 			return nil, "", err
 		}
@@ -303,6 +303,21 @@ func (c *call) list(ctx context.Context, req *request, wanted func(*flotillav1.Q
 		}
 	}
 	return urls, c.tokenAfter(after), nil
+}
+
+// listPage reads one page of queues. The last page includes a queue that matches the prefix only by its alias, if the caller
+// may read that queue.
+func (c *call) listPage(ctx context.Context, prefix, after string) (*flotillav1.ListQueuesResponse, error) {
+	page, err := route.Do[*flotillav1.ListQueuesResponse](ctx, c.exec, &flotillav1.ListQueuesRequest{Namespace: c.namespace, Prefix: prefix, After: after})
+	name := aliasAfter(prefix)
+	if err != nil || page.GetMore() || name <= after || !c.may(tenancy.ActionQueueReceive, name) && !c.may(tenancy.ActionInspect, name) {
+		return page, err
+	}
+	q, err := c.read(ctx, name)
+	if err == nil && q.version != 0 {
+		page.Queues = append(page.Queues, q.state)
+	}
+	return page, err
 }
 
 // tokenAfter returns a pagination token that continues the listing after the named queue. As in SQS, the token encodes the

@@ -72,6 +72,6 @@ func TestAliasOfAFIFOQueueIsRedrivenOnlyWhileThatQueueExists(t *testing.T) {
 	u.must("StartMessageMoveTask", obj{"SourceArn": arn + ".dead", "DestinationArn": arn})
 	deadLetter()
 	u.must("DeleteQueue", mails.with())
-	u.must("StartMessageMoveTask", obj{"SourceArn": arn + ".dead"})
+	u.refused("InvalidParameterValue", "StartMessageMoveTask", obj{"SourceArn": arn + ".dead"})
 	require.Equal(t, []any{mails.url + ".dead"}, list(u.must("ListQueues", obj{}), "QueueUrls"))
 }
