@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Action is a set of permitted actions, such as ActionRead|ActionWrite. No action implies another.
+// Action is a set of permitted actions, such as ActionRead|ActionWrite. See AllActions for the two that can be implied.
 //
 // A Permission restricts its actions with a prefix. For actions on keys, the prefix is matched against the key. For actions on
 // named objects, such as locks and queues, it is matched against the object's name. For example, ActionQueueSend with the prefix

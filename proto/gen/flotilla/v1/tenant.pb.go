@@ -135,7 +135,7 @@ func (Action) EnumDescriptor() ([]byte, []int) {
 // allowed if any one of the credential's permissions allows it.
 type Permission struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At least one action. No action implies another.
+	// At least one action. Writing does not imply reading. Full access implies inspect and queue-push.
 	Actions []Action `protobuf:"varint,1,rep,packed,name=actions,proto3,enum=flotilla.v1.Action" json:"actions,omitempty"`
 	// The namespace. If empty, the permission covers all of the tenant's namespaces.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`

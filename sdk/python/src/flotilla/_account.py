@@ -28,7 +28,7 @@ class Permission:
     """Allows actions on the keys and names with a prefix, in one namespace or all namespaces."""
 
     actions: Sequence[str]
-    """The allowed actions, such as "read" or "queue-send". No action implies another."""
+    """The allowed actions, such as "read" or "queue-send". Writing does not imply reading."""
     namespace: str = ""
     """If empty, the permission covers all namespaces."""
     prefix: Data = ""

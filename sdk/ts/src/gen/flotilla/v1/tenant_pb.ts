@@ -22,7 +22,7 @@ export const file_flotilla_v1_tenant: GenFile = /*@__PURE__*/
  */
 export type Permission = Message<"flotilla.v1.Permission"> & {
   /**
-   * At least one action. No action implies another.
+   * At least one action. Writing does not imply reading. Full access implies inspect and queue-push.
    *
    * @generated from field: repeated flotilla.v1.Action actions = 1;
    */
