@@ -179,7 +179,7 @@ func (w *watchState) attempt(ctx context.Context, tracker *attemptTracker, yield
 	tracker.waits()
 	idle := idleTimer{end: cancel}
 	if len(all.urls) > 1 { // the timeout grows, in case all endpoints are slow
-		idle.timeout = hedgeAfter << min(w.slowStarts/2, 3)
+		idle.timeout = pacing.Backoff{First: hedgeAfter, Max: 8 * hedgeAfter}.Delay(w.slowStarts / 2)
 	}
 	more, err = w.receive(withEndpoint(ctx, index), idle, yield)
 	cause := context.Cause(ctx)

@@ -11,6 +11,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -35,12 +36,8 @@ func randomKey(random *rand.Rand) string {
 func (w *writer) run(ctx context.Context, stop <-chan struct{}, pace func(context.Context)) {
 	for w.err == nil {
 		pace(ctx)
-		select {
-		case <-stop:
+		if !pacing.SleepOrStop(stop, time.Duration(w.random.IntN(4000))*time.Microsecond) || ctx.Err() != nil {
 			return
-		case <-ctx.Done():
-			return
-		case <-time.After(time.Duration(w.random.IntN(4000)) * time.Microsecond):
 		}
 
 		w.n++
