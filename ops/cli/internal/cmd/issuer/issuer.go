@@ -90,9 +90,9 @@ fetch its signing keys on the last attempt.`,
 
 func newDeleteCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "delete NAME", Short: "Delete an issuer; its tokens stop working within two seconds",
-		Long: `Deletes an issuer and its rules. Its tokens stop working within two seconds, and push targets that
-were set with them are paused. On a terminal, it asks first unless --yes is given.`,
+		Use: "delete NAME", Short: "Delete an issuer; its tokens normally stop working within two seconds",
+		Long: `Deletes an issuer and its rules. Its tokens normally stop working within two seconds, and push
+targets that were set with them are paused. On a terminal, it asks first unless --yes is given.`,
 		Example: "  $ flotilla issuer delete ci",
 	}
 	req, yes := &flotillav1.DeleteIssuerRequest{}, cmdline.BindYes(cmd)

@@ -222,7 +222,7 @@ func newRevokeCommand(env *term.Env) *cobra.Command {
 	return api.TenantCommand(env, &cobra.Command{
 		Use:     "revoke ID",
 		Aliases: []string{"delete"},
-		Short:   "Revoke an API key; takes effect within two seconds",
+		Short:   "Revoke an API key; normally takes effect within two seconds",
 	}, func(ctx context.Context, tenant api.TenantClient, out *output.Printer, args []string) error {
 		if _, err := tenant.RevokeAPIKey(ctx, &flotillav1.RevokeAPIKeyRequest{Id: args[0]}); err != nil {
 			return err

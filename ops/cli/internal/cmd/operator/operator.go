@@ -100,7 +100,7 @@ func operatorRow(o *adminv1.Operator) []string {
 }
 
 func newDeleteCommand(env *term.Env) *cobra.Command {
-	cmd := &cobra.Command{Use: "delete NAME", Short: "Delete an operator credential; takes effect within two seconds"}
+	cmd := &cobra.Command{Use: "delete NAME", Short: "Delete an operator credential; normally takes effect within two seconds"}
 	return api.AdminAction(env, cmd, func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
 		_, err := client.DeleteOperator(ctx, &adminv1.DeleteOperatorRequest{Name: args[0]})
 		return args[0] + " is deleted", err

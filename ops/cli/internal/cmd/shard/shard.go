@@ -190,8 +190,7 @@ serving, and reads can return different values. Start any stopped nodes, add a t
 are only two, and check again. If no quorum agrees even then, restore the shard's namespaces from a
 backup.
 
-The command fails if a node is damaged or could not be checked completely. Raft logs in the legacy
-format cannot be checked, and rows are compared only from feature level 10 on.`,
+The command fails if a node is damaged or could not be checked completely.`,
 		Example: "  $ flotilla shard check\n  $ flotilla shard check 7",
 	}, func(ctx context.Context, client api.AdminClient, out *output.Printer, args []string) error {
 		nodes, err := nodesToCheck(ctx, client, args)

@@ -65,7 +65,7 @@ func sessionRow(s *flotillav1.SSOSession) []string {
 func (c commands) revokeSessions() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "revoke [ID]", Aliases: []string{"delete"}, Short: "Revoke a session, or all sessions of a person",
-		Long:    "Revocation takes effect within two seconds. The person can sign in again while they have a role.",
+		Long:    "Revocation normally takes up to two seconds. The person can sign in again while they have a role.",
 		Example: "  $ " + c.path + " session revoke --person ann@example.com",
 	}
 	person, req := cmd.Flags().String("person", "", "revoke all sessions of this person"), &flotillav1.RevokeSSOSessionsRequest{}

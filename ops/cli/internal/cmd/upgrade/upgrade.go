@@ -32,9 +32,8 @@ upgraded, and the previous version can no longer run on its data. A hold keeps t
 level and all stored formats unchanged until "upgrade finalize". Features that
 need the new level are unavailable until then.
 
-Place the hold before you upgrade the last node. Version 0.2.0 and earlier do not
-have this command: upgrade one node first, and send the command to that node. For
-a single node or an unattended upgrade, start the new version with --hold-upgrade.`,
+Place the hold before you upgrade the last node. For a single node or an
+unattended upgrade, start the new version with --hold-upgrade.`,
 		Example: "  $ flotilla upgrade hold 'trying the new version until Friday'",
 	}, func(ctx context.Context, client api.AdminClient, out *output.Printer, args []string) error {
 		response, err := client.HoldUpgrade(ctx, &adminv1.HoldUpgradeRequest{Reason: strings.Join(args, " ")})
