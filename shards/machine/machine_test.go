@@ -112,8 +112,8 @@ func TestRetryIsAppliedOnceAndGetsTheOriginalResponse(t *testing.T) {
 	again := s.entry(4, put(1, 1, "k", "a", "id"))
 	require.EqualValues(t, 2, revision(t, again[0]), "a retry after a restart is deduplicated")
 
-	elsewhere := s.entry(5, put(2, 1, "k", "a", "id"))
-	require.EqualValues(t, 2, revision(t, elsewhere[0]), "request IDs are scoped to their namespace")
+	elsewhere := s.entry(5, put(2, 1, "k", "b", ""), put(2, 1, "k", "a", "id"))
+	require.EqualValues(t, 3, revision(t, elsewhere[1]), "request IDs are scoped to their namespace")
 }
 
 func TestRejectedWriteStoresNoResponse(t *testing.T) {

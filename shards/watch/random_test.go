@@ -208,6 +208,9 @@ type seenWatch struct {
 	ended    bool
 	compact  mvcc.Revision // the compact revision, if compaction canceled the watch
 	resume   mvcc.Revision // the resume revision in that cancellation
+
+	// compactedAt has, for each event, the compact revision just after it was received. It is set only if spec.PrevKV is.
+	compactedAt []mvcc.Revision
 }
 
 type randomReader struct {
@@ -351,10 +354,22 @@ func (r *randomReader) note(a *watch.Answer) {
 		r.failure = errors.New("a fragment that nobody asked for")
 	}
 	w.events, w.fragment = append(w.events, a.Events...), a.Fragment
+	r.noteCompaction(w)
 	if upTo := a.Revision; a.Fragment {
 		w.upTo = max(w.upTo, upTo-1)
 	} else {
 		w.upTo = max(w.upTo, upTo)
+	}
+}
+
+func (r *randomReader) noteCompaction(w *seenWatch) {
+	if !w.spec.PrevKV {
+		return
+	}
+	r.s.mu.Lock()
+	defer r.s.mu.Unlock()
+	for len(w.compactedAt) < len(w.events) {
+		w.compactedAt = append(w.compactedAt, r.s.state.CompactRevision)
 	}
 }
 
@@ -441,7 +456,7 @@ func (w *seenWatch) verify(t *testing.T, history []happened, upTo mvcc.Revision)
 		if w.spec.PrevKV {
 			if kv := e.PrevKV(); kv != nil {
 				got.prev, got.prevExisted = string(kv.GetValue()), true
-			} else { // the previous version was compacted, or did not exist
+			} else if e.Revision <= w.compactedAt[i-1] { // the previous version may have been compacted
 				h.prev, h.prevExisted = "", false
 			}
 		} else {

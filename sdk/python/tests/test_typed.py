@@ -27,9 +27,17 @@ class TypedValues(Case):
     def test_update_recreates_a_deleted_key_without_its_ttl(self) -> None:
         counts = self.client.typed_kv(Count)
         counts.put("a", Count(5), ttl=3600)
-        self.client.kv.delete("a")
-        counts.update("a", increment)
-        self.assertIsNone(counts.get_with_ttl("a").remaining)
+        seen: list[Count | None] = []
+
+        def delete_and_increment(current: Count | None) -> Count:
+            seen.append(current)
+            self.client.kv.delete("a")
+            return increment(current)
+
+        counts.update("a", delete_and_increment)
+        self.assertEqual(seen, [Count(5), None])
+        after = counts.get_with_ttl("a")
+        self.assertEqual((after.value, after.remaining), (Count(1), None))
 
     def test_a_value_of_the_wrong_type_is_rejected_and_the_key_is_unchanged(self) -> None:
         counts = self.client.typed_kv(Count)
