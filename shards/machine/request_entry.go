@@ -39,6 +39,10 @@ type keptEntries struct {
 
 // push adds the newest entry.
 func (k *keptEntries) push(e keptEntry) {
+	// Growing copies the slice too. Without this, a steady load would grow it to more than twice the size of its live entries.
+	if len(k.all) == cap(k.all) && k.gone*4 >= len(k.all) {
+		k.compact()
+	}
 	k.all = append(k.all, e)
 	k.stored, k.kept = k.stored+e.stored, k.kept+e.kept
 }
@@ -94,7 +98,12 @@ func (k *keptEntries) remove(e *keptEntry) {
 	*e = keptEntry{index: e.index}
 	k.gone++
 	if k.gone >= entriesGoneMin && k.gone*2 >= len(k.all) {
-		k.all = slices.DeleteFunc(k.all, func(e keptEntry) bool { return e.kept == 0 })
-		k.head, k.gone = 0, 0
+		k.compact()
 	}
+}
+
+// compact drops the removed entries from the slice.
+func (k *keptEntries) compact() {
+	k.all = slices.DeleteFunc(k.all, func(e keptEntry) bool { return e.kept == 0 })
+	k.head, k.gone = 0, 0
 }
