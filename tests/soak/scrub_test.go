@@ -38,21 +38,36 @@ func (r *run) requireScrubbed(t *testing.T) {
 	r.requireNoAlarm(t)
 }
 
-// moveAndRestore moves a namespace to the other shard and back. It then restores a backup of it, and deletes the copy.
+// moveAndRestore restores a backup of a namespace, and deletes the copy. It also moves a namespace to the other shard and back.
+//
+// Only the first two rounds move a namespace that is being written, and later rounds move the copy. A move restarts the ten-minute
+// retention of the responses that are stored for retries. If a busy namespace moved every few minutes, its responses would
+// accumulate up to the shard's limit, and that growth would hide leaks.
 func (r *run) moveAndRestore(t *testing.T, round int) {
 	t.Helper()
-	name := r.Info.Tenant + "/" + []string{"work", r.Info.Namespace}[round%2]
+	busy := []string{"work", r.Info.Namespace}
+	name := r.Info.Tenant + "/" + busy[round%len(busy)]
+	if round < len(busy) {
+		r.moveAwayAndBack(t, name)
+	}
+	backups, restored := t.TempDir(), fmt.Sprint("restored-", r.elapsed().Seconds())
+	r.operate(t, "backup", "create", name, backups)
+	r.operate(t, "backup", "restore", backups, r.Info.Tenant+"/"+restored, "--from", name)
+	if round >= len(busy) {
+		r.moveAwayAndBack(t, r.Info.Tenant+"/"+restored)
+	}
+	r.endure(t) // give the background scrubs time to check the restored namespace
+	require.NoError(t, r.admin.DeleteNamespaces(t.Context(), restored))
+}
+
+func (r *run) moveAwayAndBack(t *testing.T, name string) {
+	t.Helper()
 	var home int
 	_, err := fmt.Sscanf(r.operate(t, "placement", "explain", name), "shard %d should", &home)
 	require.NoError(t, err)
 	for _, shard := range []int{2 + 3 - home, home} {
 		r.operate(t, "placement", "move-namespace", name, strconv.Itoa(shard), "--wait", "--yes")
 	}
-	backups, restored := t.TempDir(), fmt.Sprint("restored-", r.elapsed().Seconds())
-	r.operate(t, "backup", "create", name, backups)
-	r.operate(t, "backup", "restore", backups, r.Info.Tenant+"/"+restored, "--from", name)
-	r.endure(t) // give the background scrubs time to check the restored namespace
-	require.NoError(t, r.admin.DeleteNamespaces(t.Context(), restored))
 }
 
 func (r *run) operate(t *testing.T, args ...string) string {
