@@ -78,7 +78,10 @@ func TestSchedulesRunOnce(t *testing.T) {
 			c.WaitReplicated(t, leader, 3, replicatedMax)
 		}
 		ended := time.Now()
-		each(func(name string) error { return ns.Schedules.Pause(t.Context(), name) })
+		// Pausing a schedule first sends its overdue runs. If the machine has fallen behind, that exceeds the default timeout.
+		pausing, cancel := context.WithTimeout(t.Context(), 10*outageMax)
+		defer cancel()
+		each(func(name string) error { return ns.Schedules.Pause(pausing, name) })
 		require.Eventually(t, func() bool {
 			info, err := ns.Queue("due").Info(t.Context())
 			return err == nil && info.Ready+info.InFlight+info.Delayed == 0
