@@ -433,13 +433,13 @@ hot-calls: program ## Profile the server under load, and list the calls that rel
 	mv "$$profiles/hot" ops/release/hot_calls.txt
 
 .PHONY: test-release
-test-release: opentofu ## Build a release twice, then install and run its artifacts; needs root on Debian
+test-release: opentofu $(LAST_RELEASE) ## Build a release twice, then install and run its artifacts; needs root on Debian
 	@$(call need,debootstrap,debootstrap)
 	@$(call need,systemd-nspawn,systemd-container)
 	@$(call need,ip,iproute2)
 	@$(call need-modules,httpx wheel pip,python3-httpx python3-wheel python3-pip)
 	$(MAKE) release PLATFORMS=linux/$$($(GO) env GOARCH) RELEASE_DIR=bin/test-release
-	cd ops/release && FLOTILLA_RELEASE=$(CURDIR)/bin/test-release FLOTILLA_RELEASED=$(lastword $(RELEASED)) GOTOOLCHAIN=$(RELEASE_GO) \
+	cd ops/release && FLOTILLA_RELEASE=$(CURDIR)/bin/test-release FLOTILLA_LAST_RELEASE=$(abspath $(LAST_RELEASE)) GOTOOLCHAIN=$(RELEASE_GO) \
 		FLOTILLA_TOFU=$(TOFU) $(GO) test -timeout 40m -count 1 -v .
 
 .PHONY: test-chart

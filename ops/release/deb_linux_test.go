@@ -72,12 +72,10 @@ func (d *debian) files() string {
 // upgrade.
 func formerPackage(t *testing.T) []byte {
 	t.Helper()
-	dir := t.TempDir()
-	must(t, "sh", "-c", `git -C "$1" archive "$3" | tar -x -C "$2"`, "sh", treeRoot, dir, os.Getenv("FLOTILLA_RELEASED"))
-	must(t, "go", "build", "-C", dir, "-ldflags=-s -w", "-o", "flotilla", "./ops/cmd/flotilla")
+	program := read(t, os.Getenv("FLOTILLA_LAST_RELEASE"))
 	r := standIn()
 	r.version = "0.1.0"
-	packed, err := r.deb(build{platform: platform{"linux", runtime.GOARCH}, programs: []file{{"flotilla", modeProgram, read(t, dir, "flotilla")}}})
+	packed, err := r.deb(build{platform: platform{"linux", runtime.GOARCH}, programs: []file{{"flotilla", modeProgram, program}}})
 	require.NoError(t, err)
 	return packed
 }
