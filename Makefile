@@ -453,6 +453,7 @@ test-control-plane: ## Test docs/migrate/kubernetes.md with kubeadm and kube-api
 		{ echo "install kubeadm and kube-apiserver, which the tests need"; exit 1; }
 	cd tests/conformance && $(TEST_BUILD) FLOTILLA_CONTROL_PLANE_TESTS=1 $(GO) test -vet=off -count 1 -v -run TestControlPlane .
 
+# With cgo, Pebble's cache and memtables are outside the Go heap, so their fluctuation does not disturb the check for leaks.
 .PHONY: soak
 soak: $(TS_MODULES) ## Run a cluster and its clients through faults and an upgrade for SOAKTIME (30m), and check for leaks
 	@$(call need-modules,httpx,python3-httpx)
@@ -460,7 +461,7 @@ soak: $(TS_MODULES) ## Run a cluster and its clients through faults and an upgra
 	@set -e; before=$$(mktemp -d); trap 'rm -rf "$$before"' EXIT; \
 	git archive $(lastword $(RELEASED)) | tar -x -C "$$before"; \
 	(cd "$$before" && $(TEST_BUILD) $(GO) build -o flotilla ./ops/cmd/flotilla); mkdir -p bin/soak; \
-	$(TEST_BUILD) FLOTILLA_SOAK=$(SOAKTIME) FLOTILLA_PYTHON=$(PYTHON) FLOTILLA_BEFORE="$$before/flotilla" $(GO) test -timeout 2h -parallel 2 -count 1 -v -artifacts -outputdir bin/soak ./tests/soak
+	$(TEST_BUILD) CGO_ENABLED=1 FLOTILLA_SOAK=$(SOAKTIME) FLOTILLA_PYTHON=$(PYTHON) FLOTILLA_BEFORE="$$before/flotilla" $(GO) test -timeout 2h -parallel 2 -count 1 -v -artifacts -outputdir bin/soak ./tests/soak
 
 .PHONY: fuzz
 fuzz: ## Run each fuzz test for FUZZTIME (30s)
