@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/flotillakv/flotilla/catalog/internal/store"
+	"github.com/flotillakv/flotilla/internal/clustertime"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -51,6 +52,18 @@ type Move struct {
 
 // Name returns TENANT/NAMESPACE.
 func (m *Move) Name() string { return m.Record.GetTenant() + "/" + m.Record.GetNamespace() }
+
+// TimedOut reports whether the move or backup has exceeded its deadline, and should be aborted.
+func (m *Move) TimedOut(now time.Time) bool {
+	if m.Record.GetDeparture() == departureCommitted { // the other cluster may be serving the namespace (D1)
+		return false
+	}
+	timeout := moveTimeout
+	if m.Record.GetToShardId() == 0 {
+		timeout = backupIdle
+	}
+	return clustertime.TimedOut(timeOf(m.Record.GetUntilMs()), timeout, now)
+}
 
 // cannotMove rejects a move.
 func cannotMove(why string) error {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/flotillakv/flotilla/catalog/internal/store"
+	"github.com/flotillakv/flotilla/internal/clustertime"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -202,7 +203,7 @@ func (c *purgeCatalog) PurgedAll(ctx context.Context, list []Purge) error {
 // active.
 func (c *purgeCatalog) abortIdleRestore(ctx context.Context, id tenancy.NamespaceID) error {
 	return store.ChangeOne(ctx, c.store, store.PurgeKey(id), func(r store.Record[*internalv1.PurgeRecord]) (given bool, err error) {
-		if !r.Exists() || r.Message.GetRestoreUntilMs() > c.nowMS() {
+		if !r.Exists() || !clustertime.TimedOut(timeOf(r.Message.GetRestoreUntilMs()), backupIdle, c.now()) {
 			return false, ErrRestoring
 		}
 		given, r.Message.RestoreUntilMs = r.Message.GetRestoreUntilMs() != 0, 0

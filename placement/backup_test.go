@@ -218,6 +218,31 @@ func TestAbandonedBackupsAndRestores(t *testing.T) {
 	b.reap(1)
 }
 
+func TestBackupAndRestoreAbandonedWhileTheClockWasAheadTimeOut(t *testing.T) {
+	t.Parallel()
+	b := newMoverBench(t)
+	b.write("key")
+	saved, correct := b.save("live"), b.now
+
+	b.now = correct.AddDate(1, 0, 0)
+	_, err := b.BeginBackup(t.Context(), "acme", "live", "abandoned")
+	require.NoError(t, err)
+	_, err = b.BeginRestore(t.Context(), "acme", "copy", tenancy.Limits{}.WithDefaults(), saved.state)
+	require.NoError(t, err)
+	moves, err := b.Moves(t.Context())
+	require.NoError(t, err)
+	mover := NewMover("here", leads("here"), b.Catalog, nil, func() time.Time { return b.now }, nil)
+	b.now = b.now.Add(-time.Minute)
+	require.True(t, mover.isBackup(moves[0]), "ordinary clock skew must not abort a backup")
+
+	b.now = correct.Add(time.Second)
+	require.False(t, mover.isBackup(moves[0]))
+	for b.turn(b.Catalog) > 0 {
+	}
+	b.reap(1)
+	require.NotEmpty(t, b.save("live").parts)
+}
+
 // dyingHost simulates a crash after a given number of proposals. The last proposal is applied, but its response is lost.
 type dyingHost struct {
 	catalog.Host

@@ -212,7 +212,7 @@ func (m *Mover) nudge() {
 // but their client drives them, so the mover leaves them alone until they time out.
 func (m *Mover) isBackup(move catalog.Move) bool {
 	copying := move.Record.GetState() == internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING
-	return copying && move.Record.GetToShardId() == 0 && uint64(m.now().UnixMilli()) <= move.Record.GetUntilMs()
+	return copying && move.Record.GetToShardId() == 0 && !move.TimedOut(m.now())
 }
 
 func (m *Mover) leads() bool {
@@ -349,7 +349,7 @@ func (w *moving) drop(ctx context.Context, at catalog.Route) error {
 
 // copy copies the namespace while the source still serves it, and performs the cutover once little remains.
 func (w *moving) copy(ctx context.Context) error {
-	if uint64(w.now().UnixMilli()) > w.Record.GetUntilMs() {
+	if w.TimedOut(w.now()) {
 		return errMoveTime
 	}
 	if err := w.follow(ctx); err != nil {
@@ -436,7 +436,7 @@ func (w *moving) keep(ctx context.Context, part *internalv1.ExportNamespaceRespo
 	if time.Since(w.keptAt) < saveProgressEvery {
 		return nil
 	}
-	if uint64(w.now().UnixMilli()) > w.Record.GetUntilMs() {
+	if w.TimedOut(w.now()) {
 		return errMoveTime
 	}
 	w.keptAt = time.Now()

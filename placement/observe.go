@@ -77,6 +77,13 @@ func newSighting(node *internalv1.NodeRecord, first bool, now time.Time) *sighti
 // observe updates the sighting according to whether the node's liveness key is present. It returns whether the node is alive, and
 // the time since which it has been alive or dead.
 func (s *sighting) observe(node *internalv1.NodeRecord, shown bool, now time.Time) (alive bool, since time.Time) {
+	// Times in the future come from a clock that was ahead. They would keep a node from leading, or from being marked as dead.
+	if s.seen.After(now) {
+		s.seen = now
+	}
+	if s.aliveSince.After(now) {
+		s.aliveSince = now
+	}
 	dead := node.GetDeadSinceMs() != 0
 	switch {
 	case dead && node.GetState() == internalv1.NodeState_NODE_STATE_REMOVED:

@@ -63,6 +63,10 @@ func TestViewTracksWhenNodesBecameAliveOrMissing(t *testing.T) {
 
 	nodes["old"].DeadSinceMs, nodes["old"].State = 9, internalv1.NodeState_NODE_STATE_REMOVED
 	require.False(t, look(13, "old")["old"].Alive, "a node that was replaced counts as dead")
+
+	v = look(-500, "new") // the clock is set back
+	require.Equal(t, at(-500), v["new"].Since)
+	require.Equal(t, at(-500), v["dead"].Since)
 }
 
 // A view lists the shards by ID, so the system shard comes first.

@@ -25,6 +25,13 @@ const (
 	probation = time.Hour
 )
 
+// TimedOut reports whether a stored deadline, which was at most timeout away when it was set, no longer applies. That includes a
+// deadline too far in the future, which a clock that was ahead has set. Waiting for it could take years.
+func TimedOut(deadline time.Time, timeout time.Duration, now time.Time) bool {
+	left := deadline.Sub(now)
+	return left < 0 || left > timeout+2*Tolerance // two nodes can differ from the majority in opposite directions
+}
+
 // A Reading is a clock's time, expressed as what that clock would have shown when the Clock was created. It therefore stays
 // constant until that clock jumps.
 type Reading struct{ origin time.Time }

@@ -64,6 +64,9 @@ func (b *board) nodeSteps() []Step {
 			steps = append(steps, Step{Kind: KindAlive, Node: n.ID, Name: n.name(), Reason: "its heartbeats have resumed"})
 		case !n.Alive && !noted && b.view.Now.Sub(n.Since) >= b.policy.DeadAfter:
 			steps = append(steps, Step{Kind: KindDead, Node: n.ID, Name: n.name(), Reason: "its liveness lease has expired"})
+		case noted && time.UnixMilli(int64(n.Record.GetDeadSinceMs())).Sub(b.view.Now) > b.policy.ReplaceAfter:
+			// Otherwise its replicas would not be replaced until that time.
+			steps = append(steps, Step{Kind: KindDead, Node: n.ID, Name: n.name(), Reason: "it was marked as dead by a clock that was ahead"})
 		}
 	}
 	return steps
