@@ -90,18 +90,18 @@ const retryFor = 45 * time.Second
 const callTimeout = 10 * time.Second
 
 // callWithin makes a call with a timeout.
-func callWithin[Q, A any](ctx context.Context, limit time.Duration, call func(context.Context, *Q) (*A, error), req *Q) (*A, error) {
+func callWithin[Q, A any](ctx context.Context, limit time.Duration, call func(context.Context, Q) (A, error), req Q) (A, error) {
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	resp, err := call(limited, req)
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
-		return nil, connect.NewError(connect.CodeDeadlineExceeded, errors.New("the node did not respond"))
+		err = connect.NewError(connect.CodeDeadlineExceeded, errors.New("the node did not respond"))
 	}
 	return resp, err
 }
 
 // retry makes an idempotent call, and retries transient errors for up to retryFor.
-func retry[Q, A any](ctx context.Context, c *Copier, call func(context.Context, *Q) (*A, error), req *Q) (resp *A, err error) {
+func retry[Q, A any](ctx context.Context, c *Copier, call func(context.Context, Q) (A, error), req Q) (resp A, err error) {
 	backoff := pacing.Backoff{First: 50 * time.Millisecond, Max: time.Second}
 	for began, wait := time.Now(), backoff.First; ; wait = backoff.Next(wait) {
 		limit := callTimeout

@@ -101,13 +101,17 @@ func (s *source) linkFlags() string {
 	return "-ldflags=-s -w -buildid= -X " + module + "/ops/version.released=" + s.commit
 }
 
+// shortNames makes the compiler hash long type arguments in the names of generic functions. Such a name otherwise lists every field
+// of a protobuf message. `make hot-calls` must use the same value, so that the names in its profile match.
+const shortNames = "-gcflags=all=-d=maxshapelen=64"
+
 // compile builds the packages that match a pattern. out is a file, or a directory that ends with a slash.
 func (s *source) compile(ctx context.Context, env []string, pattern, out string) error {
 	pgo, err := s.pgoFlag()
 	if err != nil {
 		return err
 	}
-	_, err = output(ctx, s.root, env, "go", "build", pgo, s.linkFlags(), "-o", out, pattern)
+	_, err = output(ctx, s.root, env, "go", "build", pgo, shortNames, s.linkFlags(), "-o", out, pattern)
 	return err
 }
 

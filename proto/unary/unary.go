@@ -24,7 +24,9 @@ type (
 	sharedClient = connect.Client[holder, holder]
 )
 
-// NewClient is connect.NewClient. Pointers to Req and Res are messages.
+// NewClient is connect.NewClient. Pointers to Req and Res are messages. Inlining would copy its closures into every caller.
+//
+//go:noinline
 func NewClient[Req, Res any](httpClient connect.HTTPClient, url string, options ...connect.ClientOption) *Client[Req, Res] {
 	return &Client[Req, Res]{newShared(types{requestOf[Req], responseOf[Res], func() any { return new(Res) }}, httpClient, url, options)}
 }

@@ -166,10 +166,10 @@ func waitOf(request any) time.Duration {
 }
 
 // withoutWait returns a copy of a long poll that gets an immediate response.
-func withoutWait[Req any](request *Req) *Req {
+func withoutWait[Req any](request Req) Req {
 	original, _ := any(request).(proto.Message)
 	m := proto.Clone(original).ProtoReflect()
 	m.Clear(m.Descriptor().Fields().ByName("wait"))
-	copied, _ := any(m.Interface()).(*Req)
+	copied, _ := any(m.Interface()).(Req)
 	return copied
 }

@@ -122,19 +122,21 @@ func (c *Client) OriginsWithVersion(ctx context.Context) (origins []string, vers
 }
 
 // callWithRetry makes an idempotent unary call, with retries.
-func callWithRetry[Req, Res any](ctx context.Context, c *Client, req *Req, call func(context.Context, *Req) (*Res, error)) (*Res, error) {
+func callWithRetry[Req, Res any](ctx context.Context, c *Client, req Req, call func(context.Context, Req) (Res, error)) (Res, error) {
 	return try(ctx, c, req, call, false)
 }
 
-func try[Req, Res any](ctx context.Context, c *Client, req *Req, call func(context.Context, *Req) (*Res, error), reads bool) (response *Res, err error) {
+// try makes a call with retries and hedging. Req and Res are pointer types, so that all calls share one copy of the compiled code.
+func try[Req, Res any](ctx context.Context, c *Client, req Req, call func(context.Context, Req) (Res, error), reads bool) (response Res, err error) {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
 	tracker := attemptTracker{all: c.endpoints}
 	namespace, deadline := namespaceOf(req), c.deadline(ctx)
-	send := func(ctx context.Context, index int) (*Res, error) {
+	send := func(ctx context.Context, index int) (Res, error) {
 		response, err := call(withEndpoint(ctx, index), req)
 		if err != nil {
-			return nil, fromConnect(err)
+			var none Res
+			return none, fromConnect(err)
 		}
 		return response, nil
 	}
@@ -150,9 +152,9 @@ func try[Req, Res any](ctx context.Context, c *Client, req *Req, call func(conte
 			}()
 		}
 		if delay := c.hedgeDelay(deadline); delay > 0 && (reads || isRepeatable(req)) {
-			response, err = hedge[*Res]{
+			response, err = hedge[Res]{
 				client: c, tracker: &tracker, namespace: namespace, reads: reads, after: delay, send: send,
-				first: func(ctx context.Context) (*Res, error) { return send(ctx, index) },
+				first: func(ctx context.Context) (Res, error) { return send(ctx, index) },
 			}.run(ctx, waitOf(req)+delay)
 			return err
 		}
@@ -164,7 +166,7 @@ func try[Req, Res any](ctx context.Context, c *Client, req *Req, call func(conte
 }
 
 // readWithRetry is like callWithRetry for reads.
-func readWithRetry[Req, Res any](ctx context.Context, c *Client, req *Req, call func(context.Context, *Req) (*Res, error)) (*Res, error) {
+func readWithRetry[Req, Res any](ctx context.Context, c *Client, req Req, call func(context.Context, Req) (Res, error)) (Res, error) {
 	response, err := try(ctx, c, req, call, true)
 	return response, clearUnknown(err)
 }
