@@ -7,8 +7,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/tests/process"
 )
@@ -59,6 +61,13 @@ func TestClockAYearAheadDeletesNothing(t *testing.T) {
 			operate("tenant", "delete", "erased", "--grace", "0")
 			require.Eventually(t, func() bool { return c.Operate(t, 0, "tenant", "create", "erased").Code == done }, time.Minute, 200*time.Millisecond)
 
+			if restart { // the node stops during a backup, whose deadline is then a year away
+				admin := adminOf(t, c.Nodes[0])
+				require.EventuallyWithT(t, func(collect *assert.CollectT) {
+					_, err := admin.BeginBackup(t.Context(), &adminv1.BeginBackupRequest{Tenant: c.Info.Tenant, Namespace: "default"})
+					assert.NoError(collect, err)
+				}, time.Minute, 50*time.Millisecond)
+			}
 			setClock(0)
 			operate("tenant", "resume", "kept")
 			awaitBackups()
