@@ -10,6 +10,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"reflect"
 	"unsafe"
 
 	"connectrpc.com/connect"
@@ -24,11 +25,9 @@ type (
 	sharedClient = connect.Client[holder, holder]
 )
 
-// NewClient is connect.NewClient. Pointers to Req and Res are messages. Inlining would copy its closures into every caller.
-//
-//go:noinline
+// NewClient is connect.NewClient. Pointers to Req and Res are messages.
 func NewClient[Req, Res any](httpClient connect.HTTPClient, url string, options ...connect.ClientOption) *Client[Req, Res] {
-	return &Client[Req, Res]{newShared(types{requestOf[Req], responseOf[Res], func() any { return new(Res) }}, httpClient, url, options)}
+	return &Client[Req, Res]{newShared((*connect.Request[Req])(nil), (*connect.Response[Res])(nil), httpClient, url, options)}
 }
 
 // Call sends a request, and returns its response.
@@ -44,36 +43,43 @@ func (c *Client[Req, Res]) Call(ctx context.Context, request proto.Message) (*Re
 	return response, nil
 }
 
-// types is all that differs between procedures.
-type types struct {
-	request     func(*connect.Request[holder]) connect.AnyRequest
-	response    func(message any) connect.AnyResponse
-	newResponse func() any
-}
+// types holds the connect.Request and connect.Response types of a procedure. Reflection takes the place of generic functions, which
+// would be compiled for each procedure.
+type types struct{ requestType, responseType reflect.Type }
 
-// requestOf is the same request with the message in place of its holder. Only connect can set the procedure and the peer of a
+// request returns the same request with the message in place of its holder. Only connect can set the procedure and the peer of a
 // request, so they are copied with it: all kinds of Request have the same fields, and differ in what one pointer points to.
-func requestOf[Req any](held *connect.Request[holder]) connect.AnyRequest {
+func (t types) request(held *connect.Request[holder]) connect.AnyRequest {
 	copied := *held
 	copied.Msg = nil
-	request := (*connect.Request[Req])(unsafe.Pointer(&copied)) //nolint:gosec // see above
-	request.Msg, _ = any(held.Msg.Message).(*Req)
+	request, _ := withMessage(reflect.NewAt(t.requestType, unsafe.Pointer(&copied)), held.Msg.Message).(connect.AnyRequest) //nolint:gosec // see above
 	return request
 }
 
-func responseOf[Res any](message any) connect.AnyResponse {
-	response, _ := message.(*Res)
-	return connect.NewResponse(response)
+func (t types) response(message proto.Message) connect.AnyResponse {
+	response, _ := withMessage(reflect.New(t.responseType), message).(connect.AnyResponse)
+	return response
 }
 
-func newShared(t types, httpClient connect.HTTPClient, url string, options []connect.ClientOption) *sharedClient {
+// withMessage sets the message of a request or response, unless it has the wrong type, and returns the request or response.
+func withMessage(envelope reflect.Value, message proto.Message) any {
+	if field := envelope.Elem().FieldByName("Msg"); field.Type() == reflect.TypeOf(message) {
+		field.Set(reflect.ValueOf(message))
+	}
+	return envelope.Interface()
+}
+
+// newShared uses only the types of request and response, which can be nil pointers.
+func newShared(request connect.AnyRequest, response connect.AnyResponse, httpClient connect.HTTPClient, url string, options []connect.ClientOption) *sharedClient {
+	t := types{reflect.TypeOf(request).Elem(), reflect.TypeOf(response).Elem()}
+	messageType := reflect.TypeOf(t.response(nil).Any()).Elem()
 	return connect.NewClient[holder, holder](httpClient, url,
 		connect.WithInterceptors(connect.UnaryInterceptorFunc(t.outermost)),
 		connect.WithClientOptions(options...),
 		connect.WithInterceptors(connect.UnaryInterceptorFunc(t.innermost)),
 		connect.WithResponseInitializer(func(_ connect.Spec, message any) error {
 			if h, ok := message.(*holder); ok {
-				h.Message, _ = t.newResponse().(proto.Message)
+				h.Message, _ = reflect.New(messageType).Interface().(proto.Message)
 			}
 			return nil
 		}),
