@@ -79,7 +79,7 @@ func newShared(request connect.AnyRequest, response connect.AnyResponse, httpCli
 		connect.WithInterceptors(connect.UnaryInterceptorFunc(t.innermost)),
 		connect.WithResponseInitializer(func(_ connect.Spec, message any) error {
 			if h, ok := message.(*holder); ok {
-				h.Message, _ = reflect.New(messageType).Interface().(proto.Message)
+				h.Message, _ = reflect.TypeAssert[proto.Message](reflect.New(messageType))
 			}
 			return nil
 		}),

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
@@ -63,9 +62,9 @@ func TestClockAYearAheadDeletesNothing(t *testing.T) {
 
 			if restart { // the node stops during a backup, whose deadline is then a year away
 				admin := adminOf(t, c.Nodes[0])
-				require.EventuallyWithT(t, func(collect *assert.CollectT) {
+				require.Eventually(t, func() bool {
 					_, err := admin.BeginBackup(t.Context(), &adminv1.BeginBackupRequest{Tenant: c.Info.Tenant, Namespace: "default"})
-					assert.NoError(collect, err)
+					return err == nil
 				}, time.Minute, 50*time.Millisecond)
 			}
 			setClock(0)
