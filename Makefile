@@ -460,10 +460,12 @@ test-control-plane: ## Test docs/migrate/kubernetes.md with kubeadm and kube-api
 soak: $(TS_MODULES) ## Run a cluster and its clients through faults and an upgrade for SOAKTIME (30m), and check for leaks
 	@$(call need-modules,httpx,python3-httpx)
 	cd $(TS) && npm run build && npx tsc -p test
+	$(TEST_BUILD) CGO_ENABLED=1 $(GO) build -ldflags=-w -o bin/soak/flotilla ./ops/cmd/flotilla
 	@set -e; before=$$(mktemp -d); trap 'rm -rf "$$before"' EXIT; \
 	git archive $(lastword $(RELEASED)) | tar -x -C "$$before"; \
-	(cd "$$before" && $(TEST_BUILD) $(GO) build -o flotilla ./ops/cmd/flotilla); mkdir -p bin/soak; \
-	$(TEST_BUILD) CGO_ENABLED=1 FLOTILLA_SOAK=$(SOAKTIME) FLOTILLA_PYTHON=$(PYTHON) FLOTILLA_BEFORE="$$before/flotilla" $(GO) test -timeout 2h -parallel 2 -count 1 -v -artifacts -outputdir bin/soak ./tests/soak
+	(cd "$$before" && $(TEST_BUILD) $(GO) build -o flotilla ./ops/cmd/flotilla); \
+	$(TEST_BUILD) FLOTILLA_PROGRAM=$(CURDIR)/bin/soak/flotilla FLOTILLA_SOAK=$(SOAKTIME) FLOTILLA_PYTHON=$(PYTHON) FLOTILLA_BEFORE="$$before/flotilla" \
+		$(GO) test -timeout 2h -parallel 2 -count 1 -v -artifacts -outputdir bin/soak ./tests/soak
 
 .PHONY: fuzz
 fuzz: ## Run each fuzz test for FUZZTIME (30s)
