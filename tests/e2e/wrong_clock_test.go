@@ -61,6 +61,7 @@ func TestClockAYearAheadDeletesNothing(t *testing.T) {
 			require.Eventually(t, func() bool { return c.Operate(t, 0, "tenant", "create", "erased").Code == done }, time.Minute, 200*time.Millisecond)
 
 			if restart { // the node stops during a backup, whose deadline is then a year away
+				c.Nodes[0].Info.OpsURL = c.OpsURL(0)
 				admin := adminOf(t, c.Nodes[0])
 				require.Eventually(t, func() bool {
 					_, err := admin.BeginBackup(t.Context(), &adminv1.BeginBackupRequest{Tenant: c.Info.Tenant, Namespace: "default"})
