@@ -17,7 +17,7 @@ import (
 // end up with the same data, and mirroring in reverse must work.
 func TestNamespaceMirrorsEtcd(t *testing.T) {
 	t.Parallel()
-	cluster, ctx := process.NewCluster(t, 1), callContext(t)
+	cluster, ctx := process.NewCluster(t, 1), t.Context()
 	require.NoError(t, cluster.Client(t, 0).CreateNamespaces(ctx, "target"))
 	source := startEtcd(t)
 	target := side{endpoint: cluster.EtcdEndpoints()[0], user: cluster.Info.Tenant + "/target", password: cluster.Info.APIKey}
@@ -74,7 +74,7 @@ func TestNamespaceMirrorsEtcd(t *testing.T) {
 // TestNamespaceMirrorsAnEtcdPrefix uses credentials that allow only the mirrored prefix on both servers.
 func TestNamespaceMirrorsAnEtcdPrefix(t *testing.T) {
 	t.Parallel()
-	node, source, ctx := startFlotilla(t), startEtcd(t), callContext(t)
+	node, source, ctx := startFlotilla(t), startEtcd(t), t.Context()
 	from := source.connect(t)
 	for _, key := range []string{"a/x", "b/x"} {
 		lease, err := from.Grant(ctx, 600)
