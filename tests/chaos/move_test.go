@@ -52,10 +52,16 @@ func (s *site) begin(t *testing.T) (to int) {
 	return to
 }
 
-// settled waits until no move is in progress.
+// settled waits until no move is in progress. It fails only if a move stalls, because the duration depends on the machine.
 func (s *site) settled(t *testing.T) {
 	t.Helper()
-	require.Eventually(t, func() bool { return !strings.Contains(s.operate("placement", "operations"), "move "+s.name) }, 5*time.Minute, 250*time.Millisecond)
+	for progress := s.operate("placement", "operations"); strings.Contains(progress, "move "+s.name); {
+		before := progress
+		require.Eventually(t, func() bool {
+			progress = s.operate("placement", "operations")
+			return progress != before
+		}, 5*time.Minute, 250*time.Millisecond, "the move has stalled:\n%s", before)
+	}
 }
 
 func (s *site) move(t *testing.T) {
