@@ -120,10 +120,12 @@ func TestCatalogCatchesUpAfterItsWatchCloses(t *testing.T) {
 	for round, id := range []string{"key1", "key2", "key3", "key4"} {
 		createKey(t, operator, id)
 		require.Eventually(t, func() bool {
-			there.SetDown(nil)
 			_, _ = gateway.APIKey(ctx, id)
 			there.SetDown(errors.New("nothing is to be repaired by reading"))
 			_, err := gateway.APIKey(ctx, id)
+			if err != nil { // the cache depends on the watch, which cannot start while reads fail
+				there.SetDown(nil)
+			}
 			return err == nil
 		}, waitMax, waitTick, "the key is cached")
 		there.EndWatches()
