@@ -349,7 +349,8 @@ func (w *moving) drop(ctx context.Context, at catalog.Route) error {
 
 // copy copies the namespace while the source still serves it, and performs the cutover once little remains.
 func (w *moving) copy(ctx context.Context) error {
-	if w.TimedOut(w.now()) {
+	// A backup gets here only after it has timed out. A second check could disagree if its deadline was too far in the future.
+	if w.Record.GetToShardId() == 0 || w.TimedOut(w.now()) {
 		return errMoveTime
 	}
 	if err := w.follow(ctx); err != nil {
