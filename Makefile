@@ -66,8 +66,7 @@ need-commit = git cat-file -e '$(1)^{commit}' || { echo "this clone lacks releas
 
 # The slowest packages start first, so that the others fill the gaps. Those that mostly wait run beside the TypeScript and Python suites.
 SLOWEST := ./sdk/go ./gateway ./gateway/peer ./gateway/etcd ./ops/cli ./catalog \
-	./shards/host ./gateway/meter ./shards/store ./shards/config/document ./tests/model \
-	./tests/protocols ./tests/worstcase ./tests/determinism ./tests/tidy ./tests/watch
+	./shards/host ./gateway/meter ./shards/store ./shards/config/document ./tests/model
 # The slowest system tests. They would nearly double the duration of `make test`, so `make test-system` runs them.
 SYSTEM := ./tests/e2e ./tests/chaos ./tests/linear ./tests/isolation
 # The packages that `make test-race` covers, and the cluster tests through which it covers a whole node.
