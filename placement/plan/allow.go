@@ -81,7 +81,6 @@ func MayMove(v View, shard uint64, from, to string) error {
 	on := func(n *node) bool {
 		return slices.ContainsFunc(g.members, func(m member) bool { return m.node.ID == n.ID })
 	}
-	now := uint64(v.Now.UnixMilli())
 	switch {
 	case !on(source):
 		return fmt.Errorf("%s has no replica of it", source.name())
@@ -91,7 +90,7 @@ func MayMove(v View, shard uint64, from, to string) error {
 		return errors.New(b.whyNot(target, g, true))
 	case b.protected(g) && g.gainOf(source, target).safety < 0:
 		return fmt.Errorf("the region of %s could then hold a quorum of the shard's replicas", target.name())
-	case g.record.GetMove() != nil && g.record.GetMove().GetUntilMs() > now:
+	case g.record.GetMove() != nil && !b.moveTimedOut(g):
 		return fmt.Errorf("another of its replicas is being moved, from %s to %s", b.node(g.record.GetMove().GetFromNodeId()).name(), b.node(g.record.GetMove().GetToNodeId()).name())
 	}
 	return nil

@@ -25,7 +25,7 @@ func (b *board) bring(g *group) (Step, bool) {
 		end = fmt.Sprintf("the shard needs the replica on %s as well", from.name())
 	case to.lost || to.Record.GetState() != active || !there && !to.hasCapacity(g.load.Bytes):
 		end = fmt.Sprintf("%s cannot accept replicas", to.name())
-	case b.view.Now.After(time.UnixMilli(int64(move.GetUntilMs()))):
+	case b.moveTimedOut(g):
 		end = "the move timed out"
 	case !there && b.mayAdd(false) && b.takes(to, g, false) && !b.endangers(g, to):
 		return b.addOn(g, to, fmt.Sprintf("an operator requested the move from %s", from.name())), true
@@ -33,4 +33,11 @@ func (b *board) bring(g *group) (Step, bool) {
 		return Step{}, false // wait for other changes to finish
 	}
 	return Step{Kind: KindSettle, Shard: g.shard, Node: to.ID, Name: to.name(), Reason: end}, true
+}
+
+// moveTimedOut reports whether the deadline of a shard's requested move has passed, or was set by a clock that was far ahead.
+// Such a deadline would block other requests for as long as the clock was ahead.
+func (b *board) moveTimedOut(g *group) bool {
+	left := time.UnixMilli(int64(g.record.GetMove().GetUntilMs())).Sub(b.view.Now)
+	return left < 0 || left > 2*MoveTime
 }
