@@ -146,8 +146,18 @@ func (p *part) begin(value any) error {
 
 // Validate implements jsonschema.SchemaExt.
 func (p *part) Validate(c *jsonschema.ValidatorContext, value any) {
+	if p.constant == nil && p.values == nil {
+		return
+	}
+	integer, isInteger := integerOf(value)
 	is := func(other any) bool {
 		p.budget.spend(5 * count(other))
+		// The library compares numbers with arbitrary precision, which is much slower.
+		if isInteger {
+			if otherInteger, ok := integerOf(other); ok {
+				return integer == otherInteger
+			}
+		}
 		same, err := c.Equals(value, other)
 		return same && err == nil
 	}
@@ -162,6 +172,16 @@ func (p *part) Validate(c *jsonschema.ValidatorContext, value any) {
 		return
 	}
 	c.AddError(&kind.Enum{Got: value, Want: p.values})
+}
+
+// integerOf returns the value of a number that is written as an integer and fits in 64 bits.
+func integerOf(value any) (int64, bool) {
+	number, ok := value.(json.Number)
+	if !ok {
+		return 0, false
+	}
+	integer, err := number.Int64()
+	return integer, err == nil
 }
 
 // count returns the number of JSON values in a value, including the value itself.

@@ -290,3 +290,13 @@ func FuzzParse(f *testing.F) {
 		require.Equal(t, meaning, same)
 	})
 }
+
+func TestEnumComparesNumbersByValue(t *testing.T) {
+	t.Parallel()
+	schema, err := document.ParseSchema([]byte(`{"items": {"enum": [0, 1, 2.0, "3", 1e2, 9223372036854775808]}}`))
+	require.NoError(t, err)
+	require.NoError(t, schema.Check([]byte(`[-0, 1, 1.0, 2, 100, 9223372036854775808]`)))
+	for _, value := range []string{"-1", "1.5", "3", `"1"`, "9223372036854775807", "9223372036854775809"} {
+		require.Error(t, schema.Check([]byte("["+value+"]")), value)
+	}
+}
