@@ -28,8 +28,12 @@ const (
 // TimedOut reports whether a stored deadline, which was at most timeout away when it was set, no longer applies. That includes a
 // deadline too far in the future, which a clock that was ahead has set. Waiting for it could take years.
 func TimedOut(deadline time.Time, timeout time.Duration, now time.Time) bool {
-	left := deadline.Sub(now)
-	return left < 0 || left > timeout+2*Tolerance // two nodes can differ from the majority in opposite directions
+	return deadline.Before(now) || InFuture(deadline.Add(-timeout), now)
+}
+
+// InFuture reports whether the stored time of a past event is so far after now that one of the two comes from a wrong clock.
+func InFuture(event, now time.Time) bool {
+	return event.Sub(now) > 2*Tolerance // two nodes can differ from the majority in opposite directions
 }
 
 // A Reading is a clock's time, expressed as what that clock would have shown when the Clock was created. It therefore stays

@@ -185,6 +185,22 @@ func TestIntegrationRefresh(t *testing.T) {
 		requireCode(t, connect.CodeUnauthenticated, a.check(t, session))
 		require.Contains(t, a.audit(t), `session ended: the claim "groups" was not sent`)
 	})
+	t.Run("a clock that was ahead extends no session or role", func(t *testing.T) {
+		a := c.tenant(t)
+		refreshed, failed := a.signIn(t, "ann"), a.signIn(t, "ann")
+		c.advance(6 * time.Hour)
+		created := a.signIn(t, "ann")
+		require.NoError(t, a.put(t, refreshed))
+		c.control(t, object{"down": "/token"})
+		require.ErrorContains(t, a.put(t, failed), "has not confirmed")
+		c.control(t, object{"down": ""})
+
+		c.advance(-5 * time.Hour)
+		c.setGroups(t, "ann", "readers")
+		requireCode(t, connect.CodePermissionDenied, a.put(t, refreshed))
+		requireCode(t, connect.CodePermissionDenied, a.put(t, failed))
+		requireCode(t, connect.CodeUnauthenticated, a.put(t, created))
+	})
 	t.Run("a claim that is only in the ID token is refreshed from there", func(t *testing.T) {
 		a := c.tenant(t)
 		c.setGroups(t, "ann")

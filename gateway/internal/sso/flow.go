@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/clustertime"
 	"github.com/flotillakv/flotilla/internal/secrets"
 )
 
@@ -53,7 +54,8 @@ func (r *realm) open(purpose, text string, now time.Time) (*flow, error) {
 	}
 	for _, r.flowMaster = range r.key.All() {
 		f := &flow{}
-		if plain, err := r.flowKey().Decrypt(purpose, encrypted); err == nil && json.Unmarshal(plain, f) == nil && milliseconds(now) < f.ExpireMS {
+		plain, err := r.flowKey().Decrypt(purpose, encrypted)
+		if err == nil && json.Unmarshal(plain, f) == nil && !clustertime.TimedOut(timeOf(f.ExpireMS), flowLifetime, now) {
 			return f, nil
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/intercept"
+	"github.com/flotillakv/flotilla/internal/clustertime"
 	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -88,12 +89,17 @@ func (s *Service) refreshNow(ctx context.Context, ref sessionRef) (catalog.Sessi
 	}
 }
 
+// age returns the age of a session's claims. If a clock that was ahead has dated them, their age is unknown, so they must be refreshed.
 func (s *Service) age(session catalog.Session) time.Duration {
-	return s.cfg.Now().Sub(timeOf(session.GetRefreshTimeMs()))
+	now, refreshed := s.cfg.Now(), timeOf(session.GetRefreshTimeMs())
+	if clustertime.InFuture(refreshed, now) {
+		return claimsAgeMax
+	}
+	return now.Sub(refreshed)
 }
 
 func (s *Service) locked(session catalog.Session) bool {
-	return milliseconds(s.cfg.Now()) < session.GetLockedUntilMs()
+	return !clustertime.TimedOut(timeOf(session.GetLockedUntilMs()), refreshLock, s.cfg.Now())
 }
 
 // startRefresh returns the session's running refresh, or starts one. It outlives the request, because the provider's

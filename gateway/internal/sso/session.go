@@ -6,6 +6,7 @@ import (
 
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/intercept"
+	"github.com/flotillakv/flotilla/internal/clustertime"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
@@ -103,7 +104,9 @@ func (s *Service) personOf(ctx context.Context, tenant tenancy.TenantID, session
 }
 
 // active reports whether a session is unexpired and belongs to the current provider. The registration is random, so a
-// new tenant with an old name inherits no sessions.
+// new tenant with an old name inherits no sessions. A session that was created while the clock was ahead would outlast its lifetime.
 func (s *Service) active(settings *internalv1.SSORecord, session catalog.Session) bool {
-	return session.GetRegistration() == settings.GetRegistration() && session.GetDenial() == "" && milliseconds(s.cfg.Now()) < session.GetExpireTimeMs()
+	now := s.cfg.Now()
+	return session.GetRegistration() == settings.GetRegistration() && session.GetDenial() == "" &&
+		milliseconds(now) < session.GetExpireTimeMs() && !clustertime.InFuture(timeOf(session.GetCreateTimeMs()), now)
 }

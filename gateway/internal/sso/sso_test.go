@@ -115,6 +115,7 @@ func TestCodesBelongToOneRealmAndExpire(t *testing.T) {
 	}
 	require.Equal(t, [2]bool{true, true}, accepted(r, 9*time.Minute))
 	require.Zero(t, accepted(r, 11*time.Minute))
+	require.Zero(t, accepted(r, -time.Hour), "the clock was ahead when they were issued")
 	require.Zero(t, accepted(realm{tenant: "b", key: key}, 0))
 	require.Zero(t, accepted(realm{SSORecord: &internalv1.SSORecord{Registration: "new"}, tenant: "a", key: key}, 0))
 	next, err := secrets.NewKey([]byte(strings.Repeat("n", secrets.KeyBytes)))
