@@ -211,7 +211,11 @@ test-go: $(GOTESTSUM) faults-program
 
 .PHONY: test-system
 test-system: $(GOTESTSUM) faults-program $(LAST_RELEASE) ## Run the end-to-end tests, and test tenant isolation, clusters with faults and a rolling upgrade
-	@$(IN_MEMORY) MAKE='$(MAKE)' tests/run.sh test-system-packages
+	@$(IN_MEMORY) MAKE='$(MAKE)' tests/run.sh test-system-packages test-many-tenants
+
+.PHONY: test-many-tenants
+test-many-tenants: $(GOTESTSUM) faults-program
+	@$(TEST_BUILD) $(TEST_ENV) FLOTILLA_MANY_TENANTS=1 $(GO_TEST) -run '^TestTopFindsTheNoisyTenant$$' ./tests/protocols
 
 .PHONY: test-system-packages
 test-system-packages: $(GOTESTSUM) faults-program $(LAST_RELEASE)

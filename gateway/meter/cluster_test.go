@@ -152,12 +152,13 @@ func principal(tenant string, limits tenancy.Limits) *tenancy.Principal {
 
 // send sends requests to a node, and returns how many were admitted.
 func (c *cluster) send(p *tenancy.Principal, node string, requests int) (admitted int) {
-	c.t.Helper()
 	c.mu.Lock()
 	m := c.meters[node]
 	c.mu.Unlock()
 	tenant, err := m.Tenant(p)
-	require.NoError(c.t, err)
+	if err != nil {
+		c.t.Fatal(err)
+	}
 	for range requests {
 		err := tenant.Admit(1, 100)
 		if err == nil {

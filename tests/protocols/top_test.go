@@ -139,10 +139,15 @@ func (c *topCluster) activate(count int) {
 	callers.Wait()
 }
 
-// TestTopFindsTheNoisyTenant runs one busy tenant per protocol among 10,000 quiet tenants. `flotilla top` must list the busy tenants first.
+// TestTopFindsTheNoisyTenant runs one busy tenant per protocol among many quiet tenants. `flotilla top` must list the busy tenants first.
+// Creating the quiet tenants takes most of its time, so only `make test-system` creates 10,000.
 func TestTopFindsTheNoisyTenant(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
-		const quiet, hotRate, coldRate, valueBytes = 10_000, 30, 12, 1000
+		const hotRate, coldRate, valueBytes = 30, 12, 1000
+		quiet := 1000
+		if os.Getenv("FLOTILLA_MANY_TENANTS") != "" {
+			quiet = 10_000
+		}
 		c := startTopCluster(t, 3)
 		c.activate(quiet)
 
