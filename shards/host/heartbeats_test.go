@@ -68,6 +68,25 @@ func TestCatchUpRarelyResendsEntries(t *testing.T) {
 	})
 }
 
+// A slow replica responds to many heartbeats at once. Rereading the log for each response would block all shards on the leader's node.
+func TestBurstOfHeartbeatResponsesResendsEntriesOnce(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		const lacks, timesMax = 100, 5
+		g := newGroup(t, host.Config{})
+		n1, _, n3 := g.three()
+		key, value := g.away("03", n1, lacks)
+		before := g.network.Entries(nodeID("03"))
+		g.network.Slow(nodeID("03"), 3*time.Second)
+		g.network.Cut(nodeID("03"), false)
+		<-time.After(20 * time.Second)
+		g.network.Slow(nodeID("03"), 0)
+		require.Equal(t, value, g.get(n3, key))
+		sent := g.network.Entries(nodeID("03")) - before
+		require.GreaterOrEqual(t, sent, lacks)
+		require.Less(t, sent, timesMax*lacks, "the missing entries were resent too many times")
+	})
+}
+
 // If the lagging replica is the only follower left, it must still complete the quorum for reads and writes.
 func TestLaggingReplicaCountsTowardTheQuorum(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {

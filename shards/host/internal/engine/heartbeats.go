@@ -29,6 +29,9 @@ const behindEntries = 64
 // While entries are on their way to a lagging replica, its heartbeat responses are also masked: they are replaced by a message
 // that only shows dragonboat that the replica is alive. Otherwise, on a node with few CPUs, reading the entries could take longer
 // than the heartbeat interval, and the leader would never stop rereading them.
+//
+// A slow replica responds to many heartbeats at once, before dragonboat has sent anything. Only the first of those responses is
+// passed on.
 type heartbeats struct {
 	interval time.Duration // the minimum time between two ReadIndex heartbeats to a lagging replica
 
@@ -48,6 +51,9 @@ type laggard struct {
 	// responded is the time of the last heartbeat response that was passed to dragonboat. It is reset when dragonboat sends the
 	// missing entries. After that, further heartbeat responses are masked (see heartbeats) until the time in pausedUntil.
 	responded, pausedUntil time.Time
+	// pending is set while dragonboat may not have handled that response yet. It is cleared when dragonboat sends the replica a
+	// heartbeat or entries, or when the replica acknowledges entries.
+	pending bool
 }
 
 const (
@@ -77,6 +83,9 @@ func (b *heartbeats) passes(m *raftpb.Message, now time.Time) bool {
 	}
 	g.committed = max(g.committed, m.Commit)
 	l := g.behind[m.To]
+	if l != nil {
+		l.pending = false
+	}
 	if m.Type == raftpb.Replicate {
 		if l != nil && len(m.Entries) > behindEntries {
 			pause := resendPause
@@ -122,15 +131,15 @@ func (b *heartbeats) receive(messages []raftpb.Message, now time.Time) []raftpb.
 		l := g.behind[m.From]
 		switch {
 		case m.Type == raftpb.ReplicateResp:
-			l.pausedUntil = time.Time{}
-		case now.Before(l.pausedUntil):
+			l.pausedUntil, l.pending = time.Time{}, l.pending && m.Reject
+		case l.pending || now.Before(l.pausedUntil):
 			if !changed {
 				messages, changed = slices.Clone(messages), true
 			}
 			// Substitute an acknowledgment of index 0. It shows dragonboat that the replica is alive, and has no other effect.
 			messages[i] = raftpb.Message{Type: raftpb.ReplicateResp, From: m.From, To: m.To, ShardID: m.ShardID, Term: m.Term}
 		default:
-			l.responded = now
+			l.responded, l.pending = now, true
 		}
 	}
 	return messages

@@ -73,6 +73,11 @@ func TestLaggingReplicaRepliesAreHandledOneAtATime(t *testing.T) {
 		return taken[0]
 	}
 	require.Equal(t, reply, receive(reply, 0))
+	require.Equal(t, alive, receive(reply, 0), "the leader has not handled the first response yet")
+	receive(raftpb.Message{Type: raftpb.ReplicateResp, From: 3, To: 1, ShardID: shard, Reject: true}, 0)
+	require.Equal(t, alive, receive(reply, 0), "a rejection does not end a burst")
+	send(raftpb.Message{Type: raftpb.Heartbeat, To: 3}, 0)
+	require.Equal(t, reply, receive(reply, 0), "the leader is running, and has sent no entries")
 	send(all, time.Millisecond)
 	require.Equal(t, alive, receive(reply, 2*time.Millisecond), "the entries are still in flight")
 	require.Equal(t, alive, receive(reply, resendPause))
