@@ -53,6 +53,20 @@ func killActing(t *testing.T, c *process.Cluster, ask int) {
 	}
 }
 
+// drainAfterRestart drains a node. Another node that has just restarted may still be marked as dead, and until that mark is
+// cleared, the drain is rejected for lack of nodes.
+func drainAfterRestart(t *testing.T, c *process.Cluster, ask int, name string) {
+	t.Helper()
+	for deadline := time.Now().Add(replicatedMax); ; <-time.After(200 * time.Millisecond) {
+		result := c.Operate(t, ask, "placement", "drain", name)
+		if result.Code == 0 {
+			return
+		}
+		require.Contains(t, result.Stderr, "could take them")
+		require.True(t, time.Now().Before(deadline), result.Stderr)
+	}
+}
+
 // awaitSettled waits until each named node leads at least one shard, the other nodes have no replicas, and placement has no steps left to
 // take.
 func awaitSettled(t *testing.T, c *process.Cluster, ask int, names ...string) {
@@ -104,7 +118,7 @@ func TestClusterGrowsAndShrinks(t *testing.T) {
 	w = startWriters(t, clusterKVs(t, c, 8), l, 1, seed)
 	p = startPulse(t, clusterKVs(t, c, 4))
 	for _, name := range []string{"n1", "n2", "n3"} {
-		operate(t, c, 3, "placement", "drain", name)
+		drainAfterRestart(t, c, 3, name)
 		killActing(t, c, 3)
 	}
 	awaitSettled(t, c, 3, "n4", "n5", "n6")
