@@ -126,3 +126,16 @@ it("lists a folder page by page, even when reusing reads from before a change", 
     assert.deepEqual(listed, [...new Set(all.map((key) => key.replace(/\/.*/s, "/")))]);
   }
 });
+
+it("stops a listing after a number of round trips, and completes it later", async () => {
+  const folders = [..."abcdef"].map((name) => `${name}/`);
+  const all = folders.flatMap((folder) => Array.from({ length: 20 }, (_, i) => `${folder}${10 + i}`));
+  const range: Parameters<typeof listFolder>[0] = async ({ start, limit }) => {
+    const rest = all.filter((path) => path >= start);
+    return { keys: rest.slice(0, limit).map((path) => ({ path, key: { revision: 1n, lease: 0n } })), more: rest.length > limit };
+  };
+  const first = await listFolder(range, "", "", 10, undefined, 4);
+  assert.deepEqual([first.children.map(({ path }) => path), first.partial], [folders.slice(0, 4), true]);
+  const second = await listFolder(range, "", "", 10, first, 4);
+  assert.deepEqual([second.children.map(({ path }) => path), second.partial], [folders, undefined]);
+});

@@ -163,7 +163,11 @@ export async function firstView(page: Page, shown: Locator): Promise<number> {
     await session.send("Network.clearBrowserCache");
     const began = performance.now();
     await page.reload({ waitUntil: "commit" });
-    await shown.waitFor();
+    // Playwright's waitFor polls only every 500 ms after its first attempts, which would add up to half of the time limit.
+    while (!(await shown.isVisible())) {
+      assert.ok(performance.now() - began < 30_000, "the view did not appear");
+      await page.waitForTimeout(25);
+    }
     times.push(Math.round(performance.now() - began));
   }
   return times.sort((a, b) => a - b)[1] ?? 0;

@@ -25,6 +25,8 @@ export interface Folder {
   readonly next: Path | undefined;
   /** The range reads that produced this listing. */
   readonly reads: readonly Read[];
+  /** Set if the listing stopped before the end of its page. */
+  readonly partial?: boolean;
 }
 
 export interface Read {
@@ -40,15 +42,26 @@ const afterJump = 8;
 
 /**
  * listFolder lists up to `limit` children, starting at `from`. It repeats the reads of `earlier` concurrently, so that a refresh takes one
- * round trip.
+ * round trip. Each other read takes a round trip of its own. After `roundTripsMax` of those, it returns a partial listing.
  */
-export async function listFolder(range: Range, prefix: Path, from: Path, limit: number, earlier?: Folder): Promise<Folder> {
+export async function listFolder(
+  range: Range,
+  prefix: Path,
+  from: Path,
+  limit: number,
+  earlier?: Folder,
+  roundTripsMax = Number.POSITIVE_INFINITY,
+): Promise<Folder> {
   const reads: Read[] = [];
   const ahead = new Map(
     await Promise.all((earlier?.reads ?? []).map(async (read) => [read.start, { read, ...(await range(read)) }] as const)),
   );
   const children: Child[] = [];
+  let roundTrips = 0;
   for (let wanted: Read = { start: from, limit: limit + 1 }; ; ) {
+    if (!ahead.has(wanted.start) && ++roundTrips > roundTripsMax) {
+      return { children, next: undefined, reads, partial: true };
+    }
     const { read, keys, more } = ahead.get(wanted.start) ?? { read: wanted, ...(await range(wanted)) };
     reads.push(read);
     for (const key of keys) {

@@ -12,7 +12,7 @@ import { NewKey } from "./actions.js";
 import { bytesOf, type Path, pathOf } from "./folder.js";
 import { KeyDetails } from "./key.js";
 import { KeyTree } from "./tree.js";
-import { useTree } from "./use-tree.js";
+import { isPartial, useTree } from "./use-tree.js";
 
 /** The maximum key length, which a URL parameter may exceed. */
 const keyBytesMax = 4096;
@@ -57,7 +57,7 @@ function Folders({ root, chosen }: { root: Path; chosen: Path }) {
     <Card
       flush
       title={root === "" ? "All keys" : <Name of={bytesOf(root)} max={40} />}
-      tools={value && <span class="quiet small">at revision {count(value.revision)}</span>}
+      tools={value && <span class="quiet small">{isPartial(value) ? "Loading more…" : `at revision ${count(value.revision)}`}</span>}
     >
       <Loaded of={tree.listed}>
         {(listed) =>

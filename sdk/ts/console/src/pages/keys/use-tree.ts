@@ -31,6 +31,13 @@ export interface Tree {
 const openedMax = 24;
 /** Added to the poll interval per read, which limits a tree to 40 reads per second. */
 const readMs = 25;
+/** Each large subfolder takes a round trip. The tree is first shown after this many, and the remaining rows follow. */
+const firstRoundTrips = 15;
+
+/** isPartial reports whether more rows are about to be loaded. */
+export function isPartial({ folders }: Listed): boolean {
+  return [...folders.values()].some(({ partial }) => partial);
+}
 
 /** useTree lists the keys with the prefix `root`, and expands the folders that contain `chosen`. */
 export function useTree(root: Path, chosen: Path): Tree {
@@ -39,7 +46,7 @@ export function useTree(root: Path, chosen: Path): Tree {
   const listed = usePoll<Listed>(
     async (signal, last) => {
       const { revision } = await readRange(root, "", 1, signal);
-      if (revision === last?.revision) {
+      if (revision === last?.revision && !isPartial(last)) {
         return last;
       }
       const shown = [...opened.keys()].filter((folder) => foldersAbove(folder, root).every((above) => opened.has(above)));
@@ -48,10 +55,8 @@ export function useTree(root: Path, chosen: Path): Tree {
           const { kvs, more } = await readRange(folder, start, limit, signal);
           return { more, keys: kvs.map((kv) => ({ path: pathOf(kv.key), key: { revision: kv.modRevision, lease: kv.lease } })) };
         };
-        return [
-          folder,
-          await listFolder(range, folder, opened.get(folder)?.at(-1) ?? "", pageSize, before.current?.folders.get(folder)),
-        ] as const;
+        const [from, earlier] = [opened.get(folder)?.at(-1) ?? "", before.current?.folders.get(folder)];
+        return [folder, await listFolder(range, folder, from, pageSize, earlier, last ? undefined : firstRoundTrips)] as const;
       });
       before.current = { revision, seen: before.current?.seen ?? revision, folders: new Map(await Promise.all(folders)) };
       return before.current;
@@ -59,11 +64,10 @@ export function useTree(root: Path, chosen: Path): Tree {
     [root, opened],
     {
       keep: true,
-      everyMs: ({ folders }) =>
-        Math.max(
-          1000,
-          [...folders.values()].reduce((ms, { reads }) => ms + reads.length * readMs, 0),
-        ),
+      everyMs: (value) => {
+        const reads = [...value.folders.values()].reduce((sum, folder) => sum + folder.reads.length, 0);
+        return isPartial(value) ? 0 : Math.max(1000, reads * readMs);
+      },
     },
   );
   useEffect(() => {
