@@ -201,6 +201,20 @@ func TestIntegrationRefresh(t *testing.T) {
 		requireCode(t, connect.CodePermissionDenied, a.put(t, failed))
 		requireCode(t, connect.CodeUnauthenticated, a.put(t, created))
 	})
+	t.Run("a session that is dated in the future can be listed and revoked", func(t *testing.T) {
+		a := c.tenant(t)
+		c.advance(time.Hour)
+		session := a.signIn(t, "ann")
+		c.advance(-time.Hour)
+
+		list, err := a.sso(a.key).ListSSOSessions(t.Context(), &flotillav1.ListSSOSessionsRequest{})
+		require.NoError(t, err)
+		_, err = a.sso(a.key).RevokeSSOSessions(t.Context(), &flotillav1.RevokeSSOSessionsRequest{Target: &flotillav1.RevokeSSOSessionsRequest_Person{Person: "ann@example.com"}})
+		require.NoError(t, err)
+		c.advance(time.Hour)
+		requireCode(t, connect.CodeUnauthenticated, a.put(t, session))
+		require.Len(t, list.GetSessions(), 1)
+	})
 	t.Run("a claim that is only in the ID token is refreshed from there", func(t *testing.T) {
 		a := c.tenant(t)
 		c.setGroups(t, "ann")

@@ -216,7 +216,7 @@ func (a *api) ListSSOSessions(ctx context.Context, _ *flotillav1.ListSSOSessions
 	var list []*flotillav1.SSOSession
 	err := a.withSessions(ctx, func(tenant tenancy.TenantID, settings *internalv1.SSORecord) error {
 		return a.cfg.Catalog.VisitSessions(ctx, tenant, func(session catalog.Session) {
-			if a.active(settings, session) {
+			if a.unexpired(settings, session) {
 				list = append(list, describe(settings, session))
 			}
 		})
@@ -236,7 +236,7 @@ func (a *api) RevokeSSOSessions(ctx context.Context, req *flotillav1.RevokeSSOSe
 		}
 		list, err = a.cfg.Catalog.Sessions(ctx, tenant)
 		list = slices.DeleteFunc(list, func(s catalog.Session) bool {
-			return !a.active(settings, s) || s.ID != req.GetId() && !strings.EqualFold(s.GetPerson(), req.GetPerson())
+			return !a.unexpired(settings, s) || s.ID != req.GetId() && !strings.EqualFold(s.GetPerson(), req.GetPerson())
 		})
 		if err != nil || len(list) == 0 {
 			return err

@@ -103,10 +103,15 @@ func (s *Service) personOf(ctx context.Context, tenant tenancy.TenantID, session
 	return person, nil
 }
 
-// active reports whether a session is unexpired and belongs to the current provider. The registration is random, so a
-// new tenant with an old name inherits no sessions. A session that was created while the clock was ahead would outlast its lifetime.
-func (s *Service) active(settings *internalv1.SSORecord, session catalog.Session) bool {
-	now := s.cfg.Now()
+// unexpired reports whether a session has not ended and belongs to the current provider. The registration is random, so a
+// new tenant with an old name inherits no sessions.
+func (s *Service) unexpired(settings *internalv1.SSORecord, session catalog.Session) bool {
 	return session.GetRegistration() == settings.GetRegistration() && session.GetDenial() == "" &&
-		milliseconds(now) < session.GetExpireTimeMs() && !clustertime.InFuture(timeOf(session.GetCreateTimeMs()), now)
+		milliseconds(s.cfg.Now()) < session.GetExpireTimeMs()
+}
+
+// active reports whether a session can be used now. A session that is dated in the future would outlast its lifetime, so it
+// is rejected. It can still be listed and revoked, because it will be valid later, and other nodes' clocks may already accept it.
+func (s *Service) active(settings *internalv1.SSORecord, session catalog.Session) bool {
+	return s.unexpired(settings, session) && !clustertime.InFuture(timeOf(session.GetCreateTimeMs()), s.cfg.Now())
 }
