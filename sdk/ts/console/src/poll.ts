@@ -69,7 +69,7 @@ function pause(ms: number, end: AbortSignal): Promise<void> {
   });
 }
 
-type Load<T> = (signal: AbortSignal, last: T | undefined) => Promise<T>;
+type Load<T> = (signal: AbortSignal, last: T | undefined, responded: () => void) => Promise<T>;
 
 async function poll<T>(
   load: Load<T>,
@@ -85,12 +85,23 @@ async function poll<T>(
       await pause(Number.POSITIVE_INFINITY, end);
       continue;
     }
-    const [since, asked] = [Date.now(), refreshes];
-    const timer = setTimeout(() => setLate(end, since), lateMs);
+    const asked = refreshes;
+    let since = Date.now();
+    const checkLate = () => {
+      const leftMs = since + lateMs - Date.now();
+      if (leftMs > 0) {
+        timer = setTimeout(checkLate, leftMs);
+      } else {
+        setLate(end, since);
+      }
+    };
+    let timer = setTimeout(checkLate, lateMs);
     let next = last;
     let pauseMs = refusedMs;
     try {
-      const value = await load(end, last.value);
+      const value = await load(end, last.value, () => {
+        since = Date.now();
+      });
       next = value === last.value && last.error === undefined ? last : { value };
       pauseMs = everyMs(value);
       setLate(end, undefined);
@@ -117,7 +128,8 @@ async function poll<T>(
 
 /**
  * usePoll calls `load` periodically, and restarts when an input changes. `load` receives its previous result for the same inputs, so it can
- * fetch only changes, extend a history, or return that result to signal that nothing has changed.
+ * fetch only changes, extend a history, or return that result to signal that nothing has changed. If it sends several requests
+ * in a row, it calls `responded` after each, so that their total time does not count as an outage.
  */
 export function usePoll<T>(
   load: Load<T>,

@@ -145,6 +145,18 @@ it("pages through folders, and filters by prefix", async (t) => {
   assert.equal(await page.getByRole("treeitem").count(), 10);
 });
 
+it("does not report an outage while many folders load over a slow link", slow, async (t) => {
+  await fill("distant", 45, 60);
+  const page = await open(t, "#/keys?ns=distant");
+  const session = await page.context().newCDPSession(page);
+  await session.send("Network.enable");
+  await session.send("Network.emulateNetworkConditions", { offline: false, latency: 200, downloadThroughput: -1, uploadThroughput: -1 });
+  await page.reload();
+  const outage = page.getByText("The cluster has not responded since");
+  await item(page, "f00044/").or(outage).waitFor();
+  assert.equal(await outage.count(), 0);
+});
+
 it("shows 100,000 keys within a second", slow, async (t) => {
   await fill("large", 100, 1000);
   const page = await open(t, "#/keys?ns=large&key=f00003/k00007");

@@ -44,7 +44,7 @@ export function useTree(root: Path, chosen: Path): Tree {
   const [opened, setOpened] = useState<Opened>(() => opening(new Map(), foldersAbove(chosen, root)));
   const before = useRef<Listed>(undefined);
   const listed = usePoll<Listed>(
-    async (signal, last) => {
+    async (signal, last, responded) => {
       const { revision } = await readRange(root, "", 1, signal);
       if (revision === last?.revision && !isPartial(last)) {
         return last;
@@ -53,6 +53,7 @@ export function useTree(root: Path, chosen: Path): Tree {
       const folders = [root, ...shown].map(async (folder) => {
         const range: Range = async ({ start, limit }) => {
           const { kvs, more } = await readRange(folder, start, limit, signal);
+          responded();
           return { more, keys: kvs.map((kv) => ({ path: pathOf(kv.key), key: { revision: kv.modRevision, lease: kv.lease } })) };
         };
         const [from, earlier] = [opened.get(folder)?.at(-1) ?? "", before.current?.folders.get(folder)];
