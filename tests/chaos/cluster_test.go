@@ -230,7 +230,8 @@ func TestReplicaWithoutItsLogIsReplaced(t *testing.T) {
 }
 
 // TestNodeFromAnOlderCopyIsRebuilt restores an older copy of a node's data directory under load. It runs two rounds, with and without an
-// extra graceful restart after the copy is taken. The restored replicas have lost acknowledged entries, so they must be replaced.
+// extra graceful restart after the copy is taken. The restored replicas have lost acknowledged entries, so they must be replaced,
+// unless a new leader resends those entries first.
 func TestNodeFromAnOlderCopyIsRebuilt(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		seed := process.Seed(t)
@@ -268,7 +269,7 @@ func TestNodeFromAnOlderCopyIsRebuilt(t *testing.T) {
 				restored := c.Progress(put, tenantShard)
 				caughtUp := restored.Term > term && restored.Applied > copyHas
 				return status != nil && status.Replicated(3) && (caughtUp || !maps.Equal(before, status.ReplicasOf(tenantShard)))
-			}, replicatedMax, 20*time.Millisecond, "the node's replicas were not replaced")
+			}, replicatedMax, 20*time.Millisecond, "the node's replicas were neither replaced nor brought up to date")
 		}
 		require.NoError(t, w.finish())
 		l.verify(t, c.Client(t, put).Namespace(c.Info.Namespace).KV)
