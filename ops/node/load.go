@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -25,8 +26,8 @@ const (
 	cpuWindow   = time.Minute
 	// blockBytes is the unit of stat's block count on every file system.
 	blockBytes = 512
-	// dataSizeInterval is how often the size of the data directory is measured.
-	dataSizeInterval = 30 * time.Second
+	// sizeInterval is how often the size of the data directory and the memory limit are read. Both require many system calls.
+	sizeInterval = 30 * time.Second
 )
 
 // loadMonitor measures this node's load, and fetches that of other nodes.
@@ -38,6 +39,8 @@ type loadMonitor struct {
 	routing *routing
 
 	cluster *placement.Loads
+
+	memoryLimit atomic.Uint64
 
 	mu   sync.Mutex
 	cpu  float64
@@ -52,8 +55,9 @@ func (m *loadMonitor) run(ctx context.Context) error {
 	used, since := cpuTime(), time.Now()
 	weight := 0.0 // total weight of the samples, which approaches 1
 	for {
-		if time.Since(counted) >= dataSizeInterval {
+		if time.Since(counted) >= sizeInterval {
 			counted = time.Now()
+			m.memoryLimit.Store(memory.Find().Least())
 			size := sizeOf(ctx, m.dir.Path())
 			m.mu.Lock()
 			m.data = size
@@ -129,7 +133,7 @@ func residentBytes() uint64 {
 // current returns this node's load and capacity.
 func (m *loadMonitor) current() *internalv1.LoadResponse {
 	load := &internalv1.LoadResponse{
-		NodeId: m.id(), MemoryBytes: residentBytes(), MemoryLimitBytes: memory.Find().Least(),
+		NodeId: m.id(), MemoryBytes: residentBytes(), MemoryLimitBytes: m.memoryLimit.Load(),
 		DiskReserveBytes: m.cfg.Disk.WithDefaults().LowBytes,
 		Calls:            &internalv1.CallCounts{ByShard: m.routing.router.CallCounts()},
 	}
