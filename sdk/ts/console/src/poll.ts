@@ -1,7 +1,7 @@
 // Pages poll for the data that they show, and only while visible. Unlike a watch, polling costs the same however busy the tenant is,
 // requires only read permission, and does not occupy one of the browser's six connections per host.
 import { computed, effect, signal } from "@preact/signals";
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { UnavailableError } from "#sdk/errors.js";
 import { ended, proxyError } from "./session.js";
 
@@ -139,7 +139,8 @@ export function usePoll<T>(
   const [answer, setAnswer] = useState<{ polled: Polled<T>; inputs: readonly unknown[] }>();
   const newest = useRef(load);
   newest.current = load;
-  useEffect(() => {
+  // An ordinary effect would delay the first request until the browser has painted the placeholder.
+  useLayoutEffect(() => {
     const end = new AbortController();
     const every = typeof everyMs === "number" ? () => everyMs : everyMs;
     void poll(

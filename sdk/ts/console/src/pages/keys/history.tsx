@@ -1,4 +1,4 @@
-import { useState } from "preact/hooks";
+import { useRef, useState } from "preact/hooks";
 import type { Entry } from "#sdk/entry.js";
 import { CompactedError } from "#sdk/errors.js";
 import type { KV } from "#sdk/kv.js";
@@ -14,9 +14,15 @@ const versionsAtOnce = 10;
 /** History compares the two versions of a key given in the URL, or by default the two newest. */
 export function History({ kv, newest }: { kv: KV; newest: Entry }) {
   const [from, to] = [revisionIn("from"), revisionIn("to")];
+  const lastShown = useRef<Entry>(undefined);
   const compared = usePoll(
     async (signal) => {
       const after = to === undefined ? newest : await versionAt(kv, newest.keyBytes, to, signal);
+      const previous = lastShown.current;
+      lastShown.current = after;
+      if (from === undefined && previous && after?.createRevision === previous.createRevision && after.version === previous.version + 1n) {
+        return { before: previous, after };
+      }
       const before = after && (await versionAt(kv, newest.keyBytes, from ?? after.revision - 1n, signal));
       return { before, after };
     },

@@ -24,15 +24,27 @@ interface Seen {
   readonly deleted: boolean;
 }
 
+/** Up to this size, reading a value again costs less than a separate request for its revision. */
+const smallValueBytes = 4096;
+
+/** readKey returns a key's current version. It downloads a large value only if it differs from `known`. */
+async function readKey(kv: KV, name: Uint8Array, known: Entry | undefined, signal: AbortSignal): Promise<Entry | undefined> {
+  if (known !== undefined && known.value.length > smallValueBytes) {
+    const { value: current } = await kv.range(name, { keysOnly: true, signal }).next();
+    if (!current || current.revision === known.revision) {
+      return current ? known : undefined;
+    }
+  }
+  return kv.get(name, { signal });
+}
+
 export function KeyDetails({ name }: { name: Uint8Array }) {
   const kv = new KV(api, namespace.value);
   const seen = usePoll<Seen>(
     async (signal, last) => {
-      for await (const { revision } of kv.range(name, { keysOnly: true, signal })) {
-        const entry = revision === last?.entry?.revision ? last.entry : await kv.get(name, { signal });
-        if (entry !== undefined) {
-          return entry === last?.entry ? last : { entry, deleted: false };
-        }
+      const entry = await readKey(kv, name, last?.entry, signal);
+      if (entry !== undefined) {
+        return entry.revision === last?.entry?.revision ? last : { entry, deleted: false };
       }
       return last?.deleted ? last : { entry: last?.entry, deleted: true };
     },
