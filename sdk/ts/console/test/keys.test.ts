@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import type { Page } from "playwright-core";
+import type { Page, Response } from "playwright-core";
 import { cluster, firstView, inspect, open, overOutage, reach, setUp, slow } from "./rig.js";
 
 setUp({}, async () => {
@@ -57,6 +57,32 @@ it("shows created, updated and deleted keys, and survives an outage", async (t) 
   await kv.delete("live/a");
   await page.getByText("This key has been deleted").waitFor();
   await item(page, /^a /).waitFor({ state: "detached" });
+});
+
+it("downloads each version of a large value once, and compares consecutive versions", async (t) => {
+  const { kv } = cluster.client;
+  const put = (word: string) => kv.put("live/large", `${word}\n${"padding\n".repeat(1000)}`);
+  await put("first");
+  const page = await open(t, "#/keys?key=live/large");
+  await page.locator("pre", { hasText: "first" }).waitFor();
+  const bodies: Promise<Buffer>[] = [];
+  const record = (response: Response) => bodies.push(response.body().catch(() => Buffer.alloc(0)));
+  await put("second");
+  await page.locator("ins", { hasText: "second" }).waitFor();
+  page.on("response", record);
+  await put("third");
+  await page.locator("del", { hasText: "second" }).waitFor();
+  for (let polls = 0; polls < 4; polls++) {
+    await page.waitForResponse(/\/Batch$/);
+  }
+  page.off("response", record);
+  assert.equal((await Promise.all(bodies)).filter((body) => body.includes("padding")).length, 1);
+
+  await put("fourth");
+  await put("fifth");
+  await page.locator("del", { hasText: "fourth" }).waitFor();
+  await kv.delete("live/large");
+  await page.getByText("This key has been deleted").waitFor();
 });
 
 it("shows a key's lease and the lock attached to it", async (t) => {
@@ -160,7 +186,7 @@ it("does not report an outage while many folders load over a slow link", slow, a
 it("shows 100,000 keys within a second", slow, async (t) => {
   await fill("large", 100, 1000);
   const page = await open(t, "#/keys?ns=large&key=f00003/k00007");
-  const ms = await firstView(page, item(page, "k00007"));
+  const ms = await firstView(page, "[role=treeitem]", "k00007");
   t.diagnostic(`first view of 100,000 keys: ${ms} ms`);
   assert.ok(ms <= 1000, `${ms} ms`);
 });

@@ -141,7 +141,7 @@ it("shows 10,000 locks within a second", slow, async (t) => {
     await Promise.all(Array.from({ length: 50 }, (_, i) => claim("large", nameOf(i), { lease, ...(i % 2 === 0 && { value: "host" }) })));
   }
   const page = await open(t, "#/locks?ns=large");
-  const ms = await firstView(page, page.getByRole("link", { name: "l00049" }));
+  const ms = await firstView(page, "table a", "l00049");
   t.diagnostic(`first view of 10,000 locks: ${ms} ms`);
   await page.getByRole("button", { name: "Next" }).click();
   await row(page, "l00098").getByText("host").waitFor();

@@ -214,7 +214,7 @@ it("shows 10,000 queues within a second", slow, async (t) => {
     await Promise.all(Array.from({ length: 200 }, (_, i) => large.queue(nameOf(at + i)).send("job")));
   }
   const page = await open(t, "#/queues?ns=large");
-  const ms = await firstView(page, page.getByRole("link", { name: "q00049" }));
+  const ms = await firstView(page, "table a", "q00049");
   t.diagnostic(`first view of 10,000 queues: ${ms} ms`);
   await press(page, button(page, "Next"));
   await row(page, "q00099").waitFor();

@@ -154,21 +154,33 @@ export async function overOutage(page: Page, meanwhile?: () => Promise<void>): P
   await told.waitFor({ state: "detached" });
 }
 
-/** firstView reloads the page with empty caches, and returns the milliseconds until the content appears (median of three runs). */
-export async function firstView(page: Page, shown: Locator): Promise<number> {
-  await shown.waitFor();
+/**
+ * firstView reloads the page with empty caches. It returns the milliseconds from the start of the navigation until an element with the
+ * given CSS selector and text has been painted (median of three runs).
+ *
+ * The page takes the time itself, because Playwright's locators run on the page's main thread and would delay it.
+ */
+export async function firstView(page: Page, selector: string, text = ""): Promise<number> {
+  await page.locator(selector, { hasText: text }).first().waitFor();
+  await page.addInitScript(logFirstView, { selector, text });
   const session = await page.context().newCDPSession(page);
   const times = [];
   for (let i = 0; i < 3; i++) {
     await session.send("Network.clearBrowserCache");
-    const began = performance.now();
+    const logged = page.waitForEvent("console", (message) => message.text().endsWith(" ms to the first view"));
     await page.reload({ waitUntil: "commit" });
-    // Playwright's waitFor polls only every 500 ms after its first attempts, which would add up to half of the time limit.
-    while (!(await shown.isVisible())) {
-      assert.ok(performance.now() - began < 30_000, "the view did not appear");
-      await page.waitForTimeout(25);
-    }
-    times.push(Math.round(performance.now() - began));
+    times.push(Number.parseInt((await logged).text(), 10));
   }
   return times.sort((a, b) => a - b)[1] ?? 0;
+}
+
+/** logFirstView runs in the page. */
+function logFirstView({ selector, text }: { selector: string; text: string }): void {
+  new MutationObserver((_, observer) => {
+    if (Array.from(document.querySelectorAll(selector)).some((element) => element.textContent?.includes(text))) {
+      observer.disconnect();
+      // A task that is queued in an animation frame runs after that frame's layout and paint.
+      requestAnimationFrame(() => setTimeout(() => console.info(`${performance.now()} ms to the first view`)));
+    }
+  }).observe(document, { childList: true, characterData: true, subtree: true });
 }

@@ -121,7 +121,7 @@ it("shows a service of 10,000 instances within a second", slow, async (t) => {
   const { register } = await space("large");
   await register("workers", 10_000, (i) => (i === 9999 ? critical : {}));
   const page = await open(t, "#/services?ns=large&name=workers");
-  const ms = await firstView(page, page.getByRole("button", { name: "workers-9999" }));
+  const ms = await firstView(page, "table button", "workers-9999");
   t.diagnostic(`first view of 10,000 instances: ${ms} ms`);
   assert.equal(await page.getByRole("row").count(), 51);
   assert.ok(ms <= 1000, `${ms} ms`);
