@@ -18,8 +18,11 @@ import (
 
 const (
 	leasesPerRound = 40
-	// keptTTL is longer than an outage, so a renewed lease must never expire.
+	// keptTTL is the TTL of the leases that the client renews.
 	keptTTL = 20 * time.Second
+	// survivableDowntime is how long the node can be down within one TTL without the client giving up a lease. The rest of the TTL
+	// covers the renewal interval, the client's safety margin and its backoff.
+	survivableDowntime = keptTTL * 2 / 5
 )
 
 // grantedLease is a lease that has a key and is never renewed.
@@ -44,32 +47,69 @@ func TestLeasesAcrossCrashes(t *testing.T) {
 		client := node.Client(t)
 		ns := client.Namespace(node.Info.Namespace)
 
-		var held []*flotilla.Lease
-		for i := range 20 {
-			lease, err := ns.Leases.Hold(t.Context(), keptTTL, nil)
-			require.NoError(t, err)
-			_, err = ns.KV.Put(t.Context(), fmt.Sprintf("kept/%d", i), nil, &flotilla.PutOptions{Lease: lease.ID()})
-			require.NoError(t, err)
-			held = append(held, lease)
+		held := make([]*flotilla.Lease, 20)
+		for i := range held {
+			held[i] = holdWithKey(t, ns, i)
+		}
+		var down downtime
+		// On a busy machine, restarts can take so long that the client must give up its leases. Any other loss is a bug.
+		checkHeld := func() {
+			recent := down.since(time.Now().Add(-keptTTL))
+			for i, lease := range held {
+				if err := lease.Err(); err != nil {
+					require.ErrorContains(t, err, "could not be renewed in time")
+					require.Greater(t, recent, survivableDowntime, "%v", err)
+					t.Logf("replacing a lease after %s of downtime", recent)
+					held[i] = holdWithKey(t, ns, i)
+				}
+			}
 		}
 		var granted []grantedLease
 		for round := range rounds {
 			granted = append(granted, grantMany(t, ns, round, random)...)
 			stop := watchForEarlyEnds(t, ns.KV, granted)
 			moment(random, 0, 1500*time.Millisecond)
+			killed := time.Now()
 			node.Kill(t)
 			moment(random, 0, 500*time.Millisecond)
 			node.Start(t)
+			down = append(down, downPeriod{killed, time.Now()})
 			moment(random, 0, 500*time.Millisecond)
 			stop()
+			checkHeld()
 		}
 		requireAllEnd(t, ns.KV, granted)
-		for i, lease := range held {
-			require.NoError(t, lease.Err())
+		checkHeld()
+		for i := range held {
 			_, err := ns.KV.Get(t.Context(), fmt.Sprintf("kept/%d", i), nil)
 			require.NoError(t, err, "the key of a lease that was kept alive")
 		}
 	})
+}
+
+// holdWithKey grants a lease that the client keeps alive, and attaches the key kept/i to it.
+func holdWithKey(t *testing.T, ns *flotilla.Namespace, i int) *flotilla.Lease {
+	t.Helper()
+	lease, err := ns.Leases.Hold(t.Context(), keptTTL, nil)
+	require.NoError(t, err)
+	_, err = ns.KV.Put(t.Context(), fmt.Sprintf("kept/%d", i), nil, &flotilla.PutOptions{Lease: lease.ID()})
+	require.NoError(t, err)
+	return lease
+}
+
+type downPeriod struct{ killed, ready time.Time }
+
+// downtime lists the periods in which a node was down.
+type downtime []downPeriod
+
+// since returns the total length of the periods that ended after start.
+func (d downtime) since(start time.Time) (total time.Duration) {
+	for _, period := range d {
+		if period.ready.After(start) {
+			total += period.ready.Sub(period.killed)
+		}
+	}
+	return total
 }
 
 // grantMany grants leases concurrently and attaches a key to each.
