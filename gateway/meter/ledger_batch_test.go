@@ -17,6 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/catalog/catalogtest"
 	"github.com/flotillakv/flotilla/gateway/meter"
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -205,17 +206,18 @@ func TestLedgerCost(t *testing.T) {
 	}
 	for name, load := range loads {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			var written, kept [2]volume
-			for i, level := range []uint32{batchedLevel - 1, batchedLevel} {
-				written[i], kept[i] = load.measure(t, level)
-				t.Logf("%d tenants, level %d: %.1f rows/s, %.1f kB/s; per 30 days %.0f rows, %.1f MB",
-					load.tenants, level, written[i].rows, written[i].bytes/1e3, kept[i].rows, kept[i].bytes/1e6)
-			}
-			require.Less(t, written[1].rows, written[0].rows/10)
-			require.Less(t, written[1].bytes, written[0].bytes)
-			require.Less(t, kept[1].rows, kept[0].rows/10)
-			require.Less(t, kept[1].bytes, kept[0].bytes)
+			fakeclock.Test(t, func(t *testing.T) {
+				var written, kept [2]volume
+				for i, level := range []uint32{batchedLevel - 1, batchedLevel} {
+					written[i], kept[i] = load.measure(t, level)
+					t.Logf("%d tenants, level %d: %.1f rows/s, %.1f kB/s; per 30 days %.0f rows, %.1f MB",
+						load.tenants, level, written[i].rows, written[i].bytes/1e3, kept[i].rows, kept[i].bytes/1e6)
+				}
+				require.Less(t, written[1].rows, written[0].rows/10)
+				require.Less(t, written[1].bytes, written[0].bytes)
+				require.Less(t, kept[1].rows, kept[0].rows/10)
+				require.Less(t, kept[1].bytes, kept[0].bytes)
+			})
 		})
 	}
 }
