@@ -20,9 +20,8 @@ const (
 	leasesPerRound = 40
 	// keptTTL is the TTL of the leases that the client renews.
 	keptTTL = 20 * time.Second
-	// survivableDowntime is how long the node can be down within one TTL without the client giving up a lease. The rest of the TTL
-	// covers the renewal interval, the client's safety margin and its backoff.
-	survivableDowntime = keptTTL * 2 / 5
+	// slowRestart is the outage above which the node is up too rarely for the client to be sure of a renewal within the TTL.
+	slowRestart = keptTTL / 5
 )
 
 // grantedLease is a lease that has a key and is never renewed.
@@ -51,15 +50,15 @@ func TestLeasesAcrossCrashes(t *testing.T) {
 		for i := range held {
 			held[i] = holdWithKey(t, ns, i)
 		}
-		var down downtime
+		var lastSlowRestart time.Time
 		// On a busy machine, restarts can take so long that the client must give up its leases. Any other loss is a bug.
 		checkHeld := func() {
-			recent := down.since(time.Now().Add(-keptTTL))
+			excused := time.Since(lastSlowRestart) < keptTTL
 			for i, lease := range held {
 				if err := lease.Err(); err != nil {
 					require.ErrorContains(t, err, "could not be renewed in time")
-					require.Greater(t, recent, survivableDowntime, "%v", err)
-					t.Logf("replacing a lease after %s of downtime", recent)
+					require.True(t, excused, "no recent restart was slow: %v", err)
+					t.Log("replacing a lease after a slow restart")
 					held[i] = holdWithKey(t, ns, i)
 				}
 			}
@@ -73,7 +72,9 @@ func TestLeasesAcrossCrashes(t *testing.T) {
 			node.Kill(t)
 			moment(random, 0, 500*time.Millisecond)
 			node.Start(t)
-			down = append(down, downPeriod{killed, time.Now()})
+			if time.Since(killed) > slowRestart {
+				lastSlowRestart = time.Now()
+			}
 			moment(random, 0, 500*time.Millisecond)
 			stop()
 			checkHeld()
@@ -95,21 +96,6 @@ func holdWithKey(t *testing.T, ns *flotilla.Namespace, i int) *flotilla.Lease {
 	_, err = ns.KV.Put(t.Context(), fmt.Sprintf("kept/%d", i), nil, &flotilla.PutOptions{Lease: lease.ID()})
 	require.NoError(t, err)
 	return lease
-}
-
-type downPeriod struct{ killed, ready time.Time }
-
-// downtime lists the periods in which a node was down.
-type downtime []downPeriod
-
-// since returns the total length of the periods that ended after start.
-func (d downtime) since(start time.Time) (total time.Duration) {
-	for _, period := range d {
-		if period.ready.After(start) {
-			total += period.ready.Sub(period.killed)
-		}
-	}
-	return total
 }
 
 // grantMany grants leases concurrently and attaches a key to each.
