@@ -32,10 +32,9 @@ const (
 	// than usual, because the namespace's requests are blocked until the copy is complete.
 	lastPartBytes = 3 << 20
 	// The cutover begins once the target has caught up with the source and copying the last part took less than caughtUpWithin.
-	// Each time that copying the last part takes longer than that, the threshold is raised by caughtUpIncrement, because a busy
-	// shard might otherwise never meet it.
-	caughtUpWithin    = 50 * time.Millisecond
-	caughtUpIncrement = 5 * time.Millisecond
+	// Each time that copying the last part takes longer than that, the threshold is raised by an eighth, because a busy shard
+	// or a slow network might otherwise never meet it.
+	caughtUpWithin = 50 * time.Millisecond
 	// pauseMax is how long the cutover may block requests before the move is aborted.
 	pauseMax = 2 * time.Second
 	// moveRetryMax is the maximum delay before a failed move is retried.
@@ -87,8 +86,9 @@ type Moves interface {
 //
 // # Requests during a move
 //
-// In steps 1 to 3, the source serves everything as usual. In steps 4 and 5, it rejects requests with a WrongEpochError, which
-// changes nothing. From step 6 on, the target serves them, and the source keeps rejecting those that use the old route.
+// In steps 1 to 3, the source serves everything as usual, but delays writes if they are faster than the copy
+// (shards/host/move_throttle.go). In steps 4 and 5, it rejects requests with a WrongEpochError, which changes nothing. From step 6
+// on, the target serves them, and the source keeps rejecting those that use the old route.
 //
 //   - A write that precedes LEAVE in the source's log is applied there and copied. A later one is rejected. The gateway then
 //     rereads the route and retries until the request's deadline (Executor.follow in gateway/route).
@@ -371,7 +371,7 @@ func (w *moving) copy(ctx context.Context) error {
 			if time.Since(began) < nearly {
 				break
 			}
-			nearly += caughtUpIncrement
+			nearly += nearly / 8
 		} else if !part.GetCopied() {
 			pacing.Sleep(ctx, time.Since(began)/2) // pause to let the shards apply other writes
 		}

@@ -288,5 +288,5 @@ func (r *Router) queryRemote(ctx context.Context, node string, shard shards.Shar
 
 // Query runs an internal query without tenant limits. A large range may still be truncated, and sets `more`.
 func (r *Router) Query(ctx context.Context, shard shards.ShardID, ns tenancy.NamespaceID, c shards.Consistency, request proto.Message) (proto.Message, error) {
-	return shards.Ask(ctx, r.asked(request), shard, tenancy.SystemTenant, c, shards.Query{Namespace: ns, Request: request})
+	return shards.Ask(ctx, r.querierFor(request), shard, tenancy.SystemTenant, c, shards.Query{Namespace: ns, Request: request})
 }

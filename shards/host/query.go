@@ -95,7 +95,7 @@ func (sv *serving) serveBatch(ctx context.Context, s *shard, v *View, b *shards.
 				continue
 			}
 		}
-		response, err := sv.serveShort(ctx, v, b, i)
+		response, err := sv.serveShort(ctx, s, v, b, i)
 		switch {
 		case errors.Is(err, turns.ErrLong):
 			long = append(long, i)
@@ -110,7 +110,7 @@ func (sv *serving) serveBatch(ctx context.Context, s *shard, v *View, b *shards.
 }
 
 // serveShort runs a query as a short read. It returns turns.ErrLong if the query turns out to be a long read.
-func (sv *serving) serveShort(ctx context.Context, v *View, b *shards.QueryBatch, i int) (proto.Message, error) {
+func (sv *serving) serveShort(ctx context.Context, s *shard, v *View, b *shards.QueryBatch, i int) (proto.Message, error) {
 	q := &b.Queries[i]
 	switch req := q.Request.(type) {
 	case *flotillav1.GetRequest: // the most common query is always short
@@ -122,7 +122,11 @@ func (sv *serving) serveShort(ctx context.Context, v *View, b *shards.QueryBatch
 			return sv.backUp(ctx, v, q)
 		}
 		// A move must not wait for other scans, because the namespace accepts no writes during its last parts.
-		return v.serve(q, func() error { runtime.Gosched(); return nil })
+		response, err := v.serve(q, func() error { runtime.Gosched(); return nil })
+		if part, ok := response.(*internalv1.ExportNamespaceResponse); ok && err == nil && !req.GetIssued() {
+			s.observeExport(v, q.Namespace, req, part)
+		}
+		return response, err
 	}
 	if b.Tenant == tenancy.SystemTenant {
 		// The system's own queries must not wait for slots that tenants occupy.

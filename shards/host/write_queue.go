@@ -29,7 +29,7 @@ const (
 
 // A writeQueue decides which calls go into a shard's next log entry. It serves tenants in proportion to their weights, and prices
 // each call by its size or by the effort of its tenant's latest calls, whichever is more. It holds back a tenant that has used
-// more than its share (see package share).
+// more than its share (see package share), or that writes to a namespace faster than a move can copy it (see moveThrottle).
 //
 // It also queues the calls again that the state machine has deferred (see machine.ErrDeferred). When an entry ends its round, the
 // queue waits for the results of all entries in flight. It then puts their deferred calls back in their original order, ahead of
@@ -46,6 +46,7 @@ type writeQueue struct {
 	ready  sync.Cond // signaled when take may be able to continue
 	calls  *fair.Queue[*share.Balance, queuedCall]
 	ledger *share.Ledger
+	moves  moveThrottles
 	closed bool
 	// activeUntil is a second after the last call of a tenant.
 	activeUntil time.Duration
@@ -67,6 +68,8 @@ type writeQueue struct {
 type queuedCall struct {
 	*shards.Call
 	balance *share.Balance
+	// notBefore is the time until which a moveThrottle delays the call.
+	notBefore time.Duration
 	// take sets these fields. expected is the effort that was added to the balance's InFlight, and overRate means that the call
 	// must be rejected because its tenant has rewritten too many bytes.
 	expected int
@@ -76,7 +79,7 @@ type queuedCall struct {
 func newWriteQueue(shard shards.ShardID, cfg fair.Config, shared func() bool, congested func(bytes int) bool) *writeQueue {
 	q := &writeQueue{
 		shard: shard, shared: shared, congested: congested, start: shards.Now(),
-		ledger: share.NewLedger(), usage: make(map[*share.Balance]share.Usage),
+		ledger: share.NewLedger(), moves: make(moveThrottles), usage: make(map[*share.Balance]share.Usage),
 	}
 	q.round = newProposerID()>>1 + 1 // not 0, and different from the rounds of other proposers
 	q.calls = fair.New[*share.Balance, queuedCall](cfg, q.ledger.Platform())
@@ -96,7 +99,11 @@ func (q *writeQueue) push(c *shards.Call) error {
 		return shards.ErrStopping
 	}
 	balance := q.ledger.Use(key, min(c.Weight, fair.WeightMax), now)
-	if err := q.calls.Push(balance, c.Weight, queuedCall{Call: c, balance: balance}, c.Cost()); err != nil {
+	queued := queuedCall{Call: c, balance: balance}
+	if len(q.moves) > 0 && !q.throttle(&queued) {
+		return &shards.BusyError{Shard: q.shard, Queue: "tenant", RetryAfter: throttleDelayMax / 4}
+	}
+	if err := q.calls.Push(balance, c.Weight, queued, c.Cost()); err != nil {
 		queue := "shard"
 		if errors.Is(err, fair.ErrTenantFull) {
 			queue = "tenant"
@@ -130,7 +137,9 @@ func (q *writeQueue) take(calls []queuedCall, most int) (_ []queuedCall, round u
 			q.ready.Wait()
 		}
 		now, shared := q.now(), q.shared() && !q.closed
-		calls = q.calls.TakeIf(calls, most, entryBytesMax, func(c queuedCall) bool { return !shared || q.maySend(c.balance, now) })
+		calls = q.calls.TakeIf(calls, most, entryBytesMax, func(c queuedCall) bool {
+			return (!shared || q.maySend(c.balance, now)) && (c.notBefore <= now || q.throttleEnded(c, now))
+		})
 		for i := range calls {
 			c := &calls[i]
 			c.expected, c.overRate = c.balance.Estimate(), c.RewriteRate > 0 && !c.balance.MayRewrite(now)
@@ -154,14 +163,18 @@ func (q *writeQueue) maySend(b *share.Balance, now time.Duration) bool {
 		pause = congestionPause
 	}
 	if pause > 0 {
-		time.AfterFunc(pause, func() {
-			q.mu.Lock()
-			defer q.mu.Unlock()
-			q.calls.Resume(b)
-			q.ready.Signal()
-		})
+		q.resumeAfter(b, pause)
 	}
 	return pause == 0
+}
+
+func (q *writeQueue) resumeAfter(b *share.Balance, pause time.Duration) {
+	time.AfterFunc(pause, func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.calls.Resume(b)
+		q.ready.Signal()
+	})
 }
 
 // withdraw takes back a call that take returned, but that is left out of the entry.
