@@ -131,11 +131,11 @@ class Servers(Hosted):
 class PushReceivers(Hosted):
     SECRET = "whsec_" + "A" * 32
 
-    def receive(self, *command: str) -> None:
+    def receive(self, *command: str, path: str = "/jobs") -> None:
         """Check that only a correctly signed job that succeeds is acknowledged."""
         self.variables["SECRET"] = self.SECRET
         with socket.create_server(("127.0.0.1", 0)) as listener:
-            url, descriptor = f"http://127.0.0.1:{listener.getsockname()[1]}/jobs", listener.fileno()
+            url, descriptor = f"http://127.0.0.1:{listener.getsockname()[1]}{path}", listener.fileno()
             self.start(*PYTHON, *(word.format(descriptor) for word in command), descriptors=(descriptor,))
         targets, queue = self.client.push_targets, self.client.queue("jobs")
         targets.set("jobs", url)
@@ -155,6 +155,12 @@ class PushReceivers(Hosted):
 
     def test_fastapi_view(self) -> None:
         self.receive("uvicorn", "--fd={}", "tests.pushed:fastapi_view")
+
+    def test_fastapi_view_that_returns_the_result_of_respond(self) -> None:
+        self.receive("uvicorn", "--fd={}", "tests.pushed:fastapi_view", path="/blocking")
+
+    def test_fastapi_view_that_returns_the_result_of_respond_async(self) -> None:
+        self.receive("uvicorn", "--fd={}", "tests.pushed:fastapi_view", path="/deprecated")
 
     def test_django(self) -> None:
         self.receive("uvicorn", "--fd={}", "tests.pushed:django_view")

@@ -32,6 +32,16 @@ async def fastapi_jobs(request: fastapi.Request):
     return await handler.respond_with(fastapi.Response, request.headers, await request.body())
 
 
+@fastapi_view.post("/blocking")
+async def fastapi_blocking(request: fastapi.Request):
+    return handler.respond(request.headers, await request.body())
+
+
+@fastapi_view.post("/deprecated")
+async def fastapi_deprecated(request: fastapi.Request):
+    return await handler.respond_async(request.headers, await request.body())
+
+
 flask_view = flask.Flask(__name__)
 
 

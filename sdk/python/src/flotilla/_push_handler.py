@@ -8,6 +8,7 @@ import contextvars
 import functools
 import inspect
 import math
+import sys
 import warnings
 import weakref
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -33,7 +34,7 @@ _Send = Callable[[Any], Awaitable[None]]
 
 
 class PushResponse(NamedTuple):
-    """An HTTP response. A Flask view can return it directly. In FastAPI, use `PushHandler.respond_with` instead."""
+    """An HTTP response. A Flask or FastAPI view can return it directly."""
 
     body: str
     status: int
@@ -63,7 +64,7 @@ class PushHandler:
 
     def respond(self, headers: Mapping[str, str], body: bytes | str) -> PushResponse:
         """Handle a request, given its raw body. Use this in a Flask view, or in another blocking view."""
-        return self._respond(headers, body, _reject_awaitable)
+        return _for_view(self._respond(headers, body, _reject_awaitable))
 
     async def respond_with(
         self, response_class: Callable[..., _Response], headers: Mapping[str, str], body: bytes | str
@@ -78,9 +79,9 @@ class PushHandler:
         return response_class(response.body, headers=response.headers, **{status: response.status})
 
     async def respond_async(self, headers: Mapping[str, str], body: bytes | str) -> PushResponse:
-        """Deprecated: use `respond_with`. FastAPI sends this tuple with status 200, which acknowledges failures too."""
+        """Deprecated: use `respond_with`, which returns the framework's own response."""
         warnings.warn("respond_async is deprecated: use respond_with", DeprecationWarning, stacklevel=2)
-        return await self._respond_async(headers, body)
+        return _for_view(await self._respond_async(headers, body))
 
     def aws_lambda(self, event: Mapping[str, Any], context: object = None) -> dict[str, Any]:
         """Handle an event from a Lambda function URL or API Gateway. Use this method as the function's handler."""
@@ -105,9 +106,7 @@ class PushHandler:
         headers = {name.decode("latin-1"): value.decode("latin-1") for name, value in scope["headers"]}
         body = await _read_asgi(receive) if scope["method"] == "POST" else _wrong_method()
         response = body if isinstance(body, PushResponse) else await self._respond_async(headers, body)
-        encoded = [(name.lower().encode(), value.encode()) for name, value in response.headers.items()]
-        await send({"type": "http.response.start", "status": response.status, "headers": encoded})
-        await send({"type": "http.response.body", "body": response.body.encode(errors="replace")})
+        await _send_asgi(response, send)
 
     @functools.cached_property
     def _loop(self) -> asyncio.AbstractEventLoop:
@@ -174,6 +173,43 @@ async def _read_asgi(receive: _Receive) -> bytes | PushResponse:
         body += event.get("body", b"")
         more = event.get("more_body", False)
     return bytes(body)
+
+
+async def _send_asgi(response: PushResponse, send: _Send) -> None:
+    encoded = [(name.lower().encode(), value.encode()) for name, value in response.headers.items()]
+    await send({"type": "http.response.start", "status": response.status, "headers": encoded})
+    await send({"type": "http.response.body", "body": response.body.encode(errors="replace")})
+
+
+class _StarletteResponse(PushResponse):
+    """The methods with which a PushResponse acts as a Starlette response. See `_for_view`."""
+
+    background: Callable[[], Awaitable[None]] | None = None
+
+    def __init__(self, *fields: object) -> None:
+        self.status_code = self.status  # Starlette's constructor is skipped, because it would assign the tuple's fields
+
+    def __reduce__(self) -> tuple[type[PushResponse], tuple[object, ...]]:
+        return PushResponse, tuple(self)
+
+    async def __call__(self, scope: Mapping[str, Any], receive: _Receive, send: _Send) -> None:
+        await _send_asgi(self, send)
+        if self.background is not None:
+            await self.background()
+
+
+def _for_view(response: PushResponse) -> PushResponse:
+    """Return an equal tuple that is also a Starlette response, if the application uses Starlette.
+
+    FastAPI sends any other return value as JSON with status 200, which would acknowledge a failed message.
+    """
+    starlette_class = getattr(sys.modules.get("starlette.responses"), "Response", None)
+    return _combined_with(starlette_class)(*response) if starlette_class else response
+
+
+@functools.cache
+def _combined_with(starlette_class: type) -> type[PushResponse]:
+    return type("PushResponse", (_StarletteResponse, starlette_class), {})
 
 
 def _reject_awaitable(work: object) -> None:
