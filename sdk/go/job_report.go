@@ -41,6 +41,7 @@ func newJobAttempt(tracked bool, visibility time.Duration) *jobAttempt {
 // OpAck, or before the handler returns. It does nothing if the message is not tracked.
 //
 // It returns ErrTooLarge above JobResultBytesMax. That error is Permanent, because a retry would repeat the work.
+// It also fails if the message was already settled without a result.
 func (m *Message) SetResult(result []byte) error {
 	if m.attempt == nil {
 		return nil
@@ -50,6 +51,9 @@ func (m *Message) SetResult(result []byte) error {
 			Code: connect.CodeInvalidArgument, Reason: flotillav1.Reason_REASON_TOO_LARGE,
 			Message: "the job's result is larger than 16 KiB: store it elsewhere, and return its location",
 		})
+	}
+	if m.settled.Load() && len(m.result()) == 0 && len(result) > 0 {
+		return Permanent(invalid("result", "it was set after the message was acknowledged or nacked, and is not stored"))
 	}
 	m.attempt.result.Store(new(bytes.Clone(result)))
 	return nil

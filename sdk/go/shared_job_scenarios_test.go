@@ -88,6 +88,8 @@ func (s jobScenario) work(ctx context.Context, verb string, m *flotilla.Message,
 		return m.ReportProgress(ctx, value)
 	case "oversize":
 		return m.SetResult(make([]byte, flotilla.JobResultBytesMax+1))
+	case "result":
+		return m.SetResult(value)
 	case "bury":
 		return m.NackWith(ctx, &flotilla.NackOptions{DeadLetter: true, Reason: string(value)})
 	case "ack":

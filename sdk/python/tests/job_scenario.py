@@ -51,6 +51,8 @@ class JobCommands:
                 await done(message.report_progress(value))
             case "oversize":
                 message.set_result(bytes((16 << 10) + 1))
+            case "result":
+                message.set_result(value)
             case "bury":
                 await done(message.nack(dead_letter=True, reason=value))
             case "ack":

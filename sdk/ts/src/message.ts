@@ -276,8 +276,11 @@ export class Message extends StoredMessage implements JobDelivery {
     return this.#delivery.extend(visibilityMs, options);
   }
 
-  /** Sets the job's result. Call it before the message is acknowledged. See `JobDelivery.setResult`. */
+  /** Sets the job's result. It throws if the message was already settled without one. See `JobDelivery.setResult`. */
   setResult(result: Data): void {
+    if (this.settled && this.tracked && !this.result?.length && encode(result).length > 0) {
+      throw permanent(invalid("it was set after the message was acknowledged or nacked, and is not stored", "result"));
+    }
     this.#delivery.setResult(result);
   }
 

@@ -71,6 +71,8 @@ export class JobScenario {
         return message.reportProgress(value);
       case "oversize":
         return message.setResult(new Uint8Array((16 << 10) + 1));
+      case "result":
+        return message.setResult(value);
       case "bury":
         return message.nack({ deadLetter: true, reason: value });
       case "ack":

@@ -827,7 +827,8 @@ class Message(Facade, of=AsyncMessage):
         """Set the job's result, which is stored in the same commit as the acknowledgement.
 
         Call it before `ack` or `txn.ack`, or before the handler returns. It does nothing if the message is not tracked.
-        Above 16 KiB, it raises an InvalidError that is also a PermanentError.
+        It raises an InvalidError that is also a PermanentError above 16 KiB, or if the message was already settled
+        without a result.
         """
         wrap(self._inner.set_result(result))
 

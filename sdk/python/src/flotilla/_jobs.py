@@ -105,10 +105,14 @@ class Jobs:
         return kind._store(message, returned) if isinstance(kind, JobKindWithResult) else returned
 
 
-def checked_result(result: Data) -> bytes:
+def checked_result(result: Data, *, too_late: bool) -> bytes:
+    """Encode a job's result. `too_late` means that its message was already settled without a result."""
     if len(encoded := to_bytes(result, "result")) > _RESULT_BYTES_MAX:
         text = "the job's result is larger than 16 KiB: store it elsewhere, and return its location"
         raise InvalidResultError(text, "TOO_LARGE")
+    if too_late and encoded:
+        text = "result: it was set after the message was acknowledged or nacked, and is not stored"
+        raise InvalidResultError(text, "INVALID_FIELD")
     return encoded
 
 

@@ -151,10 +151,11 @@ class AsyncMessage:
         """Set the job's result, which is stored in the same commit as the acknowledgement.
 
         Call it before `ack` or `txn.ack`, or before the handler returns. It does nothing if the message is not tracked.
-        Above 16 KiB, it raises an InvalidError that is also a PermanentError.
+        It raises an InvalidError that is also a PermanentError above 16 KiB, or if the message was already settled
+        without a result.
         """
         if self._reports:
-            self._results = [checked_result(result)]
+            self._results = [checked_result(result, too_late=self._settled and not any(self._results))]
 
     async def report_progress(self, progress: Data) -> None:
         """Store up to 1 KiB as the job's progress, and restart the visibility timeout.

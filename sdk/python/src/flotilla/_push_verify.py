@@ -48,6 +48,7 @@ class PushedMessage:
     tracked: bool = False
     """Whether the message is tracked as a job, so that it can have a result."""
     _results: list[bytes] = field(default_factory=list, init=False, repr=False, compare=False)
+    _settled: bool = field(default=False, init=False, repr=False, compare=False)
 
     @property
     def text(self) -> str:
@@ -60,7 +61,7 @@ class PushedMessage:
         """Set the job's result, which the HTTP response carries. It must be UTF-8. See `Message.set_result`."""
         if not self.tracked:
             return
-        encoded = checked_result(result)
+        encoded = checked_result(result, too_late=self._settled and not any(self._results))
         try:
             encoded.decode()
         except UnicodeDecodeError as error:

@@ -151,8 +151,8 @@ def ack(message: Message | AsyncMessage | PushedMessage) -> Operation:
     received: Any = getattr(message, "_inner", message)
 
     def settled(_: Json) -> None:
-        if not isinstance(message, PushedMessage):
-            received._settled = True  # so that a consumer does not acknowledge it again
+        # A consumer must not acknowledge it again. An assignment would fail, because PushedMessage is frozen.
+        object.__setattr__(received, "_settled", True)
 
     request = {"queue": message.queue, "receipts": [message.receipt], "results": list(received._results) or None}
     return Operation("ackMessages", request, settled)
