@@ -33,7 +33,7 @@ type configList struct {
 type configInfo struct {
 	Name           string `json:"name" doc:"The document's name."`
 	CurrentVersion uint64 `json:"current_version,string" doc:"The version served to clients outside a rollout."`
-	NewestVersion  uint64 `json:"newest_version,string" doc:"The version that If-Match is compared with when you publish."`
+	NewestVersion  uint64 `json:"newest_version,string" doc:"The latest version, which may be rolling out or aborted."`
 	RollingOut     bool   `json:"rolling_out,omitempty" doc:"Whether a rollout is active."`
 }
 

@@ -3,8 +3,13 @@ package rest
 import (
 	"cmp"
 	"net/http"
+	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/flotillakv/flotilla/gateway/apierr"
+	"github.com/flotillakv/flotilla/gateway/route"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
@@ -28,7 +33,7 @@ func (h *Handler) putConfig(w http.ResponseWriter, r *http.Request, t target) er
 	if req.Body, err = h.readBody(w, r, t.limits); err != nil {
 		return err
 	}
-	published, err := execute[*flotillav1.PublishConfigResponse](h, r, t, req)
+	published, err := executeIfMatch[*flotillav1.PublishConfigResponse](h, r, t, req, req.ExpectedVersion)
 	if err != nil {
 		return err
 	}
@@ -38,15 +43,50 @@ func (h *Handler) putConfig(w http.ResponseWriter, r *http.Request, t target) er
 
 // rollbackConfig serves POST /v1/configs/{document}/rollback.
 func (h *Handler) rollbackConfig(w http.ResponseWriter, r *http.Request, t target) error {
-	published, err := execute[*flotillav1.RollbackConfigResponse](h, r, t, &flotillav1.RollbackConfigRequest{
+	req := &flotillav1.RollbackConfigRequest{
 		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Name: t.name, Comment: t.query.text("comment"), Fence: t.query.fence(),
 		Version: t.query.uint("version"), ExpectedVersion: t.query.expectedVersion(r),
-	})
+	}
+	published, err := executeIfMatch[*flotillav1.RollbackConfigResponse](h, r, t, req, req.ExpectedVersion)
 	if err != nil {
 		return err
 	}
 	w.Header().Set("ETag", etag(published.GetVersion()))
 	return writeJSON(w, publishedConfig{Version: published.GetVersion()})
+}
+
+// executeIfMatch runs a publish or a rollback. expected points to the request's expected version, or is nil.
+//
+// The state machine compares that with the newest version. After an aborted rollout, the ETag of the served document is older,
+// so the request is repeated with the aborted version. The retry of a request that succeeded in this way takes the same path,
+// except that its first attempt differs from the request that is stored under its idempotency key.
+func executeIfMatch[R proto.Message](h *Handler, r *http.Request, t target, req route.Request, expected *uint64) (R, error) {
+	response, err := execute[R](h, r, t, req)
+	if err == nil || expected == nil {
+		return response, err
+	}
+	if reason := apierr.ReasonOf(err); reason != flotillav1.Reason_REASON_VERSION_MISMATCH && reason != flotillav1.Reason_REASON_REQUEST_ID_REUSED {
+		return response, err
+	}
+	history, listErr := execute[*flotillav1.ListConfigVersionsResponse](h, r, t, &flotillav1.ListConfigVersionsRequest{Namespace: t.namespace, Name: t.name})
+	if listErr != nil && apierr.ReasonOf(listErr) != flotillav1.Reason_REASON_PERMISSION_DENIED {
+		return response, listErr
+	}
+	if aborted := lastAbortedAfter(history.GetVersions(), *expected); aborted != 0 {
+		*expected = aborted
+		return execute[R](h, r, t, req)
+	}
+	return response, err
+}
+
+// lastAbortedAfter returns the last of the aborted versions that directly follow a served version, or 0 if there is none. The
+// history is sorted from newest to oldest.
+func lastAbortedAfter(history []*flotillav1.ConfigDocument, served uint64) (aborted uint64) {
+	i := slices.IndexFunc(history, func(v *flotillav1.ConfigDocument) bool { return v.GetVersion() == served && !v.GetAborted() })
+	for ; i > 0 && history[i-1].GetAborted(); i-- {
+		aborted = history[i-1].GetVersion()
+	}
+	return aborted
 }
 
 // deleteConfig serves DELETE /v1/configs/{document}.

@@ -9,7 +9,7 @@ func configEndpoints() []Endpoint {
 		tag        = Param{Name: "ETag", Required: true, Doc: "The version number, in quotes."}
 		published  = []Answer{{Status: http.StatusOK, Doc: "The version is published.", Headers: []Param{tag}, JSON: publishedConfig{}}}
 		conditions = []Param{
-			{Name: "If-Match", Doc: "One ETag. The request fails with 412 unless it is the newest version, including aborted rollouts."},
+			{Name: "If-Match", Doc: "One ETag. The request fails with 412 if a later version exists whose rollout was not aborted."},
 			{Name: "If-None-Match", Doc: "With *, the request fails with 412 if the document exists."},
 			idempotencyKey(),
 		}

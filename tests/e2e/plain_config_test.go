@@ -47,6 +47,32 @@ func TestPlainConfig(t *testing.T) {
 	require.JSONEq(t, `{"deleted":false}`, c.delete(t, path).ok(t).body)
 }
 
+func TestPlainConfigETagMatchesAfterAbortedRollouts(t *testing.T) {
+	t.Parallel()
+	c := curlOf(process.Shared(t))
+	const path = "/v1/configs/app"
+	abortRollout := func(version string) {
+		c.post(t, "flotilla.v1.ConfigService/PublishConfig", `{"name":"app","body":"e30=","rollout":{"labels":{"tier":"canary"}}}`).ok(t)
+		c.post(t, "flotilla.v1.ConfigService/EndRollout", `{"name":"app","version":"`+version+`"}`).ok(t)
+	}
+	c.put(t, path, "1").ok(t)
+	abortRollout("2")
+	abortRollout("3")
+	tag := c.get(t, path).ok(t).header.Get("ETag")
+	require.Equal(t, `"1"`, tag)
+	c.put(t, path, "4", "If-Match", `"2"`).refused(t, http.StatusPreconditionFailed, flotillav1.Reason_REASON_VERSION_MISMATCH)
+	for range 2 {
+		require.JSONEq(t, `{"version":"4"}`, c.put(t, path, "4", "If-Match", tag, "Idempotency-Key", "k").ok(t).body)
+	}
+	c.put(t, path, "5", "If-Match", tag).refused(t, http.StatusPreconditionFailed, flotillav1.Reason_REASON_VERSION_MISMATCH)
+	c.put(t, path, "5", "If-Match", tag, "Idempotency-Key", "k").refused(t, http.StatusUnprocessableEntity, flotillav1.Reason_REASON_REQUEST_ID_REUSED)
+
+	abortRollout("5")
+	require.JSONEq(t, `{"version":"6"}`, c.do(t, http.MethodPost, path+"/rollback?version=1", "", "If-Match", `"4"`).ok(t).body)
+	abortRollout("7")
+	require.JSONEq(t, `{"version":"8"}`, c.put(t, path, "8", "If-Match", `"7"`).ok(t).body, "the newest version matches too")
+}
+
 func TestPlainConfigLongPoll(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
