@@ -41,7 +41,7 @@ const (
 	passTables    = iota // measured in bytes
 	passEvents           // measured in revisions
 	passChanges          // measured in changed rows
-	passResponses        // measured in log entries
+	passResponses        // measured in log entries or in responses; see moveThrottle.progress
 	passCount
 )
 
@@ -51,6 +51,8 @@ type copyProgress struct {
 	pass int
 	// copied and written are the positions of the copy and of the writers in each pass.
 	copied, written [passCount]int64
+	// responses is the number of stored responses in the part.
+	responses int
 }
 
 // A moveThrottle delays the writes to a moving namespace while the copy cannot keep up with them. Otherwise the move would never
@@ -61,7 +63,7 @@ type moveThrottle struct {
 	// These fields describe the current window.
 	since                     time.Time
 	start                     copyProgress
-	writes                    int
+	writes, responses         int
 	copiedBytes, writtenBytes int64
 
 	// interval is the average time between two writes before the first halving.
@@ -75,16 +77,29 @@ type moveThrottle struct {
 func (t *moveThrottle) observe(p copyProgress, bytes int, caughtUp bool, now time.Time) {
 	t.lastPart = now
 	t.copiedBytes += int64(bytes)
+	t.responses += p.responses
 	p.copied[passTables], p.written[passTables] = t.copiedBytes, t.writtenBytes
 	switch {
 	case t.since.IsZero() || caughtUp: // start a new window without changing the rate
 	case now.Sub(t.since) < throttleWindow:
 		return
 	case p.pass <= t.start.pass: // adjust only if the copy has not reached a later pass
-		pass := t.start.pass
-		t.adjust(float64(p.copied[pass]-t.start.copied[pass]), float64(p.written[pass]-t.start.written[pass]), now)
+		copied, written := t.progress(p)
+		t.adjust(copied, written, now)
 	}
-	t.since, t.start, t.writes = now, p, 0
+	t.since, t.start, t.writes, t.responses = now, p, 0, 0
+}
+
+// progress returns how far the copy and the writers have advanced in the current window.
+func (t *moveThrottle) progress(p copyProgress) (copied, written float64) {
+	pass := t.start.pass
+	copied, written = float64(p.copied[pass]-t.start.copied[pass]), float64(p.written[pass]-t.start.written[pass])
+	// Throttling does not slow the growth of a log that other namespaces share, so log entries can hide that the copy is catching
+	// up. Responses hide it too, while the copy skips the entries of other namespaces. Use the measure that shows more progress.
+	if responses, writes := float64(t.responses), float64(t.writes); pass == passResponses && responses*written > copied*writes {
+		return responses, writes
+	}
+	return copied, written
 }
 
 func (t *moveThrottle) adjust(copied, written float64, now time.Time) {
@@ -174,6 +189,7 @@ func (s *shard) observeExport(v *View, id tenancy.NamespaceID, req *internalv1.E
 		copied:  [passCount]int64{passEvents: int64(to.GetRevision()), int64(to.GetChange()), int64(to.GetEntry())},
 		written: [passCount]int64{passEvents: int64(state.GetRevision()), int64(state.GetMove().GetChanges()), int64(s.replica.AppliedIndex())},
 	}
+	p.responses = len(part.GetAnswers())
 	switch {
 	case to.GetEntry() > from.GetEntry():
 		p.pass = passResponses
