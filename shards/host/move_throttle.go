@@ -29,6 +29,8 @@ const (
 	// If the copy falls behind even at the lowest rate, the cause may be something that is not throttled, such as lease renewals.
 	// Further delays would only harm the tenant, so the throttle is suspended for throttleSuspension.
 	throttleSuspension = 5 * time.Minute
+	// The copy must fall behind in suspendAfterWindows consecutive windows, because one stall can affect two of them.
+	suspendAfterWindows = 3
 	// A write is rejected if it would wait for longer than throttleDelayMax. This bounds the delay for the tenant's other
 	// namespaces, which share its queue.
 	throttleDelayMax = 2 * time.Second
@@ -71,6 +73,8 @@ type moveThrottle struct {
 	halvings       int
 	suspendedUntil time.Time
 	bucket         pacing.Bucket
+	// windowsBehind counts the consecutive windows in which the copy fell behind at the lowest rate.
+	windowsBehind int
 }
 
 // observe records an exported part of the given size, and adjusts the write rate at the end of a window.
@@ -103,6 +107,11 @@ func (t *moveThrottle) progress(p copyProgress) (copied, written float64) {
 }
 
 func (t *moveThrottle) adjust(copied, written float64, now time.Time) {
+	if t.halvings == halvingsMax && copied <= written {
+		t.windowsBehind++
+	} else {
+		t.windowsBehind = 0
+	}
 	switch {
 	case copied > copySpeedMax*written:
 		t.halvings = max(t.halvings-1, 0)
@@ -111,7 +120,7 @@ func (t *moveThrottle) adjust(copied, written float64, now time.Time) {
 		t.halvings, t.interval = 1, now.Sub(t.since)/time.Duration(t.writes)
 	case t.halvings < halvingsMax:
 		t.halvings++
-	case copied <= written:
+	case t.windowsBehind >= suspendAfterWindows:
 		t.halvings, t.suspendedUntil = 0, now.Add(throttleSuspension)
 	}
 }

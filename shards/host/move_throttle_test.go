@@ -57,6 +57,22 @@ func TestMoveThrottleIsSuspendedIfItDoesNotHelp(t *testing.T) {
 	require.Less(t, m.run(500, 0), int64(500))
 }
 
+// A copy stalls while the target shard elects a leader, for example. That does not show that throttling is useless.
+func TestMoveThrottleIsNotSuspendedAfterOneStall(t *testing.T) {
+	t.Parallel()
+	for _, stall := range []time.Duration{throttleWindow, throttleExpiry + 2*time.Second} {
+		m := simulatedMove{progress: copyProgress{pass: passEvents}}
+		require.InDelta(t, 1000>>halvingsMax, m.run(60, 0), 2)
+		for range stall.Milliseconds() {
+			m.now = m.now.Add(time.Millisecond)
+			if _, ok := m.throttle.admit(1, m.now); ok {
+				m.progress.written[passEvents]++
+			}
+		}
+		require.InDelta(t, 1000>>halvingsMax, m.run(60, 0), 2, "after a stall of %v", stall)
+	}
+}
+
 func TestMoveThrottleDelaysOnlyWritesToItsNamespace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
