@@ -32,9 +32,10 @@ const (
 	// than usual, because the namespace's requests are blocked until the copy is complete.
 	lastPartBytes = 3 << 20
 	// The cutover begins once the target has caught up with the source and copying the last part took less than caughtUpWithin.
-	// Each time that copying the last part takes longer than that, the threshold is raised by an eighth, because a busy shard
-	// or a slow network might otherwise never meet it.
-	caughtUpWithin = 50 * time.Millisecond
+	// Each time that copying the last part takes longer than that, the threshold is raised, because a busy shard or a slow
+	// network might otherwise never meet it. See raisedThreshold.
+	caughtUpWithin    = 50 * time.Millisecond
+	caughtUpIncrement = 5 * time.Millisecond
 	// pauseMax is how long the cutover may block requests before the move is aborted.
 	pauseMax = 2 * time.Second
 	// moveRetryMax is the maximum delay before a failed move is retried.
@@ -371,7 +372,7 @@ func (w *moving) copy(ctx context.Context) error {
 			if time.Since(began) < nearly {
 				break
 			}
-			nearly += nearly / 8
+			nearly = raisedThreshold(nearly)
 		} else if !part.GetCopied() {
 			pacing.Sleep(ctx, time.Since(began)/2) // pause to let the shards apply other writes
 		}
@@ -380,6 +381,15 @@ func (w *moving) copy(ctx context.Context) error {
 		}
 	}
 	return w.change(ctx, place, arrived)
+}
+
+// raisedThreshold raises the cutover threshold quickly while the cutover would still fit into pauseMax. Beyond that, it is better to
+// wait for a slow period to end than to attempt a cutover that is likely to abort the move.
+func raisedThreshold(threshold time.Duration) time.Duration {
+	if threshold < pauseMax/3 {
+		return threshold + threshold/8
+	}
+	return threshold + caughtUpIncrement
 }
 
 var errMoveTime = errors.New("the move timed out")
