@@ -32,8 +32,10 @@ const (
 	// The copy must fall behind in suspendAfterWindows consecutive windows, because one stall can affect two of them.
 	suspendAfterWindows = 3
 	// A write is rejected if it would wait for longer than throttleDelayMax. This bounds the delay for the tenant's other
-	// namespaces, which share its queue.
-	throttleDelayMax = 2 * time.Second
+	// writes, which share its queue. A push sender must be able to extend a visibility timeout of 3 s despite that delay.
+	throttleDelayMax = time.Second
+	// throttleIntervalMax is the longest time between two writes that a throttle enforces.
+	throttleIntervalMax = 2 * time.Second
 	// throttlePoll is how often a delayed write checks whether the cutover has begun.
 	throttlePoll = 50 * time.Millisecond
 )
@@ -131,11 +133,15 @@ func (t *moveThrottle) admit(bytes int, now time.Time) (delay time.Duration, ok 
 		if t.bucket.Debt(now) > throttleDelayMax {
 			return 0, false
 		}
-		delay = t.bucket.Spend(min(t.interval<<t.halvings, throttleDelayMax), now)
+		delay = t.bucket.Spend(min(t.interval<<t.halvings, throttleIntervalMax), now)
 	}
+	t.count(bytes)
+	return delay, true
+}
+
+func (t *moveThrottle) count(bytes int) {
 	t.writes++
 	t.writtenBytes += int64(bytes)
-	return delay, true
 }
 
 // moveThrottles has the throttles of a shard's moving namespaces. The write queue's lock guards it.
@@ -152,6 +158,12 @@ func (q *writeQueue) throttle(c *queuedCall) bool {
 	q.moves.expire(now)
 	t := q.moves[namespaceOf(c.Command)]
 	if t == nil || c.balance.Renewals || c.balance == q.ledger.Platform() {
+		return true
+	}
+	// Rejecting these calls could let a key's TTL expire, keep a lock held, or cause a redelivery. They keep their place in the
+	// tenant's queue, because they must not overtake the writes that they refer to.
+	if c.FreesSpace {
+		t.count(len(c.Command))
 		return true
 	}
 	delay, ok := t.admit(len(c.Command), now)

@@ -113,7 +113,32 @@ func TestThrottledWritesAreBoundedAndReleasedAtTheCutover(t *testing.T) {
 
 		q.endThrottle(7)
 		calls, _ = q.take(nil, 100)
-		require.Len(t, calls, 10, "five writes per second for throttleDelayMax")
+		require.Len(t, calls, 5, "five writes per second for throttleDelayMax")
 		require.Equal(t, throttlePoll, time.Since(began))
+	})
+}
+
+func TestSaturatedThrottleAcceptsTTLExtensionsAndAcknowledgementsInOrder(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		q, began := newWriteQueue(2, fair.Config{}, func() bool { return false }, nil), time.Now()
+		q.moves[7] = &moveThrottle{lastPart: began, interval: 100 * time.Millisecond, halvings: 1}
+		command, err := proto.Marshal(&internalv1.Command{NamespaceId: 7})
+		require.NoError(t, err)
+		accepted := 0
+		for q.push(&shards.Call{Tenant: "a", Command: command}) == nil {
+			accepted++
+		}
+		urgent := &shards.Call{Tenant: "a", Command: command, FreesSpace: true}
+		require.NoError(t, q.push(urgent))
+
+		var sent []*shards.Call
+		for range accepted + 1 {
+			calls, _ := q.take(nil, 1)
+			sent = append(sent, calls[0].Call)
+			q.finish(calls, nil, replica.Effort{})
+		}
+		require.Same(t, urgent, sent[accepted])
+		require.LessOrEqual(t, time.Since(began), throttleDelayMax)
 	})
 }
