@@ -67,10 +67,11 @@ class Hosted(Case):
 
 
 class Servers(Hosted):
-    def serve(self, *command: str) -> None:
+    def serve(self, *command: str, started: Callable[[], bool] = lambda: True) -> None:
         with socket.create_server(("127.0.0.1", 0)) as listener:
             url, descriptor = f"http://127.0.0.1:{listener.getsockname()[1]}/", listener.fileno()
             server = self.start(*(word.format(descriptor) for word in command), descriptors=(descriptor,))
+        eventually(started)
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
         def get() -> str:
@@ -107,7 +108,10 @@ class Servers(Hosted):
         self.serve(*UWSGI, "--http-socket=fd://{}", "--enable-threads")
 
     def test_uwsgi_with_lazy_apps(self) -> None:
-        self.serve(*UWSGI, "--http-socket=fd://{}", "--threads=2", "--lazy-apps")
+        def both_workers_loaded() -> bool:  # a worker ignores SIGTERM while it loads the application
+            return self.log.read_text().count("WSGI app 0 (mountpoint='') ready") == 2
+
+        self.serve(*UWSGI, "--http-socket=fd://{}", "--threads=2", "--lazy-apps", started=both_workers_loaded)
 
     def test_uwsgi_without_threads_fails_clearly(self) -> None:
         server = self.start(*UWSGI, "--http-socket=127.0.0.1:0")
