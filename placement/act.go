@@ -184,7 +184,7 @@ func (a *Agent) transfer(ctx context.Context, act action) (acted bool, err error
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if errors.Is(err, shards.ErrSuccessorNotReady) {
-		w.handOverAt = time.Now().Add(handOverMin) // the attempt blocked no writes, so the delay does not grow
+		w.handOverAt = time.Now().Add(notReadyRetry)
 		return false, err
 	}
 	if err != nil {

@@ -36,6 +36,9 @@ const (
 	// each attempt blocks the shard's writes.
 	handOverMin = 10 * time.Second
 	handOverMax = 5 * time.Minute
+	// notReadyRetry is the delay after the target was not ready for a transfer. Such an attempt blocks no writes, and on a lossy
+	// link one late heartbeat is enough to cause it.
+	notReadyRetry = 3 * time.Second
 	// reconcileEvery is how often a leader checks its Raft group for members that are missing from the record.
 	reconcileEvery = time.Minute
 )

@@ -376,7 +376,7 @@ func TestAgentLimitsConcurrentLeadershipTransfers(t *testing.T) {
 // nothing, and is retried steadily, so that leadership returns soon after the target has caught up.
 func TestAgentBacksOffAfterFailedTransfer(t *testing.T) {
 	t.Parallel()
-	for failure, attempts := range map[error]int{errors.New("the other does not take over"): 6, shards.ErrSuccessorNotReady: 57} {
+	for failure, attempts := range map[error]int{errors.New("the other does not take over"): 6, shards.ErrSuccessorNotReady: 190} {
 		synctest.Test(t, func(t *testing.T) {
 			h, p := startAgent(t)
 			p.set(2, placedOn("", "me", first))

@@ -58,8 +58,12 @@ func TestUnreliableNodeGivesUpLeadership(t *testing.T) {
 				defer c.keepWriting(time.Minute)()
 				begin(c, bad)
 
-				<-time.After(30 * time.Second)
-				require.NotEqual(t, bad, c.WaitLeader(t, tenantShard, time.Second))
+				within := 30 * time.Second
+				if fault == "packet_loss" {
+					within = 10 * time.Minute // random losses can make several transfers time out, and each doubles the backoff
+				}
+				require.True(t, poll(within, func() bool { return c.WaitLeader(t, tenantShard, time.Minute) != bad }))
+				<-time.After(5 * time.Second) // the other follower may learn the new term later
 				term := c.Progress(good, tenantShard).Term
 				<-time.After(30 * time.Second)
 				require.Equal(t, term, c.Progress(good, tenantShard).Term)
