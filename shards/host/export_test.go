@@ -84,3 +84,16 @@ func (h *Host) SetVerdict(id shards.ShardID, verdict shards.Verdict) {
 	s, _ := h.shard(id)
 	s.history.verdict.Store(int32(verdict))
 }
+
+// StallAfterNextApply makes an idle replica call stall after it has applied its next batch. Later entries are still committed.
+func (h *Host) StallAfterNextApply(id shards.ShardID, stall func()) {
+	s, _ := h.shard(id)
+	s.metrics.applied = hookedObserver{s.metrics.applied, sync.OnceFunc(stall)}
+}
+
+type hookedObserver struct {
+	prometheus.Observer
+	hook func()
+}
+
+func (o hookedObserver) Observe(float64) { o.hook() }

@@ -43,14 +43,26 @@ func (s *shard) catchUp(ctx context.Context) error {
 	return nil
 }
 
-// catchUpUnlessLeading is a cheaper catchUp for watches and waits. It skips the ReadIndex round on a leader that has caught up in
-// its term and hears from its followers. Linearizable reads must not use it, because a leader that was just deposed may not know
-// that yet.
+// catchUpUnlessLeading is a cheaper catchUp for watches, which a stream creates one at a time. It skips the ReadIndex round on a
+// leader that has caught up in its term, hears from its followers and has applied its log. Linearizable reads and waits must not
+// use it, because a leader that was just deposed may not know that yet.
 func (s *shard) catchUpUnlessLeading(ctx context.Context) error {
-	if s.leadsQuorum() && s.leader.caughtUpIn.Load() == s.leader.term.Load() {
+	if s.hasAllWrites() || s.leadsQuorum() && s.leader.caughtUpIn.Load() == s.leader.term.Load() && s.hasAppliedLog() {
 		return nil
 	}
 	return s.catchUp(ctx)
+}
+
+// hasAppliedLog reports whether the replica has applied all entries that it has saved. If a leader has not, a follower may have
+// applied more than it.
+func (s *shard) hasAppliedLog() bool {
+	log := s.log.Load()
+	if log == nil {
+		return false
+	}
+	_, last := log.Range()
+	// The index advances before the batch's events are published, so the batch must also have ended.
+	return s.replica.AppliedIndex() >= last && s.views.changes.Load()%2 == 0
 }
 
 // hasAllWrites reports whether the replica is known to have applied all acknowledged writes. Without peers,

@@ -2,7 +2,6 @@ package host
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"sync"
 	"time"
@@ -16,8 +15,11 @@ import (
 )
 
 // A wait is a request that blocks until a lock is granted or a message is available. Waits are kept ("parked") at the shard's
-// leader, because the leader is the first replica to apply changes. Each wait uses a few hundred bytes and no goroutine. The
+// leader, which usually applies changes before the other replicas. Each wait uses a few hundred bytes and no goroutine. The
 // leader rechecks waits in batches, and only after an applied command has signaled a change that may concern them.
+//
+// A wait is never checked against an older state than its caller has seen. The caller may have read from a follower that
+// applied an entry before the leader did, or from a newer leader. Each new wait therefore first takes part in a ReadIndex round.
 
 const (
 	// waitsMax limits the waits on a node. One tenant can use at most a quarter of them.
@@ -27,8 +29,6 @@ const (
 	// waitResponseBytesMax limits the size of a response that is delivered directly to a waiter, because thousands of waiters may
 	// wake at once. If the response is larger, the waiter is only woken, and fetches the response with a separate read.
 	waitResponseBytesMax = 32 << 10
-	// checkTimeout limits how long the leader may take to catch up before it checks new waits.
-	checkTimeout = time.Second
 )
 
 // A waitBudget divides a node's capacity for waits among tenants.
@@ -62,23 +62,26 @@ func (r *waitBudget) giveBack(tenant tenancy.TenantID) {
 // waits has the pending waits of one replica.
 type waits struct {
 	budget *waitBudget
-	// read calls the given function with a view that includes every change that has been signaled. If fresh is true, the
-	// replica catches up first. This ensures that a new wait is not checked against an older state than its caller has already
-	// seen.
-	read func(fresh bool, read func(*View) error) error
+	// catchUp returns once the replica has applied everything that was committed before the call.
+	catchUp func() error
+	// read calls the given function with a view that includes every change that has been signaled.
+	read func(read func(*View) error) error
 
 	mu sync.Mutex
 	// parked has a queue of waits for each signal.
 	parked map[machine.Signal]*parkedQueue
+	// arrived has the waits for which the replica has not started to catch up yet.
+	arrived []*parked
 	// fresh queues the waits that have never been checked, and signalled queues the waits that must be checked again after a
 	// signal. The checker goroutine alternates between the two queues. freshNext is set if the queue of new waits comes next.
 	fresh, signalled waitQueue
 	freshNext        bool
 	// later holds the signals for which a timer is running that will check the next waiter (see leaveRest).
-	later    map[machine.Signal]struct{}
-	checking bool
-	ended    error
-	checker  sync.WaitGroup
+	later map[machine.Signal]struct{}
+	// catchingUp and checking are set while the goroutine with that job is running.
+	catchingUp, checking bool
+	ended                error
+	goroutines           sync.WaitGroup
 }
 
 // parked represents a wait that has no response yet. waits.mu guards its mutable fields.
@@ -88,6 +91,7 @@ type parked struct {
 	signal     machine.Signal
 	left       bool    // true once the wait has been completed or canceled
 	due        bool    // true while the wait is queued for a check
+	checked    bool    // true once the wait has been part of a batch of checks
 	prev, next *parked // the wait's neighbors in its parkedQueue
 }
 
@@ -118,8 +122,11 @@ func (l *parkedQueue) add(one *parked) {
 	}
 }
 
-func newWaits(room *waitBudget, read func(fresh bool, read func(*View) error) error) *waits {
-	return &waits{budget: room, read: read, parked: make(map[machine.Signal]*parkedQueue), later: make(map[machine.Signal]struct{})}
+func newWaits(budget *waitBudget, catchUp func() error, read func(read func(*View) error) error) *waits {
+	return &waits{
+		budget: budget, catchUp: catchUp, read: read,
+		parked: make(map[machine.Signal]*parkedQueue), later: make(map[machine.Signal]struct{}),
+	}
 }
 
 // Await starts a wait on the local replica, which must be the leader. If it returns an error, the wait's Done function is never
@@ -139,21 +146,17 @@ func (sv *serving) Await(id shards.ShardID, w *shards.Wait) error {
 	return s.waits.park(id, &parked{Wait: w, waits: s.waits, signal: machine.Signal{Namespace: w.Namespace, Name: string(name)}})
 }
 
-// readForWaits implements waits.read.
-func (s *shard) readForWaits(fresh bool, read func(*View) error) error {
-	if fresh {
-		// Check the leadership again. A replica fails its pending waits when it is deposed. If that happened after the check in
-		// Await, the new waits may have been added too late to be failed, and would never end.
-		if !s.leads() {
-			return s.notLeader()
-		}
-		ctx, cancel := context.WithTimeoutCause(s.env.ctx, checkTimeout, &shards.NotLeaderError{Shard: s.id})
-		defer cancel()
-		if err := s.catchUpUnlessLeading(ctx); err != nil {
-			return err
-		}
+// catchUpForWaits implements waits.catchUp.
+func (s *shard) catchUpForWaits() error {
+	// Check the leadership again. A replica fails its pending waits when it is deposed. If that happened after the check in
+	// Await, the new waits may have been added too late to be failed, and would never end.
+	if !s.leads() {
+		return s.notLeader()
 	}
-	return s.readNow(read)
+	if s.hasAllWrites() {
+		return nil
+	}
+	return s.catchUp(s.env.ctx) // a round has its own timeout
 }
 
 func (w *waits) park(shard shards.ShardID, one *parked) error {
@@ -177,9 +180,37 @@ func (w *waits) park(shard shards.ShardID, one *parked) error {
 	line.add(one)
 	one.due = true
 	one.HeldBy(one, 0)
-	w.fresh.add(one)
-	w.startChecking()
+	w.arrived = append(w.arrived, one)
+	if !w.catchingUp {
+		w.catchingUp = true
+		w.goroutines.Go(w.admit)
+	}
 	return nil
+}
+
+// admit lets the replica catch up, and then queues the waits that had arrived before for their first check. It has its own
+// goroutine, so that its round trips do not delay the waits that were signaled.
+func (w *waits) admit() {
+	for arrived := w.takeArrived(); len(arrived) > 0; arrived = w.takeArrived() {
+		if err := w.catchUp(); err != nil {
+			w.fail(arrived, err)
+			continue
+		}
+		w.mu.Lock()
+		for _, one := range arrived {
+			w.fresh.add(one)
+		}
+		w.startChecking()
+		w.mu.Unlock()
+	}
+}
+
+func (w *waits) takeArrived() (arrived []*parked) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	arrived, w.arrived = w.arrived, nil
+	w.catchingUp = len(arrived) > 0
+	return arrived
 }
 
 // CancelWait implements shards.WaitHolder.
@@ -284,39 +315,36 @@ func (w *waits) leaveRest(s machine.Signal) {
 func (w *waits) startChecking() {
 	if !w.checking {
 		w.checking = true
-		w.checker.Go(w.check)
+		w.goroutines.Go(w.check)
 	}
 }
 
 // check is the checker goroutine. It evaluates batches of waits until no more waits are queued for a check.
 func (w *waits) check() {
-	for {
-		due, fresh := w.take()
-		if len(due) == 0 {
-			return
-		}
-		w.respond(due, fresh)
+	for due := w.take(); len(due) > 0; due = w.take() {
+		w.respond(due)
 	}
 }
 
 // take returns the next batch of waits to check. If a signal arrives while they are being checked, they are queued again, so no
 // signal is missed.
-func (w *waits) take() (due []*parked, fresh bool) {
+func (w *waits) take() (due []*parked) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	from := &w.signalled
-	if fresh = from.empty() || w.freshNext && !w.fresh.empty(); fresh {
+	fresh := from.empty() || w.freshNext && !w.fresh.empty()
+	if fresh {
 		from = &w.fresh
 	}
 	w.freshNext = !fresh
 	if due = from.take(checksMax); len(due) == 0 {
 		w.checking = false
-		return nil, false
+		return nil
 	}
 	for _, one := range due {
-		one.due = false
+		one.due, one.checked = false, true
 	}
-	return due, fresh
+	return due
 }
 
 // A question identifies the request of a wait. Thousands of waits can have the same request, for example when they all wait for
@@ -328,9 +356,9 @@ type question struct {
 }
 
 // respond completes the waits that are ready.
-func (w *waits) respond(due []*parked, fresh bool) {
+func (w *waits) respond(due []*parked) {
 	answers, errs := make([]*internalv1.CallAnswer, len(due)), make([]error, len(due))
-	err := w.read(fresh, func(v *View) error {
+	err := w.read(func(v *View) error {
 		same := make(map[question]int)
 		for i, one := range due {
 			asked := question{one.Namespace, one.Call.GetOperation(), string(one.Call.GetRequest())}
@@ -383,6 +411,10 @@ func (w *waits) longest(one *parked) *parked {
 	if line == nil || line.first.Call.GetOperation() != one.Call.GetOperation() || !bytes.Equal(line.first.Call.GetRequest(), one.Call.GetRequest()) {
 		return one
 	}
+	// If the given wait was canceled during its check, the oldest wait may have begun after the response was computed.
+	if !line.first.checked && line.first.Since.After(one.Since) {
+		return one
+	}
 	return line.first
 }
 
@@ -395,6 +427,13 @@ func (w *waits) endAll(err error) {
 			all = append(all, one)
 		}
 	}
+	w.mu.Unlock()
+	w.fail(all, err)
+}
+
+// fail fails those of the given waits that are still pending. It overwrites the slice.
+func (w *waits) fail(all []*parked, err error) {
+	w.mu.Lock()
 	left := all[:0]
 	for _, one := range all {
 		if w.leave(one) {
@@ -407,7 +446,7 @@ func (w *waits) endAll(err error) {
 	}
 }
 
-// close fails all pending and future waits, and waits for the checker to exit.
+// close fails all pending and future waits, and waits for the goroutines to exit.
 func (w *waits) close(err error) {
 	if err == nil {
 		err = errors.New("the shard is closed")
@@ -416,5 +455,5 @@ func (w *waits) close(err error) {
 	w.ended = err
 	w.mu.Unlock()
 	w.endAll(err)
-	w.checker.Wait()
+	w.goroutines.Wait()
 }

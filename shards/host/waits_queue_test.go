@@ -2,6 +2,7 @@ package host
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -54,4 +55,17 @@ func TestWaitsOfATenantAreBounded(t *testing.T) {
 	require.ErrorAs(t, room.take(2, "loud"), new(*shards.BusyError))
 	room.giveBack("loud")
 	require.NoError(t, room.take(2, "loud"))
+}
+
+// A response is normally passed to the oldest wait with the same request. It may be out of date for a wait that began later.
+func TestResponseOfACanceledWaitIsNotPassedToANewerWait(t *testing.T) {
+	t.Parallel()
+	w, now := newWaits(newWaitBudget(), nil, nil), time.Now()
+	canceled := &parked{Wait: &shards.Wait{Since: now}, checked: true, left: true}
+	newer := &parked{Wait: &shards.Wait{Since: now.Add(time.Second)}}
+	w.parked[newer.signal] = &parkedQueue{first: newer, last: newer}
+	require.Same(t, canceled, w.longest(canceled))
+
+	newer.checked = true
+	require.Same(t, newer, w.longest(canceled), "a wait that has been checked began before the response was computed")
 }

@@ -1,0 +1,120 @@
+package host_test
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/flotillakv/flotilla/internal/fakeclock"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/host"
+	"github.com/flotillakv/flotilla/shards/machine"
+)
+
+// A laggingLeader is a shard leader that has not yet applied a committed change to a work group. A follower has applied that
+// change, and has returned it to a worker.
+type laggingLeader struct {
+	*node
+	// seen asks for an assignment that differs from the one that the follower returned.
+	seen *flotillav1.AwaitAssignmentRequest
+	// resume lets the leader apply the change.
+	resume func()
+}
+
+func joinCommand(t *testing.T, worker string) *internalv1.Command {
+	t.Helper()
+	call := callOf(t, &flotillav1.JoinWorkGroupRequest{Name: "g", Worker: worker, Lease: 1, Partitions: 12})
+	return &internalv1.Command{NamespaceId: 10, Epoch: 1, Level: machine.Level, Operation: &internalv1.Command_Call{Call: call}}
+}
+
+func decodeResponse[Response proto.Message](t *testing.T, request, encoded proto.Message) Response {
+	t.Helper()
+	called, _ := encoded.(*internalv1.CallAnswer)
+	decoded, err := machine.OpOf(request).Answer(called)
+	require.NoError(t, err)
+	response, ok := decoded.(Response)
+	require.True(t, ok)
+	return response
+}
+
+// keptPartitions counts the partitions that the worker was not asked to release.
+func keptPartitions(assignment *flotillav1.AwaitAssignmentResponse) (kept int) {
+	for _, p := range assignment.GetPartitions() {
+		if !p.GetRelease() {
+			kept++
+		}
+	}
+	return kept
+}
+
+func newLaggingLeader(t *testing.T) *laggingLeader {
+	t.Helper()
+	g := newGroup(t, host.Config{})
+	leader, follower, _ := g.three()
+	stalled, resumed := make(chan struct{}), make(chan struct{})
+	l := &laggingLeader{node: &node{t: t, host: leader}, resume: sync.OnceFunc(func() { close(resumed) })}
+	var joins sync.WaitGroup
+	t.Cleanup(joins.Wait)
+	t.Cleanup(l.resume)
+	join := func(worker string) {
+		command := joinCommand(t, worker)
+		joins.Go(func() { _, _ = leader.Propose(t.Context(), dataShard, "tenant", command) }) // the follower shows the result
+	}
+
+	l.grant(10, 1, 3600)
+	joined, err := leader.Propose(g.ctx(), dataShard, "tenant", joinCommand(t, "first"))
+	require.NoError(t, err)
+	token := decodeResponse[*flotillav1.JoinWorkGroupResponse](t, &flotillav1.JoinWorkGroupRequest{}, joined).GetToken()
+	require.NoError(t, leader.Current(g.ctx(), dataShard))
+
+	leader.StallAfterNextApply(dataShard, func() { close(stalled); <-resumed })
+	join("second")
+	<-stalled
+	join("third")
+	l.seen = &flotillav1.AwaitAssignmentRequest{Name: "g", Token: token}
+	for ; l.seen.KnownVersion == nil; <-time.After(time.Millisecond) {
+		response, err := follower.Query(g.ctx(), dataShard, 10, shards.Linearizable, callOf(t, l.seen))
+		require.NoError(t, err)
+		if assignment := decodeResponse[*flotillav1.AwaitAssignmentResponse](t, l.seen, response); keptPartitions(assignment) == 4 {
+			l.seen.KnownVersion = new(assignment.GetVersion())
+		}
+	}
+	return l
+}
+
+// An older assignment would make the worker start a partition again that it has released, and that another worker now owns.
+func TestWaitOnALaggingLeaderDoesNotReturnOlderState(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		l := newLaggingLeader(t)
+		responses := make(chan *internalv1.CallAnswer, 1)
+		require.NoError(t, l.host.Await(dataShard, &shards.Wait{
+			Tenant: "tenant", Namespace: 10, Call: callOf(t, l.seen),
+			Done: func(response *internalv1.CallAnswer, _ error) { responses <- response },
+		}))
+		<-time.After(2 * time.Second) // the leader lags for this long
+		l.resume()
+		l.propose(10, joinCommand(t, "fourth"))
+		require.Equal(t, 3, keptPartitions(decodeResponse[*flotillav1.AwaitAssignmentResponse](t, l.seen, <-responses)))
+	})
+}
+
+// Otherwise, the watch would deliver changes that its caller had read before it began to watch.
+func TestWatchDoesNotStartOnALaggingLeader(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		l := newLaggingLeader(t)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := l.host.Watches(ctx, dataShard, 0)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+
+		l.resume()
+		_, err = l.host.Watches(t.Context(), dataShard, 0)
+		require.NoError(t, err)
+	})
+}
