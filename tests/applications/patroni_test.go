@@ -49,7 +49,11 @@ postgresql:
   parameters: {unix_socket_directories: "", fsync: "off", shared_buffers: 8MB}
 `
 
-var demotionPattern = regexp.MustCompile(`(?i).*demot(ed|ing).*`)
+var (
+	demotionPattern = regexp.MustCompile(`(?i).*demot(ed|ing).*`)
+	// cyclePattern matches the line that a healthy member logs at the end of each cycle.
+	cyclePattern = regexp.MustCompile(`INFO: (PAUSE: )?no action`)
+)
 
 // A database is a Patroni cluster with two members.
 type database struct {
@@ -81,6 +85,28 @@ func (db *database) change(t *testing.T, n int) {
 		return request(http.MethodPatch, "http://"+db.primary.api+"/config", fmt.Sprintf(`{"postgresql": {"parameters": {"geqo_generations": %d}}}`, n))
 	})
 	db.primary.mustQuery(t, fmt.Sprintf("insert into changes values (%d)", n))
+}
+
+// setPaused runs `patronictl pause` or `patronictl resume`, and waits until both members have noticed.
+func (db *database) setPaused(t *testing.T, paused bool) {
+	t.Helper()
+	command := "resume"
+	if paused {
+		command = "pause"
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), changeTimeout)
+	defer cancel()
+	output, err := exec.CommandContext(ctx, "patronictl", "--config-file", db.primary.settingsPath(), command, "--wait").CombinedOutput()
+	require.NoError(t, err, "%s", output)
+	for _, m := range []*member{db.primary, db.replica} { // patronictl waits for only one cycle
+		await(t, changeTimeout, m.name+" to "+command, func() error {
+			cycles := cyclePattern.FindAllString(m.log(t), -1)
+			if len(cycles) == 0 || strings.Contains(cycles[len(cycles)-1], "PAUSE") != paused {
+				return errors.New("its last cycle was in the other mode")
+			}
+			return nil
+		})
+	}
 }
 
 // requireStable checks that both members have applied change n, and have kept their roles. This also proves that the primary can renew
@@ -158,13 +184,15 @@ func startMember(t *testing.T, db *database, role string, owner *syscall.Credent
 	return m
 }
 
+func (m *member) settingsPath() string { return filepath.Join(m.dir, m.name+".yml") }
+
 func (m *member) writeSettings(t *testing.T) (path string) {
 	t.Helper()
 	values := map[string]string{
 		"scope": m.db.scope, "name": m.name, "api": m.api, "address": m.address,
 		"bin": m.db.binDir, "data": filepath.Join(m.dir, m.name), "password": m.db.password,
 	}
-	path = filepath.Join(m.dir, m.name+".yml")
+	path = m.settingsPath()
 	writeFile(t, path, os.Expand(patroniSettings, func(name string) string { return values[name] })+m.db.login.settings(t, "Patroni with a "+m.db.scope))
 	return path
 }
