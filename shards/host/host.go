@@ -84,7 +84,7 @@ func (h *Host) engineConfig() engine.Config {
 		HeartbeatInterval: 2 * cfg.RTT, TakeoverTimeout: cfg.ElectionTimeout / 2,
 		Hooks: engine.Hooks{
 			LeaderChanged: h.leaderChanged, Disconnected: h.disconnected, Rejects: h.rejects, AwaitSaved: h.awaitSaved,
-			AdmitsSnapshot: h.admitsSnapshot, WithholdsSnapshots: h.withholdsSnapshots,
+			AdmitsSnapshot: h.admitsSnapshot, WithholdsSnapshots: h.withholdsSnapshots, Announces: h.announces,
 		},
 	}
 }

@@ -21,6 +21,7 @@ import (
 // change, and has returned it to a worker.
 type laggingLeader struct {
 	*node
+	group *group
 	// seen asks for an assignment that differs from the one that the follower returned.
 	seen *flotillav1.AwaitAssignmentRequest
 	// resume lets the leader apply the change.
@@ -58,7 +59,7 @@ func newLaggingLeader(t *testing.T) *laggingLeader {
 	g := newGroup(t, host.Config{})
 	leader, follower, _ := g.three()
 	stalled, resumed := make(chan struct{}), make(chan struct{})
-	l := &laggingLeader{node: &node{t: t, host: leader}, resume: sync.OnceFunc(func() { close(resumed) })}
+	l := &laggingLeader{node: &node{t: t, host: leader}, group: g, resume: sync.OnceFunc(func() { close(resumed) })}
 	var joins sync.WaitGroup
 	t.Cleanup(joins.Wait)
 	t.Cleanup(l.resume)
@@ -116,5 +117,51 @@ func TestWatchDoesNotStartOnALaggingLeader(t *testing.T) {
 		l.resume()
 		_, err = l.host.Watches(t.Context(), dataShard, 0)
 		require.NoError(t, err)
+	})
+}
+
+func TestWatchOnALaggingLeaderFailsSoonAfterItLosesItsQuorum(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		l := newLaggingLeader(t)
+		l.group.network.Cut(nodeID("01"), true)
+		began := time.Now()
+		_, err := l.host.Watches(t.Context(), dataShard, 200*time.Millisecond)
+		require.ErrorAs(t, err, new(*shards.NotLeaderError))
+		require.Less(t, time.Since(began), 2*time.Second)
+	})
+}
+
+// A stream creates its watches one at a time, so a round trip for each of them would be slow.
+func TestWatchesOnACurrentLeaderNeedNoRoundTrips(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		const latency = 10 * time.Millisecond
+		g := newGroup(t, host.Config{})
+		leader, _, _ := g.three() // the last entry is a membership change, which the state machine does not see
+		for _, name := range []string{"01", "02", "03"} {
+			g.network.Slow(nodeID(name), latency)
+		}
+		requireFastWatches := func(when string) {
+			began := time.Now()
+			for range 200 {
+				_, err := leader.Watches(t.Context(), dataShard, time.Second)
+				require.NoError(t, err)
+			}
+			require.Less(t, time.Since(began), 20*latency, when)
+		}
+		requireFastWatches("while the shard is idle")
+
+		ctx, cancel := context.WithCancel(t.Context())
+		var writers sync.WaitGroup
+		defer writers.Wait()
+		defer cancel()
+		for range 4 {
+			writers.Go(func() {
+				for ctx.Err() == nil {
+					_, _ = leader.Propose(ctx, dataShard, "other", putCommand(11, "k", "v"))
+				}
+			})
+			<-time.After(latency * 7 / 10) // spread the writes over a round trip
+		}
+		requireFastWatches("while another tenant writes")
 	})
 }

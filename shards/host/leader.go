@@ -48,6 +48,9 @@ type leaderView struct {
 	watchesEndedFor int64
 	// caughtUpIn is the last term in which the replica has completed a ReadIndex round.
 	caughtUpIn atomic.Uint64
+	// announced is the highest commit index that the replica has sent as a leader. announcedApplied is an earlier value of it
+	// that is known to be applied. That is needed because Replica.AppliedIndex omits Raft's internal entries.
+	announced, announcedApplied atomic.Uint64
 }
 
 // leads reports whether the replica believes that it leads its shard.

@@ -44,25 +44,37 @@ func (s *shard) catchUp(ctx context.Context) error {
 }
 
 // catchUpUnlessLeading is a cheaper catchUp for watches, which a stream creates one at a time. It skips the ReadIndex round on a
-// leader that has caught up in its term, hears from its followers and has applied its log. Linearizable reads and waits must not
-// use it, because a leader that was just deposed may not know that yet.
+// leader that has caught up in its term, hears from its followers, and is not behind any of them. Linearizable reads and waits must
+// not use it, because a leader that was just deposed may not know that yet.
 func (s *shard) catchUpUnlessLeading(ctx context.Context) error {
-	if s.hasAllWrites() || s.leadsQuorum() && s.leader.caughtUpIn.Load() == s.leader.term.Load() && s.hasAppliedLog() {
+	announced := s.leader.announced.Load()
+	if s.leadsQuorum() && s.leader.caughtUpIn.Load() == s.leader.term.Load() && s.hasAppliedAnnounced(announced) {
 		return nil
 	}
-	return s.catchUp(ctx)
+	if err := s.catchUp(ctx); err != nil {
+		return err
+	}
+	s.leader.announcedApplied.Store(announced)
+	return nil
 }
 
-// hasAppliedLog reports whether the replica has applied all entries that it has saved. If a leader has not, a follower may have
-// applied more than it.
-func (s *shard) hasAppliedLog() bool {
-	log := s.log.Load()
-	if log == nil {
-		return false
+// hasAppliedAnnounced reports whether the replica has applied a commit index that it has sent. Otherwise, a follower may be ahead.
+func (s *shard) hasAppliedAnnounced(commit uint64) bool {
+	// The applied index advances before a batch's events are published, so the batch must also have ended.
+	return s.leader.announcedApplied.Load() >= commit || s.replica.AppliedIndex() >= commit && s.views.changes.Load()%2 == 0
+}
+
+// announces implements engine.Hooks.Announces. Each recipient has its own sending goroutine.
+func (l *leadership) announces(id shards.ShardID, leader, commit uint64) {
+	s := l.replica(id, leader)
+	if s == nil {
+		return
 	}
-	_, last := log.Range()
-	// The index advances before the batch's events are published, so the batch must also have ended.
-	return s.replica.AppliedIndex() >= last && s.views.changes.Load()%2 == 0
+	for {
+		if old := s.leader.announced.Load(); old >= commit || s.leader.announced.CompareAndSwap(old, commit) {
+			return
+		}
+	}
 }
 
 // hasAllWrites reports whether the replica is known to have applied all acknowledged writes. Without peers,

@@ -3,6 +3,7 @@ package host
 import (
 	"bytes"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -70,7 +71,7 @@ type waits struct {
 	mu sync.Mutex
 	// parked has a queue of waits for each signal.
 	parked map[machine.Signal]*parkedQueue
-	// arrived has the waits for which the replica has not started to catch up yet.
+	// arrived holds new waits until the next ReadIndex round starts.
 	arrived []*parked
 	// fresh queues the waits that have never been checked, and signalled queues the waits that must be checked again after a
 	// signal. The checker goroutine alternates between the two queues. freshNext is set if the queue of new waits comes next.
@@ -78,7 +79,7 @@ type waits struct {
 	freshNext        bool
 	// later holds the signals for which a timer is running that will check the next waiter (see leaveRest).
 	later map[machine.Signal]struct{}
-	// catchingUp and checking are set while the goroutine with that job is running.
+	// catchingUp is set while the admit goroutine runs, and checking while the check goroutine runs.
 	catchingUp, checking bool
 	ended                error
 	goroutines           sync.WaitGroup
@@ -90,6 +91,7 @@ type parked struct {
 	waits      *waits
 	signal     machine.Signal
 	left       bool    // true once the wait has been completed or canceled
+	canceled   bool    // true if the caller has canceled the wait
 	due        bool    // true while the wait is queued for a check
 	checked    bool    // true once the wait has been part of a batch of checks
 	prev, next *parked // the wait's neighbors in its parkedQueue
@@ -156,7 +158,7 @@ func (s *shard) catchUpForWaits() error {
 	if s.hasAllWrites() {
 		return nil
 	}
-	return s.catchUp(s.env.ctx) // a round has its own timeout
+	return s.catchUp(s.env.ctx) // each step has its own timeout
 }
 
 func (w *waits) park(shard shards.ShardID, one *parked) error {
@@ -180,6 +182,11 @@ func (w *waits) park(shard shards.ShardID, one *parked) error {
 	line.add(one)
 	one.due = true
 	one.HeldBy(one, 0)
+	if len(w.arrived) == cap(w.arrived) {
+		// Canceled waits no longer count toward the budget, so they must not pile up during a slow round.
+		w.arrived = slices.DeleteFunc(w.arrived, func(p *parked) bool { return p.canceled })
+		w.arrived = slices.Grow(w.arrived, len(w.arrived))
+	}
 	w.arrived = append(w.arrived, one)
 	if !w.catchingUp {
 		w.catchingUp = true
@@ -188,8 +195,8 @@ func (w *waits) park(shard shards.ShardID, one *parked) error {
 	return nil
 }
 
-// admit lets the replica catch up, and then queues the waits that had arrived before for their first check. It has its own
-// goroutine, so that its round trips do not delay the waits that were signaled.
+// admit runs a ReadIndex round, and then queues the waits that arrived before the round started. It has its own goroutine, so
+// that its round trips do not delay the waits that were signaled.
 func (w *waits) admit() {
 	for arrived := w.takeArrived(); len(arrived) > 0; arrived = w.takeArrived() {
 		if err := w.catchUp(); err != nil {
@@ -217,7 +224,11 @@ func (w *waits) takeArrived() (arrived []*parked) {
 func (p *parked) CancelWait(*shards.Wait, uint64) bool {
 	p.waits.mu.Lock()
 	defer p.waits.mu.Unlock()
-	return p.waits.leave(p)
+	if !p.waits.leave(p) {
+		return false
+	}
+	p.canceled = true
+	return true
 }
 
 // leave removes a wait, and returns false if it was already removed. The caller holds mu.

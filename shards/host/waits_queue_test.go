@@ -69,3 +69,18 @@ func TestResponseOfACanceledWaitIsNotPassedToANewerWait(t *testing.T) {
 	newer.checked = true
 	require.Same(t, newer, w.longest(canceled), "a wait that has been checked began before the response was computed")
 }
+
+func TestCanceledWaitsAreNotKeptDuringASlowRound(t *testing.T) {
+	t.Parallel()
+	w := newWaits(newWaitBudget(), nil, nil)
+	w.catchingUp = true
+	pending := &parked{Wait: &shards.Wait{Tenant: "a"}, waits: w}
+	require.NoError(t, w.park(2, pending))
+	for range 1000 {
+		one := &parked{Wait: &shards.Wait{Tenant: "a"}, waits: w}
+		require.NoError(t, w.park(2, one))
+		require.True(t, one.Cancel())
+	}
+	require.Less(t, len(w.arrived), 10)
+	require.Same(t, pending, w.arrived[0])
+}

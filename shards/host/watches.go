@@ -7,6 +7,7 @@ import (
 	"iter"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -40,16 +41,25 @@ func (sv *serving) Watch(ctx context.Context, id shards.ShardID, owner watch.Own
 // leader for Config.StaleAfter.
 //
 // The last argument, if nonzero, is a timeout for catching up. When it expires, the error is a *shards.NotLeaderError, and the
-// caller should try another replica. The timeout does not apply to a leader that has a quorum.
+// caller should try another replica. The timeout is extended for as long as the replica is a leader that has a quorum.
 func (sv *serving) Watches(ctx context.Context, id shards.ShardID, within time.Duration) (*watch.Hub, error) {
 	s, err := sv.shard(id)
 	if err != nil {
 		return nil, err
 	}
-	if within > 0 && !s.leadsQuorum() {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, within, &shards.NotLeaderError{Shard: id})
-		defer cancel()
+	if within > 0 {
+		limited, cancel := context.WithCancelCause(ctx)
+		defer cancel(nil)
+		timer := time.AfterFunc(within, func() {
+			for s.leadsQuorum() {
+				if !pacing.Sleep(limited, within) {
+					return
+				}
+			}
+			cancel(&shards.NotLeaderError{Shard: id})
+		})
+		defer timer.Stop()
+		ctx = limited
 	}
 
 	if !s.hasGivenUpOnQuorum() {

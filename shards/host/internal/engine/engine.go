@@ -48,6 +48,8 @@ type Hooks struct {
 	// AwaitSaved blocks until a leader has saved its log up to the commit index in a message that it is about to send. If it
 	// returns false, the message is dropped.
 	AwaitSaved func(shard shards.ShardID, leader, commit uint64) bool
+	// Announces, if set, is called before a leader sends a commit index, up to which the recipient may then apply entries.
+	Announces func(shard shards.ShardID, leader, commit uint64)
 	// Disconnected is called when a node has closed its connections, if the transport can detect that.
 	Disconnected func(node string)
 	// WithholdsSnapshots reports whether a local replica must not send snapshots.

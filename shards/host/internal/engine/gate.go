@@ -129,6 +129,9 @@ func (g *Gate) sends(m *raftpb.Message) bool {
 	if m.Type == raftpb.Replicate && !g.hooks.AwaitSaved(shards.ShardID(m.ShardID), m.From, m.Commit) {
 		return false
 	}
+	if (m.Type == raftpb.Replicate || m.Type == raftpb.Heartbeat) && g.hooks.Announces != nil {
+		g.hooks.Announces(shards.ShardID(m.ShardID), m.From, m.Commit)
+	}
 	now := time.Now()
 	g.campaigns.sent(m, now)
 	if !g.heartbeats.passes(m, now) {
