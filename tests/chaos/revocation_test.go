@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	"github.com/flotillakv/flotilla/internal/revocation"
 	"github.com/flotillakv/flotilla/ops/cert"
 	"github.com/flotillakv/flotilla/tests/inprocess"
@@ -78,7 +79,9 @@ func TestRemovedNodeCannotRejoinWithARevokedCertificate(t *testing.T) {
 		runtime.GC() // the nodes track connections with weak pointers, which must survive a collection
 		operate(t, c, 0, "cert", "revoke", strings.ToUpper(fingerprints.Certificate))
 		require.Zero(t, countOpen(conns))
-		require.Equal(t, len(others), countOpen(others))
+		if fakeclock.Active() { // on the real clock, these silent connections can reach the handshake timeout of 5 s
+			require.Equal(t, len(others), countOpen(others))
+		}
 		for _, conn := range others {
 			_ = conn.Close()
 		}
