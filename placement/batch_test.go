@@ -119,8 +119,11 @@ func TestTenantsAreRestoredAndDeletedInBatches(t *testing.T) {
 
 	tenant, err := c.Tenant(ctx, "t-099")
 	require.NoError(t, err)
-	NewReaper("here", leads("here"), c, slog.New(slog.DiscardHandler)).runOnce(ctx)
-	require.Less(t, writes.Load(), int64(20))
+	reaper := NewReaper("here", leads("here"), c, slog.New(slog.DiscardHandler))
+	for busy := true; busy; { // a pass has a time budget, so a slow machine needs several
+		busy = reaper.runOnce(ctx)
+		require.Less(t, writes.Load(), int64(20))
+	}
 	b.reap(0)
 	namespaces, err := c.CountNamespaces(ctx)
 	require.NoError(t, err)
