@@ -103,7 +103,7 @@ func (h *Host) newShard(id shards.ShardID, replicaID uint64) *shard {
 	proposerID := newProposerID()
 	s.clock = replica.NewClock(proposerID, replica.SystemMonotonic())
 	s.watches = h.newHub(s)
-	s.waits = newWaits(h.waitBudget, s.catchUpForWaits, s.readNow)
+	s.waits = newWaits(h.waitBudget, s.catchUpForWaits, s.readForWaits)
 	s.replica = replica.New(s.rows, s.clock, &applyListener{shard: s, serving: h.serving}, s.watches)
 	s.replica.LimitLargeBatches(h.largeBatches)
 	s.served = newServedTime(s.clock, s.replica, h.cfg.ElectionTimeout)

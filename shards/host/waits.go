@@ -161,6 +161,15 @@ func (s *shard) catchUpForWaits() error {
 	return s.catchUp(s.env.ctx) // each step has its own timeout
 }
 
+// readForWaits implements waits.read. A wait must fail whenever a linearizable read would. Otherwise, a replica whose history has
+// diverged could report a lock as held that the other replicas have given to another client.
+func (s *shard) readForWaits(read func(*View) error) error {
+	if err := s.checkServes(shards.Linearizable); err != nil {
+		return err
+	}
+	return s.readNow(read)
+}
+
 func (w *waits) park(shard shards.ShardID, one *parked) error {
 	if err := w.budget.take(shard, one.Tenant); err != nil {
 		return err

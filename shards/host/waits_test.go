@@ -68,8 +68,8 @@ func TestWaitsEndOnCancellationNamespaceDropOrShutdown(t *testing.T) {
 	given, givenUp := n.await(10, next)
 	require.True(t, given.Cancel())
 	require.False(t, given.Cancel(), "the wait was already canceled")
+	_, stopped := n.await(11, other) // this wait comes first, so it has been checked when the next one fails
 	_, dropped := n.await(10, next)
-	_, stopped := n.await(11, other)
 	_, err := n.host.Propose(t.Context(), dataShard, tenancy.SystemTenant, &internalv1.Command{
 		NamespaceId: 10, Epoch: 2, Operation: &internalv1.Command_DropNamespaceSlice{DropNamespaceSlice: &internalv1.DropNamespaceSlice{RowsMax: 100}},
 	})
@@ -79,6 +79,31 @@ func TestWaitsEndOnCancellationNamespaceDropOrShutdown(t *testing.T) {
 	require.ErrorIs(t, <-stopped, shards.ErrStopping)
 	for _, more := range []chan error{had, givenUp, dropped, stopped} {
 		require.Empty(t, more, "each wait gets exactly one result")
+	}
+}
+
+// In the history of another replica, the lock may belong to a different client.
+func TestLeaderWithADivergedHistoryDoesNotReportALockAsHeld(t *testing.T) {
+	for name, c := range map[string]struct {
+		verdict shards.Verdict
+		want    any
+	}{
+		"split":    {shards.VerdictSplit, new(*shards.DifferError)},
+		"outvoted": {shards.VerdictOutvoted, new(*shards.NotLeaderError)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			fakeclock.Test(t, func(t *testing.T) {
+				n := newNode(t, host.Config{})
+				holder := n.lineUp(10, 1)
+				n.host.SetVerdict(dataShard, c.verdict)
+				_, rejected := n.await(10, holder)
+				require.ErrorAs(t, <-rejected, c.want)
+
+				n.host.SetVerdict(dataShard, shards.VerdictAgrees)
+				_, held := n.await(10, holder)
+				require.NoError(t, <-held)
+			})
+		})
 	}
 }
 
