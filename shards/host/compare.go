@@ -24,7 +24,7 @@ import (
 // therefore compares its history, a hash of the entries that it has applied (see machine.History), with the histories of the
 // other voters. It does so before it starts serving, and periodically after that. If a quorum agrees on another history, the
 // replica stops serving requests and taking part in Raft until it is replaced. If replicas differ without such a quorum, the
-// shard serves no writes or linearizable reads.
+// shard serves no writes or linearizable reads, its members do not change, and its clock stops.
 //
 // A diverged replica may never catch up, because it and its group reject each other's entries where their terms differ. The
 // comparison is therefore designed to detect a difference even if neither side is up to date.

@@ -3,6 +3,7 @@ package host_test
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -144,6 +145,75 @@ func TestSnapshotDoesNotOverwriteADivergedReplica(t *testing.T) {
 			})
 		})
 	}
+}
+
+// split leaves the second node stopped, and the other two with different histories. It returns the leader as soon as there is one,
+// which may be before the replicas have compared their histories.
+func (g *group) split() (leader *host.Host) {
+	g.t.Helper()
+	g.stop("02")
+	g.stop("01")
+	hosts := []*host.Host{g.again("01", 1), g.again("03", 3)}
+	require.Eventually(g.t, func() bool {
+		i := slices.IndexFunc(hosts, func(h *host.Host) bool { return h.Leads(dataShard) })
+		if i >= 0 {
+			leader = hosts[i]
+		}
+		return i >= 0
+	}, waitMax, time.Millisecond)
+	return leader
+}
+
+// writeOnFirstTwo retries a write until the first or the second node accepts it, and returns that node.
+func (g *group) writeOnFirstTwo() (leader *host.Host) {
+	g.t.Helper()
+	require.Eventually(g.t, func() bool {
+		return slices.ContainsFunc([]string{"01", "02"}, func(id string) bool {
+			leader = g.members[id].host
+			_, err := leader.Propose(g.ctx(), dataShard, "tenant", putCommand(10, "probe", "1"))
+			return err == nil
+		})
+	}, waitMax, 10*time.Millisecond)
+	return leader
+}
+
+// A new replica would copy the leader's history and then vote for it, even if the missing replica has the other history.
+func TestMembersDoNotChangeDuringASplit(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		if !fakeclock.Active() {
+			t.Skip("it requires the fake clock")
+		}
+		g := newGroup(t, host.Config{})
+		g.leaveThirdBehind(true, 60)
+		require.NoError(t, g.writeOnFirstTwo().AddNonVoting(g.ctx(), dataShard, 4, nodeID("04")))
+		leader := g.split()
+		require.ErrorAs(t, leader.AddNonVoting(g.ctx(), dataShard, 5, nodeID("05")), new(*shards.DifferError))
+		require.ErrorAs(t, leader.Promote(g.ctx(), dataShard, 4, nodeID("04")), new(*shards.DifferError))
+		require.ErrorAs(t, leader.RemoveReplica(g.ctx(), dataShard, 2), new(*shards.DifferError))
+
+		g.again("02", 2) // its vote ends the split
+		leader = g.writeOnFirstTwo()
+		require.NoError(t, leader.RemoveReplica(g.ctx(), dataShard, 3))
+		require.Equal(t, "59", g.get(leader, "since"))
+	})
+}
+
+// Renewals are rejected during a split, so it must count as an outage.
+func TestLeasesDoNotExpireDuringASplit(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		if !fakeclock.Active() {
+			t.Skip("it requires the fake clock")
+		}
+		g := newGroup(t, host.Config{})
+		g.leaveThirdBehind(true, 60)
+		(&node{t: t, host: g.writeOnFirstTwo()}).grant(10, 7, 30)
+		g.split()
+		<-time.After(time.Minute)
+
+		g.again("02", 2)
+		remaining, _ := (&node{t: t, host: g.writeOnFirstTwo()}).remaining(10, 7)
+		require.Greater(t, remaining, 15*time.Second)
+	})
 }
 
 func TestRepeatedReplacementsDoNotReplayTheLog(t *testing.T) {

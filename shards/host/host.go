@@ -106,7 +106,7 @@ func (h *Host) newShard(id shards.ShardID, replicaID uint64) *shard {
 	s.waits = newWaits(h.waitBudget, s.catchUpForWaits, s.readForWaits)
 	s.replica = replica.New(s.rows, s.clock, &applyListener{shard: s, serving: h.serving}, s.watches)
 	s.replica.LimitLargeBatches(h.largeBatches)
-	s.served = newServedTime(s.clock, s.replica, h.cfg.ElectionTimeout)
+	s.served = newServedTime(s.clock, s.replica, s.isSplit, h.cfg.ElectionTimeout)
 	overlap := func() time.Duration { return h.OverlapInterval(id) }
 	queue := newWriteQueue(id, h.cfg.Queue, h.scans.shared, st.Congested)
 	s.proposer = newProposer(id, h.engine.Proposer(id), h.cfg, proposerID, s.clock, s.metrics, s.checkProposable, overlap, s.replica.Level, queue)

@@ -70,10 +70,33 @@ func (m *membership) voters(ctx context.Context, id shards.ShardID) []shards.Mem
 	return membersOf(engine.Group{Voters: group.Voters})
 }
 
+// readGroupToChange is like readGroup, but fails while the histories of the voters differ and no quorum agrees. A change of
+// members would decide in favor of the leader's history, although the missing voters may have acknowledged the other one.
+func (m *membership) readGroupToChange(ctx context.Context, id shards.ShardID) (engine.Group, error) {
+	group, err := m.readGroup(ctx, id)
+	if err != nil {
+		return group, err
+	}
+	s, err := m.shard(id)
+	if err != nil {
+		return group, err
+	}
+	if s.state().IsBehind() {
+		// A replica that has just started has no verdict yet.
+		if err := s.history.awaitFirst(ctx); err != nil {
+			return group, err
+		}
+	}
+	if s.isSplit() {
+		return group, &shards.DifferError{Shard: id}
+	}
+	return group, nil
+}
+
 // AddNonVoting adds a non-voting member to a shard's Raft group, unless the replica is already a member. The replica is
 // started on its node afterwards. ctx must have a deadline.
 func (m *membership) AddNonVoting(ctx context.Context, id shards.ShardID, replica uint64, node string) error {
-	group, err := m.readGroup(ctx, id)
+	group, err := m.readGroupToChange(ctx, id)
 	if err != nil || isMember(group, replica) {
 		return err
 	}
@@ -82,7 +105,7 @@ func (m *membership) AddNonVoting(ctx context.Context, id shards.ShardID, replic
 
 // Promote turns a non-voting member into a voter, unless it is already one. ctx must have a deadline.
 func (m *membership) Promote(ctx context.Context, id shards.ShardID, replica uint64, node string) error {
-	group, err := m.readGroup(ctx, id)
+	group, err := m.readGroupToChange(ctx, id)
 	if _, votes := group.Voters[replica]; err != nil || votes {
 		return err
 	}
@@ -92,7 +115,7 @@ func (m *membership) Promote(ctx context.Context, id shards.ShardID, replica uin
 // RemoveReplica removes a replica from a shard's Raft group, if it is a member. Its ID can never be used again. ctx must
 // have a deadline.
 func (m *membership) RemoveReplica(ctx context.Context, id shards.ShardID, replica uint64) error {
-	group, err := m.readGroup(ctx, id)
+	group, err := m.readGroupToChange(ctx, id)
 	if err != nil || !isMember(group, replica) {
 		return err
 	}

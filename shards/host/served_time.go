@@ -42,6 +42,9 @@ const (
 type servedTime struct {
 	clock   *replica.Clock
 	replica *replica.Replica
+	// isSplit reports whether the shard rejects writes because its replicas have diverged. Leases cannot be renewed then, so the
+	// clock stops although the shard has a quorum.
+	isSplit func() bool
 	// leaderRun is how long a leader's clock keeps running after each piece of evidence that the shard has a quorum. It is longer
 	// than the slowest disk sync that the election timeout is meant to tolerate.
 	leaderRun time.Duration
@@ -63,9 +66,9 @@ type servedTime struct {
 }
 
 // newServedTime returns a servedTime whose clock is stopped. The clock starts once there is evidence that the shard has a quorum.
-func newServedTime(clock *replica.Clock, r *replica.Replica, electionTimeout time.Duration) *servedTime {
+func newServedTime(clock *replica.Clock, r *replica.Replica, isSplit func() bool, electionTimeout time.Duration) *servedTime {
 	clock.RunFor(0)
-	return &servedTime{clock: clock, replica: r, leaderRun: max(leaderRunMin, electionTimeout/4), silenceMax: electionTimeout / 2}
+	return &servedTime{clock: clock, replica: r, isSplit: isSplit, leaderRun: max(leaderRunMin, electionTimeout/4), silenceMax: electionTimeout / 2}
 }
 
 // confirmLeading checks that a leader's followers respond and that its log is not stuck. If so, it lets the shard clock keep
@@ -116,6 +119,8 @@ func (t *servedTime) confirm(d time.Duration) {
 	defer t.mu.Unlock()
 	if !t.enabled() {
 		d = indefinitely
+	} else if t.isSplit() {
+		return
 	}
 	outage := t.clock.RunFor(d)
 	if t.resumedAt.IsZero() {

@@ -99,6 +99,9 @@ func (s *shard) verdict() shards.Verdict {
 	return shards.Verdict(s.history.verdict.Load())
 }
 
+// isSplit reports whether the histories of the voters differ, and no quorum agrees on any of them.
+func (s *shard) isSplit() bool { return s.verdict() == shards.VerdictSplit }
+
 // report describes the replica for operators and placement.
 func (s *shard) report() shards.ReplicaStatus {
 	status, leader := s.status(), s.leader.id.Load()
