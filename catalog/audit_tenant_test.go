@@ -109,7 +109,7 @@ func subjects(t *testing.T, c *catalog.Catalog, tenant tenancy.TenantRef, f cata
 	}
 }
 
-func TestTenantAuditReadsOnlyItsOwnRows(t *testing.T) {
+func TestReadingATenantsAuditLogScansNoOtherTenantsRows(t *testing.T) {
 	t.Parallel()
 	c, h := newObserved(t)
 	upgrade(t, c)
@@ -127,7 +127,7 @@ func TestTenantAuditReadsOnlyItsOwnRows(t *testing.T) {
 	require.EqualValues(t, 2*4+2, alone, "two rows per entry, and one per page")
 }
 
-func TestTenantAuditFilters(t *testing.T) {
+func TestFilteringATenantsAuditLog(t *testing.T) {
 	t.Parallel()
 	c, h := newObserved(t)
 	upgrade(t, c)
@@ -148,7 +148,7 @@ func TestTenantAuditFilters(t *testing.T) {
 	}
 }
 
-func TestTenantAuditIsBackfilled(t *testing.T) {
+func TestTenantAuditIndexIsBackfilled(t *testing.T) {
 	t.Parallel()
 	c, h := newObserved(t)
 	ctx, unnumbered := t.Context(), tenancy.TenantRef{ID: "acme"}
@@ -198,9 +198,9 @@ func TestTenantAuditIsBackfilled(t *testing.T) {
 	require.Len(t, removed, 3, "operators still see that the predecessor was created, deleted and removed")
 }
 
-// The largest batch requests must fit in a transaction, including their audit index entries. The test sets a backup mark first, because
-// change tracking for backups adds an operation for each tenant and namespace.
-func TestLargestBatchesFitWithTheAuditIndex(t *testing.T) {
+// The largest batch requests must fit in one transaction, together with their audit index entries. The test first sets a checkpoint for
+// incremental backups. That turns on change tracking, which adds an operation for each tenant and namespace.
+func TestLargestBatchRequestsFitInOneTransaction(t *testing.T) {
 	t.Parallel()
 	c, _ := newObserved(t)
 	upgrade(t, c)

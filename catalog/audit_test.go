@@ -116,8 +116,8 @@ func TestAuditDetailsAreShort(t *testing.T) {
 	require.Regexp(t, ", and 4[0-9] more, expires 2027-01-15T09:00:00Z$", lastDetail(t, c))
 }
 
-// An API key that has all permissions is logged as unrestricted, no matter how those permissions were specified.
-func TestAuditOfKeys(t *testing.T) {
+// An API key that has all permissions is logged as unrestricted. It does not matter how those permissions were specified.
+func TestAuditLogDescribesAPIKeyPermissions(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
 	newTimedTenant(t, c, "acme")
@@ -143,7 +143,8 @@ func TestAuditOfKeys(t *testing.T) {
 	}
 }
 
-// TestAuditOfIssuers checks that an entry lists the identities that an issuer accepts, and their permissions.
+// TestAuditOfIssuers checks that the audit log entry for an OIDC issuer lists the identities that the issuer accepts, and their
+// permissions.
 func TestAuditOfIssuers(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
@@ -183,9 +184,9 @@ func TestAuditOfIssuers(t *testing.T) {
 	}
 }
 
-// The audit log must list every address range and role that is granted. If long lists were truncated, a caller could hide a
-// grant behind harmless items.
-func TestAuditListsEveryGrant(t *testing.T) {
+// The audit log must list every address range and role that is granted. If long lists were truncated, a caller could hide a grant by
+// listing it after many harmless items.
+func TestAuditLogListsEveryGrantedAddressRangeAndRole(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
 	ctx := t.Context()

@@ -111,7 +111,7 @@ func TestEveryKindOfRecordIsBackedUpOrExcluded(t *testing.T) {
 	}
 }
 
-func TestNewKindsOfRecordAreFound(t *testing.T) {
+func TestScanOfTheSourceCodeFindsNewKindsOfRecord(t *testing.T) {
 	t.Parallel()
 	const source = `package catalog
 		import "net/http"
@@ -126,7 +126,7 @@ func TestNewKindsOfRecordAreFound(t *testing.T) {
 	require.ElementsMatch(t, []string{"regions", "limits", "pins", "motd", "banner", "quota", "rates", "notice"}, kindsIn(t, "new.go", source))
 }
 
-func TestEveryCopiedFieldIsBackedUpOrExcluded(t *testing.T) {
+func TestEveryFieldOfARecordIsBackedUpOrExcluded(t *testing.T) {
 	t.Parallel()
 	namesOf := func(m proto.Message) (names []string) {
 		fields := m.ProtoReflect().Descriptor().Fields()
@@ -140,9 +140,9 @@ func TestEveryCopiedFieldIsBackedUpOrExcluded(t *testing.T) {
 	requireCovered(t, clusterFields, namesOf(&internalv1.ClusterRecord{}))
 }
 
-// kindsIn returns the kinds of record that a source file mentions. It looks at strings that start like a key, at constants and
-// functions whose names end in Key or Prefix, and at strings and constants that are used as the key of a write. Only this
-// package and its store construct keys.
+// kindsIn returns the kinds of catalog record that a source file mentions. It looks at strings that start like a catalog key, and at
+// constants and functions whose names end in Key or Prefix. It also looks at strings and constants that are used as the key of a write.
+// Only this package and its store package construct catalog keys.
 func kindsIn(t *testing.T, name string, source any) (kinds []string) {
 	t.Helper()
 	file, err := parser.ParseFile(token.NewFileSet(), name, source, parser.SkipObjectResolution)

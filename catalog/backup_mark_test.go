@@ -41,8 +41,8 @@ func (h *markedHost) Query(ctx context.Context, shard shards.ShardID, ns tenancy
 	return h.Host.Query(ctx, shard, ns, c, request)
 }
 
-// marked is a test cluster for backup marks, the checkpoints from which incremental backups list changes. Its tenants are named t-0, t-1
-// and so on, and have one namespace each.
+// marked is a test cluster for backup marks. A backup mark is a checkpoint, and an incremental backup lists the changes since that
+// checkpoint. The cluster's tenants are named t-0, t-1 and so on, and have one namespace each.
 type marked struct {
 	*catalog.Catalog
 	t    *testing.T
@@ -88,7 +88,7 @@ func (m marked) write(tenant tenancy.TenantID) catalog.Route {
 	return at
 }
 
-// changed sets a backup mark, and lists the changes since an earlier mark.
+// changed sets a new backup checkpoint, and lists the changes since an earlier checkpoint.
 func (m marked) changed(since *internalv1.ClusterMark) (mark *internalv1.ClusterMark, all []string) {
 	m.t.Helper()
 	mark, goesOn, err := m.SetMark(m.t.Context(), since)
@@ -103,8 +103,9 @@ func (m marked) changed(since *internalv1.ClusterMark) (mark *internalv1.Cluster
 	return mark, slices.Compact(slices.Sorted(slices.Values(all)))
 }
 
-// Every change since a backup mark is listed, including changes by a node that has not seen the mark (invariant K2 in backup_mark.go).
-func TestEveryChangeIsListed(t *testing.T) {
+// An incremental backup must list every change since the previous backup's checkpoint. That includes changes by a node that has not seen
+// the checkpoint (invariant K2 in backup_mark.go).
+func TestEveryChangeSinceABackupCheckpointIsListed(t *testing.T) {
 	t.Parallel()
 	m, ctx := newMarked(t, 10), t.Context()
 	other := catalogtest.New(t, m.host, 2, 3)
@@ -133,7 +134,7 @@ func TestEveryChangeIsListed(t *testing.T) {
 
 // A backup omits a tenant that is created after the backup has started. That tenant might reuse the name of a deleted tenant, and the
 // backup would then mix their data (invariant K3 in backup_mark.go).
-func TestTenantCreatedAfterTheMarkIsLeftToTheNextBackup(t *testing.T) {
+func TestTenantCreatedDuringABackupIsLeftToTheNextBackup(t *testing.T) {
 	t.Parallel()
 	m, ctx := newMarked(t, 1), t.Context()
 	m.index()
@@ -171,7 +172,7 @@ func TestTenantCreatedAfterTheMarkIsLeftToTheNextBackup(t *testing.T) {
 	require.Subset(t, packed(second), []string{"late", "late/new"})
 }
 
-func TestShardCatchesUpOnAMissedMark(t *testing.T) {
+func TestChangesOnAnUnreachableShardAreListedForTheNextBackup(t *testing.T) {
 	t.Parallel()
 	m := newMarked(t, 2)
 	m.index()
@@ -189,8 +190,9 @@ func TestShardCatchesUpOnAMissedMark(t *testing.T) {
 	require.Equal(t, []string{"t-0/default"}, names)
 }
 
-// An incremental backup is not based on a mark from another cluster, or on a mark that the catalog or a shard has lost.
-func TestUnknownMarkIsNotUsedAsABase(t *testing.T) {
+// An incremental backup lists the changes since a checkpoint. A checkpoint is rejected as that starting point if it comes from another
+// cluster, or if the catalog or a shard has lost it.
+func TestUnknownCheckpointIsRejectedAsTheBaseOfAnIncrementalBackup(t *testing.T) {
 	t.Parallel()
 	m := newMarked(t, 1)
 	mark, _ := m.changed(nil)
@@ -214,7 +216,7 @@ func TestUnknownMarkIsNotUsedAsABase(t *testing.T) {
 
 // Earlier versions did not write the index of namespace IDs, so the test deletes it. FindNamespace must work both before and after the
 // index is rebuilt.
-func TestIndexIsBackfilled(t *testing.T) {
+func TestNamespaceIDIndexIsBackfilled(t *testing.T) {
 	t.Parallel()
 	m, ctx := newMarked(t, 501), t.Context()
 	_, err := m.host.Propose(ctx, shards.SystemShard, tenancy.SystemTenant, &internalv1.Command{
@@ -246,8 +248,8 @@ func TestIndexIsBackfilled(t *testing.T) {
 	require.Less(t, m.host.reads.Load()-before, uint64(20))
 }
 
-// All records are read, even if they are too large to fit in one response.
-func TestManyLargeRecordsAreRead(t *testing.T) {
+// A backup reads all catalog records, even if together they are too large for one response.
+func TestTenantExportReadsManyLargeRecords(t *testing.T) {
 	t.Parallel()
 	m := newMarked(t, 1)
 	for i := range 40 {
@@ -259,9 +261,9 @@ func TestManyLargeRecordsAreRead(t *testing.T) {
 	require.Len(t, state.GetApiKeys(), 41)
 }
 
-// Billing lists tenants in the order of their numbers, and fails until the index of those numbers is built. A tenant that was deleted and
-// recreated is listed once, under its new number.
-func TestTenantsAreListedByNumber(t *testing.T) {
+// Billing lists tenants in the order of their tenant numbers, which are numeric IDs that are never reused. The listing fails until the
+// index of those numbers is built. A tenant that was deleted and recreated is listed once, under its new number.
+func TestTenantsAreListedByNumericID(t *testing.T) {
 	t.Parallel()
 	m, ctx := newMarked(t, 12), t.Context()
 	_, err := m.host.Propose(ctx, 1, tenancy.SystemTenant, &internalv1.Command{

@@ -86,7 +86,7 @@ func liveHeap() int {
 }
 
 // The test is not parallel, because it measures the heap of the process.
-func TestCacheAccountsForItsHeap(t *testing.T) {
+func TestReportedCacheSizeAccountsForHeapUsage(t *testing.T) {
 	const limit = 8 << 20
 	for name, record := range recordMakers(t) {
 		c := store.NewCache(limit)
@@ -113,8 +113,9 @@ func TestCacheFitsAHundredThousandTenants(t *testing.T) {
 	require.LessOrEqual(t, tenants*3, store.CacheBytesMax/store.BytesPerEntry)
 }
 
-// Routes and API keys must stay cached, because they cannot be read again during an outage of the system shard.
-func TestLargeRecordsDoNotDisplaceSmallRecords(t *testing.T) {
+// API keys and routes (the shard of each namespace) must stay cached, because they cannot be read again during an outage of the system
+// shard.
+func TestLargeRecordsDoNotEvictSmallRecordsFromTheCache(t *testing.T) {
 	t.Parallel()
 	const limit, small = 1 << 20, 1000
 	c, makers := store.NewCache(limit), recordMakers(t)

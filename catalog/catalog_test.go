@@ -61,7 +61,8 @@ func startCatalogs(t *testing.T, n int, data ...shards.ShardID) []*catalog.Catal
 	return catalogs
 }
 
-// A change through one catalog invalidates the cached results of the others, including negative results.
+// Each gateway has its own catalog cache. A change through one gateway invalidates the cached results of the others, including "not
+// found" results.
 func TestChangesReachOtherGateways(t *testing.T) {
 	t.Parallel()
 	catalogs := startCatalogs(t, 2, 2)
@@ -95,7 +96,7 @@ func TestChangesReachOtherGateways(t *testing.T) {
 }
 
 // Namespaces that are created concurrently get unique IDs, and are spread evenly over the shards.
-func TestConcurrentPlacement(t *testing.T) {
+func TestConcurrentlyCreatedNamespacesAreSpreadOverShards(t *testing.T) {
 	t.Parallel()
 	const each = 30
 	catalogs := startCatalogs(t, 3, 2, 3, 4)
@@ -106,7 +107,8 @@ func TestConcurrentPlacement(t *testing.T) {
 		require.NoError(t, c.CreateTenant(ctx, tenant))
 		placing.Go(func() {
 			for n := range each {
-				// CreateNamespaces can fail after repeated transaction conflicts. It has then changed nothing, so a retry is safe.
+				// CreateNamespaces can fail after repeated transaction conflicts. In that case it has changed nothing, so a retry is
+				// safe.
 				for {
 					_, err := c.CreateNamespaces(ctx, tenant, []string{fmt.Sprintf("ns-%d", n)}, tenancy.Limits{}.WithDefaults())
 					if err == nil {

@@ -34,7 +34,7 @@ func useCertificate(t *testing.T, c *catalog.Catalog, user string, expire time.T
 	return c.UseEtcdCertificate(t.Context(), tenant, &x509.Certificate{RawTBSCertificate: fmt.Append(nil, expire.Unix()), NotAfter: expire})
 }
 
-func TestRevocationsRequireTheirFeatureLevel(t *testing.T) {
+func TestRevokingACertificateRequiresANewEnoughFeatureLevel(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
 	require.NoError(t, c.UpgradeAlone(t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.LevelRevocations - 1}))
@@ -46,7 +46,7 @@ func TestRevocationsRequireTheirFeatureLevel(t *testing.T) {
 	require.Nil(t, tenant.EtcdUser.GetUsedCertificates())
 }
 
-func TestCertificatesOfEtcdUsersAreBoundedAndExpire(t *testing.T) {
+func TestRecordsOfEtcdUserCertificatesAreLimitedInNumberAndExpire(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		c, clock := newTimed(t)
 		catalogtest.RaiseLevel(t, c)
@@ -82,7 +82,7 @@ func TestCertificatesOfEtcdUsersAreBoundedAndExpire(t *testing.T) {
 	})
 }
 
-func TestRevocationsAreRestored(t *testing.T) {
+func TestRevokedCertificatesStayRevokedAfterARestore(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		from, to, ctx, expire := newNamedCluster(t, "old"), newNamedCluster(t, "new"), t.Context(), time.Now().Add(time.Hour)
 		for _, name := range []string{"ann", "bob"} {
@@ -109,7 +109,7 @@ func TestRevocationsAreRestored(t *testing.T) {
 	})
 }
 
-func TestRevocationsAreBounded(t *testing.T) {
+func TestNumberOfRevokedCertificatesIsLimited(t *testing.T) {
 	t.Parallel()
 	c, ctx, full := newNamedCluster(t, "new"), t.Context(), &internalv1.RevocationsRecord{TimesMs: map[string]uint64{}}
 	for i := range 1000 {

@@ -41,7 +41,8 @@ func TestBootstrap(t *testing.T) {
 	require.Len(t, records.Directory.GetPlacements(), 3)
 }
 
-// A cluster that predates node records keeps its namespaces, and gets a node record for its existing shards.
+// If a cluster was created by a version that had no node records, bootstrapping keeps its namespaces. It also adds a record for the node
+// that hosts the existing shards.
 func TestBootstrapOfAnOlderCluster(t *testing.T) {
 	t.Parallel()
 	host := catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2))
@@ -93,7 +94,7 @@ func TestStandaloneNodeRaisesTheFeatureLevel(t *testing.T) {
 	require.EqualValues(t, 4, upgrade(5).GetCluster().GetLevel(), "the node is no longer alone")
 }
 
-// Each added shard starts on the live node with the fewest shards, and then receives namespaces.
+// Each added shard starts on the live node with the fewest shards. New namespaces can then be created on that shard.
 func TestGrowShards(t *testing.T) {
 	t.Parallel()
 	c := catalogtest.New(t, catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2)))
@@ -155,8 +156,8 @@ func TestGrowShards(t *testing.T) {
 	require.ErrorIs(t, c.GrowShards(ctx, 6), catalog.ErrNoNode)
 }
 
-// A commit has no effect if its records were changed concurrently.
-func TestCommitConflicts(t *testing.T) {
+// A commit has no effect if another writer has changed the same records concurrently.
+func TestConflictingCommitHasNoEffect(t *testing.T) {
 	t.Parallel()
 	c := catalogtest.New(t, catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry())))
 	ctx := t.Context()

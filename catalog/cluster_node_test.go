@@ -39,7 +39,7 @@ func TestRemoveNode(t *testing.T) {
 	require.Equal(t, "one", entries[0].GetSubject())
 }
 
-func TestOneNodeRepairsAtATime(t *testing.T) {
+func TestOnlyOneNodeHoldsTheRepairLockAtATime(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	ctx, leases := t.Context(), make(map[string]int64)

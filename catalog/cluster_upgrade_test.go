@@ -12,8 +12,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/shardstest"
 )
 
-// TestStandaloneNodeHoldsAnUpgrade simulates a standalone node that starts with --hold-upgrade.
-func TestStandaloneNodeHoldsAnUpgrade(t *testing.T) {
+// TestHoldUpgradeFlagKeepsTheFeatureLevelOfAStandaloneNode simulates a standalone node that starts with --hold-upgrade.
+func TestHoldUpgradeFlagKeepsTheFeatureLevelOfAStandaloneNode(t *testing.T) {
 	t.Parallel()
 	c := catalogtest.New(t, catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2)), 2)
 	start := func(level uint32) (placed bool, cluster *internalv1.ClusterRecord) {

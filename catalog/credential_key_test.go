@@ -12,8 +12,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// The last admin key cannot be revoked, even through a gateway that has not yet seen that the other key will expire.
-func TestLastAdminKeySurvivesAStaleCache(t *testing.T) {
+// The last permanent admin key cannot be revoked. Here, the tenant's other admin key has been set to expire, and the revocation goes
+// through a gateway that has not seen that change yet.
+func TestStaleCacheDoesNotAllowRevokingTheLastAdminKey(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		operator, gateway, there := followTwoKeys(t, catalog.Config{FreshFor: time.Hour})

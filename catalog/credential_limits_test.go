@@ -20,7 +20,7 @@ func limitKey(ctx context.Context, c *catalog.Catalog, tenant tenancy.TenantID, 
 	return errorOf(c.UpdateAPIKey(ctx, tenant, &flotillav1.UpdateAPIKeyRequest{Id: id, Limits: &flotillav1.APIKeyLimits{RequestsPerSecond: &requests}}))
 }
 
-func TestKeyLimitsRequireTheFeatureLevel(t *testing.T) {
+func TestSettingAPIKeyLimitsRequiresANewEnoughFeatureLevel(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	ctx := t.Context()
@@ -32,7 +32,7 @@ func TestKeyLimitsRequireTheFeatureLevel(t *testing.T) {
 	require.NoError(t, limitKey(ctx, c, "acme", "k1", 0))
 }
 
-func TestKeyLimitsSurviveRotationsAndBackups(t *testing.T) {
+func TestAPIKeyLimitsSurviveRotationsAndBackups(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	ctx := t.Context()
@@ -68,7 +68,7 @@ func TestKeyLimitsSurviveRotationsAndBackups(t *testing.T) {
 	}
 }
 
-func TestKeyLimitsAreKeptWhenAnEtcdUsersKeyIsReplaced(t *testing.T) {
+func TestReplacementAPIKeyOfAnEtcdUserKeepsTheLimits(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	ctx := t.Context()

@@ -43,7 +43,7 @@ func (h *steppedHost) Propose(ctx context.Context, shard shards.ShardID, tenant 
 	return response, errors.Join(err, h.step())
 }
 
-// keyRig is a one-node cluster whose feature level is too low to support root keys.
+// keyRig is a one-node cluster whose feature level is too low to support root keys (the keys that encrypt its master keys).
 type keyRig struct {
 	*catalog.Catalog
 	t     *testing.T
@@ -57,7 +57,7 @@ func newKeyRig(t *testing.T) *keyRig {
 	return &keyRig{catalogtest.New(t, host, 2), t, host, &clock{now: time.Now()}}
 }
 
-// restart restarts the node with one root key for each of the given hexadecimal digits. Each key repeats its digit.
+// restart restarts the node with one root key for each of the given hexadecimal digits. Each key consists of that digit, repeated.
 func (r *keyRig) restart(digits string) {
 	var text strings.Builder
 	for _, digit := range digits {
@@ -108,7 +108,7 @@ func (r *keyRig) applyRootKey() error {
 	return err
 }
 
-func TestKeyChangesSurviveACrashAtEveryWrite(t *testing.T) {
+func TestRootAndMasterKeyRotationsSurviveACrashAtEveryWrite(t *testing.T) {
 	t.Parallel()
 	r, ctx, errCrash := newKeyRig(t), t.Context(), errors.New("crashed")
 	catalogtest.RaiseLevel(t, r.Catalog)
@@ -154,7 +154,7 @@ func TestKeyChangesSurviveACrashAtEveryWrite(t *testing.T) {
 	require.Equal(t, [3]bool{true, true, true}, latest())
 }
 
-func TestKeysStayReadableByOlderVersionsUntilTheUpgrade(t *testing.T) {
+func TestMasterKeysStayReadableByOlderVersionsUntilTheUpgrade(t *testing.T) {
 	t.Parallel()
 	r, ctx := newKeyRig(t), t.Context()
 	r.restart("a")
@@ -189,7 +189,7 @@ func TestKeysStayReadableByOlderVersionsUntilTheUpgrade(t *testing.T) {
 	require.Empty(t, dependents[0].GetKeyIds())
 }
 
-func TestKeyCreatedWhileTheRootKeyIsAppliedIsWrapped(t *testing.T) {
+func TestSigningKeyIsEncryptedEvenIfARootKeyIsAppliedConcurrently(t *testing.T) {
 	t.Parallel()
 	for first := range 2 {
 		r := newKeyRig(t)

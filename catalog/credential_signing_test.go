@@ -60,7 +60,7 @@ func TestSigningKeys(t *testing.T) {
 	told(third, second)
 }
 
-// Concurrent callers may each generate the first key, but all agree on one afterwards.
+// Concurrent callers may each generate the cluster's first signing key, but afterwards they all use the same key.
 func TestConcurrentCallersAgreeOnTheSigningKey(t *testing.T) {
 	t.Parallel()
 	catalogs := startCatalogs(t, 3, 2)

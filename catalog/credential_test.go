@@ -128,7 +128,7 @@ func TestLastAdminKeyCannotBeRevoked(t *testing.T) {
 	}
 }
 
-func TestAPIKeysAreBounded(t *testing.T) {
+func TestNumberOfAPIKeysIsLimited(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	ctx := t.Context()

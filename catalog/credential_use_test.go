@@ -58,9 +58,9 @@ func requireUses(t *testing.T, c *catalog.Catalog, ids []string, want ...string)
 	require.Equal(t, want, known)
 }
 
-// The last-use time of a revoked key is deleted. That also holds if a gateway that has not seen the revocation reports a use
-// late, either before or after the cleanup.
-func TestUsesOfRevokedKeysAreForgotten(t *testing.T) {
+// Cleanup deletes the last-use time of a revoked API key. A gateway that has not seen the revocation may still report a use of the key,
+// before or after the cleanup. Either way, the last-use time is eventually deleted.
+func TestLastUseTimesOfRevokedAPIKeysAreDeleted(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
 	ctx := t.Context()
@@ -86,7 +86,7 @@ func TestUsesOfRevokedKeysAreForgotten(t *testing.T) {
 }
 
 // Erasing a tenant deletes the last-use times of its API keys, but not those of other tenants' keys.
-func TestUsesOfErasedTenantsAreForgotten(t *testing.T) {
+func TestErasingATenantDeletesTheLastUseTimesOfItsAPIKeys(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
 	ctx := t.Context()

@@ -26,8 +26,9 @@ const (
 	voter      = internalv1.ReplicaState_REPLICA_STATE_VOTER
 )
 
-// Hosts lists voters in the local region before remote voters. The leader still comes first and dead nodes last, whatever their region.
-func TestHostsPreferTheLocalRegion(t *testing.T) {
+// The Hosts method lists a shard's voters in the local region before its remote voters. Regardless of region, the leader still comes
+// first and dead nodes come last.
+func TestReplicasInTheLocalRegionAreListedFirst(t *testing.T) {
 	t.Parallel()
 	records := &internalv1.Directory{
 		Revision: 1,
@@ -47,9 +48,9 @@ func TestHostsPreferTheLocalRegion(t *testing.T) {
 	}
 }
 
-// Hosts lists the assigned leader first, then voters, then other replicas, and finally draining or dead nodes. It omits a replica that is
-// still being added, because that replica is not running yet.
-func TestHostsAreOrderedByPreference(t *testing.T) {
+// The Hosts method lists the assigned leader first, then voters, then other replicas, and finally draining or dead nodes. It omits a
+// replica that is still being added, because that replica is not running yet.
+func TestReplicasAreListedInOrderOfPreference(t *testing.T) {
 	t.Parallel()
 	d := catalog.NewDirectory()
 	require.Empty(t, d.Hosts(7))
@@ -89,9 +90,10 @@ func TestHostsAreOrderedByPreference(t *testing.T) {
 	require.Empty(t, d.Nodes())
 }
 
-// If nodes are restored from disk copies of different ages, a node can pass on records that the catalog has lost. The directory
-// must discard them, although their revision is higher than the catalog's.
-func TestDirectoryDiscardsADivergedHistory(t *testing.T) {
+// Nodes may be restored from disk copies of different ages. One node can then send topology records that the catalog has lost to another
+// node. The receiver must discard those records from its copy of the topology (the directory), although their revision is higher than the
+// catalog's.
+func TestNodeDiscardsTopologyRecordsThatTheCatalogHasLost(t *testing.T) {
 	t.Parallel()
 	host := catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2))
 	operator := catalogtest.New(t, host, 2)
@@ -114,7 +116,7 @@ func TestDirectoryDiscardsADivergedHistory(t *testing.T) {
 
 // The directory, a node's copy of the cluster topology, is updated and calls OnChange when a node or shard record changes. Creating a
 // tenant or namespace does not update it.
-func TestDirectoryTracksRecordChanges(t *testing.T) {
+func TestCachedTopologyIsUpdatedWhenANodeOrShardRecordChanges(t *testing.T) {
 	t.Parallel()
 	host := catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2))
 	operator := catalogtest.New(t, host, 2)

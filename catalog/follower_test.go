@@ -26,8 +26,8 @@ func createKey(t *testing.T, c *catalog.Catalog, id string) {
 	require.NoError(t, err)
 }
 
-// followTwoKeys creates the tenant "t" with the API keys key1 and key2. It also starts a gateway on a separate host that has
-// caught up, so that its later reads stay cached.
+// followTwoKeys creates the tenant "t" with the API keys key1 and key2. It also starts a gateway on a separate host and lets that gateway
+// catch up, so that its later reads stay cached.
 func followTwoKeys(t *testing.T, cfg catalog.Config) (operator *catalog.Catalog, gateway follower, there *catalogtest.Host) {
 	t.Helper()
 	node := shardstest.Start(t, prometheus.NewRegistry(), 2)
@@ -41,8 +41,8 @@ func followTwoKeys(t *testing.T, cfg catalog.Config) (operator *catalog.Catalog,
 	return operator, gateway, there
 }
 
-// While the system shard is unreachable, cached routes and keys keep working, and other lookups fail. The cache catches up
-// afterwards.
+// While the system shard is unreachable, lookups of cached namespaces and API keys keep working, and other lookups fail. The cache
+// catches up afterwards.
 func TestCacheSurvivesASystemShardOutage(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -74,8 +74,8 @@ func TestCacheSurvivesASystemShardOutage(t *testing.T) {
 	}, waitMax, waitTick)
 }
 
-// If the system shard has no quorum, a cache miss is served from a replica's local data. That result is not used if the key is missing
-// there, or if the replica is known to be behind.
+// If the system shard has no quorum, a cache miss is served from a replica's local data. The lookup fails instead if that replica does
+// not have the record, or is known to be behind.
 func TestReplicaWithoutQuorumServesCacheMisses(t *testing.T) {
 	t.Parallel()
 	_, gateway, there := followTwoKeys(t, catalog.Config{})
@@ -107,7 +107,8 @@ func TestSettingsAreReadableWithoutAQuorum(t *testing.T) {
 	}, waitMax, waitTick)
 }
 
-// A closed watch resumes, or starts over if its revisions were compacted. Either way the catalog catches up.
+// When the catalog's watch on the system shard is closed, the catalog resumes it, or starts over if the revisions were compacted. Either
+// way the catalog catches up.
 func TestCatalogCatchesUpAfterItsWatchCloses(t *testing.T) {
 	t.Parallel()
 	node := shardstest.Start(t, prometheus.NewRegistry(), 2)
@@ -144,7 +145,8 @@ func TestCatalogCatchesUpAfterItsWatchCloses(t *testing.T) {
 	}
 }
 
-// The directory and the cache stay current while a watch hangs, and miss nothing once it recovers.
+// A node's cached topology and catalog records stay current while its watch on the system shard hangs. They miss no change once the watch
+// recovers.
 func TestCatalogStaysCurrentWhileItsWatchHangs(t *testing.T) {
 	t.Parallel()
 	node := shardstest.Start(t, prometheus.NewRegistry(), 2)
@@ -194,8 +196,8 @@ func compactSystem(t *testing.T, host catalog.Host) {
 	require.NoError(t, err)
 }
 
-// Run returns when its context is cancelled, even if the system shard is unavailable.
-func TestRunStopsOnCancellation(t *testing.T) {
+// The Run method returns when its context is cancelled, even if the system shard is unavailable.
+func TestRunMethodReturnsOnCancellation(t *testing.T) {
 	t.Parallel()
 	host := catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry()))
 	host.SetDown(errors.New("down"))
@@ -207,7 +209,7 @@ func TestRunStopsOnCancellation(t *testing.T) {
 	require.NoError(t, <-ended)
 }
 
-func TestBulkDeletionIsSignaledToOtherNodes(t *testing.T) {
+func TestOtherNodesAreNotifiedOfABulkTenantDeletion(t *testing.T) {
 	t.Parallel()
 	operator, gateway, _ := followTwoKeys(t, catalog.Config{})
 	var ids []tenancy.TenantID

@@ -18,8 +18,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestManyNamespacesWakeConcurrently sends the first requests for a thousand sleeping namespaces to two nodes, which exceeds the limit on
-// concurrent wake-ups. It uses the fake clock, because the calls would time out on a busy machine.
+// TestManyNamespacesWakeConcurrently sends the first requests for a thousand sleeping (idle) namespaces to two nodes. That many requests
+// exceed the limit on concurrent wake-ups. The test uses the fake clock, because the calls would time out on a busy machine.
 func TestManyNamespacesWakeConcurrently(t *testing.T) { fakeclock.Test(t, wakeManyAtOnce) }
 
 func wakeManyAtOnce(t *testing.T) {

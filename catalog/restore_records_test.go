@@ -37,8 +37,8 @@ func newNamedCluster(t *testing.T, id string, tenants ...string) *catalog.Catalo
 	return c
 }
 
-// readRecords backs up the catalog records that changed after since, or all of them if since is nil. It returns the records in parts, and
-// the mark from which the next incremental backup starts.
+// readRecords backs up the catalog records that changed after the given checkpoint, or all records if the checkpoint is nil. It returns
+// the records in parts, and the checkpoint from which the next incremental backup starts.
 func readRecords(t *testing.T, c *catalog.Catalog, since *internalv1.RecordsMark) (parts [][]*internalv1.BackupRecord, mark *internalv1.RecordsMark) {
 	t.Helper()
 	mark, at, err := c.BeginRecords(t.Context(), since)
@@ -51,8 +51,8 @@ func readRecords(t *testing.T, c *catalog.Catalog, since *internalv1.RecordsMark
 	return parts, mark
 }
 
-// beginRestore starts to restore one cluster's master keys and tenant numbers into another. It returns a RecordsWrite with the
-// fields that identify this restore.
+// beginRestore starts to restore one cluster's master keys and numeric tenant IDs into another cluster. It returns a RecordsWrite with
+// the fields that identify this restore.
 func beginRestore(t *testing.T, from, to *catalog.Catalog) catalog.RecordsWrite {
 	t.Helper()
 	state, _, err := from.ExportCluster(t.Context(), true)
@@ -78,7 +78,7 @@ func restoreTenant(t *testing.T, from, to *catalog.Catalog, name, as string) *ca
 	return tenant
 }
 
-func TestLargeLedgerIsRestoredInPartsUnderTheRightNumbers(t *testing.T) {
+func TestLargeUsageLedgerIsRestoredToTheRightTenants(t *testing.T) {
 	t.Parallel()
 	ctx, hour := t.Context(), uint64(time.Now().Unix()/3600)
 	from, to := newNamedCluster(t, "old", "acme", "shop"), newNamedCluster(t, "new", "local")
@@ -140,7 +140,7 @@ func TestLargeLedgerIsRestoredInPartsUnderTheRightNumbers(t *testing.T) {
 	require.EqualValues(t, count+1, requests(restored.Usage))
 	require.EqualValues(t, 7, requests(catalog.UsageSource{Tenant: local}))
 
-	// A later backup contains a tenant whose number the target cluster has meanwhile assigned to another tenant.
+	// A later backup contains a new tenant. The target cluster has meanwhile assigned that tenant's numeric ID to another tenant.
 	require.NoError(t, from.CreateTenants(ctx, []catalog.NewTenant{{ID: "late"}})[0].Err)
 	beginRestore(t, from, to)
 	require.EqualValues(t, 5, restoreTenant(t, from, to, "late", "late").Number)

@@ -96,7 +96,8 @@ func TestTenantRestoreStepsAreIdempotent(t *testing.T) {
 	require.False(t, list[1].KeepsNamespaces)
 }
 
-// A restore is rejected if another tenant has the keys, the backup is from a newer cluster, or the tenant is already enabled.
+// A restore is rejected if the backup's API keys belong to another tenant, the backup is from a newer cluster, or the tenant is already
+// enabled.
 func TestInvalidTenantRestoresAreRejected(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)

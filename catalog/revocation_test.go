@@ -161,7 +161,7 @@ func keyHolds(t *testing.T, c *catalog.Catalog) error {
 
 // Even if the catalog's watch on the system shard hangs, a revoked API key is rejected within 1 s, so that its streams close within 2 s
 // (invariant K3 in internal/store/freshness.go).
-func TestRevokedWhileTheWatchHangs(t *testing.T) {
+func TestRevokedAPIKeyIsRejectedWhileTheCatalogWatchHangs(t *testing.T) {
 	t.Parallel()
 	const streamsAsk = time.Second // how often the gateway rechecks a stream's key
 	for _, delay := range []time.Duration{0, time.Millisecond, 100 * time.Millisecond, 140 * time.Millisecond} {
@@ -192,8 +192,9 @@ func TestRevokedWhileTheWatchHangs(t *testing.T) {
 	}
 }
 
-// The catalog polls the system shard's revision to detect a hung watch. A poll that gets no response must not block later polls.
-func TestRevokedWhileAPollHangs(t *testing.T) {
+// The catalog polls the system shard's revision to detect a hung watch. A poll that gets no response must not block later polls, or a
+// revocation would go unnoticed.
+func TestRevokedAPIKeyIsRejectedWhileARevisionPollHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, r := followRevocable(t)
@@ -207,7 +208,7 @@ func TestRevokedWhileAPollHangs(t *testing.T) {
 }
 
 // The cache is bypassed while the watch hangs, and is used again once the watch catches up.
-func TestCacheIsReenabled(t *testing.T) {
+func TestCacheIsUsedAgainAfterAHungWatchRecovers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, r := followRevocable(t)
@@ -225,8 +226,9 @@ func TestCacheIsReenabled(t *testing.T) {
 	})
 }
 
-// A briefly slow system shard, as during an election, or a slightly lagging watch must not disable the cache.
-func TestBriefSlownessKeepsTheCacheEnabled(t *testing.T) {
+// The catalog's cache must stay enabled if the system shard is briefly slow, as during an election, or if the watch on that shard lags
+// slightly.
+func TestCacheStaysEnabledDuringBriefSlowness(t *testing.T) {
 	t.Parallel()
 	for name, slow := range map[string]func(r *revocable){
 		"its leader changes": func(r *revocable) {
@@ -276,7 +278,7 @@ func TestBriefSlownessKeepsTheCacheEnabled(t *testing.T) {
 	}
 }
 
-// After a watch has hung, the cache is used only while the system shard is unreachable.
+// A hung watch disables the catalog's cache. While the system shard is unreachable, however, the cache is used anyway.
 func TestCacheIsUsedInAnOutageDespiteAHungWatch(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-func TestOffboardFindsKeysFromBeforeAndAfterTheUpgrade(t *testing.T) {
+func TestOffboardingRevokesAPIKeysCreatedBeforeAndAfterTheUpgrade(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
 	ctx := t.Context()

@@ -22,7 +22,7 @@ func setProvider(r *internalv1.SSORecord) error {
 	return nil
 }
 
-func TestSSORequiresItsFeatureLevelAndIsBackedUp(t *testing.T) {
+func TestSSOSettingsAreGatedByFeatureLevelAndBackedUp(t *testing.T) {
 	t.Parallel()
 	from, _ := newTimed(t)
 	to, _ := newTimed(t)
@@ -42,7 +42,7 @@ func TestSSORequiresItsFeatureLevelAndIsBackedUp(t *testing.T) {
 	require.NotNil(t, restored.GetProvider())
 }
 
-func TestSSOCompatibilityRequiresItsFeatureLevel(t *testing.T) {
+func TestSSOCompatibilityOptionsRequireANewEnoughFeatureLevel(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	for _, level := range []uint32{machine.LevelTenantSettings, machine.LevelSSOCompatibility} {
@@ -61,7 +61,7 @@ func TestSSOCompatibilityRequiresItsFeatureLevel(t *testing.T) {
 	}
 }
 
-func TestASignInReplacesAnIdleSessionOfTheBusiestClient(t *testing.T) {
+func TestSessionLimitEvictsAnIdleSessionOfTheClientWithTheMostSessions(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
 	ctx := t.Context()
@@ -122,7 +122,7 @@ func TestSessionsAreLimitedAndPurged(t *testing.T) {
 	require.Zero(t, stored())
 }
 
-func TestListedSessionsOmitProviderControlledFields(t *testing.T) {
+func TestListedSessionsOmitClaimsAndRefreshTokens(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
 	ctx := t.Context()

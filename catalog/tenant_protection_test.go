@@ -19,8 +19,9 @@ const deletionProtected = flotillav1.Reason_REASON_DELETION_PROTECTED
 
 func errorOf[T any](_ T, err error) error { return err }
 
-// Protection is turned on after each deletion has read the records, just before it commits.
-func TestProtectionStopsEveryDeletion(t *testing.T) {
+// Deletion protection must also block a deletion that is already in progress. The test turns it on after each deletion has read the
+// records, just before that deletion commits.
+func TestDeletionProtectionBlocksEveryKindOfDeletion(t *testing.T) {
 	t.Parallel()
 	c, h := newObserved(t)
 	upgrade(t, c)
@@ -67,7 +68,7 @@ func TestProtectionStopsEveryDeletion(t *testing.T) {
 	requireReason(t, tenant(true), flotillav1.Reason_REASON_WRONG_STATE)
 }
 
-func TestAccountSettingsSurviveTheRemovalOfAnEtcdUsersKey(t *testing.T) {
+func TestAllowListAndDeletionProtectionSurviveRecreatingAnEtcdUser(t *testing.T) {
 	t.Parallel()
 	c, _ := newObserved(t)
 	upgrade(t, c)
@@ -96,7 +97,7 @@ func TestAccountSettingsSurviveTheRemovalOfAnEtcdUsersKey(t *testing.T) {
 	require.Equal(t, list, key().AllowList)
 }
 
-func TestAccountSettingsRequireTheFeatureLevel(t *testing.T) {
+func TestTenantSettingsRequireANewEnoughFeatureLevel(t *testing.T) {
 	t.Parallel()
 	c, _ := newObserved(t)
 	ctx := t.Context()
@@ -118,9 +119,9 @@ func TestAccountSettingsRequireTheFeatureLevel(t *testing.T) {
 	}
 }
 
-// Retrying a move to another cluster exports the tenant again, which yields a backup with a different digest. Deletion protection must not
-// keep that backup from replacing the partly restored tenant.
-func TestInterruptedRestoreOfAProtectedTenantCanBeRepeated(t *testing.T) {
+// When a tenant's move to another cluster is retried, the tenant is exported again, and the new backup has a different digest. The new
+// backup must be able to replace the partly restored tenant, even if that tenant has deletion protection.
+func TestDeletionProtectionAllowsRetryingAnInterruptedRestore(t *testing.T) {
 	t.Parallel()
 	c, _ := newObserved(t)
 	upgrade(t, c)
@@ -140,9 +141,9 @@ func TestInterruptedRestoreOfAProtectedTenantCanBeRepeated(t *testing.T) {
 	requireReason(t, errorOf(c.DeleteTenant(ctx, "copy", time.Hour)), deletionProtected)
 }
 
-// An API key cannot widen its own allow list. Here, the list is narrowed after the key's request has read the old list, but
-// before that request commits.
-func TestAKeyCannotUndoItsRestriction(t *testing.T) {
+// An API key cannot widen its own IP allow list. Here, the list is narrowed after the key's request has read the old list, but before
+// that request commits.
+func TestAPIKeyCannotWidenItsOwnAllowList(t *testing.T) {
 	t.Parallel()
 	c, h := newObserved(t)
 	upgrade(t, c)

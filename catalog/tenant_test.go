@@ -16,8 +16,8 @@ import (
 
 func tenantID(name string) tenancy.TenantID { return tenancy.TenantID(name) }
 
-// Invalid tenants do not prevent the creation of the others, even across several transactions.
-func TestTenantsAreCreatedIndependently(t *testing.T) {
+// In a bulk request, invalid tenants do not prevent the creation of the valid tenants, even if the request spans several transactions.
+func TestInvalidTenantsDoNotFailABulkCreation(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	ctx := t.Context()
@@ -59,7 +59,7 @@ func TestTenantsAreCreatedIndependently(t *testing.T) {
 	require.Len(t, entries, 1+230-6, "rejected tenants are not audited")
 }
 
-func TestTenantStateTransitions(t *testing.T) {
+func TestTransitionsBetweenTenantStates(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
 	ctx := t.Context()
@@ -284,7 +284,7 @@ func TestNamespacesAreDeletedAtomically(t *testing.T) {
 	require.Empty(t, purges)
 }
 
-// TestIssuersAreBounded checks the limits on count and size.
+// TestIssuersAreBounded checks the limits on the number and size of a tenant's OIDC issuers.
 func TestIssuersAreBounded(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
@@ -315,9 +315,9 @@ func TestIssuersAreBounded(t *testing.T) {
 	require.Greater(t, after.Revision, before.Revision)
 }
 
-// An earlier version accepted limits that are now too low. They are raised when they are read, so that a later update does not
-// fail validation.
-func TestLegacyLimitsAreRaised(t *testing.T) {
+// An earlier version accepted tenant limits that are below the current minimums. Such limits are raised when they are read, so that a
+// later update does not fail validation.
+func TestLegacyLimitsAreRaisedToTheCurrentMinimum(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	newTimedTenant(t, c, "acme")

@@ -15,8 +15,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// prepareBills assigns tenant numbers and builds the indexes that billing needs. In production, a background task does that after an
-// upgrade.
+// prepareBills assigns numeric IDs to the tenants, and builds the indexes that billing needs. In production, a background task does that
+// after an upgrade.
 func (m marked) prepareBills() {
 	m.t.Helper()
 	for more := true; more; {
@@ -46,8 +46,8 @@ func (m marked) store(tenant tenancy.TenantID, namespace string, bytes int) {
 	}, waitMax, waitTick)
 }
 
-// TestBillIsTheSameInPagesOfAnySize covers tenants with no namespace, the default namespace, a named namespace, and many namespaces.
-func TestBillIsTheSameInPagesOfAnySize(t *testing.T) {
+// TestBillIsTheSameForAnyPageSize covers tenants with no namespace, the default namespace, a named namespace, and many namespaces.
+func TestBillIsTheSameForAnyPageSize(t *testing.T) {
 	t.Parallel()
 	const tenants = 11
 	m, ctx := newMarked(t, tenants), t.Context()
@@ -89,9 +89,9 @@ func TestBillIsTheSameInPagesOfAnySize(t *testing.T) {
 	}
 }
 
-// A deleted namespace is billed until its data is purged. The test also erases the first three tenants, so that the first page of the bill
-// has to skip their numbers.
-func TestBillIncludesDeletedNamespacesAfterATenantGap(t *testing.T) {
+// A deleted namespace is billed until its data is purged. The test also erases the first three tenants, so that the first page of the
+// bill has to skip a gap in the numeric tenant IDs.
+func TestBillIncludesDeletedNamespacesThatAreNotYetPurged(t *testing.T) {
 	t.Parallel()
 	m, ctx := newMarked(t, 4), t.Context()
 	m.prepareBills()
@@ -110,7 +110,7 @@ func TestBillIncludesDeletedNamespacesAfterATenantGap(t *testing.T) {
 	require.EqualValues(t, 1001*3600, page[0].Total.GetStoredByteSeconds())
 }
 
-func TestBillPagesAreSmallerForBusyTenants(t *testing.T) {
+func TestPagesOfTheBillHoldFewerTenantsWhenTenantsAreBusy(t *testing.T) {
 	t.Parallel()
 	for entries, want := range map[uint64]uint64{1: 396_039, 720: 555, 1_000_000: 8} {
 		require.Equal(t, want, catalog.BillLimit(slices.Repeat([]catalog.Billed{{Entries: entries}}, 100)), entries)

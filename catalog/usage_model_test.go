@@ -22,9 +22,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestUsageMatchesTheModel runs random operations on the usage ledger, and compares the results with an in-memory map. To simulate
-// concurrency, hooks run other operations between the ledger calls of a read, a backup or a packer (the task that merges usage into daily
-// rows). The interleaving depends only on the seed, which FLOTILLA_SEED can set.
+// TestUsageMatchesTheModel runs random operations on the usage ledger, and compares the results with an in-memory map. A read, a backup
+// and a merge of usage into daily rows each make several ledger calls. To simulate concurrency, hooks run other operations between those
+// calls. The interleaving depends only on the seed, which FLOTILLA_SEED can set.
 func TestUsageMatchesTheModel(t *testing.T) {
 	t.Parallel()
 	first, seeds := uint64(1), uint64(3)
@@ -67,10 +67,11 @@ type usageModel struct {
 
 	reader  *ledgerNode
 	packers [2]*ledgerNode
-	// packing records which packers are in the middle of a step. reading is true while a read is in progress.
+	// packing records which packers (tasks that merge usage into daily rows) are in the middle of a step. The reading field is true while
+	// a read is in progress.
 	packing [2]bool
 	reading bool
-	// delayed holds the packers' writes that timed out, and may still be applied.
+	// delayed holds the writes that timed out while usage was being merged into daily rows. They may still be applied.
 	delayed []func() error
 
 	backup [][]*internalv1.BackupRecord
@@ -167,8 +168,8 @@ func (m *usageModel) write(hour uint64) {
 	}
 }
 
-// restartPacker replaces a packer with a new packer, which may have a wrong clock and whose writes are subject to injected
-// failures.
+// restartPacker replaces a packer, the task that merges usage into daily rows. The new packer may have a wrong clock, and its writes are
+// subject to injected failures.
 func (m *usageModel) restartPacker(i int) {
 	n := m.startNode()
 	n.skew = []time.Duration{0, 0, -5 * time.Hour, 100 * time.Hour}[m.rng.IntN(4)]
@@ -195,7 +196,7 @@ func (m *usageModel) restartPacker(i int) {
 	m.packers[i] = n
 }
 
-// pack runs one step of a packer, unless it is already running.
+// pack runs one step of a packer (the task that merges usage into daily rows), unless that packer is already in the middle of a step.
 func (m *usageModel) pack(i int) {
 	if m.packing[i] {
 		return
@@ -263,8 +264,8 @@ func (m *usageModel) backUp() {
 	m.backup, m.mark, m.reading = append(m.backup, parts...), mark, false
 }
 
-// requireRestored restores the backups into another cluster, and checks the usage there. That cluster already uses tenant numbers 1 and 2,
-// so the restore must renumber those tenants.
+// requireRestored restores the backups into another cluster, and checks the usage there. That cluster already uses the numeric tenant IDs
+// 1 and 2, so the restore must renumber the tenants that had those IDs.
 func (m *usageModel) requireRestored() {
 	m.t.Helper()
 	m.backUp()
@@ -287,7 +288,7 @@ func (m *usageModel) requireRestored() {
 	require.Equal(m.t, ledgerRows{daily: to.rows().daily}, to.rows())
 }
 
-// requireErased removes a tenant, whose usage is billed for 400 days and then erased.
+// requireErased removes a tenant, and checks that its usage can be billed for 400 days and is then erased.
 func (m *usageModel) requireErased() {
 	m.t.Helper()
 	gone := m.tenants[m.rng.IntN(len(m.tenants))]

@@ -34,11 +34,11 @@ var errInjected = errors.New("injected failure")
 type ledgerNode struct {
 	*catalog.Catalog
 	directory *catalog.Directory
-	// skew is the error of the node's clock.
+	// skew is the offset of the node's clock from the true time.
 	skew time.Duration
-	// before runs before each read or write of the ledger.
+	// before is a hook that runs before each read or write of the ledger.
 	before func()
-	// onWrite replaces each write to the ledger. apply performs the write, and can also be called later.
+	// onWrite is a hook that replaces each write to the ledger. Its apply argument performs the write, and can also be called later.
 	onWrite func(apply func() error) error
 	// rowsRead counts the ledger rows in the responses to range reads.
 	rowsRead int
@@ -93,7 +93,7 @@ type ledgerCluster struct {
 	level uint32
 }
 
-// newLedgerCluster starts a cluster with the tenants t-1, t-2 and so on, half an hour into a day.
+// newLedgerCluster starts a cluster with the tenants t-1, t-2 and so on. Its clock starts half an hour after midnight.
 func newLedgerCluster(t *testing.T, id string, level uint32, tenants int) *ledgerCluster {
 	t.Helper()
 	c := &ledgerCluster{
@@ -151,8 +151,8 @@ func (c *ledgerCluster) maintain() {
 	}
 }
 
-// use records the same request total for each tenant in a range. It writes batches with the given name, or hourly rows if the
-// name is empty.
+// use records the same request total for each tenant from firstTenant to lastTenant. If a batch name is given, it writes the totals in
+// multi-tenant batch rows with that name. Otherwise it writes one hourly row per tenant.
 func (c *ledgerCluster) use(firstTenant, lastTenant int, hour uint64, boot, batch string, requests uint64) {
 	c.t.Helper()
 	var rows []catalog.UsageRow
@@ -181,7 +181,8 @@ func (c *ledgerCluster) requests(number int) map[uint64]uint64 {
 	return requests
 }
 
-// ledgerRows holds the number of ledger rows of each kind. Versions below packedLevel cannot read batches or daily rows.
+// ledgerRows holds the number of ledger rows of each kind. Nodes whose feature level is below packedLevel cannot read batch rows or daily
+// rows.
 type ledgerRows struct{ batches, daily, others int }
 
 func (c *ledgerCluster) rows() (rows ledgerRows) {
@@ -204,7 +205,7 @@ func (c *ledgerCluster) rows() (rows ledgerRows) {
 	return rows
 }
 
-func TestUsageIsConvertedOnlyAfterTheUpgrade(t *testing.T) {
+func TestHourlyUsageIsMergedIntoDailyRowsOnlyAfterTheUpgrade(t *testing.T) {
 	t.Parallel()
 	c, ctx := newLedgerCluster(t, "old", packedLevel-1, 0), t.Context()
 	now, want := c.hour(), make(map[uint64]uint64)
@@ -239,8 +240,8 @@ func TestUsageIsConvertedOnlyAfterTheUpgrade(t *testing.T) {
 	require.Equal(t, want, c.requests(9))
 	require.Equal(t, map[uint64]uint64{now - 1: 1}, c.requests(11))
 
-	// A node that has not seen the new feature level must be able to read the packed rows. The hourly row that it still writes
-	// must be counted too.
+	// A node that has not seen the new feature level must be able to read the merged daily rows. The hourly row that this node still
+	// writes must be counted too.
 	require.NoError(t, behind.WriteUsage(ctx, []catalog.UsageRow{{Tenant: numbered(9), Hour: now, Boot: "a", Usage: &flotillav1.Usage{Requests: now + 6}}}))
 	want[now]++
 	c.clock.move(time.Hour)
@@ -253,9 +254,9 @@ func TestUsageIsConvertedOnlyAfterTheUpgrade(t *testing.T) {
 	require.Len(t, hours, 1)
 }
 
-// Packing loses no usage, whichever of its writes fails. The batches fill several pages, and packing a page takes several
-// transactions.
-func TestPackingSurvivesAFailureAtEachWrite(t *testing.T) {
+// Merging usage into daily rows loses nothing if any one of its writes fails. The usage batches fill several pages, and merging a page
+// takes several transactions.
+func TestMergingUsageIntoDailyRowsSurvivesAFailureAtEachWrite(t *testing.T) {
 	t.Parallel()
 	c := newLedgerCluster(t, "old", packedLevel, 0)
 	const tenants = 900
@@ -282,7 +283,7 @@ func TestPackingSurvivesAFailureAtEachWrite(t *testing.T) {
 	require.Equal(t, ledgerRows{daily: 2 * tenants}, c.rows())
 }
 
-func TestPackerKeepsATotalThatIsWrittenMeanwhile(t *testing.T) {
+func TestUsageWrittenDuringAMergeIntoDailyRowsIsKept(t *testing.T) {
 	t.Parallel()
 	for name, batch := range map[string]string{"batch": "b", "hourly row": ""} {
 		t.Run(name, func(t *testing.T) {
@@ -304,7 +305,7 @@ func TestPackerKeepsATotalThatIsWrittenMeanwhile(t *testing.T) {
 
 // A reader must see all usage even if the rows are merged into daily rows during its read. The test runs that merge before the reader's
 // first ledger call, then repeats with the second call, and so on.
-func TestReadersMissNothingThatIsPackedMeanwhile(t *testing.T) {
+func TestReadsSeeAllUsageDuringAMergeIntoDailyRows(t *testing.T) {
 	t.Parallel()
 	for name, read := range map[string]func(*ledgerCluster) map[uint64]uint64{
 		"usage": func(c *ledgerCluster) map[uint64]uint64 { return c.requests(1) },
@@ -339,7 +340,7 @@ func TestReadersMissNothingThatIsPackedMeanwhile(t *testing.T) {
 	}
 }
 
-func TestLedgerWorkDoesNotDependOnOtherTenants(t *testing.T) {
+func TestUsageReadsAndIdleMaintenanceStayCheapWithManyTenants(t *testing.T) {
 	t.Parallel()
 	c := newLedgerCluster(t, "old", packedLevel, 0)
 	c.use(1, 1000, c.hour(), "a", "b", 1)
@@ -364,7 +365,7 @@ func TestLedgerWorkDoesNotDependOnOtherTenants(t *testing.T) {
 	require.Zero(t, c.rowsRead, "idle tenants cause no work")
 }
 
-func TestDailyRowsExpire(t *testing.T) {
+func TestDailyUsageRowsExpire(t *testing.T) {
 	t.Parallel()
 	c := newLedgerCluster(t, "old", packedLevel, 0)
 	first := c.hour()
@@ -381,7 +382,7 @@ func TestDailyRowsExpire(t *testing.T) {
 	require.Len(t, c.requests(2), 2)
 }
 
-func TestErasedUsageIsRemovedFromSharedBatches(t *testing.T) {
+func TestUsageOfAnErasedTenantIsRemovedFromMultiTenantRows(t *testing.T) {
 	t.Parallel()
 	c := newLedgerCluster(t, "old", packedLevel, 2)
 	c.use(1, 1, c.hour(), "a", "b", 1)
@@ -408,7 +409,7 @@ func TestErasedUsageIsRemovedFromSharedBatches(t *testing.T) {
 	require.ErrorIs(t, err, catalog.ErrRemovedTenantNotFound)
 }
 
-func TestRestoreRejectsInvalidDailyRows(t *testing.T) {
+func TestRestoreRejectsInvalidDailyUsageRows(t *testing.T) {
 	t.Parallel()
 	from, to := newLedgerCluster(t, "old", packedLevel, 1), newLedgerCluster(t, "new", packedLevel, 0)
 	write := beginRestore(t, from.Catalog, to.Catalog)

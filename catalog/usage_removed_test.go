@@ -21,7 +21,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// store holds the records of a cluster that has no tenant numbers until upgrade is called.
+// store holds the catalog records of a test cluster. Its tenants have no numeric IDs until the upgrade method is called.
 type store struct {
 	*catalog.Catalog
 	t     *testing.T
@@ -53,7 +53,7 @@ func (s *store) upgrade() {
 	require.NoError(s.t, s.UpgradeAlone(s.t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.Level, Version: "new"}))
 }
 
-// tenantOfBefore writes a tenant in the format that predates tenant numbers.
+// tenantOfBefore writes a tenant record in the old format, which has no numeric tenant ID.
 func (s *store) tenantOfBefore(name string) {
 	s.t.Helper()
 	value, err := proto.Marshal(&internalv1.TenantRecord{CreateTimeMs: uint64(s.clock.Now().UnixMilli()), Plan: "free"})
@@ -101,7 +101,7 @@ func (s *store) remove(name tenancy.TenantID) {
 	require.True(s.t, done)
 }
 
-// number assigns numbers to all tenants, starting over as a new leader would.
+// number assigns numeric IDs to all tenants. It first discards the catalog's in-memory state, to simulate a new leader.
 func (s *store) number() {
 	s.t.Helper()
 	s.restart()
@@ -119,8 +119,9 @@ func (s *store) removed() []*catalog.RemovedTenant {
 	return list
 }
 
-// A tenant does not inherit the usage of an earlier tenant with its name. That usage stays readable for the retention period.
-func TestUsageIsKeyedByTenantNumber(t *testing.T) {
+// A tenant does not inherit the usage of an earlier tenant that had the same name. The earlier tenant's usage stays readable for the
+// retention period.
+func TestUsageIsKeyedByNumericTenantID(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	s.upgrade()
@@ -173,8 +174,9 @@ func TestUsageIsKeyedByTenantNumber(t *testing.T) {
 	require.ErrorIs(t, err, catalog.ErrRemovedTenantNotFound)
 }
 
-// TestLegacyTenantsGetNumbers opens data whose usage is keyed by name. Each tenant keeps its usage, including removed tenants.
-func TestLegacyTenantsGetNumbers(t *testing.T) {
+// TestLegacyTenantsGetNumericIDs upgrades old data, in which usage is keyed by tenant name instead of numeric ID. Every tenant keeps its
+// usage, even a removed tenant.
+func TestLegacyTenantsGetNumericIDs(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	ctx := t.Context()
@@ -225,8 +227,9 @@ func TestLegacyTenantsGetNumbers(t *testing.T) {
 	require.EqualValues(t, 8+128, s.requests(last.Usage))
 }
 
-// TestNumberingResumes interrupts the numbering after each step, with more tenants than fit in one step.
-func TestNumberingResumes(t *testing.T) {
+// TestInterruptedAssignmentOfNumericTenantIDsResumes interrupts the assignment of numeric tenant IDs after each step. There are more
+// tenants than fit in one step.
+func TestInterruptedAssignmentOfNumericTenantIDsResumes(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	ctx := t.Context()

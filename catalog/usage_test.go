@@ -78,8 +78,8 @@ func TestNamespacesByShard(t *testing.T) {
 	require.Equal(t, 2, pages)
 }
 
-// Usage expires after 400 days even if its tenant still exists. The search for expired usage may be skipped only for recently
-// created tenants.
+// Usage expires after 400 days even if its tenant still exists. Cleanup may skip a tenant only if that tenant is too new to have expired
+// usage.
 func TestOldUsageOfAnExistingTenantExpires(t *testing.T) {
 	t.Parallel()
 	c, ctx := startCatalogs(t, 1, 2)[0], t.Context()

@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/shardstest"
 )
 
-func TestDeletionsWaitUntilTheTimeIsConfirmed(t *testing.T) {
+func TestExpiredDataIsDeletedOnlyAfterAMajorityConfirmsTheTime(t *testing.T) {
 	t.Parallel()
 	ctx, host := t.Context(), catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2))
 	c := catalogtest.New(t, host, 2)

@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// A separate rate limit keeps one tenant from filling the catalog and the audit log.
+// Administrative actions have a separate rate limit, which keeps one tenant from filling the catalog and the audit log.
 func TestAdminActionsAreRateLimited(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		s := serve(t, gateway.Config{})
@@ -53,9 +53,9 @@ func TestAuditEntriesAreShort(t *testing.T) {
 	require.LessOrEqual(t, len(entries[0].GetDetail()), 1024)
 }
 
-// The first attempt may have failed to write the audit entry. A retry must therefore write the entry, even if the first
-// response was too large to cache.
-func TestRetryWritesTheAuditEntry(t *testing.T) {
+// The first attempt of an audited request may have failed to write its audit entry. A retry must therefore write the entry, even if the
+// first response was too large to cache.
+func TestRetriedRequestWritesItsAuditEntry(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{}).holders()
 	lease, err := s.leases.GrantLease(t.Context(), &flotillav1.GrantLeaseRequest{Ttl: durationpb.New(time.Hour)})
@@ -86,8 +86,9 @@ func TestRetryWritesTheAuditEntry(t *testing.T) {
 	require.Equal(t, "default: lock force-released for all holders", told()[0])
 }
 
-// TestUnusableKeysAreRejected checks that creating a key that could do nothing fails with an explanation.
-func TestUnusableKeysAreRejected(t *testing.T) {
+// TestCreatingAnUnusableAPIKeyFails tries to create API keys that would not be allowed to do anything. Each attempt must fail with an
+// explanation.
+func TestCreatingAnUnusableAPIKeyFails(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	client := flotillav1connect.NewTenantServiceClient(http2(), s.url, connect.WithInterceptors(bearer(s.key)))

@@ -27,8 +27,9 @@ func (s *served) begin(client *http.Client, method, path, body string) (status i
 	return response.StatusCode, func() { _ = response.Body.Close() }
 }
 
-// Unread responses of all calls share one limit per tenant. Further calls are rejected until some are read.
-func TestUnreadResponsesShareATenantLimit(t *testing.T) {
+// The unread responses of all of a tenant's calls count toward one memory limit. At that limit, further calls are rejected until the
+// client reads some responses.
+func TestUnreadResponsesCountTowardOneMemoryLimitPerTenant(t *testing.T) {
 	t.Parallel()
 	answers := unread.New(256 << 20) // each tenant may use a quarter
 	s := serve(t, gateway.Config{Unread: answers})
@@ -73,8 +74,8 @@ func TestUnreadResponsesShareATenantLimit(t *testing.T) {
 	require.Len(t, answer, len(value))
 }
 
-// Pending waits on an Await stream count toward the tenant's memory limit for unread responses.
-func TestWaitsAreLimitedBySize(t *testing.T) {
+// The wait requests that are pending on an Await stream count toward the tenant's memory limit for unread responses.
+func TestPendingWaitRequestsCountTowardTheTenantsMemoryLimit(t *testing.T) {
 	t.Parallel()
 	answers := unread.New(1 << 20)
 	s := serve(t, gateway.Config{Unread: answers}).holders()

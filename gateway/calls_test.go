@@ -14,7 +14,7 @@ import (
 )
 
 // A batch can mix key operations with other calls, such as acquiring a lock. Blocking calls and administrative calls are rejected.
-func TestBatchesCanContainProcedureCalls(t *testing.T) {
+func TestBatchesCanMixKeyOperationsWithOtherCalls(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{}).holders()
 	lease, err := s.leases.GrantLease(t.Context(), &flotillav1.GrantLeaseRequest{Ttl: durationpb.New(time.Hour)})
@@ -63,7 +63,7 @@ func TestBatchesCanContainProcedureCalls(t *testing.T) {
 	require.Equal(t, flotillav1.Reason_REASON_LOCK_HELD, batch(call(&flotillav1.AcquireLockRequest{Name: "a", Lease: lease.GetId()}))[0].GetError().GetInfo().GetReason())
 }
 
-// A retry with the same request ID gets the original "lock is held" result.
+// If acquiring a lock fails because the lock is held, a retry with the same request ID gets that same result.
 func TestRetryOfAFailedAcquireGetsTheSameResult(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{}).holders()

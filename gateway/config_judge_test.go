@@ -11,8 +11,9 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// A publisher could roll back to a version that it may not read, and have it validated against a schema of its choice. Neither
-// the error text nor the presence of an error may reveal the document's content.
+// A caller may be allowed to publish a config document, but not to read it. Such a caller could roll the document back, and so have an
+// old version validated against a schema that the caller chose. Neither the error text nor the presence of an error may reveal the
+// document's content.
 func TestSchemaValidationDoesNotLeakDocuments(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})

@@ -52,7 +52,7 @@ func (s *served) dialAndGet(path string) net.Conn {
 	return conn
 }
 
-func TestBusyConnectionsCountUntilTheyAreClosed(t *testing.T) {
+func TestBusyConnectionsCountTowardTheLimitUntilTheyAreClosed(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	s.limit(&flotillav1.Limits{ConnectionsMax: 2})

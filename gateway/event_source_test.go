@@ -11,7 +11,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// A browser's EventSource stops reconnecting after any status other than 200. The server therefore sends it a temporary error as an event
+// A browser's EventSource stops reconnecting after any status other than 200. The server therefore reports a temporary error as an event
 // in a 200 response.
 func TestEventSourceReconnectsAfterTemporaryErrors(t *testing.T) {
 	t.Parallel()

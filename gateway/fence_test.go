@@ -14,8 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/gateway"
 )
 
-// fencedCalls returns a JSON request for each RPC that changes a namespace. %s is the placeholder for the fence: a lock name and a fencing
-// token that must still be valid.
+// fencedCalls returns a JSON request for each RPC that changes a namespace. In each request, %s is the placeholder for a fence: a lock
+// name, and a fencing token that must still be valid.
 func fencedCalls() map[string]string {
 	return map[string]string{
 		"KVService/Put":                  `{"key": "aw==", "fence": %s}`,
@@ -96,7 +96,7 @@ func (s *served) send(method, path, body string) (status int, answer string) {
 	return response.StatusCode, string(text)
 }
 
-func TestEveryMutationAcceptsAFence(t *testing.T) {
+func TestEveryMutationAcceptsAFencingToken(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{}).holders()
 	held := s.join("reports")
@@ -116,7 +116,8 @@ func TestEveryMutationAcceptsAFence(t *testing.T) {
 	}
 }
 
-// TestFencedCallsListIsComplete finds all mutations in the API by their request ID field.
+// TestFencedCallsListIsComplete checks that fencedCalls covers every mutation in the API. It recognizes a mutation by its request ID
+// field.
 func TestFencedCallsListIsComplete(t *testing.T) {
 	t.Parallel()
 	calls := fencedCalls()

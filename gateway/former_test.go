@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/shardstest"
 )
 
-// ask is like send, but sets a request header and also returns the response headers.
+// ask is like the send method, but it sets one request header, and it also returns the response headers.
 func (s *served) ask(method, path, body, name, value string) (status int, header http.Header) {
 	s.t.Helper()
 	request, err := http.NewRequestWithContext(s.t.Context(), method, s.url+path, strings.NewReader(body))

@@ -22,8 +22,8 @@ func infoOf(t *testing.T, err error) *flotillav1.ErrorInfo {
 	return infoIn(t, err)
 }
 
-// TestRequestsOverTheRate checks that every protocol rejects excess requests with a retry delay.
-func TestRequestsOverTheRate(t *testing.T) {
+// TestRequestsOverTheRateLimit checks that every protocol rejects excess requests, and that the error includes a retry delay.
+func TestRequestsOverTheRateLimit(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		s := serve(t, gateway.Config{})
 		s.limit(&flotillav1.Limits{RequestsPerSecond: 1, RequestsBurst: 3})
@@ -109,8 +109,8 @@ func costs(t *testing.T, read, write string) connect.Interceptor {
 	})
 }
 
-// TestErrorsIncludeTheRequestIDAndCost checks the request ID and cost headers of errors. A failed write costs one unit, and an unauthenticated
-// call is free.
+// TestErrorsIncludeTheRequestIDAndCost checks the request ID and cost headers of errors. A failed write costs one unit, and an
+// unauthenticated call is free.
 func TestErrorsIncludeTheRequestIDAndCost(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
@@ -133,8 +133,9 @@ func TestErrorsIncludeTheRequestIDAndCost(t *testing.T) {
 	}
 }
 
-// TestWaitingStreamsShareALimit checks that lock waiters and election observers count toward the same limit.
-func TestWaitingStreamsShareALimit(t *testing.T) {
+// TestLockWaitersAndElectionObserversShareAStreamLimit checks that lock waiters and election observers count toward the same limit on
+// streams.
+func TestLockWaitersAndElectionObserversShareAStreamLimit(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	s.limit(&flotillav1.Limits{WatchStreamsMax: 2})

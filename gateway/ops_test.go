@@ -47,7 +47,7 @@ func TestOperatorPortValidatesQueryParameters(t *testing.T) {
 	}
 }
 
-func TestProfilesAreLocalOnly(t *testing.T) {
+func TestProfilingEndpointsAcceptOnlyLoopbackClients(t *testing.T) {
 	t.Parallel()
 	proxies, err := intercept.ParseProxies([]string{"10.0.0.0/8", "127.0.0.1"})
 	require.NoError(t, err)
@@ -130,7 +130,7 @@ type inspectedNode struct{ wellNode }
 
 func (inspectedNode) Inspect(context.Context, uint32) map[string][]byte { return nil }
 
-func TestNodeDetailsAreLocalOnly(t *testing.T) {
+func TestNodeInspectionEndpointAcceptsOnlyLoopbackClients(t *testing.T) {
 	t.Parallel()
 	ops := gateway.OpsHandler(inspectedNode{}, prometheus.NewRegistry(), http.NotFoundHandler(), intercept.Proxies{})
 	for peer, want := range map[string]int{"127.0.0.1:4000": http.StatusOK, "192.0.2.1:4000": http.StatusForbidden} {

@@ -9,7 +9,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-func TestStoredErrorsAreReworded(t *testing.T) {
+func TestQueueErrorsAreRewordedForClientsEvenOnARetry(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	ctx, queues := t.Context(), s.queues()

@@ -18,7 +18,7 @@ func onQueues(prefix string, actions ...flotillav1.Action) *flotillav1.Permissio
 	return &flotillav1.Permission{Actions: actions, Prefix: []byte(prefix)}
 }
 
-func TestSenderCannotBeForged(t *testing.T) {
+func TestSenderAttributeCannotBeForged(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	ctx, queues := t.Context(), s.queues()
@@ -44,7 +44,7 @@ func TestSenderCannotBeForged(t *testing.T) {
 	}
 }
 
-func TestSizeOfADeadLetterQueueNeedsPermissionOnIt(t *testing.T) {
+func TestDeadLetterCountRequiresPermissionOnTheDeadLetterQueue(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	s.makeQueues("default", 1)
@@ -65,7 +65,7 @@ func TestSizeOfADeadLetterQueueNeedsPermissionOnIt(t *testing.T) {
 	}
 }
 
-func TestInspectGetsQueueMetrics(t *testing.T) {
+func TestInspectPermissionAllowsReadingQueueMetrics(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	s.makeQueues("default", 11)
@@ -75,7 +75,7 @@ func TestInspectGetsQueueMetrics(t *testing.T) {
 	}
 }
 
-func TestReadsOfProceduresAreBilledByRows(t *testing.T) {
+func TestQueueReadsAreBilledByRowsScanned(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	send := &flotillav1.SendMessagesRequest{Queue: "q"}

@@ -14,7 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// quotaUsage calls GetQuotaUsage with the given API key. It returns the entries by limit name, as "namespace/queue used of max warning".
+// quotaUsage calls GetQuotaUsage with the given API key, and returns the entries by limit name. Each entry is formatted as
+// "<namespace>/<queue> <used> of <max> <warning>".
 func (s *served) quotaUsage(key string) map[string][]string {
 	s.t.Helper()
 	client := flotillav1connect.NewQuotaServiceClient(http2(), s.url, connect.WithInterceptors(bearer(key)))
@@ -29,7 +30,7 @@ func (s *served) quotaUsage(key string) map[string][]string {
 	return byLimit
 }
 
-func TestQuotaUsageWarnsFrom80Percent(t *testing.T) {
+func TestQuotaWarningStartsAt80PercentUsage(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	s.limit(&flotillav1.Limits{KeysMax: 5, StoredBytesMax: 1000, LeasesMax: 7, NamespacesMax: 3, WatchesMax: 2, WatchStreamsMax: 4, ConnectionsMax: 50})
@@ -54,7 +55,7 @@ func TestQuotaUsageWarnsFrom80Percent(t *testing.T) {
 	}
 }
 
-func TestQuotaUsageListsTheFullestVisibleQueues(t *testing.T) {
+func TestQuotaUsageListsTheFullestQueuesThatTheCallerMaySee(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	s.makeQueues("default", 12)

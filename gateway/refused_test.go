@@ -81,7 +81,7 @@ func TestUndecodableRequestsAreRejected(t *testing.T) {
 	require.Contains(t, string(body), "flotilla.v1.ErrorInfo")
 }
 
-// A lowered limit applies only to later writes.
+// Lowering a size limit affects only later writes.
 func TestLoweredLimitsKeepDataAccessible(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})

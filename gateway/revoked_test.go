@@ -63,9 +63,9 @@ func TestRevocationCancelsHTTPLongPolls(t *testing.T) {
 	}
 }
 
-// A lock waiter with a request ID normally keeps its queue position when it is disconnected, so that it can retry. If its API
-// key is revoked, it must lose the position, or the revoked key would get the lock.
-func TestRevocationRemovesAWaiterWithARequestID(t *testing.T) {
+// A lock waiter with a request ID normally keeps its queue position when it is disconnected, so that it can retry. If its API key is
+// revoked, it must lose the position. Otherwise the lock would go to a caller with a revoked API key.
+func TestRevokingAnAPIKeyRemovesItsLockWaiterEvenWithARequestID(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	require.Equal(t, http.StatusOK, <-s.request(t.Context(), s.key, http.MethodPost, "/v1/locks/deploy?ttl=1h", http.NoBody))
@@ -90,8 +90,9 @@ func TestRevocationRemovesAWaiterWithARequestID(t *testing.T) {
 	require.False(t, hasWaiter())
 }
 
-// TestRevocationRejectsASlowUpload revokes the key after the server has accepted the headers.
-func TestRevocationRejectsASlowUpload(t *testing.T) {
+// TestSlowUploadIsRejectedIfItsAPIKeyIsRevoked revokes the API key after the server has accepted the request headers, but before the body
+// is complete.
+func TestSlowUploadIsRejectedIfItsAPIKeyIsRevoked(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	for path, method := range map[string]string{"/v1/kv/key": http.MethodPut, "/v1/queues/mails/messages": http.MethodPost} {

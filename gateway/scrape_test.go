@@ -160,8 +160,8 @@ func TestMetricsOfAQueue(t *testing.T) {
 	const ns = `ns="default"`
 	require.InDelta(t, 70, s.scrape("").value(t, "queue_messages_max", ns+`,queue="failed"`), 0)
 
-	// An autoscaler needs a zero for a queue that does not exist yet, or no longer exists. Looking up such a queue costs one
-	// read.
+	// An autoscaler needs the metrics to report zero for a queue that does not exist yet, or no longer exists. Looking up such a queue
+	// costs one read.
 	unused := s.scrape("?queue=unused")
 	require.Zero(t, unused.value(t, "queue_backlog_messages", ns+`,queue="unused"`))
 	require.Zero(t, unused.value(t, "queue_oldest_ready_age_seconds", ns+`,queue="unused"`))
@@ -180,7 +180,7 @@ func TestMetricsOfANamespace(t *testing.T) {
 	require.Zero(t, got.count("tenant_requests_per_second_max"), "there is no such limit")
 }
 
-func TestMetricsRejectBadSelections(t *testing.T) {
+func TestMetricsRejectInvalidQueryParameters(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	for query, status := range map[string]int{
@@ -191,7 +191,7 @@ func TestMetricsRejectBadSelections(t *testing.T) {
 	}
 }
 
-func TestMetricsStopAtTheQueueLimit(t *testing.T) {
+func TestMetricsScrapeReportsALimitedNumberOfQueues(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	s.makeNamespaces(20)
@@ -212,7 +212,7 @@ func TestMetricsStopAtTheQueueLimit(t *testing.T) {
 	require.Empty(t, s.scrape("?namespace=n0001").incomplete(t))
 }
 
-func TestMetricsStopAtTheNamespaceLimit(t *testing.T) {
+func TestMetricsScrapeReportsALimitedNumberOfNamespaces(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	s.makeNamespaces(scrape.NamespacesMax)
@@ -223,7 +223,7 @@ func TestMetricsStopAtTheNamespaceLimit(t *testing.T) {
 	require.InDelta(t, scrape.NamespacesMax+1, got.value(t, "tenant_namespaces", ""), 0)
 }
 
-func TestMetricsAreAdmittedAndCounted(t *testing.T) {
+func TestMetricsScrapesAreRateLimitedAndCountedAsUsage(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	s.makeNamespaces(29)
@@ -240,7 +240,7 @@ func TestMetricsAreAdmittedAndCounted(t *testing.T) {
 	require.Eventually(t, func() bool { return s.scrape("?queue=q").status == http.StatusTooManyRequests }, waitMax, 10*time.Millisecond)
 }
 
-func TestMetricsCountAsUnsentResponses(t *testing.T) {
+func TestMetricsResponsesCountTowardTheUnsentResponseLimit(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{Unread: unread.New(256 << 10)})
 	s.makeQueues("default", 100)

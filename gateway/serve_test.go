@@ -41,11 +41,11 @@ type served struct {
 	meter   *meter.Meter
 	host    *host.Host
 	key     string // the tenant's API key
-	// slow logs requests that take at least slowFrom.
+	// slow receives the log of slow requests. A request is slow if its duration reaches the slowFrom threshold.
 	slow shardstest.Log
 }
 
-// slowFrom is the slow log's threshold. It is short, so that tests can exceed it quickly.
+// slowFrom is the threshold of the slow request log. It is short, so that tests can exceed it quickly.
 const slowFrom = 20 * time.Millisecond
 
 func serve(t *testing.T, cfg gateway.Config) *served {

@@ -19,7 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-// series returns the metric with the given label values, ordered by label name, or nil.
+// series returns the metric with the given label values, or nil if there is none. The values must be ordered by label name.
 func (s *served) series(name string, labels ...string) *dto.Metric {
 	s.t.Helper()
 	families, err := s.metrics.Gather()
@@ -38,7 +38,7 @@ func (s *served) series(name string, labels ...string) *dto.Metric {
 	return nil
 }
 
-// holdShard keeps the shard from applying anything until release is called.
+// holdShard keeps the shard from applying anything until the returned function is called.
 func (s *served) holdShard() (release func()) {
 	s.t.Helper()
 	command, err := shards.Encode(&internalv1.Command{Operation: &internalv1.Command_ExpireLeases{ExpireLeases: &internalv1.ExpireLeases{}}})
@@ -52,8 +52,8 @@ func (s *served) holdShard() (release func()) {
 	return sync.OnceFunc(func() { close(end) })
 }
 
-// awaitSlow calls begin, and waits until the shard has proposed the given number of new commands. It then waits for slowFrom, so that these
-// commands count as slow.
+// awaitSlow calls its begin argument, and waits until the shard has proposed the given number of new commands. It then sleeps for the
+// threshold of the slow request log, so that these commands count as slow.
 func (s *served) awaitSlow(more int, begin func()) {
 	s.t.Helper()
 	proposed := func() float64 {
@@ -67,7 +67,7 @@ func (s *served) awaitSlow(more int, begin func()) {
 }
 
 // A slow put is logged once, whether it is sent alone or in a batch. The log line attributes the delay to the right phase.
-func TestSlowRequestsLogTheirPhases(t *testing.T) {
+func TestSlowRequestLogShowsWhichPhaseWasSlow(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	put := func(key string) *flotillav1.PutRequest {

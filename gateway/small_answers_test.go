@@ -90,7 +90,8 @@ func (u *ungrateful) read(within time.Duration) (ended int) {
 	}
 }
 
-// Small unread responses are cancelled once a tenant has a few MB of them, and do not block its other clients.
+// Once a tenant has a few MB of small unread responses, the server cancels further unread responses. The unread responses do not block
+// the tenant's other clients.
 func TestSmallUnreadResponsesAreBounded(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		s := serve(t, gateway.Config{})
@@ -112,8 +113,8 @@ func TestSmallUnreadResponsesAreBounded(t *testing.T) {
 				leave()
 			}
 		}
-		// About 2,000 responses fit in the limit. The rest are cancelled, but some of them only after the test has stopped
-		// counting.
+		// About 2,000 responses fit in the limit. The rest are cancelled, but some are cancelled only after the test has stopped
+		// counting, so the check allows a wide margin.
 		require.Greater(t, ended, connections*streams/4)
 	})
 }

@@ -47,7 +47,7 @@ func (h lockHolders) release(name string, token uint64) {
 	require.NoError(h.t, err)
 }
 
-// waiting is the client side of a stream of wait requests.
+// waiting is the client side of an Await stream, on which a client waits for locks.
 type waiting struct {
 	*connect.BidiStreamForClientSimple[flotillav1.AwaitRequest, flotillav1.AwaitResponse]
 	t *testing.T
@@ -145,7 +145,7 @@ func TestWaits(t *testing.T) {
 }
 
 // If a client sends requests without reading the responses, the server stops reading from it and eventually closes the stream.
-func TestUnreadWaitStreamAppliesBackpressure(t *testing.T) {
+func TestAwaitStreamAppliesBackpressureIfResponsesAreUnread(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{StallMax: time.Second})
 	w := s.await()

@@ -202,7 +202,7 @@ func TestBadWatchRequests(t *testing.T) {
 	require.Equal(t, connect.CodeInvalidArgument, connect.CodeOf(one.Err()))
 }
 
-func TestManyWatchesOnAServerStream(t *testing.T) {
+func TestOneServerStreamingCallServesManyWatches(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	client := flotillav1connect.NewWatchServiceClient(http2(), s.url, connect.WithInterceptors(bearer(s.key)))
@@ -248,7 +248,7 @@ func TestManyWatchesOnAServerStream(t *testing.T) {
 	}
 }
 
-func TestCompactedStartHasADistinctError(t *testing.T) {
+func TestWatchFromACompactedRevisionGetsADistinctError(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	s.put("a", "1")
@@ -270,7 +270,7 @@ func TestCompactedStartHasADistinctError(t *testing.T) {
 	require.Equal(t, "2: a=2 @3", w.next())
 }
 
-func TestARevokedKeyEndsItsWatches(t *testing.T) {
+func TestRevokingAnAPIKeyEndsItsWatches(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	key := s.newKey()

@@ -29,7 +29,7 @@ func placedOn(leader string, replicas ...any) *internalv1.PlacementRecord {
 	return p
 }
 
-// TestNextAction checks the next action of the agent on the node "me". The node named "dead" is dead.
+// TestNextAction checks the next action of the placement agent on the node named "me". The node named "dead" is down.
 func TestNextAction(t *testing.T) {
 	t.Parallel()
 	runs := func(replica uint64) local { return local{replica: replica} }

@@ -30,8 +30,8 @@ type fakeHost struct {
 	calls      int
 	level      uint32
 	dropped    []uint64
-	// handing is the number of leadership transfers in progress. Each transfer blocks until it receives a value from the release
-	// channel.
+	// handing is the number of leadership transfers in progress. Each transfer blocks until it receives a value from the channel named
+	// release.
 	handing, handingMax, handOvers int
 	release                        chan struct{}
 }
@@ -138,7 +138,7 @@ func (h *fakeHost) SetLevel(level uint32) {
 	h.level = level
 }
 
-// fakePlacements stores placement records, and publishes each change to a directory immediately.
+// fakePlacements stores placement records, and immediately publishes each change to the cached cluster topology (the directory).
 type fakePlacements struct {
 	mu        sync.Mutex
 	records   map[uint64]*internalv1.PlacementRecord
@@ -168,7 +168,7 @@ func (p *fakePlacements) set(id shards.ShardID, placed *internalv1.PlacementReco
 	p.put(id, placed)
 }
 
-// put stores a shard's placement record and publishes it to the directory. The caller must hold mu.
+// put stores a shard's placement record and publishes it to the cached cluster topology. The caller must hold mu.
 func (p *fakePlacements) put(id shards.ShardID, placed *internalv1.PlacementRecord) {
 	p.records[uint64(id)] = placed
 	p.revision++
@@ -197,8 +197,8 @@ func (p *fakePlacements) states(id shards.ShardID) map[uint64]internalv1.Replica
 	return states
 }
 
-// startAgent runs an agent for the node "me" in a synctest bubble. The optional arguments are the IDs of replicas of shard 2 that
-// an earlier process left behind, and that cannot be started.
+// startAgent runs a placement agent for the node "me" in a synctest bubble. The optional arguments are IDs of replicas of shard 2. Those
+// replicas were left behind by an earlier process, and cannot be started.
 func startAgent(t *testing.T, left ...uint64) (*fakeHost, *fakePlacements) {
 	t.Helper()
 	h := &fakeHost{
@@ -224,7 +224,8 @@ func pass(t *testing.T, d time.Duration) {
 	synctest.Wait()
 }
 
-// As the leader, the agent starts the first replica, adds two more, and then promotes one and removes the other.
+// On the shard's leader, the placement agent starts the first replica and adds two more. It then promotes one of those two and removes
+// the other.
 func TestLeaderAgentAddsPromotesAndRemovesReplicas(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -247,7 +248,8 @@ func TestLeaderAgentAddsPromotesAndRemovesReplicas(t *testing.T) {
 	})
 }
 
-// As a follower, the agent starts a new replica, reports that it has caught up, and drops it after its removal.
+// On a follower, the placement agent starts a new replica and reports when it has caught up. It deletes the replica once the replica is
+// removed from the shard.
 func TestFollowerAgentStartsAndDropsItsReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -307,9 +309,9 @@ func TestAgentDeletesLeftoverReplicaDataAfterARestart(t *testing.T) {
 	})
 }
 
-// A replica whose history differs from that of a quorum ("outvoted") is replaced, unless it is the only voter. If no quorum agrees on a
-// history ("split"), the replica is kept.
-func TestAgentReplacesAnOutvotedReplica(t *testing.T) {
+// A replica whose history differs from that of a quorum is replaced, unless it is the only voter. If no quorum agrees on a history, the
+// replica is kept.
+func TestAgentReplacesAReplicaThatDivergedFromTheQuorum(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h, p := startAgent(t)
@@ -372,8 +374,8 @@ func TestAgentLimitsConcurrentLeadershipTransfers(t *testing.T) {
 	})
 }
 
-// A failed leadership transfer is retried only rarely, because each attempt blocks writes. A transfer that was not started blocks
-// nothing, and is retried steadily, so that leadership returns soon after the target has caught up.
+// A failed leadership transfer is retried only rarely, because each attempt blocks writes. A transfer that could not even be started
+// blocks nothing. It is therefore retried at a constant interval, so that it succeeds soon after the target has caught up.
 func TestAgentBacksOffAfterFailedTransfer(t *testing.T) {
 	t.Parallel()
 	for failure, attempts := range map[error]int{errors.New("the other does not take over"): 6, shards.ErrSuccessorNotReady: 190} {
@@ -394,9 +396,9 @@ func TestAgentBacksOffAfterFailedTransfer(t *testing.T) {
 	}
 }
 
-// The leader removes group members that are missing from the record. It leaves a Raft group unchanged if the shard has no placement
-// record.
-func TestAgentRemovesUnknownMembers(t *testing.T) {
+// The leader removes Raft group members that are missing from the shard's placement record. It leaves a Raft group unchanged if the shard
+// has no placement record.
+func TestAgentRemovesRaftMembersThatAreNotInThePlacementRecord(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h, p := startAgent(t)

@@ -115,7 +115,7 @@ func TestBackupIsRestored(t *testing.T) {
 	b.reap(4) // includes the empty namespace that the restore replaced
 }
 
-// reap checks that the expected number of namespaces is waiting to be purged, and purges them.
+// reap checks that the expected number of deleted namespaces is waiting to be purged, and purges them.
 func (b *moverBench) reap(want int) {
 	b.t.Helper()
 	purges, err := b.Purges(b.t.Context(), 100)
@@ -218,7 +218,7 @@ func TestAbandonedBackupsAndRestores(t *testing.T) {
 	b.reap(1)
 }
 
-func TestBackupAndRestoreAbandonedWhileTheClockWasAheadTimeOut(t *testing.T) {
+func TestAbandonedBackupsAndRestoresTimeOutAfterTheClockIsSetBack(t *testing.T) {
 	t.Parallel()
 	b := newMoverBench(t)
 	b.write("key")
@@ -310,7 +310,8 @@ func TestRestoreResumesAfterCrash(t *testing.T) {
 	require.Greater(t, steps, 8)
 }
 
-// writingHost calls its write function just before each LEAVE step, which makes a shard stop serving a namespace.
+// writingHost calls a hook (its write field) just before each LEAVE step. LEAVE is the step of a namespace move that makes a shard stop
+// serving the namespace.
 type writingHost struct {
 	catalog.Host
 	write func()

@@ -170,7 +170,7 @@ func TestStalledBatchRestoreCreatesNoTenant(t *testing.T) {
 	require.ErrorIs(t, err, tenancy.ErrTenantNotFound)
 }
 
-func TestListingOfTenantsDueForErasureResumesAfterFullPage(t *testing.T) {
+func TestListingOfTenantsToEraseResumesWhereThePreviousPageEnded(t *testing.T) {
 	t.Parallel()
 	b, ctx := newMoverBench(t), t.Context()
 	require.NoError(t, b.CreateTenant(ctx, "late"))

@@ -59,9 +59,9 @@ func (b *moverBench) remake(name string) {
 	require.NoError(b.t, err)
 }
 
-// A new namespace starts above the revisions of all earlier namespaces, however they were removed. A revision that a client
-// remembers from an old namespace therefore never matches the new one.
-func TestNewNamespacesStartAboveDeletedRevisions(t *testing.T) {
+// A new namespace starts above the revisions of all earlier namespaces. This holds for every way in which those namespaces can be
+// removed. A revision that a client remembers from an old namespace therefore never matches the new namespace.
+func TestNewNamespacesStartAboveTheRevisionsOfDeletedNamespaces(t *testing.T) {
 	t.Parallel()
 	for name, replace := range map[string]func(t *testing.T, b *moverBench){
 		"deleted": func(_ *testing.T, b *moverBench) { b.remake("live") },
@@ -108,9 +108,9 @@ func TestNewNamespacesStartAboveDeletedRevisions(t *testing.T) {
 	}
 }
 
-// Below the feature level LevelBeginnings, every namespace starts at revision 1, and the revisions of deleted namespaces are not
-// recorded. After the upgrade, new namespaces must nevertheless start above the revisions of those deleted namespaces.
-func TestNewNamespacesStartAboveRevisionsDeletedBeforeAnUpgrade(t *testing.T) {
+// Below the feature level named LevelBeginnings, every namespace starts at revision 1, and the revisions of deleted namespaces are not
+// recorded. After an upgrade to that level, new namespaces must nevertheless start above the revisions of those deleted namespaces.
+func TestNewNamespacesStartAboveRevisionsOfNamespacesDeletedBeforeAnUpgrade(t *testing.T) {
 	t.Parallel()
 	b := newBeginningBench(t, machine.LevelBeginnings-1)
 	b.write("a")
@@ -123,7 +123,7 @@ func TestNewNamespacesStartAboveRevisionsDeletedBeforeAnUpgrade(t *testing.T) {
 	require.Greater(t, b.stateOf("live").GetRevision(), uint64(1_000_000_000_000_000))
 }
 
-func TestRestoredNamespaceStartsAboveRevisionsSkippedByRecovery(t *testing.T) {
+func TestRestoredNamespaceStartsAboveTheRevisionFloorSetByDisasterRecovery(t *testing.T) {
 	t.Parallel()
 	for _, level := range []uint32{machine.LevelBeginnings - 1, machine.Level} {
 		b := newBeginningBench(t, level)

@@ -100,7 +100,8 @@ func (m *markers) UnmarkReplica(shard shards.ShardID, replica uint64) error {
 
 func nodeID(n int) string { return fmt.Sprintf("00000000-0000-4000-8000-%012d", n) }
 
-// open creates a node's components on a data directory. If marks is nil, it uses a new directory.
+// open creates a node's components on a data directory. If the marks argument (the node's replica markers) is nil, it uses a new
+// directory.
 func (c *cluster) open(id, name, dir string, marks *markers) *testNode {
 	c.t.Helper()
 	if marks == nil {
@@ -230,7 +231,7 @@ func (c *cluster) ctx() context.Context {
 	return ctx
 }
 
-// hello sends the request to the node that has the peer address.
+// hello sends a Hello RPC to the node at the given peer address.
 func (c *cluster) hello(ctx context.Context, address string, req *internalv1.HelloRequest) (*internalv1.HelloResponse, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -242,7 +243,7 @@ func (c *cluster) hello(ctx context.Context, address string, req *internalv1.Hel
 	return nil, errors.New("nobody answers")
 }
 
-// hosts returns the hosts of the running nodes.
+// hosts returns the shard hosts of the running nodes.
 func (c *cluster) hosts() []*host.Host {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -27,7 +27,7 @@ func (p probed) SlowDisk(node string) bool { return strings.Contains(p.slow, nod
 
 func TestLeadershipAvoidsBrokenLinksAndSlowDisks(t *testing.T) {
 	t.Parallel()
-	// In each case, node "a" is the leader. want names the node to which it should transfer leadership.
+	// In each case, node "a" is the leader. The want field names the node to which it should transfer leadership.
 	for name, test := range map[string]struct {
 		cuts                         cuts
 		assigned, drained, old, want string
@@ -66,16 +66,17 @@ func TestLeadershipAvoidsBrokenLinksAndSlowDisks(t *testing.T) {
 	}
 }
 
-// Leadership transfers that the planner has not assigned prefer available nodes first, and then follow the planner's order of
-// preferred regions.
-func TestTransfersFollowThePreferredRegions(t *testing.T) {
+// If the planner has not assigned a target for a leadership transfer, the agent chooses one. It prefers available nodes, and among those
+// it follows the order of the preferred regions.
+func TestLeadershipTransfersFollowThePreferredRegions(t *testing.T) {
 	t.Parallel()
-	// Each node is in the region with its own name. Node "a" is the leader, and the order of preference is d, c, a, b.
+	// Each node is in a region that has the same name as the node. Node "a" is the leader, and the order of preference is d, c, a, b.
 	for name, test := range map[string]struct {
 		cuts                    cuts
 		assigned, slow, drained string
 		verySlowDisk, removed   bool
-		// want is the target of the agent's transfer, and successors is the order of the targets at a shutdown.
+		// want is the expected target of the agent's leadership transfer. The field named successors lists, in order, the expected
+		// transfer targets when the node shuts down.
 		want, successors string
 	}{
 		"stays as assigned":                {assigned: "a", successors: "dcb"},

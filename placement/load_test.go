@@ -103,7 +103,7 @@ func TestLoadReportsAreAggregated(t *testing.T) {
 	require.Zero(t, view.Shards[2].Load)
 }
 
-func TestLightCatalogWritesDoNotCountAsApplyLoad(t *testing.T) {
+func TestLowLoadOnTheSystemShardIsIgnored(t *testing.T) {
 	t.Parallel()
 	view := plan.View{Shards: []plan.Shard{{ID: 1}, {ID: 2}}}
 	addLoad(&view, map[string]*internalv1.LoadResponse{
@@ -113,7 +113,8 @@ func TestLightCatalogWritesDoNotCountAsApplyLoad(t *testing.T) {
 	require.NotZero(t, view.Shards[1].Load.Applying)
 }
 
-// A namespace's reads are summed over the replicas, and its writes are those of the leader. An older node reports only writes.
+// A namespace's read rate is the sum over its replicas, and its write rate is the rate that the leader reports. An older node reports
+// only writes.
 func TestNamespaceLoadIsAggregatedAcrossReplicas(t *testing.T) {
 	t.Parallel()
 	report := func(r *internalv1.ReplicaLoad, busiest ...*internalv1.NamespaceLoad) *internalv1.LoadResponse {

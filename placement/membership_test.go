@@ -20,7 +20,7 @@ import (
 
 const removed = internalv1.NodeState_NODE_STATE_REMOVED
 
-// hellos maps peer addresses to their hello responses.
+// hellos maps each peer address to the response of the Hello RPC, with which a node identifies itself.
 type hellos map[string]*internalv1.HelloResponse
 
 func (d hellos) hello(_ context.Context, address string, _ *internalv1.HelloRequest) (*internalv1.HelloResponse, error) {
@@ -57,7 +57,7 @@ func joining(id, name, boot string) placement.Joining {
 	}}
 }
 
-// join joins a node, and makes it respond to hello requests at its address.
+// join adds a node to the cluster, and makes it respond to hello requests at its address.
 func (j *joiners) join(req placement.Joining) *internalv1.Directory {
 	j.t.Helper()
 	directory, err := j.service.Join(j.t.Context(), req)
@@ -110,7 +110,7 @@ func TestJoin(t *testing.T) {
 	require.InDelta(t, time.Now().UnixMicro(), hello.GetTimeUs(), 1e7)
 }
 
-func TestJoinIsRefused(t *testing.T) {
+func TestInvalidJoinsAreRejected(t *testing.T) {
 	t.Parallel()
 	j := newJoiners(t)
 	j.join(joining("b", "n2", "boot-b"))
@@ -155,7 +155,7 @@ func TestJoinReplacesADeadNodeWithTheSameName(t *testing.T) {
 	delete(j.hellos, "n2:1")
 	j.refused(moved, false, "was alive seconds ago")
 
-	// The new node responds at the old node's address, so it is a restart with an empty directory.
+	// The new node responds at the old node's address, so this is a restart with an empty data directory.
 	j.hellos["n2:1"] = &internalv1.HelloResponse{BootId: "boot-c"}
 	d := j.join(joining("c", "n2", "boot-c"))
 	require.Equal(t, removed, d.GetNodes()["b"].GetState())
@@ -170,8 +170,8 @@ func TestJoinReplacesADeadNodeWithTheSameName(t *testing.T) {
 	require.Equal(t, removed, d.GetNodes()["c"].GetState())
 }
 
-// If there are more records of removed nodes than the limit allows, the oldest are deleted. The records of nodes that still have
-// replicas are kept.
+// If there are more records of removed nodes than the limit allows, the oldest are deleted. The record of a removed node is kept as long
+// as that node still has replicas.
 func TestJoinPrunesOldRecordsOfRemovedNodes(t *testing.T) {
 	t.Parallel()
 	j := newJoiners(t)
@@ -196,7 +196,7 @@ func TestConcurrentJoins(t *testing.T) {
 	j := newJoiners(t)
 	j.join(joining("b", "n2", "boot-b"))
 	j.join(joining("c", "n3", "boot-c"))
-	// The barrier in the hello function ensures that both joins have read the records before either commits.
+	// The barrier in the Hello RPC handler ensures that both joins have read the cluster's records before either commits.
 	var both sync.WaitGroup
 	both.Add(2)
 	self := placement.Self{ClusterID: clusterID, NodeID: nodeID(1)}
@@ -217,7 +217,7 @@ func TestConcurrentJoins(t *testing.T) {
 		}()
 	}
 
-	// No node responds to hello requests, so the second join replaces the first.
+	// No node responds to Hello RPCs, so the node that joined first appears dead, and the second node replaces it.
 	states := map[internalv1.NodeState]int{}
 	errs := map[string]error{"b": <-answers["b"], "c": <-answers["c"]}
 	records, err := j.catalog.Records(t.Context())

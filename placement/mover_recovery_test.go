@@ -135,9 +135,10 @@ func TestRecoveryKeepsOrReportsAPartlyMovedNamespace(t *testing.T) {
 	}
 }
 
-// If a recovered catalog has missed several moves of a namespace, several shards can hold leftover copies. The catalog's move or purge
-// record covers only one of those shards, so SurplusCopies must find the others.
-func TestRecoveryFindsAllSurplusCopies(t *testing.T) {
+// A catalog that was restored in a disaster recovery may have missed several moves of a namespace, so several shards can hold leftover
+// copies. The catalog knows about only one of those shards, from its record of a move or a purge. The SurplusCopies method must find the
+// others.
+func TestRecoveryFindsAllLeftoverCopiesOfAMovedNamespace(t *testing.T) {
 	t.Parallel()
 	for _, lost := range []bool{false, true} {
 		ctx, b := t.Context(), newLeaseBench(t, machine.Level)
@@ -156,9 +157,9 @@ func TestRecoveryFindsAllSurplusCopies(t *testing.T) {
 	}
 }
 
-// The catalog has switched to a rewound copy of a namespace, but the shard does not have that copy. Recovery must keep the
-// original, which is waiting to be purged, because it is the only copy left.
-func TestRecoveryKeepsTheOriginalOfAMissedRewind(t *testing.T) {
+// A rewind restores a copy of a namespace from a backup, and then switches the catalog to that copy. Here the catalog has switched, but
+// the shard does not have the copy. Disaster recovery must therefore keep the original, although it is waiting to be purged.
+func TestRecoveryKeepsTheOriginalNamespaceIfItsRestoredCopyIsMissing(t *testing.T) {
 	t.Parallel()
 	ctx, b, limits := t.Context(), newLeaseBench(t, machine.Level), tenancy.Limits{}.WithDefaults()
 	b.write("in the backup")

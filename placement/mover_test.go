@@ -83,7 +83,7 @@ type leads string
 
 func (l leads) Leader(shards.ShardID) (string, uint64) { return string(l), 1 }
 
-// turn runs a new mover once on each pending move, and returns the number of moves that it found.
+// turn processes each pending namespace move once, with a new Mover, and returns the number of moves that it found.
 func (b *moverBench) turn(moves Moves) int {
 	b.t.Helper()
 	list, err := b.Moves(b.t.Context())
@@ -96,8 +96,8 @@ func (b *moverBench) turn(moves Moves) int {
 
 type steps = Moves // an alias, so that the embedded field does not clash with the method Moves
 
-// dying simulates a mover that crashes during one of its calls to the catalog. Its field named last selects that call by
-// number. The crash happens either before the call takes effect, or before its response arrives.
+// dying simulates a namespace mover that crashes during one of its calls to the catalog. The field named last is the number of that call.
+// The crash happens either before the call takes effect, or before its response arrives.
 type dying struct {
 	steps
 	calls, last int
@@ -147,7 +147,7 @@ func (d *dying) DropMoved(ctx context.Context, at catalog.Route, rowsMax uint32)
 }
 
 // A new mover completes a move after its predecessor has crashed at any step, whether or not that step took effect.
-func TestMovesResumeAfterCrash(t *testing.T) {
+func TestNamespaceMovesAreResumedAfterACrash(t *testing.T) {
 	t.Parallel()
 	b := newMoverBench(t)
 	keys := uint64(0)
@@ -285,8 +285,8 @@ func TestStuckMovesDoNotBlockOtherMoves(t *testing.T) {
 	})
 }
 
-// The mover starts the next moves without waiting for moverEvery. Otherwise, emptying a shard of 250,000 namespaces would take
-// most of a day.
+// The mover starts the next moves without waiting for its polling interval (moverEvery). Otherwise, emptying a shard of 250,000
+// namespaces would take most of a day.
 func TestShardIsEmptiedWithoutWaitingBetweenMoves(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -298,8 +298,8 @@ func TestShardIsEmptiedWithoutWaitingBetweenMoves(t *testing.T) {
 	})
 }
 
-// sparse simulates a shard that is being removed. A scan of the namespace names finds one of the shard's namespaces on every
-// second page. Moves complete instantly.
+// sparse is a fake catalog with a shard that is being removed. When all namespaces are listed, only every second page contains a
+// namespace of that shard. Moves complete instantly.
 type sparse struct {
 	steps
 	emptied func()

@@ -11,8 +11,8 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-// TestViewTracksWhenNodesBecameAliveOrMissing checks the times since which a newly started loop considers each node
-// to be alive or missing. A node that was marked as dead and comes back counts as alive from the time of its return.
+// TestViewTracksWhenNodesBecameAliveOrMissing checks the time that a newly started placement loop records for each node: the time at
+// which the node became alive or missing. If a node was marked as dead and comes back, that is the time of its return.
 func TestViewTracksWhenNodesBecameAliveOrMissing(t *testing.T) {
 	t.Parallel()
 	start := time.UnixMilli(1_000_000)
@@ -69,7 +69,7 @@ func TestViewTracksWhenNodesBecameAliveOrMissing(t *testing.T) {
 	require.Equal(t, at(-500), v["dead"].Since)
 }
 
-// A view lists the shards by ID, so the system shard comes first.
+// The planner's view of the cluster lists the shards by ID, so the system shard comes first.
 func TestViewListsShardsByID(t *testing.T) {
 	t.Parallel()
 	placements := map[uint64]*internalv1.PlacementRecord{}

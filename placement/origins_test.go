@@ -10,7 +10,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-func TestCallOriginDetectionHasHysteresis(t *testing.T) {
+func TestLeaderMovesTowardItsCallersOnlyAfterASustainedShiftInTraffic(t *testing.T) {
 	t.Parallel()
 	var o origins
 	var atA, atB uint64

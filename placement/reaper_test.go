@@ -23,16 +23,16 @@ import (
 // deletions is a fake catalog of deleted tenants and namespaces.
 type deletions struct {
 	mu sync.Mutex
-	// tenants and purges hold the number of delete steps that each deleted tenant or namespace still needs. Listings return them
-	// in key order.
+	// tenants and purges are maps. They hold the number of delete steps that each deleted tenant and each deleted namespace,
+	// respectively, still needs. Listings return the tenants and namespaces in key order.
 	tenants map[tenancy.TenantID]int
 	purges  map[tenancy.NamespaceID]int
-	// down holds the shards that are unreachable. If failing is set, all shards and all listings return errors.
+	// down is the set of unreachable shards. If the field named failing is set, all shards and all listings return errors.
 	down    map[shards.ShardID]bool
 	failing bool
 	// keys is the number of deleted API keys whose last-use time is still stored.
 	keys int
-	// slices counts the delete commands that each namespace has received.
+	// slices is the number of delete commands that each namespace has received.
 	slices map[tenancy.NamespaceID]int
 }
 
@@ -136,7 +136,7 @@ func (d *deletions) remaining(id tenancy.NamespaceID) int {
 	return d.purges[id]
 }
 
-// leading is a fake implementation of Leaders. The test can change which node it reports as the leader.
+// leading is a fake implementation of the Leaders interface. The test can change which node it reports as the leader.
 type leading struct {
 	mu   sync.Mutex
 	node string
@@ -165,7 +165,8 @@ func newDeletions(namespaces ...int) *deletions {
 	return d
 }
 
-// reap runs a reaper for each of the given nodes, and returns a function that stops all of them.
+// reap runs a reaper (the task that purges deleted tenants and namespaces) for each of the given nodes. It returns a function that stops
+// all of them.
 func reap(t *testing.T, l Leaders, d Deletions, nodes ...string) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -180,8 +181,8 @@ func reap(t *testing.T, l Leaders, d Deletions, nodes ...string) (stop func()) {
 	return func() { cancel(); running.Wait() }
 }
 
-// When leadership changes during a purge, the new leader's reaper finishes it.
-func TestReaperResumesOnNewLeader(t *testing.T) {
+// If leadership changes while deleted data is being purged, the new leader finishes the purge.
+func TestPurgingResumesOnANewLeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l, d := &leading{node: "a"}, newDeletions(500, 3)
@@ -203,8 +204,9 @@ func TestReaperResumesOnNewLeader(t *testing.T) {
 	})
 }
 
-// Two reapers can run concurrently, as happens when two nodes both believe that they lead. Everything is still removed.
-func TestTwoReapers(t *testing.T) {
+// Two reapers (the tasks that purge deleted data) can run concurrently, as happens when two nodes both believe that they lead. Everything
+// is still removed.
+func TestTwoNodesCanPurgeConcurrently(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := newDeletions(20, 0, 7, 1)
@@ -218,8 +220,8 @@ func TestTwoReapers(t *testing.T) {
 	})
 }
 
-// Namespaces on an unreachable shard do not block the purging of other shards, however many there are.
-func TestReaperSkipsUnreachableShards(t *testing.T) {
+// Even a large number of deleted namespaces on an unreachable shard does not block the purging of other shards.
+func TestPurgingSkipsUnreachableShards(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		slices := make([]int, 120)
@@ -256,7 +258,7 @@ func (d atomicErasing) EraseBatch(ctx context.Context, tenants []tenancy.TenantI
 	return d.oneByOne.EraseBatch(ctx, tenants)
 }
 
-func TestStuckTenantDoesNotBlockOthers(t *testing.T) {
+func TestTenantThatCannotBeErasedDoesNotBlockOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := newDeletions()
@@ -271,7 +273,7 @@ func TestStuckTenantDoesNotBlockOthers(t *testing.T) {
 	})
 }
 
-func TestTenantErasureWaitsOnlyForABacklogOfSmallNamespaces(t *testing.T) {
+func TestManySmallNamespacesArePurgedBeforeDeletedTenantsAreErased(t *testing.T) {
 	t.Parallel()
 	small := func() *deletions { return newDeletions(make([]int, 2*listingMax)...) }
 	for name, c := range map[string]struct {
@@ -314,7 +316,7 @@ func (d *slowLooks) Purges(context.Context, uint64) ([]catalog.Purge, error) {
 	return nil, nil
 }
 
-func TestReaperBacksOffAfterTwoSlowListings(t *testing.T) {
+func TestPurgingBacksOffAfterTwoSlowCatalogListings(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := &slowLooks{deletions: newDeletions(), takes: []time.Duration{time.Second, time.Second, 5 * time.Second, 5 * time.Second, 0}}
@@ -341,7 +343,7 @@ func (d *failingDrops) DropSlice(context.Context, catalog.Purge, uint32) (bool, 
 	return false, d.err
 }
 
-func TestRunningRestoresAreNotMistakenForAnOutage(t *testing.T) {
+func TestPurgeDoesNotMistakeARestoreInProgressForAnOutage(t *testing.T) {
 	t.Parallel()
 	for err, batches := range map[error]int{catalog.ErrRestoring: 3, errDown: 1} {
 		d := &failingDrops{err: err}
@@ -351,7 +353,7 @@ func TestRunningRestoresAreNotMistakenForAnOutage(t *testing.T) {
 	}
 }
 
-func TestReaperWarnsOfLastingFailures(t *testing.T) {
+func TestPersistentCleanupFailuresAreLoggedAsWarnings(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var logged strings.Builder

@@ -22,7 +22,7 @@ import (
 type hotBench struct {
 	*moverBench
 	loads *Loads
-	// large makes "live" cause all of the load, with writes of 1 GiB.
+	// large, if set, makes the namespace "live" cause all of the load, with writes of 1 GiB.
 	large bool
 }
 
@@ -40,7 +40,7 @@ func newHotBench(t *testing.T) *hotBench {
 	return b
 }
 
-// lead simulates a new placement leader. It runs a new mover for long enough to react to the hot shard, and returns the moves
+// lead simulates a new placement leader. It runs a new namespace mover for long enough to react to the hot shard, and returns the moves
 // in progress.
 func (b *hotBench) lead() []catalog.Move {
 	b.t.Helper()
@@ -133,7 +133,7 @@ func TestQuietNamespaceIsMovedAwayFromALargeNamespace(t *testing.T) {
 	require.Contains(t, b.advice(), "acme/live has the shard to itself")
 }
 
-func TestListNamespacesContinuesAndWrapsAround(t *testing.T) {
+func TestListNamespacesResumesFromItsCursorAndWrapsAround(t *testing.T) {
 	t.Parallel()
 	b := newHotBench(t)
 	_, err := b.CreateNamespaces(t.Context(), "acme", []string{"n3", "n4"}, tenancy.Limits{}.WithDefaults())
@@ -151,7 +151,7 @@ func TestListNamespacesContinuesAndWrapsAround(t *testing.T) {
 	require.ElementsMatch(t, all, ids)
 }
 
-func TestHotShardsAreNotRebalancedWhilePaused(t *testing.T) {
+func TestHotShardsAreNotRebalancedWhilePlacementIsPaused(t *testing.T) {
 	t.Parallel()
 	b := newHotBench(t)
 	require.NoError(t, b.steering().Pause(t.Context(), ""))
@@ -161,7 +161,8 @@ func TestHotShardsAreNotRebalancedWhilePaused(t *testing.T) {
 	require.Len(t, b.lead(), 1)
 }
 
-// While older nodes may be running, hot shards are reported, but nothing moves and no new field is stored.
+// While nodes of an older version may be running, hot shards are only reported. No namespace is moved, and only fields that the older
+// version knows are stored.
 func TestHotShardsAreNotRebalancedDuringAnUpgrade(t *testing.T) {
 	t.Parallel()
 	b := newHotBench(t)

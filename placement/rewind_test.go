@@ -17,9 +17,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A rewind compares the restored backup with the live namespace, to find the keys and leases that were deleted after the backup. This test
-// uses more keys than fit in one page or command of that comparison.
-func TestRewindIsReconciledInPages(t *testing.T) {
+// A rewind (an in-place restore to an earlier time) compares the restored backup with the live namespace, to find the keys and leases
+// that were deleted after the backup. This test uses more keys than fit in one page or command of that comparison.
+func TestRewindComparesTheBackupWithTheLiveNamespaceInPages(t *testing.T) {
 	t.Parallel()
 	b, ctx, limits := newMoverBench(t), t.Context(), tenancy.Limits{}.WithDefaults()
 	route := func() catalog.Route {

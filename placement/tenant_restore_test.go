@@ -12,7 +12,7 @@ import (
 
 // When a tenant restore is restarted, it finds out which namespaces have already been restored. It never replaces a namespace
 // that has data.
-func TestTenantRestoreResumes(t *testing.T) {
+func TestInterruptedTenantRestoreCanBeResumed(t *testing.T) {
 	t.Parallel()
 	b := newMoverBench(t)
 	ctx := t.Context()

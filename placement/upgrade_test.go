@@ -89,7 +89,7 @@ func TestUpgradeHoldPinsTheFeatureLevel(t *testing.T) {
 	require.NotNil(t, u.state(1).Hold)
 }
 
-func TestFeatureLevelRisesWithoutAnUpgradeHold(t *testing.T) {
+func TestFeatureLevelRisesOnceTheUpgradeIsNoLongerOnHold(t *testing.T) {
 	t.Parallel()
 	u := newUpgrading(t)
 	u.hold()

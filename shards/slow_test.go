@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-func TestSlowLogIsSharedFairly(t *testing.T) {
+func TestSlowOperationLogIsSharedFairlyAmongTenants(t *testing.T) {
 	t.Parallel()
 	slow := NewSlowLog(time.Second, slog.New(slog.DiscardHandler), prometheus.NewRegistry())
 	require.False(t, slow.Counts(time.Second-1))

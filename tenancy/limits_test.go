@@ -34,8 +34,8 @@ func TestDefaultLimits(t *testing.T) {
 	require.Equal(t, want, own)
 }
 
-// TestLimitsProto gives each limit a distinct value, to detect fields that are omitted or swapped.
-func TestLimitsProto(t *testing.T) {
+// TestLimitsConvertToAndFromProto gives each limit a distinct value, to detect fields that are omitted or swapped.
+func TestLimitsConvertToAndFromProto(t *testing.T) {
 	t.Parallel()
 	limits := tenancy.Limits{
 		KeyBytesMax: 1, ValueBytesMax: 2, RequestBytesMax: 3, TxnOperationsMax: 4,
@@ -67,7 +67,7 @@ func TestPlans(t *testing.T) {
 	require.ErrorContains(t, err, "expected one of free, standard, unlimited")
 }
 
-func TestLimitsChecks(t *testing.T) {
+func TestValuesAboveATenantLimitAreRejected(t *testing.T) {
 	t.Parallel()
 	limits := tenancy.Limits{BatchOperationsMax: 2, NamespacesMax: 3}
 

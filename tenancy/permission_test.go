@@ -61,7 +61,7 @@ func TestPermissionsAllow(t *testing.T) {
 	}
 }
 
-func TestPermissionsReach(t *testing.T) {
+func TestReachMethodReportsWhetherPermissionsGiveAccessToANamespace(t *testing.T) {
 	t.Parallel()
 	require.True(t, tenancy.FullAccess().Reach("app"))
 	narrow := tenancy.Permissions{{Actions: tenancy.ActionAdmin}, {Actions: tenancy.ActionLock, Namespace: "app", Prefix: []byte("a")}}
@@ -70,7 +70,7 @@ func TestPermissionsReach(t *testing.T) {
 	require.False(t, tenancy.Permissions(nil).Reach("app"))
 }
 
-// A permission allows a key exactly if the key begins with the permission's prefix.
+// A permission allows a key if and only if the key begins with the permission's prefix.
 func TestPermissionCoversExactlyItsPrefix(t *testing.T) {
 	t.Parallel()
 	letters := rapid.SliceOfN(rapid.SampledFrom([]byte{0, 'a', 'b', 0xfe, 0xff}), 0, 4)
@@ -82,7 +82,7 @@ func TestPermissionCoversExactlyItsPrefix(t *testing.T) {
 	})
 }
 
-func TestOneKeyDoesNotModifyItsArgument(t *testing.T) {
+func TestBuildingASingleKeyRangeDoesNotModifyTheKey(t *testing.T) {
 	t.Parallel()
 	buffer := []byte("ab")
 	span := tenancy.OneKey(buffer[:1])
@@ -108,7 +108,7 @@ func TestParseAction(t *testing.T) {
 	require.False(t, ok)
 }
 
-func TestPermissionsOfTheAPI(t *testing.T) {
+func TestPermissionsConvertToAndFromProto(t *testing.T) {
 	t.Parallel()
 	told := []*flotillav1.Permission{
 		{Actions: []flotillav1.Action{flotillav1.Action_ACTION_READ, flotillav1.Action_ACTION_ADMIN}, Namespace: "app", Prefix: []byte("a/")},
@@ -153,7 +153,7 @@ func TestPermissionsOfTheAPI(t *testing.T) {
 	require.EqualError(t, err, "the permissions are not valid: a credential's prefixes can total at most 8192 bytes")
 }
 
-func TestPermissionsWithin(t *testing.T) {
+func TestWithinMethodReportsWhetherPermissionsAreASubset(t *testing.T) {
 	t.Parallel()
 	const read, write = tenancy.ActionRead, tenancy.ActionWrite
 	wide := tenancy.Permissions{{Actions: read | write, Namespace: "app", Prefix: []byte("a/")}}
@@ -166,8 +166,8 @@ func TestPermissionsWithin(t *testing.T) {
 	require.False(t, tenancy.Permissions{{Actions: tenancy.ActionAdmin, Namespace: "app", Prefix: []byte("a/")}}.Within(wide))
 }
 
-// The admin action cannot be limited to a namespace or prefix, and the lease action cannot be limited to a prefix. Such permissions
-// are rejected for new credentials, but still accepted in stored credentials.
+// A permission for the "admin" action cannot be limited to a namespace or prefix, and one for the "lease" action cannot be limited to a
+// prefix. Permissions with such limits are rejected for new credentials, but still accepted in stored credentials.
 func TestUnusablePermissionsAreRejected(t *testing.T) {
 	t.Parallel()
 	const read, lease, admin = tenancy.ActionRead, tenancy.ActionLease, tenancy.ActionAdmin
@@ -209,7 +209,7 @@ func TestUnusablePermissionsAreRejected(t *testing.T) {
 	require.Error(t, err, "no action")
 }
 
-func TestDeniedErrorSaysWhatIsMissing(t *testing.T) {
+func TestPermissionDeniedErrorNamesTheMissingPermission(t *testing.T) {
 	t.Parallel()
 	p := &tenancy.Principal{}
 	for text, keys := range map[string]tenancy.Span{
@@ -227,7 +227,7 @@ func TestDeniedErrorSaysWhatIsMissing(t *testing.T) {
 	}
 }
 
-func TestRestrictedCredentialsLackQueuePush(t *testing.T) {
+func TestRestrictedCredentialsLackTheQueuePushPermission(t *testing.T) {
 	t.Parallel()
 	key := tenancy.OneKey([]byte("q"))
 	require.True(t, tenancy.FullAccess().Allow(tenancy.ActionQueuePush|tenancy.ActionQueueReceive, "live", key))

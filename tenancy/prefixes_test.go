@@ -50,7 +50,7 @@ func TestPrefixesAgreeWithPermissions(t *testing.T) {
 	})
 }
 
-func TestEverywhereAgreesWithPrefixes(t *testing.T) {
+func TestBothChecksForAccessToAllKeysAgree(t *testing.T) {
 	t.Parallel()
 	actions := rapid.SampledFrom([]tenancy.Action{tenancy.ActionRead, tenancy.ActionWrite, tenancy.ActionRead | tenancy.ActionWrite})
 	names := rapid.SampledFrom([]string{"", "a", "b"})

@@ -30,7 +30,7 @@ func TestPrincipalCheck(t *testing.T) {
 	require.ErrorIs(t, principal.Check(tenancy.ActionWrite, "default", tenancy.AllKeys()), tenancy.ErrPermissionDenied)
 }
 
-func TestRenew(t *testing.T) {
+func TestRenewReplacesThePrincipalInAContext(t *testing.T) {
 	t.Parallel()
 	before, after := &tenancy.Principal{Tenant: "a"}, &tenancy.Principal{Tenant: "a", Weight: 2}
 	ctx := tenancy.NewContext(context.Background(), before)

@@ -64,7 +64,7 @@ func TestLongStreamsAreLoggedWhileActive(t *testing.T) {
 	})
 }
 
-func TestNamespacesPerLogLineAreBounded(t *testing.T) {
+func TestAccessLogLineListsALimitedNumberOfNamespaces(t *testing.T) {
 	t.Parallel()
 	var log strings.Builder
 	access.New(&log).Handler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
@@ -75,7 +75,7 @@ func TestNamespacesPerLogLineAreBounded(t *testing.T) {
 	require.Equal(t, "a,b,c,d,e,f,g,h,...", linesOf(t, log.String())[0].Namespace)
 }
 
-// Without a log, requests pass through, and the recording functions are still safe to call.
+// If no access log is configured, requests are still served, and the functions that record request details are still safe to call.
 func TestRequestsWorkWithoutAnAccessLog(t *testing.T) {
 	t.Parallel()
 	require.Nil(t, access.New(nil))

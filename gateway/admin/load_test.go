@@ -10,8 +10,8 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-// TestOperatorsAreWarnedOfLoad covers low disk space and a lagging replica. A node that reports no load causes no warning.
-func TestOperatorsAreWarnedOfLoad(t *testing.T) {
+// TestOperatorsAreWarnedOfLowDiskSpaceAndReplicaLag also checks that a node that reports no load statistics causes no warning.
+func TestOperatorsAreWarnedOfLowDiskSpaceAndReplicaLag(t *testing.T) {
 	t.Parallel()
 	node := func(name string, load *plan.NodeLoad) plan.Node {
 		return plan.Node{ID: name, Alive: true, Load: load, Record: &internalv1.NodeRecord{Name: name, Hosts: true, State: internalv1.NodeState_NODE_STATE_ACTIVE}}

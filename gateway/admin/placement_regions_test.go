@@ -9,9 +9,9 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-// Two regions with a very short round trip between them are reported, because one name is probably a typo. A region that has
-// only gateways is not reported.
-func TestNearbyRegionsAreReported(t *testing.T) {
+// Two regions with a very short round trip between them are reported, because they are probably one region whose name was mistyped. A
+// region that has only gateways is not reported.
+func TestRegionsWithAVeryShortRoundTripAreReported(t *testing.T) {
 	t.Parallel()
 	var view plan.View
 	for id, region := range map[string]string{"n1": "east", "n2": "eats", "n3": "west", "gateway": "office"} {

@@ -9,7 +9,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-func TestLostReplicasMustBeAMinority(t *testing.T) {
+func TestOnlyAMinorityOfVotersCanBeDeclaredLost(t *testing.T) {
 	t.Parallel()
 	const voter = internalv1.ReplicaState_REPLICA_STATE_VOTER
 	report := func(node string, state internalv1.ReplicaState, err error) replicaReport {

@@ -11,7 +11,7 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-func TestAnonymousStatusNamesNoTenant(t *testing.T) {
+func TestUnauthenticatedStatusContainsNoTenantNames(t *testing.T) {
 	t.Parallel()
 	handler := statusHandler{status: func(context.Context) (*adminv1.GetStatusResponse, error) {
 		return &adminv1.GetStatusResponse{Problems: []*adminv1.StatusProblem{{Kind: "move_stuck", Namespaces: []string{"acme/orders"}}}}, nil

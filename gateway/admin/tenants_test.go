@@ -29,7 +29,7 @@ func TestLimitsAboveThePlatformMaximumAreRejected(t *testing.T) {
 	}
 }
 
-// TestInvalidAuditActorIsRejected checks that an invalid actor is rejected with a list of the valid choices.
+// TestInvalidAuditActorIsRejected checks that an invalid actor for the audit log is rejected, and that the error lists the valid choices.
 func TestInvalidAuditActorIsRejected(t *testing.T) {
 	t.Parallel()
 	for _, actor := range []string{"", "operator:eve", "key:acme/kvu2hbl4ykk5xtsq", "issuer:acme/ci", "node:n1", "flotilla"} {

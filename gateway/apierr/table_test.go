@@ -407,12 +407,12 @@ func samples() []sample {
 	}
 }
 
-func TestErrorsMapToAPIErrors(t *testing.T) {
+func TestInternalErrorTypesAreMappedToAPIErrors(t *testing.T) {
 	t.Parallel()
 	for _, s := range samples() {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
-			// Context that is added by wrapping an error must not reach the client.
+			// Text that is added when an error is wrapped must not reach the client.
 			wrapped := fmt.Errorf("propose to shard 3: %w", s.err)
 			for _, err := range []error{s.err, wrapped, ToConnect(wrapped, "req-1")} {
 				got := ToProto(err, "req-1")
@@ -432,8 +432,8 @@ func TestErrorsMapToAPIErrors(t *testing.T) {
 	}
 }
 
-// A row that no sample matches is either unused or shadowed by an earlier row.
-func TestEveryRowHasASample(t *testing.T) {
+// If no sample error matches a row of the error mapping table, that row is either unused or shadowed by an earlier row.
+func TestEveryErrorMappingRowHasASampleError(t *testing.T) {
 	t.Parallel()
 	reached := make([]bool, len(table))
 	for _, s := range samples() {
@@ -449,8 +449,9 @@ func TestEveryRowHasASample(t *testing.T) {
 	}
 }
 
-// An unknown outcome must not look retryable. Proxies and generic clients retry Unavailable, and any error with a retry delay.
-func TestUnknownOutcomeIsNotRetriedBlindly(t *testing.T) {
+// The error for a write with an unknown outcome must not look retryable. Proxies and generic clients retry the code Unavailable, and any
+// error with a retry delay.
+func TestUnknownOutcomeErrorDoesNotLookRetryable(t *testing.T) {
 	t.Parallel()
 	for i := range table {
 		r := &table[i]

@@ -35,7 +35,7 @@ func wireErrors() map[string]error {
 	}
 }
 
-// failing is a fake service whose Get returns the error that the request's key names.
+// failing is a fake service. Its Get method uses the request's key as the name of the error to return.
 type failing struct {
 	flotillav1connect.UnimplementedKVServiceHandler
 }
@@ -103,7 +103,7 @@ func details(t *testing.T, err *connect.Error) (info *flotillav1.ErrorInfo, retr
 	return info, retry
 }
 
-func TestToConnectKeepsTheCauseForTheLog(t *testing.T) {
+func TestConnectErrorKeepsItsCauseButHidesItFromTheMessage(t *testing.T) {
 	t.Parallel()
 	cause := errors.New("secret of the storage")
 	err := apierr.ToConnect(fmt.Errorf("read: %w", cause), "req-1")
@@ -181,7 +181,7 @@ func startServer(t *testing.T) *http.Client {
 	return &http.Client{Transport: transport}
 }
 
-// memoryListener accepts the connections that dial makes in memory.
+// memoryListener accepts the in-memory connections that its dial method creates.
 type memoryListener struct {
 	conns  chan net.Conn
 	once   sync.Once

@@ -25,7 +25,7 @@ func get(t *testing.T, audience console.Audience, path string, header ...string)
 	return answer
 }
 
-func TestPageIsConfiguredForItsPort(t *testing.T) {
+func TestConsolePageIsConfiguredForItsAudience(t *testing.T) {
 	t.Parallel()
 	for _, audience := range []console.Audience{console.Tenants, console.Operators} {
 		answer := get(t, audience, console.Path)
@@ -37,9 +37,9 @@ func TestPageIsConfiguredForItsPort(t *testing.T) {
 	require.Equal(t, http.StatusNotFound, get(t, console.Tenants, console.Path+"console.go").Code)
 }
 
-// TestAllFilesAreServed checks that the files total at most 250 KB compressed, and are not resent to a client that has cached
-// them.
-func TestAllFilesAreServed(t *testing.T) {
+// TestAllConsoleFilesAreServed checks that the console's files total at most 250 KB compressed, and are not resent to a client that has
+// cached them.
+func TestAllConsoleFilesAreServed(t *testing.T) {
 	t.Parallel()
 	files, err := os.ReadDir("page")
 	require.NoError(t, err)

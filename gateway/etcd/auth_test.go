@@ -12,7 +12,7 @@ import (
 )
 
 // A password that starts with "ey", as every JWT does, must not be mistaken for a token.
-func TestSecretsWithATokenPrefix(t *testing.T) {
+func TestPasswordThatStartsLikeAJWTIsNotMistakenForAToken(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
 	s.newTenant("acme")

@@ -20,7 +20,7 @@ func (c *recordingConn) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func TestGoAwayIsInsertedAtTheNextAllowedPosition(t *testing.T) {
+func TestGoAwayFrameIsInsertedAtTheNextAllowedFrameBoundary(t *testing.T) {
 	t.Parallel()
 	var frames, goAway bytes.Buffer
 	require.NoError(t, http2.NewFramer(&goAway, nil).WriteGoAway(1<<31-1, http2.ErrCodeNo, nil))

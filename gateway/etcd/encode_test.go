@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/internal/wire"
 )
 
-func TestLargeResponsesAreEncodedInSlices(t *testing.T) {
+func TestLargeResponsesAreEncodedInChunks(t *testing.T) {
 	t.Parallel()
 	header := &pb.ResponseHeader{Revision: 9}
 	for _, keys := range []int{0, 1, 5000} {

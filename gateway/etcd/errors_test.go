@@ -106,9 +106,9 @@ func TestSizeErrorsNameTheExceededLimit(t *testing.T) {
 	}
 }
 
-// Only a stream that was opened with etcd's require-leader option ends with "no leader". Other streams get "leader changed", so that their
-// clients reconnect.
-func TestStreamErrorsWithoutALeader(t *testing.T) {
+// When there is no leader, a stream ends with "no leader" only if it was opened with etcd's require-leader option. Other streams get
+// "leader changed", so that their clients reconnect.
+func TestErrorsOfStreamsWhenThereIsNoLeader(t *testing.T) {
 	t.Parallel()
 	waits := t.Context()
 	asks := metadata.NewIncomingContext(waits, metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader))

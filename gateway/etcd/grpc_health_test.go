@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/etcd"
 )
 
-// TestHealthOfGRPC checks that Check, List and Watch of the gRPC health service follow the node's readiness.
+// TestHealthOfGRPC checks that the Check, List and Watch methods of the gRPC health service reflect the node's readiness.
 func TestHealthOfGRPC(t *testing.T) {
 	t.Parallel()
 	var leaderless atomic.Bool

@@ -10,9 +10,9 @@ import (
 	"github.com/flotillakv/flotilla/gateway/etcd"
 )
 
-// The etcd API reports a constant Raft term from feature level 11, and 0 below that level. Neither the constant nor the level may ever
-// change, because clients remember the highest term that they have seen.
-func TestTheTermIsOmittedOrConstant(t *testing.T) {
+// The etcd API reports a constant Raft term at feature level 11 and above, and 0 below that level. Neither the constant nor the level may
+// ever change, because clients remember the highest term that they have seen.
+func TestRaftTermIsZeroOrConstant(t *testing.T) {
 	t.Parallel()
 	var level atomic.Uint32
 	s := serve(t, etcd.Config{Level: level.Load})

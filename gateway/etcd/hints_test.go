@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/etcd"
 )
 
-func TestOnlyATenantsOwnKeyGetsTheUserNameHint(t *testing.T) {
+func TestLoginErrorSuggestsAUserNameOnlyIfTheAPIKeyIsValidForTheTenant(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
 	users := pb.NewAuthClient(dial(t, s.address))
@@ -31,7 +31,7 @@ func TestOnlyATenantsOwnKeyGetsTheUserNameHint(t *testing.T) {
 	}
 }
 
-func TestTooManyOperationsNamesTheLimitInATrailer(t *testing.T) {
+func TestLimitOnOperationsIsReportedInATrailerWhenExceeded(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
 	var trailer metadata.MD

@@ -172,7 +172,7 @@ func TestJSONErrorsMatchGRPC(t *testing.T) {
 	}
 }
 
-func TestKeysOnlyShowsLeases(t *testing.T) {
+func TestKeysOnlyRangeIncludesLeaseIDs(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
 	c := s.web(s.newTenant("tenant"))
@@ -311,8 +311,8 @@ func TestMetricsAreScopedToTheNamespace(t *testing.T) {
 	require.Equal(t, "Bearer", response.header.Get("WWW-Authenticate"))
 }
 
-// Only a dev node's own tenant sees process metrics.
-func TestProcessMetricsAreForTheDevTenant(t *testing.T) {
+// Process metrics are visible only to the built-in tenant of a node in dev mode.
+func TestOnlyTheDevTenantSeesProcessMetrics(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{Anonymous: &etcd.Anonymous{Tenant: "dev", Namespace: "default"}})
 	dev, other := s.newTenant("dev"), s.newTenant("other")
@@ -325,7 +325,7 @@ func TestProcessMetricsAreForTheDevTenant(t *testing.T) {
 	}
 }
 
-// Local applications may call anonymously, but pages in a local browser may not.
+// Local applications may call the API without a credential, but web pages in a local browser may not.
 func TestBrowserPagesGetNoAnonymousAccess(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{Anonymous: &etcd.Anonymous{Tenant: "tenant", Namespace: "default"}})
@@ -435,7 +435,8 @@ func TestUnreadJSONResponses(t *testing.T) {
 	status, answer := c.post("/v3/kv/range", all)
 	require.Equal(t, http.StatusTooManyRequests, status)
 	require.Equal(t, "etcdserver: too many requests", answer["message"])
-	// Each attempt reads 12 MiB, which is slow with the race detector. The wait is therefore limited by attempts, not by time.
+	// Each attempt reads 12 MiB, which is slow with the race detector. The loop therefore has a maximum number of attempts instead of a
+	// timeout.
 	retry := time.NewTicker(time.Second)
 	defer retry.Stop()
 	for attempt := 1; ; attempt++ {
@@ -448,7 +449,7 @@ func TestUnreadJSONResponses(t *testing.T) {
 	}
 }
 
-// JSON responses have a lower size limit than gRPC responses, because encoding them takes several times as much memory.
+// JSON responses have a lower size limit than gRPC responses, because JSON encoding takes several times as much memory.
 func TestLargeJSON(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})

@@ -77,8 +77,8 @@ func TestKamajiTeardownLeavesNoData(t *testing.T) {
 	require.Zero(t, p.rows(routes))
 }
 
-// records lists the catalog's keys, except those that outlive a deleted tenant: the audit log, the data for its last bill, and
-// a one-minute record of its revoked API key.
+// records lists the catalog's keys. It omits the records that outlive a deleted tenant: the audit log, the data for the tenant's last
+// bill, and the record of its revoked API key, which is kept for one minute.
 func (p *platform) records() (keys []string) {
 	p.t.Helper()
 	for request := (&flotillav1.RangeRequest{Keys: &flotillav1.KeyRange{}, KeysOnly: true}); ; {
@@ -147,7 +147,8 @@ func (p *platform) purge() {
 	}
 }
 
-// TestKamajiMigrates copies a control plane's keys as root before its user and role exist, as Kamaji does.
+// TestKamajiMigrates copies a Kubernetes control plane's keys as the root user, before the control plane's own user and role exist.
+// Kamaji, a manager of hosted control planes, does the same during a migration.
 func TestKamajiMigrates(t *testing.T) {
 	t.Parallel()
 	p := newPlatform(t)
@@ -197,8 +198,8 @@ func TestKamajiDeletesManyKeys(t *testing.T) {
 	require.Contains(t, entries[0].GetDetail(), "/big/")
 }
 
-// TestUserIsRestoredWithItsTenant restores an etcd user's tenant on another cluster. This must work even if Kamaji has already
-// created the user again.
+// TestUserIsRestoredWithItsTenant restores an etcd user's tenant on another cluster. This must work even if Kamaji, a manager of hosted
+// Kubernetes control planes, has already created the user there.
 func TestUserIsRestoredWithItsTenant(t *testing.T) {
 	t.Parallel()
 	from, to, ctx := newPlatform(t), newPlatform(t), t.Context()
@@ -250,9 +251,9 @@ func TestDeletingAUserOrItsTenant(t *testing.T) {
 	must(t)(p.connect("").Put(as(ctx, key), &pb.PutRequest{Key: []byte("k")}))
 }
 
-// TestKamajiPlanesShareAUser deletes one of two control planes that share an etcd user. The other control plane's keys must survive the
-// deletion of that user.
-func TestKamajiPlanesShareAUser(t *testing.T) {
+// TestDeletingAnEtcdUserOfTwoControlPlanesKeepsTheSurvivorsKeys deletes one of two Kamaji control planes that share an etcd user. The other
+// control plane's keys must survive the deletion of that user.
+func TestDeletingAnEtcdUserOfTwoControlPlanesKeepsTheSurvivorsKeys(t *testing.T) {
 	t.Parallel()
 	p, ctx := newPlatform(t), t.Context()
 	before := p.records()

@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-func TestLeaseListIncludesKeysWithATTLBeyondLeasesMax(t *testing.T) {
+func TestLeasesOfKeysWithATTLAreListedEvenAboveTheLeaseLimit(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
 	catalogtest.RaiseLevel(t, s.catalog)

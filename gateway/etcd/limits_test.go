@@ -19,9 +19,9 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// TestRequestsOverTheRate exceeds the tenant's rate limit. Calls must get etcd's own error, lease renewals must continue, and a
-// new watch must wait.
-func TestRequestsOverTheRate(t *testing.T) {
+// TestRequestsOverTheRateLimit exceeds the tenant's rate limit. Calls must get etcd's own error, lease renewals must continue, and a new
+// watch must wait.
+func TestRequestsOverTheRateLimit(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		s := serve(t, etcd.Config{})
 		ctx := as(t.Context(), s.newTenant("tenant"))
@@ -121,7 +121,7 @@ func TestTenantStreamLimit(t *testing.T) {
 	}, waitMax, 10*time.Millisecond)
 }
 
-// TestCallsReportTheirCost checks the cost in the response metadata.
+// TestCallsReportTheirCost checks that the response metadata reports each call's cost in read and write units.
 func TestCallsReportTheirCost(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
@@ -198,8 +198,8 @@ func TestLargeReadOnlyTransaction(t *testing.T) {
 	require.ErrorContains(t, err, "txn_answer_bytes_max")
 }
 
-// TestWatchResumesAfterOtherKeysAreCompacted checks that a watch can start at a compacted revision, provided that the compaction removed no
-// events for its key. Otherwise the watch is canceled.
+// TestWatchResumesAfterOtherKeysAreCompacted checks that a watch can start at a compacted revision, provided that the compaction removed
+// no events for the watched key. Otherwise the watch is canceled.
 func TestWatchResumesAfterOtherKeysAreCompacted(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})

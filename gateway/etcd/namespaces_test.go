@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-func TestAddressChoosesNamespace(t *testing.T) {
+func TestPortOrTLSServerNameSelectsTheNamespace(t *testing.T) {
 	t.Parallel()
 	p, ctx := newPlatform(t), t.Context()
 	p.root.setUp(t, "a", "a")
@@ -55,9 +55,9 @@ func TestAddressChoosesNamespace(t *testing.T) {
 	require.Contains(t, string(body), `"count":"1"`, "JSON finds /a/lease there too")
 }
 
-// TestAddressGrantsNoExtraAccess checks that an API key's permissions still apply when the server name or port selects the namespace. The
-// clients authenticate with certificates that name their API keys.
-func TestAddressGrantsNoExtraAccess(t *testing.T) {
+// TestPortOrTLSServerNameGrantsNoExtraAccess checks that an API key's permissions still apply when the server name or port selects the
+// namespace. The clients authenticate with certificates that name their API keys.
+func TestPortOrTLSServerNameGrantsNoExtraAccess(t *testing.T) {
 	t.Parallel()
 	p, ctx := newPlatform(t), t.Context()
 	key := p.newTenant("acme")

@@ -12,7 +12,7 @@ import (
 
 // Streams authenticate on one goroutine and respond on another. The race detector checks that the two goroutines access the
 // headers safely.
-func TestStreamsRespectTenantOrigins(t *testing.T) {
+func TestStreamsRespectTheTenantsAllowedCORSOrigins(t *testing.T) {
 	t.Parallel()
 	origins, err := intercept.ParseOrigins([]string{"tenants"})
 	require.NoError(t, err)

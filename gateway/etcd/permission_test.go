@@ -12,7 +12,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// restricted returns a caller that may only read under "mine/" and write under "drop/", and a context for the tenant's owner.
+// restricted returns a caller that may only read under "mine/" and write under "drop/". It also returns a context that authenticates as
+// the tenant's owner.
 func restricted(t *testing.T) (c caller, owner context.Context) {
 	t.Helper()
 	s := serve(t, etcd.Config{Anonymous: &etcd.Anonymous{
@@ -62,8 +63,8 @@ func nested(txn *pb.TxnRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: txn}}
 }
 
-// TestRestrictedCallers tries every way to exceed the caller's permissions. A branch that is not taken is authorized too, so that
-// a rejection reveals no stored data.
+// TestRestrictedCallers tries every way to exceed the caller's permissions. Permissions are also checked for the transaction branch that
+// is not taken, so that a rejection reveals no stored data.
 func TestRestrictedCallers(t *testing.T) {
 	t.Parallel()
 	c, _ := restricted(t)

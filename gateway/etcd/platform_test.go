@@ -45,7 +45,7 @@ type platform struct {
 	leasesPort string
 	authority  tls.Certificate
 	root       client
-	// operators maps names to credentials. The operator "other" is not allowed on this port.
+	// operators maps operator names to credentials. The operator "other" is not allowed on the etcd port.
 	operators map[string]string
 }
 
@@ -111,7 +111,7 @@ func (p *platform) roots() *x509.CertPool {
 	return roots
 }
 
-// client has the services of one connection.
+// client holds the gRPC service clients for one connection.
 type client struct {
 	pb.KVClient
 	pb.AuthClient
@@ -205,8 +205,8 @@ func (c client) requireGranted(t *testing.T, user, role string) {
 	require.Equal(t, []string{role}, got.GetRoles())
 }
 
-// tearDown deletes a control plane's role, keys and user. With first set to 0, it uses that order, as Kamaji does. Other values rotate the
-// order.
+// tearDown deletes a control plane's role, keys and user. If the argument named first is 0, it deletes them in that order, as Kamaji
+// does. Other values rotate the order.
 func (c client) tearDown(t *testing.T, user, schema string, first int) {
 	t.Helper()
 	ctx := t.Context()

@@ -105,7 +105,7 @@ func TestLargeEventsAreNotCopied(t *testing.T) {
 }
 
 // The codec passes pre-encoded messages through, and encodes all others as gRPC does.
-func TestCodecPassesEncodedMessages(t *testing.T) {
+func TestCodecPassesPreEncodedMessagesThrough(t *testing.T) {
 	t.Parallel()
 	c := newCodec()
 	sent, err := c.Marshal(encodedMessage{[]byte("head,"), []byte("events")})

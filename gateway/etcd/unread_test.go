@@ -42,8 +42,8 @@ func awaitEnd[A any](t *testing.T, stream grpc.ServerStreamingClient[A]) error {
 	}
 }
 
-// An unread snapshot does not block other tenants. The same tenant can take another snapshot once the unread snapshot is
-// cancelled.
+// A snapshot that the client does not read does not block other tenants. Its own tenant can take another snapshot once the unread
+// snapshot is cancelled.
 func TestUnreadSnapshots(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		s := serve(t, etcd.Config{StallMax: stallMax})
@@ -96,7 +96,7 @@ func TestUnreadRangeStream(t *testing.T) {
 	})
 }
 
-// TestRevocationEndsDownloads revokes a key in the middle of a snapshot and of a streamed range.
+// TestRevocationEndsDownloads revokes an API key while the client is receiving a snapshot, and while it is receiving a streamed range.
 func TestRevocationEndsDownloads(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{StallMax: time.Hour})
@@ -147,7 +147,7 @@ func TestUnreadElection(t *testing.T) {
 	s.awaitStall(t, unread, "/v3electionpb.Election/Observe")
 }
 
-// unreadRange requests all keys and leaves the response unread, which a unary client cannot do.
+// unreadRange requests all keys and leaves the response unread. It uses a stream, because a unary call always reads its response.
 func unreadRange(ctx context.Context, t *testing.T, conn *grpc.ClientConn) grpc.ClientStream {
 	t.Helper()
 	stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/etcdserverpb.KV/Range")
@@ -159,8 +159,8 @@ func unreadRange(ctx context.Context, t *testing.T, conn *grpc.ClientConn) grpc.
 	return stream
 }
 
-// TestUnreadResponses fills the tenant's limit with unread responses. They count until they are read or cancelled, or their
-// connection closes.
+// TestUnreadResponses fills the tenant's memory limit with unread responses. A response counts toward that limit until it is read or
+// cancelled, or its connection closes.
 func TestUnreadResponses(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{Unread: unread.New(4 * 3 << 20)})
@@ -206,8 +206,8 @@ func TestUnreadResponses(t *testing.T) {
 	}
 }
 
-// TestSortedRangeBuffersOnlyTheKeysItReturns sorts 24 MiB of values with Limit set to 1, while the tenant may buffer only 12 MiB. That succeeds only if
-// the server discards keys beyond the limit as it reads.
+// TestSortedRangeBuffersOnlyTheKeysItReturns sorts 24 MiB of values with Limit set to 1, while the tenant may buffer only 12 MiB. That
+// succeeds only if the server discards all but the first key in sort order as it reads.
 func TestSortedRangeBuffersOnlyTheKeysItReturns(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{Unread: unread.New(4 * 12 << 20)})

@@ -45,7 +45,7 @@ func TestEveryProcedureIsCounted(t *testing.T) {
 	for name, procedure := range map[string]struct {
 		call     func(ctx context.Context) error
 		requests uint64
-		// The expected read and write units, or anyUnits.
+		// The read and written fields are the expected read and write units. The value anyUnits matches any nonzero number.
 		read, written uint64
 	}{
 		"Put": {put, 1, 0, 1},

@@ -64,7 +64,7 @@ func TestUserManagementRequiresTheRightOperatorRole(t *testing.T) {
 	require.ErrorContains(t, p.root.addUser(t, "b"), "operator kamaji, who does not exist")
 }
 
-func TestUnmappableRequestsAreRejected(t *testing.T) {
+func TestUnsupportedOrInvalidUserAndRoleRequestsAreRejected(t *testing.T) {
 	t.Parallel()
 	p, ctx := newPlatform(t), t.Context()
 	root := p.root
@@ -121,7 +121,7 @@ func TestUnmappableRequestsAreRejected(t *testing.T) {
 	require.Equal(t, "/b0", string(role.GetPerm()[1].GetRangeEnd()))
 }
 
-// TestRevocationEndsStreams revokes a user's permission in every possible way during a watch.
+// TestRevocationEndsStreams revokes a user's permission in every possible way while that user has a watch open.
 func TestRevocationEndsStreams(t *testing.T) {
 	t.Parallel()
 	p, ctx := newPlatform(t), t.Context()

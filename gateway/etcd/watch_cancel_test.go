@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/internal/fakeclock"
 )
 
-func TestCancelResponseIsSafeToResumeFrom(t *testing.T) {
+func TestWatchCancelResponseReportsTheLastDeliveredRevision(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		s := serve(t, etcd.Config{})
 		ctx, cancel := context.WithTimeout(as(t.Context(), s.newTenant("acme")), waitMax)

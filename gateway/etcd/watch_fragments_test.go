@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-func TestNothingIsSentBetweenFragments(t *testing.T) {
+func TestNothingIsSentBetweenTheFragmentsOfAWatchResponse(t *testing.T) {
 	t.Parallel()
 	events := []*watch.Event{{Key: []byte("k")}}
 	part := func(id int64) watch.Answer { return watch.Answer{WatchID: id, Events: events, Fragment: true} }
@@ -39,7 +39,7 @@ func TestNothingIsSentBetweenFragments(t *testing.T) {
 	}
 }
 
-func TestResponsesBehindAFragmentAreBounded(t *testing.T) {
+func TestResponsesQueuedBehindAFragmentedResponseAreBounded(t *testing.T) {
 	t.Parallel()
 	order := fragmentOrder{open: true, watchID: 1}
 	large := &watch.Answer{WatchID: 2, Events: []*watch.Event{{Key: make([]byte, heldBytesMax)}}}

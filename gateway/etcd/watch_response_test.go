@@ -27,7 +27,7 @@ func (r *recordingStream) SendMsg(m any) error {
 	return nil
 }
 
-func TestWatchHeaderIsSafeToResumeFrom(t *testing.T) {
+func TestWatchResponseHeaderReportsARevisionThatIsSafeToResumeFrom(t *testing.T) {
 	t.Parallel()
 	s, c := newTestServer()
 	stream := new(recordingStream)

@@ -28,7 +28,7 @@ func (u *deaf) Recv() (*pb.WatchRequest, error) {
 	}}, u.ctx.Err()
 }
 
-// The server stops reading requests while many responses are pending.
+// The server stops reading a watch stream's requests while many responses are waiting to be sent.
 func TestUnreadResponsesApplyBackpressure(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

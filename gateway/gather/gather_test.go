@@ -48,7 +48,7 @@ func TestItemsAreBatchedByKind(t *testing.T) {
 	})
 }
 
-func TestOverlappingWorkersStartAtIntervals(t *testing.T) {
+func TestConcurrentBatchesAreSpacedByTheConfiguredInterval(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const interval = 5 * time.Millisecond

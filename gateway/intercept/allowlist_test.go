@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-func TestAllowListsApplyToEveryCredential(t *testing.T) {
+func TestIPAllowListsApplyToEveryKindOfCredential(t *testing.T) {
 	t.Parallel()
 	list, err := allowlist.Parse([]string{"192.0.2.0/24", "2001:db8::/32", "fe80::/10"})
 	require.NoError(t, err)

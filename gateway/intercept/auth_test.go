@@ -147,7 +147,7 @@ func TestAPIKeyCredential(t *testing.T) {
 	require.Equal(t, f.records.down, err, "a catalog outage is not reported as an invalid key")
 }
 
-// Neither the lookups nor the error may reveal whether a key ID exists.
+// Neither the catalog lookups nor the returned error may reveal whether an API key ID exists.
 func TestUnknownKeyIDsAreIndistinguishable(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
@@ -166,7 +166,8 @@ func TestUnknownKeyIDsAreIndistinguishable(t *testing.T) {
 	}
 }
 
-// TestEventStreamToken checks that the token is valid only in an event stream's URL, even after it is cached.
+// TestEventStreamToken checks that a token issued for server-sent events is accepted only in the URL of an event stream. That must hold
+// even after the token is cached.
 func TestEventStreamToken(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
@@ -317,7 +318,7 @@ func TestRetiredIssuerKeys(t *testing.T) {
 	require.ErrorIs(t, err, tenancy.ErrUnauthenticated)
 }
 
-// fetchedKeys fakes the keys fetched from an issuer.
+// fetchedKeys is a fake source of an OIDC issuer's signing keys.
 type fetchedKeys struct {
 	text  string
 	asked int
@@ -355,7 +356,7 @@ func TestCertificates(t *testing.T) {
 	require.ErrorIs(t, err, tenancy.ErrUnauthenticated)
 }
 
-func TestCredentialRecheckPicksUpNewLimits(t *testing.T) {
+func TestRecheckingACredentialLoadsTheTenantsNewLimits(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	p, err := f.credential(t, f.text)

@@ -16,7 +16,7 @@ func (zeroPairKey) PairKey(context.Context) (auth.PairKey, error) {
 	return auth.NewPairKey(make([]byte, 32))
 }
 
-func TestKeyRevokedDuringASignedUploadIsRejected(t *testing.T) {
+func TestAWSSignedRequestFailsIfItsKeyIsRevokedDuringTheUpload(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	_, err := f.Signed(t.Context(), zeroPairKey{}, auth.AccessKeyID(f.key.ID), "", func(string) error { return nil })

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// ledger records writes, or fails them while it is down.
+// ledger is a fake store for the last-use times of API keys. It records each write, or fails the write if its down field is set.
 type ledger struct {
 	writes [][]string
 	down   error

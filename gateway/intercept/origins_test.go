@@ -81,14 +81,15 @@ func TestOriginsHandler(t *testing.T) {
 	}
 }
 
-// theirs is a fake catalog whose tenants allow no CORS origins.
+// theirs is a fake catalog in which no tenant allows any CORS origin.
 type theirs struct{ Records }
 
 func (theirs) Tenant(context.Context, tenancy.TenantID) (*catalog.Tenant, error) {
 	return &catalog.Tenant{}, nil
 }
 
-// The response to a disallowed origin must have no Access-Control-Allow-Origin header, however the handler writes that response.
+// The response to a disallowed origin must have no Access-Control-Allow-Origin header. This must hold for every way in which the handler
+// can write that response.
 func TestDisallowedOriginsGetNoCORSHeader(t *testing.T) {
 	t.Parallel()
 	o, err := ParseOrigins([]string{"tenants"})

@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-func TestOnlyCorrectPasswordsSkipHashing(t *testing.T) {
+func TestOnlyCachedCorrectPasswordsSkipHashing(t *testing.T) {
 	t.Parallel()
 	const address = "192.0.2.1:4000"
 	limiter := NewLoginLimiter(func() time.Time { return time.Unix(1000, 0) }, prometheus.NewRegistry())
@@ -55,8 +55,8 @@ func TestOnlyCorrectPasswordsSkipHashing(t *testing.T) {
 	require.ErrorAs(t, login(t.Context(), "right"), &refused, "guesses that failed during the login count toward the limit")
 }
 
-// Any number of queued password guesses delays other logins by at most one hash.
-func TestPasswordGuessesDelayOtherLoginsByOneHash(t *testing.T) {
+// Even if many password guesses are queued, another login waits for at most one hash computation.
+func TestPasswordGuessingDelaysOtherLoginsByAtMostOneHashComputation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newPasswords()

@@ -116,7 +116,8 @@ func TestHandlerSeesTheClientAddress(t *testing.T) {
 	}
 }
 
-// For any X-Forwarded-For header, Client returns the peer or a valid, normalized IP address. Headers from untrusted peers are ignored.
+// For any X-Forwarded-For header, the Client method returns the peer's address or a valid, normalized IP address. Headers from untrusted
+// peers are ignored.
 func FuzzClientBehindProxies(f *testing.F) {
 	f.Add("10.0.0.1:4000", "203.0.113.9, 10.0.0.2", "10.0.0.3")
 	f.Add("203.0.113.9:4000", "[2001:db8::1]:443", "fe80::1%eth0")

@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/intercept"
 )
 
-func TestRecoveredConvertsAPanicToAnError(t *testing.T) {
+func TestPanicIsRecoveredAndReturnedAsAnError(t *testing.T) {
 	t.Parallel()
 	told := errors.New("told")
 	call := func(f func() error) (err error) {

@@ -26,7 +26,7 @@ type cluster struct {
 	// jitter is added to the latency at random.
 	jitter time.Duration
 	random *rand.Rand
-	// regions maps each node to its region. Call c.tell to publish a change.
+	// regions maps each node to its region. After changing it, call the tell method to publish the change.
 	regions map[string]string
 
 	mu      sync.Mutex
@@ -61,7 +61,7 @@ func (c *cluster) start(name string) {
 	c.meters[name] = m
 }
 
-// tell publishes a directory in which the given nodes are dead and all others are alive.
+// tell publishes a cluster topology in which the given nodes are dead and all others are alive.
 func (c *cluster) tell(dead ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -95,7 +95,7 @@ func (c *cluster) kill(name string, dead bool) {
 	c.dead[name] = dead
 }
 
-// home returns the node that holds a tenant's token buckets.
+// home returns the node that holds the token buckets for a tenant's rate limits.
 func (c *cluster) home(tenant tenancy.TenantID) string {
 	return meter.HomeOf(c.meters[c.names[0]], tenant)
 }

@@ -29,7 +29,7 @@ func limitOf(err error) string {
 	return ""
 }
 
-func TestFloodingKeyDoesNotDrainTheTenantsTokens(t *testing.T) {
+func TestAPIKeyOverItsRateLimitDoesNotDrainTheTenantsTokenBucket(t *testing.T) {
 	t.Parallel()
 	const seconds = 20
 	requests, bytes := tenancy.KeyLimits{RequestsPerSecond: 20}, tenancy.KeyLimits{BytesPerSecond: 20_000}
@@ -65,7 +65,7 @@ func TestFloodingKeyDoesNotDrainTheTenantsTokens(t *testing.T) {
 	}
 }
 
-func TestTenantRejectionsDoNotDrainTheKeysTokens(t *testing.T) {
+func TestRequestsRejectedByTheTenantLimitDoNotDrainTheAPIKeysBucket(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "a", "b")
@@ -80,7 +80,7 @@ func TestTenantRejectionsDoNotDrainTheKeysTokens(t *testing.T) {
 	})
 }
 
-func TestResponsesCountTowardTheKeysByteRate(t *testing.T) {
+func TestResponsesCountTowardTheAPIKeysByteRateLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := newCluster(t, "a").meters["a"]
@@ -98,7 +98,7 @@ func TestResponsesCountTowardTheKeysByteRate(t *testing.T) {
 	})
 }
 
-func TestConnectionsOfKeysAndVisitors(t *testing.T) {
+func TestConnectionLimitsOfAPIKeysAndBrowserClients(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m, backend := newCluster(t, "a").meters["a"], principal("acme", tenancy.Limits{ConnectionsMax: 30})
@@ -117,7 +117,7 @@ func TestConnectionsOfKeysAndVisitors(t *testing.T) {
 	})
 }
 
-func TestLimitedKeyCannotBlockItsRevocation(t *testing.T) {
+func TestRateLimitedAPIKeyCannotExhaustTheTenantsAdminRateLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m, admin := newCluster(t, "a").meters["a"], principal("acme", tenancy.Limits{})

@@ -42,9 +42,9 @@ type storedLedger struct {
 	catalog   *catalog.Catalog
 	directory *catalog.Directory
 	now       time.Time
-	// written counts the rows that were put or deleted, and the bytes of the commands.
+	// written counts the rows that were put or deleted, and the size of those write commands in bytes.
 	written volume
-	// onWrite, if set, replaces each write. apply performs the write, and can also be called later.
+	// onWrite is an optional hook that replaces each write. Its apply argument performs the write, and can also be called later.
 	onWrite func(apply func() error) error
 }
 
@@ -126,7 +126,7 @@ func (s *storedLedger) requests(tenant int) map[uint64]uint64 {
 	return requests
 }
 
-// kept returns the rows of the ledger, and the size of their keys and values.
+// kept returns the number of rows in the ledger, and the size of their keys and values.
 func (s *storedLedger) kept() (all volume) {
 	s.t.Helper()
 	for request := (&flotillav1.RangeRequest{Limit: 1000}); ; {
@@ -144,17 +144,17 @@ func (s *storedLedger) kept() (all volume) {
 	}
 }
 
-// ledgerLoad describes the tenants of a measurement. Each uses all three nodes in every hour.
+// ledgerLoad describes the simulated tenants in a measurement. Each tenant uses all three nodes in every hour.
 type ledgerLoad struct {
 	tenants int
-	// period is the number of flushes between two uses of a node by a tenant. On average, a tenant makes one request per second
-	// on each node.
+	// period is the interval at which a tenant uses each node, measured in usage flushes. On average, a tenant makes one request per
+	// second on each node.
 	period int
 }
 
-// measure simulates a day of usage. It returns the ledger's writes per second, including those that merge usage into daily rows, and the
-// data stored per 30 days. A real hour has 360 flushes. To save time, measure runs load.period flushes at the start of each hour and again
-// in the middle, and extrapolates from the second set.
+// measure simulates a day of usage. It returns the ledger's writes per second, and the data stored per 30 days. The writes include those
+// that merge usage into daily rows. A real hour has 360 flushes. To save time, the simulation runs only load.period flushes at the start
+// of each hour, and as many in the middle. It extrapolates from the flushes in the middle.
 func (load ledgerLoad) measure(t *testing.T, level uint32) (perSecond, perMonth volume) {
 	t.Helper()
 	const hours, flushes = 24, 360
@@ -194,7 +194,8 @@ func (load ledgerLoad) measure(t *testing.T, level uint32) (perSecond, perMonth 
 	return perSecond, perMonth
 }
 
-// TestLedgerCost measures the ledger with and without batches and packing. FLOTILLA_SLOW_TESTS uses 10,000 tenants.
+// TestLedgerCost measures the usage ledger's writes and storage, with and without batching usage and merging it into daily rows. If
+// FLOTILLA_SLOW_TESTS is set, it uses 10,000 tenants.
 func TestLedgerCost(t *testing.T) {
 	t.Parallel()
 	loads := map[string]ledgerLoad{"busy": {tenants: 127, period: 1}}
@@ -222,7 +223,7 @@ func TestLedgerCost(t *testing.T) {
 	}
 }
 
-func TestUsageIsBatchedEvenIfActiveTenantsAreSparse(t *testing.T) {
+func TestUsageIsBatchedEvenIfTheIDsOfActiveTenantsAreFarApart(t *testing.T) {
 	t.Parallel()
 	s := newStoredLedger(t, batchedLevel)
 	m := s.startMeter(1)
@@ -233,7 +234,7 @@ func TestUsageIsBatchedEvenIfActiveTenantsAreSparse(t *testing.T) {
 	require.Less(t, int(s.written.rows), 10_000/50)
 }
 
-func TestBatchesAreBoundedAndRewrittenOnlyIfWorthwhile(t *testing.T) {
+func TestUsageOfIdleTenantsIsRarelyRewritten(t *testing.T) {
 	t.Parallel()
 	s := newStoredLedger(t, batchedLevel)
 	m := s.startMeter(1)
@@ -267,8 +268,8 @@ func TestBatchesAreBoundedAndRewrittenOnlyIfWorthwhile(t *testing.T) {
 	require.Equal(t, map[uint64]uint64{hour: 2}, s.requests(group[1]))
 }
 
-// TestBatchedUsageIsCountedOnce runs a meter through an upgrade, clock changes, packing and failed writes. A failed write is
-// lost, applied at once, or applied after the next successful flush.
+// TestBatchedUsageIsCountedOnce runs a meter through an upgrade, clock changes, merges into daily rows, and failed writes. A write that
+// reports a failure may be lost, applied at once, or applied after the next successful flush.
 func TestBatchedUsageIsCountedOnce(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(4) {

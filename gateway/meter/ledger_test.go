@@ -25,8 +25,8 @@ type ledger struct {
 	rows   map[string]*flotillav1.Usage
 	firsts map[string]int
 	writes int
-	// If fail is set, writes return that error and store nothing. If lose is set too, the rows are stored before the error is
-	// returned, as if the response had been lost.
+	// If the fail field is set, writes return that error and store nothing. If the lose field is set too, the rows are stored before the
+	// error is returned, as if the response had been lost.
 	fail error
 	lose bool
 }
@@ -48,7 +48,7 @@ func (l *ledger) WriteUsage(_ context.Context, rows []catalog.UsageRow) error {
 	return l.fail
 }
 
-// written returns how many times a row has been written, summed over all rows.
+// written returns the total number of row writes.
 func (l *ledger) written() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -109,7 +109,7 @@ func (c *counting) use(tenant string, requests int) {
 	}
 }
 
-// untilHour sleeps until the next full hour is only the given duration away.
+// untilHour sleeps until the given duration before the next full hour.
 func untilHour(before time.Duration) {
 	now := time.Now()
 	<-time.After(now.Truncate(time.Hour).Add(time.Hour).Sub(now) - before)
@@ -181,7 +181,7 @@ func TestUsageIsCountedOnceDespiteFailedLedgerWrites(t *testing.T) {
 	}
 }
 
-// The time for which watches are open is recorded, even for tenants without any other usage.
+// The time for which watches are open is recorded as usage, even for tenants without any other usage.
 func TestWatchSeconds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -213,7 +213,7 @@ func TestWatchSeconds(t *testing.T) {
 	})
 }
 
-// Flush writes one tenant's usage immediately, but at most once per second.
+// The Flush method writes one tenant's usage immediately, but at most once per second.
 func TestFlush(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -268,8 +268,9 @@ func TestUsageIsKeptWhenTheClockIsSetBack(t *testing.T) {
 	})
 }
 
-// A tenant that reuses the name of a removed tenant does not inherit its usage, and is not throttled for its excess traffic.
-func TestReusedTenantNameStartsWithoutUsageOrDebt(t *testing.T) {
+// A tenant that reuses the name of a removed tenant does not inherit the removed tenant's usage, and is not throttled for that tenant's
+// excess traffic.
+func TestReusedTenantNameStartsWithoutUsageOrThrottling(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCounting(t)

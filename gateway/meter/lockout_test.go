@@ -33,7 +33,7 @@ type writers struct {
 	seed   uint64
 }
 
-// write runs the load, and returns the admitted bytes as a fraction of the tenant's rate.
+// write runs the load, and returns the admitted bytes as a fraction of what the tenant's byte rate limit allows.
 func (c *cluster) write(p *tenancy.Principal, w writers, d time.Duration) float64 {
 	var admitted atomic.Int64
 	var all sync.WaitGroup
@@ -78,8 +78,9 @@ func TestOverloadedTenantGetsItsFullByteRate(t *testing.T) {
 			got = c.write(p, w, 40*time.Second)
 		})
 
-		// Expect the tenant's rate within 10%, plus 0.1 for the initial burst, which is worth 4 of the 40 seconds. The tolerance covers
-		// bytes that gateways have admitted before getting tokens for them.
+		// The admitted bytes must be within 10% of what the tenant's rate limit allows. The extra 0.1 is for the initial burst, which
+		// equals 4 seconds of traffic in a run of 40 seconds. The 10% tolerance covers bytes that gateways admit before they get rate
+		// limit tokens for them.
 		require.GreaterOrEqual(rt, got, 0.9+0.1)
 		require.LessOrEqual(rt, got, 1.1+0.1)
 	})
@@ -87,7 +88,7 @@ func TestOverloadedTenantGetsItsFullByteRate(t *testing.T) {
 
 // A gateway stops polling for rate limit tokens when a tenant goes quiet. The tenant's next request must restart the polling, even if a
 // request was rejected during the last poll. The test varies the pause to hit that race.
-func TestPollingRestartsAfterAPause(t *testing.T) {
+func TestTokenPollingRestartsWhenAnIdleTenantResumes(t *testing.T) {
 	t.Parallel()
 	for seed := range 40 {
 		synctest.Test(t, func(t *testing.T) {
@@ -103,9 +104,9 @@ func TestPollingRestartsAfterAPause(t *testing.T) {
 	}
 }
 
-// A tenant's home node holds its token buckets. When the home node changes, a late response from the previous node must not make the
-// gateway discard the new node's responses as outdated.
-func TestHomeChangesDuringARequest(t *testing.T) {
+// One node owns each tenant's token buckets, and gateways request tokens from it. After the owner changes, a late response from the old
+// owner must not make a gateway discard the new owner's responses as outdated.
+func TestTenantKeepsItsRateWhenItsTokenBucketsMoveToAnotherNode(t *testing.T) {
 	t.Parallel()
 	for offset := time.Duration(0); offset < 250*time.Millisecond; offset += 50 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {
@@ -121,8 +122,9 @@ func TestHomeChangesDuringARequest(t *testing.T) {
 	}
 }
 
-// A tenant must get new tokens even if other tenants always have a quota request in flight to the same node.
-func TestBusyHomeNodeGrantsTokensToEveryTenant(t *testing.T) {
+// A gateway requests rate limit tokens from the node that holds a tenant's token buckets. Each tenant must get new tokens, even if a
+// request for other tenants is always in flight to that node.
+func TestEveryTenantGetsRateLimitTokensFromABusyNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "a", "b")

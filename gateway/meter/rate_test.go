@@ -15,15 +15,15 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// rate is the test tenants' limit in requests per second, and also their burst.
+// rate is the test tenants' limit in requests per second, and also their burst size.
 const rate = 200
 
 func limits() tenancy.Limits { return tenancy.Limits{RequestsPerSecond: rate} }
 
-// demand returns the requests per second that a node receives at a time. Nodes 0, 1 and 2 are a, b and c.
+// demand is a function that returns the requests per second that a node receives at a given time. Nodes 0, 1 and 2 are named a, b and c.
 type demand = func(at time.Duration, node int) float64
 
-// at sends all traffic to one node. The amount of traffic is given as a multiple of the tenant's limit.
+// at returns a traffic pattern that sends all requests to one node. The amount of traffic is given as a multiple of the tenant's limit.
 func at(node int, rates float64) demand {
 	return func(_ time.Duration, n int) float64 {
 		if n == node {
@@ -33,18 +33,19 @@ func at(node int, rates float64) demand {
 	}
 }
 
-// moving sends all traffic to one node, and switches to the next node at each interval.
+// moving returns a traffic pattern that sends all requests to one node, and switches to the next node at each interval.
 func moving(every time.Duration, rates float64) demand {
 	return func(when time.Duration, n int) float64 { return at(int(when/every)%3, rates)(when, n) }
 }
 
-// spread sends traffic to all three nodes. Each argument is one node's traffic as a multiple of the tenant's limit.
+// spread returns a traffic pattern that sends requests to all three nodes. Each argument is one node's traffic as a multiple of the
+// tenant's limit.
 func spread(a, b, c float64) demand {
 	return func(_ time.Duration, n int) float64 { return []float64{a, b, c}[n] * rate }
 }
 
-// TestRateLimitHoldsUnderOverload overloads three gateways with various traffic patterns and network conditions. The admitted rate must be within
-// 5% of the limit.
+// TestRateLimitHoldsUnderOverload overloads three gateways with various traffic patterns and network conditions. The admitted rate must
+// be within 5% of the limit.
 func TestRateLimitHoldsUnderOverload(t *testing.T) {
 	t.Parallel()
 	traffic := map[string]demand{
@@ -96,7 +97,7 @@ func TestRateLimitHoldsUnderOverload(t *testing.T) {
 }
 
 // Traffic below the limit is never rejected, even when a gateway sees the tenant for the first time or after a pause.
-func TestTrafficBelowTheRateIsAdmitted(t *testing.T) {
+func TestTrafficBelowTheRateLimitIsAdmitted(t *testing.T) {
 	t.Parallel()
 	for how, demand := range map[string]demand{
 		"to one node": at(0, 0.9), "evenly": spread(0.3, 0.3, 0.3), "moving": moving(700*time.Millisecond, 0.9),
@@ -113,9 +114,9 @@ func TestTrafficBelowTheRateIsAdmitted(t *testing.T) {
 	}
 }
 
-// A gateway that does not hold the tenant's token buckets can still admit most of the tenant's burst, even if the burst arrives
-// within a tenth of a second.
-func TestOneNodeCanAdmitMostOfTheBurst(t *testing.T) {
+// One node holds a tenant's token buckets. A gateway on another node can still admit most of the tenant's burst allowance, even if the
+// requests arrive within a tenth of a second.
+func TestOneNodeCanAdmitMostOfATenantsBurstAllowance(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "a", "b", "c")
@@ -128,7 +129,7 @@ func TestOneNodeCanAdmitMostOfTheBurst(t *testing.T) {
 
 // The rate limit holds while the node with the tenant's token buckets is down, after another node takes over, and after the first
 // node returns.
-func TestRateLimitHoldsWhenTheHomeNodeFails(t *testing.T) {
+func TestRateLimitHoldsWhenTheNodeWithTheTokenBucketsFails(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "a", "b", "c")
@@ -154,7 +155,7 @@ func TestRateLimitHoldsWhenTheHomeNodeFails(t *testing.T) {
 }
 
 // The rate limit holds if the node with the tenant's token buckets restarts and loses its state without the gateways noticing.
-func TestRateLimitHoldsWhenTheHomeNodeRestarts(t *testing.T) {
+func TestRateLimitHoldsWhenTheNodeWithTheTokenBucketsRestarts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "a", "b", "c")
@@ -167,7 +168,7 @@ func TestRateLimitHoldsWhenTheHomeNodeRestarts(t *testing.T) {
 	})
 }
 
-// A standalone node spends directly from the bucket, so its limit is exact.
+// A standalone node takes tokens directly from the tenant's token bucket, so it enforces the rate limit exactly.
 func TestStandaloneNodeEnforcesTheExactRate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -201,8 +202,9 @@ func TestStandaloneNodeEnforcesTheExactRate(t *testing.T) {
 	})
 }
 
-// If responses exceed the tenant's remaining byte allowance, the tenant goes into debt, which delays its later requests.
-func TestByteDebtDelaysLaterRequests(t *testing.T) {
+// If responses exceed the tenant's remaining byte allowance, the balance of its token bucket becomes negative. This delays the tenant's
+// later requests.
+func TestExceedingTheByteAllowanceDelaysLaterRequests(t *testing.T) {
 	t.Parallel()
 	for _, node := range []string{"a", "c"} { // node c holds the tenant's token buckets
 		t.Run("at "+node, func(t *testing.T) {
@@ -241,7 +243,7 @@ func TestByteDebtDelaysLaterRequests(t *testing.T) {
 }
 
 // Changes to the limits take effect under load.
-func TestLimitsChange(t *testing.T) {
+func TestChangedLimitsTakeEffectUnderLoad(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "a", "b", "c")
@@ -257,8 +259,8 @@ func TestLimitsChange(t *testing.T) {
 	})
 }
 
-// Idle tenants cause no messages, and their state is eventually dropped.
-func TestIdleTenantsAreDropped(t *testing.T) {
+// Idle tenants cause no rate limiting messages between nodes, and their state is eventually dropped.
+func TestStateOfIdleTenantsIsDropped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "a", "b", "c")
@@ -293,7 +295,7 @@ func TestIdleTenantsAreDropped(t *testing.T) {
 }
 
 // The quota service rejects invalid requests.
-func TestTakeRejectsInvalidRequests(t *testing.T) {
+func TestQuotaServiceRejectsInvalidRequests(t *testing.T) {
 	t.Parallel()
 	m := meter.New(meter.Config{NodeID: "a"}, prometheus.NewRegistry())
 	ask := func(a *internalv1.RateAsk) *internalv1.TakeRequest {
@@ -320,7 +322,7 @@ func TestTakeRejectsInvalidRequests(t *testing.T) {
 
 // Traffic far below the limit is admitted even if the node with the tenant's token buckets responds slowly. A gateway then has several
 // token requests in flight, and an outdated response must not make it reject clients.
-func TestSlowHomeRejectsNothingBelowTheRate(t *testing.T) {
+func TestTrafficBelowTheRateLimitIsAdmittedDespiteSlowTokenGrants(t *testing.T) {
 	t.Parallel()
 	for _, latency := range []time.Duration{50 * time.Millisecond, 200 * time.Millisecond, 400 * time.Millisecond} {
 		t.Run(latency.String(), func(t *testing.T) {

@@ -24,7 +24,7 @@ func newRegionCluster(t *testing.T, roundTrip time.Duration) *cluster {
 
 // Random traffic at 80% of the limit must never be rejected, even though gateways have to prefetch tokens from another region and cannot
 // predict the demand.
-func TestRandomTrafficBelowTheRateIsAdmittedAcrossRegions(t *testing.T) {
+func TestRandomTrafficBelowTheRateLimitIsAdmittedAcrossRegions(t *testing.T) {
 	t.Parallel()
 	for _, roundTrip := range []time.Duration{70 * time.Millisecond, 150 * time.Millisecond} {
 		for _, gateways := range []int{1, 3} {
@@ -50,8 +50,8 @@ func TestRandomTrafficBelowTheRateIsAdmittedAcrossRegions(t *testing.T) {
 	}
 }
 
-// Gateways in other regions get more tokens in advance. That must not let a tenant exceed its rate limit.
-func TestRateHoldsAcrossRegions(t *testing.T) {
+// Gateways in other regions prefetch more rate limit tokens. That must not let a tenant exceed its rate limit.
+func TestRateLimitHoldsAcrossRegions(t *testing.T) {
 	t.Parallel()
 	for how, demand := range map[string]demand{
 		"to one node": at(0, 10), "evenly": spread(3.3, 3.3, 3.3), "moving": moving(time.Second, 10),

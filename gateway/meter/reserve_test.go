@@ -107,7 +107,7 @@ func TestHeavyTrafficDoesNotDelaySmallRequests(t *testing.T) {
 	}
 }
 
-func TestLargeWritesProgressWhileTheTenantIsOverItsByteRate(t *testing.T) {
+func TestLargeWritesProgressWhileTheTenantIsOverItsByteRateLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m, p := newCluster(t, "a").meters["a"], standard(t, "tenant")
@@ -127,7 +127,7 @@ func keyed(class meter.Class, key string) meter.Request {
 	return meter.Request{Class: class, Count: 1, Message: &flotillav1.GetRequest{Key: []byte(key)}}
 }
 
-func TestDiscardedReadsThrottleOnlyTheSameKey(t *testing.T) {
+func TestOverLimitReadsOfALargeValueDoNotThrottleReadsOfOtherKeys(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m, p := newCluster(t, "a").meters["a"], standard(t, "tenant")
@@ -149,7 +149,7 @@ func TestDiscardedReadsThrottleOnlyTheSameKey(t *testing.T) {
 	})
 }
 
-func TestLargeResponseToAWriteThrottlesOnlyTheSameKey(t *testing.T) {
+func TestWriteWithALargeResponseDoesNotThrottleSmallWritesToOtherKeys(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m, p := newCluster(t, "a").meters["a"], standard(t, "tenant")
@@ -173,7 +173,7 @@ func TestLargeResponseToAWriteThrottlesOnlyTheSameKey(t *testing.T) {
 	})
 }
 
-func TestQuietConnectionIsAdmittedWhileAnotherExhaustsTheRateLimit(t *testing.T) {
+func TestQuietConnectionIsServedWhileAnotherExhaustsTheRateLimit(t *testing.T) {
 	t.Parallel()
 	for _, node := range []string{"a", "c"} { // node c holds the tenant's token buckets
 		synctest.Test(t, func(t *testing.T) {

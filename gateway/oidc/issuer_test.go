@@ -29,7 +29,7 @@ type local struct {
 	mu sync.Mutex
 	// asked counts the requests by path.
 	asked map[string]int
-	// ids lists the IDs of its signing keys.
+	// ids lists the IDs of the issuer's signing keys.
 	ids []string
 	// discovery and jwks override the default responses.
 	discovery, jwks http.HandlerFunc
@@ -143,7 +143,7 @@ func TestIssuerKeysAreCached(t *testing.T) {
 	require.True(t, find("two"))
 }
 
-func TestConcurrentTokensShareOneKeyFetch(t *testing.T) {
+func TestConcurrentTokenChecksFetchTheIssuersKeysOnce(t *testing.T) {
 	t.Parallel()
 	issuer, c := startIssuer(t), newClock()
 	keys := issuer.keys(c)
@@ -189,7 +189,7 @@ func (silent) RoundTrip(r *http.Request) (*http.Response, error) {
 	return nil, r.Context().Err()
 }
 
-// An invalid response adds no keys, and the old keys are kept.
+// An invalid response from the issuer adds no signing keys, and the previously fetched keys are kept.
 func TestInvalidIssuerResponses(t *testing.T) {
 	t.Parallel()
 	text := func(s string) http.HandlerFunc {
@@ -261,7 +261,7 @@ func endless(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func TestCertificatesAreChecked(t *testing.T) {
+func TestIssuerWithAnUntrustedTLSCertificateIsRejected(t *testing.T) {
 	t.Parallel()
 	issuer := startIssuer(t)
 	keys := New(Config{AllowPrivate: true, Now: time.Now, Log: slog.New(slog.DiscardHandler)})
@@ -270,7 +270,7 @@ func TestCertificatesAreChecked(t *testing.T) {
 	require.ErrorContains(t, err, "certificate")
 }
 
-func TestPrivateIssuersAreNotContacted(t *testing.T) {
+func TestIssuersAtPrivateAddressesAreNotContacted(t *testing.T) {
 	t.Parallel()
 	issuer := startIssuer(t)
 	keys := New(Config{Now: time.Now, Log: slog.New(slog.DiscardHandler)})

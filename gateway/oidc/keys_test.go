@@ -33,9 +33,9 @@ func (a *answers) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(text))}, nil
 }
 
-// A cancelled caller must not fail the key fetch for later callers, because anyone can send a token that names an issuer and then
-// disconnect.
-func TestCanceledCallerDoesNotFailTheFetch(t *testing.T) {
+// If a caller is cancelled, the fetch of the issuer's keys must still succeed for later callers. Otherwise anyone could make the fetch
+// fail, by sending a token that names the issuer and then disconnecting.
+func TestCanceledCallerDoesNotAbortTheFetchOfIssuerKeys(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1000, 0)
 	issuer := &answers{}
@@ -57,8 +57,8 @@ func TestCanceledCallerDoesNotFailTheFetch(t *testing.T) {
 	require.Equal(t, 2, issuer.asked)
 }
 
-// Non-public addresses are never dialed, whatever a tenant configures.
-func TestAddressesThatAreNotPublic(t *testing.T) {
+// Non-public addresses are never dialed. No tenant configuration can change this.
+func TestNonPublicAddressesAreNeverDialed(t *testing.T) {
 	t.Parallel()
 	keys := oidc.New(oidc.Config{Now: time.Now, Log: slog.New(slog.DiscardHandler)})
 	// These are all loopback addresses, so that a broken guard cannot make the test connect to another host.

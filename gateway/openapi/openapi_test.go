@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTheCommittedFileIsServed(t *testing.T) {
+func TestCommittedOpenAPIDocumentIsServed(t *testing.T) {
 	t.Parallel()
 	committed, err := os.ReadFile("openapi.json")
 	require.NoError(t, err)

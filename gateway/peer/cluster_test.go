@@ -40,16 +40,16 @@ type cluster struct {
 	t       *testing.T
 	network shardstest.Network
 	sockets *memnet.Host
-	// tracing is shared by all nodes. Nil disables tracing.
+	// tracing is the tracer that all nodes share. If it is nil, tracing is disabled.
 	tracing *traces.Tracer
 
 	mu    sync.Mutex
 	nodes map[string]*node
-	// only, if set, is the ID of the one node that Hosts returns. It forces requests to be routed to that node.
+	// only is an optional node ID. If it is set, the Hosts method returns just that node, which forces requests to be routed to it.
 	only string
 }
 
-// node is a member of the test cluster. A node without a host has no replicas, and only routes requests.
+// node is a member of the test cluster. A node without a shard host has no replicas, and only routes requests.
 type node struct {
 	id      string
 	host    *host.Host
@@ -68,7 +68,7 @@ func (c *cluster) address(id string) string {
 	return ""
 }
 
-// Hosts implements route.Directory. It returns all nodes that have a host, including stopped nodes.
+// Hosts implements route.Directory. It returns all nodes that can host replicas, including stopped nodes.
 func (c *cluster) Hosts(shards.ShardID) []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -161,7 +161,7 @@ func (c *cluster) join(n *node) *node {
 	return n
 }
 
-// tell makes Hosts return just the given node. An empty string makes Hosts return all nodes again.
+// tell makes the Hosts method return just the given node. An empty string makes that method return all nodes again.
 func (c *cluster) tell(only string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -280,7 +280,7 @@ func TestCallsSurviveTheLossOfTheLeader(t *testing.T) {
 }
 
 // A watch opened on a node without replicas delivers every change once and in order, even if the node that serves it stops.
-func TestWatchOutlivesTheNodeThatServesIt(t *testing.T) {
+func TestWatchContinuesAfterTheNodeThatServesItStops(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		edge := c.join(&node{id: "edge"})
@@ -329,7 +329,7 @@ func TestWatchOutlivesTheNodeThatServesIt(t *testing.T) {
 }
 
 // A watch on a local replica continues on another node when that replica is dropped.
-func TestWatchOutlivesItsReplica(t *testing.T) {
+func TestWatchContinuesAfterItsReplicaIsDropped(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		n1, n2 := c.nodes["00000000-0000-4000-8000-000000000001"], c.nodes["00000000-0000-4000-8000-000000000002"]

@@ -12,7 +12,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-func TestForwardedResponsesAreEncodedInSlices(t *testing.T) {
+func TestForwardedResponsesAreEncodedInChunks(t *testing.T) {
 	t.Parallel()
 	for _, keys := range []int{0, 10, 5000} {
 		kvs := slices.Repeat([]*flotillav1.KeyValue{{Key: []byte("k"), Value: make([]byte, 200)}}, keys)

@@ -18,8 +18,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// TestOnlyPermittedCommandsAreForwarded checks which commands can be forwarded. Commands from clients and from the catalog reach the
-// shard. Commands that only the shard's leader may propose are rejected.
+// TestOnlyPermittedCommandsAreForwarded checks which commands one node can forward to another. Commands from clients and from the catalog
+// reach the shard. Commands that only the shard's leader may propose are rejected.
 func TestOnlyPermittedCommandsAreForwarded(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
@@ -67,7 +67,7 @@ func TestOnlyPermittedCommandsAreForwarded(t *testing.T) {
 	}
 }
 
-// callOf encodes a procedure request as a Call.
+// callOf wraps an RPC request in the generic Call message.
 func callOf(t *testing.T, req proto.Message) *internalv1.Call {
 	t.Helper()
 	call, err := machine.OpOf(req).Call(req)
@@ -99,7 +99,7 @@ func TestInternalQueriesAreForwarded(t *testing.T) {
 	}
 }
 
-func TestWeightsAreForwarded(t *testing.T) {
+func TestForwardedCommandsCarryTheTenantsSchedulingWeight(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	for _, c := range []struct{ said, heard int }{{0, 0}, {1, 1}, {7, 7}, {1_000_000, fair.WeightMax}, {-1, 0}} {

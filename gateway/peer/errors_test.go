@@ -74,7 +74,7 @@ func TestErrorsSurviveARoundTrip(t *testing.T) {
 	require.Equal(t, shards.NotLeaderError{Shard: 3, Leader: 2, Node: "n2"}, *moved)
 }
 
-// An error that is not in the table becomes an internal error. Its text is only for logs, and is hidden from clients.
+// An error that is not in the table of error encodings becomes an internal error. Its text is only for logs, and is hidden from clients.
 func TestUnknownErrorsBecomeInternalErrors(t *testing.T) {
 	t.Parallel()
 	for _, err := range []error{
@@ -92,7 +92,7 @@ func TestUnknownErrorsBecomeInternalErrors(t *testing.T) {
 
 // Any refusal.Error, the type for rejected requests, reaches the client unchanged through a forwarding node. It needs no entry of its own
 // in the table of error encodings.
-func TestAnyRefusalIsForwardedUnchanged(t *testing.T) {
+func TestAnyRejectionErrorIsForwardedUnchanged(t *testing.T) {
 	t.Parallel()
 	text := rapid.OneOf(rapid.String(), rapid.Just("not text: \xff"))
 	rapid.Check(t, func(r *rapid.T) {
@@ -117,7 +117,7 @@ func TestAnyRefusalIsForwardedUnchanged(t *testing.T) {
 	})
 }
 
-// Every error kind has exactly one row in the table, and a sample that matches that row.
+// Every error kind has exactly one row in the table of error encodings, and a sample error that matches that row.
 func TestEveryErrorKindHasATableRow(t *testing.T) {
 	t.Parallel()
 	reached := map[internalv1.PeerErrorKind]bool{internalv1.PeerErrorKind_PEER_ERROR_KIND_UNSPECIFIED: true}
@@ -135,8 +135,8 @@ func TestEveryErrorKindHasATableRow(t *testing.T) {
 	require.Len(t, rows, len(internalv1.PeerErrorKind_name)-1)
 }
 
-// A query from another node is validated and capped at the hard limits, whatever limits it requests.
-func TestQueriesOfOtherNodesAreHeldToTheHardLimits(t *testing.T) {
+// A query from another node is validated and capped at the hard limits, even if it requests higher limits.
+func TestQueriesFromOtherNodesAreCappedAtTheHardLimits(t *testing.T) {
 	t.Parallel()
 	q, err := decodeQuery(&internalv1.PeerQuery{KeysMax: 1 << 60, Request: &internalv1.PeerQuery_Range{Range: &flotillav1.RangeRequest{}}})
 	require.NoError(t, err)

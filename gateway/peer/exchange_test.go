@@ -40,7 +40,7 @@ func TestCommandsOfATenantKeepTheirOrder(t *testing.T) {
 }
 
 // A tenant with a large backlog does not delay another tenant.
-func TestTenantsHaveFairSharesOfTheStream(t *testing.T) {
+func TestTenantsShareTheStreamToAPeerFairly(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, func(pool *peer.PoolConfig, _ *peer.ServerConfig) { pool.InFlightMax = 100 })
 	p.host.mu.Lock() // block the host, so that a backlog builds up
@@ -57,7 +57,7 @@ func TestTenantsHaveFairSharesOfTheStream(t *testing.T) {
 	require.Less(t, slices.Index(p.host.seen(), "quiet/one"), n/2)
 }
 
-func TestQueueForANodeIsBounded(t *testing.T) {
+func TestSendQueueToAPeerIsBounded(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, func(pool *peer.PoolConfig, _ *peer.ServerConfig) {
 		pool.InFlightMax = 1
@@ -92,7 +92,7 @@ func TestQueueForANodeIsBounded(t *testing.T) {
 	}
 }
 
-func TestCanceledAndLateCommandsAreNotSent(t *testing.T) {
+func TestCanceledAndExpiredCommandsAreNotSent(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, func(pool *peer.PoolConfig, _ *peer.ServerConfig) { pool.InFlightMax = 1 })
 	p.put("t", "sent")
@@ -116,7 +116,7 @@ func TestCanceledAndLateCommandsAreNotSent(t *testing.T) {
 
 // When the stream ends, commands that were sent have an unknown outcome, and queued commands were definitely not applied
 // (invariant E1).
-func TestOutcomesWhenTheStreamEnds(t *testing.T) {
+func TestOutcomesOfPendingCommandsWhenTheStreamEnds(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, func(pool *peer.PoolConfig, _ *peer.ServerConfig) { pool.InFlightMax = 8 })
 	asked, release := make(chan struct{}), make(chan struct{})
@@ -173,7 +173,8 @@ func TestPoolReconnectsToARestartedNode(t *testing.T) {
 	}, waitMax, time.Millisecond)
 }
 
-// Stop completes the commands in progress. Commands that arrive during the stop fail as definitely not applied.
+// The Stop method completes the commands in progress. Commands that arrive during the stop fail with an error that guarantees that they
+// were not applied.
 func TestStopCompletesCommandsInProgress(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, func(_ *peer.PoolConfig, server *peer.ServerConfig) { server.DrainMax = waitMax })
@@ -206,7 +207,7 @@ func TestStopCompletesCommandsInProgress(t *testing.T) {
 	require.NoError(t, result(t, begun).Err)
 }
 
-// A batch with large responses is split over several operations, and each query gets exactly one response.
+// If a batch of queries has large responses, the results are split into several parts. Each query gets exactly one response.
 func TestLargeResponsesAreSplit(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
@@ -392,7 +393,7 @@ func TestQueriesStopOnCancellation(t *testing.T) {
 }
 
 // If the replica does not catch up in time, the query fails with NotLeaderError instead of waiting.
-func TestLaggingReplicaReturnsAnError(t *testing.T) {
+func TestQueryToALaggingReplicaReturnsAnError(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	p.host.setQuery(func(ctx context.Context, _ *shards.QueryBatch) error {

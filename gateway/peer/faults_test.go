@@ -26,7 +26,7 @@ import (
 )
 
 // The pool detects a node that has frozen with its connections still open.
-func TestSilentNodeIsNoticed(t *testing.T) {
+func TestFrozenNodeIsDetected(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		listener, err := fakeclock.Listen(t.Context())
 		require.NoError(t, err)
@@ -164,7 +164,7 @@ func (rawCodec) Unmarshal(data []byte, v any) error {
 }
 
 // A panic during a read fails only that operation.
-func TestPanicOfAReadIsAnError(t *testing.T) {
+func TestPanicDuringAReadIsReturnedAsAnError(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	p.host.setQuery(func(context.Context, *shards.QueryBatch) error { panic("a bug") })
@@ -176,8 +176,8 @@ func TestPanicOfAReadIsAnError(t *testing.T) {
 	require.Equal(t, "a=v", got)
 }
 
-// If the connect timeout expires just as the connection is established or fails, the node is reported as unreachable.
-func TestConnectTimeoutRacesWithTheConnection(t *testing.T) {
+// If the connect timeout expires just as the connection attempt succeeds or fails, any error must report the node as unreachable.
+func TestConnectTimeoutAtAnyMomentReportsTheNodeAsUnreachable(t *testing.T) {
 	t.Parallel()
 	server := newPair(t)
 	server.host.answer = func(*internalv1.Command) machine.Result { return machine.Result{Response: &flotillav1.PutResponse{}} }

@@ -24,7 +24,7 @@ import (
 
 var errBroken = errors.New("the stream broke")
 
-// fakeStream is a stream for tests. Its Send method discards the message, and returns whatever the send field returns.
+// fakeStream is a stream for tests. Its Send method discards the message, and returns the result of the function in its send field.
 type fakeStream struct {
 	grpc.ClientStream
 	send func() error
@@ -145,7 +145,8 @@ func (f *flown) noteOrder(ops []*operation) {
 	}
 }
 
-// answer responds to a session's oldest pending operations, up to the given number. Groups may get a partial response.
+// answer responds to a session's oldest pending operations, up to the given number. A group of queries may get responses for only some of
+// its queries.
 func (f *flown) answer(t *rapid.T, s *session, most int) {
 	message := &internalv1.ExchangeResponse{}
 	for _, id := range slices.Sorted(maps.Keys(s.pending)) {
@@ -172,7 +173,7 @@ func (f *flown) sessionOf(t *rapid.T) *session {
 	return rapid.SampledFrom(f.sessions).Draw(t, "session")
 }
 
-// check compares the in-flight counts with the operations that are actually pending.
+// check compares the link's in-flight counters with the operations that are actually pending.
 func (f *flown) check(t *rapid.T) {
 	f.flights[f.flight] = true
 	operations, bytes := map[*flight]int{}, map[*flight]int{}
@@ -198,9 +199,9 @@ func (f *flown) check(t *rapid.T) {
 	}
 }
 
-// This test runs random sequences of submissions, cancellations, timeouts, responses, stream failures and reconnects. The
-// in-flight counts must be exact and end at zero, a queue may be paused only while an operation is in flight, and each
-// command must get exactly one result.
+// This test runs random sequences of submissions, cancellations, timeouts, responses, stream failures and reconnects. The counters of
+// in-flight operations must be exact, and must end at zero. A tenant's send queue may be paused only while an operation is in flight.
+// Each command must get exactly one result.
 func TestInFlightCountsAreExact(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -240,8 +241,9 @@ func TestInFlightCountsAreExact(t *testing.T) {
 	})
 }
 
-// When an operation finishes, its tenant's queue is resumed, even if it is the last of many paused queues.
-func TestResponseResumesItsTenantsQueue(t *testing.T) {
+// A tenant's send queue is paused at its in-flight limit. When one of the tenant's operations finishes, the queue is resumed, even if it
+// is the last of many paused queues.
+func TestPausedSendQueueResumesWhenAnOperationFinishes(t *testing.T) {
 	t.Parallel()
 	cfg := PoolConfig{InFlightMax: 200}.withDefaults()
 	l := &link{cfg: &cfg, queue: fair.New[tenancy.TenantID, *operation](cfg.Queue, tenancy.SystemTenant), sweeping: true, flight: newFlight(&cfg)}

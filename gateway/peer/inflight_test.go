@@ -21,8 +21,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// deafHost holds the commands of tenants whose name starts with "loud" until answerAll is called. It completes all other
-// commands immediately.
+// deafHost is a fake host that leaves commands pending until answerAll is called, if their tenant's name starts with "loud". It completes
+// all other commands immediately.
 type deafHost struct {
 	*fakeHost
 	mu   sync.Mutex
@@ -46,7 +46,7 @@ func (h *deafHost) count() int {
 	return len(h.kept)
 }
 
-// answerAll completes and returns the held commands.
+// answerAll completes the pending commands, and returns them.
 func (h *deafHost) answerAll() []*shards.Call {
 	h.mu.Lock()
 	kept := h.kept
@@ -58,7 +58,7 @@ func (h *deafHost) answerAll() []*shards.Call {
 	return kept
 }
 
-// settle waits until the number of held commands stops growing, and returns that number.
+// settle waits until the number of commands pending on the host stops growing, and returns that number.
 func (h *deafHost) settle(t *testing.T, p *pair) int {
 	t.Helper()
 	last := -1
@@ -115,7 +115,7 @@ func (p *pair) flood(tenant tenancy.TenantID, n int, value []byte) (submitted in
 	return submitted, results
 }
 
-// quietly checks that requests from tenants other than the flooding tenants still succeed.
+// quietly checks that requests still succeed for tenants that are not flooding the connection.
 func (p *pair) quietly() {
 	p.t.Helper()
 	for _, tenant := range []tenancy.TenantID{"quiet", tenancy.SystemTenant} {
@@ -129,7 +129,7 @@ func (p *pair) quietly() {
 	require.Equal(p.t, "a=v", got)
 }
 
-// A tenant with 10,000 pending operations has only its share in flight, and does not block other tenants. Its queued
+// If a tenant has 10,000 pending operations, only its fair share of them is in flight, and other tenants are not blocked. Its queued
 // operations are sent as capacity becomes free.
 func TestPendingOperationsBlockOnlyTheirTenant(t *testing.T) {
 	t.Parallel()

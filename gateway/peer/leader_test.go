@@ -12,9 +12,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A node without replicas asks another node's replica who the shard's leader is. It reports the leader that this replica knows,
-// or no leader if the replica does not know one.
-func TestNodesWithoutReplicasNameTheLeader(t *testing.T) {
+// A node without replicas asks a replica on another node who the shard's leader is. It reports the leader that this replica knows, or no
+// leader if the replica does not know one.
+func TestNodesWithoutReplicasReportTheShardLeader(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		kv := route.NewExecutor(c.join(&node{id: "edge"}).router, oneNamespace{}, nil)

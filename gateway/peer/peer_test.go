@@ -29,9 +29,8 @@ const (
 	shard   = shards.ShardID(2)
 )
 
-// fakeHost fakes the shards of the remote node, and records the commands that it receives. If its answer field is set, it
-// completes each command immediately with that function's result. Otherwise the test completes commands by calling the done
-// method.
+// fakeHost fakes the shards of the remote node, and records the commands that it receives. If its answer field holds a function, it
+// completes each command immediately with that function's result. Otherwise the test completes commands by calling the done method.
 type fakeHost struct {
 	mu     sync.Mutex
 	begun  []string // the commands received, as "tenant/key"

@@ -30,7 +30,7 @@ func (oneNamespace) Forget(tenancy.TenantID, string, catalog.Route) {}
 
 func (oneNamespace) Note(context.Context, tenancy.TenantRef, string, string) error { return nil }
 
-// A pipeline's writes to a key are applied in order across leader changes, even if some of them are rejected.
+// Writes to a key that are sent on one pipeline stream are applied in order across leader changes, even if some of them are rejected.
 func TestPipelineKeepsItsOrderWhileLeadersChange(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)

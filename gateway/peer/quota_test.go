@@ -29,7 +29,7 @@ func (home) Take(_ context.Context, request *internalv1.TakeRequest) (*internalv
 	return response, nil
 }
 
-func TestTakeChecksTheNodesIdentity(t *testing.T) {
+func TestQuotaRequestIsRejectedIfItReachesTheWrongNode(t *testing.T) {
 	t.Parallel()
 	for name, who := range map[string]struct {
 		cluster, node string
@@ -58,7 +58,7 @@ func TestTakeChecksTheNodesIdentity(t *testing.T) {
 	}
 }
 
-func TestTakeFromAnUnknownNode(t *testing.T) {
+func TestQuotaRequestFailsIfTheNodeIsUnknownOrHasNoQuotaService(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	_, err := p.pool.Take(t.Context(), "", &internalv1.TakeRequest{})

@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-func TestReconnectCompletesWritesInFlight(t *testing.T) {
+func TestInFlightWritesCompleteDuringAReconnect(t *testing.T) {
 	t.Parallel()
 	var dials atomic.Int32
 	p := newPair(t, func(pool *peer.PoolConfig, _ *peer.ServerConfig) {

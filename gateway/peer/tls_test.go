@@ -61,7 +61,8 @@ func (a *authority) node(ip string) (server, client *tls.Config) {
 		&tls.Config{Certificates: []tls.Certificate{own}, RootCAs: a.pool, MinVersion: tls.VersionTLS13}
 }
 
-// Nodes communicate only if both certificates come from a trusted authority and the server's is valid for the dialed address.
+// Two nodes communicate only if both certificates come from a trusted authority, and the server's certificate is valid for the dialed
+// address.
 func TestNodesRequireMutualTLS(t *testing.T) {
 	t.Parallel()
 	ours, theirs := newAuthority(t), newAuthority(t)

@@ -20,7 +20,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// call proposes a procedure request that writes, and returns the decoded response.
+// call proposes the request of a mutating RPC, and returns the decoded response.
 func call(ctx context.Context, r *route.Router, req proto.Message) (proto.Message, error) {
 	op := machine.OpOf(req)
 	asked, err := op.Call(req)
@@ -38,7 +38,8 @@ func call(ctx context.Context, r *route.Router, req proto.Message) (proto.Messag
 	return op.Answer(answer)
 }
 
-// lineUp grants a lease and uses it to acquire lock "l", or to join the lock's wait queue. It returns the claim's fencing token.
+// lineUp grants a lease and uses it to acquire lock "l", or to join the lock's wait queue. It returns the fencing token of that lock
+// request.
 func lineUp(ctx context.Context, t *testing.T, r *route.Router, lease int64) (token uint64) {
 	t.Helper()
 	_, err := r.Propose(ctx, shard, "t", &internalv1.Command{NamespaceId: 7, Epoch: 1, Operation: &internalv1.Command_GrantLease{
@@ -56,7 +57,7 @@ func release(ctx context.Context, r *route.Router, token uint64) error {
 	return err
 }
 
-// await waits until the claim with the given fencing token holds the lock.
+// await waits until the lock request with the given fencing token has acquired the lock.
 func await(ctx context.Context, r *route.Router, token uint64) error {
 	asked, err := machine.OpOf(&flotillav1.AwaitLockRequest{}).Call(&flotillav1.AwaitLockRequest{Name: "l", Token: token})
 	if err != nil {
@@ -66,9 +67,9 @@ func await(ctx context.Context, r *route.Router, token uint64) error {
 	return err
 }
 
-// TestWaitsWorkThroughAnyNode waits for a lock through every node except the leader, including a node without replicas. The
+// TestWaitingForALockWorksThroughAnyNode waits for a lock through every node except the leader, including a node without replicas. The
 // waiters must acquire the lock in order, even after the leader has changed.
-func TestWaitsWorkThroughAnyNode(t *testing.T) {
+func TestWaitingForALockWorksThroughAnyNode(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		edge := c.join(&node{id: "edge"})
@@ -110,8 +111,9 @@ func TestWaitsWorkThroughAnyNode(t *testing.T) {
 	})
 }
 
-// Forwarded waits are served in order of their original start time, so a caller keeps its position after a leader change.
-func TestForwardedWaitsKeepTheirPosition(t *testing.T) {
+// Wait requests that are forwarded to the leader are served in order of their original start time. A caller therefore keeps its position
+// after a leader change.
+func TestForwardedWaitRequestsKeepTheirQueuePosition(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		edge, leader, ctx := c.join(&node{id: "edge"}), c.leader(), c.ctx()
@@ -130,7 +132,7 @@ func TestForwardedWaitsKeepTheirPosition(t *testing.T) {
 				},
 			}, ""))
 		}
-		// This wait uses the same stream as the waits above. Once it returns, the leader has therefore received them all.
+		// This wait request uses the same stream as those above. Once it returns, the leader has therefore received them all.
 		require.NoError(t, await(ctx, edge.router, holder))
 
 		_, err = call(ctx, edge.router, &flotillav1.SendMessagesRequest{Queue: "q", RequestId: "s", Messages: []*flotillav1.NewMessage{{}, {}, {}, {}}})
@@ -141,8 +143,8 @@ func TestForwardedWaitsKeepTheirPosition(t *testing.T) {
 	})
 }
 
-// A canceled wait returns immediately, and does not affect another wait for the same claim.
-func TestCanceledWaitDoesNotAffectOtherWaits(t *testing.T) {
+// Two calls wait for the same lock request. If one is canceled, it returns immediately, and the other is not affected.
+func TestCancelingOneLockWaiterDoesNotAffectAnother(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		edge := c.join(&node{id: "edge"})

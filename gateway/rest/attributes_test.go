@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLargeAttributesDoNotDisplaceScheduleAndTraceAttributes(t *testing.T) {
+func TestScheduleAndTraceAttributesHavePriorityInTheResponseHeader(t *testing.T) {
 	header := http.Header{}
 	showAttributes(header, map[string]string{
 		"a": strings.Repeat("x", attributesShownBytes-40), "b": "small", "flotilla-due": "2026-01-01T00:00:00Z", "traceparent": "00-1-2-01",

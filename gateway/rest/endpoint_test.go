@@ -61,7 +61,7 @@ func TestRouting(t *testing.T) {
 	}
 }
 
-// No route is shadowed by an earlier route, and each documents its path parameters.
+// No route is shadowed by an earlier route, and each route documents its path parameters.
 func TestEveryOperationCanBeReached(t *testing.T) {
 	t.Parallel()
 	part := regexp.MustCompile(`\{\w+\}`)
@@ -87,7 +87,7 @@ func TestEveryOperationCanBeReached(t *testing.T) {
 }
 
 // Metric labels never contain text from the request path. Otherwise clients could create any number of time series.
-func TestCallersDoNotChooseLabels(t *testing.T) {
+func TestMetricLabelsContainNoTextFromTheRequestPath(t *testing.T) {
 	t.Parallel()
 	for path, want := range map[string]string{
 		"/v1/ns/n/mine": "other /v1/kv", "/v1/ns/n/": "other /v1/kv", "/v1/locks/a/b/c/d": "other /v1/locks", "/v1/locks/a/b": "other /v1/locks",

@@ -10,7 +10,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-func TestKeyListIsEncodedInSlices(t *testing.T) {
+func TestKeyListIsEncodedInChunks(t *testing.T) {
 	t.Parallel()
 	for _, repeats := range []int{0, 1, 1000} {
 		kvs := slices.Repeat([]*flotillav1.KeyValue{{Key: []byte(`"keys":[]`), Value: []byte("<a>")}, {Key: []byte{0xff}, Version: 2}}, repeats)

@@ -14,7 +14,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-func TestFenceOfAWrite(t *testing.T) {
+func TestFenceParameterIsParsed(t *testing.T) {
 	t.Parallel()
 	of := func(query string) (*flotillav1.Fence, error) {
 		params := onlyParams(httptest.NewRequest(http.MethodPut, "/v1/kv/a?"+query, nil), []Param{{Name: "fence"}})

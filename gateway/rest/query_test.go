@@ -50,7 +50,7 @@ func TestQueryOf(t *testing.T) {
 	}
 }
 
-func TestParamsAreKnownAndWellFormed(t *testing.T) {
+func TestUnknownOrMalformedParametersAreRejected(t *testing.T) {
 	t.Parallel()
 	r := httptest.NewRequest(http.MethodGet, "/v1/kv?prefx=a&limit=-1&keys_only=maybe&revision=7&start_revision=x&prev_kv=2&start=&end", nil)
 	require.ErrorContains(t, onlyParams(r, paramsNamed("limit", "keys_only", "revision", "prefix", "start_revision", "prev_kv", "start", "end")).err, `"prefx"`)

@@ -14,8 +14,8 @@ import (
 
 type contextKey struct{}
 
-// The context that Within returns behaves like a standard deadline context, whether or not its Done method has been called.
-func TestWithinMatchesAStandardDeadlineContext(t *testing.T) {
+// The context that the Within function returns behaves like a standard deadline context, whether or not its Done method has been called.
+func TestWithinFunctionBehavesLikeAStandardDeadlineContext(t *testing.T) {
 	t.Parallel()
 	why := errors.New("why")
 	for name, wait := range map[string]bool{"nobody waits": false, "somebody waits": true} {

@@ -76,9 +76,9 @@ func TestCommandsCarryTheStorageLimit(t *testing.T) {
 	}
 }
 
-// Write commands carry the tenant's history retention, unless it is the default. Revoking a lease counts as a write, because it deletes
-// keys.
-func TestWritesCarryTheHistoryRetention(t *testing.T) {
+// Write commands carry the tenant's history retention setting, unless the setting has its default value. Revoking a lease counts as a
+// write, because it deletes keys.
+func TestWriteCommandsCarryTheHistoryRetentionSetting(t *testing.T) {
 	t.Parallel()
 	day := tenancy.Limits{HistorySeconds: 86_400}.WithDefaults()
 	put := func() *flotillav1.PutRequest { return &flotillav1.PutRequest{Key: []byte("k")} }
@@ -117,7 +117,7 @@ func deleteOf(key string) *flotillav1.DeleteRequest {
 
 // If a node rejects a command because it has not yet seen the cluster's new feature level, the command is retried. A command that requires
 // a level above the cluster's fails immediately.
-func TestLevelIsRaisedWhileCommandsRun(t *testing.T) {
+func TestCommandsAreRetriedWhileANodeLagsBehindTheFeatureLevel(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		needs uint32
@@ -152,7 +152,7 @@ func TestLevelIsRaisedWhileCommandsRun(t *testing.T) {
 	}
 }
 
-func TestCommandsHaveTheWeightOfTheirTenant(t *testing.T) {
+func TestCommandsCarryTheirTenantsSchedulingWeight(t *testing.T) {
 	t.Parallel()
 	host := &oneCommand{}
 	router := route.NewRouter(route.RouterConfig{Local: host})
@@ -178,7 +178,7 @@ func TestCommandsHaveTheWeightOfTheirTenant(t *testing.T) {
 }
 
 // A pipelined lock release must be marked as freeing space, because a node with a nearly full disk accepts only such commands.
-func TestPipelinedReleaseFreesSpace(t *testing.T) {
+func TestPipelinedLockReleaseIsMarkedAsFreeingSpace(t *testing.T) {
 	t.Parallel()
 	host := &oneCommand{}
 	release, err := anypb.New(&flotillav1.ReleaseLockRequest{Name: "a", Token: 1})

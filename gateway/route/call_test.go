@@ -14,7 +14,7 @@ import (
 )
 
 // A lock request, whether it reads or writes, is rejected until the cluster's feature level shows that every node supports it.
-func TestCallsRequireTheFeatureLevel(t *testing.T) {
+func TestLockRequestsRequireANewEnoughFeatureLevel(t *testing.T) {
 	t.Parallel()
 	for _, request := range []route.Request{
 		&flotillav1.AcquireLockRequest{Name: "a", Lease: 7, RequestId: "r"}, &flotillav1.GetLockRequest{Name: "a"},
@@ -31,7 +31,7 @@ func TestCallsRequireTheFeatureLevel(t *testing.T) {
 }
 
 // Requests with new fields are rejected below their feature level, because an older node would ignore those fields.
-func TestNewFieldsRequireTheFeatureLevel(t *testing.T) {
+func TestNewRequestFieldsRequireANewEnoughFeatureLevel(t *testing.T) {
 	t.Parallel()
 	kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: &oneCommand{}, Level: func() uint32 { return 8 }}), fakeCatalog{}, nil)
 	ctx := tenancy.NewContext(t.Context(), &tenancy.Principal{Tenant: "t", Permissions: tenancy.FullAccess(), Limits: tenancy.Limits{}.WithDefaults()})
@@ -55,7 +55,7 @@ func TestNewFieldsRequireTheFeatureLevel(t *testing.T) {
 }
 
 // The command for a lock request carries the caller's request ID, limits and permissions, because the state machine enforces them.
-func TestCallsCarryCallerDetails(t *testing.T) {
+func TestLockCommandsCarryTheRequestIDLimitsAndPermissions(t *testing.T) {
 	t.Parallel()
 	host := &oneCommand{}
 	kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host}), fakeCatalog{}, nil)

@@ -17,8 +17,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A command with a request ID is marked as Compared, once the feature level allows it. The shard then checks that a retry equals the
-// original request. The gateway must therefore leave the request as the client sent it, even when it chooses a lease ID.
+// Once the feature level allows it, the gateway sets the Compared flag on each command that has a request ID. The shard then checks that
+// a retry equals the original request. The gateway must therefore leave the request as the client sent it, even when the gateway chooses
+// a lease ID.
 func TestRetriesAreComparedWithTheOriginalRequest(t *testing.T) {
 	t.Parallel()
 	put := &flotillav1.PutRequest{Key: []byte("k"), Value: []byte("v"), RequestId: "r"}

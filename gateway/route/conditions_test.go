@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-func TestAdmissionOfNumbersAndRateLimits(t *testing.T) {
+func TestNumberAndRateLimitConditionsAreValidatedAndGatedByFeatureLevel(t *testing.T) {
 	t.Parallel()
 	const number, limit = `compare {key: "k" number: 0}`, `compare {rate_limit {name: "a" rate: 1}}`
 	nested := func(text string) string { return "failure {txn {" + text + "}}" }

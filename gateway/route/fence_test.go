@@ -13,8 +13,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A lease grant, lease revocation or compaction requires LevelFences only if it has a fencing token. A fenced put works at every level.
-func TestNewFenceKindsRequireTheFeatureLevel(t *testing.T) {
+// A lease grant, lease revocation or compaction requires the feature level LevelFences only if it has a fencing token. A put with a
+// fencing token works at every level.
+func TestFencingALeaseCallOrCompactionRequiresANewEnoughFeatureLevel(t *testing.T) {
 	t.Parallel()
 	fence := &flotillav1.Fence{Lock: "a", Token: 1}
 	for name, c := range map[string]struct {

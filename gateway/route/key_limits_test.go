@@ -33,7 +33,7 @@ func keyWith(limits *tenancy.KeyLimits) *tenancy.Principal {
 	}
 }
 
-// countingPipeline returns a pipeline and the number of its operations that have succeeded.
+// countingPipeline returns a pipeline and a counter of its successful operations.
 func countingPipeline(e *route.Executor) (*route.Pipeline, *atomic.Int32) {
 	succeeded := new(atomic.Int32)
 	return e.NewPipeline(time.Minute, func(_ *flotillav1.Operation, _ proto.Message, err error) {
@@ -56,7 +56,7 @@ func (h *oneValue) QueryBatch(_ context.Context, _ shards.ShardID, batch *shards
 	return nil
 }
 
-func TestConcurrentReadsByALimitedAPIKeyDoNotExhaustTheTenantsByteRate(t *testing.T) {
+func TestRateLimitedAPIKeyCannotExhaustTheTenantsByteRateWithReads(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{60 << 10, 512 << 10} {
 		synctest.Test(t, func(t *testing.T) {
@@ -81,7 +81,7 @@ func TestConcurrentReadsByALimitedAPIKeyDoNotExhaustTheTenantsByteRate(t *testin
 	}
 }
 
-func TestConcurrentRewritesOfALimitedKeyAreBounded(t *testing.T) {
+func TestRateLimitedAPIKeyCanHaveOnlyAFewIgnoreValuePutsInFlight(t *testing.T) {
 	t.Parallel()
 	for want, limits := range map[int]*tenancy.KeyLimits{
 		2: {Origin: "key", BytesPerSecond: 100_000}, 3: {Origin: "key", BytesPerSecond: 1 << 20}, 10: nil,
@@ -103,7 +103,7 @@ func TestConcurrentRewritesOfALimitedKeyAreBounded(t *testing.T) {
 	}
 }
 
-func TestRateLimitedKeysCannotStartSchedules(t *testing.T) {
+func TestRateLimitedAPIKeysCannotCreateOrResumeSchedules(t *testing.T) {
 	t.Parallel()
 	create := &flotillav1.PutScheduleRequest{Schedule: &flotillav1.Schedule{
 		Name: "a", Queue: "q", When: &flotillav1.Schedule_Every{Every: durationpb.New(time.Minute)},

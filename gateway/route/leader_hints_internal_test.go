@@ -9,9 +9,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// When the cache is full, each new namespace evicts one entry. The other entries are kept, so their leader hints stay
-// rate-limited.
-func TestNewNamespaceEvictsOneHintEntry(t *testing.T) {
+// A cache of recently sent leader hints limits how often a hint is repeated. When that cache is full, each new namespace evicts just one
+// entry, so that the hints for the other namespaces stay rate-limited.
+func TestNewNamespaceEvictsOnlyOneEntryFromTheLeaderHintCache(t *testing.T) {
 	t.Parallel()
 	var led leaderHints
 	now := time.Unix(1000, 0)

@@ -15,8 +15,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A pipeline notifies its client when another node leads a namespace's shard. It repeats the same hint at most once per second.
-func TestRemoteLeadersAreHinted(t *testing.T) {
+// A pipeline stream sends its client a leader hint when another node leads a namespace's shard. It repeats the same hint at most once per
+// second.
+func TestPipelineSendsALeaderHintWhenAnotherNodeLeads(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()

@@ -21,7 +21,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// leaseHost completes renewals under the test's control. A lease's TTL in seconds equals its ID.
+// leaseHost is a fake host that completes lease renewals under the test's control. A lease's TTL in seconds equals its ID.
 type leaseHost struct {
 	fakeHost
 
@@ -88,7 +88,7 @@ func (r *renewing) renew(ctx context.Context, ids ...int64) error {
 	return nil
 }
 
-func TestRenewalsAreBatchedWhileOneIsInFlight(t *testing.T) {
+func TestLeaseRenewalsAreBatchedWhileAnEarlierRenewalIsInFlight(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRenewing(t)
@@ -123,7 +123,7 @@ func TestRenewalsAreBatchedWhileOneIsInFlight(t *testing.T) {
 	})
 }
 
-func TestRenewalOutlivesTheCallerThatBeganIt(t *testing.T) {
+func TestCancelingOneLeaseRenewalDoesNotFailTheOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRenewing(t)
@@ -143,7 +143,7 @@ func TestRenewalOutlivesTheCallerThatBeganIt(t *testing.T) {
 	})
 }
 
-func TestRenewalErrorReachesAllCallers(t *testing.T) {
+func TestErrorOfABatchedLeaseRenewalReachesAllCallers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRenewing(t)
@@ -187,7 +187,7 @@ type brokenHost struct{ fakeHost }
 func (*brokenHost) Submit(shards.ShardID, *shards.Call) error { panic("a bug") }
 
 // Renewals run on a background goroutine, where a panic would crash the node.
-func TestRenewalThatPanicsIsAnError(t *testing.T) {
+func TestPanicDuringARenewalIsReturnedAsAnError(t *testing.T) {
 	t.Parallel()
 	r := newRenewing(t)
 	r.kv = newKV(&brokenHost{})

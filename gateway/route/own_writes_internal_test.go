@@ -8,7 +8,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-func TestOwnWritesKeepsTheMostRecentNamespaces(t *testing.T) {
+func TestLastWriteIsRememberedForEachRecentlyWrittenNamespace(t *testing.T) {
 	t.Parallel()
 	var w ownWrites
 	for id := range tenancy.NamespaceID(5 * ownNamespacesMax) {

@@ -22,7 +22,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// answering is a pipeline whose writes are captured instead of being sent to other nodes. The test completes each with the answer method.
+// answering is a pipeline whose writes are captured instead of being sent to other nodes. The test completes each write by calling the
+// answer method.
 type answering struct {
 	*route.Pipeline
 	t *testing.T
@@ -33,7 +34,7 @@ type answering struct {
 	epochs   []uint64       // the route epoch of each call
 	calls    []*shards.Call // the calls that are still pending
 	answered map[uint64]error
-	// came, if set, is called with the value of each submitted write.
+	// came is an optional hook that is called with the value of each submitted write.
 	came func(value string)
 }
 
@@ -159,7 +160,7 @@ func TestRejectedWritesAreRetriedInOrder(t *testing.T) {
 }
 
 // A rejected write is not retried if a later write to the same key may have been applied, because that would reorder the writes.
-func TestOvertakenWriteIsRejected(t *testing.T) {
+func TestRejectedWriteIsNotRetriedAfterALaterWriteToItsKey(t *testing.T) {
 	t.Parallel()
 	for name, later := range map[string]error{"applied": nil, "refused by the state": mvcc.ErrKeyExists, "unknown": shards.ErrOutcomeUnknown} {
 		t.Run(name, func(t *testing.T) {
@@ -184,8 +185,8 @@ func TestOvertakenWriteIsRejected(t *testing.T) {
 	}
 }
 
-// Writes to one key never run on two nodes concurrently.
-func TestWritesToAKeyUseOneNodeAtATime(t *testing.T) {
+// A pipeline never has writes to the same key in flight on two nodes at once.
+func TestWritesToOneKeyAreSentToOneNodeAtATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()
@@ -318,8 +319,8 @@ func TestPerKeyOrderSurvivesRandomRejections(t *testing.T) {
 	}
 }
 
-// A route that a shard rejects as stale is looked up again.
-func TestStaleRouteIsRefreshed(t *testing.T) {
+// If a shard rejects a request because the namespace's cached location (its route) is stale, the location is looked up again.
+func TestStaleNamespaceLocationIsRefreshed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()
@@ -345,8 +346,9 @@ func TestStaleRouteIsRefreshed(t *testing.T) {
 	})
 }
 
-// When a namespace moves, a pipeline looks up the new route and retries its rejected writes there, in order for each key.
-func TestPipelineFollowsItsNamespace(t *testing.T) {
+// When a namespace moves to another shard, a pipeline looks up the new shard and retries its rejected writes there. The writes to each
+// key keep their order.
+func TestPipelineRetriesWritesAfterANamespaceMoves(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		moving := &movingCatalog{}
@@ -374,9 +376,9 @@ func TestPipelineFollowsItsNamespace(t *testing.T) {
 	})
 }
 
-// A write on the new route waits for earlier writes on the old route. Otherwise those writes would fail permanently, because a
-// later write to their key had been applied.
-func TestWritesToAKeyUseOneRouteAtATime(t *testing.T) {
+// After a namespace moves, a write to the new shard waits for earlier writes to the same key on the old shard. Otherwise the earlier
+// writes could not be retried, because a later write to their key would already have been applied.
+func TestWritesToOneKeyAreSentToOneShardAtATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		moving := &movingCatalog{}
@@ -404,8 +406,8 @@ func TestWritesToAKeyUseOneRouteAtATime(t *testing.T) {
 	})
 }
 
-// A pipelined read is retried on the new route if its namespace has moved, and fails if the namespace was deleted.
-func TestPipelinedReadFollowsItsNamespace(t *testing.T) {
+// A pipelined read is retried on the new shard if its namespace has moved, and fails if the namespace was deleted.
+func TestPipelinedReadIsRetriedAfterItsNamespaceMoves(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()
@@ -434,7 +436,7 @@ func TestPipelinedReadFollowsItsNamespace(t *testing.T) {
 	})
 }
 
-// movingCatalog returns a cached route until that route is invalidated.
+// movingCatalog is a fake catalog that returns a namespace's cached location until that location is invalidated.
 type movingCatalog struct {
 	fakeCatalog
 	mu           sync.Mutex

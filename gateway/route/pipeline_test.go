@@ -179,8 +179,8 @@ func TestReadAndWriteOfOneKeyDoNotOvertakeEachOther(t *testing.T) {
 	})
 }
 
-// Start admits a batch in slices of 256 operations.
-func TestWritesKeepTheirOrderAcrossSlices(t *testing.T) {
+// The Start method admits a batch in chunks of 256 operations.
+func TestWritesKeepTheirOrderAcrossChunksOfABatch(t *testing.T) {
 	t.Parallel()
 	for _, count := range []uint64{255, 256, 257, 512, 1000} {
 		t.Run(fmt.Sprint(count, " writes"), func(t *testing.T) {
@@ -218,7 +218,7 @@ func TestWritesKeepTheirOrderAcrossSlices(t *testing.T) {
 	}
 }
 
-func TestOrderIsKeptWhetherOrNotTheNamespaceIsNamed(t *testing.T) {
+func TestOperationsStayOrderedWhetherOrNotTheyNameTheDefaultNamespace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		host := &fakeHost{}
@@ -278,7 +278,7 @@ func TestSlowReadTimesOut(t *testing.T) {
 	})
 }
 
-func TestEveryPartOfARequestMustBeAllowed(t *testing.T) {
+func TestEveryPartOfARequestRequiresPermission(t *testing.T) {
 	t.Parallel()
 	readOnA := tenancy.Permissions{{Actions: tenancy.ActionRead, Prefix: []byte("a")}}
 	writeOnA := tenancy.Permissions{{Actions: tenancy.ActionWrite, Prefix: []byte("a")}}

@@ -51,7 +51,7 @@ func TestQueriesPreferTheLocalReplica(t *testing.T) {
 	})
 }
 
-// Catalog lookups must finish in time even if the local system replica is partitioned.
+// Catalog lookups must finish in time even if the local replica of the system shard is cut off by a network partition.
 func TestSystemShardQueriesFailOverQuickly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -65,7 +65,8 @@ func TestSystemShardQueriesFailOverQuickly(t *testing.T) {
 	})
 }
 
-// In a distant region, a healthy system replica needs two round trips to catch up.
+// If the replicas of the system shard are in distant regions, a healthy replica needs two round trips to catch up. A query must wait that
+// long before it fails over.
 func TestQueriesWaitLongerForTheSystemShardOnASlowNetwork(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -93,7 +94,7 @@ func TestQueriesWaitForTheOnlyReplica(t *testing.T) {
 }
 
 // A query succeeds even if the local replica catches up at the exact moment when the query would fail over to another node.
-func TestReplicaCatchesUpJustBeforeFailover(t *testing.T) {
+func TestQuerySucceedsIfTheReplicaCatchesUpAtTheMomentOfFailover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		for range 200 {

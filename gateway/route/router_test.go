@@ -22,13 +22,13 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-// fleet fakes the nodes n1, n2 and so on for the router of n1. By default, every node has a replica of every shard.
+// fleet fakes the nodes n1, n2 and so on, as seen by the router on n1. By default, every node has a replica of every shard.
 type fleet struct {
 	mu sync.Mutex
-	// asked logs the attempts, such as "put n2".
+	// asked records each attempt as an operation and a node, such as "put n2".
 	asked []string
 	hosts []string
-	// leader is the actual leader, and named is the leader that other nodes hint at, if any.
+	// leader is the actual leader. The field called named is the node that other nodes return as a leader hint, if any.
 	leader, named string
 	// believed is the leader according to the local replica.
 	believed string
@@ -36,11 +36,11 @@ type fleet struct {
 	here bool
 	// fail injects an error per node.
 	fail map[string]func() error
-	// read, if set, returns the error for a single read.
+	// read is an optional function that returns the error for a single read.
 	read func() error
 	// applied counts the applied commands by request ID.
 	applied map[string]int
-	// behind keeps the local replica from catching up, and slow is how long catching up takes.
+	// If the behind field is true, the local replica never catches up. The slow field is how long catching up takes.
 	behind bool
 	slow   time.Duration
 	// roundTrip is the network round trip between the replicas.
@@ -274,9 +274,9 @@ func TestStaleLeaderHintsAreReplaced(t *testing.T) {
 	})
 }
 
-// A cluster's first node cannot look up other replicas until it has written the directory. It must therefore keep retrying its
-// local replica.
-func TestTheOnlyReplicaIsRetried(t *testing.T) {
+// A cluster's first node cannot look up other replicas until it has written the cluster topology (the directory). It must therefore keep
+// retrying its local replica.
+func TestCommandIsRetriedOnTheOnlyKnownReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()
@@ -378,8 +378,8 @@ func TestRetryRules(t *testing.T) {
 	}
 }
 
-// An unknown outcome stays unknown, even if later attempts are rejected.
-func TestUnknownOutcomeIsNotForgotten(t *testing.T) {
+// If one attempt of a write has an unknown outcome, the write's outcome stays unknown, even if later attempts are rejected.
+func TestWriteOutcomeStaysUnknownAfterLaterRejections(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()

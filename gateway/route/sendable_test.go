@@ -13,8 +13,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Commands omit the caller's send permissions if the caller may send to every queue, or if the field would halt older nodes.
-func TestScheduleCommandsCarrySendPermissions(t *testing.T) {
+// A command that runs or resumes a schedule carries the caller's permissions to send to queues. They are omitted if the caller may send
+// to every queue. They are also omitted if the cluster has older nodes, which would halt on a command that contains them.
+func TestCommandsForSchedulesCarryTheCallersQueuePermissions(t *testing.T) {
 	t.Parallel()
 	some := tenancy.Permissions{{Actions: tenancy.ActionQueueSend, Prefix: []byte("a")}}
 	run := &flotillav1.RunScheduleRequest{Name: "a"}

@@ -17,8 +17,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// The slow log shows how long a forwarded request waited for a leader or replica, and which node finally served the request.
-func TestSlowRequestsReportForwarding(t *testing.T) {
+// The slow request log shows how long a forwarded request waited for a leader or replica, and which node finally served the request.
+func TestSlowRequestLogShowsForwardingDetails(t *testing.T) {
 	t.Parallel()
 	for _, pipelined := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-func TestTopTargets(t *testing.T) {
+func TestKeysOfARequestAreExtractedForTrafficStatistics(t *testing.T) {
 	t.Parallel()
 	txn := new(flotillav1.TxnRequest)
 	require.NoError(t, prototext.Unmarshal([]byte(`compare {key: "a"} success {put {key: "a"}} success {delete {key: "b"}}
@@ -25,7 +25,7 @@ func TestTopTargets(t *testing.T) {
 	}
 }
 
-func TestTopAllocatesNothingForAGet(t *testing.T) {
+func TestTrafficStatisticsAllocateNothingForAGet(t *testing.T) {
 	e, req := &Executor{top: top.New(top.Config{})}, &flotillav1.GetRequest{Key: []byte("k")}
 	a := &admitted{principal: &tenancy.Principal{Tenant: "acme"}, namespace: "default", op: machine.OpOf(req), request: req}
 	require.Zero(t, testing.AllocsPerRun(100, func() { e.track(t.Context(), a, nil, meter.Cost{ReadUnits: 1}, nil, shards.Now()) }))

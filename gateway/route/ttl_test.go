@@ -22,7 +22,7 @@ func inElse(req route.Request) route.Request {
 	return &flotillav1.TxnRequest{Failure: []*flotillav1.TxnOperation{op}}
 }
 
-func TestAdmissionOfTTLs(t *testing.T) {
+func TestKeyTTLsAreValidatedAndAuthorized(t *testing.T) {
 	t.Parallel()
 	const invalid, denied = flotillav1.Reason_REASON_INVALID_FIELD, flotillav1.Reason_REASON_PERMISSION_DENIED
 	key, ttl := []byte("a"), durationpb.New(time.Second)

@@ -11,7 +11,7 @@ import (
 )
 
 // Operations that are queued behind a read are not cancelled when that read finishes.
-func TestQueuedReadOutlivesThePreviousRead(t *testing.T) {
+func TestQueuedReadIsNotCanceledWhenThePreviousReadFinishes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		host := &fakeHost{}

@@ -20,7 +20,7 @@ func withUnknownField[M proto.Message](m M) M {
 	return m
 }
 
-func TestUnknownFieldsAreComparedButNotLogged(t *testing.T) {
+func TestUnknownFieldsAreKeptOnlyForComparingARetryWithTheOriginal(t *testing.T) {
 	t.Parallel()
 	key := []byte("a")
 	encode := func(m proto.Message) string {

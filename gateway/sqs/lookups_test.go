@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-func TestEachTenantHasItsOwnLookupAllowance(t *testing.T) {
+func TestEachTenantHasItsOwnRateLimitForQueueLookups(t *testing.T) {
 	t.Parallel()
 	allowances, now := newLookupAllowances(), time.Now()
 	for _, tenant := range []tenancy.TenantRef{{ID: "noisy"}, {ID: "quiet"}} {
@@ -21,7 +21,7 @@ func TestEachTenantHasItsOwnLookupAllowance(t *testing.T) {
 	}
 }
 
-func TestConsumerGetsACachedURLDuringAnOutage(t *testing.T) {
+func TestConsumerGetsACachedQueueURLDuringAnOutage(t *testing.T) {
 	t.Parallel()
 	lookUp := func(name string, actions tenancy.Action) *httptest.ResponseRecorder {
 		c := &call{

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/traces"
 )
 
-// ended makes the given number of calls. It returns how many of them started a span, and how many were recorded.
+// ended simulates the given number of RPCs. It returns how many of them started a span, and how many were recorded.
 func ended(t *testing.T, sampling traces.Sampling, calls int, parent func(i int) string) (begun, recorded int) {
 	t.Helper()
 	spans := tracetest.NewSpanRecorder()
@@ -32,8 +32,8 @@ func ended(t *testing.T, sampling traces.Sampling, calls int, parent func(i int)
 	return begun, len(spans.Ended()) / 2
 }
 
-// Each OTEL_TRACES_SAMPLER value behaves as in the OpenTelemetry SDK. For calls without a parent trace, the sampling ratio is applied only
-// once, although both the tracer and the SDK sample.
+// Each OTEL_TRACES_SAMPLER value behaves as in the OpenTelemetry SDK. Both Flotilla's tracer and the SDK make a sampling decision, but
+// the sampling ratio must be applied only once to a call without a parent trace.
 func TestSamplers(t *testing.T) {
 	const calls = 5000
 	about := func(t *testing.T, ratio float64, got int) {

@@ -13,7 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/internal/cork"
 )
 
-// sending runs Send until the queue is closed. Each send blocks until the test reads it from the channel.
+// sending runs the queue's Send method until the queue is closed. Each send blocks until the test reads the message from the returned
+// channel.
 func sending(q *Queue[int], messageBytes int) (messages chan []int, result chan error) {
 	messages, result = make(chan []int), make(chan error, 1)
 	go func() {
@@ -64,7 +65,7 @@ func TestHeartbeats(t *testing.T) {
 	})
 }
 
-// Wait returns when there is capacity, when its context is done, or when the queue is closed.
+// The Wait method returns when there is capacity, when its context is done, or when the queue is closed.
 func TestWaits(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -108,8 +109,8 @@ func TestWaits(t *testing.T) {
 	})
 }
 
-// A queue enforces its own limit and its tenant's. After it rejects one response it rejects all later responses, but still
-// sends those already queued.
+// A response queue enforces both its own limit and its tenant's limit. After it rejects one response it rejects all later responses, but
+// still sends those already queued.
 func TestFullQueueRejectsResponses(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct{ bytesMax, ofOthers int }{
@@ -141,7 +142,7 @@ func TestFullQueueRejectsResponses(t *testing.T) {
 	}
 }
 
-// A closed queue releases its bytes exactly once, and accepts no more responses.
+// A closed response queue releases its reserved memory exactly once, and accepts no more responses.
 func TestClosedQueueReleasesItsBytes(t *testing.T) {
 	t.Parallel()
 	all := New(1 << 20)
@@ -196,7 +197,7 @@ func TestConcurrentProducers(t *testing.T) {
 	require.Zero(t, all.Bytes())
 }
 
-func TestCorkedResponsesShareAMessage(t *testing.T) {
+func TestResponsesHeldBackForBatchingAreSentInOneMessage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		q := NewQueue[int](1000, nil)

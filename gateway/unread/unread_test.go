@@ -45,7 +45,7 @@ func TestSlowTenantsLeaveCapacityForOthers(t *testing.T) {
 	}
 }
 
-// A tenant gets its minimum allowance only while there is capacity left.
+// Each tenant has a minimum allowance of buffer space, but gets it only while the buffer has capacity left.
 func TestTotalLimitIsNeverExceeded(t *testing.T) {
 	t.Parallel()
 	const most = 1 << 20
@@ -61,8 +61,8 @@ func TestTotalLimitIsNeverExceeded(t *testing.T) {
 	require.Zero(t, a.Open("late").Max())
 }
 
-// After any sequence of reservations and releases, the limit holds and the totals return to zero.
-func TestRandomReservationsKeepTheLimitAndTotals(t *testing.T) {
+// After any sequence of reservations and releases, the memory limit holds. The byte counts return to zero once everything is released.
+func TestRandomReservationsStayWithinTheLimitAndAreCountedCorrectly(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		const most = 1 << 20

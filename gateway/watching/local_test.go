@@ -19,7 +19,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// replica extends the fake fleet with a replica on the local node. All namespaces of this replica are at revision 10.
+// replica extends the fleet type, which fakes remote nodes, with a replica on the local node. All namespaces of this replica are at
+// revision 10.
 type replica struct {
 	*fleet
 	hub    *watch.Hub
@@ -59,7 +60,7 @@ func replicaTest(t *testing.T, test func(w *caller, r *replica)) {
 	})
 }
 
-func TestReplayFailsIfTheNodeIsStillCutOff(t *testing.T) {
+func TestWatchFromAPastRevisionIsCanceledIfTheNodeStaysPartitioned(t *testing.T) {
 	replicaTest(t, func(w *caller, r *replica) {
 		t, began := w.t, time.Now()
 		r.cutOff.Store(true)
@@ -71,7 +72,7 @@ func TestReplayFailsIfTheNodeIsStillCutOff(t *testing.T) {
 	})
 }
 
-func TestWatchesContinueIfTheNodeRecoversDuringAReplay(t *testing.T) {
+func TestWatchFromAPastRevisionContinuesIfTheNetworkPartitionHeals(t *testing.T) {
 	replicaTest(t, func(w *caller, r *replica) {
 		t := w.t
 		for _, cutOff := range []bool{true, false} {
@@ -88,9 +89,9 @@ func TestWatchesContinueIfTheNodeRecoversDuringAReplay(t *testing.T) {
 	})
 }
 
-// A watch fails over while a progress request is waiting for it. The progress notification must not report a revision that the
-// watch has not reached, because the watch continues on another node.
-func TestProgressDoesNotOvertakeAWatchThatFailsOver(t *testing.T) {
+// A watch fails over to another node while a progress request is pending. The progress notification must not report a revision that the
+// watch has not reached, because the other node will still deliver the events up to that revision.
+func TestProgressNotificationNeverRunsAheadOfAWatchThatFailsOver(t *testing.T) {
 	replicaTest(t, func(w *caller, r *replica) {
 		t := w.t
 		require.NoError(t, w.begin(1, 5))

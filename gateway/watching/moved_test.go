@@ -13,8 +13,9 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-// After a namespace has moved, its watches remember the new shard. When their node fails, they fail over without another lookup.
-func TestMovedWatchesFailOverImmediately(t *testing.T) {
+// After a namespace has moved, its watches remember the new shard. If the node that serves them fails, they fail over without looking up
+// the shard again.
+func TestWatchesOfAMovedNamespaceFailOverImmediately(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const watches = 100
@@ -60,7 +61,7 @@ func TestMovedWatchesFailOverImmediately(t *testing.T) {
 }
 
 // After a namespace moves, only four of its watches restart at a time. If they get no response, the next four start after 100 ms.
-func TestWatchRestartsAfterAMoveAreThrottled(t *testing.T) {
+func TestRestartingWatchesAfterANamespaceMoveIsThrottled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()

@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-func TestEndClosesAllRegisteredWatchStreams(t *testing.T) {
+func TestEndMethodClosesAllRegisteredWatchStreams(t *testing.T) {
 	t.Parallel()
 	f := newFleet()
 	var open watching.Open

@@ -11,7 +11,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-// If the lookup of a moved namespace fails because the catalog is unreachable, the next FindAgain repeats it with the same old shard.
+// If the lookup of a moved namespace fails because the catalog is unreachable, the next call of FindAgain repeats the lookup. Both
+// lookups must pass the shard that the namespace has left.
 func TestNamespaceLookupIsRetried(t *testing.T) {
 	t.Parallel()
 	down, asked := errors.New("the catalog cannot be reached"), []shards.ShardID(nil)

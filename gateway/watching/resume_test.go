@@ -21,7 +21,7 @@ func (s *fakeSource) interrupt() {
 
 func (s *fakeSource) begun() int { return strings.Count(s.seen(), "begin") }
 
-func TestWatchLeavesNodesThatKeepInterruptingIt(t *testing.T) {
+func TestWatchFailsOverFromNodesThatKeepInterruptingIt(t *testing.T) {
 	for name, fail := range map[string]func(*fakeSource){"watch ends": (*fakeSource).interrupt, "stream ends": (*fakeSource).breaks} {
 		t.Run(name, func(t *testing.T) {
 			watchTest(t, func(w *caller) {
@@ -42,7 +42,7 @@ func TestWatchLeavesNodesThatKeepInterruptingIt(t *testing.T) {
 	}
 }
 
-func TestWatchThatNoNodeCanServeBacksOffAndEnds(t *testing.T) {
+func TestWatchIsRetriedWithBackoffAndThenCanceledIfNoNodeCanServeIt(t *testing.T) {
 	watchTest(t, func(w *caller) {
 		t := w.t
 		require.NoError(t, w.begin(1, 5))
@@ -65,7 +65,7 @@ func TestWatchThatNoNodeCanServeBacksOffAndEnds(t *testing.T) {
 	})
 }
 
-func TestUnrelatedInterruptionsDoNotAccumulate(t *testing.T) {
+func TestOccasionallyInterruptedWatchResumesWithoutBackoff(t *testing.T) {
 	watchTest(t, func(w *caller) {
 		t := w.t
 		require.NoError(t, w.begin(1, 5))

@@ -28,7 +28,8 @@ type fleet struct {
 	hosts  []string
 	opened []string
 	refuse map[string]error
-	// every holds all opened sources. If several are opened concurrently for a node, only one stays open.
+	// every is a map from each node to all the watch streams that were opened to it. If several streams are opened to a node
+	// concurrently, only one stays open.
 	every map[string][]*fakeSource
 }
 
@@ -70,8 +71,8 @@ func (f *fleet) OpenWatches(_ context.Context, node string, _ watch.Owner, _ tim
 	return s, nil
 }
 
-// source returns the most recent stream to the given node that has received a request. It skips unused streams, because watches that fail
-// over concurrently may each open a stream, of which only one is kept.
+// source returns the most recently opened stream to the given node, skipping streams that have received no request. Such unused streams
+// exist because watches that fail over concurrently may each open a stream, and only one stream is kept.
 func (f *fleet) source(node string) *fakeSource {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -165,7 +166,7 @@ func (s *fakeSource) give(id int64, fragment bool, revisions ...mvcc.Revision) {
 	s.answers <- []watch.Answer{a}
 }
 
-// breaks fails the source, as if its node had died.
+// breaks makes the watch stream fail, as if its node had died.
 func (s *fakeSource) breaks() {
 	s.broken <- &shards.UnreachableError{Node: "n", Cause: errors.New("broken")}
 }
@@ -249,7 +250,7 @@ func watchTest(t *testing.T, test func(w *caller)) {
 	})
 }
 
-// A watch gets periodic messages, whichever node serves it.
+// A watch gets periodic heartbeat messages, even if another node serves it.
 func TestRemoteWatchGetsHeartbeats(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -357,7 +358,7 @@ func TestWatchFailsOver(t *testing.T) {
 		synctest.Wait()
 		require.Equal(t, "1 15", told(t, w))
 
-		// A watch also fails over if a stopping node cancels it. The watch resumes at the revision that this node reported.
+		// A watch also fails over if a node cancels it during shutdown. The watch resumes at the revision that this node reported.
 		f.setHosts("n4")
 		n3.answers <- []watch.Answer{{WatchID: 1, Canceled: true, Err: shards.ErrStopping, Resume: 20}}
 		synctest.Wait()
@@ -372,7 +373,7 @@ func TestWatchFailsOver(t *testing.T) {
 }
 
 // If a revision was partly delivered, only the remainder is delivered after a failover.
-func TestSplitRevisionResumesAfterFailover(t *testing.T) {
+func TestPartlyDeliveredRevisionIsCompletedAfterFailover(t *testing.T) {
 	watchTest(t, func(w *caller) {
 		t, f := w.t, w.fleet
 		require.NoError(t, w.begin(1, 0))
@@ -404,7 +405,7 @@ func TestSplitRevisionResumesAfterFailover(t *testing.T) {
 	})
 }
 
-func TestWatchThatFindsNoOtherNodeEnds(t *testing.T) {
+func TestWatchIsCanceledIfThereIsNoNodeToFailOverTo(t *testing.T) {
 	watchTest(t, func(w *caller) {
 		t, f := w.t, w.fleet
 		require.NoError(t, w.begin(1, 5))
@@ -443,7 +444,7 @@ func TestWatchCanBeCanceledDuringFailover(t *testing.T) {
 }
 
 // If a node does not respond in time, all its watches move to another node.
-func TestWatchesLeaveAnUnresponsiveNode(t *testing.T) {
+func TestWatchesFailOverFromAnUnresponsiveNode(t *testing.T) {
 	watchTest(t, func(w *caller) {
 		t, f := w.t, w.fleet
 		require.NoError(t, w.begin(1, 5))

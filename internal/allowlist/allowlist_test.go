@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestParseRejects(t *testing.T) {
+func TestInvalidAllowListsAreRejected(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{"", "example.com", "10.0.0.1/8", "10.0.0.0/33", "010.0.0.1", "::ffff:10.0.0.1", "fe80::1%eth0", "10.0.0.1:80", strings.Repeat("1", 1<<20)} {
 		_, err := Parse([]string{text})
@@ -24,7 +24,7 @@ func TestParseRejects(t *testing.T) {
 
 // An allow list must behave like a set of addresses. The random ranges come from two blocks of 16 addresses, so that the test
 // can check every address.
-func TestListsAreSetsOfAddresses(t *testing.T) {
+func TestAllowListsBehaveLikeSetsOfAddresses(t *testing.T) {
 	t.Parallel()
 	var all []netip.Addr
 	for i := range 16 {

@@ -41,7 +41,7 @@ func (n *node) voteOfThree(offsets ...time.Duration) {
 
 func (n *node) defersOverdue() bool { return n.Defers(n.Now().Add(-year / 2)) }
 
-func TestSingleNodeFollowsOnlyLastingClockJumps(t *testing.T) {
+func TestSingleNodeAcceptsAClockJumpOnlyIfItPersists(t *testing.T) {
 	t.Parallel()
 	withNode(t, 0, func(t *testing.T, n *node) {
 		t.Helper()
@@ -62,7 +62,7 @@ func TestSingleNodeFollowsOnlyLastingClockJumps(t *testing.T) {
 	})
 }
 
-func TestMajorityOverridesTheSystemClock(t *testing.T) {
+func TestTimeOfTheMajorityOverridesTheLocalSystemClock(t *testing.T) {
 	t.Parallel()
 	withNode(t, year, func(t *testing.T, n *node) {
 		t.Helper()
@@ -82,7 +82,7 @@ func TestMajorityOverridesTheSystemClock(t *testing.T) {
 	})
 }
 
-func TestClockFromBeforeTheClusterExistedIsIgnored(t *testing.T) {
+func TestSystemTimeEarlierThanTheClustersCreationIsIgnored(t *testing.T) {
 	t.Parallel()
 	for _, ahead := range []time.Duration{0, -year} {
 		withNode(t, ahead, func(t *testing.T, n *node) {

@@ -16,7 +16,7 @@ import (
 
 // The test makes each file operation fail in turn. A disk failure must exit the process, and any other error must be returned
 // to the caller.
-func TestOnlyDiskFailuresExit(t *testing.T) {
+func TestOnlyDiskFailuresExitTheProcess(t *testing.T) {
 	const operations = 9
 	for cause, message := range map[syscall.Errno]string{syscall.EIO: "Check the disk", syscall.ENOSPC: "Free some space", syscall.EMFILE: ""} {
 		for failing := range operations {

@@ -61,7 +61,8 @@ func boot(t *testing.T, state string) (*simdisk.Disk, string) {
 	return disk, path
 }
 
-// atSync arranges for fault to be called before the nth sync. It returns a flag that is set once fault has been called.
+// atSync arranges for the fault function to be called before the nth sync. It returns a flag that is set once that function has been
+// called.
 func atSync(disk *simdisk.Disk, n int, fault func() error) *bool {
 	reached := false
 	disk.Inject(func(simdisk.Op) error {
@@ -107,7 +108,7 @@ func TestPowerLossLeavesTheOldOrTheNewState(t *testing.T) {
 	}
 }
 
-func TestFailedSyncIsUndoneAndCanBeRetried(t *testing.T) {
+func TestFileOperationCanBeRetriedAfterAFailedSync(t *testing.T) {
 	for name, c := range changes() {
 		for n := 1; ; n++ {
 			disk, path := boot(t, c.before)
@@ -145,7 +146,7 @@ func TestFileIsSyncedBeforeItReplacesAnother(t *testing.T) {
 	require.Equal(t, filepath.Dir(path), last)
 }
 
-func TestWriteReplacesSymlinkWithRegularFileOfRequestedMode(t *testing.T) {
+func TestWritingToASymlinkReplacesItWithAFileOfTheRequestedMode(t *testing.T) {
 	for name, mode := range map[string]fs.FileMode{"replace": 0o600, "replace shared": 0o644} {
 		target, link := filepath.Join(t.TempDir(), "target"), filepath.Join(t.TempDir(), "link")
 		require.NoError(t, os.Symlink(target, link))
@@ -157,7 +158,7 @@ func TestWriteReplacesSymlinkWithRegularFileOfRequestedMode(t *testing.T) {
 	}
 }
 
-func TestInjectedFileSystemMustSupportDirectorySync(t *testing.T) {
+func TestUnsupportedDirectorySyncIsAnErrorOnAnInjectedFileSystem(t *testing.T) {
 	disk, path := boot(t, missing)
 	disk.Inject(func(simdisk.Op) error { return syscall.EINVAL })
 	require.NoError(t, fsync.Dir(filepath.Dir(path)))

@@ -48,7 +48,7 @@ func TestSleepEndsWhenCanceled(t *testing.T) {
 	})
 }
 
-func TestNextMatchesDelay(t *testing.T) {
+func TestNextAndDelayMethodsReturnTheSameBackoff(t *testing.T) {
 	t.Parallel()
 	for _, b := range []Backoff{{First: 10, Max: 41}, {First: 10, Max: 5}, {First: time.Second}} {
 		var delay time.Duration

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRateLimitedMessagePausesTheTargetOnlyOnce(t *testing.T) {
+func TestPushTargetIsPausedOnlyOnceForTheSameRateLimitedMessage(t *testing.T) {
 	t.Parallel()
 	h := Health{Concurrency: 10}
 	h.Observe(1000, Result{Kind: RateLimited, MessageID: 1, Attempt: 1, RetryAfterMS: 20_000})
@@ -17,7 +17,7 @@ func TestRateLimitedMessagePausesTheTargetOnlyOnce(t *testing.T) {
 	require.Positive(t, h.Free(21_100, 0))
 }
 
-func TestProbesFollowRetryAfter(t *testing.T) {
+func TestProbesOfAnUnavailablePushTargetRespectTheRetryAfterHeader(t *testing.T) {
 	t.Parallel()
 	h := Health{Concurrency: 10}
 	for id := range uint64(PoisonMax + 1) {

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestIntervalIsZeroOnFastNetworks(t *testing.T) {
+func TestIntervalDerivedFromTheRoundTripTimeIsZeroOnFastNetworks(t *testing.T) {
 	t.Parallel()
 	require.Zero(t, Interval(0, 10))
 	require.Zero(t, Interval(3*time.Millisecond, 10))
@@ -15,7 +15,7 @@ func TestIntervalIsZeroOnFastNetworks(t *testing.T) {
 	require.Equal(t, 6*time.Millisecond, Interval(60*time.Millisecond, 10))
 }
 
-func TestRoundTripFloorIgnoresBriefDelays(t *testing.T) {
+func TestMinimumRoundTripTimeIgnoresBriefDelays(t *testing.T) {
 	t.Parallel()
 	var f Floor
 	now := time.Unix(1000, 0)

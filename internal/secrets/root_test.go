@@ -32,7 +32,7 @@ func TestRootKeyFiles(t *testing.T) {
 	}
 }
 
-func TestWrappedKeyNeedsItsRootKeyAndPurpose(t *testing.T) {
+func TestUnwrappingAKeyRequiresTheSameRootKeyAndPurpose(t *testing.T) {
 	keys, err := secrets.ParseRootKeys(hex.EncodeToString(make([]byte, secrets.KeyBytes)))
 	require.NoError(t, err)
 	master := bytes.Repeat([]byte{1}, secrets.KeyBytes)

@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/internal/secrets"
 )
 
-func TestDecryptRequiresKeyAndScope(t *testing.T) {
+func TestDecryptionRequiresTheSameKeyAndScope(t *testing.T) {
 	t.Parallel()
 	key, err := secrets.NewKey(make([]byte, secrets.KeyBytes))
 	require.NoError(t, err)

@@ -98,7 +98,7 @@ func TestLaterSyncDoesNotPersistDataOfFailedSync(t *testing.T) {
 	require.Equal(t, map[string]string{"trusted": strings.Repeat("\x00", 4096) + "b", "rewritten": "a"}, m.afterPowerLoss(nil))
 }
 
-func TestPowerLossReordersSectorsAndKeepsRenamesAtomic(t *testing.T) {
+func TestPowerLossCanKeepAnyUnsyncedSectorButNeverHalfOfARename(t *testing.T) {
 	sectors, renames := map[string]bool{}, map[string]bool{}
 	for seed := range uint64(60) {
 		m := boot(t)
@@ -115,7 +115,7 @@ func TestPowerLossReordersSectorsAndKeepsRenamesAtomic(t *testing.T) {
 	require.Equal(t, map[string]bool{"old,new": true, "new,": true}, renames)
 }
 
-func TestDamageIsVisibleAndDurable(t *testing.T) {
+func TestInjectedFileDamageIsVisibleAndSurvivesPowerLoss(t *testing.T) {
 	m := boot(t)
 	for _, name := range []string{"flipped", "truncated", "deleted"} {
 		require.NoError(t, m.write(name, 0, "abc").Sync())

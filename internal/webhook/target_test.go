@@ -41,7 +41,8 @@ func (c pipeConn) RemoteAddr() net.Addr {
 	return net.TCPAddrFromAddrPort(netip.MustParseAddrPort(c.remote))
 }
 
-// inMemory returns a configuration whose connections call respond for their first request, and then stay silent.
+// inMemory returns a configuration with in-memory connections. Each connection calls the respond function for its first request, and then
+// stays silent.
 func inMemory(remote string, respond func(net.Conn, *http.Request)) Config {
 	return Config{Policy: Policy{Allowed: Loopback()}, Dial: func(context.Context, string, string) (net.Conn, error) {
 		near, far := net.Pipe()
@@ -134,7 +135,7 @@ func TestTLSHandshakeIsAbortedWhenRequestTimesOut(t *testing.T) {
 	})
 }
 
-func TestDialEndsIfItsRequestUsesAnotherConnection(t *testing.T) {
+func TestPendingDialIsCanceledOnceItsRequestUsesAnotherConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
 		var sockets atomic.Int32

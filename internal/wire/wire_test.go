@@ -32,8 +32,8 @@ func testedTypes() []protoreflect.MessageType {
 	return types
 }
 
-// drawEncoding draws an encoded message. Its fields come in any order and may repeat. Some are unknown, have the wrong wire type,
-// or are strings that are not UTF-8.
+// drawEncoding generates a random encoded message. Its fields come in any order and may repeat. Some fields are unknown, have the wrong
+// wire type, or hold strings that are not UTF-8.
 func drawEncoding(t *rapid.T, message protoreflect.MessageDescriptor, depth int) []byte {
 	var b []byte
 	rarely := func(label string) bool { return rapid.IntRange(0, 40).Draw(t, label) == 23 }
@@ -161,7 +161,7 @@ func TestNilAndInvalidMessagesEncodeLikePackageProto(t *testing.T) {
 	}
 }
 
-func TestAppendingToABorrowedKeyLeavesTheInputUnchanged(t *testing.T) {
+func TestAppendingToADecodedKeyDoesNotOverwriteTheInputBuffer(t *testing.T) {
 	t.Parallel()
 	encoded, err := Marshal(&flotillav1.PutRequest{Key: []byte("key"), Value: []byte("value")})
 	require.NoError(t, err)
@@ -172,7 +172,7 @@ func TestAppendingToABorrowedKeyLeavesTheInputUnchanged(t *testing.T) {
 	require.Equal(t, before, encoded)
 }
 
-func TestLargeMessagesAreEncodedInSlices(t *testing.T) {
+func TestLargeMessagesAreEncodedInChunks(t *testing.T) {
 	t.Parallel()
 	for _, keys := range []int{1, 10_000} {
 		page := &flotillav1.RangeResponse{Kvs: slices.Repeat([]*flotillav1.KeyValue{{Key: []byte("key"), Value: make([]byte, 100)}}, keys)}

@@ -63,7 +63,7 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
-// Split must recover the location and the folder name from an address that Folder returns.
+// The Folder method joins a backup location and a folder name into an address. The Split function must recover both from that address.
 func TestAddressesOfFolders(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{"backups", "/", ".", "s3://ships", "s3://ships/a/b?region=eu-west-1"} {

@@ -175,7 +175,7 @@ func FuzzFiles(f *testing.F) {
 	})
 }
 
-// memory is an in-memory Place.
+// memory is an in-memory backup location. It implements the Place interface.
 type memory map[string][]byte
 
 func (m memory) Write(_ context.Context, name string, data []byte) error {

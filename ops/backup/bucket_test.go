@@ -91,7 +91,7 @@ func refuse(w http.ResponseWriter, status int, code string) bool {
 	return true
 }
 
-// testPlace tests the Place contract.
+// testPlace checks that a backup location meets the contract of the Place interface.
 func testPlace(t *testing.T, place Place) {
 	t.Helper()
 	ctx := t.Context()
@@ -127,18 +127,18 @@ func testPlace(t *testing.T, place Place) {
 	require.ElementsMatch(t, []string{"acme.live.2", "acme.live.10"}, folders)
 }
 
-func TestDirImplementsPlace(t *testing.T) {
+func TestLocalDirectoryWorksAsABackupLocation(t *testing.T) {
 	t.Parallel()
 	testPlace(t, Dir(t.TempDir()))
 }
 
-func TestIntegrationS3ImplementsPlace(t *testing.T) {
+func TestIntegrationS3WorksAsABackupLocation(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	testPlace(t, openStore(t, nil))
 }
 
-// Transient errors are retried, and permanent errors suggest a fix.
+// Transient object store errors are retried. The message of a permanent error suggests a fix.
 func TestIntegrationObjectStoreErrors(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
@@ -242,8 +242,8 @@ func TestIntegrationUnresponsiveObjectStore(t *testing.T) {
 	require.ErrorIs(t, err, fs.ErrNotExist)
 }
 
-// Listing follows pagination.
-func TestIntegrationManyBackupsInPages(t *testing.T) {
+// Listing the backups in a bucket reads every page of the results.
+func TestIntegrationListingManyBackupsFollowsPagination(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	pages := 0
@@ -272,8 +272,8 @@ func TestIntegrationManyBackupsInPages(t *testing.T) {
 	require.Equal(t, 8, pages)
 }
 
-// Damage is detected with one list request per namespace, without reading files.
-func TestIntegrationDamageInStores(t *testing.T) {
+// Checking backups for damage takes one list request per namespace, and reads no files.
+func TestIntegrationCheckingBackupsForDamageNeedsOnlyAListRequest(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	ctx, lists, reads := t.Context(), 0, 0

@@ -23,7 +23,7 @@ func (answering) ListTenants(context.Context, *adminv1.ListTenantsRequest) (*adm
 }
 
 // A backup survives a stream reset by a proxy.
-func TestStreamResetsAreRetried(t *testing.T) {
+func TestBackupIsRetriedAfterAStreamReset(t *testing.T) {
 	t.Parallel()
 	_, admin := adminv1connect.NewAdminServiceHandler(answering{})
 	var resets atomic.Int32

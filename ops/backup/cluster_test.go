@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Transient errors are retried. A rejection, or a cluster that was never reachable, fails immediately.
+// Transient errors are retried. A call fails immediately if it is rejected, or if the cluster was never reachable.
 func TestTransientErrorsAreRetried(t *testing.T) {
 	t.Parallel()
 	refused := connect.NewError(connect.CodeFailedPrecondition, errors.New("refused"))
@@ -45,8 +45,8 @@ func TestTransientErrorsAreRetried(t *testing.T) {
 	}
 }
 
-// A call to a hung node times out quickly. Each retry has a longer timeout, so that a large part can still be read. Retries stop after
-// retryFor.
+// A call to a hung node times out quickly. Each retry has a longer timeout, so that a large part of a backup can still be read. Retries
+// stop once the duration retryFor has passed.
 func TestBackupsFailOverFromHungNodes(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {

@@ -21,7 +21,7 @@ func Seal(text []byte) []byte {
 	return file
 }
 
-// WithPart edits a manifest so that each of its parts has the size and checksum of the given data.
+// WithPart edits a manifest so that it records the size and checksum of the given data for every part file.
 func WithPart(text, part []byte) []byte {
 	var m Manifest
 	if json.Unmarshal(text, &m) != nil {
@@ -34,7 +34,8 @@ func WithPart(text, part []byte) []byte {
 	return text
 }
 
-// WritePacks writes a packed backup set with one tenant record and one namespace record, which may contain arbitrary bytes.
+// WritePacks writes a backup set in the packed format, which stores many records per file. The set has one tenant record and one
+// namespace record, which may contain arbitrary bytes.
 func WritePacks(ctx context.Context, place Place, tenant, namespace []byte) (*Found, error) {
 	w, err := (&Copier{Place: place}).beginSet(ctx, "", time.Now(), nil)
 	if err != nil {
@@ -54,10 +55,10 @@ func WritePacks(ctx context.Context, place Place, tenant, namespace []byte) (*Fo
 // SetClock sets the clock that dates backups.
 func (c *Copier) SetClock(now func() time.Time) { c.clock = now }
 
-// BucketOn returns a location in the given object storage.
+// BucketOn returns a backup location in the given object storage.
 func BucketOn(objects buckets.Objects) Place {
 	return &bucket{objects: objects, retryPolicy: retryPolicy{tries: 1, quiet: 1000 * time.Hour}}
 }
 
-// Attempt runs one round of Run.
+// Attempt runs one iteration of the Run method's loop.
 func (r *Runner) Attempt(ctx context.Context) error { return r.attempt(ctx) }

@@ -32,8 +32,8 @@ func writeBackup(t *testing.T, dir Dir) (folder string, err error) {
 	return w.Folder(), err
 }
 
-// Each sync of a backup fails in turn, or the process is killed just before it. The failure is reported, and every backup that
-// a later backup could use as its base survives a reboot (invariant F2).
+// The test makes each fsync of a backup fail in turn, or kills the process just before that fsync. The failure must be reported. If a
+// backup can still be chosen as the base of an incremental backup, it must survive a reboot (invariant F2).
 func TestFailedSyncIsNeverTrusted(t *testing.T) {
 	for _, killed := range []bool{false, true} {
 		for failing := 1; ; failing++ {
@@ -74,9 +74,9 @@ func TestFailedSyncIsNeverTrusted(t *testing.T) {
 	}
 }
 
-// Remove makes the deletion of the manifest durable before it deletes any part file (invariant F1). Otherwise a crash could leave a backup
-// that looks complete but lacks data.
-func TestRemoveSyncsBeforeItRemovesParts(t *testing.T) {
+// The Remove method makes the deletion of the manifest durable before it deletes any part file (invariant F1). Otherwise a crash could
+// leave a backup that looks complete but lacks data.
+func TestManifestDeletionIsSyncedBeforePartFilesAreDeleted(t *testing.T) {
 	dir := Dir(t.TempDir())
 	folder, err := writeBackup(t, dir)
 	require.NoError(t, err)
@@ -86,7 +86,7 @@ func TestRemoveSyncsBeforeItRemovesParts(t *testing.T) {
 	require.ElementsMatch(t, []string{"history-000001.zst", "part-000001.zst"}, left)
 }
 
-func TestDirectorySyncMayBeUnsupported(t *testing.T) {
+func TestBackupSucceedsIfDirectorySyncIsUnsupported(t *testing.T) {
 	useSync(t, func(file *os.File) error {
 		if info, err := file.Stat(); err != nil || !info.IsDir() {
 			return err

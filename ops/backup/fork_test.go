@@ -12,7 +12,7 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// outlined is a cluster that reports the extent of a namespace's history, and cannot restore.
+// outlined is a fake cluster that reports how far back a namespace's history goes. It does not support restores.
 type outlined struct{ fakeCluster }
 
 func (*outlined) ReadBackup(_ context.Context, req *adminv1.ReadBackupRequest) (*adminv1.ReadBackupResponse, error) {
@@ -26,8 +26,8 @@ func (*outlined) ReadBackup(_ context.Context, req *adminv1.ReadBackupRequest) (
 	return answer, nil
 }
 
-// A fork of compacted history fails before copying, and reports where the history starts.
-func TestForkOfCompactedHistoryFails(t *testing.T) {
+// Forking a namespace at a compacted point in its history fails before anything is copied. The error reports where the history starts.
+func TestForkingANamespaceAtACompactedPointFails(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		revision uint64

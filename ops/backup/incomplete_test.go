@@ -16,8 +16,9 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// inBothFormats runs a test on a fake clock, once with plain and once with packed backups. The test's clusters have the namespaces
-// acme/a and acme/b, which get their own folders and change all the time.
+// inBothFormats runs a test on a fake clock, once with plain backups and once with packed backups (many namespaces per file). The test's
+// clusters have the namespaces acme/a and acme/b. In both formats, these namespaces are backed up to their own folders, and they change
+// all the time.
 func inBothFormats(t *testing.T, test func(t *testing.T, newCluster func(id string) (*fakeCluster, backup.Cluster))) {
 	t.Helper()
 	for _, format := range []string{"plain", "packed"} {
@@ -39,13 +40,13 @@ func inBothFormats(t *testing.T, test func(t *testing.T, newCluster func(id stri
 	}
 }
 
-func TestBackupAgeIsThatOfTheOldestUnprotectedChange(t *testing.T) {
+func TestBackupAgeMetricTracksTheOldestChangeThatIsNotBackedUp(t *testing.T) {
 	t.Parallel()
 	inBothFormats(t, func(t *testing.T, newCluster func(string) (*fakeCluster, backup.Cluster)) {
 		t.Helper()
 		fake, cluster := newCluster("one")
 		place := newMemoryPlace()
-		// Each call starts a new runner, as a change of leader does.
+		// Each call starts a new backup runner, as happens after a change of leader.
 		run := func(d time.Duration, failing string) (ageMinutes, failures float64) {
 			fake.refuses = map[string][]error{failing: {connect.NewError(connect.CodeInternal, errors.New("broken"))}}
 			ctx, stop := context.WithTimeout(t.Context(), d)

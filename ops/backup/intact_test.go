@@ -22,7 +22,7 @@ func damages() map[string]func(path string, data []byte) error {
 	}
 }
 
-// damage applies do to the first history file of a backup.
+// damage applies the given function to the first history file of a backup.
 func damage(t *testing.T, dir backup.Dir, folder string, do func(string, []byte) error) {
 	t.Helper()
 	path := filepath.Join(string(dir), folder, "history-000001.zst")
@@ -82,8 +82,9 @@ func TestDamagedBackupIsNotUsedAsABase(t *testing.T) {
 	}
 }
 
-// If the backup of a namespace fails, the backup set must not fall back to an earlier backup that is damaged.
-func TestSetsDoNotReuseDamagedBackups(t *testing.T) {
+// If the backup of a namespace fails during a backup of many namespaces (a backup set), the set can refer to an earlier backup of that
+// namespace. It must not do so if the earlier backup is damaged.
+func TestBackupSetsDoNotReuseDamagedBackups(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := backup.Dir(t.TempDir())

@@ -35,7 +35,7 @@ func (c *idleTracker) WriteRestore(context.Context, *adminv1.WriteRestoreRequest
 	return &adminv1.WriteRestoreResponse{}, nil
 }
 
-// sleepy is a Place that takes five minutes per file.
+// sleepy is a backup location that takes five minutes per file.
 type sleepy struct{ Place }
 
 func (s sleepy) Read(ctx context.Context, name string) ([]byte, error) {
@@ -43,8 +43,9 @@ func (s sleepy) Read(ctx context.Context, name string) ([]byte, error) {
 	return s.Place.Read(ctx, name)
 }
 
-// While a file is slow to read or write, the copier keeps calling the cluster, so that the backup or restore does not expire there.
-func TestSlowStorageDoesNotExpireABackup(t *testing.T) {
+// While a backup file is slow to read or write, the backup client keeps calling the cluster. Otherwise the cluster would expire the
+// backup or restore in progress.
+func TestBackupDoesNotTimeOutWhileStorageIsSlow(t *testing.T) {
 	t.Parallel()
 	dir := Dir(t.TempDir())
 	folder := made(t, dir, "acme/live", noon, "")

@@ -24,7 +24,7 @@ import (
 type vault struct {
 	mu    sync.Mutex
 	until map[string]string // the retain-until date of each object, by path
-	// deaf makes the server accept locks without storing them.
+	// deaf, if set, makes the server accept object locks without storing them.
 	deaf bool
 }
 
@@ -96,7 +96,7 @@ func writeOne(t *testing.T, place Place, now time.Time, base string, meanwhile f
 	return w.Folder()
 }
 
-// A base backup stays locked, and is not pruned, for as long as any incremental backup that depends on it is locked.
+// A base backup keeps its S3 Object Lock, and is not pruned, for as long as any incremental backup that depends on it is locked.
 func TestIntegrationLockedBackups(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
@@ -162,7 +162,7 @@ func TestIntegrationLocationsWithoutObjectLockAreRejected(t *testing.T) {
 }
 
 // With the as_of parameter, a versioned bucket is read as it was at the given time, even if a backup was later deleted or overwritten.
-func TestIntegrationAsOfReadsOldObjectVersions(t *testing.T) {
+func TestIntegrationAsOfParameterSelectsOldObjectVersions(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	clock := gofakes3.FixedTimeSource(time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC))

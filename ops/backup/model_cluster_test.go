@@ -33,9 +33,10 @@ type modelCluster struct {
 	packed     bool
 	skew       time.Duration
 	namespaces map[string]*modelNamespace
-	// departed holds the names that have moved to the other cluster.
+	// departed holds the names of the namespaces that have moved to the other cluster.
 	departed map[string]bool
-	// changes lists the namespaces in the order in which they changed. The mark that MarkCluster returns is an index into this list.
+	// changes lists the namespaces in the order in which they changed. The backup checkpoint that MarkCluster returns is an index into
+	// this list.
 	changes []string
 }
 
@@ -44,7 +45,7 @@ type modelNamespace struct {
 	// history has a row for each write.
 	history       string
 	large, broken bool
-	// departing is set from the handover to the other cluster until the end of the move.
+	// departing is true from the time when the namespace is handed over to the other cluster until the move ends.
 	departing bool
 	// reader is the job that is backing up this namespace.
 	reader *job
@@ -69,7 +70,7 @@ type job struct {
 	on    *modelCluster
 	// skew is the offset of the job's clock from the true time.
 	skew time.Duration
-	// held lists the data that each namespace in the backup's scope has had since the job began.
+	// held lists, for each namespace that the job backs up, every state that its data has had since the job began.
 	held map[string][]string
 	// left holds the namespaces that moved to the other cluster after the job had listed them.
 	left map[string]bool
@@ -79,7 +80,7 @@ type job struct {
 	waiting      []turn
 	stalledUntil int
 	killed       bool
-	// check is set when the job has ended, and checks its outcome.
+	// check is a function that checks the job's outcome. It is set when the job has ended.
 	check func()
 }
 

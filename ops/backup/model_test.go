@@ -24,9 +24,9 @@ import (
 	"github.com/flotillakv/flotilla/ops/backup"
 )
 
-// Two clusters share a bucket. Their backups and prunes interleave call by call, stall and are killed, while namespaces change,
-// fail, move between the clusters and are deleted. As long as a backup is listed, it must restore each namespace to a state that
-// the namespace had during the backup, unless the backup has reported that namespace as failed.
+// Two clusters share a bucket. Their backup and prune jobs interleave call by call, and can stall or be killed. Meanwhile namespaces
+// change, fail, move between the clusters and are deleted. As long as a backup is listed, it must restore each namespace to a state that
+// the namespace had during the backup. Namespaces that the backup reported as failed are exempt.
 //
 // A seed determines the whole schedule. FLOTILLA_SEED is the first seed, and FLOTILLA_BACKUP_SEEDS the number of seeds.
 func TestBackupsRestoreWhatTheModelHeld(t *testing.T) {
@@ -63,7 +63,7 @@ type model struct {
 // modelBackup is a backup that a job has completed.
 type modelBackup struct {
 	job *job
-	// failed lists the members of the backup set that the job reported as missing or stale.
+	// failed lists the tenants and namespaces of the backup set that the job reported as missing or stale.
 	failed   []string
 	restored *restoreTarget
 }
@@ -125,7 +125,8 @@ func (m *model) stop(seed uint64) {
 	m.pass(time.Minute)
 }
 
-// advance lets one job make one call. It usually stays with the same job, so that a whole backup can fit between two calls of a prune.
+// advance lets one job make one call. It usually picks the same job again, so that a whole backup can run between two calls of a prune
+// job.
 func (m *model) advance() {
 	ready := slices.DeleteFunc(slices.Clone(m.jobs), func(j *job) bool { return len(j.waiting) == 0 || j.stalledUntil > m.step })
 	if len(ready) == 0 {
@@ -245,8 +246,8 @@ func (m *model) startJobs() {
 	}
 }
 
-// start runs a job, which backs up the namespaces whose names start with scope. run returns a function that checks the job's
-// outcome.
+// start runs a job, which backs up the namespaces whose names start with the scope argument. The run argument does the job's work, and
+// returns a function that checks the job's outcome.
 func (m *model) start(c *modelCluster, scope string, skew time.Duration, run func(*job, *backup.Copier) func()) {
 	m.started++
 	j := &job{model: m, on: c, skew: skew, held: make(map[string][]string), left: make(map[string]bool)}
@@ -279,7 +280,7 @@ func (m *model) startBackup(c *modelCluster, scope string, save func(*backup.Cop
 	})
 }
 
-// startAutomatic runs one round of a node's automatic backups, and checks its metrics.
+// startAutomatic runs one round of a node's automatic backups, and checks the backup metrics.
 func (m *model) startAutomatic(c *modelCluster, keep backup.Rules) {
 	m.start(c, "", c.skew, func(j *job, copier *backup.Copier) func() {
 		metrics := prometheus.NewRegistry()

@@ -9,7 +9,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-func TestMoveDoesNotRestoreRemovedRoles(t *testing.T) {
+func TestTenantMoveDetectsSSORolesThatOnlyTheOtherClusterHas(t *testing.T) {
 	t.Parallel()
 	with := func(secret string, roles ...*flotillav1.SSORole) access {
 		sso := &internalv1.SSORecord{ClientSecret: []byte(secret), Provider: &flotillav1.SSOProvider{Issuer: "https://id.example.com", Roles: roles}}

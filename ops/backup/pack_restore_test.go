@@ -61,7 +61,7 @@ func TestSmallTenantsAreRestoredInBatches(t *testing.T) {
 	}
 }
 
-// lossyBatchCluster installs a batch, but its response is lost.
+// lossyBatchCluster restores a batch of tenants, but its response is lost.
 type lossyBatchCluster struct {
 	*packedCluster
 	installed []*adminv1.TenantBackup
@@ -72,7 +72,7 @@ func (b *lossyBatchCluster) RestoreTenants(_ context.Context, req *adminv1.Resto
 	return nil, connect.NewError(connect.CodeInternal, errors.New("the response was lost"))
 }
 
-func TestNewAPIKeysSurviveALostResponse(t *testing.T) {
+func TestNewAPIKeysOfRestoredTenantsSurviveALostResponse(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
 	clear(p.records)

@@ -24,7 +24,8 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// packedCluster is a fake cluster that supports packed backups. It returns the test's records in small pages.
+// packedCluster is a fake cluster that supports packed backups, which store the records of many tenants and namespaces in shared pack
+// files. It returns the test's records in small pages.
 type packedCluster struct {
 	fakeCluster
 	records map[string]*adminv1.Packed
@@ -73,7 +74,8 @@ func (p *packedCluster) save(t *testing.T, c *backup.Copier) *backup.Found {
 	return set
 }
 
-// revisionIn returns the revision at which a backup set holds a namespace of the tenant acme, or 0 if the set lacks that namespace.
+// revisionIn returns the revision at which a backup set holds one of the namespaces of the tenant "acme". It returns 0 if the set lacks
+// that namespace.
 func revisionIn(t *testing.T, c *backup.Copier, set *backup.Found, namespace string) uint64 {
 	t.Helper()
 	found, err := c.Unpack(t.Context(), []backup.Found{*set}, "acme", namespace, time.Time{})
@@ -84,9 +86,9 @@ func revisionIn(t *testing.T, c *backup.Copier, set *backup.Found, namespace str
 	return found[0].Revision
 }
 
-// If a namespace is unreachable, the backup set uses its previous record, and the next set reads it again. A record of a
-// different namespace with the same name is never used.
-func TestUnreachedNamespaceIsReadAgain(t *testing.T) {
+// If a namespace is unreachable during a backup, the new backup set reuses that namespace's data from the previous backup. The next
+// backup reads the namespace again. Data from a different namespace with the same name is never reused.
+func TestUnreachableNamespaceIsReadAgainByTheNextBackup(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
 	p.set(&adminv1.Packed{Name: "acme/same", Source: "one/1", Revision: 5})
@@ -112,9 +114,9 @@ func TestUnreachedNamespaceIsReadAgain(t *testing.T) {
 	require.Empty(t, p.save(t, c).Base, "a full backup follows if too many namespaces are missing to list them")
 }
 
-// A full backup is taken once the incremental backups have outgrown their base. This decision works for encrypted backups without the
-// private key.
-func TestLargeIncrementsForceAFullPackedSet(t *testing.T) {
+// A full backup is taken once the incremental backups have grown larger than their base. For encrypted backups, this decision does not
+// require the private key.
+func TestFullBackupIsTakenWhenIncrementalsOutgrowTheirBase(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
 	identity, err := age.GenerateX25519Identity()
@@ -142,7 +144,7 @@ func TestLargeIncrementsForceAFullPackedSet(t *testing.T) {
 	require.Len(t, tenant.Members, 5)
 }
 
-func TestDamagedPackedSetIsNotSkipped(t *testing.T) {
+func TestDamageToTheNewestBackupIsReportedInsteadOfSkipped(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
 	p.set(&adminv1.Packed{Name: "acme/live", Revision: 5})
@@ -157,7 +159,7 @@ func TestDamagedPackedSetIsNotSkipped(t *testing.T) {
 }
 
 // Changing the encryption key forces a full backup, so that new backups depend neither on unencrypted data nor on a discarded key.
-func TestKeyChangeForcesAFullPackedSet(t *testing.T) {
+func TestChangingTheEncryptionKeyForcesAFullBackup(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
 	p.set(&adminv1.Packed{Name: "acme/small", Revision: 5})
@@ -181,9 +183,10 @@ func TestKeyChangeForcesAFullPackedSet(t *testing.T) {
 	}
 }
 
-// If a namespace fails during a full backup, the backup set reuses that namespace's old backup folder. It still reports the namespace as
-// missing, because earlier pack files may have newer data. A folder from a different namespace with the same name is never reused.
-func TestFullSetThatReusesAnOldBackupIsIncomplete(t *testing.T) {
+// If a namespace cannot be read during a full backup, the backup set reuses that namespace's old backup folder. The set still reports the
+// namespace as missing, because earlier pack files (files shared by many namespaces) may have newer data than that folder. A folder from
+// a different namespace with the same name is never reused.
+func TestFullBackupIsIncompleteIfItReusesAnOldNamespaceBackup(t *testing.T) {
 	t.Parallel()
 	for source, revision := range map[string]uint64{"one/1": 1, "one/2": 0} {
 		p, c := newPackedCarrier(t)
@@ -197,8 +200,9 @@ func TestFullSetThatReusesAnOldBackupIsIncomplete(t *testing.T) {
 	}
 }
 
-// Reading the newest record must not depend on older packs, because they may be damaged.
-func TestNewestRecordNeedsNoOlderPack(t *testing.T) {
+// Reading the newest version of a backed-up record must not depend on the pack files of older backups, because those files may be
+// damaged.
+func TestReadingTheNewestRecordDoesNotRequireOlderBackupFiles(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
 	p.set(&adminv1.Packed{Name: "acme/live", Revision: 5})
@@ -232,8 +236,8 @@ func FuzzPacks(f *testing.F) {
 	})
 }
 
-// While a shard is down, the last complete set is kept even if no newer set depends on it.
-func TestPruneKeepsTheLastCompleteSet(t *testing.T) {
+// While a shard is down, pruning keeps the last complete backup set, even if no newer set depends on it.
+func TestPruneKeepsTheLastCompleteBackupSet(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
 	p.set(&adminv1.Packed{Name: "acme/live", Source: "one/1", Revision: 5})
@@ -247,9 +251,9 @@ func TestPruneKeepsTheLastCompleteSet(t *testing.T) {
 	require.Equal(t, []string{"the last that lacks nothing"}, plan[0].Keep)
 }
 
-// If the backup of a large namespace fails, the set keeps the namespace's newest earlier backup. The same applies if the
-// namespace moves to another cluster during the backup.
-func TestFailedLargeNamespaceKeepsItsNewestCopy(t *testing.T) {
+// If the backup of a large namespace fails, the backup set keeps the namespace's newest earlier backup. The same applies if the namespace
+// moves to another cluster during the backup.
+func TestLargeNamespaceKeepsItsPreviousBackupIfANewBackupFails(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
 	_, err := c.Save(t.Context(), "acme", "live", nil) // at revision 1
@@ -270,7 +274,7 @@ func TestFailedLargeNamespaceKeepsItsNewestCopy(t *testing.T) {
 	require.Zero(t, revisionIn(t, c, set, "live"))
 }
 
-// countedPlace counts how often packs are read.
+// countedPlace is a backup location that counts how often pack files are read.
 type countedPlace struct {
 	backup.Place
 	reads atomic.Int64
@@ -283,8 +287,8 @@ func (p *countedPlace) Read(ctx context.Context, name string) ([]byte, error) {
 	return p.Place.Read(ctx, name)
 }
 
-// Each pack is read once, even in a long chain in which every set changes every tenant.
-func TestRestoreReadsEachPackOnce(t *testing.T) {
+// A restore reads each pack file once, even in a long chain of incremental backups in which every tenant changes each time.
+func TestRestoreReadsEachPackFileOnce(t *testing.T) {
 	t.Parallel()
 	const sets = 60
 	p, c := newPackedCarrier(t)

@@ -66,7 +66,7 @@ type unclaimable struct{ Dir }
 
 func (unclaimable) Claim(context.Context, string) (bool, error) { return false, syscall.EIO }
 
-// ready is a cluster that only begins and ends backups.
+// ready is a fake cluster that supports only the calls that begin and end a backup.
 type ready struct{ Cluster }
 
 func (ready) BeginBackup(context.Context, *adminv1.BeginBackupRequest) (*adminv1.BeginBackupResponse, error) {

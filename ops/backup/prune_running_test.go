@@ -32,7 +32,7 @@ func (p *pausedPlace) Write(ctx context.Context, name string, data []byte) error
 	return p.Place.Write(ctx, name, data)
 }
 
-// saveInSteps takes a cluster backup. Before each write, it pauses the backup and calls between.
+// saveInSteps takes a cluster backup. Before each write, it pauses the backup and calls the given function.
 func saveInSteps(ctx context.Context, c backup.Copier, between func(next string)) (err error) {
 	paused := &pausedPlace{Place: c.Place}
 	c.Place = paused
@@ -62,7 +62,7 @@ func pruneToLast(t *testing.T, place backup.Place) (confirm func()) {
 	return func() { require.NoError(t, backup.Prune(t.Context(), place, plan, func(uint64, uint64, string) {})) }
 }
 
-func TestBackupFailsIfAMemberIsDeletedMeanwhile(t *testing.T) {
+func TestClusterBackupFailsIfPartOfItIsDeletedWhileItRuns(t *testing.T) {
 	t.Parallel()
 	inBothFormats(t, func(t *testing.T, newCluster func(string) (*fakeCluster, backup.Cluster)) {
 		t.Helper()
@@ -87,7 +87,7 @@ func TestBackupFailsIfAMemberIsDeletedMeanwhile(t *testing.T) {
 	})
 }
 
-func TestDeletedLargeNamespaceIsPrunedWithItsSets(t *testing.T) {
+func TestBackupsOfADeletedLargeNamespaceArePrunedWithTheirBackupSets(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p, c := newPackedCarrier(t)
@@ -117,8 +117,9 @@ func TestDeletedLargeNamespaceIsPrunedWithItsSets(t *testing.T) {
 	})
 }
 
-// Version 0.4.0 did not set ForPackedSet in the manifests of a packed set's members. Their folders must still be pruned.
-func TestUnmarkedFolderOfADeletedNamespaceIsPruned(t *testing.T) {
+// A packed backup set stores small namespaces in shared files, and each large namespace in its own folder. Version 0.4.0 did not set the
+// ForPackedSet field in the manifests of those folders. The folders must still be pruned.
+func TestDeletedNamespaceIsPrunedFromBackupsTakenByAnOlderVersion(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p, c := newPackedCarrier(t)

@@ -18,7 +18,8 @@ import (
 // noon is the time of the newest test backup, on a Sunday.
 var noon = time.Date(2026, 12, 20, 12, 0, 0, 0, time.UTC)
 
-// made writes a backup that is dated at the given time, with an optional base and members. It returns the backup's folder.
+// made writes a backup that is dated at the given time, and returns its folder. The backup can have a base backup and, if it is a backup
+// set, member backups.
 func made(t *testing.T, place Dir, name string, at time.Time, base string, members ...string) string {
 	t.Helper()
 	tenant, namespace, _ := strings.Cut(name, "/")
@@ -34,7 +35,7 @@ func made(t *testing.T, place Dir, name string, at time.Time, base string, membe
 	return w.Folder()
 }
 
-// kept returns the backups that the rules keep, with the reasons.
+// kept returns the backups that the retention rules keep, with the reasons.
 func kept(t *testing.T, place Place, rules Rules) map[string]string {
 	t.Helper()
 	plan, err := PlanPrune(t.Context(), place, rules, noon.Add(time.Hour))
@@ -48,7 +49,7 @@ func kept(t *testing.T, place Place, rules Rules) map[string]string {
 	return list
 }
 
-func TestRulesKeepBackups(t *testing.T) {
+func TestRetentionRulesSelectTheBackupsToKeep(t *testing.T) {
 	t.Parallel()
 	place := Dir(t.TempDir())
 	for i := range 50 { // two per day, at noon and at midnight
@@ -83,7 +84,7 @@ func TestRulesKeepBackups(t *testing.T) {
 	}
 }
 
-// Pruning keeps dependencies and ignores unrelated folders.
+// Pruning keeps the backups that a kept backup depends on, and ignores unrelated folders.
 func TestPruneKeepsDependencies(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -130,7 +131,7 @@ func TestPruneKeepsDependencies(t *testing.T) {
 	require.ErrorContains(t, err, "use a newer flotilla")
 }
 
-// failing is a Place that fails after a number of removals.
+// failing is a backup location that fails after a given number of removals.
 type failing struct {
 	Dir
 	left int
@@ -138,7 +139,7 @@ type failing struct {
 
 var errFailing = errors.New("the disk is gone")
 
-// An interrupted prune leaves no backup without its dependencies.
+// If pruning is interrupted, every remaining backup still has the backups that it depends on.
 func TestInterruptedPruneKeepsDependencies(t *testing.T) {
 	t.Parallel()
 	for left := range 7 {
@@ -172,7 +173,7 @@ func TestInterruptedPruneKeepsDependencies(t *testing.T) {
 	}
 }
 
-func TestPruneDeletesAMisdatedIncrementBeforeItsBase(t *testing.T) {
+func TestPruningDeletesAnIncrementalBackupBeforeItsBaseRegardlessOfDates(t *testing.T) {
 	t.Parallel()
 	place := &failing{Dir: Dir(t.TempDir()), left: 1}
 	base := made(t, place.Dir, "acme/live", noon.Add(-time.Hour), "")

@@ -11,7 +11,7 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-func TestRates(t *testing.T) {
+func TestBackupRateLimitsAreParsed(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]Rate{
 		"20MB/s": 20e6, "20M": 20e6, " 20 mb": 20e6, "20MiB": 20 << 20, "1.5GB/s": 1.5e9, "1tbps": 1e12, "500k": 500e3, "2000000": 2e6,

@@ -21,9 +21,9 @@ import (
 // recordsCluster is a fakeCluster with an audit log and master keys.
 type recordsCluster struct {
 	*fakeCluster
-	// old simulates an older cluster that cannot back up these records.
+	// old simulates an older cluster that cannot back up its audit log and master keys.
 	old bool
-	// log holds the audit records, in parts. The mark from which an incremental backup continues is the number of parts.
+	// log holds the audit records, in parts. An incremental backup uses the number of parts as the position from which to continue.
 	log          [][]byte
 	askedSecrets bool
 
@@ -90,7 +90,7 @@ func saveCluster(t *testing.T, c *backup.Copier) *backup.Found {
 	return set
 }
 
-func TestRecordsAreChainedPrunedVerifiedAndResumed(t *testing.T) {
+func TestAuditLogIsBackedUpIncrementallyAndRestored(t *testing.T) {
 	t.Parallel()
 	ctx, place, from := t.Context(), backup.Dir(t.TempDir()), newRecordsCluster("old")
 	saving := &backup.Copier{Cluster: from, Place: place}
@@ -158,7 +158,7 @@ func TestSecretsAreRequestedOnlyForAnEncryptedBackup(t *testing.T) {
 	require.ErrorIs(t, err, backup.ErrNoKey)
 }
 
-func TestBackupWithoutRecordsSaysWhatIsMissing(t *testing.T) {
+func TestRestoreReportsDataMissingFromTheBackupOfAnOlderCluster(t *testing.T) {
 	t.Parallel()
 	from, place := newRecordsCluster("old"), backup.Dir(t.TempDir())
 	from.old = true

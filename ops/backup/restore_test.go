@@ -20,8 +20,8 @@ func link(t *testing.T, place backup.Place, at int64, end backup.End) *backup.Fo
 	return &backup.Found{Folder: w.Folder(), Manifest: m}
 }
 
-// A missing or replaced base is reported by name.
-func TestBrokenChainsAreReported(t *testing.T) {
+// If the base of an incremental backup is missing or was replaced, the error names that base.
+func TestBrokenChainsOfIncrementalBackupsAreReported(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
 	first := link(t, dir, 100, backup.End{Revision: 5, Source: "here/7"})
@@ -51,8 +51,8 @@ func TestBrokenChainsAreReported(t *testing.T) {
 	require.Nil(t, backup.Latest(t.Context(), dir, list, "acme", "live"), "the chain's full backup is missing")
 }
 
-// A point-in-time restore looks up its revision in the backups' Moments, which map times to revisions.
-func TestTimesBetweenBackupsResolveToRevisions(t *testing.T) {
+// A point-in-time restore looks up its revision in the backups' Moments field, which maps times to revisions.
+func TestTimeBetweenTwoBackupsIsResolvedToARevision(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
 	for _, end := range []struct {

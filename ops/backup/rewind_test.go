@@ -25,9 +25,9 @@ func (*echoingCluster) SendNamespace(context.Context, *adminv1.SendNamespaceRequ
 	return &adminv1.SendNamespaceResponse{}, nil
 }
 
-// A rewind ignores the backups of another cluster, and those of a deleted tenant with the same name, unless the user selects them
-// explicitly.
-func TestRewindUsesOnlyItsOwnBackups(t *testing.T) {
+// A rewind (an in-place restore to an earlier time) ignores the backups of another cluster, and those of a deleted tenant with the same
+// name, unless the user selects them explicitly.
+func TestRewindUsesOnlyBackupsOfTheSameClusterAndTenant(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
 	earlier := *link(t, dir, 100, backup.End{Source: "here/7", State: []byte("the earlier tenant's")})
@@ -44,9 +44,9 @@ func TestRewindUsesOnlyItsOwnBackups(t *testing.T) {
 	}
 }
 
-// If the requested time is before a backup's first recorded Moment, a rewind must not assume that nothing had been written by
-// then.
-func TestTimeBeforeFirstMoment(t *testing.T) {
+// A backup records which revision was current at various times. If a point-in-time restore asks for a time before the first recorded
+// time, it must not assume that no keys had changed by then.
+func TestRestoreDetectsATimeForWhichTheBackupHasNoRevision(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
 	list := []backup.Found{
@@ -61,7 +61,8 @@ func TestTimeBeforeFirstMoment(t *testing.T) {
 	}
 }
 
-// rewoundCluster is a fake cluster whose namespace was rewound by three minutes at Unix time 1000.
+// rewoundCluster is a fake cluster. At Unix time 1000, its namespace was rewound (restored in place) to its state of three minutes
+// earlier.
 type rewoundCluster struct{ fakeCluster }
 
 func (*rewoundCluster) SendNamespace(context.Context, *adminv1.SendNamespaceRequest) (*adminv1.SendNamespaceResponse, error) {
@@ -72,7 +73,7 @@ func (*rewoundCluster) BeginBackup(context.Context, *adminv1.BeginBackupRequest)
 	return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New("it rewinds"))
 }
 
-func TestRelativeRewindCountsAsARetryOnlyIfItTargetsATimeBeforeTheLastRewind(t *testing.T) {
+func TestRetriedRewindCommandDoesNotRewindTheNamespaceAgain(t *testing.T) {
 	t.Parallel()
 	c := &backup.Copier{Cluster: &rewoundCluster{}}
 	done, err := c.Rewind(t.Context(), backup.Rewind{At: time.Unix(999, 0), Ago: 3 * time.Minute})

@@ -18,7 +18,7 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// deserted is a fake cluster without tenants. Backups of it fail while refuses is set.
+// deserted is a fake cluster without tenants. Backups of it fail while its refuses field is set.
 type deserted struct {
 	backup.Cluster
 	id      string
@@ -50,7 +50,8 @@ func figures(t *testing.T, metrics prometheus.Gatherer) map[string]float64 {
 	return found
 }
 
-// Only the leader takes backups. A new runner continues the schedule from the last existing backup, and retries failures with backoff.
+// Only the leader takes backups. A new backup scheduler (a Runner) continues the schedule from the last existing backup, and retries
+// failures with backoff.
 func TestRunnerBacksUpOnSchedule(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
@@ -111,8 +112,8 @@ func TestRunnerBacksUpOnSchedule(t *testing.T) {
 	})
 }
 
-// Backups from other clusters neither affect the schedule nor get pruned.
-func TestRunnerLeavesOtherClustersAlone(t *testing.T) {
+// Backups from other clusters do not affect the backup schedule, and are never pruned.
+func TestRunnerIgnoresBackupsOfOtherClusters(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
 	synctest.Test(t, func(t *testing.T) {

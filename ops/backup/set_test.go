@@ -26,15 +26,17 @@ type fakeCluster struct {
 	backup.Cluster
 	id      string
 	tenants map[string][]string
-	// refuses holds the error for each attempt to back up a namespace. The last error repeats.
+	// refuses maps a namespace to a list of errors. Each attempt to back up the namespace returns the next error, and the last error
+	// repeats.
 	refuses map[string][]error
 	// large names the namespace that has 1 MiB of history. The value "all" selects every namespace.
 	large string
 	// created is the creation time of all tenants.
 	created time.Time
-	// there lists the namespaces that an earlier run restored.
+	// there (meaning "already there") lists the namespaces that an earlier run restored.
 	there []string
-	// version is the tenants' current state, and restoring is the state that acme is being restored to.
+	// version stands for the current state of every tenant. The field named restoring holds the state that the tenant "acme" is being
+	// restored to.
 	version, restoring string
 
 	mu       sync.Mutex
@@ -127,7 +129,7 @@ func membersOf(b *backup.Found) (names []string) {
 }
 
 // A tenant or cluster backup waits for namespaces that are moving, omits deleted namespaces, and reports failures by name.
-func TestSetsWaitForNamespaces(t *testing.T) {
+func TestBackupWaitsForNamespacesThatAreBeingMoved(t *testing.T) {
 	t.Parallel()
 	moves := connect.NewError(connect.CodeFailedPrecondition, errors.New("it is moving to shard 7"))
 	gone := connect.NewError(connect.CodeNotFound, errors.New("the namespace does not exist"))
@@ -182,7 +184,7 @@ func TestSetsWaitForNamespaces(t *testing.T) {
 
 // If a namespace has no quorum, it is reported as missing and the other namespaces are backed up. A permission error fails the whole
 // backup.
-func TestSetsReportMissingNamespaces(t *testing.T) {
+func TestBackupReportsUnavailableNamespacesAsMissing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeCluster{
@@ -206,7 +208,7 @@ func TestSetsReportMissingNamespaces(t *testing.T) {
 
 // An interrupted restore resumes from the backup set that it started with, even if newer sets exist. While a tenant is being restored,
 // incremental cluster backups reuse that tenant's previous backup.
-func TestRestoreResumesFromItsSet(t *testing.T) {
+func TestInterruptedRestoreResumesFromTheSameBackupSet(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	f := &fakeCluster{tenants: map[string][]string{"acme": {"live"}, "beta": {"default"}}, version: " 1"}
@@ -237,7 +239,7 @@ func TestRestoreResumesFromItsSet(t *testing.T) {
 	require.ErrorContains(t, err, "acme: it is being restored from another backup", "an explicitly selected set is not replaced with another")
 }
 
-// slow is a Place that takes a second to write each large file, and records the highest number of concurrent large writes.
+// slow is a backup location that takes a second to write each large file, and records the highest number of concurrent large writes.
 type slow struct {
 	backup.Dir
 	writing, most atomic.Int64
@@ -255,7 +257,7 @@ func (s *slow) Write(ctx context.Context, name string, data []byte) error {
 }
 
 // At most two large namespaces are backed up at a time, to limit memory use.
-func TestLargeNamespaceConcurrencyIsLimited(t *testing.T) {
+func TestAtMostTwoLargeNamespacesAreBackedUpAtATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		place := &slow{Dir: backup.Dir(t.TempDir())}
@@ -268,7 +270,7 @@ func TestLargeNamespaceConcurrencyIsLimited(t *testing.T) {
 }
 
 // Only large namespaces are backed up incrementally.
-func TestIncrementalSets(t *testing.T) {
+func TestBackupSetsAreIncrementalOnlyForLargeNamespaces(t *testing.T) {
 	t.Parallel()
 	f := &fakeCluster{tenants: map[string][]string{"acme": {"live", "test"}}, large: "acme/live"}
 	c := &backup.Copier{Cluster: f, Place: backup.Dir(t.TempDir())}
@@ -285,7 +287,7 @@ func TestIncrementalSets(t *testing.T) {
 
 // A cluster never uses another cluster's backup as a base. If several clusters share a location, NewestSet returns an error, because the
 // newest backup may be from a new, empty cluster.
-func TestClustersShareABackupLocation(t *testing.T) {
+func TestSeveralClustersCanShareABackupLocation(t *testing.T) {
 	t.Parallel()
 	ctx, place := t.Context(), backup.Dir(t.TempDir())
 	tenants := map[string][]string{"acme": {"live"}}
@@ -325,8 +327,9 @@ func TestClustersShareABackupLocation(t *testing.T) {
 	}
 }
 
-// A restore skips existing namespaces, and reports missing members before it starts. Catalog data is encrypted.
-func TestSetsAreRestored(t *testing.T) {
+// A restore skips existing namespaces. Before it starts, it reports any backups that are missing from the backup set. Catalog data is
+// encrypted.
+func TestBackupSetsAreRestored(t *testing.T) {
 	t.Parallel()
 	f := &fakeCluster{tenants: map[string][]string{"acme": {"live", "test"}, "beta": {"default"}}, there: []string{"test"}}
 	key, err := age.GenerateX25519Identity()

@@ -35,8 +35,8 @@ func use(ctx context.Context, address string) error {
 	return errors.Join(err, read, listed, place.Remove(ctx, folder))
 }
 
-// Any address either works or returns an error, without crashing.
-func TestIntegrationNoAddressCausesACrash(t *testing.T) {
+// Any backup location address either works or returns an error, without crashing.
+func TestIntegrationBackupAddressesNeverCauseACrash(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	server := startStore(t, nil)
@@ -156,7 +156,7 @@ func TestIntegrationNoAddressCausesACrash(t *testing.T) {
 }
 
 // Large files are uploaded in a single request, because an interrupted multipart upload would leave its parts in the bucket.
-func TestIntegrationLargeFilesAreOneRequest(t *testing.T) {
+func TestIntegrationLargeFilesAreUploadedInOneRequest(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	var writes []string

@@ -142,8 +142,8 @@ func (s *shelf) serveAzure(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// GCS and Azure meet the Place contract, and report a missing bucket.
-func TestIntegrationGCSAndAzureImplementPlace(t *testing.T) {
+// GCS and Azure meet the contract of Place, the interface for backup locations, and report a missing bucket.
+func TestIntegrationGCSAndAzureImplementThePlaceInterface(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	for name, tt := range map[string]struct {

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/internal/yield"
 )
 
-func TestPartsAroundBlockBoundariesAreCompressedWhole(t *testing.T) {
+func TestCompressionRoundTripsForPartSizesAroundBlockBoundaries(t *testing.T) {
 	t.Parallel()
 	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1))
 	require.NoError(t, err)

@@ -17,7 +17,7 @@ import (
 
 // The clock temporarily jumps a year ahead, so one backup is dated in the future. This must neither cause the other backups to be pruned
 // nor delay later backups.
-func TestFutureBackupNeitherPrunesNorPostponesOthers(t *testing.T) {
+func TestFutureDatedBackupDoesNotDisruptSchedulingOrPruning(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
 	synctest.Test(t, func(t *testing.T) {
@@ -46,9 +46,9 @@ func TestFutureBackupNeitherPrunesNorPostponesOthers(t *testing.T) {
 	})
 }
 
-// If a node's clock is behind, the last backup appears to be in the future. The node must not build on the previous backup
-// instead, because a prune may already be deleting it.
-func TestSlowClockNeitherReusesOldBackupsNorLosesNewOnes(t *testing.T) {
+// If a node's clock is behind, the newest backup appears to be in the future. The node must not fall back to an older backup as the base
+// of an incremental backup, because pruning may already be deleting that older backup.
+func TestNodeWithASlowClockStartsANewBackupChain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p, c := newPackedCarrier(t)

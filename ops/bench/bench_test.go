@@ -50,7 +50,7 @@ func measure(t *testing.T, cfg Config, answer func(n int) (time.Duration, error)
 	return result
 }
 
-func TestStallCountsForEveryDelayedOperation(t *testing.T) {
+func TestStallAddsToTheLatencyOfEveryDelayedOperation(t *testing.T) {
 	t.Parallel()
 	stall := func(n int) (time.Duration, error) {
 		if n == 1 {

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestMain puts the test binary in PATH as a stand-in for the bucket helper.
+// TestMain puts the test binary in PATH as a stand-in for flotilla-buckets, the helper binary that accesses object storage.
 func TestMain(m *testing.M) {
 	if filepath.Base(os.Args[0]) == ProgramName {
 		caller, err := Caller()
@@ -74,7 +74,7 @@ func openPretended(t *testing.T) (objects Objects, pid func() int) {
 	}
 }
 
-func TestHelperIsRestartedAfterACrash(t *testing.T) {
+func TestHelperProcessIsRestartedAfterACrash(t *testing.T) {
 	t.Parallel()
 	objects, pid := openPretended(t)
 	first := pid()
@@ -86,7 +86,7 @@ func TestHelperIsRestartedAfterACrash(t *testing.T) {
 	require.NotEqual(t, first, pid())
 }
 
-func TestHelperExitsWhenItsConnectionCloses(t *testing.T) {
+func TestHelperProcessExitsWhenItsConnectionCloses(t *testing.T) {
 	t.Parallel()
 	objects, pid := openPretended(t)
 	running := pid()
@@ -99,7 +99,7 @@ func TestHelperExitsWhenItsConnectionCloses(t *testing.T) {
 	require.NotEqual(t, running, pid())
 }
 
-func TestErrorsAndObjectNamesReachTheCaller(t *testing.T) {
+func TestErrorsAndObjectNamesPassThroughTheHelperProcessIntact(t *testing.T) {
 	t.Parallel()
 	objects, pid := openPretended(t)
 	first, told := pid(), 0
@@ -121,7 +121,7 @@ func TestErrorsAndObjectNamesReachTheCaller(t *testing.T) {
 	require.ErrorContains(t, err, "have different versions")
 }
 
-func TestSourcesThatOtherUsersCanChangeAreNotBuilt(t *testing.T) {
+func TestHelperIsNotBuiltFromSourcesThatOtherUsersCanChange(t *testing.T) {
 	t.Parallel()
 	root := filepath.Join(t.TempDir(), "clone")
 	require.ErrorContains(t, checkSources(root), "source code is not on this machine")
@@ -138,7 +138,7 @@ func TestSourcesThatOtherUsersCanChangeAreNotBuilt(t *testing.T) {
 	}
 }
 
-func TestMissingProgramIsExplained(t *testing.T) {
+func TestErrorExplainsAMissingHelperBinary(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
 	_, err := Open(t.Context(), &url.URL{Scheme: SchemeS3, Host: "ships"})
 	require.ErrorContains(t, err, "requires flotilla-buckets next to flotilla or in PATH")

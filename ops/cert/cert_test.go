@@ -148,7 +148,7 @@ func TestFilesWithAByteOrderMark(t *testing.T) {
 	require.NoError(t, err)
 }
 
-func TestNodesAreListed(t *testing.T) {
+func TestNodesInACertificateDirectoryAreListed(t *testing.T) {
 	t.Parallel()
 	a, dir := newAuthority(t)
 	for _, name := range []string{"n2", "n1"} {
@@ -164,7 +164,7 @@ func TestNodesAreListed(t *testing.T) {
 	require.ErrorIs(t, err, fs.ErrNotExist)
 }
 
-func TestWrongRequestsAreRejected(t *testing.T) {
+func TestInvalidCertificateRequestsAreRejected(t *testing.T) {
 	t.Parallel()
 	a, dir := newAuthority(t)
 	for _, name := range []string{"", "../n1", "a/b", "n 1", "-n"} {

@@ -47,7 +47,7 @@ func TestWrongURLSchemeGivesOneHint(t *testing.T) {
 	}
 }
 
-// Output cannot control a terminal or reorder the displayed text.
+// A command's output must not contain characters that control the terminal or reorder the displayed text.
 func TestOutputCannotControlATerminal(t *testing.T) {
 	t.Parallel()
 	const wild = "a\x1b[31m\u009b2J\u202eb\x7f"

@@ -29,7 +29,7 @@ func TestProgressBarIsDelayed(t *testing.T) {
 	})
 }
 
-// Prune prints its plan, and then applies it.
+// The prune command prints which backups it will delete, and then deletes them.
 func TestPrune(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -59,7 +59,7 @@ func TestPrune(t *testing.T) {
 
 // If several clusters share a backup location, a restore must not default to the latest backup, which may belong to a new,
 // empty cluster.
-func TestRestoreDoesNotChooseACluster(t *testing.T) {
+func TestRestoreDoesNotGuessBetweenBackupsOfSeveralClusters(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for i, cluster := range []string{"old", "new"} {

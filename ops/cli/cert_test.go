@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestCertificatesAreMadeAndRenewed(t *testing.T) {
+func TestCertificatesAreCreatedAndRenewed(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "certs")
 	cert := func(line ...string) (code int, out, errOut string) {
@@ -52,7 +52,7 @@ func TestCertificatesAreMadeAndRenewed(t *testing.T) {
 	require.Equal(t, os.FileMode(0o600), info.Mode().Perm())
 }
 
-func TestOneCommandRenewsAllNodes(t *testing.T) {
+func TestOneCommandRenewsTheCertificatesOfAllNodes(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	cert := func(want int, line ...string) (out, errOut string) {

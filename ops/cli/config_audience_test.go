@@ -12,10 +12,11 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// olderConfigs is a cluster below feature level 10, in which version 2 of a document is rolled out to 10 %.
+// olderConfigs is a fake cluster below feature level 10. It is rolling out version 2 of a configuration document to 10% of the clients.
 type olderConfigs struct {
 	flotillav1connect.UnimplementedConfigServiceHandler
-	// held simulates an upgraded node in a cluster whose upgrade is not finalized yet. If it is false, the node behaves like version 0.2.0.
+	// held, if true, simulates an upgraded node in a cluster whose upgrade is not finalized yet. If it is false, the node behaves like
+	// version 0.2.0.
 	held       bool
 	unreadable bool
 
@@ -53,7 +54,7 @@ func (c *olderConfigs) RollbackConfig(context.Context, *flotillav1.RollbackConfi
 	return &flotillav1.RollbackConfigResponse{Version: 3}, nil
 }
 
-func TestOlderClustersKeepTheAudienceOfARollout(t *testing.T) {
+func TestOnAnOlderClusterAReplacedRolloutKeepsItsPercentage(t *testing.T) {
 	t.Parallel()
 	for _, command := range []string{"publish app - --type application/yaml", "rollback app 1"} {
 		for _, configs := range []*olderConfigs{{}, {held: true}, {unreadable: true}, {held: true, unreadable: true}} {

@@ -26,7 +26,7 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == child.SupervisorCommand {
 		os.Exit(Main(context.Background(), System(), os.Args[1:]))
 	}
-	// Commands would warn about these test environment variables.
+	// Unset the environment variables of the test suite, because CLI commands would warn about them.
 	for _, name := range []string{"FLOTILLA_PROGRAM", "FLOTILLA_SEED", "FLOTILLA_INTEGRATION", "FLOTILLA_REAL_PROCESSES", "FLOTILLA_COVERAGE"} {
 		_ = os.Unsetenv(name)
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// contendedIssuer has one issuer, to which someone else adds a rule immediately after the first read.
+// contendedIssuer is a fake server with one OIDC issuer, to which someone else adds a rule immediately after the first read.
 type contendedIssuer struct {
 	flotillav1connect.UnimplementedTenantServiceHandler
 
@@ -58,7 +58,7 @@ func (c *contendedIssuer) subjects() (subjects []string) {
 	return subjects
 }
 
-func TestIssuerEditsKeepConcurrentChanges(t *testing.T) {
+func TestEditingAnOIDCIssuerKeepsConcurrentChanges(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		args []string

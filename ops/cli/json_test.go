@@ -23,8 +23,8 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// Each case in testdata/json has a command line, in which "~" is a space, and the server's responses in text format.
-// "run" adds -o json. The output must match exactly, because scripts parse it.
+// Each case in testdata/json has a command line, in which "~" stands for a space, and the server's responses in protobuf text format. The
+// "run" directive adds -o json to the command line. The output must match exactly, because scripts parse it.
 func TestJSONOutput(t *testing.T) {
 	t.Parallel()
 	datadriven.RunTest(t, "testdata/json", func(t *testing.T, d *datadriven.TestData) string {
@@ -47,10 +47,11 @@ func TestJSONOutput(t *testing.T) {
 	})
 }
 
-// answers maps message types to responses. Missing types get an empty response.
+// answers maps protobuf message types to the responses that the fake server returns. A type that is not in the map gets an empty
+// response.
 type answers map[protoreflect.FullName]proto.Message
 
-// serveAnswers starts a server that returns the fixed responses in text.
+// serveAnswers starts a server that returns fixed responses, which are given in protobuf text format.
 func serveAnswers(t *testing.T, text string) string {
 	t.Helper()
 	said := make(answers)

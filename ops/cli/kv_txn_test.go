@@ -68,7 +68,7 @@ func TestTxnConditionsAreParsed(t *testing.T) {
 	}
 }
 
-// requireTxn checks that `kv txn` with these flags sends the same request as the SDK does for want.
+// requireTxn checks that `kv txn` with the given flags sends the same request as the SDK does for the given transaction.
 func requireTxn(t *testing.T, want flotilla.Txn, flags ...string) {
 	t.Helper()
 	requests := make(chan *flotillav1.TxnRequest, 2)

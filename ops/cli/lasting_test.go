@@ -43,7 +43,7 @@ type moodyServer struct {
 	url       string
 	mood      atomic.Int32
 	leaseGone atomic.Bool
-	// resumed gets one line for each rejected KeepAlive call.
+	// resumed is a transcript that gets one line for each rejected KeepAlive call.
 	resumed transcript
 }
 
@@ -175,7 +175,7 @@ func TestLongRunningCommandsReportOutages(t *testing.T) {
 }
 
 // `service register` starts its child command even while the registration is still being retried.
-func TestRegisterWaitsForTheServer(t *testing.T) {
+func TestServiceRegistrationIsRetriedUntilTheServerAcceptsIt(t *testing.T) {
 	t.Parallel()
 	s := newMoodyServer(t, suspends)
 	const line = "service register web --address localhost --port 80"
@@ -195,8 +195,8 @@ func TestRegisterWaitsForTheServer(t *testing.T) {
 	require.Equal(t, exit.NotAllowed, <-s.begin(t, line).code, "a permanent error stops the command")
 }
 
-// Keep-alive stops only when the server reports that the lease is gone.
-func TestKeepAliveOutlastsTheTTL(t *testing.T) {
+// `lease keep-alive` stops only when the server reports that the lease is gone.
+func TestKeepAliveKeepsRetryingAfterTheTTLHasPassed(t *testing.T) {
 	t.Parallel()
 	s := newMoodyServer(t, serves)
 	r := s.begin(t, "lease keep-alive 7")
@@ -213,7 +213,7 @@ func TestKeepAliveOutlastsTheTTL(t *testing.T) {
 }
 
 // `queue stats --watch` exits if its first call is rejected, but retries if a later call is rejected.
-func TestStatsWatchSurvivesARejection(t *testing.T) {
+func TestWatchingQueueStatsContinuesAfterARejectedCall(t *testing.T) {
 	t.Parallel()
 	s := newMoodyServer(t, suspends)
 	require.Equal(t, exit.NotAllowed, <-s.begin(t, "queue stats q --watch").code)

@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 )
 
-func TestNodeReadyReportsTheReasonAndWaits(t *testing.T) {
+func TestNodeReadyCommandReportsWhyTheNodeIsNotReady(t *testing.T) {
 	t.Parallel()
 	var refusals atomic.Int32
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 )
 
-// numbered is a fake cluster that records requests. Node IDs equal node names.
+// numbered is a fake cluster that records the requests that it receives. Each node's ID is the same as its name.
 type numbered struct {
 	adminv1connect.UnimplementedAdminServiceHandler
 	nodes   []*adminv1.PlacementNode

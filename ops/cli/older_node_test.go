@@ -12,7 +12,7 @@ import (
 )
 
 // An older node ignores request fields that it does not know. The CLI must then either filter the results itself or report an error.
-func TestFlagsThatAnOlderNodeIgnores(t *testing.T) {
+func TestFlagsUnknownToAnOlderNodeAreNotSilentlyIgnored(t *testing.T) {
 	t.Parallel()
 	node := serveAnswers(t, `admin.v1.ListAuditResponse entries { act: "Delete" subject: "hidden" time { seconds: 4000000000 } } entries { act: "Create" subject: "shop" }
 admin.v1.CreateAPIKeyResponse api_key { id: "abc" } secret: "hidden"
@@ -38,7 +38,7 @@ admin.v1.CreateTenantsResponse results { tenant { name: "a" } secret: "hidden" }
 	}
 }
 
-func TestServiceThatAnOlderNodeLacks(t *testing.T) {
+func TestCommandReportsThatAnOlderNodeDoesNotSupportIt(t *testing.T) {
 	t.Parallel()
 	node := httptest.NewServer(http.NotFoundHandler())
 	defer node.Close()

@@ -75,7 +75,7 @@ func TestOperatorCommandsUseTheDevNodeOfTheWorkingDirectory(t *testing.T) {
 	}
 }
 
-// A context without an ops URL must not fall back to another node's port.
+// If a CLI context has no URL for the operator API, commands must not fall back to a port that may belong to another node.
 func TestCredentialsAreNotSentToAnotherNode(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)

@@ -33,7 +33,7 @@ func TestTablesShowTimesInUTC(t *testing.T) {
 	require.Equal(t, "2027-01-15T08:00:00Z", output.Timestamp(timestamppb.New(time.Unix(1_800_000_000, 5).Local())))
 }
 
-func TestUsageErrorsAreDistinguished(t *testing.T) {
+func TestUsageErrorsExplainWhatIsWrong(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		line []string
@@ -66,8 +66,9 @@ func TestUsageErrorsAreDistinguished(t *testing.T) {
 	}
 }
 
-// FLOTILLA_ACCEPT_OLDER_COPY is rejected, because an environment variable would also apply to every later start.
-func TestAcceptOlderCopyRequiresTheCommandLine(t *testing.T) {
+// The variable FLOTILLA_ACCEPT_OLDER_COPY is rejected. The setting is meant for a single start of the node, and an environment variable
+// would also apply to every later start.
+func TestAcceptOlderCopyFlagHasNoEnvironmentVariable(t *testing.T) {
 	t.Parallel()
 	var stderr bytes.Buffer
 	env := &Env{In: strings.NewReader(""), Out: &stderr, Err: &stderr, LookupEnv: func(name string) (string, bool) {
@@ -99,7 +100,7 @@ func TestKeysThatATerminalCannotShowAreQuoted(t *testing.T) {
 	require.Equal(t, `"\xff"`, term.Quote([]byte{0xff}))
 }
 
-func TestListsMayHaveSpaces(t *testing.T) {
+func TestSpacesAroundListFlagItemsAreTrimmed(t *testing.T) {
 	t.Parallel()
 	flags := pflag.NewFlagSet("test", pflag.ContinueOnError)
 	list := flags.StringSlice("list", []string{" default "}, "")

@@ -53,7 +53,7 @@ func TestSimulateIsDeterministic(t *testing.T) {
 
 // A simulation that starts from saved `placement status` output uses the regions in that output. With only two regions, the shard loses its
 // quorum when the larger region fails.
-func TestSimulateTheLossOfARecordedRegion(t *testing.T) {
+func TestSimulationUsesTheRegionsFromSavedStatusOutput(t *testing.T) {
 	t.Parallel()
 	recorded := &adminv1.GetPlacementResponse{}
 	shard := &adminv1.PlacementShard{Id: 1, Wanted: 3, LeaderNodeId: "west-1"}
@@ -77,7 +77,7 @@ func TestSimulateTheLossOfARecordedRegion(t *testing.T) {
 }
 
 // A simulation that starts from saved `placement status` output uses the node names in that output.
-func TestSimulateARecordedCluster(t *testing.T) {
+func TestSimulationUsesTheNodeNamesFromSavedStatusOutput(t *testing.T) {
 	t.Parallel()
 	recorded := &adminv1.GetPlacementResponse{}
 	for _, name := range []string{"anna", "bert", "cleo", "dora"} {
@@ -111,7 +111,7 @@ func TestSimulateARecordedCluster(t *testing.T) {
 	require.Contains(t, told.End, "nodes differ by 0 in replicas")
 }
 
-func TestSimulateErrorsSuggestAFix(t *testing.T) {
+func TestSimulationErrorsSuggestAFix(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "file")
 	require.NoError(t, os.WriteFile(file, []byte(`{"revision": "7"}`), 0o600))

@@ -13,8 +13,8 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// TestPlacementIsDrawn checks the output of `placement status` for a cluster with a moving replica, a dead node and a gateway.
-func TestPlacementIsDrawn(t *testing.T) {
+// TestPlacementStatusOutput checks the output of `placement status` for a cluster with a moving replica, a dead node and a gateway.
+func TestPlacementStatusOutput(t *testing.T) {
 	t.Parallel()
 	moment := timestamppb.New(time.Unix(1_700_000_000, 0))
 	on := func(node, state string) *adminv1.PlacementReplica {
@@ -57,8 +57,9 @@ n3            -
 `, "\n"), drawn)
 }
 
-// A command reports why placement is waiting only if the reason concerns the command's own node or shard.
-func TestCommandsReportOnlyTheirOwnWaits(t *testing.T) {
+// The placement controller reports why it is waiting. A command shows such a reason only if it concerns the node or shard that the
+// command acts on.
+func TestCommandsShowOnlyPlacementDelaysThatAffectTheirNodeOrShard(t *testing.T) {
 	t.Parallel()
 	placement := &adminv1.GetPlacementResponse{
 		Nodes: []*adminv1.PlacementNode{{Id: "a1", Name: "n1"}, {Id: "a2", Name: "n2"}},
@@ -76,8 +77,8 @@ func TestCommandsReportOnlyTheirOwnWaits(t *testing.T) {
 	require.Len(t, placementcmd.WaitsOn(placement, nil), 6, "five waits and a line about the rest")
 }
 
-// TestLoadIsDrawn checks the load figures in `placement status`. The replicas on n2 lag, and n3 reports no load.
-func TestLoadIsDrawn(t *testing.T) {
+// TestPlacementStatusShowsLoad checks the load figures in `placement status`. The replicas on n2 lag, and n3 reports no load.
+func TestPlacementStatusShowsLoad(t *testing.T) {
 	t.Parallel()
 	on := func(node string, behind uint64) *adminv1.PlacementReplica {
 		return &adminv1.PlacementReplica{NodeId: node, State: "voter", Load: &adminv1.ReplicaLoad{Behind: behind}}
@@ -120,7 +121,7 @@ reads/s          0
 `, "\n"), drawn)
 }
 
-func TestRegionsAreDrawn(t *testing.T) {
+func TestPlacementStatusShowsRegions(t *testing.T) {
 	t.Parallel()
 	trip := func(region string, took time.Duration) []*adminv1.RegionRoundTrip {
 		return []*adminv1.RegionRoundTrip{{Region: region, Time: durationpb.New(took)}}

@@ -15,7 +15,7 @@ import (
 
 // `queue consume` must start its child command even if the message's group or attributes contain NUL bytes, which environment variables
 // cannot hold. Each NUL is replaced with U+FFFD.
-func TestCommandsStartForAnyMessage(t *testing.T) {
+func TestChildCommandStartsEvenIfTheMessageContainsNULBytes(t *testing.T) {
 	t.Parallel()
 	for group, want := range map[string]string{"": "", "a=b\n$(c)": "a=b\n$(c)", "a\x00b\x00": "a\uFFFDb\uFFFD"} {
 		m := &flotillav1.Message{Id: 7, Deliveries: 2, Group: group, Body: []byte("body\x00"), Attributes: map[string]string{"flotilla-due": "at\x00 noon", "PATH": "/"}}
@@ -24,8 +24,9 @@ func TestCommandsStartForAnyMessage(t *testing.T) {
 	}
 }
 
-// The trace context and the schedule are passed to the command in their own environment variables.
-func TestTheTraceAndTheScheduleReachTheCommand(t *testing.T) {
+// A message's trace context, and the name of the schedule that sent it, are passed to the child command in their own environment
+// variables.
+func TestChildCommandReceivesTheTraceContextAndScheduleName(t *testing.T) {
 	t.Parallel()
 	const parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 	m := &flotillav1.Message{Attributes: map[string]string{
@@ -35,7 +36,7 @@ func TestTheTraceAndTheScheduleReachTheCommand(t *testing.T) {
 	require.Equal(t, parent+" a=b c=d nightly 2030-01-31T08:00:00Z\n", consumeOne(t, m, command))
 }
 
-// consumeOne runs `queue consume` until it acknowledges m, and returns the output of the command.
+// consumeOne runs `queue consume` until it acknowledges the given message, and returns the output of the child command.
 func consumeOne(t *testing.T, m *flotillav1.Message, command []string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

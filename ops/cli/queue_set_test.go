@@ -19,7 +19,7 @@ type racedQueue struct {
 	flotillav1connect.UnimplementedQueueServiceHandler
 	settings *flotillav1.QueueSettings
 	version  uint64
-	// unversioned rejects if_version, as a cluster below feature level 9 does.
+	// unversioned, if set, makes the fake reject requests with if_version, as a cluster below feature level 9 does.
 	unversioned bool
 }
 
@@ -53,14 +53,14 @@ func (q *racedQueue) setDeliveriesMax(t *testing.T) {
 	require.EqualValues(t, 5, q.settings.GetDeliveriesMax())
 }
 
-func TestQueueSetKeepsAConcurrentChange(t *testing.T) {
+func TestQueueSetCommandKeepsAConcurrentChange(t *testing.T) {
 	t.Parallel()
 	queue := &racedQueue{}
 	queue.setDeliveriesMax(t)
 	require.EqualValues(t, 9, queue.settings.GetInFlightMax())
 }
 
-func TestQueueSetWorksWithoutVersions(t *testing.T) {
+func TestQueueSetCommandWorksOnClustersWithoutConditionalUpdates(t *testing.T) {
 	t.Parallel()
 	(&racedQueue{unversioned: true}).setDeliveriesMax(t)
 }

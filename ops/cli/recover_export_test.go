@@ -60,7 +60,7 @@ func startDevNode(t *testing.T, dataDir string) (opsURL string, stop func()) {
 	return info.OpsURL, stop
 }
 
-// setShardAside saves the state of a stopped node's shard, as the node does before it replaces a replica.
+// setShardAside saves a copy of a shard's replica on a stopped node, as a node does before it replaces a replica.
 func setShardAside(t *testing.T, dataDir string, shard uint64) setaside.Replica {
 	t.Helper()
 	st, err := store.Open(store.Config{Dir: filepath.Join(dataDir, "state")})
@@ -100,9 +100,10 @@ func scrape(t *testing.T, opsURL string) string {
 	return string(text)
 }
 
-// TestLostWritesAreRestoredFromASetAsideReplica follows the commands that the export prints. It is here
-// and not in tests/e2e, which cannot import the internal package that saves replicas.
-func TestLostWritesAreRestoredFromASetAsideReplica(t *testing.T) {
+// TestLostWritesAreRestoredFromASavedReplica exports the copy of a replica that a node saves before it replaces that replica. It then
+// runs the commands that the export prints. The test is here and not in tests/e2e, which cannot import the internal package that saves
+// replicas.
+func TestLostWritesAreRestoredFromASavedReplica(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)
 	t.Setenv("XDG_CONFIG_HOME", filepath.Join(home, "config"))
@@ -131,7 +132,7 @@ func TestLostWritesAreRestoredFromASetAsideReplica(t *testing.T) {
 	_, _, stderr := runLine(t, "recover --data-dir data --dry-run")
 	require.Contains(t, stderr, data.Path)
 
-	// If the system shard was also set aside, the export reads the namespace names from its catalog.
+	// If a replica of the system shard was also saved, the export reads the namespace names from the catalog in that replica.
 	system := setShardAside(t, "data", 1)
 	var named struct {
 		Replicas []struct {
@@ -143,7 +144,7 @@ func TestLostWritesAreRestoredFromASetAsideReplica(t *testing.T) {
 	require.Equal(t, "{[{dev default} {dev other}]}", fmt.Sprint(named.Replicas[1]))
 	mustRunLine(t, "recover --data-dir data --yes --delete-set-aside "+system.Path)
 
-	// A running node saves the namespace names next to the set-aside replica, so the export no longer needs the system shard.
+	// A running node stores the namespace names next to the saved replica, so the export no longer needs the system shard.
 	opsURL, _ := startDevNode(t, "data")
 	require.Contains(t, scrape(t, opsURL), "\nflotilla_set_aside_replicas 1\n")
 	mustRunLine(t, "kv delete lost/1")
@@ -175,7 +176,7 @@ func TestLostWritesAreRestoredFromASetAsideReplica(t *testing.T) {
 	require.NoFileExists(t, data.NamesPath())
 }
 
-func TestRecoverExportRejectsBadInput(t *testing.T) {
+func TestRecoverExportCommandRejectsBadInput(t *testing.T) {
 	t.Parallel()
 	empty, dir := t.TempDir(), t.TempDir()
 	path, err := setaside.Save(dir, setaside.Replica{Shard: 2, Replica: 1}, func(io.Writer) error { return nil })

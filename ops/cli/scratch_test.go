@@ -45,7 +45,7 @@ func (s *scratchTenant) DeleteNamespaces(_ context.Context, req *flotillav1.Dele
 	return &flotillav1.DeleteNamespacesResponse{}, nil
 }
 
-func TestLeftoverScratchNamespacesAreReported(t *testing.T) {
+func TestLeftoverTemporaryNamespacesAreReported(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		denies     bool

@@ -16,7 +16,8 @@ import (
 
 func TestStatusChoosesAWorkingEndpoint(t *testing.T) {
 	t.Parallel()
-	// serve starts a node that returns status at /status/cluster, and hangs on all other requests. If status is empty, every request hangs.
+	// serve starts a node that returns the given status at /status/cluster, and hangs on all other requests. If that status is empty,
+	// every request hangs.
 	serve := func(status string) string {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if _, _ = io.Copy(io.Discard, r.Body); status == "" || r.URL.Path != "/status/cluster" {

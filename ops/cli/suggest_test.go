@@ -46,7 +46,7 @@ func TestSuggestions(t *testing.T) {
 	require.Contains(t, stderr, "run 'flotilla debug --help'")
 }
 
-// withOneTypo returns word, and every word that one deletion, swap, substitution or insertion makes of it.
+// withOneTypo returns the given word, and every variant of it with one deleted, swapped, substituted or inserted character.
 func withOneTypo(word string) []string {
 	all := []string{word}
 	for i := range len(word) + 1 {
@@ -67,7 +67,7 @@ func withOneTypo(word string) []string {
 	return all
 }
 
-func TestAMistypedReadNeverSuggestsAWrite(t *testing.T) {
+func TestMistypedReadCommandNeverSuggestsAWriteCommand(t *testing.T) {
 	t.Parallel()
 	// This list deliberately does not use readVerbs, so that the test fails if a command that writes is added to readVerbs.
 	reads := strings.Fields("get list range resolve status stats peek runs next history diff watch observe usage bill plan explain simulate export halts entry ready version compare verify")

@@ -12,8 +12,8 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/target"
 )
 
-// Tenant commands print the same output for administrators and operators.
-func TestTenantsAndOperatorsGetTheSameOutput(t *testing.T) {
+// Tenant commands print the same output for a tenant's administrators and for cluster operators.
+func TestTenantAdminsAndOperatorsGetTheSameOutput(t *testing.T) {
 	t.Parallel()
 	const key, replaced = `api_key { id: "abc" description: "billing" }`, `replaced { id: "old" expire_time { seconds: 7 } }`
 	for line, told := range map[string]struct{ answer, fields, want string }{

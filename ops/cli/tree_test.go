@@ -23,7 +23,7 @@ func findCommand(t *testing.T, root *cobra.Command, path string) *cobra.Command 
 	return cmd
 }
 
-func TestNounsHaveTheStandardVerbs(t *testing.T) {
+func TestResourceCommandsHaveGetListAndDeleteSubcommands(t *testing.T) {
 	t.Parallel()
 	lacking := map[string]string{
 		"audit":        "get delete",      // the log is append-only, and entries are searched, not addressed
@@ -79,7 +79,7 @@ func TestAliasesSelectTheSameCommand(t *testing.T) {
 
 // `flotilla lock NAME` treats any word that is not a subcommand as a lock name. A new subcommand or alias would therefore break scripts
 // that use a lock of that name.
-func TestLockReservesNoMoreNames(t *testing.T) {
+func TestLockCommandGainsNoNewSubcommandsOrAliases(t *testing.T) {
 	t.Parallel()
 	var reserved []string
 	for _, cmd := range findCommand(t, New(&Env{}), "lock").Commands() {
@@ -101,7 +101,7 @@ func TestEveryCommandHasAGroup(t *testing.T) {
 	}
 }
 
-func TestEveryServerFlagHasATopic(t *testing.T) {
+func TestEveryServerFlagBelongsToAHelpGroup(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"serve", "dev"} {
 		findCommand(t, New(&Env{}), name).Flags().VisitAll(func(f *pflag.Flag) {
@@ -133,7 +133,7 @@ func TestHelpListsEveryFlagOnce(t *testing.T) {
 	}
 }
 
-func TestCompletionOffersGroupedCommands(t *testing.T) {
+func TestShellCompletionOffersCommandsAndFlags(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		typed []string

@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 )
 
-// upgradingCluster reports a fixed status, and records the level that it is finalized to.
+// upgradingCluster reports a fixed status, and records the feature level at which its upgrade is finalized.
 type upgradingCluster struct {
 	adminv1connect.UnimplementedAdminServiceHandler
 	err       error
@@ -54,7 +54,7 @@ n2    dead   v1       4
 `, out)
 }
 
-func TestFinalizeWarnsAndChecksFirst(t *testing.T) {
+func TestFinalizeChecksNodeVersionsAndWarnsThatItIsIrreversible(t *testing.T) {
 	t.Parallel()
 	cluster := &upgradingCluster{status: halfUpgraded()}
 	code, _, stderr := runAdmin(t, cluster, "upgrade finalize --yes")
@@ -70,7 +70,7 @@ func TestFinalizeWarnsAndChecksFirst(t *testing.T) {
 	require.EqualValues(t, 5, cluster.finalized)
 }
 
-func TestUpgradeExplainsAnOldNode(t *testing.T) {
+func TestUpgradeStatusGivesAHintIfTheNodeIsTooOld(t *testing.T) {
 	t.Parallel()
 	code, _, stderr := runAdmin(t, adminv1connect.UnimplementedAdminServiceHandler{}, "upgrade status")
 	require.Equal(t, exit.Failed, code)

@@ -9,8 +9,8 @@ import (
 	"github.com/flotillakv/flotilla/ops/config"
 )
 
-// An environment variable meant for one command must not set another command's flag of the same name. A command that runs under
-// a lock, for example, inherits such variables.
+// An environment variable that sets a flag of one command must not set another command's flag of the same name. For example, a child
+// command that runs under a lock inherits such variables.
 func TestVariablesDoNotSetUnrelatedFlags(t *testing.T) {
 	t.Parallel()
 	for flag, cases := range map[string]struct {

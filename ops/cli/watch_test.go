@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWatchReportsWaitingForAConnection(t *testing.T) {
+func TestWatchCommandReportsAConnectionFailureOnce(t *testing.T) {
 	t.Parallel()
 	says, stderr := io.Pipe()
 	env := &Env{In: strings.NewReader(""), Out: io.Discard, Err: stderr, LookupEnv: func(string) (string, bool) { return "", false }}

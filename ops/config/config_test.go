@@ -65,7 +65,7 @@ func TestFlagWinsOverEnvironmentOverFileOverDefault(t *testing.T) {
 	require.Equal(t, "flag", s.api)
 }
 
-func TestEveryWrongSettingIsNamed(t *testing.T) {
+func TestEveryInvalidSettingIsNamedInTheError(t *testing.T) {
 	t.Parallel()
 	path := yamlFile(t, "data_shard: 7\nlisten_apis: x\n")
 	s := newSettings(t, "--config", path)
@@ -83,7 +83,7 @@ func TestFileThatIsMissingOrNotYAMLIsRejected(t *testing.T) {
 	require.ErrorContains(t, config.Fill(s.flags, env(nil)), "name: value")
 }
 
-// A one-time setting must not be stored where it would apply to every later start.
+// A setting that is meant for a single start of the node must not be stored where it would apply to every later start.
 func TestOneTimeSettingsRequireTheCommandLine(t *testing.T) {
 	t.Parallel()
 	s := newSettings(t, "--data-shards", "7")
@@ -104,7 +104,7 @@ func TestOneTimeSettingsRequireTheCommandLine(t *testing.T) {
 	}
 }
 
-// Each variant of the file must yield the same settings.
+// Each formatting variant of the configuration file must yield the same settings.
 func TestFileFormatVariants(t *testing.T) {
 	t.Parallel()
 	home, err := os.UserHomeDir()
@@ -178,7 +178,7 @@ func TestByteOrderMarkIsStrippedFromVariables(t *testing.T) {
 	require.Equal(t, "here", s.api)
 }
 
-func TestItemsWithoutAValueAreLeftOut(t *testing.T) {
+func TestEmptyYAMLListItemsAreIgnored(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string][]string{
 		"join:\n- a:1\n-\n- ~\n- b:2\n": {"a:1", "b:2"}, "join: [~]\n": {"default"}, "join:\n-\n": {"default"}, "join: []\n": {},

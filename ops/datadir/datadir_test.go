@@ -172,7 +172,7 @@ func TestOpenRejectsDamage(t *testing.T) {
 }
 
 // Open fails if a directory has data but no identity file, because a newly generated identity would not match that data.
-func TestOpenRejectsDataWithoutIdentity(t *testing.T) {
+func TestOpenRejectsDataWithoutAnIdentityFile(t *testing.T) {
 	t.Parallel()
 	for _, left := range []string{"state", "raft", "replicas.json"} {
 		t.Run(left, func(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-func TestDirectoryOutlivesTheProcess(t *testing.T) {
+func TestSavedClusterTopologySurvivesARestart(t *testing.T) {
 	t.Parallel()
 	path := t.TempDir()
 	dir := open(t, path, datadir.Options{})
@@ -31,8 +31,9 @@ func TestDirectoryOutlivesTheProcess(t *testing.T) {
 	require.Empty(t, cmp.Diff(want, got, protocmp.Transform()))
 }
 
-// The node directory only caches information that other nodes also have, so an unreadable file is safe to ignore.
-func TestUnreadableDirectoryIsIgnored(t *testing.T) {
+// The file with the cluster topology (the node directory) only caches information that other nodes also have, so it is safe to ignore if
+// it is unreadable.
+func TestUnreadableClusterTopologyFileIsIgnored(t *testing.T) {
 	t.Parallel()
 	for name, text := range map[string]string{
 		"garbage": "}{", "newer": `{"format_version": 99, "directory": {}}`, "other": `{"format_version": 1, "directory": 5}`,
@@ -49,7 +50,7 @@ func TestUnreadableDirectoryIsIgnored(t *testing.T) {
 	}
 }
 
-func TestRecordedIdentity(t *testing.T) {
+func TestIdentityCanBeReadWithoutLockingTheDirectory(t *testing.T) {
 	t.Parallel()
 	path := t.TempDir()
 	_, ok, err := datadir.Recorded(path)

@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-func TestWatermark(t *testing.T) {
+func TestDiskSpaceWatermarksDecideWhichWritesAreAllowed(t *testing.T) {
 	t.Parallel()
 	mark := datadir.Watermark{LowBytes: 800, HighBytes: 1200}
 	require.Equal(t, uint64(200), mark.StartBytes())
@@ -67,7 +67,7 @@ func TestFreeBytes(t *testing.T) {
 	require.ErrorContains(t, err, "free space")
 }
 
-func TestDiskWatch(t *testing.T) {
+func TestDiskMonitorReportsWhenFreeSpaceCrossesAWatermark(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var free atomic.Uint64
@@ -127,7 +127,7 @@ func TestDiskWatch(t *testing.T) {
 	})
 }
 
-func TestDiskWatchRejectsAWrongWatermark(t *testing.T) {
+func TestDiskMonitorRejectsAnInvalidWatermark(t *testing.T) {
 	t.Parallel()
 	watch := datadir.DiskWatch{Watermark: datadir.Watermark{LowBytes: 2, HighBytes: 1}}
 	require.Error(t, watch.Run(t.Context()))

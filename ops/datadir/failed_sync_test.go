@@ -14,8 +14,9 @@ import (
 	"github.com/flotillakv/flotilla/ops/internal/disktest"
 )
 
-// Each sync of a task fails in turn, or the process is killed just before it. The next process repeats the task, and
-// everything that it then sees must survive a reboot. The test is not parallel because it replaces fsync.
+// For each operation on a data directory, the test makes each fsync fail in turn, or kills the process just before that fsync. The next
+// process repeats the operation, and everything that it then sees must survive a reboot. The test is not parallel because it replaces
+// fsync.
 func TestFailedSyncIsNeverTrusted(t *testing.T) {
 	const cluster = "00000000-0000-4000-8000-000000000001"
 	secret := func(d *Dir) string { return filepath.Join(d.Path(), "secret") }

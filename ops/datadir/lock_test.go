@@ -14,7 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/ops/datadir"
 )
 
-// holdVariable makes the test binary lock a directory until its stdin is closed, instead of running tests.
+// holdVariable names an environment variable. If it is set, the test binary locks a directory until its stdin is closed, instead of
+// running tests.
 const holdVariable = "FLOTILLA_TEST_HOLD_DATA_DIR"
 
 func TestMain(m *testing.M) {
@@ -67,7 +68,7 @@ func TestOneProcessAtATime(t *testing.T) {
 }
 
 // The lock also prevents one process from opening the directory twice.
-func TestOneOwnerInAProcess(t *testing.T) {
+func TestOneProcessCannotOpenTheDirectoryTwice(t *testing.T) {
 	t.Parallel()
 	path := t.TempDir()
 	dir := open(t, path, datadir.Options{})

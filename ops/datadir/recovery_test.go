@@ -59,7 +59,7 @@ func TestInterruptedRecoveryResumes(t *testing.T) {
 	require.Equal(t, []datadir.Replica{givenUp}, dir.Outdated())
 }
 
-func TestDamagedRecoveryIsRejected(t *testing.T) {
+func TestDamagedRecoveryStateIsRejected(t *testing.T) {
 	t.Parallel()
 	path := t.TempDir()
 	require.NoError(t, open(t, path, datadir.Options{}).Close())

@@ -44,7 +44,7 @@ func TestRepairOfUnreadableFile(t *testing.T) {
 	require.Equal(t, []string{path}, opened(t, d.path).Repaired())
 }
 
-func TestRepairPreservesCopyDetection(t *testing.T) {
+func TestCopiedDirectoryIsStillDetectedAfterARepair(t *testing.T) {
 	t.Parallel()
 	for _, damage := range []func(string) error{truncate, os.Remove} {
 		d := used(t)
@@ -70,7 +70,7 @@ func TestRepairPreservesCopyDetection(t *testing.T) {
 	}
 }
 
-func TestRepairIgnoresPreviousIdentity(t *testing.T) {
+func TestRepairIgnoresRedundantFileCopiesFromAPreviousNode(t *testing.T) {
 	t.Parallel()
 	previous, d := used(t), opened(t, t.TempDir())
 	for _, name := range copiedNames() {
@@ -82,7 +82,7 @@ func TestRepairIgnoresPreviousIdentity(t *testing.T) {
 	require.Empty(t, again.Repaired())
 }
 
-func TestScrubRepairsFilesAndCopies(t *testing.T) {
+func TestScrubbingRepairsFilesAndTheirRedundantCopies(t *testing.T) {
 	t.Parallel()
 	d := used(t)
 	for _, name := range copiedNames() {
@@ -105,7 +105,7 @@ func TestScrubRepairsFilesAndCopies(t *testing.T) {
 	require.False(t, opened(t, d.path).IsCopied())
 }
 
-func TestAllowMissingState(t *testing.T) {
+func TestMissingShardStateIsAcceptedOnlyWithAllowMissingState(t *testing.T) {
 	t.Parallel()
 	d := used(t)
 	require.NoError(t, os.Remove(d.State()))

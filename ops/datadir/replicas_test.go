@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-func TestReplicasOutliveTheProcess(t *testing.T) {
+func TestReplicaMarkersSurviveARestart(t *testing.T) {
 	t.Parallel()
 	path := t.TempDir()
 	dir := open(t, path, datadir.Options{})
@@ -26,7 +26,7 @@ func TestReplicasOutliveTheProcess(t *testing.T) {
 	require.Equal(t, want, dir.Replicas())
 	require.NoError(t, dir.Close())
 
-	// The replica markers survive the loss of the logs.
+	// The markers that record which replicas exist on this node survive the loss of the Raft logs.
 	require.NoError(t, os.RemoveAll(dir.Raft()))
 	again := open(t, path, datadir.Options{})
 	require.Equal(t, want, again.Replicas())
@@ -35,7 +35,7 @@ func TestReplicasOutliveTheProcess(t *testing.T) {
 	require.False(t, again.HasReplica(1, 1))
 }
 
-func TestUnmarkedReplicaIsForgotten(t *testing.T) {
+func TestRemovedReplicaMarkerStaysRemovedAfterARestart(t *testing.T) {
 	t.Parallel()
 	path := t.TempDir()
 	dir := open(t, path, datadir.Options{})
@@ -47,7 +47,7 @@ func TestUnmarkedReplicaIsForgotten(t *testing.T) {
 	require.Equal(t, []datadir.Replica{{Shard: 2, Replica: 1}}, open(t, path, datadir.Options{}).Replicas())
 }
 
-func TestMarkReplicaFromManyGoroutines(t *testing.T) {
+func TestReplicaMarkersCanBeWrittenConcurrently(t *testing.T) {
 	t.Parallel()
 	path := t.TempDir()
 	dir := open(t, path, datadir.Options{})
@@ -64,7 +64,7 @@ func TestMarkReplicaFromManyGoroutines(t *testing.T) {
 	require.Len(t, open(t, path, datadir.Options{}).Replicas(), len(errs))
 }
 
-func TestFailedMarkReplicaHasNoEffect(t *testing.T) {
+func TestFailedWriteOfAReplicaMarkerHasNoEffect(t *testing.T) {
 	t.Parallel()
 	path := t.TempDir()
 	dir := open(t, path, datadir.Options{})
@@ -73,7 +73,7 @@ func TestFailedMarkReplicaHasNoEffect(t *testing.T) {
 	require.False(t, dir.HasReplica(1, 1))
 }
 
-func TestOpenRejectsDamagedReplicas(t *testing.T) {
+func TestOpenRejectsADamagedReplicasFile(t *testing.T) {
 	t.Parallel()
 	for name, content := range map[string]string{
 		"empty": "", "cut short": `{"replicas": [{"sha`, "unknown field": `{"replicas": [], "color": 1}`,

@@ -10,7 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/datadir"
 )
 
-func TestScratchProtectsAndLocksTheOriginal(t *testing.T) {
+func TestTemporaryCopyLocksTheOriginalDirectoryAndLeavesItUnchanged(t *testing.T) {
 	t.Parallel()
 	path, otherDisk := t.TempDir(), t.TempDir()
 	dir, err := datadir.Open(path, datadir.Options{})

@@ -19,7 +19,7 @@ func restart(t *testing.T, dir *datadir.Dir) *datadir.Dir {
 	return open(t, dir.Path(), datadir.Options{})
 }
 
-func TestOlderCopyIsDetectedByItsStartHistory(t *testing.T) {
+func TestOlderCopyOfADataDirectoryIsDetected(t *testing.T) {
 	t.Parallel()
 	dir := open(t, t.TempDir(), datadir.Options{})
 	require.True(t, dir.IsOlderCopy("first"), "the directory predates the start that the cluster knows")
@@ -91,7 +91,7 @@ func TestCopiedDirectoryIsDetected(t *testing.T) {
 	require.False(t, restart(t, later).IsCopied())
 }
 
-// TestLegacyStartHistoryIsRead reads data from before directories recorded their creation time.
+// TestLegacyStartHistoryIsRead reads the history of node starts in an older format, which did not record the directory's creation time.
 func TestLegacyStartHistoryIsRead(t *testing.T) {
 	t.Parallel()
 	dir := open(t, t.TempDir(), datadir.Options{})
@@ -106,9 +106,9 @@ func TestLegacyStartHistoryIsRead(t *testing.T) {
 	require.False(t, restart(t, dir).IsCopied())
 }
 
-// A node may restart many times without reaching its peers. Its start history is bounded, but must keep the last start that the peers know
-// about. Otherwise the node would mistake its data directory for an older copy.
-func TestManyRestartsWithoutPeerContact(t *testing.T) {
+// A data directory records a bounded history of the node's starts. Even after many restarts without reaching any peer, that history must
+// keep the last start that the peers know about. Otherwise the node would conclude that its directory was restored from an older copy.
+func TestLastStartKnownToPeersIsRememberedAfterManyRestarts(t *testing.T) {
 	t.Parallel()
 	dir := open(t, t.TempDir(), datadir.Options{})
 	require.NoError(t, dir.NoteStart("known", ""))

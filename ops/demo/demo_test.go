@@ -33,14 +33,14 @@ func TestBoxesStayAlignedWithAnyContent(t *testing.T) {
 	require.Equal(t, "▁·▄▇", unstyled(sparkline([]int{1, 0, 5, 10})))
 }
 
-func TestCountDetectsLossesAndDuplicates(t *testing.T) {
+func TestMessageTallyDetectsLossesAndDuplicates(t *testing.T) {
 	t.Parallel()
 	got := count(map[string]string{"001": "1", "002": "2", "004": "1"}, []string{"003", "004"})
 	require.Equal(t, "■2✗2·", string(got.marks[:5]))
 	require.Equal(t, tally{marks: got.marks, once: 1, twice: 2, dead: 1, open: mails - 4}, got)
 }
 
-func TestASmallTerminalKeepsLinksWhole(t *testing.T) {
+func TestSmallTerminalDoesNotTruncateLinks(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
 	s := &screen{out: &out, size: func() (int, int) { return 10, 6 }}
@@ -51,7 +51,7 @@ func TestASmallTerminalKeepsLinksWhole(t *testing.T) {
 	require.Equal(t, "\x1b[Ha long h…\x1b[K\npicture\x1b[K\n"+link+"\nEnter\x1b[K\x1b[J", out.String())
 }
 
-func TestBlockedReaderDoesNotPreventCleanup(t *testing.T) {
+func TestBlockedOutputDoesNotPreventCancellation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		unread, out := io.Pipe()
@@ -67,7 +67,7 @@ func TestBlockedReaderDoesNotPreventCleanup(t *testing.T) {
 	})
 }
 
-func TestEnterSkipsPausesButNotTheSceneResult(t *testing.T) {
+func TestEnterKeySkipsPausesButNotThePromptAfterAScene(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, end := context.WithCancelCause(t.Context())
@@ -92,7 +92,7 @@ func TestEnterSkipsPausesButNotTheSceneResult(t *testing.T) {
 	})
 }
 
-func TestWaitsTimeOutWithAReason(t *testing.T) {
+func TestTimeoutErrorSaysWhatTheDemoWasWaitingFor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &stage{screen: &screen{out: io.Discard}}

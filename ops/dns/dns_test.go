@@ -56,7 +56,7 @@ func many(n int) []flotilla.Instance {
 	return at(addresses...)
 }
 
-// serve runs a DNS server for the given services until the test ends. set adjusts its settings.
+// serve runs a DNS server for the given services until the test ends. The set argument is a function that adjusts the server's settings.
 func serve(t *testing.T, known services, set func(*dns.Server)) (address string) {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
@@ -77,7 +77,7 @@ func serve(t *testing.T, known services, set func(*dns.Server)) (address string)
 	return server.Addr()
 }
 
-// ask sends a query that accepts answers of up to size bytes, or one without EDNS if size is 0.
+// ask sends a query that accepts responses of up to the given size in bytes. If that size is 0, the query does not use EDNS.
 func ask(t *testing.T, server, network, name string, kind, size uint16) *miekg.Msg {
 	t.Helper()
 	query := new(miekg.Msg).SetQuestion(name, kind)
@@ -127,7 +127,8 @@ func TestResponsesIncludeAllRecordsThatFit(t *testing.T) {
 	require.False(t, whole.Truncated)
 }
 
-// Clients use the first address, so each instance must come first equally often, even when failed instances are adjacent.
+// Clients use the first address in a DNS response, so each instance must come first equally often. This must hold even if several failed
+// instances are next to each other in the list.
 func TestClientsAreSpreadOverInstances(t *testing.T) {
 	t.Parallel()
 	instances := many(10)
@@ -148,7 +149,7 @@ func TestClientsAreSpreadOverInstances(t *testing.T) {
 }
 
 // An empty non-terminal name must not return NXDOMAIN, which would also deny the names below it.
-func TestEmptyNonTerminalsExist(t *testing.T) {
+func TestEmptyNonTerminalNamesDoNotReturnNXDOMAIN(t *testing.T) {
 	t.Parallel()
 	ill := at("10.0.0.1")
 	ill[0].Health = flotilla.HealthCritical
@@ -172,7 +173,7 @@ func TestEmptyNonTerminalsExist(t *testing.T) {
 
 // If an instance is registered with a host name, the server resolves that name where it can, because applications do not follow CNAME
 // records themselves.
-func TestHostsAreLookedUp(t *testing.T) {
+func TestInstanceHostNamesAreResolvedByTheServer(t *testing.T) {
 	t.Parallel()
 	known := services{
 		"named": at("db.example.com"), "mixed": at("db.example.com", "10.0.0.1"), "local": at("localhost"), "inner": at("ten.flotilla", "10-0-0-3.addr.flotilla"),
@@ -241,8 +242,8 @@ func (s endless) Services(ctx context.Context, prefix string) iter.Seq2[flotilla
 	}
 }
 
-// Services and their parent names resolve immediately, however many lookups of other names are pending.
-func TestUnknownNamesDoNotBlockQueries(t *testing.T) {
+// Services and their parent names resolve immediately, even while many lookups of other names are pending.
+func TestPendingLookupsOfUnknownNamesDoNotBlockOtherQueries(t *testing.T) {
 	t.Parallel()
 	known := services{"orders.eu": at("10.0.0.1")}
 	server := serve(t, known, func(s *dns.Server) { s.Directory = endless{known} })

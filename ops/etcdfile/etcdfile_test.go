@@ -31,7 +31,7 @@ import (
 // rows holds a database's contents, by bucket and key.
 type rows map[string]map[string][]byte
 
-// name returns the bbolt key under which etcd stores a change. mark is "t" for a tombstone.
+// name returns the bbolt key under which etcd stores a change. The mark argument is "t" for a tombstone.
 func name(revision, sub uint64, mark string) string {
 	b := binary.BigEndian.AppendUint64(nil, revision)
 	return string(binary.BigEndian.AppendUint64(append(b, '_'), sub)) + mark
@@ -141,7 +141,7 @@ func describe(row *internalv1.MovedRow) string {
 	}
 }
 
-func TestConvertedRowsMatchTheReadableHistory(t *testing.T) {
+func TestConversionKeepsExactlyTheHistoryThatEtcdCouldRead(t *testing.T) {
 	t.Parallel()
 	compacted := func(scheduled, finished uint64) map[string][]byte {
 		meta := map[string][]byte{"scheduledCompactRev": []byte(name(scheduled, 0, ""))}
@@ -257,7 +257,7 @@ old since 7: 1`,
 
 // The history of a very large change is omitted, because shards assume that no transaction changes this many keys in one
 // revision.
-func TestHistoryOfHugeChangesIsLeftOut(t *testing.T) {
+func TestHistoryOfVeryLargeRevisionsIsOmitted(t *testing.T) {
 	t.Parallel()
 	content := rows{"meta": nil, "key": {name(2, 0, ""): written("a", 2, 2, 1, 0, ""), name(4, 0, ""): written("b", 4, 4, 1, 0, "")}}
 	for i := range uint64(mvcc.TxnKeysMax + 1) {
@@ -344,7 +344,7 @@ func TestUnusableFilesAreRejected(t *testing.T) {
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
-// A corrupt copy without a checksum is either converted or rejected.
+// A corrupt database file without a checksum is either converted or rejected, and never causes a crash.
 func TestDamagedDatabasesDoNotCrash(t *testing.T) {
 	t.Parallel()
 	whole, err := os.ReadFile(write(t, some()))
@@ -364,7 +364,7 @@ func TestDamagedDatabasesDoNotCrash(t *testing.T) {
 }
 
 // Missing changes must be detected even without a checksum.
-func TestMissingChangesAreNoticed(t *testing.T) {
+func TestMissingChangesAreDetected(t *testing.T) {
 	t.Parallel()
 	compacted := map[string][]byte{"scheduledCompactRev": []byte(name(3, 0, "")), "finishedCompactRev": []byte(name(3, 0, ""))}
 	all := map[string][]byte{
@@ -400,7 +400,8 @@ func TestTornCopiesAreRejected(t *testing.T) {
 	require.NoError(t, err)
 	revision, root := 1, 0
 	versions := make(map[int][]byte, keys) // the last row of each key
-	// round writes every nth key, compacts the history as etcd does, and returns the contents of the file.
+	// round writes every nth key, where n is its second argument. It then compacts the history as etcd does, and returns the contents of
+	// the file.
 	round := func(version, every int) []byte {
 		require.NoError(t, db.Update(func(tx *bolt.Tx) error {
 			changes, err := tx.CreateBucketIfNotExists(bucketKey)

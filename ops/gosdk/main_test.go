@@ -37,7 +37,7 @@ func TestModuleSatisfiesAllItsImports(t *testing.T) {
 	}
 }
 
-func TestOnlyAGeneratedModuleIsReplaced(t *testing.T) {
+func TestGeneratorOverwritesOnlyDirectoriesThatItGenerated(t *testing.T) {
 	t.Parallel()
 	parent := t.TempDir()
 	dir := filepath.Join(parent, "third party", "flotilla")

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// A proxy in front of etcd occasionally resets a stream. Range reads must be retried immediately. For other calls, the error must
-// count as transient so that it does not stop the mirror.
+// A proxy in front of etcd occasionally resets a stream. Range reads must be retried immediately. For other calls, the error must count
+// as transient so that it does not stop the mirroring.
 func TestStreamResetsAreRetried(t *testing.T) {
 	t.Parallel()
 	etcd := grpc.NewServer()

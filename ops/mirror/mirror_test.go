@@ -24,15 +24,15 @@ import (
 // memory is an in-memory Store that keeps its full history.
 type memory struct {
 	mu sync.Mutex
-	// states and events are indexed by revision, starting at 1. They hold the keys at each revision and the
-	// events that produced it.
+	// states and events are slices that are indexed by revision, starting at 1. They hold the keys at each revision and the events that
+	// produced that revision.
 	states []map[string]*flotilla.KeyValue
 	events [][]*flotilla.Event
 	leases map[int64]*held
-	// compacted is the highest revision from which a watch can no longer start.
+	// compacted is the highest compacted revision. A watch can start only above it.
 	compacted uint64
 	changed   chan struct{}
-	// fails is called before each operation, and can inject an error.
+	// fails is a hook that is called before each operation, and can inject an error.
 	fails func(call string) error
 	// allowed is the key prefix that the caller is permitted to read.
 	allowed string
@@ -245,9 +245,9 @@ func put(key string, value any, lease int64) *flotilla.Event {
 	return &flotilla.Event{KV: &flotilla.KeyValue{Key: key, Value: fmt.Append(nil, value), Lease: lease}}
 }
 
-// The source is written to while leases expire. For odd seeds, both stores also fail at random and the source is compacted. The
-// stores must be equal at the end. Without failures, every state of the destination must also match a state of the source, in
-// order (invariant Y1).
+// The test writes to the mirror's source store while leases expire. For odd seeds, both stores also fail at random and the source is
+// compacted. The stores must be equal at the end. Without failures, every state of the destination must also match a state of the source,
+// in order (invariant Y1).
 func TestMirrorConvergesWithItsSource(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(40) {
@@ -412,8 +412,8 @@ func TestMirrorOfAPrefix(t *testing.T) {
 	})
 }
 
-// Compare must report keys that really differ, but not a key that is only replicated late.
-func TestCompareReportsLastingDifferences(t *testing.T) {
+// The Compare method must report keys that really differ, but not a key that is only replicated late.
+func TestCompareReportsOnlyPersistentDifferences(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		from, to := newMemory(), newMemory()
@@ -436,7 +436,7 @@ func TestCompareReportsLastingDifferences(t *testing.T) {
 	})
 }
 
-func TestRangesOfPrefixes(t *testing.T) {
+func TestPrefixesAreConvertedToKeyRanges(t *testing.T) {
 	t.Parallel()
 	for prefix, end := range map[string]string{"": "\x00", "a": "b", "a/": "a0", "a\xff\xff": "b", "\xff": "\x00", "\xfe": "\xff"} {
 		start, to := rangeOf(prefix)

@@ -9,13 +9,13 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-// record returns a node record for a boot number. Higher numbers start later.
+// record returns a node record for the given start (boot) of the node. A higher boot number means a later start.
 func record(boot uint64, address string) *internalv1.NodeRecord {
 	return &internalv1.NodeRecord{BootId: fmt.Sprintf("boot-%d", boot), BootTimeMs: boot, PeerAddress: address}
 }
 
 // A node that restarts with a new address announces that address to its peers. The peers use it until the catalog has a newer record.
-func TestAnnouncementAppliesUntilTheCatalogIsNewer(t *testing.T) {
+func TestAnnouncedAddressIsUsedUntilTheCatalogHasANewerRecord(t *testing.T) {
 	t.Parallel()
 	var s announcements
 	first := record(1, "a:1")
@@ -41,7 +41,7 @@ func TestAnnouncementAppliesUntilTheCatalogIsNewer(t *testing.T) {
 	require.Empty(t, s.byNode, "announcements without a node ID, boot ID or address are ignored")
 }
 
-func TestAnnouncementsArePropagated(t *testing.T) {
+func TestAddressAnnouncementsArePropagated(t *testing.T) {
 	t.Parallel()
 	var s announcements
 	first := record(1, "a:1")
@@ -53,7 +53,7 @@ func TestAnnouncementsArePropagated(t *testing.T) {
 	require.Empty(t, s.newerThan(map[string]*internalv1.NodeRecord{"moved": record(2, "b:1")}), "the catalog has caught up")
 }
 
-func TestAnnouncementsAreBounded(t *testing.T) {
+func TestAddressAnnouncementsAreBounded(t *testing.T) {
 	t.Parallel()
 	var s announcements
 	for i := range 3 * announcementsMax {

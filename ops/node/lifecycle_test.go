@@ -12,7 +12,7 @@ import (
 
 var errBroken = errors.New("broken")
 
-// traced returns node components (parts) that append to trace when they start and stop.
+// traced returns node components (of type part) that append to the given slice when they start and stop.
 func traced(trace *[]string, names ...string) []part {
 	var parts []part
 	for _, name := range names {
@@ -29,7 +29,7 @@ func traced(trace *[]string, names ...string) []part {
 
 func isReady(context.Context) error { return nil }
 
-func TestPartsStopInReverse(t *testing.T) {
+func TestComponentsStopInReverseOrder(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
@@ -57,7 +57,7 @@ func TestFailedStartIsRolledBack(t *testing.T) {
 }
 
 // A failed component stops the node. This also holds during startup, when another component may be waiting for the failed component.
-func TestFailedPartStopsTheNode(t *testing.T) {
+func TestFailedComponentStopsTheNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var trace []string
@@ -77,9 +77,9 @@ func TestFailedPartStopsTheNode(t *testing.T) {
 	})
 }
 
-// If a component hangs while starting or stopping, shutdown gives up after stopMax and names that component. The node thus exits before a
-// container runtime would kill it.
-func TestHungPartDoesNotBlockShutdown(t *testing.T) {
+// If a component hangs while starting or stopping, shutdown gives up after the stopMax timeout and reports which component hung. The node
+// thus exits before a container runtime would kill it.
+func TestHungComponentDoesNotBlockShutdown(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name, doing string

@@ -41,7 +41,7 @@ func withEcho(t *testing.T, dev bool, onStartAndStop func(*Node)) (*Config, map[
 	return cfg, flags
 }
 
-func TestListenerTableRowAddsAProtocol(t *testing.T) {
+func TestAddingARowToTheListenerTableAddsAProtocol(t *testing.T) {
 	t.Parallel()
 	var readiness []bool
 	cfg, flags := withEcho(t, false, func(n *Node) { readiness = append(readiness, n.Ready() == nil) })
@@ -82,7 +82,7 @@ func TestListenerTableRowAddsAProtocol(t *testing.T) {
 	require.ErrorIs(t, node.ports.get("echo").socket.Close(), net.ErrClosed)
 }
 
-func TestListenerTableRowAddsAProtocolToDevNodes(t *testing.T) {
+func TestAddingARowToTheListenerTableAddsAProtocolToDevNodes(t *testing.T) {
 	t.Parallel()
 	cfg, flags := withEcho(t, true, nil)
 	require.NotContains(t, flags, "listen-peer")

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestSizeIncludesAllFiles(t *testing.T) {
+func TestDirectorySizeIncludesAllFiles(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	require.Zero(t, sizeOf(t.Context(), dir))

@@ -130,8 +130,8 @@ func doors(t *testing.T, n *node.Node) map[string]func(address string) (refused 
 	}
 }
 
-// triesMax is above the failure limit per credential and below the limit per address, so that the protocols are tested
-// independently.
+// triesMax is the maximum number of failed logins that a test attempts. It is above the limit per credential, but below the limit per
+// address, so that the attempts over one protocol do not block the other protocols.
 const triesMax = 70
 
 // Behind a trusted proxy, failed logins are counted per client. Every protocol ignores addresses that an untrusted peer claims.
@@ -161,7 +161,7 @@ func TestFailedLoginsAreCountedPerClient(t *testing.T) {
 }
 
 // The audit log records the address that a trusted proxy reports, and otherwise the peer address.
-func TestAuditRecordsTheClientAddress(t *testing.T) {
+func TestAuditLogContainsTheClientAddress(t *testing.T) {
 	t.Parallel()
 	for want, proxies := range map[string][]string{
 		`^203\.0\.113\.7$`:   {"10.0.0.0/8", "127.0.0.1"},

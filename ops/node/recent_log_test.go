@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRecentLogIsBoundedAndHasNoKeys(t *testing.T) {
+func TestRecentLogBufferIsBoundedAndRedactsUserData(t *testing.T) {
 	t.Parallel()
 	var recent recentLog
 	var whole strings.Builder

@@ -24,7 +24,7 @@ func afterLostDisk(voters ...string) *internalv1.Directory {
 	}
 }
 
-func TestNodeIsNotReadyWhileAShardWaitsForIt(t *testing.T) {
+func TestReplacementNodeWaitsForTheShardsThatNeedAReplicaOnIt(t *testing.T) {
 	t.Parallel()
 	waits := func(records *internalv1.Directory, node string) bool {
 		return len(repair.AwaitedShards(records, node)) > 0
@@ -42,7 +42,7 @@ func TestNodeIsNotReadyWhileAShardWaitsForIt(t *testing.T) {
 	require.False(t, waits(two, "new"), "two nodes have one voter")
 }
 
-func TestOnlyUnneededDataIsDiscarded(t *testing.T) {
+func TestRemovedNodeDiscardsItsDataOnlyIfNoShardNeedsIt(t *testing.T) {
 	t.Parallel()
 	retired := func(node, cluster string, records *internalv1.Directory) bool {
 		return isRetired([]*internalv1.HelloResponse{{ClusterId: cluster, Directory: records}}, datadir.Identity{NodeID: node, ClusterID: "ours"})

@@ -14,9 +14,10 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// One command runs a limited number of schedules. Tenants share that limit fairly, however many of their schedules are due.
-// Throttled schedules are retried at the tenant's rate, and those of a suspended tenant after a delay.
-func TestDueSchedulesAreSharedFairlyAmongTenants(t *testing.T) {
+// One Raft command runs a limited number of schedules. Tenants share that limit fairly, even if one tenant has many more schedules due.
+// Throttled schedules are retried as the rate limit of their tenant allows, and the schedules of a suspended tenant are retried after a
+// delay.
+func TestSchedulerSharesItsCapacityFairlyAmongTenants(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	n := scheduleAdmission{meter: meter.New(meter.Config{NodeID: "n1", Now: func() time.Time { return now }}, prometheus.NewRegistry())}

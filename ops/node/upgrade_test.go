@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-// runOnce starts a node, calls use once it is ready, and stops it.
+// runOnce starts a node, calls the given function once the node is ready, and then stops the node.
 func runOnce(t *testing.T, cfg node.Config, use func(*node.Node)) {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
@@ -39,7 +39,7 @@ func runOnce(t *testing.T, cfg node.Config, use func(*node.Node)) {
 	}
 }
 
-// lowerLevel rewrites the catalog as the previous version would have left it.
+// lowerLevel lowers the feature level in the catalog, so that the catalog looks as the previous version would have left it.
 func lowerLevel(t *testing.T, c *catalog.Catalog) {
 	t.Helper()
 	require.NoError(t, c.ChangeRecords(t.Context(), func(records *catalog.Records, change *catalog.Change) (subject, detail string, err error) {
@@ -56,7 +56,7 @@ func lowerLevel(t *testing.T, c *catalog.Catalog) {
 	}))
 }
 
-func TestHoldUpgradeAtStart(t *testing.T) {
+func TestHoldUpgradeOptionDefersTheNewFeatureLevelUntilFinalization(t *testing.T) {
 	t.Parallel()
 	cfg := node.Config{
 		DataDir: filepath.Join(t.TempDir(), "data"), Bootstrap: true, DataShards: 1, Name: "n1",

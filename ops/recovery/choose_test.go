@@ -108,8 +108,8 @@ func TestRecoveryObstaclesAreReported(t *testing.T) {
 	}
 }
 
-// Two of five nodes survive. Each shard must continue from whichever of the two has the more complete log.
-func TestEachShardContinuesFromItsMostCompleteReplica(t *testing.T) {
+// Two of five nodes survive. Each shard must be recovered from the surviving node that has the more complete log for that shard.
+func TestEachShardIsRecoveredFromItsMostCompleteReplica(t *testing.T) {
 	t.Parallel()
 	others := []Other{node("n2"), node("n3"), node("n4"), node("n5")}
 	first := Report{ClusterID: "old", Node: "n1", NodeID: "n1", Others: others, Shards: []Shard{

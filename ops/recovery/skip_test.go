@@ -13,9 +13,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A recovery advances the revisions of all namespaces, and must be able to repeat this step, even at the first feature level. The second
-// run gets no list of namespaces, so it must find them in the store. Their history must be kept.
-func TestSkippingRevisionsCanBeRepeated(t *testing.T) {
+// A disaster recovery advances the revisions of all namespaces. This step must be repeatable, even at the lowest feature level. The
+// second run gets no list of namespaces, so it must find them in the store. The namespaces' history must be kept.
+func TestAdvancingRevisionsDuringRecoveryCanBeRepeated(t *testing.T) {
 	t.Parallel()
 	st, err := store.Open(store.Config{Dir: t.TempDir()})
 	require.NoError(t, err)
@@ -37,7 +37,7 @@ func TestSkippingRevisionsCanBeRepeated(t *testing.T) {
 	}
 }
 
-func TestSkipIgnoresDamageInEmptiedShards(t *testing.T) {
+func TestRecoveryIgnoresDamageInShardsThatItWillResetToEmpty(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	st, err := store.Open(store.Config{Dir: dir})

@@ -25,7 +25,7 @@ type service struct {
 	Healthcheck      struct{ Test []string }
 }
 
-// confine imitates a container engine's setup: a host name, a read-only root and one volume.
+// confine is a shell script that imitates a container engine's setup: a host name, a read-only root and one volume.
 const confine = `hostname "$1"; root=$2
 mount --bind -o ro "$root" "$root"; mount --bind "$3" "$root$4"; mount -t proc proc "$root/proc"; mount --rbind /dev "$root/dev"
 shift 4; exec "$@"`

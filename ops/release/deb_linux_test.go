@@ -12,10 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A debian is a fresh Debian container that runs systemd and has no network.
+// The debian type represents a fresh Debian container that runs systemd and has no network.
 type debian struct {
 	t *testing.T
-	// root is its root directory, and init is the PID of its init process.
+	// root is the container's root directory. The init field is the PID of the container's init process.
 	root, init string
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// patience limits each wait in these tests.
+// patience is the timeout for each wait in these tests.
 const patience = 3 * time.Minute
 
 // made returns the directory and version of the release that `make test-release` built for this machine.

@@ -11,7 +11,7 @@ import (
 
 // The profile for profile-guided optimization is generated from a list of hot calls. The Go toolchain must read exactly that list back from
 // the profile.
-func TestTheCompilerGetsTheHotCalls(t *testing.T) {
+func TestPGOProfileContainsExactlyTheListedHotCalls(t *testing.T) {
 	t.Parallel()
 	s := &source{root: "../..", work: t.TempDir()}
 	flag, err := s.pgoFlag()
@@ -24,7 +24,7 @@ func TestTheCompilerGetsTheHotCalls(t *testing.T) {
 	require.Contains(t, found, module+"/shards/store.", "the calls are those of a server")
 }
 
-func TestMalformedHotCallsAreRejected(t *testing.T) {
+func TestMalformedListOfHotCallsIsRejected(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{"", "a\nb\n1 2\n", hotCallsHeader, hotCallsHeader + "a\nb\n", hotCallsHeader + "a\nb\nc\n"} {
 		_, err := profileOf(text)

@@ -115,7 +115,7 @@ func TestChecksumsAreCompleteAndReproducible(t *testing.T) {
 	require.Equal(t, sums.String(), string(read(t, written(t, standIn()), sumsName)))
 }
 
-func TestArchiveHasProgramsAndManual(t *testing.T) {
+func TestArchiveContainsTheBinariesAndDocumentation(t *testing.T) {
 	t.Parallel()
 	r := standIn()
 	packed, err := r.archive(r.builds[1])
@@ -188,7 +188,7 @@ func TestImageHasNoShellAndIsNotRoot(t *testing.T) {
 	require.Equal(t, []string{"usr/bin/flotilla", "usr/bin/flotilla-buckets"}, slices.Sorted(maps.Keys(entries)))
 }
 
-func TestSBOMNamesModulesOnce(t *testing.T) {
+func TestSBOMListsEachModuleOnce(t *testing.T) {
 	t.Parallel()
 	r := standIn()
 	text, err := r.sbom(r.builds[0])
@@ -244,7 +244,7 @@ func TestVersionDiffersFromEarlierReleases(t *testing.T) {
 	}
 }
 
-func TestOtherPlatformsAreRejected(t *testing.T) {
+func TestUnsupportedPlatformsAreRejected(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"", "linux", "windows/amd64", "linux/386"} {
 		_, err := parsePlatforms([]string{"linux/amd64", name})

@@ -57,7 +57,7 @@ func execute(t *testing.T, text string) (string, error) {
 	return string(out), err
 }
 
-func TestTemplatesMatchTextTemplate(t *testing.T) {
+func TestTemplateOutputMatchesGoTextTemplate(t *testing.T) {
 	t.Parallel()
 	value, err := fromJSON([]byte(shop))
 	require.NoError(t, err)

@@ -10,9 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestRandomTemplatesMatchTextTemplate runs generated templates with both executors. Where text/template succeeds, the outputs must
-// be equal. The generator avoids the documented differences, such as printing a list or a number with an exponent.
-func TestRandomTemplatesMatchTextTemplate(t *testing.T) {
+// TestRandomTemplatesMatchGoTextTemplate runs generated templates with both this package and text/template. Where text/template succeeds,
+// the outputs must be equal. The generator avoids the documented differences, such as printing a list or a number with an exponent.
+func TestRandomTemplatesMatchGoTextTemplate(t *testing.T) {
 	t.Parallel()
 	value, err := fromJSON([]byte(shop))
 	require.NoError(t, err)

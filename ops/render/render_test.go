@@ -27,7 +27,8 @@ type rig struct {
 	t *testing.T
 
 	mu sync.Mutex
-	// values holds the fake server's data. For an error value, the watch fails with that error. For a silent value, it never responds.
+	// values holds the fake server's data. If a value is an error, its watch fails with that error. If a value has the type silent, its
+	// watch never responds.
 	values    map[dependency]any
 	changed   chan struct{}
 	following int
@@ -83,7 +84,7 @@ func (r *rig) set(of kind, name string, value any) {
 	synctest.Wait()
 }
 
-// change sets a key, and waits for the renderer's debounce period (Quiet) to pass.
+// change sets a key, and waits for the renderer's debounce period (its Quiet setting) to pass.
 func (r *rig) change(key string, value any) {
 	r.set(kindKey, key, value)
 	r.pass(QuietDefault)
@@ -141,7 +142,7 @@ func (r *rig) hidden() (names []string) {
 	return names
 }
 
-func TestManyChangesMakeOneReload(t *testing.T) {
+func TestManyChangesCauseOneReload(t *testing.T) {
 	withRig(t, func(r *rig) {
 		reload := Reload{Command: countReload}
 		r.run(File{Template: `{{key "a"}}`, Path: "one", Reload: reload}, File{Template: `{{len (key "a")}}`, Path: "two", Reload: reload})
@@ -195,7 +196,7 @@ func TestBadDataLeavesTheFileUnchanged(t *testing.T) {
 	}
 }
 
-func TestAnOutageIsNotAMissingKey(t *testing.T) {
+func TestOutageIsNotTreatedAsAMissingKey(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.write("out", "old")
 		r.set(kindKey, "a", silent{})
@@ -210,7 +211,7 @@ func TestAnOutageIsNotAMissingKey(t *testing.T) {
 	})
 }
 
-func TestEmptyServiceKeepsItsLastInstances(t *testing.T) {
+func TestServiceThatLosesAllInstancesIsRenderedWithItsPreviousInstances(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.set(kindService, "orders", []any{"x", "y"})
 		r.run(File{Template: `{{service "orders" | join ","}} {{key "a"}}`, Path: "out", Reload: Reload{Command: countReload}})
@@ -242,7 +243,7 @@ func TestOnlyUsedDependenciesAreWatched(t *testing.T) {
 	})
 }
 
-func TestAFailedCheckIsRetried(t *testing.T) {
+func TestFailedCheckCommandIsRetried(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.run(File{
 			Template: `{{key "a"}}`, Path: "it's out", Reload: Reload{Command: countReload},
@@ -251,7 +252,8 @@ func TestAFailedCheckIsRetried(t *testing.T) {
 		r.change("a", "2")
 		r.pass(7 * time.Second)
 		r.has("it's out", "1", 1)
-		// Expect five checks: one of the first version, and four of the second version, after 0, 1, 3 and 7 s.
+		// Expect five runs of the check command: one for the first version of the file, and four for the second version, after 0, 1, 3
+		// and 7 s.
 		r.has("checks", "\n\n\n\n\n", 1)
 		r.saidOnce("it's out was not written: the check failed (exit status 3): line 1 is wrong")
 		require.Empty(r.t, r.hidden())
@@ -284,8 +286,8 @@ func TestAFailedReloadRollsBackTheFile(t *testing.T) {
 	})
 }
 
-// Rolling back must not need to write a file. The reload creates a directory at the staged file's path, which simulates a disk
-// that fills up during the reload.
+// Rolling back a rendered file must not require writing a new file. To simulate a disk that fills up during the reload, the reload
+// command creates a directory at the path of the temporary file.
 func TestRollbackWritesNothing(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.write("out", "old")
@@ -312,7 +314,7 @@ func TestAPendingReloadSurvivesARestart(t *testing.T) {
 	})
 }
 
-func TestOnceWaitsForMissingKeysUntilItsTimeout(t *testing.T) {
+func TestOneShotRenderWaitsForMissingKeysUntilItsTimeout(t *testing.T) {
 	withRig(t, func(r *rig) {
 		began := time.Now()
 		require.ErrorContains(r.t, r.renderer(File{Template: `{{key "b"}}`, Path: "out"}).Once(r.t.Context(), time.Minute), `no key "b"`)
@@ -323,7 +325,7 @@ func TestOnceWaitsForMissingKeysUntilItsTimeout(t *testing.T) {
 	})
 }
 
-func TestAnUnknownAPIKeyEndsTheRun(t *testing.T) {
+func TestUnknownAPIKeyStopsTheRenderer(t *testing.T) {
 	withRig(t, func(r *rig) {
 		unknown := &flotilla.Error{Code: connect.CodeUnauthenticated}
 		time.AfterFunc(time.Minute, func() { r.set(kindKey, "a", unknown) })
@@ -332,7 +334,7 @@ func TestAnUnknownAPIKeyEndsTheRun(t *testing.T) {
 	})
 }
 
-func TestTemplatesAreReadAgain(t *testing.T) {
+func TestRereadingTemplatesLoadsValidChangesAndIgnoresInvalidOnes(t *testing.T) {
 	withRig(t, func(r *rig) {
 		renderer := r.run(File{Template: `{{key "a"}}`, Path: "out"})
 		for _, text := range []string{`new {{key "a"}}`, `{{`} {
@@ -345,7 +347,7 @@ func TestTemplatesAreReadAgain(t *testing.T) {
 	})
 }
 
-func TestLinksModesAndOwnersArePreserved(t *testing.T) {
+func TestSymlinksFileModesAndOwnersArePreserved(t *testing.T) {
 	withRig(t, func(r *rig) {
 		require.NoError(r.t, os.MkdirAll("real/deep", 0o700))
 		r.write("real/file", "old")
@@ -398,7 +400,7 @@ func TestACommandThatHangsIsKilled(t *testing.T) {
 	require.Less(t, len(err.Error()), 2*checkOutputMax)
 }
 
-func TestSignalsGoToOneProcess(t *testing.T) {
+func TestReloadSignalGoesOnlyToTheProcessInThePIDFile(t *testing.T) {
 	t.Parallel()
 	program := exec.CommandContext(t.Context(), "sleep", "600")
 	require.NoError(t, program.Start())

@@ -46,7 +46,7 @@ func filesIn(t *testing.T, dir string) Files {
 	return files
 }
 
-// own returns settings that name each file individually.
+// own returns TLS settings that name the certificate, key and CA files individually.
 func own(dir, name, ca string) Files {
 	files := Files{Cert: Setting{"--cert-file", filepath.Join(dir, name+".crt")}, Key: Setting{"--key-file", filepath.Join(dir, name+".key")}}
 	files.CA = Setting{Flag: "--ca-file", Value: ca}
@@ -214,8 +214,8 @@ func TestInvalidFilesAreReported(t *testing.T) {
 	}
 }
 
-// These certificates are good enough to serve clients, but must be rejected for mutual TLS between nodes.
-func TestCertificatesUnfitForPeersAreRejected(t *testing.T) {
+// The certificates in this test are good enough to serve clients, but must be rejected for mutual TLS between nodes.
+func TestCertificatesUnsuitableForPeerTLSAreRejected(t *testing.T) {
 	t.Parallel()
 	dir, _ := newDir(t)
 	foreign, _ := newDir(t)
@@ -266,7 +266,7 @@ func TestCertificatesUnfitForPeersAreRejected(t *testing.T) {
 	require.NoError(t, err)
 }
 
-func TestHostsNotCoveredByTheCertificate(t *testing.T) {
+func TestHostsNotCoveredByTheCertificateAreRejected(t *testing.T) {
 	t.Parallel()
 	dir, _ := newDir(t)
 	identity, err := Load(filesIn(t, dir), env())
@@ -342,7 +342,7 @@ func leafOf(conn *tls.Conn) *x509.Certificate {
 }
 
 // Other tools may write the CA first, add a byte order mark, or encrypt the key.
-func TestFilesOfOtherTools(t *testing.T) {
+func TestCertificateFilesWrittenByOtherToolsAreHandled(t *testing.T) {
 	t.Parallel()
 	dir, _ := newDir(t)
 	read := func(name string) []byte {

@@ -127,7 +127,7 @@ func (r *rotation) serial() (serial, logged string) {
 	return a.Leaf.SerialNumber.String(), logged
 }
 
-// later is like serial, but first lets the reload interval pass.
+// later advances the clock by the certificate reload interval, and then returns the same results as the method named serial.
 func (r *rotation) later() (serial, logged string) {
 	r.t.Helper()
 	r.now = r.now.Add(checkInterval)

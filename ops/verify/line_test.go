@@ -115,9 +115,9 @@ func TestLockCheckerRejectsInvalidHistories(t *testing.T) {
 	}
 }
 
-// If a lock request gets no response, its fencing token is unknown. identify must match such "silent" claims to the tokens that no caller
-// received.
-func TestClaimsWithUnknownOutcomesAreIdentified(t *testing.T) {
+// If a lock request gets no response, its fencing token is unknown. The function identify must match such requests to the tokens that no
+// caller received.
+func TestLockRequestsWithUnknownOutcomesAreMatchedToTokens(t *testing.T) {
 	t.Parallel()
 	op := func(act act, name string, claim int, out lineOutput, call, until int64) porcupine.Operation {
 		return porcupine.Operation{Input: lineInput{act: act, name: name, claim: claim}, Output: out, Call: call, Return: until}
@@ -144,7 +144,7 @@ func TestClaimsWithUnknownOutcomesAreIdentified(t *testing.T) {
 	require.False(t, porcupine.CheckOperations(lineModel(), identify(append(silent(2, 2, 30), ghost...))), "one silent claim cannot hold two positions")
 	require.True(t, porcupine.CheckOperations(lineModel(), identify(append(append(silent(2, 2, 30), silent(3, 2, 30)...), ghost...))))
 
-	// A shared and an exclusive claim can be queued at the same time, although both are silent (their callers got no response).
+	// A shared and an exclusive lock request can be queued at the same time, even if neither caller got a response.
 	alone := silent(3, 2, 30)
 	for i := range alone {
 		in := as[lineInput](alone[i].Input)
@@ -153,7 +153,7 @@ func TestClaimsWithUnknownOutcomesAreIdentified(t *testing.T) {
 	}
 	require.True(t, porcupine.CheckOperations(lineModel(), identify(append(append(silent(2, 2, 30), alone...), ghost...))))
 
-	// Two claims without a response, made at different times, could each have token 2. Only the later claim is consistent with
+	// Two lock requests without a response, made at different times, could each have token 2. Only the later request is consistent with
 	// the read.
 	later := []porcupine.Operation{
 		op(joins, "a", 1, lineOutput{token: 1, where: holding}, 0, 1),
@@ -163,8 +163,8 @@ func TestClaimsWithUnknownOutcomesAreIdentified(t *testing.T) {
 	require.True(t, porcupine.CheckOperations(lineModel(), identify(append(append(silent(2, 2, 4), silent(3, 6, 12)...), later...))))
 	require.False(t, porcupine.CheckOperations(lineModel(), identify(append(silent(2, 2, 4), later...))), "the silent claim had already ended")
 
-	// This history has so many claims without a response that the checker could not try every order. It relies on identify to
-	// match them to tokens.
+	// This history has so many lock requests without a response that the checker could not try every order. The checker relies on
+	// identify() to match those requests to fencing tokens.
 	var many []porcupine.Operation
 	for i := range 40 {
 		many = append(many, silent(10+i, 2, int64(20+i))...)

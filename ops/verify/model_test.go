@@ -138,7 +138,7 @@ func TestDuplicateWriteIsDetected(t *testing.T) {
 	require.ErrorContains(t, err, "twice")
 }
 
-func TestRejectedWriteThatWasApplied(t *testing.T) {
+func TestRejectedWriteThatWasAppliedIsDetected(t *testing.T) {
 	t.Parallel()
 	read := []porcupine.Operation{{Input: Input{Kind: Get}, Output: Output{}}}
 	for _, e := range []*flotilla.Event{change("2", 3), change("", 3)} {

@@ -21,7 +21,8 @@ func TestQueueViolationsAreDetected(t *testing.T) {
 	}
 	require.NoError(t, right.check())
 
-	// In this history, the response with the first message arrives after its visibility timeout, and after the second message.
+	// In this history, the first message reaches its consumer late: after its visibility timeout has expired, and after the second
+	// message.
 	late := right
 	late.deliveries = []queueDelivery{{"0/0", queueDeliveries, 0, 9 * second}, {"0/1", 1, 5 * second, 7 * second}}
 	late.settled, late.dead, late.deadCounted = []queueSettled{ack(1, 8*second)}, []string{"0/0"}, 1

@@ -31,8 +31,8 @@ func TestServiceViolationsAreDetected(t *testing.T) {
 	require.NoError(t, (&publishHistory{acknowledged: map[uint64]string{1: "a", 1001: "b"}, kept: map[uint64]string{1001: "b"}}).check(), "old versions may be dropped")
 }
 
-// An instance that is absent counts as expired only if the watcher has seen it before.
-func TestServiceExpiryMustBeObserved(t *testing.T) {
+// A service instance that is absent counts as expired only if the watcher has seen it before.
+func TestInstanceCountsAsExpiredOnlyIfItWasSeenBefore(t *testing.T) {
 	t.Parallel()
 	dying := discoveryState{dyingInstance: 1}
 	h := discoveryHistory{states: [][]discoveryState{nil, {{1}, {0}}, {{}, dying}, {dying, {}}}}

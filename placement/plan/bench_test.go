@@ -40,7 +40,7 @@ func BenchmarkPlan(b *testing.B) {
 	}
 }
 
-// load gives each shard a different load, and makes one node in twenty short of disk.
+// load gives each shard a different load, and makes one node in twenty low on disk space.
 func load(v plan.View) {
 	for i := range v.Nodes {
 		v.Nodes[i].Load = &plan.NodeLoad{Processor: 0.5, Memory: 0.5, Disk: 0.5, DiskBytes: 1 << 40}
@@ -53,7 +53,7 @@ func load(v plan.View) {
 	}
 }
 
-// largeView returns a cluster in ten zones. joined is the number of additional, newly joined nodes, which have no replicas.
+// largeView returns a cluster in ten zones. The joined argument is the number of additional, newly joined nodes, which have no replicas.
 func largeView(nodes, shards, joined int) plan.View {
 	v := plan.View{Now: time.Unix(1_000_000, 0), Replication: 3, Level: 1}
 	for i := range nodes + joined {

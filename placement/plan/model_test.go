@@ -40,11 +40,11 @@ type model struct {
 	lifted bool
 	nodes  map[string]*modelNode
 	joined int
-	// regions lists the regions that new nodes are randomly assigned to. preferred lists the preferred regions for leaders.
+	// regions lists the regions that new nodes are randomly assigned to. The preferred field lists the preferred regions for leaders.
 	regions, preferred []string
 	shards             map[uint64]*modelShard
-	// planner is reused from one plan to the next. records holds the records of the previous plan, so that unchanged records
-	// keep their pointers and the planner's cache is exercised.
+	// planner is reused from one plan to the next. The field named records holds the placement records of the previous plan, so that
+	// unchanged records keep their pointers and the planner's cache is exercised.
 	planner plan.Planner
 	records map[uint64]*internalv1.PlacementRecord
 }
@@ -103,7 +103,7 @@ func (m *model) join(name string) {
 
 func (m *model) ids() []string { return slices.Sorted(maps.Keys(m.nodes)) }
 
-// pick draws a random node that satisfies a condition, or returns nil if none does.
+// pick returns a random node that satisfies a condition, or nil if none does.
 func (m *model) pick(what string, fits func(*modelNode) bool) *modelNode {
 	return m.nodes[m.pickID(what, fits)]
 }
@@ -116,8 +116,8 @@ func (m *model) pickID(what string, fits func(*modelNode) bool) string {
 	return rapid.SampledFrom(ids).Draw(m.t, what)
 }
 
-// mayVanish reports whether every group can regain a quorum if the node is permanently lost. The test avoids failures that
-// placement cannot repair.
+// mayVanish reports whether every Raft group can regain a quorum if the node is permanently lost. The test avoids failures that placement
+// cannot repair.
 func (m *model) mayVanish(n *modelNode) bool {
 	for _, s := range m.shards {
 		if !m.repairable(s, func(r *internalv1.ReplicaRecord) bool { return m.nodes[r.GetNodeId()] == n }) {

@@ -43,7 +43,7 @@ func converge(t *testing.T, v plan.View) map[uint64]int {
 	return moves
 }
 
-func TestLeaderMovesToTheNodeThatReceivesItsCalls(t *testing.T) {
+func TestLeaderMovesToTheNodeThatReceivesTheRequestsForItsShard(t *testing.T) {
 	t.Parallel()
 	for _, writes := range []float64{0, 30, 100, 300, 1000, 3000, 50_000} {
 		v := idleCluster()
@@ -65,7 +65,7 @@ func TestLeaderMovesToTheNodeThatReceivesItsCalls(t *testing.T) {
 	}
 }
 
-func TestBusyLeadersStaySpreadWhenAllCallsArriveAtOneNode(t *testing.T) {
+func TestLeadersOfBusyShardsStaySpreadOutWhenAllCallsArriveAtOneNode(t *testing.T) {
 	t.Parallel()
 	v := idleCluster()
 	for i := range 3 {
@@ -79,7 +79,7 @@ func TestBusyLeadersStaySpreadWhenAllCallsArriveAtOneNode(t *testing.T) {
 	require.Len(t, leaders, 3)
 }
 
-func TestMovingLeadersToCallersAndLoadBalancingConverge(t *testing.T) {
+func TestLeadersDoNotOscillateBetweenCallerLocalityAndLoadBalancing(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(1000) {
 		v, rng := idleCluster(), rand.New(rand.NewPCG(seed, 0))

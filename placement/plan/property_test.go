@@ -14,8 +14,8 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-// For any sequence of node events, and any interleaving of the loop and the agents, no step violates the policy's limits or the
-// safety invariants Q1 to Q3 in doc.go. Once the events stop, every shard converges to its desired state.
+// For any sequence of node events, and any interleaving of the placement loop and the nodes' agents, no step violates the policy's limits
+// or the safety invariants Q1 to Q3 in doc.go. Once the events stop, every shard converges to its desired state.
 func TestPlanUnderRandomEvents(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -35,8 +35,8 @@ func TestPlanUnderRandomEvents(t *testing.T) {
 	})
 }
 
-// randomEvents applies a random sequence of events, drawn from a standard set and from the given extra events. Afterward, no
-// node reports its load.
+// randomEvents applies a random sequence of events, drawn from a standard set and from the given extra events. At the end, it clears the
+// load report of every node.
 func (m *model) randomEvents(more ...func()) {
 	events := append([]func(){
 		func() { m.loop() }, func() { m.loop() }, func() { m.agents() }, func() { m.agents() },
@@ -96,7 +96,7 @@ func (m *model) measure() {
 
 // If all shards have about the same load, each node ends up within 10% of an equal share of the leaders. This holds for any load
 // level and any initial leaders.
-func TestEqualLoadsBalanceLeaders(t *testing.T) {
+func TestLeadersAreSpreadEvenlyWhenShardsHaveEqualLoad(t *testing.T) {
 	t.Parallel()
 	const shards = 400
 	for _, nodes := range []int{3, 5, 8} {
@@ -222,7 +222,7 @@ func (m *model) addShard() {
 	}
 }
 
-// agents performs the next agent action on a random subset of the shards.
+// agents picks a random subset of the shards, and performs the placement agents' next action for each of them.
 func (m *model) agents() bool {
 	worked := false
 	for _, id := range slices.Sorted(maps.Keys(m.shards)) {
@@ -298,7 +298,7 @@ func (m *model) check(s plan.Step) {
 	}
 }
 
-// checkBounds verifies that each shard has at most one change in progress (Q3), and that the policy's concurrency limits hold.
+// checkBounds verifies that each shard has at most one change in progress (invariant Q3), and that the policy's concurrency limits hold.
 func (m *model) checkBounds() {
 	coming, comingTo := 0, map[string]int{}
 	for id, s := range m.shards {
@@ -349,7 +349,7 @@ func (m *model) converge() {
 	m.rest()
 }
 
-// rest runs the loop and the agents until they have nothing left to do.
+// rest runs the placement loop and the agents until they have nothing left to do.
 func (m *model) rest() {
 	rest := 0
 	// Stop only after six rounds without any work, which is long enough for operators' move requests to time out.
@@ -428,7 +428,8 @@ func (m *model) checkBalance() {
 	}
 }
 
-// leaderOf returns the node that leads a converged shard. A sole replica leads regardless of the record.
+// leaderOf returns the node that leads a converged shard. If the shard has only one replica, that replica leads even if the placement
+// record names another leader.
 func leaderOf(s *modelShard) string {
 	if replicas := s.record.GetReplicas(); len(replicas) == 1 {
 		return replicas[0].GetNodeId()
@@ -436,9 +437,9 @@ func leaderOf(s *modelShard) string {
 	return s.record.GetLeaderNodeId()
 }
 
-// checkZones verifies that a shard is spread over the zones as evenly as the nodes allow. It must not be possible to move a
-// replica to a zone that has at least two fewer of the shard's replicas. As an exception, such a move is not required if the
-// shard already survives the loss of a zone and the target node has more replicas than the source node.
+// checkZones verifies that a shard is spread over the zones as evenly as the nodes allow. It fails if a replica could move to a zone that
+// has at least two fewer of the shard's replicas. One exception is allowed: the shard already survives the loss of a zone, and the target
+// node has more replicas than the source node.
 func (m *model) checkZones(s *modelShard, replicas map[string]int) {
 	have, on := map[string]int{}, map[string]bool{}
 	for _, r := range s.record.GetReplicas() {

@@ -13,9 +13,9 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-// Regions and preferred regions are added to a cluster during random events. The cluster must converge to a state in which no
-// region holds a quorum and the leaders are in the preferred regions. Neither load nor the outage of a region may change how
-// replicas are spread over the regions.
+// The test adds regions, and a preference for leader regions, to a cluster while random events occur. The cluster must converge to a
+// state in which no single region holds a quorum and the leaders are in the preferred regions. Neither load nor the outage of a region
+// may change how replicas are spread over the regions.
 func TestRegionsUnderRandomEvents(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -68,7 +68,7 @@ func TestRegionsUnderRandomEvents(t *testing.T) {
 	})
 }
 
-// A region fails at a random moment while replicas move. No other region ends up with a quorum.
+// A region fails at a random moment while replicas move. No remaining region may end up holding a shard's quorum on its own.
 func TestRegionFailsDuringMoves(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -162,7 +162,7 @@ func (m *model) checkPreference() {
 	}
 }
 
-// checkLeaderRanks verifies that no voter is in a more preferred region than its leader.
+// checkLeaderRanks verifies that no voter of a shard is in a more preferred region than the shard's leader.
 func (m *model) checkLeaderRanks() {
 	for id, s := range m.shards {
 		leader := plan.LeaderRank(m.preferred, m.nodes[leaderOf(s)].record)

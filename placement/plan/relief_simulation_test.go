@@ -28,8 +28,8 @@ const (
 	copyRate = 50e6
 )
 
-// world simulates namespaces on the shards of a cluster. Like real nodes, it reports moving averages, and only the busiest
-// namespaces of each shard. Like the mover, it carries out two moves at a time.
+// world simulates namespaces on the shards of a cluster. Like real nodes, it reports load as moving averages, and only for the busiest
+// namespaces of each shard. Like a real cluster, it moves two namespaces at a time.
 type world struct {
 	t        require.TestingT
 	view     plan.View
@@ -42,7 +42,7 @@ type world struct {
 	edit func(*plan.Tenancy)
 	// shardBytes is the size that every shard reports, or 0 if it is unknown.
 	shardBytes uint64
-	// aborts makes every move fail, so the namespace stays on its shard.
+	// aborts, if set, makes every move fail, so the namespace stays on its shard.
 	aborts bool
 
 	// listed holds, for each shard, the ID of the namespace at which the last listing stopped.
@@ -60,7 +60,7 @@ type space struct {
 	keys      uint64 // the number of keys; if 0, it is derived from bytes, at 256 bytes per key
 	occupied  bool
 	movedAt   time.Time
-	// history has the writes of each tick in the last hour, oldest first, and retained is their sum.
+	// history holds the writes of each tick in the last hour, oldest first. The field named retained is their sum.
 	history  []written
 	retained written
 	// averages holds the moving average of the namespace's traffic, indexed by shard ID. An average decays after the namespace
@@ -96,7 +96,7 @@ type pendingMove struct {
 // A demand returns a namespace's read and write rates at the given simulated time.
 type demand func(at time.Duration) plan.NamespaceLoad
 
-// writes, largeWrites, reads and largeReads return a steady demand for a fraction of a shard's capacity.
+// writes, largeWrites, reads and largeReads each return steady traffic that uses the given fraction of a shard's capacity.
 func writes(load float64) demand {
 	return steady(plan.NamespaceLoad{Writes: 1, WrittenBytes: 300}, load)
 }
@@ -116,12 +116,12 @@ func steady(unit plan.NamespaceLoad, load float64) demand {
 	return func(time.Duration) plan.NamespaceLoad { return rate }
 }
 
-// times multiplies a demand by a factor that varies over time.
+// times multiplies the read and write rates by a factor that varies over time.
 func (d demand) times(factor func(at time.Duration) float64) demand {
 	return func(at time.Duration) plan.NamespaceLoad { return plus(plan.NamespaceLoad{}, factor(at), d(at)) }
 }
 
-// during returns a factor that is 1 for the first part of each period, and otherwise 0.
+// during returns a multiplier for traffic. It is 1 for the first part of each period, and 0 for the rest.
 func during(part, period, offset time.Duration) func(time.Duration) float64 {
 	return func(at time.Duration) float64 {
 		if (at+offset)%period < part {
@@ -288,7 +288,7 @@ func (w *world) loadOf(shard uint64) (load float64, namespaces uint64) {
 	return load, namespaces
 }
 
-// relieved reports whether every hot shard has at most one namespace.
+// relieved reports whether rebalancing is complete, which means that every hot shard has at most one namespace.
 func (w *world) relieved() bool {
 	return !slices.ContainsFunc(w.view.Shards, func(s plan.Shard) bool {
 		load, namespaces := w.loadOf(s.ID)
@@ -334,7 +334,7 @@ func hotWorld(t require.TestingT, hot hotScenario) *world {
 	return w
 }
 
-func TestTwoHotShardsAreRelievedInTenMinutes(t *testing.T) {
+func TestTwoHotShardsAreRebalancedWithinTenMinutes(t *testing.T) {
 	t.Parallel()
 	for name, hot := range twoHotShards() {
 		for _, failover := range []bool{false, true} {
@@ -355,9 +355,9 @@ func TestTwoHotShardsAreRelievedInTenMinutes(t *testing.T) {
 	}
 }
 
-// All quiet namespaces are moved off the shard of a namespace that is too large to move, although most of them appear in no
-// load report. The first 40 cannot move initially, and must not block the rest.
-func TestAllNeighborsOfALargeNamespaceLeave(t *testing.T) {
+// If a namespace is too large to move, all quiet namespaces are moved off its shard instead, although most of them appear in no load
+// report. The first 40 quiet namespaces cannot move initially, and must not block the rest.
+func TestNamespaceThatIsTooLargeToMoveGetsItsShardToItself(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3, 3)
 	w.add(2, largeWrites(0.9))
@@ -376,7 +376,7 @@ func TestAllNeighborsOfALargeNamespaceLeave(t *testing.T) {
 	require.Contains(t, plan.HotShards(w.view, plan.Policy{}, w.tenancy())[0], "t/1 has the shard to itself")
 }
 
-func TestBurstsCauseNoMoves(t *testing.T) {
+func TestTrafficBurstsDoNotCauseNamespaceMoves(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3, 4)
 	burst := writes(0.5).times(during(time.Minute, 5*time.Minute, 0))
@@ -386,7 +386,7 @@ func TestBurstsCauseNoMoves(t *testing.T) {
 }
 
 // A busy shard that is idle for a minute at a time is not mistaken for a lightly loaded shard that can receive namespaces.
-func TestFluctuatingShardIsNotAMoveTarget(t *testing.T) {
+func TestShardWithFluctuatingLoadDoesNotReceiveNamespaces(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3, 2)
 	w.add(2, writes(0.3), writes(0.3))
@@ -406,7 +406,7 @@ func TestAFailedMoveIsNotRepeatedAtOnce(t *testing.T) {
 	require.Len(t, w.moves, 3)
 }
 
-// drawWorld returns a cluster with namespaces of random kinds and loads. vary changes each namespace's demand.
+// drawWorld returns a cluster with namespaces of random kinds and loads. The vary function changes each namespace's traffic.
 func drawWorld(t *rapid.T, vary func(w *world, d demand) demand) *world {
 	shards := rapid.IntRange(1, 8).Draw(t, "shards")
 	w := newWorld(t, 3, shards)

@@ -20,7 +20,7 @@ func busyShard(id uint64, applying float64, busiest ...float64) plan.Shard {
 	return s
 }
 
-func TestDeprecatedRelieve(t *testing.T) {
+func TestDeprecatedRelieveFunctionChoosesANamespaceToMove(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		shards []plan.Shard
@@ -56,7 +56,7 @@ func TestUtilization(t *testing.T) {
 
 // In each case, shard 2 has one busy namespace and ten quiet namespaces, and shard 3 is the only other data shard. The busy
 // namespace moves only if the move helps and is safe. Otherwise, the advice to the operator says what prevents the move.
-func TestHotShardCausesAMoveOrAdvice(t *testing.T) {
+func TestPlannerRebalancesAHotShardOrExplainsWhyItCannot(t *testing.T) {
 	t.Parallel()
 	// target returns the node that has a replica of shard 3 but none of shard 2, and would therefore gain load from the move.
 	target := func(w *world) *plan.Node {
@@ -127,7 +127,7 @@ func TestHotShardCausesAMoveOrAdvice(t *testing.T) {
 	}
 }
 
-func TestHotShardIsRebalancedWithFewerNodesThanReplicationFactor(t *testing.T) {
+func TestHotShardIsRebalancedInAClusterSmallerThanTheReplicationFactor(t *testing.T) {
 	t.Parallel()
 	for _, nodes := range []int{1, 2} {
 		w := newWorld(t, 3, 2)
@@ -144,9 +144,9 @@ func TestHotShardIsRebalancedWithFewerNodesThanReplicationFactor(t *testing.T) {
 	}
 }
 
-// In each case, shard 2 has a dominant namespace that is too large to move and two idle neighbors, and shard 3 is the only other
-// data shard.
-func TestNeighborsMoveWhenHotNamespaceIsTooLargeToMove(t *testing.T) {
+// In each case, shard 2 has two idle namespaces and one dominant namespace that is too large to move. Shard 3 is the only other data
+// shard.
+func TestOtherNamespacesMoveWhenTheHotNamespaceIsTooLargeToMove(t *testing.T) {
 	t.Parallel()
 	neighbors := func(change func(*world, *space)) func(*world) {
 		return func(w *world) {
@@ -201,7 +201,7 @@ func TestNeighborsMoveWhenHotNamespaceIsTooLargeToMove(t *testing.T) {
 
 // Right after a busy namespace has moved, its old shard's load averages still include its traffic. The advice to the operator
 // must not blame the quiet namespace that remains.
-func TestHotShardAdviceNamesTheNamespaceThatJustLeft(t *testing.T) {
+func TestHotShardIsAttributedToTheNamespaceThatJustLeftIt(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3, 2)
 	w.add(2, writes(0.9))

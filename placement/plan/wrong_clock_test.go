@@ -10,7 +10,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-func TestNodeMarkedAsDeadInTheFutureIsMarkedAgain(t *testing.T) {
+func TestNodeIsMarkedAsDeadAgainIfItsTimeOfDeathIsInTheFuture(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	stepsWith := func(deadSince time.Time) []plan.Step {

@@ -99,7 +99,8 @@ func told(r *simulate.Result) string {
 	return text.String()
 }
 
-// A synthetic cluster needs no placement steps, so everything that a simulation reports is caused by its events.
+// A generated cluster starts out balanced and needs no placement steps. Everything that a simulation reports is therefore caused by the
+// simulated events.
 func TestSyntheticClustersNeedNoPlacementSteps(t *testing.T) {
 	t.Parallel()
 	for nodes := 3; nodes <= 12; nodes++ {
@@ -111,8 +112,8 @@ func TestSyntheticClustersNeedNoPlacementSteps(t *testing.T) {
 	}
 }
 
-// After growth and failures of random nodes, no voter is missing and the nodes are balanced.
-func TestClustersEndBalanced(t *testing.T) {
+// After random nodes join and fail, every shard has all of its voters and the nodes are balanced.
+func TestSimulatedClustersEndUpBalanced(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(20) {
 		cluster, err := simulate.Make(simulate.Shape{Nodes: 9, Zones: 3, Shards: 60, Replication: 3}, chance(seed))
@@ -129,7 +130,7 @@ func TestClustersEndBalanced(t *testing.T) {
 }
 
 // A simulation does not modify its input cluster, so a second run gives the same result.
-func TestRunDoesNotModifyItsInput(t *testing.T) {
+func TestSimulationDoesNotModifyItsInput(t *testing.T) {
 	t.Parallel()
 	cluster, err := simulate.Make(simulate.Shape{Nodes: 5, Zones: 1, Shards: 10, Replication: 3}, chance(1))
 	require.NoError(t, err)

@@ -17,7 +17,7 @@ type (
 	number = wrapperspb.Int64Value
 )
 
-// serveLength answers a text with its length, and a header with itself.
+// serveLength starts a server that responds with the length of the request's text, and echoes the request's Echo header.
 func serveLength(t *testing.T) func(options ...connect.ClientOption) *Client[text, number] {
 	t.Helper()
 	server := httptest.NewUnstartedServer(connect.NewUnaryHandler("/test.Service/Length", func(_ context.Context, r *connect.Request[text]) (*connect.Response[number], error) {
@@ -54,7 +54,7 @@ func TestCallsInEachProtocol(t *testing.T) {
 	}
 }
 
-func TestInterceptorsSeeTheirOwnTypes(t *testing.T) {
+func TestInterceptorsSeeTheConcreteRequestAndResponseTypes(t *testing.T) {
 	t.Parallel()
 	client := serveLength(t)
 	through := func(do func(context.Context, connect.AnyRequest, connect.UnaryFunc) (connect.AnyResponse, error)) (*number, error) {
@@ -92,8 +92,9 @@ func TestInterceptorsSeeTheirOwnTypes(t *testing.T) {
 	}
 }
 
-// TestRequestsHaveOneLayout, which requestOf counts on.
-func TestRequestsHaveOneLayout(t *testing.T) {
+// TestRequestTypesShareOneMemoryLayout checks that connect.Request has the same memory layout for different message types. The requestOf
+// function relies on this.
+func TestRequestTypesShareOneMemoryLayout(t *testing.T) {
 	t.Parallel()
 	held, own := reflect.TypeFor[connect.Request[holder]](), reflect.TypeFor[connect.Request[text]]()
 	require.Equal(t, held.Size(), own.Size())

@@ -8,7 +8,7 @@ import (
 
 // A lock that a transaction releases is not reported as lost, even if the client is notified of the release before the
 // transaction returns.
-func TestLockReleasedByATransactionIsNotLost(t *testing.T) {
+func TestLockReleasedByATransactionIsNotReportedAsLost(t *testing.T) {
 	t.Parallel()
 	for name, want := range map[string]error{"given back": nil, "lost": errLostForTest} {
 		t.Run(name, func(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// Deferred operations are sent in order, with the next operation or after a short delay.
+// Operations that are delayed for batching are sent in order, either with the next operation or after a short delay.
 func TestDeferredOperationsAreBatched(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -56,7 +56,7 @@ func TestDeferredOperationsAreBatched(t *testing.T) {
 
 // If the client is already waiting for a lock, another blocking request for that lock is briefly delayed so that it can be batched. A
 // non-blocking request is never delayed.
-func TestJoinIsDeferredBehindAnotherWaiter(t *testing.T) {
+func TestSecondBlockingRequestForTheSameLockIsDelayedForBatching(t *testing.T) {
 	t.Parallel()
 	c := &Client{cfg: Config{Timeout: time.Minute}}
 	lease := &Lease{id: 1, held: newHolding()}

@@ -19,7 +19,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// server is a scripted server. If answer returns nil, the stream fails.
+// server is a scripted server. If its callback (the field named answer) returns nil, the stream fails.
 type server struct {
 	flotillav1connect.UnimplementedKVServiceHandler
 	answer  func(op *flotillav1.Operation) *flotillav1.OperationResult
@@ -140,7 +140,7 @@ func TestWriteIsRetriedWithItsRequestIDWhenTheStreamBreaks(t *testing.T) {
 	require.NotEqual(t, seen[0].GetPut().GetRequestId(), s.operations()[3].GetPut().GetRequestId())
 }
 
-func TestUnknownOutcomePersistsAcrossRetries(t *testing.T) {
+func TestOutcomeStaysUnknownEvenIfARetryIsRejected(t *testing.T) {
 	t.Parallel()
 	var n atomic.Int32
 	_, kv := start(t, func(*flotillav1.Operation) *flotillav1.OperationResult {
@@ -167,7 +167,7 @@ func TestPermanentErrorsAreNotRetried(t *testing.T) {
 	require.Len(t, s.operations(), 1)
 }
 
-func TestUnappliedCallsAreRetried(t *testing.T) {
+func TestCallsThatWereDefinitelyNotAppliedAreRetried(t *testing.T) {
 	t.Parallel()
 	var n atomic.Int32
 	_, kv := start(t, func(*flotillav1.Operation) *flotillav1.OperationResult {
@@ -215,7 +215,7 @@ func TestAbandonedWriteReportsWhetherItsOutcomeIsUnknown(t *testing.T) {
 	require.True(t, flotilla.OutcomeUnknown(err))
 }
 
-func TestWrongKeyFailsImmediately(t *testing.T) {
+func TestWrongAPIKeyFailsImmediately(t *testing.T) {
 	t.Parallel()
 	s, kv := start(t, nil, func(c *flotilla.Config) { c.APIKey = "flk_other" })
 	begin := time.Now()
@@ -238,7 +238,8 @@ func TestUnreachableServerFailsInTime(t *testing.T) {
 	require.Error(t, err)
 	require.NoError(t, client.Close())
 
-	// A deadline that expires during an attempt leaves the outcome unknown, so this client limits the attempts instead.
+	// If a deadline expired during an attempt, the outcome would be unknown. This client therefore limits the number of attempts instead
+	// of setting a deadline.
 	client, err = flotilla.New(flotilla.Config{URL: "http://127.0.0.1:1", APIKey: "flk_test", AttemptsMax: 2})
 	require.NoError(t, err)
 	_, err = client.Namespace("default").KV.Put(t.Context(), "k", nil, nil)
@@ -249,7 +250,7 @@ func TestUnreachableServerFailsInTime(t *testing.T) {
 	require.ErrorIs(t, err, flotilla.ErrClosed)
 }
 
-func TestRangeContinuesAtItsFirstRevision(t *testing.T) {
+func TestLaterPagesOfARangeUseTheRevisionOfTheFirstPage(t *testing.T) {
 	t.Parallel()
 	s, kv := start(t, func(op *flotillav1.Operation) *flotillav1.OperationResult {
 		start := string(op.GetRange().GetKeys().GetStart())
@@ -308,7 +309,7 @@ func TestConfigReportsEveryInvalidField(t *testing.T) {
 	require.ErrorContains(t, err, "Timeout")
 }
 
-func TestOversizedOperationFailsAlone(t *testing.T) {
+func TestOversizedOperationFailsWithoutBeingSent(t *testing.T) {
 	t.Parallel()
 	s, kv := start(t, func(*flotillav1.Operation) *flotillav1.OperationResult { return putAnswer(2) })
 	_, err := kv.Put(t.Context(), "k", make([]byte, 5<<20), nil)
@@ -317,7 +318,7 @@ func TestOversizedOperationFailsAlone(t *testing.T) {
 	require.Empty(t, s.operations())
 }
 
-func TestFailedReadsAndDialsHaveAKnownOutcome(t *testing.T) {
+func TestFailedReadsAndUnsentWritesHaveAKnownOutcome(t *testing.T) {
 	t.Parallel()
 	_, kv := start(t, func(*flotillav1.Operation) *flotillav1.OperationResult { return nil },
 		func(c *flotilla.Config) { c.AttemptsMax = 2 })

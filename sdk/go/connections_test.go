@@ -21,7 +21,7 @@ import (
 
 // A pipeNetwork connects a client to an HTTP/2 server in memory, so that a test controls time.
 type pipeNetwork struct {
-	// down accepts and then closes connections, like a proxy whose backend is down.
+	// down, if set, makes the network accept and then close connections, like a proxy whose backend is down.
 	down     atomic.Bool
 	open     atomic.Int32 // the server's open connections
 	accepted chan net.Conn

@@ -26,7 +26,7 @@ type oneJob struct {
 	flotillav1connect.UnimplementedQueueServiceHandler
 	flotillav1connect.UnimplementedWaitServiceHandler
 	visibility time.Duration
-	// older simulates an older server, which rejects nacks that have a reason.
+	// older, if set, simulates an older server, which rejects nacks that have a reason.
 	older bool
 
 	mu              sync.Mutex
@@ -147,7 +147,7 @@ func (o *outage) Do(req *http.Request) (*http.Response, error) {
 
 // A consumer sends a handler's ack or nack once an outage is over. During the outage, the handler can keep running for the
 // queue's full visibility timeout.
-func TestResultsAreReportedAfterAnOutage(t *testing.T) {
+func TestAcksAndNacksAreSentAfterAnOutage(t *testing.T) {
 	t.Parallel()
 	suspended := refusing(refused(connect.CodePermissionDenied, flotillav1.Reason_REASON_TENANT_SUSPENDED))
 	for name, it := range map[string]struct {

@@ -24,7 +24,7 @@ func (cutOff) Do(r *http.Request) (*http.Response, error) {
 	}, nil
 }
 
-func TestTruncatedResponseIsNotAClientError(t *testing.T) {
+func TestTruncatedResponseIsReportedAsUnavailable(t *testing.T) {
 	t.Parallel()
 	client, err := flotilla.New(flotilla.Config{
 		URL: "http://node.invalid", APIKey: "key", AttemptsMax: 1, HTTPClient: cutOff{},

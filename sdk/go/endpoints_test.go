@@ -60,7 +60,7 @@ func TestFailedEndpointIsSkipped(t *testing.T) {
 	require.Equal(t, "https://n2/rpc/Put", ask(t, e), "an invalid request does not cause a failover")
 }
 
-func TestLeaderHintsUseOnlyConfiguredEndpoints(t *testing.T) {
+func TestLeaderHintsForUnconfiguredEndpointsAreIgnored(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		e := newEndpoints(servers{}, []string{"http://n1:1/base", "https://n2:2", "http://n3:3"})
@@ -159,7 +159,7 @@ func TestFailoversAreRateLimited(t *testing.T) {
 	})
 }
 
-func TestEndpointFailsOverWhenNoCallSucceeds(t *testing.T) {
+func TestClientFailsOverFromAnEndpointThatKeepsTimingOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		e := newEndpoints(servers{}, []string{"http://n1", "http://n2"})

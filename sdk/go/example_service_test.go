@@ -35,7 +35,7 @@ func ExampleWorkGroups_Run() {
 	ns := wholeNamespace("example-work-group")
 	ctx, stop := context.WithCancel(context.Background())
 	err := ns.WorkGroups.Run(ctx, "indexers", &flotilla.WorkOptions{Partitions: 1}, func(ctx context.Context, p *flotilla.Partition) error {
-		// The fence rejects the write if another worker has taken over the partition.
+		// The write carries a fencing token, so it is rejected if another worker has taken over the partition.
 		if _, err := ns.KV.Put(ctx, fmt.Sprint("done/", p.Number), nil, &flotilla.PutOptions{Fence: p.Fence()}); err != nil {
 			return err
 		}

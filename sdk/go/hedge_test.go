@@ -87,7 +87,7 @@ func clientOfSlow(t *testing.T, all ...*slowNode) *flotilla.Client {
 	return client
 }
 
-func TestHedgingAvoidsAnEndpointPerNamespace(t *testing.T) {
+func TestHedgingAvoidsAHangingEndpointOnlyForTheAffectedNamespace(t *testing.T) {
 	t.Parallel()
 	for _, unary := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -106,7 +106,7 @@ func TestHedgingAvoidsAnEndpointPerNamespace(t *testing.T) {
 	}
 }
 
-func TestHedgingQuicklySkipsTheEndpointsOfALostRegion(t *testing.T) {
+func TestHedgingQuicklySkipsTheEndpointsOfAnUnreachableRegion(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
@@ -116,7 +116,7 @@ func TestHedgingQuicklySkipsTheEndpointsOfALostRegion(t *testing.T) {
 	})
 }
 
-func TestHedgedWriteReportsItsOutcome(t *testing.T) {
+func TestHedgedWriteReportsWhetherItMayHaveBeenApplied(t *testing.T) {
 	t.Parallel()
 	rejecting := func(delay time.Duration) *slowNode {
 		n := slowAt("a", delay)
@@ -148,7 +148,7 @@ func TestHedgedWriteReportsItsOutcome(t *testing.T) {
 	}
 }
 
-func TestHedgedRenewalsKeepALease(t *testing.T) {
+func TestHedgedRenewalsKeepALeaseAlive(t *testing.T) {
 	t.Parallel()
 	for name, pair := range map[string][2]*slowNode{
 		"one endpoint hangs":      {slowAt("a", hangs), {}},
@@ -167,7 +167,7 @@ func TestHedgedRenewalsKeepALease(t *testing.T) {
 	}
 }
 
-func TestWatchLeavesAnEndpointThatHangs(t *testing.T) {
+func TestWatchFailsOverFromAHangingEndpoint(t *testing.T) {
 	t.Parallel()
 	for _, hanging := range []string{"watch a", "a"} {
 		synctest.Test(t, func(t *testing.T) {

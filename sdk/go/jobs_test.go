@@ -86,7 +86,7 @@ func TestJobsGoToTheHandlersOfTheirKinds(t *testing.T) {
 	require.Equal(t, 1, info.Delayed, "an unknown job kind is retried, because a newer worker may support it")
 }
 
-// Jobs.Do calls a job's handler directly, with the same encoding and errors as a real delivery.
+// The Jobs.Do method calls a job's handler directly, with the same encoding and errors as a real delivery.
 func TestJobsCanBeTestedWithoutAServer(t *testing.T) {
 	t.Parallel()
 	var jobs flotilla.Jobs
@@ -112,7 +112,7 @@ func TestJobsCanBeTestedWithoutAServer(t *testing.T) {
 }
 
 // When a handler runs through Jobs.Do, its transactions are still applied, but OpAck does nothing because there is no real message.
-func TestJobsThatAcknowledgeInATransactionCanBeTested(t *testing.T) {
+func TestJobHandlerThatAcksInATransactionCanBeCalledDirectly(t *testing.T) {
 	t.Parallel()
 	kv := wholeNamespace("jobs-alone").KV
 	var jobs flotilla.Jobs

@@ -44,7 +44,7 @@ func TestTypedUpdate(t *testing.T) {
 	require.Equal(t, 1, value, "a key that is deleted during an update starts from zero")
 }
 
-func TestTypedUpdateGivesUp(t *testing.T) {
+func TestTypedUpdateGivesUpAfterRepeatedConflicts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, client := startInProcess(t, func(op *flotillav1.Operation) *flotillav1.OperationResult {

@@ -14,7 +14,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// liveText formats a Live's entries.
+// liveText formats the entries of a flotilla.Live, a local copy of a key range that is kept up to date.
 func liveText(l *flotilla.Live) (text string) {
 	for _, kv := range l.Entries() {
 		text += fmt.Sprintf("%s=%s@%d ", kv.Key, kv.Value, kv.ModRevision)
@@ -22,9 +22,9 @@ func liveText(l *flotilla.Live) (text string) {
 	return text
 }
 
-// The entries of a Live view match the server's keys after random changes, even if changes were compacted while the client was
-// disconnected.
-func TestLiveEntriesMatchTheServer(t *testing.T) {
+// A flotilla.Live is a local copy of a key range. Its entries match the server's keys after random changes, even if changes were
+// compacted while the client was disconnected.
+func TestLocalCopyOfAKeyRangeMatchesTheServer(t *testing.T) {
 	t.Parallel()
 	seed, err := strconv.ParseUint(os.Getenv("FLOTILLA_SEED"), 10, 64)
 	if err != nil {
@@ -98,8 +98,8 @@ func TestLiveEntriesMatchTheServer(t *testing.T) {
 	require.NoError(t, live.Err())
 }
 
-// BytesMax applies to the initial read and to later changes.
-func TestLiveEntriesAreBounded(t *testing.T) {
+// The BytesMax limit applies to the initial read and to later changes.
+func TestLocalCopyOfAKeyRangeHasASizeLimit(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("live-bounded")
 	_, err := ns.KV.Put(t.Context(), "a", make([]byte, 500), nil)

@@ -154,7 +154,7 @@ func isLost(l *Lease) bool {
 	}
 }
 
-func TestHeldLeasesShareOneStreamAndFewMessages(t *testing.T) {
+func TestRenewalsOfManyLeasesShareOneStreamAndAreBatched(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newLeaseServer(t, 10*time.Second)
@@ -170,9 +170,9 @@ func TestHeldLeasesShareOneStreamAndFewMessages(t *testing.T) {
 	})
 }
 
-// During an outage, the client does not report a lease as lost while the lease is used only for waiting. Once the lease holds a
-// lock, its TTL applies again.
-func TestWaitersLeaseOutlastsAnOutage(t *testing.T) {
+// During an outage, the client does not report a lease as lost if the lease is used only to wait for a lock. Once the lock is acquired,
+// the lease is again reported as lost when its TTL passes.
+func TestLeaseOfALockWaiterIsNotReportedAsLostDuringAnOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newLeaseServer(t, 9*time.Second)
@@ -221,7 +221,8 @@ func TestLostLeaseIsReportedImmediately(t *testing.T) {
 	})
 }
 
-// If a lease has a notice period and cannot be renewed, it is reported as lost that long before it expires.
+// A lease can be configured with a notice period. If such a lease cannot be renewed, it is reported as lost one notice period before it
+// expires.
 func TestLeaseLossIsReportedInAdvance(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -243,8 +244,9 @@ func TestLeaseLossIsReportedInAdvance(t *testing.T) {
 	})
 }
 
-// A lease survives an outage that is shorter than its TTL. In a longer outage, it is reported as lost exactly when the TTL has
-// passed. Before then, the server may still recover. After that, another client may hold the lease's locks.
+// A lease survives an outage that is shorter than its TTL. In a longer outage, it is reported as lost exactly when the TTL has passed. An
+// earlier report would be premature, because the server may still recover. A later report would be unsafe, because another client may
+// hold the lease's locks by then.
 func TestLeaseIsLostWhenItsTTLHasPassed(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]func(*leaseServer, bool){
@@ -309,7 +311,7 @@ func TestFailedRenewalsCauseAFailover(t *testing.T) {
 	})
 }
 
-func TestRejectedNamespaceDoesNotHarmTheOthers(t *testing.T) {
+func TestRejectedRenewalsInOneNamespaceDoNotAffectOtherNamespaces(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newLeaseServer(t, 10*time.Second)
@@ -350,7 +352,7 @@ func TestReleasedLeaseIsNotRenewed(t *testing.T) {
 	})
 }
 
-func TestClosedClientAbandonsItsLeases(t *testing.T) {
+func TestClosingTheClientReportsItsLeasesAsLost(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newLeaseServer(t, 10*time.Second)

@@ -25,7 +25,7 @@ func waitFor(t *testing.T, ns *flotilla.Namespace, name string, waiters int) {
 }
 
 // Waiters are served in FIFO order, and a canceled waiter blocks no one.
-func TestLocksAreServedInOrder(t *testing.T) {
+func TestLocksAreGrantedInFIFOOrder(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("in-order")
 	held, err := ns.Locks.Acquire(t.Context(), "a", nil)
@@ -111,7 +111,8 @@ func TestSharedLocksAndSemaphores(t *testing.T) {
 	require.Equal(t, 4, left, "rejected attempts do not leak leases")
 }
 
-// Two locks can share a lease. Releasing one lock affects neither the lease nor the other lock, but losing the lease loses its locks.
+// Two locks can share a lease. Releasing one lock affects neither the lease nor the other lock. If the lease is lost, its locks are lost
+// too.
 func TestLocksCanShareTheCallersLease(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("callers-lease")
@@ -149,7 +150,8 @@ func TestLocksCanShareTheCallersLease(t *testing.T) {
 	require.ErrorIs(t, other.Err(), flotilla.ErrLeaseNotFound)
 }
 
-// Release is idempotent, and returns an error if the lock was lost. This holds whether the lock has its own lease or uses the caller's.
+// The Release method is idempotent, and returns an error if the lock was lost. This holds whether the lock has its own lease or uses the
+// caller's.
 func TestReleaseReportsALostLock(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("release")
@@ -181,7 +183,7 @@ func TestReleaseReportsALostLock(t *testing.T) {
 }
 
 // A waiter that is forcibly removed gets an error. A waiter whose lease has expired rejoins the wait queue.
-func TestRemovedWaiterGetsAnError(t *testing.T) {
+func TestWaiterThatIsRemovedFromALockGetsAnError(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("put-out")
 	held, err := ns.Locks.Acquire(t.Context(), "a", nil)
@@ -223,8 +225,8 @@ type onTheWay func(*http.Request) (*http.Response, error)
 
 func (do onTheWay) Do(req *http.Request) (*http.Response, error) { return do(req) }
 
-// A caller that joins a wait queue gets a new lease if its first lease has expired. A non-blocking attempt returns within its
-// timeout.
+// A caller that joins a lock's wait queue gets a new lease if its first lease has expired. A non-blocking attempt to acquire the lock
+// returns within its timeout.
 func TestJoiningAWaitQueue(t *testing.T) {
 	t.Parallel()
 	ns, server := wholeNamespace("joining"), newCutter()
@@ -280,8 +282,8 @@ func TestJoiningAWaitQueue(t *testing.T) {
 	}
 }
 
-// When a leader loses its lease, Lead cancels the callback's context and campaigns again.
-func TestLeaderCampaignsAgainAfterLosingItsLease(t *testing.T) {
+// When a leader loses its lease, the Lead method cancels the callback's context and campaigns again.
+func TestElectionLeaderCampaignsAgainAfterLosingItsLease(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("lead-again")
 	done := errors.New("done")
@@ -311,7 +313,7 @@ func TestLeaderCampaignsAgainAfterLosingItsLease(t *testing.T) {
 }
 
 // Clients that observe an election see each change exactly once.
-func TestObserversSeeEachState(t *testing.T) {
+func TestElectionObserversSeeEachChangeOnce(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("observe")
 	var leads *flotilla.Leadership
@@ -347,8 +349,8 @@ func TestObserversSeeEachState(t *testing.T) {
 	require.ErrorIs(t, last, context.Canceled)
 }
 
-// Holders learn of a force-release immediately, although their leases are still alive.
-func TestHoldersDetectAForcedRelease(t *testing.T) {
+// Lock holders learn of a forced release immediately, although their leases are still alive.
+func TestLockHoldersDetectAForcedRelease(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("forced")
 	lease, err := ns.Leases.Hold(t.Context(), 10*time.Minute, nil)
@@ -402,7 +404,7 @@ func TestHoldersDetectAForcedRelease(t *testing.T) {
 	})
 }
 
-// A force-release is also detected after a stream failure, and without streams.
+// A forced release of a lock is also detected after a stream failure, and by a client that cannot use streams.
 func TestForcedReleaseIsDetectedOnAnyTransport(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("forced-way")

@@ -158,7 +158,7 @@ func (lostLease) GetLease(context.Context, *flotillav1.GetLeaseRequest) (*flotil
 }
 
 // A not-found error from an RPC does not mean that the URL is wrong.
-func TestNotFoundIsNotAMisconfiguration(t *testing.T) {
+func TestNotFoundErrorIsNotTreatedAsAMisconfiguration(t *testing.T) {
 	t.Parallel()
 	_, handler := flotillav1connect.NewLeaseServiceHandler(lostLease{})
 	client, err := flotilla.New(flotilla.Config{URL: "http://n1", APIKey: "flk_test", HTTPClient: nodes{"n1": {handler: handler}}})
@@ -198,7 +198,7 @@ func (r *rotating) Do(req *http.Request) (*http.Response, error) {
 	return r.servers.Do(req)
 }
 
-// A running watch survives a bad certificate rotation, however long the fix takes.
+// A running watch survives when the server switches to a bad certificate, even if fixing the certificate takes a long time.
 func TestWatchSurvivesABadCertificateRotation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -241,7 +241,7 @@ func TestWatchSurvivesABadCertificateRotation(t *testing.T) {
 
 // With TLS 1.3, a rejected certificate can look like a broken connection, so the client has to diagnose the failure separately.
 // All concurrent calls must get the result of that diagnosis.
-func TestConcurrentCallsShareADiagnosis(t *testing.T) {
+func TestConcurrentCallsAllGetTheDiagnosedTLSError(t *testing.T) {
 	t.Parallel()
 	kv := patient(t, mistakes(t)["no certificate of the client"].config)
 	errs := make(chan error, 20)

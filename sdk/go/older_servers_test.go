@@ -19,7 +19,7 @@ func emptyKeyAt(field string) *flotillav1.OperationResult {
 	return refusal(connect.CodeInvalidArgument, flotillav1.Reason_REASON_INVALID_FIELD, map[string]string{"field": field})
 }
 
-func TestPutWithATTLFallsBackToASeparateLease(t *testing.T) {
+func TestPutWithATTLUsesASeparateLeaseOnAnOlderServer(t *testing.T) {
 	t.Parallel()
 	for name, rejection := range map[string]*flotillav1.OperationResult{
 		"older server": emptyKeyAt("key"),
@@ -62,7 +62,7 @@ func TestPutWithATTLFallsBackToASeparateLease(t *testing.T) {
 	}
 }
 
-func TestOlderServerRejectsATTLAsUnimplemented(t *testing.T) {
+func TestWriteWithATTLReturnsUnimplementedOnAnOlderServer(t *testing.T) {
 	t.Parallel()
 	withTTL := &flotilla.AddOptions{TTL: time.Minute}
 	txn := flotilla.Txn{
@@ -112,7 +112,7 @@ func TestOlderServerRejectsNewCallsAsUnimplemented(t *testing.T) {
 	}
 }
 
-func TestOlderServerCannotSilentlyIgnoreJobRetention(t *testing.T) {
+func TestSettingJobRetentionFailsOnAnOlderServer(t *testing.T) {
 	t.Parallel()
 	mux := http.NewServeMux()
 	mux.HandleFunc(flotillav1connect.QueueServiceSetQueueProcedure, func(w http.ResponseWriter, _ *http.Request) {

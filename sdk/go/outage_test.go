@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAnOutageOpensFewConnections(t *testing.T) {
+func TestClientOpensFewConnectionsDuringAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, c := newPipeNetwork(t, func(http.ResponseWriter, *http.Request) {}, nil, nil)
 		n.down.Store(true)
@@ -33,9 +33,9 @@ func TestAnOutageOpensFewConnections(t *testing.T) {
 		}
 		pass(time.Minute)
 		synctest.Wait()
-		// Even the shortest backoff allows only 20 connection attempts in the first second, 40 more in the first ten seconds,
-		// and 120 after that. It also allows 50 diagnoses of three connections each, for a total of 330. Without backoff, there
-		// would be 4,800 connections.
+		// Even the shortest backoff allows only 20 connection attempts in the first second, 40 more in the first ten seconds, and 120
+		// after that. The client may also diagnose the failure 50 times, with three connections each. Together, that makes at most 330
+		// connections. Without backoff, there would be 4,800.
 		all, _ := n.dialed()
 		require.Less(t, all, 330)
 

@@ -21,8 +21,8 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// narrow is a server behind a proxy that blocks streams. It accepts at most two operations per batch, and only one result fits
-// in a response.
+// narrow is a server behind a proxy that blocks streams. The server accepts at most two operations per batch, and only one result fits in
+// a response.
 type narrow struct {
 	flotillav1connect.UnimplementedKVServiceHandler
 	mu      sync.Mutex

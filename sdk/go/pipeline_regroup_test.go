@@ -11,12 +11,12 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-func TestAWorkersCallsAreBatchedTogether(t *testing.T) {
+func TestAcksAndReceivesOfAConsumerAreBatchedTogether(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := &pipeline{wake: make(chan struct{}, 1), inFlight: make(map[uint64]*pending)}
 		take := func() int { return len(p.take(nil, messageOperationsMax, messageBytesMax)) }
-		// start starts a call, and returns the number of calls that are then sent without delay.
+		// start begins a call, and returns how many calls the client then sends immediately instead of delaying them for batching.
 		start := func(url string) int {
 			_, err := p.start(time.Time{}, &flotillav1.Operation{Operation: &flotillav1.Operation_Call{Call: &anypb.Any{TypeUrl: url}}}, 1, false)
 			require.NoError(t, err)

@@ -234,8 +234,9 @@ func TestOperationsGoToTheLeader(t *testing.T) {
 	})
 }
 
-// If a node keeps reporting that there is no leader, it is probably partitioned, so the client switches to another node.
-func TestClientLeavesAPartitionedNode(t *testing.T) {
+// If a node keeps reporting that there is no leader, it is probably cut off by a network partition, so the client switches to another
+// node.
+func TestClientFailsOverFromAPartitionedNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n1, n2 := &node{cutOff: true}, &node{}

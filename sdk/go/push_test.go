@@ -111,7 +111,7 @@ func TestPushHandlerRejectsBadRequests(t *testing.T) {
 	}
 }
 
-func TestPushVerifierAcceptsASecretFromAWindowsFile(t *testing.T) {
+func TestPushVerifierAcceptsASecretWithAByteOrderMarkAndCRLF(t *testing.T) {
 	verifier, err := flotilla.NewPushVerifier("\ufeff" + pushSecret + "\r\n")
 	require.NoError(t, err)
 	_, err = verifier.Verify(signedPush(pushBody, 0).Header, []byte(pushBody))
@@ -131,7 +131,7 @@ func FuzzPushVerifier(f *testing.F) {
 	})
 }
 
-func TestPushedJobFinishesInATransaction(t *testing.T) {
+func TestPushedJobCanBeAcknowledgedLaterInATransaction(t *testing.T) {
 	t.Parallel()
 	ctx, ns := t.Context(), wholeNamespace("push-jobs")
 	var jobs flotilla.Jobs

@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// If only one caller uses a batcher, that caller sends its request itself. Canceling the caller must not fail the items that
-// are queued behind it, and must free its slot under the limit on concurrent requests.
-func TestCanceledSequentialCallerReleasesItsSlot(t *testing.T) {
+// If only one caller is using a batcher, the caller sends the request itself, which takes a slot under the concurrency limit. Canceling
+// that caller must free the slot, and must not fail the items that are queued behind its request.
+func TestCanceledCallerFreesItsConcurrencySlotInTheBatcher(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client, err := New(Config{URL: "http://127.0.0.1:1", APIKey: "flk_test"})

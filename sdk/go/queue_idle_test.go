@@ -18,7 +18,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// limitedQueue is a fake queue that delivers no messages until the given time, as if it were at a limit.
+// limitedQueue is a fake queue that delivers no messages until the given time, as if it had reached a delivery limit.
 type limitedQueue struct {
 	flotillav1connect.UnimplementedQueueServiceHandler
 	until time.Time
@@ -33,7 +33,7 @@ func (q limitedQueue) AwaitMessages(ctx context.Context, req *flotillav1.AwaitMe
 }
 
 // An idle worker sends its next receive request only after the queue has reported that a message is ready.
-func TestIdleWorkersWithoutAStreamDoNotRepeatReceives(t *testing.T) {
+func TestIdleWorkersWithoutAStreamDoNotPollForMessages(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		queue := limitedQueue{until: time.Now().Add(10 * time.Minute)}
@@ -65,7 +65,7 @@ func TestIdleWorkersWithoutAStreamDoNotRepeatReceives(t *testing.T) {
 }
 
 // An idle consumer reports that it has recovered from an error, even though it receives no message.
-func TestIdleConsumersReportRecoveryAfterARejection(t *testing.T) {
+func TestIdleConsumerReportsThatItRecoveredFromAnError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		resumed := time.Now().Add(3 * time.Second)
@@ -124,7 +124,7 @@ func (q *trickle) respond(op *flotillav1.Operation) *flotillav1.OperationResult 
 	return &flotillav1.OperationResult{Result: &flotillav1.OperationResult_Call{Call: packed}}
 }
 
-func TestAnIdleConsumerReceivesOncePerMessage(t *testing.T) {
+func TestIdleConsumerNeedsOnlyOneReceiveCallForEachNewMessage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		queue := &trickle{arrivals: make(chan error)}

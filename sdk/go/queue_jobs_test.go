@@ -18,7 +18,7 @@ import (
 
 // Each job gets its own result, even though the results together exceed the size limit of one request. Every third job has no
 // result.
-func TestBatchedResultsReachTheirOwnJobs(t *testing.T) {
+func TestEachJobInABatchGetsItsOwnResult(t *testing.T) {
 	t.Parallel()
 	const count = 450
 	ctx, q := t.Context(), wholeNamespace("batched-results").Queue("jobs")
@@ -53,7 +53,7 @@ func TestBatchedResultsReachTheirOwnJobs(t *testing.T) {
 	require.Equal(t, count, listed)
 }
 
-func TestAPushHandlerReturnsTheResultOfATrackedJob(t *testing.T) {
+func TestPushHandlerCanReturnAJobResult(t *testing.T) {
 	t.Parallel()
 	serve := func(body, result string) *httptest.ResponseRecorder {
 		w := httptest.NewRecorder()

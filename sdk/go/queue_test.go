@@ -68,7 +68,7 @@ func TestInvalidMessageDoesNotFailItsBatch(t *testing.T) {
 	require.EqualValues(t, 1, refused.Load())
 }
 
-// A consumer leaves no messages in flight, whenever it is stopped.
+// A consumer can be stopped at any moment without leaving messages in flight.
 func TestStoppedConsumersLeaveNoMessagesInFlight(t *testing.T) {
 	t.Parallel()
 	q := wholeNamespace("consumers-stop").Queue("q")
@@ -108,7 +108,7 @@ func TestTransactionsRejectReceiptsOfOtherNamespaces(t *testing.T) {
 }
 
 // A handler can ack or nack its message itself, either directly or in the transaction that writes its result.
-func TestHandlersSettleMessagesThemselves(t *testing.T) {
+func TestHandlersCanAckOrNackMessagesThemselves(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("consumers-settle")
 	q := ns.Queue("q")
@@ -144,7 +144,7 @@ func TestHandlersSettleMessagesThemselves(t *testing.T) {
 }
 
 // A consumer extends the visibility timeout while a handler is slow, and nacks the message if the handler fails.
-func TestConsumersExtendAndNackMessages(t *testing.T) {
+func TestConsumersExtendVisibilityTimeoutsAndNackFailedMessages(t *testing.T) {
 	t.Parallel()
 	q := wholeNamespace("consumers-keep").Queue("q")
 	for _, body := range []string{"slow", "panics", "fails"} {
@@ -225,9 +225,9 @@ func TestConsumersPropagateTraceContext(t *testing.T) {
 	require.Equal(t, "00-1", trace)
 }
 
-// When a lease ends, its lock is released. A message that was sent with AfterLease then becomes available, unless the message
-// was withdrawn.
-func TestLeaseEndReleasesItsLockAndMessage(t *testing.T) {
+// When a lease ends, its lock is released. A message that was sent with the AfterLease option then becomes available, unless the sender
+// has already withdrawn the message by acknowledging it.
+func TestEndingALeaseReleasesItsLockAndDeliversItsAfterLeaseMessage(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("left-behind")
 	for _, withdrawn := range []bool{false, true} {

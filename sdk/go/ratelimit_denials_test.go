@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestDenialCacheIsBounded(t *testing.T) {
+func TestCacheOfRateLimitDenialsIsBounded(t *testing.T) {
 	t.Parallel()
 	cache := newDenialCache()
 	for i := range 2 * denialsMax {
@@ -18,7 +18,7 @@ func TestDenialCacheIsBounded(t *testing.T) {
 	require.Len(t, cache.denials, denialsMax)
 }
 
-func TestDenialCacheIgnoresACheckThatOverlapsARefund(t *testing.T) {
+func TestRateLimitDenialIsNotCachedIfTokensAreRefundedDuringTheCheck(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cache := newDenialCache()

@@ -27,7 +27,7 @@ func startInProcess(t *testing.T, respond func(*flotillav1.Operation) *flotillav
 	return s, client
 }
 
-func TestRateLimiterRemembersDenials(t *testing.T) {
+func TestRateLimiterCachesDenials(t *testing.T) {
 	t.Parallel()
 	type options = flotilla.BucketOptions
 	const short = 100 * time.Millisecond
@@ -38,7 +38,7 @@ func TestRateLimiterRemembersDenials(t *testing.T) {
 		rate              uint32
 
 		opts options
-		// remembered is the RetryAfter of the second check, or 0 if that check must reach the server.
+		// remembered is the cached RetryAfter that the second check returns, or 0 if that check must reach the server.
 		remembered time.Duration
 	}{
 		"same cost":            {retryAfter: time.Minute, wait: short, opts: options{Cost: 2}, remembered: time.Minute - short},
@@ -122,7 +122,7 @@ func TestRateLimiterFailsOpen(t *testing.T) {
 	}
 }
 
-func TestRateLimiterWithASilentServer(t *testing.T) {
+func TestRateLimiterFailsOpenIfTheServerDoesNotRespond(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, client := startInProcess(t, func(*flotillav1.Operation) *flotillav1.OperationResult {
@@ -143,7 +143,7 @@ func TestRateLimiterWithASilentServer(t *testing.T) {
 	})
 }
 
-func TestRateLimitConditionIsRetriedWithARequestID(t *testing.T) {
+func TestTransactionWithARateLimitConditionGetsARequestID(t *testing.T) {
 	t.Parallel()
 	s, kv := start(t, func(*flotillav1.Operation) *flotillav1.OperationResult {
 		return &flotillav1.OperationResult{Result: &flotillav1.OperationResult_Txn{Txn: &flotillav1.TxnResponse{}}}

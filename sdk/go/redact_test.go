@@ -12,7 +12,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// No way of printing or logging a Config or Client reveals secrets.
+// Printing a Config or Client with any format verb, or logging it, never reveals secrets.
 func TestSecretsAreNotShown(t *testing.T) {
 	t.Parallel()
 	const secret, password = "s3cr3ts3cr3t", "p4ssw0rd"

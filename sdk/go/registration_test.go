@@ -46,7 +46,7 @@ func TestRegistrationSurvivesALostLease(t *testing.T) {
 	require.Equal(t, first.ID, again.ID)
 	require.Equal(t, "2", again.Version)
 
-	// A replaced instance does not reclaim its ID.
+	// If another registration takes over an instance's ID, the original instance does not reclaim that ID.
 	other, err := ns.Registry.Register(t.Context(), flotilla.Instance{Service: "a", ID: first.ID, Address: "10.0.0.2"}, nil)
 	require.NoError(t, err)
 	<-r.Done()
@@ -137,7 +137,7 @@ func TestReregistrationSurvivesFailures(t *testing.T) {
 	require.NoError(t, r.Deregister(t.Context()))
 }
 
-func TestPickUsesZoneAndWeight(t *testing.T) {
+func TestInstanceSelectionUsesZoneAndWeight(t *testing.T) {
 	t.Parallel()
 	count := func(instances []flotilla.Instance, zone string) string {
 		chosen := make([]int, len(instances)+1)
@@ -160,7 +160,7 @@ func TestPickUsesZoneAndWeight(t *testing.T) {
 	require.Equal(t, "10", count(nil, ""))
 }
 
-// The transport skips an unreachable instance even for a POST request with a body.
+// The service discovery HTTP transport skips an unreachable instance, even for a POST request with a body.
 func TestTransportsSkipUnreachableInstances(t *testing.T) {
 	ns := wholeNamespace("transports")
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = fmt.Fprint(w, r.Host, r.ContentLength) }))

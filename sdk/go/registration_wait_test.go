@@ -12,8 +12,8 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// Register retries only if the Wait option is set, and never retries a configuration error.
-func TestRegisterRetriesOnlyWithWait(t *testing.T) {
+// The Register method retries only if the Wait option is set, and never retries a configuration error.
+func TestRegisterRetriesOnlyWithTheWaitOption(t *testing.T) {
 	t.Parallel()
 	admin := wholeNamespace("register-waits")
 	way := newMoody(refused(connect.CodePermissionDenied, flotillav1.Reason_REASON_TENANT_SUSPENDED))

@@ -85,7 +85,7 @@ func (m *moody) begin() {
 }
 
 // Long-running operations survive a tenant suspension and catch up afterward.
-func TestLongRunningCallsSurviveASuspension(t *testing.T) {
+func TestLongRunningCallsSurviveATenantSuspension(t *testing.T) {
 	t.Parallel()
 	admin := wholeNamespace("refusals")
 	way := newMoody(refused(connect.CodePermissionDenied, flotillav1.Reason_REASON_TENANT_SUSPENDED))
@@ -193,7 +193,7 @@ func TestLongRunningCallsSurviveASuspension(t *testing.T) {
 }
 
 // A watch with an unknown credential fails after several minutes of retries. A watch with an invalid name fails immediately.
-func TestAnUnknownCredentialEndsWatches(t *testing.T) {
+func TestWatchWithAnUnknownCredentialEventuallyFails(t *testing.T) {
 	t.Parallel()
 	for name, it := range map[string]struct {
 		reason  flotillav1.Reason
@@ -225,8 +225,8 @@ func TestAnUnknownCredentialEndsWatches(t *testing.T) {
 	}
 }
 
-// When a wait's context ends, the wait returns the context's error. The error of the last attempt must not hide it.
-func TestWaitsEndWithTheContextsError(t *testing.T) {
+// When the context of a blocking call ends, the call returns the context's error. The error of the last attempt must not hide it.
+func TestBlockingCallsReturnTheContextError(t *testing.T) {
 	t.Parallel()
 	for name, wait := range map[string]func(context.Context, *flotilla.Namespace) error{
 		"a lock": func(ctx context.Context, ns *flotilla.Namespace) error {

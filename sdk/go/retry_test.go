@@ -12,7 +12,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// A broken stream is charged to the retry budget only once, however many calls were in flight on it.
+// A broken stream is charged to the retry budget only once, even if many calls were in flight on it.
 func TestStreamFailureDoesNotExhaustTheRetryBudget(t *testing.T) {
 	t.Parallel()
 	var b retryBudget

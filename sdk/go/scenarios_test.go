@@ -33,7 +33,7 @@ import (
 type Limits struct{ OrdersMax int }
 
 func configuration(ctx context.Context, ns *flotilla.Namespace) (string, error) {
-	// Value returns the latest valid version of a JSON, YAML or TOML document.
+	// The Value method returns the latest valid version of a JSON, YAML or TOML document.
 	limits, err := flotilla.Watch[Limits](ctx, ns.Configs, "limits", nil)
 	if err != nil {
 		return "", err

@@ -44,7 +44,7 @@ func TestServerlessClientOpensNoStream(t *testing.T) {
 	require.NoError(t, lock.Release(ctx))
 }
 
-func TestServerlessClientDoesNotProbe(t *testing.T) {
+func TestServerlessClientSendsNoBackgroundProbesDuringAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var dials atomic.Int64
 		dial := func(context.Context, string, string) (net.Conn, error) {

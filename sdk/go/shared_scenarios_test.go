@@ -60,7 +60,8 @@ func runScenarios(t *testing.T, pattern string, begin func(t *testing.T, name st
 // A typist executes the lines of a scenario file as SDK calls on one namespace.
 type typist struct {
 	ns *flotilla.Namespace
-	// held stores the lease, lock, leadership, message or registration from a line that ends in "as NAME", so later lines can use it.
+	// held stores the lease, lock, leadership, message or registration that a scenario line creates. If the line ends in "as NAME", later
+	// lines can refer to the object by that name.
 	held map[string]any
 }
 
@@ -230,7 +231,7 @@ func (t *typist) call(ctx context.Context, words []string, options map[string]st
 	}
 }
 
-// hold executes the scenario commands for leases, locks and elections. It passes other commands to deliver.
+// hold executes the scenario commands for leases, locks and elections. It passes other commands to the deliver method.
 func (t *typist) hold(ctx context.Context, words []string, options map[string]string, one func(string, ...any) []string) ([]string, error) {
 	done := one("done")
 	ns, name, value := t.ns, words[1], words[2]

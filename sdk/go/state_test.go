@@ -16,14 +16,14 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// batching adds the Batch RPC to the fake server oneJob. The client calls Batch to probe whether an outage is over.
+// batching is the fake server oneJob, extended with the Batch RPC. The client calls Batch to probe whether an outage is over.
 type batching struct{ *oneJob }
 
 func (batching) Batch(_ context.Context, req *flotillav1.BatchRequest) (*flotillav1.BatchResponse, error) {
 	return &flotillav1.BatchResponse{Results: make([]*flotillav1.OperationResult, len(req.GetOperations()))}, nil
 }
 
-// The client reports a lasting outage with its cause, and detects recovery automatically.
+// The client reports a persistent outage with its cause, and detects recovery automatically.
 func TestOutagesAreReported(t *testing.T) {
 	t.Parallel()
 	suspended := refusing(refused(connect.CodePermissionDenied, flotillav1.Reason_REASON_TENANT_SUSPENDED))
@@ -113,7 +113,7 @@ func (heldLock) AwaitLock(ctx context.Context, req *flotillav1.AwaitLockRequest)
 }
 
 // A client that is only waiting for a lock detects the end of an outage within ten seconds, even if the lock does not change.
-func TestBlockedWaiterDetectsRecovery(t *testing.T) {
+func TestClientWaitingForALockDetectsTheEndOfAnOutage(t *testing.T) {
 	t.Parallel()
 	for name, waits := range map[string]func(context.Context, *flotilla.Namespace){
 		"a watch": func(ctx context.Context, ns *flotilla.Namespace) {

@@ -11,7 +11,7 @@ import (
 )
 
 // A client that has fallen back to HTTP/1.1 tries HTTP/2 again later, even under constant load.
-func TestHTTP1FallbackIsRechecked(t *testing.T) {
+func TestClientRetriesHTTP2AfterFallingBackToHTTP1(t *testing.T) {
 	t.Parallel()
 	s := httptest.NewUnstartedServer(http.NotFoundHandler())
 	s.Config.Protocols = new(http.Protocols)

@@ -60,7 +60,7 @@ func (c *cutter) cut() {
 }
 
 // A client's lock waiters share one stream, and keep their positions in the wait queue if that stream fails.
-func TestWaitersShareAStream(t *testing.T) {
+func TestLockWaitersShareOneStream(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("share-a-stream")
 	way := newCutter()
@@ -103,7 +103,7 @@ func TestWaitersShareAStream(t *testing.T) {
 }
 
 // Closing a client makes its blocked Acquire call return ErrClosed.
-func TestClosingAClientEndsItsWaits(t *testing.T) {
+func TestClosingAClientEndsItsBlockedCalls(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("close-waits")
 	_, err := ns.Locks.Acquire(t.Context(), "a", nil)
@@ -123,7 +123,7 @@ func TestClosingAClientEndsItsWaits(t *testing.T) {
 	require.ErrorIs(t, <-waiting, flotilla.ErrClosed)
 }
 
-func TestTransactionResignsALeadership(t *testing.T) {
+func TestLeaderCanResignInATransaction(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("resign-in-txn")
 	leader, err := ns.Elections.Campaign(t.Context(), "a", nil, &flotilla.CampaignOptions{TTL: time.Hour})
@@ -137,7 +137,7 @@ func TestTransactionResignsALeadership(t *testing.T) {
 	require.Nil(t, info)
 }
 
-// muteStream is a transport whose first wait stream fails silently: sends fail, and no response arrives.
+// muteStream is a transport on which the first WaitService/Await stream is broken: its sends fail, and no response ever arrives.
 type muteStream struct {
 	http.Client
 	broke atomic.Bool
@@ -164,7 +164,7 @@ func (u untilCanceled) Read([]byte) (int, error) {
 func (untilCanceled) Close() error { return nil }
 
 // A blocked call continues on a new stream after its stream fails, even if the client has to cancel the failed stream itself.
-func TestWaitsOutliveStreamsThatBreak(t *testing.T) {
+func TestBlockedCallsContinueOnANewStreamAfterAStreamFailure(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("mute-stream")
 	protocols := new(http.Protocols)

@@ -19,8 +19,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// watchServer is a scripted server: each connection of a watch plays the next
-// part of the script.
+// watchServer is a scripted server. Each time a watch connects, the server uses the next watchPart of the script.
 type watchServer struct {
 	flotillav1connect.UnimplementedWatchServiceHandler
 	mu     sync.Mutex
@@ -28,11 +27,11 @@ type watchServer struct {
 	asked  []*flotillav1.WatchCreate
 	gone   chan struct{} // signaled when the client closes an open connection
 	played int
-	// silence is the advertised heartbeat interval, in seconds.
+	// silence is the heartbeat interval that the server advertises, in seconds.
 	silence string
 }
 
-// watchPart scripts one connection's responses and final error. A nil error leaves it open.
+// watchPart scripts one connection's responses and final error. If the error is nil, the connection stays open.
 type watchPart struct {
 	answers []*flotillav1.WatchResponse
 	err     error
@@ -87,7 +86,7 @@ func created(revision uint64) *flotillav1.WatchResponse {
 	return &flotillav1.WatchResponse{WatchId: 1, Created: true, Revision: revision}
 }
 
-// changes builds the events of one revision, with one event for each key.
+// changes builds a watch response for one revision, with one put event for each key.
 func changes(revision uint64, fragment bool, keys ...string) *flotillav1.WatchResponse {
 	a := &flotillav1.WatchResponse{WatchId: 1, Revision: revision, Fragment: fragment}
 	for _, key := range keys {
@@ -133,7 +132,7 @@ func (s *watchServer) revisionsAsked() []uint64 {
 	return revisions
 }
 
-func TestWatchResumesAtItsLastPosition(t *testing.T) {
+func TestInterruptedWatchResumesWhereItLeftOff(t *testing.T) {
 	t.Parallel()
 	lost := connect.NewError(connect.CodeUnavailable, errors.New("the connection is lost"))
 	s, client := startWatch(t,
@@ -171,8 +170,8 @@ func TestWatchEndsOnAPermanentError(t *testing.T) {
 	require.ErrorIs(t, err, flotilla.ErrUnauthenticated)
 }
 
-// A watch is read-only, so its outcome is never unknown.
-func TestInterruptedWatchHasAKnownOutcome(t *testing.T) {
+// A watch is read-only, so an interruption is never reported as an unknown outcome.
+func TestWatchInterruptionIsNotReportedAsAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	_, client := startWatch(t,
 		watchPart{answers: []*flotillav1.WatchResponse{created(4)}, err: connect.NewError(connect.CodeUnavailable, errors.New("the connection is lost"))},
@@ -185,7 +184,7 @@ func TestInterruptedWatchHasAKnownOutcome(t *testing.T) {
 	require.False(t, flotilla.OutcomeUnknown(heard[0]))
 }
 
-func TestAWatchEndsWithItsContextAndItsClient(t *testing.T) {
+func TestWatchEndsWhenItsContextIsCanceledOrItsClientCloses(t *testing.T) {
 	t.Parallel()
 	s, client := startWatch(t, watchPart{answers: []*flotillav1.WatchResponse{created(4)}}, watchPart{answers: []*flotillav1.WatchResponse{created(4)}})
 	enough := errors.New("enough")

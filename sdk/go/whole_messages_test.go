@@ -12,7 +12,7 @@ import (
 )
 
 // A message and its length prefix are returned in one read.
-func TestPrefixAndMessageAreReadTogether(t *testing.T) {
+func TestMessageAndItsLengthPrefixAreReadTogether(t *testing.T) {
 	t.Parallel()
 	from, to := io.Pipe()
 	body := &wholeMessages{ReadCloser: from}
@@ -53,8 +53,8 @@ func (p *pieces) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// Nothing is lost or changed, whatever the sizes of messages, writes and reads are.
-func TestWholeMessagesPreserveAllBytes(t *testing.T) {
+// No bytes are lost or changed for any combination of message size, write size and read size.
+func TestWholeMessagesReaderPreservesAllBytes(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		var written []byte

@@ -15,7 +15,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// Workers detect lost partitions and rejoin without waiting for their leases to expire.
+// The workers of a work group detect that they have lost their partitions, and rejoin without waiting for their leases to expire.
 func TestWorkersDetectLostPartitions(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("workers-lose")
@@ -56,8 +56,8 @@ func TestWorkersDetectLostPartitions(t *testing.T) {
 	require.Equal(t, len(takeAway), lost)
 }
 
-// A failed partition is retried with backoff, without affecting the others.
-func TestFailedPartitionIsRetried(t *testing.T) {
+// If the handler of a work group partition fails, that partition is retried with backoff. The other partitions are not affected.
+func TestPartitionIsRetriedAfterItsHandlerFails(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("one-fails")
 	ctx, stop := context.WithCancel(t.Context())
@@ -102,7 +102,7 @@ func TestFailedPartitionIsRetried(t *testing.T) {
 }
 
 // Without OnError, each failure is logged once.
-func TestFailuresOfPartitionsAreLogged(t *testing.T) { //nolint:paralleltest // the test replaces the default logger
+func TestPartitionFailuresAreLogged(t *testing.T) { //nolint:paralleltest // the test replaces the default logger
 	var logged bytes.Buffer
 	before := slog.Default()                                     //nolint:forbidigo // the test checks the default logger's output
 	defer slog.SetDefault(before)                                //nolint:forbidigo // restores the default logger

@@ -114,9 +114,9 @@ func TestVersions(t *testing.T) {
 	require.False(t, proceduretest.Must[*flotillav1.DeleteConfigResponse](t, n, &flotillav1.DeleteConfigRequest{Name: "limits"}).GetDeleted())
 }
 
-// A new document's versions start above those of deleted documents, so a client that saw a deleted document
-// cannot overwrite the new one.
-func TestNewDocumentsStartAboveDeletedVersions(t *testing.T) {
+// The version numbers of a new document start above those of deleted documents. A client that saw a deleted document therefore cannot
+// overwrite the new document.
+func TestNewDocumentVersionsStartAboveThoseOfDeletedDocuments(t *testing.T) {
 	t.Parallel()
 	n := proceduretest.New(config.Procedure())
 	for range 3 {
@@ -170,7 +170,7 @@ func TestSchemas(t *testing.T) {
 	require.Empty(t, get(t, n, 0).GetSchema())
 }
 
-// A 10% rollout always reaches the same 10% of clients, and raising the percentage removes none of them.
+// A 10% rollout always reaches the same 10% of clients. Those clients stay in the rollout when the percentage is raised.
 func TestRollouts(t *testing.T) {
 	t.Parallel()
 	n := proceduretest.New(config.Procedure())
@@ -240,7 +240,7 @@ func TestFetchReturnsOnlyChangedDocuments(t *testing.T) {
 	require.True(t, n.Ready(t, ask))
 }
 
-func TestReplacingARolloutKeepsItsAudience(t *testing.T) {
+func TestReplacingARolloutKeepsItsTargetClients(t *testing.T) {
 	t.Parallel()
 	canary := map[string]string{"ring": "canary"}
 	for name, replacing := range map[string]func(promote bool) proto.Message{
@@ -285,7 +285,7 @@ func TestPublishingReturnsWarnings(t *testing.T) {
 }
 
 // Old versions are deleted, except for the version that is being served.
-func TestOldVersionsAreForgotten(t *testing.T) {
+func TestOldVersionsAreDeleted(t *testing.T) {
 	t.Parallel()
 	n := proceduretest.New(config.Procedure())
 	publish(t, n, &flotillav1.PublishConfigRequest{Body: []byte("0")})

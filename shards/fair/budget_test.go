@@ -29,8 +29,8 @@ func TestFits(t *testing.T) {
 	}
 }
 
-// For any sequence of Take and GiveBack calls, a budget stays within its limits, a lone busy tenant can use a full quarter, and
-// a new tenant and the system tenant (ID -1) are still admitted.
+// For any sequence of Take and GiveBack calls, a budget stays within its limits. If only one tenant is busy, it can use a full quarter of
+// the budget. A new tenant and the system tenant (ID -1) are always admitted.
 func TestBudgetProperties(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {

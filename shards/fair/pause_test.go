@@ -29,8 +29,8 @@ func TestPausedQueueDoesNotBlockOthers(t *testing.T) {
 	require.Zero(t, q.Len())
 }
 
-// Queues may be paused and resumed at any time. Each tenant's items are still returned exactly once and in order, and a queue is
-// paused only when the TakeIf callback has rejected its next item.
+// A tenant's queue may be paused and resumed at any time. Each tenant's items must still be returned exactly once and in order. A queue
+// is paused only when the callback of the TakeIf method has rejected the queue's next item.
 func TestPauseProperties(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {

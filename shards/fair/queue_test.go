@@ -41,7 +41,7 @@ func TestQuietTenantIsServedInTheNextRound(t *testing.T) {
 	require.Equal(t, 1, count(got)["quiet"], "the flood may take at most one quantum before the quiet tenant's turn")
 }
 
-func TestBackloggedTenantsShareByCostNotByItems(t *testing.T) {
+func TestBackloggedTenantsAreServedEquallyByCostRatherThanByItemCount(t *testing.T) {
 	t.Parallel()
 	q := New[string, item](Config{Quantum: 1000}, platform)
 	push(t, q, "small", 5000, 10)
@@ -68,7 +68,7 @@ func TestRejectedItemsLeaveTheQueueUnchanged(t *testing.T) {
 	require.ErrorIs(t, q.Push("d", 0, item{}, 1), ErrQueueFull)
 }
 
-func TestAnItemLargerThanTheQuantumGetsItsTurn(t *testing.T) {
+func TestItemLargerThanTheQuantumDoesNotStarve(t *testing.T) {
 	t.Parallel()
 	q := New[string, item](Config{Quantum: 10}, platform)
 	push(t, q, "large", 1, 1000)
@@ -78,7 +78,7 @@ func TestAnItemLargerThanTheQuantumGetsItsTurn(t *testing.T) {
 	require.Len(t, got, 501)
 }
 
-func TestBackloggedTenantsShareByTheirWeights(t *testing.T) {
+func TestBackloggedTenantsAreServedInProportionToTheirWeights(t *testing.T) {
 	t.Parallel()
 	q := New[string, item](Config{Quantum: 1000}, platform)
 	for i := range 8000 {
@@ -95,7 +95,7 @@ func TestBackloggedTenantsShareByTheirWeights(t *testing.T) {
 	require.InDelta(t, 1000, count(q.Take(nil, 2000, 1<<30))["three"], 40, "a new weight takes effect immediately")
 }
 
-func TestWeightIsCappedAndResetWhenTheQueueEmpties(t *testing.T) {
+func TestTenantWeightIsCappedAndIsResetOnceItsQueueIsEmpty(t *testing.T) {
 	t.Parallel()
 	q := New[string, item](Config{Quantum: 10}, platform)
 	require.NoError(t, q.Push("heavy", 1<<40, item{"heavy", 0}, 10))
@@ -109,8 +109,9 @@ func TestWeightIsCappedAndResetWhenTheQueueEmpties(t *testing.T) {
 	require.Equal(t, 50, count(q.Take(nil, 100, 1<<20))["heavy"], "a tenant's weight is reset once its queue has emptied")
 }
 
-// This test checks weighted fairness (invariant F2) after every Take. A tenant's share is the total cost that it has
-// dequeued, divided by its weight. The shares of two backlogged tenants differ by at most one item's cost plus one quantum.
+// This test checks weighted fairness (invariant F2) after every call of the Take method. A tenant's share is the total cost of its
+// dequeued items, divided by its weight. The shares of two backlogged tenants differ by at most one item's cost plus one round-robin
+// quantum.
 func TestSharesAreProportionalToWeights(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {

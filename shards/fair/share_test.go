@@ -8,8 +8,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// fill pushes items of equal cost for tenants 1 to n until each tenant is rejected. The tenants push round-robin if inTurns is
-// set. Otherwise they push one after another, which leaves the least capacity free.
+// fill pushes items of equal cost for tenants 1 to n until each tenant is rejected. If the inTurns argument is true, the tenants push
+// round-robin. Otherwise, each tenant pushes all its items before the next one starts, which leaves the least capacity free.
 func fill(t *rapid.T, q *Queue[int, int], n, cost int, inTurns bool) {
 	for again := true; again; {
 		again = false
@@ -24,8 +24,8 @@ func fill(t *rapid.T, q *Queue[int, int], n, cost int, inTurns bool) {
 	require.LessOrEqual(t, q.cost, cfg.CostMax)
 }
 
-// No matter how many items noisy tenants queue, and how many of those items have been served, the free capacity stays above the
-// bound that Share documents. A new tenant can also still push an item.
+// Noisy tenants queue any number of items, and any number of those items are served. The free capacity must stay above the bound that the
+// Share function documents, and a new tenant must still be able to push an item.
 func TestNoisyTenantsLeaveFreeCapacity(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -65,7 +65,7 @@ func TestLoneTenantCanUseItsFullLimits(t *testing.T) {
 	})
 }
 
-func TestPlatformCanAlwaysUseItsFullLimits(t *testing.T) {
+func TestSystemTenantCanEnqueueEvenIfTheQueueIsFull(t *testing.T) {
 	t.Parallel()
 	q := New[string, int](Config{TenantItemsMax: 10, ItemsMax: 20}, platform)
 	for tenant := 'a'; q.Push(string(tenant), 0, 0, 1) == nil; tenant++ {

@@ -23,7 +23,7 @@ func TestClockStepChangesOnlyTheWallClock(t *testing.T) {
 	}
 }
 
-func TestSettingsAreRead(t *testing.T) {
+func TestFaultSettingsAreReadFromAFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "faults.json")
 	file = path
 	t.Cleanup(func() { file = "" })

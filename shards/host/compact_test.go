@@ -10,7 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-func TestCompactionStepsGrowWithTheBacklog(t *testing.T) {
+func TestCompactionStepSizeGrowsWithTheBacklog(t *testing.T) {
 	t.Parallel()
 	for behind, events := range map[time.Duration]uint32{
 		0: 128, time.Second: 128, 2 * time.Second: 256, 6 * time.Second: 1024, 59 * time.Second: 1024, time.Minute: 4096, 1000 * time.Hour: 4096,
@@ -19,7 +19,7 @@ func TestCompactionStepsGrowWithTheBacklog(t *testing.T) {
 	}
 }
 
-func TestCompactionKeepsUpInShortSteps(t *testing.T) {
+func TestCompactionStepsStayShortButKeepUpWithWrites(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		each    time.Duration // the time to remove one event

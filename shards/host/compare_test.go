@@ -30,7 +30,7 @@ func (g *group) keepDir(id string) (restore func()) {
 	}
 }
 
-// again restarts a node, and starts a replica that has run on it before.
+// again starts a stopped node, and restarts one of its existing replicas.
 func (g *group) again(id string, replica uint64) *host.Host {
 	g.t.Helper()
 	h := g.start(id)
@@ -47,7 +47,7 @@ func (g *group) keepHistory(h *host.Host) {
 	require.NoError(g.t, err)
 }
 
-// changeLeader alternates leadership between replicas 1 and 2 a number of times.
+// changeLeader alternates leadership between replicas 1 and 2 the given number of times.
 func (g *group) changeLeader(hosts []*host.Host, times int) {
 	g.t.Helper()
 	for i := range times {
@@ -123,9 +123,9 @@ func TestDivergedReplicaServesNoRequests(t *testing.T) {
 					require.ErrorAs(t, err, new(*shards.NotLeaderError))
 				}
 				for _, h := range []*host.Host{n1, n2} {
-					// If the third replica is the only one that responds to a comparison, the comparing replica rejects reads
-					// until its next comparison. This can happen at any moment, so checking the verdict before the read would not
-					// help. Retry the read instead.
+					// Replicas periodically compare their log histories. If only the diverged third replica responds, the replica that
+					// asked rejects reads until its next comparison. That can happen at any moment, even right after a status check, so
+					// the test retries the read.
 					var response proto.Message
 					var err error
 					require.Eventually(t, func() bool {

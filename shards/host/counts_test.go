@@ -12,9 +12,9 @@ import (
 	"github.com/flotillakv/flotilla/shards/host"
 )
 
-// Each page reports the right count, although keys are added and another namespace has the same keys and revisions. Only the
-// first page visits all keys, even if other nodes serve some pages. The test proves this by occupying the only slot for long
-// reads: the later pages succeed, so they must be short reads.
+// Each page of a range must report the right key count, even though keys are added meanwhile and another namespace has the same keys and
+// revisions. Only the first page may scan all keys, even if other nodes serve some pages. To prove this, the test occupies the only
+// concurrency slot for long reads, so a later page that scanned all keys would block.
 func TestPagedRangeCountsKeysOnlyOnFirstPage(t *testing.T) {
 	t.Parallel()
 	const keys, limit = 4000, 200

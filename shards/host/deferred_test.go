@@ -16,8 +16,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// submitRewrites submits puts that rewrite an existing value of 1 MiB, alternating with small puts, and returns their results
-// in order.
+// submitRewrites submits two kinds of put in alternation, and returns their results in order. One kind writes an existing 1 MiB value
+// again, and the other is small.
 func submitRewrites(t *testing.T, calls int, rate uint64) (*node, []machine.Result) {
 	t.Helper()
 	n := newNode(t, host.Config{ProposeTimeout: waitMax, EntryCommandsMax: 40})
@@ -62,7 +62,7 @@ func submitRewrites(t *testing.T, calls int, rate uint64) (*node, []machine.Resu
 	return n, results
 }
 
-func TestDeferredCallsRunOnceAndInOrder(t *testing.T) {
+func TestCallsDeferredToALaterEntryAreAppliedOnceAndInOrder(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		n, results := submitRewrites(t, 100, 0)
 		first, _ := results[0].Response.(*flotillav1.PutResponse)
@@ -75,7 +75,7 @@ func TestDeferredCallsRunOnceAndInOrder(t *testing.T) {
 	})
 }
 
-func TestQueuedRewritesStopAtTheByteRate(t *testing.T) {
+func TestPutsThatRewriteStoredValuesAreRejectedAboveTheByteRateLimit(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		_, results := submitRewrites(t, 100, 1000)
 		require.Equal(t, 1<<20, results[0].RewrittenBytes)

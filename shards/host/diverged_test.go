@@ -19,11 +19,12 @@ import (
 	"github.com/flotillakv/flotilla/shards/store/storetest"
 )
 
-// beyondHistory is more log entries than a replica keeps history hashes for. Replicas compare those hashes to detect divergence.
+// beyondHistory is a number of log entries. A replica keeps history hashes for fewer entries than this. Replicas compare those hashes to
+// detect divergence.
 const beyondHistory = 4200
 
-// leaveThirdBehind commits the key "last" on three nodes, stops the third, and writes more on the first two. If diverge is set,
-// the first two nodes are restored from copies that lack the key before they write more.
+// leaveThirdBehind commits the key "last" on three nodes, stops the third node, and makes more writes on the first two. If the diverge
+// argument is true, it first restores those two nodes from copies that lack the key.
 func (g *group) leaveThirdBehind(diverge bool, writes int) (n1, n2 *host.Host) {
 	g.t.Helper()
 	n1, n2, n3 := g.three()
@@ -105,7 +106,7 @@ func TestReplicaStateIsSavedOnlyIfItHasDiverged(t *testing.T) {
 	}
 }
 
-func TestReplicaIsKeptWhilePeersAreUnreachable(t *testing.T) {
+func TestDivergedReplicaIsKeptUntilAnUpToDatePeerResponds(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})
 		g.leaveThirdBehind(true, 1)
@@ -116,8 +117,8 @@ func TestReplicaIsKeptWhilePeersAreUnreachable(t *testing.T) {
 	})
 }
 
-// When the third node comes back, the other two have compacted their logs. They no longer remember their history at the index of
-// the third node's last entry.
+// When the third node restarts, the other two have compacted their logs. They no longer have a history hash for the index of the third
+// node's last entry.
 func TestSnapshotDoesNotOverwriteADivergedReplica(t *testing.T) {
 	t.Parallel()
 	for _, diverge := range []bool{false, true} {
@@ -177,8 +178,9 @@ func (g *group) writeOnFirstTwo() (leader *host.Host) {
 	return leader
 }
 
-// A new replica would copy the leader's history and then vote for it, even if the missing replica has the other history.
-func TestMembersDoNotChangeDuringASplit(t *testing.T) {
+// No replica may be added while the replicas' log histories differ. A new replica would copy the leader's history and help it win a
+// majority, even if the unreachable replica has the other history.
+func TestMembershipDoesNotChangeWhileReplicaHistoriesDiffer(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {
 			t.Skip("it requires the fake clock")
@@ -198,8 +200,9 @@ func TestMembersDoNotChangeDuringASplit(t *testing.T) {
 	})
 }
 
-// Renewals are rejected during a split, so it must count as an outage.
-func TestLeasesDoNotExpireDuringASplit(t *testing.T) {
+// Lease renewals are rejected while the replicas disagree about their log history. That period must therefore count as an outage, during
+// which leases do not expire.
+func TestLeasesDoNotExpireWhileReplicaHistoriesDiffer(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {
 			t.Skip("it requires the fake clock")
@@ -216,7 +219,7 @@ func TestLeasesDoNotExpireDuringASplit(t *testing.T) {
 	})
 }
 
-func TestRepeatedReplacementsDoNotReplayTheLog(t *testing.T) {
+func TestLogIsCompactedAfterRepeatedReplicaReplacements(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})
 		n1, n2, _ := g.three()

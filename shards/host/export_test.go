@@ -31,7 +31,8 @@ func (h *Host) FirstLogIndex(id shards.ShardID) uint64 {
 	return first
 }
 
-// LogBounded reports whether a replica's log has been compacted since it started, or was found to be compact already.
+// LogBounded reports whether a replica has completed a log compaction check since it started. The check counts even if the log needed no
+// compaction.
 func (h *Host) LogBounded(id shards.ShardID) bool {
 	s, err := h.shard(id)
 	return err == nil && s.logBounds.compacted.Load()
@@ -51,7 +52,7 @@ func (h *Host) ReplicasStop() bool {
 	return h.engine.IsClosed()
 }
 
-// FreezeLog freezes a replica's log, as a failed apply does.
+// FreezeLog makes the log store ignore a replica's new snapshots and log compactions, as happens after an entry fails to apply.
 func (h *Host) FreezeLog(id shards.ShardID) {
 	if s, err := h.shard(id); err == nil {
 		h.engine.FreezeLog(s.id, s.replicaID)
@@ -64,8 +65,8 @@ func (h *Host) KnowsGroup(id shards.ShardID) bool {
 	return ok
 }
 
-// StallNextEntry sets an idle leader's shard clock ahead. The leader calls stall after it has stamped its next entry with that
-// clock, and before it passes the entry to the Raft engine.
+// StallNextEntry sets an idle leader's shard clock ahead, and installs the stall callback. The leader runs the callback after it has
+// timestamped its next entry, and before it passes that entry to the Raft engine.
 func (h *Host) StallNextEntry(id shards.ShardID, ahead time.Duration, stall func()) {
 	s, _ := h.shard(id)
 	s.clock.Observe(0, s.clock.NowMS()+uint64(ahead.Milliseconds()))
@@ -85,7 +86,8 @@ func (h *Host) SetVerdict(id shards.ShardID, verdict shards.Verdict) {
 	s.history.verdict.Store(int32(verdict))
 }
 
-// StallAfterNextApply makes an idle replica call stall after it has applied its next batch. Later entries are still committed.
+// StallAfterNextApply makes an idle replica run the stall callback after it has applied its next batch. Later entries are still
+// committed.
 func (h *Host) StallAfterNextApply(id shards.ShardID, stall func()) {
 	s, _ := h.shard(id)
 	s.metrics.applied = hookedObserver{s.metrics.applied, sync.OnceFunc(stall)}

@@ -14,8 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/store"
 )
 
-// heldFlushes is a file system that blocks flushes. For each file of a flush, it sends a channel on held, and waits until the
-// test closes that channel.
+// heldFlushes is a file system that blocks flushes. For each file that a flush creates, it sends a new channel to the test through its
+// "held" field. The flush continues when the test closes that new channel.
 type heldFlushes struct {
 	vfs.FS
 	holding atomic.Bool

@@ -227,7 +227,7 @@ func TestNewReplicaDoesNotServeReadsFromEmptyState(t *testing.T) {
 	})
 }
 
-func TestFollowerRefusesCommandsAndNamesTheLeader(t *testing.T) {
+func TestFollowerRejectsCommandsAndReportsTheLeader(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})
 		_, n2, _ := g.three()
@@ -240,7 +240,7 @@ func TestFollowerRefusesCommandsAndNamesTheLeader(t *testing.T) {
 	})
 }
 
-func TestAnotherNodeLeadsWhenTheLeaderIsGone(t *testing.T) {
+func TestNewLeaderIsElectedWhenTheLeaderStops(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})
 		n1, n2, n3 := g.three()
@@ -254,8 +254,8 @@ func TestAnotherNodeLeadsWhenTheLeaderIsGone(t *testing.T) {
 	})
 }
 
-// A leader is cut off with proposals in flight. Soon after it learns of the new leader, it reports their outcome as unknown. When
-// it leads again, it can propose at once.
+// A leader is partitioned from its group with proposals in flight. Soon after it learns of the new leader, it reports the outcome of
+// those proposals as unknown. When it becomes the leader again, it can propose immediately.
 func TestDeposedLeaderReportsUnknownOutcomes(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{ProposeTimeout: waitMax})
@@ -292,8 +292,8 @@ func TestDeposedLeaderReportsUnknownOutcomes(t *testing.T) {
 	})
 }
 
-// A leader loses leadership and quickly regains it. When it then gives up on the entries of its old term, the entries of its new
-// term that are in flight must not be affected.
+// A leader loses leadership and quickly regains it. It then abandons the pending proposals of its old term. The pending proposals of its
+// new term must not be affected.
 func TestAbandoningOldProposalsDoesNotAffectTheNewTerm(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {
@@ -341,7 +341,7 @@ func TestLeadershipIsHandedOver(t *testing.T) {
 	})
 }
 
-// A transfer to a replica that responds but still waits for a snapshot is not started, because it would block writes.
+// Leadership is not transferred to a replica that responds but is still waiting for a snapshot, because the transfer would block writes.
 func TestLeadershipIsNotHandedToAReplicaThatIsBehind(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, shortLogs())
@@ -361,7 +361,7 @@ func TestLeadershipIsNotHandedToAReplicaThatIsBehind(t *testing.T) {
 }
 
 // An isolated replica ends its watches, because it would miss the changes on the other replicas.
-func TestWatchesEndOnAReplicaThatIsCutOff(t *testing.T) {
+func TestWatchesEndOnAnIsolatedReplica(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})
 		n1, _, n3 := g.three()
@@ -414,7 +414,7 @@ func TestReplicaIsReplaced(t *testing.T) {
 	})
 }
 
-// chatty delivers a message as soon as the transport is created, like a peer that has been waiting for this node.
+// chatty is a transport that delivers a message as soon as it is created, like a peer that has been waiting for this node.
 type chatty struct {
 	config.TransportFactory
 	sent *atomic.Int32
@@ -435,7 +435,7 @@ func TestMessagesThatComeWhileTheEngineStartsAreDropped(t *testing.T) {
 	require.Equal(t, int32(1), sent.Load())
 }
 
-func TestReplicaComesBackAfterARestart(t *testing.T) {
+func TestReplicaCatchesUpAfterARestart(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})
 		n1, n2, n3 := g.three()
@@ -474,7 +474,7 @@ func TestPromotedReplicasElectALeaderAfterARestart(t *testing.T) {
 	}
 }
 
-func TestUnknownCommandsAreRefusedBeforeTheyAreProposed(t *testing.T) {
+func TestUnknownCommandsAreRejectedBeforeTheyAreProposed(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	for _, command := range [][]byte{{0xfa, 0x3f, 1, 0}, {0xff}, []byte("garbage")} {

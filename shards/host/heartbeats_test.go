@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/host"
 )
 
-// away disconnects a node, and commits a number of entries that its replica then lacks.
+// away disconnects a node, and then commits the given number of entries, which the node's replica misses.
 func (g *group) away(name string, leader *host.Host, lacks int) (key, value string) {
 	g.t.Helper()
 	g.network.Cut(nodeID(name), true)

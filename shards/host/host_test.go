@@ -28,7 +28,7 @@ import (
 const dataShard shards.ShardID = 2
 
 // After a read has panicked and the caller has recovered, the host must still be able to stop.
-func TestPanickingReadDoesNotLeakItsView(t *testing.T) {
+func TestPanicDuringAReadDoesNotLeakTheStoreView(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	require.Panics(t, func() {
@@ -237,7 +237,7 @@ func TestNamespacesHaveIndependentRevisions(t *testing.T) {
 	require.EqualValues(t, 2, n.put(11, "a", "1"))
 }
 
-func TestFullTenantQueueRefusesThatTenantOnly(t *testing.T) {
+func TestFullTenantQueueRejectsOnlyThatTenant(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{Queue: fair.Config{TenantItemsMax: 8}, InFlightMax: 1, EntryCommandsMax: 1})
 	var refused, done int
@@ -268,7 +268,7 @@ func TestFullTenantQueueRefusesThatTenantOnly(t *testing.T) {
 	require.Equal(t, 2000, refused+done)
 }
 
-func TestTenantsCannotBlockPlatformRequests(t *testing.T) {
+func TestSystemTenantCanWriteEvenIfOtherTenantsFillTheQueue(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{Queue: fair.Config{ItemsMax: 20}, InFlightMax: 1, EntryCommandsMax: 1})
 	command := encode(t, putCommand(10, "a", "1"))
@@ -319,7 +319,7 @@ func TestCallAfterItsDeadlineIsNotApplied(t *testing.T) {
 	require.Nil(t, n.get(10, "a"))
 }
 
-func TestStopCompletesQueuedCalls(t *testing.T) {
+func TestEveryQueuedCallGetsAResultWhenTheHostStops(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	var wg sync.WaitGroup
@@ -449,10 +449,10 @@ func TestCallingTheRaftEngineAfterStopIsSafe(t *testing.T) {
 	require.False(t, h.KnowsGroup(dataShard))
 }
 
-// A marker records that a replica has run on this node, so a replica that has a marker but no log is normally reported as
-// damaged. If DropReplica is interrupted after it has deleted the log, the replica must remain marked as distrusted, which
-// prevents that report.
-func TestInterruptedDropLeavesADistrustedReplica(t *testing.T) {
+// A marker is a record that a replica has run on this node. A replica that has this marker but no log is normally reported as damaged. A
+// second marker, "distrusted", suppresses that report. If DropReplica is interrupted after it has deleted the log, the "distrusted"
+// marker must remain.
+func TestDistrustedMarkerRemainsIfDroppingAReplicaIsInterrupted(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		n := newNode(t, host.Config{})
 		ctx, cancel := context.WithTimeout(t.Context(), waitMax)

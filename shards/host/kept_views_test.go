@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/store"
 )
 
-func TestCachedViewsAreNeverStale(t *testing.T) {
+func TestCachedStoreViewsAreNeverStale(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		k := &keptViews{}

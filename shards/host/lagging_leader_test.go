@@ -22,7 +22,7 @@ import (
 type laggingLeader struct {
 	*node
 	group *group
-	// seen asks for an assignment that differs from the one that the follower returned.
+	// seen is a blocking query. It waits until the worker's assignment differs from the assignment that the follower returned.
 	seen *flotillav1.AwaitAssignmentRequest
 	// resume lets the leader apply the change.
 	resume func()
@@ -89,8 +89,9 @@ func newLaggingLeader(t *testing.T) *laggingLeader {
 	return l
 }
 
-// An older assignment would make the worker start a partition again that it has released, and that another worker now owns.
-func TestWaitOnALaggingLeaderDoesNotReturnOlderState(t *testing.T) {
+// If the leader returned an older assignment, the worker would restart a partition that it has already released and that another worker
+// now owns.
+func TestBlockingQueryOnALaggingLeaderDoesNotReturnOlderState(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		l := newLaggingLeader(t)
 		responses := make(chan *internalv1.CallAnswer, 1)
@@ -105,7 +106,7 @@ func TestWaitOnALaggingLeaderDoesNotReturnOlderState(t *testing.T) {
 	})
 }
 
-// Otherwise, the watch would deliver changes that its caller had read before it began to watch.
+// If a watch started on a lagging leader, it would deliver changes that its caller had already read before starting the watch.
 func TestWatchDoesNotStartOnALaggingLeader(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		l := newLaggingLeader(t)
@@ -132,7 +133,7 @@ func TestWatchOnALaggingLeaderFailsSoonAfterItLosesItsQuorum(t *testing.T) {
 }
 
 // A stream creates its watches one at a time, so a round trip for each of them would be slow.
-func TestWatchesOnACurrentLeaderNeedNoRoundTrips(t *testing.T) {
+func TestWatchesOnAnUpToDateLeaderNeedNoRoundTrips(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		const latency = 10 * time.Millisecond
 		g := newGroup(t, host.Config{})

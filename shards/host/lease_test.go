@@ -119,7 +119,7 @@ func TestRestartExtendsLeasesByTheDowntime(t *testing.T) {
 	})
 }
 
-// Leases must still be renewed and expired on a full disk. Otherwise, either all of them would expire, or none would.
+// Lease renewal and expiry must still work on a full disk. Otherwise, either all leases would expire, or none would.
 func TestLeasesRenewAndExpireOnAFullDisk(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		n := newNode(t, host.Config{})
@@ -133,8 +133,8 @@ func TestLeasesRenewAndExpireOnAFullDisk(t *testing.T) {
 	})
 }
 
-// A leader stalls while it proposes an entry whose timestamp is an hour ahead. Meanwhile, a new leader grants a lease and transfers
-// leadership back. The stalled entry must not advance the shard's clock, because that would shorten the lease.
+// A leader stalls while it proposes an entry whose timestamp is an hour ahead. Meanwhile, a new leader grants a lease and then transfers
+// leadership back to the old leader. The stalled entry must not advance the shard's clock, because that would shorten the lease.
 func TestReelectedLeaderShortensNoLease(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {
@@ -168,7 +168,7 @@ func TestReelectedLeaderShortensNoLease(t *testing.T) {
 	})
 }
 
-func TestPostponedExpiryIsLoggedOncePerMinute(t *testing.T) {
+func TestPostponedLeaseExpiryIsLoggedOncePerMinute(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {
 			t.Skip("it requires the fake clock")

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-// accounts reports whether the shard tracks its storage usage, which it does from a certain feature level on.
+// accounts reports whether the shard tracks its storage usage. Tracking starts at a certain feature level.
 func (n *node) accounts() (bool, error) {
 	now := time.Now().Add(time.Hour).UnixMilli()
 	response, err := n.host.Query(n.t.Context(), dataShard, 10, shards.Linearizable, &internalv1.StoredUsageRequest{
@@ -22,7 +22,7 @@ func (n *node) accounts() (bool, error) {
 	return len(stored.GetHours()) > 0, err
 }
 
-// A shard starts to track its storage usage only after SetLevel reports that all nodes support that.
+// A shard starts to track its storage usage only after a call of SetLevel says that all nodes support this feature.
 func TestShardsAdoptTheClusterFeatureLevel(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{MaintenanceInterval: time.Millisecond})
@@ -46,7 +46,7 @@ func TestShardsAdoptTheClusterFeatureLevel(t *testing.T) {
 	require.True(t, after)
 }
 
-// A new shard is raised to the agreed level without waiting for the next round of maintenance.
+// A new shard is raised to the cluster's feature level without waiting for the next round of maintenance.
 func TestNewShardsAdoptTheFeatureLevelImmediately(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{MaintenanceInterval: time.Hour})

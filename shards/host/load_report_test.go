@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/host"
 )
 
-func TestAnAddedShardThatIsNeverReadReportsItsWrites(t *testing.T) {
+func TestNewShardReportsItsWriteLoadEvenIfItIsNeverRead(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		const added = dataShard + 1
 		n := newNode(t, host.Config{})

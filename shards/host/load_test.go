@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// The reported load is a moving average. It must be accurate from the first measurement of a steady load, follow a lasting change
+// The reported load is a moving average. It must be accurate from the first measurement of a steady load, follow a sustained change
 // within two minutes, and react little to a brief spike.
 func TestLoadIsSmoothed(t *testing.T) {
 	t.Parallel()

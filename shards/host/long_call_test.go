@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/host"
 )
 
-func TestLongReadsOfProceduresWaitForASlot(t *testing.T) {
+func TestLongQueueReadsWaitForAConcurrencySlot(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{LongReadsMax: 2})
 	send := &flotillav1.SendMessagesRequest{}
@@ -45,7 +45,7 @@ func TestLongReadsOfProceduresWaitForASlot(t *testing.T) {
 
 // A node limits the number of concurrent long reads. A read that needs much CPU time counts as long, even if it visits few rows and
 // returns little data.
-func TestExpensiveReadsOfFewRowsWaitForASlot(t *testing.T) {
+func TestExpensiveReadsOfFewRowsWaitForAConcurrencySlot(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{LongReadsMax: 2})
 	_, err := n.host.Propose(t.Context(), dataShard, "tenant", &internalv1.Command{NamespaceId: 10, Epoch: 1, Operation: &internalv1.Command_GrantLease{
@@ -81,8 +81,8 @@ func TestExpensiveReadsOfFewRowsWaitForASlot(t *testing.T) {
 	}
 }
 
-// One goroutine evaluates the blocking queries of all tenants on a shard, so that goroutine must not run long reads. If a query
-// visits many rows, the response is marked as withheld, and the caller must run the query itself.
+// One goroutine evaluates the blocking queries of all tenants on a shard, so that goroutine must not run long reads. If a query visits
+// many rows, the goroutine returns no result, and the caller must run the query itself.
 func TestExpensiveBlockingQueriesAreRunByTheirCallers(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})

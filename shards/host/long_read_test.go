@@ -124,8 +124,8 @@ func TestLongReadsBlockOnlyOtherLongReads(t *testing.T) {
 	require.Zero(t, n.host.LongReadsWaiting())
 }
 
-// The short queries of a batch get their responses without waiting for a long one, and each query gets exactly one response.
-func TestBatchWithALongRead(t *testing.T) {
+// The short queries of a batch get their responses without waiting for a long query, and each query gets exactly one response.
+func TestLongReadDoesNotDelayTheRestOfItsBatch(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{LongReadsMax: 1})
 	n.fill(10, 1500)

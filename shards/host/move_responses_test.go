@@ -17,9 +17,10 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A move also copies the responses that are stored for retries. Here they are written three times as fast as they are copied. The
-// throttle must let the copy catch up, even though another tenant keeps the shard's log growing.
-func TestMoveCatchesUpWithStoredResponsesOnASharedShard(t *testing.T) {
+// Moving a namespace to another shard also copies the responses that are stored to deduplicate retries. In this test, new responses are
+// stored three times as fast as they are copied. Write throttling must let the copy catch up, even though another tenant keeps the
+// shard's log growing.
+func TestMovingANamespaceCatchesUpOnCopyingItsStoredResponses(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		const moving, other = 10, 11
 		n := newNode(t, host.Config{})

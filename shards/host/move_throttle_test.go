@@ -15,14 +15,15 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// simulatedMove has writers that attempt 1,000 writes per second. Each write changes one row.
+// simulatedMove simulates a namespace move during which clients attempt 1,000 writes per second. Each write changes one row.
 type simulatedMove struct {
 	throttle moveThrottle
 	progress copyProgress
 	now      time.Time
 }
 
-// run simulates a minute, and returns the number of writes in its last second. Both arguments are rows per second.
+// run simulates a minute, and returns the number of writes in its last second. The "copied" argument is the copy rate, and "unthrottled"
+// is the rate of writes that bypass the throttle. Both are in rows per second.
 func (m *simulatedMove) run(copied, unthrottled int64) (writes int64) {
 	for range 60 {
 		writes = 0
@@ -39,7 +40,7 @@ func (m *simulatedMove) run(copied, unthrottled int64) (writes int64) {
 	return writes
 }
 
-func TestWriteRateFollowsTheSpeedOfAMove(t *testing.T) {
+func TestWriteThrottleAdaptsToTheCopySpeedOfANamespaceMove(t *testing.T) {
 	t.Parallel()
 	for pass := range passCount {
 		m := simulatedMove{progress: copyProgress{pass: pass}}
@@ -49,7 +50,7 @@ func TestWriteRateFollowsTheSpeedOfAMove(t *testing.T) {
 	}
 }
 
-func TestMoveThrottleIsSuspendedIfItDoesNotHelp(t *testing.T) {
+func TestThrottlingDuringANamespaceMoveIsSuspendedIfItDoesNotHelp(t *testing.T) {
 	t.Parallel()
 	m := simulatedMove{progress: copyProgress{pass: passChanges}}
 	require.EqualValues(t, 1000, m.run(500, 600))
@@ -57,8 +58,9 @@ func TestMoveThrottleIsSuspendedIfItDoesNotHelp(t *testing.T) {
 	require.Less(t, m.run(500, 0), int64(500))
 }
 
-// A copy stalls while the target shard elects a leader, for example. That does not show that throttling is useless.
-func TestMoveThrottleIsNotSuspendedAfterOneStall(t *testing.T) {
+// The copying of a namespace to another shard can stall briefly, for example while the target shard elects a leader. One such stall does
+// not mean that throttling writes is useless.
+func TestThrottlingDuringANamespaceMoveContinuesAfterOneStall(t *testing.T) {
 	t.Parallel()
 	for _, stall := range []time.Duration{throttleWindow, throttleExpiry + 2*time.Second} {
 		m := simulatedMove{progress: copyProgress{pass: passEvents}}
@@ -73,7 +75,7 @@ func TestMoveThrottleIsNotSuspendedAfterOneStall(t *testing.T) {
 	}
 }
 
-func TestMoveThrottleDelaysOnlyWritesToItsNamespace(t *testing.T) {
+func TestOnlyWritesToTheNamespaceBeingMovedAreThrottled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		q := newWriteQueue(2, fair.Config{}, func() bool { return false }, nil)
@@ -93,12 +95,13 @@ func TestMoveThrottleDelaysOnlyWritesToItsNamespace(t *testing.T) {
 		require.Zero(t, sendHundred(tenancy.SystemTenant, &internalv1.Command{NamespaceId: 7}), "the platform")
 		require.Zero(t, sendHundred("a", &internalv1.Command{NamespaceId: 7, Operation: &internalv1.Command_KeepAlive{}}), "renewals")
 
-		// The writes would take 20 s, but no further part is exported, as after a canceled move.
+		// At the throttled rate, these writes would take 20 s. The throttle expires first, because the move exports no more data, as if
+		// it had been canceled.
 		require.InDelta(t, throttleExpiry, sendHundred("a", &internalv1.Command{NamespaceId: 7}), float64(time.Second))
 	})
 }
 
-func TestThrottledWritesAreBoundedAndReleasedAtTheCutover(t *testing.T) {
+func TestBacklogOfThrottledWritesIsBoundedAndIsReleasedWhenThrottlingEnds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		q, began := newWriteQueue(2, fair.Config{}, func() bool { return false }, nil), time.Now()
@@ -118,7 +121,7 @@ func TestThrottledWritesAreBoundedAndReleasedAtTheCutover(t *testing.T) {
 	})
 }
 
-func TestSaturatedThrottleAcceptsTTLExtensionsAndAcknowledgementsInOrder(t *testing.T) {
+func TestUrgentWriteIsQueuedInOrderEvenIfTheThrottledBacklogIsFull(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		q, began := newWriteQueue(2, fair.Config{}, func() bool { return false }, nil), time.Now()

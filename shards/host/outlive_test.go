@@ -35,8 +35,8 @@ func (g *group) surviveWithLog(id string, log slog.Handler) (*host.Host, *host.S
 	return m.host, standIn
 }
 
-// The leader and one follower are lost. The surviving replica keeps every acknowledged write, including those that it did not
-// know to be committed. It then forms a group that new replicas can join.
+// The leader and one follower are lost. The surviving replica keeps every acknowledged write, including writes that it did not know were
+// committed. It then forms a group that new replicas can join.
 func TestLastSurvivingReplicaKeepsAcknowledgedWrites(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})
@@ -88,7 +88,7 @@ func TestLastSurvivingReplicaKeepsAcknowledgedWrites(t *testing.T) {
 	})
 }
 
-// Inspect must work on an empty replica. A replica is empty if its node stopped right after the replica joined the group.
+// The Inspect method must work on an empty replica. A replica is empty if its node stopped right after the replica joined the group.
 func TestEmptyReplicaCanBeInspected(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})
@@ -117,9 +117,9 @@ func (slowReplay) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// After a start, the stored state can already contain the last write while the engine is still replaying membership changes.
-// Inspect must wait for that replay before it reports the members.
-func TestReplicaIsInspectedOnceItsMembersAreReplayed(t *testing.T) { //nolint:paralleltest // the engine's logger is global to the process
+// After a start, the stored state can already contain the last write while the engine is still replaying membership changes. The Inspect
+// method must wait for that replay before it reports the members.
+func TestInspectWaitsUntilMembershipChangesAreReplayed(t *testing.T) { //nolint:paralleltest // the engine's logger is global to the process
 	g := newGroup(t, host.Config{})
 	n1, n2, n3 := g.three()
 	g.put([]*host.Host{n1, n2, n3}, "key", "kept")

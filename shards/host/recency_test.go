@@ -19,8 +19,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-// loseNewest simulates a crash that loses unflushed writes. It copies a stopped node's state directory, and passes the callback a
-// function that restores the copy. Writes made in between then remain only in the Raft log.
+// loseNewest simulates a crash that loses unflushed writes. It copies a stopped node's state directory, and calls the "stopped" callback
+// with a function that restores the copy. After that restore, the writes made since the copy exist only in the Raft log.
 func loseNewest(t *testing.T, dir string, stopped func(func())) {
 	t.Helper()
 	kept := t.TempDir() + "/state"

@@ -15,8 +15,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-// As the disk fills up, commands that free space are accepted for longer than others. Reads are always served.
-func TestAdmissionDependsOnFreeDiskSpace(t *testing.T) {
+// As the disk fills up, ordinary writes are rejected first, and commands that free space are rejected later. Reads are always served.
+func TestWritesAreAcceptedOrRejectedBasedOnFreeDiskSpace(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	n.put(10, "a", "1")

@@ -72,7 +72,7 @@ func requireRowsDiffer(t *testing.T, err error, outvoted bool) {
 	require.Equal(t, outvoted, differ.Outvoted)
 }
 
-func TestReplicaWithMismatchedRowsStaysOutvoted(t *testing.T) {
+func TestReplicaWithDivergedRowsIsStillMarkedAsDivergedAfterARestart(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g, hosts := withTwoSlices(t)
 		g.flipValue(hosts[2], "last")
@@ -96,7 +96,7 @@ func TestReplicaWithMismatchedRowsStaysOutvoted(t *testing.T) {
 	})
 }
 
-func TestNoReplicaIsOutvotedIfAllThreeDiffer(t *testing.T) {
+func TestNoReplicaIsOutvotedIfAllThreeHaveDifferentRows(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g, hosts := withTwoSlices(t)
 		g.flipValue(hosts[1], "first")
@@ -130,7 +130,7 @@ func TestRowComparisonSurvivesALeaderChange(t *testing.T) {
 	})
 }
 
-func TestUnconfirmedMismatchIsIgnored(t *testing.T) {
+func TestRowMismatchIsIgnoredUnlessASecondComparisonConfirmsIt(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g, hosts := withTwoSlices(t)
 		g.flipValue(hosts[2], "first")

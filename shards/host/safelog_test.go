@@ -50,7 +50,7 @@ func TestFollowerThatNeedsADamagedEntryGetsASnapshot(t *testing.T) {
 	})
 }
 
-func TestLogIsScrubbedWhileTheStoreIsDamaged(t *testing.T) {
+func TestScrubRepairsTheRaftLogEvenIfTheStoreIsDamaged(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})
 		h := g.again("01", 1)
@@ -63,8 +63,9 @@ func TestLogIsScrubbedWhileTheStoreIsDamaged(t *testing.T) {
 	})
 }
 
-// A halted replica skips entries, so it must not save a snapshot that claims to include them. The test freezes the log as a halt
-// would, writes a key, requests a snapshot and rolls the state back. A restart must then replay the write.
+// A replica that has halted after an apply failure skips entries, so it must not save a snapshot that claims to include them. The test
+// calls FreezeLog, as a halt does. It then writes a key, requests a snapshot and rolls the state back. A restart must then replay the
+// write.
 func TestHaltedReplicaSavesNoSnapshot(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})

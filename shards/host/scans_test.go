@@ -39,7 +39,7 @@ func sharedPacer() *scanPacer {
 	return p
 }
 
-func TestScansArePacedOnlyWhileTheNodeIsShared(t *testing.T) {
+func TestScansAreThrottledOnlyWhileSeveralTenantsUseTheNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newScanPacer(1)
@@ -65,7 +65,7 @@ func TestScansDoNotStarve(t *testing.T) {
 	})
 }
 
-func TestFailedScanReleasesItsCPU(t *testing.T) {
+func TestFailedScanReleasesItsCPUSlot(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := sharedPacer()

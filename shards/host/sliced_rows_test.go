@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/store"
 )
 
-func TestExportsPauseInEveryKindOfTable(t *testing.T) {
+func TestExportScanPausesPeriodicallyInEveryKindOfTable(t *testing.T) {
 	t.Parallel()
 	const rows = 10 * sliceRows
 	st, err := store.Open(store.Config{Dir: "state", FS: vfs.NewMem()})

@@ -25,8 +25,8 @@ func shortLogs() host.Config {
 // crawling returns the configuration of a store that is so slow that it would take minutes to send a snapshot.
 func crawling() store.Config { return store.Config{SnapshotBytesPerSecond: 1} }
 
-// lone starts a node with the only voter of the data shard, so that it stays the leader. It writes until the log has been
-// compacted.
+// lone starts a node that has the only voter of the data shard, and therefore always stays the leader. It then writes until the log has
+// been compacted.
 func (g *group) lone(values ...string) *host.Host {
 	g.t.Helper()
 	n1 := g.start("01")
@@ -59,14 +59,14 @@ func (g *group) join(leader, joining *host.Host, name string, id shards.ShardID,
 	require.NoError(g.t, joining.StartReplica(shards.ReplicaSpec{Shard: id, Replica: replica}))
 }
 
-// awaitStreams waits until a number of snapshots are being sent.
+// awaitStreams waits until n snapshots are being sent.
 func (g *group) awaitStreams(n int) {
 	g.t.Helper()
 	require.Eventually(g.t, func() bool { return g.network.SnapshotsOpen() == n }, waitMax, time.Millisecond)
 }
 
 // Dropping a replica during a snapshot transfer does not affect the node's other shards.
-func TestReplicaIsDroppedWhileItSendsItsState(t *testing.T) {
+func TestDroppingAReplicaWhileItSendsASnapshotDoesNotAffectOtherShards(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, shortLogs())
 		n1, n2 := g.lone(), g.start("02")
@@ -81,7 +81,7 @@ func TestReplicaIsDroppedWhileItSendsItsState(t *testing.T) {
 	})
 }
 
-func TestNodeStopsWhileItSendsSnapshots(t *testing.T) {
+func TestSnapshotIsResentAfterTheSenderRestarts(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, shortLogs())
 		g.stores = map[string]store.Config{"01": crawling()}
@@ -98,7 +98,7 @@ func TestNodeStopsWhileItSendsSnapshots(t *testing.T) {
 }
 
 // A node that stops while it restores a snapshot completes the restore after its restart.
-func TestNodeStopsWhileItRestoresASnapshot(t *testing.T) {
+func TestInterruptedSnapshotRestoreCompletesAfterARestart(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, shortLogs())
 		held, begun, release := storetest.HoldRestores(store.Config{})
@@ -119,8 +119,8 @@ func TestNodeStopsWhileItRestoresASnapshot(t *testing.T) {
 	})
 }
 
-// One node stops reading snapshot data, and it needs more snapshots than may be sent to it at once. Meanwhile, replicas must
-// still start, other nodes must get their snapshots, and all logs must be compacted, including those of the stuck shards.
+// One node needs more snapshots than may be sent to it concurrently, and it stops reading snapshot data. Meanwhile, replicas must still
+// start, other nodes must get their snapshots, and all logs must be compacted, including those of the stuck shards.
 func TestStalledSnapshotReceiverDoesNotBlockOthers(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		const hanging = 5
@@ -155,7 +155,7 @@ func TestStalledSnapshotReceiverDoesNotBlockOthers(t *testing.T) {
 	})
 }
 
-// An empty node gets all its shards, even if it needs more snapshots than may be sent at once.
+// An empty node gets all its shards, even if it needs more snapshots than the limit on concurrent transfers.
 func TestAllReplicasJoinDespiteTheSnapshotConcurrencyLimit(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		const joining = 6

@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-func TestVotesDetermineWhetherAReplicaHasDiverged(t *testing.T) {
+func TestMajorityOfLogHistoriesDeterminesWhetherAReplicaHasDiverged(t *testing.T) {
 	t.Parallel()
 	same, silent, behind := vote{same: true}, vote{}, vote{behind: true}
 	a, b := vote{index: 7, history: 1}, vote{index: 7, history: 2}
@@ -39,7 +39,7 @@ func TestVotesDetermineWhetherAReplicaHasDiverged(t *testing.T) {
 	}
 }
 
-func TestVoteOf(t *testing.T) {
+func TestPeerLogHistoriesAreClassifiedAsSameDifferentBehindOrUnknown(t *testing.T) {
 	t.Parallel()
 	const first, mine = 100, 7
 	for name, tt := range map[string]struct {

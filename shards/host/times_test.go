@@ -101,7 +101,7 @@ func TestSlowLogAttributesWriteDelaysToTheRightStep(t *testing.T) {
 	}
 }
 
-func TestReadsAreMeasured(t *testing.T) {
+func TestWaitTimeIsMeasuredOnlyForLinearizableReads(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	n.put(10, "k", "v")

@@ -50,7 +50,7 @@ func (g *group) keepPart(id, part string) (restore func()) {
 	}
 }
 
-// kindsOfLog has a function for each log format, which prepares the directory of a node before its first start.
+// kindsOfLog maps each log format to a function that prepares a node's directory before the node first starts.
 var kindsOfLog = map[string]func(t *testing.T, dir string){
 	"our log": func(*testing.T, string) {},
 	"the library's log": func(t *testing.T, dir string) {
@@ -85,7 +85,7 @@ func loneGroup(t *testing.T, prepare func(*testing.T, string)) *group {
 	return g
 }
 
-func TestLogThatEndsBeforeTheStateIsDamaged(t *testing.T) {
+func TestRaftLogOlderThanTheAppliedStateIsReportedAsDamaged(t *testing.T) {
 	t.Parallel()
 	for kind, prepare := range kindsOfLog {
 		t.Run(kind, func(t *testing.T) {
@@ -108,7 +108,7 @@ func TestLogThatEndsBeforeTheStateIsDamaged(t *testing.T) {
 	}
 }
 
-func TestStateBehindItsSnapshotIsDamaged(t *testing.T) {
+func TestStateOlderThanItsSnapshotIsReportedAsDamaged(t *testing.T) {
 	t.Parallel()
 	for kind, prepare := range kindsOfLog {
 		t.Run(kind, func(t *testing.T) {
@@ -133,7 +133,7 @@ func TestStateBehindItsSnapshotIsDamaged(t *testing.T) {
 	}
 }
 
-func TestStateBehindAReceivedSnapshot(t *testing.T) {
+func TestStateOlderThanAReceivedSnapshotIsDamagedIfTheSnapshotHasNoData(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{SnapshotEntries: 64})
 		n1, n2, _ := g.three()

@@ -10,7 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-func TestWaitsOfDifferentTenantsAreServedRoundRobin(t *testing.T) {
+func TestBlockingQueriesOfDifferentTenantsAreServedRoundRobin(t *testing.T) {
 	t.Parallel()
 	line := &waitQueue{}
 	for tenant, n := range map[tenancy.TenantID]int{"loud": 10_000, "quiet": 2, "other": 300} {
@@ -44,7 +44,7 @@ func TestWaitsOfDifferentTenantsAreServedRoundRobin(t *testing.T) {
 	require.Nil(t, line.waits)
 }
 
-func TestWaitsOfATenantAreBounded(t *testing.T) {
+func TestBlockingQueriesPerTenantAreLimited(t *testing.T) {
 	t.Parallel()
 	room := newWaitBudget()
 	taken := 0
@@ -57,8 +57,9 @@ func TestWaitsOfATenantAreBounded(t *testing.T) {
 	require.NoError(t, room.take(2, "loud"))
 }
 
-// A response is normally passed to the oldest wait with the same request. It may be out of date for a wait that began later.
-func TestResponseOfACanceledWaitIsNotPassedToANewerWait(t *testing.T) {
+// If a blocking query is canceled, its response is normally passed to the oldest other query with the same request. However, that
+// response may be out of date for a query that began later.
+func TestResponseOfACanceledBlockingQueryIsNotPassedToANewerQuery(t *testing.T) {
 	t.Parallel()
 	w, now := newWaits(newWaitBudget(), nil, nil), time.Now()
 	canceled := &parked{Wait: &shards.Wait{Since: now}, checked: true, left: true}
@@ -70,7 +71,7 @@ func TestResponseOfACanceledWaitIsNotPassedToANewerWait(t *testing.T) {
 	require.Same(t, newer, w.longest(canceled), "a wait that has been checked began before the response was computed")
 }
 
-func TestCanceledWaitsAreNotKeptDuringASlowRound(t *testing.T) {
+func TestCanceledBlockingQueriesDoNotAccumulateWhileEvaluationIsSlow(t *testing.T) {
 	t.Parallel()
 	w := newWaits(newWaitBudget(), nil, nil)
 	w.catchingUp = true

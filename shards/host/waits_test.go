@@ -56,7 +56,7 @@ func (n *node) await(ns tenancy.NamespaceID, token uint64) (*shards.Wait, chan e
 	return wait, over
 }
 
-func TestWaitsEndOnCancellationNamespaceDropOrShutdown(t *testing.T) {
+func TestBlockingQueriesEndOnCancellationNamespaceDropOrShutdown(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	holder, next := n.lineUp(10, 1), n.lineUp(10, 2)
@@ -82,7 +82,7 @@ func TestWaitsEndOnCancellationNamespaceDropOrShutdown(t *testing.T) {
 	}
 }
 
-// In the history of another replica, the lock may belong to a different client.
+// If the leader's log history has diverged, the lock may belong to a different client on another replica.
 func TestLeaderWithADivergedHistoryDoesNotReportALockAsHeld(t *testing.T) {
 	for name, c := range map[string]struct {
 		verdict shards.Verdict
@@ -129,8 +129,8 @@ func TestWaitingConsumersAreWokenInOrder(t *testing.T) {
 				},
 			}))
 		}
-		// settled returns once the host has evaluated all earlier waits. The host evaluates waits in order, so it is enough to start
-		// a wait that succeeds immediately.
+		// settled returns once the host has evaluated all earlier blocking queries. The host evaluates them in order, so it is enough to
+		// start one more query that succeeds immediately.
 		settled := func() {
 			_, had := n.await(10, holder)
 			require.NoError(t, <-had)

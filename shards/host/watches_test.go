@@ -47,7 +47,7 @@ func (n *node) events(stream *watch.Stream, count int) []string {
 	return seen
 }
 
-func TestWatchesShowTheirNamespaceOnly(t *testing.T) {
+func TestWatchesDeliverOnlyTheEventsOfTheirNamespace(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, host.Config{})
 	n.put(10, "a", "1")

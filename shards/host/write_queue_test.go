@@ -116,14 +116,14 @@ func TestTenantWithExpensiveCallsGetsAFairShareOfApplyTime(t *testing.T) {
 	}
 }
 
-func TestLeaseRenewalsOvertakeATenantsExpensiveCalls(t *testing.T) {
+func TestLeaseRenewalsDoNotWaitBehindATenantsExpensiveCalls(t *testing.T) {
 	t.Parallel()
 	command, err := shards.Encode(&internalv1.Command{Operation: &internalv1.Command_KeepAlive{KeepAlive: &flotillav1.KeepAliveRequest{Ids: []int64{1}}}})
 	require.NoError(t, err)
 	synctest.Test(t, func(t *testing.T) {
 		s := simulateShard(t, true)
-		// Run one expensive call first, so that the queue learns the cost of this tenant's calls. Otherwise, the queue would put
-		// them all in one entry, which the simulated shard cannot interrupt as a real shard would.
+		// Run one expensive call first, so that the queue learns the cost of this tenant's calls. Otherwise, the queue would put them all
+		// in one log entry. A real shard would stop partway through such an entry, but the simulated shard cannot.
 		s.end = time.Now().Add(time.Millisecond)
 		s.run(&simulatedCaller{tenant: "a", effort: 300_000})
 		s.end = time.Now().Add(simulatedFor)
@@ -137,7 +137,7 @@ func TestLeaseRenewalsOvertakeATenantsExpensiveCalls(t *testing.T) {
 	})
 }
 
-func TestTimerWorkCountsTowardTheTenantsShare(t *testing.T) {
+func TestTimerWorkCountsTowardTheTenantsShareOfApplyTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := simulateShard(t, true)
@@ -154,7 +154,7 @@ func TestTimerWorkCountsTowardTheTenantsShare(t *testing.T) {
 
 // The state machine defers the calls that exceed an entry's work limit, and the queue normally proposes them again. If a later call
 // may already have been applied, the deferred call must fail instead, so that calls are not reordered.
-func TestOvertakenCallIsNotProposedAgain(t *testing.T) {
+func TestDeferredCallFailsIfALaterCallMayHaveBeenApplied(t *testing.T) {
 	t.Parallel()
 	deferred, effort := []machine.Result{{Err: machine.ErrDeferred}}, replica.Effort{Commands: []int{1}}
 	for name, later := range map[string][]machine.Result{"applied": {{}}, "rejected": {{Err: mvcc.ErrKeyExists}}, "unknown outcome": nil} {
@@ -172,7 +172,7 @@ func TestOvertakenCallIsNotProposedAgain(t *testing.T) {
 	}
 }
 
-func TestUnusedScheduleRunsAreNotChargedTwice(t *testing.T) {
+func TestEachScheduledRunCountsTowardTheRequestRateOnlyOnce(t *testing.T) {
 	t.Parallel()
 	due := []machine.DueSchedules{{Namespace: 1, Runs: 10}, {Namespace: 2, Runs: 3}, {Namespace: 3, Runs: 5}}
 	paid := deductPaidRuns(due, []*internalv1.NamespaceTerms{{NamespaceId: 1, Runs: 4}, {NamespaceId: 2, Runs: 9}})
@@ -180,7 +180,7 @@ func TestUnusedScheduleRunsAreNotChargedTwice(t *testing.T) {
 	require.Equal(t, []machine.DueSchedules{{Namespace: 1, Runs: 6}, {Namespace: 2}, {Namespace: 3, Runs: 5}}, due)
 }
 
-func TestRewritesWaitForACongestedStore(t *testing.T) {
+func TestPutsThatRewriteStoredValuesAreDelayedWhileTheStoreIsCongested(t *testing.T) {
 	t.Parallel()
 	for congestion, want := range map[time.Duration]time.Duration{0: 0, time.Second: time.Second, time.Hour: share.PauseMax} {
 		synctest.Test(t, func(t *testing.T) {
@@ -196,7 +196,7 @@ func TestRewritesWaitForACongestedStore(t *testing.T) {
 	}
 }
 
-func TestCheapCallsAreNotDeferredAgainAndAgain(t *testing.T) {
+func TestCheapCallsAreNotStarved(t *testing.T) {
 	t.Parallel()
 	const count = 10_000
 	q := newWriteQueue(2, fair.Config{}, func() bool { return false }, nil)
@@ -218,7 +218,7 @@ func TestCheapCallsAreNotDeferredAgainAndAgain(t *testing.T) {
 	require.Less(t, proposed, count*3/2)
 }
 
-func TestCorkedCallsShareAnEntry(t *testing.T) {
+func TestCallsThatShareACorkAreProposedInOneLogEntry(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		q := newWriteQueue(2, fair.Config{}, func() bool { return false }, nil)
@@ -234,7 +234,7 @@ func TestCorkedCallsShareAnEntry(t *testing.T) {
 			synctest.Wait()
 			require.NoError(t, q.push(&shards.Call{Tenant: tenant, SubmitCork: c}))
 		}
-		// A cork holds calls back so that they are proposed together. This cork expects three calls, but only two arrive.
+		// Like TCP_CORK, a cork holds calls back so that they are proposed together. This cork expects three calls, but only two arrive.
 		together := cork.For(3)
 		push("t7", together)
 		push("t7", together)

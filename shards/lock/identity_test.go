@@ -12,7 +12,7 @@ import (
 
 // During an upgrade, a replica must store the same rows as a replica of the older version, which does not know the request's
 // process field.
-func TestClientProcessFieldIsIgnoredBelowLevel10(t *testing.T) {
+func TestClientProcessFieldIsIgnoredBelowFeatureLevel10(t *testing.T) {
 	t.Parallel()
 	with, without := newNamespace(), newNamespace()
 	with.OldLevel, without.OldLevel = 9, 9

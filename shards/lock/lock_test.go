@@ -75,7 +75,7 @@ func TestGetListsHoldersAndWaiters(t *testing.T) {
 	require.Nil(t, must[*flotillav1.GetLockResponse](t, n, &flotillav1.GetLockRequest{Name: "b"}).GetLock())
 }
 
-func TestListGoesPageByPage(t *testing.T) {
+func TestListIsPaginated(t *testing.T) {
 	t.Parallel()
 	n := newNamespace()
 	for i, name := range []string{"a", "b/1", "b/2", "b/3", "c"} {
@@ -235,7 +235,7 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 }
 
 // A waiter is removed from the lock's wait queue 10 seconds after its timeout, even if no request removes it.
-func TestWaitingClaimsTimeOut(t *testing.T) {
+func TestLockWaitersTimeOut(t *testing.T) {
 	t.Parallel()
 	n := newNamespace()
 	held := n.acquire(t, &flotillav1.AcquireLockRequest{Name: "a", Lease: 1, Wait: durationpb.New(time.Second)})
@@ -351,7 +351,7 @@ func TestTokensOfTheWrongKindAreRejected(t *testing.T) {
 	require.Equal(t, before, n.Rows)
 }
 
-func TestTransactionsReleaseLeadershipsFromLevel12(t *testing.T) {
+func TestResigningInATransactionRequiresFeatureLevel12(t *testing.T) {
 	t.Parallel()
 	for level, want := range map[uint32]error{11: lock.ErrOfLeader, 12: nil} {
 		n := newNamespace()
@@ -381,7 +381,8 @@ func TestSizeErrorsHaveUsefulAdvice(t *testing.T) {
 	}
 }
 
-// The error messages must also be accurate for tokens that were never issued or are still waiting.
+// Error messages about a fencing token must be accurate even if the token was never issued, or if its owner is still waiting for the
+// lock.
 func TestTokenErrorsAreAccurate(t *testing.T) {
 	t.Parallel()
 	n := newNamespace()

@@ -9,7 +9,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-func TestGrantsBeyondAnEntrysWorkLimitAreFinishedByATimer(t *testing.T) {
+func TestTimerGrantsALockToTheRemainingWaitersAfterTheWorkLimitIsReached(t *testing.T) {
 	t.Parallel()
 	n := newNamespace()
 	holders := func() int {

@@ -115,7 +115,7 @@ func (i *integral) hours(start, end, nowMS uint64) map[uint64]uint64 {
 
 // The reported usage must equal the integral of the namespace's size in each hour, also after a restart or a snapshot. The test
 // applies random writes, deletions and lease expiries at random times, and compares the result with the reference model.
-func TestStoredUsageIsTheIntegralOfTheSize(t *testing.T) {
+func TestStorageUsageIsTheIntegralOfTheSizeOverTime(t *testing.T) {
 	t.Parallel()
 	disk := storetest.NewDisk()
 	st, err := store.Open(disk.Config())
@@ -225,7 +225,7 @@ func TestHourlyUsageRowsAreKeptFor400Days(t *testing.T) {
 	}
 }
 
-func TestLastRowBeforeIdleHoursIsKept(t *testing.T) {
+func TestLastUsageRowBeforeAnIdlePeriodIsKept(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(1, raise(machine.Level))
@@ -258,7 +258,7 @@ func TestStorageIsNotMeteredBelowItsFeatureLevel(t *testing.T) {
 	require.ErrorIs(t, err, machine.ErrBadEntry)
 }
 
-func TestStoredUsageHandlesInvalidAndExtremeRanges(t *testing.T) {
+func TestStorageUsageHandlesInvalidAndExtremeRanges(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(hourMS, raise(machine.Level), put(1, 1, "k", "v", ""))

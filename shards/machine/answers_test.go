@@ -79,8 +79,8 @@ func (m *answersModel) endEntry(now uint64) {
 		if total <= m.max {
 			return
 		}
-		// Evict the oldest response of the namespace that has the most. Below levelFairAnswers, the owner is 0, and all responses of
-		// the oldest entry are evicted together.
+		// Evict the oldest response of the namespace that has the most responses. Below the feature level levelFairAnswers, the model
+		// ignores namespaces (every response has owner 0), so all responses of the oldest entry are evicted together.
 		oldest := slices.IndexFunc(m.list, func(a modelAnswers) bool {
 			for owner, count := range counts {
 				if count > counts[a.owner] || count == counts[a.owner] && owner < a.owner {
@@ -209,8 +209,9 @@ func anyPuts(r *rapid.T) (puts []*internalv1.Command) {
 	return puts
 }
 
-// A namespace that uses less than an equal share of the shard's response storage must lose no response within ten minutes,
-// whatever the others do. Here, a noisy neighbor writes six times the shard's limit, while quiet namespaces write in between.
+// A namespace that uses less than an equal share of the shard's response storage must keep all its responses for ten minutes, regardless
+// of the load from other namespaces. In this test, a noisy neighbor writes six times the shard's limit, while quiet namespaces write in
+// between.
 func TestNoisyNeighborDoesNotEvictStoredResponses(t *testing.T) {
 	t.Parallel()
 	const most, quiet, loud = 1000, 9, 10

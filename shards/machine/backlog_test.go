@@ -40,9 +40,9 @@ func (s *shard) compactEach(nowMS, from, to uint64) {
 	s.entry(nowMS, commands...)
 }
 
-// Small namespaces must not wait for the purge of a large namespace with a lower ID. The large namespace must not starve either,
-// even if the small ones keep compacting. Both also hold across restarts.
-func TestNamespacesArePurgedRoundRobin(t *testing.T) {
+// Purging deletes compacted history. Small namespaces must not wait for the purge of a large namespace with a lower ID. The large
+// namespace must not starve either, even if the small namespaces keep compacting. Both guarantees also hold across restarts.
+func TestCompactedHistoryIsPurgedRoundRobinAcrossNamespaces(t *testing.T) {
 	t.Parallel()
 	const small, events = 300, 30
 	s := newShard(t)
@@ -76,7 +76,7 @@ func TestNamespacesArePurgedRoundRobin(t *testing.T) {
 
 // scans records the reads of a shard's rows.
 type scans struct {
-	// starts holds the start key of each scan, by table. read counts iterator steps and single-row reads.
+	// The "starts" field holds the start key of each scan, by table. The "read" field counts iterator steps and single-row reads.
 	starts map[machine.Table][]string
 	read   int
 }
@@ -148,7 +148,7 @@ func TestMaintenanceDoesNotRescanDeletedRows(t *testing.T) {
 	require.GreaterOrEqual(t, len(slices.Compact(starts)), 2*namespaces, "each search begins at the row that was removed last")
 }
 
-func TestDropSkipsTheAgeRowsOfEarlierDrops(t *testing.T) {
+func TestDroppingANamespaceDoesNotRescanRowsDeletedByEarlierDrops(t *testing.T) {
 	t.Parallel()
 	const namespaces = 10
 	s := newShard(t)

@@ -14,7 +14,7 @@ import (
 
 // A Call in the Raft log must encode its request without the namespace, request ID and fence, which have fields of their own. The
 // exact bytes matter, because replicas hash them to recognize retries.
-func TestCallsOmitEnvelopeFields(t *testing.T) {
+func TestEncodedRequestOmitsTheNamespaceRequestIDAndFence(t *testing.T) {
 	t.Parallel()
 	for _, op := range machine.Requests() {
 		if !op.IsCall {

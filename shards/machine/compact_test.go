@@ -51,9 +51,9 @@ func keeping(history time.Duration, c *internalv1.Command) *internalv1.Command {
 	return c
 }
 
-// Each write carries the namespace's history retention, and the revision that the write replaces must stay readable for that long,
-// unless a later write lowers the retention. Once writes stop, all history must be compacted soon after the retention has passed.
-// The test applies random writes, lease expiries and restarts at random times, and varies the retention.
+// Each write carries the namespace's history retention period. The revision that the write replaces must stay readable for that long,
+// unless a later write lowers the retention. Once writes stop, all history must be compacted soon after the retention has passed. The
+// test applies random writes, lease expiries and restarts at random times, and varies the retention.
 func TestHistoryIsReadableForItsRetention(t *testing.T) {
 	t.Parallel()
 	st, err := store.Open(storetest.NewDisk().Config())
@@ -108,7 +108,8 @@ func TestHistoryIsReadableForItsRetention(t *testing.T) {
 	})
 }
 
-// The age of revisions is tracked in intervals of AgeBucketMS. A retention that ends within an interval is rounded up to its end.
+// The age of revisions is tracked in intervals of AgeBucketMS. A retention period that ends within an interval is rounded up to the end
+// of that interval.
 func TestHistoryRetentionIsRoundedUp(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
@@ -135,9 +136,8 @@ func TestHistoryRetentionIsCapped(t *testing.T) {
 	require.EqualValues(t, 2, s.state(1).CompactRevision)
 }
 
-// When a shard purges a deletion from its history, it records the affected key range. It does so only once it has reached
-// the feature level for this, because older replicas would not. These records must survive restarts and be included in
-// snapshots.
+// When a shard purges a deletion from its history, it records the affected key range. It does so only from the feature level that
+// introduced these records, because older replicas do not write them. The records must survive restarts and be included in snapshots.
 func TestRecordingPurgedDeletionsRequiresItsFeatureLevel(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
@@ -202,7 +202,7 @@ func compactTo(revision uint64) *internalv1.Command {
 	}}
 }
 
-func TestLargeCompactRevisionIsPurgedIncrementally(t *testing.T) {
+func TestRevisionWithManyDeletionsIsPurgedIncrementally(t *testing.T) {
 	t.Parallel()
 	const keys, events = 5000, 500
 	for level, wantSlices := range map[uint32]int{work.Level - 1: keys / events, work.Level: 2 * keys / events} {

@@ -69,7 +69,7 @@ func TestRateLimitDenialsAreNotStoredForRetries(t *testing.T) {
 	}
 }
 
-func TestDeniedTransactionThatWritesIsNotRepeated(t *testing.T) {
+func TestRetryOfARateLimitedTransactionDoesNotRepeatItsFailureBranch(t *testing.T) {
 	t.Parallel()
 	send := &flotillav1.TxnOperation{}
 	mvcc.Choose(send, &flotillav1.SendMessagesRequest{Queue: "q", Messages: []*flotillav1.NewMessage{{}}})
@@ -107,7 +107,7 @@ func TestRateLimitBucketsHaveTheirOwnQuota(t *testing.T) {
 
 // Older gateways pass unknown fields on to the log, so a command of an older feature level can contain a number comparison or a rate
 // limit condition. Older replicas ignore those fields, so this version must ignore them too.
-func TestNewConditionsAreIgnoredInCommandsOfOlderLevels(t *testing.T) {
+func TestNewTxnConditionsAreIgnoredAtOlderFeatureLevels(t *testing.T) {
 	t.Parallel()
 	for name, unknown := range map[string][]byte{
 		"number":               protowire.AppendVarint(protowire.AppendTag(nil, 9, protowire.VarintType), 2),

@@ -94,7 +94,7 @@ func TestDroppedNamespaceLeavesOnlyATombstone(t *testing.T) {
 	require.Equal(t, want, again)
 }
 
-func TestLeasesThatEndWhileTheirNamespaceIsDropped(t *testing.T) {
+func TestLeasesCanExpireWhileTheirNamespaceIsBeingDropped(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	for id := range int64(10) {
@@ -156,7 +156,7 @@ func TestDroppedNamespaceRejectsCommands(t *testing.T) {
 	require.Error(t, s.entry(3, drop(0, 9, 1))[0].Err, "namespace 0 is the shard itself, and cannot be dropped")
 }
 
-func TestNamespaceDropIsReportedOnceAsAChange(t *testing.T) {
+func TestDroppingANamespaceProducesOneChangeNotification(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	changes := func(commands ...*internalv1.Command) []machine.Change {

@@ -22,13 +22,13 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// NotesID is the ID of a procedure that exists only in tests. It shows that adding a procedure to the table needs no other change
-// in this package. Its request type is internal.v1.Call, which no real operation uses. A request attaches an object, called a
-// note, to a lease. One second later, a timer attaches another note to the lease with the next ID. The procedure also attaches
-// such a note when the lease of a note ends.
+// NotesID is the ID of a test-only procedure. A procedure is a state machine module, like those for locks and queues. This one shows that
+// adding a procedure to the procedure table needs no other change in this package. Its request type is internal.v1.Call, which no real
+// operation uses. A request attaches an object, called a note, to a lease. One second later, a timer attaches another note to the lease
+// with the next ID. The same happens when a lease that has a note ends.
 const NotesID = 250
 
-// Replace the procedure table with one that includes the test procedure.
+// Replace the table of procedures (state machine modules) with a table that includes the test-only procedure.
 var _ = func() bool {
 	hangNext := func(why string) func(procedure.Tx, []byte) {
 		return func(tx procedure.Tx, name []byte) {
@@ -86,7 +86,7 @@ func (m *Machine) KeptAnswers() map[tenancy.NamespaceID][]string {
 	return kept
 }
 
-// AnswerBytes returns the size of all responses on disk, and the size of those that are not evicted.
+// AnswerBytes returns the size of all stored responses on disk, and the size of the responses that have not been evicted.
 func (m *Machine) AnswerBytes() (stored, kept int) {
 	return m.requests.entries.stored, m.requests.entries.kept
 }

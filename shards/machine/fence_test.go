@@ -58,8 +58,9 @@ func TestStaleFenceRejectsLeaseOperationsAndCompactions(t *testing.T) {
 	}
 }
 
-// TestEveryProcedureIsFenced iterates over the table of operations, so that any new write operation must support a fence too.
-func TestEveryProcedureIsFenced(t *testing.T) {
+// TestEveryWriteOperationChecksItsFencingToken iterates over the table of operations, so that any new write operation must support a
+// fencing token too.
+func TestEveryWriteOperationChecksItsFencingToken(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	for _, op := range machine.Ops() {

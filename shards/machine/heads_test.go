@@ -19,9 +19,9 @@ import (
 
 const largeKeys = 50
 
-// withLargeKeys moves a namespace that has lease 1 and keys with large values to another shard. It returns the mover, and a
-// function that empties the target shard's caches. A third of the keys are written before the move, a third during it, and a
-// third afterwards. If the given feature level is old, the shard is then upgraded.
+// withLargeKeys creates a namespace that has lease 1 and keys with large values, and moves it to another shard. It returns the mover, and
+// a function that empties the target shard's caches. A third of the keys are written before the move, a third during it, and a third
+// afterwards. If the level argument is an older feature level, the shard is upgraded at the end.
 func withLargeKeys(t *testing.T, level uint32) (m *mover, reopen func()) {
 	t.Helper()
 	disk := storetest.NewDisk()
@@ -65,12 +65,12 @@ func withLargeKeys(t *testing.T, level uint32) (m *mover, reopen func()) {
 	}
 }
 
-func TestLargeValuesAreNotLoadedToRemoveThem(t *testing.T) {
+func TestRemovingLargeValuesDoesNotLoadThem(t *testing.T) {
 	t.Parallel()
 	removeLargeValues(t, machine.Level)
 }
 
-func TestLargeValuesFromBeforeTheUpgradeAreNotLoadedToRemoveThem(t *testing.T) {
+func TestRemovingLargeValuesWrittenBeforeAnUpgradeDoesNotLoadThem(t *testing.T) {
 	t.Parallel()
 	removeLargeValues(t, work.Level-1)
 }

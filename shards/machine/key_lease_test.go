@@ -69,7 +69,7 @@ func (s *shard) requireNoLeaseRows() {
 	require.Zero(s.t, s.machine.Leases())
 }
 
-func TestKeyLeaseCountsTowardTheQuotaOnlyWhileShared(t *testing.T) {
+func TestLeaseOfATTLKeyCountsTowardTheQuotaOnlyWhileItIsShared(t *testing.T) {
 	t.Parallel()
 	s := newKeyLeaseShard(t)
 	s.accept(0, txnOf(putWithTTL("a", 3), putWithTTL("b", 3), putWithTTL("c", 3)))
@@ -87,7 +87,7 @@ func TestKeyLeaseCountsTowardTheQuotaOnlyWhileShared(t *testing.T) {
 	require.Zero(t, timerRows(t, s))
 }
 
-func TestFormerOwnerCannotTouchARecreatedKey(t *testing.T) {
+func TestRecreatedKeyIsNotAffectedByItsPreviousLease(t *testing.T) {
 	t.Parallel()
 	s := newKeyLeaseShard(t)
 	s.accept(0, putWithTTL("a", 3))
@@ -103,7 +103,7 @@ func TestFormerOwnerCannotTouchARecreatedKey(t *testing.T) {
 	s.requireExpiry(endMS(4000, 3))
 }
 
-func TestOldestEmptyLeasesAreDropped(t *testing.T) {
+func TestOldestLeasesOfDeletedTTLKeysAreEvicted(t *testing.T) {
 	t.Parallel()
 	s := newKeyLeaseShard(t)
 	var ids []int64
@@ -118,7 +118,7 @@ func TestOldestEmptyLeasesAreDropped(t *testing.T) {
 	s.requireNoLeaseRows()
 }
 
-func TestExtendingATTLWritesNoVersionAndNeverShortensTheTTL(t *testing.T) {
+func TestExtendingATTLWritesNoRevisionAndNeverShortensTheTTL(t *testing.T) {
 	t.Parallel()
 	s := newKeyLeaseShard(t)
 	s.accept(0, putWithTTL("a", 3))
@@ -129,7 +129,7 @@ func TestExtendingATTLWritesNoVersionAndNeverShortensTheTTL(t *testing.T) {
 	s.requireExpiry(endMS(2000, 60))
 }
 
-func TestLockExpiresBeforeABacklogOfKeys(t *testing.T) {
+func TestLockExpiryIsNotDelayedByABacklogOfExpiredKeys(t *testing.T) {
 	t.Parallel()
 	s := newKeyLeaseShard(t)
 	var puts []*internalv1.Command
@@ -148,7 +148,7 @@ func TestLockExpiresBeforeABacklogOfKeys(t *testing.T) {
 	s.requireNoLeaseRows()
 }
 
-func TestAfterLeaseMessageTracksChangesToTheKeysTTL(t *testing.T) {
+func TestMessageWaitingForAKeyToExpireFollowsChangesToItsTTL(t *testing.T) {
 	t.Parallel()
 	permanent := func() *internalv1.Command { return put(1, 1, "a", "v", "") }
 	for name, c := range map[string]struct {
@@ -187,7 +187,7 @@ func TestAfterLeaseMessageTracksChangesToTheKeysTTL(t *testing.T) {
 	}
 }
 
-func TestAfterLeaseMessageWaitsForTheDeletionOfAKeyWithoutATTL(t *testing.T) {
+func TestMessageWaitingForAKeyToExpireIsHeldUntilDeletionIfTheTTLIsRemoved(t *testing.T) {
 	t.Parallel()
 	s := keyWithFollower(t)
 	s.accept(0, put(1, 1, "a", "v", ""))
@@ -201,7 +201,7 @@ func TestAfterLeaseMessageWaitsForTheDeletionOfAKeyWithoutATTL(t *testing.T) {
 	s.requireNoLeaseRows()
 }
 
-func TestAfterLeaseMessageFollowsAChangeInItsOwnTransaction(t *testing.T) {
+func TestMessageWaitingForAKeyToExpireSeesATTLChangeInTheSameTransaction(t *testing.T) {
 	t.Parallel()
 	for position := range 2 {
 		s := newKeyLeaseShard(t)
@@ -237,7 +237,7 @@ func (s *shard) hasMessageAt(atMS uint64) bool {
 	return len(peeked.GetMessages()) > 0
 }
 
-func TestTTLsOfOlderLevelsKeepTheirDeadlines(t *testing.T) {
+func TestTTLsSetAtOlderFeatureLevelsKeepTheirDeadlines(t *testing.T) {
 	t.Parallel()
 	s := newTTLShard(t)
 	s.accept(0, putWithTTL("untouched", 10), putWithTTL("extended", 10))
@@ -258,7 +258,7 @@ func TestTTLsOfOlderLevelsKeepTheirDeadlines(t *testing.T) {
 	s.requireNoLeaseRows()
 }
 
-func TestKeyDoesNotExpireDuringTheGracePeriod(t *testing.T) {
+func TestKeyDoesNotExpireDuringTheGracePeriodAfterAnOutage(t *testing.T) {
 	t.Parallel()
 	s := newKeyLeaseShard(t)
 	s.accept(0, putWithTTL("a", 3))
@@ -269,7 +269,7 @@ func TestKeyDoesNotExpireDuringTheGracePeriod(t *testing.T) {
 	require.EqualValues(t, 1, s.expire(5000, 10, 10).GetKeys())
 }
 
-func TestKeyExpiresWithoutWakingItsNamespace(t *testing.T) {
+func TestKeyExpiresEvenWhileItsNamespaceIsAsleep(t *testing.T) {
 	t.Parallel()
 	s := newKeyLeaseShard(t)
 	sleep := step(1, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_SLEEP, Sleep: 1})
@@ -279,7 +279,7 @@ func TestKeyExpiresWithoutWakingItsNamespace(t *testing.T) {
 	require.Zero(t, s.machine.Leases())
 }
 
-func TestRenewalOfManyLongKeysIsRejected(t *testing.T) {
+func TestKeepAliveIsRejectedIfTheKeysOfItsLeasesAreTooLargeInTotal(t *testing.T) {
 	t.Parallel()
 	s, key := newKeyLeaseShard(t), strings.Repeat("k", mvcc.HardLimits.KeyBytesMax)
 	s.accept(0, putWithTTL(key, 3))

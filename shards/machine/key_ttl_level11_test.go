@@ -76,7 +76,7 @@ func TestRejectedWriteChangesNoTTL(t *testing.T) {
 	}
 }
 
-func TestRewriteRestartsTheTTLOnTheSameLease(t *testing.T) {
+func TestPuttingAKeyAgainRestartsItsTTLAndKeepsItsLease(t *testing.T) {
 	t.Parallel()
 	for _, seconds := range []int64{1, 10, 20} {
 		s := newTTLShard(t)
@@ -101,7 +101,7 @@ func TestTTLsCountTowardTheLeaseQuota(t *testing.T) {
 	require.Equal(t, 2, s.machine.Leases())
 }
 
-func TestTTLDoesNotTakeOverAnotherLease(t *testing.T) {
+func TestTTLDoesNotReuseAnExistingLeaseWithTheSameID(t *testing.T) {
 	t.Parallel()
 	s := newTTLShard(t)
 	s.entry(0, putWithTTL("a", 3))
@@ -113,7 +113,7 @@ func TestTTLDoesNotTakeOverAnotherLease(t *testing.T) {
 	require.Equal(t, []int64{3600}, ttls(t, s.entry(4000, keepAlive(1, id))[0]))
 }
 
-func TestNewTTLDoesNotShortenOtherKeysOnTheLease(t *testing.T) {
+func TestShorteningAKeysTTLDoesNotAffectOtherKeysOnItsLease(t *testing.T) {
 	t.Parallel()
 	s := newTTLShard(t)
 	s.entry(0, putWithTTL("a", 60))
@@ -124,7 +124,7 @@ func TestNewTTLDoesNotShortenOtherKeysOnTheLease(t *testing.T) {
 
 // A command of an older feature level can contain a TTL, because older gateways pass unknown fields on to the log. Older
 // replicas ignore the TTL, so this version must ignore it too.
-func TestTTLIsIgnoredInCommandsOfOlderLevels(t *testing.T) {
+func TestTTLIsIgnoredInCommandsOfOlderFeatureLevels(t *testing.T) {
 	t.Parallel()
 	for _, seconds := range []int64{3, -1} {
 		older := putWithTTL("a", seconds)
@@ -135,7 +135,7 @@ func TestTTLIsIgnoredInCommandsOfOlderLevels(t *testing.T) {
 	}
 }
 
-func TestMalformedTTLIsIgnoredInCommandsOfOlderLevels(t *testing.T) {
+func TestMalformedTTLIsIgnoredInCommandsOfOlderFeatureLevels(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{"put", "txn", "add"} {
 		t.Run(kind, func(t *testing.T) {
@@ -201,7 +201,7 @@ func TestOlderAndNewerClientsShareAKeyWithATTL(t *testing.T) {
 	s.requireExpiry(endMS(0, 3))
 }
 
-func TestRetryIsDeduplicatedAcrossNativeAndEmulatedTTLs(t *testing.T) {
+func TestRetryIsDeduplicatedEvenIfOneAttemptEmulatesTheTTLWithALease(t *testing.T) {
 	t.Parallel()
 	legacy := machine.LegacyTTLLease([]byte("a"), durationpb.New(3*time.Second))
 	for kind, withID := range map[string]func(*internalv1.Command) *internalv1.Command{

@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-func TestLeasesAreRead(t *testing.T) {
+func TestLeasesCanBeListedAndRead(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	for _, id := range []int64{300, 5, 1 << 62, 70} {

@@ -9,7 +9,7 @@ import (
 )
 
 // A revoked lease leaves an obsolete item in the expiry queue. Such items must not accumulate, even if their deadlines are far away.
-func TestQueueItemsOfRevokedLeasesAreBounded(t *testing.T) {
+func TestExpiryQueueItemsOfRevokedLeasesDoNotAccumulate(t *testing.T) {
 	t.Parallel()
 	table := newLeaseTable()
 	kept := leaseName{ns: 1, id: 1}
@@ -28,7 +28,7 @@ func TestQueueItemsOfRevokedLeasesAreBounded(t *testing.T) {
 	require.EqualValues(t, 1<<50, at)
 }
 
-func TestKeysOfALeaseAreBounded(t *testing.T) {
+func TestKeysPerLeaseAreLimited(t *testing.T) {
 	t.Parallel()
 	s := &scope{m: New(), ns: &namespace{}}
 	full, room := leaseName{ns: 1, id: 1}, leaseName{ns: 1, id: 2}

@@ -149,7 +149,7 @@ func TestRenewalRestartsTheLeaseTTL(t *testing.T) {
 }
 
 // A jump of the leader's wall clock must not expire a lease, because durations are measured with the shard clock.
-func TestLeaseDoesNotEndByTheWallClock(t *testing.T) {
+func TestWallClockJumpDoesNotExpireALease(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(0, grant(1, 7, time.Second))
@@ -178,7 +178,7 @@ func TestRevokingALeaseDeletesItsKeys(t *testing.T) {
 	require.EqualValues(t, 1, s.expire(endMS(20_000, 10), 10, 10).GetLeases())
 }
 
-func TestKeyIsOnTheLeaseOfItsLastWrite(t *testing.T) {
+func TestKeyIsAttachedToTheLeaseOfItsLastWrite(t *testing.T) {
 	t.Parallel()
 	ignoring := put(1, 1, "k", "w", "")
 	ignoring.GetPut().IgnoreLease = true
@@ -254,7 +254,7 @@ func TestInvalidLeaseRequestsAreRejected(t *testing.T) {
 	require.Equal(t, []int64{2}, ttls(t, s.entry(1, keepAlive(1, 6))[0]), "fractions of a second are rounded up")
 }
 
-func TestLeasesOfANamespaceAreBounded(t *testing.T) {
+func TestLeasesPerNamespaceAreLimited(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	bounded := func(id int64) *internalv1.Command {
@@ -336,9 +336,10 @@ func TestNextExpiryAccountsForRenewals(t *testing.T) {
 	require.Equal(t, endMS(9500, 10), next)
 }
 
-// A revoked lease leaves an obsolete item in the expiry queue. That item must not make a new lease in the same table slot expire
-// first. A restarted replica has no such item, so the replicas would expire leases in different orders.
-func TestRevokedLeaseDoesNotChangeTheOrderOfTheOthers(t *testing.T) {
+// A revoked lease leaves an obsolete item in the expiry queue, and a new lease can reuse the revoked lease's slot in the lease table. The
+// obsolete item must not make that new lease expire before others. A restarted replica has no such item, so the replicas would expire
+// leases in different orders.
+func TestRevokedLeaseDoesNotChangeTheExpiryOrderOfOtherLeases(t *testing.T) {
 	t.Parallel()
 	for _, restarts := range []bool{false, true} {
 		s := newShard(t)

@@ -24,8 +24,8 @@ func writing(c *internalv1.Command, prefixes ...string) *internalv1.Command {
 	return c
 }
 
-// touching restricts which objects of a procedure, such as locks, a command's caller may use. Their names must have one of the given
-// prefixes.
+// touching restricts a command's caller to objects, such as locks, whose names have one of the given prefixes. The procedure argument
+// selects the kind of object.
 func touching(c *internalv1.Command, procedure uint32, prefixes ...string) *internalv1.Command {
 	c.Touchable = append(c.Touchable, &internalv1.ProcedureNames{
 		Procedure: procedure, Names: writing(&internalv1.Command{}, prefixes...).GetWritable(),
@@ -51,7 +51,7 @@ func requireLeaseDenied(t *testing.T, err error, why ...any) {
 }
 
 // A caller can attach a key to a lease, or revoke the lease, only if it may write all the lease's keys.
-func TestLeaseRequiresWriteAccessToItsKeys(t *testing.T) {
+func TestUsingALeaseRequiresWriteAccessToItsKeys(t *testing.T) {
 	t.Parallel()
 	for _, restarts := range []bool{false, true} {
 		s := newShard(t)
@@ -94,7 +94,7 @@ func TestLeaseRequiresWriteAccessToItsKeys(t *testing.T) {
 	}
 }
 
-func TestEmptyLeaseRequiresNoWriteAccess(t *testing.T) {
+func TestUsingALeaseWithoutKeysRequiresNoWriteAccess(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(0, grant(1, 7, time.Minute), grant(1, 8, time.Minute), grant(2, 7, time.Minute), putOn(2, 7, "k"))
@@ -136,7 +136,7 @@ func (l lookedAtIterator) Next() bool {
 }
 
 // The cost of the permission check must not grow with the number of keys on the lease, whether the check passes or fails.
-func TestAttachingToALargeLeaseLooksAtFewKeys(t *testing.T) {
+func TestPermissionCheckOnALargeLeaseReadsFewKeys(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	commands := []*internalv1.Command{grant(1, 7, time.Minute)}
@@ -177,7 +177,7 @@ func TestAttachingToALargeLeaseLooksAtFewKeys(t *testing.T) {
 
 // Checking the permissions on a lease can take one seek per permitted prefix, and a transaction can use many leases. A transaction
 // that could need too many seeks must be rejected, whether or not the replica has cached the checks.
-func TestLeaseChecksOfATransactionAreBounded(t *testing.T) {
+func TestLeasePermissionChecksPerTransactionAreLimited(t *testing.T) {
 	t.Parallel()
 	var prefixes []string
 	for i := range tenancy.PermissionsMax {
@@ -209,9 +209,9 @@ func note(t *testing.T, name string) *internalv1.Command {
 	return callOf(t, 1, &internalv1.Call{Request: []byte(name)})
 }
 
-// To use a lease, a caller needs permission for every object that is attached to it. That must also hold for the objects of a newly
-// added procedure, and the error must name the permission that this procedure declares.
-func TestProceduresDeclareTheirLeasePermissions(t *testing.T) {
+// To use a lease, a caller needs permission for every object that is attached to it. That must also hold for the objects of a newly added
+// procedure (a state machine module, like those for locks and queues). The error must name the permission that this procedure declares.
+func TestEachStateMachineModuleDeclaresThePermissionForItsLeasedObjects(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(0, grant(1, 'a', time.Hour), lockOn(t, 1, 'a', "x", ""), note(t, "a1"))
@@ -226,8 +226,8 @@ func TestProceduresDeclareTheirLeasePermissions(t *testing.T) {
 	require.NoError(t, s.entry(1, touching(revoke(1, 'a'), machine.NotesID, "a"))[0].Err)
 }
 
-// Work that the state machine starts itself is never rejected. When a timer fires or a lease ends, a procedure can attach an
-// object even to a lease that is full and holds locks.
+// Work that the state machine starts itself is never rejected. When a timer fires or a lease ends, the state machine can attach an object
+// even to a lease that is full and holds locks.
 func TestBackgroundWorkIsNeverRejected(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)

@@ -37,7 +37,7 @@ type modelClaim struct {
 	shared, holds bool
 }
 
-// remove deletes the matching claims, and then grants the locks to any waiters that can hold them.
+// remove deletes the matching holders and waiters, and then grants the locks to any waiters that can hold them.
 func (m *lockModel) remove(gone func(name string, c *modelClaim) bool) {
 	for name, l := range m.locks {
 		l.claims = slices.DeleteFunc(l.claims, func(c *modelClaim) bool { return gone(name, c) })
@@ -48,7 +48,8 @@ func (m *lockModel) remove(gone func(name string, c *modelClaim) bool) {
 	}
 }
 
-// serve grants the lock to the first claim, and to each following claim that can share it with all earlier ones.
+// serve grants the lock to the first request in its wait queue, and to each following request that can share the lock with all earlier
+// requests.
 func (l *modelLock) serve() {
 	for i, c := range l.claims {
 		shared := !slices.ContainsFunc(l.claims[:i+1], func(c *modelClaim) bool { return !c.shared })
@@ -144,8 +145,8 @@ func (p *lockPair) claim(m *lockModel, name string, lease int64) {
 	m.locks[name] = l
 }
 
-// requireWoken checks which waiters the last command signaled. They must be exactly those whose claims have just acquired a lock
-// or have been removed.
+// requireWoken checks which waiters the last command signaled. They must be exactly the waiters that have just acquired a lock or have
+// been removed.
 func (p *lockPair) requireWoken(before, after map[string]modelClaim) {
 	names := maps.Clone(before)
 	maps.Copy(names, after)
@@ -209,7 +210,7 @@ func TestLocksMatchTheModel(t *testing.T) {
 		}
 
 		names, leases := rapid.SampledFrom([]string{"a", "b", "c"}), rapid.SampledFrom([]int64{1, 2, 3})
-		// This function draws a random lock name and a fencing token. They usually belong to an existing claim.
+		// This function draws a random lock name and a fencing token. They usually belong to an existing holder or waiter.
 		one := func() (name string, token uint64) {
 			name = names.Draw(r, "name")
 			if l := m.locks[name]; l != nil {

@@ -85,7 +85,8 @@ func (s *shard) lockNamed(ns tenancy.NamespaceID, name string) *flotillav1.Lock 
 	return got.GetLock()
 }
 
-// procedureRows counts the rows that procedures have in a namespace, and their bytes.
+// procedureRows counts the rows that state machine modules, such as locks, have stored in a namespace, and the size of those rows in
+// bytes.
 func (s *shard) procedureRows(ns tenancy.NamespaceID) (count, bytes int) {
 	s.t.Helper()
 	view := s.rows.NewView()
@@ -167,7 +168,7 @@ func TestLockRequestIsAppliedOnce(t *testing.T) {
 	require.Equal(t, []string{"a"}, s.locks(1))
 }
 
-func TestRefusedLockLeavesNothing(t *testing.T) {
+func TestRejectedLockRequestLeavesNoRows(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(0, grant(1, 7, time.Hour))
@@ -186,7 +187,7 @@ func TestRefusedLockLeavesNothing(t *testing.T) {
 }
 
 // A caller cannot revoke a lease or attach anything to it if the lease holds a lock that the caller may not acquire.
-func TestLeaseRequiresAccessToItsLocks(t *testing.T) {
+func TestUsingALeaseRequiresAccessToItsLocks(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(0, grant(1, 7, time.Hour), lockOn(t, 1, 7, "a/1", ""), lockOn(t, 1, 7, "c/1", ""))
@@ -246,7 +247,7 @@ func TestLocksAffectTheHistoryHash(t *testing.T) {
 
 // A call that the machine does not know must come from a newer version. It must halt the replica, because skipping it would
 // make replicas diverge.
-func TestUnknownCallHalts(t *testing.T) {
+func TestUnknownCallHaltsTheReplica(t *testing.T) {
 	t.Parallel()
 	for name, call := range map[string]*internalv1.Call{
 		"operation": {Operation: 0xffff}, "request": {Operation: lock.ID<<8 | 1, Request: []byte{0xff}}, "a read": {Operation: lock.ID<<8 | 3},

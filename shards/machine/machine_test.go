@@ -137,7 +137,7 @@ func TestStoredResponsesExpire(t *testing.T) {
 	require.EqualValues(t, 5, revision(t, s.entry(tenMinutes+2, put(1, 1, "k", "a", "id"))[0]), "the request is applied again")
 }
 
-func TestRetryReportsAppliedIfTheResponseWasTooLarge(t *testing.T) {
+func TestRetryGetsAlreadyAppliedErrorIfTheResponseWasTooLargeToStore(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(1, put(1, 1, "k", string(make([]byte, 8000)), ""))
@@ -159,7 +159,7 @@ func TestCommandWithAStaleEpochIsRejected(t *testing.T) {
 	require.ErrorAs(t, s.entry(3, put(1, 1, "k", "b", ""))[0].Err, &old, "the old epoch is still rejected after a restart")
 }
 
-func TestEpochOfARejectedCommandSurvivesARestart(t *testing.T) {
+func TestEpochRaisedByARejectedCommandSurvivesARestart(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(1, put(1, 1, "k", "a", ""))

@@ -15,8 +15,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-// mark sets a backup mark, which is a point from which the shard tracks changed namespaces. It reports whether the shard still knows
-// the earlier mark that is passed as since.
+// mark sets a backup mark, which is a point from which the shard tracks changed namespaces. The "since" argument is an earlier mark, and
+// the result reports whether the shard still remembers it.
 func (s *shard) mark(number, token uint64, since *internalv1.Mark) bool {
 	s.t.Helper()
 	result := s.entry(1000, &internalv1.Command{Operation: &internalv1.Command_SetMark{SetMark: &internalv1.SetMark{
@@ -50,7 +50,7 @@ func (s *shard) exportSmall(epoch uint64, ids ...uint64) []*internalv1.SmallName
 	return response.GetNamespaces()
 }
 
-func TestShardListsWhatHasChangedSinceAMark(t *testing.T) {
+func TestShardListsTheNamespacesChangedSinceABackup(t *testing.T) {
 	t.Parallel()
 	s := levelled(t)
 	s.entry(1000, put(1, 1, "k", "v", ""), put(2, 1, "k", "v", ""), put(3, 1, "k", "v", ""))
@@ -79,9 +79,9 @@ func TestShardListsWhatHasChangedSinceAMark(t *testing.T) {
 	require.Len(t, s.changedSince(2+machine.MarksKept), 2500)
 }
 
-// ExportSmall must return the same rows as Export, including the rows of the lease, timer and revision age tables. It must return no
-// rows of other namespaces.
-func TestExportSmallMatchesExport(t *testing.T) {
+// The ExportSmall function exports several small namespaces at once. It must return the same rows as the Export function, including the
+// rows of the lease, timer and revision age tables. It must return no rows of other namespaces.
+func TestBulkExportOfSmallNamespacesMatchesTheRegularExport(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(5) {
 		chance := rand.New(rand.NewPCG(seed, 0))
@@ -115,7 +115,7 @@ func TestExportSmallMatchesExport(t *testing.T) {
 	}
 }
 
-func TestExportSmallSkipsLargeNamespaces(t *testing.T) {
+func TestBulkExportOfSmallNamespacesSkipsLargeNamespaces(t *testing.T) {
 	t.Parallel()
 	s, large := levelled(t), strings.Repeat("x", 100<<10)
 	for i := range 3 {

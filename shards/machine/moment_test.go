@@ -10,9 +10,9 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-// A moment records the revision that a namespace had at a certain time. The test writes once per second, with idle periods and
-// restarts. For any time, the latest moment up to that time must be at most 10 revisions behind, and never ahead.
-func TestMomentsMapTimesToRevisions(t *testing.T) {
+// A "moment" is a stored record of the revision that a namespace had at a certain time. The test writes once per second, with idle
+// periods and restarts. For any time, the latest record up to that time must be at most 10 revisions behind, and never ahead.
+func TestTimesAreMappedToRevisions(t *testing.T) {
 	t.Parallel()
 	s := levelled(t)
 	const second = 1000

@@ -26,8 +26,8 @@ type backedUp struct {
 	goesOn  bool
 }
 
-// backUp backs up the namespace, and calls write before exporting each part. If possible, it makes an incremental backup, which
-// omits the history up to the revision since.
+// backUp backs up the namespace, and calls the write function before exporting each part. If possible, it makes an incremental backup,
+// which omits the history up to the revision in the "since" argument.
 func (m *mover) backUp(since uint64, write func()) (b backedUp) {
 	m.t.Helper()
 	m.step(m.from, m.epoch, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_FOLLOW, WithoutLeases: true})
@@ -58,7 +58,7 @@ func (m *mover) backUp(since uint64, write func()) (b backedUp) {
 	return b
 }
 
-// restore restores a backup on the target shard. base is the state of the full backup that it builds on.
+// restore restores a backup on the target shard. The "base" argument is the namespace state in the underlying full backup.
 func (m *mover) restore(b backedUp, base *internalv1.NamespaceState, since time.Duration) *internalv1.NamespaceState {
 	m.t.Helper()
 	rows, err := machine.Restored(b.rows, 0)
@@ -146,9 +146,9 @@ func (m *mover) compacted(at *shard) map[string]string {
 	return content
 }
 
-// An incremental backup must work even if the namespace was compacted and purged since the full backup. Together they restore the
-// namespace's contents, and the restored history can be purged. If the history since the full backup is incomplete, the next
-// backup must be a full one.
+// An incremental backup must work even if the namespace was compacted and purged since the full backup. The two backups together restore
+// the namespace's contents, and the restored history can be purged. If the history since the full backup is incomplete, the next backup
+// must be a full backup.
 func TestIncrementalBackup(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(20) {
@@ -283,7 +283,7 @@ func TestInvalidBackupRowsAreRejected(t *testing.T) {
 	}
 }
 
-func TestContinuedUsageCoversTheTimeSinceTheLastChange(t *testing.T) {
+func TestStorageUsageAfterARestoreIncludesTheTimeSinceTheLastWrite(t *testing.T) {
 	t.Parallel()
 	const hour = uint64(time.Hour / time.Millisecond)
 	backup := &internalv1.NamespaceState{AccountedMs: 10*hour + 1000, ByteMs: 5000, LiveBytes: 7}

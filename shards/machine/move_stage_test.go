@@ -23,9 +23,9 @@ type operation struct {
 	backup bool
 	source int
 	epoch  uint64
-	// copied counts the steps that succeeded before the operation was committed or aborted, and cleaned counts the steps that
-	// succeeded afterwards. The test may deliver each of those steps, and the next step, again at any later time. That simulates
-	// retries, lost responses, and late requests from a node that no longer runs the move.
+	// The "copied" field counts the steps that succeeded before the operation was committed or aborted. The "cleaned" field counts the
+	// steps that succeeded afterwards. The test may deliver each of those steps, and the next step, again at any later time. That
+	// simulates retries, lost responses, and late requests from a node that no longer runs the move.
 	copied, cleaned    int
 	committed, aborted bool
 }
@@ -35,8 +35,8 @@ type moveWorld struct {
 	t          *testing.T
 	shards     [2]*shard
 	operations []operation
-	// owner and epoch are the namespace's current route. busy is true while the catalog still has a record of the last
-	// operation.
+	// The "owner" and "epoch" fields say which shard currently serves the namespace, and in which epoch. The "busy" field is true while
+	// the catalog still has a record of the last move or backup.
 	owner   int
 	epoch   uint64
 	busy    bool
@@ -202,8 +202,8 @@ func (w *moveWorld) drop(at int, epoch uint64) bool {
 	return w.shards[at].entry(1, command)[0].Err == nil
 }
 
-// write attempts a write on a shard, and checks that only the namespace's owner accepts it. The write is a lease grant, because
-// a backup does not track changes to leases.
+// write attempts a write on a shard, and checks that only the shard that owns the namespace accepts it. The write is a lease grant,
+// because a backup does not track changes to leases.
 func (w *moveWorld) write(at int, epoch uint64) {
 	command := grant(moving, int64(w.granted+1), time.Hour)
 	command.Epoch, command.GetGrantLease().LeasesMax = epoch, 100
@@ -284,7 +284,7 @@ func TestSchedulesRecoverIfTheClockIsSetBackDuringAMoveOrQuarantine(t *testing.T
 	}
 }
 
-func TestCheckingSchedulesDoesNotWakeAMovedNamespace(t *testing.T) {
+func TestSleepingNamespaceWithSchedulesStaysAsleepAfterAMove(t *testing.T) {
 	t.Parallel()
 	m := &mover{t: t, from: levelled(t), to: levelled(t), epoch: 1, bytesMax: 1 << 20, now: 50 * yearMS}
 	m.putHourly()

@@ -30,7 +30,7 @@ type mover struct {
 	epoch    uint64 // the namespace's current ownership epoch
 	place    []byte
 	bytesMax uint32
-	// now is the wall clock, and ahead is the offset of each shard's clock from it.
+	// The "now" field is the wall clock. The "ahead" field is the offset of each shard's clock from the wall clock.
 	now   uint64
 	ahead map[*shard]uint64
 }
@@ -164,7 +164,7 @@ func levelled(t *testing.T) *shard {
 }
 
 // A replica that has restarted must store the same state as a replica that has kept running.
-func TestReturningNamespaceIsTheSameAfterARestart(t *testing.T) {
+func TestNamespaceMovedBackToAShardHasTheSameStateAfterARestart(t *testing.T) {
 	t.Parallel()
 	running, restarted := levelled(t), levelled(t)
 	for _, s := range []*shard{running, restarted} {
@@ -181,7 +181,7 @@ func TestReturningNamespaceIsTheSameAfterARestart(t *testing.T) {
 }
 
 // A replica that has restarted must store the same state as a replica that has kept running.
-func TestSkippedTimersOfADroppedNamespaceAreDeletedWithoutARestart(t *testing.T) {
+func TestTimersOfADroppedNamespaceAreDeletedWithOrWithoutARestart(t *testing.T) {
 	t.Parallel()
 	running, restarted := levelled(t), levelled(t)
 	expire := &internalv1.Command{Operation: &internalv1.Command_ExpireLeases{ExpireLeases: &internalv1.ExpireLeases{LeasesMax: 10, KeysMax: 10}}}
@@ -308,7 +308,7 @@ func (m *mover) inNamespace(c *internalv1.Command) *internalv1.Command {
 }
 
 // Leases and visibility timeouts must have the same time left after a move. They are paused while no shard serves the namespace.
-func TestMovePreservesRemainingTimeouts(t *testing.T) {
+func TestMovingANamespacePreservesItsRemainingTimeouts(t *testing.T) {
 	t.Parallel()
 	for name, stays := range map[string]bool{"moved": false, "given up": true, "moved, and opened again": false} {
 		for _, aheadMS := range []uint64{0, 50_000_000} {
@@ -379,7 +379,7 @@ func TestMovePreservesRemainingTimeouts(t *testing.T) {
 
 // While a namespace is being dropped, a replica must have the same leases in memory whether or not it has restarted. The test covers
 // three shards: the source of a completed move, its target, and the target of an unfinished move.
-func TestDroppedLeasesAreTheSameOnAllReplicas(t *testing.T) {
+func TestLeasesOfANamespaceBeingDroppedAreTheSameAfterARestart(t *testing.T) {
 	t.Parallel()
 	one, other := levelled(t), levelled(t)
 	m := &mover{t: t, from: one, to: other, epoch: 1, bytesMax: 1000, now: 100_000, ahead: map[*shard]uint64{other: 50_000_000}}
@@ -449,7 +449,7 @@ func TestStaleOrOutOfOrderMoveStepsAreRejected(t *testing.T) {
 }
 
 // Each exported part becomes a command on the target shard, so its size must be limited even if the rows are large.
-func TestExportedPartsHaveASizeLimit(t *testing.T) {
+func TestEachChunkOfANamespaceExportHasASizeLimit(t *testing.T) {
 	t.Parallel()
 	one, other := levelled(t), levelled(t)
 	m := &mover{t: t, from: one, to: other, epoch: 1, bytesMax: 64 << 10, now: 1000}
@@ -474,7 +474,7 @@ func TestExportedPartsHaveASizeLimit(t *testing.T) {
 	require.Equal(t, contentOf(t, one), contentOf(t, other))
 }
 
-// The STAY step aborts a move. If it is delayed until the next move has begun, it must not abort that move too.
+// The STAY step aborts the move of a namespace. If that step is delayed until the next move has begun, it must not abort that move too.
 func TestDelayedAbortDoesNotAffectTheNextMove(t *testing.T) {
 	t.Parallel()
 	one, other := levelled(t), levelled(t)

@@ -12,10 +12,10 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// If a stored row of a procedure (here, a lock) is malformed, Apply must fail, which halts the replica. It must not merely reject
-// the request. The test covers acquiring the lock, checking its fencing token and revoking its lease. A read must fail too, and must
-// close its iterators.
-func TestMalformedRowsOfProcedures(t *testing.T) {
+// If a stored row of a state machine module (here, a lock's row) is malformed, Apply must fail, which halts the replica. It must not
+// merely reject the request. The test covers acquiring the lock, checking its fencing token and revoking its lease. A read must fail too,
+// and must close its iterators.
+func TestMalformedLockRowHaltsTheReplica(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	token := tokenOf(t, s.entry(1, grant(1, 5, time.Minute), lockOn(t, 1, 5, "a", ""))[1])

@@ -24,7 +24,7 @@ func raiseTo(level uint32) *internalv1.Command {
 
 // From feature level 10 on, the shard records which proposer wrote each log entry. The helper s.entry uses its first argument as
 // both the timestamp and the proposer ID.
-func TestRecordingProposersRequiresItsFeatureLevel(t *testing.T) {
+func TestRecordingTheProposerOfEachEntryRequiresFeatureLevel10(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(1, raiseTo(9))
@@ -43,7 +43,7 @@ func TestRecordingProposersRequiresItsFeatureLevel(t *testing.T) {
 	}
 }
 
-func TestOldestProposersAreForgotten(t *testing.T) {
+func TestOldestProposerRecordsAreDeleted(t *testing.T) {
 	t.Parallel()
 	const remembered, forgotten = 4096, 10
 	s := newShard(t)

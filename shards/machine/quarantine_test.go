@@ -31,7 +31,7 @@ func releaseCommand() *internalv1.Command {
 	return &internalv1.Command{NamespaceId: moving, Operation: &internalv1.Command_ReleaseNamespace{ReleaseNamespace: &internalv1.ReleaseNamespace{}}}
 }
 
-func TestQuarantineSkipsOnlyItsNamespace(t *testing.T) {
+func TestQuarantineSkipsOnlyTheCommandsOfItsNamespace(t *testing.T) {
 	t.Parallel()
 	s := levelled(t)
 	results := s.quarantine(1000, "Put", put(moving+1, 1, "first", "", ""), put(moving, 1, "poison", "", ""), put(moving+1, 1, "last", "", ""))
@@ -73,7 +73,7 @@ func TestQuarantinePausesLeasesAndTimers(t *testing.T) {
 	}
 }
 
-func TestFailedDeletionIsNotRetriedDuringAQuarantine(t *testing.T) {
+func TestNamespaceDeletionIsRejectedUntilTheQuarantineIsLifted(t *testing.T) {
 	t.Parallel()
 	s := levelled(t)
 	s.quarantine(1000, "DropNamespaceSlice", drop(moving, 2, 100))

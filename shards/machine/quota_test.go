@@ -27,7 +27,7 @@ func requireQuota(t *testing.T, limit string, r machine.Result) {
 	require.Equal(t, limit, quota.Limit)
 }
 
-func TestQuotaHoldsForEachNamespaceAndCommand(t *testing.T) {
+func TestEachNamespaceIsCheckedAgainstTheQuotaInTheCommand(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	results := s.entry(
@@ -57,7 +57,7 @@ func TestQuotaErrorsAreNotStoredForRetries(t *testing.T) {
 		"a retry gets the stored response, regardless of the current quota")
 }
 
-func TestLeasesEndRegardlessOfQuota(t *testing.T) {
+func TestRevokingCompactingAndDeletingSucceedOverQuota(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(1, grant(1, 7, 1), grant(1, 8, 1), putOn(1, 7, "a"), putOn(1, 8, "b"))
@@ -147,7 +147,7 @@ func TestCommandsReportTheirRequiredFeatureLevel(t *testing.T) {
 
 // Nacks and health reports succeed in a full namespace. From feature level 10 on, a nack's reason or a health note is dropped if
 // storing it would exceed the quota.
-func TestNackAndHealthTextIsDroppedOverQuota(t *testing.T) {
+func TestNackReasonAndHealthNoteAreDroppedIfTheyExceedTheQuota(t *testing.T) {
 	t.Parallel()
 	remark := strings.Repeat("x", 1000)
 	for _, c := range []struct {

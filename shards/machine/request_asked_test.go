@@ -126,7 +126,7 @@ func TestRequestIDCannotBeReusedForADifferentRequest(t *testing.T) {
 
 // A reused request ID is detected only if both commands have the Compared flag, which a gateway may omit during an upgrade. If
 // either command lacks the flag, the second counts as a retry and gets the stored response.
-func TestResponseWithoutARequestHashMatchesAnyRetry(t *testing.T) {
+func TestResponseStoredWithoutARequestHashIsReplayedForTheSameRequestID(t *testing.T) {
 	t.Parallel()
 	for name, ask := range map[string][2]bool{"kept before": {false, true}, "asked before": {true, false}, "both": {false, false}} {
 		s := newShard(t)
@@ -148,9 +148,9 @@ func TestResponseWithoutARequestHashMatchesAnyRetry(t *testing.T) {
 	}
 }
 
-// If a caller is restricted to some key prefixes, it gets the stored response of a lease operation only if the original caller had
-// the same prefixes. Access to the lease's keys cannot be checked again, because they may have been deleted.
-func TestLeaseRetryRequiresTheSamePermissions(t *testing.T) {
+// If a caller is restricted to some key prefixes, it gets the stored response of a lease operation only if the original caller had the
+// same prefixes. The machine cannot recheck access to the lease's keys instead, because those keys may have been deleted.
+func TestRetryOfALeaseOperationRequiresTheSamePermissions(t *testing.T) {
 	t.Parallel()
 	for name, operation := range map[string]func() *internalv1.Command{
 		"revoke": func() *internalv1.Command { return mutation(&flotillav1.RevokeLeaseRequest{Id: 7}) },

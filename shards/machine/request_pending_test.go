@@ -11,7 +11,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-func TestPendingAnswersStayIntactWhileTheirMemoryGrows(t *testing.T) {
+func TestPendingResponsesStayIntactWhileTheirBuffersGrow(t *testing.T) {
 	t.Parallel()
 	var p pendingAnswers
 	// Each iteration simulates one log entry. The second outgrows the buffers that it reuses from the first, and the third starts
@@ -36,7 +36,7 @@ func TestPendingAnswersStayIntactWhileTheirMemoryGrows(t *testing.T) {
 	}
 }
 
-func TestPendingAnswersReleaseMemoryBeyondTheReuseLimits(t *testing.T) {
+func TestOversizedBuffersOfPendingResponsesAreReleased(t *testing.T) {
 	t.Parallel()
 	small, large := &flotillav1.KeyValue{}, &flotillav1.KeyValue{Value: make([]byte, 110)}
 	largeMax := pendingBytesReusedMax / (len(requestDigest{}) + proto.Size(large))

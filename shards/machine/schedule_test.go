@@ -18,7 +18,7 @@ import (
 
 // Messages that schedules send must respect the namespace's quotas, although no client request is involved. The test advances only
 // the wall clock, which schedules use, and reloads the machine after each simulated second.
-func TestSchedulesRespectNamespaceLimits(t *testing.T) {
+func TestScheduledMessagesRespectNamespaceQuotas(t *testing.T) {
 	t.Parallel()
 	const now = 50 * yearMS
 	s := newShard(t)
@@ -63,9 +63,9 @@ func TestSchedulesRespectNamespaceLimits(t *testing.T) {
 	require.EqualValues(t, 2, ready(4), "the schedule that was created in a transaction")
 }
 
-// The leader includes the tenant's current limits in the command that fires schedules, so changed limits must apply even if the
-// tenant makes no calls. That command can also postpone the schedules, as it does for a suspended tenant.
-func TestSchedulesFollowCurrentLimits(t *testing.T) {
+// The leader includes the tenant's current limits in the command that fires schedules, so changed limits must apply even if the tenant
+// makes no calls. That command can also postpone the schedules, which happens if the tenant is suspended.
+func TestSchedulesUseTheTenantsCurrentLimits(t *testing.T) {
 	t.Parallel()
 	const now = 50 * yearMS
 	s := newShard(t)
@@ -184,13 +184,13 @@ func TestDeletedDocumentsUseNoQuota(t *testing.T) {
 
 // After an outage, schedules must catch up gradually. No single command may send all missed messages, and one namespace must not
 // wait for the backlog of another. Every missed run must be sent exactly once.
-func TestCatchUpIsSpreadOverCommands(t *testing.T) {
+func TestMissedRunsOfSchedulesAreSpreadOverSeveralCommands(t *testing.T) {
 	t.Parallel()
 	const now, missed = 50 * yearMS, 100
 	for name, it := range map[string]struct {
 		level                 uint32
 		namespaces, schedules int
-		// first is the number of messages that the first command sends. firstNamespaces is the number of different namespaces
+		// The "first" field is the number of messages that the first command sends. firstNamespaces is the number of different namespaces
 		// that those messages belong to.
 		first, firstNamespaces int
 	}{
@@ -254,7 +254,7 @@ func TestSchedulesResumeWhenTheTimeIsSetBack(t *testing.T) {
 	}
 }
 
-func TestEndedSchedulesResumeWhenTheTimeIsSetBack(t *testing.T) {
+func TestSchedulePastItsEndTimeResumesWhenTheClockIsSetBack(t *testing.T) {
 	t.Parallel()
 	const now = 50 * yearMS
 	hourly, end := &flotillav1.Schedule_Every{Every: durationpb.New(time.Hour)}, timestamppb.New(time.UnixMilli(now+3*hourMS+1))

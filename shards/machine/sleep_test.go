@@ -10,9 +10,9 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-// While an idle namespace is asleep, its leases must neither expire nor use memory, even after a restart or a move. The leases get
-// their full TTL again when a gateway or a write wakes the namespace.
-func TestSleepingLeasesDoNotEnd(t *testing.T) {
+// An idle namespace is put to sleep, which pauses its leases. They must neither expire nor use memory, even after a restart or a move.
+// The leases get their full TTL again when a gateway or a write wakes the namespace.
+func TestLeasesOfASleepingNamespaceDoNotExpire(t *testing.T) {
 	t.Parallel()
 	sleep := &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_SLEEP, Sleep: 1}
 	wake := &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_WAKE, Sleep: 1}
@@ -60,7 +60,7 @@ func TestSleepingLeasesDoNotEnd(t *testing.T) {
 }
 
 // Load must skip the leases of a sleeping namespace, but load those of the namespaces before and after it.
-func TestLoadSkipsSleepingLeases(t *testing.T) {
+func TestLoadSkipsTheLeasesOfASleepingNamespace(t *testing.T) {
 	t.Parallel()
 	s := levelled(t)
 	m := &mover{t: t, from: s, epoch: 1, now: 100_000}

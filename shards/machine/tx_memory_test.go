@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTxMemoryKeepsRowsBeyondItsCapacity(t *testing.T) {
+func TestTxMemoryKeepsRowsIntactWhenItOutgrowsItsPreallocatedCapacity(t *testing.T) {
 	t.Parallel()
 	var m txMemory
 	rows := make([]*heldRow, len(m.rows)+len(m.bytes)) // more than the preallocated rows and bytes can hold

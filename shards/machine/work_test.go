@@ -35,7 +35,7 @@ func (s *shard) inRound(round uint64, commands ...*internalv1.Command) (deferred
 	return deferred
 }
 
-func TestFullEntryDefersTheRestOfItsRound(t *testing.T) {
+func TestRemainingCommandsAreDeferredOnceAnEntryReachesItsWorkLimit(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	s.entry(0, raise(work.Level-1), grant(2, 1, time.Hour), put(1, 1, "large", strings.Repeat("v", 4<<20), ""))
@@ -94,7 +94,7 @@ func TestLeaseExpiryAlternatesBetweenNamespaces(t *testing.T) {
 	require.EqualValues(t, 1, s.expire(endMS(5000, 1), 1000, 1000).GetLeases())
 }
 
-func TestSmallLeaseDoesNotWaitForLargeLeases(t *testing.T) {
+func TestExpiryOfASmallLeaseDoesNotWaitForLeasesWithManyKeys(t *testing.T) {
 	t.Parallel()
 	const large, keys = 3, 1500
 	s := newShard(t)
@@ -176,7 +176,7 @@ func TestTimerBacklogDoesNotDelayOtherNamespaces(t *testing.T) {
 	}
 }
 
-func TestLeaseLimitsTheSizeOfItsAttachments(t *testing.T) {
+func TestTotalSizeOfObjectsAttachedToALeaseIsLimited(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
 	key := func(i int) string { return fmt.Sprintf("%4096d", i) }

@@ -10,7 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc/mvcctest"
 )
 
-func TestDeleteKeysRemovesThoseThatExistInOneRevision(t *testing.T) {
+func TestDeleteKeysRemovesAllExistingKeysInOneRevision(t *testing.T) {
 	t.Parallel()
 	w, st, h := mvcctest.NewStore(), mvcc.NewState(), mvcctest.NewHooks(7)
 	for key, lease := range map[string]int64{"a": 7, "b": 0, "c": 7} {

@@ -83,10 +83,10 @@ func TestDeletionsDoNotAffectOtherPrefixes(t *testing.T) {
 	require.Less(t, len(record), 20<<10)
 }
 
-// Purged deletions are summarized in a limited number of key spans, each with its newest deletion revision. When spans must be
-// merged and their keys are equally similar, spans with close revisions are merged first. Otherwise, old deletions would appear to
-// be recent.
-func TestDeletionSpansAreMergedBySimilarRevision(t *testing.T) {
+// Purged deletions are summarized in a limited number of key spans, each with its newest deletion revision. When the limit is exceeded,
+// the two spans with the most similar keys are merged. Among equally similar pairs, the pair with the closest revisions is merged first.
+// Otherwise, old deletions would appear to be recent.
+func TestDeletionSpansWithCloseRevisionsAreMergedFirst(t *testing.T) {
 	t.Parallel()
 	s := newSpace()
 	s.state.RememberDeletions()
@@ -109,9 +109,9 @@ func TestDeletionSpansAreMergedBySimilarRevision(t *testing.T) {
 	}
 }
 
-// The test deletes so many keys that the summary of purged deletions has to merge its key spans. Unchanged must still detect every
-// deletion, and must report no change when it starts from a revision after the last deletion.
-func TestNoDeletionIsForgotten(t *testing.T) {
+// The test deletes so many keys that the summary of purged deletions has to merge its key spans. The Unchanged function must still detect
+// every deletion. It must report no change for the revisions after the last deletion.
+func TestEveryPurgedDeletionIsStillDetectedAfterKeySpansAreMerged(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(r *rapid.T) {
 		s := newSpace()
@@ -136,9 +136,9 @@ func TestNoDeletionIsForgotten(t *testing.T) {
 	})
 }
 
-// If tombstones were purged before RememberDeletions was called, they are not recorded, so Unchanged must return false for their
-// revisions.
-func TestUnchangedIsFalseForUnrecordedPurges(t *testing.T) {
+// If tombstones were purged before RememberDeletions was called, they are not recorded, so the Unchanged function must return false for
+// their revisions.
+func TestRangeIsAssumedChangedIfPurgedDeletionsWereNotRecorded(t *testing.T) {
 	t.Parallel()
 	s := newSpace()
 	s.put(t, putOf("a"))
@@ -158,7 +158,7 @@ func TestUnchangedIsFalseForUnrecordedPurges(t *testing.T) {
 
 // The last purge before RememberDeletions may have stopped in the middle of a revision. Some of that revision's deletions are
 // then not recorded, so the whole revision must count as unknown.
-func TestUnchangedIsFalseForAPartlyPurgedRevision(t *testing.T) {
+func TestRangeIsAssumedChangedInAPartlyPurgedRevision(t *testing.T) {
 	t.Parallel()
 	s := newSpace()
 	s.put(t, putOf("a"))
@@ -179,8 +179,8 @@ func TestUnchangedIsFalseForAPartlyPurgedRevision(t *testing.T) {
 	require.True(t, s.unchanged(t, "a", at+1))
 }
 
-// Unchanged limits its cost by returning false for a range with too many keys.
-func TestUnchangedIsFalseForALargeRange(t *testing.T) {
+// The Unchanged function limits its cost by returning false for a range with too many keys.
+func TestRangeIsAssumedChangedIfItHasTooManyKeysToCheck(t *testing.T) {
 	t.Parallel()
 	s := newSpace()
 	s.state.RememberDeletions()

@@ -110,8 +110,8 @@ func written(t *testing.T) *space {
 	return s
 }
 
-// An error from MoveLease must be returned, and must leave the State unchanged.
-func TestFailuresOfHooks(t *testing.T) {
+// An error from the MoveLease hook must be returned, and must leave the namespace's State unchanged.
+func TestHookErrorIsReturnedAndLeavesTheStateUnchanged(t *testing.T) {
 	t.Parallel()
 	broken := errors.New("broken")
 	requests := map[string]func(*space) error{
@@ -143,7 +143,7 @@ func TestFailuresOfHooks(t *testing.T) {
 
 // Every operation that reads an undecodable version must fail with ErrCorruptVersion. That error is a storage failure, so it must
 // not be classified as a rejected request.
-func TestCorruptVersions(t *testing.T) {
+func TestCorruptVersionsAreReportedAsStorageFailures(t *testing.T) {
 	t.Parallel()
 	requests := map[string]func(*space) error{
 		"get": func(s *space) error {

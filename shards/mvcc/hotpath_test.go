@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// counted is a Writer that counts its calls by method.
+// counted is a Writer that counts how often each of its methods is called.
 type counted struct {
 	mvcc.Writer
 	head, version, putVersion, putEvent, other int
@@ -42,7 +42,7 @@ func (c *counted) PutEvent(rev mvcc.Revision, sub uint32, key []byte) error {
 	return c.Writer.PutEvent(rev, sub, key)
 }
 
-// A put is the most frequent request, and must make only three storage calls with any options. It reads the previous value only
+// A put is the most frequent request. It must make only three storage calls, regardless of its options. It reads the previous value only
 // if the request needs it.
 func TestPutMakesThreeStorageCalls(t *testing.T) {
 	t.Parallel()
@@ -64,8 +64,8 @@ func TestPutMakesThreeStorageCalls(t *testing.T) {
 	}
 }
 
-// Requests reuse buffers, which must not mix up their values. The transactions in this test outgrow those buffers, and another
-// namespace is written while they are open.
+// Requests reuse buffers, and that reuse must not mix up the values of different requests. The transactions in this test outgrow those
+// buffers, and another namespace is written while the transactions are open.
 func TestReusedMemoryDoesNotMixUpValues(t *testing.T) {
 	t.Parallel()
 	s, other := newSpace(), newSpace()

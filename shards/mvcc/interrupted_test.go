@@ -11,7 +11,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// A count visits every key even though its response is small. It must be interruptible, because its caller may have disconnected.
+// A read that only counts keys has a small response, but still visits every key. It must be interruptible, because its caller may have
+// disconnected.
 func TestCanceledReadStops(t *testing.T) {
 	t.Parallel()
 	s := newSpace()
@@ -32,8 +33,8 @@ func TestCanceledReadStops(t *testing.T) {
 	require.Equal(t, 1+39, asked, "cancellation is checked once every 128 keys")
 }
 
-// A read checks for cancellation after a fixed number of keys. That count must continue across all ranges of a transaction, and
-// must include tombstones. Otherwise, a transaction with many short ranges would never be checked.
+// A read checks for cancellation after a fixed number of keys. That count must continue across all ranges of a transaction, and must
+// include tombstones. Otherwise, a transaction with many short ranges would never check for cancellation.
 func TestTransactionWithManyShortRangesCanBeCanceled(t *testing.T) {
 	t.Parallel()
 	s := newSpace()

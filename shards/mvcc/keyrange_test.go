@@ -47,7 +47,8 @@ func TestBounds(t *testing.T) {
 	require.False(t, empty)
 }
 
-// For random key ranges, a key must be within the result of Bounds exactly if it satisfies the range's prefix, start and end.
+// For random key ranges, a key must be within the result of the Bounds function if and only if it satisfies the range's prefix, start and
+// end.
 func TestBoundsIntersectPrefixStartAndEnd(t *testing.T) {
 	t.Parallel()
 	short := rapid.SliceOfN(rapid.SampledFrom([]byte{0, 1, 0xfe, 0xff}), 0, 3)

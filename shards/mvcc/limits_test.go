@@ -34,7 +34,7 @@ func (s *space) txn(req *flotillav1.TxnRequest) (*flotillav1.TxnResponse, error)
 	return mvcc.Txn(s.store, &s.state, s.hooks, req)
 }
 
-// refuses calls the given function, and checks that it fails because of the named limit and changes nothing.
+// refuses is a helper that calls the given function, and checks that the call fails because of the named limit and changes nothing.
 func (s *space) refuses(t *testing.T, limit string, run func() error) {
 	t.Helper()
 	stateBefore := s.state
@@ -49,8 +49,8 @@ func (s *space) refuses(t *testing.T, limit string, run func() error) {
 	require.True(t, len(versions) == len(versionsBefore) && len(events) == len(eventsBefore), "storage was changed")
 }
 
-// TestBoundsOfTransactions tests each limit on a transaction's cost, both at the limit and just above it.
-func TestBoundsOfTransactions(t *testing.T) {
+// TestTransactionCostLimitsAreEnforced tests each limit on a transaction's cost, both at the limit and just above it.
+func TestTransactionCostLimitsAreEnforced(t *testing.T) {
 	t.Parallel()
 	all := &flotillav1.KeyRange{}
 
@@ -80,7 +80,7 @@ func TestBoundsOfTransactions(t *testing.T) {
 			return err
 		})
 
-		// A read outside the state machine can count any number of keys, but sorting is still limited.
+		// A read that runs outside the state machine may count any number of keys, but may sort only a limited number.
 		counted, err := mvcc.Range(s.store, &s.state, countOf(all), mvcc.ReadLimits{})
 		require.NoError(t, err)
 		require.EqualValues(t, mvcc.TxnKeysMax+1, counted.GetCount())

@@ -14,8 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// Purging in small steps removes the same data as purging all at once, however the steps interleave with writes and
-// compactions.
+// A purge deletes the data that compaction has made obsolete. Purging in small steps must remove the same data as purging all at once,
+// for any interleaving of the steps with writes and compactions.
 func TestIncrementalPurgeMatchesFullPurge(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {

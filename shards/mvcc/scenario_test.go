@@ -104,8 +104,8 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) (string, error) {
 	return "", errors.New("unknown command " + d.Cmd)
 }
 
-// parseTxn parses a transaction from the start of lines. The transaction consists of the lines that have the given indentation.
-// It also returns the lines that follow them.
+// parseTxn parses one transaction, which consists of the leading input lines that have the given indentation. The function returns the
+// transaction and the remaining lines.
 func parseTxn(t *testing.T, lines []string, indent string) (req *flotillav1.TxnRequest, rest []string) {
 	t.Helper()
 	req = &flotillav1.TxnRequest{}

@@ -54,8 +54,8 @@ func TestTransaction(t *testing.T) {
 	require.Equal(t, []string{"new", "newest", "older"}, keys)
 }
 
-// A transaction must reject a second write to a key, whichever methods make the two writes.
-func TestTransactionWritesNoKeyTwice(t *testing.T) {
+// A transaction must reject a second write to a key, for any combination of write methods.
+func TestTransactionRejectsASecondWriteToAKey(t *testing.T) {
 	t.Parallel()
 	put := func(tx *mvcc.Transaction) error { _, err := tx.Put(putOf("key")); return err }
 	remove := func(tx *mvcc.Transaction) error { _, err := tx.Delete(deleteKey("key")); return err }

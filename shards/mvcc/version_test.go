@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestStoredForm pins the encoding of versions, because existing data must stay readable.
-func TestStoredForm(t *testing.T) {
+// TestVersionEncodingIsStable pins the encoding of versions, because existing data must stay readable.
+func TestVersionEncodingIsStable(t *testing.T) {
 	t.Parallel()
 	tests := map[string]struct {
 		version Version
@@ -38,7 +38,7 @@ func TestStoredForm(t *testing.T) {
 	}
 }
 
-func TestDecodeVersionRefusesCorruption(t *testing.T) {
+func TestDecodeVersionRejectsCorruption(t *testing.T) {
 	t.Parallel()
 	tests := map[string]string{
 		"empty":                    "",

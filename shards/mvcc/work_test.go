@@ -73,7 +73,7 @@ func TestCostOfEachKindOfRequest(t *testing.T) {
 	}
 }
 
-func TestSortLoadsTheValuesThatItReturns(t *testing.T) {
+func TestSortedRangeReturnsTheSameValuesWithAndWithoutAKeyLimit(t *testing.T) {
 	t.Parallel()
 	s := numberedSpace(t, 5, 1000)
 	revision := uint64(s.state.Revision)
@@ -117,7 +117,7 @@ func TestWrittenBytesAreLimited(t *testing.T) {
 	require.ErrorContains(t, mvcc.CheckWork(&m), "request_written_bytes_max")
 }
 
-func TestIgnoreValuePutsCountTowardTheRewriteLimit(t *testing.T) {
+func TestPutWithIgnoreValueCountsTowardTheLimitOnRewrittenBytes(t *testing.T) {
 	t.Parallel()
 	const keys = 9
 	s := numberedSpace(t, keys, mvcc.HardLimits.ValueBytesMax)
@@ -131,7 +131,7 @@ func TestIgnoreValuePutsCountTowardTheRewriteLimit(t *testing.T) {
 	})
 }
 
-func TestMetadataLookupsAreChargedAFractionOfTheValueSize(t *testing.T) {
+func TestLookingUpKeyMetadataCostsAFractionOfTheValueSize(t *testing.T) {
 	t.Parallel()
 	const valueBytes = 160_000
 	key := numbered(0)
@@ -148,7 +148,7 @@ func TestMetadataLookupsAreChargedAFractionOfTheValueSize(t *testing.T) {
 	}
 }
 
-func TestExemptUnitsDoNotCountTowardTheWorkLimit(t *testing.T) {
+func TestExemptWorkDoesNotCountTowardTheRequestWorkLimit(t *testing.T) {
 	t.Parallel()
 	m := work.Meter{Cost: work.Cost{Rows: work.RequestUnitsMax + 10}, Limited: true, ExemptUnits: 10}
 	require.NoError(t, mvcc.CheckWork(&m))

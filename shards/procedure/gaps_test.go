@@ -10,7 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-func TestGapsMatchTheListOfUsedNumbers(t *testing.T) {
+func TestSequenceWithGapsFindsTheNextAndPreviousUsedNumbers(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(50) {
 		random := rand.New(rand.NewPCG(seed, 0))

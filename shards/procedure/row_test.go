@@ -9,8 +9,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// Try returns the error passed to Fail, and does not recover other panics.
-func TestFailuresAreReturned(t *testing.T) {
+// The Try function returns the error that was passed to the Fail function, and does not recover other panics.
+func TestTryReturnsTheErrorPassedToFail(t *testing.T) {
 	t.Parallel()
 	failed := errors.New("the disk is gone")
 	require.ErrorIs(t, procedure.Try(func() { procedure.Fail(failed) }), failed)

@@ -19,7 +19,8 @@ func (n *namespace) set(settings *flotillav1.QueueSettings) {
 	do[*flotillav1.SetQueueResponse](n, &flotillav1.SetQueueRequest{Queue: "q", Settings: settings})
 }
 
-// outage simulates an outage, in which the wall clock advances and the shard clock does not.
+// outage simulates a shard outage. The wall clock advances, but the shard's own clock, which runs only while the shard is available, does
+// not.
 func (n *namespace) outage(d time.Duration) {
 	n.t.Helper()
 	n.Time += uint64(d.Milliseconds())
@@ -28,7 +29,7 @@ func (n *namespace) outage(d time.Duration) {
 
 // Messages that became due during an outage are available right after it. The outage does not use up visibility timeouts,
 // retention periods or deduplication windows.
-func TestDelaysUseTheWallClock(t *testing.T) {
+func TestMessageDelaysUseTheWallClock(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Retention: durationpb.New(time.Minute), DedupWindow: durationpb.New(time.Minute)})
 	n.send(text("has", "failed", "kept")...)
@@ -48,8 +49,8 @@ func TestDelaysUseTheWallClock(t *testing.T) {
 	require.Equal(t, "later", bodies(n.receive("q", 9)))
 }
 
-// In a FIFO queue, both the queue's delay and the retry delay of a group's first message use the wall clock.
-func TestFIFODelaysUseTheWallClock(t *testing.T) {
+// In a FIFO queue, two delays use the wall clock: the queue's delivery delay, and the retry delay of a group's first message.
+func TestDelaysInAFIFOQueueUseTheWallClock(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true, Delay: durationpb.New(time.Minute)})
 	n.send(of("a", "a1", "a2")...)
@@ -66,8 +67,9 @@ func TestFIFODelaysUseTheWallClock(t *testing.T) {
 	require.Empty(t, n.Timers)
 }
 
-// Messages that were delayed before an upgrade still use the shard clock, and keep their order.
-func TestDelaysFromBeforeAnUpgrade(t *testing.T) {
+// Messages that were delayed before an upgrade keep their order. Their delays still use the shard's monotonic clock instead of the wall
+// clock.
+func TestMessagesDelayedBeforeAnUpgradeStillUseTheShardClock(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.OldLevel = 8
@@ -108,7 +110,7 @@ func TestDelaysFromBeforeAnUpgrade(t *testing.T) {
 
 // Setting the wall clock back by an hour must not add an hour to existing delays. They end at most a second late, as measured by the
 // monotonic shard clock, and the messages then get their full retention period.
-func TestClockSetBackDoesNotExtendDelays(t *testing.T) {
+func TestSettingTheClockBackDoesNotExtendDelays(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Retention: durationpb.New(time.Minute)})
 	n.Time += 3_600_000 // the leader's clock is an hour ahead
@@ -127,7 +129,7 @@ func TestClockSetBackDoesNotExtendDelays(t *testing.T) {
 }
 
 // Setting the wall clock back does not reorder a FIFO queue.
-func TestClockSetBackKeepsFIFOOrder(t *testing.T) {
+func TestSettingTheClockBackKeepsFIFOOrder(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true, Delay: durationpb.New(time.Minute)})
 	n.Time += 3_600_000
@@ -176,9 +178,9 @@ func TestRetentionCountsFromWhenAMessageIsDue(t *testing.T) {
 	}
 }
 
-// Messages pass their retention period while they are queued behind a message that never expires. They must be removed as soon as
-// that message has been consumed.
-func TestMessagesExpireBehindOthers(t *testing.T) {
+// In this test, the retention period of some messages ends while they are queued behind a message that never expires. The expired
+// messages must be removed as soon as the message ahead of them has been consumed.
+func TestExpiredMessagesAreRemovedOnceTheMessageAheadIsConsumed(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.send(text("for good")...)
@@ -190,7 +192,7 @@ func TestMessagesExpireBehindOthers(t *testing.T) {
 	require.Equal(t, "0 ready, 0 in flight, 0 delayed, 0 dead, 0 stopped", n.is("q"))
 }
 
-// A group's retry delay ends when the message that caused it expires.
+// A message group waits for a retry delay after one of its messages fails. That delay ends early if the failed message expires.
 func TestRetryDelayEndsWhenItsMessageExpires(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true, Retention: durationpb.New(time.Minute)})
@@ -229,9 +231,9 @@ func TestDelayedFIFOQueueKeepsOrder(t *testing.T) {
 	require.Equal(t, "second", bodies(n.receive("q", 9)))
 }
 
-// A message sent with after_lease stays hidden while its lease exists. Extending the message must not give it a visibility timeout.
-// Deleting the queue removes the message and detaches it from the lease.
-func TestMessageWaitingForALeaseStaysHidden(t *testing.T) {
+// A message sent with after_lease stays invisible while its lease exists, even after a request to extend its visibility timeout. Deleting
+// the queue removes the message and detaches it from the lease.
+func TestMessageWaitingForALeaseToEndStaysInvisible(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	left := n.send(&flotillav1.NewMessage{Body: []byte("a"), AfterLease: 1})[0].GetReceipt()
@@ -266,7 +268,7 @@ func TestRedriveRespectsLimits(t *testing.T) {
 	require.Equal(t, "plain", bodies(n.receive("dead", 9)))
 }
 
-func TestSkipRequiresADeadLetterQueue(t *testing.T) {
+func TestSkippingAFailedMessageRequiresADeadLetterQueue(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true, Stops: true, DeliveriesMax: 1, DeadLetterQueue: "dead"})
 	n.send(of("g", "a", "b")...)
@@ -280,7 +282,7 @@ func TestSkipRequiresADeadLetterQueue(t *testing.T) {
 }
 
 // A receipt from another namespace is rejected, although the messages in both namespaces have the same IDs.
-func TestForeignReceiptsAreRejected(t *testing.T) {
+func TestReceiptsFromAnotherNamespaceAreRejected(t *testing.T) {
 	t.Parallel()
 	one, other := newNamespace(t, nil), newNamespace(t, nil)
 	one.send(text("a")...)
@@ -291,9 +293,9 @@ func TestForeignReceiptsAreRejected(t *testing.T) {
 	require.Zero(t, one.ack(mine...))
 }
 
-// If a receive is retried after its messages were acknowledged, the response sets its Over field, so that the caller does not
-// wait for new messages.
-func TestRetriedReceiveReportsFinishedDelivery(t *testing.T) {
+// If a receive call is retried after its messages were acknowledged, the response has the field named Over set. That field tells the
+// caller not to wait for new messages.
+func TestRetriedReceiveReportsThatItsMessagesWereAcknowledged(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.send(text("a", "b")...)

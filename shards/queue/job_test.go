@@ -48,7 +48,7 @@ func (n *namespace) requireNoJob(req *flotillav1.GetJobRequest) {
 	require.ErrorIs(n.t, err, queue.ErrJobNotFound)
 }
 
-// jobs returns the IDs of the jobs in a state, which it reads in small pages.
+// jobs returns the IDs of the jobs that are in the given state. It lists the jobs in small pages.
 func (n *namespace) jobs(state flotillav1.JobState) (ids []uint64) {
 	for req := (&flotillav1.ListJobsRequest{Queue: "q", State: state, Limit: 2}); ; {
 		page := do[*flotillav1.ListJobsResponse](n, req)
@@ -113,7 +113,7 @@ func TestJobKeepsItsIDThroughRetriesAndRedrive(t *testing.T) {
 	n.requireNothingLeft()
 }
 
-func TestEveryFinalJobStateWakesWaiters(t *testing.T) {
+func TestWaitersWakeUpWhenAJobReachesAnyFinalState(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		state flotillav1.JobState
@@ -145,7 +145,7 @@ func TestEveryFinalJobStateWakesWaiters(t *testing.T) {
 	}
 }
 
-func TestHandlesCannotBeDerivedFromOtherJobs(t *testing.T) {
+func TestJobHandleCannotBeDerivedFromTheHandlesOfOtherJobs(t *testing.T) {
 	t.Parallel()
 	n := newTracked(t, &flotillav1.QueueSettings{})
 	req := &flotillav1.SendMessagesRequest{Queue: "q", RequestId: "once", Messages: text("a", "b", "b", "guess")}
@@ -186,7 +186,7 @@ func TestOldestFinishedJobsAreEvicted(t *testing.T) {
 	n.requireNothingLeft()
 }
 
-func TestCancelingJobsThatAreAttachedToALease(t *testing.T) {
+func TestJobsAttachedToAnEndedLeaseCanBeCanceled(t *testing.T) {
 	t.Parallel()
 	n := newTracked(t, &flotillav1.QueueSettings{})
 	sent := n.send(&flotillav1.NewMessage{}, &flotillav1.NewMessage{AfterLease: 1})
@@ -203,7 +203,7 @@ func TestCancelingJobsThatAreAttachedToALease(t *testing.T) {
 	n.requireNothingLeft()
 }
 
-func TestDebounceRestartsTheDelayUpToTheMaximumWait(t *testing.T) {
+func TestDebouncingRestartsAJobsDelayUpToTheMaximumWait(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{MessagesMax: 1})
 	for _, body := range []string{"a", "b", "c"} {
@@ -216,7 +216,7 @@ func TestDebounceRestartsTheDelayUpToTheMaximumWait(t *testing.T) {
 	n.requireNothingLeft()
 }
 
-func TestOverdueReplacementKeepsItsPositionInABacklog(t *testing.T) {
+func TestDebouncedJobAtItsMaximumWaitKeepsItsQueuePosition(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.send(debounced("old", time.Second, time.Second))
@@ -226,7 +226,7 @@ func TestOverdueReplacementKeepsItsPositionInABacklog(t *testing.T) {
 	require.Equal(t, "new other", bodies(n.receive("q", 10)))
 }
 
-func TestReplacementIsNotDroppedWhileTheJobRuns(t *testing.T) {
+func TestReplacementJobIsNotDroppedWhileTheOriginalRuns(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.send(&flotillav1.NewMessage{UniqueKey: "k", UniqueUntil: untilDone})
@@ -237,7 +237,7 @@ func TestReplacementIsNotDroppedWhileTheJobRuns(t *testing.T) {
 	require.Equal(t, "b", bodies(n.receive("q", 10)))
 }
 
-func TestRepeatedReplacementsDoNotAccumulateRows(t *testing.T) {
+func TestRepeatedJobReplacementsDoNotAccumulateRows(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true})
 	n.Most = 5
@@ -261,7 +261,7 @@ func TestJobLookupReadsAFixedNumberOfRows(t *testing.T) {
 	require.Equal(t, []int{2, 2, 2, 2, 2}, reads)
 }
 
-func TestFailedJobIsNotRetriedAfterItsReplacement(t *testing.T) {
+func TestFailedJobIsNotRetriedIfANewerJobHasReplacedIt(t *testing.T) {
 	t.Parallel()
 	n := newTracked(t, &flotillav1.QueueSettings{})
 	n.send(debounced("old", 0, 0))
@@ -295,7 +295,7 @@ func TestFailedJobIsNotRetriedAfterANewerOneHasStarted(t *testing.T) {
 	}
 }
 
-func TestReplacedJobDoesNotStopItsGroup(t *testing.T) {
+func TestFIFOGroupContinuesAfterAReplacedJobFails(t *testing.T) {
 	t.Parallel()
 	n := newTracked(t, &flotillav1.QueueSettings{Fifo: true, Stops: true, DeliveriesMax: 1, DeadLetterQueue: "dead"})
 	send := func(body string) {
@@ -308,7 +308,7 @@ func TestReplacedJobDoesNotStopItsGroup(t *testing.T) {
 	require.Equal(t, "new", bodies(n.receive("q", 10)))
 }
 
-func TestFIFOJobShowsItsRetryDelayAndItsStoppedGroup(t *testing.T) {
+func TestFIFOJobStatusShowsARetryDelayOrAStoppedGroup(t *testing.T) {
 	t.Parallel()
 	n := newTracked(t, &flotillav1.QueueSettings{Fifo: true, Stops: true, DeliveriesMax: 2, DeadLetterQueue: "dead"})
 	sent := n.send(text("a", "b")...)
@@ -327,7 +327,7 @@ func TestFIFOJobShowsItsRetryDelayAndItsStoppedGroup(t *testing.T) {
 	require.ErrorContains(t, err, "resume the group")
 }
 
-func TestLateSQSDeleteCompletesTheJob(t *testing.T) {
+func TestSQSDeleteCompletesAJobEvenAfterItsVisibilityTimeout(t *testing.T) {
 	t.Parallel()
 	n := newTracked(t, &flotillav1.QueueSettings{})
 	id := n.send(text("a")...)[0].GetId()
@@ -337,7 +337,7 @@ func TestLateSQSDeleteCompletesTheJob(t *testing.T) {
 	require.Equal(t, jobDone, n.job(id).GetState())
 }
 
-func TestJobFieldsAreIgnoredBelowLevel12(t *testing.T) {
+func TestJobFieldsAreIgnoredBelowFeatureLevel12(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.OldLevel = 11

@@ -13,7 +13,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// awaits reports whether a message can be received from queue "q".
+// awaits is a helper that reports whether a message can be received from queue "q".
 func (n *namespace) awaits() bool {
 	n.t.Helper()
 	return do[*flotillav1.AwaitMessagesResponse](n, &flotillav1.AwaitMessagesRequest{Queue: "q"}).GetReady()
@@ -94,7 +94,7 @@ func TestQueueRateLimit(t *testing.T) {
 }
 
 // While one group is at its limit, other groups are served. A group's limit covers all of its priorities.
-func TestGroupsHaveLimits(t *testing.T) {
+func TestEachMessageGroupHasItsOwnLimit(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{GroupInFlightMax: 2})
 	urgent := of("a", "urgent")
@@ -150,7 +150,7 @@ func TestGroupRateLimit(t *testing.T) {
 }
 
 // A receive must not read the rows of groups that are at their in-flight limit, so its cost is the same with 1 and 300 such groups.
-func TestGroupsAtTheirLimitAreNotRead(t *testing.T) {
+func TestReceiveDoesNotReadGroupsThatAreAtTheirInFlightLimit(t *testing.T) {
 	t.Parallel()
 	reads := func(groups int) int {
 		n := newNamespace(t, &flotillav1.QueueSettings{GroupInFlightMax: 1})
@@ -178,8 +178,9 @@ func TestPurgeDoesNotResetTheRateLimit(t *testing.T) {
 	require.Len(t, n.receive("q", 9), 1)
 }
 
-// Limits are ignored below their feature level, because replicas of the previous version do not support them.
-func TestLimitsAreIgnoredBelowTheirFeatureLevel(t *testing.T) {
+// Queue limits are ignored until the cluster reaches the feature level that introduced them, because replicas of the previous version do
+// not support them.
+func TestQueueLimitsAreIgnoredAtOlderFeatureLevels(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.OldLevel = 8
@@ -190,7 +191,7 @@ func TestLimitsAreIgnoredBelowTheirFeatureLevel(t *testing.T) {
 	require.Empty(t, n.receive("q", 2))
 }
 
-func TestWrongLimitsAreRefused(t *testing.T) {
+func TestInvalidLimitsAreRejected(t *testing.T) {
 	t.Parallel()
 	for want, settings := range map[string]*flotillav1.QueueSettings{
 		"in_flight_max: must be 1 to 1000000":                         {InFlightMax: math.MaxUint32},
@@ -208,8 +209,8 @@ func TestWrongLimitsAreRefused(t *testing.T) {
 	}
 }
 
-// For any sequence of sends, receives and pauses, deliveries stay within a token bucket, and the queue becomes ready
-// when tokens are available.
+// For any sequence of sends, receives and pauses, deliveries never exceed what a token bucket allows, and the queue becomes ready when
+// tokens are available.
 func TestDeliveriesStayWithinTheRateLimit(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(r *rapid.T) {
@@ -261,9 +262,9 @@ func TestQueueLimitsNeedNoExtraReads(t *testing.T) {
 	require.Equal(t, reads(&flotillav1.QueueSettings{}), reads(&flotillav1.QueueSettings{InFlightMax: 1000, DeliveriesPerSecond: 1000}))
 }
 
-// A message passes its retention period while it is in flight, and then its consumer's lease ends. The message must no longer count
-// toward the queue's in-flight limit.
-func TestExpiredMessagesFreeTheirCapacity(t *testing.T) {
+// In this test, a message's retention period ends while the message is in flight, and then its consumer's lease ends. The message must no
+// longer count toward the queue's in-flight limit.
+func TestExpiredMessagesDoNotCountTowardTheInFlightLimit(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{InFlightMax: 1, Retention: durationpb.New(time.Minute)})
 	n.send(text("a")...)

@@ -21,7 +21,7 @@ type model struct {
 	clock         uint64
 	messages      []*modelMessage // in the order in which they were sent
 	dead          int
-	// most limits the messages in flight in the whole queue, and mostEach limits them in each group. 0 means no limit.
+	// most is the limit on messages in flight in the whole queue, and mostEach is the limit in each group. 0 means no limit.
 	most, mostEach int
 }
 
@@ -55,7 +55,7 @@ func (m *model) available() (list []*modelMessage) {
 	return list
 }
 
-// left returns how many of the given messages the limits allow to be delivered.
+// left is a method that returns how many of the given messages can be delivered without exceeding the in-flight limits.
 func (m *model) left(could []*modelMessage) int {
 	all, each := 0, make(map[string]int)
 	for _, one := range m.messages {
@@ -77,7 +77,7 @@ func (m *model) left(could []*modelMessage) int {
 	return count
 }
 
-// full reports whether groups have an in-flight limit, and no further message of the given group may be delivered.
+// full reports whether a per-group in-flight limit is set and no further message of the given group may be delivered.
 func (m *model) full(group string) bool {
 	return m.mostEach > 0 && m.left([]*modelMessage{{group: group}}) == 0
 }

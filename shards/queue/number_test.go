@@ -77,8 +77,9 @@ func TestOperationsByMessageID(t *testing.T) {
 	require.Empty(t, n.Timers)
 }
 
-// A canceled message normally leaves a placeholder row, but not if it is the last of its group and priority. Otherwise, repeated
-// sends and cancellations would accumulate placeholders, which do not count toward the queue's size limit.
+// A canceled message normally leaves a placeholder row, unless it is the last message of its group and priority. Without that exception,
+// repeated sends and cancellations would accumulate placeholders without bound, because placeholders do not count toward the queue's size
+// limit.
 func TestCancelingTheLastMessageLeavesNoRow(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
@@ -139,7 +140,7 @@ func TestRescheduleAndCancelPreserveFIFOOrder(t *testing.T) {
 	require.Equal(t, "b", bodies(n.receive("q", 9)))
 }
 
-// all returns the IDs of all messages in queue "q".
+// all is a helper that returns the IDs of all messages in queue "q".
 func (n *namespace) all() (ids []uint64) {
 	for id := uint64(1); id < 100; id++ {
 		if n.look("q", id).GetMessage() != nil {

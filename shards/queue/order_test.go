@@ -12,8 +12,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// A FIFO group's message is never delivered before all earlier messages are acknowledged or dead-lettered, however the
-// leader's wall clock changes.
+// A FIFO group's message is never delivered before all earlier messages are acknowledged or dead-lettered. That holds even if the
+// leader's wall clock jumps forward or back.
 func TestFIFOOrderSurvivesClockChanges(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(r *rapid.T) {

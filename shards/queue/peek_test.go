@@ -11,9 +11,9 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// Consecutive pages of a peek neither skip nor repeat messages, even if the queue has several groups, returned messages, and
-// placeholders for canceled messages.
-func TestPeekPagesNeitherSkipNorRepeatMessages(t *testing.T) {
+// Consecutive pages of a peek neither skip nor repeat messages, even if the queue has several groups, requeued messages, and placeholders
+// for canceled messages.
+func TestPaginatedPeekReturnsEachMessageExactlyOnce(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	var messages []*flotillav1.NewMessage

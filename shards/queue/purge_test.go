@@ -10,7 +10,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-func TestPurgeIfEmptyKeepsMessagesInEveryState(t *testing.T) {
+func TestPurgeWithTheIfEmptyOptionRejectsANonEmptyQueue(t *testing.T) {
 	t.Parallel()
 	n, req := newNamespace(t, nil), &flotillav1.PurgeQueueRequest{Queue: "q", Remove: true, IfEmpty: true}
 	rejected := func() {

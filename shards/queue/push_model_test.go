@@ -22,8 +22,8 @@ const (
 	simTick    = 100 * time.Millisecond
 	simTimeout = 10 * time.Second
 	simPeriod  = 90 * time.Second
-	// Each simulation has one incident, such as an outage, between these two times. Messages that the receiver accepts keep
-	// arriving until simSendsEnd.
+	// Each simulation has one incident, such as an outage, between these two times. The test keeps enqueuing good messages, which the
+	// receiver normally accepts, until simSendsEnd.
 	simIncidentStart = 40 * time.Second
 	simIncidentEnd   = 65 * time.Second
 	simSendsEnd      = 2 * time.Minute
@@ -34,8 +34,8 @@ const (
 	simHung    = 3
 )
 
-// pushSim simulates push delivery from a queue to an HTTP endpoint, the receiver. Like a real node, the simulated sender calls the
-// queue only after a signal from the queue, or when it has results to report.
+// pushSim simulates push delivery from a queue to an HTTP endpoint, called the receiver. Like a real node, the simulated sender calls the
+// queue only when the queue has signaled that there is work, or when the sender has results to report.
 type pushSim struct {
 	*namespace
 	rand          *rand.Rand
@@ -55,11 +55,13 @@ type pushSim struct {
 
 type simJob struct {
 	group string
-	// status and retryAfter are the receiver's response to this message when there is no incident.
+	// status and retryAfter are the receiver's normal response to this message. They apply unless an incident, such as an outage, is in
+	// progress.
 	status     int
 	retryAfter time.Duration
 	sent       time.Duration
-	// blocked is true if the job's group has an earlier poison message, which is a message that the receiver always rejects.
+	// blocked is a flag that is set if the job's group has an earlier poison message, which is a message that the receiver always
+	// rejects.
 	blocked  bool
 	requests []*simRequest
 }
@@ -94,7 +96,7 @@ func TestPushModel(t *testing.T) {
 
 // At feature level 10, the simulation must always produce the same rows and timers, so that old log entries replay with the same
 // results. The expected hash comes from an implementation that has only the level 10 rules.
-func TestPushReplaysLevel10(t *testing.T) {
+func TestPushResultsAtFeatureLevel10NeverChange(t *testing.T) {
 	t.Parallel()
 	hash := sha256.New()
 	for seed := range 20 {
@@ -107,7 +109,7 @@ func TestPushReplaysLevel10(t *testing.T) {
 	require.Equal(t, "23ff0d00a6a450bb8ef89f6f2212e9e2", fmt.Sprintf("%x", hash.Sum(nil)[:16]))
 }
 
-func TestPushDrainsAfterAnUpgrade(t *testing.T) {
+func TestPushDeliveryDrainsTheQueueAfterAnUpgrade(t *testing.T) {
 	t.Parallel()
 	for seed := range 5 {
 		s := newPushSim(t, seed, 10)
@@ -260,8 +262,8 @@ func (s *pushSim) start(m *flotillav1.Message) {
 
 func (j *simJob) last() *simRequest { return j.requests[len(j.requests)-1] }
 
-// checkLatency checks that each message that the receiver accepts is delivered promptly, unless it is delayed by the incident or
-// by the backlog that the incident leaves.
+// checkLatency checks that each good message is delivered promptly, unless the simulated incident or the resulting backlog delays it. A
+// good message is one that the receiver normally accepts.
 func (s *pushSim) checkLatency() {
 	const most = 5 * time.Second
 	recovered := simIncidentEnd
@@ -278,8 +280,8 @@ func (s *pushSim) checkLatency() {
 	require.LessOrEqual(s.t, recovered-simIncidentEnd, probeMax+poisonProbes+backlog, "recovery")
 }
 
-// checkProbes checks the requests that probe the receiver once it is considered down. They must be at least a second apart, and must
-// prefer messages that have not been tried yet.
+// checkProbes checks the probe requests that the sender makes while it considers the receiver to be down. Probes must be at least a
+// second apart, and must prefer messages that have not been tried yet.
 func (s *pushSim) checkProbes() {
 	if s.incident != "refused" && s.incident != "unavailable" {
 		return
@@ -303,7 +305,8 @@ func (s *pushSim) checkProbes() {
 	}
 }
 
-// checkOutcomes requires that good messages succeed, that poison messages are dead-lettered on time, and that groups keep their order.
+// checkOutcomes requires that messages which the receiver accepts succeed, that poison messages are dead-lettered on time, and that
+// groups keep their order.
 func (s *pushSim) checkOutcomes() {
 	dead, finished := make(map[*simJob]bool), make(map[string]time.Duration)
 	for _, m := range s.receive("q/dead", 100) {
@@ -331,8 +334,8 @@ func (s *pushSim) checkRetryPeriod(job *simJob) {
 		}
 		require.GreaterOrEqual(s.t, retried, simPeriod, "dead-lettered too early")
 	}
-	// Even the shortest possible delays before the last retry must add up to less than the retry period. One delay is left out of
-	// the sum, because pausing the target can cancel it.
+	// Check that the message was not retried beyond its retry period. The delays before the last retry, each at its shortest possible
+	// length, must add up to less than that period. One delay is left out of the sum, because pausing the push target can cancel a delay.
 	reached := slices.DeleteFunc(slices.Clone(job.requests), func(r *simRequest) bool { return r.status == simRefused })
 	var waited time.Duration
 	for i, r := range reached[:max(len(reached)-3, 0)] {

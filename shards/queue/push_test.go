@@ -62,7 +62,7 @@ func (n *namespace) signalsPush() bool {
 	})
 }
 
-func TestPushSignalsOnlyWhileThereIsWork(t *testing.T) {
+func TestPushSenderIsWokenOnlyWhileMessagesAreWaiting(t *testing.T) {
 	t.Parallel()
 	n := withTarget(t, nil)
 	require.Empty(t, n.Timers)
@@ -82,7 +82,7 @@ func TestPushSignalsOnlyWhileThereIsWork(t *testing.T) {
 	require.Empty(t, n.Rows)
 }
 
-func TestPushConcurrencyIsShared(t *testing.T) {
+func TestPushConcurrencyLimitIsSharedByAllSenders(t *testing.T) {
 	t.Parallel()
 	n := withTarget(t, nil)
 	n.send(text("pulled", "a", "b", "c", "d", "e", "f", "g")...)
@@ -101,7 +101,7 @@ func TestPushConcurrencyIsShared(t *testing.T) {
 	require.Zero(t, n.ack(running[0]))
 }
 
-func TestPushObeysQueueLimits(t *testing.T) {
+func TestPushDeliveryObeysQueueLimits(t *testing.T) {
 	t.Parallel()
 	n := withTarget(t, &flotillav1.QueueSettings{Fifo: true, InFlightMax: 2})
 	n.send(slices.Concat(of("x", "x1", "x2"), of("y", "y1"), of("z", "z1"))...)
@@ -113,7 +113,7 @@ func TestPushObeysQueueLimits(t *testing.T) {
 	require.Contains(t, []string{"x1", "y1"}, bodies(n.pushed()))
 }
 
-func TestPushRetriesAPoisonMessageForThreeDays(t *testing.T) {
+func TestPushDeliveryRetriesAPoisonMessageForThreeDays(t *testing.T) {
 	t.Parallel()
 	for _, outcome := range []flotillav1.PushOutcome{pushFailed, pushThrottled, pushNoResponse} {
 		// Without Retry-After, the delay doubles from 1 to 2,048 seconds, and is one hour after that. All delays have jitter.
@@ -134,7 +134,7 @@ func TestPushRetriesAPoisonMessageForThreeDays(t *testing.T) {
 	}
 }
 
-func TestPushRetryPeriodExcludesPauses(t *testing.T) {
+func TestPausedTimeDoesNotCountTowardThePushRetryPeriod(t *testing.T) {
 	t.Parallel()
 	n := withTarget(t, nil)
 	n.send(text("a")...)
@@ -147,7 +147,7 @@ func TestPushRetryPeriodExcludesPauses(t *testing.T) {
 	require.Equal(t, "a", bodies(n.pushed()))
 }
 
-func TestPushKeepsAnAbandonedRequestUntilItsTimeout(t *testing.T) {
+func TestAbandonedPushRequestUsesAConcurrencySlotUntilItsTimeout(t *testing.T) {
 	t.Parallel()
 	for _, remaining := range []time.Duration{5 * time.Second, 5 * time.Minute} {
 		n := withTarget(t, &flotillav1.QueueSettings{DeliveriesMax: 1, DeadLetterQueue: "dead"})
@@ -165,7 +165,7 @@ func TestPushKeepsAnAbandonedRequestUntilItsTimeout(t *testing.T) {
 	}
 }
 
-func TestPushOutageUsesNoAttempts(t *testing.T) {
+func TestPushTargetOutageDoesNotUseUpDeliveryAttempts(t *testing.T) {
 	t.Parallel()
 	// The map gives the queue's delivery limit for each outcome. pushNoResponse needs a higher limit, because such requests count as
 	// deliveries until the push target is considered down.
@@ -196,7 +196,7 @@ func TestPushOutageUsesNoAttempts(t *testing.T) {
 	}
 }
 
-func TestPushProbesWithAnotherMessage(t *testing.T) {
+func TestFailingPushTargetIsProbedWithAnUntriedMessage(t *testing.T) {
 	t.Parallel()
 	n := withTarget(t, nil)
 	n.send(text("poison", "poison", "poison", "poison", "good")...)
@@ -205,7 +205,7 @@ func TestPushProbesWithAnotherMessage(t *testing.T) {
 	require.Equal(t, "good", bodies(n.pushed()))
 }
 
-func TestPushHonorsRetryAfter(t *testing.T) {
+func TestPushDeliveryHonorsRetryAfter(t *testing.T) {
 	t.Parallel()
 	n := withTarget(t, nil)
 	n.send(text("a")...)
@@ -220,7 +220,7 @@ func TestPushHonorsRetryAfter(t *testing.T) {
 	require.Equal(t, "c", bodies(n.pushed()), "a second Retry-After for the same message does not delay other messages")
 }
 
-func TestPushStopsUntilResumed(t *testing.T) {
+func TestPushDeliveryStopsIfTheTargetIsGoneOrPaused(t *testing.T) {
 	t.Parallel()
 	n := withTarget(t, nil)
 	n.send(text("a")...)
@@ -237,7 +237,7 @@ func TestPushStopsUntilResumed(t *testing.T) {
 	require.EqualValues(t, 1, n.pushed()[0].GetDeliveries())
 }
 
-func TestPushResumeCanRequireAVersion(t *testing.T) {
+func TestResumingAPushTargetWithAStaleVersionIsRejected(t *testing.T) {
 	t.Parallel()
 	n := withTarget(t, nil)
 	n.send(text("a")...)
@@ -253,7 +253,7 @@ func TestPushResumeCanRequireAVersion(t *testing.T) {
 	require.Equal(t, flotillav1.PushPauseReason_PUSH_PAUSE_REASON_REQUESTED, read().GetStatus().GetPaused())
 }
 
-func TestPushReencryptionChangesOnlyTheSecrets(t *testing.T) {
+func TestReencryptingAPushTargetChangesOnlyItsSecrets(t *testing.T) {
 	t.Parallel()
 	n := withTarget(t, nil)
 	want := proto.CloneOf(do[*internalv1.PushView](n, &internalv1.ReadPushRequest{Queue: "q"}))
@@ -269,7 +269,7 @@ func TestPushReencryptionChangesOnlyTheSecrets(t *testing.T) {
 	require.Error(t, err, "re-encryption must not undo a secret rotation")
 }
 
-func TestPushOutageDoesNotDeadLetterTheOnlyMessage(t *testing.T) {
+func TestPushTargetOutageDoesNotDeadLetterAQueuesOnlyMessage(t *testing.T) {
 	t.Parallel()
 	for _, fifo := range []bool{false, true} {
 		n := withTarget(t, &flotillav1.QueueSettings{Fifo: fifo, DeliveriesMax: 2, DeadLetterQueue: "dead"})
@@ -284,7 +284,7 @@ func TestPushOutageDoesNotDeadLetterTheOnlyMessage(t *testing.T) {
 	}
 }
 
-func TestPushCountsThrottledAttemptsIfOtherMessagesSucceed(t *testing.T) {
+func TestThrottledPushCountsAsADeliveryAttemptIfOtherMessagesSucceed(t *testing.T) {
 	t.Parallel()
 	n := withTarget(t, &flotillav1.QueueSettings{DeliveriesMax: 2, DeadLetterQueue: "dead"})
 	n.send(text("poison")...)

@@ -33,7 +33,7 @@ func newNamespace(t proceduretest.T, settings *flotillav1.QueueSettings) *namesp
 	return n
 }
 
-// do runs a request that must succeed.
+// do is a helper that runs a request and requires it to succeed.
 func do[A proto.Message](n *namespace, req proto.Message) A {
 	n.t.Helper()
 	return proceduretest.Must[A](n.t, n.Namespace, req)
@@ -51,7 +51,7 @@ func text(bodies ...string) (messages []*flotillav1.NewMessage) {
 	return messages
 }
 
-// of returns messages with the given group and bodies.
+// of is a helper that returns messages with the given group and bodies.
 func of(group string, bodies ...string) []*flotillav1.NewMessage {
 	messages := text(bodies...)
 	for _, m := range messages {
@@ -108,7 +108,7 @@ func (n *namespace) nack(delay time.Duration, untried bool, messages ...*flotill
 
 func (n *namespace) pass(d time.Duration) { n.Pass(n.t, uint64(d.Milliseconds())) }
 
-// is formats the message counts of a queue as text.
+// is (a method) returns the message counts of a queue as text, such as "1 ready, 0 in flight, ...".
 func (n *namespace) is(name string) string {
 	n.t.Helper()
 	q := do[*flotillav1.GetQueueResponse](n, &flotillav1.GetQueueRequest{Queue: name}).GetQueue()
@@ -154,7 +154,7 @@ func TestVisibilityTimeoutExpires(t *testing.T) {
 	require.Empty(t, n.Timers)
 }
 
-func TestExtendCanShortenTheVisibilityTimeout(t *testing.T) {
+func TestExtendRequestCanShortenTheVisibilityTimeout(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.send(text("a", "b")...)
@@ -255,7 +255,7 @@ func TestDeadLetters(t *testing.T) {
 	require.Equal(t, "b", bodies(n.receive("other", 9)), "nothing is lost")
 }
 
-func TestFailedMessageStopsItsGroupUntilResumed(t *testing.T) {
+func TestFailedMessageBlocksItsGroupUntilTheGroupIsResumed(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true, Stops: true, DeliveriesMax: 1, DeadLetterQueue: "dead"})
 	n.send(of("a", "a1", "a2")...)
@@ -345,8 +345,8 @@ func TestMessagesAreRedeliveredWhenTheirLeaseEnds(t *testing.T) {
 	require.Equal(t, "1 ready, 0 in flight, 0 delayed, 0 dead, 0 stopped", n.is("q"))
 }
 
-// A message sent with after_lease can be withdrawn with its receipt until the lease ends.
-func TestAfterLeaseMessages(t *testing.T) {
+// A message sent with after_lease becomes visible only when that lease ends. Until then, it can be withdrawn with its receipt.
+func TestMessageCanBeDeferredUntilALeaseEnds(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{DeliveriesMax: 1, DeadLetterQueue: "dead", Retention: durationpb.New(time.Minute)})
 	left := n.send(
@@ -369,7 +369,7 @@ func TestAfterLeaseMessages(t *testing.T) {
 	require.Empty(t, n.Hung)
 }
 
-// A retried receive returns the same messages and receipts, however large they are.
+// A retried receive returns the same messages and receipts, even if the messages are large.
 func TestRetriedReceiveReturnsTheSameMessages(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
@@ -444,7 +444,7 @@ func TestInvalidMessagesDoNotFailTheBatch(t *testing.T) {
 	require.Equal(t, "0 ready, 1 in flight, 0 delayed, 0 dead, 0 stopped", n.is("q"))
 }
 
-func TestForgedReceipts(t *testing.T) {
+func TestForgedReceiptsAreRejected(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.send(text("a", "b")...)
@@ -457,7 +457,7 @@ func TestForgedReceipts(t *testing.T) {
 	require.Zero(t, n.ack(got...))
 }
 
-func TestFullQueues(t *testing.T) {
+func TestFullQueueRejectsNewMessages(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{MessagesMax: 3})
 	results := n.send(text("a", "b", "c", "d")...)
@@ -516,7 +516,7 @@ func TestCostIsIndependentOfQueueDepth(t *testing.T) {
 	require.Equal(t, reads(50), reads(5000))
 }
 
-func TestListAndAwait(t *testing.T) {
+func TestAwaitMessagesAndListQueuesRequests(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	ready := func() bool { return n.Ready(t, &flotillav1.AwaitMessagesRequest{Queue: "q"}) }

@@ -17,7 +17,7 @@ func (n *namespace) peek(name string) []*flotillav1.Message {
 }
 
 // A nack with dead_letter moves the message immediately, even if no dead-letter queue is configured.
-func TestNackWithDeadLetter(t *testing.T) {
+func TestNackCanDeadLetterAMessageImmediately(t *testing.T) {
 	t.Parallel()
 	for letters, settings := range map[string]*flotillav1.QueueSettings{
 		"q/dead": nil, "graves": {DeadLetterQueue: "graves", DeliveriesMax: 9}, "stopped": {DeadLetterQueue: "stopped", DeliveriesMax: 9, Fifo: true, Stops: true},
@@ -72,7 +72,7 @@ func TestFailureReasonsAreStored(t *testing.T) {
 	require.Empty(t, n.peek("q")[0].GetReason())
 }
 
-func TestWrongReasonsAreRefused(t *testing.T) {
+func TestInvalidFailureReasonsAreRejected(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.send(text("a")...)

@@ -13,7 +13,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// miscount reproduces the bug of feature level 8: for each group, it leaves a deleted message counted as in flight.
+// miscount reproduces a bug that exists at feature level 8: in each group, it leaves a deleted message counted as in flight.
 func (n *namespace) miscount(settings *flotillav1.QueueSettings, groups ...string) {
 	n.t.Helper()
 	n.OldLevel = 8
@@ -56,7 +56,7 @@ func TestInFlightMessagesAreRecounted(t *testing.T) {
 
 // At feature level 8, a deleted message could stay counted as in flight, which blocked its FIFO group. After an upgrade, the queue
 // recounts its in-flight messages, and the group must resume.
-func TestRecountUnblocksFIFOGroups(t *testing.T) {
+func TestRecountingInFlightMessagesUnblocksFIFOGroups(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.miscount(&flotillav1.QueueSettings{Fifo: true}, "a")
@@ -70,7 +70,7 @@ func TestRecountUnblocksFIFOGroups(t *testing.T) {
 
 // After an upgrade, a receive triggers the recount of in-flight messages. A queue that is blocked by a wrong count therefore
 // recovers even if nothing is sent.
-func TestReceiveStartsTheRecount(t *testing.T) {
+func TestReceiveTriggersARecountOfInFlightMessages(t *testing.T) {
 	t.Parallel()
 	for name, settings := range map[string]*flotillav1.QueueSettings{"in order": {Fifo: true}, "with a limit": {InFlightMax: 1}} {
 		t.Run(name, func(t *testing.T) {
@@ -87,9 +87,9 @@ func TestReceiveStartsTheRecount(t *testing.T) {
 	}
 }
 
-// Recounting the in-flight messages of many groups must pause between steps. A command fires all timers that are due, so without the
-// pauses, one command would run the whole recount.
-func TestManyLanesAreCountedInSteps(t *testing.T) {
+// Recounting the in-flight messages of many groups runs in steps, each started by a timer. The steps need pauses between them, because a
+// command fires all timers that are due. Without the pauses, one command would run the whole recount.
+func TestInFlightMessagesOfManyGroupsAreRecountedInSteps(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	for hundred := range 6 {
@@ -112,7 +112,7 @@ func TestManyLanesAreCountedInSteps(t *testing.T) {
 
 // The in-flight count must end up correct even if messages are received, acknowledged and nacked between the steps of a recount.
 // That includes messages that the recount has already visited, and messages that it has not reached yet.
-func TestRecountToleratesConcurrentDeliveries(t *testing.T) {
+func TestRecountingInFlightMessagesToleratesConcurrentDeliveries(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.Overhead = work.SliceUnits * 3 / 4 // the recount needs several steps
@@ -154,8 +154,8 @@ func TestRecountToleratesConcurrentDeliveries(t *testing.T) {
 	require.Zero(t, n.inFlight())
 }
 
-// A queue with no messages in flight is not recounted.
-func TestRecountSkipsQueuesWithNothingInFlight(t *testing.T) {
+// The recount that corrects in-flight counts after an upgrade skips a queue that has no messages in flight.
+func TestQueueWithNoMessagesInFlightIsNotRecounted(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.OldLevel = 8

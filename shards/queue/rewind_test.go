@@ -11,9 +11,9 @@ import (
 	"github.com/flotillakv/flotilla/shards/queue"
 )
 
-// This test simulates rewinding a namespace after its queue was deleted by mistake. The deletion has invalidated all receipts,
-// and they must stay invalid after the rewind. The rewound queue must still keep its messages.
-func TestRewindKeepsMessagesWithStaleReceipts(t *testing.T) {
+// This test simulates rewinding a namespace, which restores it to an earlier time, after its queue was deleted by mistake. The deletion
+// has invalidated all receipts, and they must stay invalid after the rewind. The rewound queue must still keep its messages.
+func TestRestoringANamespaceKeepsMessagesWhoseReceiptsAreStale(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.send(text("received")...)
@@ -21,7 +21,7 @@ func TestRewindKeepsMessagesWithStaleReceipts(t *testing.T) {
 	left := n.send(&flotillav1.NewMessage{Body: []byte("left"), AfterLease: 1})[0]
 
 	rewind := queue.Procedure().Rewind
-	// A real rewind also calls Reconcile twice: before and during the switch to the restored data.
+	// A real rewind (a restore to an earlier time) also calls Reconcile twice: before and during the switch to the restored data.
 	for range 2 {
 		for _, key := range slices.Sorted(maps.Keys(n.Rows)) {
 			if numbers, _ := rewind.Issued(n.Namespace, []byte(key)); len(numbers) > 0 {

@@ -12,8 +12,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// With the Runs option, one receive returns several messages of a FIFO group. They must be the group's oldest messages, in order,
-// however earlier messages were acknowledged or nacked. A group with messages in flight must return nothing.
+// If a receive request sets its Runs field, it returns several messages of a FIFO group. They must be the group's oldest messages, in
+// order, after any sequence of acknowledgments and nacks. A group with messages in flight must return nothing.
 func TestBatchDeliveryPreservesGroupOrder(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -86,15 +86,15 @@ func TestBatchDeliveryPreservesGroupOrder(t *testing.T) {
 	})
 }
 
-func TestQueueThatStopsOnFailureDeliversOneMessagePerGroup(t *testing.T) {
+func TestReceiveReturnsOneMessagePerGroupIfTheQueueStopsOnFailure(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true, Stops: true, DeliveriesMax: 1, DeadLetterQueue: "dead"})
 	n.send(text("a", "b")...)
 	require.Equal(t, "a", bodies(do[*flotillav1.ReceiveMessagesResponse](n, &flotillav1.ReceiveMessagesRequest{Queue: "q", Limit: 10, Runs: true}).GetMessages()))
 }
 
-// In whatever order the messages of a received batch are returned, those that have reached their delivery limit arrive in the
-// dead-letter queue in their original order. The dead-letter queue is also a FIFO queue.
+// The messages of a received batch can be returned to the queue in any order. Those that have reached their delivery limit must still
+// arrive in the dead-letter queue in their original order. The dead-letter queue is also a FIFO queue.
 func TestBatchesAreDeadLetteredInOrder(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -121,7 +121,7 @@ func TestBatchesAreDeadLetteredInOrder(t *testing.T) {
 	})
 }
 
-func TestMessageAtItsDeliveryLimitIsDeadLetteredFromTheMiddleOfABatch(t *testing.T) {
+func TestMessageInTheMiddleOfAGroupIsDeadLetteredAtItsDeliveryLimit(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true, DeliveriesMax: 1, DeadLetterQueue: "dead"})
 	n.send(text("a", "b", "c")...)
@@ -133,7 +133,7 @@ func TestMessageAtItsDeliveryLimitIsDeadLetteredFromTheMiddleOfABatch(t *testing
 	require.Equal(t, "b", bodies(n.receive("dead", 10)))
 }
 
-func TestFailedBatchStopsItsGroupOnlyOnce(t *testing.T) {
+func TestGroupIsStoppedOnlyOnceWhenABatchOfItsMessagesFails(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true})
 	n.send(text("a", "b")...)

@@ -97,7 +97,7 @@ func TestSQSReceiveStopsAtTheFirstMessageInFlight(t *testing.T) {
 	})
 }
 
-func TestSQSRulesMoveDeadLettersOnTheNextReceive(t *testing.T) {
+func TestSQSModeDeadLettersMessagesOnTheNextReceive(t *testing.T) {
 	t.Parallel()
 	for _, fifo := range []bool{false, true} {
 		settings := &flotillav1.QueueSettings{Fifo: fifo, DeliveriesMax: 1, DeadLetterQueue: "dead"}
@@ -117,9 +117,9 @@ func TestSQSRulesMoveDeadLettersOnTheNextReceive(t *testing.T) {
 	}
 }
 
-// Replicas of the previous version do not know the fields sqs_rules and former_dedup_id. Below their feature level, a request
-// must therefore store the same rows with and without these fields.
-func TestSQSRulesAreIgnoredBelowTheirLevel(t *testing.T) {
+// Replicas of the previous version do not know the fields sqs_rules and former_dedup_id. Until the cluster reaches the feature level that
+// introduced these fields, a request must therefore store the same rows with and without them.
+func TestSQSModeIsIgnoredAtOlderFeatureLevels(t *testing.T) {
 	t.Parallel()
 	rows := func(set bool) map[string][]byte {
 		n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true, DeliveriesMax: 1, DeadLetterQueue: "dead"})
@@ -137,7 +137,7 @@ func TestSQSRulesAreIgnoredBelowTheirLevel(t *testing.T) {
 	require.Equal(t, rows(false), rows(true))
 }
 
-func TestStatisticsReadNoMessages(t *testing.T) {
+func TestQueueStatisticsAreComputedWithoutReadingMessages(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.send(of("a", "payload", "payload")...)
@@ -149,9 +149,9 @@ func TestStatisticsReadNoMessages(t *testing.T) {
 	require.NotNil(t, want.GetQueue().GetOldestAt())
 }
 
-// Each group caches the send time of its first message. The receive below leaves a large message at the front of every group, and
-// headBytesMax prevents it from refreshing all of those times. GetQueue must still report the oldest send time.
-func TestStatisticsBehindLargeMessages(t *testing.T) {
+// Each group caches the send time of its first message. The receive below leaves a large message at the front of every group. The read
+// limit headBytesMax then keeps the receive from refreshing every group's cached time. GetQueue must still report the oldest send time.
+func TestOldestSendTimeIsCorrectIfGroupsStartWithLargeMessages(t *testing.T) {
 	t.Parallel()
 	const groups = 40
 	n := newNamespace(t, nil)

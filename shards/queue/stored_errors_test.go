@@ -17,8 +17,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// The error of an individual message or receipt is part of the response, which the state machine stores under
-// its request ID. Changing one of these texts would make replicas of different versions diverge (R4).
+// The state machine stores each response under its request ID, including the errors for individual messages and receipts. Changing one of
+// these error texts would therefore make replicas of different versions diverge (invariant R4).
 func TestStoredErrorsNeverChange(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)

@@ -16,7 +16,7 @@ const (
 	untilDone  = flotillav1.UniqueUntil_UNIQUE_UNTIL_DONE
 )
 
-// only returns a new message with the unique key "k", which blocks duplicates until the given event.
+// only is a helper that returns a new message with the unique key "k". The key blocks duplicates until the given event.
 func only(body string, until flotillav1.UniqueUntil) *flotillav1.NewMessage {
 	return &flotillav1.NewMessage{Body: []byte(body), UniqueKey: "k", UniqueUntil: until}
 }
@@ -33,7 +33,7 @@ func (n *namespace) keptOut(until flotillav1.UniqueUntil) uint64 {
 	return sent.GetId()
 }
 
-func TestUniqueUntilBegun(t *testing.T) {
+func TestUniqueKeyBlocksDuplicatesUntilTheMessageIsReceived(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	first := n.send(only("first", untilBegun))[0].GetId()
@@ -51,7 +51,7 @@ func TestUniqueUntilBegun(t *testing.T) {
 	require.Zero(t, n.keptOut(untilBegun))
 }
 
-func TestUniqueUntilDone(t *testing.T) {
+func TestUniqueKeyBlocksDuplicatesUntilTheMessageLeavesTheQueue(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{DeliveriesMax: 2, DeadLetterQueue: "dead", Retention: durationpb.New(time.Hour)})
 	first := n.send(only("first", untilDone))[0].GetId()
@@ -88,7 +88,7 @@ func TestUniqueUntilDone(t *testing.T) {
 	require.Len(t, n.Rows, 1, "no key is left")
 }
 
-func TestAfterLeaseMessageHoldsItsUniqueKey(t *testing.T) {
+func TestMessageWaitingForALeaseToEndReservesItsUniqueKey(t *testing.T) {
 	t.Parallel()
 	for _, until := range []flotillav1.UniqueUntil{untilBegun, untilDone} {
 		n := newNamespace(t, nil)
@@ -101,7 +101,7 @@ func TestAfterLeaseMessageHoldsItsUniqueKey(t *testing.T) {
 	}
 }
 
-func TestWrongUniqueKeysAreRefused(t *testing.T) {
+func TestInvalidUniqueKeysAreRejected(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	for want, message := range map[string]*flotillav1.NewMessage{

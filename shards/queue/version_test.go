@@ -23,7 +23,7 @@ func notes(name, value string) *flotillav1.QueueNotes {
 	return &flotillav1.QueueNotes{Notes: map[string]string{name: value}}
 }
 
-func TestVersionsNeverRepeat(t *testing.T) {
+func TestQueueVersionsNeverRepeat(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	require.Zero(t, n.described().GetVersion())
@@ -51,7 +51,7 @@ func TestVersionsNeverRepeat(t *testing.T) {
 	require.Len(t, do[*flotillav1.ReceiveMessagesResponse](n, &flotillav1.ReceiveMessagesRequest{Queue: "q", IfVersion: old, Limit: 10}).GetMessages(), 2)
 }
 
-func TestNotesStayUntilTheQueueIsRemoved(t *testing.T) {
+func TestQueueMetadataIsKeptUntilTheQueueIsDeleted(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	do[proto.Message](n, &flotillav1.SetQueueRequest{Queue: "q", Notes: notes("a", "b")})
@@ -89,7 +89,7 @@ func TestLookupOfRequeuedMessagesSkipsNewMessagesAndOtherGroups(t *testing.T) {
 	require.Equal(t, []bool{true, false, false}, []bool{found(sent[0].GetId(), "g"), found(sent[0].GetId(), "other"), found(sent[1].GetId(), "g")})
 }
 
-func TestLookupOfRequeuedMessagesHasAScanLimit(t *testing.T) {
+func TestLookupOfRequeuedMessagesScansALimitedNumberOfMessages(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Delay: durationpb.New(time.Hour)})
 	var last uint64
@@ -103,7 +103,7 @@ func TestLookupOfRequeuedMessagesHasAScanLimit(t *testing.T) {
 	require.Equal(t, []bool{true, false, true}, []bool{found(last, &flotillav1.CameBack{}), found(beyond, &flotillav1.CameBack{}), found(beyond, nil)})
 }
 
-func TestNotesAreBoundedInNumber(t *testing.T) {
+func TestNumberOfQueueMetadataEntriesIsLimited(t *testing.T) {
 	t.Parallel()
 	n, many := newNamespace(t, nil), notes("0", "")
 	for i := range 100 {

@@ -17,13 +17,13 @@ func (n *namespace) receiveOnLease(limit uint32, requestID string) []*flotillav1
 	return do[*flotillav1.ReceiveMessagesResponse](n, req).GetMessages()
 }
 
-// finish fires the due timers, and then removes the artificial overhead that forced the queue to work in small steps.
+// finish fires the due timers. It then removes the artificial cost that the test added to force the queue to work in small steps.
 func (n *namespace) finish() {
 	n.pass(0)
 	n.Overhead = 0
 }
 
-func TestEndOfALeaseWithManyMessagesInvalidatesReceiptsAndKeepsOrder(t *testing.T) {
+func TestEndingALeaseInvalidatesReceiptsBeforeItsMessagesAreRequeued(t *testing.T) {
 	t.Parallel()
 	for _, level := range []uint32{work.Level, work.Level - 1} {
 		n := newNamespace(t, nil)
@@ -52,7 +52,7 @@ func TestEndOfALeaseWithManyMessagesInvalidatesReceiptsAndKeepsOrder(t *testing.
 	}
 }
 
-func TestFIFOGroupIsBlockedWhileABatchIsPartlyReturned(t *testing.T) {
+func TestFIFOGroupIsBlockedWhileABatchIsOnlyPartlyRequeued(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true})
 	n.send(text("a", "b", "c", "d")...)
@@ -67,7 +67,7 @@ func TestFIFOGroupIsBlockedWhileABatchIsPartlyReturned(t *testing.T) {
 	require.Equal(t, "a b c d", bodies(n.receiveOnLease(10, "")))
 }
 
-func TestPurgeRemovesUnreleasedMessagesOfEndedLeases(t *testing.T) {
+func TestDeletingAQueueRemovesMessagesStillAttachedToAnEndedLease(t *testing.T) {
 	t.Parallel()
 	for _, purgeFirst := range []bool{false, true} {
 		n := newNamespace(t, nil)
@@ -85,7 +85,7 @@ func TestPurgeRemovesUnreleasedMessagesOfEndedLeases(t *testing.T) {
 	}
 }
 
-func TestDeferredAcknowledgmentIsFinal(t *testing.T) {
+func TestAcknowledgmentIsFinalEvenIfItsCleanupIsDeferred(t *testing.T) {
 	t.Parallel()
 	for _, ended := range []int64{1, 2} {
 		n := newNamespace(t, nil)
@@ -133,7 +133,7 @@ func TestDelayedMessagesBecomeReadyAfterTheClockIsSetBack(t *testing.T) {
 	require.Equal(t, "a b c", bodies(n.receive("q", 10)))
 }
 
-func TestRepeatingDeduplicationIDDoesNotDelayCleanUp(t *testing.T) {
+func TestReusedDeduplicationIDDoesNotDelayTheCleanupOfOtherIDs(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{DedupWindow: durationpb.New(time.Second)})
 	hot := &flotillav1.NewMessage{DedupId: "hot"}
@@ -148,7 +148,7 @@ func TestRepeatingDeduplicationIDDoesNotDelayCleanUp(t *testing.T) {
 	require.Len(t, n.Rows, 1)
 }
 
-func TestOnlyStoredBodiesCountAsRewritten(t *testing.T) {
+func TestMessageBodyCountsAsRewrittenBytesOnNackButNotOnSend(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.send(text("body")...)

@@ -17,7 +17,7 @@ import (
 
 const modelShards = 3
 
-// kept is the state that a replica is expected to have saved in its log.
+// kept is a type that holds the state that a replica is expected to have saved in its log.
 type kept struct {
 	started  bool
 	state    raftpb.State
@@ -124,7 +124,7 @@ func modelOf(t *testing.T, l logs) model {
 	return m
 }
 
-// same reports whether two models are equal. It compares their commit indexes only if commits is true.
+// same reports whether two models are equal. It compares their commit indexes only if the "commits" argument is true.
 func (m model) same(other model, commits bool) bool {
 	return maps.EqualFunc(m, other, func(a, b kept) bool {
 		if !commits {
@@ -136,11 +136,11 @@ func (m model) same(other model, commits bool) bool {
 }
 
 // TestCrashesLoseNothingThatWasSaved makes random calls to a log, and simulates a crash just before a random file operation. That
-// operation may belong to one of the calls, to the background cleanup (see tidier), or to startup. A crash either kills the
-// process or cuts the power, which keeps a random subset of the unsynced sectors.
+// operation may belong to one of the calls, to the background cleanup (the tidier type), or to startup. A crash either kills the process
+// or cuts the power. After a power cut, a random subset of the unsynced sectors survives.
 //
-// The reopened log must not be reported as damaged. It must contain everything that completed calls saved, and all or nothing
-// of the interrupted call. The test then continues with that log.
+// The reopened log must not be reported as damaged. It must contain everything that was saved by the calls that completed, and all or
+// nothing of the interrupted call. The test then continues with that log.
 func TestCrashesLoseNothingThatWasSaved(t *testing.T) {
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

@@ -17,8 +17,8 @@ const sectorBytes = 512
 // memory is an in-memory directory that tracks what was synced.
 type memory struct {
 	mu sync.Mutex
-	// names holds the current directory entries. history holds every state that the directory entries have had since the last
-	// sync, starting with the synced state.
+	// names is a field that holds the current directory entries. The "history" field holds every state that those entries have had since
+	// the last sync, starting with the synced state.
 	names   map[string]*memoryFile
 	history []map[string]*memoryFile
 	syncs   int // the number of file syncs
@@ -56,8 +56,8 @@ func (m *memory) setBefore(before func(what string) error) {
 	m.before = before
 }
 
-// afterCrash returns a possible state of the disk after a power failure, in which a random subset of the unsynced sectors
-// survives. If random is nil, it returns the state after the process is killed. The caller must hold mu.
+// afterCrash returns a possible state of the disk after a power failure, in which a random subset of the unsynced sectors survives. If
+// the "random" argument is nil, it returns the state after the process is killed. The caller must hold mu.
 func (m *memory) afterCrash(random *rand.Rand) *memory {
 	after := newMemory()
 	copies := map[*memoryFile]*memoryFile{}

@@ -35,7 +35,7 @@ var endings = map[string]func(*testing.T, *memory, logs) *memory{
 	},
 }
 
-func TestLogThatEndsEarlyIsDamaged(t *testing.T) {
+func TestLogThatEndsEarlyIsReportedAsDamaged(t *testing.T) {
 	cuts := map[string]func(f *memoryFile, at int){
 		"truncated": func(f *memoryFile, at int) { f.present = f.present[:at] },
 		"zeroed":    func(f *memoryFile, at int) { clear(f.present[at:]) },
@@ -73,10 +73,11 @@ func TestLogThatEndsEarlyIsDamaged(t *testing.T) {
 	}
 }
 
-func TestLengthFileIsLessThanASecondBehindUnderLoad(t *testing.T) {
+func TestRecordedLogLengthLagsByLessThanASecondUnderLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := newMemory()
-		// With the usual sizes the log stays in one segment, so the only syncs are those of the writes and of the length file.
+		// With the default sizes, the log stays in one segment. The only syncs are then for the writes and for the file that records the
+		// log's length.
 		s, err := openStore(dir, usualSizes(), quiet())
 		require.NoError(t, err)
 		l := logs{s}
@@ -129,7 +130,7 @@ func TestTornTailIsLoggedAndCounted(t *testing.T) {
 
 // The length file records where the log ends. If that file is missing, corrupt or outdated, the log must still open. For example,
 // the file becomes outdated after a downgrade to a version that does not maintain it.
-func TestUnusableLengthFileIsNotReportedAsDamage(t *testing.T) {
+func TestLogOpensEvenIfTheFileThatRecordsItsLengthIsUnusable(t *testing.T) {
 	for name, change := range map[string]func(dir *memory, outdated []byte){
 		"missing":  func(d *memory, _ []byte) { delete(d.names, lengthName) },
 		"empty":    func(d *memory, _ []byte) { d.names[lengthName].present = nil },
@@ -157,10 +158,10 @@ func TestUnusableLengthFileIsNotReportedAsDamage(t *testing.T) {
 	}
 }
 
-// TestFailedSyncLeavesNoHole makes each sync fail in turn, including the syncs of entries, checkpoints, segment end markers and
-// the length file. The process then restarts, reads the unsynced data from the page cache, and continues. When the machine
-// reboots later, the log must have no hole.
-func TestFailedSyncLeavesNoHole(t *testing.T) {
+// TestFailedSyncLeavesNoGapInTheLog makes each sync fail in turn, including the syncs of entries, checkpoints, segment end markers and
+// the file that records the log's length. The process then restarts, reads the unsynced data from the page cache, and continues. When the
+// machine reboots later, no data may be missing from the middle of the log.
+func TestFailedSyncLeavesNoGapInTheLog(t *testing.T) {
 	for failing := range 16 {
 		synctest.Test(t, func(t *testing.T) {
 			dir := newMemory()
@@ -202,7 +203,8 @@ func TestFailedSyncLeavesNoHole(t *testing.T) {
 	}
 }
 
-// FuzzLength checks that any content parses to a position, and that the position survives a round trip.
+// FuzzLength fuzzes the file that records where the log ends. Any content must parse to a log position, and that position must survive a
+// round trip.
 func FuzzLength(f *testing.F) {
 	f.Add(position{7, blockBytes}.append(nil))
 	f.Fuzz(func(t *testing.T, content []byte) {

@@ -86,8 +86,7 @@ func TestOnlyAppliedEntriesAreRepaired(t *testing.T) {
 				case at >= p.offset && i < appliedInSample:
 					requireRepaired(t, dir, repair)
 				case at >= p.offset || !sealed:
-					// The damage is in an entry that was not applied, in the vote or in the record framing, so it cannot be
-					// repaired.
+					// The damage cannot be repaired, because it is in an unapplied entry, in the Raft vote or in the record framing.
 					require.Nil(t, repair, "byte %d", at)
 				}
 			}

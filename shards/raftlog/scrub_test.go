@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestScrubRepairsALogInUse damages the file that holds one of the log's entries. After the entries that Scrub reports have been
-// dropped, the log must be intact again.
-func TestScrubRepairsALogInUse(t *testing.T) {
+// TestScrubbingRepairsALogThatIsInUse damages the file that holds one of the log's entries. The Scrub function then reports the damaged
+// entries. Once those entries have been dropped, the log must be intact again.
+func TestScrubbingRepairsALogThatIsInUse(t *testing.T) {
 	t.Parallel()
 	const last = 20
 	overwrite := func(g *segment, _ string, p place) error {

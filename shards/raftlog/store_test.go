@@ -55,7 +55,7 @@ func read(t *testing.T, l logs, shard, low uint64) []raftpb.Entry {
 	return entries
 }
 
-func TestEntriesAreReadUpToASize(t *testing.T) {
+func TestEntriesAreReadUpToASizeLimit(t *testing.T) {
 	l := open(t, newMemory())
 	all := []raftpb.Entry{entry(1, 1, 1000), entry(2, 1, 1000), entry(3, 1, 1000), entry(4, 1, 1000)}
 	require.NoError(t, l.SaveRaftState(update(1, raftpb.State{Term: 1}, all...), 1))
@@ -80,7 +80,7 @@ func TestEntriesAreReadUpToASize(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-func TestEntryThatLeavesAGapIsRefused(t *testing.T) {
+func TestEntryThatLeavesAGapIsRejected(t *testing.T) {
 	dir := newMemory()
 	l := open(t, dir)
 	require.NoError(t, l.SaveRaftState(update(1, raftpb.State{Term: 1}, entry(1, 1, 10)), 1))
@@ -128,7 +128,7 @@ func testSyncIsSkippedIfOnlyTheCommitIndexChanges(t *testing.T) {
 
 // A snapshot can be saved before the log's commit index has reached the snapshot's index. Raft cannot start with a commit index
 // below its snapshot, so ReadRaftState must raise the commit index.
-func TestCommitIndexIsNotBehindTheSnapshot(t *testing.T) {
+func TestCommitIndexIsNeverBelowTheSnapshotIndex(t *testing.T) {
 	l := open(t, newMemory())
 	require.NoError(t, l.SaveRaftState(update(1, raftpb.State{Term: 1, Commit: 1}, entry(1, 1, 10), entry(2, 1, 10), entry(3, 1, 10)), 1))
 	state, err := l.ReadRaftState(1, 1, 2)
@@ -137,7 +137,7 @@ func TestCommitIndexIsNotBehindTheSnapshot(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-func TestIdleReplicaPinsNoSegments(t *testing.T) {
+func TestIdleReplicaDoesNotPreventTheRemovalOfOldSegments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := newMemory()
 		l := open(t, dir)
@@ -213,10 +213,10 @@ func TestSegmentCleanupDoesNotRewriteEntriesEndlessly(t *testing.T) {
 	})
 }
 
-func TestDamageIsDistinguishedFromACrash(t *testing.T) {
+func TestCorruptOrMissingLogSegmentsAreReportedAsDamage(t *testing.T) {
 	flip := func(f *memoryFile, at int) { f.present[at] ^= 1 }
 	for name, c := range map[string]struct {
-		// damage damages the log. It receives the file names of three sealed segments and of the active segment.
+		// damage is the function that corrupts the log. It receives the file names of three sealed segments and of the active segment.
 		damage func(dir *memory, names []string)
 		want   string
 	}{
@@ -268,7 +268,7 @@ func TestDamagedEntryIsNotReturned(t *testing.T) {
 
 // A reused segment file still contains old entries, whose bytes tenants control. Those bytes must never be parsed as valid write
 // batches, so each batch starts with a random salt that is unique to its segment.
-func TestOldEntryBytesAreNotMistakenForBatches(t *testing.T) {
+func TestOldBytesInAReusedSegmentAreNotParsedAsWriteBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := newMemory()
 		l := open(t, dir)
@@ -281,7 +281,7 @@ func TestOldEntryBytesAreNotMistakenForBatches(t *testing.T) {
 			require.True(t, ok)
 			salts = append(salts, g.salt)
 		}
-		// Put valid batches of another segment after the last batch.
+		// Copy valid write batches from another segment into the active segment, after its last batch.
 		first, active := dir.names[names[0]], dir.names[l[0].active.name()]
 		copy(active.present[l[0].tail:], first.present)
 		l = open(t, dir)
@@ -358,7 +358,7 @@ func TestShardsAreDividedAmongStoresOnDisk(t *testing.T) {
 	require.NoError(t, db.Close())
 }
 
-func TestLogFromAnOlderVersionKeepsTheRaftLibrarysFormat(t *testing.T) {
+func TestLogFromAnOlderVersionStaysInDragonboatsFormat(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "host", "00000000000000000001", "logdb-0"), 0o700))
 	f, err := Factory(dir, quiet())

@@ -35,7 +35,7 @@ func (f badFile) ReadAt(b []byte, offset int64) (int, error) {
 	return f.file.ReadAt(b, offset)
 }
 
-func TestUnreadableSector(t *testing.T) {
+func TestUnreadableSectorIsReportedAsDamageOnlyIfItHoldsLogData(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := newMemory()
@@ -49,7 +49,7 @@ func TestUnreadableSector(t *testing.T) {
 			require.Len(t, read(t, l, 1, 1), 2)
 			require.NoError(t, l.Close())
 		}
-		// Even without a length file, an unreadable last write must count as damage and not as a torn write.
+		// Even without the file that records the log's length, an unreadable last write must count as damage and not as a torn write.
 		require.NoError(t, dir.remove(lengthName))
 		for at := int64(0); at < tail; at += blockBytes {
 			_, err := openStore(badDirectory{dir, name, at}, small, quiet())

@@ -10,7 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/registry"
 )
 
-func TestMetadataSurvivesChangesThatDoNotDecodeIt(t *testing.T) {
+func TestInstanceMetadataSurvivesHealthChangesAndLeaseExpiry(t *testing.T) {
 	t.Parallel()
 	n := proceduretest.New(registry.Procedure())
 	instance := &flotillav1.Instance{Service: "s", Id: "i", Address: "host", Metadata: map[string]string{"a": "1", "b": ""}}

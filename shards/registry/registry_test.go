@@ -35,7 +35,7 @@ func resolve(t proceduretest.T, n *proceduretest.Namespace) *flotillav1.ResolveS
 	return proceduretest.Must[*flotillav1.ResolveServiceResponse](t, n, &flotillav1.ResolveServiceRequest{Service: "orders"})
 }
 
-// listed formats the IDs of the resolved instances. "?" marks a doubtful instance, which is still listed although its lease has
+// listed is a helper that formats the IDs of the resolved instances. "?" marks an instance that is still listed although its lease has
 // ended.
 func listed(t proceduretest.T, n *proceduretest.Namespace) string {
 	t.Helper()
@@ -50,7 +50,7 @@ func listed(t proceduretest.T, n *proceduretest.Namespace) string {
 	return strings.Join(ids, " ")
 }
 
-func TestInstancesEndWithTheirLeases(t *testing.T) {
+func TestInstancesAreRemovedWhenTheirLeasesEnd(t *testing.T) {
 	t.Parallel()
 	n := proceduretest.New(registry.Procedure())
 	register(t, n, "a", 1)
@@ -76,7 +76,7 @@ func TestInstancesEndWithTheirLeases(t *testing.T) {
 	require.Empty(t, n.Hung)
 }
 
-func TestLateRequestsDoNotRestoreInstances(t *testing.T) {
+func TestLateRequestsDoNotRestoreDeregisteredInstances(t *testing.T) {
 	t.Parallel()
 	n := proceduretest.New(registry.Procedure())
 	token := register(t, n, "a", 1)
@@ -109,7 +109,7 @@ func TestLateRequestsDoNotRestoreInstances(t *testing.T) {
 }
 
 // When a registration ends for any reason, blocked AwaitInstance calls wake up and report whether it was replaced.
-func TestEndedRegistrationsAreSignaled(t *testing.T) {
+func TestEndOfARegistrationWakesWaiters(t *testing.T) {
 	t.Parallel()
 	n := proceduretest.New(registry.Procedure())
 	ended := func(token uint64) string {
@@ -147,7 +147,7 @@ func TestEndedRegistrationsAreSignaled(t *testing.T) {
 	}
 }
 
-func TestResolveFilters(t *testing.T) {
+func TestResolvingAServiceFiltersItsInstances(t *testing.T) {
 	t.Parallel()
 	n := proceduretest.New(registry.Procedure())
 	for i, zone := range []string{"eu", "eu", "us"} {
@@ -266,7 +266,7 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 }
 
 // Any address that a resolver can look up can be registered.
-func TestAddressesOfAllKinds(t *testing.T) {
+func TestAllKindsOfAddressCanBeRegistered(t *testing.T) {
 	t.Parallel()
 	n := proceduretest.New(registry.Procedure())
 	for _, address := range []string{
@@ -280,8 +280,8 @@ func TestAddressesOfAllKinds(t *testing.T) {
 	}
 }
 
-// An instance at the size limit can re-register with a health note that SetHealth accepted.
-func TestHealthNoteIsExemptFromInstanceSize(t *testing.T) {
+// An instance that is at the size limit can still register again with its health note, if SetHealth has accepted that note.
+func TestHealthNoteDoesNotCountTowardTheInstanceSizeLimit(t *testing.T) {
 	t.Parallel()
 	n := proceduretest.New(registry.Procedure())
 	one := instance("a")
@@ -297,7 +297,7 @@ func TestHealthNoteIsExemptFromInstanceSize(t *testing.T) {
 }
 
 // A service's size is limited, so that all of its instances fit in one response.
-func TestServicesFitInOneResponse(t *testing.T) {
+func TestAllInstancesOfAServiceFitInOneResponse(t *testing.T) {
 	t.Parallel()
 	n := proceduretest.New(registry.Procedure())
 	one := instance("")
@@ -313,7 +313,7 @@ func TestServicesFitInOneResponse(t *testing.T) {
 	require.Greater(t, count, 500)
 	require.Less(t, proto.Size(resolve(t, n)), 2<<20)
 
-	// In a full service, health changes still succeed, but their notes are dropped.
+	// If a service is at its size limit, health changes still succeed, but their notes are dropped.
 	version := resolve(t, n).GetVersion()
 	ill := &flotillav1.SetHealthRequest{Service: "orders", Id: "0", Health: flotillav1.Health_HEALTH_CRITICAL, Note: strings.Repeat("x", 1000)}
 	for id := range count - 1 {

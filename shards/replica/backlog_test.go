@@ -15,7 +15,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/store"
 )
 
-// rewriteLog returns a log that stores a value of 1 MiB, followed by entries that each rewrite it the given number of times.
+// rewriteLog returns a log whose entries store a value of 1 MiB and then rewrite that value. Each given number adds one entry, which
+// rewrites the value that many times.
 func rewriteLog(t *testing.T, rewrites ...int) (log []statemachine.Entry) {
 	t.Helper()
 	put := &flotillav1.PutRequest{Key: []byte("k"), Value: make([]byte, 1<<20)}
@@ -51,7 +52,7 @@ func TestBacklogIsCommittedInSmallBatches(t *testing.T) {
 
 // Log entries that predate the limit on work per entry can write any amount of data. Such an entry is applied if it fits in an
 // empty batch. Otherwise it fails, and no part of it is committed.
-func TestOversizedOldEntries(t *testing.T) {
+func TestOldEntryWithoutAWorkLimitIsAppliedOnlyIfItFitsInOneBatch(t *testing.T) {
 	if os.Getenv("FLOTILLA_SLOW_TESTS") == "" {
 		t.Skip("needs several GiB of memory: run make chaos")
 	}

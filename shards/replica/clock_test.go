@@ -34,7 +34,7 @@ func TestClockResumesFromTheStoredValue(t *testing.T) {
 
 // An entry carries the leader's clock value from the time of its proposal. If the leader adopted that value when it applied the
 // entry, the clock would fall behind by the commit latency of every entry.
-func TestClockDoesNotLoseCommitLatency(t *testing.T) {
+func TestClockDoesNotFallBehindByTheCommitLatency(t *testing.T) {
 	t.Parallel()
 	f := &fakeTime{}
 	c := replica.NewClock(1, f.monotonic)
@@ -59,7 +59,7 @@ func TestClockFollowsALeaderThatIsAhead(t *testing.T) {
 	require.EqualValues(t, 61_000, follower.NowMS(), "the clock advances without new entries")
 }
 
-func TestClockStopsUnlessItIsExtended(t *testing.T) {
+func TestClockStopsWhenItsAllowedRunningTimeEnds(t *testing.T) {
 	t.Parallel()
 	f := &fakeTime{}
 	c := replica.NewClock(1, f.monotonic)
@@ -78,9 +78,9 @@ func TestClockDoesNotOverflow(t *testing.T) {
 	require.Greater(t, c.NowMS(), uint64(1)<<40)
 }
 
-// TestClockNeverRunsFasterThanTime simulates random leader changes, restarts and apply delays. Between any two log entries, the
-// shard clock must not advance by more than the real time, or a lease could expire early.
-func TestClockNeverRunsFasterThanTime(t *testing.T) {
+// TestClockNeverRunsFasterThanRealTime simulates random leader changes, restarts and apply delays. Between any two log entries, the shard
+// clock must not advance by more than the real time, or a lease could expire early.
+func TestClockNeverRunsFasterThanRealTime(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		f := &fakeTime{now: time.Duration(rapid.Int64Range(0, 1<<40).Draw(t, "start"))}
@@ -107,8 +107,8 @@ func TestClockNeverRunsFasterThanTime(t *testing.T) {
 		for i := range nodes {
 			restart(i)
 		}
-		// The state machine's clock must never run faster than real time. The test therefore tracks the clock's smallest lead over
-		// the elapsed time, and checks that no leader exceeds it.
+		// The state machine's clock must never run faster than real time. The test therefore tracks how far that clock is ahead of the
+		// elapsed real time, and keeps the minimum so far. No leader's clock may be further ahead than that minimum.
 		machine, ahead := int64(0), int64(math.MaxInt64)
 		for range 200 {
 			f.now += time.Duration(rng.Int64N(int64(50 * time.Millisecond)))
@@ -144,8 +144,8 @@ func TestClockNeverRunsFasterThanTime(t *testing.T) {
 	})
 }
 
-// A paused leader's entry may reach the log long after another leader has taken over. It must not make the clocks of the new
-// leader and its followers diverge. Otherwise the next leader's clock could be ahead, and expire leases early.
+// An entry from a paused leader may reach the log long after another leader has taken over. That entry must not make the clocks of the
+// new leader and its followers diverge. Otherwise the next leader's clock could be ahead, and expire leases early.
 func TestClockToleratesALateEntryOfAFormerLeader(t *testing.T) {
 	t.Parallel()
 	const paused, leads, follows = 1, 2, 3

@@ -54,7 +54,7 @@ type instance struct {
 	applied uint64
 }
 
-// unwatched returns a hub without watches.
+// unwatched is a helper that returns a watch.Hub with no watches.
 func unwatched() *watch.Hub {
 	accounts := &watch.Accounts{}
 	return watch.NewHub(watch.Config{}, accounts, watch.NewMetrics(prometheus.NewRegistry(), accounts), nil)
@@ -104,7 +104,7 @@ func (in *instance) hash() store.Hash {
 	return h
 }
 
-// anyCommand generates a random command. It uses few namespaces and keys, so that commands conflict.
+// anyCommand generates a random command. It uses only a few namespaces and keys, so that commands conflict.
 func anyCommand(t *rapid.T) *internalv1.Command {
 	c := &internalv1.Command{NamespaceId: uint64(rapid.IntRange(1, 3).Draw(t, "namespace")), Epoch: 1}
 	c.HistorySeconds = uint64(rapid.SampledFrom([]int{0, 0, 0, 3601, 7200}).Draw(t, "history"))
@@ -201,9 +201,9 @@ func anyLog(t *rapid.T) [][]byte {
 	return log
 }
 
-// The same log must produce the same stored bytes and responses, however it is split into batches. That also holds if the process
-// crashes and loses unflushed data, or if the replica receives a snapshot halfway.
-func TestSameLogGivesTheSameStateOverCrashesAndSnapshots(t *testing.T) {
+// The same log must produce the same stored bytes and responses, regardless of how it is split into batches. That also holds if the
+// process crashes and loses unflushed data, or if the replica receives a snapshot halfway.
+func TestSameLogGivesTheSameStateDespiteCrashesAndSnapshots(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		log := anyLog(t)
@@ -261,7 +261,7 @@ func (in *instance) receive(from *instance) {
 	require.Equal(in.t, from.replica.AppliedIndex(), in.applied)
 }
 
-func TestRefusedSnapshotLeavesTheReplicaAsItWas(t *testing.T) {
+func TestRejectedSnapshotLeavesTheReplicaUnchanged(t *testing.T) {
 	t.Parallel()
 	in := newInstance(t)
 	command, err := proto.Marshal(&internalv1.Command{NamespaceId: 1, Epoch: 1, Operation: &internalv1.Command_Put{

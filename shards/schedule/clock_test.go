@@ -17,7 +17,7 @@ func (n *namespace) setClockBack(d time.Duration) {
 	do[*flotillav1.PauseScheduleResponse](n, &flotillav1.PauseScheduleRequest{Name: "s", Resume: true})
 }
 
-func TestScheduleCreatedWithAWrongClockRuns(t *testing.T) {
+func TestScheduleCreatedWhileTheClockWasAheadStillRuns(t *testing.T) {
 	t.Parallel()
 	for _, s := range []*flotillav1.Schedule{every(time.Hour), cron("0 * * * *", "")} {
 		n := newNamespace(t, "2026-01-02T00:00:00Z")
@@ -28,9 +28,9 @@ func TestScheduleCreatedWithAWrongClockRuns(t *testing.T) {
 	}
 }
 
-// After the clock is set back, a schedule must not repeat a run, including a run from before an upgrade. A schedule remembers past
-// runs as a limited number of time ranges, and the test exceeds that limit by missing every other run.
-func TestNoDueTimeRunsTwice(t *testing.T) {
+// After the clock is set back, a schedule must not repeat a run, even one from before an upgrade. A schedule remembers its past runs as a
+// limited number of time ranges. The test exceeds that limit by making the schedule miss every second run.
+func TestScheduledRunIsNotRepeatedAfterTheClockIsSetBack(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, "2026-01-01T00:00:00Z")
 	n.OldLevel = schedule.LevelSetBack - 1

@@ -65,7 +65,7 @@ func do[A proto.Message](n *namespace, req proto.Message) A {
 
 func (n *namespace) pass(d time.Duration) { n.Pass(n.t, uint64(d.Milliseconds())) }
 
-// settle acknowledges all messages in the queue, and returns their due times.
+// settle acknowledges all messages in the queue, and returns their scheduled times.
 func (n *namespace) settle() string {
 	n.t.Helper()
 	var due []string
@@ -83,7 +83,7 @@ func (n *namespace) settle() string {
 	}
 }
 
-// ledger formats the entries of the run history, oldest first, each with its due time and outcome.
+// ledger formats the entries of the run history, oldest first, each with its scheduled time and outcome.
 func (n *namespace) ledger() string {
 	n.t.Helper()
 	var entries []string
@@ -110,8 +110,8 @@ func every(d time.Duration) *flotillav1.Schedule {
 	return &flotillav1.Schedule{When: &flotillav1.Schedule_Every{Every: durationpb.New(d)}}
 }
 
-// On the day of a daylight saving change, a cron expression with specific hours is due once. An expression for
-// every hour keeps its interval.
+// On the day of a daylight saving change, a cron expression with specific hours fires exactly once. An expression that matches every hour
+// keeps firing at the same interval.
 func TestSchedulesHandleDaylightSavingChanges(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ name, line, zone, from, want string }{
@@ -153,8 +153,8 @@ func TestSchedulesHandleDaylightSavingChanges(t *testing.T) {
 	}
 }
 
-// The run history records each due time exactly once, even across outages, edits and pauses.
-func TestEachDueTimeIsRecordedOnce(t *testing.T) {
+// The run history records each scheduled time exactly once, even across outages, edits and pauses.
+func TestEachScheduledTimeIsRecordedOnceInTheRunHistory(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, "2026-01-01T00:00:00Z")
 	n.mustPut(every(time.Minute))
@@ -182,8 +182,8 @@ func TestEachDueTimeIsRecordedOnce(t *testing.T) {
 	require.True(t, strings.HasSuffix(n.ledger(), "00:30:00-01:15:00 10x missed, 01:20:00, 01:25:00"), n.ledger())
 }
 
-// Editing a paused schedule does not run the due times that have passed, even after a pause of a year.
-func TestEditsDoNotRunPastDueTimes(t *testing.T) {
+// Editing a paused schedule does not start the runs whose scheduled times have passed, even after a pause of a year.
+func TestEditingAPausedScheduleDoesNotStartMissedRuns(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, "2026-01-01T00:00:00Z")
 	paused := cron("* * * * * *", "")
@@ -209,7 +209,7 @@ func TestEditsDoNotRunPastDueTimes(t *testing.T) {
 	require.Equal(t, "2027-01-01T03:00:00Z", n.settle(), "no run is sent twice")
 }
 
-func TestOverlap(t *testing.T) {
+func TestOverlappingRunsAreSkippedOrQueuedOrAllowedByPolicy(t *testing.T) {
 	t.Parallel()
 	for overlap, want := range map[flotillav1.Overlap]string{
 		flotillav1.Overlap_OVERLAP_SKIP:      "00:01:00, 00:02:00-00:05:00 4x overlap, 00:06:00 going",
@@ -232,7 +232,7 @@ func TestOverlap(t *testing.T) {
 	}
 }
 
-func TestSchedulesReportThatTheyAreSkipping(t *testing.T) {
+func TestSchedulesReportThatTheyAreSkippingRuns(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, "2026-01-01T00:00:00Z")
 	skipping := func() *flotillav1.ScheduleRun {
@@ -260,8 +260,8 @@ func TestSchedulesReportThatTheyAreSkipping(t *testing.T) {
 	require.Nil(t, skipping())
 }
 
-// A run finishes when its message is acknowledged, expires, is dead-lettered or is purged.
-func TestRunFinishesWhenItsMessageLeavesTheQueue(t *testing.T) {
+// A scheduled run finishes when its message is acknowledged, expires, is dead-lettered or is purged.
+func TestScheduledRunFinishesWhenItsMessageLeavesTheQueue(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, "2026-01-01T00:00:00Z")
 	do[*flotillav1.SetQueueResponse](n, &flotillav1.SetQueueRequest{Queue: "q", Settings: &flotillav1.QueueSettings{
@@ -290,7 +290,7 @@ func TestRunFinishesWhenItsMessageLeavesTheQueue(t *testing.T) {
 }
 
 // If the queue is full, a scheduled run is skipped and a manual run is rejected.
-func TestFullQueueSkipsRuns(t *testing.T) {
+func TestScheduledRunIsSkippedIfTheQueueIsFull(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, "2026-01-01T00:00:00Z")
 	do[*flotillav1.SetQueueResponse](n, &flotillav1.SetQueueRequest{Queue: "q", Settings: &flotillav1.QueueSettings{MessagesMax: 1}})
@@ -305,8 +305,8 @@ func TestFullQueueSkipsRuns(t *testing.T) {
 	require.True(t, mvcc.IsRefusal(err))
 }
 
-// A queued run keeps its position in the run history, and waits while the schedule is paused.
-func TestQueuedRunsKeepTheirPlace(t *testing.T) {
+// A run that is queued behind an earlier run keeps its position in the run history. It does not start while the schedule is paused.
+func TestQueuedRunsKeepTheirPositionInTheRunHistory(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, "2026-01-01T00:00:00Z")
 	s := every(time.Minute)
@@ -324,7 +324,7 @@ func TestQueuedRunsKeepTheirPlace(t *testing.T) {
 }
 
 // A run that became due during an outage is sent as soon as the shard is available again.
-func TestOutagesDoNotPostponeRuns(t *testing.T) {
+func TestOutagesDoNotPostponeScheduledRuns(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, "2026-01-01T00:00:00Z")
 	n.mustPut(every(time.Hour))
@@ -335,7 +335,7 @@ func TestOutagesDoNotPostponeRuns(t *testing.T) {
 
 // If a leader's wall clock was far ahead, a schedule's next due time is far in the future. Storing the schedule again must
 // recompute that time.
-func TestPutRecoversFromAWrongClock(t *testing.T) {
+func TestStoringAScheduleAgainRecoversFromAWrongClock(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, "2026-01-01T00:00:00Z")
 	n.mustPut(every(time.Hour))
@@ -349,7 +349,7 @@ func TestPutRecoversFromAWrongClock(t *testing.T) {
 }
 
 // A schedule skips its runs while the namespace is at its quota.
-func TestFullNamespaceSkipsRuns(t *testing.T) {
+func TestScheduledRunIsSkippedIfTheNamespaceIsAtItsQuota(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, "2026-01-01T00:00:00Z")
 	n.mustPut(every(time.Minute))
@@ -362,7 +362,7 @@ func TestFullNamespaceSkipsRuns(t *testing.T) {
 	require.Equal(t, "2026-01-01T00:03:00Z", n.settle())
 }
 
-func TestSchedulesEnd(t *testing.T) {
+func TestSchedulesStopAtTheirEndTime(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, "2026-01-01T00:00:00Z")
 	s := every(time.Minute)
@@ -385,7 +385,7 @@ func TestSchedulesEnd(t *testing.T) {
 
 // Up to feature level 8, "0 0 */2 * 1" meant odd dates or Mondays. It now means odd dates that are Mondays. A schedule from before
 // the upgrade keeps the old meaning until it is stored again.
-func TestLegacyCronDayStepsApplyUntilTheScheduleIsUpdated(t *testing.T) {
+func TestOldCronExpressionKeepsItsMeaningUntilTheScheduleIsUpdated(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, "2026-12-20T12:00:00Z")
 	next := func() (days []int) {

@@ -10,7 +10,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-func TestIncrementalCatchUpProducesTheSameRuns(t *testing.T) {
+func TestCatchingUpOnMissedRunsInStepsGivesTheSameResult(t *testing.T) {
 	t.Parallel()
 	catchUp := func(level uint32) string {
 		n := newNamespace(t, "2026-03-29T00:30:00Z") // daylight saving time starts half an hour later

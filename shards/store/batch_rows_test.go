@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-func TestOnlyTheLastWriteOfARowIsInserted(t *testing.T) {
+func TestBatchPassesOnlyTheLastWriteOfARowToPebble(t *testing.T) {
 	t.Parallel()
 	sh := openStore(t, testConfig(vfs.NewMem())).Shard(1)
 	// The value is large enough for the batch to replace its buffer several times.

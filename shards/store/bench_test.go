@@ -54,8 +54,8 @@ func benchPut(b *testing.B, ns mvcc.Writer, n uint64, rev mvcc.Revision, value [
 	}
 }
 
-// BenchmarkPut measures the store's work for one put: looking up the key's current metadata, writing a version and an event, and a
-// share of committing a batch of 2,000 puts.
+// BenchmarkPut measures the store's work for one put. That work consists of looking up the key's current metadata, writing a version and
+// an event, and the put's share of committing a batch of 2,000 puts.
 func BenchmarkPut(b *testing.B) {
 	for _, test := range []struct {
 		name      string
@@ -97,7 +97,7 @@ func BenchmarkPut(b *testing.B) {
 	}
 }
 
-// BenchmarkGet reads random keys, a thousand per view.
+// BenchmarkGet reads random keys, and opens a new read view for every thousand keys.
 func BenchmarkGet(b *testing.B) {
 	sh := benchStore(b, benchKeys)
 	random := rand.New(rand.NewPCG(1, 2))
@@ -120,7 +120,7 @@ func BenchmarkGet(b *testing.B) {
 	}
 }
 
-// BenchmarkView opens and closes views with one lookup each.
+// BenchmarkView repeatedly opens a read view, looks up one key, and closes the view.
 func BenchmarkView(b *testing.B) {
 	sh := benchStore(b, 100_000)
 	var buf [64]byte

@@ -90,8 +90,8 @@ func TestLowWriteRateDoesNotAccumulateBlobFiles(t *testing.T) {
 	require.Len(t, valuesAt(t, view, flushes, false), flushes+2)
 }
 
-// Range reads use cached values, but never from a version that is newer than the view.
-func TestRangesIgnoreNewerCachedValues(t *testing.T) {
+// Range reads use cached values, but never from a version that is newer than the reader's view of the store.
+func TestRangeReadIgnoresCachedValuesNewerThanItsView(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(vfs.NewMem())
 	cfg.CacheBytes = 2 * newestCacheMin

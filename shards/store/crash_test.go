@@ -23,8 +23,8 @@ func crash(files *vfs.MemFS, random *rand.Rand) *vfs.MemFS {
 	return files.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: random.IntN(101), RNG: random})
 }
 
-// commitNumbered commits batch number index. The batch sets the applied index, adds a new row, and overwrites a row that every
-// batch writes.
+// commitNumbered commits the batch with the given number. The batch sets the applied index, adds a new row, and overwrites a row that
+// every batch writes.
 func commitNumbered(tb testing.TB, sh *Shard, index int) {
 	tb.Helper()
 	commit(tb, sh, func(b *Batch) {
@@ -34,8 +34,8 @@ func commitNumbered(tb testing.TB, sh *Shard, index int) {
 	})
 }
 
-// appliedIn returns the number of the shard's last batch. It checks that the shard has all of that batch and of every earlier
-// batch, and nothing from later batches (S1).
+// appliedIn returns the number of the shard's last batch. It checks that the shard has all of that batch and of every earlier batch, and
+// nothing from later batches (invariant S1).
 func appliedIn(tb testing.TB, sh *Shard) int {
 	tb.Helper()
 	view := sh.NewView()
@@ -95,7 +95,7 @@ func TestCrashRecoversToABatchBoundary(t *testing.T) {
 }
 
 // A crash right after a clean close loses nothing.
-func TestCloseFlushes(t *testing.T) {
+func TestClosingTheStoreFlushesItsData(t *testing.T) {
 	t.Parallel()
 	files := vfs.NewCrashableMem()
 	s := openStore(t, testConfig(files))
@@ -184,7 +184,8 @@ func TestCrashAroundRestore(t *testing.T) {
 
 var errInjected = errors.New("injected")
 
-// faults injects write errors, while it is on, for files whose path contains a given string. Creating such files still succeeds.
+// faults is a type that injects write errors into files whose path contains a given string, while injection is enabled. Creating such
+// files still succeeds.
 type faults struct{ part atomic.Pointer[string] }
 
 func (f *faults) on(part string) { f.part.Store(&part) }
@@ -248,7 +249,7 @@ func TestRestoreFailureLeavesTheOldState(t *testing.T) {
 
 // If the MANIFEST or a blob file cannot be written, OnFatal is called, and later Flush and Close calls return the fatal error.
 // The test then opens a copy of the files instead of reusing the failed store, because Pebble still holds that store's locks.
-func TestFatalErrorReachesTheOwner(t *testing.T) {
+func TestFatalErrorIsReportedToTheHookAndToLaterCalls(t *testing.T) {
 	t.Parallel()
 	for _, file := range []string{"MANIFEST", blobSuffix} {
 		t.Run(file, func(t *testing.T) {

@@ -21,12 +21,12 @@ import (
 // An image holds the contents of a closed store's files, by path.
 type image map[string]string
 
-// imageBatches is the number of batches in a test image. It is too small to trigger a compaction, so the MANIFEST gets exactly
-// one record per flush.
+// imageBatches is the number of batches in the store that the tests damage. It is too small to trigger a compaction, so the MANIFEST gets
+// exactly one record per flush.
 const imageBatches = 3
 
-// newImage creates a store, flushes after each batch, and returns the store's files. If reopened is set, the store has also been
-// reopened, so its MANIFEST starts with a snapshot of the previous MANIFEST.
+// newImage creates a store, flushes after each batch, and returns the store's files. If the "reopened" argument is true, it also reopens
+// the store, so that the MANIFEST starts with a snapshot of the previous MANIFEST.
 func newImage(t *testing.T, reopened bool) image {
 	t.Helper()
 	files := vfs.NewMem()
@@ -43,7 +43,7 @@ func newImage(t *testing.T, reopened bool) image {
 	return contents(t, files, "data")
 }
 
-// last returns the last path, in sorted order, that contains the given substring.
+// last is a method that returns the last path, in sorted order, that contains the given substring.
 func (im image) last(part string) string {
 	return slices.Max(slices.DeleteFunc(slices.Collect(maps.Keys(im)), func(name string) bool { return !strings.Contains(name, part) }))
 }
@@ -89,8 +89,8 @@ func smallConfig(files vfs.FS) Config {
 	return cfg
 }
 
-// open opens a store from the image. It returns the number of batches that the store contains, or the damage that Open reported.
-// If there is damage, it also checks that Open has not changed any file.
+// open opens a store from these files. It returns the number of batches that the store contains, or the damage that Open reported. If
+// there is damage, it also checks that Open has not changed any file.
 func (im image) open(t *testing.T) (applied int, damaged *DamagedError) {
 	t.Helper()
 	files := im.files(t)
@@ -126,8 +126,8 @@ func flip(data string, at, bit int) string {
 	return string(flipped)
 }
 
-// A flipped bit is reported as damage, except in the last record, where it is indistinguishable from a torn write.
-func TestFlippedBitInManifest(t *testing.T) {
+// A flipped bit in the MANIFEST is reported as damage, except in the last record, where it is indistinguishable from a torn write.
+func TestFlippedBitInManifestIsReportedAsDamage(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(4, 4))
 	for _, reopened := range []bool{false, true} {
@@ -231,14 +231,14 @@ func TestMissingAndDamagedFiles(t *testing.T) {
 }
 
 // An unknown Pebble format is reported as written by a newer version, not as damage.
-func TestUnknownPebbleFormatIsNotDamage(t *testing.T) {
+func TestUnknownPebbleFormatIsNotReportedAsDamage(t *testing.T) {
 	t.Parallel()
 	_, err := Open(testConfig(newImage(t, false).renamed("marker.format", "marker.format-version.000099.099").files(t)))
 	require.ErrorAs(t, err, new(*NewerFormatError))
 }
 
-// Losing sectors of the last record is a torn write and never counts as damage, even if the record spans blocks, follows
-// padding, or contains bytes that look like a record. Losing a sector of an earlier record always counts as damage.
+// Losing sectors of the MANIFEST's last record is a torn write and never counts as damage. That holds even if the record spans blocks,
+// follows padding, or contains bytes that look like a record. Losing a sector of an earlier record always counts as damage.
 func TestTornRecordsAreDistinguishedFromDamage(t *testing.T) {
 	t.Parallel()
 	const sector = 512
@@ -288,7 +288,7 @@ func TestTornRecordsAreDistinguishedFromDamage(t *testing.T) {
 
 // This test simulates a power failure before every write that a store makes, starting with the store's creation. Open must not
 // report any of the resulting states as damaged.
-func TestPowerLossIsNeverDamage(t *testing.T) {
+func TestPowerLossIsNeverReportedAsDamage(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(5, 9))
 	files := vfs.NewCrashableMem()

@@ -31,7 +31,7 @@ func fillNamespace(tb testing.TB, sh *Shard, ns tenancy.NamespaceID, n int) {
 
 // Dropping a namespace leaves only its state row, immediately, after a crash and in snapshots. It does not affect neighboring
 // namespaces. The test compares the shard's hash with that of a shard that never had the namespace's data.
-func TestDroppedNamespaceLeavesNothing(t *testing.T) {
+func TestDroppedNamespaceLeavesOnlyItsStateRow(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		flushed bool
@@ -80,7 +80,7 @@ func TestDroppedNamespaceLeavesNothing(t *testing.T) {
 
 // A batch buffers its events until it commits. DropNamespace must also delete the events that the same batch has written so far, but
 // not later events.
-func TestDropHidesTheEventsOfItsBatch(t *testing.T) {
+func TestDroppingANamespaceDeletesItsEarlierEventsInTheSameBatch(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
 	commit(t, s.Shard(1), func(b *Batch) {
@@ -92,8 +92,8 @@ func TestDropHidesTheEventsOfItsBatch(t *testing.T) {
 	require.Equal(t, hashOf(t, s.Shard(2)), hashOf(t, s.Shard(1)))
 }
 
-// Rows that are written to a namespace after it was dropped survive when the same batch drops another namespace.
-func TestDropsInOneBatchAreIndependent(t *testing.T) {
+// A batch drops a namespace, writes new rows to it, and then drops another namespace. The new rows must survive.
+func TestDropsOfTwoNamespacesInOneBatchAreIndependent(t *testing.T) {
 	t.Parallel()
 	sh := openStore(t, testConfig(vfs.NewMem())).Shard(1)
 	commit(t, sh, func(b *Batch) {

@@ -16,8 +16,8 @@ import (
 	"github.com/flotillakv/flotilla/internal/fsync"
 )
 
-// pageCache simulates a disk on which one sync fails in the way that it does on Linux. The data of the failed sync stays
-// readable, but is not on the disk. A later sync does not write it either, unless the program writes the data again.
+// pageCache simulates a disk on which one sync fails, with the same effects as on Linux. The data of the failed sync stays readable, but
+// is not on the disk. A later sync does not write it either, unless the program writes the data again.
 type pageCache struct {
 	t   *testing.T
 	mem *vfs.MemFS
@@ -87,7 +87,7 @@ func (c *pageCache) reboot() *vfs.MemFS {
 	return disk.files(c.t)
 }
 
-// process is one process's access to the disk. Its writes block once it has exited.
+// process is the file system as one simulated process sees it. Its writes block once the process has exited.
 type process struct {
 	vfs.FS
 	cache  *pageCache
@@ -108,8 +108,8 @@ func (p *process) do(write func() error) error {
 	return write()
 }
 
-// link updates the simulated disk after the directory entry name was created, replaced or removed. For a link or rename, from is the
-// source path, whose lost byte range the entry inherits. Otherwise, from is empty.
+// link updates the simulated disk after the directory entry with the given name was created, replaced or removed. For a link or rename,
+// the "from" argument is the source path, and the entry inherits that file's lost byte range. Otherwise, "from" is empty.
 func (p *process) link(from, name string) {
 	delete(p.cache.unwritten, name)
 	delete(p.cache.unremoved, name)
@@ -162,7 +162,7 @@ func (f *processFile) Sync() error {
 func (f *processFile) SyncData() error { return f.Sync() }
 
 // This test runs once for each sync that a store makes in its lifetime, and makes that sync fail. The simulated process exits at the
-// first error and restarts, with the unsynced data still in the page cache. Whatever the restarted store can read after a flush must
+// first error and restarts, with the unsynced data still in the page cache. All data that the restarted store can read after a flush must
 // then survive a reboot.
 func TestFailedSyncIsNeverTrusted(t *testing.T) {
 	t.Parallel()
@@ -170,8 +170,8 @@ func TestFailedSyncIsNeverTrusted(t *testing.T) {
 	fill(t, from.Shard(2), 10, "restored")
 	stream := streamOf(t, from.Shard(2))
 
-	// live simulates one run of the process, from opening the store to closing it. At the first error, it returns without closing
-	// the store, because Pebble may still hold its locks and Close could block.
+	// live is a function that simulates one run of the process, from opening the store to closing it. At the first error, it returns
+	// without closing the store, because Pebble may still hold its locks and Close could block.
 	live := func(t *testing.T, p *process, life int) error {
 		t.Helper()
 		defer p.exit()

@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-func TestReadersWaitForACommitThatAFlushMayContain(t *testing.T) {
+func TestReaderWaitsForACommitThatOverlapsAFlush(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var r flushRace
@@ -42,7 +42,7 @@ func TestReadersWaitForACommitThatAFlushMayContain(t *testing.T) {
 	})
 }
 
-func TestReaderReopensAfterAConcurrentFlush(t *testing.T) {
+func TestReaderReopensItsIteratorAfterAConcurrentFlush(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
 	b := s.Shard(1).NewBatch()

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// fakeFlushes is a flusher that does not use Pebble. A test completes a flush by closing that flush's channel in begun.
+// fakeFlushes is a flusher that does not use Pebble. A test completes a flush by closing that flush's channel in the "begun" field.
 type fakeFlushes struct {
 	*flusher
 	begun     []chan struct{}
@@ -34,7 +34,7 @@ func (f *fakeFlushes) call() *[]error {
 	return answer
 }
 
-func TestCallersShareTheFlushThatBeginsAfterThem(t *testing.T) {
+func TestCallersThatArriveDuringAFlushShareTheNextFlush(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeFlushes()
@@ -98,7 +98,7 @@ func TestFailedFlushUnblocksItsCallers(t *testing.T) {
 	})
 }
 
-func TestStoppedFlushStopsWaiting(t *testing.T) {
+func TestFlushCallReturnsWhenItsStopChannelIsClosed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeFlushes()
@@ -110,7 +110,7 @@ func TestStoppedFlushStopsWaiting(t *testing.T) {
 	})
 }
 
-func TestFatalErrorEndsAllFlushes(t *testing.T) {
+func TestFatalErrorFailsAllFlushCalls(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeFlushes()

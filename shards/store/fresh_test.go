@@ -95,7 +95,7 @@ func TestRowCacheAgreesWithAModel(t *testing.T) {
 	})
 }
 
-// flickering returns the rows that the test repeatedly creates and deletes.
+// flickering is a helper that returns the rows that the test repeatedly creates and deletes.
 func flickering() []rowID {
 	return []rowID{
 		{machine.TableProcedures, 1, "lock"}, {machine.TableProcedures, 2, "lock"}, {machine.TableState, 1, "lock"},

@@ -16,7 +16,7 @@ import (
 
 var firstVersion = []byte{1, 1, 1, 0, 'v'}
 
-// seeksOf counts a batch's seeks in the committed state.
+// seeksOf returns how many seeks a batch has made in the store's committed data.
 func seeksOf(b *Batch) (seeks int) {
 	for _, it := range []*pebble.Iterator{b.committed.all, b.committed.flushed} {
 		if it != nil {
@@ -26,7 +26,7 @@ func seeksOf(b *Batch) (seeks int) {
 	return seeks
 }
 
-func TestSortedImportSkipsLookups(t *testing.T) {
+func TestLookupsOfSortedMissingKeysNeedFewSeeks(t *testing.T) {
 	t.Parallel()
 	sh := openStore(t, testConfig(vfs.NewMem())).Shard(1)
 	commit(t, sh, func(b *Batch) {
@@ -39,7 +39,7 @@ func TestSortedImportSkipsLookups(t *testing.T) {
 	})
 }
 
-func TestCachedEmptyKeyRangesHideNoKey(t *testing.T) {
+func TestCachedEmptyKeyRangesDoNotHideExistingKeys(t *testing.T) {
 	t.Parallel()
 	sh := openStore(t, testConfig(vfs.NewMem())).Shard(1)
 	key := rapid.Map(rapid.SliceOfN(rapid.SampledFrom([]byte{0, versionSuffixBytes, 'a', 0xff}), 1, 3), func(b []byte) string { return string(b) })
@@ -70,7 +70,7 @@ func TestCachedEmptyKeyRangesHideNoKey(t *testing.T) {
 	})
 }
 
-func TestPurgeSeeksOncePerKey(t *testing.T) {
+func TestPurgingOldVersionsNeedsOneSeekPerKey(t *testing.T) {
 	t.Parallel()
 	sh := openStore(t, testConfig(vfs.NewMem())).Shard(1)
 	const keys, last = 4, 201

@@ -15,9 +15,9 @@ import (
 	"github.com/flotillakv/flotilla/shards/store/internal/rowcache"
 )
 
-// After any sequence of writes, deletions, discarded batches and Destroy, Head describes a key's newest version. The cache has
-// only a few buckets, so that keys evict each other.
-func TestHeadDescribesTheNewestVersion(t *testing.T) {
+// After any sequence of writes, deletions, discarded batches and Destroy calls, the Head method returns the metadata of a key's newest
+// version. The cache has only a few buckets, so that keys evict each other.
+func TestHeadMethodReturnsTheMetadataOfAKeysNewestVersion(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(r *rapid.T) {
 		s, err := Open(testConfig(vfs.NewMem()))
@@ -84,7 +84,7 @@ func TestHeadDescribesTheNewestVersion(t *testing.T) {
 
 // The head cache holds the metadata of each key's newest version. A discarded batch must evict the entries that it wrote, before it
 // frees the memory that holds their keys. The batches of other shards reuse that memory immediately.
-func TestDiscardedBatchLeavesNoHeads(t *testing.T) {
+func TestDiscardedBatchEvictsTheKeyMetadataThatItCached(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(vfs.NewMem())
 	cfg.HeadBytes = 16 << 20
@@ -130,8 +130,8 @@ func TestDiscardedBatchLeavesNoHeads(t *testing.T) {
 	others.Wait()
 }
 
-// If the metadata of a key's newest version is cached, Head does not read from Pebble.
-func TestCachedHeadNeedsNoStorageRead(t *testing.T) {
+// If the metadata of a key's newest version is cached, the Head method does not read from Pebble.
+func TestCachedVersionMetadataNeedsNoStorageRead(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
 	sh := s.Shard(1)

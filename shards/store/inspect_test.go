@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-// contents returns every file below dir by its path.
+// contents returns the contents of every file below dir, keyed by path.
 func contents(tb testing.TB, files vfs.FS, dir string) map[string]string {
 	tb.Helper()
 	found := map[string]string{}
@@ -39,7 +39,7 @@ func contents(tb testing.TB, files vfs.FS, dir string) map[string]string {
 	return found
 }
 
-func TestVerifySeesAppliedIndexesBeforeAnythingChanges(t *testing.T) {
+func TestVerifyHookRunsBeforeOpenChangesAnyFile(t *testing.T) {
 	t.Parallel()
 	files := vfs.NewMem()
 	cfg := testConfig(files)

@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A place is a decoded version key. Its compare method defines the expected order.
+// place is a type that holds the decoded database key of a version. Its compare method defines the expected order.
 type place struct {
 	Shard uint32
 	NS    tenancy.NamespaceID
@@ -30,7 +30,7 @@ func (p place) compare(q place) int {
 		cmp.Compare(p.Shard, q.Shard), cmp.Compare(p.NS, q.NS), bytes.Compare(p.Key, q.Key), cmp.Compare(q.Rev, p.Rev))
 }
 
-// awkward generates keys from bytes that have a special meaning in the key encoding, such as the separator 0x00, the suffix length
+// awkward is a generator of keys whose bytes have a special meaning in the key encoding, such as the separator 0x00, the suffix length
 // 0x09 and the upper bound 0xff.
 func awkward() *rapid.Generator[[]byte] {
 	return rapid.SliceOfN(rapid.SampledFrom([]byte{0x00, 0x01, 0x09, 0x0a, 'a', 0xfe, 0xff}), 0, 12)
@@ -47,7 +47,7 @@ func anyPlace() *rapid.Generator[place] {
 	})
 }
 
-func TestVersionKeysKeepTheOrder(t *testing.T) {
+func TestVersionKeyEncodingPreservesOrder(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		p, q := anyPlace().Draw(t, "p"), anyPlace().Draw(t, "q")
@@ -100,7 +100,7 @@ func TestComparerPassesPebblesCheck(t *testing.T) {
 }
 
 // This test checks the comparer's functions for shortening keys, which pebble.CheckComparer does not cover.
-func TestComparerShortensKeysSoundly(t *testing.T) {
+func TestComparerPreservesOrderWhenItShortensKeys(t *testing.T) {
 	t.Parallel()
 	c := newComparer()
 	rapid.Check(t, func(t *rapid.T) {
@@ -133,7 +133,7 @@ func TestComparerShortensKeysSoundly(t *testing.T) {
 }
 
 // The key encoding is a stored format. This test fails if it changes.
-func TestKeyBytes(t *testing.T) {
+func TestKeyEncodingIsStable(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		key       []byte

@@ -109,7 +109,7 @@ func (m *model) rowsIn(table Table, ns tenancy.NamespaceID, start, end string) [
 	return found
 }
 
-// reads holds the read methods that View and Batch have in common.
+// reads is a type that holds the read methods that View and Batch have in common.
 type reads struct {
 	machine.Rows
 	namespace func(ns tenancy.NamespaceID) mvcc.Reader
@@ -248,8 +248,8 @@ func (m *model) drop(ns tenancy.NamespaceID) {
 	maps.DeleteFunc(m.rows, func(id rowID, _ string) bool { return id.ns == ns && id.table != machine.TableState })
 }
 
-// Batches and views return the same results as the model, whether the data is in the open batch, committed or flushed. The test
-// applies random operations to both. The shards on either side hold other data, which must not show up.
+// Batches and views return the same results as the model, whether the data is in the open batch, committed or flushed. The test applies
+// the same random operations to the store and to the model. The neighboring shards hold other data, which must not appear in the results.
 func TestReadsAgreeWithAModel(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -298,7 +298,7 @@ func TestReadsAgreeWithAModel(t *testing.T) {
 }
 
 // Iterating over a key with thousands of versions costs a few seeks, not a step per version.
-func TestOldVersionsAreNotWalked(t *testing.T) {
+func TestIterationSeeksPastOldVersions(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
 	sh := s.Shard(1)

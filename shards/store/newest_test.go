@@ -39,9 +39,9 @@ func (s *seenState) require(t require.TestingT, ns tenancy.NamespaceID, key stri
 	}
 }
 
-// The version cache never changes what a view or batch reads. Views of several states are read while batches are open, committed
-// and discarded, versions are deleted, namespaces are dropped and rewritten, and snapshots are restored. The cache has space for
-// only a few keys.
+// The version cache never changes what a view or batch reads. The test keeps reading views of several states while it changes the store.
+// It opens, commits and discards batches, deletes versions, drops and rewrites namespaces, and restores snapshots. The cache has space
+// for only a few keys.
 func TestVersionCacheDoesNotChangeReadResults(t *testing.T) {
 	t.Parallel()
 	keys := []string{"a", "b", "c", "d", "e", "f"}
@@ -159,7 +159,7 @@ func TestVersionCacheDoesNotChangeReadResults(t *testing.T) {
 }
 
 // A reader that fills the cache must not reinsert a version that a writer has replaced in the meantime.
-func TestReadersDoNotBringBackOldVersions(t *testing.T) {
+func TestReadersDoNotReinsertOldVersionsIntoTheCache(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
 	s.newest = rowcache.NewVersions(rowcache.PageBytes)
@@ -197,7 +197,7 @@ func TestReadersDoNotBringBackOldVersions(t *testing.T) {
 }
 
 // Dropping a namespace invalidates its cached versions, but not those of other namespaces.
-func TestDroppedNamespacesAreForgotten(t *testing.T) {
+func TestDroppingANamespaceInvalidatesItsCachedVersions(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
 	s.newest = rowcache.NewVersions(rowcache.PageBytes)

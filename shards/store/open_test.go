@@ -24,7 +24,7 @@ func TestReopenKeepsTheData(t *testing.T) {
 	require.Equal(t, want, hashOf(t, s.Shard(1)))
 }
 
-func TestOpenRefusesADirectoryInUse(t *testing.T) {
+func TestOpenRejectsADirectoryInUse(t *testing.T) {
 	t.Parallel()
 	for name, cfg := range map[string]Config{"disk": {Dir: t.TempDir()}, "memory": testConfig(vfs.NewMem())} {
 		t.Run(name, func(t *testing.T) {
@@ -47,7 +47,7 @@ func writeDatabase(t *testing.T, files vfs.FS, format pebble.FormatMajorVersion,
 	require.NoError(t, db.Close())
 }
 
-func TestOpenRefusesANewerFormat(t *testing.T) {
+func TestOpenRejectsANewerFormat(t *testing.T) {
 	t.Parallel()
 	files := vfs.NewMem()
 	writeDatabase(t, files, formatPebble, formatKey(), binary.BigEndian.AppendUint32(nil, formatVersion+1))
@@ -59,7 +59,7 @@ func TestOpenRefusesANewerFormat(t *testing.T) {
 	}
 }
 
-func TestOpenRefusesAForeignDatabase(t *testing.T) {
+func TestOpenRejectsADatabaseOfAnotherProgram(t *testing.T) {
 	t.Parallel()
 	files := vfs.NewMem()
 	writeDatabase(t, files, formatPebble, []byte("key\x00"), nil)
@@ -115,7 +115,7 @@ func TestClosedStoreReturnsErrClosed(t *testing.T) {
 	require.Zero(t, s.Metrics())
 }
 
-func TestInvalidShardStoresNothing(t *testing.T) {
+func TestInvalidShardIDIsRejected(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
 	fill(t, s.Shard(MaxShardID), 1, "value")
@@ -133,7 +133,7 @@ func TestInvalidShardStoresNothing(t *testing.T) {
 	}
 }
 
-func TestMetricsCount(t *testing.T) {
+func TestMetricsReflectWritesAndFlushes(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
 	before := s.Metrics()

@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-func TestCompactionsPauseDuringWrites(t *testing.T) {
+func TestCompactionsAreThrottledWhileBatchesAreBeingCommitted(t *testing.T) {
 	const work = 100 * burst
 	for name, c := range map[string]struct {
 		category vfs.DiskWriteCategory
@@ -52,7 +52,7 @@ func TestCompactionsPauseDuringWrites(t *testing.T) {
 	}
 }
 
-func TestFlushesPauseWhileTheMemTableHasSpace(t *testing.T) {
+func TestFlushesAreThrottledWhileTheMemTableHasSpace(t *testing.T) {
 	const count = 100
 	for name, c := range map[string]struct {
 		commits uint64
@@ -119,7 +119,7 @@ func TestCompactionsAreRecognizedByTheirWriteCategory(t *testing.T) {
 	}
 }
 
-// heldCompactions blocks compactions when they create a file, until resume is closed.
+// heldCompactions blocks compactions when they create a file, until the resume channel is closed.
 type heldCompactions struct {
 	vfs.FS
 	resume        chan struct{}
@@ -145,7 +145,7 @@ func TestCloseAndOpenDoNotWaitForCompactions(t *testing.T) {
 		files := &heldCompactions{FS: vfs.NewMem(), resume: make(chan struct{})}
 		s, err := Open(Config{Dir: "store", FS: files, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		require.NoError(t, err)
-		// The compaction moves this value to a blob file, which it must be able to finish.
+		// The compaction moves this value to a blob file. The compaction must be able to finish writing that file.
 		commit(t, s.Shard(1), func(b *Batch) { putVersion(t, b, "m", 2, strings.Repeat("v", 1000)) })
 		require.NoError(t, s.Flush(t.Context()))
 		require.NoError(t, s.KeepValuesApart())

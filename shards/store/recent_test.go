@@ -14,7 +14,7 @@ import (
 
 // A view's point lookups, which may skip the memtables, see the same data as its scans. One goroutine increments a row and
 // another flushes, while views read the row both ways.
-func TestLookupsSeeWhatScansSee(t *testing.T) {
+func TestPointLookupsSeeTheSameDataAsScans(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
 	sh := s.Shard(1)
@@ -72,10 +72,10 @@ func TestLookupsSeeWhatScansSee(t *testing.T) {
 	background.Wait()
 }
 
-// recents tracks the keys that may be in a memtable, so that lookups of other keys can skip the memtables. A flush must not start
-// while a commit has recorded its keys there but has not taken effect. That flush would clear the keys although their rows are not
-// in any table yet.
-func TestSealingWaitsForCommits(t *testing.T) {
+// The "recents" type tracks the keys that may be in a memtable, so that lookups of other keys can skip the memtables. A commit records
+// its keys there before it takes effect, and a flush must not start in between. Such a flush would remove the keys from the set, although
+// their rows are not in any table yet.
+func TestRotatingTheSetOfRecentKeysWaitsForRunningCommits(t *testing.T) {
 	t.Parallel()
 	r := newRecents(memTableBytesMin)
 	entries := []overlayEntry{{hash: 12345}}
@@ -91,7 +91,7 @@ func TestSealingWaitsForCommits(t *testing.T) {
 	require.False(t, (*r.generations.Load())[0].has(12345))
 }
 
-func TestLookupsReopenTheIteratorIfTheRecentKeySetsChange(t *testing.T) {
+func TestLookupReopensItsIteratorIfTheSetOfRecentKeysIsRotated(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
 	opened := 0
@@ -109,7 +109,7 @@ func TestLookupsReopenTheIteratorIfTheRecentKeySetsChange(t *testing.T) {
 	require.NoError(t, l.close())
 }
 
-func TestRecentKeysFindsWhatWasAdded(t *testing.T) {
+func TestSetOfRecentKeysContainsEveryAddedKey(t *testing.T) {
 	t.Parallel()
 	r := newRecents(memTableBytesMin)
 	keys, wrong := newRecentKeys(r.keysBytes), 0

@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// writeHistory writes 64 KiB versions of one key in a namespace, starting at revision 2.
+// writeHistory writes versions of one key in a namespace, starting at revision 2. Each version has a value of 64 KiB.
 func writeHistory(t *testing.T, sh *Shard, ns tenancy.NamespaceID, versions int) {
 	t.Helper()
 	value := make([]byte, 64<<10)
@@ -47,7 +47,7 @@ func reclaimAll(t *testing.T, s *Store, urgent bool) (worked int) {
 	}
 }
 
-// later simulates the passing of time, so that Reclaim no longer waits for more deletions or for a retry delay.
+// later is a helper that simulates the passing of time, so that Reclaim no longer waits for more deletions or for a retry delay.
 func later(s *Store) {
 	s.garbage.mu.Lock()
 	defer s.garbage.mu.Unlock()
@@ -65,7 +65,7 @@ func tablesSize(t *testing.T, s *Store) int64 {
 	return total.TablesSize + int64(m.BlobFiles.LiveSize)
 }
 
-func TestReclaimSkipsCompactionsThatWouldFreeLittle(t *testing.T) {
+func TestSpaceReclamationSkipsCompactionsThatWouldFreeLittle(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
 	sh := s.Shard(1)
@@ -80,8 +80,8 @@ func TestReclaimSkipsCompactionsThatWouldFreeLittle(t *testing.T) {
 	require.Zero(t, reclaimAll(t, s, true))
 }
 
-// Namespaces that are too small to be worth a compaction individually are reclaimed together.
-func TestReclaimManySmallNamespaces(t *testing.T) {
+// If several namespaces each have too little deleted data to be worth a compaction, their disk space is reclaimed together.
+func TestDiskSpaceOfSmallNamespacesIsReclaimedTogether(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
 	sh, neighbour := s.Shard(1), s.Shard(2)
@@ -105,7 +105,7 @@ func TestReclaimManySmallNamespaces(t *testing.T) {
 }
 
 // Space is reclaimed after a restart, even though the in-memory record of deletions is lost.
-func TestReclaimAfterARestart(t *testing.T) {
+func TestDiskSpaceIsReclaimedAfterARestart(t *testing.T) {
 	t.Parallel()
 	files := vfs.NewMem()
 	s := openStore(t, testConfig(files))
@@ -121,7 +121,7 @@ func TestReclaimAfterARestart(t *testing.T) {
 }
 
 // An open snapshot pins deleted data. Reclaim tries again later, and frees the space once the snapshot is closed.
-func TestReclaimRetriesDataPinnedByASnapshot(t *testing.T) {
+func TestDiskSpacePinnedByASnapshotIsReclaimedLater(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
 	sh := s.Shard(1)
@@ -138,7 +138,7 @@ func TestReclaimRetriesDataPinnedByASnapshot(t *testing.T) {
 
 // If a compaction frees nothing, because Pebble has already removed the deleted data, the next compaction waits for twice as
 // much deleted data.
-func TestReclaimBacksOffAfterFreeingNothing(t *testing.T) {
+func TestSpaceReclamationBacksOffAfterFreeingNothing(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
 	sh := s.Shard(1)
@@ -158,7 +158,7 @@ func TestReclaimBacksOffAfterFreeingNothing(t *testing.T) {
 
 // The store tracks deleted data for a limited number of namespaces. At that limit, namespaces with little deleted data are
 // evicted in favor of a namespace with much more.
-func TestGarbageTrackingPrefersLargeNamespaces(t *testing.T) {
+func TestGarbageTrackingPrefersNamespacesWithMoreDeletedData(t *testing.T) {
 	t.Parallel()
 	var g garbage
 	now := time.Now()
@@ -169,7 +169,7 @@ func TestGarbageTrackingPrefersLargeNamespaces(t *testing.T) {
 	require.Equal(t, int64(1<<30), g.ranges[garbageRange{shard: 1, ns: 1 << 40}].bytes)
 }
 
-func TestGarbageIsBounded(t *testing.T) {
+func TestNumberOfTrackedGarbageRangesIsLimited(t *testing.T) {
 	t.Parallel()
 	var g garbage
 	now := time.Now()
@@ -183,7 +183,7 @@ func TestGarbageIsBounded(t *testing.T) {
 	require.Empty(t, g.ranges)
 }
 
-func TestReclaimFreesDeletedPlainRows(t *testing.T) {
+func TestDiskSpaceOfDeletedUnversionedRowsIsReclaimed(t *testing.T) {
 	t.Parallel()
 	const rows = 100
 	s := openStore(t, testConfig(vfs.NewMem()))

@@ -152,7 +152,7 @@ func TestScansSkipDeletedKeys(t *testing.T) {
 	}
 }
 
-func TestFindingTheFirstRowTakesConstantSteps(t *testing.T) {
+func TestFindingTheFirstRowStaysCheapAfterManyDeletions(t *testing.T) {
 	t.Parallel()
 	const rows = 10_000
 	for _, backlog := range []int{0, 1, 1000} {
@@ -191,7 +191,7 @@ func TestScansLoadOnlyNeededValues(t *testing.T) {
 	require.Zero(t, k.state.LiveBytes)
 }
 
-func TestRestoredValuesMoveToBlobFiles(t *testing.T) {
+func TestRestoreStoresLargeValuesInBlobFiles(t *testing.T) {
 	t.Parallel()
 	const keys, valueBytes = 100, 10 << 10
 	source, k := newKeySpace(t), newKeySpace(t)

@@ -87,8 +87,8 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 	return ""
 }
 
-// batch runs the lines of a batch, each `put KEY REVISION VALUE`,
-// `remove KEY REVISION`, `event REVISION SUB KEY` or `range`.
+// batch runs the lines of a scenario's batch command. Each line is `put KEY REVISION VALUE`, `remove KEY REVISION`, `event REVISION SUB
+// KEY` or `range`.
 func (s *scenario) batch(t *testing.T, sh *Shard, d *datadriven.TestData) string {
 	t.Helper()
 	b := sh.NewBatch()

@@ -115,7 +115,7 @@ func TestScrubFindsLostFiles(t *testing.T) {
 	}
 }
 
-func TestScrubIgnoresFilesThatAreReplacedMeanwhile(t *testing.T) {
+func TestScrubIgnoresFilesThatAreReplacedWhileItRuns(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, scrubConfig(newScrubImage(t).files(t)))
 	destroyed := false
@@ -180,7 +180,7 @@ func readScrubKeys(t *testing.T, s *Store) (errs []error) {
 }
 
 // A read of a corrupt file must return either the correct data or an error that identifies the file (invariant S7).
-func TestDamagedReadsFailAndNameTheFile(t *testing.T) {
+func TestReadOfADamagedFileFailsAndNamesTheFile(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		im := newScrubImage(t)
 		for _, name := range []string{im.last(tableSuffix), im.last(blobSuffix)} {
@@ -203,7 +203,7 @@ func TestDamagedReadsFailAndNameTheFile(t *testing.T) {
 
 // By default, Pebble retries failed compactions and failed statistics collection in a tight loop. The store must make it back
 // off. The fake clock advances only when all goroutines are idle, so a tight loop would also make this test hang.
-func TestBackgroundWorkBacksOffOnDamage(t *testing.T) {
+func TestPebbleBackgroundWorkBacksOffIfAFileIsDamaged(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		im := newScrubImage(t)
 		name := im.last(tableSuffix)

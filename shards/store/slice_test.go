@@ -53,7 +53,7 @@ func TestRowHashesCoverAllTablesExceptStoredResponses(t *testing.T) {
 	require.NoError(t, view.Close())
 }
 
-func TestRecordedHashMismatchSurvivesACrashButNotDestroy(t *testing.T) {
+func TestRecordedHashMismatchSurvivesACrash(t *testing.T) {
 	t.Parallel()
 	files := vfs.NewCrashableMem()
 	sh := openStore(t, testConfig(files)).Shard(1)

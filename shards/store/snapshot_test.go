@@ -138,7 +138,7 @@ func TestSnapshotIsUnaffectedByLaterChanges(t *testing.T) {
 }
 
 // Any flipped bit or truncation is detected before the old state is changed.
-func TestDamagedSnapshotIsRefused(t *testing.T) {
+func TestDamagedSnapshotIsRejected(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
 	fill(t, s.Shard(1), 3, "value")
@@ -165,8 +165,8 @@ func TestDamagedSnapshotIsRefused(t *testing.T) {
 	requireNoLeftovers(t, files)
 }
 
-// Streams with valid checksums but invalid contents are rejected.
-func TestForgedSnapshotIsRefused(t *testing.T) {
+// Snapshot streams with valid checksums but invalid contents are rejected.
+func TestForgedSnapshotIsRejected(t *testing.T) {
 	t.Parallel()
 	key := func(k string) []byte { return appendVersion(nil, 1, 1, []byte(k), 1)[shardBytes:] }
 	for name, forge := range map[string]func(w *streamWriter) error{
@@ -216,7 +216,7 @@ func TestForgedSnapshotIsRefused(t *testing.T) {
 	}
 }
 
-func TestSnapshotOfANewerFormatIsRefused(t *testing.T) {
+func TestSnapshotOfANewerFormatIsRejected(t *testing.T) {
 	t.Parallel()
 	sh := openStore(t, testConfig(vfs.NewMem())).Shard(1)
 	var newer *NewerFormatError
@@ -227,7 +227,7 @@ func TestSnapshotOfANewerFormatIsRefused(t *testing.T) {
 }
 
 // A frame's length is validated before memory is allocated for it.
-func TestSnapshotLengthsAreBounded(t *testing.T) {
+func TestSnapshotFrameLengthsAreLimited(t *testing.T) {
 	t.Parallel()
 	sh := openStore(t, testConfig(vfs.NewMem())).Shard(1)
 	stream := append(streamHeader(streamVersion), 0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0)
@@ -239,7 +239,7 @@ type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
-func TestReadErrorIsNotCorruption(t *testing.T) {
+func TestReadErrorIsNotReportedAsCorruption(t *testing.T) {
 	t.Parallel()
 	sh := openStore(t, testConfig(vfs.NewMem())).Shard(1)
 	broken := errors.New("connection lost")
@@ -261,7 +261,7 @@ func (w *signalWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func TestStopEndsSnapshots(t *testing.T) {
+func TestClosingTheStopChannelEndsSnapshotTransfers(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(vfs.NewMem())
 	cfg.SnapshotBytesPerSecond = 1 // after the 16-byte header, the first frame must wait 16 seconds
@@ -282,7 +282,7 @@ func TestStopEndsSnapshots(t *testing.T) {
 	require.Equal(t, before, hashOf(t, sh))
 }
 
-func TestStoreClosesForgottenSnapshots(t *testing.T) {
+func TestClosingTheStoreClosesItsOpenSnapshots(t *testing.T) {
 	t.Parallel()
 	s, err := Open(testConfig(vfs.NewMem()))
 	require.NoError(t, err)

@@ -167,7 +167,7 @@ func (v spanVersion) check(t *testing.T, rng *rand.Rand, it mvcc.VersionIterator
 
 // Scans skip spans, which are key ranges known to have no live rows. Scans must still return the same rows as a reference model,
 // whether the spans were found by batches, by old views or by concurrent background scans.
-func TestSpansMatchModel(t *testing.T) {
+func TestScansThatSkipEmptyKeyRangesMatchTheModel(t *testing.T) {
 	t.Parallel()
 	for seed := range 8 {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -215,7 +215,7 @@ func TestSpansMatchModel(t *testing.T) {
 
 // Each commit deletes the only live row and creates another. Every view must find exactly one row, even if the view is opened during
 // a commit.
-func TestViewsOverlappingCommitsMissNoRows(t *testing.T) {
+func TestViewsOpenedDuringACommitMissNoRows(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
 	s.runSteps = 1

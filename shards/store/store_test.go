@@ -51,7 +51,7 @@ func putVersion(tb testing.TB, b *Batch, key string, rev mvcc.Revision, value st
 	require.NoError(tb, b.Namespace(1).PutVersion([]byte(key), rev, []byte(value)))
 }
 
-// setApplied records the number of the last batch within the batch itself, as the state machine does (R1).
+// setApplied records the number of the last batch within the batch itself, as the state machine does (invariant R1).
 func setApplied(tb testing.TB, b *Batch, index int) {
 	tb.Helper()
 	require.NoError(tb, b.SetRow(machine.TableState, 0, []byte("applied"), fmt.Appendf(nil, "%d", index)))

@@ -34,7 +34,7 @@ func TestThrottleLimitsTheCombinedRate(t *testing.T) {
 	})
 }
 
-func TestThrottleStops(t *testing.T) {
+func TestThrottleWaitEndsWhenTheStopChannelIsClosed(t *testing.T) {
 	t.Parallel()
 	stop := make(chan struct{})
 	close(stop)

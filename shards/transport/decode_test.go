@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// panicked is the text by which tests recognize an error that came from a recovered runtime panic, such as an index out of range.
+// panicked is a constant with the text that identifies an error from a recovered runtime panic, such as an index out of range.
 const panicked = "runtime error"
 
 // A frame's buffer is reused for the next frame, so decoded messages must not share its memory. This test verifies that
@@ -38,7 +38,7 @@ func TestDecodedMessagesDoNotAliasTheBuffer(t *testing.T) {
 }
 
 // A batch with too many messages or entries is rejected. Empty messages take only a few bytes to send, but much memory to decode.
-func TestCountsAreBounded(t *testing.T) {
+func TestBatchWithTooManyMessagesOrEntriesIsRejected(t *testing.T) {
 	t.Parallel()
 	field := func(tag byte, inner []byte) []byte {
 		if len(inner) > 127 {
@@ -64,7 +64,7 @@ func TestCountsAreBounded(t *testing.T) {
 }
 
 // A panic in dragonboat's decoders becomes an error.
-func TestPanicsAreErrors(t *testing.T) {
+func TestDecoderPanicsBecomeErrors(t *testing.T) {
 	t.Parallel()
 	decode := func() (err error) {
 		defer recovered(&err)

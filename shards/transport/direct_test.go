@@ -25,7 +25,7 @@ func tcpPair(t *testing.T) (dialed net.Conn, accepted *net.TCPConn) {
 	return dialed, accepted
 }
 
-func TestDirectConnResumesPartialWrites(t *testing.T) {
+func TestDirectConnectionResumesPartialWrites(t *testing.T) {
 	t.Parallel()
 	in, out := tcpPair(t)
 	require.NoError(t, out.SetWriteBuffer(4<<10))
@@ -43,7 +43,7 @@ func TestDirectConnResumesPartialWrites(t *testing.T) {
 	require.Equal(t, sent, received)
 }
 
-func TestDirectConnReturnsNetworkErrors(t *testing.T) {
+func TestDirectConnectionReturnsNetworkErrors(t *testing.T) {
 	t.Parallel()
 	dialed, peer := tcpPair(t)
 	conn, b := direct(dialed), make([]byte, 1)

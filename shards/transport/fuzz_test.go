@@ -42,8 +42,8 @@ func FuzzAnswer(f *testing.F) {
 	})
 }
 
-// FuzzFrames checks that each parsed frame encodes to the same bytes, and that a header which announces a large payload causes no
-// large allocation unless the payload arrives.
+// FuzzFrames checks that each parsed frame encodes to the same bytes. It also checks that a large payload size in a header causes no
+// large allocation unless the payload really arrives.
 func FuzzFrames(f *testing.F) {
 	f.Add(append(frameOf([]byte("one")), frameOf([]byte("two"))...))
 	f.Add(frameOf(make([]byte, 100))[:50])

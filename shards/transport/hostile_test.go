@@ -20,7 +20,7 @@ func rawTo(t *testing.T, n *testNode) net.Conn {
 	return conn
 }
 
-// introduced opens a connection to a node and completes the handshake.
+// introduced is a helper that opens a connection to a node and completes the handshake.
 func introduced(t *testing.T, n *testNode, k kind) net.Conn {
 	t.Helper()
 	conn := rawTo(t, n)
@@ -47,7 +47,7 @@ func requireEnded(t *testing.T, conn net.Conn) []byte {
 	return said
 }
 
-func TestGarbageInsteadOfAHello(t *testing.T) {
+func TestMalformedHandshakeIsRejected(t *testing.T) {
 	t.Parallel()
 	good := hello{kind: kindMessages, cluster: "c", from: "a", to: "b"}.encode()
 	damaged := func(at int, b byte) []byte {
@@ -85,7 +85,7 @@ func TestGarbageInsteadOfAHello(t *testing.T) {
 }
 
 // A handshake with an unknown connection kind or protocol version is rejected with an explanation.
-func TestUnknownHellosAreAnswered(t *testing.T) {
+func TestUnsupportedHandshakesAreRejectedWithAnExplanation(t *testing.T) {
 	t.Parallel()
 	b := startNode(t, newDirectory(), "b", nil)
 	good := hello{kind: 7, cluster: "c", from: "a", to: "b"}.encode()

@@ -7,7 +7,7 @@ import (
 )
 
 // After a node restarts, the sender still has its old connection. The first message after the restart must not be lost.
-func TestMessagesReachANodeThatStartedAgain(t *testing.T) {
+func TestMessagesReachARestartedNode(t *testing.T) {
 	t.Parallel()
 	for name, setup := range ways(t) {
 		t.Run(name, func(t *testing.T) {

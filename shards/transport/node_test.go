@@ -51,7 +51,7 @@ type testNode struct {
 	log     *testLog
 	batches chan pb.MessageBatch
 	chunks  chan pb.Chunk
-	// refuse, if set, selects the chunks to reject.
+	// refuse is an optional function that selects the snapshot chunks to reject.
 	refuse func(pb.Chunk) bool
 }
 
@@ -92,7 +92,7 @@ func (n *testNode) onChunk(c pb.Chunk) bool {
 	return true
 }
 
-// to opens a message connection to another node.
+// to is a method that opens a message connection to another node.
 func (n *testNode) to(id string) raftio.IConnection {
 	n.t.Helper()
 	conn, err := n.GetConnection(n.t.Context(), id)
@@ -110,7 +110,7 @@ func (n *testNode) snapshotTo(id string) raftio.ISnapshotConnection {
 	return conn
 }
 
-// refused tries to connect to another node, and requires the attempt to fail.
+// refused is a helper that tries to connect to another node, and requires the attempt to fail.
 func (n *testNode) refused(id string) *ConnectError {
 	n.t.Helper()
 	conn, err := n.GetConnection(n.t.Context(), id)
@@ -144,7 +144,7 @@ func (n *testNode) metric(name string, labels ...string) int {
 	return 0
 }
 
-// eventually waits until a metric has the given value.
+// eventually is a helper that waits until a metric has the given value.
 func (n *testNode) eventually(name string, value int, labels ...string) {
 	n.t.Helper()
 	require.Eventually(n.t, func() bool { return n.metric(name, labels...) == value },
@@ -197,7 +197,7 @@ func batch(number uint64, command []byte) pb.MessageBatch {
 	}
 }
 
-// chunk returns one chunk of a snapshot that has count chunks.
+// chunk returns one chunk of a snapshot that has the given number of chunks.
 func chunk(id, count uint64, data []byte) pb.Chunk {
 	return pb.Chunk{
 		ShardID: 3, ReplicaID: 2, From: 1, ChunkId: id, ChunkCount: count, ChunkSize: uint64(len(data)),

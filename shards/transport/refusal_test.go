@@ -86,7 +86,7 @@ func TestMisconfiguredConnectionsAreRejected(t *testing.T) {
 }
 
 // A TLS port for another protocol is not mistaken for a Raft port.
-func TestOtherPortOfANodeIsRefused(t *testing.T) {
+func TestConnectionToANonRaftPortIsRejected(t *testing.T) {
 	t.Parallel()
 	ca, dir := newAuthority(t), newDirectory()
 	own := ca.issue(nil)
@@ -106,7 +106,7 @@ func TestOtherPortOfANodeIsRefused(t *testing.T) {
 	require.ErrorContains(t, a.refused("b"), "no application protocol")
 }
 
-func TestOlderTLSIsRefused(t *testing.T) {
+func TestOlderTLSVersionIsRejected(t *testing.T) {
 	t.Parallel()
 	ca := newAuthority(t)
 	b := startNode(t, newDirectory(), "b", func(cfg *Config) {
@@ -132,7 +132,7 @@ func TestOlderTLSIsRefused(t *testing.T) {
 	b.eventually("refused_handshakes_total", 2, string(reasonTLS))
 }
 
-func TestStrictConfigsDoNotModifyTheOriginal(t *testing.T) {
+func TestHardeningATLSConfigDoesNotModifyTheOriginal(t *testing.T) {
 	t.Parallel()
 	require.Nil(t, strictServer(nil))
 	require.Nil(t, strictClient(nil))
@@ -151,7 +151,7 @@ func TestStrictConfigsDoNotModifyTheOriginal(t *testing.T) {
 	require.True(t, called)
 }
 
-// dragonboat retries a failed connection continuously, but the same failure is logged only once per complaintPause.
+// dragonboat retries a failed connection continuously, but the same failure is logged only once per complaintPause interval.
 func TestRepeatedFailuresAreLoggedOncePerInterval(t *testing.T) {
 	t.Parallel()
 	c := complaints{loggedAt: make(map[complaint]time.Time)}

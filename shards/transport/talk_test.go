@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// ways returns node setups with and without TLS.
+// ways is a helper that returns node setups with and without TLS.
 func ways(t *testing.T) map[string]func(*Config) {
 	t.Helper()
 	a := newAuthority(t)
@@ -119,9 +119,9 @@ func TestConnectionsUseTheConfiguredSourceAddress(t *testing.T) {
 	require.Equal(t, "127.0.0.2", receive(t, from))
 }
 
-// A send that is blocked because the receiving node is not reading must end when the context that was passed to GetConnection is
-// canceled. Closing the transports must then leave no goroutines behind.
-func TestStopWhileSending(t *testing.T) {
+// A send blocks if the receiving node is not reading. Canceling the context that was passed to GetConnection must end that send. Closing
+// the transports must then leave no goroutines behind.
+func TestCancellationEndsABlockedSend(t *testing.T) {
 	t.Parallel()
 	for name, setup := range ways(t) {
 		t.Run(name, func(t *testing.T) {
@@ -169,7 +169,7 @@ func TestStopWhileSending(t *testing.T) {
 	}
 }
 
-func TestWrongSetupsDoNotStart(t *testing.T) {
+func TestTransportWithAnInvalidConfigDoesNotStart(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*Config){
 		"one side of TLS": func(cfg *Config) { cfg.ServerTLS = &tls.Config{} },

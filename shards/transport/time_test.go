@@ -49,7 +49,7 @@ func (p *pipes) dial() net.Conn {
 	return near
 }
 
-// inBubble starts a node "b" that listens on pipes, for use in a synctest bubble.
+// inBubble starts a node "b" that uses the in-memory listener (the pipes type), for use in a synctest bubble.
 func inBubble(t *testing.T, change func(*testNode, *Config)) (*testNode, *pipes) {
 	t.Helper()
 	port := newPipes()
@@ -64,7 +64,7 @@ func inBubble(t *testing.T, change func(*testNode, *Config)) (*testNode, *pipes)
 	return n, port
 }
 
-// lasted returns how long it takes until the peer closes a connection.
+// lasted is a helper that returns how long it takes until the peer closes a connection.
 func lasted(t *testing.T, conn net.Conn) time.Duration {
 	t.Helper()
 	begun := time.Now()
@@ -73,8 +73,8 @@ func lasted(t *testing.T, conn net.Conn) time.Duration {
 	return time.Since(begun)
 }
 
-// A peer that sends no hello, or only part of one, is disconnected after handshakeTimeout (X1).
-func TestHandshakesTakeBoundedTime(t *testing.T) {
+// A peer that sends no handshake message, or only part of one, is disconnected after handshakeTimeout (invariant X1).
+func TestIncompleteHandshakeTimesOut(t *testing.T) {
 	t.Parallel()
 	good := hello{kind: kindMessages, cluster: "c", from: "a", to: "b"}.encode()
 	ca := newAuthority(t)
@@ -155,8 +155,8 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 	})
 }
 
-// A send to a node that is not reading fails after a timeout (X4).
-func TestSendingTakesBoundedTime(t *testing.T) {
+// A send to a node that is not reading fails after a timeout (invariant X4).
+func TestSendToAStalledNodeTimesOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
@@ -176,7 +176,7 @@ func TestSendingTakesBoundedTime(t *testing.T) {
 	})
 }
 
-// All snapshots of a node share one rate limit, and none of them stalls.
+// All snapshots that a node sends share one rate limit, and none of them stalls.
 func TestSnapshotsShareARateLimit(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {

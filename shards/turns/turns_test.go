@@ -18,14 +18,14 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// reading wraps the concurrency limiter Turns. It runs simulated long reads of one second each, and records the order in which they
-// start.
+// reading is a test wrapper for the Turns type, which is the concurrency limiter for long reads. It runs simulated long reads of one
+// second each, and records the order in which they start.
 type reading struct {
 	*Turns
 	started []string
 }
 
-// begin runs a long read, which records its name when it gets a slot.
+// begin runs a simulated long read. The read records its name when it gets a concurrency slot.
 func (r *reading) begin(ctx context.Context, tenant tenancy.TenantID, name string, result chan<- error) {
 	_, err := r.AtLength(ctx, tenant, 2, func(interrupted func() error) (proto.Message, error) {
 		r.mu.Lock()
@@ -39,7 +39,7 @@ func (r *reading) begin(ctx context.Context, tenant tenancy.TenantID, name strin
 	}
 }
 
-// names returns the names of the reads that got a slot, in order.
+// names returns the names of the reads that got a concurrency slot, in order.
 func (r *reading) names() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -56,7 +56,7 @@ func (r *reading) requireEmpty(t *testing.T) {
 	require.Zero(t, r.ready.Len())
 }
 
-func TestTenantsGetSlotsRoundRobin(t *testing.T) {
+func TestTenantsGetConcurrencySlotsRoundRobin(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := &reading{Turns: New(1)}
@@ -131,7 +131,7 @@ func TestVeryLongReadsDoNotBlockShorterReadsOfOtherTenants(t *testing.T) {
 	})
 }
 
-func TestTenantHoldsOneSlotAtATime(t *testing.T) {
+func TestTenantHoldsOneConcurrencySlotAtATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := &reading{Turns: New(3)}
@@ -149,7 +149,7 @@ func TestTenantHoldsOneSlotAtATime(t *testing.T) {
 	})
 }
 
-func TestReadNeedsASlotOnlyOnceItBecomesLong(t *testing.T) {
+func TestReadNeedsAConcurrencySlotOnlyOnceItBecomesLong(t *testing.T) {
 	t.Parallel()
 	r := New(1)
 	read := func(checks int) ReadFunc {
@@ -194,7 +194,7 @@ func TestReadNeedsASlotOnlyOnceItBecomesLong(t *testing.T) {
 	require.Empty(t, r.lines)
 }
 
-func TestCanceledReadLeavesTheQueue(t *testing.T) {
+func TestCanceledReadLeavesTheWaitQueue(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := &reading{Turns: New(1)}
@@ -204,7 +204,7 @@ func TestCanceledReadLeavesTheQueue(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer cancel()
 
-		// The second waiting read times out at the exact moment when it gets the slot.
+		// The second waiting read times out at the exact moment when it gets the concurrency slot.
 		exact, cancelExact := context.WithTimeout(t.Context(), time.Second)
 		defer cancelExact()
 		go r.begin(ctx, "b", "b0", ended)
@@ -247,7 +247,7 @@ func TestWaitQueuesAreBounded(t *testing.T) {
 
 // Even if many tenants have filled their wait queues, a new tenant can still queue a read. Once those tenants' reads have left
 // the queues, a single tenant can use the full queue length again.
-func TestFullQueuesDoNotLockOutNewTenants(t *testing.T) {
+func TestFullWaitQueuesDoNotLockOutNewTenants(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		r := New(1)
@@ -287,7 +287,7 @@ func TestFullQueuesDoNotLockOutNewTenants(t *testing.T) {
 
 // This test starts, finishes and cancels reads at random. Running reads must never exceed the limit, and each tenant runs one read
 // at a time, in FIFO order. No slot may stay free while a read could use it, and idle tenants must use no memory.
-func TestTurnsProperties(t *testing.T) {
+func TestConcurrencyLimiterProperties(t *testing.T) {
 	t.Parallel()
 	type waits struct {
 		line *tenantQueue
@@ -322,7 +322,8 @@ func TestTurnsProperties(t *testing.T) {
 		t.Repeat(map[string]func(*rapid.T){
 			"take": func(t *rapid.T) {
 				tenant := rapid.SampledFrom([]tenancy.TenantID{"a", "b", "c", "d"}).Draw(t, "tenant")
-				// Take calls Try and then join, and a slot can become free in between. Simulate that by sometimes calling only join.
+				// The Take method first calls Try, and then joins the wait queue. A concurrency slot can become free between those two
+				// steps. Simulate that by sometimes skipping the call to Try.
 				if rapid.Bool().Draw(t, "try") && r.Try(tenant) {
 					require.Empty(t, lines[tenant])
 

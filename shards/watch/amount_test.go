@@ -10,7 +10,7 @@ import (
 )
 
 // Each tenant's limit on buffered events shrinks as the node's total grows, so a tenant that arrives later can still buffer events.
-func TestTenantsShareNodeCapacity(t *testing.T) {
+func TestTenantsShareTheNodesEventBufferCapacity(t *testing.T) {
 	t.Parallel()
 	const most = 64 << 20
 	for _, tenants := range []int{1, 4, 16, 100} {
@@ -43,7 +43,7 @@ func TestTenantsShareNodeCapacity(t *testing.T) {
 	}
 }
 
-func TestLimitsWhenNodeCapacityIsExhausted(t *testing.T) {
+func TestTenantCanStillSendEventsWhenTheNodesBuffersAreFull(t *testing.T) {
 	t.Parallel()
 	accounts := new(Accounts)
 	accounts.waiting.Store(capacityTenants * 100)

@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-func TestContiguousFragmentsNeitherInterleaveNorStarveOtherWatches(t *testing.T) {
+func TestFragmentsOfARevisionAreDeliveredContiguously(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		cfg                        watch.Config

@@ -11,8 +11,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// revokedDuringCheck is a credential that is revoked immediately after a check has found it valid. The writes that follow the
-// revocation happen before that check returns, as they can when the stream's goroutine is descheduled.
+// revokedDuringCheck is a credential that is revoked immediately after a check has found it valid. Further writes then happen before that
+// check returns. In production, this can occur if the stream's goroutine is descheduled.
 type revokedDuringCheck struct {
 	writes  func()
 	revoked bool
@@ -32,7 +32,7 @@ func (r *revokedDuringCheck) stillValid(context.Context) error {
 
 const unauthenticated = `canceled "the credential is missing or not valid"`
 
-func TestEventsAfterARevocationAreNotDelivered(t *testing.T) {
+func TestEventsAfterACredentialIsRevokedAreNotDelivered(t *testing.T) {
 	t.Parallel()
 	for name, cfg := range map[string]watch.Config{"from the buffer": {}, "from history": {WatchBytesMax: 1}} {
 		t.Run(name, func(t *testing.T) {
@@ -57,7 +57,7 @@ func TestEventsAfterARevocationAreNotDelivered(t *testing.T) {
 	}
 }
 
-func TestRelayedEventsAfterARevocationAreNotDelivered(t *testing.T) {
+func TestRevokedCredentialReceivesNoLaterEventsFromOtherNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var credential revokedDuringCheck

@@ -55,7 +55,7 @@ func TestRevokedCredentialEndsTheWatches(t *testing.T) {
 	})
 }
 
-func TestClosingTheHubCancelsWatches(t *testing.T) {
+func TestClosingTheEventHubCancelsItsWatches(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{WatchBytesMax: 2000})
@@ -114,9 +114,9 @@ func TestEndedStreamReturnsItsError(t *testing.T) {
 	require.Zero(t, s.accounts.Watches())
 }
 
-// A watch can fail while Next loads previous values, for example because its namespace moves. The resume revision must then be that
-// of the first undelivered event.
-func TestWatchResumesAtEventsThatWereNotDelivered(t *testing.T) {
+// A watch can fail while the Next method loads previous values, for example because its namespace moves to another shard. The resume
+// revision must then be that of the first undelivered event.
+func TestWatchResumesAtTheFirstUndeliveredEvent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{})
@@ -138,7 +138,7 @@ func TestWatchResumesAtEventsThatWereNotDelivered(t *testing.T) {
 	})
 }
 
-func TestReplicaWithoutALeaderRejectsWatchesThatRequireOne(t *testing.T) {
+func TestLeaderlessReplicaRejectsWatchesThatRequireALeader(t *testing.T) {
 	t.Parallel()
 	noLeader := errors.New("no leader")
 	s := newShard(t, watch.Config{CheckLeader: func() error { return noLeader }})
@@ -149,7 +149,7 @@ func TestReplicaWithoutALeaderRejectsWatchesThatRequireOne(t *testing.T) {
 
 // EndAll must also cancel watches that are still reading history. On a partitioned replica, such a watch would otherwise catch up
 // and then silently miss all later changes.
-func TestEndAllEndsLaggingWatches(t *testing.T) {
+func TestEndingAllWatchesAlsoEndsLaggingWatches(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{})

@@ -34,10 +34,10 @@ type shard struct {
 	state mvcc.State
 	fail  error // if set, reads return this error
 	reads int
-	// remembers simulates the store's version cache. It reports whether looking up a key's previous version is a cache hit. If it is
-	// nil, every lookup misses.
+	// remembers is a function that simulates the store's version cache. It reports whether looking up a key's previous version is a cache
+	// hit. If it is nil, every lookup misses.
 	remembers func() bool
-	// afterRead is called once after the next read, without the lock.
+	// afterRead is a hook that is called once after the next read, while the lock is not held.
 	afterRead func()
 }
 
@@ -83,7 +83,7 @@ func (b *batch) Namespace(tenancy.NamespaceID) mvcc.Writer {
 	return remembering{b.s.store, b.s.remembers}
 }
 
-// remembering wraps a store to simulate a cache of the newest versions.
+// remembering is a type that wraps a store to simulate a cache of the newest versions.
 type remembering struct {
 	*mvcctest.Store
 	remembers func() bool
@@ -179,7 +179,7 @@ func (s *shard) writeUnseen(commands ...func(w mvcc.Writer, st *mvcc.State) erro
 	}
 }
 
-// client is a stream that watches the test namespace.
+// client wraps a watch stream on the test namespace.
 type client struct {
 	*watch.Stream
 	t *testing.T
@@ -220,7 +220,7 @@ func (c *client) next() []string {
 	return lines
 }
 
-// nothing asserts that the stream has no pending responses. The caller must first wait for all goroutines to be idle.
+// nothing is a helper that asserts that the stream has no pending responses. The caller must first wait for all goroutines to be idle.
 func (c *client) nothing() {
 	c.t.Helper()
 	ctx, cancel := context.WithCancel(c.t.Context())

@@ -14,9 +14,9 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-// A Raft snapshot may replace the replica's state after a new watch has read the namespace's revision, but before the watch goes
-// live. The watch must still deliver the changes that arrived in the snapshot.
-func TestAWatchThatBeginsWhileTheStateIsReplaced(t *testing.T) {
+// A Raft snapshot may replace the replica's state after a new watch has read the namespace's revision, but before the watch subscribes to
+// live events. The watch must still deliver the changes that arrived in the snapshot.
+func TestWatchThatStartsDuringASnapshotRestoreMissesNoChanges(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{})
@@ -39,7 +39,7 @@ func TestAWatchThatBeginsWhileTheStateIsReplaced(t *testing.T) {
 
 // A namespace caches its recent events only while a watch is lagging. When caching stops and later restarts, watches must not miss
 // the events that were written in between.
-func TestRecentEventsHaveNoGapsWhenAWatchLagsAgain(t *testing.T) {
+func TestWatchThatLagsASecondTimeMissesNoEvents(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{WatchBytesMax: 1000})
@@ -98,7 +98,7 @@ func TestRecentEventsHaveNoGapsWhenAWatchLagsAgain(t *testing.T) {
 
 // If previous values make a response too large, the stream holds back some of its events for a later response. A progress
 // notification must not cover those events until they have been delivered.
-func TestProgressWaitsForHeldBackEvents(t *testing.T) {
+func TestProgressNotificationWaitsForUndeliveredEvents(t *testing.T) {
 	t.Parallel()
 	large := strings.Repeat("x", 44<<10)
 	for _, test := range []struct {
@@ -212,9 +212,9 @@ func TestWatchOnUnchangedKeysSurvivesCompaction(t *testing.T) {
 	}
 }
 
-// When an idle watch ends, its resume revision must follow the namespace's latest published revision. The revision of the watch's
-// own last event might already have been compacted.
-func TestIdleWatchResumesFromFeedRevision(t *testing.T) {
+// When an idle watch ends, its resume revision must come after the latest revision that the namespace has published to watches. The
+// revision of the watch's own last event would not work, because it might already have been compacted.
+func TestIdleWatchResumesAfterTheLatestPublishedRevision(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{})
@@ -233,9 +233,10 @@ func TestIdleWatchResumesFromFeedRevision(t *testing.T) {
 	})
 }
 
-// A watch that is catching up starts to buffer live events, and reads its last page of history. Large previous values let it deliver
-// only part of that page, and its buffer overflows while it loads them. The rest of the page must still be delivered.
-func TestOverflowDuringTheLastHistoryPageLosesNoEvent(t *testing.T) {
+// A watch that is catching up starts to buffer live events, and reads its last page of history. Because the previous values are large,
+// the watch can deliver only part of that page. Its buffer then overflows while it loads those values. The rest of the page must still be
+// delivered.
+func TestBufferOverflowWhileAWatchCatchesUpLosesNoEvent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, large := newShard(t, watch.Config{WatchBytesMax: 10 << 10}), strings.Repeat("x", 100<<10)
@@ -271,7 +272,7 @@ func TestOverflowDuringTheLastHistoryPageLosesNoEvent(t *testing.T) {
 	})
 }
 
-func TestAResumedKeyWatchReadsOnlyItsKey(t *testing.T) {
+func TestResumedSingleKeyWatchReadsOnlyTheHistoryOfItsKey(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{})

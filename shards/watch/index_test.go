@@ -20,7 +20,7 @@ func indexed(start, end string) *watcher {
 }
 
 // The index finds the same watches as a linear scan.
-func TestIndexFindsWhatAScanFinds(t *testing.T) {
+func TestWatchIndexMatchesALinearScan(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		var x index
@@ -66,7 +66,7 @@ func TestIndexFindsWhatAScanFinds(t *testing.T) {
 }
 
 // The cost of a lookup is proportional to the depth of the tree, plus a few steps per match.
-func TestIndexLooksAtFewOfManyWatches(t *testing.T) {
+func TestIndexLookupVisitsOnlyASmallFractionOfTheWatches(t *testing.T) {
 	t.Parallel()
 	const watches = 10_000
 	depth := bits.Len(watches)
@@ -94,7 +94,7 @@ func TestIndexLooksAtFewOfManyWatches(t *testing.T) {
 }
 
 // Watches of the same key range share one node of the interval tree.
-func TestIndexSharesEqualRanges(t *testing.T) {
+func TestWatchesOfEqualRangesShareAnIndexNode(t *testing.T) {
 	t.Parallel()
 	var x index
 	for range 1000 {

@@ -58,7 +58,7 @@ func TestIdleWatchesTakeLittleMemory(t *testing.T) {
 	require.Less(t, heapBytes(), before+watches*50, "closing the streams frees the memory of their watches")
 }
 
-// The buffers of a client that reads nothing stay within the limit, however much is written.
+// The buffers of a client that reads nothing stay within the limit, regardless of the amount of data written.
 func TestStalledClientStaysWithinBufferLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -91,8 +91,8 @@ func TestStalledClientStaysWithinBufferLimit(t *testing.T) {
 	})
 }
 
-// BenchmarkPublish measures the cost of a put for the apply goroutine and the feed workers: with no watches, with one matching
-// watch, and with thousands of watches that do not match.
+// BenchmarkPublish measures the cost of a put for the apply goroutine and for the workers that distribute events. It runs with no
+// watches, with one matching watch, and with thousands of watches that do not match.
 func BenchmarkPublish(b *testing.B) {
 	for _, test := range []struct {
 		name    string
@@ -140,7 +140,7 @@ func BenchmarkPublish(b *testing.B) {
 	}
 }
 
-// BenchmarkFanOut measures the delivery of one put to a thousand watches on ten streams, until Next returns the events.
+// BenchmarkFanOut measures the delivery of one put to a thousand watches on ten streams, until the Next method returns the events.
 func BenchmarkFanOut(b *testing.B) {
 	const watches, streams = 1000, 10
 	s := newShard(b, watch.Config{})

@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-func TestProgress(t *testing.T) {
+func TestProgressNotifications(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{WatchBytesMax: 2000})
@@ -49,15 +49,16 @@ func TestProgress(t *testing.T) {
 	})
 }
 
-// A watch that reads history can deliver a revision that is stored but not yet published to live watches. Once the stream has
-// reported that revision as its progress, it must not report an earlier revision, even after that watch has ended. It reports 0,
-// which means no revision, until the revision is published.
-func TestProgressDoesNotRegressAfterAWatchEnds(t *testing.T) {
+// A watch that reads history can deliver a revision that is stored but not yet published to live watches. Once a progress notification
+// has reported that revision, the stream must not report an earlier one, even after that watch has ended. Until the revision is
+// published, notifications carry revision 0, which means no revision.
+func TestProgressRevisionDoesNotDecreaseAfterAWatchEnds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{})
 		s.put("a", "1")
-		// This client subscribes to the namespace at revision 2, which stays the latest published revision.
+		// This client subscribes to the namespace at revision 2. The next write is stored but not yet published, so live watches stay at
+		// revision 2.
 		other := newClient(t, s, watch.StreamConfig{})
 		other.create(keySpec("z"))
 		other.next()
@@ -84,7 +85,7 @@ func TestProgressDoesNotRegressAfterAWatchEnds(t *testing.T) {
 	})
 }
 
-func TestProgressOfAStreamWithoutWatches(t *testing.T) {
+func TestProgressNotificationHasNoRevisionIfTheStreamHasNoWatches(t *testing.T) {
 	t.Parallel()
 	s := newShard(t, watch.Config{})
 	c := newClient(t, s, watch.StreamConfig{})
@@ -92,7 +93,7 @@ func TestProgressOfAStreamWithoutWatches(t *testing.T) {
 	require.Equal(t, []string{"all: progress @0"}, c.next())
 }
 
-func TestProgressAllSkipsEndedWatches(t *testing.T) {
+func TestStreamWideProgressNotificationDoesNotWaitForEndedWatches(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{})
@@ -111,7 +112,7 @@ func TestProgressAllSkipsEndedWatches(t *testing.T) {
 }
 
 // A watch that resumes on a lagging replica gets no progress notification below the revision that the client has already seen.
-func TestProgressDoesNotRegressOnALaggingReplica(t *testing.T) {
+func TestProgressRevisionDoesNotDecreaseOnALaggingReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{})
@@ -152,7 +153,7 @@ func TestPeriodicProgressNotifications(t *testing.T) {
 		require.Equal(t, []string{"1: progress @2"}, c.next())
 		require.InDelta(t, 10, time.Since(began).Seconds(), 1)
 
-		// A watch that delivered an event during the interval skips its periodic notification.
+		// A watch that delivered an event during the interval skips its periodic progress notification.
 		s.put("a", "3")
 		synctest.Wait()
 		require.Len(t, c.next(), 2)

@@ -20,10 +20,10 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-// TestRandomWatchesSeeExactlyWhatHappened randomly writes, compacts, and drops events before they are published. Meanwhile,
-// streams with small buffers create and cancel watches, and read at varying speeds. The test then compares each watch's events
-// with the writes.
-func TestRandomWatchesSeeExactlyWhatHappened(t *testing.T) {
+// TestRandomWatchesReceiveExactlyTheWrittenEvents randomly writes, compacts, and drops events before they are published. Meanwhile,
+// streams with small buffers create and cancel watches, and read at varying speeds. The test then compares each watch's events with the
+// writes.
+func TestRandomWatchesReceiveExactlyTheWrittenEvents(t *testing.T) {
 	t.Parallel()
 	first, runs := rand.Uint64(), 40
 	if text := os.Getenv("FLOTILLA_SEED"); text != "" {
@@ -88,7 +88,7 @@ func runRandom(t *testing.T, seed uint64) {
 	s.hub.Close(nil)
 }
 
-// happened is the test's record of one written event.
+// happened is a type that holds the test's record of one written event.
 type happened struct {
 	revision    mvcc.Revision
 	key, value  string
@@ -104,8 +104,8 @@ type randomWriter struct {
 	live    map[string]string
 }
 
-// write performs one random step. It compacts, or applies a batch of a few commands. The batch is usually published normally,
-// but sometimes without its events, or as a snapshot restore.
+// write performs one random step: it either compacts, or applies a batch of a few commands. The batch is usually published to the watches
+// as normal. Sometimes it is published without its events, or as a snapshot restore.
 func (w *randomWriter) write() {
 	s := w.s
 	if w.random.IntN(30) == 0 {
@@ -162,7 +162,7 @@ func (w *randomWriter) command() func(mvcc.Writer, *mvcc.State) error {
 	}
 }
 
-// note reads a revision's events from the store, and appends them to the expected history.
+// note is a method that reads a revision's events from the store, and appends them to the expected history.
 func (w *randomWriter) note(r mvcc.Reader, revision mvcc.Revision) error {
 	if w.live == nil {
 		w.live = map[string]string{}
@@ -209,7 +209,7 @@ type seenWatch struct {
 	compact  mvcc.Revision // the compact revision, if compaction canceled the watch
 	resume   mvcc.Revision // the resume revision in that cancellation
 
-	// compactedAt has, for each event, the compact revision just after it was received. It is set only if spec.PrevKV is.
+	// compactedAt holds, for each event, the compact revision just after the event was received. It is filled only if spec.PrevKV is set.
 	compactedAt []mvcc.Revision
 }
 
@@ -373,8 +373,8 @@ func (r *randomReader) noteCompaction(w *seenWatch) {
 	}
 }
 
-// drain reads all remaining responses, by requesting stream-wide progress until it reaches the newest revision. It first cancels
-// the watches that start at a future revision, because the notification would otherwise have no revision.
+// drain reads all remaining responses. It requests stream-wide progress notifications until one reports the newest revision. It first
+// cancels the watches that start at a future revision, because the notification would otherwise have no revision.
 func (r *randomReader) drain() {
 	r.s.mu.Lock()
 	last := r.s.state.Revision
@@ -396,8 +396,8 @@ func (r *randomReader) drain() {
 	}
 }
 
-// saw reports whether every watch has received all events up to a revision. One stream-wide notification is not enough, because
-// it may have been sent before the newest watches started.
+// saw is a method that reports whether every watch has received all events up to a revision. One stream-wide progress notification does
+// not prove that, because it may have been sent before the newest watches started.
 func (r *randomReader) saw(revision mvcc.Revision) bool {
 	for _, w := range r.watches {
 		if w.upTo < revision {

@@ -35,8 +35,9 @@ func eventsOf(id int64, events ...*watch.Event) watch.Answer {
 	return watch.Answer{WatchID: id, Revision: events[len(events)-1].Revision, Events: events}
 }
 
-// Local and relayed watches share the stream's ID space and response order, and both end with the stream.
-func TestRelayedWatchesBelongToTheStream(t *testing.T) {
+// A stream can have local watches and remote watches, which run on another node. Both kinds share the stream's ID space and response
+// order, and both end with the stream.
+func TestLocalAndRemoteWatchesShareOneStream(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{})
@@ -82,8 +83,9 @@ func TestExplicitWatchIDMayBeZero(t *testing.T) {
 	require.Zero(t, id)
 }
 
-// Taken blocks until the client has read the responses, so a relay is at most one message ahead of its client.
-func TestRelayWaitsUntilItsResponsesAreRead(t *testing.T) {
+// A relay forwards watch responses from another node. Its Taken method blocks until the client has read the responses, so the relay is at
+// most one message ahead of its client.
+func TestForwardingFromAnotherNodeWaitsUntilTheClientReads(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newClient(t, newShard(t, watch.Config{}), watch.StreamConfig{})
@@ -100,9 +102,9 @@ func TestRelayWaitsUntilItsResponsesAreRead(t *testing.T) {
 	})
 }
 
-// Responses that are relayed from another node count toward the tenant's limit on unsent bytes. Ready blocks while the tenant is
-// over that limit.
-func TestRelayedResponsesCountAsInFlight(t *testing.T) {
+// Responses that are forwarded from another node count toward the tenant's limit on unsent bytes. The Ready method blocks while the
+// tenant is over that limit.
+func TestResponsesFromAnotherNodeCountTowardTheUnsentBytesLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		accounts := &watch.Accounts{}
@@ -127,7 +129,7 @@ func TestRelayedResponsesCountAsInFlight(t *testing.T) {
 	})
 }
 
-func TestRelaysCountTowardTheTenantStreamLimit(t *testing.T) {
+func TestStreamsWithRemoteWatchesCountTowardTheTenantsStreamLimit(t *testing.T) {
 	t.Parallel()
 	accounts := &watch.Accounts{}
 	one, two := watch.NewStream(watch.StreamConfig{}), watch.NewStream(watch.StreamConfig{})
@@ -145,9 +147,9 @@ func TestRelaysCountTowardTheTenantStreamLimit(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// A stream-wide progress notification is sent once every source of the stream's watches, local or relayed, has reported its
-// revision. If there are several sources, the notification has no revision.
-func TestStreamWideProgressWaitsForRelays(t *testing.T) {
+// A stream's watches can be served by several sources: the local node and other nodes. A stream-wide progress notification is sent once
+// every source has reported its revision. If there are several sources, the notification has no revision.
+func TestStreamWideProgressNotificationWaitsForRemoteWatches(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{})
@@ -174,7 +176,7 @@ func TestStreamWideProgressWaitsForRelays(t *testing.T) {
 		r.Put([]watch.Answer{{All: true, Revision: 32}})
 		c.nothing() // no progress request is pending
 
-		// A relay that has lost its connection must not block the progress notification.
+		// A lost connection to a node that serves some of the watches must not block the progress notification.
 		c.ProgressAll()
 		synctest.Wait()
 		c.nothing()
@@ -195,8 +197,8 @@ func TestStreamWideProgressWaitsForRelays(t *testing.T) {
 	})
 }
 
-// After a watch moves to another relay, responses from the old relay are dropped.
-func TestRelayedWatchMoves(t *testing.T) {
+// A relay forwards watch responses from another node. After a watch moves to a new relay, responses from the old relay are dropped.
+func TestResponsesFromTheOldNodeAreDroppedAfterAWatchMoves(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newClient(t, newShard(t, watch.Config{}), watch.StreamConfig{})
@@ -245,7 +247,7 @@ func TestEventProtoRoundTrip(t *testing.T) {
 }
 
 // A failed watch's final response describes how to resume the watch elsewhere.
-func TestLostWatchReportsHowToResume(t *testing.T) {
+func TestFailedWatchReportsHowToResume(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{})
@@ -265,7 +267,7 @@ func TestLostWatchReportsHowToResume(t *testing.T) {
 	})
 }
 
-func TestWatchKeepsItsPositionBetweenNodes(t *testing.T) {
+func TestWatchKeepsItsResumeRevisionWhileMovingBetweenNodes(t *testing.T) {
 	t.Parallel()
 	s := newShard(t, watch.Config{})
 	c := newClient(t, s, watch.StreamConfig{})

@@ -18,7 +18,7 @@ import (
 // for live events and for events from history. Once the clients read again, every stream must receive all events.
 //
 //nolint:paralleltest // the test measures the heap of the whole process
-func TestUnreadStreamsStayWithinTheTenantsInFlightLimit(t *testing.T) {
+func TestStalledStreamsStayWithinTheTenantsLimitOnUnsentBytes(t *testing.T) {
 	const streams, events, valueBytes, bound = 300, 4, 128 << 10, 4 << 20
 	for _, test := range []struct {
 		name   string
@@ -93,7 +93,7 @@ func TestUnreadStreamsStayWithinTheTenantsInFlightLimit(t *testing.T) {
 }
 
 // The number of a tenant's watch streams on a node is limited. A stream counts only once it has created a watch.
-func TestStreamsAreBounded(t *testing.T) {
+func TestWatchStreamsPerTenantAreLimited(t *testing.T) {
 	t.Parallel()
 	s := newShard(t, watch.Config{})
 	owner := watch.Owner{Tenant: "t", Namespace: testNamespace, StreamsMax: 2}
@@ -115,9 +115,9 @@ func TestStreamsAreBounded(t *testing.T) {
 	require.NoError(t, three.Create(s.hub, owner, keySpec("a")))
 }
 
-// If the previous values of a deletion are too large for one response, the watch is not canceled. It gets every event, but some
-// events lack their previous value unless the watch accepts fragments.
-func TestLargeDeletionWithPreviousValues(t *testing.T) {
+// If the previous values of a deletion are too large for one response, the watch is not canceled and still gets every event. However,
+// some events lack their previous value, unless the watch accepts fragmented responses.
+func TestDeletionWithOversizedPreviousValuesDoesNotCancelTheWatch(t *testing.T) {
 	t.Parallel()
 	const keys, valueBytes = 20, 1 << 20
 	for _, test := range []struct {

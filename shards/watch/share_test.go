@@ -32,7 +32,7 @@ func eventsOf(rev mvcc.Revision, size int) []*Event {
 
 // When a tenant has too many events queued for distribution, further events are replaced by a gap marker, which makes its watches
 // read from history. Other tenants are not affected.
-func TestTenantsHaveTheirOwnQueues(t *testing.T) {
+func TestEachTenantHasItsOwnEventQueue(t *testing.T) {
 	t.Parallel()
 	feeds := tenantFeeds(t, Config{}, "a", "a", "a", "b")
 	for _, f := range feeds {
@@ -58,8 +58,8 @@ func TestTenantsHaveTheirOwnQueues(t *testing.T) {
 	require.Equal(t, parcelEvents, feeds[2].queue[0].kind, "there is room again")
 }
 
-// The recent events cached for one tenant's slow watches do not reduce other tenants' allowances.
-func TestTenantsHaveTheirOwnRecentEvents(t *testing.T) {
+// The recent events that are cached for one tenant's slow watches do not reduce the cache space of other tenants.
+func TestEachTenantHasItsOwnCacheOfRecentEvents(t *testing.T) {
 	t.Parallel()
 	const size = 1000
 	feeds := tenantFeeds(t, Config{RecentBytesMax: 2 * size, TenantRecentBytesMax: 3 * size}, "a", "a", "b")

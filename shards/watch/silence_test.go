@@ -13,7 +13,7 @@ import (
 
 // An idle stream sends progress notifications, because proxies close connections after 30 s of silence. The interval is jittered
 // so that streams do not all send at once.
-func TestIdleStreamSendsProgress(t *testing.T) {
+func TestIdleStreamSendsProgressNotifications(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{})
@@ -54,7 +54,7 @@ func TestIdleStreamSendsProgress(t *testing.T) {
 // An idle stream keeps its connection open by sending a progress notification for one of its watches. A watch that starts at a
 // future revision has no progress to report. The stream must therefore pick the one watch here that starts at the current
 // revision.
-func TestIdleStreamSendsProgressDespiteFutureWatches(t *testing.T) {
+func TestIdleStreamSendsProgressNotificationsDespiteFutureRevisionWatches(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{})
@@ -76,7 +76,7 @@ func TestIdleStreamSendsProgressDespiteFutureWatches(t *testing.T) {
 
 // etcd clients mistake unrequested progress notifications for events. Unless StreamConfig.Unasked is set, an idle stream must
 // therefore send notifications only for watches that have requested them.
-func TestIdleStreamSendsNoUnrequestedProgress(t *testing.T) {
+func TestIdleStreamSendsNoUnrequestedProgressNotifications(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{})

@@ -40,7 +40,7 @@ func TestLiveEvents(t *testing.T) {
 	})
 }
 
-func TestWhereAWatchBegins(t *testing.T) {
+func TestWatchStartsAtTheRequestedRevision(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name string
@@ -109,9 +109,9 @@ func TestPreviousValuesComeFromTheCache(t *testing.T) {
 	})
 }
 
-// One call of Next returns two responses for the same watch. The first response's previous value is cached, but the second's must be
-// read from the store. Both responses must include their previous value.
-func TestPreviousValuesAreReadForALaterResponse(t *testing.T) {
+// One call of the Next method returns two responses for the same watch. The first response's previous value is cached, but the second's
+// must be read from the store. Both responses must include their previous value.
+func TestUncachedPreviousValueIsReadAfterACachedOne(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, cached := newShard(t, watch.Config{}), true
@@ -138,7 +138,8 @@ func TestPreviousValuesAreReadForALaterResponse(t *testing.T) {
 	})
 }
 
-// If the first response of a watch exceeds the tenant's in-flight limit, reading previous values for the second is postponed.
+// If the first response of a watch exceeds the tenant's limit on unsent bytes, the stream postpones reading the previous values for the
+// second response.
 func TestPostponedReadOfPreviousValuesLosesNoEvents(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -170,9 +171,9 @@ func TestPostponedReadOfPreviousValuesLosesNoEvents(t *testing.T) {
 	})
 }
 
-// A response that exceeds the in-flight limit on its own must still be delivered, instead of waiting for capacity that it holds
-// itself.
-func TestLargeResponseGetsItsPreviousValue(t *testing.T) {
+// A response that by itself exceeds the limit on unsent bytes must still be delivered. It must not wait for capacity that only its own
+// delivery would free.
+func TestOversizedResponseIsDeliveredWithItsPreviousValue(t *testing.T) {
 	t.Parallel()
 	const valueBytes = 70 << 10
 	s := newShard(t, watch.Config{SendingBytesMax: valueBytes})
@@ -261,7 +262,7 @@ func TestWatchIDsAreAssignedAndValidated(t *testing.T) {
 	})
 }
 
-func TestLimitOfWatches(t *testing.T) {
+func TestWatchesPerTenantAreLimited(t *testing.T) {
 	t.Parallel()
 	s := newShard(t, watch.Config{})
 	c := newClient(t, s, watch.StreamConfig{})
@@ -335,7 +336,7 @@ func TestCompactionCancelsASlowWatch(t *testing.T) {
 		s.compact(20)
 		require.Equal(t, []string{"1: k=0/2 k=1/3 k=2/4 k=3/5 k=4/6 k=5/7 k=6/8 @8"}, c.next())
 		require.Equal(t, []string{`1: canceled "the revision is compacted; the compact revision is 20" resume=9 @8`}, c.next())
-		// Compaction does not cancel a watch that is up to date, however old its last event is.
+		// Compaction does not cancel a watch that is up to date, even if its last event is very old.
 		s.put("other", "51")
 		synctest.Wait()
 		require.Equal(t, []string{"2: other=51/52 @52"}, c.next())
@@ -360,7 +361,7 @@ func TestIdleWatchThatFallsBehindAfterACompactionIsNotCanceled(t *testing.T) {
 	})
 }
 
-func TestWatchesOfATenantShareItsBufferLimit(t *testing.T) {
+func TestWatchesOfATenantShareOneBufferLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{TenantBytesMax: 2000})
@@ -443,9 +444,9 @@ func TestEventsOfARevisionStayTogether(t *testing.T) {
 	}
 }
 
-// A namespace can start at a high revision, so that it does not reuse the revisions of a deleted namespace. A watch from revision 1
-// or 2 means "from the beginning", and must work. Any other revision below the first must belong to a deleted namespace, so that
-// watch gets a CompactedError.
+// A namespace can start at a high revision, so that it does not reuse the revisions of a deleted namespace. A watch from revision 1 or 2
+// means "from the beginning", and must work. Any other revision before the namespace's first revision must belong to a deleted namespace,
+// so a watch from there gets a CompactedError.
 func TestWatchOnANamespaceThatStartsAboveRevisionOne(t *testing.T) {
 	t.Parallel()
 	s := newShard(t, watch.Config{})
@@ -472,7 +473,7 @@ func TestWatchOnANamespaceThatStartsAboveRevisionOne(t *testing.T) {
 
 // If a client resumes a watch after a revision that the namespace has not reached, the namespace's data must have been rolled
 // back. The watch then gets a CompactedError, so that the client starts over.
-func TestResumeBeyondCurrentRevision(t *testing.T) {
+func TestResumingBeyondTheCurrentRevisionReturnsCompactedError(t *testing.T) {
 	t.Parallel()
 	confirmed := true
 	s := newShard(t, watch.Config{Confirmed: func() bool { return confirmed }})

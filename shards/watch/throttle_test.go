@@ -20,7 +20,7 @@ type randomThrottle struct{ random *rand.Rand }
 func (r randomThrottle) Try(int) bool                  { return r.random.IntN(2) == 0 }
 func (randomThrottle) Wait(context.Context, int) error { return nil }
 
-// sizeThrottle blocks responses of more than five bytes until the channel in its open field is closed.
+// sizeThrottle blocks responses of more than five bytes until its channel, named "open", is closed.
 type sizeThrottle struct {
 	open    chan struct{}
 	charged atomic.Int64
@@ -81,7 +81,7 @@ func TestThrottledWatchDelaysNoOtherWatch(t *testing.T) {
 	}
 }
 
-// debtThrottle makes every response wait, and blocks forever on a charge of more than 64 KiB.
+// debtThrottle makes every response wait, and blocks forever when it is charged for more than 64 KiB at once.
 type debtThrottle struct{}
 
 func (debtThrottle) Try(int) bool { return false }
@@ -93,7 +93,7 @@ func (debtThrottle) Wait(ctx context.Context, bytes int) error {
 	return ctx.Err()
 }
 
-func TestBacklogOfSmallEventsOvertakesALargeEvent(t *testing.T) {
+func TestBacklogOfSmallEventsIsNotBlockedByAThrottledLargeEvent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{})
@@ -118,7 +118,7 @@ func TestBacklogOfSmallEventsOvertakesALargeEvent(t *testing.T) {
 	})
 }
 
-func TestThrottledWatchReportsProgressAndCanBeCanceled(t *testing.T) {
+func TestThrottledWatchSendsProgressNotificationsAndCanBeCanceled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShard(t, watch.Config{})

@@ -10,7 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/workgroup"
 )
 
-func TestLeaseEndInvalidatesTokensEvenIfRebalancingIsDeferred(t *testing.T) {
+func TestEndingALeaseInvalidatesFencingTokensBeforeRebalancing(t *testing.T) {
 	t.Parallel()
 	g := newGroup(t, partitions(2))
 	a, b := g.join(t, "a", 1), g.join(t, "b", 2)

@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/workgroup"
 )
 
-// group is a test namespace with one work group, named "g".
+// group is a test namespace with one work group, named "g". A work group divides partitions among its workers.
 type group struct{ *proceduretest.Namespace }
 
 func newGroup(t proceduretest.T, settings *flotillav1.WorkGroupSettings) group {
@@ -38,7 +38,7 @@ func (g group) assigned(t proceduretest.T, token uint64) *flotillav1.AwaitAssign
 	return proceduretest.Must[*flotillav1.AwaitAssignmentResponse](t, g.Namespace, &flotillav1.AwaitAssignmentRequest{Name: "g", Token: token})
 }
 
-// stop releases the partitions that a worker was asked to release, and returns their number.
+// stop releases the partitions that a worker was asked to release, and returns how many there were.
 func (g group) stop(t proceduretest.T, token uint64) int {
 	t.Helper()
 	var asked []uint64
@@ -148,7 +148,7 @@ func TestRestartedWorkerKeepsItsPartitions(t *testing.T) {
 	require.Equal(t, "b:0,1,2,3", g.text(t))
 }
 
-// A process that joins under the name of a live worker replaces it once that worker has stopped.
+// If a process joins under the name of a live worker, it replaces that worker only after the worker has stopped.
 func TestReplacementWorkerWaitsForItsPredecessor(t *testing.T) {
 	t.Parallel()
 	for name, end := range map[string]func(g group, a uint64){
@@ -189,7 +189,7 @@ func TestReplacementWorkerWaitsForItsPredecessor(t *testing.T) {
 	}
 }
 
-// Must runs a request that must succeed.
+// Must is a helper that runs a request and requires it to succeed.
 func (g group) Must(t proceduretest.T, req proto.Message) {
 	t.Helper()
 	_, err := g.Do(t, req)
@@ -223,7 +223,7 @@ func TestWorkersWithoutProgressAreEvicted(t *testing.T) {
 
 // A new or shorter progress timeout applies to a worker only after the worker has confirmed it in a progress report, or if the
 // worker joined after the change. Otherwise, the worker could be evicted for missing a deadline that it does not know.
-func TestProgressTimeoutAppliesOnceKnown(t *testing.T) {
+func TestNewProgressTimeoutAppliesOnlyAfterTheWorkerConfirmsIt(t *testing.T) {
 	t.Parallel()
 	within := func(d time.Duration) *flotillav1.SetWorkGroupRequest {
 		return &flotillav1.SetWorkGroupRequest{Name: "g", Settings: &flotillav1.WorkGroupSettings{Partitions: 1, ProgressWithin: durationpb.New(d)}}
@@ -262,7 +262,7 @@ func TestProgressTimeoutAppliesOnceKnown(t *testing.T) {
 	require.Len(t, g.Rows, 1)
 }
 
-func TestGroupsGrowAndShrink(t *testing.T) {
+func TestWorkGroupsCanGrowAndShrink(t *testing.T) {
 	t.Parallel()
 	g := newGroup(t, partitions(2))
 	a, b := g.join(t, "a", 1), g.join(t, "b", 2)
@@ -314,8 +314,8 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 	require.ErrorIs(t, err, workgroup.ErrDiffers)
 }
 
-// For any sequence of joins and departures, no partition has two owners (W1), shares are even after all releases (W2), and as
-// few partitions as possible move (W3).
+// These invariants hold for any sequence of joins and departures. No partition has two owners (W1). Partitions are divided evenly once
+// the workers have released those that they were asked to release (W2). As few partitions as possible move (W3).
 func TestPartitionsAreAssignedEvenlyWithMinimalMoves(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {

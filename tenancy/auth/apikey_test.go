@@ -58,7 +58,7 @@ func TestAPIKeyFormat(t *testing.T) {
 	require.Equal(t, sha256.Sum256(secret), key.Hash())
 }
 
-func TestGenerateAPIKeyNeedsAllItsRandomness(t *testing.T) {
+func TestGenerateAPIKeyFailsIfTheRandomSourceIsTooShort(t *testing.T) {
 	t.Parallel()
 	for have := range 42 {
 		_, _, err := auth.GenerateAPIKey(bytes.NewReader(make([]byte, have)))
@@ -66,7 +66,7 @@ func TestGenerateAPIKeyNeedsAllItsRandomness(t *testing.T) {
 	}
 }
 
-func TestAPIKeyMatches(t *testing.T) {
+func TestAPIKeyMatching(t *testing.T) {
 	t.Parallel()
 	key, _ := fixed(t)
 	hash := key.Hash()
@@ -82,7 +82,7 @@ func TestAPIKeyMatches(t *testing.T) {
 	require.False(t, auth.APIKey{}.Matches(zero[:]))
 }
 
-func TestParseAPIKeyRefuses(t *testing.T) {
+func TestParseAPIKeyRejectsMalformedKeys(t *testing.T) {
 	t.Parallel()
 	replace := func(at int, with string) string { return fixedKey[:at] + with + fixedKey[at+len(with):] }
 	tests := map[string]string{
@@ -127,7 +127,7 @@ func TestAPIKeyPrintsWithoutItsSecret(t *testing.T) {
 	require.NotContains(t, fmt.Sprintf("%v %+v %#v %s", key, key, key, key), secret)
 }
 
-func TestBearer(t *testing.T) {
+func TestBearerHeaderParsing(t *testing.T) {
 	t.Parallel()
 	for _, header := range []string{"Bearer " + fixedKey, "bearer " + fixedKey, "BEARER " + fixedKey, "Bearer   " + fixedKey} {
 		credential, err := auth.Bearer(header)

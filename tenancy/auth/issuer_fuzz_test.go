@@ -50,8 +50,8 @@ func FuzzIssuerToken(f *testing.F) {
 // goodClaims are valid claims, so that only the signature decides whether a token is accepted.
 const goodClaims = `{"iss":"https://issuer.example","aud":"flotilla:acme","sub":"x","exp":1800000100}`
 
-// signatures returns functions that sign a token. The first two functions use the issuer's keys "rsa" and "ed". A token that is
-// signed by any of the other functions must be rejected, whatever its contents.
+// signatures returns functions that sign a token. The first two functions use the issuer's keys "rsa" and "ed". Tokens from all the other
+// functions must be rejected.
 func signatures(tb testing.TB) []func(input []byte) []byte {
 	tb.Helper()
 	sign := func(method jwt.SigningMethod, key any) func([]byte) []byte {
@@ -84,7 +84,8 @@ func signatures(tb testing.TB) []func(input []byte) []byte {
 	}
 }
 
-// neutral returns the Ed25519 signature that is valid for any message if the public key is the curve's identity element.
+// neutral is a helper that returns a forged Ed25519 signature. The signature is valid for any message if the public key is the curve's
+// identity element.
 func neutral() []byte { return append([]byte{1}, make([]byte, 63)...) }
 
 // FuzzSignedIssuerToken checks that a token is accepted only if the issuer signed it, and its header and claims are valid.
@@ -136,7 +137,7 @@ func FuzzSignedIssuerToken(f *testing.F) {
 	})
 }
 
-// FuzzParseIssuerKeys checks that no key set, however malformed or weak, lets a forged token pass.
+// FuzzParseIssuerKeys checks that a forged token is never accepted, even with a malformed or weak key set.
 func FuzzParseIssuerKeys(f *testing.F) {
 	for id, key := range issuerKeys() {
 		f.Add(keySet(f, jose.JSONWebKey{Key: key.Public(), KeyID: id}))

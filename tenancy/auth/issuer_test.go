@@ -58,7 +58,7 @@ func publicKeys(tb testing.TB) *auth.IssuerKeys {
 	return keys
 }
 
-// issued is a valid issuer token that a test can modify before signing it.
+// issued is a type that holds a valid token from an OIDC issuer, which a test can modify before signing it.
 type issued struct {
 	header map[string]any
 	claims jwt.MapClaims
@@ -101,8 +101,8 @@ func rule(action flotillav1.Action, claims ...string) *flotillav1.IssuerRule {
 
 var anySub = rule(flotillav1.Action_ACTION_READ, "sub", "*")
 
-// Both names of the Ed25519 algorithm are accepted, in the token and in the key. So is white space in the header's JSON.
-func TestIssuerTokenAlternativeEncodings(t *testing.T) {
+// Both names of the Ed25519 algorithm are accepted, in the token and in the key. White space in the header's JSON is also accepted.
+func TestAlternativeEncodingsOfAnOIDCTokenAreAccepted(t *testing.T) {
 	t.Parallel()
 	private, _ := issuerKeys()["ed"].(ed25519.PrivateKey)
 	claims, err := json.Marshal(newIssued().claims)
@@ -125,7 +125,7 @@ func TestIssuerTokenAlternativeEncodings(t *testing.T) {
 	}
 }
 
-func TestIssuerTokenOfEachKind(t *testing.T) {
+func TestOIDCTokensAreVerifiedWithEachKeyType(t *testing.T) {
 	t.Parallel()
 	for id, method := range map[string]jwt.SigningMethod{
 		"rsa": jwt.SigningMethodPS512, "p256": jwt.SigningMethodES256, "p384": jwt.SigningMethodES384, "ed": jwt.SigningMethodEdDSA,
@@ -143,7 +143,7 @@ func TestIssuerTokenOfEachKind(t *testing.T) {
 	}
 }
 
-func TestInvalidIssuerTokens(t *testing.T) {
+func TestInvalidOIDCTokensAreRejected(t *testing.T) {
 	t.Parallel()
 	public, ok := issuerKeys()["rsa"].Public().(*rsa.PublicKey)
 	require.True(t, ok)
@@ -195,7 +195,7 @@ func TestInvalidIssuerTokens(t *testing.T) {
 }
 
 // A clock skew of up to 60 s is tolerated in both directions.
-func TestIssuerTokenLeeway(t *testing.T) {
+func TestOIDCTokenVerificationToleratesClockSkew(t *testing.T) {
 	t.Parallel()
 	i := newIssued()
 	i.claims["nbf"] = i.claims["iat"]
@@ -209,7 +209,7 @@ func TestIssuerTokenLeeway(t *testing.T) {
 	}
 }
 
-func TestIssuerRules(t *testing.T) {
+func TestOIDCIssuerRulesMapClaimsToPermissions(t *testing.T) {
 	t.Parallel()
 	const read, write = flotillav1.Action_ACTION_READ, flotillav1.Action_ACTION_WRITE
 	for name, test := range map[string]struct {
@@ -246,7 +246,7 @@ func TestIssuerRules(t *testing.T) {
 }
 
 // A token must name exactly one valid tenant in its audience. Otherwise it is rejected before any issuer is looked up.
-func TestPeekIssuerToken(t *testing.T) {
+func TestOIDCTokenMustNameExactlyOneTenant(t *testing.T) {
 	t.Parallel()
 	for name, audience := range map[string]any{
 		"no audience": nil, "another": "acme", "the platform's": "flotilla", "no tenant": "flotilla:", "a bad tenant": "flotilla:A",

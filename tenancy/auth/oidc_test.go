@@ -11,7 +11,7 @@ import (
 )
 
 // The size of an OIDC issuer's configuration is limited, because nodes keep each tenant's issuers in memory.
-func TestIssuersAreOfABoundedSize(t *testing.T) {
+func TestIssuerConfigurationSizeIsLimited(t *testing.T) {
 	t.Parallel()
 	rule := func(prefixBytes int) *flotillav1.IssuerRule {
 		return &flotillav1.IssuerRule{

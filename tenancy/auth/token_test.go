@@ -60,7 +60,7 @@ func (s *signer) verify(text string) (auth.Claims, error) {
 	return auth.VerifyToken(text, issuer, s.now, s.find)
 }
 
-// raw builds a token from a literal header and literal claims, and signs it with the given function.
+// raw is a helper that builds a token from a literal header and literal claims, and signs it with the given function.
 func raw(header, claims string, sign func(input []byte) []byte) string {
 	input := base64.RawURLEncoding.EncodeToString([]byte(header)) + "." + base64.RawURLEncoding.EncodeToString([]byte(claims))
 	return input + "." + base64.RawURLEncoding.EncodeToString(sign([]byte(input)))
@@ -157,7 +157,7 @@ func TestInvalidTokens(t *testing.T) {
 }
 
 // SignToken never issues a token that VerifyToken would reject as too long.
-func TestTokensAreNotTooLong(t *testing.T) {
+func TestSignTokenNeverIssuesAnOversizedToken(t *testing.T) {
 	t.Parallel()
 	s := newSigner(t)
 	c := s.claims()

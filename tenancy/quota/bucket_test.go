@@ -31,7 +31,7 @@ func TestBucket(t *testing.T) {
 	require.InDelta(t, 3, b.Level(begin), 0, "no tokens are lost when the clock goes back")
 }
 
-func TestBucketInDebt(t *testing.T) {
+func TestOverdrawnBucketRejectsRequestsUntilItRefills(t *testing.T) {
 	t.Parallel()
 	b := quota.NewBucket(quota.Rate{PerSecond: 1000, Burst: 1000}, begin)
 	require.True(t, b.Take(3000, begin), "a request larger than the burst is admitted")
@@ -48,7 +48,7 @@ func TestBucketInDebt(t *testing.T) {
 	require.Zero(t, b.Level(after(3*time.Second)))
 }
 
-func TestBucketOfSmallRates(t *testing.T) {
+func TestBucketHasAMinimumBurst(t *testing.T) {
 	t.Parallel()
 	b := quota.NewBucket(quota.Rate{PerSecond: 1}, begin)
 	require.True(t, b.Take(1, begin), "a rate without a burst admits one request")
@@ -59,7 +59,7 @@ func TestBucketOfSmallRates(t *testing.T) {
 	require.InDelta(t, 200, b.Level(begin), 0, "the bucket always holds at least 200 ms of tokens")
 }
 
-func TestBucketWhoseRateChanges(t *testing.T) {
+func TestChangingTheRateAdjustsTheBucketLevel(t *testing.T) {
 	t.Parallel()
 	b := quota.NewBucket(quota.Rate{PerSecond: 10, Burst: 10}, begin)
 	b.SetRate(quota.Rate{PerSecond: 100, Burst: 100}, begin)
@@ -75,7 +75,7 @@ func TestBucketWhoseRateChanges(t *testing.T) {
 
 // With random requests, the total spent never exceeds the burst, plus the tokens that accrued, plus the cost of the largest request,
 // which may overdraw the bucket.
-func TestBucketLetsInNoMoreThanItsRate(t *testing.T) {
+func TestBucketAdmitsNoMoreThanItsRate(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		rate := quota.Rate{

@@ -25,7 +25,7 @@ func (g *gateway) ask(s *quota.Shared, want int64, now time.Time) (inHand int64)
 	return (g.Granted - g.Spent) / milli
 }
 
-func TestSharedBucketGrantsRequestedTokens(t *testing.T) {
+func TestSharedBucketGrantsTheRequestedTokens(t *testing.T) {
 	t.Parallel()
 	s := quota.NewShared(quota.Rate{PerSecond: 100, Burst: 100}, begin)
 	a := newGateway("a")
@@ -40,7 +40,7 @@ func TestSharedBucketGrantsRequestedTokens(t *testing.T) {
 	require.InDelta(t, 90, s.Bucket().Level(begin), 0, "all unspent tokens are back in the bucket")
 }
 
-func TestSharedBucketChargesTokensSpentInAdvance(t *testing.T) {
+func TestSharedBucketIsChargedForTokensSpentInAdvance(t *testing.T) {
 	t.Parallel()
 	s := quota.NewShared(quota.Rate{PerSecond: 100, Burst: 100}, begin)
 	a := newGateway("a")
@@ -109,8 +109,8 @@ func TestSharedBucketGrantsFractionalTokens(t *testing.T) {
 	require.InDelta(t, 60, spent, 3)
 }
 
-// When another node takes over the bucket, tokens that the previous node granted are not charged again.
-func TestSharedBucketTakeoverDoesNotChargeTwice(t *testing.T) {
+// When another node takes over the shared bucket, tokens that the previous owner granted are not charged again.
+func TestSharedBucketIsNotChargedTwiceAfterAnotherNodeTakesItOver(t *testing.T) {
 	t.Parallel()
 	rate := quota.Rate{PerSecond: 100, Burst: 100}
 	before := quota.NewShared(rate, begin)
@@ -128,7 +128,7 @@ func TestSharedBucketTakeoverDoesNotChargeTwice(t *testing.T) {
 
 // A node grants itself tokens while it cannot reach the shared bucket. When the node reports those tokens, they are deducted from
 // the bucket, but never take it below zero.
-func TestSelfGrantedTokensCauseNoDebt(t *testing.T) {
+func TestSelfGrantedTokensDoNotOverdrawTheSharedBucket(t *testing.T) {
 	t.Parallel()
 	s := quota.NewShared(quota.Rate{PerSecond: 100, Burst: 100}, begin)
 	a := newGateway("a")

@@ -17,7 +17,7 @@ var (
 	errState = refusal.ByState(refusal.Error{Reason: flotillav1.Reason_REASON_KEY_EXISTS, What: "it exists", Advice: "read it"})
 )
 
-// typedError is a custom error type that leaves What empty, so that the text comes from its Error method.
+// typedError is a custom error type that leaves the field named What empty, so that the error text comes from its Error method.
 type typedError struct{ n int }
 
 func (e *typedError) Error() string { return fmt.Sprintf("%d is too many", e.n) }
@@ -26,7 +26,7 @@ func (e *typedError) Told() refusal.Error {
 	return refusal.Error{Reason: flotillav1.Reason_REASON_TOO_LARGE, Facts: refusal.Facts{"n": e.n}}
 }
 
-func TestOf(t *testing.T) {
+func TestAPIErrorIsExtractedFromAnErrorChain(t *testing.T) {
 	t.Parallel()
 	_, ok := refusal.Of(errors.New("fault"))
 	require.False(t, ok)
@@ -44,7 +44,7 @@ func TestOf(t *testing.T) {
 	require.Equal(t, *errPlain, told, "the first refusal in the chain is reported")
 }
 
-func TestWith(t *testing.T) {
+func TestAddingMetadataDoesNotChangeTheOriginalError(t *testing.T) {
 	t.Parallel()
 	with := errState.With(refusal.Facts{"key": "a"})
 	require.ErrorIs(t, fmt.Errorf("log: %w", with), errState)

@@ -77,7 +77,7 @@ func deploy(t *testing.T) *deployment {
 
 func (d *deployment) databases() []*database { return []*database{d.passwordDB, d.certificateDB} }
 
-// requireStable checks that every application applies a new change, and that nothing was lost so far.
+// requireStable checks that every application applies a new change, and that no event or lease has been lost so far.
 func (d *deployment) requireStable(t *testing.T) {
 	t.Helper()
 	d.changes++
@@ -92,7 +92,8 @@ func (d *deployment) requireStable(t *testing.T) {
 	d.observer.requireNoLoss(t)
 }
 
-// await calls try until it succeeds. Unlike require.Eventually, it reports the last error, and lets try fail the test.
+// await retries the given function until it succeeds. Unlike require.Eventually, it reports the last error, and lets that function fail
+// the test.
 func await(t *testing.T, timeout time.Duration, what string, try func() error) {
 	t.Helper()
 	deadline := time.Now().Add(timeout)

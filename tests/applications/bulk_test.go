@@ -19,7 +19,8 @@ import (
 )
 
 const (
-	// bulkPrefix sorts after the applications' keys, so the observer can watch all of those keys without receiving the bulk load.
+	// bulkPrefix is the key prefix of the bulk load. It sorts after the applications' keys, so the test can watch all of those keys
+	// without receiving the bulk load's events.
 	bulkPrefix   = "~bulk/"
 	bulkWatchers = 400
 	bulkListers  = 30
@@ -27,8 +28,8 @@ const (
 	bulkBytes    = 1 << 20
 )
 
-// A bulkLoad runs watches, lists and writes in the applications' namespace that far exceed the plan's limit of 16 MiB per second. It
-// stays well below the limit on requests per second.
+// A bulkLoad runs watches, lists and writes in the applications' namespace. Its traffic far exceeds the tenant's limit of 16 MiB per
+// second, but stays well below the limit on requests per second.
 type bulkLoad struct {
 	workers
 	events, lists, writes, throttled atomic.Int64

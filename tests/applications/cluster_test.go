@@ -32,7 +32,7 @@ const (
 
 var apiKeyPattern = regexp.MustCompile(`flk_\w+`)
 
-// A cluster is three TLS nodes with a tenant on the standard plan.
+// A cluster consists of three nodes that use TLS, and has a tenant on the standard plan.
 type cluster struct {
 	*process.Cluster
 	certDir       string

@@ -16,7 +16,7 @@ import (
 )
 
 // dnsHost is the address that CoreDNS binds. It cannot be 127.0.0.1, because process.FreeAddress reserves a port by keeping a UDP socket
-// open on that address.
+// open on 127.0.0.1.
 const dnsHost = "127.0.0.2"
 
 // coreDNS reads a record from Flotilla for each query.

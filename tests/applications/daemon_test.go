@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A daemon is a third-party server. It stops with the test that created it.
+// A daemon is a third-party server process. It stops when the test that created it ends.
 type daemon struct {
 	name, dir string
 	user      *syscall.Credential // nil for the test's own user
@@ -46,7 +46,7 @@ func (d *daemon) start(t *testing.T, program string, args ...string) {
 	cmd := exec.Command(program, args...)
 	cmd.Dir, cmd.Stdout, cmd.Stderr = d.dir, d.logFile, d.logFile
 	cmd.Env = []string{"PATH=/usr/bin:/bin", "HOME=" + d.dir}
-	// If the test binary dies, SIGTERM lets Patroni stop PostgreSQL, which would outlive a SIGKILL.
+	// If the test binary dies, the daemon gets SIGTERM, so that Patroni can stop PostgreSQL. With SIGKILL, PostgreSQL would keep running.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: d.user, Pdeathsig: syscall.SIGTERM, Setpgid: true}
 	require.NoError(t, cmd.Start())
 	exited := make(chan struct{})

@@ -63,7 +63,7 @@ func (l *login) install(t *testing.T, output string) {
 
 func (l *login) keyID() string { return strings.Split(l.apiKey, "_")[1] }
 
-// fromManual returns the text that the pattern's first group matches in the manual's page.
+// fromManual searches the manual's page for a pattern, and returns the text of the first capture group.
 func fromManual(t *testing.T, pattern string) string {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/migrate/applications.md")

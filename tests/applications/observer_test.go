@@ -21,14 +21,15 @@ const (
 	callTimeout        = 3 * time.Second
 )
 
-// An observer finds failures that the applications would hide by listing their keys again or by getting a new lease.
-// It writes through every node, holds a short lease, and watches all application keys on every node.
+// An observer detects failures that the applications would hide by listing their keys again or by getting a new lease. It writes through
+// every node, holds a short lease, and watches all application keys on every node.
 //
-// Nothing in the test deletes keys, so a deletion is an expired lease. A gap in a key's versions is a missed event.
+// Nothing in the test deletes keys, so a deletion means that a lease has expired. A gap in a key's versions means that an event was
+// missed.
 type observer struct {
 	workers
 	cluster *cluster
-	// checksTerm enables the check that raft_term never decreases. It is set from feature level 11 on. Patroni 4 ignores nodes whose
+	// checksTerm enables the check that raft_term never decreases. It is set at feature level 11 and later. Patroni 4 ignores nodes whose
 	// raft_term has decreased, although Patroni 3 does not.
 	checksTerm atomic.Bool
 
@@ -64,7 +65,8 @@ func startObserver(t *testing.T, c *cluster) *observer {
 	return o
 }
 
-// requireNoLoss checks that the watch on each running node has reported every change, and that only the given keys have expired.
+// requireNoLoss checks that the watch on each running node has reported every change, and that no keys other than the given keys have
+// expired.
 func (o *observer) requireNoLoss(t *testing.T, expired ...string) {
 	t.Helper()
 	revision := o.cluster.put(t, "observer/mark", "")
@@ -153,7 +155,7 @@ func (o *observer) failf(format string, args ...any) {
 	}
 }
 
-// watch opens a stream with one watch, and passes its responses to handle until the watch ends.
+// watch opens a stream with one watch, and passes its responses to the handle function until the watch ends.
 func watch(ctx context.Context, conn *grpc.ClientConn, request *pb.WatchCreateRequest, handle func(*pb.WatchResponse)) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

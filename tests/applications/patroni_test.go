@@ -51,7 +51,7 @@ postgresql:
 
 var (
 	demotionPattern = regexp.MustCompile(`(?i).*demot(ed|ing).*`)
-	// cyclePattern matches the line that a healthy member logs at the end of each cycle.
+	// cyclePattern matches the line that a healthy Patroni member logs at the end of each cycle of its main loop.
 	cyclePattern = regexp.MustCompile(`INFO: (PAUSE: )?no action`)
 )
 
@@ -77,7 +77,8 @@ func startDatabase(t *testing.T, c *cluster, scope string) *database {
 	return db
 }
 
-// change inserts a row, and changes a PostgreSQL setting. Patroni stores the setting in Flotilla, where the replica watches it.
+// change inserts a row, and changes a PostgreSQL setting. Patroni stores the setting in Flotilla, where the PostgreSQL replica's Patroni
+// process watches it.
 func (db *database) change(t *testing.T, n int) {
 	t.Helper()
 	await(t, changeTimeout, db.primary.name+" to store a setting", func() error {
@@ -109,8 +110,8 @@ func (db *database) setPaused(t *testing.T, paused bool) {
 	}
 }
 
-// requireStable checks that both members have applied change n, and have kept their roles. This also proves that the primary can renew
-// its lease, because Patroni renews the lease before it applies new settings.
+// requireStable checks that both Patroni members have applied change number n, and have kept their roles. This also proves that the
+// primary can renew its lease, because Patroni renews the lease before it applies new settings.
 func (db *database) requireStable(t *testing.T, n int) {
 	t.Helper()
 	for _, m := range []*member{db.primary, db.replica} {

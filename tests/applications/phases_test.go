@@ -19,8 +19,9 @@ import (
 // The cluster starts with one data shard. The namespace later moves to a new shard, which has a lower Raft term.
 const firstShard, addedShard = 2, 3
 
-// upgrade restarts the nodes with the current build. As the upgrade guide says, Patroni is paused while nodes of 0.4.0 stop,
-// because it cannot parse their errors. The rollback stops nodes of the current build, without a pause.
+// upgrade restarts the nodes with the current build. As the upgrade guide says, Patroni is paused while nodes of version 0.4.0 stop,
+// because Patroni cannot parse the errors that those nodes return. A rollback needs no such pause, because it stops nodes of the current
+// build.
 func (d *deployment) upgrade(t *testing.T) {
 	t.Helper()
 	const levelOf040 = 11
@@ -128,7 +129,7 @@ func (d *deployment) rotateCertificates(t *testing.T) {
 	d.outliveKeys(t, d.certificateDB, patroniKey, traefikKey)
 }
 
-// outliveKeys waits until every node rejects the keys, and checks that the applications no longer depend on them.
+// outliveKeys waits until every node rejects the given old API keys, and checks that the applications no longer depend on them.
 func (d *deployment) outliveKeys(t *testing.T, db *database, keys ...string) {
 	t.Helper()
 	for _, key := range keys {
@@ -143,8 +144,8 @@ func (d *deployment) outliveKeys(t *testing.T, db *database, keys ...string) {
 		}
 	}
 	t.Log("the old keys have expired")
-	// Wait before making a change, because a change would prompt Patroni to log in again, and it must recover on its own. Three Patroni
-	// cycles outlast the grace period in which the old API key can still renew leases.
+	// Patroni must recover on its own, so wait before making a change, which would prompt it to log in again. Three cycles of Patroni's
+	// main loop outlast the grace period in which the old API key can still renew leases.
 	db.awaitCycles(t, 3)
 	d.requireStable(t)
 }

@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// workers are background loops that run until stop is called or the test ends.
+// workers are background loops that run until the stop method is called or the test ends.
 type workers struct {
 	group   sync.WaitGroup
 	cancels []context.CancelFunc
 }
 
-// repeat calls step in a new goroutine, with a pause after each call.
+// repeat calls the step function repeatedly in a new goroutine, with a pause after each call.
 func (w *workers) repeat(t *testing.T, pause time.Duration, step func(context.Context)) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())

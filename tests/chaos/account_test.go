@@ -12,16 +12,17 @@ import (
 // accountInterval is how often the nodes' progress is polled.
 const accountInterval = 100 * time.Millisecond
 
-// account records each node's view of a shard while a test waits for it to become available.
+// account is a type that records each node's view of a shard while a test waits for the shard to become available.
 type account struct {
 	began time.Time
 	ended chan struct{}
 	done  sync.WaitGroup
-	// lines lists the changes with their elapsed times. Only the polling goroutine may access it until that has finished.
+	// lines is a field that lists the recorded changes with their elapsed times. Until the polling goroutine has finished, no other
+	// goroutine may access this field.
 	lines []string
 }
 
-// startAccount polls all nodes until stop is called.
+// startAccount polls all nodes until the stop method is called.
 func startAccount(c *process.Cluster, shard uint64) *account {
 	a := &account{began: time.Now(), ended: make(chan struct{})}
 	a.done.Go(func() { a.run(c, shard) })

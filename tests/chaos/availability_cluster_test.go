@@ -26,7 +26,7 @@ const clientHost = 100
 type degradedCluster struct {
 	*faultyCluster
 	network *faultnet.Network
-	// apiRelays maps each API address to the relay in front of it.
+	// apiRelays maps each API address to the fault-injecting proxy in front of it.
 	apiRelays map[string]string
 	// minority and majority split the nodes by index. Every broken link has an end in the minority, so the majority stays fully
 	// connected.
@@ -35,7 +35,8 @@ type degradedCluster struct {
 
 	links map[[2]int]faultnet.Condition
 	disks []slowLog
-	// breaks counts the faults that broke links or ports, and slow is set once a disk or link is slow.
+	// breaks is a field that counts the faults that broke links or ports. The "slow" field is set once a disk or link has been slowed
+	// down.
 	breaks int
 	slow   bool
 }
@@ -71,8 +72,8 @@ func (c *degradedCluster) apiAddress(node int) string {
 	return strings.TrimPrefix(c.APIURLs(node)[0], "http://")
 }
 
-// dial connects a client to a node through the relay that injects network faults. The address is translated here, because clients must be
-// configured with the nodes' real URLs to follow leader hints.
+// dial connects a client to a node through the proxy that injects network faults. The node's address is replaced with the proxy's address
+// only here, because clients must be configured with the nodes' real URLs to follow leader hints.
 func (c *degradedCluster) dial(ctx context.Context, _, address string) (net.Conn, error) {
 	return c.network.Dial(ctx, clientHost, c.apiRelays[address])
 }
@@ -84,7 +85,7 @@ func (c *degradedCluster) changeLink(from, to int, change func(*faultnet.Conditi
 	c.network.Set(from, to, link)
 }
 
-// operate runs an operator's command on a node of the majority, and returns its output.
+// operate runs an operator's command on a node of the fully connected majority, and returns its output.
 func (c *degradedCluster) operate(args ...string) string {
 	result := c.Operate(c.t, pick(c.random, c.majority...), args...)
 	require.Zero(c.t, result.Code, "unavailable: %v: %s", args, result.Stderr)
@@ -110,14 +111,14 @@ func (c *degradedCluster) forEachTenant(check func(*tenantLoad) error) {
 
 // A slowLog delays the syncs of a node's Raft log.
 //
-// Delaying a sync while a mutex is held would stop the fake clock, so other files are not delayed. For the same reason, the log
-// is not delayed while the engine creates or removes a replica. A directory sync outside the log signals that this is about to
-// happen.
+// Delaying a sync while a mutex is held would stop the fake clock, so other files are not delayed. For the same reason, the log is not
+// delayed while the Raft engine creates or removes a replica. The slowLog detects the start of such a change by the sync of a directory
+// outside the log.
 type slowLog struct {
 	mu                       sync.Mutex
 	delay                    time.Duration
 	pausedUntil, exemptUntil time.Time
-	// pending has the timers of the syncs in progress, and the channels that release them.
+	// pending maps the timer of each delayed sync to the channel that unblocks that sync.
 	pending map[*time.Timer]chan struct{}
 }
 

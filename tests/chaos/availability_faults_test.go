@@ -18,7 +18,8 @@ const (
 	nodePauseMax = 8 * time.Second
 )
 
-// A lastingFault stays in place until the schedule ends. Only a pause ends by itself.
+// A lastingFault is a fault that stays in effect until the test's sequence of faults ends. The only exception is a node pause, which ends
+// by itself.
 type lastingFault struct {
 	name   string
 	inject func(*degradedCluster)
@@ -54,7 +55,8 @@ func (c *degradedCluster) slowDisks() {
 	}
 }
 
-// breakLinks selects the links between a minority node and one or all other nodes. The links are either all inbound or all outbound.
+// breakLinks selects the network links to break. They connect a node of the minority with one other node or with all other nodes, and are
+// either all inbound or all outbound.
 func (c *degradedCluster) breakLinks() (links [][2]int) {
 	c.breaks++
 	node, inbound := pick(c.random, c.minority...), c.oneIn(2)

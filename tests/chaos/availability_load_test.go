@@ -25,12 +25,14 @@ type tenantLoad struct {
 	cluster      *degradedCluster
 	name, apiKey string
 	space        *flotilla.Namespace
-	// lease belongs to a client that makes no other calls, so the renewals themselves must fail over to a working node.
+	// This lease belongs to a client that makes no other calls, so the lease renewals themselves must detect a failure and switch to a
+	// working node.
 	lease *flotilla.Lease
 	lock  *flotilla.Lock
-	// acquired receives the result of the lock's waiter.
+	// acquired is a channel that receives the result of the call that is waiting to acquire the lock.
 	acquired chan error
-	// watched is the last revision that the watch has delivered. The watch has a dedicated client that makes no other calls.
+	// watched is a field that holds the last revision that the watch has delivered. The watch has a dedicated client that makes no other
+	// calls.
 	watched atomic.Uint64
 }
 
@@ -73,8 +75,8 @@ func (l *tenantLoad) newClient(urls []string) (*flotilla.Client, error) {
 	return flotilla.New(flotilla.Config{URLs: urls, APIKey: l.apiKey, DialContext: l.cluster.dial})
 }
 
-// run writes and reads repeatedly after a fault, and checks the tenant's lease, lock and watch. Calls may fail during the first
-// recoveryMax, unless strict is set. They must then succeed for observeFor.
+// run writes and reads repeatedly after a fault, and checks the tenant's lease, lock and watch. Unless the "strict" argument is true,
+// calls may fail for an initial period of recoveryMax. They must then succeed for a period of observeFor.
 func (l *tenantLoad) run(strict bool) error {
 	var written uint64
 	for began := time.Now(); time.Since(began) < recoveryMax+observeFor || written == 0; <-time.After(callEvery) {

@@ -4,7 +4,7 @@ import "testing"
 
 const outageSymptom = `unavailable: .*`
 
-// plantedOutages each remove a mechanism that keeps a degraded cluster available.
+// plantedOutages lists deliberately injected bugs. Each bug removes a mechanism that keeps a degraded cluster available.
 var plantedOutages = []plantedBug{
 	{"the election timeout is too short for slow disks", 0, outageSymptom, [][3]string{
 		{"shards/host/config.go", "c.LogStores = cmp.Or(", "if PLANTED { c.ElectionTimeout = 300 * time.Millisecond }; c.LogStores = cmp.Or("},

@@ -15,10 +15,11 @@ import (
 )
 
 const (
-	// availabilityVariable names the environment variable that selects the fault schedules. See runSchedules.
+	// availabilityVariable names the environment variable that selects which random sequences of faults to run. See runSchedules.
 	availabilityVariable = "FLOTILLA_AVAILABILITY_SCHEDULES"
 	availabilitySeeds    = "1,2,4,56"
-	// recoveryMax is how long after a fault new calls may fail, and observeFor is how long they are checked afterwards.
+	// recoveryMax is the period after a fault in which new calls may fail. observeFor is the period after that, in which calls are
+	// checked.
 	recoveryMax, observeFor = 10 * time.Second, 10 * time.Second
 	// anyNodeMax is how long the cluster may take to route around one broken link without help from the client.
 	anyNodeMax = 30 * time.Second
@@ -63,7 +64,8 @@ func runAvailabilitySchedule(t *testing.T, seed uint64) bool {
 }
 
 // requireAvailable checks that the cluster serves clients after a fault. singleBreak means that this is the first fault to break links or
-// ports, and that nothing is slow. In that case no call may fail, and each majority node must serve its own clients.
+// ports, and that nothing is slow. In that case no call may fail, and each node of the majority must also serve a client that knows only
+// that node.
 func (c *degradedCluster) requireAvailable(singleBreak bool) {
 	began := time.Now()
 	c.forEachTenant(func(l *tenantLoad) error { return l.run(singleBreak) })
@@ -89,7 +91,7 @@ func (c *degradedCluster) requireAvailable(singleBreak bool) {
 	})
 }
 
-func TestFixedSeedsCoverEveryLastingFault(t *testing.T) {
+func TestFixedSeedsCoverEveryPersistentFault(t *testing.T) {
 	covered := make(map[string]bool)
 	for _, seed := range parseSeeds(t, availabilitySeeds) {
 		for _, fault := range chooseLastingFaults(seed) {

@@ -27,7 +27,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// made describes a backup, as printed by `backup create -o json`.
+// made is a type that describes a backup, as printed by `backup create -o json`.
 type made struct {
 	Path     string
 	Revision uint64 `json:",string"`
@@ -54,8 +54,8 @@ func saveNamespace(t *testing.T, c *process.Cluster, namespace string) (b made, 
 	return b, ""
 }
 
-// contentOf hashes each table of a backup, however the backup is split into parts: keys with their history, leases, and the rows of
-// locks, queues, schedules and the other primitives. Clock readings are left out.
+// contentOf hashes each table of a backup: keys with their history, leases, and the rows of locks, queues, schedules and the other
+// primitives. The hashes do not depend on how the backup is split into parts. Clock readings are left out.
 func contentOf(t *testing.T, c *process.Cluster, b made) map[machine.Table]string {
 	t.Helper()
 	dir, folder := backup.Dir(filepath.Join(c.Home.Dir, filepath.Dir(b.Path))), filepath.Base(b.Path)
@@ -110,9 +110,9 @@ func contentOf(t *testing.T, c *process.Cluster, b made) map[machine.Table]strin
 	return content
 }
 
-// TestBackupsSurviveKills kills nodes at random times during backups and restores. Each operation resumes or fails cleanly. A
+// TestBackupsSurviveNodeKills kills nodes at random times during backups and restores. Each operation resumes or fails cleanly. A
 // restored namespace must match the backup's hash.
-func TestBackupsSurviveKills(t *testing.T) {
+func TestBackupsSurviveNodeKills(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		rounds := 3
 		if process.Slow() {
@@ -135,8 +135,8 @@ func TestBackupsSurviveKills(t *testing.T) {
 
 		random := rand.New(rand.NewPCG(process.Seed(t), 0))
 		within, interrupted := map[string]time.Duration{"backup": time.Second, "restore": time.Second}, map[string]bool{}
-		// killing schedules the kill and restart of a random node during a backup or restore. If the operation finishes before the kill,
-		// later rounds use a shorter delay.
+		// killing is a function that schedules the kill and restart of a random node during a backup or restore. If the operation
+		// finishes before the kill, later rounds use a shorter delay.
 		killing := func(operation string) (wait func()) {
 			node, began := c.Nodes[random.IntN(len(c.Nodes))], time.Now()
 			var killedAfter time.Duration
@@ -232,7 +232,7 @@ func TestBackupDuringWrites(t *testing.T) {
 	}
 }
 
-// steady is a group of background writers that write at a constant total rate.
+// steady is a type that runs background writers at a constant total rate.
 type steady struct {
 	stop    context.CancelFunc
 	writing sync.WaitGroup
@@ -261,7 +261,7 @@ func startSteady(t *testing.T, kv *flotilla.KV, writers, perSecond int) *steady 
 	return w
 }
 
-// rate returns the writes per second while do runs.
+// rate returns the writes per second while the given function runs.
 func (w *steady) rate(do func()) float64 {
 	began, from := time.Now(), w.written.Load()
 	do()

@@ -61,7 +61,7 @@ func runRound(t *testing.T, node *process.Process, l *ledger, round int, seed ui
 	t.Logf("round %d: ready after %s, revision %d; %s", round, ready.Round(time.Millisecond), l.revision, before)
 }
 
-// moment sleeps for a random duration between from and to, so that the next fault hits at an arbitrary point.
+// moment sleeps for a random duration within the given bounds, so that the next fault hits at an arbitrary point.
 func moment(random *rand.Rand, from, to time.Duration) {
 	<-time.After(from + time.Duration(random.Int64N(int64(to-from))))
 }

@@ -40,7 +40,7 @@ func startCluster(t *testing.T, flags ...string) *process.Cluster {
 	return c
 }
 
-// clusterKVs creates clients that each try a different node first.
+// clusterKVs creates key-value clients, each of which tries a different node first.
 func clusterKVs(t *testing.T, c *process.Cluster, n int) []*flotilla.KV {
 	t.Helper()
 	var kvs []*flotilla.KV
@@ -50,7 +50,7 @@ func clusterKVs(t *testing.T, c *process.Cluster, n int) []*flotilla.KV {
 	return kvs
 }
 
-// pulse is a group of background writers that count successful writes and record errors.
+// pulse is a type that runs background writers, counts their successful writes and records their errors.
 type pulse struct {
 	stop context.CancelFunc
 	done sync.WaitGroup
@@ -60,7 +60,7 @@ type pulse struct {
 	failed   []error
 }
 
-// startPulse writes through clients of all nodes until the pulse is stopped.
+// startPulse starts one background writer for each of the given clients. The writers run until they are stopped.
 func startPulse(t *testing.T, kvs []*flotilla.KV) *pulse {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
@@ -229,10 +229,10 @@ func TestReplicaWithoutItsLogIsReplaced(t *testing.T) {
 	})
 }
 
-// TestNodeFromAnOlderCopyIsRebuilt restores an older copy of a node's data directory under load. It runs two rounds, with and without an
-// extra graceful restart after the copy is taken. The restored replicas have lost acknowledged entries, so they must be replaced,
-// unless a new leader resends those entries first.
-func TestNodeFromAnOlderCopyIsRebuilt(t *testing.T) {
+// TestNodeRestoredFromAnOldDataDirectoryIsRebuilt restores an older copy of a node's data directory under load. It runs two rounds, with
+// and without an extra graceful restart after the copy is taken. The restored replicas have lost acknowledged entries, so they must be
+// replaced, unless a new leader resends those entries first.
+func TestNodeRestoredFromAnOldDataDirectoryIsRebuilt(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		seed := process.Seed(t)
 		c := startCluster(t)
@@ -265,7 +265,8 @@ func TestNodeFromAnOlderCopyIsRebuilt(t *testing.T) {
 			node.Start(t)
 			require.Eventually(t, func() bool {
 				status := c.Status(put)
-				// Placement may move the leadership meanwhile. A new leader has no record of the lost acknowledgments, and resends the entries.
+				// The placement controller may transfer leadership in the meantime. A new leader does not know that the restored replica
+				// had acknowledged the lost entries, so it simply resends them.
 				restored := c.Progress(put, tenantShard)
 				caughtUp := restored.Term > term && restored.Applied > copyHas
 				return status != nil && status.Replicated(3) && (caughtUp || !maps.Equal(before, status.ReplicasOf(tenantShard)))
@@ -276,9 +277,10 @@ func TestNodeFromAnOlderCopyIsRebuilt(t *testing.T) {
 	})
 }
 
-// TestOlderCopyCannotFormAQuorum restores a node from an older copy, while the only node with the last writes is down. The two
-// running nodes must not continue without those writes unless an operator allows it.
-func TestOlderCopyCannotFormAQuorum(t *testing.T) {
+// TestNodeRestoredFromAnOldDataDirectoryCannotFormAQuorum restores a node from an older copy of its data directory. Meanwhile, the only
+// node that still has the latest writes is down. The two running nodes must not continue without those writes unless an operator allows
+// it.
+func TestNodeRestoredFromAnOldDataDirectoryCannotFormAQuorum(t *testing.T) {
 	t.Parallel()
 	for name, it := range map[string]struct{ lost, first, released bool }{
 		"the up-to-date node returns":     {},
@@ -345,9 +347,9 @@ func TestOlderCopyCannotFormAQuorum(t *testing.T) {
 	}
 }
 
-// TestClusterRestartsWithAnOlderCopy restarts all nodes on new ports. One starts from an older copy, and knows no current peer
-// address.
-func TestClusterRestartsWithAnOlderCopy(t *testing.T) {
+// TestClusterRestartsWithOneOldDataDirectory restarts all nodes on new ports. One node starts from an older copy of its data directory,
+// and knows no current peer address.
+func TestClusterRestartsWithOneOldDataDirectory(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		older := c.Nodes[0]

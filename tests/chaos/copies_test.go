@@ -58,10 +58,10 @@ func requireKeys(t *testing.T, c *process.Cluster, want ...string) {
 	}
 }
 
-// TestClusterContinuesFromOlderCopies restores two of three nodes from outdated copies of their data directories. If the third node is
-// running, the cluster keeps that node's newer writes. Otherwise the restored nodes continue without those writes, and the third node
-// adopts their state when it returns.
-func TestClusterContinuesFromOlderCopies(t *testing.T) {
+// TestClusterRecoversAfterTwoNodesAreRestoredFromOldDataDirectories restores two of three nodes from outdated copies of their data
+// directories. If the third node is running, the cluster keeps that node's newer writes. Otherwise the restored nodes continue without
+// those writes, and the third node adopts their state when it returns.
+func TestClusterRecoversAfterTwoNodesAreRestoredFromOldDataDirectories(t *testing.T) {
 	t.Parallel()
 	for name, late := range map[string]bool{"the third node is running": false, "the third node starts later": true} {
 		t.Run(name, func(t *testing.T) {
@@ -105,7 +105,8 @@ func TestClusterContinuesFromOlderCopies(t *testing.T) {
 	}
 }
 
-// With one node restored and another down, the cluster waits indefinitely, because the absent node may have newer writes.
+// If one node is restored from an outdated copy and another node is down, the cluster waits indefinitely, because the absent node may
+// have newer writes.
 func TestSingleRestoredNodeWaitsForAbsentPeer(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
@@ -167,9 +168,9 @@ func forgetOthers(t *testing.T, node *process.Process) {
 	require.NoError(t, os.WriteFile(name, data, 0o600))
 }
 
-// The older copy of the data directory says that the node has the only replica of each shard. The node must still not lead
-// alone.
-func TestCopyFromASingleNodeClusterWaitsForPeers(t *testing.T) {
+// The node is restored from a copy of its data directory that was taken while it had the only replica of each shard. Even so, the node
+// must not become the leader without its peers.
+func TestNodeRestoredToItsSingleNodeStateWaitsForItsPeers(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 1, "--data-shards", "1")
 		put(t, c, 0, "first")
@@ -208,7 +209,7 @@ func TestCopyFromASingleNodeClusterWaitsForPeers(t *testing.T) {
 
 // The nodes of a `flotilla dev` cluster get new ports at each start, and find each other through the first node. The cluster must still
 // recover if that first node is restored from an outdated copy.
-func TestDevClusterRestartsWithAnOlderCopy(t *testing.T) {
+func TestDevClusterRestartsWithAnOldDataDirectory(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		flags := []string{"--nodes", "3", "--data-shards", "1"}
 		dev := process.Dev(t, flags...)

@@ -19,9 +19,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestStreamsOnANodeThatIsCutOff isolates each node in turn: the leader, the followers and a node without a replica. The namespace
-// moves after the streams have started.
-func TestStreamsOnANodeThatIsCutOff(t *testing.T) {
+// TestStreamsDetectThatTheirNodeIsIsolated isolates each node in turn: the leader, the followers and a node without a replica. The
+// namespace moves after the streams have started.
+func TestStreamsDetectThatTheirNodeIsIsolated(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {
 			t.Skip("it measures durations, which depend on the load with a real clock")
@@ -83,7 +83,7 @@ type listener struct {
 	changed atomic.Bool
 }
 
-// listen starts a watch of a key and two observers of an election.
+// listen starts a watch on a key, and also starts two observers of an election.
 func (c linkCluster) listen(ctx context.Context, urls []string, name string) map[string]*listener {
 	connect := func(serverless bool) *listener {
 		client, err := flotilla.New(flotilla.Config{URLs: urls, APIKey: c.Info.APIKey, TLS: c.TLS, DialContext: process.Dial, Serverless: serverless})
@@ -116,7 +116,8 @@ func (c linkCluster) changeForListeners(ns *flotilla.Namespace, name string) {
 	require.NoError(c.t, err)
 }
 
-// watchWithEtcd starts a watch. The channel receives nil for its first event, or the stream's error.
+// watchWithEtcd starts a watch through the etcd API. The returned channel receives nil when the first event arrives, or the stream's
+// error.
 func (c linkCluster) watchWithEtcd(ctx context.Context, node int, key string) <-chan error {
 	stream, err := etcdserverpb.NewWatchClient(c.etcdOf(node)).Watch(metadata.AppendToOutgoingContext(ctx, "token", c.Info.APIKey))
 	require.NoError(c.t, err)

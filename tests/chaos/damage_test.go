@@ -22,11 +22,12 @@ import (
 
 const (
 	logBlockBytes = 4096
-	// lengthLagMax is how far the recorded length of a Raft log may lag after a power failure.
+	// lengthLagMax is how far the recorded length of a Raft log may lag behind its real length after a power failure.
 	lengthLagMax = time.Second
 )
 
-// A cut damages a Raft log segment from around the given offset to its end. The offset lies inside a batch of entries.
+// A cut is a function that damages a Raft log segment, from around the given offset to the end of the segment. The offset lies inside a
+// batch of entries.
 type cut func(t *testing.T, segment string, at int64)
 
 func truncate(round func(int64) int64) cut {
@@ -117,9 +118,9 @@ func writeWithoutThird(t *testing.T) (c *process.Cluster, keys []string) {
 	return c, keys
 }
 
-// TestTruncatedLogCannotFormAQuorum shortens the log of one of the two nodes that have the last writes. The damaged node then
-// starts together with the node that missed those writes. Both must wait for the intact node, however long it stays away.
-func TestTruncatedLogCannotFormAQuorum(t *testing.T) {
+// TestNodeWithATruncatedLogCannotFormAQuorum shortens the log of one of the two nodes that have the latest writes. The damaged node then
+// starts together with the node that missed those writes. Both must wait indefinitely for the intact node.
+func TestNodeWithATruncatedLogCannotFormAQuorum(t *testing.T) {
 	t.Parallel()
 	for name, cut := range cuts {
 		if name != "at a batch boundary" && !process.Slow() {
@@ -138,8 +139,9 @@ func TestTruncatedLogCannotFormAQuorum(t *testing.T) {
 				behind.Launch(t)
 				awaitPage(t, c, 1, "/readyz", "flotilla recover")
 
-				// The waiting node logs a message every 10 s. The slow test waits for enough messages to outlast every timeout that could
-				// wrongly end the wait: 20 s for restored copies, 15 s plus --replace-after for a dead node, and --join-timeout.
+				// The waiting node logs a message every 10 s. In slow mode, the test waits for enough messages to outlast every timeout
+				// that could wrongly end the wait. Those are 20 s for nodes restored from outdated copies, 15 s plus --replace-after for
+				// a dead node, and --join-timeout.
 				reports := 1
 				if process.Slow() {
 					reports = 13
@@ -165,10 +167,10 @@ func TestTruncatedLogCannotFormAQuorum(t *testing.T) {
 	}
 }
 
-// TestIntactReplicaIsSetAside shortens a log and removes its length file, so that the damage cannot be detected. The cluster
-// continues without the last writes. The intact node must keep a copy of those writes, whether it returns as a member or was
-// removed.
-func TestIntactReplicaIsSetAside(t *testing.T) {
+// TestIntactReplicaKeepsACopyOfWritesThatTheClusterLost shortens a node's log, and removes the file that records the log's length, so
+// that the damage cannot be detected. The cluster continues without the latest writes. The intact node must keep a copy of those writes,
+// whether it returns as a member or was removed.
+func TestIntactReplicaKeepsACopyOfWritesThatTheClusterLost(t *testing.T) {
 	t.Parallel()
 	for name, removed := range map[string]bool{"as a member": false, "after its removal": true} {
 		if removed && !process.Slow() {
@@ -265,8 +267,9 @@ func TestLoneNodeWithDamagedLogIsRecovered(t *testing.T) {
 	}
 }
 
-// The intact node is lost permanently. The damaged node has more data than the node that was down, so the cluster is recovered from it.
-func TestDamagedNodeIsRecoveredWithoutTheOthers(t *testing.T) {
+// The intact node is lost permanently. The damaged node has more data than the node that was down, so the cluster is recovered from the
+// damaged node.
+func TestClusterIsRecoveredFromADamagedNodeAlone(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c, keys := writeWithoutThird(t)
 		damaged := c.Nodes[1]
@@ -289,8 +292,8 @@ func TestDamagedNodeIsRecoveredWithoutTheOthers(t *testing.T) {
 	})
 }
 
-// TestTwoNodesAreRecoveredFromTheIntactOne damages the log of the only voter. The non-voting replica still has the lost entries.
-func TestTwoNodesAreRecoveredFromTheIntactOne(t *testing.T) {
+// TestTwoNodeClusterIsRecoveredFromTheIntactNode damages the log of the only voter. The non-voting replica still has the lost entries.
+func TestTwoNodeClusterIsRecoveredFromTheIntactNode(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startTwoNodes(t, false)
 		voter, intact := c.Nodes[0], c.Nodes[1]
@@ -320,8 +323,9 @@ func TestTwoNodesAreRecoveredFromTheIntactOne(t *testing.T) {
 	})
 }
 
-// TestDamagedManifestDeletesNothing flips a bit in the store's MANIFEST, which Pebble mistakes for the end of the file.
-func TestDamagedManifestDeletesNothing(t *testing.T) {
+// TestDamagedManifestCausesNoFileDeletion flips a bit in the store's MANIFEST. Pebble mistakes the damaged record for the end of the
+// file.
+func TestDamagedManifestCausesNoFileDeletion(t *testing.T) {
 	t.Parallel()
 	node := process.Dev(t, "--data-shards", "1")
 	writeKeys(t, node.Client(t).Namespace(node.Info.Namespace).KV)
@@ -349,7 +353,7 @@ func keysOf(t *testing.T, kv *flotilla.KV) (keys []string) {
 	return keys
 }
 
-// filesIn returns the sizes of the files of the state and the Raft log, by path.
+// filesIn returns the size of each file in the node's store and Raft log, keyed by path.
 func filesIn(t *testing.T, dataDir string) map[string]int64 {
 	t.Helper()
 	sizes := map[string]int64{}
@@ -364,9 +368,9 @@ func filesIn(t *testing.T, dataDir string) map[string]int64 {
 	return sizes
 }
 
-// TestLogIsLostBeforeTheFirstFlush loses the Raft log so early that the stored catalog has no record that the data shard has
-// started.
-func TestLogIsLostBeforeTheFirstFlush(t *testing.T) {
+// TestNodeCanBeRecoveredIfItsLogIsLostBeforeTheFirstFlush deletes the Raft log so early that the stored catalog has no record that the
+// data shard has started.
+func TestNodeCanBeRecoveredIfItsLogIsLostBeforeTheFirstFlush(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t, "--data-shards", "1")
 		node.Kill(t)

@@ -33,9 +33,9 @@ type faultyCluster struct {
 	random *rand.Rand
 	voters int
 	space  *flotilla.Namespace
-	// bulk holds the values that writeBulk has written successfully.
+	// bulk is a field that holds the values that writeBulk has written successfully.
 	bulk map[string]string
-	// damaged marks the nodes whose files were damaged on purpose.
+	// damaged is a field that records the nodes whose files were damaged on purpose.
 	damaged map[int]bool
 }
 
@@ -209,7 +209,7 @@ func (c *faultyCluster) flush() {
 	}
 }
 
-// scrub runs a scrub now, instead of waiting for the daily scrub.
+// scrub checks the stored files for corruption now, instead of waiting for the daily check.
 func (c *faultyCluster) scrub() process.Result { return c.Operate(c.t, 0, "shard", "check") }
 
 func (c *faultyCluster) requireIntact() {

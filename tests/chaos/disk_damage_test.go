@@ -22,7 +22,7 @@ var damageable = []string{
 	"raft/*.*", "raft/*/*/snapshot-part-*/*/*/*", "[^t]*.json*", // every JSON file except the tenant's credentials
 }
 
-// A harm damages a file at an offset.
+// A harm is a function that damages a file at an offset.
 type harm func(c *faultyCluster, node int, path string, offset int64) error
 
 func flipBit(c *faultyCluster, node int, path string, offset int64) error {
@@ -40,7 +40,7 @@ func deleteFile(c *faultyCluster, node int, path string, _ int64) error {
 	return c.disk(node).Delete(path)
 }
 
-// damageFile damages one file that matches a pattern, if there is one. The returned function puts its content back.
+// damageFile damages one file that matches a pattern, if there is one. The returned function restores the file's original content.
 func (c *faultyCluster) damageFile(node int, pattern string, how harm) (undo func()) {
 	c.damaged[node] = true
 	paths, err := filepath.Glob(filepath.Join(c.Nodes[node].DataDir, pattern))
@@ -68,7 +68,8 @@ func (c *faultyCluster) damageFile(node int, pattern string, how harm) (undo fun
 	return func() { require.NoError(c.t, os.WriteFile(path, content, 0o600)) }
 }
 
-// lengthWindow is how long the recorded length of a log may lag after a power loss. Damage to writes in that window looks like a torn write.
+// lengthWindow is how long the recorded length of a log may lag behind its real length. After a power loss, damage to writes in that
+// window looks like a torn write.
 const lengthWindow = time.Second
 
 // damage damages files on a minority of the voters, or on the non-voting node. The nodes may be running or stopped.

@@ -53,10 +53,10 @@ func chooseDiskFaults(seed uint64) (chosen []diskFault) {
 type activity struct {
 	name string
 	// operations is a regular expression that matches disk operations in the form "KIND PATH". The fault hits the nth match, where n is
-	// chosen at random between 1 and count.
+	// chosen at random between 1 and the "count" field.
 	operations string
 	count      int
-	// prepare, if set, runs before the fault is armed, and provoke afterwards.
+	// prepare is an optional function that runs before the fault is armed. The optional "provoke" function runs after the fault is armed.
 	prepare, provoke func(c *faultyCluster, node int)
 }
 
@@ -86,7 +86,7 @@ var catchingUp = activity{
 	},
 }
 
-// during picks a random activity of a node, and injects a fault into one of its disk operations.
+// during is a method that picks a random kind of disk work on a node, and injects a fault into one of the disk operations of that work.
 func (c *faultyCluster) during(node int, inject simdisk.Injector) {
 	a := pick(c.random, activities...)
 	if isSoleVoter := c.voters == 1 && node == 0; c.oneIn(4) && !isSoleVoter {
@@ -149,7 +149,7 @@ func (c *faultyCluster) ioError() {
 	}
 }
 
-// exitMax is how long a node takes to exit after an error that it cannot survive.
+// exitMax is the maximum time that a node may take to exit after a fatal error.
 const exitMax = 5 * time.Second
 
 // stallUntil blocks an operation until it is released or its node crashes.
@@ -160,7 +160,8 @@ func stallUntil[T any](release <-chan T, op simdisk.Op) {
 	}
 }
 
-// stall blocks the writes or syncs of a leader's log. If there are other voters, one must take over, and no lease may expire.
+// stall blocks the writes or syncs of a leader's log. If there are other voters, one of them must take over as leader, and no lease may
+// expire.
 func (c *faultyCluster) stall() {
 	const ttl = 10 * time.Second
 	// Pause placement, so that no replica is created during the stall. The Raft engine would hold a mutex while it waits for the disk,
@@ -201,12 +202,12 @@ func (c *faultyCluster) stall() {
 	}
 	close(resumed)
 	c.launch(node)
-	// The restart can reveal earlier damage, and the node then cannot heal while placement is paused.
+	// Resume placement now. The restart can reveal earlier damage, which the node cannot recover from while placement is paused.
 	require.True(c.t, poll(healMax, func() bool { return c.Operate(c.t, (node+1)%len(c.Nodes), "placement", "resume").Code == 0 }))
 }
 
-// fill removes all free disk space at once, so the node has no time to use its reserve. The node may exit, and then waits for
-// space when it restarts.
+// fill uses up all free disk space at once, so the node has no time to use its reserved disk space. The node may exit, and then waits for
+// free space when it restarts.
 func (c *faultyCluster) fill() {
 	node := c.victims()[0]
 	c.logf("the disk of n%d is full", node+1)

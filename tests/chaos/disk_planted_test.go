@@ -14,18 +14,20 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// plantedVariable names the environment variable that activates one bug in a build that contains all planted bugs.
+// plantedVariable names the environment variable that selects which deliberately injected (planted) bug is active. One build contains all
+// of those bugs.
 const plantedVariable = "FLOTILLA_PLANTED_BUG"
 
 // A plantedBug is a bug that is deliberately patched into the source, to check that a randomized test detects it.
 type plantedBug struct {
 	name string
-	// firstSeed is the first seed to try. It also selects the cluster size, because every fourth seed has the same size.
+	// firstSeed is the first seed to try. It also selects the cluster size, because seeds that differ by a multiple of four use the same
+	// size.
 	firstSeed uint64
 	// symptom matches the test failure that the bug causes.
 	symptom string
-	// edits lists the source changes as a file, the text to find and its replacement. In the replacement, PLANTED is true if
-	// the bug is active.
+	// edits lists the source changes. Each change consists of a file, the text to find and its replacement. In the replacement, PLANTED
+	// is true if the bug is active.
 	edits [][3]string
 }
 
@@ -60,7 +62,8 @@ var plantedBugs = []plantedBug{
 	}},
 }
 
-// plantBugs returns the edited sources by their paths. They contain all bugs, so that the tests share their compiled packages.
+// plantBugs returns the edited source files, keyed by path. The files contain all the injected bugs at once, so that the tests can share
+// their compiled packages.
 func plantBugs(t *testing.T) map[string]string {
 	t.Helper()
 	sources := make(map[string]string)
@@ -81,7 +84,7 @@ func plantBugs(t *testing.T) map[string]string {
 	return sources
 }
 
-func TestPlantedBugsMatchTheSource(t *testing.T) {
+func TestPlantedBugPatchesStillApplyToTheSource(t *testing.T) {
 	require.NotEmpty(t, plantBugs(t))
 }
 
@@ -96,7 +99,8 @@ type randomTest struct {
 	startsBinary bool
 }
 
-// findPlanted searches, for each planted bug, for a seed with which the test fails if the bug is active and passes otherwise.
+// findPlanted searches for a seed that exposes each deliberately injected bug. With that seed, the test must fail if the bug is active
+// and pass otherwise.
 func findPlanted(t *testing.T, bugs []plantedBug, test randomTest) {
 	t.Helper()
 	if os.Getenv("FLOTILLA_PLANTED_BUGS") == "" {
@@ -137,7 +141,7 @@ func findPlanted(t *testing.T, bugs []plantedBug, test randomTest) {
 	}
 }
 
-// buildPlanted runs a go command that builds a package with the planted bugs.
+// buildPlanted runs a go command that builds a package with the deliberately injected bugs.
 func buildPlanted(t *testing.T, pkg string, command ...string) (binary string) {
 	t.Helper()
 	dir, replace := t.TempDir(), make(map[string]string)

@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	// schedulesVariable names the environment variable that selects the fault schedules. See runSchedules.
+	// schedulesVariable names the environment variable that selects which randomized disk fault runs to execute. See runSchedules.
 	schedulesVariable = "FLOTILLA_DISK_SCHEDULES"
 	// fixedSeeds are the default seeds. None of them selects a five-node cluster, which would take too long.
 	fixedSeeds = "68,17,274"
@@ -32,15 +32,16 @@ const (
 	faultsPerSchedule = 4
 )
 
-// TestDiskFaults runs clusters on simulated disks, under a load that the models of package verify check. A seed selects the cluster's
-// size and its faults (disk_faults_test.go). Goroutine scheduling varies, so a seed may need several runs to fail again.
+// TestDiskFaults runs clusters on simulated disks under load, and checks the results with the models in the verify package. A seed
+// selects the cluster's size and its faults (disk_faults_test.go). Goroutine scheduling varies, so a seed may need several runs to fail
+// again.
 func TestDiskFaults(t *testing.T) {
 	t.Parallel()
 	runSchedules(t, cmp.Or(os.Getenv(schedulesVariable), fixedSeeds), runDiskSchedule)
 }
 
-// runSchedules runs the selected fault schedules. The selection is a comma-separated list of seeds, a number of random seeds
-// such as 100x, or a duration for which to keep running.
+// runSchedules runs the selected fault schedules. A schedule is a random sequence of faults that a seed determines. The selection is a
+// comma-separated list of seeds, a number of random seeds such as 100x, or a duration for which to keep running.
 func runSchedules(t *testing.T, chosen string, run func(t *testing.T, seed uint64) (passed bool)) {
 	t.Helper()
 	if fakeclock.Active() {
@@ -96,7 +97,8 @@ func TestFixedSeedsCoverEveryDiskFault(t *testing.T) {
 	}
 }
 
-// runDiskSchedule returns when the schedule has ended, and reports whether it passed.
+// runDiskSchedule injects the sequence of disk faults that a seed selects. It waits until the run has ended, and reports whether it
+// passed.
 func runDiskSchedule(t *testing.T, seed uint64) bool {
 	t.Helper()
 	nodes := clusterSize(seed)
@@ -123,11 +125,11 @@ func runDiskSchedule(t *testing.T, seed uint64) bool {
 	})
 }
 
-// stageOf returns the settings with which a workload of package verify runs in a namespace, at the given rate.
+// stageOf is a function that returns the settings for running a workload of package verify in a namespace, at the given rate.
 type stageOf func(namespace string, rate float64) verify.Stage
 
-// prepareModels creates the namespaces and the client for the workloads of package verify. If transport is nil, the client uses the SDK's
-// default transport.
+// prepareModels creates the namespaces and the client for the workloads of the verify package. If transport is nil, the client uses the
+// SDK's default transport.
 func prepareModels(t *testing.T, c *process.Cluster, transport connect.HTTPClient, seed uint64, namespaces ...string) stageOf {
 	t.Helper()
 	target, err := verify.Connect(flotilla.Config{URLs: c.APIURLs(0), APIKey: c.Info.APIKey, AttemptsMax: 1000, DialContext: process.Dial, HTTPClient: transport})

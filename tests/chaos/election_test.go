@@ -81,7 +81,7 @@ func (c timedCluster) keepWriting(timeout time.Duration) (stop func()) {
 	return func() { cancel(); writers.Wait() }
 }
 
-// keepCatalogBusy writes to the system shard, so that the engines keep syncing while the data shard has no leader.
+// keepCatalogBusy writes to the system shard, so that the nodes keep syncing their Raft logs to disk while the data shard has no leader.
 func (c timedCluster) keepCatalogBusy(node int) (stop func()) {
 	running, cancel := context.WithCancel(c.t.Context())
 	client := clientOf(c.t, c.Cluster, node)
@@ -179,11 +179,11 @@ func requireSlowButAvailable(t *testing.T, syncTime time.Duration, flags ...stri
 	require.False(t, leaseCluster{c.Cluster, t}.exists(abandoned), "an unrenewed lease must still expire while the disks are slow")
 }
 
-func TestSlowDisksFailNoWrite(t *testing.T) {
+func TestWritesSucceedOnSlowDisks(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) { requireSlowButAvailable(t, 400*time.Millisecond) })
 }
 
-func TestVerySlowDisksFailNoWriteWithALongerElectionTimeout(t *testing.T) {
+func TestWritesSucceedOnVerySlowDisksWithALongerElectionTimeout(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) { requireSlowButAvailable(t, 2*time.Second, "--election-timeout", "10s") })
 }
 
@@ -213,7 +213,7 @@ func TestLeaderWithAVerySlowDiskHandsOverLeadership(t *testing.T) {
 	})
 }
 
-func TestSlowDisksElectALeaderWithoutASplitVote(t *testing.T) {
+func TestNodesWithSlowDisksElectALeaderWithoutASplitVote(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startTimedCluster(t, 3)
 		operate(t, c.Cluster, 0, "placement", "pause")
@@ -227,7 +227,7 @@ func TestSlowDisksElectALeaderWithoutASplitVote(t *testing.T) {
 }
 
 // On slow disks, an election takes so long that randomized timeouts alone often let both followers campaign together.
-func TestSlowDisksDoNotSplitTheVoteAfterASilentFailure(t *testing.T) {
+func TestSlowDisksCauseNoSplitVoteAfterTheLeaderIsCutOff(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startTimedCluster(t, 3)
 		operate(t, c.Cluster, 0, "placement", "pause")
@@ -269,7 +269,7 @@ func TestKilledLeaderIsReplacedBeforeTheElectionTimeout(t *testing.T) {
 	})
 }
 
-func TestSilentLeaderIsReplacedWithinFiveSeconds(t *testing.T) {
+func TestUnresponsiveLeaderIsReplacedWithinFiveSeconds(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startTimedCluster(t, 3)
 		for name, cut := range map[string]func(from, to int, _ faultnet.Condition){"cut off": c.network.SetBetween, "receives nothing": c.network.Set} {

@@ -26,7 +26,8 @@ import (
 )
 
 const (
-	// endPromised is how long any node may still accept a revoked credential. On the real clock, a longer time is only logged.
+	// endPromised is the promised limit on how long a node may still accept a revoked credential. If the test runs in real time instead
+	// of on the fake clock, it only logs a violation of this limit.
 	endPromised = 2 * time.Second
 	// endMax is how long a node on a heavily loaded machine may still accept a revoked credential.
 	endMax = 20 * time.Second
@@ -53,9 +54,9 @@ func tenantsAt(c *process.Cluster, node int, key string) flotillav1connect.Tenan
 	return flotillav1connect.NewTenantServiceClient(http2Client(), c.APIURLs(node)[0], connect.WithInterceptors(process.Bearer(key)))
 }
 
-// TestRevocationReachesAllNodes opens idle streams of every kind on three nodes, then revokes an API key or suspends a tenant
+// TestCredentialRevocationReachesAllNodes opens idle streams of every kind on three nodes, then revokes an API key or suspends a tenant
 // through one node. The streams must close in time, and every node must reject the credential. Other streams are unaffected.
-func TestRevocationReachesAllNodes(t *testing.T) {
+func TestCredentialRevocationReachesAllNodes(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		owner, suspended := createTenant(t, c, 0, "revoking"), createTenant(t, c, 1, "suspended")
@@ -65,7 +66,7 @@ func TestRevocationReachesAllNodes(t *testing.T) {
 		for _, tt := range []struct {
 			name, credential string
 			end              func(context.Context) error
-			// api and etcd are the expected errors on the two ports.
+			// api and etcd are the error codes expected on the API port and on the etcd port.
 			api  connect.Code
 			etcd error
 		}{

@@ -18,7 +18,7 @@ import (
 
 // When one large update fans out to many watchers, delivery is throttled to the tenant's byte rate limit. Meanwhile, small writes, range
 // reads and events are not delayed. The second node has no replicas, so it tests forwarded watches.
-func TestFanOutSlowsOnlyItsWatchers(t *testing.T) {
+func TestLargeWatchFanOutDoesNotDelayOtherTraffic(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {
 			t.Skip("it measures durations, which depend on the load with a real clock")

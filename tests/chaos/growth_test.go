@@ -53,8 +53,8 @@ func killActing(t *testing.T, c *process.Cluster, ask int) {
 	}
 }
 
-// drainAfterRestart drains a node. Another node that has just restarted may still be marked as dead, and until that mark is
-// cleared, the drain is rejected for lack of nodes.
+// drainAfterRestart drains a node. The drain is rejected for lack of nodes as long as another node that has just restarted is still
+// listed as dead.
 func drainAfterRestart(t *testing.T, c *process.Cluster, ask int, name string) {
 	t.Helper()
 	for deadline := time.Now().Add(replicatedMax); ; <-time.After(200 * time.Millisecond) {
@@ -67,8 +67,8 @@ func drainAfterRestart(t *testing.T, c *process.Cluster, ask int, name string) {
 	}
 }
 
-// awaitSettled waits until each named node leads at least one shard, the other nodes have no replicas, and placement has no steps left to
-// take.
+// awaitSettled waits until each named node leads at least one shard, the other nodes have no replicas, and the placement controller has
+// no steps left to take.
 func awaitSettled(t *testing.T, c *process.Cluster, ask int, names ...string) {
 	t.Helper()
 	began := time.Now()
@@ -92,8 +92,8 @@ func awaitSettled(t *testing.T, c *process.Cluster, ask int, names ...string) {
 	t.Logf("placement is done with %v after %s", names, time.Since(began).Round(time.Second))
 }
 
-// TestClusterGrowsAndShrinks goes from three nodes to six, then to the three new ones, under load. The placement leader is killed
-// repeatedly. No acknowledged write is lost, and no call fails.
+// TestClusterGrowsAndShrinks grows a cluster from three nodes to six under load, and then shrinks it to the three new nodes. The node
+// that runs the placement controller is killed repeatedly. No acknowledged write is lost, and no call fails.
 func TestClusterGrowsAndShrinks(t *testing.T) {
 	t.Parallel()
 	if !process.Slow() {

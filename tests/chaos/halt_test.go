@@ -26,7 +26,8 @@ import (
 
 const poisonKey = "poison"
 
-// plantBug makes the nodes call bug when they apply a write to poisonKey. fix removes it from one node.
+// plantBug makes the nodes call the given function (bug) when they apply a write to poisonKey. The returned function removes the bug from
+// one node.
 func plantBug(t *testing.T, bug func() error, nodes ...*process.Process) (fix func(*process.Process)) {
 	t.Helper()
 	if !fakeclock.Active() {
@@ -135,7 +136,7 @@ func TestPanicHaltsOnlyItsShard(t *testing.T) {
 	})
 }
 
-func TestShardOutlivesOneHaltedReplica(t *testing.T) {
+func TestShardStaysAvailableWhenOneReplicaHalts(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		replicas := c.Status(0).ReplicasOf(tenantShard)
@@ -153,7 +154,7 @@ func TestShardOutlivesOneHaltedReplica(t *testing.T) {
 	})
 }
 
-func TestHaltedReplicaIsDroppedAfterItsRemoval(t *testing.T) {
+func TestDrainedNodeDeletesItsHaltedReplica(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		plantBug(t, func() error { return errors.New("planted") }, c.Nodes[2])
@@ -166,7 +167,7 @@ func TestHaltedReplicaIsDroppedAfterItsRemoval(t *testing.T) {
 	})
 }
 
-func TestHaltedSystemShardResumesWithAFix(t *testing.T) {
+func TestHaltedSystemShardResumesOnceTheBugIsFixed(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		fix := plantBug(t, func() error { panic("planted") }, c.Nodes...)

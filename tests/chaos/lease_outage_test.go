@@ -96,7 +96,7 @@ func requireLeasesSurvive(t *testing.T, outage func(leaseCluster) (heal func()))
 	healing := time.Now()
 	heal()
 
-	// The shard can be served seconds before the last node is ready. That time counts toward the TTL and the grace period.
+	// The shard can become available seconds before the last node is ready. That time counts toward the TTL and the grace period.
 	<-time.After(min(time.Second, 3*time.Second-time.Since(healing)))
 	remaining, _ := c.remaining(long)
 	require.Greater(t, remaining, 25*time.Second-time.Since(healing))
@@ -121,7 +121,7 @@ func TestLeasesSurviveTheLossOfTheLeaderAndAFollower(t *testing.T) {
 	})
 }
 
-func TestLeasesSurviveANodeThatWaitsForAQuorum(t *testing.T) {
+func TestLeasesSurviveWhileARestartedNodeWaitsForAQuorum(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		requireLeasesSurvive(t, func(c leaseCluster) func() {
 			first := c.Nodes[c.WaitLeader(t, tenantShard, time.Minute)]
@@ -155,8 +155,9 @@ func TestLeasesSurviveAStallOfAllDisks(t *testing.T) {
 	})
 }
 
-// An unrenewed lease must expire even if the leader is killed again and again. No leader stays long enough to finish the lease grace
-// period, or to reach the interval at which an idle shard writes its clock to the Raft log.
+// An unrenewed lease must expire even if the leader is killed again and again. Each leader is killed before the grace period that leases
+// get after an election has ended. It is also killed before it is due to record the shard's clock in the Raft log, which an idle shard
+// does periodically.
 func TestAbandonedLeaseExpiresUnderRepeatedElections(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		for _, nodes := range []int{1, 3} {

@@ -20,7 +20,8 @@ const (
 	leasesPerRound = 40
 	// keptTTL is the TTL of the leases that the client renews.
 	keptTTL = 20 * time.Second
-	// slowRestart is the outage above which the node is up too rarely for the client to be sure of a renewal within the TTL.
+	// slowRestart is the threshold for a slow restart. If restarts take longer, the node is down so often that the client may be unable
+	// to renew a lease within its TTL.
 	slowRestart = keptTTL / 5
 )
 
@@ -29,7 +30,7 @@ type grantedLease struct {
 	id  int64
 	key string
 	ttl time.Duration
-	// asked is when the grant was requested. The lease must last at least its TTL from then.
+	// asked is the time at which the lease was requested. The lease must last at least its TTL from then.
 	asked time.Time
 }
 
@@ -181,5 +182,6 @@ func requireAllEnd(t *testing.T, kv *flotilla.KV, granted []grantedLease) {
 	t.Logf("the last of %d leases ended %s after the last start", len(granted), time.Since(started).Round(time.Millisecond))
 }
 
-// clockNoted is how much a kill can extend a lease: the time since the shard clock was last written to the log.
+// clockNoted is the maximum time by which killing the node can extend a lease. A kill loses the time that has passed since the shard's
+// clock was last written to the Raft log.
 const clockNoted = 5 * time.Second

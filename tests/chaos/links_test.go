@@ -55,7 +55,7 @@ func (c linkCluster) leaders() (nodes []int, terms uint64) {
 	return nodes, terms
 }
 
-// clientOf returns a client that knows only one node.
+// clientOf returns a client that is configured with the address of only one node.
 func (c linkCluster) clientOf(node int) *flotilla.Namespace {
 	client, err := flotilla.New(flotilla.Config{URLs: c.APIURLs(node)[:1], APIKey: c.Info.APIKey, TLS: c.TLS, DialContext: process.Dial})
 	require.NoError(c.t, err)
@@ -119,7 +119,7 @@ func (c linkCluster) nodeList(node int, flags ...string) string {
 	return result.Stdout
 }
 
-func TestBrokenLinkIsBypassedReportedAndRestored(t *testing.T) {
+func TestBrokenLinkIsReportedAndBypassedUntilItHeals(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startLinkCluster(t, 3)
 		assigned, _ := c.leaders()
@@ -213,7 +213,7 @@ func TestEveryNodeServesWithABrokenLinkOrPort(t *testing.T) {
 	}
 }
 
-func TestNodeRestartsBehindABrokenPortWithTLS(t *testing.T) {
+func TestNodeRestartsWithTLSWhileItsPeerOrRaftPortIsBlocked(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startLinkCluster(t, 3, "--cert-dir", process.Certificates(t, 3))
 		for _, address := range []func(int) string{c.PeerAddress, c.RaftAddress} {

@@ -20,7 +20,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// site holds the clients of a namespace, and the means to move the namespace between shards.
+// site holds the clients of a namespace. Its methods move the namespace between shards.
 type site struct {
 	namespaces []*flotilla.Namespace // one handle per client
 	name       string                // the name used in operator commands
@@ -74,9 +74,9 @@ func (s *site) move(t *testing.T) {
 // movedScale sets the size and load of the moved namespace.
 type movedScale struct{ keys, watches, leases, writers, perSecond, moves int }
 
-// TestNamespaceMovesWhileItIsUsed moves a namespace with watches, leases, a contended lock and a queue. No call fails, watches
+// TestNamespaceCanBeMovedWhileInUse moves a namespace with watches, leases, a contended lock and a queue. No call fails, watches
 // deliver each event once and in order, and no data is lost.
-func TestNamespaceMovesWhileItIsUsed(t *testing.T) {
+func TestNamespaceCanBeMovedWhileInUse(t *testing.T) {
 	t.Parallel()
 	small := movedScale{keys: 3000, watches: 60, leases: 100, writers: 4, perSecond: 200, moves: 3}
 	t.Run("on a node that is alone", func(t *testing.T) {
@@ -171,9 +171,9 @@ func moveUsed(t *testing.T, s *site, scale movedScale) {
 	t.Logf("%d writes, none failed", writes)
 }
 
-// TestMovesSurviveKills kills the leaders of the source, destination and catalog shards at random times. Each move completes or
-// rolls back, and no acknowledged write is lost.
-func TestMovesSurviveKills(t *testing.T) {
+// TestMovingANamespaceSurvivesLeaderKills kills the leaders of the source, destination and catalog shards at random times. Each move
+// completes or rolls back, and no acknowledged write is lost.
+func TestMovingANamespaceSurvivesLeaderKills(t *testing.T) {
 	t.Parallel()
 	rounds := 2
 	if process.Slow() {
@@ -207,7 +207,7 @@ func TestMovesSurviveKills(t *testing.T) {
 	t.Logf("%d of %d moves were done; %s", moved, rounds, l.outcomes())
 }
 
-// inParallel calls do n times, with limited concurrency.
+// inParallel calls the given function n times, with limited concurrency.
 func inParallel(t *testing.T, n, at int, do func(i int) error) {
 	t.Helper()
 	var next atomic.Int64
@@ -236,14 +236,14 @@ func fill(t *testing.T, ns *flotilla.Namespace, keys int) {
 	})
 }
 
-// watched is a load that writes keys and watches them.
+// watched is a workload that writes keys and watches them.
 type watched struct {
 	stop     context.CancelFunc
 	writing  sync.WaitGroup
 	watching sync.WaitGroup
 	// pauses holds each writer's longest wait for a response.
 	pauses []atomic.Int64
-	// written is how often each key was written.
+	// written counts the writes to each key.
 	written []atomic.Int64
 	failed  chan error
 }

@@ -14,10 +14,10 @@ import (
 	"github.com/flotillakv/flotilla/tests/inprocess"
 )
 
-// Between regions, a move copies only a few parts per second, so concurrent writers easily outrun it. The move must still finish,
-// and no write may fail. With ascending keys, the copy falls behind while it scans the keys. With overwritten keys, it falls behind
-// while it replays the changes.
-func TestMoveFinishesWhenWritesAreFasterThanTheCopy(t *testing.T) {
+// Between regions, a namespace move copies only a few chunks of data per second, so concurrent writers are easily faster than the copy.
+// The move must still finish, and no write may fail. With ascending keys, the copy falls behind while it scans the keys. With overwritten
+// keys, it falls behind while it replays the changes.
+func TestNamespaceMoveFinishesEvenIfWritesOutpaceTheCopying(t *testing.T) {
 	t.Parallel()
 	for name, keyOf := range map[string]func(write int64) string{
 		"ascending keys":   func(write int64) string { return fmt.Sprintf("log/%09d", write) },
@@ -31,7 +31,8 @@ func TestMoveFinishesWhenWritesAreFasterThanTheCopy(t *testing.T) {
 				c := startRegionCluster(t, regionConfig{replicas: 3})
 				s, kv := clusterSite(t, c.Cluster), c.connectTo(0).KV
 				fillKilobytes(t, kv, 1000)
-				// A slow network lowers the speed of the copy, so that the simulated disks need less memory.
+				// Slow down the network, so that fewer writes are needed to outpace the copying. The simulated disks then need less
+				// memory.
 				for _, other := range []string{"b", "c"} {
 					c.setLinks(preferredRegion, other, faultnet.Condition{Delay: 150 * time.Millisecond})
 				}

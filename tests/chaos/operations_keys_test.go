@@ -34,8 +34,8 @@ func (k *keyring) Do(req *http.Request) (*http.Response, error) {
 	return k.Client.Do(req)
 }
 
-// rotateKey rotates the API key that the models use. They switch to the new key at once. The old key stays valid, because open
-// streams still use it.
+// rotateKey rotates the API key that the verification workloads use. They switch to the new key at once. The old key stays valid, because
+// open streams still use it.
 func (o *operator) rotateKey() {
 	keys, err := o.client.APIKeys(o.c.t.Context())
 	if i := slices.IndexFunc(keys, func(k flotilla.APIKeyInfo) bool { return k.ReplacedBy == "" && k.Description != retiredKey }); i >= 0 {
@@ -47,8 +47,8 @@ func (o *operator) rotateKey() {
 	o.c.logf("rotate the key of the models: %v", err)
 }
 
-// retireKey rotates an API key with a short overlap. Every node must eventually reject the old key, and let the new key renew
-// the old key's lease.
+// retireKey rotates an API key with a short overlap period. Every node must eventually reject the old key. The new key must be able to
+// renew a lease that was granted with the old key.
 func (o *operator) retireKey() {
 	ctx, namespace := o.c.t.Context(), pick(o.random, "keys", "watches")
 	var lease *flotilla.GrantResult

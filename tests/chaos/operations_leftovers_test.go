@@ -56,7 +56,8 @@ func leftoversIn(t *testing.T, dataDir string) []string {
 	return found
 }
 
-// readOwners returns the shard of each namespace in the catalog's history, or 0 if it is gone. It also lists unfinished records.
+// readOwners maps each namespace that the catalog has ever listed to its shard, or to 0 if the namespace no longer exists. It also lists
+// the catalog records of unfinished moves and purges.
 func readOwners(t *testing.T, st *store.Store) (owners map[tenancy.NamespaceID]uint64, unfinished []string) {
 	t.Helper()
 	owners = make(map[tenancy.NamespaceID]uint64)

@@ -48,18 +48,18 @@ var plantedDivergences = []plantedBug{
 	}},
 }
 
-func TestPlantedOperationBugs(t *testing.T) {
+func TestPlantedBugsInAdminOperationsAreDetected(t *testing.T) {
 	findPlanted(t, plantedOperationBugs, randomTest{dir: ".", name: "TestOperationsUnderLoad", seedVariable: operationsVariable})
 }
 
-func TestPlantedBackupBugs(t *testing.T) {
+func TestPlantedBackupBugsAreDetected(t *testing.T) {
 	findPlanted(t, plantedBackupBugs, randomTest{dir: "../../ops/backup", name: "TestBackupsRestoreWhatTheModelHeld", seedVariable: "FLOTILLA_SEED"})
 }
 
-func TestPlantedWatchBugs(t *testing.T) {
+func TestPlantedWatchBugsAreDetected(t *testing.T) {
 	findPlanted(t, plantedWatchBugs, randomTest{dir: "../watch", name: "TestWatchesMatchTheHistoryAcrossRestarts", seedVariable: "FLOTILLA_SEED", startsBinary: true})
 }
 
-func TestPlantedDivergences(t *testing.T) {
+func TestPlantedReplicaDivergencesAreDetected(t *testing.T) {
 	findPlanted(t, plantedDivergences, randomTest{dir: "../determinism", name: "TestReplicasAgree", seedVariable: "FLOTILLA_SEED"})
 }

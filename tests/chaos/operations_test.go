@@ -25,21 +25,21 @@ import (
 )
 
 const (
-	// operationsVariable names the environment variable that selects the random schedules. See runSchedules.
+	// operationsVariable names the environment variable that selects which randomized test runs to execute. See runSchedules.
 	operationsVariable = "FLOTILLA_OPERATION_SCHEDULES"
 	operationsSeeds    = "1,4"
-	// operatorCount is the number of operations that can overlap.
+	// operatorCount is the number of administrative operations that can run concurrently.
 	operatorCount = 3
 )
 
 var (
-	// The models in these namespaces do not read old revisions, so the history may be compacted at any time.
+	// The verification workloads in these namespaces do not read old revisions, so the history may be compacted at any time.
 	compactableNamespaces = []string{"leases", "queues", "services"}
 	modelNamespaces       = append([]string{"keys", "watches", "locks", "elections"}, compactableNamespaces...)
 )
 
-// TestOperationsUnderLoad runs random administrative operations that overlap each other and the faults, while the models of package
-// verify check all primitives of a tenant on the standard plan. An operation may fail, but it must leave nothing behind.
+// TestOperationsUnderLoad runs random administrative operations that overlap each other and the injected faults. Meanwhile, the workloads
+// of package verify check every primitive, using a tenant on the standard plan. An operation may fail, but it must leave nothing behind.
 func TestOperationsUnderLoad(t *testing.T) {
 	t.Parallel()
 	runSchedules(t, cmp.Or(os.Getenv(operationsVariable), operationsSeeds), runOperationsSchedule)
@@ -86,7 +86,7 @@ func runOperationsSchedule(t *testing.T, seed uint64) bool {
 	})
 }
 
-// otherModels starts the verification models that TestDiskFaults does not run.
+// otherModels starts the verification workloads that TestDiskFaults does not run.
 func otherModels(ctx context.Context, stage stageOf) []*verify.Part {
 	return []*verify.Part{
 		verify.StartContention(ctx, stage("elections", 4), "elections", 2, verify.Election).Part,
@@ -99,8 +99,8 @@ func otherModels(ctx context.Context, stage stageOf) []*verify.Part {
 
 func operationsClusterSize(seed uint64) int { return []int{1, 3, 3, 3}[seed%4] }
 
-// chooseOperationFaults returns two faults, each a crash or a restart. If there are several nodes, two thirds of the seeds
-// replace one fault with a partition.
+// chooseOperationFaults returns two faults, each a crash or a restart. If there are several nodes, two thirds of the seeds replace one
+// fault with a network partition.
 func chooseOperationFaults(seed uint64, links delayedLinks) []diskFault {
 	random := rand.New(rand.NewPCG(seed, 1))
 	stops := []diskFault{{"crash", (*faultyCluster).crash}, {"restart", (*faultyCluster).restart}}
@@ -160,7 +160,7 @@ func (c *faultyCluster) crash() {
 
 func (c *faultyCluster) restart() { c.Nodes[c.victims()[0]].Stop(c.t) }
 
-// An operator runs one random operation after another.
+// An operator simulates an administrator who runs one random operation after another.
 type operator struct {
 	c       *faultyCluster
 	random  *rand.Rand
@@ -168,7 +168,7 @@ type operator struct {
 	keys    *keyring
 	urls    []string
 	running *sync.WaitGroup
-	// flags connect the CLI to the operator's node, and backups is its backup location.
+	// flags holds the CLI flags that connect to this operator's node. backups is this operator's backup location.
 	flags   []string
 	backups string
 }
@@ -204,7 +204,7 @@ func (o *operator) oneOf(namespaces []string) string {
 	return o.c.Info.Tenant + "/" + pick(o.random, namespaces...)
 }
 
-// run runs a command, which a fault or another operation may cause to fail.
+// run runs a CLI command. The command may fail because of an injected fault or a concurrent operation.
 func (o *operator) run(args ...string) {
 	const usageError = 2
 	result := o.c.Home.Run(o.c.t, append(args, o.flags...)...)

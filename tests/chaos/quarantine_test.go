@@ -87,7 +87,7 @@ func requireQuarantined(t *testing.T, c *process.Cluster) {
 	operate(t, c, 0, "shard", "check")
 }
 
-func TestQuarantineResumesTheOtherNamespaces(t *testing.T) {
+func TestHaltedShardResumesOnceTheFailingNamespaceIsQuarantined(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		neighbor := namespaceOnShard(t, c, "neighbor", "2")
@@ -140,7 +140,7 @@ func TestQuarantineResumesTheOtherNamespaces(t *testing.T) {
 	})
 }
 
-func TestQuarantineAppliesToFixedAndNewReplicas(t *testing.T) {
+func TestNamespaceStaysQuarantinedOnNewAndPatchedReplicas(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		c.Nodes[2].Stop(t) // this node misses the log entry that halts the shard
@@ -166,7 +166,7 @@ func TestQuarantineAppliesToFixedAndNewReplicas(t *testing.T) {
 	})
 }
 
-func TestQuarantineWithoutALostNode(t *testing.T) {
+func TestNamespaceCanBeQuarantinedOnceAnUnreachableNodeIsDeclaredLost(t *testing.T) {
 	for _, fate := range []string{"down", "removed", "replaced"} {
 		t.Run(fate, func(t *testing.T) {
 			inprocess.Test(t, func(t *testing.T) {
@@ -196,7 +196,7 @@ func TestQuarantineWithoutALostNode(t *testing.T) {
 	}
 }
 
-func TestLostReplicaNeverRejoins(t *testing.T) {
+func TestReplicaDeclaredLostNeverRejoins(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		lost := c.Status(2).Shards[tenantShard-1].Replica
@@ -229,7 +229,7 @@ func TestLostReplicaNeverRejoins(t *testing.T) {
 	})
 }
 
-func TestQuarantineReplacesALostReplicaThatAppliedTheEntry(t *testing.T) {
+func TestLostReplicaIsReplacedIfItAppliedAQuarantinedLogEntry(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		fix := haltShard(t, c)
@@ -245,8 +245,8 @@ func TestQuarantineReplacesALostReplicaThatAppliedTheEntry(t *testing.T) {
 	})
 }
 
-// holdEntry runs only the first phase of a quarantine, as if its coordinator had crashed. That phase tells the nodes not to apply the
-// failed log entry until a decision is made.
+// holdEntry runs only the first phase of quarantining a namespace, as if the coordinator had then crashed. In that phase, the nodes are
+// told not to apply the log entry that halted the shard until the quarantine is committed or aborted.
 func holdEntry(t *testing.T, c *process.Cluster, nodes ...int) {
 	t.Helper()
 	ask := func(i int, record *internalv1.QuarantineRecord) *internalv1.HaltResponse {
@@ -275,7 +275,7 @@ func holdEntry(t *testing.T, c *process.Cluster, nodes ...int) {
 	}
 }
 
-func TestInterruptedQuarantineIsAborted(t *testing.T) {
+func TestInterruptedNamespaceQuarantineIsAborted(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		fix := haltShard(t, c)
@@ -288,7 +288,7 @@ func TestInterruptedQuarantineIsAborted(t *testing.T) {
 	})
 }
 
-func TestQuarantineIsRejectedIfAReplicaCanApplyTheEntry(t *testing.T) {
+func TestQuarantineIsRejectedIfAReplicaHasAppliedTheFailingLogEntry(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		fix := haltShard(t, c)
@@ -311,7 +311,7 @@ func TestQuarantineIsRejectedIfAReplicaCanApplyTheEntry(t *testing.T) {
 	})
 }
 
-func TestQuarantineOfAFailedLeaseExpiry(t *testing.T) {
+func TestNamespaceIsQuarantinedAfterALeaseExpiryHaltsItsShard(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		kv := clusterKVs(t, c, 1)[0]
@@ -330,7 +330,7 @@ func TestQuarantineOfAFailedLeaseExpiry(t *testing.T) {
 	})
 }
 
-func TestQuarantineOnAStandaloneNode(t *testing.T) {
+func TestNamespaceCanBeQuarantinedOnAStandaloneNode(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
 		plantBug(t, func() error { panic("planted") }, node)
@@ -347,7 +347,7 @@ func TestQuarantineOnAStandaloneNode(t *testing.T) {
 	})
 }
 
-func TestRecoverQuarantinesOnRequest(t *testing.T) {
+func TestRecoverCommandRequiresTheQuarantineFlagForAHaltedShard(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		neighbor := namespaceOnShard(t, c, "neighbor", "2")
@@ -374,7 +374,7 @@ func TestRecoverQuarantinesOnRequest(t *testing.T) {
 	})
 }
 
-func TestEmptyNodeDoesNotWaitForAHaltedShard(t *testing.T) {
+func TestWipedNodeStartsWithoutWaitingForAHaltedShard(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		haltShard(t, c)

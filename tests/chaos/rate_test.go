@@ -57,7 +57,7 @@ func waitLimited(t *testing.T, c *process.Cluster, requestsPerSecond uint64) {
 
 // load sends requests to nodes in batches of ten.
 type load struct {
-	// at returns the node for the next batch.
+	// at is a function that returns the node for the next batch.
 	at func() int
 
 	admitted, refused atomic.Int64
@@ -69,7 +69,7 @@ const (
 	batchesMax = 64
 )
 
-// send sends perSecond requests per second, evenly spaced, for the given time.
+// send sends evenly spaced requests at the given rate (perSecond), for the given time.
 func (l *load) send(t *testing.T, clients []flotillav1connect.KVServiceClient, perSecond int, d time.Duration) {
 	t.Helper()
 	var calls sync.WaitGroup
@@ -132,7 +132,8 @@ func spendBurst(t *testing.T, clients []flotillav1connect.KVServiceClient, at fu
 	}
 }
 
-// TestRateLimitAppliesAcrossNodes sends ten times a tenant's rate limit to one node, to alternating nodes, and to all three.
+// TestRateLimitAppliesAcrossNodes sends requests at ten times a tenant's rate limit: to one node, to alternating nodes, and to all three
+// nodes.
 func TestRateLimitAppliesAcrossNodes(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		const rate, seconds = 300, 10
@@ -157,7 +158,7 @@ func TestRateLimitAppliesAcrossNodes(t *testing.T) {
 			sent := l.admitted.Load() + l.refused.Load()
 			t.Logf("%s: %d of %d admitted, %.0f allowed", pattern.name, l.admitted.Load(), sent, allowed)
 			require.Less(t, float64(l.admitted.Load()), 1.05*allowed)
-			// On the real clock, a busy machine can keep the callers from sending enough, and delay the nodes too.
+			// On the real clock, a busy machine can keep the callers from sending enough requests, and can also delay the nodes.
 			if fakeclock.Active() || sent > 10*rate*seconds*8/10 {
 				require.Greater(t, l.refused.Load(), l.admitted.Load())
 				require.Greater(t, float64(l.admitted.Load()), 0.9*allowed)

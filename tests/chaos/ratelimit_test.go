@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-func TestRateLimitHoldsThroughFailoversAndAMove(t *testing.T) {
+func TestRateLimitIsEnforcedAcrossFailoversAndANamespaceMove(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 3, "--data-shards", "2")
 		c.WaitReplicated(t, 0, 3, replicatedMax)
@@ -54,7 +54,7 @@ func TestRateLimitHoldsThroughFailoversAndAMove(t *testing.T) {
 	})
 }
 
-func TestRestoreAndRewindKeepRateLimitBuckets(t *testing.T) {
+func TestRateLimitBucketsSurviveANamespaceRestoreOrRewind(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node, backups := process.Dev(t), t.TempDir()
 		client := node.Client(t)
@@ -87,11 +87,12 @@ const (
 	limitedCallers = 64
 	limitedRate    = 60
 	limitedBurst   = 40
-	// limitedPause is the interval between one caller's checks. Together, the callers attempt about twice limitedRate.
+	// limitedPause is the interval between one caller's rate limit checks. Together, the callers send checks at about twice the allowed
+	// rate (limitedRate).
 	limitedPause = 500 * time.Millisecond
 )
 
-// limitedLoad is a set of callers that compete for one bucket.
+// limitedLoad is a set of callers that compete for one token bucket.
 type limitedLoad struct {
 	stop func()
 
@@ -143,8 +144,8 @@ func (l *limitedLoad) awaitMore(t *testing.T, calls int) {
 	require.Eventually(t, func() bool { return len(l.admitted()) >= calls }, 2*time.Minute, 50*time.Millisecond)
 }
 
-// requireWithinLimit checks that the admitted calls obey the rate limit in every interval from the start of one call to the end
-// of another.
+// requireWithinLimit checks that the admitted calls obey the rate limit. It checks every time window that begins at the start of one call
+// and finishes at the end of another.
 func requireWithinLimit(t *testing.T, calls []admittedCall) {
 	t.Helper()
 	for _, first := range calls {

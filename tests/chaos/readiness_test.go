@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/inprocess"
 )
 
-func TestLoadBalancerCheckFailsWithoutAnyQuorum(t *testing.T) {
+func TestLoadBalancerHealthCheckFailsWhenNoShardHasAQuorum(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		const check = "/readyz?exclude=disk&exclude=quorum"
 		c := startCluster(t)

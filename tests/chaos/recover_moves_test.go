@@ -21,9 +21,10 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// One surviving node has the catalog. The other has the only remaining replica of a data shard. That node was down while
-// namespaces moved to and from the shard, and while a rewind created a namespace copy on the shard.
-func TestRecoveryFromTwoNodesRepairsMissedMoves(t *testing.T) {
+// The cluster is recovered from two surviving nodes. One has the catalog. The other has the only remaining replica of a data shard, but
+// that replica is outdated. While its node was down, namespaces moved to and from the shard, and a rewind (an in-place restore) created a
+// namespace copy there.
+func TestQuorumRecoveryHandlesNamespacesThatMovedWhileASurvivorWasDown(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {
 			t.Skip("the catalog cannot be halted in another process")
@@ -40,8 +41,8 @@ func TestRecoveryFromTwoNodesRepairsMissedMoves(t *testing.T) {
 			_, err := c.Client(t, first).Namespace(name).KV.Put(t.Context(), "key", []byte(value), nil)
 			require.NoError(t, err)
 		}
-		// Place the namespaces so that the shard whose replica will be outdated ends up with the fewest. The rewind then creates its copy
-		// on that shard.
+		// A rewind (an in-place restore) creates its namespace copy on the shard with the fewest namespaces. Place the namespaces so that
+		// this is the shard whose replica will be outdated.
 		move(c.Info.Namespace, current[0])
 		for name, shard := range map[string]uint64{"arrived": current[0], "rewound": current[0], "filler": current[1], "left": missing} {
 			operate(t, c, first, "namespace", "create", name, "--tenant", c.Info.Tenant)
@@ -96,7 +97,7 @@ func TestRecoveryFromTwoNodesRepairsMissedMoves(t *testing.T) {
 	})
 }
 
-// stopSettled kills a node at a time when it knows that all its log entries are committed.
+// stopSettled kills a node at a time when the node knows that all its log entries are committed.
 func stopSettled(t *testing.T, c *process.Cluster, node int) {
 	t.Helper()
 	require.True(t, poll(10*time.Minute, func() bool {
@@ -112,9 +113,9 @@ func stopSettled(t *testing.T, c *process.Cluster, node int) {
 	}))
 }
 
-// rewindAndCrash kills all nodes after a rewind is committed, but before the original namespace is purged. To stop at that
-// point, it halts the catalog at the entry that schedules this purge. A similar, earlier entry schedules the purge of the
-// rewound copy, in case the rewind is abandoned.
+// rewindAndCrash rewinds a namespace, which replaces it with a restored copy. It kills all nodes after the rewind is committed, but
+// before the original namespace is purged. To stop at that point, it halts the catalog at the second log entry that schedules a purge.
+// The first such entry schedules the purge of the copy, in case the rewind is abandoned.
 func rewindAndCrash(t *testing.T, c *process.Cluster, node int, args ...string) {
 	t.Helper()
 	var purges, halted sync.Map

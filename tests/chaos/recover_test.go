@@ -60,7 +60,7 @@ func contentsOf(t *testing.T, dir string) map[string]string {
 	return files
 }
 
-// issued is a revision and a fencing token that a client has seen.
+// issued holds a revision and a fencing token that a client has seen.
 type issued struct {
 	revision uint64
 	token    uint64
@@ -79,8 +79,8 @@ func issue(t *testing.T, ns *flotilla.Namespace, name string) issued {
 	return issued{written.Revision, lock.Token()}
 }
 
-// requireSkipped checks that a recovered namespace issues revisions and fencing tokens far above those that a client has seen,
-// and that the client's watch fails.
+// requireSkipped checks that a recovered namespace issues revisions and fencing tokens far above those that a client saw before the
+// recovery. It also checks that the client's watch fails.
 func requireSkipped(t *testing.T, ns *flotilla.Namespace, name string, seen issued) {
 	t.Helper()
 	now := issue(t, ns, name)
@@ -156,9 +156,9 @@ func TestClusterIsRecoveredFromItsLastNode(t *testing.T) {
 	})
 }
 
-// TestRecoveryResumesAfterAKill kills a recovery at arbitrary times. Either the directory is unchanged, or no node can start
+// TestQuorumRecoveryResumesAfterAKill kills a recovery at arbitrary times. Either the directory is unchanged, or no node can start
 // on it until the recovery finishes.
-func TestRecoveryResumesAfterAKill(t *testing.T) {
+func TestQuorumRecoveryResumesAfterAKill(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t)
 	put(t, c, 0, "first")
@@ -235,8 +235,8 @@ func startFourNodes(t *testing.T) (c *process.Cluster, first, second int, lost [
 	return c, first, second, lost, missing[0]
 }
 
-// TestClusterIsRecoveredFromTwoNodes loses two of four nodes, each with three of the four shards. Neither survivor has every
-// shard, but together they do.
+// TestClusterIsRecoveredFromTwoNodes loses two of four nodes. Each node has replicas of three of the four shards. Neither survivor has
+// every shard, but together they do.
 func TestClusterIsRecoveredFromTwoNodes(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c, first, second, lost, missing := startFourNodes(t)
@@ -263,7 +263,7 @@ func TestClusterIsRecoveredFromTwoNodes(t *testing.T) {
 		refused := recoverNode(first, "--yes")
 		require.Contains(t, refused.Stderr, "has no usable replica")
 
-		// If the second node had been lost too, its shard would restart empty.
+		// If the second node had been lost too, the shard that the first node lacks would have to restart empty.
 		alone := filepath.Join(t.TempDir(), "alone")
 		require.NoError(t, os.CopyFS(alone, os.DirFS(c.Nodes[first].DataDir)))
 		emptied := c.Home.Run(t, "recover", "--data-dir", alone, "--empty", strconv.FormatUint(missing, 10), "--yes")

@@ -16,12 +16,12 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// preferredRegion is the region that leads all shards of a healthy regionCluster.
+// preferredRegion is the region that has the leaders of all shards in a healthy regionCluster.
 const preferredRegion = "a"
 
 var (
 	regions = []string{"a", "b", "c"}
-	// regionOfNode has the region of each node, from n1 to n5.
+	// regionOfNode lists the region of each node, from n1 to n5.
 	regionOfNode = []string{"a", "a", "b", "b", "c"}
 )
 
@@ -39,7 +39,7 @@ func roundTrip(from, to string) time.Duration {
 	}
 }
 
-// nodesIn returns the nodes of a region, counted from 0.
+// nodesIn returns the zero-based indexes of a region's nodes.
 func nodesIn(region string) (nodes []int) {
 	for node, of := range regionOfNode {
 		if of == region {
@@ -72,7 +72,7 @@ type regionCluster struct {
 	t       *testing.T
 	cfg     regionConfig
 	network *faultnet.Network
-	// apiRelays maps each API address to the relay in front of it.
+	// apiRelays maps each API address to the address of the proxy that simulates the network in front of it.
 	apiRelays map[string]string
 }
 
@@ -94,8 +94,8 @@ func startRegionCluster(t *testing.T, cfg regionConfig) *regionCluster {
 	}
 	t.Cleanup(c.network.Heal)
 	c.operate("placement", "prefer-regions", preferredRegion)
-	// Wait until the replicas and leaders have stayed in place for a while, because placement may still move one after the layout first
-	// looks right.
+	// Wait until the replicas and leaders have stayed in place for a while, because the placement controller may still move one after the
+	// layout first looks right.
 	const stableFor = 2 * time.Second
 	unsettledAt := time.Now()
 	require.True(t, poll(5*time.Minute, func() bool {
@@ -126,14 +126,15 @@ func (c *regionCluster) setLinks(from, to string, condition faultnet.Condition) 
 	}
 }
 
-// dialFrom returns the dial function of a client in a region. It accepts the nodes' own API addresses.
+// dialFrom returns the dial function for a client in a region. That function takes a node's real API address, and connects to it through
+// the simulated network.
 func (c *regionCluster) dialFrom(region string) func(ctx context.Context, network, address string) (net.Conn, error) {
 	return func(ctx context.Context, _, address string) (net.Conn, error) {
 		return c.network.Dial(ctx, clientHostIn(region), c.apiRelays[address])
 	}
 }
 
-// connect returns the tenant's namespace through a new client that runs in a region and knows the given URLs.
+// connect returns a client for the tenant's namespace. The client runs in the given region, and is configured with the given URLs.
 func (c *regionCluster) connect(region string, urls ...string) *flotilla.Namespace {
 	client, err := flotilla.New(flotilla.Config{URLs: urls, APIKey: c.Info.APIKey, DialContext: c.dialFrom(region)})
 	require.NoError(c.t, err)
@@ -141,7 +142,7 @@ func (c *regionCluster) connect(region string, urls ...string) *flotilla.Namespa
 	return client.Namespace(c.Info.Namespace)
 }
 
-// connectTo returns the tenant's namespace through a new client that knows only one node, and runs in that node's region.
+// connectTo returns a client for the tenant's namespace. The client connects to only one node, and runs in that node's region.
 func (c *regionCluster) connectTo(node int) *flotilla.Namespace {
 	return c.connect(regionOfNode[node], c.APIURLs(node)[0])
 }
@@ -171,7 +172,7 @@ func (c *regionCluster) isSpread() bool {
 	return true
 }
 
-// isLedFrom reports whether the nodes of a region lead all shards.
+// isLedFrom reports whether the leaders of all shards are in the given region.
 func (c *regionCluster) isLedFrom(region string) bool {
 	led, shards := make(map[uint64]bool), 0
 	for _, node := range nodesIn(region) {

@@ -32,8 +32,8 @@ func getCall(kv *flotilla.KV) timedCall {
 	}
 }
 
-// callAtRate starts calls at even intervals until more returns false, without waiting for earlier calls. It returns the sorted
-// latencies. A call that fails also fails the test.
+// callAtRate starts calls at even intervals, without waiting for earlier calls, until the callback (more) returns false. It returns the
+// sorted latencies. A call that fails also fails the test.
 func callAtRate(t *testing.T, perSecond int, more func(i int) bool, call timedCall) []time.Duration {
 	t.Helper()
 	var mu sync.Mutex
@@ -72,7 +72,8 @@ func TestRegionLatency(t *testing.T) {
 			require.NoError(t, err)
 			// A replica's first read waits until its history has been compared with the other replicas.
 			require.NoError(t, getCall(kv)(t.Context(), 0))
-			// The goal is 30 ms. CPUs and disks take no time on the fake clock, so the limit leaves 5 ms for them.
+			// The latency target is 30 ms plus the round trip to the leaders' region. CPUs and disks take no time on the fake clock, so
+			// the limit is 5 ms lower to allow for them.
 			limit := 25*time.Millisecond + roundTrip(region, preferredRegion)
 			for _, load := range []struct {
 				name             string

@@ -76,7 +76,7 @@ type regionSchedule struct {
 	namespaces []string
 }
 
-// lose kills a region or cuts it off, brings it back, and checks the whole period.
+// lose kills or isolates a region, restores it, and checks the cluster's behavior during and after the outage.
 func (s *regionSchedule) lose(lost string, killed bool) {
 	t := s.t
 	// `flotilla verify` connects to the nodes directly, not through the faulty network. It therefore also checks the responses of a
@@ -129,8 +129,8 @@ func (s *regionSchedule) requireLeadersReturn(back time.Time) {
 	settled := func() bool { return s.isLedFrom(preferredRegion) && s.isSpread() }
 	require.True(s.t, poll(leadersReturnMax-time.Since(back), settled), "the leaders do not return:\n%s", s.operate("placement", "status"))
 	s.faults.logf("the leaders are back within %s", time.Since(back))
-	// Check that no other region leads a shard. Requiring a leader in the preferred region would fail during a transfer between
-	// its two nodes, when the shard briefly has no leader.
+	// Check only that no leader is outside the preferred region. A check that every shard has a leader inside it could fail, because a
+	// shard briefly has no leader during a transfer between the region's two nodes.
 	require.False(s.t, poll(leadersStayFor, s.isLedFromElsewhere), "a leader has left the preferred region:\n%s", s.operate("placement", "status"))
 }
 
@@ -150,11 +150,11 @@ func (s *regionSchedule) isLedFromElsewhere() bool {
 	return false
 }
 
-// A survivor is an application outside the lost region that uses the SDK with default settings. It holds a lease, and keeps writing.
+// A survivor simulates an application outside the failed region. It uses the SDK with default settings, holds a lease, and keeps writing.
 type survivor struct {
 	region string
 	space  *flotilla.Namespace
-	// lease belongs to a client that makes no other calls, so the renewals themselves must fail over to a working node.
+	// lease is held by a client that makes no other calls, so the renewals themselves must fail over to a working node.
 	lease *flotilla.Lease
 	stop  func()
 

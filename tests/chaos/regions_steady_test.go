@@ -39,9 +39,9 @@ func (c *regionCluster) startLoad(putsPerSecond, getsPerSecond int) (stop func()
 	}
 }
 
-// TestRegionsTolerateJitter requires that no election happens, that a short lease in the farthest region stays alive, and that a
-// tenant below its rate is not throttled. Slow tests run it for ten minutes.
-func TestRegionsTolerateJitter(t *testing.T) {
+// TestMultiRegionClusterToleratesNetworkJitter requires that no election happens, that a short lease in the farthest region stays alive,
+// and that a tenant below its rate limit is not throttled. When slow tests are enabled, it runs for ten minutes.
+func TestMultiRegionClusterToleratesNetworkJitter(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		duration := 10 * time.Second
 		if process.Slow() {
@@ -78,8 +78,8 @@ func (c *regionCluster) elections() (count int) {
 	return count
 }
 
-// requireNoThrottling sends 80% of the tenant's rate to each node in turn, and then to all of them. Most of the nodes have to
-// fetch their tokens from another region.
+// requireNoThrottling sends requests at 80% of the tenant's rate limit to each node in turn, and then to all of them. Most of the nodes
+// have to fetch their rate limit tokens from another region.
 func (c *regionCluster) requireNoThrottling() {
 	const rate = 500
 	setLimits(c.t, c.Cluster, fmt.Sprint("requests_per_second=", rate), fmt.Sprint("requests_burst=", rate))
@@ -132,8 +132,8 @@ func TestRegionsMoveDataUnderLoad(t *testing.T) {
 	})
 }
 
-// requireFreshReads reads each written value immediately in the farthest region. Under load, older ReadIndex rounds complete
-// there before the write has arrived. A read that wrongly relied on such a round would return the previous value.
+// requireFreshReads writes values, and reads each one immediately in the farthest region. Under load, the ReadIndex rounds of earlier
+// reads complete there before the write has arrived. A read that wrongly reused such a round would return the previous value.
 func (c *regionCluster) requireFreshReads() {
 	writer, reader := c.connectTo(0).KV, c.connectTo(nodesIn("c")[0]).KV
 	for range 5 {
@@ -169,9 +169,9 @@ func fillKilobytes(t *testing.T, kv *flotilla.KV, values int) {
 	})
 }
 
-// requireNearbyWatches replays 1 MB of history through a node without a replica. The node must use a replica in its own region.
-// Another region would need 16 round trips, one per flow control window. The check uses several watches, because each chooses
-// its node at random.
+// requireNearbyWatches replays 1 MB of history through a node without a replica. The node must forward the watch to a replica in its own
+// region. Using a replica in another region would take 16 round trips, one per flow control window. The check opens several watches,
+// because the replica is chosen at random for each.
 func (c *regionCluster) requireNearbyWatches(shard int) {
 	_, without := c.nodesOfB(shard)
 	kv := c.connectTo(without).KV

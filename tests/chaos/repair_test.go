@@ -24,7 +24,8 @@ const (
 	logFiles   = "raft/*/*/log-0/*.log"
 )
 
-// storedValues do not compress, so they can be found in the files. A small value is kept in a table, and a large one in a blob file.
+// storedValues are incompressible, so they can be found in the data files. The small value is stored in an SSTable, and the large value
+// in a blob file.
 var storedValues = map[string]string{"small": storetest.Noise(80, 1), "large": storetest.Noise(20_000, 2)}
 
 // putStoredValues writes storedValues between padding keys. The padding keeps the values out of the storage blocks that a replica reads
@@ -114,7 +115,7 @@ func requireRebuilt(t *testing.T, c *process.Cluster, node int) {
 	requireStoredValues(t, kv, &flotilla.GetOptions{Serializable: true})
 }
 
-func TestRebuildWaitsWhilePlacementIsPaused(t *testing.T) {
+func TestDamagedStoreIsNotRebuiltWhilePlacementIsPaused(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startWithStoredValues(t)
 		operate(t, c, 0, "placement", "pause")
@@ -184,8 +185,8 @@ func TestDamagedStoreIsRebuilt(t *testing.T) {
 	}
 }
 
-// TestRebuildSurvivesACrash starts with a store that does not open, and kills the node while it waits for new replicas.
-func TestRebuildSurvivesACrash(t *testing.T) {
+// TestRebuildingADamagedStoreSurvivesACrash starts with a store that does not open, and kills the node while it waits for new replicas.
+func TestRebuildingADamagedStoreSurvivesACrash(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {
 			t.Skip("with a real clock, the rebuild can finish before placement is paused")
@@ -212,8 +213,9 @@ func TestRebuildSurvivesACrash(t *testing.T) {
 	})
 }
 
-// TestDamagedMajorityKeepsItsStores damages two of three nodes. The second node detects its damage only when the first asks it to check.
-func TestDamagedMajorityKeepsItsStores(t *testing.T) {
+// TestStoresAreNotRebuiltIfAMajorityIsDamaged damages the stores of two of three nodes. The second node detects its damage only when the
+// first node asks it to check its store.
+func TestStoresAreNotRebuiltIfAMajorityIsDamaged(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startWithStoredValues(t)
 		c.Nodes[1].Stop(t)
@@ -237,8 +239,9 @@ func TestDamagedMajorityKeepsItsStores(t *testing.T) {
 	})
 }
 
-// TestLoneNodeSurvivesDamage: a scrub repairs the Raft log from the state. Damage to the store fails only the reads that need it.
-func TestLoneNodeSurvivesDamage(t *testing.T) {
+// TestSingleNodeClusterSurvivesFileCorruption damages a single-node cluster. A scrub repairs the Raft log from the applied state. Damage
+// to the store fails only the reads that need the damaged data.
+func TestSingleNodeClusterSurvivesFileCorruption(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 1, "--data-shards", "1")
 		node, kv := c.Nodes[0], c.Client(t, 0).Namespace(c.Info.Namespace).KV

@@ -36,7 +36,7 @@ func loadPair(t *testing.T, files cert.Files) tls.Certificate {
 	return pair
 }
 
-// connectWith connects to each port of the first node that accepts certificates.
+// connectWith connects to the first node with a client certificate, on each port that accepts certificates.
 func connectWith(t *testing.T, c *process.Cluster, pair tls.Certificate) (conns []net.Conn) {
 	t.Helper()
 	for address, protocol := range map[string]string{c.PeerAddress(0): "h2", c.RaftAddress(0): "flotilla-raft/1", c.APIURLs(0)[0]: "http/1.1", c.EtcdEndpoints()[0]: "h2"} {
@@ -50,8 +50,8 @@ func connectWith(t *testing.T, c *process.Cluster, pair tls.Certificate) (conns 
 	return conns
 }
 
-// countOpen returns how many connections are still open. Its wait is shorter than every port's idle timeout, so the wait itself
-// closes no connection.
+// countOpen returns how many connections are still open. It waits for less than any port's idle timeout, so that no connection is closed
+// for being idle.
 func countOpen(conns []net.Conn) (open int) {
 	for _, conn := range conns {
 		_ = conn.SetReadDeadline(time.Now().Add(200 * time.Millisecond)) // the read reports a closed connection
@@ -107,7 +107,7 @@ func TestRemovedNodeCannotRejoinWithARevokedCertificate(t *testing.T) {
 	})
 }
 
-func TestSilentClientsDoNotBlockAShutdown(t *testing.T) {
+func TestIdleConnectionsDoNotBlockAShutdown(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c, certs := startClusterWithTLS(t)
 		conns := connectWith(t, c, loadPair(t, cert.NodeFiles(certs, "n2")))
@@ -116,7 +116,7 @@ func TestSilentClientsDoNotBlockAShutdown(t *testing.T) {
 	})
 }
 
-func TestRevocationByFile(t *testing.T) {
+func TestCertificateCanBeRevokedByGivingItsPEMFile(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c, certs := startCluster(t), process.Certificates(t, 2)
 		first, second := cert.NodeFiles(certs, "n1"), cert.NodeFiles(certs, "n2")
@@ -143,7 +143,7 @@ func TestRevocationByFile(t *testing.T) {
 	})
 }
 
-func TestRunningNodeReplacesALeakedKey(t *testing.T) {
+func TestLeakedTLSKeyIsReplacedWithoutARestart(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c, certs := startClusterWithTLS(t)
 		files := cert.NodeFiles(certs, "n2")

@@ -12,9 +12,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/inprocess"
 )
 
-// A rewind of millions of keys with a TTL needs several calls to compare them all. This test adds network latency to get the same effect
-// with a few thousand keys.
-func TestRewindOfExpiringKeysContinuesAcrossCalls(t *testing.T) {
+// Rewinding a namespace to a backup takes several RPCs if it has to compare millions of keys with a TTL. This test adds network latency
+// to get the same effect with a few thousand keys.
+func TestRewindingANamespaceWithManyTTLKeysSpansSeveralRPCs(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		const keys = 5200
 		c, ctx, location := startTimedCluster(t, 3), t.Context(), t.TempDir()

@@ -14,7 +14,7 @@ import (
 
 // A put that keeps the key's existing value counts toward the byte rate as if it had sent that value, whichever node leads the
 // shard.
-func TestRewrittenValuesCountTowardTheByteRate(t *testing.T) {
+func TestPutWithIgnoreValueCountsTheStoredValueTowardTheByteRateLimit(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		const size, rate = 200_000, 100_000

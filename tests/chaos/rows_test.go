@@ -30,8 +30,8 @@ func plantRow(t *testing.T, node *process.Process, shard uint64, flags ...string
 	node.Start(t, flags...)
 }
 
-// requireOnlySetAside waits until a node has saved and replaced its replica, and requires that no other node was reported as
-// diverged.
+// requireOnlySetAside waits until a node has saved a copy of its diverged replica and replaced that replica. It requires that no other
+// node was reported as diverged.
 func requireOnlySetAside(t *testing.T, c *process.Cluster, node int) {
 	t.Helper()
 	hasSaved := func(p *process.Process) bool {
@@ -50,8 +50,8 @@ func requireOnlySetAside(t *testing.T, c *process.Cluster, node int) {
 	}
 }
 
-// The scheduled scrub finds the row that only the follower has. The node restarts before placement has replaced its replica of
-// the system shard.
+// The scheduled scrub finds the row that only the follower has. The follower restarts before the placement controller has replaced its
+// replica of the system shard.
 func TestFollowerWithDivergedRowsIsReplaced(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startWithStoredValues(t)
@@ -67,7 +67,8 @@ func TestLeaderWithDivergedRowsIsReplaced(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startWithStoredValues(t)
 		plantRow(t, c.Nodes[2], tenantShard)
-		// A restarted node serves requests before it has registered again, and until then placement treats it as stopping.
+		// A restarted node serves requests before it has registered again. Until it registers, the placement controller treats it as
+		// stopping.
 		require.True(t, poll(outageMax, func() bool {
 			result := c.Operate(t, 0, "placement", "transfer-leader", fmt.Sprint(tenantShard), "n3", "--wait")
 			if result.Code != 0 {
@@ -86,7 +87,7 @@ func TestLeaderWithDivergedRowsIsReplaced(t *testing.T) {
 	})
 }
 
-func TestNoReplicaIsReplacedIfNoQuorumHasMatchingRows(t *testing.T) {
+func TestDivergedReplicasAreKeptIfNoMajorityAgrees(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startWithStoredValues(t)
 		replicas := c.Status(0).ReplicasOf(tenantShard)
@@ -108,7 +109,7 @@ func TestNoReplicaIsReplacedIfNoQuorumHasMatchingRows(t *testing.T) {
 }
 
 // Healthy replicas must never report a mismatch, even an unconfirmed one.
-func TestRowsMatchUnderLoad(t *testing.T) {
+func TestReplicasHaveMatchingRowsUnderLoad(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 3, "--data-shards", "2", "--scrub-interval", "1s")
 		c.WaitReplicated(t, 0, 3, replicatedMax)

@@ -16,9 +16,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestSchedulesRunOnce runs many schedules every second, and repeatedly kills their leader. Each scheduled time must produce one
-// message.
-func TestSchedulesRunOnce(t *testing.T) {
+// TestEachScheduledTimeProducesOneMessageDespiteLeaderKills creates many schedules that fire every second, and repeatedly kills the
+// leader of their shard. Each scheduled time must produce one message.
+func TestEachScheduledTimeProducesOneMessageDespiteLeaderKills(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		schedules, kills, every := 100, 2, 4*time.Second
 		if process.Slow() {
@@ -78,7 +78,8 @@ func TestSchedulesRunOnce(t *testing.T) {
 			c.WaitReplicated(t, leader, 3, replicatedMax)
 		}
 		ended := time.Now()
-		// Pausing a schedule first sends its overdue runs. If the machine has fallen behind, that exceeds the default timeout.
+		// Pausing a schedule first enqueues the messages of its overdue runs. If the test machine has fallen behind, that takes longer
+		// than the default timeout.
 		pausing, cancel := context.WithTimeout(t.Context(), 10*outageMax)
 		defer cancel()
 		each(func(name string) error { return ns.Schedules.Pause(pausing, name) })
@@ -98,8 +99,8 @@ func TestSchedulesRunOnce(t *testing.T) {
 				at, err := time.Parse(time.RFC3339, text)
 				require.NoError(t, err)
 				if i > 0 && at.Sub(until) != time.Second {
-					// An overloaded shard can fall behind by more than CatchUp runs. It then sends only the newest CatchUp
-					// runs.
+					// An overloaded shard can miss more runs than the schedule's CatchUp setting allows. It then enqueues messages only
+					// for the newest runs, up to that limit.
 					last := at.Add(time.Duration(all-1) * time.Second).Format(time.RFC3339)
 					require.True(t, i+all <= len(sorted) && sorted[i+all-1] == last, "schedule %s has missed the times between %s and %s", schedule, until, at)
 				}

@@ -28,12 +28,12 @@ const (
 
 // A statusCase is a fault, and the problem that `flotilla status` must report for it.
 type statusCase struct {
-	// row is the first cell of a row in the manual's table of outages.
+	// row identifies a row in the manual's table of outages, by the text of its first cell.
 	row     string
 	name    string
 	inject  func(*statusCluster)
 	regions bool
-	// want is the problem's severity, kind and nodes, or a prefix of them.
+	// want is the expected problem, written as its severity, kind and nodes. A prefix of that text also matches.
 	want string
 }
 
@@ -92,7 +92,7 @@ var statusCases = []statusCase{
 	},
 }
 
-func TestStatusCoversTheTableOfOutages(t *testing.T) {
+func TestEveryDocumentedFaultHasAStatusTestCase(t *testing.T) {
 	page, err := os.ReadFile("../../docs/start/guarantees.md")
 	require.NoError(t, err)
 	_, table, _ := strings.Cut(string(page), "| Fault |")
@@ -107,7 +107,7 @@ func TestStatusCoversTheTableOfOutages(t *testing.T) {
 	require.ElementsMatch(t, documented, slices.Compact(tested))
 }
 
-func TestStatusNamesTheCause(t *testing.T) {
+func TestStatusReportsTheCauseOfEachFault(t *testing.T) {
 	for _, test := range statusCases {
 		t.Run(test.name, func(t *testing.T) {
 			inprocess.Test(t, func(t *testing.T) {
@@ -120,7 +120,7 @@ func TestStatusNamesTheCause(t *testing.T) {
 	}
 }
 
-func TestStatusReportsNothingUnderLoad(t *testing.T) {
+func TestStatusReportsNoProblemsUnderLoad(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startStatusCluster(t, true)
 		c.write(6, 20*time.Millisecond)
@@ -135,7 +135,7 @@ func TestStatusReportsNothingUnderLoad(t *testing.T) {
 	})
 }
 
-func TestStatusWithoutAQuorum(t *testing.T) {
+func TestStatusCommandWorksWithoutAQuorum(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startStatusCluster(t, false)
 		revoked := strings.TrimSpace(operate(t, c.Cluster, 0, "operator", "create", "former", "--role", "viewer"))
@@ -164,7 +164,7 @@ func TestStatusWithoutAQuorum(t *testing.T) {
 	})
 }
 
-func TestOKToStopWhileARegionIsDown(t *testing.T) {
+func TestOKToStopCommandFailsWhileAnotherRegionIsDown(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startStatusCluster(t, true)
 		awaitPage(t, c.Cluster, 1, "/metrics", `flotilla_cluster_region_loss_survivable{region_name="b"} 1`)
@@ -231,7 +231,7 @@ func (c *statusCluster) status() *adminv1.GetStatusResponse {
 	return status
 }
 
-// awaitProblem requires that a problem is listed first within diagnosisMax.
+// awaitProblem waits up to diagnosisMax for the given problem to be listed first in the cluster status.
 func (c *statusCluster) awaitProblem(want string) {
 	began := time.Now()
 	var problems []*adminv1.StatusProblem
@@ -243,7 +243,7 @@ func (c *statusCluster) awaitProblem(want string) {
 	c.t.Logf("after %s: %s", time.Since(began).Round(100*time.Millisecond), problems[0].GetSummary())
 }
 
-// write starts clients that put a key at an interval, until the test ends.
+// write starts clients that each put a key periodically, until the test ends.
 func (c *statusCluster) write(clients int, every time.Duration) {
 	for _, kv := range clusterKVs(c.t, c.Cluster, clients) {
 		go func(ctx context.Context) {
@@ -273,8 +273,8 @@ func (c *statusCluster) delaySyncs(delay time.Duration, nodes ...int) {
 	}
 }
 
-// damageStores lets a scrub find damage. Placement is paused, because the repair could otherwise finish before the test reads
-// the status.
+// damageStores corrupts the stores of the given nodes, and lets a scrub find the damage. The placement controller is paused, because the
+// repair could otherwise finish before the test reads the status.
 func (c *statusCluster) damageStores(nodes ...int) {
 	putStoredValues(c.t, clusterKVs(c.t, c.Cluster, 1)[0])
 	require.Empty(c.t, c.status().GetProblems(), "all replicas have the values")

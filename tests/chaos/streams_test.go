@@ -20,14 +20,14 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// A stream is an open stream to a node. It is idle until ask is called.
+// A stream is an open stream to a node. It is idle until its ask function is called.
 type stream struct {
 	name string
-	// ask triggers one response.
+	// ask is a function that makes the server send one response on the stream.
 	ask func() error
-	// answers is signaled after each response.
+	// answers is a channel that is signaled after each response.
 	answers chan struct{}
-	// ended receives the error and the time when the stream closes.
+	// ended is a channel that receives the stream's error and closing time.
 	ended chan ending
 }
 

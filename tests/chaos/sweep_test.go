@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// damages are the ways in which TestEveryFileCanBeDamaged changes a file, given its content.
+// damages lists the ways in which TestEveryFileCanBeDamaged corrupts a file. Each function receives the file's content.
 var damages = []struct {
 	name  string
 	apply func(path string, content []byte) error

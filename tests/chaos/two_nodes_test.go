@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// startTwoNodes starts a cluster in which the first node votes alone, and the second has non-voting replicas.
+// startTwoNodes starts a cluster in which the first node is the only voter, and the second has non-voting replicas.
 func startTwoNodes(t *testing.T, faults bool) *process.Cluster {
 	t.Helper()
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: 2, Flags: []string{"--data-shards", "1"}, Faults: faults, Disks: true})
@@ -54,7 +54,7 @@ func TestSecondNodeAppliesOnlySyncedWrites(t *testing.T) {
 	}
 }
 
-// clientOf makes a client that knows only one node.
+// clientOf returns a client that is configured with the address of only one node.
 func clientOf(t *testing.T, c *process.Cluster, node int) *flotilla.Client {
 	t.Helper()
 	client, err := flotilla.New(flotilla.Config{URL: c.APIURLs(node)[0], APIKey: c.Info.APIKey, DialContext: process.Dial})
@@ -69,8 +69,8 @@ type change struct {
 	key, value string
 }
 
-// watchAll collects all changes from the start of the history. It returns when ctx is done, the watch fails, or the key named
-// by last is written.
+// watchAll collects all changes from the start of the history. It returns when ctx is done, the watch fails, or the given final key
+// (last) is written.
 func watchAll(ctx context.Context, kv *flotilla.KV, last string) (changes []change) {
 	for event, err := range kv.Watch(ctx, flotilla.AllKeys(), &flotilla.WatchOptions{From: 1}) {
 		if err != nil {
@@ -83,8 +83,8 @@ func watchAll(ctx context.Context, kv *flotilla.KV, last string) (changes []chan
 	return changes
 }
 
-// TestTwoNodeClusterStaysConsistentAfterPowerFailures cuts the power of the voter, of the other node or of both, under load. No acknowledged
-// write may be lost, and a watch on the second node may show only writes that survive the failure.
+// TestTwoNodeClusterStaysConsistentAfterPowerFailures cuts the power of the voter, of the other node or of both, under load. No
+// acknowledged write may be lost, and a watch on the second node may show only writes that survive the failure.
 func TestTwoNodeClusterStaysConsistentAfterPowerFailures(t *testing.T) {
 	t.Parallel()
 	rounds := 2

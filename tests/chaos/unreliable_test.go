@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/inprocess"
 )
 
-func TestOnlyTheFirstCutOfAFlappingRegionPausesWrites(t *testing.T) {
+func TestOnlyTheFirstDisconnectionOfAFlappingRegionPausesWrites(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {
 			t.Skip("it measures durations, which depend on the load with a real clock")
@@ -28,8 +28,8 @@ func TestOnlyTheFirstCutOfAFlappingRegionPausesWrites(t *testing.T) {
 			return longest
 		}
 		longestWrite(time.Second)
-		// The region is cut off three times, and stays connected for the given time after each cut. The 75 s period outlasts the initial
-		// backoff that keeps leaders away from an unreliable region.
+		// The region is cut off three times, and stays connected for the given time after each cut. After a cut, leaders avoid the region
+		// for a backoff period. The 75 s interval is longer than the initial backoff.
 		for i, up := range []time.Duration{30 * time.Second, 75 * time.Second, time.Second} {
 			s.cutOff(preferredRegion)
 			pause := longestWrite(7 * time.Second)

@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestUpgrade replaces the nodes of a release one by one, under load. New features are rejected while versions are mixed. No
+// TestUpgrade upgrades the nodes from a released version one by one, under load. New features are rejected while versions are mixed. No
 // replica may stop or diverge, no call may fail, and existing data must stay usable. Each node but the last is rolled back once.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
@@ -120,7 +120,7 @@ func TestUpgrade(t *testing.T) {
 	requireIntact(t, c)
 }
 
-// billedTenant is a tenant whose usage every node must report exactly, whichever version it runs.
+// billedTenant is a tenant for checking usage reports. Every node must report its usage exactly, whichever version the node runs.
 type billedTenant struct {
 	// clients has a client for each node.
 	clients []*flotilla.Client
@@ -160,7 +160,7 @@ func (b *billedTenant) use(t *testing.T) {
 	}, replicatedMax, 500*time.Millisecond, "not all nodes report %d write units", b.puts)
 }
 
-// requireIntact runs this version's `shard check`. It must report a Raft log in the legacy format as unchecked.
+// requireIntact runs this version's `shard check`. That command must report a legacy-format Raft log as unchecked.
 func requireIntact(t *testing.T, c *process.Cluster) {
 	t.Helper()
 	c.Home.Program = ""
@@ -174,10 +174,11 @@ func requireIntact(t *testing.T, c *process.Cluster) {
 	require.Equal(t, len(c.Nodes), strings.Count(checked.Stdout, want), "%s%s", checked.Stdout, checked.Stderr)
 }
 
-// TestUpgradeHeld upgrades all nodes under a hold, takes all of them back to the released version, upgrades them
-// again and finalizes, with writes in every phase. No acknowledged write is lost, and no node reports damage.
-// If the release has this tree's feature level, finalizing only releases the hold.
-func TestUpgradeHeld(t *testing.T) {
+// TestUpgradeOnHoldCanBeRolledBackOrFinalized upgrades all nodes with the upgrade put on hold, so that it is not finalized automatically.
+// It then rolls all of them back to the released version, upgrades them again and finalizes, with writes in every phase. No acknowledged
+// write is lost, and no node reports damage. If the released version has the same feature level as this source tree, finalizing only
+// takes the upgrade off hold.
+func TestUpgradeOnHoldCanBeRolledBackOrFinalized(t *testing.T) {
 	t.Parallel()
 	before := releasedProgram(t)
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: 3, Flags: []string{"--data-shards", "1"}, Program: before})
@@ -248,9 +249,9 @@ func TestUpgradeHeld(t *testing.T) {
 	}
 }
 
-// TestUpgradeHeldWithoutPeers is like TestUpgradeHeld for a single node, which needs --hold-upgrade at the first start of the
-// new version.
-func TestUpgradeHeldWithoutPeers(t *testing.T) {
+// TestUpgradeOnHoldCanBeRolledBackOrFinalizedOnASingleNode is like TestUpgradeOnHoldCanBeRolledBackOrFinalized for a single node, which
+// needs --hold-upgrade at the first start of the new version.
+func TestUpgradeOnHoldCanBeRolledBackOrFinalizedOnASingleNode(t *testing.T) {
 	t.Parallel()
 	before := releasedProgram(t)
 	home, commands := process.NewHome(t), process.NewHome(t)
@@ -297,7 +298,8 @@ func releasedProgram(t *testing.T) string {
 	return before
 }
 
-// slowStop is the last message of a released version that has waited too long for an LSM compaction. See docs/operate/upgrades.md.
+// slowStop is the message that a released version logs as it exits, if its shutdown has waited too long for an LSM compaction. See
+// docs/operate/upgrades.md.
 const slowStop = `it hung while stopping the store; acknowledged writes are on disk\s*$`
 
 // stopReleased stops a node of a released version. As docs/operate/upgrades.md says, the first release can panic while it stops.
@@ -328,7 +330,7 @@ type upgradeStatus struct {
 	BlockingNodes []string `json:"blocking_nodes"`
 }
 
-// heldUpgrade has the steps that the tests of a held upgrade share.
+// heldUpgrade provides the steps shared by the tests that put an upgrade on hold.
 type heldUpgrade struct {
 	kvs     []*flotilla.KV
 	ledger  *ledger
@@ -337,7 +339,8 @@ type heldUpgrade struct {
 	operate func(args ...string) process.Result
 }
 
-// start launches a stopped node with another binary ("" is this tree's), after checking the log of its previous run.
+// start launches a stopped node with another binary, after checking the log of the node's previous run. An empty path selects the binary
+// built from this source tree.
 func (*heldUpgrade) start(t *testing.T, node *process.Process, program string, flags ...string) {
 	t.Helper()
 	requireNoDamage(t, node)
@@ -345,7 +348,8 @@ func (*heldUpgrade) start(t *testing.T, node *process.Process, program string, f
 	node.Launch(t, flags...)
 }
 
-// whileWriting runs do under load, waits for more writes to succeed, and checks all writes so far.
+// whileWriting calls the given function while clients are writing. It then waits for more writes to succeed, and checks all writes so
+// far.
 func (u *heldUpgrade) whileWriting(t *testing.T, do func()) {
 	t.Helper()
 	u.round++
@@ -359,7 +363,7 @@ func (u *heldUpgrade) whileWriting(t *testing.T, do func()) {
 	u.ledger.verify(t, u.kvs[0])
 }
 
-// shortenLogs has the released version compact its Raft logs, so that they differ from what the new version left behind.
+// shortenLogs makes the released version compact its Raft logs, so that they differ from the logs that the new version left behind.
 func (u *heldUpgrade) shortenLogs(t *testing.T) {
 	t.Helper()
 	for _, shard := range []string{"1", "2"} {
@@ -382,7 +386,7 @@ func (u *heldUpgrade) status(t *testing.T) (status upgradeStatus) {
 	return status
 }
 
-// awaitUpgraded waits until every node has recorded its new version, which can be shortly after it is ready.
+// awaitUpgraded waits until every node has recorded its new version. A node may do that shortly after it becomes ready.
 func (u *heldUpgrade) awaitUpgraded(t *testing.T) upgradeStatus {
 	t.Helper()
 	deadline := time.Now().Add(replicatedMax)
@@ -401,7 +405,7 @@ func (u *heldUpgrade) finalize(t *testing.T, held upgradeStatus) {
 	require.Equal(t, upgradeStatus{Level: held.TargetLevel, TargetLevel: held.TargetLevel, BlockingNodes: []string{}}, u.status(t))
 }
 
-// storedBefore holds the state of each primitive that was stored before the upgrade.
+// storedBefore records the state that each feature stored before the upgrade.
 type storedBefore struct {
 	*flotilla.Namespace
 	schedule *flotilla.ScheduleInfo

@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestUpgradeNeverDropsATTL writes with TTLs while an upgrade is held, rolled back and finalized.
+// TestUpgradeNeverDropsATTL writes keys with TTLs while an upgrade is put on hold, rolled back and finalized.
 func TestUpgradeNeverDropsATTL(t *testing.T) {
 	t.Parallel()
 	before := releasedProgram(t)
@@ -110,8 +110,8 @@ func TestUpgradeNeverDropsATTLInAMixedCluster(t *testing.T) {
 	}
 }
 
-// TestUpgradeKeepsTheDeadlinesOfKeys stores keys with the release's own server and CLI.
-func TestUpgradeKeepsTheDeadlinesOfKeys(t *testing.T) {
+// TestUpgradeKeepsKeyExpiryTimes first stores keys with a TTL, using the released version's server and CLI.
+func TestUpgradeKeepsKeyExpiryTimes(t *testing.T) {
 	t.Parallel()
 	home, commands := process.NewHome(t), process.NewHome(t)
 	home.Program = releasedProgram(t)

@@ -42,8 +42,8 @@ func TestReportedUsageMatchesActualUsage(t *testing.T) {
 			}
 			return unsure
 		}
-		// told polls a node until the reported usage reaches the lower bound least. Other nodes flush every ten seconds, or
-		// later if busy. The request count must never exceed the upper bound most.
+		// told polls a node until the reported usage reaches the lower bound (least). Other nodes flush their usage every ten seconds, or
+		// later if they are busy. The request count must never exceed the upper bound (most).
 		told := func(node int, least *flotillav1.Usage, most uint64) *flotillav1.Usage {
 			tenant := tenantsAt(c, node, c.Info.APIKey)
 			for deadline := time.Now().Add(time.Minute); ; <-time.After(50 * time.Millisecond) {
@@ -64,8 +64,8 @@ func TestReportedUsageMatchesActualUsage(t *testing.T) {
 			unsure += use(node, times)
 		}
 		most := func() uint64 { return counted.GetRequests() + 2*unsure }
-		// counts checks that the reported usage (told) is at least the actual usage (used). Each failed attempt may have added up to the
-		// given amount (each), because its outcome is unknown.
+		// counts checks that the reported usage (told) is at least the actual usage (used). It may be higher by a given amount (each) per
+		// failed call, because a failed call may still have been counted.
 		counts := func(used, told, each uint64, what string) {
 			require.GreaterOrEqual(t, told, used, what)
 			require.LessOrEqual(t, told, used+unsure*each, what)
@@ -85,7 +85,7 @@ func TestReportedUsageMatchesActualUsage(t *testing.T) {
 		unsure += use(1, times)
 		lost := counted.GetRequests() - used
 		c.Nodes[1].Kill(t)
-		// The loss is now final, and the other nodes have served no requests since.
+		// The usage that was lost in the kill is now final, and the other nodes have served no requests since then.
 		kept := told(0, requests(counted.GetRequests()-lost), most()).GetRequests()
 		sure := counted.GetRequests()
 		unsure += use(0, times) + use(2, times)

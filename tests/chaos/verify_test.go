@@ -82,7 +82,7 @@ func (l *ledger) verifyCounter(t *testing.T, counter string, counts [3]int, foun
 	}
 	require.GreaterOrEqual(t, value, counts[acknowledged], "%s lost acknowledged additions", counter)
 	require.LessOrEqual(t, value, counts[acknowledged]+counts[unknown], "%s has refused or repeated additions", counter)
-	// At most one addition that timed out can still be applied later, because any others would then fail their compare-and-set.
+	// Of the counter increments that timed out, at most one can still be applied. Once it is, the others fail their compare-and-set.
 	l.counted[counter] = [3]int{acknowledged: value, unknown: min(1, counts[acknowledged]+counts[unknown]-value)}
 }
 

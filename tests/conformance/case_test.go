@@ -17,7 +17,8 @@ import (
 type testCase struct {
 	name string
 	run  func(t *testing.T, w *world)
-	// differs explains an intended difference between the servers, and quotes docs/migrate/etcd.md. It is empty if the responses must match.
+	// differs explains an intended difference between etcd and Flotilla, with a quote from docs/migrate/etcd.md. The field is empty if
+	// the responses must match.
 	differs string
 }
 
@@ -27,7 +28,7 @@ type group struct {
 	cases []testCase
 }
 
-// world holds a case's clients and transcript for one of the two servers.
+// world holds a test case's clients and recorded responses for one server, either etcd or Flotilla.
 type world struct {
 	transcript
 	side side
@@ -47,7 +48,7 @@ func newWorld(t *testing.T, s side, client *clientv3.Client, prefix string) *wor
 	return w
 }
 
-// begin makes the current revision the base for revisions in the transcript.
+// begin records the current revision. The transcript of responses shows later revisions relative to it.
 func (w *world) begin(t *testing.T) {
 	t.Helper()
 	now, err := w.client.Get(w.ctx, "nothing")
@@ -98,7 +99,7 @@ func (w *world) compactRPC(ctx context.Context, r *pb.CompactionRequest) (*pb.Co
 	return w.kv.Compact(ctx, r)
 }
 
-// run runs a group against both servers and compares the transcripts.
+// run runs a group of test cases against etcd and Flotilla, and compares the recorded responses.
 func (g group) run(t *testing.T, node *process.Process) {
 	t.Helper()
 	t.Parallel()

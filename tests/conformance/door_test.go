@@ -21,11 +21,11 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// door is a gRPC proxy that adds an API key to the requests of unauthenticated clients.
+// A door is a gRPC proxy that adds an API key to the requests of unauthenticated clients.
 type door struct {
 	node *grpc.ClientConn
 	key  string
-	// compact is called before a compaction is forwarded. If it returns an error, the compaction is rejected.
+	// compact is a hook that is called before a compaction is forwarded. If it returns an error, the compaction is rejected.
 	compact func(ctx context.Context, revision int64) error
 }
 
@@ -105,7 +105,7 @@ func (d *door) request(ctx context.Context, method string, caller grpc.ServerStr
 	}
 }
 
-// message is an encoded message, and asItIs is a codec that passes it through unchanged.
+// message is an encoded gRPC message. The asItIs codec passes such messages through unchanged.
 type message []byte
 
 type asItIs struct{}

@@ -77,7 +77,7 @@ var (
 	took          = regexp.MustCompile(`took( =)? [0-9.]+[µm]?s`)
 )
 
-// watchLines starts a long-running etcdctl command, and records its first count lines.
+// watchLines starts a long-running etcdctl command, and records the given number of output lines.
 func (w *world) watchLines(t *testing.T, count int, args ...string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(w.ctx, callTimeout)

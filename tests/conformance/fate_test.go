@@ -16,12 +16,12 @@ import (
 	"go.uber.org/zap"
 )
 
-// withFates returns a copy of the reports in which writes without a response have a known outcome (fate). The outcomes are inferred from
-// the changes that the server committed. This keeps validation fast: each unknown outcome doubles the validators' search space, and a
-// minute of kills and pauses produces hundreds.
+// withFates returns a copy of the client reports in which every write whose response was lost has a known outcome (fate). The outcomes
+// are inferred from the changes that the server committed. This keeps validation fast: each unknown outcome doubles the validators'
+// search space, and a minute of kills and pauses produces hundreds.
 //
-// Resolving outcomes cannot hide a violation. The validators assume that such a write happened at any time after its call, or never,
-// and withFates only removes some of those possibilities.
+// Resolving outcomes cannot hide a violation. The validators assume that such a write happened at any time after its call, or never, and
+// withFates only removes some of those possibilities.
 func withFates(reports []report.ClientReport, changes []model.EtcdRequest) []report.ClientReport {
 	told := make([]report.ClientReport, len(reports))
 	var requests []porcupine.Operation
@@ -53,7 +53,7 @@ func withFates(reports []report.ClientReport, changes []model.EtcdRequest) []rep
 	tellChanges(requests, lost, changes)
 	tellCompactions(compactions)
 	for i := range told {
-		// The remaining lost writes had no visible effect.
+		// The remaining writes without a response had no visible effect.
 		told[i].KeyValue = slices.DeleteFunc(told[i].KeyValue, func(o porcupine.Operation) bool { return isLost(&o) })
 	}
 	callInOrder(told)
@@ -76,8 +76,8 @@ func isLost(o *porcupine.Operation) bool {
 	return answerOf(o).Error != "" && !request.IsRead()
 }
 
-// tellChanges finds the committed changes that no acknowledged request explains. For each, it marks a matching request whose response was
-// lost as persisted.
+// tellChanges finds the committed changes that no acknowledged request explains. For each change, it looks for a matching request among
+// those whose responses were lost, and marks that request as persisted.
 func tellChanges(requests []porcupine.Operation, lost []*porcupine.Operation, changes []model.EtcdRequest) {
 	answered, last := make(map[int64][]*porcupine.Operation), int64(0)
 	for i := range requests {
@@ -168,8 +168,9 @@ func sameKeys(a, b model.EtcdState) bool {
 	})
 }
 
-// tellCompactions marks a compaction whose response was lost as persisted, if nothing else explains why another compaction failed with
-// ErrCompacted. That is the only evidence available, because failed reads of old revisions are not validated.
+// tellCompactions resolves compactions whose responses were lost. It marks such a compaction as persisted if nothing else explains why
+// another compaction failed with ErrCompacted. That error is the only evidence available, because failed reads of old revisions are not
+// validated.
 func tellCompactions(compactions []*porcupine.Operation) {
 	slices.SortFunc(compactions, func(a, b *porcupine.Operation) int {
 		return cmp.Compare(requestOf(a).Compact.Revision, requestOf(b).Compact.Revision)
@@ -194,9 +195,9 @@ func tellCompactions(compactions []*porcupine.Operation) {
 	}
 }
 
-// TestOutcomesOfLostWritesAreResolved validates small histories with lost responses. Once the outcomes are resolved, possible histories must pass and
-// impossible histories must fail.
-func TestOutcomesOfLostWritesAreResolved(t *testing.T) {
+// TestOutcomeOfAWriteIsInferredIfItsResponseWasLost validates small histories with lost responses. Once the outcomes are resolved, valid
+// histories must pass and invalid histories must fail.
+func TestOutcomeOfAWriteIsInferredIfItsResponseWasLost(t *testing.T) {
 	t.Parallel()
 	const gone, happened, lease = -1, 0, 7
 	put := func(key, value string) model.EtcdOperation {
@@ -239,7 +240,7 @@ func TestOutcomesOfLostWritesAreResolved(t *testing.T) {
 	refused := func(revision int64) porcupine.Operation {
 		return answered(compact(revision), model.EtcdResponse{ClientError: mvcc.ErrCompacted.Error()})
 	}
-	// readOld reads the key "a" at an old revision, and read at the current revision.
+	// readOld reads the key "a" at an old revision. The read function reads the same key at the current revision.
 	readOld := func(old, revision int64, found ...model.KeyValue) porcupine.Operation {
 		return answered(
 			model.EtcdRequest{Type: model.Range, Range: &model.RangeRequest{RangeOptions: model.RangeOptions{Start: "a"}, Revision: old}},
@@ -255,11 +256,11 @@ func TestOutcomesOfLostWritesAreResolved(t *testing.T) {
 
 	for _, tt := range []struct {
 		name string
-		// changes has one entry per revision, starting at revision 2.
+		// changes lists the committed change of each revision, starting at revision 2.
 		changes []model.EtcdOperation
 		// history lists the requests in call order. Each response arrives before the next call.
 		history []porcupine.Operation
-		// fates lists the expected revision or other outcome of each lost write.
+		// fates lists the expected outcome of each write whose response was lost, such as the revision that it created.
 		fates   []int64
 		illegal bool
 	}{
@@ -397,7 +398,7 @@ func TestOutcomesOfLostWritesAreResolved(t *testing.T) {
 	}
 }
 
-func TestCallsAreOrderedByRevision(t *testing.T) {
+func TestRecordedCallTimesAreAdjustedToRevisionOrder(t *testing.T) {
 	t.Parallel()
 	saw := func(revision, from, to int64) porcupine.Operation {
 		return porcupine.Operation{Call: from, Return: to, Output: model.MaybeEtcdResponse{EtcdResponse: model.EtcdResponse{Revision: revision}}}

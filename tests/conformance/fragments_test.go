@@ -14,7 +14,7 @@ import (
 
 // The server must send all fragments of a response consecutively, because clientv3 discards any response that arrives between the
 // fragments of another watch. The second node has no replicas, so it tests forwarded watches.
-func TestFragmentedWatchesShareAStream(t *testing.T) {
+func TestSeveralWatchesWithFragmentedResponsesCanShareAStream(t *testing.T) {
 	t.Parallel()
 	const keys, valueBytes = 20, 1 << 20 // the previous values exceed the size limit of a watch without fragments
 	cluster := process.NewCluster(t, 1)

@@ -14,7 +14,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// objects creates, updates, deletes and lists objects with the same requests as the kube-apiserver storage layer.
+// objects is a helper that creates, updates, deletes and lists Kubernetes objects with the same requests as the kube-apiserver storage
+// layer.
 type objects struct{ w *world }
 
 func (o objects) create(name, value string) (revision int64, created bool, err error) {
@@ -92,8 +93,8 @@ func (o objects) list(page int64, between func()) (names []string, remaining []i
 	}
 }
 
-// compactor imitates the Kubernetes compactor. The API server that succeeds in updating the compaction key compacts to the
-// revision of the previous round.
+// compactor imitates one round of the Kubernetes compactor. API servers compete to update a shared key, and the winner compacts the
+// history up to the revision of the previous round.
 func (o objects) compactor(turn, revision int64) (nextTurn, nextRevision int64, err error) {
 	key := o.w.key("compact_rev_key")
 	response, err := o.w.client.Txn(o.w.ctx).

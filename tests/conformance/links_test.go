@@ -13,9 +13,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestClientOfAllNodesSurvivesABlockedPeerPort requires that every node keeps serving, because the client sends its calls to the
+// TestClientWithAllEndpointsSurvivesABlockedPeerPort requires that every node keeps serving, because the client sends its calls to the
 // nodes round-robin.
-func TestClientOfAllNodesSurvivesABlockedPeerPort(t *testing.T) {
+func TestClientWithAllEndpointsSurvivesABlockedPeerPort(t *testing.T) {
 	t.Parallel()
 	if !faultnet.Supported() {
 		t.Skip("this system has no loopback address for each node")

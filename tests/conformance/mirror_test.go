@@ -13,9 +13,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestNamespaceMirrorsEtcd mirrors an etcd server during writes, while the node is killed and the mirror restarts. Both must
-// end up with the same data, and mirroring in reverse must work.
-func TestNamespaceMirrorsEtcd(t *testing.T) {
+// TestEtcdServerIsMirroredIntoANamespace mirrors an etcd server into a namespace during writes. Meanwhile, the Flotilla node is killed
+// and the mirroring is restarted. The server and the namespace must end up with the same data, and mirroring in reverse must work.
+func TestEtcdServerIsMirroredIntoANamespace(t *testing.T) {
 	t.Parallel()
 	cluster, ctx := process.NewCluster(t, 1), t.Context()
 	require.NoError(t, cluster.Client(t, 0).CreateNamespaces(ctx, "target"))
@@ -71,8 +71,8 @@ func TestNamespaceMirrorsEtcd(t *testing.T) {
 	require.Len(t, info.Keys, 1)
 }
 
-// TestNamespaceMirrorsAnEtcdPrefix uses credentials that allow only the mirrored prefix on both servers.
-func TestNamespaceMirrorsAnEtcdPrefix(t *testing.T) {
+// TestEtcdPrefixIsMirroredIntoANamespace uses credentials that allow only the mirrored prefix on both servers.
+func TestEtcdPrefixIsMirroredIntoANamespace(t *testing.T) {
 	t.Parallel()
 	node, source, ctx := startFlotilla(t), startEtcd(t), t.Context()
 	from := source.connect(t)

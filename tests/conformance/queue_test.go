@@ -18,7 +18,7 @@ func serviceCases() []testCase {
 	elections := func(w *world) v3electionpb.ElectionClient {
 		return v3electionpb.NewElectionClient(w.client.ActiveConnection())
 	}
-	// grant uses the same lease ID on both servers, because the ID is part of the keys.
+	// grant creates a lease with the same ID on etcd and Flotilla, because lock and election keys contain the lease ID.
 	grant := func(t *testing.T, w *world, id int64) int64 {
 		t.Helper()
 		_, err := pb.NewLeaseClient(w.client.ActiveConnection()).LeaseGrant(w.ctx, &pb.LeaseGrantRequest{ID: id, TTL: 100})

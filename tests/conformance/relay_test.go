@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// relay provides a stable address across node restarts. The node picks a free port at each start, because another process may
-// have taken its old port.
+// relay is a TCP proxy that provides a stable address across node restarts. The node picks a free port at each start, because another
+// process may have taken its old port.
 type relay struct {
 	listener net.Listener
 	target   atomic.Pointer[string]

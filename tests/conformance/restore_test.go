@@ -112,7 +112,7 @@ func (s side) save(t *testing.T) (path string) {
 	return path
 }
 
-// requireSame compares the keys of two servers at a revision. Revision 0 compares the current keys, and also the leases.
+// requireSame compares the keys of two servers at a revision. If the revision is 0, it compares the current keys and also the leases.
 func requireSame(t *testing.T, a, b *clientv3.Client, revision int64) {
 	t.Helper()
 	ctx := callContext(t)
@@ -139,9 +139,9 @@ func requireSame(t *testing.T, a, b *clientv3.Client, revision int64) {
 	require.Equal(t, texts[0], texts[1], "revision %d", revision)
 }
 
-// A namespace restored from an etcd snapshot must have the same data and counters as a namespace that received the same writes,
-// also after further writes.
-func TestSnapshotsOfEtcdAreRestored(t *testing.T) {
+// A namespace restored from an etcd snapshot must have the same data and counters as a namespace that received the same writes directly.
+// They must still match after further writes.
+func TestEtcdSnapshotIsRestoredIntoANamespace(t *testing.T) {
 	t.Parallel()
 	node, ctx := startFlotilla(t), callContext(t)
 	source, same := startEtcd(t), newNamespace(t, node, "same")

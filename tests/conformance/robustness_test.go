@@ -88,7 +88,7 @@ func robustness(t *testing.T, nodes int, kind traffic.Traffic, lasts time.Durati
 	defer func() { _ = keeper.Close() }()
 	journal.client = keeper
 	go journal.follow(ctx)
-	// Each node is watched from the beginning to the end.
+	// Watch each node for the whole duration of the test.
 	watchers, newest := client.NewSet(ids, begin), make(chan int64, 1)
 	defer watchers.Close()
 	watched := make(chan error, 1)
@@ -203,8 +203,8 @@ func (j *journal) follow(ctx context.Context) {
 	}
 }
 
-// admit delays a compaction until the journal has its revision. It rejects a future revision as a node would, because that
-// revision may never be reached.
+// admit delays a compaction until the journal contains the revision to compact to. It rejects a future revision as a node would, because
+// that revision may never be reached.
 func (j *journal) admit(ctx context.Context, revision int64) error {
 	newest, err := j.client.Get(ctx, "any", clientv3.WithCountOnly())
 	if err != nil {
@@ -216,7 +216,7 @@ func (j *journal) admit(ctx context.Context, revision int64) error {
 	return j.reach(ctx, revision)
 }
 
-// reach waits until the journal has a revision. The journal starts at revision 2 and has no gaps.
+// reach waits until the journal contains the given revision. The journal starts at revision 2 and has no gaps.
 func (j *journal) reach(ctx context.Context, revision int64) error {
 	for {
 		j.mu.Lock()

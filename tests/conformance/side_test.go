@@ -24,7 +24,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// side is one of the two servers that a group of cases runs against: a dedicated etcd server, or a dedicated Flotilla namespace.
+// A side is one of the two servers that a group of cases runs against: a dedicated etcd server, or a dedicated Flotilla namespace.
 type side struct {
 	name     string
 	endpoint string

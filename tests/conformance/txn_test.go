@@ -73,7 +73,8 @@ func setOperand(w *world, c *pb.Compare, operand int64) {
 	}
 }
 
-// at converts a revision relative to the start of the case into an absolute revision. It returns zero and negative values unchanged.
+// at takes a revision that is relative to the start of the test case, and returns the absolute revision. It returns zero and negative
+// values unchanged.
 func (w *world) at(n int64) int64 {
 	if n <= 0 {
 		return n
@@ -101,7 +102,7 @@ func oddCompareCases() []testCase {
 	}
 }
 
-// writeTwiceCases are transactions that may write a key twice.
+// writeTwiceCases covers transactions that may write a key twice.
 func writeTwiceCases() []testCase {
 	txn := func(name, differs string, build func(w *world) *pb.TxnRequest) testCase {
 		return testCase{name: name, differs: differs, run: func(t *testing.T, w *world) {

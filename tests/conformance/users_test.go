@@ -12,9 +12,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// secured is a TLS node with the settings in docs/migrate/kubernetes.md. The endpoint that a client uses selects its namespace: main (an
-// IP address) selects the default namespace, events uses the server name "localhost", and leases uses a separate port. The client
-// certificate "root" authenticates the first operator.
+// secured is a TLS node with the settings in docs/migrate/kubernetes.md. The endpoint that a client uses selects its namespace. The
+// "main" endpoint is an IP address, and selects the default namespace. The "events" endpoint uses the server name "localhost", and the
+// "leases" endpoint uses a separate port. The client certificate "root" authenticates the first operator.
 type secured struct {
 	*process.Process
 	certs                string

@@ -23,13 +23,13 @@ func (w *world) sorted(keys [][]byte) []string {
 	return list
 }
 
-// watching is a watch with the number of events that it should deliver.
+// watching pairs a watch with the number of events that it should deliver.
 type watching struct {
 	events clientv3.WatchChan
 	count  int
 }
 
-// watchFrom begins a watch of the case's keys after a revision.
+// watchFrom starts a watch on the case's keys, beginning after the given revision.
 func (w *world) watchFrom(after int64, count int, opts ...clientv3.OpOption) watching {
 	ctx := clientv3.WithRequireLeader(w.ctx)
 	return watching{w.client.Watch(ctx, w.prefix, append(opts, clientv3.WithRev(after+1))...), count}
@@ -79,7 +79,8 @@ func (s *rawStream) create(t *testing.T, r *pb.WatchCreateRequest) {
 }
 
 // createInPast creates a watch that starts at a past revision, and records the response without its header revision. Flotilla
-// deliberately differs there: etcd reports its newest revision, so a client that resumed from it would miss events.
+// deliberately differs from etcd in that field. etcd reports its newest revision, so a client that resumed from that revision would miss
+// events.
 func (s *rawStream) createInPast(t *testing.T, r *pb.WatchCreateRequest) {
 	t.Helper()
 	s.create(t, r)
@@ -103,7 +104,7 @@ func (s *rawStream) progress(t *testing.T) {
 	}}))
 }
 
-// note records the next count responses.
+// note records the given number of responses from the stream.
 func (s *rawStream) note(count int) {
 	for range count {
 		response, err := s.Recv()
@@ -226,7 +227,7 @@ func liveCases() []testCase {
 	}
 }
 
-// noteEvents records the next count events, regardless of batching.
+// noteEvents records the given number of events from the stream, regardless of batching.
 func (s *rawStream) noteEvents(t *testing.T, count int) {
 	t.Helper()
 	for count > 0 {

@@ -18,8 +18,9 @@ import (
 	"github.com/flotillakv/flotilla/shards/transport"
 )
 
-// A revoked node cannot be trusted to close its incoming connections, so the nodes that opened them must close them.
-func TestOutgoingConnectionsToARevokedNodeAreClosed(t *testing.T) {
+// A node whose certificate was revoked cannot be trusted to close its incoming connections. The nodes that opened those connections must
+// close them.
+func TestNodeClosesItsConnectionsToAPeerWithARevokedCertificate(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		f := newFixture(t, nil)
 		var revoked atomic.Bool

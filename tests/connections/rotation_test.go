@@ -18,7 +18,7 @@ import (
 
 const overlap = 20 * time.Second
 
-// writers holds a function for each port and protocol, which writes on its own connection and never retries.
+// writers holds one write function for each port and protocol. Each function uses its own connection and never retries.
 type writers map[string]func() error
 
 func (f *fixture) writers() writers {
@@ -50,8 +50,8 @@ func (f *fixture) writers() writers {
 	}
 }
 
-// during calls all writers repeatedly for d, and checks every result. The odd interval of 701 ms keeps the writes from coinciding with
-// the server's timers.
+// during calls all write functions repeatedly for the duration d, and checks every result. The odd interval of 701 ms keeps the writes
+// from coinciding with the server's timers.
 func (w writers) during(t *testing.T, d time.Duration, check require.ErrorAssertionFunc) {
 	t.Helper()
 	for end := time.Now().Add(d); time.Now().Before(end); <-time.After(701 * time.Millisecond) {
@@ -115,7 +115,7 @@ func TestConnectionsDoNotOutliveTheirCertificate(t *testing.T) {
 	})
 }
 
-func TestClientWithARevokedKeyReconnectsSlowlyUntilItHasANewCertificate(t *testing.T) {
+func TestClientReconnectsWithBackoffAfterItsCertificatesAPIKeyIsRevoked(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		f := newFixture(t, nil)
 		w := f.writers()
@@ -135,7 +135,7 @@ func TestClientWithARevokedKeyReconnectsSlowlyUntilItHasANewCertificate(t *testi
 	})
 }
 
-func TestWatchesStayOpenUntilARotatedKeyExpiresAndCanReopen(t *testing.T) {
+func TestExpiryOfARotatedAPIKeyClosesItsWatchesWithARetryableError(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		f := newFixture(t, nil)
 		client := pb.NewWatchClient(f.grpc(f.etcd))
@@ -169,9 +169,9 @@ func TestWatchesStayOpenUntilARotatedKeyExpiresAndCanReopen(t *testing.T) {
 	})
 }
 
-// A rotated key can still renew leases for a moment after it expires. Patroni needs this grace period, because it logs in with its new
-// password only after a call other than a renewal has failed.
-func TestExpiredRotatedKeyCanBrieflyRenewLeasesOverJSON(t *testing.T) {
+// After an API key is rotated, the old key can still renew leases for a moment after it expires. Patroni needs this grace period, because
+// a failed renewal does not make it log in with its new password. Only the failure of another kind of call does.
+func TestOldAPIKeyCanStillRenewLeasesOverJSONJustAfterARotationEnds(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		f := newFixture(t, nil)
 		client := f.http(1)

@@ -40,7 +40,7 @@ const (
 	day    = 24 * time.Hour
 )
 
-// A fixture is a tenant, and the API and etcd ports with TLS.
+// A fixture has one tenant, and serves the API port and the etcd port over TLS.
 type fixture struct {
 	t         *testing.T
 	catalog   *catalog.Catalog
@@ -49,14 +49,14 @@ type fixture struct {
 	api, etcd string // the listen addresses
 
 	keyID, key string
-	// files is the certificate that clients present when they connect.
+	// files holds the certificate that clients present when they connect.
 	files atomic.Pointer[tls.Certificate]
 	// token is the Authorization header of HTTP requests, if any.
 	token string
 	dials atomic.Int32
 }
 
-// newFixture starts the servers. If wrap is set, the servers reach the shards through the wrapper that it returns.
+// newFixture starts the servers. If the wrap parameter is not nil, the servers access the shards through the wrapper that it returns.
 func newFixture(t *testing.T, wrap func(*host.Host) route.Local) *fixture {
 	t.Helper()
 	reg, log, dir := prometheus.NewRegistry(), slog.New(slog.DiscardHandler), t.TempDir()
@@ -121,7 +121,7 @@ func (f *fixture) rotate(overlap time.Duration) string {
 	return old
 }
 
-// issue gives the clients a new certificate for the current key.
+// issue gives the clients a new TLS certificate for the current API key.
 func (f *fixture) issue(valid time.Duration) {
 	f.files.Store(f.load(f.ca.Client(rand.Text(), f.keyID, valid)))
 }

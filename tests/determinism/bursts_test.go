@@ -23,11 +23,13 @@ const (
 	burstQueue = "burst"
 )
 
-// bursts lists functions that create more work than one log entry can process. Each returns the expected number of ready messages.
+// bursts lists functions that each create more background work than one log entry can process. Each returns the number of messages that
+// should be ready for delivery once that work is done.
 var bursts = []func(client) uint64{delayedBurst, purgeBurst, leaseBurst, attachmentBurst, retentionBurst, groupBurst, keyBurst, largeBurst}
 
-// burst calls prepare to create a large amount of background work in a new namespace, while other namespaces get random traffic. Once
-// that work has begun, it calls meanwhile. It then finishes the work, and checks the number of ready messages.
+// burst calls its first callback (prepare) to create a large amount of background work in a new namespace, while other namespaces get
+// random traffic. Once that work has begun, it calls the second callback (meanwhile). It then finishes the work, and checks how many
+// messages are ready for delivery.
 func (g *generator) burst(prepare func(client) uint64, meanwhile func(*generator, *namespace)) {
 	c := client{generator: g, ns: g.newNamespace()}
 	g.steady = true
@@ -92,7 +94,8 @@ func leaseBurst(c client) uint64 {
 	return burstSize
 }
 
-// attachmentBurst revokes a lease that has many keys, a message, a worker, and a lock with shared waiters.
+// attachmentBurst revokes a lease that holds many keys, a message, a work group membership and a lock. Other leases are waiting to
+// acquire that lock in shared mode.
 func attachmentBurst(c client) uint64 {
 	for lease := int64(1); lease <= 4; lease++ {
 		c.call(&flotillav1.GrantLeaseRequest{Id: lease, Ttl: seconds(3 * 3600)})
@@ -113,14 +116,15 @@ func retentionBurst(c client) uint64 {
 	return 0
 }
 
-// groupBurst changes the limits of many groups.
+// groupBurst changes the per-group in-flight limit of a queue that has many message groups.
 func groupBurst(c client) uint64 {
 	c.fill(func(i int) *flotillav1.NewMessage { return &flotillav1.NewMessage{Group: strconv.Itoa(i % 600)} })
 	c.call(&flotillav1.SetQueueRequest{Queue: burstQueue, Settings: &flotillav1.QueueSettings{GroupInFlightMax: 1}})
 	return burstSize
 }
 
-// keyBurst deletes many keys in one revision, scans them before and afterward, and compacts that revision.
+// keyBurst deletes many keys in one revision, and then compacts the history up to that revision. It scans the keys before and after the
+// deletion.
 func keyBurst(c client) uint64 {
 	c.putKeys(0)
 	keys := &flotillav1.KeyRange{Prefix: []byte("k")}
@@ -135,7 +139,7 @@ func keyBurst(c client) uint64 {
 	return 0
 }
 
-// largeBurst makes small commands and timers rewrite large values.
+// largeBurst generates small commands and timers that rewrite large values.
 func largeBurst(c client) uint64 {
 	const messages = 20
 	value := bytes.Repeat([]byte("v"), 250_000)
@@ -148,8 +152,8 @@ func largeBurst(c client) uint64 {
 	return messages
 }
 
-// upgradeLegacyQueue creates a queue at feature level 8, and then raises the level. This covers the timers that exist only for queues
-// created by older versions.
+// upgradeLegacyQueue creates a queue while the shard is at feature level 8, and then upgrades the shard to the given level. This covers
+// the timers that exist only for queues created by older versions.
 func (g *generator) upgradeLegacyQueue(level uint32) {
 	c := client{generator: g, ns: g.newNamespace()}
 	messages := &flotillav1.SendMessagesRequest{Queue: burstQueue, Messages: []*flotillav1.NewMessage{{}, {Delay: seconds(1)}}}
@@ -183,7 +187,7 @@ func (g *generator) fireRareTimers() {
 
 func (c client) call(req proto.Message) proto.Message { return c.do(must(c.admit(req))) }
 
-// flood adds one log entry that contains count copies of a request, followed by random commands.
+// flood adds one log entry that contains the given number of copies of a request, followed by random commands.
 func (c client) flood(count int, req proto.Message) {
 	results := c.commit(append(slices.Repeat([]command{must(c.admit(req))}, count), c.commands(8)...)...)
 	require.NoError(c.t, results[0].Err)

@@ -33,7 +33,7 @@ type client struct {
 	prefix string
 }
 
-// send builds the command for a request, sometimes in a transaction, or with a fence or a request ID.
+// send builds the command for a request. It sometimes wraps the request in a transaction, or adds a fencing token check or a request ID.
 func (c client) send(req proto.Message) (command, error) {
 	if op := operation(req); op.GetOperation() != nil && c.oneIn(4) {
 		req = &flotillav1.TxnRequest{Success: []*flotillav1.TxnOperation{op}}
@@ -128,7 +128,7 @@ func (c client) read(req proto.Message) proto.Message {
 	return must(op.Answer(response))
 }
 
-// state returns the namespace's counters, which are zero unless the shard has the whole namespace.
+// state returns the namespace's counters. They are zero if the shard has no complete copy of the namespace, as during a move.
 func (c client) state() mvcc.State {
 	view := c.node.shard.NewView()
 	row, _, err := view.Row(machine.TableState, tenancy.NamespaceID(c.ns.id), nil)
@@ -171,7 +171,7 @@ func (c client) revision() uint64 {
 	return current - min(current, c.Uint64N(8))
 }
 
-// lease returns one of the namespace's leases, which include those of keys with a TTL.
+// lease returns one of the namespace's leases. This may be a lease that was created for a key with a TTL.
 func (c client) lease() int64 {
 	view := c.node.shard.NewView()
 	list, err := machine.ListLeases(view, tenancy.NamespaceID(c.ns.id), &mvcc.State{}, &flotillav1.ListLeasesRequest{Limit: 10_000})

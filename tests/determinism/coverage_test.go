@@ -49,7 +49,7 @@ func requiredOperations() (names []string) {
 	return names
 }
 
-// cover counts the operations of a command that has succeeded.
+// cover records the operations of a successful command in the coverage counts.
 func (g *generator) cover(c command, response proto.Message) {
 	g.covered[memberOf(c.Command)]++
 	if c.request != nil {
@@ -82,7 +82,8 @@ func (g *generator) runUntilCovered(required []string) {
 // timerKind identifies a type of timer by two bytes: the procedure ID, and the timer type within that procedure.
 type timerKind [2]byte
 
-// backfillTimer is the pseudo procedure ID of the timer that backfills existing data after the upgrade to feature level 12.
+// backfillTimer is the ID that takes the place of a procedure ID for the backfill timer. That timer migrates existing data after the
+// upgrade to feature level 12.
 const backfillTimer = 0x80
 
 // keysID is the procedure ID that identifies key expiry timers.
@@ -102,8 +103,8 @@ func kindOf(owner byte, name []byte) timerKind {
 	}
 }
 
-// timerKinds maps each kind of timer to its name. It parses the timer... constants from the source instead of using
-// Procedure.Timers. That field is missing in version 0.4.0, and this package must compile there to record the log.
+// timerKinds maps each kind of timer to its name. It parses the constants whose names start with "timer" from the source, instead of
+// using Procedure.Timers. That field is missing in version 0.4.0, and this package must also compile with that version to record its log.
 var timerKinds = sync.OnceValue(func() map[timerKind]string {
 	kinds := map[timerKind]string{{0}: "clock sweep", {lock.ID, 1}: "lock.timerLapse", {registry.ID}: "instance removal"}
 	if machine.Level >= 12 {
@@ -122,7 +123,7 @@ var timerKinds = sync.OnceValue(func() map[timerKind]string {
 		// The imports are not resolved, which does not affect these constants.
 		pkg, _ := (&types.Config{IgnoreFuncBodies: true, Error: func(error) {}}).Check(name, fset, files, nil)
 		for _, declared := range pkg.Scope().Names() {
-			// Skip timerSetBack. It never appears in the timer table, because the clock sweep timer fires it directly.
+			// Skip timerSetBack. It never appears in the timer table, because another timer (the clock sweep) fires it directly.
 			if c, ok := pkg.Scope().Lookup(declared).(*types.Const); ok && isKind.MatchString(declared) && declared != "timerSetBack" {
 				kinds[timerKind{id, byte(must(strconv.Atoi(c.Val().String())))}] = name + "." + declared
 			}
@@ -135,9 +136,10 @@ func requiredTimers() []string {
 	return append(slices.Collect(maps.Values(timerKinds())), "lease expiry")
 }
 
-// expire applies an entry with only an expiry command, and counts the due timers that it has consumed.
+// expire applies a log entry that contains only an ExpireLeases command, and counts the timers that the command fired.
 func (g *generator) expire(req *internalv1.ExpireLeases) *internalv1.ExpireLeasesResponse {
-	// A timer's key is its time (8 B), namespace (8 B), procedure (1 B) and name. The first bit selects the wall clock.
+	// A timer's key is its time (8 bytes), namespace (8 bytes), procedure ID (1 byte) and name. The first bit is set if the timer uses
+	// the wall clock.
 	const wallClock = 1 << 63
 	at := func(ms uint64) []byte { return binary.BigEndian.AppendUint64(nil, ms) }
 	due := slices.Concat(

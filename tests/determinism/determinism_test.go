@@ -67,7 +67,7 @@ func acrossUpgrade(g *generator) {
 		c.call(&flotillav1.PutRequest{Key: fmt.Append(nil, i), Value: make([]byte, 500_000)})
 	}
 	g.burst(pick(g, bursts...), func(g *generator, _ *namespace) {
-		// Only some replicas have stored the counters of this namespace when the backfill starts.
+		// When the backfill starts, only some replicas have stored the counters of this namespace.
 		client{generator: g, ns: g.newNamespace()}.call(&flotillav1.GrantLeaseRequest{Id: 1, Ttl: seconds(60)})
 		g.raise(machine.Level)
 		g.expire(&internalv1.ExpireLeases{})
@@ -99,8 +99,8 @@ func compareReplicas(t *testing.T, seed, stream uint64, generate func(*generator
 		})
 	})
 	t.Run("restored", func(t *testing.T) {
-		// Two nodes take turns applying the log and restoring the other's snapshot, so that each restore has to replace older rows and warm
-		// caches.
+		// Two nodes take turns: one applies the log, and the other restores its snapshot. Each restore therefore has to replace older
+		// rows and already populated caches.
 		n, behind, random := newNode(t), newNode(t), rand.New(rand.NewPCG(seed, 5))
 		n.watch(g.lastID)
 		behind.watch(g.lastID)

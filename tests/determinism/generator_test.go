@@ -24,10 +24,11 @@ type generator struct {
 	log     []entry
 	covered map[string]int
 	header  machine.Header
-	// cold keeps the state machine's cache of permission checks from affecting the results. If it is set, the replica restarts before
-	// each entry, and only an entry's first three commands may come from callers that are restricted to a prefix.
+	// cold is a flag that keeps the state machine's cache of permission checks from affecting the results. If it is set, the replica
+	// restarts before each log entry. Also, callers that are restricted to a key prefix may only send the first three commands of an
+	// entry.
 	cold bool
-	// steady disables simulated clock jumps.
+	// steady, if set, disables simulated clock jumps.
 	steady bool
 	// quarantineNext is the namespace to quarantine at the next entry.
 	quarantineNext uint64
@@ -48,7 +49,7 @@ type generator struct {
 // namespace holds the state that the simulated catalog and clients keep for a namespace.
 type namespace struct {
 	id, epoch, sleeps uint64
-	// limited selects small quotas.
+	// limited is set if the namespace has small quotas.
 	limited bool
 	// receipts holds the most recent receipts of each queue.
 	receipts map[string][]string
@@ -209,7 +210,7 @@ func (g *generator) expiry() *internalv1.ExpireLeases {
 	return req
 }
 
-// commit adds an entry to the log, and returns its results with the responses of calls decoded.
+// commit adds an entry to the log, and returns its results. It decodes the responses to client calls.
 func (g *generator) commit(commands ...command) []machine.Result {
 	// Set Round by reflection, because this file must also compile in the last release, which lacks that field.
 	if round := reflect.ValueOf(&g.header).Elem().FieldByName("Round"); round.IsValid() && g.node.replica.Level() > releasedLevel {
@@ -222,8 +223,8 @@ func (g *generator) commit(commands ...command) []machine.Result {
 	return results
 }
 
-// commitInRound appends and applies one log entry. Unlike commit, it leaves the header's Round unchanged, as for an entry that was
-// proposed before the previous entry's results were known.
+// commitInRound appends and applies one log entry. Unlike the commit method, it does not advance the Round field of the entry header.
+// This simulates an entry that was proposed before the previous entry's results were known.
 func (g *generator) commitInRound(commands ...command) []machine.Result {
 	g.header.Sequence++
 	e := entry{Index: g.header.Sequence}

@@ -30,7 +30,7 @@ import (
 
 const shardID = 2
 
-// entry is a log entry, and the outcome that every replica must reproduce. Its fields are the format of a recording.
+// An entry holds a log entry and the outcome that every replica must reproduce. Its fields define the file format of a recorded log.
 type entry struct {
 	Index uint64
 	Data  []byte
@@ -38,7 +38,7 @@ type entry struct {
 	Quarantine uint64
 	Results    []string
 	History    uint64
-	// Rows is the hash of all rows. Only some entries have it.
+	// Rows is the hash of all rows in the replica's store. It is recorded for only some log entries.
 	Rows string
 }
 
@@ -50,7 +50,7 @@ type node struct {
 	shard   *store.Shard
 	replica *replica.Replica
 	hub     *watch.Hub
-	// results holds the results of the last call of apply, by log index.
+	// results holds the results of the most recently applied batch of entries, by log index.
 	results map[uint64][]machine.Result
 }
 
@@ -138,8 +138,8 @@ func (n *node) apply(entries ...entry) {
 	require.NoError(n.t, err)
 }
 
-// replay applies the log and compares the outcomes with the recorded ones. Before each batch it calls prepare, which returns the
-// batch's maximum size.
+// replay applies the log and compares the outcomes with the recorded ones. Before each batch it calls the given callback (prepare), which
+// returns the batch's maximum size.
 func (n *node) replay(log []entry, prepare func() int) {
 	for int(n.replica.AppliedIndex()) < len(log) {
 		size := prepare()
@@ -173,7 +173,7 @@ func (n *node) compare(e entry) {
 
 func (n *node) rowHash() string { return must(n.shard.Hash()).String() }
 
-// keys lists a range of a table that belongs to the whole shard.
+// keys lists the keys in a range of a shard-wide table.
 func (n *node) keys(table machine.Table, start, end []byte) (keys [][]byte) {
 	view := n.shard.NewView()
 	it := view.Rows(table, 0, start, end)
@@ -190,8 +190,8 @@ func summarize(result machine.Result) string {
 		rejected, _ := refusal.Of(result.Err)
 		return fmt.Sprint(rejected.Reason, rejected.Facts)
 	}
-	// Ignore the More field. It only makes the leader propose another expiry, and is never stored. It may be set needlessly, because it
-	// is based on a cached lower bound for the next timer.
+	// Ignore the More field. It only makes the leader propose another expiry command, and is never stored. A replica may set it even
+	// though no timer is due, because it only caches a lower bound for the next due time.
 	if expired := as[*internalv1.ExpireLeasesResponse](result.Response); expired != nil {
 		expired = proto.CloneOf(expired)
 		expired.More, result.Response = false, expired

@@ -38,7 +38,7 @@ func TestReleasedLog(t *testing.T) {
 	newNode(t).replay(r.Log, func() int { return 3 })
 }
 
-// TestRecord writes the recording, provided that it covers every operation, timer and burst.
+// TestRecord writes the recorded log file, provided that the log covers every operation, timer and burst of background work.
 func TestRecord(t *testing.T) {
 	t.Parallel()
 	commit := os.Getenv("FLOTILLA_RECORD")

@@ -14,7 +14,8 @@ import (
 // request generates a random request. It need not be valid, because client.admit filters requests as a gateway does.
 type request = func(client) proto.Message
 
-// features groups the requests that affect each other. A request that is listed twice is drawn twice as often.
+// features groups the request generators by feature, so that the requests in a group affect each other. A request that is listed twice is
+// chosen twice as often.
 var features = [][]request{
 	{put, put, put, put, deleteKeys},
 	{put, put, put, extendTTL, extendTTL, deleteKeys, send, send, ack, acquire, release, keepAlive, revoke, txn},

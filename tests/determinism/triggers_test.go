@@ -8,7 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// These requests are built from text, because this file is also compiled with the last release, which lacks their types.
+// These requests are parsed from protobuf text format, because this file must also compile with the last release, which lacks their
+// types.
 
 // triggerID duplicates the ID of the trigger procedure, whose internal package cannot be imported here.
 const triggerID = 9
@@ -19,7 +20,8 @@ func changeTrigger(c client) proto.Message {
 	if c.node.replica.Level() < 12 {
 		return put(c)
 	}
-	// Use only a few different settings, because a resume succeeds only if its settings match those of the trigger.
+	// Use only a few different settings, because a request to resume a trigger succeeds only if its settings match the trigger's
+	// settings.
 	name := c.name()
 	return c.parse("flotilla.internal.v1.ChangeTriggerRequest", "name: %q change: TRIGGER_CHANGE_%s triggers_max: 3 settings {queue: %q include_values: true %s}",
 		name, pick(c, "SET", "SET", "SET", "SET", "PAUSE", "RESUME", "RESUME", "DELETE"), name, pick(c, "", "", `prefix: "a"`, "kinds: [2, 3]"))

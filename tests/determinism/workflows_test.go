@@ -32,7 +32,7 @@ var workflows = []func(*generator, *namespace){
 	(*generator).move, (*generator).abortMove, (*generator).rewind, (*generator).quarantine, (*generator).recreate,
 }
 
-// move moves a namespace away and back, so that the shard is first the source and then the target.
+// move moves a namespace to another shard and back, so that the shard under test is first the source and then the target.
 func (g *generator) move(ns *namespace) {
 	g.step(ns, ns.epoch, &internalv1.MoveNamespace{Step: stepFollow})
 	parts := g.export(ns, nil, false)
@@ -53,7 +53,7 @@ func (g *generator) abortMove(ns *namespace) {
 	g.stay(ns, 0)
 }
 
-// rewind takes a backup, and later replaces the namespace with it, either by a rewind or by a plain restore.
+// rewind takes a backup, and later replaces the namespace with that backup, either by rewinding it in place or by a plain restore.
 func (g *generator) rewind(ns *namespace) {
 	g.step(ns, ns.epoch, &internalv1.MoveNamespace{Step: stepFollow, WithoutLeases: true})
 	parts := g.export(ns, nil, true)
@@ -160,14 +160,14 @@ func (g *generator) drop(ns *namespace, epoch uint64, moved bool) {
 	})
 }
 
-// untilDone calls slice with a growing row limit, until slice reports that no work remains.
+// untilDone calls the given function with a growing row limit, until that function reports that no work remains.
 func (g *generator) untilDone(slice func(rows uint32) (more bool)) {
 	for i, rows := 0, uint32(3); slice(rows); i, rows = i+1, min(8*rows, 1000) {
 		require.Less(g.t, i, 2000, "the work does not finish")
 	}
 }
 
-// step applies a step of a move, and sometimes repeats it.
+// step applies one step of a namespace move, and sometimes repeats it.
 func (g *generator) step(ns *namespace, epoch uint64, req *internalv1.MoveNamespace) *internalv1.MoveNamespaceResponse {
 	if g.oneIn(8) {
 		g.do(ns.command(epoch, req))
@@ -175,8 +175,8 @@ func (g *generator) step(ns *namespace, epoch uint64, req *internalv1.MoveNamesp
 	return as[*internalv1.MoveNamespaceResponse](g.do(ns.command(epoch, req)))
 }
 
-// do applies a command that must succeed. The command comes first in its log entry, so the work of other commands cannot postpone
-// it.
+// do applies a command that must succeed. The command comes first in its log entry, so that other commands cannot use up the entry's work
+// limit and postpone it.
 func (g *generator) do(c command) proto.Message {
 	g.traffic(rarely(g, 3, 1))
 	result := g.commit(append([]command{c}, g.commands(g.IntN(3))...)...)[0]
@@ -186,7 +186,7 @@ func (g *generator) do(c command) proto.Message {
 	return result.Response
 }
 
-// withNewFields sets fields that the last release lacks, once the shard supports them.
+// withNewFields sets fields that do not exist in the last release, if the shard's feature level supports them.
 func withNewFields[M proto.Message](g *generator, m M, text string) M {
 	if g.node.replica.Level() >= 12 {
 		fields := m.ProtoReflect().New().Interface()

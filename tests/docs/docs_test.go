@@ -23,8 +23,8 @@ func TestMain(m *testing.M) { os.Exit(process.Main(m)) }
 
 const root = "../.."
 
-// TestIntegrationManual runs the commands on each page of the manual.
-func TestIntegrationManual(t *testing.T) {
+// TestIntegrationCommandsInTheManualWork runs the commands on each page of the manual.
+func TestIntegrationCommandsInTheManualWork(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	written, err := filepath.Glob(filepath.Join(root, "docs", "*", "*.md"))
@@ -56,12 +56,13 @@ type command struct {
 
 var (
 	blocks = regexp.MustCompile("(?ms)^```(?:sh|go|yaml|gotmpl)\n(.*?)^```$")
-	// named matches the first line of a code block that shows a file.
+	// named matches the first line of a code block that shows a file. That line is a comment with the file name.
 	named = regexp.MustCompile(`^(?:#|//) ([\w.]+\.(?:go|yaml|tmpl))\n`)
 )
 
-// commandsOf extracts a page's commands. Each ends at a newline, unless a shell would expect a continuation. A file listing
-// becomes a command that writes the file. The tests of sdk/go and sdk/ts run the other Go and TypeScript blocks.
+// commandsOf extracts the shell commands from a page of the manual. Each ends at a newline, unless a shell would expect a continuation. A
+// code block that shows a file becomes a command that writes the file. Other Go and TypeScript blocks are run by the tests of sdk/go and
+// sdk/ts.
 func commandsOf(t *testing.T, path string) (commands []command) {
 	t.Helper()
 	page, err := os.ReadFile(path)
@@ -211,8 +212,8 @@ var (
 	reasons  = regexp.MustCompile(`\b[A-Z]+(_[A-Z]+)+\b`)
 )
 
-// check compares a command's result with the rejection, reason or exit status in its comment. If the comment has none, the
-// command must succeed.
+// check compares a command's result with the expectation in its shell comment: a rejection, an error reason or an exit status. If the
+// comment states none of these, the command must succeed.
 func (r reader) check(t *testing.T, c command, output string, code int) {
 	t.Helper()
 	comment := ""

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// published is the module path and the address of the public repository.
+// published is the Go module path, which is also the address of the public repository.
 const published = "github.com/flotillakv/flotilla"
 
 // publish serves the working tree, including uncommitted changes, as the module's latest version. It returns the environment

@@ -2,7 +2,8 @@ package docs
 
 import "strings"
 
-// A reader describes how to run a page: the setup that the page assumes, and the values of its placeholders.
+// A reader describes how to run the commands on a page of the manual: the setup that the page assumes, and the values of its
+// placeholders.
 type reader struct {
 	// flags are extra flags for the dev node.
 	flags []string
@@ -10,17 +11,17 @@ type reader struct {
 	alone bool
 	// etcdctl is set if the page needs etcdctl.
 	etcdctl bool
-	// etcd starts an etcd server at $ETCD to migrate from.
+	// etcd is set if the page needs an etcd server to migrate from. The server runs at $ETCD.
 	etcd bool
-	// receiver starts an HTTP server at $RECEIVER that responds with 200.
+	// receiver is set if the page needs an HTTP server that responds with 200. The server runs at $RECEIVER.
 	receiver bool
 	// installs is set if the page installs the published module. The test serves this working tree as that module.
 	installs bool
 	// This setup script creates the files, programs and keys that the page assumes.
 	has string
-	// names holds pairs of a text in the page and its replacement.
+	// names holds pairs of strings: a text in the page, followed by its replacement.
 	names []string
-	// goOn lists the long-running commands, keyed by a substring.
+	// goOn lists the long-running commands, each keyed by a substring of the command.
 	goOn map[string]goesOn
 	// shows maps a substring of a command to a regular expression for its output.
 	shows map[string]string
@@ -33,11 +34,11 @@ type reader struct {
 
 // goesOn describes how to check a long-running command.
 type goesOn struct {
-	// then is a command that is run repeatedly until the long-running command prints the expected output.
+	// The optional field "then" holds a command that is run repeatedly until the long-running command prints the expected output.
 	then string
 	// shows is a regular expression that the output must eventually match.
 	shows string
-	// through keeps the command running until a later command that contains this text has finished.
+	// If the field "through" is set, the command keeps running until a later command that contains the field's text has finished.
 	through string
 }
 
@@ -48,9 +49,9 @@ func program(name, does string) string {
 
 const (
 	limits = "printf 'orders_max: 1000\\n' > limits.yaml\n"
-	// plain is the setup from docs/use/http.md, which other pages assume.
+	// plain is the shell setup from docs/use/http.md, which other pages assume.
 	plain = "FLOTILLA=$API; alias fl='curl -H @flotilla-data/auth.header'\n"
-	// ofNode has the extra flags that two nodes need to share a machine.
+	// ofNode holds the extra flags that let two nodes run on the same machine.
 	ofNode = " --cert-dir certs --listen-etcd localhost:0 "
 	// twoNodes starts the TLS cluster that the operator pages assume. $nodes holds its process IDs.
 	twoNodes = `flotilla cert ca --dir certs
@@ -63,9 +64,9 @@ serve() {
 serve n1 --zone a --listen-ops localhost:$OPS --listen-peer localhost:$PEER --bootstrap --tenant acme
 serve n2 --zone b --listen-ops localhost:0 --listen-peer localhost:0 --join localhost:$PEER
 `
-	// needsProvider is the reason for not running the commands of single sign-on.
+	// needsProvider is the reason for skipping the single sign-on commands.
 	needsProvider = "it needs an OpenID provider, so tests/sso runs it"
-	// waits is a script that runs until it is stopped.
+	// waits is the text of a script that runs until it is stopped.
 	waits = `echo "at work"; exec sleep 600`
 )
 

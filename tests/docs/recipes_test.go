@@ -92,9 +92,9 @@ func addToCart(ctx context.Context, ns *flotilla.Namespace, item string) ([]stri
 	return cart.Items, err
 }
 
-// TestRecipesOnTheFreePlan lowers leases_max to 1, so that a few writes are enough to show that keys with a TTL do not count toward
-// that quota.
-func TestRecipesOnTheFreePlan(t *testing.T) {
+// TestDocumentedRecipesWorkWithinTheFreePlanLimits lowers leases_max to 1, so that a few writes are enough to show that keys with a TTL
+// do not count toward that quota.
+func TestDocumentedRecipesWorkWithinTheFreePlanLimits(t *testing.T) {
 	t.Parallel()
 	node, ctx := process.Dev(t), t.Context()
 	created := node.Home.Run(t, "tenant", "create", "recipes", "--plan", "free", "--limit", "leases_max=1")

@@ -33,7 +33,7 @@ type shell struct {
 	lines  *bufio.Reader
 	// mark is a random string that the shell prints after each command, to delimit the command's output.
 	mark string
-	// running lists the background processes, keyed by the command after which they are stopped.
+	// running maps a command to the background processes that must be stopped once that command has finished.
 	running map[string][]string
 }
 
@@ -120,7 +120,7 @@ func (s *shell) run(t *testing.T, command string) (output string, code int) {
 	}
 }
 
-// must is like run, but requires success.
+// must is like the run method, but requires the command to succeed.
 func (s *shell) must(t *testing.T, command string) string {
 	t.Helper()
 	output, code := s.run(t, command)
@@ -128,7 +128,8 @@ func (s *shell) must(t *testing.T, command string) string {
 	return output
 }
 
-// watch starts a long-running command and waits until its output matches until.shows. Meanwhile, it runs until.then, if set.
+// watch starts a long-running command, and waits until its output matches the pattern in `until.shows`. Meanwhile, it runs the command in
+// `until.then`, if there is one.
 func (s *shell) watch(t *testing.T, command string, until goesOn) {
 	t.Helper()
 	out := filepath.Join(s.dir, ".printed-"+rand.Text())
@@ -150,13 +151,13 @@ func (s *shell) watch(t *testing.T, command string, until goesOn) {
 	s.running[until.through] = append(s.running[until.through], pid)
 }
 
-// lazy reads its text only when it is formatted.
+// lazy is a fmt.Stringer that reads its text only at the time of formatting.
 type lazy struct{ text *[]byte }
 
 // String implements fmt.Stringer.
 func (l lazy) String() string { return string(*l.text) }
 
-// ended stops the background processes that had to run until this command finished.
+// ended is called after a command has finished. It stops the background processes that had to keep running until then.
 func (s *shell) ended(t *testing.T, command string) {
 	t.Helper()
 	for through, pids := range s.running {

@@ -38,7 +38,7 @@ func (l accessLog) lines(t *testing.T) (lines []access.Line) {
 	return lines
 }
 
-// await waits for the line of a procedure's first call.
+// await waits for the log line of the first call to the given RPC.
 func (l accessLog) await(t *testing.T, procedure string) access.Line {
 	t.Helper()
 	var found access.Line

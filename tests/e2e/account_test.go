@@ -18,7 +18,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// asTenant returns a function that runs commands with only an API key, and returns all that they print.
+// asTenant returns a function that runs CLI commands with a tenant's API key as the only credential. That function returns the command's
+// combined output.
 func asTenant(t *testing.T, node *process.Process, key string) func(code int, args string) string {
 	t.Helper()
 	home := process.NewHome(t).With("FLOTILLA_API_URL="+node.Info.APIURL, "FLOTILLA_API_KEY="+key)
@@ -89,8 +90,8 @@ func TestAccountAllowListCommands(t *testing.T) {
 	})
 }
 
-// Account commands try each URL in turn, so that a leaked key can be revoked while the first node is down.
-func TestAccountCommandsFailOver(t *testing.T) {
+// Account commands try each URL in turn, so that a leaked API key can be revoked while the first node is down.
+func TestAccountCommandsFailOverToTheNextNode(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		run, urls := asTenant(t, dev, dev.Info.APIKey), " --api-url http://"+process.FreeAddress(t)+","+dev.Info.APIURL
@@ -107,7 +108,7 @@ func TestAccountCommandsFailOver(t *testing.T) {
 	})
 }
 
-func TestAccountAuditExport(t *testing.T) {
+func TestAccountCommandExportsTheAuditLog(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		operate(t, dev, done, "tenant create neighbor --plan unlimited")
@@ -130,8 +131,8 @@ func TestAccountAuditExport(t *testing.T) {
 		run(usage, "audit list --tenant neighbor")
 		require.NotContains(t, operate(t, dev, done, "audit list --own"), "acme")
 
-		// With an operator URL but no operator credential, the export must fail instead of using the API key to return one tenant's
-		// entries.
+		// With an operator URL but no operator credential, the export must fail. It must not fall back to the API key and return only one
+		// tenant's entries.
 		noToken := process.NewHome(t).With("FLOTILLA_API_URL="+dev.Info.APIURL, "FLOTILLA_API_KEY="+dev.Info.APIKey, "FLOTILLA_OPS_URL="+dev.Info.OpsURL)
 		require.Equal(t, usage, noToken.Run(t, "audit", "export").Code)
 		require.NoError(t, os.Remove(dev.Info.OperatorFile))
@@ -139,7 +140,7 @@ func TestAccountAuditExport(t *testing.T) {
 	})
 }
 
-func TestAccountSettingsSurviveRestoresAndMoves(t *testing.T) {
+func TestAccountSettingsSurviveARestoreOrANamespaceMove(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		east := process.Dev(t)
 		for _, command := range []string{

@@ -10,7 +10,7 @@ import (
 )
 
 // A small request must not make the node buffer an unbounded response. The batch reads one large value many times.
-func TestBatchReportsOversizedResponses(t *testing.T) {
+func TestBatchReturnsErrorsForReadsBeyondItsResponseSizeLimit(t *testing.T) {
 	t.Parallel()
 	c := curlOf(process.Shared(t))
 	c.put(t, "/v1/kv/a", strings.Repeat("v", 1_500_000)).ok(t)

@@ -16,8 +16,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestClusterBacksItselfUp checks that one node at a time takes backups, and that another takes over if it dies. A metric reports
-// the age of the last backup, which must be restorable.
+// TestClusterBacksItselfUp checks that one node at a time takes backups, and that another takes over if it dies. A metric must report the
+// age of the last backup, and that backup must be restorable.
 func TestClusterBacksItselfUp(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		place := t.TempDir()

@@ -20,13 +20,13 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// backedUpTenant holds a test tenant's API keys and issuer.
+// backedUpTenant holds a test tenant's API keys and JWT issuer.
 type backedUpTenant struct {
 	key, reader string
 	issuer      *flotillav1.Issuer
 }
 
-// newBackedUpTenant creates a tenant with two namespaces, two API keys, an issuer, and a limit of 3 keys per namespace.
+// newBackedUpTenant creates a tenant with two namespaces, two API keys, a JWT issuer, and a limit of 3 key-value pairs per namespace.
 func newBackedUpTenant(t *testing.T, node *process.Process, name string) backedUpTenant {
 	t.Helper()
 	run := func(args string) string {
@@ -65,7 +65,7 @@ func clientOf(t *testing.T, node *process.Process, key string) *flotilla.Client 
 	return client
 }
 
-// requireThere checks that the tenant's data, API key permissions and issuer are intact on the given node.
+// requireThere checks that the tenant's data, API key permissions and JWT issuer are intact on the given node.
 func (b *backedUpTenant) requireThere(t *testing.T, node *process.Process) {
 	t.Helper()
 	requireData(t, node, b.key)
@@ -96,9 +96,9 @@ func requireData(t *testing.T, node *process.Process, key string) {
 	}
 }
 
-// TestTenantIsBackedUp backs up, deletes and restores a tenant, whose API keys must work again. It also restores a cluster into
+// TestTenantIsBackedUpAndRestored backs up, deletes and restores a tenant, whose API keys must work again. It also restores a cluster into
 // another cluster. A restore that would overwrite data is rejected.
-func TestTenantIsBackedUp(t *testing.T) {
+func TestTenantIsBackedUpAndRestored(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node, place := process.Dev(t), filepath.Join(t.TempDir(), "backups")
 		run := func(node *process.Process, code int, want, args string) process.Result {

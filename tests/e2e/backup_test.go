@@ -36,9 +36,9 @@ func keysAt(t *testing.T, kv *flotilla.KV, revision uint64) map[string]string {
 	return keys
 }
 
-// TestNamespaceIsBackedUp backs up a namespace during writes and restores it. The copy must have all data up to the backup's revision, and
-// must not reuse the revision numbers written after the backup. A watch from such a revision must get a compaction error.
-func TestNamespaceIsBackedUp(t *testing.T) {
+// TestNamespaceIsBackedUpAndRestored backs up a namespace during writes and restores it. The copy must have all data up to the backup's
+// revision, and must not reuse the revision numbers written after the backup. A watch from such a revision must get a compaction error.
+func TestNamespaceIsBackedUpAndRestored(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 1, "--data-shards", "1")
 		run, ctx := operatorOf(t, c, 0), t.Context()
@@ -185,9 +185,9 @@ func TestNamespaceIsBackedUp(t *testing.T) {
 	})
 }
 
-// TestBackupsSurviveKills kills the only node during a backup and during a restore. Both commands must succeed after the node restarts, and
-// the restored namespace must have every key.
-func TestBackupsSurviveKills(t *testing.T) {
+// TestBackupAndRestoreFinishAfterTheNodeIsKilled kills the only node during a backup and during a restore. Both commands must succeed
+// after the node restarts, and the restored namespace must have every key.
+func TestBackupAndRestoreFinishAfterTheNodeIsKilled(t *testing.T) {
 	t.Parallel()
 	c := process.NewCluster(t, 1, "--data-shards", "1")
 	client := c.Client(t, 0)

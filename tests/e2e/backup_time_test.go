@@ -12,8 +12,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestPointInTimeRestore restores to a time between a full and an incremental backup, and to a revision. Keys are restored to that
-// point. All other state comes from the preceding backup.
+// TestPointInTimeRestore restores to a time between a full and an incremental backup, and also to a given revision. Keys are restored to
+// exactly that point. All other state comes from the preceding backup.
 func TestPointInTimeRestore(t *testing.T) {
 	t.Parallel()
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: 1, Flags: []string{"--data-shards", "1"}, Faults: true})
@@ -37,7 +37,7 @@ func TestPointInTimeRestore(t *testing.T) {
 		require.NoError(t, err)
 		return written.Revision
 	}
-	// later sets the node's clock ahead by the given number of minutes.
+	// later is a helper that sets the node's clock ahead by the given number of minutes.
 	later := func(minutes int64) {
 		t.Helper()
 		c.SetFaults(t, 0, process.Faults{ClockStepSeconds: 60 * minutes})

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-func TestBenchAndVerifyLeaveNothingBehind(t *testing.T) {
+func TestBenchAndVerifyCommandsLeaveNothingBehind(t *testing.T) {
 	t.Parallel()
 	node := process.NewHome(t).Dev(t, filepath.Join(t.TempDir(), "data"))
 	run := func(line string) process.Result { return node.Home.Run(t, strings.Fields(line)...) }

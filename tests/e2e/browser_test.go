@@ -11,8 +11,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestBrowser sends browser requests from an allowed origin.
-func TestBrowser(t *testing.T) {
+// TestBrowserRequestsFromAnAllowedOriginGetCORSHeaders checks the CORS headers of preflight and regular responses.
+func TestBrowserRequestsFromAnAllowedOriginGetCORSHeaders(t *testing.T) {
 	t.Parallel()
 	const site = "https://app.example.com"
 	node := process.Dev(t, "--allow-origins", site)
@@ -130,7 +130,7 @@ func browserEvents(t *testing.T, c curl) {
 		page.get(t, "/v1/kv?access_token="+other, accept...).refused(t, http.StatusUnauthorized, unauthenticated)
 	}
 
-	// A page can exchange its token for an event stream token, which gains no permissions.
+	// A web page can exchange its token for an event stream token, which has no more permissions than the original.
 	of := exchange(exchange(c.key, `{`+narrow+`}`), `{"event_stream": true}`)
 	page.watch(t, "/v1/kv/page/a?access_token="+of, accept...)
 	page.get(t, "/v1/kv/other?access_token="+of, accept...).refused(t, http.StatusForbidden, denied)

@@ -20,7 +20,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// unpackBundle returns the files of the archive that a command has written, with profiles no longer compressed.
+// unpackBundle returns the files in the archive that a command has written. It also decompresses the profiles.
 func unpackBundle(t *testing.T, result process.Result) map[string]string {
 	t.Helper()
 	require.Zero(t, result.Code, result.Stderr)
@@ -48,9 +48,9 @@ func unpackBundle(t *testing.T, result process.Result) map[string]string {
 	}
 }
 
-// TestIntegrationBundleReportsProblemsWithoutSecrets collects debug bundles from a healthy cluster, a cluster without a quorum, and a
-// stopped node. The cluster is given recognizable secrets, and none of them may appear in a bundle.
-func TestIntegrationBundleReportsProblemsWithoutSecrets(t *testing.T) {
+// TestIntegrationDebugBundleReportsProblemsAndContainsNoSecrets collects debug bundles from a healthy cluster, a cluster without a
+// quorum, and a stopped node. The cluster is given recognizable secrets, and none of them may appear in a bundle.
+func TestIntegrationDebugBundleReportsProblemsAndContainsNoSecrets(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	// The fake S3 server rejects every request with an error message that contains the AWS secret key.

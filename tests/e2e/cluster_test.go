@@ -91,9 +91,8 @@ func TestMisconfiguredNodesCannotJoin(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// TestGatewayWithoutReplicas serves everything from a node that hosts nothing:
-// reads, writes, watches, leases, and the etcd v3 API.
-func TestGatewayWithoutReplicas(t *testing.T) {
+// TestNodeWithoutReplicasServesRequests checks that a node without replicas serves reads, writes, watches, leases, and the etcd v3 API.
+func TestNodeWithoutReplicasServesRequests(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 1, "--data-shards", "2")
 		c.Add(t, "--roles", "gateway")

@@ -21,7 +21,7 @@ func publishYAML(t *testing.T, home *process.Home, name, body string) {
 }
 
 // The child process appends a line to the file "log" whenever it starts, so an unnecessary restart would show up there.
-func TestConfigRunRestartsItsProgram(t *testing.T) {
+func TestConfigRunCommandRestartsItsChildWhenTheConfigChanges(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)
 	api := process.FreeAddress(t)
@@ -53,7 +53,7 @@ func TestConfigRunRestartsItsProgram(t *testing.T) {
 	require.Eventually(t, func() bool { return !runs(child) }, time.Minute, 10*time.Millisecond)
 }
 
-func TestConfigRunSignalsItsProgram(t *testing.T) {
+func TestConfigRunCommandSignalsItsChildWhenTheConfigChanges(t *testing.T) {
 	t.Parallel()
 	temporary := t.TempDir()
 	home := process.Shared(t).Home
@@ -91,7 +91,7 @@ func TestConfigRunSignalsItsProgram(t *testing.T) {
 
 // The --check script rejects the newest version until the file "passes" exists. The script also leaves an orphaned process, which `config
 // run` must reap.
-func TestConfigRunChecksASkippedVersionAgain(t *testing.T) {
+func TestConfigRunCommandRetriesAFailedCheckOfANewVersion(t *testing.T) {
 	t.Parallel()
 	home := process.Shared(t).Home
 	home = home.With("TMPDIR=" + t.TempDir())
@@ -115,7 +115,7 @@ func TestConfigRunChecksASkippedVersionAgain(t *testing.T) {
 
 // SIGQUIT is the signal that stops nginx. It must not be lost if it arrives during a restart, while the previous process is
 // still exiting.
-func TestConfigRunQuitsDuringARestart(t *testing.T) {
+func TestConfigRunCommandExitsOnSIGQUITDuringARestart(t *testing.T) {
 	t.Parallel()
 	home := process.Shared(t).Home
 	publishYAML(t, home, "app", "count: 1")
@@ -152,7 +152,7 @@ func TestConfigValuesKeepTheirOriginalText(t *testing.T) {
 true true 32`, got.Stdout, got.Stderr)
 }
 
-func TestConfigRunRestartsOneAtATime(t *testing.T) {
+func TestConfigRunCommandRestartsOneInstanceAtATime(t *testing.T) {
 	t.Parallel()
 	home := process.Shared(t).Home
 	publishYAML(t, home, "app", "v: 1")
@@ -166,7 +166,7 @@ func TestConfigRunRestartsOneAtATime(t *testing.T) {
 	runs := map[string]*process.Command{"a": launch("a", locked...), "b": launch("b", locked...)}
 	splayed := launch("splayed", "--splay", "1000000h")
 
-	// Version 2 never becomes ready, so the instance that restarts first keeps the lock.
+	// With version 2 of the config, no instance becomes ready, so the instance that restarts first keeps the restart lock.
 	publishYAML(t, home, "app", "v: 2")
 	require.Eventually(t, func() bool { return len(textIn(home, "a")+textIn(home, "b")) > len("1\n1\n") }, time.Minute, 10*time.Millisecond)
 	first, second := "a", "b"

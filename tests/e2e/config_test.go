@@ -15,9 +15,9 @@ import (
 
 type limits struct{ Max int }
 
-// TestConfigFallsBackToSavedVersion checks that an application starts from the last good version, which is marked stale until the
-// server is back.
-func TestConfigFallsBackToSavedVersion(t *testing.T) {
+// TestConfigWatchFallsBackToTheSavedVersionDuringAnOutage checks that an application starts from the last good version, which is marked
+// stale until the server is back.
+func TestConfigWatchFallsBackToTheSavedVersionDuringAnOutage(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
 		configs := node.Client(t).Namespace("default").Configs
@@ -158,8 +158,8 @@ func TestConfigCommands(t *testing.T) {
 	})
 }
 
-// TestRetriedPublishReturnsOriginalResult checks that a retry returns the original result, regardless of later changes.
-func TestRetriedPublishReturnsOriginalResult(t *testing.T) {
+// TestRetryOfAConfigPublishReturnsTheOriginalResult checks that a retry returns the original result, regardless of later changes.
+func TestRetryOfAConfigPublishReturnsTheOriginalResult(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		namespace := process.Dev(t).Client(t).Namespace("default")
 		configs := namespace.Configs
@@ -204,7 +204,7 @@ func TestRetriedPublishReturnsOriginalResult(t *testing.T) {
 	})
 }
 
-func TestReplacingARolloutKeepsUnspecifiedSettings(t *testing.T) {
+func TestReplacingAConfigRolloutKeepsTheSettingsThatAreNotGiven(t *testing.T) {
 	t.Parallel()
 	home := process.Shared(t).Home
 	publishYAML(t, home, "app", "v: 1")
@@ -229,7 +229,7 @@ func TestReplacingARolloutKeepsUnspecifiedSettings(t *testing.T) {
 	require.Equal(t, "version 9 to 5 %\n", home.Run(t, "config", "rollout", "app").Stdout)
 }
 
-func TestPublishingReturnsWarnings(t *testing.T) {
+func TestPublishingAConfigReturnsWarnings(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		ns := process.Dev(t).Client(t).Namespace("default")
 		body, yaml := []byte("zip: 01234"), &flotilla.PublishOptions{ContentType: "yaml"}

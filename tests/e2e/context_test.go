@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// in returns the same home with a different working directory.
+// The helper "in" returns a copy of the test's process.Home with a different working directory.
 func in(t *testing.T, home *process.Home, parts ...string) *process.Home {
 	t.Helper()
 	directory := filepath.Join(append([]string{home.Dir}, parts...)...)
@@ -27,9 +27,9 @@ func in(t *testing.T, home *process.Home, parts ...string) *process.Home {
 	return account
 }
 
-// TestCommandsUseTheCurrentDirectorysNode checks that commands prefer the dev node of the current directory. Elsewhere they use the most
-// recently started dev node, and commands that write print which node they chose.
-func TestCommandsUseTheCurrentDirectorysNode(t *testing.T) {
+// TestCommandsUseTheDevNodeOfTheCurrentDirectory checks that commands prefer the dev node of the current directory. Elsewhere they use
+// the most recently started dev node, and commands that write print which node they chose.
+func TestCommandsUseTheDevNodeOfTheCurrentDirectory(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		account := process.NewHome(t)
 		shop, game := in(t, account, "shop"), in(t, account, "game")
@@ -57,9 +57,9 @@ func TestCommandsUseTheCurrentDirectorysNode(t *testing.T) {
 	})
 }
 
-// TestFallbackToAnotherProjectIsReadOnly stops the current directory's dev node. Commands may then read from another directory's dev node,
-// with a notice, but may write to that node only if the user selects it explicitly.
-func TestFallbackToAnotherProjectIsReadOnly(t *testing.T) {
+// TestCLIOnlyReadsFromADevNodeStartedInAnotherDirectory stops the current directory's dev node. Commands may then read from another
+// directory's dev node, with a notice, but may write to that node only if the user selects it explicitly.
+func TestCLIOnlyReadsFromADevNodeStartedInAnotherDirectory(t *testing.T) {
 	t.Parallel()
 	account := process.NewHome(t)
 	shop, game := in(t, account, "shop"), in(t, account, "game")
@@ -89,8 +89,8 @@ func TestFallbackToAnotherProjectIsReadOnly(t *testing.T) {
 	require.Zero(t, game.Run(t, "kv", "put", "k", "4", "--context", "shop").Code)
 }
 
-// A stopped node's key must not be sent, because another process may now own its port.
-func TestKeyOfAStoppedNodeIsNotSent(t *testing.T) {
+// A stopped node's API key must not be sent, because another process may now own the node's port.
+func TestAPIKeyOfAStoppedNodeIsNotSent(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)
 	node := home.Dev(t, filepath.Join(home.Dir, "flotilla-data"))
@@ -126,7 +126,7 @@ func TestKeyOfAStoppedNodeIsNotSent(t *testing.T) {
 }
 
 // Older CLI versions drop the list of dev nodes when they rewrite context.json, so the CLI must find a dev node without that list.
-func TestDevNodeIsFoundWithoutTheNodeList(t *testing.T) {
+func TestDevNodeIsFoundEvenIfTheContextFileDoesNotListIt(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		account := process.NewHome(t)
 		shop, game := in(t, account, "shop"), in(t, account, "game")

@@ -37,7 +37,8 @@ type plane struct {
 	ctx context.Context //nolint:containedctx // it has the caller's token
 }
 
-// planeOf authenticates against the first node (home), and returns a client that uses the token on the second. They may be the same node.
+// planeOf logs in on the first node (home), and returns a client that uses the resulting token on the second node. The two may be the
+// same node.
 func planeOf(t *testing.T, home, node *process.Process, user, key string) *plane {
 	t.Helper()
 	login, err := pb.NewAuthClient(dialEtcd(t, home.Info.EtcdURL)).Authenticate(t.Context(), &pb.AuthenticateRequest{Name: user, Password: key})
@@ -95,8 +96,8 @@ func operate(t *testing.T, node *process.Process, code int, args string) string 
 	return result.Stdout + result.Stderr
 }
 
-// TestNamespaceIsRewound rewinds a namespace in place, from its history and from a backup.
-func TestNamespaceIsRewound(t *testing.T) {
+// TestNamespaceIsRewoundToAnEarlierState rewinds a namespace in place, from its history and from a backup.
+func TestNamespaceIsRewoundToAnEarlierState(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		p := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey)
@@ -130,8 +131,9 @@ func TestNamespaceIsRewound(t *testing.T) {
 	})
 }
 
-// TestNamespaceSleeps checks that a read or a watch wakes a sleeping namespace, but backups, `namespace list` and metrics scrapes do not.
-func TestNamespaceSleeps(t *testing.T) {
+// TestSleepingNamespaceIsWokenByReadsButNotByBackups checks that a read or a watch wakes a sleeping namespace, but backups, `namespace
+// list` and metrics scrapes do not.
+func TestSleepingNamespaceIsWokenByReadsButNotByBackups(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		p := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey)
@@ -164,7 +166,8 @@ func adminOf(t *testing.T, node *process.Process, more ...connect.Interceptor) a
 		connect.WithInterceptors(append(more, process.Bearer(strings.TrimSpace(string(token))))...))
 }
 
-// diesAfter simulates a crash: it drops the response of the first call that matches text, and fails all later calls.
+// diesAfter returns an interceptor that simulates a client crash. It drops the response to the first call that contains the given text,
+// and fails all later calls.
 func diesAfter(text string) connect.UnaryInterceptorFunc {
 	dead := false
 	return func(next connect.UnaryFunc) connect.UnaryFunc {
@@ -180,8 +183,9 @@ func diesAfter(text string) connect.UnaryInterceptorFunc {
 	}
 }
 
-// TestNamespaceMovesBetweenClusters moves a namespace in both directions during writes. The command crashes after each step.
-func TestNamespaceMovesBetweenClusters(t *testing.T) {
+// TestNamespaceCanBeMovedBetweenClusters moves a namespace to another cluster and back, during writes. The test simulates a crash of the
+// move command after each step.
+func TestNamespaceCanBeMovedBetweenClusters(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		nodes, ctx := [2]*process.Process{process.Dev(t), process.Dev(t)}, t.Context()
 		key := regexp.MustCompile(`flk_\w+`).FindString(operate(t, nodes[0], done, "tenant create acme"))
@@ -294,9 +298,9 @@ func (keyless) ListAPIKeys(context.Context, *adminv1.ListAPIKeysRequest) (*admin
 	return &adminv1.ListAPIKeysResponse{}, nil
 }
 
-// The destination cluster has an unrelated tenant with the same name. Without API keys to compare, the move cannot verify that both tenants
-// are the same, so it must fail.
-func TestMoveDoesNotMergeATenantWithoutKeysIntoAnotherTenant(t *testing.T) {
+// The destination cluster has an unrelated tenant with the same name. A namespace move compares API keys to verify that two tenants are
+// the same. This tenant has no API keys, so the move must fail.
+func TestCrossClusterMoveFailsIfASameNamedTenantCannotBeVerified(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		east, west, ctx := process.Dev(t), process.Dev(t), t.Context()
 		for _, tenant := range []string{"acme", "taken"} {

@@ -9,8 +9,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// Permanent deletion prompts interactive users but not scripts, even though both run on a terminal.
-func TestDeletionPromptsOnlyInteractiveUsers(t *testing.T) {
+// A permanent deletion asks an interactive user for confirmation. It does not ask a script, even if the script runs on a terminal.
+func TestOnlyInteractiveUsersAreAskedToConfirmADeletion(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)
 	node := home.Dev(t, filepath.Join(home.Dir, "flotilla-data"))
@@ -61,8 +61,8 @@ func TestNullDeviceIsNotATerminal(t *testing.T) {
 	require.NotContains(t, s.text(), "using the")
 }
 
-// On a terminal, a dev node prints its key so that the user can copy it.
-func TestDevNodePrintsKeysOnATerminal(t *testing.T) {
+// On a terminal, a dev node prints its API key so that the user can copy it.
+func TestDevNodePrintsAPIKeysOnATerminal(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)
 	home.Dev(t, filepath.Join(home.Dir, "flotilla-data"))

@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// consoleLinks finds the address and the token of a link, with or without colors.
+// consoleLinks matches a link to the web console, with or without color codes. It captures the address and the token.
 var consoleLinks = regexp.MustCompile(`(http://[0-9.:]+)/console/(?:\x1b\[\d+m)*#token=([\w.-]+)`)
 
 // TestDemoOnATerminal runs the demo for a user who already has a dev node.

@@ -48,7 +48,7 @@ func startDemo(t *testing.T, env ...string) *demoRun {
 	return r
 }
 
-// await reads output until a line contains text.
+// await reads output until a line contains the given text.
 func (r *demoRun) await(t *testing.T, text string) {
 	t.Helper()
 	for {

@@ -15,8 +15,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestFullDisk simulates a full disk by setting --disk-reserve-bytes higher than the free space.
-func TestFullDisk(t *testing.T) {
+// TestFullDiskRejectsWritesButServesReads simulates a full disk by setting --disk-reserve-bytes higher than the free space.
+func TestFullDiskRejectsWritesButServesReads(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
 		curlOf(node).put(t, "/v1/kv/k", "kept").ok(t)
@@ -56,9 +56,9 @@ func TestFullDisk(t *testing.T) {
 	})
 }
 
-// TestNewClusterWithoutDiskSpace checks that bootstrapping on a full disk fails with an error that names --disk-reserve-bytes. A second
+// TestBootstrapFailsOnAFullDisk checks that bootstrapping on a full disk fails with an error that names --disk-reserve-bytes. A second
 // attempt in the same directory must fail in the same way.
-func TestNewClusterWithoutDiskSpace(t *testing.T) {
+func TestBootstrapFailsOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	home, dir := process.NewHome(t), t.TempDir()
 	for range 2 {

@@ -14,11 +14,11 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// drillTTL is longer than the disaster recovery test runs, so that the restored leases need no renewals.
+// drillTTL is longer than the duration of the disaster recovery test, so that the restored leases need no renewals.
 const drillTTL = time.Hour
 
-// coordinate acquires a lock, an election, a service registration and a work group's partition, and holds them until the test
-// ends.
+// coordinate acquires a lock, wins an election, registers a service instance and gets a partition of a work group. It holds them all
+// until the test ends.
 func (d *drill) coordinate(t *testing.T, node *process.Process) {
 	t.Helper()
 	ctx, shop := t.Context(), clientOf(t, node, d.key).Namespace("default")
@@ -48,8 +48,8 @@ func (d *drill) coordinate(t *testing.T, node *process.Process) {
 	}
 }
 
-// requireCoordination checks that the restore kept the lock, election, registration and partition from drill.coordinate. Fencing tokens
-// from before the restore must be rejected, and new tokens must be higher.
+// requireCoordination checks that the restore kept the lock, election, service registration and work group partition that
+// drill.coordinate acquired. Fencing tokens from before the restore must be rejected, and new tokens must be higher.
 func (d *drill) requireCoordination(t *testing.T, node *process.Process) {
 	t.Helper()
 	ctx, shop := t.Context(), clientOf(t, node, d.key).Namespace("default")
@@ -77,7 +77,7 @@ func etcdOperator(t *testing.T, node *process.Process) (pb.AuthClient, context.C
 	return pb.NewAuthClient(dialEtcd(t, node.Info.EtcdURL)), planeOf(t, node, node, "root", ownerToken(t, node)).ctx
 }
 
-// addEtcdUsers adds a user with a role and a key, and a role that no user has.
+// addEtcdUsers adds an etcd user with a role, and writes a key as that user. It also adds a role that is assigned to no user.
 func addEtcdUsers(t *testing.T, node *process.Process) {
 	t.Helper()
 	users, ctx := etcdOperator(t, node)

@@ -85,7 +85,8 @@ func (p *drillProvider) token(issuer, audience, nonce string) string {
 	return signed
 }
 
-// signIn runs the OAuth authorization code flow against the endpoints under base. It returns the access token, or "" if the sign-in fails.
+// signIn runs the OAuth authorization code flow against the endpoints under the given base URL. It returns the access token, or "" if the
+// sign-in fails.
 func signIn(t *testing.T, base string) string {
 	t.Helper()
 	client := oauth2.Config{RedirectURL: "http://127.0.0.1:1/callback", Endpoint: oauth2.Endpoint{

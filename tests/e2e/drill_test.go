@@ -51,7 +51,7 @@ type drill struct {
 	// tokens are the fencing tokens of the lock, the election and the work group's partition.
 	tokens     []uint64
 	stopWorker func()
-	// pushSecrets are the current signing secret and the previous one, which is still in use.
+	// pushSecrets are the secrets that sign push deliveries: the current secret, and the previous one, which is still in use.
 	pushSecrets  []string
 	month, bill  string
 	audit        []*adminv1.AuditEntry
@@ -80,7 +80,8 @@ func ownerToken(t *testing.T, node *process.Process) string {
 	return strings.TrimSpace(string(succeeds(os.ReadFile(node.Info.OperatorFile))(t)))
 }
 
-// useForAMonth creates tenants and closes a billing month. The bill covers every way to remove a tenant or namespace.
+// useForAMonth creates tenants and closes a billing month. It removes tenants and namespaces in every possible way, so that the bill
+// covers each case.
 func (d *drill) useForAMonth(t *testing.T, node *process.Process) {
 	t.Helper()
 	d.acme = newBackedUpTenant(t, node, "acme")
@@ -131,7 +132,8 @@ func (d *drill) useEveryFeature(t *testing.T, node *process.Process) {
 	succeeds(running.SetPushTarget(ctx, &flotillav1.SetPushTargetRequest{Queue: "paused-later", Settings: settings}))(t)
 	held.set(settings)
 	succeeds(held.PausePushTarget(ctx, &flotillav1.PausePushTargetRequest{Namespace: "held", Queue: "q"}))(t)
-	// The queue holds one message, so the trigger cannot deliver the second change. The backups must preserve that pending change.
+	// A trigger enqueues a message for each key change. This queue has capacity for only one message, so the second change stays pending.
+	// The backups must preserve that pending change.
 	triggered := newTriggerUser(t, node, d.key, "default")
 	require.NoError(t, errors.Join(triggered.Queue("changes").Set(ctx, flotilla.QueueSettings{MessagesMax: 1}), triggered.set("changes")))
 	triggered.put("k/sent", "")
@@ -147,8 +149,8 @@ func (d *drill) useEveryFeature(t *testing.T, node *process.Process) {
 	addEtcdUsers(t, node)
 }
 
-// billOf returns the closed month's bill. It always marks the tenant "leaving" as removed, so that bills are comparable: a restore does not
-// bring back a tenant that was pending deletion.
+// billOf returns the bill for the closed month. A restore does not bring back the tenant named "leaving", which was pending deletion.
+// billOf therefore always marks that tenant as removed, so that bills from before and after a restore are comparable.
 func (d *drill) billOf(t *testing.T, node *process.Process) string {
 	t.Helper()
 	rows := strings.Split(strings.TrimSpace(operate(t, node, done, "tenant bill --csv --month "+d.month)), "\n")
@@ -271,8 +273,8 @@ func (d *drill) requireSecrets(t *testing.T, node *process.Process) {
 	u.drained()
 }
 
-// packingClient forces a small cluster's backup to use the packed format. It also interrupts a restore by failing the last WriteRecords
-// call.
+// packingClient forces a small cluster's backup to use the packed format, which is meant for large clusters. It also interrupts a restore
+// by failing the last WriteRecords call.
 type packingClient struct {
 	adminv1connect.AdminServiceClient
 	adminv1connect.ClusterBackupServiceClient
@@ -372,7 +374,7 @@ func runDrill(t *testing.T, rootKey bool) {
 		require.Contains(t, operate(t, first, failed, restore+encrypted), "already restored")
 		first.Stop(t)
 
-		// The restored cluster is lost too, before anyone has resumed its push targets.
+		// The restored cluster is lost too, while its push targets (webhook deliveries) are still paused from the restore.
 		again := drillCluster(t, 1)
 		require.NotContains(t, operate(t, again, done, restore+unresumed), "missing")
 		require.Equal(t, d.bill, d.billOf(t, again))
@@ -433,8 +435,8 @@ func requireOmissions(t *testing.T, output string) {
 	}
 }
 
-// requireNoLeak requires that only an owner gets the master keys and sessions, and that they are neither in the log nor in the
-// given backup locations.
+// requireNoLeak checks that only an operator with the owner role can export the master keys and sessions. These secrets must not appear
+// in the log or in the given backup locations.
 func (d *drill) requireNoLeak(t *testing.T, node *process.Process, keys backup.Keys, locations ...string) {
 	t.Helper()
 	operator := bearerClient(adminv1connect.NewClusterBackupServiceClient, node.Info.OpsURL, d.operator)

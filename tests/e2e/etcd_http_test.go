@@ -107,9 +107,9 @@ func TestEtcdMetrics(t *testing.T) {
 	require.Contains(t, string(text), "\netcd_server_is_leader 1\n")
 }
 
-// TestEtcdOneLeader checks that all members report the same leader and exactly one claims to be it, even if a member has no
+// TestEtcdMembersAgreeOnOneLeader checks that all members report the same leader and exactly one claims to be it, even if a member has no
 // replica.
-func TestEtcdOneLeader(t *testing.T) {
+func TestEtcdMembersAgreeOnOneLeader(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 3, "--data-shards", "4")
 		c.Add(t, "--roles", "gateway")

@@ -14,8 +14,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestEtcdHashes checks that the hash at a revision depends only on the data that is readable at that revision.
-func TestEtcdHashes(t *testing.T) {
+// TestEtcdHashDependsOnlyOnTheDataAtItsRevision checks that the hash at a revision depends only on the data that is readable at that
+// revision.
+func TestEtcdHashDependsOnlyOnTheDataAtItsRevision(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		conn := dialEtcd(t, process.Dev(t).Info.EtcdURL)
 		kv, maintenance := pb.NewKVClient(conn), pb.NewMaintenanceClient(conn)
@@ -93,8 +94,8 @@ func TestEtcdRejectsOperatorOnlyCalls(t *testing.T) {
 	})
 }
 
-// TestEtcdAdvertisedURL advertises a name that differs from the listen address.
-func TestEtcdAdvertisedURL(t *testing.T) {
+// TestEtcdMemberListReportsTheAdvertisedURL advertises a name that differs from the listen address.
+func TestEtcdMemberListReportsTheAdvertisedURL(t *testing.T) {
 	t.Parallel()
 	url := process.Dev(t, "--advertise-etcd", "localhost:0").Info.EtcdURL
 	require.Regexp(t, `^http://localhost:[1-9][0-9]*$`, url)

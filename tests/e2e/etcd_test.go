@@ -155,8 +155,9 @@ func TestEtcdRejectsAnonymousCallers(t *testing.T) {
 	require.Equal(t, grpc_health_v1.HealthCheckResponse_SERVING, health.GetStatus())
 }
 
-// TestEtcdPortTaken starts nodes while the etcd port is in use. The start fails unless EtcdPortOptional is set.
-func TestEtcdPortTaken(t *testing.T) {
+// TestNodeFailsToStartIfARequiredEtcdPortIsInUse starts nodes while the etcd port is in use. The start fails unless EtcdPortOptional is
+// set.
+func TestNodeFailsToStartIfARequiredEtcdPortIsInUse(t *testing.T) {
 	t.Parallel()
 	var lc net.ListenConfig
 	taken, err := lc.Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -177,8 +178,8 @@ func TestEtcdPortTaken(t *testing.T) {
 
 var errEnough = errors.New("enough was seen")
 
-// TestEtcdRevokedKey revokes an API key that has an open watch.
-func TestEtcdRevokedKey(t *testing.T) {
+// TestEtcdCallsAndStreamsFailWhenTheAPIKeyIsRevoked revokes an API key that has an open watch.
+func TestEtcdCallsAndStreamsFailWhenTheAPIKeyIsRevoked(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		admin := dev.Client(t)
@@ -208,9 +209,9 @@ func TestEtcdRevokedKey(t *testing.T) {
 	})
 }
 
-// TestEtcdStop stops a node that has open watch, keep-alive and health streams. The watch and the keep-alive must fail with ErrStopped, and
-// no stream may block the shutdown.
-func TestEtcdStop(t *testing.T) {
+// TestEtcdStreamsDoNotBlockAShutdown stops a node that has open watch, keep-alive and health streams. The watch and the keep-alive must
+// fail with ErrStopped, and no stream may block the shutdown.
+func TestEtcdStreamsDoNotBlockAShutdown(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		conn := dialEtcd(t, dev.Info.EtcdURL)

@@ -19,7 +19,8 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// nodeThatCutsOff starts a node that closes an etcd stream once its client has not read for stallMax. It also returns an API key.
+// nodeThatCutsOff starts a node that closes an etcd stream once the client has stopped reading for the given time (stallMax). It also
+// returns an API key.
 func nodeThatCutsOff(t *testing.T, stallMax time.Duration) (n *node.Node, secret string) {
 	t.Helper()
 	ctx, stop := context.WithCancel(context.WithoutCancel(t.Context()))
@@ -51,9 +52,9 @@ func nodeThatCutsOff(t *testing.T, stallMax time.Duration) (n *node.Node, secret
 	return n, secret
 }
 
-// TestEtcdWatchThatIsNotRead checks that a watch whose client stops reading is closed with a retryable error, instead of buffering all
-// events. Another watch must still receive every event.
-func TestEtcdWatchThatIsNotRead(t *testing.T) {
+// TestEtcdWatchIsClosedIfItsClientStopsReading checks that a watch whose client stops reading is closed with a retryable error, instead
+// of buffering all events. Another watch must still receive every event.
+func TestEtcdWatchIsClosedIfItsClientStopsReading(t *testing.T) {
 	t.Parallel()
 	n, secret := nodeThatCutsOff(t, 2*time.Second)
 	conn, slow := dialEtcd(t, n.EtcdURL()), dialEtcd(t, n.EtcdURL())
@@ -108,9 +109,9 @@ func openStreams(opsURL string) string {
 	return count
 }
 
-// TestEtcdWatchFloodWithUnreadResponses checks that a stream is closed if its client keeps sending requests without reading
-// responses.
-func TestEtcdWatchFloodWithUnreadResponses(t *testing.T) {
+// TestEtcdWatchStreamIsClosedIfItsClientIgnoresResponses checks that a stream is closed if its client keeps sending requests without
+// reading responses.
+func TestEtcdWatchStreamIsClosedIfItsClientIgnoresResponses(t *testing.T) {
 	t.Parallel()
 	n, secret := nodeThatCutsOff(t, 2*time.Second)
 	unread, err := pb.NewWatchClient(dialEtcd(t, n.EtcdURL())).Watch(withToken(t.Context(), "token", secret))

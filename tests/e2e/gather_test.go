@@ -26,7 +26,7 @@ func recordedCluster(t *testing.T, p *process.Process) string {
 	return identity.ClusterID
 }
 
-func TestNodesWithTheSameFlagsMakeOneCluster(t *testing.T) {
+func TestNodesWithTheSameFlagsFormOneCluster(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		token := filepath.Join(t.TempDir(), "token")
 		require.NoError(t, os.WriteFile(token, []byte("flo_ada_"+strings.Repeat("a", 52)+"\n"), 0o600))
@@ -57,7 +57,7 @@ func TestNodesWithTheSameFlagsMakeOneCluster(t *testing.T) {
 			c.WaitReplicated(t, i, 3, time.Minute)
 		}
 
-		// The node that made the cluster loses its disk while the others are down.
+		// The node that bootstrapped the cluster loses its disk while the others are down.
 		for _, p := range c.Nodes {
 			p.Kill(t)
 		}
@@ -75,9 +75,9 @@ func TestNodesWithTheSameFlagsMakeOneCluster(t *testing.T) {
 	})
 }
 
-// Nodes with empty disks try to join the last surviving node, which has no quorum. Once that node is recovered, they must
-// discard the old cluster ID that they learned from it.
-func TestEmptyNodesDoNotHinderARecovery(t *testing.T) {
+// Nodes with empty disks try to join the last surviving node, which has no quorum. They learn the old cluster ID from it. Once that node
+// is recovered, they must discard that ID.
+func TestWipedNodesJoinTheNewClusterAfterAQuorumRecovery(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewAlike(t, 3, "--bootstrap-expect", "3", "--data-shards", "1")
 		last, lost := c.Nodes[0], c.Nodes[1:]
@@ -118,7 +118,7 @@ func TestEmptyNodesDoNotHinderARecovery(t *testing.T) {
 }
 
 // The readiness check can be told to ignore a full disk. This is for load balancers that have no other node to use.
-func TestFullDiskCanBeLeftOutOfReadiness(t *testing.T) {
+func TestReadinessCheckCanIgnoreAFullDisk(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 1, "--data-shards", "1")
 		free, err := datadir.FreeBytes(c.Nodes[0].DataDir)

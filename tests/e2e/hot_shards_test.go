@@ -12,8 +12,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// One namespace overloads its shard with writes, and another with reads. Each shares its shard with an idle namespace. The
-// status must recommend more shards. Once they are added, both busy namespaces must move to them while in use.
+// One namespace overloads its shard with writes, and another with reads. Each shares its shard with an idle namespace. The cluster status
+// must recommend more shards. Once they are added, both busy namespaces must move to the new shards while in use.
 func TestBusyNamespacesMoveOffHotShards(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		// With this threshold, 7 writes or 17 reads of 2 KB per second make a shard hot.

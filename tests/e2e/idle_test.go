@@ -16,9 +16,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestNamespacesCostNoGoroutines counts goroutines before and after creating and writing to hundreds of namespaces, to detect any
+// TestNodeKeepsNoGoroutinePerNamespace counts goroutines before and after creating and writing to hundreds of namespaces, to detect any
 // per-namespace goroutine.
-func TestNamespacesCostNoGoroutines(t *testing.T) {
+func TestNodeKeepsNoGoroutinePerNamespace(t *testing.T) {
 	t.Parallel()
 	const namespaces = 300
 	node := process.Dev(t)

@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-func TestIssuerCommands(t *testing.T) {
+func TestJWTIssuerCommands(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		run := asTenant(t, dev, dev.Info.APIKey)

@@ -59,7 +59,7 @@ func TestJobCommands(t *testing.T) {
 	require.Zero(t, worker.End(t))
 }
 
-func TestForwardStoresAJobResult(t *testing.T) {
+func TestQueueForwardCommandStoresAJobResult(t *testing.T) {
 	t.Parallel()
 	secret := webhook.NewSecret()
 	home := process.Shared(t).Home.With("SECRET=" + secret)
@@ -74,7 +74,7 @@ func TestForwardStoresAJobResult(t *testing.T) {
 	require.Zero(t, forwarder.End(t))
 }
 
-func TestARejectedReplaceDoesNotFailOtherSends(t *testing.T) {
+func TestRejectedQueueSendDoesNotFailConcurrentSends(t *testing.T) {
 	t.Parallel()
 	dev := process.Shared(t)
 	_, secret, err := dev.Client(t).CreateAPIKey(t.Context(), flotilla.APIKeySpec{
@@ -127,7 +127,7 @@ func TestAConsumerNoticesACanceledJob(t *testing.T) {
 	})
 }
 
-func TestAnSDKWaitsForAJobThroughAFailover(t *testing.T) {
+func TestSDKKeepsWaitingForAJobAcrossAFailover(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 3, "--data-shards", "1")
 		c.WaitReplicated(t, 0, 3, time.Minute)

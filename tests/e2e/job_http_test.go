@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// plainJob has the fields of the plain HTTP responses about a job, and its queue.
+// plainJob holds the fields of a plain HTTP response about a job, and the name of the job's queue.
 type plainJob struct{ queue, ID, Handle, State, Result, Reason string }
 
 func (c curl) trackJobs(t *testing.T, name string) {
@@ -49,7 +49,7 @@ func finishJob(t *testing.T, c curl) plainJob {
 	return j
 }
 
-func TestPushedJobsHaveResultsAndCanBeCanceled(t *testing.T) {
+func TestJobsDeliveredByWebhookHaveResultsAndCanBeCanceled(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		c, u := curlOf(dev), newPushUser(t, dev.Info.APIURL, dev.Info.APIKey, "")
@@ -82,7 +82,7 @@ func TestPushedJobsHaveResultsAndCanBeCanceled(t *testing.T) {
 	})
 }
 
-func TestSenderCanOnlyFollowItsOwnJobs(t *testing.T) {
+func TestSendOnlyAPIKeyCanWaitForItsOwnJobButNotLookItUpByID(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
 		c.trackJobs(t, "q")

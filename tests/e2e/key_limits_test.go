@@ -35,7 +35,8 @@ func outputOfLine(t *testing.T, home *process.Home, command string) string {
 	return strings.TrimSpace(result.Stdout)
 }
 
-// openGet sends a GET request, whose response stays open until it is read or the test ends. header has names and values.
+// openGet sends a GET request. The response stays open until it is read or the test ends. The header parameter holds alternating names
+// and values.
 func openGet(t *testing.T, url string, header ...string) (status int, body io.Reader) {
 	t.Helper()
 	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, http.NoBody)
@@ -49,7 +50,7 @@ func openGet(t *testing.T, url string, header ...string) (status int, body io.Re
 	return response.StatusCode, response.Body
 }
 
-func TestKeyLimitsCannotBeEscaped(t *testing.T) {
+func TestAPIKeyLimitsCannotBeBypassed(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		requireFakeClock(t)
 		dev, ctx := process.Dev(t, "--data-shards", "1", "--plan", "free"), t.Context()
@@ -101,7 +102,7 @@ func TestKeyLimitsCannotBeEscaped(t *testing.T) {
 }
 
 // Only one of the two nodes hosts the shard, so the test covers both a local watch and a forwarded watch.
-func TestKeyLimitsApplyToOpenWatches(t *testing.T) {
+func TestAPIKeyLimitsApplyToOpenWatches(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		requireFakeClock(t)
 		c := process.NewCluster(t, 2, "--replicas", "1", "--data-shards", "1")
@@ -125,7 +126,7 @@ func TestKeyLimitsApplyToOpenWatches(t *testing.T) {
 	})
 }
 
-func TestKeyLimitsApplyToPushTargets(t *testing.T) {
+func TestAPIKeyLimitsApplyToWebhookPushDeliveries(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		requireFakeClock(t)
 		const messages = 6
@@ -149,7 +150,7 @@ func TestKeyLimitsApplyToPushTargets(t *testing.T) {
 	})
 }
 
-func TestBrowserWatchesCannotUseAllConnections(t *testing.T) {
+func TestWatchesFromBrowsersCannotUseUpATenantsConnectionLimit(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		requireFakeClock(t)
 		for _, limit := range []string{"connections_max", "watch_streams_max"} {
@@ -172,7 +173,7 @@ func TestBrowserWatchesCannotUseAllConnections(t *testing.T) {
 	})
 }
 
-func TestThrottlingIsVisibleOnEveryNode(t *testing.T) {
+func TestEveryNodeReportsTheClusterWideCountOfThrottledRequests(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		requireFakeClock(t)
 		dev := process.Dev(t, "--nodes", "3", "--data-shards", "1")

@@ -15,8 +15,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestWrongKeys checks that all invalid credentials get the same response, which does not reveal whether a key ID exists.
-func TestWrongKeys(t *testing.T) {
+// TestInvalidAPIKeysAllGetTheSameResponse checks that all invalid credentials get the same response, which does not reveal whether a key
+// ID exists.
+func TestInvalidAPIKeysAllGetTheSameResponse(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
 		good := node.Info.APIKey
@@ -48,8 +49,9 @@ func TestWrongKeys(t *testing.T) {
 	})
 }
 
-// TestRevokedKey revokes an API key that has an open pipeline.
-func TestRevokedKey(t *testing.T) {
+// TestOpenRequestStreamFailsWhenItsAPIKeyIsRevoked revokes an API key that has an open pipeline, which is a stream that carries many
+// requests.
+func TestOpenRequestStreamFailsWhenItsAPIKeyIsRevoked(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
 		admin := node.Client(t)

@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-func TestLeadershipMovesTowardItsCallers(t *testing.T) {
+func TestLeadershipMovesToTheNodeThatReceivesTheWrites(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		const shard = 2 // hosts the first namespace
 		c := process.NewCluster(t, 3, "--data-shards", "2")

@@ -80,8 +80,8 @@ func TestLeaseJSON(t *testing.T) {
 		refusedRPC(t, "not_found", flotillav1.Reason_REASON_LEASE_NOT_FOUND)
 }
 
-// TestLeasesOfTheSDK holds leases in two namespaces through the Go SDK.
-func TestLeasesOfTheSDK(t *testing.T) {
+// TestLeasesThroughTheGoSDK holds leases in two namespaces through the Go SDK.
+func TestLeasesThroughTheGoSDK(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
 		client := node.Client(t)
@@ -147,8 +147,8 @@ func TestLeasesAreListedInPages(t *testing.T) {
 	})
 }
 
-// TestKeepAliveStream sends valid and invalid renewals. An invalid request closes only its own stream, after the earlier
-// responses.
+// TestKeepAliveStream sends valid and invalid renewals. An invalid request closes only its own stream, and only after the earlier
+// requests have received their responses.
 func TestKeepAliveStream(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
@@ -247,8 +247,9 @@ func TestLeaseCommands(t *testing.T) {
 	})
 }
 
-// TestWatchSeesLeaseKeysDeletedInOneRevision checks that a lease's keys are deleted in one revision, both in a live watch and in a replay.
-func TestWatchSeesLeaseKeysDeletedInOneRevision(t *testing.T) {
+// TestWatchSeesAllKeysOfAnExpiredLeaseDeletedInOneRevision checks that a lease's keys are deleted in one revision, both in a live watch
+// and in a replay.
+func TestWatchSeesAllKeysOfAnExpiredLeaseDeletedInOneRevision(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
 		ns := node.Client(t).Namespace("default")

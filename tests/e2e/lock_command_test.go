@@ -36,7 +36,7 @@ func pidIn(t *testing.T, path string) (pid int) {
 	return pid
 }
 
-func TestLockRunsCommands(t *testing.T) {
+func TestLockCommandRunsAProgram(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)
 	home := node.Home
@@ -97,9 +97,9 @@ func TestLockRunsCommands(t *testing.T) {
 	require.Equal(t, 2, fenced("one"))
 }
 
-// TestLosingALockStopsItsCommand makes the node hang. The command and its children must be terminated before another client can
-// acquire the lock.
-func TestLosingALockStopsItsCommand(t *testing.T) {
+// TestLockCommandStopsItsProgramWhenTheLockIsLost makes the node hang while `flotilla lock` runs a program. The program and its children
+// must be terminated before another client can acquire the lock.
+func TestLockCommandStopsItsProgramWhenTheLockIsLost(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)
 	node := home.Dev(t, t.TempDir())
@@ -123,8 +123,9 @@ func TestLosingALockStopsItsCommand(t *testing.T) {
 	require.Greater(t, next.Token(), before.Holders[0].Token)
 }
 
-// TestForcedReleaseStopsTheCommand checks that the command and its children stop immediately, long before the lease would expire.
-func TestForcedReleaseStopsTheCommand(t *testing.T) {
+// TestLockCommandStopsItsProgramWhenTheLockIsForciblyReleased force-releases the lock of `flotilla lock`. The program that it runs and
+// that program's children must stop immediately, long before the lease would expire.
+func TestLockCommandStopsItsProgramWhenTheLockIsForciblyReleased(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)
 	home := node.Home
@@ -152,9 +153,9 @@ func parentOf(t *testing.T, pid int) (parent int) {
 	return parent
 }
 
-// TestCommandStopsWhenItsLockHolderDies stops or kills the processes that supervise a command. None of its children may be running
-// once another client has the lock.
-func TestCommandStopsWhenItsLockHolderDies(t *testing.T) {
+// TestProgramStopsWhenTheLockCommandThatRunsItDies stops or kills the `flotilla lock` processes that supervise a program. Neither the
+// program nor its children may be running once another client has the lock.
+func TestProgramStopsWhenTheLockCommandThatRunsItDies(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)
 	home := node.Home
@@ -194,8 +195,8 @@ func TestCommandStopsWhenItsLockHolderDies(t *testing.T) {
 	}
 }
 
-// TestDaemonOutlivesItsCommand checks that a child survives if it starts its own session, as a daemon does.
-func TestDaemonOutlivesItsCommand(t *testing.T) {
+// TestDaemonStartedUnderALockOutlivesTheLockCommand checks that a child survives if it starts its own session, as a daemon does.
+func TestDaemonStartedUnderALockOutlivesTheLockCommand(t *testing.T) {
 	t.Parallel()
 	home := process.Shared(t).Home
 	got := home.Run(t, "lock", "deploy", "--", "sh", "-c",
@@ -228,8 +229,8 @@ func TestElectionCommands(t *testing.T) {
 	require.Equal(t, "nobody\n", home.Run(t, "election", "get", "scheduler").Stdout)
 }
 
-// The outage is longer than the TTL, so the command is stopped and later restarted.
-func TestCampaignsResumeAfterAnOutage(t *testing.T) {
+// The outage is longer than the TTL, so `flotilla election campaign` stops the program that it runs, and later restarts it.
+func TestElectionCommandCampaignsAgainAfterAnOutage(t *testing.T) {
 	t.Parallel()
 	cluster := process.NewCluster(t, 1, "--data-shards", "1") // a cluster node keeps its ports across restarts
 	home := process.NewHome(t).With("FLOTILLA_API_URL="+cluster.Info.APIURL, "FLOTILLA_API_KEY="+cluster.Info.APIKey)
@@ -246,7 +247,7 @@ func TestCampaignsResumeAfterAnOutage(t *testing.T) {
 	require.Contains(t, got.Stderr, "campaigning again")
 }
 
-// TestLocksWithCurl follows the curl instructions in docs/use/locks.md, on a node that has already issued tokens.
+// TestLocksWithCurl follows the curl instructions in docs/use/locks.md, on a node that has already issued fencing tokens.
 func TestLocksWithCurl(t *testing.T) {
 	t.Parallel()
 	node := process.Dev(t)

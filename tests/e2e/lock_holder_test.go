@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-func TestLocksNameTheirHolders(t *testing.T) {
+func TestLockInfoIdentifiesTheHolder(t *testing.T) {
 	t.Parallel()
 	dev := process.Shared(t)
 	ns := dev.Client(t).Namespace("default")

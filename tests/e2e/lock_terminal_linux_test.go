@@ -48,7 +48,7 @@ func (s *terminal) press(t *testing.T, keys string) {
 	require.NoError(t, err)
 }
 
-// runScript runs a bash script on a terminal, with the flotilla command available. ended is closed when the script exits.
+// runScript runs a bash script on a terminal, with the flotilla command available. The returned channel is closed when the script exits.
 func runScript(t *testing.T, home *process.Home, script string) (s *terminal, ended <-chan struct{}) {
 	t.Helper()
 	keys, err := os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
@@ -104,8 +104,8 @@ func waitEnd(t *testing.T, ended <-chan struct{}) {
 
 const ctrlC = "\x03"
 
-// TestLockOnATerminal checks that commands behave the same on a terminal with and without a lock.
-func TestLockOnATerminal(t *testing.T) {
+// TestLockCommandPreservesTerminalBehavior checks that programs behave the same on a terminal whether or not `flotilla lock` runs them.
+func TestLockCommandPreservesTerminalBehavior(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)
 	home := node.Home

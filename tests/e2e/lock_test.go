@@ -127,8 +127,8 @@ func TestLockJSONWaits(t *testing.T) {
 	})
 }
 
-// TestLocksOfTheSDK runs two clients on different nodes. One closes while it holds a lock, and the other then acquires that lock.
-func TestLocksOfTheSDK(t *testing.T) {
+// TestLocksThroughTheGoSDK runs two clients on different nodes. One closes while it holds a lock, and the other then acquires that lock.
+func TestLocksThroughTheGoSDK(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		cluster := process.NewCluster(t, 3)
 		cluster.WaitReplicated(t, 0, 3, time.Minute)
@@ -183,8 +183,9 @@ func TestLocksOfTheSDK(t *testing.T) {
 	})
 }
 
-// TestWaitersKeepTheirQueuePosition checks that a waiter keeps its queue position and fencing token across a leader failure.
-func TestWaitersKeepTheirQueuePosition(t *testing.T) {
+// TestLockWaitersKeepTheirQueuePositionAcrossAFailover checks that a waiter keeps its queue position and fencing token across a leader
+// failure.
+func TestLockWaitersKeepTheirQueuePositionAcrossAFailover(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		cluster := process.NewCluster(t, 3)
 		cluster.WaitReplicated(t, 0, 3, time.Minute)
@@ -223,9 +224,9 @@ func TestWaitersKeepTheirQueuePosition(t *testing.T) {
 	})
 }
 
-// TestLockWaitersAndCandidatesSurviveOutages uses outages longer than the TTLs. Waiters and candidates keep waiting, holders are
-// notified of their loss, and Lead regains leadership.
-func TestLockWaitersAndCandidatesSurviveOutages(t *testing.T) {
+// TestLockWaitersAndElectionCandidatesSurviveOutages uses outages longer than the TTLs. Lock waiters and election candidates keep waiting.
+// Holders are notified that they have lost their lock or leadership, and the SDK's Lead method regains leadership.
+func TestLockWaitersAndElectionCandidatesSurviveOutages(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -289,7 +290,7 @@ func TestLockWaitersAndCandidatesSurviveOutages(t *testing.T) {
 }
 
 // If a closed client's candidate stayed in the wait queue, it could be elected and block the election until its lease expired.
-func TestClosingAClientWithdrawsItsCandidates(t *testing.T) {
+func TestClosingAClientWithdrawsItsElectionCandidates(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {
 			t.Skip("Close gives up after two seconds, which depends on the load with a real clock")

@@ -10,8 +10,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestUnreadLogDoesNotBlockTheNode checks that a node can serve and shut down even if its log output is not read.
-func TestUnreadLogDoesNotBlockTheNode(t *testing.T) {
+// TestNodeKeepsWorkingIfNobodyReadsItsLogOutput checks that a node can serve and shut down even if its log output is not read.
+func TestNodeKeepsWorkingIfNobodyReadsItsLogOutput(t *testing.T) {
 	t.Parallel()
 	for name, open := range map[string]func(t *testing.T) *os.File{
 		"full disk": func(t *testing.T) *os.File {

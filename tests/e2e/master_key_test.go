@@ -54,7 +54,7 @@ func (h *keyHolder) user() *pushUser {
 	return newPushUser(h.t, h.node.Info.APIURL, h.node.Info.APIKey, "")
 }
 
-// issue gets a new token and AWS access key.
+// issue obtains a new token and a new AWS access key.
 func (h *keyHolder) issue() {
 	h.aws = succeeds(h.user().CreateAPIKey(h.t.Context(), &flotillav1.CreateAPIKeyRequest{Aws: true}))(h.t)
 	client := bearerClient(flotillav1connect.NewAuthServiceClient, h.node.Info.APIURL, h.node.Info.APIKey)
@@ -84,7 +84,7 @@ func masterKeysOf(t *testing.T, node *process.Process) adminv1connect.MasterKeyS
 	return bearerClient(adminv1connect.NewMasterKeyServiceClient, node.Info.OpsURL, ownerToken(t, node))
 }
 
-// oldMasterKeys returns the IDs of the old keys of a kind, such as "AWS".
+// oldMasterKeys returns the IDs of the old master keys of the given kind, such as "AWS".
 func oldMasterKeys(t *testing.T, node *process.Process, kind string) (ids []string) {
 	t.Helper()
 	for _, key := range succeeds(masterKeysOf(t, node).ListMasterKeys(t.Context(), &adminv1.ListMasterKeysRequest{}))(t).GetKeys() {
@@ -165,7 +165,7 @@ func TestMasterKeyRotationSurvivesKills(t *testing.T) {
 	})
 }
 
-func TestReencryptionReachesEveryTarget(t *testing.T) {
+func TestMasterKeyRotationReencryptsTheSecretsOfEveryPushTarget(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node, backups := drillCluster(t, 1), t.TempDir()
 		settings := &flotillav1.PushSettings{Url: newPushReceiver(t, nil).url}

@@ -13,8 +13,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestNodeStartedOnAnotherNodesData checks that a node started on another node's data does not replace that node in the cluster.
-func TestNodeStartedOnAnotherNodesData(t *testing.T) {
+// TestNodeRefusesToStartWithAnotherNodesDataDirectory checks that a node started on another node's data does not replace that node in the
+// cluster.
+func TestNodeRefusesToStartWithAnotherNodesDataDirectory(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 3, "--data-shards", "1")
 		c.WaitReplicated(t, 0, 3, time.Minute)
@@ -39,9 +40,9 @@ func TestNodeStartedOnAnotherNodesData(t *testing.T) {
 	})
 }
 
-// TestClockAnHourAhead checks that clock skew is reported before the node serves. After the clock is corrected, nodes still find
-// each other at new addresses.
-func TestClockAnHourAhead(t *testing.T) {
+// TestClockAnHourAheadIsReportedAtStartup checks that clock skew is reported before the node serves requests. After the clock is
+// corrected, nodes still find each other at new addresses.
+func TestClockAnHourAheadIsReportedAtStartup(t *testing.T) {
 	t.Parallel()
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: 1, Flags: []string{"--data-shards", "1"}, Faults: true})
 	for node := 1; node < 3; node++ {
@@ -67,9 +68,9 @@ func TestClockAnHourAhead(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// TestUnresolvableHostNames checks that an unresolvable name is reported with its flag. The name has an empty label, so no
+// TestUnresolvableHostNamesAreReported checks that an unresolvable name is reported with its flag. The name has an empty label, so no
 // DNS query is sent.
-func TestUnresolvableHostNames(t *testing.T) {
+func TestUnresolvableHostNamesAreReported(t *testing.T) {
 	t.Parallel()
 	const nowhere = "n1..example"
 	c := process.NewCluster(t, 1, "--data-shards", "1")

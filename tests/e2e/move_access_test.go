@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-func TestMoveIsRejectedIfItWouldRestoreRevokedAccess(t *testing.T) {
+func TestMoveToAnotherClusterIsRejectedIfItWouldUndoARevocation(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		east, west := process.Dev(t), process.Dev(t)
 		move := fmt.Sprintf("namespace move acme/default --to-ops-url %s --to-operator-token-file %s", west.Info.OpsURL, filepath.Join(west.DataDir, "operator.token"))
@@ -48,7 +48,7 @@ func TestMoveIsRejectedIfItWouldRestoreRevokedAccess(t *testing.T) {
 	})
 }
 
-func TestMoveWarnsOfAWSAccessKeys(t *testing.T) {
+func TestMoveToAnotherClusterWarnsThatAWSAccessKeysStopWorking(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		east, west := process.Dev(t), process.Dev(t)
 		operate(t, east, done, "tenant create acme")

@@ -21,9 +21,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestNoisyNeighbours runs a quiet tenant beside one that far exceeds its rate limit and one that keeps reading all its data. The
-// excess is rejected with a reason, and no call of the quiet tenant fails. tests/bench measures the latency. The limit is low
-// enough for a busy machine to reach it.
+// TestNoisyNeighbours runs a quiet tenant next to two noisy tenants. One far exceeds its rate limit, and the other keeps reading all its
+// data. Calls over the limit are rejected with a reason, and no call of the quiet tenant fails. tests/bench measures the latency. The
+// limit is low enough for a busy machine to reach it.
 func TestNoisyNeighbours(t *testing.T) {
 	t.Parallel()
 	const limit, atLeast, atMost = 20, 3 * time.Second, time.Minute

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-func TestOffboardingPausesATargetWhoseKeyWasRotated(t *testing.T) {
+func TestOffboardingAUserPausesWebhooksCreatedWithTheirRotatedAPIKey(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		provider, receiver, node, ctx := newDrillProvider(t), newPushReceiver(t, nil), process.Dev(t, "--allow-private-issuers"), t.Context()
 		role := &flotillav1.SSORole{Name: "all", Claims: map[string]string{"sub": "ada"}, Permissions: tenancy.FullAccess().Proto()}

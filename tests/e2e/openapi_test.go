@@ -26,14 +26,14 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// A description is a node's /openapi.json document, and tracks the calls that were validated against it.
+// A description holds a node's /openapi.json document, and tracks the calls that were validated against it.
 type description struct {
 	curl     curl
 	root     any
 	compiler *jsonschema.Compiler
 	// operations maps operation IDs to JSON pointers.
 	operations map[string]string
-	// seen has an "id status" entry for each response so far.
+	// seen holds the operation ID and HTTP status of each response so far, separated by a space.
 	seen map[string]bool
 }
 
@@ -61,7 +61,7 @@ func descriptionOf(t *testing.T, node *process.Process) *description {
 	return d
 }
 
-// below extends a JSON pointer.
+// below is a helper that appends the given names to a JSON pointer.
 func below(pointer string, names ...string) string {
 	for _, name := range names {
 		pointer += "/" + url.PathEscape(strings.ReplaceAll(name, "/", "~1"))
@@ -232,7 +232,8 @@ func TestPlainResponsesMatchOpenAPI(t *testing.T) {
 	d.curl.post(t, "flotilla.v1.LeaseService/GrantLease", `{"id": "7", "ttl": "3600s"}`).ok(t)
 	d.curl.post(t, "flotilla.v1.RegistryService/RegisterInstance", `{"lease": "7", "instance": {"service": "s", "id": "i", "address": "::1", "port": 80}}`).ok(t)
 	for _, suffix := range []string{"", "InNamespace"} {
-		// call sends a request written as "OPERATION_ID PATH_PARAMETER... ?QUERY", and validates the response.
+		// call sends a request and validates the response. The request is given as a string of the form "OPERATION_ID PATH_PARAMETER...
+		// ?QUERY".
 		call := func(request, body string, headers ...string) answer {
 			t.Helper()
 			request, query, _ := strings.Cut(request, " ?")
@@ -328,8 +329,8 @@ func TestPlainResponsesMatchOpenAPI(t *testing.T) {
 	d.requireAllSeen(t, rest.Base)
 }
 
-// describedCalls lists RPCs that succeed if they are called in this order. $name stands for that field's most recent value in a
-// response.
+// describedCalls lists RPCs that succeed if they are called in this order. A placeholder such as $name stands for the value that the
+// field of that name had in the most recent response that contained it.
 const describedCalls = `
 WhoAmI {}
 ExchangeToken {"ttl": "60s", "permissions": [{"actions": ["ACTION_READ"], "namespace": "default"}]}

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-func TestLostOwnerCredentialIsRecovered(t *testing.T) {
+func TestOperatorRecoverCommandIssuesANewOwnerCredential(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node, elsewhere := process.Dev(t), process.NewHome(t)
 		wrong := elsewhere.Run(t, "operator", "recover", "--data-dir", elsewhere.Dir)

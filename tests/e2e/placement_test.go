@@ -34,8 +34,8 @@ func TestPlacementOfDevNodeIsHealthy(t *testing.T) {
 	})
 }
 
-// TestOperatorControlsPlacement drains a node under load and kills the placement leader meanwhile. It also checks that impossible
-// requests are rejected.
+// TestOperatorControlsPlacement drains a node under load, and meanwhile kills the node that runs the placement controller. It also checks
+// that impossible requests are rejected.
 func TestOperatorControlsPlacement(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 4, "--data-shards", "2")
@@ -70,7 +70,7 @@ func TestOperatorControlsPlacement(t *testing.T) {
 			require.Contains(t, result.Stdout+result.Stderr, tt.want, tt.args)
 		}
 
-		// Kill the placement leader while the first replicas are moving.
+		// Kill the node that runs the placement controller while the first replicas are moving.
 		ctx, stop := context.WithCancel(t.Context())
 		var written atomic.Int32
 		ended := make(chan error, 1)
@@ -108,9 +108,10 @@ func TestOperatorControlsPlacement(t *testing.T) {
 		}
 		require.Contains(t, run("placement history").Stdout, "its node is drained")
 
-		// Placement pauses again once the applied plan has finished. The test then moves one replica back to n4 manually.
+		// The placement controller pauses again once the applied plan has finished. The test then moves one replica back to n4 manually.
 		require.Eventually(t, func() bool { return strings.Contains(run("placement status").Stdout, "is paused since") }, time.Minute, 50*time.Millisecond)
-		// The move is requested during the pause, because balancing could otherwise give n4 that replica first.
+		// Request the replica move while the placement controller is paused, because automatic balancing could otherwise give n4 that
+		// replica first.
 		require.Equal(t, done, run("placement undrain n4").Code)
 		moved := make(chan process.Result, 1)
 		go func() {
@@ -162,7 +163,7 @@ func placementOf(t *testing.T, run func(args string) process.Result) (placement 
 	return placement
 }
 
-// acting returns the name of the placement leader, which is the leader of the system shard.
+// acting returns the name of the node that runs the placement controller, which is the leader of the system shard.
 func (p *placementMap) acting() string {
 	for _, n := range p.Nodes {
 		if n.ID == p.Shards[0].Leader {

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-func TestPlainConfig(t *testing.T) {
+func TestConfigsOverPlainHTTP(t *testing.T) {
 	t.Parallel()
 	c := curlOf(process.Shared(t))
 	const path = "/v1/configs/app%2Flimits"
@@ -47,7 +47,7 @@ func TestPlainConfig(t *testing.T) {
 	require.JSONEq(t, `{"deleted":false}`, c.delete(t, path).ok(t).body)
 }
 
-func TestPlainConfigETagMatchesAfterAbortedRollouts(t *testing.T) {
+func TestPlainHTTPConfigETagStillMatchesAfterAbortedRollouts(t *testing.T) {
 	t.Parallel()
 	c := curlOf(process.Shared(t))
 	const path = "/v1/configs/app"
@@ -73,7 +73,7 @@ func TestPlainConfigETagMatchesAfterAbortedRollouts(t *testing.T) {
 	require.JSONEq(t, `{"version":"8"}`, c.put(t, path, "8", "If-Match", `"7"`).ok(t).body, "the newest version matches too")
 }
 
-func TestPlainConfigLongPoll(t *testing.T) {
+func TestConfigLongPollOverPlainHTTP(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
 		tag := c.put(t, "/v1/configs/c", "1").ok(t).header.Get("ETag")

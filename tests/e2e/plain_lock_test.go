@@ -32,8 +32,8 @@ func leaseCount(t *testing.T, c curl) int {
 	return len(listed.IDs)
 }
 
-// TestLocksByPlainHTTP uses locks as a shell script would, and checks that no lease is leaked.
-func TestLocksByPlainHTTP(t *testing.T) {
+// TestLocksOverPlainHTTP uses locks as a shell script would, and checks that no lease is leaked.
+func TestLocksOverPlainHTTP(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
 		const lock = "/v1/locks/jobs%2Fnightly"
@@ -82,7 +82,7 @@ func TestRetriedLockRequestIsIdempotent(t *testing.T) {
 
 // Reusing an idempotency key with a different lock mode is rejected. Otherwise a request for an exclusive lock could get a shared lock's
 // token.
-func TestRetryMustRequestTheSameLockMode(t *testing.T) {
+func TestLockRetryWithADifferentLockModeIsRejected(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
 		kinds := []string{"", "&shared=true", "&permits=1", "&permits=2"}
@@ -100,7 +100,7 @@ func TestRetryMustRequestTheSameLockMode(t *testing.T) {
 }
 
 // A disconnected caller leaves the wait queue even if it has an idempotency key. Otherwise the lock would go to an absent caller.
-func TestDisconnectedCallerLeavesTheWaitQueue(t *testing.T) {
+func TestDisconnectedCallerLeavesTheLockWaitQueue(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
 		const lock = "/v1/locks/left"
@@ -126,7 +126,7 @@ func TestDisconnectedCallerLeavesTheWaitQueue(t *testing.T) {
 
 // The holder never renews its lease, so the lock passes to a waiter. This works even though the waiter has waited for longer
 // than the TTL that it requested.
-func TestPlainHTTPLockWaitCanExceedTheTTL(t *testing.T) {
+func TestPlainHTTPCallerCanWaitForALockLongerThanItsRequestedTTL(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
 		first := takeByHTTP(t, c, "/v1/locks/l?ttl=12s")
@@ -136,7 +136,7 @@ func TestPlainHTTPLockWaitCanExceedTheTTL(t *testing.T) {
 }
 
 // Releasing a lock over plain HTTP must not revoke a lease that the application granted, because keys or other locks may use that lease.
-func TestPlainHTTPKeepsAnApplicationsLease(t *testing.T) {
+func TestReleasingALockOverPlainHTTPKeepsTheApplicationsLease(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
 		c.post(t, "flotilla.v1.LeaseService/GrantLease", `{"id": "7", "ttl": "3600s"}`).ok(t)
@@ -147,8 +147,9 @@ func TestPlainHTTPKeepsAnApplicationsLease(t *testing.T) {
 	})
 }
 
-// TestPlainHTTPExtendsAndNacksMessages changes a message's visibility timeout, nacks the message, and finally dead-letters it.
-func TestPlainHTTPExtendsAndNacksMessages(t *testing.T) {
+// TestMessageCanBeNackedOrHaveItsTimeoutExtendedOverPlainHTTP changes a message's visibility timeout, nacks the message, and finally
+// dead-letters it.
+func TestMessageCanBeNackedOrHaveItsTimeoutExtendedOverPlainHTTP(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
 		c := curlOf(node)

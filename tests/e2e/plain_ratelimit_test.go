@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-func TestPlainRateLimits(t *testing.T) {
+func TestRateLimitsOverPlainHTTP(t *testing.T) {
 	t.Parallel()
 	c := curlOf(process.Shared(t))
 	const path, limit = "/v1/ratelimits/api%2Feve", "?rate=1&period=1d&burst=3"

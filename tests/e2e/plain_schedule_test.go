@@ -10,7 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-func TestPlainSchedules(t *testing.T) {
+func TestSchedulesOverPlainHTTP(t *testing.T) {
 	t.Parallel()
 	c := curlOf(process.Shared(t))
 	const path = "/v1/schedules/a%2Fb"

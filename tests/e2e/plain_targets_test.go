@@ -14,8 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// A target list that is too long is rejected, never truncated.
-func TestPrometheusGetsAllTargetsOrNone(t *testing.T) {
+// If the list of Prometheus service discovery targets is too long, the request fails. The list is never truncated.
+func TestPrometheusTargetListIsNeverTruncated(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
 		c.post(t, "flotilla.v1.LeaseService/GrantLease", `{"id": "7", "ttl": "3600s"}`).ok(t)
@@ -32,7 +32,7 @@ func TestPrometheusGetsAllTargetsOrNone(t *testing.T) {
 				}
 			}
 		}
-		// On the real clock, a busy machine can make the request time out. list then asks again, as Prometheus does.
+		// On the real clock, a busy machine can make the request time out. The list function then retries, as Prometheus does.
 		list := func(prefix string) answer {
 			t.Helper()
 			for deadline := time.Now().Add(2 * time.Minute); ; {

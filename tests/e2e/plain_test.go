@@ -211,7 +211,7 @@ func plainConditions(t *testing.T, c curl) {
 		refused(t, http.StatusPreconditionFailed, flotillav1.Reason_REASON_KEY_NOT_FOUND)
 }
 
-// plainBodies sends values in each form of HTTP body. An incomplete body must never be stored.
+// plainBodies sends values with each kind of HTTP request body. An incomplete body must never be stored.
 func plainBodies(t *testing.T, c curl) {
 	t.Helper()
 	invalid := flotillav1.Reason_REASON_INVALID_FIELD

@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-func TestPlainTTLs(t *testing.T) {
+func TestTTLsOverPlainHTTP(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)
 	c := curlOf(node)

@@ -37,7 +37,7 @@ func balance(t *testing.T, nodeURL, option string) string {
 	return "https://" + address
 }
 
-func TestIntegrationAllowListBehindATCPLoadBalancer(t *testing.T) {
+func TestIntegrationIPAllowListWorksBehindATCPLoadBalancer(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	namespacePort := process.FreeAddress(t)

@@ -20,7 +20,7 @@ import (
 
 // proxy is a reverse proxy between a client and a node. It imitates nginx or a cloud load balancer.
 type proxy struct {
-	// keeps makes the proxy buffer each whole request before forwarding it.
+	// If the field "keeps" is set, the proxy buffers each whole request before forwarding it.
 	keeps bool
 	// front and back select the HTTP versions toward the client and toward the node.
 	front, back func(*http.Protocols)
@@ -85,7 +85,7 @@ func TestTheClientWorksThroughProxies(t *testing.T) {
 			ns := client.Namespace("default")
 			key := strings.ReplaceAll(name, " ", "-") + "/"
 
-			// Hold is the client's first call, so it must work before the client has detected whether the proxy supports streams.
+			// Leases.Hold is the client's first call, so it must work before the client has detected whether the proxy supports streams.
 			lease, err := ns.Leases.Hold(t.Context(), 30*time.Second, nil)
 			require.NoError(t, err)
 			put, err := ns.KV.Put(t.Context(), key+"owner", []byte("1"), &flotilla.PutOptions{Lease: lease.ID()})

@@ -25,7 +25,7 @@ func commandsIn(t *testing.T, home *process.Home) func(code int, line string) st
 	}
 }
 
-func TestPushCommands(t *testing.T) {
+func TestCLICommandsForPushTargets(t *testing.T) {
 	t.Parallel()
 	home := process.Shared(t).Home.With("TOKEN=hunter2")
 	run := commandsIn(t, home)
@@ -62,7 +62,7 @@ func TestPushCommands(t *testing.T) {
 	run(notFound, "push resume q")
 }
 
-func TestSchedulePutWithURL(t *testing.T) {
+func TestCreatingAScheduleWithAURLAlsoCreatesAPushTarget(t *testing.T) {
 	t.Parallel()
 	run, r := commandsIn(t, process.Shared(t).Home), newPushReceiver(t, nil)
 	for _, wrong := range []string{"--every 1h", "q --every 1h -H A:b", "q text --every 1h --kind k", "--every 1h --url nowhere", "--cron never --url " + r.url} {
@@ -83,7 +83,7 @@ func TestSchedulePutWithURL(t *testing.T) {
 	require.Equal(t, []string{"digest", "report", "{}"}, []string{p.Schedule, p.Kind, p.Body})
 }
 
-func TestRejectedSchedulePutChangesNothing(t *testing.T) {
+func TestRejectedCommandToCreateOrUpdateAScheduleChangesNothing(t *testing.T) {
 	t.Parallel()
 	run, r := commandsIn(t, process.Shared(t).Home), newPushReceiver(t, nil)
 	run(done, "schedule put digest --at 2099-01-01T00:00:00Z --url "+r.url)
@@ -95,7 +95,7 @@ func TestRejectedSchedulePutChangesNothing(t *testing.T) {
 	}
 }
 
-func TestPushIgnoresScheduleAttributesFromSenders(t *testing.T) {
+func TestSendersCannotMakeAPushedMessageLookLikeItCameFromASchedule(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		run, r := commandsIn(t, dev.Home), newPushReceiver(t, nil)
@@ -117,7 +117,7 @@ func TestPushIgnoresScheduleAttributesFromSenders(t *testing.T) {
 	})
 }
 
-func TestQueueForward(t *testing.T) {
+func TestQueueForwardCommandDeliversMessagesToAURL(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		run := commandsIn(t, dev.Home)

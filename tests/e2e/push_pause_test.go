@@ -41,7 +41,7 @@ func (u *pushUser) requirePaused(r *pushReceiver, reason flotillav1.PushPauseRea
 	r.quiet(u.t)
 }
 
-// requireResumes resumes the target, and returns the message that requirePaused sent.
+// requireResumes resumes the push target, and returns the delivery of the message that requirePaused sent.
 func (u *pushUser) requireResumes(r *pushReceiver) *pushed {
 	u.t.Helper()
 	require.NoError(u.t, u.resume())
@@ -84,7 +84,7 @@ func TestPushIsPausedWhenItsCredentialBecomesInvalid(t *testing.T) {
 	})
 }
 
-func TestPushIsPausedAfterARewind(t *testing.T) {
+func TestPushDeliveryIsPausedAfterANamespaceIsRewound(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		r, u := newPushReceiver(t, nil), newPushUser(t, dev.Info.APIURL, dev.Info.APIKey, "")
@@ -103,7 +103,7 @@ func TestPushIsPausedAfterARewind(t *testing.T) {
 	})
 }
 
-func TestPushIsPausedInAnotherCluster(t *testing.T) {
+func TestPushIsPausedAfterARestoreOrMoveToAnotherCluster(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		east, west, spare := process.Dev(t), process.Dev(t), process.Dev(t)
 		key := regexp.MustCompile(`flk_\S+`).FindString(operate(t, east, done, "tenant create acme"))
@@ -136,7 +136,7 @@ func TestPushIsPausedInAnotherCluster(t *testing.T) {
 	})
 }
 
-func TestRestoredTenantsTargetsAreResumedInPages(t *testing.T) {
+func TestBulkResumeAfterATenantRestoreCoversMoreThanOnePageOfPushTargets(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev, backups := process.Dev(t), t.TempDir()
 		key := regexp.MustCompile(`flk_\S+`).FindString(operate(t, dev, done, "tenant create acme --plan unlimited"))
@@ -163,7 +163,7 @@ func TestRestoredTenantsTargetsAreResumedInPages(t *testing.T) {
 	})
 }
 
-func TestPushFinishesRequestsOfASuspendedTenant(t *testing.T) {
+func TestInFlightPushRequestsFinishAfterTheTenantIsSuspended(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev, release := process.Dev(t), make(chan struct{})
 		r, u := newPushReceiver(t, untilReleased(release)), newPushUser(t, dev.Info.APIURL, dev.Info.APIKey, "")

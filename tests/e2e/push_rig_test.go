@@ -25,7 +25,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// pushed is a request that a receiver got.
+// The pushed type is an HTTP request that a pushReceiver has received.
 type pushed struct {
 	webhook.Envelope
 	header http.Header
@@ -39,14 +39,14 @@ func (p *pushed) signedWith(secret string) bool {
 	return slices.Contains(strings.Fields(p.header.Get("Webhook-Signature")), "v1,"+base64.StdEncoding.EncodeToString(mac.Sum(nil)))
 }
 
-// pushReceiver is a push target on the test's own listener.
+// pushReceiver is an HTTP server in the test process that receives pushed queue messages.
 type pushReceiver struct {
 	url     string
 	got     chan *pushed
 	running atomic.Int64
 }
 
-// newPushReceiver responds with 200 unless respond writes another status.
+// newPushReceiver starts a receiver that responds with 200, unless the respond function writes another status.
 func newPushReceiver(t *testing.T, respond func(context.Context, http.ResponseWriter, *pushed)) *pushReceiver {
 	t.Helper()
 	listener := process.Listen(t)
@@ -69,7 +69,7 @@ func newPushReceiver(t *testing.T, respond func(context.Context, http.ResponseWr
 	return r
 }
 
-// untilReleased makes each request wait for a value from release.
+// untilReleased returns a handler that makes each request wait for a value from the release channel.
 func untilReleased(release <-chan struct{}) func(context.Context, http.ResponseWriter, *pushed) {
 	return func(ctx context.Context, _ http.ResponseWriter, _ *pushed) {
 		select {

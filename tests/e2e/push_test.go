@@ -24,7 +24,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-func TestPushActsOnTheResponseStatus(t *testing.T) {
+func TestHTTPStatusDecidesIfAPushedMessageIsAckedRetriedOrDeadLettered(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		u := newPushUser(t, dev.Info.APIURL, dev.Info.APIKey, "")
@@ -72,7 +72,7 @@ func TestPushActsOnTheResponseStatus(t *testing.T) {
 	})
 }
 
-func TestPushIsNotDelayedByMessagesThatBreakConnections(t *testing.T) {
+func TestMessagesThatCrashThePushReceiverDoNotDelayOtherMessages(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		u := newPushUser(t, dev.Info.APIURL, dev.Info.APIKey, "")
@@ -90,7 +90,7 @@ func TestPushIsNotDelayedByMessagesThatBreakConnections(t *testing.T) {
 	})
 }
 
-func TestPushSecrets(t *testing.T) {
+func TestSecretsOfPushTargets(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		u := newPushUser(t, dev.Info.APIURL, dev.Info.APIKey, "")
@@ -214,7 +214,7 @@ func TestPushIsPausedInForkedAndRestoredNamespaces(t *testing.T) {
 	})
 }
 
-func TestPushObeysTenantLimit(t *testing.T) {
+func TestPushDeliveryObeysTheTenantsConcurrencyLimit(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		u := newPushUser(t, dev.Info.APIURL, dev.Info.APIKey, "")
@@ -238,7 +238,7 @@ func TestPushObeysTenantLimit(t *testing.T) {
 	})
 }
 
-func TestPushSurvivesMovesAndFailures(t *testing.T) {
+func TestPushDeliverySurvivesNamespaceMovesAndNodeFailures(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 3, "--data-shards", "2", "--push-allow", "127.0.0.0/8")
 		c.WaitReplicated(t, 0, 3, time.Minute)
@@ -279,7 +279,7 @@ func TestPushSurvivesMovesAndFailures(t *testing.T) {
 	})
 }
 
-func TestPushRunsOnlyOnNodesThatEnableIt(t *testing.T) {
+func TestOnlyNodesWithPushEnabledSendPushRequests(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 1, "--data-shards", "1", "--push=false", "--push-allow", "127.0.0.0/8")
 		release := make(chan struct{}, 1)
@@ -305,7 +305,7 @@ func TestPushRunsOnlyOnNodesThatEnableIt(t *testing.T) {
 	})
 }
 
-func TestPushRejectsLoopbackByDefault(t *testing.T) {
+func TestPushToALoopbackAddressIsRejectedByDefault(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 1, "--data-shards", "1")
 		settings := &flotillav1.PushSettings{Url: strings.Replace(newPushReceiver(t, nil).url, "http", "https", 1)}
@@ -334,7 +334,7 @@ func TestPushKeepsItsConcurrencyLimitDuringANetworkPartition(t *testing.T) {
 	})
 }
 
-func TestPushToTheClustersOwnPortsIsDeadLettered(t *testing.T) {
+func TestMessagesPushedToFlotillasOwnPortsAreDeadLettered(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		u := newPushUser(t, dev.Info.APIURL, dev.Info.APIKey, "")

@@ -13,7 +13,7 @@ import (
 )
 
 // Only the exit status in --dead-letter-status sends a message to the dead-letter queue. Other failures are retried.
-func TestExitStatusDeadLettersAMessage(t *testing.T) {
+func TestCommandCanDeadLetterAMessageWithItsExitStatus(t *testing.T) {
 	t.Parallel()
 	dev := process.Shared(t)
 	for _, wrong := range []string{"-1", "126"} {
@@ -38,7 +38,7 @@ func TestExitStatusDeadLettersAMessage(t *testing.T) {
 	require.EqualValues(t, 1, info.DeadLettered, "the other message is retried")
 }
 
-func TestADeadLetterKeepsTheEndOfStderr(t *testing.T) {
+func TestDeadLetterReasonIncludesTheEndOfTheCommandsStderr(t *testing.T) {
 	t.Parallel()
 	for flag, want := range map[string]string{
 		"--hide-stderr=false": `^the command ended with exit status 3:\n…[\d\n]{900,}\n30000\nno such mailbox$`,
@@ -47,7 +47,8 @@ func TestADeadLetterKeepsTheEndOfStderr(t *testing.T) {
 		dev := process.Shared(t)
 		require.Zero(t, dev.Home.Run(t, "queue", "set", "jobs", "--deliveries-max", "1", "--dead-letter-queue", "dead").Code)
 		require.Zero(t, dev.Home.Run(t, "queue", "send", "jobs", "1").Code)
-		// The background process outlives the command, and must neither delay the nack nor lose its stderr.
+		// The script starts a background process that outlives it. That process must not delay the nack, and must still be able to write
+		// to stderr afterwards.
 		const script = `echo $PPID > guard; (while kill -0 $PPID 2> /dev/null; do sleep 0.05; done; echo late >&2; mv guard survived) &
 			seq 30000 >&2; echo no such mailbox >&2; echo on stdout; exit 3`
 		worker := dev.Home.Launch(t, "queue", "consume", "jobs", flag, "--", "sh", "-c", script)
@@ -61,7 +62,7 @@ func TestADeadLetterKeepsTheEndOfStderr(t *testing.T) {
 	}
 }
 
-func TestACommandCanLogAfterItsConsumerIsKilled(t *testing.T) {
+func TestChildCommandCanStillWriteToStderrAfterTheConsumerCLIIsKilled(t *testing.T) {
 	t.Parallel()
 	home := process.Shared(t).Home
 	require.Zero(t, home.Run(t, "queue", "send", "jobs", "1").Code)

@@ -14,9 +14,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestQueueLimitsHoldForAllWorkers checks that the workers of two clients share one in-flight limit, and that each finished
+// TestAllWorkersOfAQueueShareItsInFlightLimit checks that the workers of two clients share one in-flight limit, and that each finished
 // message frees a slot.
-func TestQueueLimitsHoldForAllWorkers(t *testing.T) {
+func TestAllWorkersOfAQueueShareItsInFlightLimit(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		const most, messages = 3, 60
 		dev := process.Dev(t)

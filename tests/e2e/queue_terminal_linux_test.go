@@ -8,7 +8,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-func TestForwardingStderrDoesNotStopTheCommand(t *testing.T) {
+func TestConsumerCommandFinishesWhenItsStderrGoesToATerminalOrAClosedPipe(t *testing.T) {
 	t.Parallel()
 	// The output exceeds the pipe buffer, so the command finishes only if `queue consume` keeps reading its stderr.
 	const consume = `flotilla queue consume jobs -- sh -c 'seq 60000 >&2; echo finished'`

@@ -16,8 +16,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestQueuesByPlainHTTP uses queues as a shell script would.
-func TestQueuesByPlainHTTP(t *testing.T) {
+// TestQueuesOverPlainHTTP uses queues as a shell script would.
+func TestQueuesOverPlainHTTP(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
 		const queue = "/v1/queues/mails%2Fnew"
@@ -70,7 +70,7 @@ func TestQueuesByPlainHTTP(t *testing.T) {
 }
 
 // One `kv txn` command can atomically write a key, send and acknowledge messages, release a lock and change a schedule.
-func TestTransactionsSpanPrimitives(t *testing.T) {
+func TestOneTransactionCanChangeKeysQueuesLocksAndSchedules(t *testing.T) {
 	t.Parallel()
 	home := process.Shared(t).Home
 	run := func(code int, want string, args ...string) string {
@@ -103,8 +103,9 @@ func TestTransactionsSpanPrimitives(t *testing.T) {
 	run(usage, "QUEUE -- COMMAND", "queue", "consume", "jobs", "true")
 }
 
-// TestFullQueueReportsRejectedLines checks that the error identifies the rejected input lines, so that a script can resume there.
-func TestFullQueueReportsRejectedLines(t *testing.T) {
+// TestSendingToAFullQueueReportsTheFirstUnsentInputLine sends one message per input line until the queue is full. The error must name the
+// first line that was not sent, so that a script can resume there.
+func TestSendingToAFullQueueReportsTheFirstUnsentInputLine(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		home := process.NewHome(t)
 		home.Dev(t, filepath.Join(home.Dir, "flotilla-data"))
@@ -117,7 +118,7 @@ func TestFullQueueReportsRejectedLines(t *testing.T) {
 }
 
 // A duplicate send returns the first message's ID, over plain HTTP and in the CLI.
-func TestUniqueMessages(t *testing.T) {
+func TestMessagesWithTheSameUniqueKeyAreDeduplicated(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		c := curlOf(dev)
@@ -161,7 +162,7 @@ func TestDeadLettersKeepTheirReason(t *testing.T) {
 	})
 }
 
-func TestAttributesByPlainHTTP(t *testing.T) {
+func TestMessageAttributesOverPlainHTTP(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
 		c, ns := curlOf(node), node.Client(t).Namespace("default")
@@ -210,7 +211,7 @@ func TestSingleMessageOperations(t *testing.T) {
 	})
 }
 
-func TestPeekShowsDelayedMessages(t *testing.T) {
+func TestPeekingAtAQueueShowsDelayedMessages(t *testing.T) {
 	t.Parallel()
 	home := process.Shared(t).Home
 	require.Zero(t, home.Run(t, "queue", "send", "jobs", "now").Code)

@@ -42,7 +42,7 @@ func TestQuickStart(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "Authorization: Bearer "+node.Info.APIKey+"\n", string(header))
 
-	// Editors and shells often add a newline after the key.
+	// Editors and shells often add a newline after the API key.
 	elsewhere := process.NewHome(t).With("FLOTILLA_API_URL="+node.Info.APIURL, "FLOTILLA_API_KEY="+node.Info.APIKey+"\n")
 	require.Equal(t, "hello", elsewhere.Run(t, "kv", "get", "greeting").Stdout)
 	file := filepath.Join(t.TempDir(), "key")

@@ -15,8 +15,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestClusterGainsRegions gives a running cluster three regions and a preferred leader region, and then loses and restores the
-// preferred region.
+// TestClusterGainsRegions assigns the nodes of a running cluster to three regions, and sets a preferred region for leaders. It then stops
+// and restarts the nodes in that region.
 func TestClusterGainsRegions(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		regions := []string{"east", "east", "west", "west", "north"}
@@ -84,7 +84,7 @@ func TestClusterGainsRegions(t *testing.T) {
 	})
 }
 
-// leaderRegions returns the sorted regions of the Raft leaders that the statuses name. A shard without a leader counts as "".
+// leaderRegions returns the sorted regions of the Raft leaders that the given statuses report. A shard without a leader counts as "".
 func leaderRegions(regions []string, statuses ...*process.ClusterStatus) []string {
 	found := make(map[string]bool)
 	for _, status := range statuses {

@@ -25,7 +25,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// until watches a service until its instances satisfy the predicate, and returns them.
+// The until function watches a service until its instances satisfy the predicate, and returns them.
 func until(t *testing.T, r *flotilla.Registry, service string, as func([]flotilla.Instance) bool) []flotilla.Instance {
 	t.Helper()
 	for instances, err := range r.Watch(t.Context(), service) {
@@ -38,9 +38,9 @@ func until(t *testing.T, r *flotilla.Registry, service string, as func([]flotill
 	return nil
 }
 
-// TestInstancesOutliveAnOutage checks that watchers see a service's instances throughout an outage, and that instances with
+// TestServiceInstancesSurviveAnOutage checks that watchers see a service's instances throughout an outage, and that instances with
 // expired leases register again.
-func TestInstancesOutliveAnOutage(t *testing.T) {
+func TestServiceInstancesSurviveAnOutage(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
 		ns := node.Client(t).Namespace("default")
@@ -146,7 +146,7 @@ func TestDNS(t *testing.T) {
 }
 
 // Calls go to instances in the client's zone, and fall back to other zones.
-func TestGRPCFindsServices(t *testing.T) {
+func TestGRPCClientsDiscoverServiceInstances(t *testing.T) {
 	t.Parallel()
 	ns := process.Shared(t).Client(t).Namespace("default")
 	registered := map[string]*flotilla.Registration{}
@@ -187,8 +187,8 @@ func TestGRPCFindsServices(t *testing.T) {
 	}
 }
 
-// TestServiceRegister runs a program as a registered service instance.
-func TestServiceRegister(t *testing.T) {
+// TestServiceRegisterCommandRunsAProgramAsAServiceInstance runs a program as a registered service instance.
+func TestServiceRegisterCommandRunsAProgramAsAServiceInstance(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)
 	ns := node.Client(t).Namespace("default")

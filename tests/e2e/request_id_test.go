@@ -102,9 +102,9 @@ func TestRequestIDCannotBeReusedForAnotherWrite(t *testing.T) {
 	}
 }
 
-// TestCachedResponseRequiresPermission checks that replaying another caller's request ID returns the cached response only to an API key
-// that is allowed to make the original request.
-func TestCachedResponseRequiresPermission(t *testing.T) {
+// TestReplayingAnotherCallersRequestIDStillRequiresPermission replays another caller's request ID. The cached response must be returned
+// only if the replaying API key has permission to make the original request.
+func TestReplayingAnotherCallersRequestIDStillRequiresPermission(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)
 	admin := node.Client(t)
@@ -140,8 +140,8 @@ func TestCachedResponseRequiresPermission(t *testing.T) {
 	}
 }
 
-// TestRetriedGrantCreatesOneLease sends each grant and revoke twice. The server chooses the lease IDs.
-func TestRetriedGrantCreatesOneLease(t *testing.T) {
+// TestRetriedLeaseGrantCreatesOnlyOneLease sends each grant and revoke twice. The server chooses the lease IDs.
+func TestRetriedLeaseGrantCreatesOnlyOneLease(t *testing.T) {
 	t.Parallel()
 	c := curlOf(process.Shared(t))
 	const service = "flotilla.v1.LeaseService/"

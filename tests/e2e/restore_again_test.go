@@ -10,9 +10,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestRepeatedRestoreKeepsOperatorsDeleted deletes an operator after a cluster restore, and checks that repeating the restore does not
-// bring the operator back.
-func TestRepeatedRestoreKeepsOperatorsDeleted(t *testing.T) {
+// TestRepeatedRestoreDoesNotBringBackDeletedOperators deletes an operator after a cluster restore, and checks that repeating the restore
+// does not bring the operator back.
+func TestRepeatedRestoreDoesNotBringBackDeletedOperators(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		remove := func(node *process.Process, tenant string) {
 			operate(t, node, done, "tenant delete --grace 0 --yes "+tenant)

@@ -19,7 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-func TestRestoreRejectsOldTokensAndReceipts(t *testing.T) {
+func TestRestoredNamespaceRejectsOldFencingTokensAndReceipts(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {
 			t.Skip("measuring a TTL requires the fake clock")
@@ -113,7 +113,7 @@ func TestLeasedKeysSurviveASlowTenantRestore(t *testing.T) {
 	})
 }
 
-func TestRestoreRejectsABackupOfAnotherSource(t *testing.T) {
+func TestRestoreRejectsABackupOfADifferentTenantOrNamespace(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev, place := process.Dev(t), t.TempDir()
 		operate(t, dev, done, "backup create dev "+place)
@@ -123,13 +123,13 @@ func TestRestoreRejectsABackupOfAnotherSource(t *testing.T) {
 	})
 }
 
-func TestRestoreReusesNoVersionOrRunNumber(t *testing.T) {
+func TestRestoreNeverReusesAConfigVersionOrScheduleRunNumber(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev, ctx, place := process.Dev(t), t.Context(), t.TempDir()
 		client := dev.Client(t)
 		schedules := flotillav1connect.NewScheduleServiceClient(http.DefaultClient, dev.Info.APIURL, connect.WithInterceptors(process.Bearer(dev.Info.APIKey)))
-		// issue publishes the document "old", runs the schedule "s" and publishes the named document. It returns the resulting version, run
-		// number and version.
+		// The issue function runs the schedule "s", and publishes two config documents: "old", and a second document with the given name.
+		// It returns the new version of "old", the schedule's run number, and the new version of the second document.
 		issue := func(namespace, name string) []uint64 {
 			ns := client.Namespace(namespace)
 			succeeds(ns.Schedules.Run(ctx, "s"))(t)
@@ -167,8 +167,8 @@ func TestRestoreReusesNoVersionOrRunNumber(t *testing.T) {
 			require.True(t, succeeds(ns.Schedules.Delete(ctx, "s"))(t))
 		}
 
-		// A restore advances the version and run counters so that no number is reused. Rewinding to the same backup must not reset those
-		// counters.
+		// A restore advances the counters for config versions and schedule runs, so that no number is reused. Rewinding to the same
+		// backup must not reset those counters.
 		folders := succeeds(filepath.Glob(filepath.Join(place, "dev.default.*")))(t)
 		operate(t, dev, done, "namespace delete --tenant dev default --yes")
 		operate(t, dev, done, "backup restore "+folders[0]+" dev/default")

@@ -13,9 +13,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// After a data directory is restored from an older copy, a watch that has seen lost revisions must start over, because those
-// revisions will be reused for other changes.
-func TestWatchAfterDataDirectoryRollback(t *testing.T) {
+// Restoring a data directory from an older copy loses the newest revisions. A watch that has already seen them must start over, because
+// their numbers will be reused for other changes.
+func TestWatchStartsOverAfterADataDirectoryRollback(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		cluster := process.NewCluster(t, 1)
 		node, kv := cluster.Nodes[0], cluster.Client(t, 0).Namespace("default").KV

@@ -44,7 +44,8 @@ func TestRepeatedRewindChangesNothing(t *testing.T) {
 		require.Len(t, p.values(0), 3)
 		require.Regexp(t, fmt.Sprintf(`moment: +\S+ \(revision %d\)\n +source: +its own history\n +lost: `, good), first)
 
-		// Repeating a command with a relative --at gives a slightly later time. Such a repeat must be rejected without --again.
+		// If --at is a relative time, repeating the rewind command targets a slightly later time. The repeat must still be rejected
+		// unless --again is given.
 		require.Contains(t, operate(t, dev, failed, rewind+at.Add(time.Microsecond).UTC().Format(time.RFC3339Nano)), "--again")
 		require.Len(t, p.values(0), 3)
 
@@ -85,7 +86,7 @@ func TestRepeatedRewindToTheNewestBackupChangesNothing(t *testing.T) {
 	})
 }
 
-func TestRestoreRequiresFromClusterIfBackupsAreAmbiguous(t *testing.T) {
+func TestRestoreRequiresTheFromClusterFlagIfBackupsAreAmbiguous(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		production, drill, place := process.Dev(t), process.Dev(t), t.TempDir()
 		planeOf(t, production, production, "dev/default", production.Info.APIKey).put("production", "", 0)
@@ -107,8 +108,9 @@ func TestRestoreRequiresFromClusterIfBackupsAreAmbiguous(t *testing.T) {
 	})
 }
 
-// A rewind to the time just after an earlier rewind must not fall back to a backup from before that rewind.
-func TestSecondRewindUsesHistoryInsteadOfAnOlderBackup(t *testing.T) {
+// A namespace is rewound twice, and the second rewind targets the moment just after the first. It must not fall back to a backup that was
+// taken before the first rewind.
+func TestSecondRewindUsesTheRevisionHistoryInsteadOfAnOlderBackup(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		p := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey)
@@ -122,7 +124,7 @@ func TestSecondRewindUsesHistoryInsteadOfAnOlderBackup(t *testing.T) {
 	})
 }
 
-func TestDamagedBackupIsNotSkipped(t *testing.T) {
+func TestRewindAndRestoreFailInsteadOfSkippingADamagedBackup(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev, place := process.Dev(t), t.TempDir()
 		p := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey)
@@ -144,9 +146,9 @@ func TestDamagedBackupIsNotSkipped(t *testing.T) {
 	})
 }
 
-// TestRewindDoesNotReviveStaleState takes a backup, invalidates some fencing tokens, receipts and leases, and rewinds to the backup. They
-// must stay invalid, and the untouched ones must stay valid.
-func TestRewindDoesNotReviveStaleState(t *testing.T) {
+// TestRewindDoesNotMakeStaleFencingTokensReceiptsOrLeasesValidAgain takes a backup, invalidates some fencing tokens, receipts and leases,
+// and rewinds to the backup. The invalidated ones must stay invalid, and all others must stay valid.
+func TestRewindDoesNotMakeStaleFencingTokensReceiptsOrLeasesValidAgain(t *testing.T) {
 	t.Parallel()
 	dev, ctx := process.Dev(t), t.Context()
 	ns := dev.Client(t).Namespace("default")

@@ -150,7 +150,7 @@ func TestStolenDiskHasNoCredentials(t *testing.T) {
 	})
 }
 
-func TestRootKeyIsAddedAndLost(t *testing.T) {
+func TestRootEncryptionKeyCanBeAddedAndReplacedIfItIsLost(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node, root, next := drillCluster(t, 1), newRootKey(), newRootKey()
 		h := newKeyHolder(t, node)
@@ -198,7 +198,7 @@ func requireRejectedStart(t *testing.T, node *process.Process, message string, f
 	require.Contains(t, node.Output(), message)
 }
 
-func TestRootKeyChangesOnlyWhenAllNodesAgree(t *testing.T) {
+func TestRootEncryptionKeyIsChangedOnlyOnceAllNodesHaveTheNewKey(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 3, "--data-shards", "1", "--push-allow", "127.0.0.0/8")
 		c.WaitReplicated(t, 0, 3, time.Minute)
@@ -231,7 +231,7 @@ func TestRootKeyChangesOnlyWhenAllNodesAgree(t *testing.T) {
 		restart(2, "--lost-root-key", current)
 		await("declared lost, but not on n1, n2")
 
-		// A recovery needs no root key, and keeps the secrets although the cluster gets a new ID.
+		// `flotilla recover` does not need the root encryption key. It keeps the stored secrets, although the cluster gets a new ID.
 		for _, node := range c.Nodes {
 			node.Kill(t)
 		}

@@ -11,9 +11,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// If the process that runs a command is killed, for example by the OOM killer, the command's children must stop. Otherwise two
-// workers could do the same work.
-func TestCommandsExitWhenTheirRunnerIsKilled(t *testing.T) {
+// If the CLI process is killed while it runs a user's command, for example by the OOM killer, the command's children must stop. Otherwise
+// two workers could do the same work.
+func TestChildCommandsExitWhenTheCLIIsKilled(t *testing.T) {
 	t.Parallel()
 	const command = "sleep 1000 & echo $! > pid.new; mv pid.new pid; wait"
 	for name, args := range map[string][]string{
@@ -34,9 +34,9 @@ func TestCommandsExitWhenTheirRunnerIsKilled(t *testing.T) {
 	}
 }
 
-// SIGTERM to `service register` is forwarded to its command. The command's children are stopped too, even if it does not forward the
-// signal.
-func TestRegisteredCommandsStopWithTheirChildren(t *testing.T) {
+// SIGTERM to `service register` is forwarded to its command. The command's children are stopped too, even if the command does not forward
+// the signal to them.
+func TestSIGTERMStopsARegisteredServicesCommandAndItsChildren(t *testing.T) {
 	t.Parallel()
 	home := process.Shared(t).Home
 	ended := home.Begin(t, "", "service", "register", "orders", "--port", "1", "--address", "localhost", "--", "sh", "-c", "sleep 1000 & echo $! > pid.new; mv pid.new pid; wait")
@@ -46,8 +46,8 @@ func TestRegisteredCommandsStopWithTheirChildren(t *testing.T) {
 	require.False(t, runs(child))
 }
 
-// A deployment signals both the worker and its child processes. A job that is interrupted this way must not count as failed.
-func TestDeploymentDoesNotCountAsFailedDelivery(t *testing.T) {
+// A redeployment sends a signal to both the worker and its child processes. A job that is interrupted this way must not count as failed.
+func TestJobInterruptedByARedeploymentDoesNotCountAsFailed(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)
 	home := node.Home

@@ -29,7 +29,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// secrets holds the values that must not leak, with their descriptions.
+// The secrets type maps the values that must not leak to their descriptions.
 type secrets map[string]string
 
 // add records a credential, its secret part, and the secret's SHA-256 hash in several encodings.
@@ -168,8 +168,8 @@ func etcdCalls(ctx context.Context, t *testing.T, c *process.Cluster, found secr
 	}
 }
 
-// requireSealed checks that credentials appear only in their dedicated files in a data directory, and that only the owner can
-// read those.
+// requireSealed checks that credentials appear only in their dedicated files in a data directory, and that those files are readable only
+// by their owner.
 func requireSealed(t *testing.T, dir string, found secrets) {
 	t.Helper()
 	require.NoError(t, filepath.WalkDir(dir, func(path string, entry os.DirEntry, err error) error {
@@ -194,9 +194,9 @@ func requireSealed(t *testing.T, dir string, found secrets) {
 	}))
 }
 
-// TestFirstOperator checks that a new cluster writes one operator credential to a file with mode 0600. A restart must not create another
-// credential, even if the file was deleted.
-func TestFirstOperator(t *testing.T) {
+// TestFirstOperatorCredentialIsCreatedOnlyOnce checks that a new cluster writes one operator credential to a file with mode 0600. A
+// restart must not create another credential, even if the file was deleted.
+func TestFirstOperatorCredentialIsCreatedOnlyOnce(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
 		path := filepath.Join(node.DataDir, "operator.token")

@@ -11,8 +11,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestSettings passes the same setting as a flag, an environment variable and a file entry.
-func TestSettings(t *testing.T) {
+// TestSettingsFromFlagsEnvironmentAndFile passes the same setting as a flag, an environment variable and a file entry.
+func TestSettingsFromFlagsEnvironmentAndFile(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)
 	file := filepath.Join(home.Dir, "flotilla.yaml")
@@ -42,7 +42,7 @@ func TestSettings(t *testing.T) {
 	require.Equal(t, usage, home.Run(t, "dev", "--nonsense").Code)
 }
 
-func TestContextFile(t *testing.T) {
+func TestCLIDefaultsToTheMostRecentlyStartedDevNode(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)
 	none := home.Run(t, "kv", "get", "k")
@@ -62,8 +62,8 @@ func TestContextFile(t *testing.T) {
 	require.Contains(t, elsewhere.Stderr, "FLOTILLA_API_KEY")
 }
 
-// TestInvalidStartsAreRejected checks that each failed start reports its cause and leaves existing files unchanged.
-func TestInvalidStartsAreRejected(t *testing.T) {
+// TestFailedStartupReportsItsCauseAndChangesNoFiles checks that each failed start reports its cause and leaves existing files unchanged.
+func TestFailedStartupReportsItsCauseAndChangesNoFiles(t *testing.T) {
 	t.Parallel()
 	node := process.Dev(t)
 	curlOf(node).put(t, "/v1/kv/k", "kept").ok(t)

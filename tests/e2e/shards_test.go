@@ -67,7 +67,7 @@ func TestShardsAreAddedAndRemoved(t *testing.T) {
 	})
 }
 
-func TestAddedShardGetsNamespacesOnlyOnceItIsReplicated(t *testing.T) {
+func TestNamespacesAreNotPlacedOnANewShardUntilItIsFullyReplicated(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 3, "--data-shards", "1")
 		c.WaitReplicated(t, 0, 3, time.Minute)

@@ -28,7 +28,8 @@ import (
 
 // A realProxy is HAProxy or nginx, configured by the manual's template.
 type realProxy struct {
-	// files has the arguments for the template and its output file. reload has those for the check and reload commands.
+	// The files field holds the command-line arguments that name the template and its output file. The reload field holds the arguments
+	// that set the commands for validating and reloading the proxy's configuration.
 	files, reload []string
 	command       []string
 	// reloads returns the proxy's own reload count, or -1 while old workers are still running.
@@ -116,7 +117,7 @@ func (p *realProxy) start(t *testing.T, home *process.Home) {
 	})
 }
 
-// An orderServer is an instance behind the proxy.
+// An orderServer is a service instance behind the proxy.
 type orderServer struct {
 	server       *httptest.Server
 	registration *flotilla.Registration
@@ -176,9 +177,9 @@ func keepCalling(t *testing.T, url string) (stop func() (requests int, failures 
 	}
 }
 
-// Instances are replaced under load, and each closes its port once the proxy stops using it. The proxy must reload exactly once
+// Service instances are replaced under load, and each closes its port once the proxy stops using it. The proxy must reload exactly once
 // per change to the address list, and not for updates that leave the list unchanged.
-func TestIntegrationTemplateReloadsProxiesWithoutFailedRequests(t *testing.T) {
+func TestIntegrationNoRequestFailsWhenATemplateChangeReloadsAProxy(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	for name, newProxy := range map[string]func(*testing.T, *process.Home, string) realProxy{"HAProxy": newHAProxy, "nginx": newNginx} {

@@ -35,8 +35,9 @@ func awaitText(t *testing.T, home *process.Home, name, want string) {
 	require.Eventually(t, func() bool { return textIn(home, name) == want }, time.Minute, 5*time.Millisecond, "%q in %s", want, name)
 }
 
-// The reload command appends each version of the file to a log, which would reveal an incorrect version.
-func TestTemplateFollowsDataAcrossAnOutage(t *testing.T) {
+// The reload command appends each rendered version of the output file to a log, so the test can detect a version that was only briefly
+// wrong.
+func TestTemplateOutputIsUpdatedAcrossAnOutage(t *testing.T) {
 	t.Parallel()
 	home, api := process.NewHome(t), process.FreeAddress(t)
 	node := home.Dev(t, t.TempDir(), "--listen-api", api)
@@ -89,7 +90,7 @@ func TestTemplateFollowsDataAcrossAnOutage(t *testing.T) {
 	require.Equal(t, "two 5 2499 0001\n", textIn(home, "out"))
 }
 
-func TestTemplateErrorsNameTheCause(t *testing.T) {
+func TestTemplateErrorMessagesIncludeTheCause(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)
 	home := node.Home

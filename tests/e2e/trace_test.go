@@ -72,13 +72,13 @@ func newCollector(t *testing.T) *collector {
 	return c
 }
 
-// home returns a Home whose processes export their spans to the collector.
+// The home method returns a process.Home (an environment for running flotilla) whose processes export their spans to the collector.
 func (c *collector) home(t *testing.T, env ...string) *process.Home {
 	t.Helper()
 	return process.NewHome(t).With(append(env, "OTEL_EXPORTER_OTLP_ENDPOINT="+c.url, "OTEL_BSP_SCHEDULE_DELAY=50")...)
 }
 
-// find waits for the first span that satisfies want, including spans that were already received.
+// find waits for the first span that satisfies the want function, including spans that were already received.
 func (c *collector) find(t *testing.T, what string, want func(toldSpan) bool) toldSpan {
 	t.Helper()
 	deadline := time.After(time.Minute)
@@ -97,7 +97,8 @@ func (c *collector) find(t *testing.T, what string, want func(toldSpan) bool) to
 	}
 }
 
-// caller creates a random span context that stands in for the client's span, and returns it with a context that carries it.
+// The caller function creates a random span context that simulates a client's span. It returns the span context, and a context.Context
+// that carries it.
 func caller(ctx context.Context, flags trace.TraceFlags) (context.Context, trace.SpanContext) {
 	var id trace.TraceID
 	var span trace.SpanID

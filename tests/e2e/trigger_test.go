@@ -61,7 +61,7 @@ func (u triggerUser) await(name string, holds func(*flotilla.Trigger) bool) {
 
 func caughtUp(t *flotilla.Trigger) bool { return t.LagRevisions == 0 }
 
-// next receives and acknowledges a change.
+// next receives and acknowledges a trigger's next message, and returns the key change that it describes.
 func (u triggerUser) next(name string) *flotilla.KeyChange {
 	u.t.Helper()
 	ctx, cancel := context.WithTimeout(u.t.Context(), time.Minute)
@@ -86,7 +86,7 @@ func (u triggerUser) requireHeld(name string, reason flotillav1.TriggerPauseReas
 	return earlier
 }
 
-func TestTriggersSendChangesFromEveryProtocol(t *testing.T) {
+func TestTriggersEnqueueKeyChangesMadeOverAnyProtocol(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev, r := process.Dev(t), newPushReceiver(t, nil)
 		ctx, u := t.Context(), newTriggerUser(t, dev, dev.Info.APIKey, "default")
@@ -121,7 +121,7 @@ func TestTriggersSendChangesFromEveryProtocol(t *testing.T) {
 	})
 }
 
-func TestTriggersWaitForSpace(t *testing.T) {
+func TestTriggersWaitWhileTheirQueueIsFull(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		operate(t, dev, done, "tenant set-limits dev --limit keys_max=200 --limit triggers_max=2")
@@ -144,7 +144,7 @@ func TestTriggersWaitForSpace(t *testing.T) {
 		require.Equal(t, &flotilla.KeyChange{Trigger: "small", Kind: flotilla.ChangeGap, Key: "k/", Revision: first + 1, LastRevision: last - 1}, u.next("small"))
 		require.Equal(t, last, u.next("small").Revision)
 
-		// A sleeping namespace keeps the history that a paused trigger needs.
+		// Putting an idle namespace to sleep must keep the revision history that a paused trigger still needs.
 		operate(t, dev, done, "trigger pause small")
 		held := u.put("k/a", "")
 		u.put("other", "")
@@ -169,7 +169,7 @@ func TestTriggersWaitForSpace(t *testing.T) {
 	})
 }
 
-func TestTriggersArePausedByRevocationsAndRestores(t *testing.T) {
+func TestTriggerIsPausedAfterARestoreOrWhenItsAPIKeyIsRevoked(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		ctx, u, tenant := t.Context(), newTriggerUser(t, dev, dev.Info.APIKey, "default"), tenantService(dev, dev.Info.APIKey)
@@ -208,7 +208,7 @@ func TestTriggersArePausedByRevocationsAndRestores(t *testing.T) {
 	})
 }
 
-func TestTriggersAreMetered(t *testing.T) {
+func TestTriggersCountTowardTheByteRateLimitAndTenantUsage(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		operate(t, dev, done, "tenant set-limits dev --limit bytes_per_second=100000")
@@ -227,8 +227,8 @@ func TestTriggersAreMetered(t *testing.T) {
 	})
 }
 
-// TestTriggersSendEachChangeOnceThroughFaults writes 2,000 changes per second around the start of each fault.
-func TestTriggersSendEachChangeOnceThroughFaults(t *testing.T) {
+// TestTriggersEnqueueEachKeyChangeOnceDespiteFaults writes 2,000 changes per second around the start of each fault.
+func TestTriggersEnqueueEachKeyChangeOnceDespiteFaults(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 3, "--data-shards", "2")
 		c.WaitReplicated(t, 0, 3, time.Minute)

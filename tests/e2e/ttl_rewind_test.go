@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-func TestRewindRestoresEarlierDeadlines(t *testing.T) {
+func TestRewindRestoresEarlierKeyExpiryTimes(t *testing.T) {
 	t.Parallel()
 	for _, source := range []string{"history", "backup"} {
 		t.Run(source, func(t *testing.T) {
@@ -77,7 +77,7 @@ func rewindDeadlines(t *testing.T, fromBackup bool) {
 	require.Len(t, planeOf(t, dev, dev, "dev/default", dev.Info.APIKey).values(0), 1)
 }
 
-func TestRewindKeepsMessagesWaitingForLeaseExpiry(t *testing.T) {
+func TestRewindDoesNotReleaseMessagesThatWaitForALeaseToExpire(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev, ctx := process.Dev(t), t.Context()
 		ns := dev.Client(t).Namespace("default")

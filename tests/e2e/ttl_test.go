@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-func TestKeyWithATTLChangesOwnerUnderContention(t *testing.T) {
+func TestContendedKeyIsClaimedAgainSoonAfterItsTTLExpires(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		const contenders = 20
 		cluster := process.NewCluster(t, 3)
@@ -51,7 +51,7 @@ func TestKeyWithATTLChangesOwnerUnderContention(t *testing.T) {
 	})
 }
 
-func TestTTLsFromTheCLIAndHTTP(t *testing.T) {
+func TestKeyTTLsCanBeSetFromTheCLIAndOverHTTP(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
 		c, ns := curlOf(node), node.Client(t).Namespace(node.Info.Namespace)
@@ -72,7 +72,7 @@ func TestTTLsFromTheCLIAndHTTP(t *testing.T) {
 	})
 }
 
-func TestTTLsSurviveARestoreAndAMove(t *testing.T) {
+func TestKeyTTLsSurviveARestoreAndANamespaceMove(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t, "--data-shards", "2")
 		client, backups := node.Client(t), t.TempDir()
@@ -97,7 +97,7 @@ func TestTTLsSurviveARestoreAndAMove(t *testing.T) {
 	})
 }
 
-func TestRewindRestoresDeletedKeysWithATTL(t *testing.T) {
+func TestRewindBringsBackDeletedKeysAndTheirTTLs(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		ns := dev.Client(t).Namespace("default")

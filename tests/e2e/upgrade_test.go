@@ -12,8 +12,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestUpgradeHoldWithoutAnUpgrade runs the `upgrade` commands on a cluster that has no pending upgrade. tests/chaos covers real upgrades.
-func TestUpgradeHoldWithoutAnUpgrade(t *testing.T) {
+// TestUpgradeCanBePausedInAdvanceWhenNoneIsPending runs the `upgrade` commands on a cluster that has no pending upgrade. tests/chaos
+// covers real upgrades.
+func TestUpgradeCanBePausedInAdvanceWhenNoneIsPending(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t, "--hold-upgrade")
 		run := func(args string) process.Result {

@@ -20,7 +20,7 @@ func jsonObject(t *testing.T, node *process.Process, args string) (object map[st
 	return object
 }
 
-func TestGetShowsOneResource(t *testing.T) {
+func TestEachGetSubcommandShowsASingleResource(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		for _, args := range []string{
@@ -59,7 +59,7 @@ func TestGetShowsOneResource(t *testing.T) {
 	})
 }
 
-func TestContextGetHidesTheKey(t *testing.T) {
+func TestShowingACLIContextHidesItsAPIKey(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)
 	run := func(code int, args string) string {
@@ -77,7 +77,7 @@ func TestContextGetHidesTheKey(t *testing.T) {
 		run(done, "context get -o json"))
 }
 
-func TestQueueExtendCommand(t *testing.T) {
+func TestQueueExtendCommandReplacesTheVisibilityTimeout(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		at := " --data-dir " + dev.DataDir

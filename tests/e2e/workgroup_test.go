@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// shift tracks the current worker of each partition.
+// A shift tracks the current worker of each partition.
 type shift struct {
 	mu      sync.Mutex
 	working map[int]string
@@ -29,7 +29,7 @@ func newShift() *shift {
 	return &shift{working: make(map[int]string), changed: make(chan struct{}, 1)}
 }
 
-// begin records that a worker is processing a partition, until end is called.
+// begin records that a worker is processing a partition, until the returned function is called.
 func (s *shift) begin(partition int, worker string) (end func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -147,8 +147,8 @@ func TestWorkersSharePartitions(t *testing.T) {
 	})
 }
 
-// TestStuckWorkersLoseTheirPartitions checks that stuck workers lose their partitions despite live leases, and that a process
-// joining under an existing name replaces that worker.
+// TestStuckWorkersLoseTheirPartitions checks that stuck workers lose their partitions even though their leases are alive. It also checks
+// that a process that joins under an existing worker's name replaces that worker.
 func TestStuckWorkersLoseTheirPartitions(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		ns := process.Dev(t).Client(t).Namespace("default")
@@ -191,7 +191,8 @@ func TestStuckWorkersLoseTheirPartitions(t *testing.T) {
 	})
 }
 
-// TestPublishInATransactionIsAtomic checks that a publish and an acknowledgement commit atomically with the rest of a transaction.
+// TestPublishInATransactionIsAtomic checks that a config publish and a message acknowledgement commit atomically with the rest of a
+// transaction.
 func TestPublishInATransactionIsAtomic(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		ns := process.Dev(t).Client(t).Namespace("default")

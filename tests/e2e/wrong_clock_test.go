@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-func TestClockAYearAheadDeletesNothing(t *testing.T) {
+func TestNoDataIsDeletedWhenTheClockIsAYearAhead(t *testing.T) {
 	t.Parallel()
 	for _, restart := range []bool{false, true} {
 		t.Run(fmt.Sprint("restart=", restart), func(t *testing.T) {
@@ -78,7 +78,7 @@ func TestClockAYearAheadDeletesNothing(t *testing.T) {
 	}
 }
 
-func TestNodeThatStartsWithAWrongClockUsesTheMajoritysTime(t *testing.T) {
+func TestNodeWithAWrongClockAtStartupUsesTheTimeOfTheMajority(t *testing.T) {
 	t.Parallel()
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: 3, Faults: true, Flags: []string{"--data-shards", "1"}})
 	c.WaitReplicated(t, 0, 3, time.Minute)
@@ -92,7 +92,7 @@ func TestNodeThatStartsWithAWrongClockUsesTheMajoritysTime(t *testing.T) {
 
 // When the first node starts, it has no peer to compare its clock with. When the second node starts, the two clocks disagree
 // and neither has a majority.
-func TestFirstNodeAfterAnOutageDoesNotRunAheadWithAWrongClock(t *testing.T) {
+func TestWrongClockOnTheFirstRestartedNodeDoesNotAdvanceClusterTime(t *testing.T) {
 	t.Parallel()
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: 3, Faults: true, Flags: []string{"--data-shards", "1"}})
 	c.WaitReplicated(t, 0, 3, time.Minute)

@@ -17,7 +17,8 @@ const (
 	sample = "examples/orders"
 )
 
-// languages are the sample's directories. In the tutorial, they are the titles of the sections that a reader expands.
+// The languages variable lists the sample application's directories, one per language. The tutorial uses the same names as the titles of
+// its collapsible sections.
 var languages = []string{"go", "typescript", "python"}
 
 // A block is a code block of the tutorial.
@@ -29,7 +30,7 @@ type block struct {
 	text string
 }
 
-// tutorialBlocks returns the blocks that the reader of one language sees, in order.
+// tutorialBlocks returns the tutorial's code blocks for one programming language, in order.
 func tutorialBlocks(t *testing.T, language string) []block {
 	t.Helper()
 	page := readFile(t, root, "docs/start/tutorial.md")

@@ -21,23 +21,25 @@ import (
 )
 
 const (
-	// patience limits each wait. Some commands download and compile, on a machine that other tests keep busy.
+	// patience is the timeout of each wait. It is long because some commands download and compile code while other tests keep the machine
+	// busy.
 	patience = 12 * time.Minute
 	poll     = 50 * time.Millisecond
 )
 
 // A reader simulates a user who follows the tutorial in one language, from top to bottom.
 type reader struct {
-	// clone is the path of the Flotilla checkout, and project is the directory that the tutorial creates next to it.
+	// The clone field is the path of the Flotilla checkout. The project field is the directory that the tutorial creates next to the
+	// checkout.
 	clone, project string
 	// host replaces the prefix "127.0.0.1:77" in the tutorial's addresses, so that each test uses its own port range.
 	host string
 	env  []string
 	// profile is shell code that runs before each command.
 	profile string
-	// adapt changes the page's commands for the test.
+	// adapt is a replacer that rewrites the page's commands for the test.
 	adapt *strings.Replacer
-	// unread are the blocks that the reader has not reached yet.
+	// The unread field holds the tutorial's code blocks that the test has not reached yet.
 	unread []block
 }
 
@@ -55,7 +57,7 @@ func newReader(t *testing.T, language string) *reader {
 	require.NoError(t, os.Symlink(process.Program(t), filepath.Join(bin, "flotilla")))
 	goEnv, err := exec.Command("go", "env", "GOENV").Output()
 	require.NoError(t, err)
-	// The reader shares the machine's caches, but not its Flotilla settings.
+	// The tutorial's commands use this machine's caches, but not its Flotilla settings.
 	r.env = append(slices.DeleteFunc(os.Environ(), func(variable string) bool { return strings.HasPrefix(variable, "FLOTILLA_") }),
 		"PATH="+bin+":"+os.Getenv("PATH"), "XDG_CONFIG_HOME="+filepath.Join(home, "config"), "GOENV="+strings.TrimSpace(string(goEnv)),
 		"PYTHONUNBUFFERED=1", "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1", "npm_config_prefer_offline=true", "npm_config_audit=false",
@@ -74,8 +76,8 @@ func newReader(t *testing.T, language string) *reader {
 	return r
 }
 
-// makeClone creates the part of a clone that one language needs. The TypeScript and Python SDKs are copied, because installing
-// them writes to their directories, which other suites use at the same time.
+// makeClone creates a partial checkout of the repository with the files that one language needs. It copies the TypeScript and Python
+// SDKs, because installation writes to their directories, and other test suites use the originals at the same time.
 func makeClone(t *testing.T, clone, language string) {
 	t.Helper()
 	tree, err := filepath.Abs(root)
@@ -99,8 +101,8 @@ func makeClone(t *testing.T, clone, language string) {
 	}
 }
 
-// freePorts finds a block of 100 ports in which the tutorial's ports are free, and returns its address prefix, such as "127.0.0.1:81". It
-// binds the block's first UDP port as a lock against parallel tests. Other suites use higher ports.
+// freePorts finds a block of 100 ports that the tutorial can use. It returns the common prefix of their addresses, such as "127.0.0.1:81"
+// for ports 8100 to 8199. It binds the block's first UDP port as a lock against parallel tests. Other suites use higher ports.
 func freePorts(t *testing.T) string {
 	t.Helper()
 	for hundreds := 81; hundreds < 100; hundreds++ {
@@ -126,7 +128,7 @@ func inUse(address string) bool {
 	return err != nil
 }
 
-// next returns the tutorial's next command or output block, which must contain the substring part. It first writes any source files that
+// next returns the tutorial's next command or output block, which must contain the given substring. It first writes any source files that
 // precede that block.
 func (r *reader) next(t *testing.T, syntax, part string) string {
 	t.Helper()
@@ -143,13 +145,13 @@ func (r *reader) next(t *testing.T, syntax, part string) string {
 	}
 }
 
-// command returns the page's next commands, which must contain part.
+// command returns the page's next commands, which must contain the given substring.
 func (r *reader) command(t *testing.T, part string) string {
 	t.Helper()
 	return r.next(t, "sh", part)
 }
 
-// output returns the next output that the page shows, which must contain part.
+// output returns the next output that the page shows, which must contain the given substring.
 func (r *reader) output(t *testing.T, part string) string {
 	t.Helper()
 	return r.next(t, "text", part)
@@ -175,7 +177,7 @@ func (r *reader) start(t *testing.T, dir, commands string) *terminal {
 	log, err := os.CreateTemp(filepath.Dir(r.project), "*.log")
 	require.NoError(t, err)
 	defer log.Close()
-	// Every process of the terminal inherits the writing end of this pipe, so reading it ends when all of them have exited.
+	// Every process of the terminal inherits the write end of this pipe, so a read returns EOF once all of them have exited.
 	gone, alive, err := os.Pipe()
 	require.NoError(t, err)
 	defer alive.Close()

@@ -19,8 +19,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(process.Main(m)) }
 
-// TestIntegrationTutorial follows every step of the tutorial. One of the two workers runs from the sample's directory instead,
-// with the commands of the sample's README.
+// TestIntegrationTutorial follows every step of the tutorial, with one exception. One of the two workers is started from the sample
+// application's directory, with the commands in that directory's README.
 func TestIntegrationTutorial(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
@@ -70,7 +70,7 @@ func TestIntegrationTutorial(t *testing.T) {
 func startCluster(t *testing.T, r *reader) (*terminal, *flotilla.Namespace) {
 	t.Helper()
 	r.command(t, "go install") // the binary is already built
-	// The clone can be a symbolic link, so its parent directory is not "..".
+	// The Flotilla checkout can be a symbolic link, in which case ".." does not lead to the directory that contains the link.
 	dev := r.start(t, filepath.Dir(r.project), strings.ReplaceAll(r.command(t, "flotilla dev --nodes 3"), "../orders", "orders"))
 	dev.await(t, "flotilla is ready")
 	r.profile = "cd '" + r.project + "'\n" + r.command(t, "env.sh") + "cd \"$OLDPWD\"\n"
@@ -184,7 +184,8 @@ func awaitLeader(t *testing.T, ns *flotilla.Namespace, candidates ...worker) wor
 	return candidates[at]
 }
 
-// awaitReport waits for a report, which requires the schedule, a leader and service discovery to work.
+// awaitReport waits for a report from the sample application. A report appears only if the schedule, leader election and service
+// discovery all work.
 func awaitReport(t *testing.T, ns *flotilla.Namespace, orders, workers int) {
 	t.Helper()
 	want := fmt.Sprintf("orders %d, workers %d", orders, workers)

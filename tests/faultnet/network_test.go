@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// pair is a connection over a network: node 0 has dialed node 1.
+// A pair holds both ends of a test connection that node 0 has opened to node 1.
 type pair struct {
 	net     *Network
 	address string // the relay's address
@@ -104,7 +104,7 @@ func requireEnded(t *testing.T, conn net.Conn) {
 	}
 }
 
-func TestHealthyLinksCarryBothDirections(t *testing.T) {
+func TestHealthyLinksCarryDataInBothDirections(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	send(t, p.from, "question")
@@ -121,7 +121,8 @@ func TestHealthyLinksCarryBothDirections(t *testing.T) {
 	requireReceived(t, p.from, "more")
 }
 
-// TestCuttingOneDirectionLeavesTheOtherWorking cuts the link from node 0 to node 1. Whichever node dialed, the reverse direction keeps working and no data is lost.
+// TestCuttingOneDirectionLeavesTheOtherWorking cuts the link from node 0 to node 1. The reverse direction keeps working and no data is
+// lost. This holds for connections dialed by either node.
 func TestCuttingOneDirectionLeavesTheOtherWorking(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
@@ -140,7 +141,7 @@ func TestCuttingOneDirectionLeavesTheOtherWorking(t *testing.T) {
 }
 
 // The peer does not see a close while the link is cut.
-func TestCutLinkHoldsBackEOF(t *testing.T) {
+func TestCutLinkDelaysEOF(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	p.net.SetBetween(0, 1, Condition{Cut: true})
@@ -152,7 +153,7 @@ func TestCutLinkHoldsBackEOF(t *testing.T) {
 }
 
 // A connection opened during a cut carries no data, and is closed when the link is restored. Other nodes are unaffected.
-func TestConnectionOpenedDuringACut(t *testing.T) {
+func TestConnectionOpenedDuringACutCarriesNoData(t *testing.T) {
 	t.Parallel()
 	for name, cut := range map[string][2]int{"there": {0, 1}, "back": {1, 0}} {
 		t.Run(name, func(t *testing.T) {
@@ -171,7 +172,7 @@ func TestConnectionOpenedDuringACut(t *testing.T) {
 	}
 }
 
-func TestConnectionsAreReset(t *testing.T) {
+func TestInjectedResetAffectsBothOpenAndNewConnections(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	p.net.Set(1, 0, Condition{Reset: true})
@@ -184,7 +185,7 @@ func TestConnectionsAreReset(t *testing.T) {
 	requireReceived(t, p.accept(), "again")
 }
 
-func TestLinksAreDelayed(t *testing.T) {
+func TestLatencyCanBeAddedToALink(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	const delay = 200 * time.Millisecond

@@ -26,18 +26,18 @@ import (
 const (
 	module = "github.com/flotillakv/flotilla/"
 	root   = "../.."
-	// firstStable is release 0.2.0. The snapshots before it have an incompatible API.
+	// firstStable is the commit of release 0.2.0. The snapshots before it have an incompatible API.
 	firstStable = "d332e564"
 )
 
-// allowed matches the changes that apidiff calls incompatible, but that are accepted.
+// The allowed pattern matches API changes that this test accepts although apidiff reports them as incompatible.
 var allowed = regexp.MustCompile(strings.Join([]string{
 	`^proto/gen/\S+: \w+(Client|Handler|Server)\.\w+: added$`, // a new RPC
 	`^(shards/machine: Level|ops/version: Number): value changed`,
 	`^shards/fair: Room: changed from Room\[K comparable\] to Budget\[K\]$`, // apidiff does not follow generic aliases
 }, "|"))
 
-func TestIntegrationReleasedAPI(t *testing.T) {
+func TestIntegrationGoAPIStaysCompatibleWithReleases(t *testing.T) {
 	integration.Test(t)
 	makefile, err := os.ReadFile(root + "/Makefile")
 	require.NoError(t, err)
@@ -71,8 +71,8 @@ func run(t *testing.T, name string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// incompatible lists the changes that can break a program. apidiff follows an alias only within the package that
-// declares it, so this drops the changes that consist of a renamed type from another package.
+// The incompatible function lists the API changes that can break a program. It omits changes that only rename a type from another
+// package. apidiff reports those by mistake, because it follows a type alias only within the declaring package.
 func incompatible(before, after map[string]*types.Package) (changes []string) {
 	changed, qualified := regexp.MustCompile(`: changed from (.*) to (.*)$`), regexp.MustCompile(regexp.QuoteMeta(module)+`[\w/]+\.\w+`)
 	resolve := func(name string) string {
@@ -99,8 +99,8 @@ func incompatible(before, after map[string]*types.Package) (changes []string) {
 	return changes
 }
 
-// compiledLibraries imports the module's dependencies from the build cache. A dependency that the module has dropped
-// is compiled in *tree, the source tree that is being loaded, whose go.mod still requires it.
+// compiledLibraries imports the module's dependencies from the build cache. An older release may need a dependency that has since been
+// removed. Such a dependency is compiled in that release's source tree (*tree), whose go.mod still requires it.
 func compiledLibraries(t *testing.T, tree *string) types.Importer {
 	t.Helper()
 	paths := strings.Fields(run(t, "go", "list", "-deps", "-f", "{{if not (and .Module .Module.Main)}}{{.ImportPath}}{{end}}", "./..."))

@@ -20,7 +20,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// abandonVariable makes the test binary start a node, print its URL and wait to be killed.
+// abandonVariable names an environment variable that makes the test binary start a node, print the node's URL and wait to be killed.
 const abandonVariable = "FLOTILLATEST_ABANDON"
 
 func TestMain(m *testing.M) {
@@ -44,7 +44,7 @@ func isListening(url string) bool {
 	return err == nil
 }
 
-func TestNamespaceLeavesNothingBehind(t *testing.T) {
+func TestNamespaceTestHelperLeavesNoFilesBehind(t *testing.T) {
 	home, tmp := t.TempDir(), t.TempDir()
 	t.Setenv("FLOTILLA_PROGRAM", process.Program(t))
 	t.Setenv("FLOTILLA_NODES", "not a number") // the node must ignore the developer's settings
@@ -96,7 +96,7 @@ func TestTestsOnASharedNodeAreIsolated(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestFailureToStartNamesTheCause(t *testing.T) {
+func TestStartupErrorOfATestNodeIncludesTheCause(t *testing.T) {
 	t.Parallel()
 	_, err := flotillatest.Run(t.Context(), flotillatest.Config{Program: filepath.Join(t.TempDir(), "missing")})
 	require.ErrorContains(t, err, "set FLOTILLA_PROGRAM")
@@ -135,13 +135,14 @@ func TestNodeStopsWhenTheTestBinaryIsKilled(t *testing.T) {
 	require.Eventually(t, func() bool { return !isListening(url) }, time.Minute, 10*time.Millisecond)
 }
 
-func TestNodeBehindAWrapperScriptIsStopped(t *testing.T) {
+func TestCloseStopsANodeThatWasStartedByAWrapperScript(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS != "linux" {
 		t.Skip("the node has its own process group only on Linux")
 	}
 	wrapper := filepath.Join(t.TempDir(), "wrapper")
-	// A child writes the script. If this process did, a parallel fork could inherit the open file and make it busy.
+	// A child process writes the script. If this process wrote it, a concurrent fork could inherit the open file, and running the script
+	// would fail with "text file busy".
 	run(t, "", nil, "sh", "-c", `printf '#!/bin/sh\n"%s" "$@"\nexit\n' "$1" >"$2" && chmod +x "$2"`, "sh", process.Program(t), wrapper)
 	node, err := flotillatest.Run(t.Context(), flotillatest.Config{Program: wrapper})
 	require.NoError(t, err)
@@ -149,7 +150,7 @@ func TestNodeBehindAWrapperScriptIsStopped(t *testing.T) {
 	require.Eventually(t, func() bool { return !isListening(node.URL) }, time.Minute, 10*time.Millisecond)
 }
 
-func TestPlan(t *testing.T) {
+func TestNodeUsesTheConfiguredTenantPlan(t *testing.T) {
 	t.Parallel()
 	_, err := flotillatest.Run(t.Context(), flotillatest.Config{Program: process.Program(t), Plan: "gold"})
 	require.ErrorContains(t, err, `unknown plan "gold"`)

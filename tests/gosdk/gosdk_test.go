@@ -31,7 +31,7 @@ func addSource(t *testing.T, app, name string) {
 	require.NoError(t, os.WriteFile(filepath.Join(app, name), source, 0o600))
 }
 
-// versions returns the application's requirements that adding the SDK must not change.
+// The versions function returns dependency versions from the application's go.mod. They must not change when the SDK is added.
 func versions(t *testing.T, app string) []string {
 	t.Helper()
 	goMod, err := os.ReadFile(filepath.Join(app, "go.mod"))
@@ -39,7 +39,7 @@ func versions(t *testing.T, app string) []string {
 	return regexp.MustCompile(`(go\.etcd\.io/|go\.opentelemetry\.io/|github\.com/aws/|google\.golang\.org/grpc)\S* v\S+`).FindAllString(string(goMod), -1)
 }
 
-func TestIntegrationApplicationKeepsItsDependencies(t *testing.T) {
+func TestIntegrationAddingTheSDKDoesNotChangeAnApplicationsDependencyVersions(t *testing.T) {
 	integration.Test(t)
 	root, err := filepath.Abs("../..")
 	require.NoError(t, err)

@@ -29,7 +29,7 @@ func accountAdmin(credential string) adminv1connect.SettingsAdminServiceClient {
 
 func errOf[T any](_ T, err error) error { return err }
 
-func TestAllowListCoversEveryCallAndStream(t *testing.T) {
+func TestIPAllowListCoversEveryCallAndStream(t *testing.T) {
 	t.Parallel()
 	a, i, ctx := newTenant(t), newIssuer(t), t.Context()
 	require.NoError(t, errOf(as(a.key).tenants.SetIssuer(ctx, &flotillav1.SetIssuerRequest{Issuer: i.record})))
@@ -61,7 +61,7 @@ func TestAllowListCoversEveryCallAndStream(t *testing.T) {
 	requireEnded(t, streams)
 }
 
-func TestAllowListOfAKeyCannotBeEscaped(t *testing.T) {
+func TestIPAllowListOfAnAPIKeyCannotBeBypassed(t *testing.T) {
 	t.Parallel()
 	a, ctx, ranges := newTenant(t), t.Context(), []string{"2001:DB8::/32", "127.0.0.0/24"}
 	made, err := as(a.key).tenants.CreateAPIKey(ctx, &flotillav1.CreateAPIKeyRequest{AllowList: ranges})
@@ -96,7 +96,7 @@ func TestAllowListOfAKeyCannotBeEscaped(t *testing.T) {
 	requireReason(t, errOf(other.UpdateAPIKey(ctx, &flotillav1.UpdateAPIKeyRequest{Id: id})), flotillav1.Reason_REASON_API_KEY_NOT_FOUND)
 }
 
-func TestDisablingProtectionRequiresDeletePermission(t *testing.T) {
+func TestDisablingDeletionProtectionRequiresDeletePermission(t *testing.T) {
 	t.Parallel()
 	a, ctx, operator := newTenant(t), t.Context(), newOperator(t, "protects", catalog.RoleOperator)
 	key, err := admin(operator).CreateAPIKey(ctx, &adminv1.CreateAPIKeyRequest{Tenant: a.name})
@@ -114,7 +114,7 @@ func TestDisablingProtectionRequiresDeletePermission(t *testing.T) {
 	}
 }
 
-func TestSecondEditorOfASettingSeesTheConflict(t *testing.T) {
+func TestConcurrentEditOfASettingFailsWithAVersionConflict(t *testing.T) {
 	t.Parallel()
 	a, ctx, record := newTenant(t), t.Context(), newIssuer(t).record
 	tenants, account := as(a.key).tenants, accountOf(a.key)
@@ -168,7 +168,7 @@ func TestSecondEditorOfASettingSeesTheConflict(t *testing.T) {
 	require.True(t, proto.Equal(&flotillav1.Limits{KeysMax: 3}, own.GetOwnLimits()))
 }
 
-func TestAuditNamesAnActorWithoutTheAdminPermission(t *testing.T) {
+func TestAuditLogIdentifiesANonAdminAPIKeyAsTheActor(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
 	key := a.allow(t, tenancy.Permission{Actions: tenancy.ActionQueuePush | tenancy.ActionQueueReceive})

@@ -18,7 +18,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// act is an administrative call and its expected audit entries.
+// An act is an administrative call and its expected audit entries.
 type act struct {
 	method   string
 	request  proto.Message
@@ -27,7 +27,8 @@ type act struct {
 	refused string
 }
 
-// acts returns all mutating calls, in a valid order. second is an existing API key to rotate and revoke.
+// The acts function returns all mutating calls, in a valid order. The `second` parameter identifies an existing API key to rotate and
+// revoke.
 func acts(a *tenant, second string) []act {
 	limits := &flotillav1.Limits{KeysMax: 1000}
 	record := &flotillav1.Issuer{Name: "ci", Issuer: "https://ci.example", Rules: walkAPI()["TenantService.SetIssuer"].request().(*flotillav1.SetIssuerRequest).GetIssuer().GetRules()} //nolint:forcetypeassert,errcheck // it is
@@ -98,7 +99,7 @@ func acts(a *tenant, second string) []act {
 }
 
 // ofClusters lists the admin RPCs that cannot run on this package's shared node. Their audit entries are left to tests/e2e: see
-// TestOperatorControlsPlacement, TestNamespaceIsBackedUp and TestTenantIsBackedUp.
+// TestOperatorControlsPlacement, TestNamespaceIsBackedUpAndRestored and TestTenantIsBackedUpAndRestored.
 func ofClusters() []string {
 	return []string{
 		"AdminService.RemoveNode", "AdminService.ApplyPlacement", "AdminService.ResumePlacement", "AdminService.DrainNode",
@@ -113,14 +114,14 @@ func ofClusters() []string {
 	}
 }
 
-// changes reports whether a procedure changes anything.
+// The changes function reports whether an RPC modifies any state.
 func changes(method protoreflect.MethodDescriptor) bool {
 	options, ok := method.Options().(*descriptorpb.MethodOptions)
 	return !ok || options.GetIdempotencyLevel() != descriptorpb.MethodOptions_NO_SIDE_EFFECTS
 }
 
-// TestEveryAdminActionIsAudited checks that each administrative action logs one entry per subject, with the actor, source address and
-// call. Rejected calls log nothing.
+// TestEveryAdminActionIsAudited checks that each administrative action logs one entry per affected resource, with the actor, source
+// address and call. Rejected calls log nothing.
 func TestEveryAdminActionIsAudited(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
@@ -205,8 +206,8 @@ func entriesOf(t *testing.T, request *adminv1.ListAuditRequest) []*adminv1.Audit
 	}
 }
 
-// TestAuditPages checks that the page size affects neither the entries nor their order.
-func TestAuditPages(t *testing.T) {
+// TestAuditLogPagination checks that the page size affects neither the entries nor their order.
+func TestAuditLogPagination(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
 	for range 5 {

@@ -22,7 +22,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 )
 
-// places counts the source addresses used for invalid credentials.
+// The places counter tracks how many source IP addresses have been used to send invalid credentials.
 var places atomic.Uint32
 
 // newPlace returns an unused local source address, so that tests are not blocked for repeated authentication failures.
@@ -38,7 +38,7 @@ func dialer(place string) *net.Dialer {
 	return &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(place)}}
 }
 
-// http2 returns a client with its own connection from a source address, or from any address if place is "".
+// http2 returns a client with its own connection from the given source address, or from any address if that is "".
 func http2(place string) *http.Client {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
@@ -56,10 +56,11 @@ type caller interface {
 	call(ctx context.Context, method protoreflect.MethodDescriptor, credential string, requests ...proto.Message) answer
 }
 
-// frame is a pre-encoded message, which lets one client type call every procedure.
+// A frame is a pre-encoded protobuf message. It lets a single client type call every RPC.
 type frame struct{ data []byte }
 
-// frames is a Connect codec that passes pre-encoded messages through unchanged. name is their real encoding, "proto" or "json".
+// The frames type is a Connect codec that passes pre-encoded messages through unchanged. Its name field is the encoding of those
+// messages, "proto" or "json".
 type frames struct{ name string }
 
 func (c frames) Name() string { return c.name }

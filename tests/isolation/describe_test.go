@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// varying lists the random or time-dependent fields. Only their presence is compared.
+// The varying variable lists the random or time-dependent response fields. Only their presence is compared.
 var varying = []protoreflect.Name{
 	"create_time", "expire_time", "start_time", "secret", "token", "replaced_by", "reset_after",
 	"remaining_ttl", "cluster_id", "request_id", "since", "sent_at", "oldest_at", "due_at", "next_at", "next", "publish_time",
@@ -81,7 +81,7 @@ func describeValue(f protoreflect.FieldDescriptor, value protoreflect.Value) str
 // keyID matches API key IDs, which are also random.
 var keyID = regexp.MustCompile(`\b[a-z2-7]{16}\b`)
 
-// text formats a response for comparison between tenants. Values from the request, such as a namespace name, are replaced with
+// The text method formats a response for comparison between tenants. Values from the request, such as a namespace name, are replaced with
 // "?".
 func (a answer) text(said ...string) string {
 	var text string

@@ -21,7 +21,7 @@ import (
 // openFor is the lifetime of expiring credentials. It is long enough for a busy machine to open all streams.
 const openFor = 20 * time.Second
 
-// issuer is an OpenID Connect issuer that a tenant registered with static keys.
+// issuer is an OpenID Connect issuer that a tenant registered with static signing keys.
 type issuer struct {
 	private ed25519.PrivateKey
 	record  *flotillav1.Issuer
@@ -51,8 +51,9 @@ func (i *issuer) token(t *testing.T, tenant, subject string, lasts time.Duration
 	return text
 }
 
-// TestStreamsEndWithTheirCredential opens idle streams of every kind, and invalidates their credential in every possible way.
-func TestStreamsEndWithTheirCredential(t *testing.T) {
+// TestStreamsCloseWhenTheirCredentialBecomesInvalid opens idle streams of every kind, and invalidates their credential in every possible
+// way.
+func TestStreamsCloseWhenTheirCredentialBecomesInvalid(t *testing.T) {
 	t.Parallel()
 	for name, run := range map[string]func(t *testing.T, a *tenant) (credential string, end func()){
 		"a key that is revoked": func(t *testing.T, a *tenant) (string, func()) {
@@ -137,8 +138,9 @@ func TestStreamsEndWithTheirCredential(t *testing.T) {
 	}
 }
 
-// TestRotationOverlaps checks that both keys work during the overlap, and that the new key works afterwards.
-func TestRotationOverlaps(t *testing.T) {
+// TestOldAndNewAPIKeysBothWorkDuringARotationOverlap rotates an API key. Both keys must work during the overlap period, and the new key
+// must work afterwards.
+func TestOldAndNewAPIKeysBothWorkDuringARotationOverlap(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
 	const overlap = 10 * time.Second // long enough for a busy machine to make all calls

@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// ofA is a namespace of tenant a, and ofNobody does not exist in any tenant.
+// ofA names a namespace of tenant a. ofNobody names a namespace that does not exist in any tenant.
 const (
 	ofA      = "of-a"
 	ofNobody = "of-x"
@@ -53,8 +53,8 @@ func requireSame(t *testing.T, what string, ask func(said string) string, foreig
 	require.Equal(t, want, got, "%s reveals that the resource exists", what)
 }
 
-// neighbors creates two tenants. Tenant a has the namespace ofA, a second API key, an issuer, lease 7 and a key.
-// Tenant b makes the calls.
+// The neighbors function creates two tenants, "a" and "b". Tenant "a" has a namespace (named by ofA), a second API key, a JWT issuer,
+// lease 7 and a key-value pair. Tenant "b" makes the test's calls.
 func neighbors(t *testing.T) (a, b *tenant) {
 	t.Helper()
 	a, b = newTenant(t), newTenant(t)
@@ -133,8 +133,9 @@ func plainText(t *testing.T, method, path, credential, said string) string {
 	return strings.ReplaceAll(body.String()+string(text[:n]), said, "?")
 }
 
-// TestOtherTenantsRecordsLookNonexistent checks that another tenant's keys, issuers, leases and pages look like nonexistent ones.
-func TestOtherTenantsRecordsLookNonexistent(t *testing.T) {
+// TestAnotherTenantsAPIKeysIssuersAndLeasesLookNonexistent checks that another tenant's API keys, JWT issuers, leases and page tokens
+// look like nonexistent ones.
+func TestAnotherTenantsAPIKeysIssuersAndLeasesLookNonexistent(t *testing.T) {
 	t.Parallel()
 	a, b := neighbors(t)
 	second := a.newKey(t, past())
@@ -174,9 +175,9 @@ func TestOtherTenantsRecordsLookNonexistent(t *testing.T) {
 	require.NoError(t, err, "tenant a still has its API key, its namespace and its lease")
 }
 
-// TestAPIKeyIDsCannotBeProbed checks that without the secret, existing and nonexistent key IDs get the same response on every
-// port.
-func TestAPIKeyIDsCannotBeProbed(t *testing.T) {
+// TestResponsesDoNotRevealWhetherAnAPIKeyIDExists checks that without the secret, existing and nonexistent key IDs get the same response
+// on every port.
+func TestResponsesDoNotRevealWhetherAnAPIKeyIDExists(t *testing.T) {
 	t.Parallel()
 	a, b := neighbors(t)
 	wrong := strings.Repeat("a", 52)
@@ -212,9 +213,9 @@ func TestAPIKeyIDsCannotBeProbed(t *testing.T) {
 	}, "bootstrap", "nobody")
 }
 
-// TestIssuersCannotBeProbed checks that invalid tokens do not reveal a tenant's issuers. It compares an issuer whose keys
-// cannot be fetched with an unregistered issuer.
-func TestIssuersCannotBeProbed(t *testing.T) {
+// TestResponsesDoNotRevealWhetherAJWTIssuerIsRegistered checks that the responses to invalid tokens do not reveal a tenant's JWT issuers.
+// It compares an issuer whose signing keys cannot be fetched with an unregistered issuer.
+func TestResponsesDoNotRevealWhetherAJWTIssuerIsRegistered(t *testing.T) {
 	t.Parallel()
 	a, i := newTenant(t), newIssuer(t)
 	const unreachable, other = "https://127.0.0.1:1/issuer", "https://127.0.0.1:1/absent"

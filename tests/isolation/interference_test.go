@@ -60,8 +60,9 @@ func TestResponsesDoNotDependOnOtherTenants(t *testing.T) {
 	require.Equal(t, before, other.possessions(t), "what another tenant has was changed")
 }
 
-// sinceBeginning makes responses from different namespaces comparable. Revisions and fencing tokens start at a timestamp times 1,000, so it
-// keeps only their last three digits, also inside receipts.
+// sinceBeginning makes responses from different namespaces comparable. In each namespace, revisions and fencing tokens start at a
+// timestamp multiplied by 1,000, so the function keeps only their last three digits. It also shortens those numbers inside message
+// receipts.
 func sinceBeginning(text string) string {
 	text = regexp.MustCompile(`\b\d{13}(\d{3})\b`).ReplaceAllString(text, "+$1")
 	return regexp.MustCompile(`\b[0-9a-z]{10,11}-[0-9a-z]+-[0-9a-z]+\b`).ReplaceAllStringFunc(text, func(receipt string) string {
@@ -74,7 +75,8 @@ func sinceBeginning(text string) string {
 	})
 }
 
-// noise keeps writing until stop is called. It uses the namespace "other", which is excluded from comparisons.
+// The noise method keeps writing until the returned stop function is called. It writes to the namespace "other", which is excluded from
+// comparisons.
 func (a *actor) noise(t *testing.T) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -95,7 +97,7 @@ func (a *actor) noise(t *testing.T) (stop func()) {
 	return func() { cancel(); writing.Wait() }
 }
 
-// possessions returns all of a tenant's data, except the namespace that noise uses.
+// possessions returns all of a tenant's data, except for the namespace that the noise method writes to.
 func (a *actor) possessions(t *testing.T) string {
 	t.Helper()
 	list := []step{

@@ -24,7 +24,8 @@ func operatorToken(t *testing.T, credential string) string {
 	return made.GetToken()
 }
 
-// Even an owner's token is read-only. It cannot obtain another token, and is invalid on tenant ports.
+// An operator token is read-only, even for an operator with the owner role. It cannot be used to obtain another token, and is invalid on
+// tenant ports.
 func TestOperatorTokenIsReadOnly(t *testing.T) {
 	t.Parallel()
 	token, table := operatorToken(t, shared.owner), walkAdmin()
@@ -39,9 +40,9 @@ func TestOperatorTokenIsReadOnly(t *testing.T) {
 	require.Equal(t, unauthenticated, answer{err: err}.verdict())
 }
 
-// TestOperatorTokenInvalidation checks that a token is invalid once it expires or its credential is gone, even if a new credential
-// reuses the name.
-func TestOperatorTokenInvalidation(t *testing.T) {
+// TestOperatorTokenIsRejectedOnceItExpiresOrItsCredentialIsDeleted checks that a token becomes invalid when it expires or when its parent
+// credential is deleted. Creating a new credential with the same name must not make the token valid again.
+func TestOperatorTokenIsRejectedOnceItExpiresOrItsCredentialIsDeleted(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	verdictOf := func(token string) verdict {
@@ -72,8 +73,8 @@ func TestOperatorTokenInvalidation(t *testing.T) {
 	require.NotEqual(t, served, verdictOf(token))
 }
 
-// TestWhoAmI checks that a token's own permissions are reported, not those of its API key.
-func TestWhoAmI(t *testing.T) {
+// TestWhoAmIReportsThePermissionsOfTheTokenInsteadOfItsAPIKey checks that a token's own permissions are reported, not those of its API key.
+func TestWhoAmIReportsThePermissionsOfTheTokenInsteadOfItsAPIKey(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
 	me, err := as(a.key).auth.WhoAmI(t.Context(), &flotillav1.WhoAmIRequest{})
@@ -93,9 +94,9 @@ func TestWhoAmI(t *testing.T) {
 	require.NotNil(t, me.GetExpireTime())
 }
 
-// The inspect permission covers locks, queues and work groups. An API key that lacks access to any of them must not get a token with
-// inspect.
-func TestDelegatingInspectRequiresEqualAccess(t *testing.T) {
+// The `inspect` permission covers locks, queues and work groups. An API key needs access to all three to obtain a token with that
+// permission.
+func TestTokenGetsInspectPermissionOnlyIfItsKeyCoversLocksQueuesAndWorkGroups(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
 	asked := &flotillav1.ExchangeTokenRequest{Permissions: tenancy.Permissions{{Actions: tenancy.ActionInspect}}.Proto()}
@@ -105,7 +106,7 @@ func TestDelegatingInspectRequiresEqualAccess(t *testing.T) {
 	}
 }
 
-// A schedule's message belongs to its queue, so inspecting it requires access to that queue.
+// A schedule contains a message for its target queue, so inspecting the schedule requires access to that queue.
 func TestInspectingAScheduleRequiresAccessToItsQueue(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)

@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// metricsOf returns the metrics that a credential gets.
+// metricsOf returns the metrics that the given credential can read.
 func metricsOf(t *testing.T, credential, query string) string {
 	t.Helper()
 	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, shared.node.APIURL()+"/v1/metrics"+query, http.NoBody)
@@ -29,7 +29,8 @@ func metricsOf(t *testing.T, credential, query string) string {
 	return string(text)
 }
 
-// labelled returns the distinct matches of an expression in a text, each with its groups joined by spaces.
+// labelled returns the distinct matches of a regular expression in a text. Each match is returned as its capture groups, joined by
+// spaces.
 func labelled(text, expression string) (found []string) {
 	for _, match := range regexp.MustCompile(expression).FindAllStringSubmatch(text, -1) {
 		found = append(found, strings.Join(match[1:], " "))
@@ -38,8 +39,8 @@ func labelled(text, expression string) (found []string) {
 	return slices.Compact(found)
 }
 
-// The metrics must include nothing from another tenant that uses the same names.
-func TestMetricsShowWhatTheCredentialAllows(t *testing.T) {
+// A tenant's metrics must not include data from another tenant, even if both use the same namespace and queue names.
+func TestMetricsAreFilteredByTheCallersPermissions(t *testing.T) {
 	t.Parallel()
 	w, neighbour := newWalker(t), newTenant(t)
 	send := func(a *tenant, namespace, queue string) {

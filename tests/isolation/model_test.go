@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// room is a tenant's namespace and its expected contents.
+// A room holds one tenant's namespace and its expected contents.
 type room struct {
 	tenant    *tenant
 	namespace string
@@ -26,7 +26,8 @@ type room struct {
 	revision  uint64
 }
 
-// rooms returns tenants and namespaces whose names are prefixes of each other, to catch code that joins names with a separator.
+// The rooms function returns test tenants and namespaces whose names are prefixes of each other. This catches code that builds ambiguous
+// keys by joining names with a separator.
 func rooms(t *testing.T) []*room {
 	t.Helper()
 	var list []*room
@@ -108,7 +109,7 @@ func TestEachTenantSeesOnlyItsOwnWrites(t *testing.T) {
 	})
 }
 
-// mark returns a value that identifies its owner.
+// The mark method returns a value to store under a key. The value identifies its owner.
 func (at *room) mark(key string) string { return at.tenant.name + " " + at.namespace + " " + key }
 
 func (at *room) put(key string) {

@@ -34,10 +34,10 @@ const waitMax = 20 * time.Second
 // world is the node that all tests in this package share. Each test has its own tenants.
 type world struct {
 	node *node.Node
-	// owner is the credential of the first operator.
+	// The owner field is the credential of the first operator.
 	owner string
 	log   *record
-	// tenants counts the tenants that tests have made.
+	// The tenants field counts the tenants that tests have created.
 	tenants atomic.Int64
 }
 
@@ -94,7 +94,7 @@ func start(dir string) (stop func() error, err error) {
 	return func() error { cancel(); return <-ended }, err
 }
 
-// record captures the node's log.
+// A record is a buffer that captures the node's log.
 type record struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -112,14 +112,14 @@ func (r *record) String() string {
 	return r.text.String()
 }
 
-// tenant is a tenant of a test.
+// A tenant is a Flotilla tenant that was created for one test.
 type tenant struct {
 	name string
-	// key is its first API key, which allows everything.
+	// key is the tenant's first API key, which has all permissions.
 	key string
 }
 
-// id returns the ID, which is the public part, of the tenant's first API key.
+// id returns the ID of the tenant's first API key. The ID is the public part of the key.
 func (a *tenant) id() string { return idOf(a.key) }
 
 func idOf(key string) string { return strings.Split(key, "_")[1] }
@@ -147,7 +147,7 @@ func (a *tenant) allow(t *testing.T, permissions ...tenancy.Permission) string {
 	return a.newKey(t, time.Time{}, permissions...)
 }
 
-// newKey stores a key directly in the catalog, which also accepts expired keys.
+// newKey stores an API key directly in the catalog. Unlike the API, the catalog also accepts keys that have already expired.
 func (a *tenant) newKey(t *testing.T, expire time.Time, permissions ...tenancy.Permission) string {
 	t.Helper()
 	key, secret, err := auth.GenerateAPIKey(rand.Reader)
@@ -165,7 +165,7 @@ func admin(credential string) adminv1connect.AdminServiceClient {
 	return adminv1connect.NewAdminServiceClient(http1(""), shared.node.OpsURL(), connect.WithInterceptors(bearer(credential)))
 }
 
-// services holds authenticated clients for the API port.
+// The services type holds authenticated clients for the API port.
 type services struct {
 	kv        flotillav1connect.KVServiceClient
 	watches   flotillav1connect.WatchServiceClient

@@ -9,8 +9,9 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// TestPlacementOfSeveralNamespaces checks that one call returns the same as separate calls would, and reveals no other shards.
-func TestPlacementOfSeveralNamespaces(t *testing.T) {
+// TestLookingUpTheShardsOfSeveralNamespacesMatchesSeparateLookups looks up the shards of several namespaces in one call. The result must
+// match separate lookups, and must include no other shards.
+func TestLookingUpTheShardsOfSeveralNamespacesMatchesSeparateLookups(t *testing.T) {
 	t.Parallel()
 	name, operator := newTenant(t).name, admin(shared.owner)
 	byName, shards := map[string]uint64{}, map[uint64]bool{}

@@ -13,9 +13,9 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// TestOperatorsCannotEscalateThroughCredentials checks that an operator who cannot delete namespaces cannot gain that permission by creating
-// credentials, directly or indirectly. An owner can create such credentials.
-func TestOperatorsCannotEscalateThroughCredentials(t *testing.T) {
+// TestOperatorsCannotGainPermissionsByCreatingCredentials checks that an operator who cannot delete namespaces cannot gain that
+// permission by creating credentials, directly or indirectly. An owner can create such credentials.
+func TestOperatorsCannotGainPermissionsByCreatingCredentials(t *testing.T) {
 	t.Parallel()
 	operators := map[verdict]string{denied: newOperator(t, "makes-keys", catalog.RoleOperator), served: shared.owner}
 	for want, operator := range operators {
@@ -57,7 +57,7 @@ func TestOperatorsCannotEscalateThroughCredentials(t *testing.T) {
 				require.NoError(t, err)
 			}
 		}
-		// Credentials that others created keep their permissions.
+		// Credentials that the restricted operator did not create can still delete namespaces.
 		_, err = as(full).tenants.DeleteNamespaces(t.Context(), &flotillav1.DeleteNamespacesRequest{Names: []string{"default"}})
 		require.NoError(t, err)
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // Running, resuming or reading a schedule requires send permission on its target queue, although those requests do not name the queue.
-// Pausing and deleting the schedule do not.
+// Pausing and deleting the schedule do not require that permission.
 func TestSchedulesRequireAccessToTheirQueue(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)

@@ -13,9 +13,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestSchedulesFollowLimits checks that a changed tenant limit applies to an existing schedule, that scheduled runs count as usage, and
-// that the catalog reports a suspension for the schedule's namespace.
-func TestSchedulesFollowLimits(t *testing.T) {
+// TestSchedulesObeyTenantLimits checks that a changed tenant limit applies to an existing schedule, and that scheduled runs count as
+// usage. After the tenant is suspended, the catalog must report the schedule's namespace as suspended.
+func TestSchedulesObeyTenantLimits(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
 	protocol := overConnect{"Connect over HTTP 2", shared.node.APIURL(), "proto", nil, http2("")}

@@ -21,12 +21,12 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// step is one call of a script.
+// A step is one call in the test script.
 type step struct {
 	// method is a name such as "KVService.Put". Methods of etcd services are called on the etcd port.
 	method   string
 	requests []proto.Message
-	// varies explains why the response is not compared.
+	// The varies field, if set, explains why the response is not compared.
 	varies string
 }
 
@@ -34,8 +34,9 @@ func call(method string, requests ...proto.Message) step {
 	return step{method: method, requests: requests}
 }
 
-// script returns a call sequence that covers every RPC of the API and etcd ports. Every tenant uses the same names, keys and IDs, but its
-// values contain mark, so that a leak is recognizable. All marks must have the same length.
+// The script function returns a sequence of calls that covers every RPC of the API and etcd ports. All tenants use the same names, keys
+// and IDs. Each tenant's values contain its own marker string (mark), so that a leak is recognizable. All markers must have the same
+// length.
 func script(mark string) []step {
 	key, value := func(name string) []byte { return []byte("app/" + name) }, []byte(mark)
 	all := &flotillav1.KeyRange{Prefix: []byte("app/")}
@@ -60,7 +61,7 @@ func script(mark string) []step {
 		call("TenantService.ListIssuers", &flotillav1.ListIssuersRequest{}),
 		call("TenantService.SetOrigins", &flotillav1.SetOriginsRequest{Origins: []string{"https://" + mark + ".example"}}),
 		call("TenantService.ListOrigins", &flotillav1.ListOriginsRequest{}),
-		// tests/sso checks the isolation of tenants that have a provider.
+		// tests/sso checks the isolation of tenants that have a single sign-on provider.
 		call("SSOService.SetSSOProvider", &flotillav1.SetSSOProviderRequest{
 			Provider: &flotillav1.SSOProvider{Issuer: "https://issuer.invalid", ClientId: "c"}, IfVersion: new(uint64(7)),
 		}),
@@ -161,7 +162,7 @@ func script(mark string) []step {
 	return steps
 }
 
-// queueScript is the part of script that is about queues and schedules.
+// queueScript returns the steps of the test script that cover queues and schedules.
 func queueScript(value []byte) []step {
 	schedule := &flotillav1.Schedule{
 		Name: "schedule", When: &flotillav1.Schedule_Every{Every: durationpb.New(time.Hour)}, Queue: "queue", Body: value, Overlap: flotillav1.Overlap_OVERLAP_ALLOW,
@@ -226,7 +227,7 @@ func queueScript(value []byte) []step {
 	}
 }
 
-// discoveryScript is the part of script that is about services, configuration and work groups.
+// discoveryScript returns the steps of the test script that cover services, configuration and work groups.
 func discoveryScript(value []byte) []step {
 	instance := &flotillav1.Instance{Service: "service", Id: "1", Address: "127.0.0.1", Port: 80, Metadata: map[string]string{"mark": string(value)}}
 	group := &flotillav1.WorkGroupSettings{Partitions: 3}
@@ -270,7 +271,8 @@ func discoveryScript(value []byte) []step {
 	}
 }
 
-// rateLimitScript consumes a rate limiter token. Another tenant would notice that if the two shared the bucket.
+// rateLimitScript returns the steps of the test script that use a rate limiter. They consume a token, so a token bucket that tenants
+// wrongly shared would show up in the responses.
 func rateLimitScript() []step {
 	limit := &flotillav1.RateLimit{Name: "limit", Rate: 1, Period: durationpb.New(24 * time.Hour), Burst: 100}
 	return []step{
@@ -286,7 +288,7 @@ func watchCreate(c *flotillav1.WatchCreate) *flotillav1.WatchRequest {
 	return &flotillav1.WatchRequest{Request: &flotillav1.WatchRequest_Create{Create: c}}
 }
 
-// etcdScript is the part of script that is on the etcd port.
+// etcdScript returns the steps of the test script that call the etcd port.
 func etcdScript(mark string) []step {
 	key, end, value := []byte("app/"), []byte("app0"), []byte(mark)
 	queue, candidate := []byte("queue"), []byte("candidate")
@@ -334,7 +336,7 @@ func etcdScript(mark string) []step {
 	return steps
 }
 
-// actor carries out steps as a tenant.
+// An actor runs the steps of the test script as one tenant.
 type actor struct {
 	tenant *tenant
 	api    overConnect

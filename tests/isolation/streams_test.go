@@ -19,13 +19,14 @@ import (
 )
 
 const (
-	// endPromised is how long a stream may outlive its credential. Streams that take longer to close are logged.
+	// endPromised is the promised limit on how long a stream stays open after its credential becomes invalid. Streams that take longer to
+	// close are logged.
 	endPromised = 2 * time.Second
 	// endMax is how long a stream may outlive its credential on a heavily loaded machine.
 	endMax = 20 * time.Second
 )
 
-// opened is an open stream. The channel ended receives the stream's error when it closes.
+// The opened type is an open stream. Its `ended` channel receives the stream's error when the stream closes.
 type opened struct {
 	name  string
 	ended chan error
@@ -129,8 +130,8 @@ func openStreams(t *testing.T, owner, credential string) []opened {
 	return list
 }
 
-// openEtcdStreams calls open for each kind of etcd stream. The lock and campaign calls block, because the tenant's owner holds
-// the lock and the leadership.
+// openEtcdStreams calls its `open` argument for each kind of etcd stream. The Lock and Campaign calls block, because another credential
+// (owner) already holds the lock and the leadership.
 func openEtcdStreams(ctx context.Context, t *testing.T, owner, credential string, open func(string, func() error)) {
 	t.Helper()
 	conn := dialEtcd(t, "").conn

@@ -98,8 +98,8 @@ func TestTokensCanBeVerifiedWithPublishedKeys(t *testing.T) {
 	require.Equal(t, a.id(), claims["sub"])
 }
 
-// An issuer grants access only to the tenant that registered it, and only as its rules allow.
-func TestIssuersAreScopedToTheirTenant(t *testing.T) {
+// A JWT issuer's tokens grant access only to the tenant that registered the issuer, and only as the issuer's rules allow.
+func TestJWTIssuersAreScopedToTheirTenant(t *testing.T) {
 	t.Parallel()
 	a, b := newTenant(t), newTenant(t)
 	i := newIssuer(t)
@@ -127,7 +127,7 @@ func TestIssuersAreScopedToTheirTenant(t *testing.T) {
 	} {
 		requireVerdict(t, unauthenticated, wrong, method, name, credential, &flotillav1.GetRequest{Key: walkKey()})
 	}
-	// In another tenant, the same issuer grants only that tenant's permissions.
+	// If a second tenant registers the same JWT issuer, tokens for that tenant get only the permissions that it has configured.
 	i.record.Audience = ""
 	i.record.Rules[0].Permissions = tenancy.Permissions{{Actions: read}}.Proto()
 	_, err = as(b.key).tenants.SetIssuer(t.Context(), &flotillav1.SetIssuerRequest{Issuer: i.record})

@@ -19,7 +19,8 @@ import (
 type verdict string
 
 const (
-	// served is a success, or an error that only an authorized caller can get.
+	// The served verdict means that the call passed authorization. It either succeeded, or returned an error that only an authorized
+	// caller can get.
 	served          verdict = "served"
 	unauthenticated verdict = "unauthenticated"
 	denied          verdict = "denied"
@@ -27,7 +28,8 @@ const (
 	unimplemented verdict = "unimplemented"
 )
 
-// verdict classifies the outcome of a call. A response may contain the error of its only operation.
+// The verdict method classifies the outcome of a call. It also looks for an error embedded in a successful response, such as the error of
+// a batch's only operation.
 func (a answer) verdict() verdict {
 	if a.err == nil {
 		if a.message == nil { // the call used a typed client
@@ -81,8 +83,8 @@ func verdictOfText(code, text string) verdict {
 	}
 }
 
-// codeInside returns the code of an error embedded in a response, or 0. That is a nested flotilla.v1.Error or the cancel reason
-// of an etcd watch.
+// codeInside returns the code of an error embedded in a response, or 0. An embedded error is a nested flotilla.v1.Error or the cancel
+// reason of an etcd watch.
 func codeInside(m protoreflect.Message) (code connect.Code) {
 	if m.Descriptor().FullName() == "flotilla.v1.Error" {
 		return connect.Code(m.Get(m.Descriptor().Fields().ByName("code")).Uint())
@@ -123,7 +125,7 @@ func methodsOf(packages ...protoreflect.FullName) []protoreflect.MethodDescripto
 	return all
 }
 
-// known requires that a table lists exactly the given methods.
+// The known function checks that a table lists exactly the given RPC methods.
 func known[R any](t *testing.T, table map[string]R, methods []protoreflect.MethodDescriptor) {
 	t.Helper()
 	names := make(map[string]bool)

@@ -23,7 +23,7 @@ const (
 	lock  = tenancy.ActionLock
 )
 
-// always returns a request builder that always returns m.
+// The always function returns a request builder that returns m on every call.
 func always(m proto.Message) func() proto.Message { return func() proto.Message { return m } }
 
 // fresh is a counter for unique names.
@@ -48,7 +48,7 @@ func awaitOne(request proto.Message) *flotillav1.AwaitRequest {
 	return &flotillav1.AwaitRequest{Waits: []*flotillav1.Wait{{Id: 1, Request: packed}}}
 }
 
-// noSuchID is the id of a key that no tenant has.
+// noSuchID is an API key ID that no tenant has.
 const noSuchID = "aaaaaaaaaaaaaaaa"
 
 // walkAPI returns the required permissions for each procedure on the API port.
@@ -181,8 +181,8 @@ func walkAPI() map[string]walked {
 	return table
 }
 
-// TestEveryAPIRPCRejectsInvalidCredentials calls every procedure over every protocol with each invalid credential.
-func TestEveryAPIRPCRejectsInvalidCredentials(t *testing.T) {
+// TestEveryRPCOnTheAPIPortRejectsInvalidCredentials calls every procedure over every protocol with each invalid credential.
+func TestEveryRPCOnTheAPIPortRejectsInvalidCredentials(t *testing.T) {
 	t.Parallel()
 	table, methods := walkAPI(), methodsOf("flotilla.v1")
 	known(t, table, methods)
@@ -200,8 +200,9 @@ func TestEveryAPIRPCRejectsInvalidCredentials(t *testing.T) {
 	}
 }
 
-// TestEveryAPIRPCRequiresItsPermissions calls every procedure with exactly the required permissions, and with all other permissions.
-func TestEveryAPIRPCRequiresItsPermissions(t *testing.T) {
+// TestEveryRPCOnTheAPIPortRequiresItsPermissions checks the permissions of every RPC. A call with exactly the required permissions must be
+// accepted. A call with all permissions except those must be rejected.
+func TestEveryRPCOnTheAPIPortRequiresItsPermissions(t *testing.T) {
 	t.Parallel()
 	w := newWalker(t)
 	_, err := as(w.tenant.key).kv.Put(t.Context(), &flotillav1.PutRequest{Key: walkKey()})

@@ -18,8 +18,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// callsApart maps request types to a sample request and its required permissions. Operations that are not listed need the `lock`
-// permission. The permissions deliberately duplicate the server's own table, because that table is under test.
+// callsApart maps each request type to a sample request and its required permissions. Operations that are not listed need the `lock`
+// permission. The map deliberately duplicates the server's permission table, because that table is under test.
 func callsApart() map[protoreflect.Name]walked {
 	const (
 		sends, receives = tenancy.ActionQueueSend, tenancy.ActionQueueReceive
@@ -120,7 +120,7 @@ func walkedCall(op *procedure.Op) walked {
 	return walked{request: always(request.Interface()), needs: lock, inspects: inspects}
 }
 
-// inspecting lists the operations that the `inspect` permission allows.
+// The inspecting function lists the operations that the `inspect` permission allows.
 func inspecting() []string {
 	return []string{
 		"GetLock", "ListLocks", "Leader", "GetQueue", "ListQueues", "PeekMessages", "GetMessage", "GetJob", "ListJobs",
@@ -138,9 +138,10 @@ func operationOf(method protoreflect.MethodDescriptor) *procedure.Op {
 	return nil
 }
 
-// TestEmbeddedCallsRequireTheirPermissions checks the permissions of every state machine operation when it is sent inside a batch, a
-// pipeline or an Await stream. If a new operation fails here, add its permissions to callsApart.
-func TestEmbeddedCallsRequireTheirPermissions(t *testing.T) {
+// TestOperationsInBatchesPipelinesAndAwaitStreamsRequireTheirPermissions checks the permissions of every state machine operation when it
+// is sent inside a batch, a pipeline or a stream of the Await RPC. If a new operation fails here, add its permissions to the callsApart
+// function.
+func TestOperationsInBatchesPipelinesAndAwaitStreamsRequireTheirPermissions(t *testing.T) {
 	t.Parallel()
 	w := newWalker(t)
 	protocol := overConnect{"Connect over HTTP 2", shared.node.APIURL(), "proto", nil, http2("")}

@@ -51,7 +51,7 @@ func walkEtcd() map[string]walked {
 		"Lease.LeaseTimeToLive": leased(&pb.LeaseTimeToLiveRequest{ID: 1, Keys: true}),
 		"Lease.LeaseLeases":     leased(&pb.LeaseLeasesRequest{}),
 
-		// Lock and Campaign grant a lease if the request has none, so they need permissions on the whole namespace.
+		// The Lock and Campaign RPCs create a lease if the request has none, so they need permissions on the whole namespace.
 		// TestEtcdLockAndElectionPermissions covers requests with a lease.
 		"Lock.Lock":         {request: func() proto.Message { return &v3lockpb.LockRequest{Name: queue()} }, needs: lease | read | write, whole: true},
 		"Lock.Unlock":       {request: always(&v3lockpb.UnlockRequest{Key: key}), needs: write},
@@ -114,7 +114,8 @@ func TestEveryEtcdRPCRejectsInvalidCredentials(t *testing.T) {
 	}
 }
 
-// TestEveryEtcdRPCRequiresItsPermissions calls every procedure with exactly the required permissions, and with all other permissions.
+// TestEveryEtcdRPCRequiresItsPermissions checks the permissions of every etcd RPC. A call with exactly the required permissions must be
+// accepted. A call with all permissions except those must be rejected.
 func TestEveryEtcdRPCRequiresItsPermissions(t *testing.T) {
 	t.Parallel()
 	w, conn := newWalker(t), dialEtcd(t, "")
@@ -131,8 +132,9 @@ func TestEveryEtcdRPCRequiresItsPermissions(t *testing.T) {
 	}
 }
 
-// TestEveryEtcdServiceIsPermissionTestedOrPublic requires that each gRPC service on the etcd port is in walkEtcd or is listed as public.
-func TestEveryEtcdServiceIsPermissionTestedOrPublic(t *testing.T) {
+// TestEveryNonPublicEtcdServiceHasAPermissionTest requires that each gRPC service on the etcd port is either in the permission table
+// (walkEtcd) or listed as public.
+func TestEveryNonPublicEtcdServiceHasAPermissionTest(t *testing.T) {
 	t.Parallel()
 	stream, err := reflection.NewServerReflectionClient(dialEtcd(t, "").conn).ServerReflectionInfo(t.Context())
 	require.NoError(t, err)
@@ -162,8 +164,8 @@ func etcdTxn(r *pb.TxnRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: r}}
 }
 
-// TestEtcdTxnOperationsRequireTheirPermissions runs each operation in each part of a transaction, with exactly the required permissions and with all
-// other permissions.
+// TestEtcdTxnOperationsRequireTheirPermissions runs each operation in each part of a transaction, both with exactly the required
+// permissions and with all permissions except the required ones.
 func TestEtcdTxnOperationsRequireTheirPermissions(t *testing.T) {
 	t.Parallel()
 	w, conn := newWalker(t), dialEtcd(t, "")
@@ -207,7 +209,8 @@ func methodIndex(name string) int {
 	return -1
 }
 
-// TestEtcdLockAndElectionPermissions locks and campaigns with an existing lease, which requires access only to the keys under the name.
+// TestEtcdLockAndElectionPermissions locks and campaigns with an existing lease. That requires access only to the keys whose prefix is
+// the name of the lock or election.
 func TestEtcdLockAndElectionPermissions(t *testing.T) {
 	t.Parallel()
 	w, conn := newWalker(t), dialEtcd(t, "")

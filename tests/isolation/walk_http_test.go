@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// plain sends a plain HTTP request and returns its status.
+// The plain function sends a plain HTTP request and returns the response status.
 func plain(t *testing.T, client *http.Client, method, path, credential string) int {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), waitMax)
@@ -32,7 +32,8 @@ func plain(t *testing.T, client *http.Client, method, path, credential string) i
 	return response.StatusCode
 }
 
-// TestEveryPlainHTTPRouteRequiresItsPermissions sends every kind of plain HTTP request with invalid credentials and with the wrong permissions.
+// TestEveryPlainHTTPRouteRequiresItsPermissions sends every kind of plain HTTP request with invalid credentials and with the wrong
+// permissions.
 func TestEveryPlainHTTPRouteRequiresItsPermissions(t *testing.T) {
 	t.Parallel()
 	w := newWalker(t)

@@ -76,8 +76,9 @@ func leaseRequests() map[string]struct {
 	}
 }
 
-// TestLeaseOperationsRequireAccessToAllKeys runs every lease operation with permission for some of the lease's keys, and for all of them.
-func TestLeaseOperationsRequireAccessToAllKeys(t *testing.T) {
+// TestLeaseOperationsRequireAccessToAllAttachedKeys runs every lease operation with permission for some of the lease's keys, and for all
+// of them.
+func TestLeaseOperationsRequireAccessToAllAttachedKeys(t *testing.T) {
 	t.Parallel()
 	w := newWalker(t)
 	ports := map[protoreflect.FullName]caller{

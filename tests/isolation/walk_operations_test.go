@@ -42,7 +42,8 @@ func txnOperation(txn *flotillav1.TxnRequest) *flotillav1.Operation {
 	return &flotillav1.Operation{Operation: &flotillav1.Operation_Txn{Txn: txn}}
 }
 
-// operations returns the operations that batches, pipelines and transactions can contain, with their required permissions.
+// The operations function returns every operation that a batch, pipeline or transaction can contain, and the permissions that it
+// requires.
 func operations() map[string]struct {
 	op    *flotillav1.Operation
 	needs tenancy.Action
@@ -77,7 +78,7 @@ func operations() map[string]struct {
 	}
 }
 
-// containers returns the ways to wrap an operation in a request.
+// The containers function returns the ways to embed an operation in a request, such as a batch or a transaction.
 func containers() map[string]struct {
 	method string
 	of     func(*flotillav1.Operation) proto.Message
@@ -125,9 +126,10 @@ func containers() map[string]struct {
 	}
 }
 
-// TestEmbeddedOperationsRequireTheirPermissions runs each operation in every kind of request, with exactly the required permissions and with all other
-// permissions. A branch that is not taken is authorized too, so that a rejection reveals no stored data.
-func TestEmbeddedOperationsRequireTheirPermissions(t *testing.T) {
+// TestOperationsNestedInOtherRequestsRequireTheirPermissions embeds each operation in every kind of request. It runs each with exactly
+// the required permissions, and with all permissions except those. Both branches of a transaction must be authorized, because otherwise a
+// rejection would reveal the result of the comparison.
+func TestOperationsNestedInOtherRequestsRequireTheirPermissions(t *testing.T) {
 	t.Parallel()
 	w := newWalker(t)
 	protocol := overConnect{"Connect over HTTP 2", shared.node.APIURL(), "proto", nil, http2("")}

@@ -13,22 +13,22 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// walked is a row of a permission table: a sample request for one RPC, and the permissions that the RPC requires.
+// The walked type is a row of a permission table. It holds a sample request for one RPC, and the permissions that the RPC requires.
 type walked struct {
 	// request builds a valid request.
 	request func() proto.Message
-	// needs is the set of required actions.
+	// The needs field is the set of actions that the caller must have permission for.
 	needs tenancy.Action
-	// whole means that the actions are required on all keys of the namespace, and tenant means that they are required on all
-	// namespaces. If neither is set, they are required on the keys under walkPrefix.
+	// The `whole` flag means that the call needs permission on all keys of the namespace. The `tenant` flag means that it needs
+	// permission on all namespaces. If neither is set, it needs permission only on the keys under walkPrefix.
 	whole, tenant bool
-	// inspects is set if the `inspect` action also allows the call.
+	// The `inspects` flag is set if the `inspect` permission also allows the call.
 	inspects bool
-	// anybody explains why any credential for the namespace is sufficient.
+	// The `anybody` field, if set, explains why any credential for the namespace may make the call.
 	anybody string
-	// nobody explains why all authenticated callers are rejected.
+	// The `nobody` field, if set, explains why the call is rejected for all authenticated callers.
 	nobody string
-	// public explains why no credential is required.
+	// The `public` field, if set, explains why the call requires no credential.
 	public string
 }
 
@@ -47,7 +47,7 @@ func actionsOf(set tenancy.Action) (list []tenancy.Action) {
 	return list
 }
 
-// enough returns the minimal permissions for the call.
+// The `enough` method returns the minimal permissions for the call.
 func (w walked) enough() tenancy.Permissions {
 	switch {
 	case w.anybody != "":
@@ -61,7 +61,7 @@ func (w walked) enough() tenancy.Permissions {
 	}
 }
 
-// short returns permission sets that are broad but still insufficient for the call, keyed by a description.
+// The `short` method returns permission sets that are broad but still insufficient for the call, keyed by a description.
 func (w walked) short() map[string]tenancy.Permissions {
 	const all = tenancy.AllActions | tenancy.ActionQueuePush
 	short := map[string]tenancy.Permissions{
@@ -95,7 +95,7 @@ func (w walked) short() map[string]tenancy.Permissions {
 // walker calls every procedure of a port as one tenant.
 type walker struct {
 	tenant *tenant
-	// keys caches the created keys by their permissions.
+	// The keys field caches the created API keys by their permissions.
 	keys map[string][2]string
 }
 
@@ -104,7 +104,8 @@ func newWalker(t *testing.T) *walker {
 	return &walker{tenant: newTenant(t), keys: make(map[string][2]string)}
 }
 
-// credentials returns an API key and a token with the given permissions. The token comes from a tenant-wide key.
+// The credentials method returns an API key and a token, both with the given permissions. The token is obtained with another API key,
+// which covers the whole tenant.
 func (w *walker) credentials(t *testing.T, permissions tenancy.Permissions) [2]string {
 	t.Helper()
 	name := fmt.Sprint(permissions)
@@ -118,14 +119,14 @@ func (w *walker) credentials(t *testing.T, permissions tenancy.Permissions) [2]s
 	return w.keys[name]
 }
 
-// requireVerdict calls a procedure, and names the caller if the verdict is unexpected.
+// requireVerdict calls an RPC, and checks its authorization outcome. The failure message names the caller.
 func requireVerdict(t *testing.T, want verdict, c caller, method protoreflect.MethodDescriptor, who, credential string, request proto.Message) {
 	t.Helper()
 	got := c.call(t.Context(), method, credential, request)
 	require.Equal(t, want, got.verdict(), "%s for %s: %v", procedureOf(method), who, got.err)
 }
 
-// permissions calls a procedure with sufficient and with insufficient permissions.
+// The permissions method tests an RPC by calling it with sufficient and with insufficient permissions.
 func (w *walker) permissions(t *testing.T, c caller, method protoreflect.MethodDescriptor, row walked) {
 	t.Helper()
 	kinds := [2]string{"a key of", "a token of"}

@@ -17,11 +17,11 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// past returns an expiry time that has just passed.
+// The past function returns an expiry time that has just passed.
 func past() time.Time { return time.Now().Add(-time.Second) }
 
 // wrongOf returns invalid credentials that the API and etcd ports must reject, keyed by what is wrong with each. Most are derived from a
-// full-access credential of tenant a, so missing permissions cannot explain a rejection.
+// full-access credential of the given tenant, so missing permissions cannot explain a rejection.
 func wrongOf(t *testing.T, a *tenant) map[string]string {
 	t.Helper()
 	admin := as(a.key).tenants
@@ -55,7 +55,7 @@ func wrongOf(t *testing.T, a *tenant) map[string]string {
 	}
 }
 
-// sign creates a ten-minute token that was issued the given time ago.
+// sign creates a token that is valid for ten minutes. The `ago` parameter sets how long ago it was issued.
 func sign(t *testing.T, key auth.TokenKey, a *tenant, ago time.Duration) string {
 	t.Helper()
 	var cluster string

@@ -31,7 +31,7 @@ import (
 type server struct {
 	*clientset.Clientset
 	dynamic *dynamic.DynamicClient
-	// flags returns new Helm connection settings with an empty discovery cache.
+	// The flags function returns new Helm connection settings with an empty discovery cache.
 	flags func() *genericclioptions.ConfigFlags
 }
 
@@ -121,7 +121,7 @@ func (s *server) addStorageClass(t *testing.T, name string, isDefault bool) {
 	require.NoError(t, err)
 }
 
-// define adds a custom resource, and waits until the server lists it.
+// define adds a custom resource definition, and waits until the server lists it.
 func (s *server) define(t *testing.T, path string) {
 	t.Helper()
 	definition := &unstructured.Unstructured{}

@@ -33,7 +33,7 @@ func loadFrom(t *testing.T, dir, values string) (*chart.Chart, map[string]any) {
 	return c, parsed
 }
 
-// render does what helm template does.
+// render is the equivalent of `helm template`.
 func render(t *testing.T, name, kubeVersion, values string) (*release.Release, error) {
 	t.Helper()
 	install := action.NewInstall(action.NewConfiguration())
@@ -51,7 +51,7 @@ func render(t *testing.T, name, kubeVersion, values string) (*release.Release, e
 // ownSecrets holds Helm values that stop the chart from generating secrets. Rendering without an API server requires them.
 const ownSecrets = "tls: {source: certManager}\noperator: {existingSecret: own}\n"
 
-// preview does what helm install --dry-run=server does.
+// preview is the equivalent of `helm install --dry-run=server`.
 func (s *server) preview(t *testing.T, name, values string) (*release.Release, error) {
 	t.Helper()
 	install := action.NewInstall(s.helm(t))
@@ -88,7 +88,7 @@ func (s *server) helm(t *testing.T) *action.Configuration {
 	t.Helper()
 	config := action.NewConfiguration()
 	require.NoError(t, config.Init(s.flags(), namespace, "secret"))
-	// Without Kubernetes' own build scripts, the server calls itself v0.0.0.
+	// When it is built without the Kubernetes build scripts, kube-apiserver reports its version as v0.0.0.
 	config.Capabilities = common.DefaultCapabilities.Copy()
 	config.Capabilities.KubeVersion = common.KubeVersion{Version: "v1.37.3", Major: "1", Minor: "37"}
 	return config

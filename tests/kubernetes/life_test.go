@@ -27,8 +27,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// TestReleaseLifecycle takes a Helm release through its whole lifecycle while a client writes.
-func TestReleaseLifecycle(t *testing.T) {
+// TestHelmReleaseLifecycle takes a Helm release through its whole lifecycle while a client writes.
+func TestHelmReleaseLifecycle(t *testing.T) {
 	t.Parallel()
 	m := startMachines(t, "a", "b", "c", "a", "b")
 	values := func(more string) string {
@@ -141,7 +141,7 @@ func TestReleaseLifecycle(t *testing.T) {
 	})
 }
 
-func TestScalingDownThatWouldLoseAZoneIsRejected(t *testing.T) {
+func TestScaleDownIsRejectedIfItRemovesTheLastNodeOfAZone(t *testing.T) {
 	t.Parallel()
 	m := startMachines(t, "a", "a", "b", "b", "c")
 	values := "extraArgs: [--data-shards=1]\n"
@@ -215,7 +215,7 @@ type caller struct {
 	key    string
 
 	mu sync.Mutex
-	// acknowledged lists the keys whose writes succeeded. It is nil until write is called.
+	// The acknowledged field lists the keys whose writes succeeded. It is nil until the write method is called.
 	acknowledged []string
 }
 
@@ -253,7 +253,7 @@ func (c *caller) keyURL(key string) string {
 	return fmt.Sprintf("https://flotilla.%s.svc.cluster.local:%s/v1/kv/%s", namespace, c.ports["7700"], key)
 }
 
-// write puts new keys through the Service until stop.
+// write puts new keys through the Kubernetes Service until the returned function is called.
 func (c *caller) write() (stop func()) {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	c.acknowledged = []string{}
@@ -283,7 +283,7 @@ func (c *caller) written() int {
 	return len(c.acknowledged)
 }
 
-// progress waits for another write.
+// The progress method waits until another write has succeeded.
 func (c *caller) progress() {
 	c.t.Helper()
 	before := c.written()
@@ -331,8 +331,8 @@ func (c *caller) status(pod string) (s status) {
 	return s
 }
 
-// whole waits until the cluster has exactly the given number of nodes, each in its machine's zone, and every shard has three
-// voters. If the writer is running, it also waits for another write.
+// The `whole` method waits until the cluster has exactly the given number of nodes, each in its machine's zone, and every shard has three
+// voters. If the background writer is running, it also waits for another write.
 func (c *caller) whole(nodes int) {
 	c.t.Helper()
 	require.Len(c.t, c.pods, nodes)
@@ -368,7 +368,8 @@ func (c *caller) gather(first, second string) {
 				return true
 			}
 		}
-		// Pod n shares its zone with pod n-3. A move is rejected while another is in progress, or if it has already happened.
+		// Pod n is in the same zone as pod n-3. Errors are ignored, because a replica move is rejected if another move is in progress or
+		// the replica has already moved.
 		for to, from := range map[string]string{first: "flotilla-0", second: "flotilla-1"} {
 			start(c.t, "move-replica", c.pods["flotilla-2"].env, flotilla, "placement", "move-replica", "2", from, to, "--yes", "--wait").wait(c.t)
 		}

@@ -18,7 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-func TestLint(t *testing.T) {
+func TestChartPassesHelmLint(t *testing.T) {
 	t.Parallel()
 	version, err := common.ParseKubeVersion("1.37.0")
 	require.NoError(t, err)
@@ -85,8 +85,9 @@ func TestAllPodsGetLabelsAndAnnotations(t *testing.T) {
 	require.ElementsMatch(t, []string{"node", "scaling", "scaling"}, components)
 }
 
-// TestLoadBalancersAreNotAskedToProbeHTTPS covers Azure, which probes GET / on a port whose appProtocol is https.
-func TestLoadBalancersAreNotAskedToProbeHTTPS(t *testing.T) {
+// TestLoadBalancerServiceDoesNotSetAppProtocolToHTTPS checks that the ports of a LoadBalancer Service do not have the appProtocol https.
+// Azure would probe such a port with GET /.
+func TestLoadBalancerServiceDoesNotSetAppProtocolToHTTPS(t *testing.T) {
 	t.Parallel()
 	for kind, https := range map[string]bool{"ClusterIP": true, "LoadBalancer": false} {
 		r, err := render(t, "flotilla", "1.37.0", ownSecrets+"sqs: {enabled: true}\nservice: {type: "+kind+"}")
@@ -134,7 +135,7 @@ func TestRegionFlagIsSetOnlyWhenRegionSpreadIsEnabled(t *testing.T) {
 	}
 }
 
-func TestNotesWarnThatPodsGetNoZoneOnOlderKubernetes(t *testing.T) {
+func TestChartWarnsThatPodsCannotDetectTheirZoneOnOlderKubernetes(t *testing.T) {
 	t.Parallel()
 	for version, warns := range map[string]bool{"1.34.2-eks.1": true, "1.35.0": false} {
 		r, err := render(t, "flotilla", version, ownSecrets+"replicas: 5")
@@ -217,7 +218,7 @@ priorityClassName: system-cluster-critical
 	require.Len(t, kinds, 10, "some kind is never rendered")
 }
 
-func TestInstallChecksTheStorageClassAndUpgradesKeepSecrets(t *testing.T) {
+func TestHelmInstallValidatesTheStorageClassAndUpgradePreservesSecrets(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
 	require.ErrorContains(t, s.install(t, ``)(), "no default StorageClass, so the pods would wait for storage forever. Install a storage driver")

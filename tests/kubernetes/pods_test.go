@@ -28,10 +28,10 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// machines simulates the kubelets and the StatefulSet and Job controllers, on the test's goroutine.
+// The machines type simulates the kubelets and the StatefulSet and Job controllers, on the test's goroutine.
 //
-// It makes two changes to the rendered pods. Volume paths point into a temporary directory, and each pod listens on free ports
-// of a new loopback address.
+// It makes two changes to the rendered pods. Volume paths point into a temporary directory, and each pod listens on free ports of a new
+// loopback address.
 type machines struct {
 	*server
 	t     *testing.T
@@ -42,7 +42,7 @@ type machines struct {
 	pods  map[string]*pod
 	// zones holds each pod's zone, by ordinal.
 	zones []string
-	// jobs is the output of the Jobs.
+	// The jobs field holds the output of the Kubernetes Jobs.
 	jobs string
 	// unschedulable names a pod that is not started.
 	unschedulable string
@@ -113,10 +113,10 @@ func (m *machines) settle() {
 	until(m.t, "all pods are ready", m.reconcile)
 }
 
-// reconcile takes one step of the StatefulSet's controller, and reports whether nothing is left to do.
+// reconcile performs one step of the StatefulSet controller, and reports whether nothing is left to do.
 //
-// It follows updateStatefulSet in Kubernetes' pkg/controller/statefulset for the policy Parallel, without the feature gate
-// MaxUnavailableStatefulSet: from the highest ordinal down, it deletes the first outdated pod or waits for the first unready one.
+// Starting at the highest ordinal, it deletes the first outdated pod or waits for the first unready pod. This mirrors updateStatefulSet
+// in the Kubernetes package pkg/controller/statefulset, with the Parallel policy and without the MaxUnavailableStatefulSet feature gate.
 func (m *machines) reconcile() bool {
 	sets, err := m.AppsV1().StatefulSets(namespace).List(m.t.Context(), metav1.ListOptions{})
 	require.NoError(m.t, err)
@@ -341,7 +341,8 @@ func (m *machines) mount(object *corev1.Pod) (paths []string) {
 	return paths
 }
 
-// project writes a Secret as the kubelet does. Its files are symlinks through ..data, which is replaced atomically.
+// The project method writes a Secret to a volume as the kubelet does. The files are symlinks that point into `..data`, which is replaced
+// atomically.
 func (m *machines) project(dir string, source *corev1.SecretVolumeSource) {
 	files, changed := m.secret(m.t, source.SecretName), false
 	if all := files; source.Items != nil {
@@ -368,7 +369,7 @@ func (m *machines) project(dir string, source *corev1.SecretVolumeSource) {
 	require.NoError(m.t, os.Rename(dir+"/..next", dir+"/..data"))
 }
 
-// exec does what kubectl exec POD -- flotilla does, and requires success.
+// exec is the equivalent of `kubectl exec POD -- flotilla`, and requires success.
 func (m *machines) exec(name string, args ...string) string {
 	m.t.Helper()
 	p := start(m.t, strings.Join(args, " "), m.pods[name].env, flotilla, args...)

@@ -15,7 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// TestControlPlaneAndSQSPorts installs the values that docs/operate/helm.md shows, and calls each port.
+// TestControlPlaneAndSQSPorts installs the chart with the Helm values from docs/operate/helm.md, and calls each port.
 func TestControlPlaneAndSQSPorts(t *testing.T) {
 	t.Parallel()
 	m := startMachines(t, "a")

@@ -20,10 +20,10 @@ import (
 	"k8s.io/kubernetes/cmd/kube-apiserver/app"
 )
 
-// patience bounds every wait. Nothing takes that long unless it is broken.
+// patience is the timeout of every wait. Nothing takes that long unless it is broken.
 const patience = 4 * time.Minute
 
-// The programs, and the directories of the modules that have custom resource definitions.
+// These variables hold the paths of the binaries, and the directories of the modules that have custom resource definitions.
 var flotilla, apiServer, certManagerSource, prometheusSource string
 
 // asAPIServer is an environment variable that makes the test binary act as kube-apiserver. This keeps the slow kube-apiserver
@@ -145,7 +145,7 @@ func (p *process) end(t *testing.T, signal syscall.Signal) int {
 	return p.wait(t)
 }
 
-// until waits for a condition, which runs on the test's goroutine and may fail the test.
+// The until function waits for a condition. The condition runs on the test's goroutine, so it may fail the test.
 func until(t *testing.T, what string, holds func() bool) {
 	t.Helper()
 	tick := time.NewTicker(25 * time.Millisecond)

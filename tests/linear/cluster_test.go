@@ -22,7 +22,7 @@ import (
 
 const (
 	nodes = 3
-	// Each of these namespaces is dedicated to one check.
+	// Each of these namespaces is used to check one feature, such as watches or leases.
 	watched   = "watched"
 	leased    = "leased"
 	contended = "contended"
@@ -52,7 +52,7 @@ func startCluster(t *testing.T, flags ...string) (*process.Cluster, *faultnet.Ne
 	return c, network
 }
 
-// clusterPorts returns Go and etcd v3 clients for the default namespace, starting at each node.
+// clusterPorts returns Go SDK and etcd v3 clients for the default namespace. Each node is the first endpoint of some of these clients.
 func clusterPorts(t *testing.T, c *process.Cluster) []verify.Port {
 	t.Helper()
 	var ports []verify.Port
@@ -66,7 +66,7 @@ func clusterPorts(t *testing.T, c *process.Cluster) []verify.Port {
 	return ports
 }
 
-// running is a workload in progress.
+// The running type is a workload in progress.
 type running struct {
 	*verify.Workload
 	done    chan struct{}
@@ -96,11 +96,11 @@ func (r *running) finish(t *testing.T) []porcupine.Operation {
 }
 
 // TestClusterKeepsItsGuaranteesUnderFaults injects seeded faults while clients read and write through the Go SDK and the etcd v3 API.
-// Others use watches, leases, locks, elections, queues (with limits and unique keys), services, configuration and work groups.
-// The history must be linearizable and match the watches, no lease may expire early, and every other primitive must keep its
-// guarantees.
+// Other clients use watches, leases, locks, elections, queues (with limits and unique keys), services, configuration and work groups. The
+// history must be linearizable and match the watches, no lease may expire early, and every other primitive must keep its guarantees.
 func TestClusterKeepsItsGuaranteesUnderFaults(t *testing.T) {
-	// The long variant runs alone. The long variants of the other tests would use so much CPU that a node could not join in time.
+	// The long variant of this test does not run in parallel with other tests. Their long variants would use so much CPU that a node
+	// could not join the cluster in time.
 	strikes := 40
 	if !process.Slow() {
 		t.Parallel()
@@ -146,7 +146,7 @@ func TestClusterKeepsItsGuaranteesUnderFaults(t *testing.T) {
 	require.Greater(t, len(history), 200)
 	requireLinearizable(t, settled(t, c.Client(t, 0).Namespace(c.Info.Namespace).KV, history))
 	requirePasses(t, watches, time.Minute)
-	// The longest TTL, plus the extension after a crash, plus a margin for a busy machine.
+	// The timeout is the longest TTL, plus the time by which a crash can extend a lease, plus a margin for a busy machine.
 	requirePasses(t, ending, (6+6+15)*time.Second)
 	for _, contention := range []*verify.Contention{locks, elections} {
 		requirePasses(t, contention.Part, 2*recoverMax)
@@ -161,7 +161,8 @@ func TestClusterKeepsItsGuaranteesUnderFaults(t *testing.T) {
 	}
 }
 
-// stages returns a function that creates a verify.Stage for a namespace. Each stage gets its own clients and seed.
+// The stages function returns a constructor for verify.Stage, the environment in which a correctness check runs. Each Stage has a
+// namespace, and its own clients and seed.
 func stages(t *testing.T, c *process.Cluster, seed uint64) func(namespace string) verify.Stage {
 	t.Helper()
 	return func(namespace string) verify.Stage {
@@ -173,7 +174,8 @@ func stages(t *testing.T, c *process.Cluster, seed uint64) func(namespace string
 	}
 }
 
-// requirePasses stops a check once it has made enough progress, and prints its history if it fails. The nodes must be healthy.
+// requirePasses stops a running correctness check once it has made enough progress, and requires that it passes. It prints the history on
+// failure. The nodes must be healthy.
 func requirePasses(t *testing.T, part *verify.Part, patience time.Duration) {
 	t.Helper()
 	require.Eventually(t, part.Enough, time.Minute, 20*time.Millisecond, "too few calls succeed: %s", part.Name)

@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// verdicts is what `flotilla verify -o json` prints.
+// The verdicts type holds the output of `flotilla verify -o json`.
 type verdicts struct {
 	Verdict    verify.Verdict
 	Primitives []struct {
@@ -25,7 +25,7 @@ type verdicts struct {
 	Nodes []struct{ Answered int }
 }
 
-// beginVerify runs the command against all nodes of a cluster.
+// beginVerify starts `flotilla verify` against all nodes of a cluster.
 func beginVerify(t *testing.T, c *process.Cluster, flags ...string) (end func() (verdicts, process.Result)) {
 	t.Helper()
 	home := process.NewHome(t).With("FLOTILLA_API_URL="+strings.Join(c.APIURLs(0), ","), "FLOTILLA_API_KEY="+c.Info.APIKey)
@@ -46,9 +46,9 @@ func namespacesOf(t *testing.T, c *process.Cluster) (names []string) {
 	return names
 }
 
-// TestVerifyDetectsOnlyRealViolations checks that `flotilla verify` passes when a node is killed, and fails when nodes ignore fencing
-// tokens.
-func TestVerifyDetectsOnlyRealViolations(t *testing.T) {
+// TestVerifyCommandReportsOnlyRealViolations checks that `flotilla verify` passes when a node is killed, and fails when nodes ignore
+// fencing tokens.
+func TestVerifyCommandReportsOnlyRealViolations(t *testing.T) {
 	t.Parallel()
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: nodes, Flags: []string{"--data-shards", "1"}, Faults: true})
 	c.WaitReplicated(t, 0, nodes, recoverMax)
@@ -72,8 +72,8 @@ func TestVerifyDetectsOnlyRealViolations(t *testing.T) {
 	require.Positive(t, told.Nodes[0].Answered)
 	require.Positive(t, told.Nodes[1].Answered)
 
-	// Do not inject stale reads here, because the faulty node might never see the namespaces that the command creates.
-	// TestPlantedBugIsFound covers stale reads.
+	// Do not inject stale reads here, because the faulty node might never see the namespaces that `flotilla verify` creates.
+	// TestPlantedStaleReadBugIsFound covers stale reads.
 	for node := range nodes {
 		c.SetFaults(t, node, process.Faults{UnfencedPuts: true})
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestFaultsTakeEffect checks that injected faults happen. Otherwise the other tests would pass trivially.
-func TestFaultsTakeEffect(t *testing.T) {
+// TestInjectedFaultsTakeEffect checks that injected faults happen. Otherwise the other tests would pass trivially.
+func TestInjectedFaultsTakeEffect(t *testing.T) {
 	t.Parallel()
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: 2, Flags: []string{"--data-shards", "1"}, Faults: true})
 	kv := c.Client(t, 0).Namespace(c.Info.Namespace).KV

@@ -19,7 +19,7 @@ const callers = 16
 
 func TestMain(m *testing.M) { os.Exit(process.Main(m)) }
 
-// TestConcurrentCallsAreLinearizable checks a node without faults.
+// TestConcurrentCallsAreLinearizable checks linearizability on a single node, with no faults injected.
 func TestConcurrentCallsAreLinearizable(t *testing.T) {
 	t.Parallel()
 	node := process.Dev(t)
@@ -47,7 +47,7 @@ func TestCallsAreLinearizableAcrossCrashes(t *testing.T) {
 	t.Parallel()
 	node := process.Dev(t)
 	w := &verify.Workload{
-		// Several clients, because each has its own retry budget.
+		// Use several clients, because each has its own retry budget.
 		Ports: clients(t, node, 8), Seed: process.Seed(t), Callers: callers, Calls: calls(),
 		// The long timeout lets calls outlast a restart, even on a busy machine.
 		Patience: 30 * time.Millisecond, Timeout: recoverMax, Start: time.Now(),
@@ -93,7 +93,7 @@ func calls() int64 {
 	return 6_000
 }
 
-// clients creates n clients for a node's namespace.
+// The clients function creates n clients for a node's namespace.
 func clients(t *testing.T, node *process.Process, n int) []verify.Port {
 	t.Helper()
 	var handles []verify.Port
@@ -103,7 +103,7 @@ func clients(t *testing.T, node *process.Process, n int) []verify.Port {
 	return handles
 }
 
-// settled uses the namespace's revision history to determine whether each write with an unknown outcome was applied.
+// The settled function determines whether each write with an unknown outcome was applied. It uses the namespace's revision history.
 func settled(t *testing.T, kv *flotilla.KV, history []porcupine.Operation) []porcupine.Operation {
 	t.Helper()
 	history, err := verify.Settled(t.Context(), kv, 1, history)
@@ -125,7 +125,7 @@ func requireLinearizable(t *testing.T, history []porcupine.Operation) {
 	require.FailNow(t, "the history is not linearizable", "%s: open %s in a browser", result, path)
 }
 
-// as converts an untyped value from the checker.
+// The `as` function converts an untyped value from the linearizability checker to type T.
 func as[T any](value any) T {
 	typed, _ := value.(T)
 	return typed

@@ -15,11 +15,12 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestPlantedBugIsFound partitions a node while clients use all nodes. The checker must accept the history, and reject it once
-// nodes serve linearizable reads without asking the leader.
-func TestPlantedBugIsFound(t *testing.T) {
+// TestPlantedStaleReadBugIsFound partitions a node while clients use all nodes. The linearizability checker must accept the resulting
+// history. The test then injects a bug that makes nodes serve linearizable reads without contacting the leader. The checker must reject
+// the new history.
+func TestPlantedStaleReadBugIsFound(t *testing.T) {
 	t.Parallel()
-	// A check that times out on a busy machine is inconclusive, so another round replaces it.
+	// A linearizability check that times out on a busy machine is inconclusive, so the test runs another round instead.
 	const (
 		checkedMax, uncheckedMax = 5, 10
 		checkTimeout             = 30 * time.Second
@@ -54,7 +55,8 @@ func roundWithNodeCutOff(t *testing.T, c *process.Cluster, network *faultnet.Net
 	leader := c.WaitLeader(t, tenantShard, recoverMax)
 	w := &verify.Workload{
 		Ports: clusterPorts(t, c), Seed: seed + uint64(round), Callers: 18, Readers: 9, Calls: math.MaxInt64,
-		// The pause between calls limits the writes with unknown outcomes, because many of those make the linearizability check slow.
+		// The pause between calls limits the number of writes with unknown outcomes, because many such writes make the linearizability
+		// check slow.
 		Rest: 5 * time.Millisecond, Timeout: 500 * time.Millisecond, Start: time.Now(),
 	}
 	w.Epoch.Store(int64(round))
@@ -69,7 +71,7 @@ func roundWithNodeCutOff(t *testing.T, c *process.Cluster, network *faultnet.Net
 	return settled(t, c.Client(t, leader).Namespace(c.Info.Namespace).KV, callers.finish(t))
 }
 
-// answered waits until a workload has made some more calls.
+// The answered function waits until a workload has made the given number of additional calls.
 func answered(t *testing.T, w *running, calls int64) {
 	t.Helper()
 	upTo := w.Made.Load() + calls

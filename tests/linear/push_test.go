@@ -23,16 +23,17 @@ import (
 const (
 	pushGroups      = 8
 	pushConcurrency = 5
-	// pushBacklog is the maximum number of unfinished messages per group. It is large enough to keep the target at its limits.
+	// pushBacklog is the maximum number of unfinished messages per group. It is large enough to keep the push target running at its
+	// delivery limits.
 	pushBacklog = 10
 	// Within each group, the receiver dead-letters every 31st message, and fails the first attempt of every 7th.
 	pushRejectEvery = 31
 	pushFailEvery   = 7
 )
 
-// TestPushDeliveryUnderFaults checks that every message is acknowledged or dead-lettered, that FIFO groups keep their
+// TestPushDeliveryKeepsItsGuaranteesUnderFaults checks that every message is acknowledged or dead-lettered, that FIFO groups keep their
 // order, and that limits hold. Before the first fault, nothing may be delivered twice.
-func TestPushDeliveryUnderFaults(t *testing.T) {
+func TestPushDeliveryKeepsItsGuaranteesUnderFaults(t *testing.T) {
 	if !process.Slow() {
 		t.Skip("it takes minutes: run make chaos, or set FLOTILLA_SLOW_TESTS=1")
 	}
@@ -77,7 +78,7 @@ type pushRecord struct {
 	running, done bool
 }
 
-// pushLoad sends messages to one queue, and is also that queue's target.
+// pushLoad sends messages to one queue, and also acts as that queue's push target.
 type pushLoad struct {
 	t        *testing.T
 	queue    *flotilla.Queue
@@ -160,7 +161,8 @@ func (l *pushLoad) receive(_ context.Context, m *flotilla.Message) (result error
 	if record.webhookID != m.Push.ID {
 		l.t.Errorf("%s: the webhook-id of %v changed", l.queue.Name(), key)
 	}
-	// A node that was paused can send a request long after another node has, so duplicates are exempt from the checks.
+	// A node that was paused can push a message long after another node has delivered it, so duplicate deliveries are exempt from the
+	// checks.
 	if record.done || record.running {
 		l.duplicates.Add(1)
 		if record.running {
@@ -181,7 +183,7 @@ func (l *pushLoad) receive(_ context.Context, m *flotilla.Message) (result error
 	return result
 }
 
-// work checks the order and the limits, and releases l.mu for long enough that requests overlap.
+// The work method checks the delivery order and the concurrency and rate limits. It releases l.mu for long enough that requests overlap.
 func (l *pushLoad) work(key pushKey, record *pushRecord) {
 	if before := l.records[pushKey{key.group, key.position - 1}]; l.settings.FIFO && key.position > 1 && (before == nil || !before.done) {
 		l.t.Errorf("%s: %v overtook its predecessor", l.queue.Name(), key)
@@ -189,7 +191,7 @@ func (l *pushLoad) work(key pushKey, record *pushRecord) {
 	if l.running++; l.running > cmp.Or(l.settings.InFlightMax, pushConcurrency) {
 		l.t.Errorf("%s: %d concurrent requests", l.queue.Name(), l.running)
 	}
-	// The window also allows for one second's burst, and for requests that a fault has delayed.
+	// On top of the rate limit, the window allows a burst of one second's worth of requests, plus some requests that a fault has delayed.
 	const windowSeconds = 3
 	allowed := int(l.settings.DeliveriesPerSecond)*(windowSeconds+1) + 2*pushConcurrency
 	if n := len(l.arrivals); l.settings.DeliveriesPerSecond > 0 && n >= allowed && time.Since(l.arrivals[n-allowed]) < windowSeconds*time.Second {

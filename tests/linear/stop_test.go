@@ -11,8 +11,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestNodeWithAHungDiskShutsDown checks that the node exits soon after one signal and immediately after a second. Acknowledged writes
-// survive.
+// TestNodeWithAHungDiskShutsDown checks that the node exits soon after one signal, and immediately after a second signal. Acknowledged
+// writes survive.
 func TestNodeWithAHungDiskShutsDown(t *testing.T) {
 	t.Parallel()
 	for _, twice := range []bool{false, true} {

@@ -24,7 +24,7 @@ func anyValue() *rapid.Generator[[]byte] {
 
 func bytesOf(s string) []byte { return []byte(s) }
 
-// rarely is true about once in n times.
+// The rarely function returns true about once in n calls.
 func rarely(t *rapid.T, n int, label string) bool { return rapid.IntRange(1, n).Draw(t, label) == n }
 
 // anyQuota draws a key limit and a byte limit. 0 means unlimited.
@@ -32,7 +32,7 @@ func anyQuota(t *rapid.T) (keysMax, bytesMax int) {
 	return rapid.SampledFrom([]int{0, 0, 2, 4, 6}).Draw(t, "keys max"), rapid.SampledFrom([]int{0, 0, 6, 12, 30}).Draw(t, "bytes max")
 }
 
-// anyRevision draws a revision to read at: usually 0, otherwise in or near the existing range.
+// anyRevision draws a random revision to read at. It is usually 0, and otherwise in or near the range of existing revisions.
 func anyRevision(t *rapid.T, newest uint64) uint64 {
 	if !rarely(t, 4, "old") {
 		return 0

@@ -22,15 +22,15 @@ import (
 	"github.com/flotillakv/flotilla/tests/model"
 )
 
-// TestLeasesAgreeWithModel applies random requests and clock advances to a state machine and to the model. After each step,
-// their responses, leases and keys must match. The state machine is occasionally reloaded from its rows.
+// TestLeasesAgreeWithModel applies random requests and clock advances to a state machine and to the model. After each step, their
+// responses, leases and keys must match. The state machine is occasionally reloaded from its stored rows.
 func TestLeasesAgreeWithModel(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		p := newLeasedPair(t)
 		defer p.close()
 		p.quota(t)
-		// Run more steps than t.Repeat would, because a lease needs several to be granted, get keys, be renewed and expire.
+		// Run more steps than t.Repeat would, because a lease needs several steps to be granted, get keys, be renewed and expire.
 		steps := []func(*rapid.T){
 			p.grant, p.grant, p.keepAlive, p.revoke, p.expire, p.expire, p.expire,
 			p.put, p.put, p.put, p.extend, p.extend, p.add, p.txn, p.delete, p.load, p.quota, p.caller, p.caller,
@@ -45,7 +45,7 @@ func TestLeasesAgreeWithModel(t *testing.T) {
 	})
 }
 
-// leasedPair is the machine and the model of one run, with one namespace.
+// leasedPair holds the state machine and the reference model of one run, with one namespace.
 type leasedPair struct {
 	t       *rapid.T
 	store   *store.Store
@@ -58,7 +58,7 @@ type leasedPair struct {
 
 const (
 	leasedNamespace = 5
-	// leasesMax is more than a run can grant.
+	// leasesMax is a lease quota that is higher than the number of leases that a run can grant.
 	leasesMax = 1000
 )
 
@@ -91,7 +91,7 @@ func (p *leasedPair) load(t *rapid.T) {
 	}
 }
 
-// apply runs a command as a log entry of its own.
+// apply applies a command to the state machine as a separate log entry.
 func (p *leasedPair) apply(t *rapid.T, c *internalv1.Command) (proto.Message, error) {
 	c.NamespaceId, c.Epoch = leasedNamespace, 1
 	encoded, err := proto.Marshal(c)
@@ -181,7 +181,8 @@ func (p *leasedPair) put(t *rapid.T) {
 	compareCommand(t, p, req, p.bounded(&internalv1.Command{Operation: &internalv1.Command_Put{Put: req}}), p.model.Put)
 }
 
-// add runs an Add outside a transaction. Such a request is stored in the Raft log as a generic Call command.
+// The add method runs an Add request outside a transaction. Such a request is stored in the Raft log in the generic wrapper command named
+// Call.
 func (p *leasedPair) add(t *rapid.T) {
 	req := anyAdd(t, p.model.Revision())
 	req.Fence, req.Ttl = nil, anyTTL(t)
@@ -192,7 +193,7 @@ func (p *leasedPair) extend(t *rapid.T) {
 	compareKeyCall(t, p, &flotillav1.ExtendTTLRequest{Key: anyKey().Draw(t, "key"), Ttl: anyTTL(t)}, p.model.ExtendTTL)
 }
 
-// compareKeyCall is like compareCommand, for a key operation that is wrapped in a generic Call command.
+// compareKeyCall is like compareCommand, but for a key operation that is stored in the generic wrapper command named Call.
 func compareKeyCall[Req, Res proto.Message](t *rapid.T, p *leasedPair, req Req, specified func(Req) (Res, error)) {
 	op := machine.OpOf(req)
 	call, err := op.Call(req)
@@ -238,22 +239,22 @@ func (p *leasedPair) txn(t *rapid.T) {
 	compareCommand(t, p, req, p.bounded(&internalv1.Command{Operation: &internalv1.Command_Txn{Txn: req}}), p.model.Txn)
 }
 
-// quota draws a new quota for the following requests.
+// The quota method draws a random quota for the following requests.
 func (p *leasedPair) quota(t *rapid.T) { p.model.KeysMax, p.model.BytesMax = anyQuota(t) }
 
-// bounded adds the current quota to a command.
+// The bounded method adds the current quota to a command.
 func (p *leasedPair) bounded(c *internalv1.Command) *internalv1.Command {
 	c.KeysMax, c.StoredBytesMax = uint64(p.model.KeysMax), uint64(p.model.BytesMax)
 	c.Level, c.LeasesMax = machine.LevelKeyTTLs, leasesMax
 	return p.restricted(c)
 }
 
-// caller draws the permissions for the following requests: write access to all keys or only to some.
+// The caller method draws random permissions for the following requests: write access to all keys or only to some.
 func (p *leasedPair) caller(t *rapid.T) {
 	p.model.Writable = rapid.SampledFrom([][]string{nil, nil, {}, {"a"}, {"a", "b"}, {"aa", "ab", "c"}, {"\xff"}}).Draw(t, "writable")
 }
 
-// restricted adds the caller's write permissions to a command.
+// The restricted method adds the caller's write permissions to a command.
 func (p *leasedPair) restricted(c *internalv1.Command) *internalv1.Command {
 	if p.model.Writable == nil {
 		return c
@@ -311,7 +312,7 @@ func (p *leasedPair) storedKeys() *flotillav1.RangeResponse {
 	return found
 }
 
-// storedLease returns the lease that the machine has given a key.
+// storedLease returns the lease that the state machine has attached to a key.
 func (p *leasedPair) storedLease(key string) int64 {
 	for _, kv := range p.storedKeys().GetKvs() {
 		if string(kv.GetKey()) == key {
@@ -376,7 +377,7 @@ func (p *leasedPair) check(t *rapid.T) {
 	}
 }
 
-// checkReads compares what clients can read about leases and remaining times.
+// checkReads compares the lease information and remaining TTLs that clients can read with those in the model.
 func (p *leasedPair) checkReads(t *rapid.T, view *store.View) {
 	list, err := machine.ListLeases(view, leasedNamespace, &mvcc.State{}, &flotillav1.ListLeasesRequest{Limit: leasesMax})
 	require.NoError(t, err)

@@ -15,9 +15,9 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// TestKeySpaceAgreesWithModel runs random requests against the key space and the model, and compares their responses. After
-// each request it also checks the counters, the history and lease attachments. A rejected request must change nothing, and a
-// purge must keep exactly the rows that are still needed.
+// TestKeySpaceAgreesWithModel runs random requests against the MVCC store and the reference model, and compares their responses. After
+// each request it also checks the counters, the history and lease attachments. A rejected request must change nothing. Purging compacted
+// history must keep exactly the rows that are still needed.
 func TestKeySpaceAgreesWithModel(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -62,7 +62,7 @@ func (p *pair) rangeKeys(t *rapid.T) {
 	})
 }
 
-// pages reads a range page by page, and compares it with the model's unpaged result.
+// The pages method reads a range page by page, and compares it with the model's unpaged result.
 func (p *pair) pages(t *rapid.T) {
 	req := anyRange(t, p.model.Revision())
 	req.Limit, req.SortTarget, req.CountOnly, req.CountTotal = 0, 0, false, false
@@ -103,7 +103,7 @@ func (p *pair) put(t *rapid.T) {
 	}, p.model.Put)
 }
 
-// quota draws a new quota for the following requests, usually unlimited.
+// The quota method draws a random quota for the following requests. It is usually unlimited.
 func (p *pair) quota(t *rapid.T) {
 	p.model.KeysMax, p.model.BytesMax = anyQuota(t)
 	p.hooks.Bounds = mvcc.Quota{KeysMax: uint64(p.model.KeysMax), StoredBytesMax: uint64(p.model.BytesMax)}
@@ -197,7 +197,8 @@ func (p *pair) readAt(t *rapid.T, revision uint64) {
 	}, p.model.Range)
 }
 
-// unchanged checks whether a range has changed since a compacted revision.
+// The unchanged method picks a random key range and a compacted revision. It checks that the store correctly reports whether the range
+// has changed since that revision.
 func (p *pair) unchanged(t *rapid.T) {
 	compact := p.model.CompactRevision()
 	if compact < 2 {

@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/model"
 )
 
-// pair holds the real MVCC store and the reference model, which receive the same requests.
+// A pair holds the real MVCC store and the reference model, which receive the same requests.
 type pair struct {
 	store *mvcctest.Store
 	hooks *mvcctest.Hooks
@@ -151,7 +151,7 @@ func (p *pair) checkState(t *rapid.T) {
 	}
 }
 
-// historyFrom is the model's history as it should be stored.
+// historyFrom returns the events that the store should have from the given revision on, according to the model.
 func (p *pair) historyFrom(revision uint64) []mvcctest.StoredEvent {
 	events := []mvcctest.StoredEvent{}
 	for r := max(revision, 1); r <= p.model.Revision(); r++ {
@@ -162,8 +162,9 @@ func (p *pair) historyFrom(revision uint64) []mvcctest.StoredEvent {
 	return events
 }
 
-// checkStored requires that a finished purge leaves only readable data. Each key keeps its versions after the compact revision,
-// and its newest version at or below it, unless that is a tombstone from an earlier revision. Older history must be gone.
+// checkStored requires that only readable data remains after compacted history has been purged. Each key keeps all versions after the
+// compaction revision. It also keeps its newest version at or below that revision, unless that version is a tombstone from an earlier
+// revision. Older history must be gone.
 func (p *pair) checkStored(t *rapid.T) {
 	type stored struct {
 		Key      string
@@ -198,7 +199,7 @@ func (p *pair) modelKeysAt(t *rapid.T, revision uint64) []*flotillav1.KeyValue {
 	return res.GetKvs()
 }
 
-// keep returns the events that satisfy ok. The result is never nil.
+// keep returns the events that satisfy the given predicate. The result is never nil.
 func keep(events []mvcctest.StoredEvent, ok func(mvcctest.StoredEvent) bool) []mvcctest.StoredEvent {
 	kept := []mvcctest.StoredEvent{}
 	for _, e := range events {

@@ -9,10 +9,10 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// TestPurgingKeepsReadableRevisions interleaves writes, compactions and small purge steps. After each step, every readable revision
-// must match the model and keep its history. For compacted revisions, the store must still know whether a range has changed
-// since.
-func TestPurgingKeepsReadableRevisions(t *testing.T) {
+// TestDeletingCompactedHistoryKeepsAllReadableRevisions interleaves writes, compactions and small steps of the purge that deletes
+// compacted history. After each step, every readable revision must match the model and keep its history. The store must also still know
+// whether a key range has changed since a compacted revision.
+func TestDeletingCompactedHistoryKeepsAllReadableRevisions(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		p := newPair()

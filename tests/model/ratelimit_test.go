@@ -14,8 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-// Each call draws its own rate and burst. Only the state machine deletes full buckets, so the comparison also shows that the timing
-// of those deletions does not affect results.
+// Each call uses a random rate and burst. The state machine deletes token buckets once they have refilled, but the model does not. The
+// comparison therefore also shows that the timing of those deletions does not affect results.
 func TestRateLimitsAgreeWithModel(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -47,7 +47,8 @@ func TestRateLimitsAgreeWithModel(t *testing.T) {
 	})
 }
 
-// anyLimit draws a random rate limit. It uses only two bucket names, so that it never exceeds a quota from anyQuota.
+// anyLimit draws a random rate limit. It uses only two bucket names, so the number of token buckets never exceeds a quota that anyQuota
+// returns.
 func anyLimit(t *rapid.T) *flotillav1.RateLimit {
 	return &flotillav1.RateLimit{
 		Name: rapid.SampledFrom([]string{"a", "b"}).Draw(t, "name"), Rate: rapid.Uint32Range(2, 3).Draw(t, "rate"),
@@ -78,7 +79,7 @@ func anyGuardedTxn(t *rapid.T, newest uint64, depth int) *flotillav1.TxnRequest 
 	return req
 }
 
-// compareBucketCall runs a call that must succeed.
+// compareBucketCall runs a rate limiter call that must succeed, and compares the response with the model's.
 func compareBucketCall[Req, Res proto.Message](t *rapid.T, p *leasedPair, req Req, specified func(Req) (Res, error)) {
 	op := machine.OpOf(req)
 	call, err := op.Call(req)

@@ -17,7 +17,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/model"
 )
 
-// TestTriggersAgreeWithModel lets triggers fall behind random writes, expiry, compaction and purges, and then compares their messages.
+// TestTriggersAgreeWithModel lets triggers fall behind while random writes, expiries, compactions and purges happen. It then compares the
+// triggers' messages with the model.
 func TestTriggersAgreeWithModel(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -37,7 +38,8 @@ func TestTriggersAgreeWithModel(t *testing.T) {
 	})
 }
 
-// triggeredPair names each trigger and its queue after its index.
+// triggeredPair extends leasedPair (a state machine and its reference model) with triggers. Each trigger and its queue are named after
+// the trigger's index.
 type triggeredPair struct {
 	*leasedPair
 	triggers []*model.Trigger
@@ -70,8 +72,8 @@ func (p *triggeredPair) addTrigger(t *rapid.T) {
 	p.triggers, p.versions = append(p.triggers, added), append(p.versions, set.GetTrigger().GetVersion())
 }
 
-// expire expires everything that is due in a single command. With several commands, keys with a TTL could expire between two leases,
-// unlike in the model.
+// expire uses a single command to expire everything that is due. With several commands, keys with a TTL could expire between the expiries
+// of two leases, which cannot happen in the model.
 func (p *triggeredPair) expire(t *rapid.T) {
 	_, err := p.apply(t, machine.CommandOf(&internalv1.ExpireLeases{LeasesMax: 1000, KeysMax: 1000}, nil))
 	require.NoError(t, err)
@@ -107,7 +109,7 @@ func (p *triggeredPair) catchUp(t *rapid.T) {
 	}
 }
 
-// sortExpired sorts each run of keys that expired in one revision, because their order is unspecified.
+// sortExpired sorts consecutive changes for keys that expired in the same revision, because their order is unspecified.
 func sortExpired(changes []model.KeyChange) []model.KeyChange {
 	for start := 0; start < len(changes); {
 		end := start

@@ -28,7 +28,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// waitMax bounds each wait. A few seconds are usual.
+// waitMax is the timeout of each wait. A wait usually takes a few seconds.
 const waitMax = time.Minute
 
 // A check returns an error until its condition is met.
@@ -54,7 +54,7 @@ func await(t *testing.T, checks ...check) {
 	require.NoError(t, errors.Join(failures...))
 }
 
-// watched is a monitored cluster with a tenant whose activity produces metrics.
+// The watched type is a cluster that Prometheus monitors. It has a tenant whose activity produces metrics.
 type watched struct {
 	*process.Cluster
 	http *http.Client
@@ -131,7 +131,7 @@ func TestIntegrationQueries(t *testing.T) {
 	await(t, p.has(`count(ALERTS{alertname="FlotillaShardHasNoLeader"}) == 3`), p.has(`ALERTS{alertname="FlotillaNodeNotReady"}`))
 }
 
-// setPushTarget gives the queue "mails" a paused target and an idle trigger, so that their metrics exist.
+// setPushTarget gives the queue "mails" a paused push target and an idle trigger, so that their metrics exist.
 func (c *watched) setPushTarget(t *testing.T) {
 	t.Helper()
 	targets := flotillav1connect.NewPushServiceClient(c.http, c.APIURLs(0)[0], connect.WithInterceptors(process.Bearer(c.Info.APIKey)))
@@ -146,10 +146,10 @@ func (c *watched) setPushTarget(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// oddName is a queue's name that could break the text format.
+// oddName is a queue name that could break the Prometheus text format.
 const oddName = "a\"b\\c\nd\r\x00} 7 é"
 
-// fillQueues leaves the queue "mails" with three messages ready, one in flight, one delayed and one dead.
+// fillQueues leaves the queue "mails" with three messages ready, one in flight, one delayed and one dead-lettered.
 func fillQueues(t *testing.T, client *flotilla.Client) {
 	t.Helper()
 	ctx, mails := t.Context(), client.Namespace("default").Queue("mails")
@@ -167,7 +167,8 @@ func fillQueues(t *testing.T, client *flotilla.Client) {
 	require.NoError(t, err)
 }
 
-// work generates a light load of every kind until stop is called. It ignores errors, because a panel without data fails the test anyway.
+// The work method generates a light load of every kind until the returned stop function is called. It ignores errors, because a dashboard
+// panel without data fails the test anyway.
 func (c *watched) work(t *testing.T, client *flotilla.Client) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -219,7 +220,7 @@ func (c *watched) call(ctx context.Context, method, address, key, body string) (
 	return response.StatusCode, string(data)
 }
 
-// nodesAgree checks that all nodes give a tenant the same metrics, apart from ages and live usage.
+// nodesAgree checks that all nodes report the same metrics to a tenant. It ignores metrics that measure an age or current usage.
 func (c *watched) nodesAgree(ctx context.Context, key string) check {
 	ages := regexp.MustCompile(`(?m)^flotilla_(queue_oldest_ready_age_seconds|tenant_quota_(used|rejections)).*$`)
 	return func() error {
@@ -238,7 +239,7 @@ func (c *watched) nodesAgree(ctx context.Context, key string) check {
 	}
 }
 
-// zeroes matches the queries that may return 0 in this cluster. All other queries must return a positive value.
+// The zeroes pattern matches the queries that may return 0 in this cluster. All other queries must return a positive value.
 var zeroes = regexp.MustCompile(`node_dead|link_broken|has_leader|under_replicated|refused_|failed_|failures|stalls|slow_operations|debt|clock_skew|incomplete|stopped_groups|at_limit|` +
 	`(returned|dead|expired|canceled)_messages_total`)
 
@@ -277,7 +278,7 @@ func checksOfDashboard(t *testing.T, p *prometheus, d dashboard) (checks []check
 	return checks
 }
 
-// sensible returns an error if the result of a panel's query is implausible.
+// The sensible function returns an error if the result of a dashboard panel's query is implausible.
 func sensible(samples []sample, unit, legend string, mayBeZero bool) error {
 	found, names := false, make(map[string]bool)
 	for _, s := range samples {
@@ -304,8 +305,8 @@ func sensible(samples []sample, unit, legend string, mayBeZero bool) error {
 func checksOfAlert(t *testing.T, p *prometheus, a alert) (checks []check) {
 	t.Helper()
 	for _, selector := range selectors.FindAllString(a.Expr, -1) {
-		// Series with error codes do not exist until an error occurs. Check how the alert spells the codes, and query the same metric with
-		// a code that this test does produce.
+		// Series with error codes do not exist until an error occurs. So only check that the alert spells the codes correctly, and query
+		// the same metric with a code that this test does produce.
 		if metric, failures, ok := strings.Cut(strings.TrimSuffix(selector, `"}`), `{code=~"`); ok {
 			spell := func(code codes.Code) string { return connect.Code(code).String() }
 			selector = metric + `{code=~"ok|not_found"}`

@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// With the manual's configuration, Prometheus scrapes an instance for as long as it is registered.
+// With the configuration from the manual, Prometheus scrapes a service instance for as long as the instance is registered.
 func TestIntegrationPrometheusDiscovery(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)

@@ -98,7 +98,7 @@ func dashboards(t *testing.T) (all []dashboard) {
 	return all
 }
 
-func TestIntegrationRulesAreValid(t *testing.T) {
+func TestIntegrationPrometheusRulesAreValid(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	promtool(t, "check", "rules", "--lint-fatal", deployed+"/alerts.yaml")
@@ -122,9 +122,9 @@ func TestAlertsAndRunbooksMatch(t *testing.T) {
 	require.ElementsMatch(t, names, sections)
 }
 
-// TestRunbooksNameRealCommands checks the commands in the text against the program's help. tests/docs runs the commands in code
-// blocks.
-func TestRunbooksNameRealCommands(t *testing.T) {
+// TestCommandsMentionedInRunbooksExist checks that the commands in the runbooks' prose exist in the CLI help. Commands in code blocks are
+// run by the tests in tests/docs.
+func TestCommandsMentionedInRunbooksExist(t *testing.T) {
 	t.Parallel()
 	help := make(map[string]string)
 	for _, part := range strings.Split("\n"+read(t, root+"/ops/cli/testdata/help.txt"), "\n$ ")[1:] {
@@ -141,8 +141,9 @@ func TestRunbooksNameRealCommands(t *testing.T) {
 	}
 }
 
-// TestDashboardsAreComplete checks that the dashboards can be imported into any Grafana, and that their panels are documented.
-func TestDashboardsAreComplete(t *testing.T) {
+// TestDashboardsArePortableAndTheirPanelsAreDocumented checks that the dashboards can be imported into any Grafana, and that their panels
+// are documented.
+func TestDashboardsArePortableAndTheirPanelsAreDocumented(t *testing.T) {
 	t.Parallel()
 	chosen := datasource{Type: "prometheus", UID: "${datasource}"}
 	uids := make(map[string]bool)
@@ -185,5 +186,5 @@ func TestDashboardsAreComplete(t *testing.T) {
 	}
 }
 
-// selectors matches the series selectors in a query.
+// The selectors pattern matches the series selectors in a PromQL query.
 var selectors = regexp.MustCompile(`\b(?:(?:flotilla|process|go)_\w+|up\b)(?:\{[^}]*\})?`)

@@ -21,7 +21,7 @@ import (
 // prometheus is a server that a test runs.
 type prometheus struct{ url string }
 
-// startPrometheus runs the example configuration, with a cluster's addresses and much shorter intervals.
+// startPrometheus runs Prometheus with the example configuration. It substitutes the cluster's addresses and much shorter intervals.
 func startPrometheus(t *testing.T, c *process.Cluster, certs string) *prometheus {
 	t.Helper()
 	host := func(base string) string { return strings.TrimPrefix(base, "https://") }
@@ -35,7 +35,7 @@ func startPrometheus(t *testing.T, c *process.Cluster, certs string) *prometheus
 	).Replace(read(t, deployed+"/prometheus.yaml"))))
 }
 
-// runPrometheus runs a configuration, and keeps the data beside it.
+// runPrometheus runs Prometheus with a configuration file, and stores its data next to that file.
 func runPrometheus(t *testing.T, config string) *prometheus {
 	t.Helper()
 	promtool(t, "check", "config", config)
@@ -102,7 +102,7 @@ func (p *prometheus) query(expr string) ([]sample, error) {
 	return samples, nil
 }
 
-// has checks that a query returns at least one series.
+// The `has` method returns a check that a query returns at least one series.
 func (p *prometheus) has(expr string) check {
 	return func() error {
 		samples, err := p.query(expr)

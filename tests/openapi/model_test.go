@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/openapi"
 )
 
-func TestTheModelBuilds(t *testing.T) {
+func TestLibopenapiCanLoadTheOpenAPIDescription(t *testing.T) {
 	t.Parallel()
 	text, err := openapi.Description()
 	require.NoError(t, err)

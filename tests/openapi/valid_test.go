@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/openapi"
 )
 
-// check parses a description with libopenapi, resolves its references, and validates it against the OpenAPI 3.1 schema.
+// check parses an OpenAPI description with libopenapi, resolves its references, and validates it against the OpenAPI 3.1 schema.
 func check(t *testing.T, text []byte) error {
 	t.Helper()
 	info, err := datamodel.ExtractSpecInfo(text)

@@ -8,7 +8,7 @@ import (
 )
 
 // A stopped node's ports stay reserved. If another test took them, the node could not restart.
-func TestPortsAreReserved(t *testing.T) {
+func TestPortsOfAStoppedNodeStayReserved(t *testing.T) {
 	t.Parallel()
 	var address string
 	t.Run("during the test that reserved them", func(t *testing.T) {

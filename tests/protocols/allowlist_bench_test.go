@@ -28,8 +28,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// BenchmarkAllowList compares gets over loopback without allow-lists, and with full lists on both the tenant and the
-// key. It alternates between the two and reports medians, because the difference is smaller than the drift between runs.
+// BenchmarkAllowList compares Get requests over loopback in two setups: without IP allow-lists, and with maximum-size lists on both the
+// tenant and the API key. It alternates between the setups and reports medians, because the difference is smaller than the drift between
+// runs.
 func BenchmarkAllowList(b *testing.B) {
 	reg, log := prometheus.NewRegistry(), slog.New(slog.DiscardHandler)
 	h := shardstest.Start(b, reg, 2)
@@ -79,11 +80,12 @@ func BenchmarkAllowList(b *testing.B) {
 		}
 	}
 	b.Run("unary", func(b *testing.B) { compareGets(b, unary) })
-	// The server checks the allow-lists once per pipeline message, so sending one get per message has the highest overhead.
+	// The server checks the allow-lists once per message of a pipeline stream, so sending one Get request per message has the highest
+	// overhead.
 	b.Run("pipelined", func(b *testing.B) { compareGets(b, pipelined) })
 }
 
-// compareGets reports how much slower the second get is than the first.
+// compareGets benchmarks two functions that each make a Get request, and reports how much slower the second is than the first.
 func compareGets(b *testing.B, gets [2]func() error) {
 	b.Helper()
 	var times [2][]float64

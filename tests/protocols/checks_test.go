@@ -28,11 +28,11 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// outcomes holds the expected result for each protocol family, as a regular expression. An entry for a single protocol overrides the
-// entry for its family.
+// The outcomes type holds the expected result for each protocol family, as a regular expression. An entry for a single protocol overrides
+// the entry for its family.
 type outcomes map[string]string
 
-// except overrides the expected outcome for a protocol that deliberately behaves differently.
+// The except method overrides the expected outcome for a protocol that deliberately behaves differently.
 func (o outcomes) except(protocol, outcome string) outcomes {
 	o = maps.Clone(o)
 	o[protocol] = outcome
@@ -52,7 +52,7 @@ var (
 	tooLarge        = outcomes{"native": "TOO_LARGE", "etcd": rpctypes.ErrRequestTooLarge.Error(), "SQS": "InvalidParameterValueException"}
 	internal        = outcomes{"native": "INTERNAL", "etcd": "flotilla: .*server.*", "SQS": "InternalFailure"}
 
-	// large is a value that is just big enough to count toward the node's memory limit for unread responses. Smaller responses are exempt.
+	// The variable `large` is just big enough to count toward the node's memory limit for unread responses. Smaller responses are exempt.
 	large = strings.Repeat("v", intercept.SmallAnswerBytes+1)
 )
 
@@ -65,8 +65,8 @@ var checks = []struct {
 		defer func() { require.Zero(f.t, f.stored(), "an etcd candidate's key is deleted") }()
 		return f.interrupt(connect(), func() { require.NoError(f.t, f.catalog.RevokeAPIKey(f.t.Context(), f.tenant, f.keyID)) })
 	}, unauthenticated},
-	// A blocked queue receive rechecks its API key only once per second, so it still returns the message. An etcd client waits with a
-	// watch, which rechecks the key before each event, so that call fails.
+	// A waiting receive call rechecks its API key only once per second, so it still returns the message just after the key is revoked. An
+	// etcd client waits with a watch, which rechecks the API key before each event, so the etcd call fails.
 	{"revocation just before a wait succeeds", func(f *fixture, connect func() client) string {
 		return f.interrupt(connect(), func() {
 			require.NoError(f.t, f.catalog.RevokeAPIKey(f.t.Context(), f.tenant, f.keyID))
@@ -85,7 +85,7 @@ var checks = []struct {
 			require.NoError(f.t, err)
 		})
 	}, denied.except("native", "TENANT_SUSPENDED")},
-	// SQS returns an empty response here, because its clients poll again after that, but may exit after an error.
+	// The SQS API returns an empty response here, because SQS clients poll again after an empty response, but may exit after an error.
 	{"shutdown during a wait", func(f *fixture, connect func() client) string {
 		return f.interrupt(connect(), f.stop)
 	}, outcomes{"native": "SHUTTING_DOWN", "etcd": rpctypes.ErrStopped.Error(), "SQS": empty}},
@@ -169,7 +169,7 @@ var checks = []struct {
 		return f.writeUntilRejected(connect(), 1)
 	}, throttled.except("SQS", "OverLimit")},
 
-	// SQS is billed one more write unit, because its read is a receive, which updates the message.
+	// The SQS client is billed one more write unit, because its read is a receive, which updates the message.
 	{"the bill for a write and a read", func(f *fixture, connect func() client) string {
 		c := connect()
 		before := f.usage()
@@ -195,8 +195,8 @@ var checks = []struct {
 
 	{"an unread response", func(f *fixture, connect func() client) string {
 		c := connect()
-		// The response must be larger than the connection's buffer. SQS rejects a message of that size, so it gets a smaller message of
-		// quote characters, which double in size when they are escaped in JSON.
+		// The response must be larger than the connection's buffer. The SQS API rejects a message of that size, so the test sends it a
+		// smaller message of quote characters, which double in size when they are escaped in JSON.
 		if c.write("key", strings.Repeat("v", 1400<<10)) != ok {
 			require.Equal(f.t, ok, c.write("key", strings.Repeat(`"`, 700<<10)))
 		}
@@ -211,7 +211,7 @@ var checks = []struct {
 		}
 		return fmt.Sprintf("%d bytes", f.unread.Bytes())
 	}, everywhere("0 bytes")},
-	// A pipeline buffers all of its results, however small, so the server closes the pipeline when the buffer is full.
+	// A pipeline stream buffers all of its results, however small, so the server closes the stream when the response buffer is full.
 	{"a small response with a full buffer", withFullBuffer(func(c client) string { return c.write("small", "v") }), everywhere(ok).except("pipeline", "OUTCOME_UNKNOWN")},
 	{"a wait with a full buffer", func(f *fixture, connect func() client) string {
 		c := connect()
@@ -229,7 +229,7 @@ var checks = []struct {
 	{"a panic in a read", withPanic(func(c client) string { return c.read("key") }), internal},
 }
 
-func TestProtocols(t *testing.T) {
+func TestEveryProtocolReturnsTheExpectedOutcomes(t *testing.T) {
 	t.Parallel()
 	for _, p := range protocols {
 		t.Run(p.name, func(t *testing.T) {
@@ -256,7 +256,7 @@ func TestProtocols(t *testing.T) {
 	}
 }
 
-// interrupt starts a blocking call, runs event, and returns the outcome of the call.
+// interrupt starts a blocking call, runs the `event` callback while the call waits, and returns the outcome of the call.
 func (f *fixture) interrupt(c client, event func()) string {
 	done := make(chan string, 1)
 	go func() { done <- c.wait() }()
@@ -274,8 +274,8 @@ func (f *fixture) interrupt(c client, event func()) string {
 	}
 }
 
-// writeUntilRejected makes up to the given number of writes, and returns the first error, or ok. It checks that a rejected write stored
-// nothing.
+// writeUntilRejected makes up to the given number of writes, and returns the first error, or the "ok" outcome. It checks that a rejected
+// write stored nothing.
 func (f *fixture) writeUntilRejected(c client, writes int) string {
 	for i := range writes {
 		before := f.stored()

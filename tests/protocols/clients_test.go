@@ -45,7 +45,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// protocols has a row for each way to call a node. Protocols of one family have the same errors.
+// The protocols table has a row for each way to call a node. Protocols in the same family return the same errors.
 var protocols = []struct {
 	name, family, pkg string
 	connect           func(*fixture) client
@@ -59,11 +59,11 @@ var protocols = []struct {
 	{"SQS", "SQS", "gateway/sqs", sqsClient},
 }
 
-// TestEveryProtocolHasARow checks that the protocols table is complete. It treats each gateway package that imports package route as
-// a protocol.
-func TestEveryProtocolHasARow(t *testing.T) {
+// TestProtocolsTableListsEveryProtocol checks that the `protocols` table is complete. It assumes that each gateway package that imports
+// the `route` package implements a protocol.
+func TestProtocolsTableListsEveryProtocol(t *testing.T) {
 	t.Parallel()
-	// These packages import route, but do not implement a client protocol.
+	// These packages import the `route` package, but do not implement a client protocol.
 	known := []string{"gateway", "gateway/admin", "gateway/scrape", "gateway/internal/push"}
 	for _, p := range protocols {
 		known = append(known, p.pkg)
@@ -80,26 +80,26 @@ func TestEveryProtocolHasARow(t *testing.T) {
 	require.ElementsMatch(t, slices.Compact(known), found, "add the new protocol to the table")
 }
 
-// A client does the same work through any protocol, on one connection. Each function returns ok, or the error as the
-// protocol's clients recognize it.
+// A client offers the same operations for every protocol, over one connection. Each function returns the "ok" outcome, or the error in
+// the form that the protocol's clients recognize.
 type client struct {
 	// write stores a key, or sends a message if the protocol has no keys.
 	write func(key, value string) string
 	read  func(key string) string
-	// wait blocks for longWait or more.
+	// The wait function makes a call that blocks for at least the longWait duration.
 	wait func() string
-	// swap overwrites a key or receives a message. Both change data, and return the value that the write function stored.
+	// swap overwrites a key or receives a message. Both operations change data, and return the value that the write function stored.
 	swap func(key string) string
 	// hold acquires a lease, a lock or a message.
 	hold func() held
 }
 
-// held has the operations on an acquired lease, lock or message.
+// The held type is a handle for renewing or releasing an acquired lease, lock or message.
 type held struct{ renew, release func() string }
 
 const (
 	ok = "ok"
-	// empty is a successful receive without messages.
+	// empty is the outcome of a successful receive that returns no messages.
 	empty     = "empty"
 	queue     = "jobs"
 	leaderKey = "election/leader"
@@ -215,7 +215,7 @@ func fetch(conn *http.Client, method, url, body string, prepare func(*http.Reque
 	return text, err == nil && response.StatusCode < http.StatusMultipleChoices
 }
 
-// field returns a field of a JSON object, or the whole text if there is no such field.
+// The field function returns one field of a JSON object, or the whole text if there is no such field.
 func field(text []byte, name string) string {
 	var object map[string]any
 	_ = json.Unmarshal(text, &object)

@@ -18,7 +18,7 @@ import (
 
 // One API key, limited to 10 requests per second, sends 100 per second across three nodes. The tenant's limit is 50 per second. A second
 // key sends 25 per second, and none of its requests may be rejected.
-func TestFloodingAPIKeyDoesNotThrottleOtherKeys(t *testing.T) {
+func TestAPIKeyThatExceedsItsRateLimitDoesNotSlowOtherKeys(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {
 			t.Skip("the rates depend on the fake clock")

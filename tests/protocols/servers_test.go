@@ -61,11 +61,12 @@ type fixture struct {
 	// forwardedFor is the X-Forwarded-For header of requests. The servers trust it only if viaProxy is set.
 	forwardedFor string
 	viaProxy     bool
-	// balancedFor makes connections come from a TCP load balancer, which reports this client address.
+	// balancedFor, if set, makes connections appear to come from a TCP load balancer, which reports this value as the client address.
 	balancedFor string
-	// inCluster is set if the clients connect to complete nodes started by package process, instead of the fixture's own servers.
+	// inCluster is set if the clients connect to the nodes of a real cluster, which the `process` package starts. Otherwise they connect
+	// to the fixture's own servers.
 	inCluster bool
-	// frozen makes the clients' connections stop reading.
+	// While the frozen flag is set, the clients stop reading from their connections.
 	frozen atomic.Bool
 	closed chan struct{}
 }
@@ -142,12 +143,12 @@ func (f *fixture) allow(keyID string, ranges ...string) {
 	require.NoError(f.t, f.catalog.SetAllowList(f.t.Context(), f.tenant, keyID, list, nil))
 }
 
-// direct returns a context for calls to f.exec, which bypass the servers and their limits.
+// The direct method returns a context for calling f.exec directly. Such calls bypass the protocol servers and their limits.
 func (f *fixture) direct() context.Context {
 	return tenancy.NewContext(f.t.Context(), &tenancy.Principal{Tenant: f.tenant, Permissions: tenancy.FullAccess(), Limits: tenancy.Limits{}.WithDefaults()})
 }
 
-// stored counts the tenant's keys and messages.
+// The stored method counts the tenant's keys and messages.
 func (f *fixture) stored() int {
 	keys, err := route.Do[*flotillav1.RangeResponse](f.direct(), f.exec, &flotillav1.RangeRequest{KeysOnly: true})
 	require.NoError(f.t, err)
@@ -225,7 +226,7 @@ type roundTripper func(*http.Request) (*http.Response, error)
 
 func (rt roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return rt(r) }
 
-// faultyHost panics in every read and write while broken is set.
+// faultyHost is a shard host that panics in every read and write while its `broken` flag is set.
 type faultyHost struct {
 	*host.Host
 	broken atomic.Bool

@@ -19,7 +19,7 @@ const delayed = "delayed"
 
 var bulk = strings.Repeat("v", 200_000)
 
-// promptly runs the calls, and returns the outcome of the first one that fails or is delayed.
+// The promptly function runs the calls, and returns the outcome of the first call that fails or is delayed.
 func promptly(calls ...func() string) string {
 	for _, call := range calls {
 		began := time.Now()

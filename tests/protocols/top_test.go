@@ -25,7 +25,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// topCluster is a cluster of complete nodes for testing `flotilla top` with the client of each protocol.
+// topCluster is a real cluster for testing `flotilla top` with a client of each protocol.
 type topCluster struct {
 	*process.Cluster
 	t     *testing.T
@@ -68,7 +68,7 @@ func (c *topCluster) createTenants(tenants ...*adminv1.NewTenant) (keys []string
 	return keys
 }
 
-// newKey creates another API key of a tenant, and returns a fixture for its clients on each node.
+// newKey creates another API key for a tenant. It returns one fixture per node, whose clients use that key.
 func (c *topCluster) newKey(adminKey, description string) (fixtures []*fixture) {
 	conn := &http.Client{Transport: &http.Transport{DialContext: process.Dial, DisableKeepAlives: true}}
 	key, err := flotillav1connect.NewTenantServiceClient(conn, c.APIURLs(0)[0], connect.WithInterceptors(process.Bearer(adminKey))).
@@ -94,8 +94,8 @@ func (c *topCluster) ownTop(key string) *flotillav1.GetTopResponse {
 	return c.parse(c.Home.Run(c.t, "top", "-o", "json", "--api-url", c.APIURLs(0)[0], "--api-key", key)).GetTraffic()
 }
 
-// writers returns a client constructor for each protocol, and one for the Batch RPC. The map keys are lowercase, because tests use them as
-// tenant names.
+// The writers function returns a client constructor for each protocol, and one for the Batch RPC. The map keys are lowercase, because
+// tests use them as tenant names.
 func writers() map[string]func(*fixture) client {
 	all := map[string]func(*fixture) client{"batch": func(f *fixture) client {
 		kv := flotillav1connect.NewKVServiceClient(f.httpClient(true), "http://"+f.api)
@@ -140,7 +140,7 @@ func (c *topCluster) activate(count int) {
 }
 
 // TestTopFindsTheNoisyTenant runs one busy tenant per protocol among many quiet tenants. `flotilla top` must list the busy tenants first.
-// Creating the quiet tenants takes most of its time, so only `make test-system` creates 10,000.
+// Creating the quiet tenants takes most of the test's time, so only `make test-system` creates 10,000 of them.
 func TestTopFindsTheNoisyTenant(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		const hotRate, coldRate, valueBytes = 30, 12, 1000
@@ -222,7 +222,7 @@ func TestTopFindsTheNoisyTenant(t *testing.T) {
 	})
 }
 
-func TestTopCountsEachRejectionOnce(t *testing.T) {
+func TestTopCommandCountsEachRejectedRequestOnce(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startTopCluster(t, 1)
 		check := func(tenant, limit string, rejected int) {

@@ -15,7 +15,8 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// claimTTL is the TTL of leases, locks and registrations. It is short, so that those acquired through a killed node expire quickly.
+// claimTTL is the TTL of leases, locks and service registrations. It is short so that they expire quickly if they were acquired through a
+// node that is then killed.
 const claimTTL = 5 * time.Second
 
 // A caller generates the load for one node. Where possible, it uses each key or lock name once and then deletes it. Live data thus stays
@@ -33,7 +34,7 @@ type caller struct {
 	revisions   [2][]uint64
 }
 
-// A write is the last acknowledged put of a key.
+// A write records the last acknowledged put of a key.
 type write struct {
 	revision uint64
 	value    []byte
@@ -57,14 +58,14 @@ func (c *caller) steps() []step {
 	}
 }
 
-// noise returns bytes that the store cannot compress.
+// The noise function returns bytes that the store cannot compress.
 func noise(size int) []byte {
 	b := make([]byte, size)
 	_, _ = rand.Read(b) // it never fails
 	return b
 }
 
-// contested returns a lock or election name for the callers to compete for. The name changes every four seconds.
+// The contested function returns a lock or election name for the load generators to compete for. The name changes every four seconds.
 func contested() string { return fmt.Sprint(time.Now().Unix() / 4) }
 
 // put overwrites a key, after checking that the last write to it is still there.
@@ -113,7 +114,7 @@ func (c *caller) writePair(ctx context.Context, _ int) error {
 	return nil
 }
 
-// watch follows the keys of all callers, and checks that it gets each version once.
+// The watch method watches the keys that all load generators write, and checks that it receives each version once.
 func (c *caller) watch(ctx context.Context) error {
 	versions := map[string]uint64{}
 	for event, err := range c.data.KV.Watch(ctx, flotilla.Prefix("keys/"), nil) {
@@ -142,7 +143,7 @@ func (c *caller) watchOnce(ctx context.Context, n int) error {
 	return errors.New("the watch ended without an event")
 }
 
-// lease attaches a key to a new lease. Every other lease is revoked, and the rest expire.
+// The lease method attaches a key to a new lease. Half of these leases are revoked, and the rest expire.
 func (c *caller) lease(ctx context.Context, n int) error {
 	lease, err := c.data.Leases.Grant(ctx, claimTTL, nil)
 	if err != nil {
@@ -171,8 +172,8 @@ func (c *caller) useEtcd(ctx context.Context, _ int) error {
 	return err
 }
 
-// compact compacts both namespaces to the revision that they had three calls ago. The test compacts explicitly, because automatic
-// compaction keeps at least an hour of history.
+// compact compacts both namespaces, up to the revision that was current three calls to this method ago. The test compacts explicitly,
+// because automatic compaction keeps at least an hour of history.
 func (c *caller) compact(ctx context.Context, _ int) error {
 	for i, ns := range []*flotilla.Namespace{c.data, c.work} {
 		put, err := ns.KV.Put(ctx, "compacted", nil, nil)
@@ -201,8 +202,8 @@ func (c *caller) lock(ctx context.Context, _ int) error {
 	return errors.Join(err, release(ctx, lock.Release))
 }
 
-// release calls giveUp with a new timeout, even if ctx has expired. Otherwise the client would keep renewing the lock, leadership or
-// registration.
+// release calls the giveUp function with a new timeout, even if ctx has expired. Otherwise the client would keep renewing the lock,
+// leadership or service registration that giveUp should release.
 func release(ctx context.Context, giveUp func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stepTimeout)
 	defer cancel()
@@ -235,7 +236,7 @@ func (c *caller) consume(ctx context.Context) error {
 	}, nil)
 }
 
-// schedule creates a schedule, receives what it sends, and deletes it.
+// The schedule method creates a schedule, receives its messages, and deletes the schedule.
 func (c *caller) schedule(ctx context.Context, _ int) error {
 	queue := c.work.Queue("due-" + c.name)
 	if _, err := c.work.Schedules.Put(ctx, flotilla.Schedule{Name: c.name, Every: time.Second, Queue: queue.Name()}); err != nil {
@@ -264,7 +265,7 @@ func (c *caller) register(ctx context.Context, n int) error {
 	return errors.Join(err, release(ctx, registration.Deregister))
 }
 
-// publish adds a version to a document. It occasionally deletes the document, which would otherwise grow to a thousand versions.
+// publish adds a version to a config document. It occasionally deletes the document, which would otherwise grow to a thousand versions.
 func (c *caller) publish(ctx context.Context, n int) error {
 	version, err := c.work.Configs.Publish(ctx, c.name, fmt.Appendf(nil, `{"number": %d}`, n), nil)
 	if err != nil {
@@ -276,7 +277,7 @@ func (c *caller) publish(ctx context.Context, n int) error {
 	return err
 }
 
-// share joins a work group, and leaves it once it has written as the owner of a partition.
+// The share method joins a work group, waits to be assigned a partition, writes a key as that partition's owner, and leaves the group.
 func (c *caller) share(ctx context.Context, _ int) error {
 	ctx, leave := context.WithCancel(ctx)
 	defer leave()

@@ -20,14 +20,15 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// victim is the node that is killed and whose disk fills up. The other nodes are not restarted after the upgrade.
+// victim is the index of the node that the test kills and whose disk it fills. The other nodes are not restarted after the initial
+// rolling upgrade.
 const nodes, victim = 3, 2
 
 func nodeName(node int) string { return "n" + strconv.Itoa(node+1) }
 
 func hostOf(url string) string { return strings.TrimPrefix(url, "https://") }
 
-// A run is a cluster under load.
+// A run holds the state of one soak test: a cluster and its load.
 type run struct {
 	*process.Cluster
 	certs   string
@@ -35,7 +36,7 @@ type run struct {
 	load    *load
 	admin   *flotilla.Client
 	began   time.Time
-	// endedFull counts the victim's exits that a full disk caused.
+	// endedFull counts how often the victim node exited because its disk was full.
 	endedFull int
 }
 
@@ -132,8 +133,8 @@ func (r *run) upgrade(t *testing.T) {
 	t.Logf("%s: n2 has joined with an empty directory", r.elapsed())
 }
 
-// injectFaults cycles through the faults until the run is over, and injects each at least once. It returns the count per fault. In a
-// long run, each fifth of the run has two cycles of faults, so their resource use is comparable.
+// injectFaults cycles through the faults until the soak test is over, and injects each at least once. It returns the count per fault. A
+// long test has two cycles in each fifth of its duration, so that resource usage can be compared between those periods.
 func (r *run) injectFaults(t *testing.T, length time.Duration) map[string]int {
 	t.Helper()
 	faults := []struct {
@@ -158,7 +159,7 @@ func (r *run) injectFaults(t *testing.T, length time.Duration) map[string]int {
 	return counts
 }
 
-// startSampling measures the nodes until end is called, and prints the progress each minute.
+// startSampling measures the nodes until the returned function is called, and prints the progress each minute.
 func (r *run) startSampling(t *testing.T, every time.Duration) (end func() []sample) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())

@@ -43,7 +43,7 @@ func mountDisk(t *testing.T, dir string) bool {
 	return true
 }
 
-// endure keeps a fault in place for a while, and requires that writes continue on the nodes that are never restarted.
+// endure waits for a while during a fault, and requires that writes continue on the nodes that the test never restarts.
 func (r *run) endure(t *testing.T) {
 	t.Helper()
 	over := time.After(faultTime)
@@ -59,10 +59,11 @@ func (r *run) awaitMetric(t *testing.T, node int, name string, want float64) {
 	}, settled, 250*time.Millisecond, "%s of %s is not %v", name, nodeName(node), want)
 }
 
-// kill sends SIGKILL to the victim and restarts it.
+// kill sends SIGKILL to the victim node and restarts it.
 func (r *run) kill(t *testing.T, round int) {
 	t.Helper()
-	// Killing a leader is the harder case. Placement may reject the transfer if the victim is busier than the others.
+	// Try to make the victim node a leader first, because killing a leader is the harder case. The placement controller may reject the
+	// leadership transfer if that node is busier than the others.
 	shard := strconv.Itoa(1 + round%3)
 	if result := r.Operate(t, 0, "placement", "transfer-leader", shard, nodeName(victim), "--wait", "--ca-file", filepath.Join(r.certs, "ca.crt")); result.Code != 0 {
 		t.Logf("%s is not made the leader of shard %s: %s", nodeName(victim), shard, result.Stderr)

@@ -10,13 +10,13 @@ import (
 )
 
 const (
-	// A run is divided into parts of equal length. warmPart is the index of the first part after the warm-up, which is the baseline for the
-	// last part.
+	// A soak test is divided into periods of equal length, and `parts` is their number. warmPart is the index of the first period after
+	// the warm-up. The last period is compared with that baseline.
 	parts, warmPart = 5, 2
-	// warmRun is the shortest run that has ten minutes of warm-up. Memory and disk use grow for that long, because shards keep each
-	// response for ten minutes to deduplicate retries.
+	// warmRun is the shortest test duration that includes ten minutes of warm-up. Memory and disk usage grow for that long, because
+	// shards keep each response for ten minutes to deduplicate retries.
 	warmRun = 25 * time.Minute
-	// samplesMin is the minimum number of samples that a part of the run needs for the growth check.
+	// samplesMin is the minimum number of samples that one period of the soak test needs for the resource growth check.
 	samplesMin = 4
 
 	mib = 1 << 20
@@ -40,14 +40,15 @@ const (
 	logCuts = "log cuts"
 )
 
-// gauges returns the gauges to check. Each allowance is the size of a normal fluctuation of that resource.
+// The gauges function returns the resource measurements that must not grow. The tolerated increase of each equals a normal fluctuation of
+// that resource.
 func gauges() []gauge {
 	return []gauge{
 		// The store allocates and frees memtables of 32 MiB.
 		{resident, 32},
 		// The heap is measured after a garbage collection. Maps and slices grow in steps, and log indexes vary with the log's length.
 		{heap, 8},
-		// Allows for calls and streams in progress, but still detects a leak of one goroutine per fault.
+		// This allows for calls and streams in progress, but still detects a leak of one goroutine per fault.
 		{goroutines, 10},
 		// The store keeps its SSTables open, and their number varies.
 		{openFiles, 16},
@@ -58,8 +59,8 @@ func gauges() []gauge {
 	}
 }
 
-// level returns the lower quartile. It ignores peaks caused by faults, and is stable for sawtooth patterns. Unlike the minimum,
-// it does not depend on a single sample.
+// The level function returns the lower quartile of the values. The quartile ignores peaks caused by faults, and is stable for sawtooth
+// patterns. Unlike the minimum, it does not depend on a single sample.
 func level(values []float64) float64 {
 	if len(values) == 0 {
 		return 0
@@ -67,7 +68,8 @@ func level(values []float64) float64 {
 	return slices.Sorted(slices.Values(values))[len(values)/4]
 }
 
-// judge returns an error if the lower quartile of last exceeds that of earlier by more than the gauge's allowance.
+// judge compares the lower quartiles of an earlier period and the last period. It returns an error if the gauge has grown by more than
+// its tolerated increase.
 func (g gauge) judge(earlier, last []float64) error {
 	if len(earlier) < samplesMin || len(last) < samplesMin {
 		return fmt.Errorf("%s: %d and %d samples are too few", g.name, len(earlier), len(last))
@@ -78,7 +80,7 @@ func (g gauge) judge(earlier, last []float64) error {
 	return nil
 }
 
-// inParts divides values that were taken at even intervals among the parts of the run.
+// inParts splits evenly spaced samples into the equal periods of the soak test.
 func inParts[T any](values []T) (divided [parts][]T) {
 	for i := range parts {
 		divided[i] = values[i*len(values)/parts : (i+1)*len(values)/parts]
@@ -86,7 +88,7 @@ func inParts[T any](values []T) (divided [parts][]T) {
 	return divided
 }
 
-func TestJudgeDetectsGrowth(t *testing.T) {
+func TestLeakCheckDetectsGrowingResourceUsage(t *testing.T) {
 	t.Parallel()
 	sawtooth := func(second int) float64 { return 100 + float64(second%150)/5 }
 	for name, c := range map[string]struct {

@@ -18,10 +18,10 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// stepTimeout limits each step of the load. Steps may fail during node faults.
+// stepTimeout is the timeout of each operation of the load generator. Operations may fail during node faults.
 const stepTimeout = 15 * time.Second
 
-// A route identifies a success counter by the feature used, such as locks, and the node that received the calls.
+// A route identifies a success counter. It consists of the feature used, such as locks, and the node that received the calls.
 type route struct {
 	primitive string
 	node      int
@@ -29,7 +29,7 @@ type route struct {
 
 type tally map[route]int
 
-// primitives returns the names of the load's success counters.
+// The primitives function returns the names of the load generator's success counters.
 func primitives() []string {
 	return []string{
 		"keys", "transactions", "watches", "new watches", "leases", "etcd", "compactions",
@@ -37,8 +37,8 @@ func primitives() []string {
 	}
 }
 
-// A load uses all primitives through each node, at fixed rates. It writes more than 100 log entries per second to each of two
-// shards, so each log reaches its bound of 16,384 entries about every two and a half minutes.
+// A load is a load generator that uses every feature through each node, at fixed rates. It writes more than 100 Raft log entries per
+// second to each of two shards, so each log reaches its limit of 16,384 entries about every two and a half minutes.
 type load struct {
 	callers []*caller
 	stop    func() // stops everything except the consumers, and waits
@@ -133,7 +133,7 @@ func (l *load) count(r route, err error) {
 	l.lastError[r.primitive] = err
 }
 
-// breach records and returns a guarantee violation, which fails the test.
+// breach records a violation of a guarantee, and returns it as an error. Any violation fails the test.
 func (l *load) breach(format string, args ...any) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -162,7 +162,7 @@ func (l *load) tally() tally {
 	return maps.Clone(l.successes)
 }
 
-// awaitWrites waits until each given node has completed a write that must have started after this call.
+// awaitWrites waits until each given node has completed a write that started after awaitWrites was called.
 func (l *load) awaitWrites(t *testing.T, through ...int) {
 	t.Helper()
 	before := l.tally()

@@ -25,17 +25,17 @@ import (
 // jobTime is how long a job takes.
 const jobTime = 500 * time.Millisecond
 
-// settings is the configuration document that the test applications watch.
+// The settings type is the configuration document that the test applications watch.
 type settings struct {
 	Number int `json:"number"`
 }
 
-// state is an application's current view and its completed work.
+// state holds what an application currently observes, and the work that it has completed.
 type state struct {
 	Number    int            `json:"number"`
 	Instances []string       `json:"instances"`
 	Done      map[string]int `json:"done"` // completions per job
-	// Stale lists the jobs whose receipts had expired, so they may have run twice.
+	// The Stale field lists the jobs whose message receipts expired. Those jobs may have run twice.
 	Stale []string `json:"stale"`
 	// MemoryBytes is the memory in use after a garbage collection. Workers counts goroutines in Go, or threads in Python.
 	MemoryBytes uint64 `json:"memory_bytes"`
@@ -45,7 +45,7 @@ type state struct {
 // A program is an application that uses the long-running SDK features.
 type program interface {
 	state(t *testing.T) state
-	// end stops the application after it has finished its current work.
+	// The end method stops the application after it has finished its current work.
 	end(t *testing.T)
 }
 

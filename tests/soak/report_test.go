@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// String returns a line of progress.
+// String formats the sample as a one-line progress report.
 func (s sample) String() string {
 	var line strings.Builder
 	for _, g := range gauges() {
@@ -67,8 +67,8 @@ func judgeGauges(out *strings.Builder, samples []sample, warm bool) error {
 	return errors.Join(errs...)
 }
 
-// judgeLoad writes a table of the successes in each part. It returns an error if any load has stalled, because an idle node
-// would pass the growth check trivially.
+// judgeLoad writes a table of the successful operations in each period of the soak test. It returns an error if any workload has stalled,
+// because an idle node would trivially pass the resource leak check.
 func judgeLoad(out *strings.Builder, samples []sample, warm bool) error {
 	var errs []error
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
@@ -99,7 +99,7 @@ func judgeLoad(out *strings.Builder, samples []sample, warm bool) error {
 	return errors.Join(errs...)
 }
 
-func TestReportDetectsLeaksAndStalledLoad(t *testing.T) {
+func TestSoakReportDetectsResourceLeaksAndStalledWorkloads(t *testing.T) {
 	t.Parallel()
 	run := func(spoil func(i int, s sample)) error {
 		samples := make([]sample, 180)

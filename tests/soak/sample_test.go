@@ -18,13 +18,13 @@ import (
 
 // A sample is the state of the run at one moment.
 type sample struct {
-	// nodes has each node's gauges by name, or nil if the node did not respond.
+	// The nodes field holds each node's resource measurements by name, or nil if the node did not respond.
 	nodes [nodes]map[string]float64
-	// successes counts the load's successful steps since its start.
+	// The successes field counts the operations that have succeeded since the load started.
 	successes tally
 }
 
-// series returns a node's values of a gauge.
+// series returns the values of one gauge on one node, in sample order.
 func series(samples []sample, node int, name string) (values []float64) {
 	for _, s := range samples {
 		if value, ok := s.nodes[node][name]; ok {
@@ -53,7 +53,7 @@ func ask(ctx context.Context, c *process.Cluster, node int, path string) (string
 	return string(body), err
 }
 
-// metrics returns a node's metrics, summed over their labels, or nil if it does not respond.
+// The metrics function returns a node's metrics, summed over their labels, or nil if the node does not respond.
 func metrics(ctx context.Context, c *process.Cluster, node int) map[string]float64 {
 	page, err := ask(ctx, c, node, "/metrics")
 	if err != nil {
@@ -97,7 +97,7 @@ func measure(ctx context.Context, c *process.Cluster, node int) map[string]float
 	return values
 }
 
-// saveProfiles writes the profiles of the nodes that are not restarted to files such as n1-heap-12m.pprof.
+// saveProfiles writes pprof profiles to files such as n1-heap-12m.pprof. It profiles only the nodes that the test never restarts.
 func saveProfiles(ctx context.Context, c *process.Cluster, dir string, at time.Duration) error {
 	var errs []error
 	for node := range victim {

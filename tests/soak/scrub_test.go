@@ -13,7 +13,7 @@ import (
 // scrubContinuously is the environment setting that makes a node check its stored data for corruption every ten seconds.
 const scrubContinuously = "FLOTILLA_SCRUB_INTERVAL=10s"
 
-// alarms matches the log lines that report damage or a mismatch, even an unconfirmed one.
+// The alarms pattern matches log lines that report data corruption or a hash mismatch, even if it is unconfirmed.
 var alarms = regexp.MustCompile(`.*(damaged|row hash does not match|rows differ|set aside|another history|diverged from a quorum|different histories).*`)
 
 // requireNoAlarm fails the test if a node has logged data corruption. It sees only the output since each node's last start, so call it
@@ -25,7 +25,7 @@ func (r *run) requireNoAlarm(t *testing.T) {
 	}
 }
 
-// requireScrubbed requires that the scheduled scrubs have run, and that an additional scrub finds no damage.
+// requireScrubbed requires that the scheduled scrubs (data integrity checks) have run, and that an additional scrub finds no corruption.
 func (r *run) requireScrubbed(t *testing.T) {
 	t.Helper()
 	for node := range victim {
@@ -38,10 +38,10 @@ func (r *run) requireScrubbed(t *testing.T) {
 	r.requireNoAlarm(t)
 }
 
-// moveAndRestore restores a backup of a namespace, and deletes the copy. It also moves a namespace to the other shard and back.
+// moveAndRestore restores a backup of a namespace as a copy, and deletes the copy. It also moves a namespace to the other shard and back.
 //
-// Only the first two rounds move a namespace that is being written, and later rounds move the copy. A move restarts the ten-minute
-// retention of the responses that are stored for retries. If a busy namespace moved every few minutes, its responses would
+// The first two rounds move a namespace that is receiving writes, and later rounds move the copy instead. Shards keep responses for ten
+// minutes to deduplicate retries, and a move restarts that period. If a busy namespace moved every few minutes, its responses would
 // accumulate up to the shard's limit, and that growth would hide leaks.
 func (r *run) moveAndRestore(t *testing.T, round int) {
 	t.Helper()

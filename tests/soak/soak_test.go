@@ -23,11 +23,11 @@ const (
 	// faultEvery is the interval between faults, and faultTime is their usual duration. longTime is the duration of an outage that outlasts
 	// the queues' visibility timeout.
 	faultEvery, faultTime, longTime = 20 * time.Second, 8 * time.Second, time.Minute
-	// settled is how long applications may take to catch up after the last fault.
+	// The settled constant is the time that applications may take to catch up after the last fault.
 	settled = 2 * time.Minute
 )
 
-// soakLength returns how long the tests run, and skips them unless that is set.
+// soakLength returns the test duration from FLOTILLA_SOAK, and skips the test if that variable is not set.
 func soakLength(t *testing.T) time.Duration {
 	t.Helper()
 	text := os.Getenv("FLOTILLA_SOAK")
@@ -39,7 +39,7 @@ func soakLength(t *testing.T) time.Duration {
 	return length
 }
 
-// aloneVariable is set in a process that runAlone has started.
+// aloneVariable names an environment variable that is set in the child process that runAlone starts.
 const aloneVariable = "FLOTILLA_SOAK_ALONE"
 
 // runAlone runs the test in a separate process, where other tests do not add to its memory and goroutines.
@@ -55,8 +55,8 @@ func runAlone(t *testing.T) {
 	require.NoError(t, cmd.Run())
 }
 
-// TestApplicationsSurviveFaults requires the built TypeScript SDK, and a Python with httpx in FLOTILLA_PYTHON. `make soak`
-// provides both.
+// TestApplicationsSurviveFaults requires a build of the TypeScript SDK. FLOTILLA_PYTHON must name a Python interpreter that has httpx
+// installed. `make soak` provides both.
 func TestApplicationsSurviveFaults(t *testing.T) {
 	t.Parallel()
 	length := soakLength(t)
@@ -102,8 +102,8 @@ func TestApplicationsSurviveFaults(t *testing.T) {
 	current(0)
 	measure := func(name string) state {
 		s := programs[name].state(t)
-		// The TCP proxies run in the same process as the Go application. Exclude the goroutines of Python's proxy, because their number
-		// varies with Python's connections.
+		// The TCP proxies run in the same process as the Go application, so they add to its goroutine count. Subtract the goroutines of
+		// the Python application's proxy, because their number varies with that application's connections.
 		if name == "go" {
 			s.Workers -= int(lines["python"].goroutines.Load())
 		}

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRetriedFirstSendToAnAliasIsNotDuplicated(t *testing.T) {
+func TestRetryingTheFirstSendToADefaultDeadLetterQueueAddsNoDuplicate(t *testing.T) {
 	t.Parallel()
 	_, e := start(t)
 	u, lossy := user{t, e.viaJSON()}, &losesFirstAnswer{}

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRedrivingAnAliasCreatesNoQueue(t *testing.T) {
+func TestRedrivingDeadLettersDoesNotRecreateADeletedSourceQueue(t *testing.T) {
 	t.Parallel()
 	node, e := start(t)
 	u := user{t, e.viaGo()}
@@ -33,7 +33,7 @@ func TestRedrivingAnAliasCreatesNoQueue(t *testing.T) {
 	require.Equal(t, []string{"failed"}, bodies(mails.await()))
 }
 
-func TestPrefixThatEndsInADotMatchesAnAlias(t *testing.T) {
+func TestListQueuesFindsTheDefaultDeadLetterQueueByAPrefixThatEndsInADot(t *testing.T) {
 	t.Parallel()
 	node, e := start(t)
 	u := user{t, e.viaGo()}

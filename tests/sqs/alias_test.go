@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestDefaultDeadLetterQueueHasAnAlias(t *testing.T) {
+func TestDefaultDeadLetterQueueIsAddressedInSQSWithASuffix(t *testing.T) {
 	t.Parallel()
 	node, e := start(t)
 	u := user{t, e.viaGo()}
@@ -47,7 +47,7 @@ func TestDefaultDeadLetterQueueHasAnAlias(t *testing.T) {
 	restricted("mails.").refused("AccessDenied", "ReceiveMessage", dead.with())
 }
 
-func TestPurgingAnUnusedAliasStoresNoQueue(t *testing.T) {
+func TestPurgingAnUnusedDefaultDeadLetterQueueDoesNotCreateIt(t *testing.T) {
 	t.Parallel()
 	_, e := start(t)
 	u := user{t, e.viaGo()}
@@ -56,7 +56,7 @@ func TestPurgingAnUnusedAliasStoresNoQueue(t *testing.T) {
 	require.Equal(t, []any{mails.url}, list(u.must("ListQueues", obj{}), "QueueUrls"))
 }
 
-func TestAliasOfAFIFOQueueIsRedrivenOnlyWhileThatQueueExists(t *testing.T) {
+func TestDeadLettersCanBeRedrivenToAFIFOQueueOnlyWhileThatQueueExists(t *testing.T) {
 	t.Parallel()
 	node, e := start(t)
 	u := user{t, e.viaGo()}

@@ -149,13 +149,14 @@ func (e endpoint) bridge(t *testing.T, program, script string) client {
 	}
 }
 
-// signing overrides parts of a request's signature. Zero fields use the correct values.
+// The signing type holds overrides for parts of a request's signature. A field that is left unset gets the correct value.
 type signing struct {
 	region, service string
 	at              time.Time
 }
 
-// signed returns a request signed by the AWS library. If action is empty, it uses the query protocol.
+// The signed method returns a request that the AWS library has signed. If the action parameter is empty, the request uses the SQS query
+// protocol.
 func (e endpoint) signed(t *testing.T, action, body string, how signing) *http.Request {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, e.url, strings.NewReader(body))
@@ -198,7 +199,7 @@ func answerTo(t *testing.T, r *http.Request) (int, obj) {
 	return status, obj{"Error": obj{"Code": code, "Type": side, "QueryErrorCode": shape, "Message": answer["message"]}}
 }
 
-// patient is an HTTP client that waits for "100 Continue" however busy the node is.
+// patient is an HTTP client that waits for "100 Continue" even if the node is very busy.
 var patient = &http.Client{Transport: &http.Transport{ExpectContinueTimeout: patience}}
 
 func exchange(t *testing.T, r *http.Request) (int, http.Header, []byte) {
@@ -224,7 +225,7 @@ func decoded(t *testing.T, data []byte) (value obj) {
 	return value
 }
 
-// at returns the value at a path of field names, or nil if there is none.
+// The `at` function returns the value at a path of field names, or nil if there is none.
 func at(value any, names ...string) any {
 	for _, name := range names {
 		fields, _ := value.(obj)
@@ -243,7 +244,7 @@ func list(value any, names ...string) []any {
 	return found
 }
 
-// texts extracts one string field from each member of a list.
+// The texts function extracts one string field from each member of a list.
 func texts(members []any, names ...string) (all []string) {
 	for _, member := range members {
 		all = append(all, text(member, names...))

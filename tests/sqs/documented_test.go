@@ -17,7 +17,7 @@ const (
 	noSuchQueue  = "AWS.SimpleQueueService.NonExistentQueue"
 )
 
-// each runs all cases concurrently regardless of the CPU count, because they mostly wait.
+// The `each` helper runs all cases concurrently regardless of the CPU count, because they mostly wait.
 func each(t *testing.T, cases map[string]func(*testing.T)) {
 	t.Helper()
 	var running sync.WaitGroup
@@ -43,7 +43,7 @@ func TestDocumentedSQSBehavior(t *testing.T) {
 
 type documentedCase struct {
 	name string
-	// recent is set if the case uses SQS actions that Debian's botocore is too old to support.
+	// The recent flag is set if the case uses SQS actions that Debian's botocore is too old to support.
 	recent bool
 	run    func(*testing.T, user)
 }

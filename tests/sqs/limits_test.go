@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// until repeats a call until it returns the given error code, or until it succeeds if code is empty.
+// The until method repeats a call until it returns the given error code. If the code is empty, it repeats the call until it succeeds.
 func (q queue) until(code, action string, params ...obj) {
 	q.t.Helper()
 	tick := time.NewTicker(50 * time.Millisecond)
@@ -27,11 +27,11 @@ func (q queue) until(code, action string, params ...obj) {
 }
 
 //nolint:thelper // the functions are the tests
-func TestLimits(t *testing.T) {
+func TestTenantLimitsApplyToSQSRequests(t *testing.T) {
 	t.Parallel()
 	const throttled = "RequestThrottled"
 	node, e := start(t)
-	// tenant creates a tenant with a queue that holds one message, and then sets the limits.
+	// The tenant function creates a tenant with a queue that holds one message, and then sets the tenant's limits.
 	tenant := func(t *testing.T, name string, limits ...string) queue {
 		mustRun(t, node.Home, "tenant", "create", name)
 		own := endpoint{e.url, pairOf(t, node.Home, "key", "create", "--aws", "--tenant", name)}

@@ -11,16 +11,16 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// patience limits each wait for an expected result.
+// patience is the timeout of each wait for an expected result.
 const patience = time.Minute
 
-// A user wraps an SQS client with helpers that fail the test on an unexpected response.
+// user is a wrapper around an SQS client, with helpers that fail the test on an unexpected response.
 type user struct {
 	t    *testing.T
 	call client
 }
 
-// must makes a call that must succeed.
+// The `must` method makes a call, and fails the test on an error.
 func (u user) must(action string, params obj) obj {
 	u.t.Helper()
 	status, answer := u.call(u.t, action, params)
@@ -28,7 +28,7 @@ func (u user) must(action string, params obj) obj {
 	return answer
 }
 
-// refused makes a call that must fail with the given code, and returns the error message.
+// The refused method makes a call that must fail with the given code, and returns the error message.
 func (u user) refused(code, action string, params obj) string {
 	u.t.Helper()
 	_, answer := u.call(u.t, action, params)
@@ -75,7 +75,7 @@ func merged(all ...obj) obj {
 	return one
 }
 
-// with adds this queue's URL to the parameters.
+// The `with` method adds this queue's URL to the parameters.
 func (q queue) with(params ...obj) obj { return merged(obj{"QueueUrl": q.url}, merged(params...)) }
 
 func (q queue) do(action string, params ...obj) obj {
@@ -95,7 +95,7 @@ func (q queue) send(body string, params ...obj) obj {
 
 func group(name string) obj { return obj{"MessageGroupId": name} }
 
-// everything returns the parameters that request all of a message's attributes.
+// The `everything` function returns the parameters that request all of a message's attributes.
 func everything() obj {
 	return obj{"AttributeNames": []string{"All"}, "MessageAttributeNames": []string{"All"}}
 }
@@ -122,7 +122,7 @@ func handle(message any) obj { return obj{"ReceiptHandle": text(message, "Receip
 
 func hidden(seconds int) obj { return obj{"VisibilityTimeout": seconds} }
 
-// long returns a visibility timeout that outlasts any test.
+// The `long` function returns a visibility timeout that outlasts any test.
 func long() obj { return obj{"VisibilityTimeout": "3600"} }
 
 func bodies(messages []any) []string { return texts(messages, "Body") }
@@ -155,14 +155,14 @@ func (q queue) requireEmpty() {
 	}
 }
 
-// deadLettersTo returns a redrive policy that moves messages to letters after the given number of receives.
+// deadLettersTo returns a redrive policy that moves messages to the given dead-letter queue after the given number of receives.
 func deadLettersTo(letters queue, receives int) obj {
 	return obj{"RedrivePolicy": `{"deadLetterTargetArn":"` + letters.attribute("QueueArn") + `","maxReceiveCount":"` + strconv.Itoa(receives) + `"}`}
 }
 
 func stringValue(value string) obj { return obj{"DataType": "String", "StringValue": value} }
 
-// entries builds a batch request. Members without an ID get their index.
+// The entries function builds a batch request. Each entry without an ID gets its index as its ID.
 func entries(members ...obj) obj {
 	all := make([]obj, len(members))
 	for i, member := range members {

@@ -19,7 +19,8 @@ import (
 // answersFile has real SQS responses that the LocalStack contributors recorded (Apache License 2.0). It is stored outside the repository.
 const answersFile = "../../../shared/sqs/answers.json"
 
-// A recording holds the responses that real SQS returned in one scenario. A function from scripts makes the calls that must reproduce them.
+// A recording holds the responses that real SQS returned in one test scenario. The `scripts` function provides the calls for each
+// scenario, which must reproduce those responses.
 type recording struct {
 	user
 	// query is the client for the query protocol.
@@ -93,8 +94,9 @@ func (r *recording) compare(name string, got any) {
 			delete(metadata, "HTTPHeaders")
 		}
 	}
-	// Errors differ by protocol: the query protocol adds an empty Detail field, and JSON adds QueryErrorCode. The recordings are
-	// inconsistent about both fields, so for a query protocol response, convert the expected error to that format.
+	// Errors differ by protocol: the query protocol adds an empty Detail field, and the JSON protocol adds QueryErrorCode. The recordings
+	// are inconsistent about both fields. So if the actual error is in the query protocol's format, convert the expected error to that
+	// format.
 	if refusal, ok := at(got, "Error").(obj); ok {
 		if _, ofQuery := refusal["Detail"]; ofQuery {
 			want = merged(obj{"Error": merged(refusalIn(want), obj{"Detail": nil})}, obj{"ResponseMetadata": at(want, "ResponseMetadata")})
@@ -110,10 +112,11 @@ func refusalIn(answer any) obj {
 	return refusal
 }
 
-// varying matches the placeholders in a recording: a name in angle brackets, or an account number.
+// The varying pattern matches the placeholders in a recorded response: a name in angle brackets, or an account number.
 var varying = regexp.MustCompile(`<[a-z-]+(:\d+)?>|111111111111`)
 
-// alike returns got, with each value that matches a recorded placeholder replaced by the recorded value.
+// The alike function prepares the actual response (got) for comparison with the recorded response (want). Where a value matches a
+// placeholder in the recording, it substitutes the recorded value.
 func alike(want, got any) any {
 	switch w := want.(type) {
 	case string:
@@ -147,7 +150,7 @@ func alike(want, got any) any {
 	return got
 }
 
-// without removes a message attribute that the recording omits.
+// The `without` function removes a message attribute that the recorded response omits.
 func without(message any, attribute string) any {
 	attributes, _ := at(message, "Attributes").(obj)
 	delete(attributes, attribute)
@@ -162,7 +165,7 @@ func scripts() map[string]func(*recording) {
 	twenty := func(member obj) obj { return entries(slices.Repeat([]obj{member}, 20)...) }
 	oneMiB := obj{"MessageBody": strings.Repeat("a", 1<<20-8), "MessageAttributes": obj{"k": stringValue("x")}}
 	invalidLabels := map[string]string{"empty": "", "too_long": strings.Repeat("a", 129), "spaces": "group 123"}
-	// duplicates returns a script that sends messages with the same deduplication ID to different groups.
+	// The duplicates function returns a test script that sends messages with the same deduplication ID to different message groups.
 	duplicates := func(attributes obj, bodies ...string) func(*recording) {
 		return func(r *recording) {
 			q := r.fifo(merged(long(), byID, attributes))
@@ -173,7 +176,8 @@ func scripts() map[string]func(*recording) {
 			r.receive("same-dedup-different-grp-2", q)
 		}
 	}
-	// once returns a script that sends, receives and deletes a message, and then sends a duplicate to the group named by again.
+	// The `once` function returns a test script that sends, receives and deletes a message. The script then sends a duplicate to the
+	// message group that the `again` parameter names.
 	once := func(name, again string) func(*recording) {
 		return func(r *recording) {
 			q, how := r.fifo(long()), obj{}

@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-func TestFailedHandshakesAreLogged(t *testing.T) {
+func TestFailedTLSHandshakesAreLogged(t *testing.T) {
 	t.Parallel()
 	address := process.FreeAddress(t)
 	c := process.NewCluster(t, 1, "--cert-dir", process.Certificates(t, 1), "--listen-sqs", address)

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestSQSClientCompletesAJobOnATrackedQueue(t *testing.T) {
+func TestDeletingAMessageOverSQSMarksItsTrackedJobAsDone(t *testing.T) {
 	t.Parallel()
 	node, e := start(t)
 	u := user{t, e.viaGo()}

@@ -28,7 +28,7 @@ func putOf(key string) *flotillav1.PutRequest {
 	return &flotillav1.PutRequest{Key: []byte(key), Value: []byte("private")}
 }
 
-// changeData makes changes in every protocol that accepts a session, and some requests that change nothing.
+// changeData makes changes over every protocol that accepts a single sign-on session. It also sends some requests that change nothing.
 func (a *account) changeData(t *testing.T, credential string) {
 	t.Helper()
 	ctx, value := t.Context(), []byte(`"private"`)
@@ -70,7 +70,7 @@ func (a *account) changeData(t *testing.T, credential string) {
 	require.NoError(t, err)
 }
 
-func TestIntegrationAudit(t *testing.T) {
+func TestIntegrationSSOAuditLog(t *testing.T) {
 	c := newCluster(t)
 	t.Run("a person's changes are listed, without values", func(t *testing.T) {
 		a := c.tenant(t)

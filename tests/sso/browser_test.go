@@ -13,11 +13,12 @@ import (
 	"golang.org/x/oauth2"
 )
 
-// returnTo is the client's redirect URI. browse stops there without connecting.
+// returnTo is the OAuth client's redirect URI. The browse function stops at this URI without connecting to it.
 const returnTo = "http://127.0.0.1:1/callback"
 
-// browse follows redirects like a browser, and signs in at the identity provider. If set, edit changes each URL before it is requested.
-// browse returns the query parameters of the redirect to returnTo, or the text of the first page that does not redirect.
+// browse follows redirects like a browser, and signs in at the identity provider. The optional `edit` callback changes each URL before it
+// is requested. The result is the query parameters of the final redirect to the OAuth client (returnTo), or the text of the first page
+// that does not redirect.
 func browse(t *testing.T, link, user string, edit func(*url.URL)) (result url.Values, page string) {
 	t.Helper()
 	jar, err := cookiejar.New(nil)
@@ -47,7 +48,8 @@ func browse(t *testing.T, link, user string, edit func(*url.URL)) (result url.Va
 	return at.Query(), ""
 }
 
-// setting returns an edit function for browse, which sets a query parameter in each URL whose path ends with suffix.
+// The setting function returns a callback that browse uses to edit URLs. The callback sets a query parameter in each URL whose path has
+// the given suffix.
 func setting(suffix, name, value string) func(*url.URL) {
 	return func(at *url.URL) {
 		if query := at.Query(); strings.HasSuffix(at.Path, suffix) {

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-func TestIntegrationCommands(t *testing.T) {
+func TestIntegrationSSOCommands(t *testing.T) {
 	integration.Test(t)
 	home, api, ops := process.NewHome(t), process.FreeAddress(t), process.FreeAddress(t)
 	home.Launch(t, "dev", "--data-dir", t.TempDir(), "--allow-private-issuers", "--listen-api", api, "--listen-ops", ops, "--listen-etcd", "127.0.0.1:0").Await(t, "Press Ctrl-C")

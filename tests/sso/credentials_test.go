@@ -35,7 +35,7 @@ func issuerNamed(name string) *flotillav1.SetIssuerRequest {
 
 func errorOf[R any](_ R, err error) error { return err }
 
-func TestIntegrationSessionIsRefreshedBeforeItCreatesACredential(t *testing.T) {
+func TestIntegrationSSOSessionIsRefreshedBeforeItsUserCreatesACredential(t *testing.T) {
 	c := newCluster(t)
 	a, operators, ctx := c.tenant(t), c.operators(t), t.Context()
 	id := a.createKey(t, a.key).GetApiKey().GetId()
@@ -119,7 +119,7 @@ func TestIntegrationSessionIsRefreshedBeforeItCreatesACredential(t *testing.T) {
 	})
 }
 
-func TestIntegrationOffboarding(t *testing.T) {
+func TestIntegrationOffboardingAPersonRevokesTheirSessionsAndAPIKeys(t *testing.T) {
 	c := newCluster(t)
 	a, other, ctx := c.tenant(t), c.tenant(t), t.Context()
 	ann, bob, elsewhere := a.signIn(t, "ann"), a.signIn(t, "bob"), other.createKey(t, other.signIn(t, "ann"))

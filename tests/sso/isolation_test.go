@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-func TestIntegrationIsolation(t *testing.T) {
+func TestIntegrationSSOIsIsolatedBetweenTenantsAndOperators(t *testing.T) {
 	c := newCluster(t)
 	operators := c.operators(t)
 	for name, victim := range map[string]*account{"another tenant": c.tenant(t), "the operators": operators} {
@@ -31,7 +31,8 @@ func TestIntegrationIsolation(t *testing.T) {
 			_, err = victim.exchange(t, code)
 			require.ErrorContains(t, err, "not started here")
 
-			// In an OAuth mix-up attack, the tenant's provider redirects the user to the victim's client.
+			// In an OAuth mix-up attack, a malicious tenant's identity provider redirects the user to sign in with the victim's OAuth
+			// client ID.
 			toClient := setting("/auth", "client_id", victim.settings.GetClientId())
 			require.ErrorContains(t, a.trySignIn(t, "ann", toClient), "invalid_redirect_uri")
 			toCallback := setting("/auth", "redirect_uri", victim.get(t).GetRedirectUri())
@@ -120,7 +121,7 @@ func (a *account) purge(t *testing.T) {
 	})
 }
 
-func TestIntegrationSettings(t *testing.T) {
+func TestIntegrationSSOSettings(t *testing.T) {
 	c := newCluster(t)
 	t.Run("the second of two edits fails", func(t *testing.T) {
 		a := c.tenant(t)

@@ -12,7 +12,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-func TestIntegrationProviderDifferences(t *testing.T) {
+func TestIntegrationDifferencesBetweenIdentityProvidersAreHandled(t *testing.T) {
 	c := newCluster(t)
 	t.Run("UserInfo is skipped only by the setting", func(t *testing.T) {
 		a := c.tenant(t)
@@ -108,7 +108,7 @@ func TestIntegrationProviderDifferences(t *testing.T) {
 	}
 }
 
-func TestIntegrationRefreshErrors(t *testing.T) {
+func TestIntegrationOnlyPermanentTokenRefreshErrorsEndAnSSOSession(t *testing.T) {
 	c := newCluster(t)
 	for code, row := range map[string]struct {
 		status int

@@ -32,7 +32,7 @@ func TestMain(m *testing.M) { os.Exit(process.Main(m)) }
 
 type object = map[string]any
 
-// A provider is the issuer URL of a running provider.js.
+// A provider is the issuer URL of a running test identity provider (provider.js).
 type provider string
 
 func startProvider(t *testing.T, redirectURIs ...string) provider {
@@ -61,7 +61,7 @@ func (p provider) post(t *testing.T, path string, body object) (result object) {
 	return result
 }
 
-// control changes the provider's behavior until the end of the test.
+// The control method changes the identity provider's behavior until the end of the test.
 func (p provider) control(t *testing.T, change object) {
 	t.Helper()
 	p.post(t, "/control", change)
@@ -138,8 +138,8 @@ func (c *cluster) admin(credential string) adminv1connect.AdminServiceClient {
 	return client(adminv1connect.NewAdminServiceClient, c.second.OpsURL(), credential)
 }
 
-// An account represents either a tenant or the cluster's operators. It maps the provider's groups "admins" and "readers" to roles
-// with the same names.
+// An account represents either a tenant or the cluster's operators. It maps the identity provider's groups "admins" and "readers" to
+// roles with the same names.
 type account struct {
 	*cluster
 	name, url, endpoints, key string
@@ -162,7 +162,7 @@ func (c *cluster) createTenant(t *testing.T, name string) *account {
 	return c.account(t, name, c.owner)
 }
 
-// account returns an existing tenant, with a new key that an operator creates.
+// The account method returns a test account for an existing tenant. An operator creates a new API key for it.
 func (c *cluster) account(t *testing.T, name, operator string) *account {
 	t.Helper()
 	key, err := c.admin(operator).CreateAPIKey(t.Context(), &adminv1.CreateAPIKeyRequest{Tenant: name, Key: &flotillav1.CreateAPIKeyRequest{}})
@@ -229,7 +229,7 @@ func (a *account) put(t *testing.T, credential string) error {
 	return err
 }
 
-// stored returns the session records, including expired ones.
+// The stored method returns the stored sessions, including expired sessions.
 func (a *account) stored(t *testing.T) []catalog.Session {
 	t.Helper()
 	list, err := a.first.Catalog().Sessions(t.Context(), tenancy.TenantID(a.name))
@@ -237,7 +237,7 @@ func (a *account) stored(t *testing.T) []catalog.Session {
 	return list
 }
 
-// audit returns the audit log as lines of actor, action and detail.
+// The audit method returns the audit log as lines of actor, action and detail.
 func (a *account) audit(t *testing.T) string {
 	t.Helper()
 	log, err := a.admin(a.owner).ListAudit(t.Context(), &adminv1.ListAuditRequest{Tenant: a.name})

@@ -47,7 +47,7 @@ func (a *account) token(t *testing.T, session string, permissions tenancy.Permis
 	return token.GetToken()
 }
 
-func TestIntegrationSessions(t *testing.T) {
+func TestIntegrationSSOSessions(t *testing.T) {
 	c := newCluster(t)
 	t.Run("history names the person", func(t *testing.T) {
 		a := c.tenant(t)
@@ -155,7 +155,7 @@ func TestIntegrationSessions(t *testing.T) {
 	})
 }
 
-func TestIntegrationRefresh(t *testing.T) {
+func TestIntegrationRefreshOfSSOSessions(t *testing.T) {
 	c := newCluster(t)
 	t.Run("concurrent requests use each refresh token once", func(t *testing.T) {
 		a := c.tenant(t)

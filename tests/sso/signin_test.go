@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-func TestIntegrationSignInFailsSafely(t *testing.T) {
+func TestIntegrationInvalidSignInAttemptsAreRejected(t *testing.T) {
 	c := newCluster(t)
 	for name, row := range map[string]struct {
 		edit    func(*url.URL)
@@ -96,7 +96,7 @@ func TestIntegrationSignInFailsSafely(t *testing.T) {
 	})
 }
 
-func TestIntegrationDeviceCodes(t *testing.T) {
+func TestIntegrationSignInWithTheOAuthDeviceFlow(t *testing.T) {
 	c := newCluster(t)
 	a := c.tenant(t)
 	start := func() *oauth2.DeviceAuthResponse {

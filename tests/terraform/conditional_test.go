@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestConditionalObjects(t *testing.T) {
+func TestConditionalExpressionsWorkAsObjectValues(t *testing.T) {
 	w := newWorkspace(t)
 	w.write("main.tf", fmt.Sprintf(`
 		variable "rw" { default = true } # unknown during validation

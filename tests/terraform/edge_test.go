@@ -17,7 +17,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-func TestKeyInheritsTheProvidersAllowList(t *testing.T) {
+func TestNewAPIKeyInheritsTheIPAllowListOfTheKeyThatTerraformUses(t *testing.T) {
 	w := newWorkspace(t)
 	w.env = append(w.env, "FLOTILLA_API_KEY="+w.cli("key create --allow-from 127.0.0.0/8"))
 	w.write("main.tf", `resource "flotilla_api_key" "a" {}`)
@@ -36,7 +36,7 @@ func TestKeyInheritsTheProvidersAllowList(t *testing.T) {
 	require.Equal(t, 2, strings.Count(w.cli("key list"), "from 127.0.0.0/8"))
 }
 
-func TestImportedDefaultsAndSecrets(t *testing.T) {
+func TestImportShowsNoDiffForDefaultsAndReportsMissingSecrets(t *testing.T) {
 	w := newWorkspace(t)
 	w.write("main.tf", `
 		resource "flotilla_tenant" "a" { name = "a" }
@@ -110,7 +110,7 @@ func TestManyResourcesWithUnknownValues(t *testing.T) {
 	w.run("destroy", "-auto-approve")
 }
 
-func TestDestroyKeepsANamespaceWhoseContentsTheKeyCannotRead(t *testing.T) {
+func TestDestroyKeepsANamespaceIfTheAPIKeyCannotReadItsContents(t *testing.T) {
 	w := newWorkspace(t)
 	w.write("main.tf", `
 		resource "flotilla_namespace" "a" {
@@ -128,9 +128,10 @@ func TestDestroyKeepsANamespaceWhoseContentsTheKeyCannotRead(t *testing.T) {
 	}
 }
 
-func TestProviderReportsSecuritySettingsThatAnOlderServerIgnores(t *testing.T) {
+func TestProviderReportsWhenAnOlderServerIgnoresASecuritySetting(t *testing.T) {
 	w := newWorkspace(t)
-	// A proxy simulates an older server by substituting these requests, which lack the allow-list and deletion protection fields.
+	// A proxy simulates an older server by replacing the provider's requests with these. They lack the allow-list and deletion protection
+	// fields.
 	decoded := map[string]proto.Message{
 		"CreateAPIKey":     &flotillav1.CreateAPIKeyRequest{Description: "unrestricted"},
 		"CreateNamespaces": &flotillav1.CreateNamespacesRequest{Names: []string{"a"}},

@@ -51,7 +51,7 @@ func TestEquivalentPermissionsDoNotReplaceTheAPIKey(t *testing.T) {
 	}
 }
 
-func TestEquivalentValuesAreNotChanges(t *testing.T) {
+func TestEquivalentValuesAreNotTreatedAsChanges(t *testing.T) {
 	w := newWorkspace(t)
 	public, _, err := ed25519.GenerateKey(nil)
 	require.NoError(t, err)
@@ -122,7 +122,7 @@ func TestEquivalentValuesAreNotChanges(t *testing.T) {
 	w.apply()
 }
 
-func TestEquivalentCollectionsWithUnknownValuesNeedOnlyOneApply(t *testing.T) {
+func TestOneApplyIsEnoughForEquivalentCollectionsThatContainUnknownValues(t *testing.T) {
 	w := newWorkspace(t)
 	w.write("main.tf", fmt.Sprintf(`
 		resource "terraform_data" "late" {
@@ -174,7 +174,7 @@ func TestEquivalentCollectionsWithUnknownValuesNeedOnlyOneApply(t *testing.T) {
 
 // Terraform normalizes strings to Unicode NFC, but the server stores them unchanged. That difference must not count as drift or as a
 // concurrent change.
-func TestCombiningAccentsDoNotBlockUpdates(t *testing.T) {
+func TestUnicodeCombiningAccentsDoNotBlockUpdates(t *testing.T) {
 	w := newWorkspace(t)
 	const decomposed = "cafe\u0301"
 	w.write("main.tf", `

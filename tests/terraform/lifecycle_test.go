@@ -99,8 +99,8 @@ func TestLifecycle(t *testing.T) {
 	require.Contains(t, w.fail("apply", "-auto-approve", "-target=flotilla_tenant.acme"), "flotilla tenant resume acme")
 }
 
-// The manual's examples form one configuration, which creates a tenant and then uses that tenant's key.
-func TestManual(t *testing.T) {
+// The manual's examples form one configuration, which creates a tenant and then uses that tenant's API key.
+func TestExamplesInTheManualCanBeApplied(t *testing.T) {
 	w := newWorkspace(t)
 	w.remove("versions.tf")
 	var examples strings.Builder

@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// tenantWithContents configures a tenant and a namespace with dependent resources. Terraform destroys those resources first, so deletion
-// protection saves them only if it fails the plan.
+// tenantWithContents configures a tenant and a namespace, plus resources that depend on them. Terraform destroys the dependent resources
+// first. So they survive only if deletion protection already makes `terraform plan` fail.
 const tenantWithContents = `
 	resource "flotilla_tenant" "acme" {
 		name = "acme"
@@ -38,7 +38,7 @@ const tenantWithContents = `
 		ranges   = ["127.0.0.1"]
 	}`
 
-func TestProtectedTenantFailsAtPlanTime(t *testing.T) {
+func TestDeletingAProtectedTenantFailsAtPlanTime(t *testing.T) {
 	w := newWorkspace(t)
 	w.write("main.tf", tenantWithContents)
 	w.edit("# tenant", "deletion_protection = true")
@@ -61,7 +61,7 @@ func TestProtectedTenantFailsAtPlanTime(t *testing.T) {
 	w.run("destroy", "-auto-approve")
 }
 
-func TestProtectedNamespaceFailsAtPlanTime(t *testing.T) {
+func TestDeletingAProtectedNamespaceFailsAtPlanTime(t *testing.T) {
 	w := newWorkspace(t)
 	w.write("main.tf", tenantWithContents)
 	w.edit("# namespace", "deletion_protection = true\nforce_destroy = true")

@@ -94,7 +94,7 @@ func TestAnotherPersonsChangeIsNotOverwritten(t *testing.T) {
 	require.Equal(t, 6, strings.Count(w.fail("apply", "-auto-approve"), "It already exists"))
 }
 
-func TestMistakesFailAtPlanTime(t *testing.T) {
+func TestConfigurationMistakesFailAtPlanTime(t *testing.T) {
 	w := newWorkspace(t)
 	w.write("main.tf", `
 		resource "flotilla_api_key" "none" { permissions = [] }
@@ -125,7 +125,7 @@ func TestMistakesFailAtPlanTime(t *testing.T) {
 	}
 }
 
-func TestRejectedCredentialDoesNotRemoveResourcesFromState(t *testing.T) {
+func TestResourcesStayInTerraformStateWhenTheCredentialIsRejected(t *testing.T) {
 	w := newWorkspace(t)
 	w.write("main.tf", `resource "flotilla_queue" "a" { name = "a" }`)
 	w.apply()

@@ -114,7 +114,7 @@ func TestSSOProvider(t *testing.T) {
 	require.Nil(t, got.GetProvider())
 }
 
-func TestChangesThatReplaceAnAPIKey(t *testing.T) {
+func TestAPIKeyIsReplacedAfterAChangeToItsAccessOrAManualRotation(t *testing.T) {
 	w := newWorkspace(t)
 	const address = "flotilla_api_key.a"
 	w.write("main.tf", `
@@ -142,7 +142,7 @@ func TestChangesThatReplaceAnAPIKey(t *testing.T) {
 	require.Empty(t, w.attribute(address, "secret"))
 }
 
-func TestApplyKeepsTheOverlapOfAManualRotation(t *testing.T) {
+func TestApplyAfterAManualRotationKeepsTheOldCredentialValidDuringTheOverlap(t *testing.T) {
 	w := newWorkspace(t)
 	first, second := "whsec_"+strings.Repeat("A", 32), "whsec_"+strings.Repeat("B", 32)
 	w.write("main.tf", fmt.Sprintf(`

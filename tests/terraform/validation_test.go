@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestInvalidPermissionDoesNotRevokeTheAPIKey(t *testing.T) {
+func TestConfiguringAnInvalidPermissionDoesNotRevokeTheExistingAPIKey(t *testing.T) {
 	w := newWorkspace(t)
 	w.write("main.tf", `resource "flotilla_api_key" "a" { permissions = [{ actions = ["read"], prefix = "jobs/" }] }`)
 	w.apply()
@@ -20,7 +20,7 @@ func TestInvalidPermissionDoesNotRevokeTheAPIKey(t *testing.T) {
 	require.Contains(t, w.cli("key list"), id)
 }
 
-func TestExpiryInThePastDoesNotRevokeTheKey(t *testing.T) {
+func TestConfiguringAPastExpiryTimeDoesNotRevokeTheExistingAPIKey(t *testing.T) {
 	w := newWorkspace(t)
 	w.write("main.tf", `resource "flotilla_api_key" "a" { expires_at = "2090-01-01T00:00:00Z" }`)
 	w.apply()
@@ -36,7 +36,8 @@ func TestExpiryInThePastDoesNotRevokeTheKey(t *testing.T) {
 // An example is a resource with some arguments, which are separated by semicolons. The remaining arguments come from validArguments.
 type example struct{ kind, arguments, problem string }
 
-// validArguments returns the required arguments of each kind of resource. NAME is unique to an example.
+// validArguments returns the required arguments of each kind of resource. The placeholder NAME stands for a name that is unique to each
+// example.
 func validArguments(identityProvider string) map[string]string {
 	return map[string]string{
 		"tenant":          `name = "NAME"`,
@@ -51,7 +52,8 @@ func validArguments(identityProvider string) map[string]string {
 	}
 }
 
-// writeExamples writes main.tf, and returns the examples by address. local.text[N] has N bytes, and local.later is unknown in the plan.
+// writeExamples writes main.tf, and returns the examples by resource address. In that file, local.text[N] is a string of N bytes, and
+// local.later is unknown at plan time.
 func (w *workspace) writeExamples(examples []example) map[string]example {
 	var configuration strings.Builder
 	configuration.WriteString(`
@@ -172,7 +174,8 @@ func invalidExamples() []example {
 
 func TestInvalidValuesFailAtPlanTime(t *testing.T) {
 	w := newWorkspace(t)
-	// The grace period is not in invalidExamples, because the server rejects it only when deleting a tenant, not when creating one.
+	// The tenant's deletion grace period is not in invalidExamples, because the server validates it only when deleting a tenant, not when
+	// creating one.
 	examples := w.writeExamples(append(invalidExamples(), example{"tenant", `deletion_grace_period = "90d1s"`, "deletion_grace_period"}))
 	problems := w.errors("plan")
 	for address, e := range examples {
@@ -181,7 +184,8 @@ func TestInvalidValuesFailAtPlanTime(t *testing.T) {
 	require.NotContains(t, fmt.Sprint(problems), "hunter2")
 }
 
-// The released provider sends these values without validating them, so the test uses it to check that the server rejects them too.
+// The previously released provider sends these invalid values without validating them. The test uses that provider to check that the
+// server rejects them too.
 func TestServerRejectsTheValuesThatTheProviderRejects(t *testing.T) {
 	w := newWorkspace(t)
 	w.install(releasedProvider)
@@ -195,7 +199,7 @@ func TestServerRejectsTheValuesThatTheProviderRejects(t *testing.T) {
 	}
 }
 
-func TestValuesAtTheLimitsAndUnknownValuesPass(t *testing.T) {
+func TestBoundaryValuesAndUnknownValuesPassValidation(t *testing.T) {
 	w := newWorkspace(t)
 	w.writeExamples([]example{
 		{kind: "tenant", arguments: `weight = 100; description = local.text[256]; deletion_grace_period = "90d";

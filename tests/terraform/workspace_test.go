@@ -24,7 +24,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(process.Main(m)) }
 
-// workspace is a Terraform directory, and a dev node that its environment points to.
+// A workspace holds a Terraform directory, and the dev node that its environment points to.
 type workspace struct {
 	t    *testing.T
 	node *process.Process
@@ -71,7 +71,7 @@ const (
 	releasedProvider = "FLOTILLA_TOFU_PLUGINS_BEFORE"
 )
 
-// install selects a build of the provider. With -plugin-dir, OpenTofu does not contact a registry.
+// install selects the provider build that the workspace uses. The -plugin-dir flag stops OpenTofu from contacting a registry.
 func (w *workspace) install(provider string) {
 	w.t.Helper()
 	require.DirExists(w.t, os.Getenv(provider), provider)
@@ -108,7 +108,7 @@ func (w *workspace) run(args ...string) string {
 	return stdout
 }
 
-// fail runs a command that must fail, and returns its errors on one line.
+// The `fail` method runs a command that must fail, and returns its errors on one line.
 func (w *workspace) fail(args ...string) string {
 	w.t.Helper()
 	stdout, stderr, err := w.tofu(args...)
@@ -124,7 +124,8 @@ func (w *workspace) apply() (output string) {
 	return output
 }
 
-// plan saves a plan in the file "plan". For each resource that changes, it returns the actions or the updated attributes.
+// The plan method saves a Terraform plan in the file "plan". For each resource that changes, it returns the actions or the updated
+// attributes.
 func (w *workspace) plan(flags ...string) map[string]string {
 	w.t.Helper()
 	w.run(append([]string{"plan", "-out=plan"}, flags...)...)
@@ -154,7 +155,7 @@ func (w *workspace) plan(flags ...string) map[string]string {
 	return changes
 }
 
-// errors runs a command that must fail, and returns the errors by resource address.
+// The errors method runs a command that must fail, and returns the errors by resource address.
 func (w *workspace) errors(args ...string) map[string]string {
 	w.t.Helper()
 	stdout, _, err := w.tofu(append(args, "-json")...)
@@ -172,7 +173,7 @@ func (w *workspace) errors(args ...string) map[string]string {
 	return problems
 }
 
-// attribute returns a string from the state.
+// The attribute method returns a resource's string attribute from the Terraform state.
 func (w *workspace) attribute(address, name string) string {
 	w.t.Helper()
 	var state struct {

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestReleaseCheckSelectsAndResumesStages(t *testing.T) {
+func TestReleaseScriptCanRunSelectedStagesAndSkipsThoseThatPassed(t *testing.T) {
 	t.Parallel()
 	script, err := filepath.Abs("../release-check.sh")
 	require.NoError(t, err)

@@ -28,7 +28,7 @@ func TestRepositoryPassesAllChecks(t *testing.T) {
 	}
 }
 
-func TestChecksCanFail(t *testing.T) {
+func TestEachRepositoryCheckDetectsAViolationOfItsRule(t *testing.T) {
 	t.Parallel()
 	for _, check := range Checks() {
 		t.Run(check.Name, func(t *testing.T) {
@@ -38,7 +38,7 @@ func TestChecksCanFail(t *testing.T) {
 	}
 }
 
-func TestIntegrationGeneratedCodeIsFresh(t *testing.T) {
+func TestIntegrationGeneratedCodeIsUpToDate(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	tree, err := Load(repository)
@@ -59,8 +59,8 @@ func requireNoFindings(t *testing.T, check Check, tree *Tree) {
 	}
 }
 
-// requireCanFail runs a check over a small tree that breaks its rule. The tree is an archive in testdata, which is
-// unpacked into root. The archive's file "want" lists the findings.
+// requireCanFail runs a repository check on a small source tree that violates the check's rule. The tree is an archive in testdata, which
+// is unpacked into the directory `root`. The archive's file "want" lists the expected findings.
 func requireCanFail(t *testing.T, check Check, root string) {
 	t.Helper()
 	archive, err := txtar.ParseFile("testdata/" + check.Name + ".txtar")
@@ -81,16 +81,16 @@ func requireCanFail(t *testing.T, check Check, root string) {
 }
 
 // The deterministic state machine must not link server code, even through generated code.
-func TestStateMachineLinksNoServer(t *testing.T) {
+func TestStateMachineDoesNotDependOnServerCode(t *testing.T) {
 	t.Parallel()
 	linked := linkedBy(t, "shards/machine")
 	require.Contains(t, linked, "github.com/flotillakv/flotilla/shards/mvcc")
 	require.NotContains(t, linked, "net/http")
 }
 
-// The gateway must not link the shard host or the Raft library. It uses only the types in package shards, and the node supplies their
-// implementation.
-func TestGatewayLinksNoEngine(t *testing.T) {
+// The gateway must not depend on the package that hosts shards, or on the Raft library. It uses only the types in the `shards` package,
+// and the node supplies their implementation.
+func TestGatewayDoesNotDependOnTheShardHostPackageOrRaft(t *testing.T) {
 	t.Parallel()
 	linked := linkedBy(t, "gateway/...")
 	require.Contains(t, linked, "github.com/flotillakv/flotilla/placement")
@@ -105,7 +105,7 @@ func linkedBy(t *testing.T, packages string) []string {
 	return strings.Fields(string(out))
 }
 
-// plant writes the archive's files below root and returns the lines of "want".
+// The plant function unpacks the archive into the directory `root`, and returns the expected findings from the archive's file "want".
 func plant(t *testing.T, archive *txtar.Archive, root string) (want []string) {
 	t.Helper()
 	for _, file := range archive.Files {
@@ -133,7 +133,7 @@ func copyGeneratorInput(t *testing.T, root string) {
 	}
 }
 
-func TestSplitName(t *testing.T) {
+func TestSplitNameBreaksAnIdentifierIntoWords(t *testing.T) {
 	t.Parallel()
 	tests := map[string][]string{
 		"Put":             {"put"},

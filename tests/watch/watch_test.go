@@ -84,12 +84,12 @@ func etcdWatcher(t *testing.T, address string) pb.WatchClient {
 	return pb.NewWatchClient(conn)
 }
 
-// positionsMin is the number of responses with events that checkPositions must have checked.
+// positionsMin is the minimum number of non-empty watch responses that checkPositions must check.
 const positionsMin = 20
 
-// checkPositions runs etcd watches with random options until ctx is done. It checks that events are newer than the revision in the previous
-// response's header, because a client that resumes from that header would otherwise miss them. It counts the responses that have events in
-// checked.
+// checkPositions runs etcd watches with random options until ctx is done. It checks that events are newer than the revision in the
+// previous response's header. Otherwise a client that resumes from that revision would miss them. It increments the `checked` counter for
+// each response that has events.
 func checkPositions(ctx context.Context, client pb.WatchClient, seed uint64, checked *atomic.Int64) error {
 	random := rand.New(rand.NewPCG(seed, 1))
 	for position := int64(0); ctx.Err() == nil; moment(random, 0, 100*time.Millisecond) {
@@ -119,7 +119,7 @@ func checkPositions(ctx context.Context, client pb.WatchClient, seed uint64, che
 	return nil
 }
 
-// moment sleeps for a random duration between from and to, so that restarts and new watches happen at arbitrary points.
+// The moment function sleeps for a random duration within the given range, so that restarts and new watches happen at arbitrary points.
 func moment(random *rand.Rand, from, to time.Duration) {
 	<-time.After(from + time.Duration(random.Int64N(int64(to-from))))
 }

@@ -105,8 +105,8 @@ func commandCases() []worstCase {
 	}
 }
 
-// leasesMax is the standard plan's lease quota. It adds to the work bound of a move, which pauses or resumes all of a namespace's leases in
-// one command.
+// leasesMax is the lease quota of the standard tenant plan. It is added to the work limit of a namespace move, because a move pauses or
+// resumes all of the namespace's leases in one command.
 const leasesMax = 100_000
 
 // countRows counts a table's rows in all namespaces up to the current one.

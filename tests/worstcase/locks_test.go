@@ -81,7 +81,7 @@ func lockCases() []worstCase {
 	}
 }
 
-// readers adds n waiters for a shared lock, each of which waits for up to a minute.
+// The readers method adds n waiters for a shared lock. Each waits for up to a minute.
 func (s *shard) readers(of string, n int) {
 	for i := range n {
 		if i%machine.LeaseKeysMax == 0 {

@@ -158,7 +158,7 @@ func queueRequestCases() []worstCase {
 	}
 }
 
-// large is the size of the largest SQS message.
+// The constant `large` is the maximum size of an SQS message.
 const large = 1 << 20
 
 func plain(size int) func(int) *flotillav1.NewMessage {

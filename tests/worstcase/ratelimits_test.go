@@ -8,7 +8,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// rateLimitID duplicates the ID of the rate limit procedure, whose internal package cannot be imported here.
+// rateLimitID duplicates the ID of the state machine's rate limiter module, whose internal package cannot be imported here.
 const rateLimitID = 8
 
 func rateLimitCases() []worstCase {
@@ -24,7 +24,7 @@ func rateLimitCases() []worstCase {
 			},
 			run: func(s *shard, n int) {
 				s.measure()
-				// Check each rate limit twice, so that the sweep has to visit each bucket twice.
+				// Check each rate limit twice, so that the background cleanup has to visit each token bucket twice.
 				for first := 0; first < 2*n; first += txnOpsMax {
 					s.do(&flotillav1.TxnRequest{Compare: list(txnOpsMax, func(i int) *flotillav1.Compare {
 						return &flotillav1.Compare{Subject: &flotillav1.Compare_RateLimit{RateLimit: limit((first + i) % n)}}

@@ -30,11 +30,12 @@ type shard struct {
 	rows    *store.Shard
 	machine *machine.Machine
 	usage   *usage
-	// namespace and epoch identify the target of the next command.
+	// The namespace and epoch fields identify the target of the next command.
 	namespace       tenancy.NamespaceID
 	epoch           uint64
 	timeMS, clockMS uint64
-	// level is the feature level under test. The first command raises the shard to this level, unless startAt was called earlier.
+	// level is the feature level (the version of the state machine's behavior) under test. The first command raises the shard to this
+	// level, unless startAt was called earlier.
 	level  uint32
 	leases int64
 }
@@ -52,13 +53,13 @@ func newShard(tb testing.TB, rows *store.Shard, level uint32) *shard {
 	return s
 }
 
-// startAt raises the shard to the given feature level. A case calls it first to run its setup at an older level.
+// startAt raises the shard to the given feature level. A test case calls it first to run its setup at an older level.
 func (s *shard) startAt(level uint32) {
 	_, err := s.apply("RaiseLevel", machine.CommandOf(&internalv1.RaiseLevel{Level: level}, nil))
 	require.NoError(s.tb, err)
 }
 
-// measure ends a case's setup. Only the work after this call is measured.
+// The measure method marks the end of a test case's setup. Only the work after this call is measured.
 func (s *shard) measure() {
 	s.startAt(s.level)
 	s.usage = newUsage()
@@ -81,7 +82,7 @@ func (s *shard) do(requests ...proto.Message) {
 	}
 }
 
-// attempt runs a request that may be rejected for exceeding the work limit.
+// The attempt method runs a request that may be rejected for exceeding the work limit.
 func (s *shard) attempt(req proto.Message) (accepted bool) {
 	s.tb.Helper()
 	if _, err := s.try(req); err != nil {
@@ -93,7 +94,8 @@ func (s *shard) attempt(req proto.Message) (accepted bool) {
 	return true
 }
 
-// largest runs a transaction of n operations, and shortens it until it is accepted.
+// The `largest` method runs the largest transaction that the shard accepts. It starts with n operations, and retries with fewer until the
+// transaction is accepted.
 func (s *shard) largest(n int, op func(i int) proto.Message) {
 	s.tb.Helper()
 	for !s.attempt(txn(n, op)) {
@@ -116,7 +118,7 @@ func (s *shard) advance(d time.Duration) {
 	s.clockMS += uint64(d.Milliseconds())
 }
 
-// repeat runs a request or command until its response reports that nothing remains.
+// repeat runs a request or command until its response reports that no work remains.
 func (s *shard) repeat(req proto.Message) {
 	s.tb.Helper()
 	type partial interface {
@@ -174,8 +176,8 @@ func (s *shard) apply(step string, command *internalv1.Command) (proto.Message, 
 	return results[0].Response, results[0].Err
 }
 
-// read runs a read-only request, which needs no log entry. It estimates the work from the size of the response, and from how often the read
-// checks for cancellation, which is once per 128 steps.
+// The read method runs a read-only request, which needs no log entry. It estimates the work done from the response size and the number of
+// cancellation checks. A read makes one such check per 128 steps.
 func (s *shard) read(op *procedure.Op, req proto.Message) (response proto.Message, units int, err error) {
 	view := s.rows.NewView()
 	defer func() { require.NoError(s.tb, view.Close()) }()
@@ -233,7 +235,7 @@ func list[T any](n int, item func(i int) T) []T {
 
 func name(i int) string { return fmt.Sprintf("n%07d", i) }
 
-// padded returns a name of the given length.
+// The padded function returns a name of the given length.
 func padded(i, length int) string { return name(i) + strings.Repeat("x", length-len(name(i))) }
 
 func pairs(n, valueBytes int) map[string]string {

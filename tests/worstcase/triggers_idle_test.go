@@ -11,8 +11,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A trigger that has caught up has no timer, and adds only one row of work to a write of an unrelated key.
-func TestIdleTriggersDoNoWork(t *testing.T) {
+// A trigger with no pending key changes has no timer. It adds only one row access to the cost of writing an unrelated key.
+func TestIdleTriggersAddOnlyOneRowAccessToAnUnrelatedWrite(t *testing.T) {
 	worstCase{run: func(s *shard, _ int) {
 		timers := func() (count int) {
 			view := s.rows.NewView()

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// triggerID duplicates the ID of the trigger procedure, whose internal package cannot be imported here.
+// triggerID duplicates the ID of the state machine's trigger module, whose internal package cannot be imported here.
 const triggerID = 9
 
 // triggerBatch is the work bound for one batch of trigger messages. It includes a margin for the message groups' rows, which are
@@ -71,7 +71,8 @@ func triggerCases() []worstCase {
 	}
 }
 
-// triggers creates triggers with the longest names, and returns the request that advances them.
+// The triggers method creates n triggers with names of the maximum length. It returns the request that makes them enqueue their pending
+// key changes.
 func (s *shard) triggers(n int, prefix func(i int) string) *internalv1.AdvanceTriggersRequest {
 	batch := &internalv1.AdvanceTriggersRequest{}
 	for i := range n {

@@ -20,12 +20,14 @@ import (
 	"github.com/flotillakv/flotilla/shards/workgroup"
 )
 
-// usage is the work that a case has done.
+// usage records the work that a test case has done.
 type usage struct {
-	// most has the highest number of units for each step, and total is the sum over all entries and reads.
+	// The `most` field maps each kind of step to the highest number of work units that it has used. The `total` field is the sum over all
+	// log entries and reads.
 	most  map[string]int
 	total int
-	// uncounted has an error message for each step that wrote far more bytes than the state machine's cost accounting reported.
+	// The `uncounted` field has an error message for each step that wrote far more bytes than the state machine's cost accounting
+	// reported.
 	uncounted map[string]string
 
 	cpu, longest, longestExpiry time.Duration
@@ -57,8 +59,8 @@ func (u *usage) recordEntry(step string, cost work.Cost, skipped, batchBytes int
 	}
 }
 
-// observeProcedures records the work of each timer and lease attachment, until the returned function is called. It changes the
-// machine's table of procedures, so cases cannot run in parallel.
+// observeProcedures records the work done for each timer and each item attached to a lease, until the returned function is called. It
+// patches the state machine's global table of modules (procedures), so test cases cannot run in parallel.
 func (s *shard) observeProcedures() (stop func()) {
 	observed := func(run func(procedure.Tx, []byte), step func(name []byte) string) func(procedure.Tx, []byte) {
 		return func(tx procedure.Tx, name []byte) {

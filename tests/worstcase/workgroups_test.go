@@ -10,7 +10,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// rebalance is the work bound for reassigning all partitions of the largest work group, which always happens in a single step.
+// The rebalance constant is the work limit for reassigning all partitions of the largest work group. That always happens in a single
+// step.
 const rebalance = 14 * work.SliceUnits
 
 func workGroupCases() []worstCase {
@@ -73,8 +74,8 @@ func workGroupCases() []worstCase {
 	}
 }
 
-// join adds n workers to a work group with the maximum number of partitions. It returns the token of the first worker, which owns
-// all partitions.
+// join adds n workers to a work group that has the maximum number of partitions. It returns the token of the first worker. That worker
+// owns all partitions.
 func (s *shard) join(group string, n int, lease int64) uint64 {
 	return list(n, func(i int) uint64 {
 		req := &flotillav1.JoinWorkGroupRequest{Name: group, Worker: padded(i, 256), Lease: lease, Partitions: 4096}

@@ -18,36 +18,38 @@ import (
 	"github.com/flotillakv/flotilla/shards/store/storetest"
 )
 
-// A worstCase is a scenario that makes some steps as expensive as possible.
+// A worstCase is a scenario that makes some state machine steps, such as requests or timers, as expensive as possible.
 type worstCase struct {
 	name string
-	// n is the smaller of the two sizes at which the test runs the case. full is the size that the benchmark uses.
+	// n is the smaller of the two sizes at which the test runs the case. The `full` field is the size that the benchmark uses.
 	n, full int
-	// bounds lists the steps that the case covers. Each must occur after the call of shard.measure.
+	// The bounds field lists the steps that the case covers, with their work limits. Each step must occur after shard.measure is called.
 	bounds bounds
-	// failsBefore is set if the case must exceed its bounds at the feature level before work.Level, which introduced the work limits. That
-	// proves that the case is large enough to exercise those limits.
+	// failsBefore is set if the case must exceed its work limits at the feature level before work.Level, which introduced those limits.
+	// That proves that the case is large enough to exercise them.
 	failsBefore bool
 	run         func(s *shard, n int)
 }
 
-// bounds maps a step's name to the maximum units of work for one run of that step, regardless of the case's size. A step is a request or
-// command ("Put"), a kind of timer ("queue timer: purge"), or the cleanup of one item whose lease has ended ("queue lease").
+// The bounds type maps a step's name to the maximum units of work for one run of that step, regardless of the case's size. A step is a
+// request or command ("Put"), a kind of timer ("queue timer: purge"), or the cleanup of one item whose lease has ended ("queue lease").
 type bounds map[string]int
 
 const (
-	// few is the bound of a step that accesses a fixed number of small rows.
+	// The constant `few` is the work limit of a step that accesses a fixed number of small rows.
 	few = 64
-	// slice is the default work bound for one firing of a timer. largeSlice adds a margin for the largest message, which is never split.
+	// The constant `slice` is the default work limit for one firing of a timer. largeSlice adds a margin for the largest message, which
+	// is never split.
 	slice      = 2 * work.SliceUnits
 	largeSlice = 8 * work.SliceUnits
-	// background is the bound of a maintenance command, and the default for ExpireLeases.
+	// The constant `background` is the work limit of a maintenance command. It is also the default limit for the ExpireLeases command.
 	background = work.BackgroundUnits + largeSlice
-	// inline is the bound of a step that does some work immediately, and defers the remaining work to a timer.
+	// The constant `inline` is the work limit of a step that does some work immediately, and defers the rest to a timer.
 	inline = procedure.InlineUnits + largeSlice
-	// request is the bound of an atomic request that is rejected once it reaches the work limit.
+	// The constant `request` is the most work that an atomic request can do before it is rejected for reaching the work limit.
 	request = work.RequestUnitsMax + largeSlice
-	// scan is the bound of a read that may visit a whole namespace. It runs outside the log, and can be interrupted.
+	// The constant `scan` is the work limit of a read that may visit a whole namespace. Such a read bypasses the Raft log, and can be
+	// interrupted.
 	scan = 10_000_000
 )
 
@@ -56,7 +58,7 @@ func cases() []worstCase {
 		registryCases(), configCases(), workGroupCases(), rateLimitCases(), triggerCases())
 }
 
-func TestEveryStepDeclaresItsWorstCase(t *testing.T) {
+func TestEveryRequestAndTimerHasADeclaredLimitOnItsWork(t *testing.T) {
 	declared := bounds{
 		"Call":        0, // only wraps the operations of procedures
 		"WatchCreate": 0, // never reaches the state machine; shards/watch tests its cost
@@ -87,7 +89,7 @@ func TestEveryStepDeclaresItsWorstCase(t *testing.T) {
 	require.Empty(t, steps, "add each of these steps to the bounds of a case")
 }
 
-func TestWorkIsBoundedAndLinear(t *testing.T) {
+func TestWorkPerStepIsBoundedAndTotalWorkGrowsLinearly(t *testing.T) {
 	for _, c := range cases() {
 		t.Run(c.name, func(t *testing.T) {
 			small, large := c.runAt(t, inMemory(), machine.Level, c.n), c.runAt(t, inMemory(), machine.Level, 10*c.n)
@@ -104,7 +106,7 @@ func TestWorkIsBoundedAndLinear(t *testing.T) {
 	}
 }
 
-func TestCasesExceedTheirWorkBoundsAtThePreviousFeatureLevel(t *testing.T) {
+func TestWorstCasesAreLargeEnoughToExceedTheWorkLimitsWithTheOldBehavior(t *testing.T) {
 	for _, c := range cases() {
 		if c.failsBefore {
 			t.Run(c.name, func(t *testing.T) {

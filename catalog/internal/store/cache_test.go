@@ -8,7 +8,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A waiter gets a changed record from the watch, and never a version older than this node's own write.
+// A caller that waits for a record to change gets the new record from the watch. It never gets a version older than this node's own
+// write.
 func TestWaiterReceivesTheChangedRecord(t *testing.T) {
 	t.Parallel()
 	c := NewCache(1 << 20)

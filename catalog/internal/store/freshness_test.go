@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWatchIsNotStalledByLoadingTheDirectory(t *testing.T) {
+func TestWatchIsNotReportedAsStalledWhileTheTopologyIsLoading(t *testing.T) {
 	now := time.Now()
 	var f Freshness
 	f.init(time.Second, func() time.Time { return now })
@@ -22,9 +22,9 @@ func TestWatchIsNotStalledByLoadingTheDirectory(t *testing.T) {
 	require.True(t, f.Stalled())
 }
 
-// Failed and Succeeded return true when a change in the system shard's reachability should be reported. Failures during startup and the
-// first success do not count as changes.
-func TestReachabilityIsReportedOnlyAfterFirstContact(t *testing.T) {
+// The Failed and Succeeded methods return true when a change in the system shard's reachability should be reported. Failures during
+// startup and the first success do not count as changes.
+func TestSystemShardOutagesAreReportedOnlyAfterTheFirstSuccess(t *testing.T) {
 	t.Parallel()
 	for _, reached := range []time.Duration{0, time.Second} {
 		tr := &Freshness{}

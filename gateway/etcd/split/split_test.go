@@ -56,7 +56,7 @@ func TestGRPCAndHTTPShareAPort(t *testing.T) {
 
 // gRPC sets its own deadline on a connection before the connection is handed to the HTTP server. gRPC must not clear the HTTP
 // server's deadline afterwards.
-func TestHTTPDeadlineSurvivesTheHandover(t *testing.T) {
+func TestHTTPDeadlineSurvivesTheHandoverFromGRPC(t *testing.T) {
 	t.Parallel()
 	address := serve(t, 50*time.Millisecond)
 	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", address)

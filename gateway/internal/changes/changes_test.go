@@ -47,7 +47,7 @@ func TestEveryWriteHasAnAuditDescriptionOrIsExempt(t *testing.T) {
 	require.Equal(t, slices.Sorted(slices.Values(exempt)), slices.Sorted(slices.Values(undescribed)))
 }
 
-func TestTransactionsListTheBranchThatRan(t *testing.T) {
+func TestAuditEntryOfATransactionDescribesTheBranchThatRan(t *testing.T) {
 	put := func(key string) *flotillav1.TxnOperation {
 		return &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Put{Put: &flotillav1.PutRequest{Key: []byte(key)}}}
 	}

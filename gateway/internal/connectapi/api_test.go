@@ -8,7 +8,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-func TestLimitedKeysCannotUseAllWaitStreams(t *testing.T) {
+func TestRateLimitedAPIKeysCannotUseAllOfATenantsWaitStreams(t *testing.T) {
 	t.Parallel()
 	api, limits := &API{}, &tenancy.KeyLimits{RequestsPerSecond: 1}
 	fill := func(p *tenancy.Principal, accepted int) {

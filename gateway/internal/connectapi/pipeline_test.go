@@ -21,8 +21,8 @@ func largeAnswer() *flotillav1.OperationResult {
 	}}}
 }
 
-// A pipeline pauses its reads while responses are waiting to be sent, because small requests could otherwise fill memory with large
-// responses.
+// A pipeline (a stream of concurrent operations) pauses its read operations while responses are waiting to be sent. Otherwise small
+// requests could fill memory with large responses.
 func TestReadsPauseWhileResponsesAreUnread(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -50,7 +50,7 @@ func TestReadsPauseWhileResponsesAreUnread(t *testing.T) {
 	})
 }
 
-func TestSendReturnsTheCallersDisconnectError(t *testing.T) {
+func TestSendMethodReturnsTheErrorWhenTheClientDisconnects(t *testing.T) {
 	t.Parallel()
 	gone := errors.New("the caller went away")
 	q := newResponseQueue(unread.New(unread.BytesMax).Open("tenant"))
@@ -59,8 +59,8 @@ func TestSendReturnsTheCallersDisconnectError(t *testing.T) {
 	require.ErrorIs(t, q.send(func(*flotillav1.PipelineResponse) error { return gone }), gone)
 }
 
-// Responses to writes are queued while Raft entries are applied, which must not block. If the client does not read them, the server closes
-// its stream to bound memory.
+// Responses to writes are queued by the code that applies Raft entries, which must not block. If the client does not read the responses,
+// the server closes its stream to bound memory.
 func TestUnreadResponsesAreBounded(t *testing.T) {
 	t.Parallel()
 	q := newResponseQueue(unread.New(unread.BytesMax).Open("tenant"))
@@ -74,8 +74,8 @@ func TestUnreadResponsesAreBounded(t *testing.T) {
 	require.False(t, q.add(small, 1), "once one answer was dropped the stream is over")
 }
 
-// All pipelines of a tenant share one limit on unsent responses. A closed pipeline releases its share.
-func TestUnsentResponsesShareATenantLimit(t *testing.T) {
+// All of a tenant's pipeline streams share one memory limit for unsent responses. A closed stream releases its share.
+func TestUnsentResponsesCountTowardOneMemoryLimitPerTenant(t *testing.T) {
 	t.Parallel()
 	all := unread.New(unread.BytesMax)
 	account, other := all.Open("tenant"), all.Open("other")

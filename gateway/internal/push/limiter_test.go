@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-func TestHangingTargetsLeaveCapacityForOthers(t *testing.T) {
+func TestHangingPushTargetsLeaveCapacityForOtherTenants(t *testing.T) {
 	t.Parallel()
 	l, none := newLimiter(ConcurrencyDefault, newMetrics(nil)), &tenancy.Limits{}
 	var accounts []*account
@@ -34,7 +34,7 @@ func TestHangingTargetsLeaveCapacityForOthers(t *testing.T) {
 	require.Empty(t, l.tenants)
 }
 
-func TestQueuesOfATenantAlternate(t *testing.T) {
+func TestQueuesOfATenantTakeTurnsAtTheConcurrencyLimit(t *testing.T) {
 	t.Parallel()
 	l, limits := newLimiter(ConcurrencyDefault, newMetrics(nil)), &tenancy.Limits{PushConcurrencyMax: 2}
 	woken, d := make(chan struct{}, 1), demand{requests: 10, weight: 1, waits: true}
@@ -47,7 +47,7 @@ func TestQueuesOfATenantAlternate(t *testing.T) {
 	require.Equal(t, 1, l.reserve(other, limits, d).requests)
 }
 
-func TestRateCountsOnlyStartedRequests(t *testing.T) {
+func TestOnlyStartedPushRequestsCountTowardTheRateLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l, limits := newLimiter(ConcurrencyDefault, newMetrics(nil)), &tenancy.Limits{PushesPerSecond: 4}
@@ -61,7 +61,7 @@ func TestRateCountsOnlyStartedRequests(t *testing.T) {
 	})
 }
 
-func TestUsageReportsRunningRequestsAndTheirRate(t *testing.T) {
+func TestUsageIncludesTheNumberAndRateOfPushRequests(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &Sender{limiter: newLimiter(ConcurrencyDefault, newMetrics(nil))}

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-func TestSubscribersShareProbes(t *testing.T) {
+func TestOneReachabilityProbeServesAllSubscribers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var probes, notified atomic.Int64

@@ -14,7 +14,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-func TestJSONInSlicesEqualsProtojson(t *testing.T) {
+func TestChunkedJSONEncodingMatchesProtojson(t *testing.T) {
 	t.Parallel()
 	keys := &flotillav1.RangeResponse{Kvs: slices.Repeat([]*flotillav1.KeyValue{{Key: []byte("k"), Value: make([]byte, 100)}, nil}, 1000), More: true}
 	packed, err := anypb.New(keys)

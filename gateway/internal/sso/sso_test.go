@@ -37,7 +37,7 @@ func requiring(name, pattern string) *flotillav1.SSOProvider {
 	}}
 }
 
-func TestRolesMatchClaims(t *testing.T) {
+func TestRolesAreGrantedByMatchingClaims(t *testing.T) {
 	many := `{"groups": [` + strings.Repeat(`"one-of-very-many-groups",`, 1000) + `"last"]}`
 	for _, row := range []struct{ claims, name, pattern, whyNot string }{
 		{`{"groups": ["a", "team-b"]}`, "groups", "team-*", ""},
@@ -60,14 +60,14 @@ func TestRolesMatchClaims(t *testing.T) {
 	}
 }
 
-func TestEmailIsVerifiedOnlyByItsOwnSource(t *testing.T) {
+func TestUnverifiedEmailFromAnotherSourceDoesNotReplaceAVerifiedEmail(t *testing.T) {
 	c := claimsIn(`{"email": "ann@example.com", "email_verified": true, "groups": ["a"], "hd": "h"}`, `{"email": "bob@example.com", "groups": []}`)
 	require.Equal(t, []string{"ann@example.com"}, c[emailClaim].GetValues())
 	require.True(t, c.match("hd", "h"))
 	require.False(t, c.match("groups", "*"))
 }
 
-func TestSizeOfSharedClaimNamesIsLimited(t *testing.T) {
+func TestNamesOfClaimsSentByBothSourcesAreLimitedInSize(t *testing.T) {
 	long := source{"groups": nil, strings.Repeat("n", claimNamesBytesMax): "v"}
 	names, err := sharedNames(long, source{"groups": nil, "hd": "h"})
 	require.NoError(t, err)
@@ -103,7 +103,7 @@ func FuzzLocalClient(f *testing.F) {
 	})
 }
 
-func TestCodesBelongToOneRealmAndExpire(t *testing.T) {
+func TestSignInCodesAreValidOnlyForTheirTenantAndLifetime(t *testing.T) {
 	key, err := secrets.NewKey(make([]byte, secrets.KeyBytes))
 	require.NoError(t, err)
 	r, now := realm{tenant: "a", key: key}, time.Unix(1_800_000_000, 0)
@@ -185,9 +185,9 @@ func TestDiscoveryRejectsUnsafeAddressesAndResponses(t *testing.T) {
 	require.EqualValues(t, 4, requests.Load(), "results are cached, and redirects are not followed")
 }
 
-// The test takes the tenant's concurrency slot, so both calls must wait and return the context's error. A call that did not wait would
-// panic, because the service has no catalog.
-func TestSessionListingsWaitForASlot(t *testing.T) {
+// Listing and revoking SSO sessions share a per-tenant concurrency limit. The test takes the tenant's only slot, so both calls must wait
+// and return the context's error. A call that did not wait would panic, because the service has no catalog.
+func TestListingSSOSessionsWaitsForAConcurrencySlot(t *testing.T) {
 	t.Parallel()
 	a := &api{Service: &Service{listings: turns.New(listingsOfNode)}}
 	require.True(t, a.listings.Try(""))

@@ -24,7 +24,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// numbered is a catalog in which every tenant has the same number.
+// numbered is a fake catalog in which every tenant has the same numeric ID.
 type numbered tenancy.TenantNumber
 
 func (n numbered) Tenant(context.Context, tenancy.TenantID) (*catalog.Tenant, error) {
@@ -35,8 +35,8 @@ func (numbered) APIKey(context.Context, string) (*catalog.APIKey, error) {
 	return nil, catalog.ErrAPIKeyNotFound
 }
 
-// startCluster runs connected trackers. absent names additional nodes that have no tracker: "older" simulates an older version,
-// and any other node is unresponsive.
+// startCluster starts one traffic tracker per node, and connects the trackers. The absent argument names additional nodes that have no
+// tracker: "older" simulates an older version, and any other node is unresponsive.
 func startCluster(t *testing.T, size int, absent ...string) (trackers []*Tracker) {
 	t.Helper()
 	nodes := map[string]*internalv1.NodeRecord{"removed": {State: internalv1.NodeState_NODE_STATE_REMOVED}}
@@ -101,7 +101,7 @@ func viewAll(t *testing.T, tracker *Tracker, req *adminv1.GetTopRequest) *adminv
 	return response
 }
 
-func TestSampledFloodAmongManyTenants(t *testing.T) {
+func TestSamplingFindsANoisyTenantAmongManyTenants(t *testing.T) {
 	t.Parallel()
 	const tenants = 15_000 // more than a node can track
 	synctest.Test(t, func(t *testing.T) {
@@ -172,7 +172,7 @@ func TestMemoryIsBoundedAndFreed(t *testing.T) {
 	})
 }
 
-func TestFloodIsSampledWithoutAllocations(t *testing.T) {
+func TestHeavyTrafficIsSampledWithoutAllocations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node, e, target := New(Config{}), getBy("acme"), key("k")
 		require.Less(t, node.send(100_000, e), 6_000)
@@ -215,7 +215,7 @@ func TestRatesCoverTheLastMinute(t *testing.T) {
 	})
 }
 
-func TestMissingNodesAreLabelled(t *testing.T) {
+func TestStatisticsListTheNodesThatDidNotReport(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes, e, start := startCluster(t, 2, "older", "dead", "frozen"), getBy("acme"), time.Now()
@@ -229,7 +229,7 @@ func TestMissingNodesAreLabelled(t *testing.T) {
 	})
 }
 
-func TestViewersAndFloodsDoNotEvictOtherTenantsKeyStatistics(t *testing.T) {
+func TestOneTenantCannotEvictThePerKeyStatisticsOfAnother(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		node := startCluster(t, 1)[0]
@@ -271,7 +271,7 @@ func TestReusedTenantNameStartsWithoutStatistics(t *testing.T) {
 	require.Empty(t, viewAll(t, node, nil).GetTraffic().GetNamespaces())
 }
 
-func TestNamesRequirePermission(t *testing.T) {
+func TestStatisticsHideKeyAndQueueNamesThatTheCallerMayNotAccess(t *testing.T) {
 	t.Parallel()
 	node, e := New(Config{}), getBy("acme")
 	for _, e.Namespace = range []string{"default", "hidden", "invalid\xff"} {
@@ -308,7 +308,7 @@ func TestSortOrders(t *testing.T) {
 	}
 }
 
-func TestInvalidOrTooFrequentTopRequestsAreRejected(t *testing.T) {
+func TestInvalidOrTooFrequentStatisticsRequestsAreRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		node, e := New(Config{}), getBy("acme")
@@ -328,7 +328,8 @@ func TestInvalidOrTooFrequentTopRequestsAreRejected(t *testing.T) {
 	})
 }
 
-// BenchmarkRecord measures an operation on distinct keys at 100,000 per second, and at a rate that is not sampled.
+// BenchmarkRecord measures the cost of recording operations on distinct keys. It runs at 100,000 operations per second, and at a rate
+// that is low enough to need no sampling.
 func BenchmarkRecord(b *testing.B) {
 	for _, rate := range []time.Duration{100_000, 100} {
 		b.Run(fmt.Sprint(int(rate)), func(b *testing.B) {
@@ -344,7 +345,7 @@ func BenchmarkRecord(b *testing.B) {
 	}
 }
 
-func TestRateLimitedKeysHaveASeparateLimitOnTopRequests(t *testing.T) {
+func TestRateLimitedAPIKeyCannotBlockOtherKeysFromViewingStatistics(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tracker, limited := New(Config{}), getBy("acme").Principal

@@ -15,7 +15,8 @@ import (
 
 type survey struct{ diagnosis.Survey }
 
-// healthy returns a survey of nodes named a, b, c and so on, each with a voter of shards 1 and 2.
+// healthy returns the diagnostic data (a survey) of a healthy cluster. Its nodes are named a, b, c and so on, and each has a voter of
+// shards 1 and 2.
 func healthy(nodes int) *survey {
 	s := &survey{diagnosis.Survey{
 		Self: "a", Now: time.Unix(1e9, 0), Confirmed: true, Reports: map[string]diagnosis.Report{},

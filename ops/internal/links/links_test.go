@@ -21,11 +21,13 @@ import (
 type testCluster struct {
 	t        *testing.T
 	monitors map[string]*Monitor
-	// cut has a key such as "ab" for each link that drops all bytes. pausedUntil maps a node to the time when its pause ends.
+	// cut is a map with a key such as "ab" for each link that drops all bytes. The pausedUntil map holds the time at which each node's
+	// pause ends.
 	cut, pausedUntil sync.Map
 	// smallMTU has a key for each link that drops large writes.
 	smallMTU sync.Map
-	// dialed is the sequence number of the last connection. Connections with a number up to the value of forgotten drop all bytes.
+	// dialed is the sequence number of the last connection. The field named forgotten is a threshold: connections with a sequence number
+	// up to that value drop all bytes.
 	dialed, forgotten atomic.Int64
 	// delay is how many nanoseconds each write takes.
 	delay atomic.Int64
@@ -122,7 +124,7 @@ func TestSilentlyDroppedConnectionsAreClosed(t *testing.T) {
 	})
 }
 
-func TestLinkThatDropsLargePacketsIsBroken(t *testing.T) {
+func TestLinkThatDropsLargePacketsIsReportedAsBroken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		c.smallMTU.Store("ab", true)
@@ -135,7 +137,7 @@ func TestLinkThatDropsLargePacketsIsBroken(t *testing.T) {
 	})
 }
 
-func TestProbesCarryTheHealthOfNodes(t *testing.T) {
+func TestLinkProbesCarryNodeHealthInformation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		a := c.monitors["a"]
@@ -145,7 +147,7 @@ func TestProbesCarryTheHealthOfNodes(t *testing.T) {
 	})
 }
 
-func TestStarvedNodeHasNoBrokenLinks(t *testing.T) {
+func TestLinksToAFrequentlyPausedNodeAreNotReportedAsBroken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		closed := c.dialB()
@@ -160,7 +162,7 @@ func TestStarvedNodeHasNoBrokenLinks(t *testing.T) {
 	})
 }
 
-func TestFlappingLinkKeepsItsDetour(t *testing.T) {
+func TestTrafficOfAFlappingLinkStaysRoutedThroughAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		a := c.monitors["a"]
@@ -179,7 +181,7 @@ func TestFlappingLinkKeepsItsDetour(t *testing.T) {
 	})
 }
 
-func TestDetourMovesWhenItsRelayFails(t *testing.T) {
+func TestTrafficIsReroutedWhenTheForwardingNodeFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		a := c.monitors["a"]
@@ -192,7 +194,7 @@ func TestDetourMovesWhenItsRelayFails(t *testing.T) {
 	})
 }
 
-func TestLinkWithoutADetourIsReported(t *testing.T) {
+func TestBrokenLinkWithNoAlternativeRouteIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		for _, link := range []string{"ab", "cb", "db"} {
@@ -204,7 +206,7 @@ func TestLinkWithoutADetourIsReported(t *testing.T) {
 	})
 }
 
-func TestTunnelsLeadOnlyToMembers(t *testing.T) {
+func TestTunnelsConnectOnlyToClusterMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		for _, to := range []Endpoint{endpoint("unknown"), {Node: "b", Port: "ops"}, {Node: "c", Port: "ops"}} {
@@ -219,7 +221,7 @@ func TestOversizedMessageIsRejected(t *testing.T) {
 	require.ErrorContains(t, err, "exceeds the limit")
 }
 
-func TestNodeSeesItsLinkAsRepairedBeforeOtherNodesDo(t *testing.T) {
+func TestNodesAtTheEndsOfALinkAreTheFirstToSeeItsRecovery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		c.cut.Store("ab", true)

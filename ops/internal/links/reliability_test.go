@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// setSyncTimes makes a, b and c the voters of a shard, with the given sync times in milliseconds.
+// setSyncTimes makes the nodes a, b and c the voters of a shard, with the given fsync latencies in milliseconds.
 func (c *testCluster) setSyncTimes(millis ...int) {
 	voters := []string{"a", "b", "c"}
 	for i, id := range voters {
@@ -33,7 +33,7 @@ func (c *testCluster) isolate(node string) {
 	}
 }
 
-func TestBackoffDoublesWithEachRelapse(t *testing.T) {
+func TestNodeIsAvoidedTwiceAsLongAfterEachNewPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		c.setSyncTimes(1, 1, 1)
@@ -56,7 +56,7 @@ func TestBackoffDoublesWithEachRelapse(t *testing.T) {
 	})
 }
 
-func TestOutagesOfOtherNodesAreNotAFault(t *testing.T) {
+func TestOutagesOfOtherNodesDoNotMarkANodeAsFaulty(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		c.setSyncTimes(1, 1, 1)
@@ -72,7 +72,7 @@ func TestOutagesOfOtherNodesAreNotAFault(t *testing.T) {
 	})
 }
 
-func TestDiskIsSlowOnlyComparedWithAQuorum(t *testing.T) {
+func TestDiskCountsAsSlowOnlyIfAQuorumOfDisksIsMuchFaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		for _, millis := range [][]int{{50, 1, 1}, {400, 300, 300}, {250, 250, 1}, {250, 0, 0}} {
@@ -87,7 +87,7 @@ func TestDiskIsSlowOnlyComparedWithAQuorum(t *testing.T) {
 	})
 }
 
-func TestOutageOfTheWholeNetworkMovesLeadersOnlyOffASlowDisk(t *testing.T) {
+func TestAfterAFullNetworkOutageOnlyNodesWithSlowDisksGiveUpLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		a := c.monitors["a"]

@@ -8,7 +8,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-func TestOnlyALeavingReplicaMayLackItsLog(t *testing.T) {
+func TestOnlyAReplicaThatIsBeingRemovedMayLackItsLog(t *testing.T) {
 	t.Parallel()
 	placed := &internalv1.PlacementRecord{NextReplicaId: 4, Replicas: []*internalv1.ReplicaRecord{
 		{ReplicaId: 2, State: internalv1.ReplicaState_REPLICA_STATE_REMOVING},

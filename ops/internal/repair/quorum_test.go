@@ -10,7 +10,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-func TestRepairNeedsAQuorumElsewhere(t *testing.T) {
+func TestRepairRequiresAHealthyQuorumOnOtherNodes(t *testing.T) {
 	t.Parallel()
 	for replicas, repairable := range map[string]bool{
 		"":                                                      false,

@@ -18,7 +18,8 @@ const (
 	replaced = internalv1.Memory_MEMORY_REPLACED
 )
 
-// ballotOf returns a ballot whose voters a, b and so on report the given states of their data directories.
+// ballotOf returns a ballot, which is the input for deciding whether a replica may vote after its data directory was restored from an
+// older copy. The shard's voters are named a, b and so on, and report the given states of their data directories.
 func ballotOf(voters ...internalv1.Memory) ballot {
 	b := ballot{memory: make(map[string]internalv1.Memory)}
 	for i, memory := range voters {
@@ -31,7 +32,7 @@ func ballotOf(voters ...internalv1.Memory) ballot {
 	return b
 }
 
-func TestOlderCopiesVoteOnlyWithoutAnIntactQuorum(t *testing.T) {
+func TestReplicaFromAnOldDiskCopyVotesOnlyIfTheIntactReplicasLackAQuorum(t *testing.T) {
 	t.Parallel()
 	for name, it := range map[string]struct {
 		voters []internalv1.Memory // the first voter is the one under test
@@ -61,9 +62,9 @@ func TestOlderCopiesVoteOnlyWithoutAnIntactQuorum(t *testing.T) {
 	}
 }
 
-// A replica turns out to come from an older copy of a data directory after it has already taken part in Raft. It is kept if the shard needs
-// it for a quorum, because other replicas may have been replaced on the assumption that it stays.
-func TestParticipatingCopyIsKeptIfNeeded(t *testing.T) {
+// A replica has already taken part in Raft when it turns out to come from an older copy of a data directory. It is kept if the shard
+// needs it for a quorum, because other replicas may have been replaced on the assumption that it stays.
+func TestRolledBackReplicaIsKeptIfTheQuorumNeedsIt(t *testing.T) {
 	t.Parallel()
 	for name, it := range map[string]struct {
 		voters []internalv1.Memory
@@ -83,9 +84,9 @@ func TestParticipatingCopyIsKeptIfNeeded(t *testing.T) {
 	}
 }
 
-// Replicas that were restored from older copies of their data directories vote only as far as needed to reach a quorum. If more of them
-// voted, they could elect a leader that lacks committed entries.
-func TestOnlyEnoughOlderCopiesVoteToReachAQuorum(t *testing.T) {
+// Of the replicas that were restored from older copies of their data directories, only as many vote as are needed to reach a quorum. If
+// more of them voted, they could elect a leader that lacks committed entries.
+func TestNoMoreOutdatedReplicasMayVoteThanAreNeededForAQuorum(t *testing.T) {
 	t.Parallel()
 	for voters := 1; voters <= 7; voters++ {
 		for copies := 1; copies <= voters; copies++ {

@@ -52,7 +52,7 @@ func finish(t *testing.T, s *Scrubber, pass uint64) Progress {
 	return p
 }
 
-func TestScheduledPassesArePaced(t *testing.T) {
+func TestScheduledScrubbingIsRateLimited(t *testing.T) {
 	t.Parallel()
 	for bytes, takes := range map[int64]time.Duration{1000 << 20: 1000 * time.Second, 1000 << 30: 12 * time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
@@ -68,7 +68,7 @@ func TestScheduledPassesArePaced(t *testing.T) {
 	}
 }
 
-func TestCheckStartsANewPass(t *testing.T) {
+func TestOnDemandCheckStartsANewScrubPass(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := &files{bytes: 1000 << 20}
@@ -93,7 +93,7 @@ func TestCheckStartsANewPass(t *testing.T) {
 	})
 }
 
-func TestRowScrubPausesBetweenBatches(t *testing.T) {
+func TestScrubbingOfRowsPausesBetweenBatches(t *testing.T) {
 	t.Parallel()
 	for interval, takes := range map[time.Duration]time.Duration{24 * time.Hour: 1000 * slicePause, time.Hour: 30 * time.Minute} {
 		synctest.Test(t, func(t *testing.T) {

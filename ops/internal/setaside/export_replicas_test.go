@@ -29,7 +29,8 @@ const (
 
 type namespaces = map[tenancy.NamespaceID]*internalv1.NamespaceState
 
-// saveShard sets aside a shard whose namespaces have the given counters, and one pending timer each.
+// saveShard saves a copy of a shard's replica, as a node does before it replaces the replica. The shard's namespaces have the given
+// counters, and one pending timer each.
 func saveShard(t *testing.T, dir string, shard uint64, all namespaces) setaside.Replica {
 	t.Helper()
 	st, err := store.Open(store.Config{Dir: t.TempDir(), CacheBytes: 1 << 20, HeadBytes: 1 << 20})
@@ -109,7 +110,7 @@ func TestExportHandlesMovingAndDeletedNamespaces(t *testing.T) {
 	require.Equal(t, pendingTimer, string(row.GetKey()))
 }
 
-func TestExportUsesOnlyTrustworthyNames(t *testing.T) {
+func TestExportIgnoresAmbiguousInvalidOrDamagedNamespaceNames(t *testing.T) {
 	dir := t.TempDir()
 	r := saveShard(t, dir, 2, namespaces{10: {Revision: 5}, 11: {Revision: 5}, 12: {Revision: 5}, 13: {Revision: 5}})
 	last := time.UnixMilli(lastEntryMS)
@@ -131,7 +132,7 @@ func TestExportUsesOnlyTrustworthyNames(t *testing.T) {
 	require.Contains(t, result.Warnings[0], r.NamesPath()+" is damaged")
 }
 
-func TestExportNamesADamagedFileAndContinues(t *testing.T) {
+func TestExportReportsADamagedFileAndContinues(t *testing.T) {
 	dir := t.TempDir()
 	path := saveShard(t, dir, 2, namespaces{10: {Revision: 5}}).Path
 	saveShard(t, dir, 3, namespaces{11: {Revision: 5}})
@@ -174,7 +175,7 @@ func TestInterruptedExportCanBeRepeated(t *testing.T) {
 	require.Equal(t, want, foldersIn(t, to))
 }
 
-func TestExportKeepsTwoCopiesOfANamespaceApart(t *testing.T) {
+func TestExportWritesTwoCopiesOfANamespaceToSeparateFolders(t *testing.T) {
 	dir, to := t.TempDir(), t.TempDir()
 	saveShard(t, dir, 2, namespaces{10: {Revision: 5}})
 	export(t, dir, to)

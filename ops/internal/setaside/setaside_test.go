@@ -68,7 +68,7 @@ func TestRepeatedSaveWritesANewFile(t *testing.T) {
 	require.Len(t, list(t, dir), 1)
 }
 
-func TestSaveKeepsADifferentCopy(t *testing.T) {
+func TestSaveDoesNotOverwriteAnEarlierCopyWithDifferentContent(t *testing.T) {
 	dir, r := t.TempDir(), setaside.Replica{Shard: 2, Replica: 3, AppliedIndex: 57}
 	first, second := save(t, dir, r, "first"), save(t, dir, r, "second")
 	require.Equal(t, "first", stateOf(t, first))
@@ -110,7 +110,7 @@ func TestDamagedHeaderIsListedWithAnError(t *testing.T) {
 	}
 }
 
-func TestReplicaSurvivesDiscardingTheDataDirectory(t *testing.T) {
+func TestSavedReplicaSurvivesDiscardingTheDataDirectory(t *testing.T) {
 	dir := t.TempDir()
 	old, err := datadir.Open(dir, datadir.Options{})
 	require.NoError(t, err)

@@ -72,7 +72,7 @@ func TestCheckAcceptsValidWatches(t *testing.T) {
 }
 
 // The checker must detect each kind of mistake that a server could make.
-func TestCheckFindsPlantedMistakes(t *testing.T) {
+func TestCheckerDetectsInjectedWatchErrors(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name, finds string

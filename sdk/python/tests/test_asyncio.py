@@ -43,7 +43,7 @@ class Asyncio(Case):
         self.assertEqual(sorted(total.value for total in sums), list(range(1, 1001)))
 
     @asynchronous
-    async def test_a_watch_can_be_iterated_entered_and_cancelled(self, client):
+    async def test_a_watch_is_a_cancellable_async_iterator_and_context_manager(self, client):
         revision = await client.kv.put("a", "1")
         async for change in client.kv.watch("a", from_revision=revision):
             self.assertEqual(change.entry.text, "1")
@@ -73,7 +73,7 @@ class Asyncio(Case):
                 pass
 
     @asynchronous
-    async def test_waiting_tasks_can_outnumber_long_polls(self, client):
+    async def test_the_number_of_lock_waiters_can_exceed_the_long_poll_limit(self, client):
         gate = await client.locks.acquire("book", ttl=3600)
         readers = [asyncio.create_task(client.locks.acquire("book", shared=True, ttl=3600)) for _ in range(50)]
         while (await client.locks.get("book")).waiter_count < len(readers):
@@ -82,7 +82,7 @@ class Asyncio(Case):
         self.assertEqual(len({lock.token for lock in await asyncio.gather(*readers)}), len(readers))
 
     @asynchronous
-    async def test_a_handler_is_cancelled_after_the_grace_period_and_its_delivery_does_not_count(self, client):
+    async def test_a_handler_cancelled_at_shutdown_does_not_use_up_a_delivery_attempt(self, client):
         jobs, begun = client.queue("jobs"), asyncio.Event()
 
         async def handle(message):
@@ -108,7 +108,7 @@ class Asyncio(Case):
             await asyncio.gather(*(endurance.call(client, f"caller-{number}", 450) for number in range(8)))
         await soon(lambda: not census() - before)
 
-    def test_a_client_belongs_to_one_event_loop(self):
+    def test_using_a_client_on_a_second_event_loop_raises(self):
         async def use_on_two_loops():
             async with flotilla.AsyncClient(node().url, self.api_key, timeout=PATIENCE) as client:
                 await client.kv.get("a")

@@ -30,7 +30,7 @@ class Config(Case):
             self.assertEqual(changes.get(timeout=PATIENCE), Limits(3))
             self.assertEqual((limits.value, limits.version, limits.error), (Limits(3), 3, None))
 
-    def test_publishing_logs_warnings(self):
+    def test_warnings_are_logged_when_a_document_is_published(self):
         with self.assertLogs("flotilla") as logged:
             self.client.configs.publish("limits", "zip: 01234", content_type="yaml")
         self.assertIn("01234", logged.output[0])
@@ -41,7 +41,7 @@ class Config(Case):
         with self.assertLogs("flotilla"), self.client.configs.watch("limits", parse) as limits:
             self.assertEqual((limits.value, limits.version), (Limits(2), 2))
 
-    def test_a_missing_document_needs_a_default(self):
+    def test_watching_a_missing_document_fails_unless_a_default_is_given(self):
         configs = self.client.configs
         with self.assertLogs("flotilla"), self.refused(flotilla.NotFoundError, "CONFIG_NOT_FOUND"):
             configs.watch("motto", str)
@@ -52,7 +52,7 @@ class Config(Case):
             configs.delete("motto")
             eventually(lambda: motto.value == "none")
 
-    def test_an_application_starts_with_the_saved_version_without_a_server(self):
+    def test_an_application_starts_with_the_saved_version_if_the_server_is_unreachable(self):
         cache = self.directory() / "limits.json"
         self.client.configs.publish("limits", {"orders_max": 1})
         self.client.configs.watch("limits", parse, cache=cache).close()

@@ -65,7 +65,7 @@ class Hedging(unittest.TestCase):
             self.addCleanup(loop.close)
             return loop.run_until_complete(run())
 
-    def test_a_server_that_hangs_is_avoided_per_namespace(self):
+    def test_each_namespace_tracks_unresponsive_servers_separately(self):
         async def work(client):
             return [await put(client, namespace) for namespace in "abab"]
 
@@ -81,12 +81,12 @@ class Hedging(unittest.TestCase):
     def test_a_write_succeeds_if_the_first_request_is_rejected_but_the_hedged_request_is_applied(self):
         self.assertEqual(self.against([{"a": 3, "rejects": True}, {"a": 3}], put), 5)
 
-    def test_the_outcome_is_unknown_while_the_first_request_hangs(self):
+    def test_a_hedged_write_has_an_unknown_outcome_while_its_first_request_hangs(self):
         with self.assertRaises(flotilla.ConflictError) as caught:
             self.against([{"a": HANGS}, {"rejects": True}], put)
         self.assertTrue(caught.exception.outcome_unknown)
 
-    def test_a_long_poll_fails_over_from_a_partitioned_server_or_reports_it(self):
+    def test_a_long_poll_on_a_partitioned_server_fails_over_or_reports_the_outage(self):
         async def work(client):
             caller = client.kv._caller
             poll = asyncio.create_task(caller.wait_for("ElectionService/Leader", {}, bool, RetryLoop(caller.link)))
@@ -98,7 +98,7 @@ class Hedging(unittest.TestCase):
         self.assertEqual(self.against([{"cut_off": True}, {}], work), (True, True))
         self.assertEqual(self.against([{"cut_off": True}], work), (False, False))
 
-    def test_a_lease_stays_alive(self):
+    def test_a_lease_stays_alive_when_servers_hang_or_are_slow(self):
         async def work(client):
             async with client.leases.hold(15) as lease:
                 await asyncio.sleep(120)

@@ -22,7 +22,7 @@ def imports(source):
 
 
 class Imports(unittest.TestCase):
-    def test_there_are_no_cycles(self):
+    def test_there_are_no_import_cycles(self):
         graph = {name: imports(path.read_text(encoding="utf-8")) for name, path in MODULES.items()}
         graphlib.TopologicalSorter(graph).prepare()  # raises CycleError, which lists the modules
 

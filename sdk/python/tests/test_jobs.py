@@ -33,7 +33,7 @@ class TrackedJobs(Case):
         self.jobs = flotilla.Jobs()
         self.jobs.handler(repeat)(lambda args, _: Text("é" * args.count) if args.count else "not a Text")
 
-    def test_a_result_is_stored_only_if_it_is_valid_and_the_job_kind_declares_its_type(self) -> None:
+    def test_a_job_result_is_stored_only_if_it_is_valid_for_its_job_kind(self) -> None:
         plain = flotilla.JobKind("plain", Repeat)
         self.jobs.handler(plain)(lambda *_: object())
         good, large, wrong, other = self.queue.send_all([*(repeat(Repeat(n)) for n in (2, 9000, 0)), plain(Repeat(1))])
@@ -77,7 +77,7 @@ class TrackedJobs(Case):
         self.assertNotIn(b"NackMessages", relay.recorded)
         self.assertRegex(relay.recorded.decode(), r'"visibility":"3600[.0]*s","progress"')
 
-    def test_a_wait_survives_a_lost_connection(self) -> None:
+    def test_waiting_for_a_job_result_survives_a_lost_connection(self) -> None:
         relay, sent = self.relay(), self.queue.send(repeat(Repeat(1)))
         relay.lose_answer_to = b"GetJob"
         with ThreadPoolExecutor() as threads:

@@ -53,7 +53,7 @@ class Keys(Case):
         self.assertEqual(self.client.kv.get("b").lease, lease.id)
         self.assertEqual(self.client.transaction([txn.get("none")]).results, [None])
 
-    def test_a_request_id_applies_a_write_once(self):
+    def test_a_write_repeated_with_the_same_request_id_is_applied_once(self):
         self.assertEqual([self.client.kv.add("n", request_id="once").value for _ in range(2)], [1, 1])
         with self.refused(flotilla.InvalidError, "REQUEST_ID_REUSED"):
             self.client.kv.add("other", request_id="once")
@@ -63,7 +63,7 @@ class Keys(Case):
             sums = list(pool.map(lambda _: self.client.kv.add("n").value, range(400)))
         self.assertEqual(sorted(sums), list(range(1, 401)))
 
-    def test_an_error_has_the_details_of_the_server_and_can_be_pickled(self):
+    def test_an_error_includes_the_details_from_the_server_and_can_be_pickled(self):
         for _ in range(3):
             revision = self.client.kv.put("a", "")
         self.client.kv.compact(revision)
@@ -87,7 +87,7 @@ class Keys(Case):
         self.client.transaction(txn.put(f"k{number}", bytes(300_000)) for number in range(8))
         self.assertEqual([changes.poll(PATIENCE).key for _ in range(8)], [f"k{number}" for number in range(8)])
 
-    def test_the_watch_count_is_limited_and_a_garbage_collected_watch_frees_its_slot(self):
+    def test_a_garbage_collected_watch_stops_counting_toward_the_watch_limit(self):
         client = self.connect(watches_max=1)
         changes = client.kv.watch("a")
         with self.refused(flotilla.QuotaError, "TOO_MANY_WATCHES"):

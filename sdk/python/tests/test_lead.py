@@ -13,7 +13,7 @@ from .test_asyncio import asynchronous, soon
 
 
 class Lead(Case):
-    def test_lead_resigns_and_propagates_the_outcome_of_the_work(self):
+    def test_the_lead_method_resigns_and_propagates_the_outcome_of_its_callback(self):
         elections = self.client.elections
 
         def work(leadership):
@@ -32,7 +32,7 @@ class Lead(Case):
         with self.assertRaises(TypeError):
             elections.lead("boss", asyncio.sleep)
 
-    def test_lead_campaigns_again_after_each_kind_of_leadership_loss(self):
+    def test_the_lead_method_campaigns_again_after_each_kind_of_leadership_loss(self):
         line, tokens = self.relay(), []
 
         def work(leadership):
@@ -53,7 +53,7 @@ class Lead(Case):
         self.assertEqual(tokens, sorted(set(tokens)))
         self.assertIsNone(self.client.kv.get("a"))
 
-    def test_lead_stops_when_the_callers_lease_ends_or_the_client_closes(self):
+    def test_the_lead_method_raises_when_its_lease_ends_or_the_client_closes(self):
         lease = self.client.leases.hold(3600)
         with self.refused(flotilla.LostError, "LEASE_NOT_FOUND"):
             self.client.elections.lead("boss", lambda _: lease.release(), lease=lease)
@@ -61,7 +61,7 @@ class Lead(Case):
             self.client.elections.lead("boss", lambda _: self.client.close())
 
     @asynchronous
-    async def test_losing_leadership_cancels_asyncio_work(self, client):
+    async def test_losing_leadership_cancels_the_async_callback(self, client):
         terms = []
 
         async def work(leadership):
@@ -76,7 +76,7 @@ class Lead(Case):
         self.assertIsInstance(terms[0].lost, flotilla.LostError)
 
     @asynchronous
-    async def test_a_cancelled_leader_resigns_only_after_its_work_has_ended(self, client):
+    async def test_a_cancelled_leader_resigns_only_after_its_callback_has_ended(self, client):
         leaders = []
 
         async def work(_):
@@ -120,7 +120,7 @@ class Stop(Case):
                 self.assertIsInstance(leading.exception(PATIENCE), flotilla.ClosedError)
                 self.assertEqual(self.client.locks.get("boss").waiter_count, 0)
 
-    def test_an_interrupted_candidate_has_left_before_the_process_can_exit(self):
+    def test_a_candidate_leaves_the_election_before_keyboard_interrupt_propagates(self):
         self.client.elections.campaign("boss", ttl=3600)
         client, latch = self.connect(), flotilla._host.latch()
         patch = mock.patch("flotilla._host.latch", return_value=latch)
@@ -137,7 +137,7 @@ class Stop(Case):
             client.elections.lead("boss", self.fail, ttl=3600)
         self.assertEqual(self.client.locks.get("boss").waiter_count, 0)
 
-    def test_a_stopped_leader_resigns_after_its_work_has_returned(self):
+    def test_a_stopped_leader_resigns_after_its_callback_has_returned(self):
         elections, stop = self.client.elections, threading.Event()
 
         def work(leadership):
@@ -152,7 +152,7 @@ class Stop(Case):
         self.assertIsNone(elections.leader("boss"))
 
     @asynchronous
-    async def test_a_stop_cancels_asyncio_work(self, client):
+    async def test_setting_the_stop_event_cancels_the_async_callback(self, client):
         stop = asyncio.Event()
 
         async def work(_):

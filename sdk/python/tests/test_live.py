@@ -17,7 +17,7 @@ def texts(live):
 
 
 class Live(Case):
-    def test_a_view_applies_changes_one_transaction_at_a_time(self):
+    def test_a_live_view_applies_changes_one_transaction_at_a_time(self):
         kv, seen = self.client.kv, queue.Queue()
         self.client.transaction([txn.put(key, "1") for key in ("f/b", b"f/\xff", "f/\U0001f600", "f/a", "other")])
         with mock.patch("flotilla._kv._PAGE_KEYS", 3):
@@ -32,7 +32,7 @@ class Live(Case):
         self.assertFalse(live.wait_revision(kv.put("f/a", "3")))
         self.assertEqual((texts(live), live.error), ({"f/a": "2"}, None))
 
-    def test_a_view_catches_up_after_a_reconnect_and_reloads_after_compaction(self):
+    def test_a_live_view_catches_up_after_a_reconnect_and_reloads_after_compaction(self):
         kv, line, paused, proceed = self.client.kv, self.relay(), threading.Event(), threading.Event()
         self.addCleanup(proceed.set)
         kv.put("f/gone", "1")
@@ -60,7 +60,7 @@ class Live(Case):
         self.assertEqual((texts(live), read.called), ({"f/a": "2", "f/b": "3"}, True))
         self.assertTrue(live.wait_revision(kv.put("f/c", "4"), PATIENCE))
 
-    def test_a_view_stops_when_the_keys_exceed_its_limit(self):
+    def test_a_live_view_stops_when_its_keys_exceed_the_size_limit(self):
         kv = self.client.kv
         live = self.closing(kv.live("f/", bytes_max=200))
         for key in ("f/a", "f/b"):  # replaced and deleted values do not count toward bytes_max
@@ -74,7 +74,7 @@ class Live(Case):
                 kv.live("f/", bytes_max=200)
         self.assertEqual(live.error.reason, "TOO_LARGE")
 
-    def test_the_timeout_applies_to_each_page(self):
+    def test_each_page_that_a_live_view_loads_has_its_own_timeout(self):
         self.client.transaction([txn.put(f"f/{n}", "") for n in range(3)])
         pages, hour = flotilla.AsyncKV._pages, 3600
 
@@ -96,7 +96,7 @@ class Live(Case):
             self.assertEqual(asyncio.run(load()), 3)
 
     @asynchronous
-    async def test_a_view_advances_to_a_revision_that_changed_none_of_its_keys(self, client):
+    async def test_the_revision_of_a_live_view_advances_when_only_other_keys_change(self, client):
         async def silent(_, feed, **options):
             await feed.extend([])
             await asyncio.Future()
@@ -113,7 +113,7 @@ class Live(Case):
                 await live._skip_unchanged()
                 self.assertEqual(live.revision, nothing.revision)
 
-    def test_a_view_fails_immediately_if_it_cannot_start(self):
+    def test_a_live_view_fails_immediately_if_it_cannot_start(self):
         key = self.client.tenant.create_api_key(permissions=[Permission(["read"])])
         with self.assertLogs("flotilla"), self.refused(flotilla.AccessError, "PERMISSION_DENIED"):
             self.connect(api_key=key.secret).kv.live("f/")
@@ -121,7 +121,7 @@ class Live(Case):
             self.connect(self.refusing_url(), timeout=0.05).kv.live("f/")
 
     @asynchronous
-    async def test_a_view_survives_a_failing_callback_and_closes_with_its_client(self, client):
+    async def test_a_live_view_survives_a_failing_callback_and_closes_with_its_client(self, client):
         async def fail(_):
             raise KeyError
 

@@ -28,7 +28,7 @@ class Locks(Case):
         self.assertEqual(tokens, sorted(set(tokens)))
         self.assertEqual(list(self.client.leases.ids()), [])
 
-    def test_a_lock_holder_reports_its_host_and_pid_unless_hide_process_is_set(self):
+    def test_a_lock_holder_reports_its_host_and_pid_unless_the_hide_process_option_is_set(self):
         with self.client.elections.campaign("led"), self.connect(hide_process=True).locks.acquire("hidden"):
             named, hidden = (self.client.locks.get(name).holders[0] for name in ("led", "hidden"))
         self.assertEqual((named.host, named.pid), (socket.gethostname(), os.getpid()))
@@ -56,7 +56,7 @@ class Locks(Case):
             self.assertEqual(holders, [lock.token])
             self.assertTrue(lock.held)
 
-    def test_a_disconnected_holder_detects_the_loss_before_the_next_holder_acquires(self):
+    def test_a_disconnected_holder_detects_lock_loss_before_another_client_gets_the_lock(self):
         relay = self.relay()
         with self.refused(flotilla.LostError, "LEASE_NOT_FOUND"):
             with self.connect(relay.url).locks.acquire("reports", ttl=SHORT_TTL) as lock:
@@ -121,7 +121,7 @@ class Registrations(Case):
 
 
 class WorkGroups(Case):
-    def test_a_partition_moves_only_after_its_function_has_returned(self):
+    def test_a_partition_is_reassigned_only_after_its_handler_has_returned(self):
         guard, owners, doubled = threading.Lock(), {}, []
 
         def worker(name):
@@ -143,7 +143,7 @@ class WorkGroups(Case):
             eventually(lambda: sorted(owners.copy().values()) == ["a"] * 4)
         self.assertEqual((owners, doubled), ({}, []))
 
-    def test_a_worker_that_is_stuck_stops_and_joins_again(self):
+    def test_a_worker_that_reports_no_progress_stops_and_rejoins(self):
         tokens = []
 
         def work(partition):

@@ -13,7 +13,7 @@ from .rig import Case, eventually
 
 
 class Queues(Case):
-    def test_an_update_keeps_other_settings_and_a_concurrent_change(self):
+    def test_a_queue_update_preserves_other_settings_and_concurrent_changes(self):
         mails, seen = self.client.queue("mails"), []
 
         def change(settings):
@@ -53,7 +53,7 @@ class Queues(Case):
         self.assertIsNone(line.lose_answer_to)
         self.assertEqual(self.client.queue("mails").info().settings.in_flight_max, 1)
 
-    def test_an_update_works_on_a_cluster_without_queue_versions(self):
+    def test_a_queue_can_be_updated_on_a_cluster_that_does_not_version_queue_settings(self):
         send, mails = Http.call, self.client.queue("mails")
         rejections = (
             flotilla.FlotillaError("requires feature level 9", "UNIMPLEMENTED"),
@@ -70,7 +70,7 @@ class Queues(Case):
                 mails.update(lambda now: replace(now, in_flight_max=now.in_flight_max + 1))
         self.assertEqual(mails.info().settings.in_flight_max, 2)
 
-    def test_deleting_removes_messages_and_settings(self):
+    def test_deleting_a_queue_removes_its_messages_and_settings(self):
         mails = self.client.queue("mails")
         mails.configure(QueueSettings(in_flight_max=5))
         mails.send_all(["a", "b"])
@@ -89,7 +89,7 @@ class Rollouts(Case):
         self.configs = self.client.configs
         self.configs.publish("limits", "1")
 
-    def test_a_rollout_reaches_its_audience_until_it_is_promoted_or_aborted(self):
+    def test_a_rollout_reaches_only_the_targeted_clients_until_it_is_promoted_or_aborted(self):
         canary = self.closing(self.configs.watch("limits", int, labels={"ring": "canary"}))
         other = self.closing(self.configs.watch("limits", int, subject="host-7"))
         self.configs.publish("limits", "2", rollout=Rollout(labels={"ring": "canary"}))
@@ -109,7 +109,7 @@ class Rollouts(Case):
         self.assertEqual(self.configs.info("limits"), flotilla.ConfigInfo("limits", 3, 3))
         self.assertIsNone(self.configs.info("missing"))
 
-    def test_a_change_must_name_the_active_rollout(self):
+    def test_a_change_during_a_rollout_must_specify_the_rollout_version(self):
         self.configs.publish("limits", "2", rollout=Rollout(percent=12.5))
         for change in (
             lambda: self.configs.publish("limits", "3"),
@@ -129,7 +129,7 @@ class Rollouts(Case):
 
 
 class Credentials(Case):
-    def test_a_rotated_key_stays_valid_during_the_overlap(self):
+    def test_a_rotated_api_key_stays_valid_during_the_overlap_period(self):
         tenant, reader = self.client.tenant, Permission(["read"], self.namespace, "a/")
         old = tenant.create_api_key(permissions=[reader])
         new = tenant.rotate_api_key(old.id, overlap=timedelta(hours=1))
@@ -139,7 +139,7 @@ class Credentials(Case):
         self.assertEqual(replaced.replaced_by, new.id)
         self.assertLessEqual(replaced.expires_at, datetime.now(timezone.utc) + timedelta(hours=1))
 
-    def test_a_rotation_without_overlap_invalidates_the_old_key(self):
+    def test_a_rotation_without_an_overlap_period_invalidates_the_old_api_key(self):
         tenant = self.client.tenant
         old = tenant.create_api_key()
         tenant.rotate_api_key(old.id, overlap=0)
@@ -148,7 +148,7 @@ class Credentials(Case):
         with self.refused(flotilla.NotFoundError, "API_KEY_NOT_FOUND"):
             tenant.rotate_api_key("a" * len(old.id))
 
-    def test_a_rotation_with_a_lost_response_is_not_repeated(self):
+    def test_an_api_key_rotation_is_not_retried_if_its_response_is_lost(self):
         line, old = self.relay(), self.client.tenant.create_api_key()
         line.lose_answer_to = b"RotateAPIKey"
         with self.assertRaises(flotilla.UnavailableError) as caught:
@@ -169,7 +169,7 @@ class Credentials(Case):
         with self.refused(flotilla.AccessError, "PERMISSION_DENIED"):
             holder.kv.put("a/1", "")
 
-    def test_a_token_cannot_exceed_the_permissions_of_its_key(self):
+    def test_a_token_cannot_exceed_the_permissions_of_its_api_key(self):
         key = self.client.tenant.create_api_key(permissions=[Permission(["read"])])
         tenant = self.connect(api_key=key.secret).tenant
         with self.refused(flotilla.AccessError, "PERMISSION_DENIED"):

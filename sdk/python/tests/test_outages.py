@@ -71,7 +71,7 @@ class Outages(Case):
         eventually(lambda: client.registry.resolve("orders"))
         eventually(lambda: client.state.connected)
 
-    def test_a_wait_that_ends_during_an_outage_reports_the_outage(self) -> None:
+    def test_a_wait_that_times_out_during_an_outage_reports_the_outage(self) -> None:
         self.client.locks.acquire("reports", ttl=3600)
         waits: dict[bytes, Callable[[flotilla.Client], object]] = {
             b"/AwaitLock": lambda client: client.locks.acquire("reports", ttl=3600, wait=1),
@@ -83,7 +83,7 @@ class Outages(Case):
                 relay.fail_from = request
                 wait(self.connect(relay.url, timeout=5))
 
-    def test_a_watch_misses_and_repeats_nothing_over_broken_connections(self):
+    def test_a_watch_delivers_each_change_exactly_once_across_broken_connections(self):
         relay = self.relay()
         changes = self.connect(relay.url).kv.watch(prefix="")
         revisions, seen = [], []
@@ -124,7 +124,8 @@ class Outages(Case):
                 self.assertEqual(caught.exception.outcome_unknown, unknown)
 
     def test_a_write_that_never_connected_is_reported_as_not_applied(self):
-        # The deadline passes once the third attempt has failed. A real timeout could interrupt an attempt instead.
+        # The test makes the deadline expire after the third attempt has failed. A real timeout could expire in the
+        # middle of an attempt.
         credential = mock.Mock(return_value=self.api_key)  # called once per attempt
         clock = mock.Mock(monotonic=lambda: time.monotonic() + (PATIENCE if credential.call_count >= 3 else 0))
         with mock.patch("flotilla._calls.time", clock), self.assertRaises(flotilla.UnavailableError) as caught:
@@ -151,7 +152,7 @@ class Outages(Case):
         with self.assertRaisesRegex(flotilla.FlotillaError, "use http://"):
             self.connect(node().url.replace("http:", "https:")).kv.get("a")
 
-    def test_a_quota_error_is_not_retried_if_the_delay_exceeds_the_timeout(self):
+    def test_a_quota_error_is_not_retried_if_the_retry_delay_exceeds_the_timeout(self):
         quota_exceeded_for_an_hour = bytes([0x08, 21, 0x22, 3, 0x08, 0x90, 0x1C])
         detail = {"type": "flotilla.v1.ErrorInfo", "value": base64.b64encode(quota_exceeded_for_an_hour).decode()}
         url = self.impostor(429, json.dumps({"code": "resource_exhausted", "details": [detail]}).encode())

@@ -93,7 +93,7 @@ class Programs(Case):
         """)
         self.assertEqual(program.communicate(timeout=PATIENCE), ("closed\n", ""))
 
-    def test_a_finalizer_can_release_a_lock_on_the_clients_own_thread(self) -> None:
+    def test_a_finalizer_can_release_a_lock_from_the_background_thread_of_a_client(self) -> None:
         program = self.start("""
             held = []
             def api_key():  # runs on the client's own thread, as a finalizer might
@@ -135,7 +135,7 @@ class Programs(Case):
             """)
             self.assertEqual(program.communicate(timeout=PATIENCE), ("None\n", ""))
 
-    def test_connections_from_before_a_freeze_are_not_reused(self) -> None:
+    def test_connections_opened_before_a_process_freeze_are_not_reused(self) -> None:
         relay = self.relay()
         program = self.start(f"""
             import time
@@ -148,7 +148,7 @@ class Programs(Case):
         self.output(program)
         self.assertGreater(relay.connections, 1)
 
-    def test_an_interrupted_caller_leaves_the_wait_queue(self):
+    def test_an_interrupted_lock_waiter_leaves_the_wait_queue(self):
         self.client.locks.acquire("reports", ttl=3600)
         program = self.start("""
             try:
@@ -174,7 +174,7 @@ class Programs(Case):
 
 
 class Package(Case):
-    def test_the_generated_blocking_classes_are_up_to_date(self):
+    def test_the_generated_synchronous_classes_are_up_to_date(self):
         subprocess.run([sys.executable, PROJECT / "generate.py", "--check"], check=True, timeout=PATIENCE)
 
     def test_error_reason_numbers_match_the_api(self):

@@ -52,7 +52,7 @@ def as_response(body, status, headers):
 
 
 class Handlers(unittest.TestCase):
-    def test_exceptions_become_responses(self):
+    def test_handler_exceptions_are_converted_to_http_responses(self):
         with self.assertLogs("flotilla"):
             for error, status, name, value in [
                 (None, 204, "Flotilla-Defer-Ack", None),
@@ -93,7 +93,7 @@ class Handlers(unittest.TestCase):
         with self.assertWarnsRegex(DeprecationWarning, "respond_with"):
             self.assertEqual(asyncio.run(handler_for(mock.Mock()).respond_async(*signed())), ("", 204, {}))
 
-    def test_blocking_jobs_do_not_wait_for_a_thread(self):
+    def test_blocking_jobs_are_not_limited_by_the_default_thread_pool(self):
         everyone = threading.Barrier(50, timeout=PATIENCE)  # asyncio's default executor has at most 32 threads
         handler = handler_for(lambda *_: everyone.wait())
 
@@ -102,7 +102,7 @@ class Handlers(unittest.TestCase):
 
         self.assertEqual({response.status for response in asyncio.run(run_all())}, {204})
 
-    def test_lambda_runs_async_jobs_on_one_event_loop(self):
+    def test_the_aws_lambda_handler_runs_all_async_jobs_on_one_event_loop(self):
         loops = []
 
         async def job(*_):
@@ -121,10 +121,10 @@ class Handlers(unittest.TestCase):
         for secret in [None, "", [], [None], SECRET.encode(), "whsec_"]:
             self.assertRaises(flotilla.InvalidError, flotilla.PushVerifier, secret)
 
-    def test_a_secret_can_come_from_a_windows_file(self):
+    def test_a_secret_may_have_a_byte_order_mark_and_a_crlf_line_ending(self):
         self.assertEqual(flotilla.PushVerifier(f"\ufeff{SECRET}\r\n").verify(*signed()).id, 1)
 
-    def test_lambda_events(self):
+    def test_aws_lambda_events_are_verified_and_handled(self):
         handler = handler_for(mock.Mock(side_effect=[None, flotilla.RetryAfter(2)])).aws_lambda
         headers, body = signed()
         self.assertEqual(handler({"headers": headers, "body": body}, None)["statusCode"], 204)
@@ -144,7 +144,7 @@ class Handlers(unittest.TestCase):
         blocking.assert_called_once_with(Welcome("ada"), mock.ANY)
         coroutine.assert_awaited_once_with(Welcome("ada"), mock.ANY)
 
-    def test_a_consumed_body_is_reported(self):
+    def test_an_already_consumed_request_body_is_reported_as_an_error(self):
         app, send = handler_for(mock.Mock()), mock.AsyncMock()
         environ = {"REQUEST_METHOD": "POST", "CONTENT_LENGTH": "9", "HTTP_WEBHOOK_ID": "a", "wsgi.input": io.BytesIO()}
         self.assertIn(b"already consumed", app.wsgi(environ, mock.Mock())[0])
@@ -166,7 +166,7 @@ class Targets(Case):
         self.addCleanup(server.shutdown)
         return f"http://127.0.0.1:{server.server_port}"
 
-    def test_deferred_jobs_finish_by_receipt_or_in_a_transaction(self):
+    def test_a_pushed_job_can_be_acknowledged_later_by_receipt_or_in_a_transaction(self):
         function, queue = mock.Mock(side_effect=flotilla.DeferAck(600)), self.client.queue("q")
         self.client.push_targets.set("q", self.serve(function), signing_secret=SECRET)
         self.client.schedules.put("hourly", "q", welcome(Welcome("ada")), every=3600)
@@ -179,7 +179,7 @@ class Targets(Case):
         queue.received(messages["bob"].receipt).ack()
         self.assertEqual(queue.info().in_flight, 0)
 
-    def test_management(self):
+    def test_a_push_target_can_be_set_tested_paused_and_deleted(self):
         targets = self.client.push_targets
         self.assertRegex(targets.set("q", self.serve(self.fail), timeout=50, secret_headers={"Key": "a"}), "^whsec_")
         self.assertEqual(targets.test("q").status, 401)
@@ -195,7 +195,7 @@ class Targets(Case):
 
 
 class Serverless(Case):
-    def test_calls_leave_no_timer_or_task(self):
+    def test_serverless_calls_leave_no_timer_or_task_behind(self):
         async def invocation():
             key = mock.Mock(return_value=self.api_key)
             async with flotilla.AsyncClient(self.node.url, key, timeout=PATIENCE, serverless=True) as client:

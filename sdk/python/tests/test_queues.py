@@ -70,7 +70,7 @@ class Queues(Case):
         message.nack(delay=timedelta(hours=1))
         self.assertEqual(self.counts(), (0, 0, 1))
 
-    def test_concurrency_is_bounded_and_a_stop_lets_handlers_finish(self):
+    def test_concurrency_is_bounded_and_stopping_a_consumer_lets_handlers_finish(self):
         self.jobs.send_all(map(str, range(10)))
         begun, go_on = [], threading.Event()
         self.addCleanup(go_on.set)
@@ -117,7 +117,7 @@ class Queues(Case):
         self.assertTrue(seen.empty())
         self.assertFalse(message.cancelled)
 
-    def test_a_handler_is_notified_when_its_message_is_lost(self):
+    def test_a_handler_is_notified_when_its_receipt_becomes_stale(self):
         errors = []
 
         def handle(message):
@@ -129,7 +129,7 @@ class Queues(Case):
             eventually(lambda: errors)
         self.assertEqual(errors[0].reason, "RECEIPT_STALE")
 
-    def test_a_message_settled_by_its_handler_is_not_settled_again(self):
+    def test_a_message_acknowledged_by_its_handler_is_not_acknowledged_again(self):
         errors = []
 
         def handle(message):

@@ -40,7 +40,7 @@ class Denials(Case):
         self.now.return_value = 1
         self.assertTrue(self.limiter.check("a"))
 
-    def test_cached_denials_apply_only_to_the_same_call(self) -> None:
+    def test_a_cached_denial_is_bypassed_if_the_namespace_or_limit_or_request_id_differs(self) -> None:
         self.cache_stale_denial("a")
         self.assertTrue(self.client.namespace("default").rate_limiter(1, HOUR, burst=3).check("a"))
         self.assertTrue(self.limiter.check("a", request_id="retry"))
@@ -84,7 +84,7 @@ class Names(Case):
 
 
 class Failures(Case):
-    def test_fails_open_before_the_timeout_of_the_client(self) -> None:
+    def test_failing_open_does_not_wait_for_the_client_timeout(self) -> None:
         relay = self.relay()
         relay.silent = True
         client = self.connect(relay.url, timeout=HOUR)
@@ -99,7 +99,7 @@ class Failures(Case):
         self.assertRaises(UnavailableError, hasty.rate_limiter(1, fail_open=True).check, "a", fence=Fence("lock", 1))
 
     @mock.patch("flotilla._rate_limiter._FAIL_OPEN_SECONDS", PATIENCE)
-    def test_throttling_is_the_only_rejection_that_fails_open(self) -> None:
+    def test_the_limiter_fails_open_when_throttled_but_not_on_other_rejections(self) -> None:
         def quota(limit: str) -> QuotaError:
             return QuotaError(limit, "QUOTA_EXCEEDED", metadata={"limit": limit}, retry_after=3600)
 
@@ -111,7 +111,7 @@ class Failures(Case):
             with mock.patch.object(Http, "call", side_effect=error):
                 self.assertRaises(FlotillaError, limiter.check, "a")
 
-    def test_older_server(self) -> None:
+    def test_an_older_server_causes_an_unimplemented_error(self) -> None:
         def check(error: FlotillaError, call: Callable[[], object]) -> None:
             with mock.patch.object(Http, "call", side_effect=error), self.refused(FlotillaError, "UNIMPLEMENTED"):
                 call()
@@ -124,7 +124,7 @@ class Failures(Case):
             error = error_of_call(400, {"code": "invalid_argument", "message": f'unknown field "{field}"'})
             check(error, lambda: self.client.transaction(when=[condition]))
 
-    def test_retried_transaction_without_operations_takes_tokens_once(self) -> None:
+    def test_a_retried_transaction_with_only_a_rate_limit_condition_takes_tokens_once(self) -> None:
         relay, limiter = self.relay(), self.client.rate_limiter(1, HOUR, burst=3)
         relay.lose_answer_to = b"rateLimit"
         self.assertTrue(self.connect(relay.url).transaction(when=[limiter.condition("a")]))

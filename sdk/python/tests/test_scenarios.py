@@ -20,7 +20,7 @@ OPTIONS = """
 
 
 class Scenarios(unittest.TestCase):
-    def test_blocking(self):
+    def test_the_blocking_client_passes_all_scenarios(self):
         self.follow_all(flotilla.Client)
 
     def test_asyncio(self):

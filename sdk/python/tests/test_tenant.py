@@ -15,7 +15,7 @@ ELSEWHERE = "203.0.113.0/24"
 
 
 class AuditLog(Case):
-    def test_all_pages_are_read_newest_first(self):
+    def test_all_audit_log_pages_are_read_newest_first(self):
         names = [f"n{number}" for number in range(5)]
         for name in names:
             self.client.create_namespace(name)
@@ -27,7 +27,7 @@ class AuditLog(Case):
             self.assertEqual([namespace.name for namespace in tenant.namespaces()], ["default", *names, "test"])
         self.assertEqual([entry.subject for entry in entries], [*reversed(names), "test"])
 
-    def test_entries_are_filtered(self):
+    def test_audit_entries_can_be_filtered(self):
         tenant = self.client.tenant
         key = tenant.create_api_key("deploy")
         self.connect(api_key=key.secret).create_namespace("staging")
@@ -44,7 +44,7 @@ class AuditLog(Case):
 
 
 class AllowLists(Case):
-    def test_a_stale_version_changes_nothing(self):
+    def test_an_allow_list_update_with_a_stale_version_changes_nothing(self):
         tenant = self.client.tenant
         empty = tenant.allow_list()
         self.assertEqual(empty.ranges, [])
@@ -55,7 +55,7 @@ class AllowLists(Case):
         tenant.set_allow_list([], if_version=version)
         self.assertEqual(tenant.allow_list().ranges, [])
 
-    def test_an_allow_list_that_excludes_the_caller_requires_force(self):
+    def test_an_allow_list_that_excludes_the_caller_requires_the_force_option(self):
         tenant = self.client.tenant
         with self.refused(flotilla.FlotillaError, "LOCKOUT"):
             tenant.set_allow_list([ELSEWHERE])
@@ -79,7 +79,7 @@ class AllowLists(Case):
         with self.assertRaises(TypeError):
             self.client.tenant.create_api_key(allow_list="")
 
-    def test_a_change_whose_response_is_lost_is_not_retried(self):
+    def test_an_allow_list_change_is_not_retried_if_its_response_is_lost(self):
         relay = self.relay()
         tenant = self.connect(relay.url).tenant
         version = tenant.allow_list().version
@@ -91,7 +91,8 @@ class AllowLists(Case):
 
 class DeletionProtection(Case):
     def test_a_protected_namespace_cannot_be_deleted(self):
-        # On the shared node, a deletion would raise the first revision of later tests' namespaces.
+        # This test uses its own node. On the shared node, deleting a namespace would raise the initial revision of the
+        # namespaces that later tests create.
         server = Node()
         self.addCleanup(server.kill)
         self.use(server)
@@ -107,7 +108,7 @@ class DeletionProtection(Case):
         with self.refused(flotilla.NotFoundError, "NAMESPACE_NOT_FOUND"):
             tenant.set_namespace_protection("test", True)
 
-    def test_a_tenant_is_protected_with_asyncio(self):
+    def test_the_asyncio_client_turns_tenant_deletion_protection_on_and_off(self):
         async def run():
             async with flotilla.AsyncClient(self.node.url, self.api_key, timeout=PATIENCE) as client:
                 self.assertFalse(await client.tenant.protection())
@@ -120,7 +121,7 @@ class DeletionProtection(Case):
 
 
 class ApiKeys(Case):
-    def test_a_key_is_created_listed_and_revoked(self):
+    def test_an_api_key_is_created_listed_and_revoked(self):
         tenant = self.client.tenant
         permissions = [flotilla.Permission(["read", "queue-send"], "test", "a/"), flotilla.Permission(["lock"])]
         expires_at = datetime.now(timezone.utc).replace(microsecond=0) + timedelta(days=1)
@@ -141,7 +142,7 @@ class ApiKeys(Case):
         with self.refused(flotilla.NotFoundError, "API_KEY_NOT_FOUND"):
             tenant.allow_list(key_id=key.id)
 
-    def test_every_action_can_be_granted(self):
+    def test_an_api_key_can_be_granted_every_kind_of_permission(self):
         proto = (ROOT / "proto" / "flotilla" / "v1" / "tenant.proto").read_text(encoding="utf-8")
         actions = [name.lower().replace("_", "-") for name in re.findall(r"ACTION_(\w+) = [1-9]", proto)]
         key = self.client.tenant.create_api_key(permissions=[flotilla.Permission(actions)])

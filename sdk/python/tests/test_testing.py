@@ -23,7 +23,7 @@ class Nodes(TestCase):
             patch.start()
             self.addCleanup(patch.stop)
 
-    def test_plan_and_api_key_limits_apply_and_throttling_is_logged_once(self):
+    def test_a_dev_node_enforces_api_key_limits_and_the_client_logs_throttling_once(self):
         with DevNode(plan="free", flags=["--data-shards", "1"]) as node, node.client() as admin:
             tenant = admin.with_timeout(PATIENCE).tenant
             key = tenant.create_api_key(limits=ApiKeyLimits(connections_max=5))
@@ -62,7 +62,7 @@ class Nodes(TestCase):
         [output] = Path(self.directory).glob("*/output")
         eventually(lambda: "flotilla stopped" in output.read_text())
 
-    def test_a_failed_start_is_explained(self):
+    def test_a_dev_node_that_fails_to_start_reports_the_cause(self):
         with self.assertRaisesRegex(RuntimeError, "FLOTILLA_PROGRAM"):
             DevNode(program=os.path.join(self.directory, "missing"))
         with self.assertRaisesRegex(RuntimeError, "(?s)exited with code.*no-such-flag"):

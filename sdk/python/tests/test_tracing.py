@@ -67,7 +67,7 @@ class Tracing(Case):
         self.assertEqual(sent, [{parent(1)}, {parent(1)}, {None}])
         self.assertNotIn(b"baggage", self.line.recorded)
 
-    def test_each_call_in_a_batch_has_its_own_trace_and_renewals_have_none(self):
+    def test_each_call_in_a_batch_has_its_own_trace_and_lease_renewals_are_not_traced(self):
         async def test(client):
             async def traced(number, call):
                 with trace(parent(number)):
@@ -98,7 +98,7 @@ class Tracing(Case):
             handled = [seen.get(timeout=PATIENCE) for _ in range(3)]
         self.assertEqual(handled, [("send", parent(1)), ("txn", parent(1)), ("txn", None)])
 
-    def test_an_asyncio_handler_passes_the_trace_on(self):
+    def test_an_asyncio_handler_propagates_the_trace(self):
         async def test(client):
             async def forward(message):
                 await client.queue("second").send(message.body)
@@ -111,7 +111,7 @@ class Tracing(Case):
 
         self.run_async(test)
 
-    def test_a_push_handler_runs_in_the_extracted_context(self):
+    def test_a_push_handler_runs_in_the_extracted_trace_context(self):
         seen, tracing = [], flotilla.Tracing(extract=lambda attributes: trace(attributes["kind"]))
         handler = flotilla.PushHandler(lambda _: seen.append(current.get()), secret=SECRET, tracing=tracing)
         handler.respond(*signed())

@@ -11,7 +11,7 @@ from .test_asyncio import asynchronous
 
 
 class Transactions(Case):
-    def test_a_lock_is_released_only_by_the_branch_that_runs(self):
+    def test_a_lock_release_in_a_transaction_applies_only_if_its_branch_runs(self):
         with self.client.locks.acquire("reports", ttl=3600) as lock:
             self.assertFalse(self.client.transaction([txn.release(lock)], when=[txn.Key("a").exists]))
             self.assertTrue(lock.held)
@@ -19,7 +19,7 @@ class Transactions(Case):
             self.assertEqual((lock.held, lock.lost, self.client.locks.get("reports")), (False, None, None))
         eventually(lambda: not list(self.client.leases.ids()))
 
-    def test_a_leader_resigns_with_its_last_write(self):
+    def test_a_leader_resigns_in_the_same_transaction_as_its_last_write(self):
         with self.client.elections.campaign("boss", ttl=3600) as term:
             self.client.transaction([txn.put("a", "1"), txn.release(term)])
             self.assertEqual((term.held, term.lost, self.client.elections.leader("boss")), (False, None, None))
@@ -41,7 +41,7 @@ class Transactions(Case):
         self.assertIsInstance(lock.lost, flotilla.LostError)
 
     @asynchronous
-    async def test_a_release_with_a_late_response_is_not_reported_as_a_lost_lock(self, client):
+    async def test_a_released_lock_is_not_reported_as_lost_if_the_response_arrives_late(self, client):
         call, noticed = _calls.Caller.call, asyncio.Event()
 
         async def delayed(caller, rpc, request, **options):
@@ -61,7 +61,7 @@ class Transactions(Case):
                 await client.transaction([txn.release(lock)])
         self.assertEqual((lock.held, lock.lost), (False, None))
 
-    def test_schedules(self):
+    def test_a_transaction_puts_and_deletes_schedules(self):
         [due] = self.client.transaction([txn.put_schedule("daily", "mails", "hi", cron="0 3 1 1 *")]).results
         schedule = self.client.schedules.get("daily")
         self.assertEqual((schedule.queue, schedule.body, schedule.next[0]), ("mails", b"hi", due))
@@ -70,7 +70,7 @@ class Transactions(Case):
         deleted = self.client.transaction([txn.delete_schedule("daily"), txn.delete_schedule("missing")])
         self.assertEqual(deleted.results, [True, False])
 
-    def test_services(self):
+    def test_a_transaction_registers_and_deregisters_instances(self):
         registry = self.client.registry
         with self.client.leases.hold(3600) as lease:
             self.client.transaction([txn.register("orders", "10.0.0.7", 80, id="old", lease=lease)])

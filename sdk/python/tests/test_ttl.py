@@ -10,10 +10,10 @@ from .rig import Case
 
 
 class OlderClusters(Case):
-    def test_older_server(self):
+    def test_a_ttl_falls_back_to_a_lease_on_an_older_server(self):
         self.check(error_of_call(400, {"code": "invalid_argument", "message": '(line 1:9): unknown field "ttl"'}))
 
-    def test_older_feature_level(self):
+    def test_a_ttl_falls_back_to_a_lease_at_an_older_feature_level(self):
         self.check(FlotillaError("this operation requires a higher feature level", "UNIMPLEMENTED"))
 
     def check(self, rejection):

@@ -35,7 +35,7 @@ describe("the audit log", () => {
 });
 
 describe("an allow-list", () => {
-  it("is not replaced with a stale version", async () => {
+  it("rejects an update that is based on a stale version", async () => {
     const empty = await client.tenant.allowList();
     const version = await client.tenant.setAllowList([here, elsewhere], { ifVersion: empty.version });
     await refused(client.tenant.setAllowList([here], { ifVersion: empty.version }), "VERSION_MISMATCH");
@@ -44,7 +44,7 @@ describe("an allow-list", () => {
     assert.deepEqual((await client.tenant.allowList()).ranges, []);
   });
 
-  it("cannot exclude the caller's own address unless force is set", async () => {
+  it("cannot exclude the caller's own address unless the force option is set", async () => {
     const { id: keyId, secret } = await client.tenant.createApiKey();
     using own = createClient({ url: node.url, apiKey: secret, timeoutMs: patienceMs });
     await refused(own.tenant.setAllowList([elsewhere], { keyId }), "LOCKOUT");
@@ -53,7 +53,7 @@ describe("an allow-list", () => {
     assert.deepEqual((await client.tenant.allowList({ keyId })).ranges, [elsewhere]);
   });
 
-  it("restricts a new key", async () => {
+  it("can be set on a new API key, which is then rejected from other addresses", async () => {
     const { id, secret } = await client.tenant.createApiKey({ allowList: [elsewhere] });
     assert.deepEqual((await client.tenant.apiKeys()).find((key) => key.id === id)?.allowList, [elsewhere]);
     using own = createClient({ url: node.url, apiKey: secret, timeoutMs: patienceMs });
@@ -96,7 +96,7 @@ describe("quota usage", () => {
     }
   });
 
-  it("is incomplete for a key that cannot see the namespaces", async () => {
+  it("is incomplete for an API key that cannot see the namespaces", async () => {
     const { secret } = await client.tenant.createApiKey({ permissions: [{ actions: ["admin"] }] });
     using own = createClient({ url: node.url, apiKey: secret, timeoutMs: patienceMs });
     assert.equal((await own.tenant.quotaUsage()).incomplete, true);

@@ -125,7 +125,7 @@ it("runs 20 watches alongside other calls in a browser", async () => {
   });
 });
 
-it("bundles to at most 62 KB with only keys and watches", async () => {
+it("bundles to at most 62 KB gzipped if only the key and watch API is imported", async () => {
   const resolveDir = dirname(fileURLToPath(import.meta.url));
   const contents = 'import { createKeys } from "@flotilla/client/keys"; window.createKeys = createKeys;';
   const bundle = await build({

@@ -59,7 +59,7 @@ describe("a document's history", () => {
     assert.match(warnings.join(), /01234/);
   });
 
-  it("accepts a fenced change only while the lock is held, and once per request ID", async () => {
+  it("deduplicates a publish by request ID, and rejects a publish with a stale fencing token", async () => {
     const lock = await client.locks.acquire("publisher");
     const named = { fence: lock.fence, requestId: "release-7" };
     assert.equal(await client.configs.publish("h/fenced", "1", named), 1n);
@@ -102,7 +102,7 @@ describe("a rollout", () => {
 });
 
 describe("several documents", () => {
-  it("are observed together", async () => {
+  it("can be watched with a single observer", async () => {
     const observer = client.configs.observeAll(["o/a", "o/b", "o/none"]);
     const next = async () => {
       const { value } = await observer.next();
@@ -163,7 +163,7 @@ describe("a watched value", () => {
     await third.release();
   });
 
-  it("uses its fallback, and reports why a version is invalid", async () => {
+  it("uses its fallback value, and reports why a version is invalid", async () => {
     await refused(client.configs.watch("w/new", max), "CONFIG_NOT_FOUND");
     const watched = await client.configs.watch("w/new", max, { startWaitMs: patienceMs, fallback: 5 });
     assert.deepEqual([watched.value, watched.version], [5, 0n]);
@@ -177,7 +177,7 @@ describe("a watched value", () => {
     await watched.release();
   });
 
-  it("is rejected for an invalid name, even with a fallback", async () => {
+  it("fails for an invalid document name, even if a fallback is given", async () => {
     using memory = createMemoryClient();
     for (const one of [client, memory]) {
       for (const name of ["", "a".repeat(257)]) {
@@ -248,7 +248,7 @@ describe("a watched value", () => {
     assert.equal(watched.error, undefined);
   });
 
-  it("still rejects or falls back if onError throws", { timeout: 30_000 }, async () => {
+  it("reports a startup error or uses the fallback as usual, even if onError throws", { timeout: 30_000 }, async () => {
     const onError = () => {
       throw new Error("of what is told");
     };

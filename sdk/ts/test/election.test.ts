@@ -23,7 +23,7 @@ describe("an election", () => {
     await assert.rejects(leadership.proclaim("still me"), LostError);
   });
 
-  it("can be resigned in a transaction", async () => {
+  it("lets the leader resign in a transaction", async () => {
     using memory = createMemoryClient();
     for (const one of [client, memory]) {
       const leadership = await one.elections.campaign("last-write", "a");

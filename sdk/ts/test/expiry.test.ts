@@ -13,7 +13,7 @@ const hoursOf = (entry: { remainingMs: number | undefined } | undefined) => Math
 
 for (const [where, open] of Object.entries({ "on a node": () => client, "in memory": createMemoryClient })) {
   describe(`keys ${where}`, () => {
-    it("get a new lease when recreated, and do not report its revocation as an expiry", async () => {
+    it("with a TTL get a new lease when they are recreated", async () => {
       const { kv, leases } = open();
       const claim = async () => {
         await kv.put("owner", "", { ttlMs, ifAbsent: true });
@@ -31,7 +31,7 @@ for (const [where, open] of Object.entries({ "on a node": () => client, "in memo
       }
     });
 
-    it("do not extend another key that shares their lease when their TTL is extended", async () => {
+    it("can have their TTL extended without extending another key that shares their lease", async () => {
       const { kv } = open();
       await kv.put("parent", "", { ttlMs });
       await kv.put("child", "", { lease: (await kv.get("parent"))?.lease ?? 0n });
@@ -40,7 +40,7 @@ for (const [where, open] of Object.entries({ "on a node": () => client, "in memo
       assert.equal(hoursOf(await kv.getWithTtl("child")), 1);
     });
 
-    it("keep their TTL after an invalid change", async () => {
+    it("keep their TTL when an invalid TTL change is rejected", async () => {
       const { kv } = open();
       await kv.put("kept", "", { ttlMs });
       for (const invalid of [0, -1000, undefined as never]) {

@@ -71,7 +71,7 @@ async function gateway(t: TestContext) {
   };
 }
 
-it("reconnects after a freeze, although the last stream closes during the ping", options, async (t) => {
+it("reconnects after a process freeze, even if the last stream closes while a ping is pending", options, async (t) => {
   const { advance, server, sockets, drop, call, poll } = await gateway(t);
   await call();
   const overdue = new AbortController();
@@ -100,7 +100,7 @@ it("reconnects at once if the connection was closed during the freeze", options,
   await calling;
 });
 
-it("ends a waiting stream whose connection was dropped", options, async (t) => {
+it("fails a long poll whose connection was silently dropped", options, async (t) => {
   const { advance, server, drop, call, poll } = await gateway(t);
   await call();
   const polling = poll();
@@ -112,7 +112,7 @@ it("ends a waiting stream whose connection was dropped", options, async (t) => {
   await call();
 });
 
-it("gives up a TLS handshake that gets no response", options, async (t) => {
+it("abandons a TLS handshake that gets no response", options, async (t) => {
   const { advance, address, front, drop } = await gateway(t);
   const calling = newTransport(`https://${address}`, []).unary(KVService.method.batch, undefined, undefined, undefined, {});
   await once(front, "connection");

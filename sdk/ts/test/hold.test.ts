@@ -38,7 +38,7 @@ describe("a lock", () => {
     await refused(client.locks.acquire("with", { lease }), "LEASE_NOT_FOUND");
   });
 
-  it("removes a waiter that gives up, without ending its lease", async () => {
+  it("removes a waiter that gives up, but does not revoke that waiter's lease", async () => {
     const lock = await client.locks.acquire("left");
     const lease = await client.leases.hold(60_000);
     const controller = new AbortController();
@@ -52,7 +52,7 @@ describe("a lock", () => {
     await lock.release();
   });
 
-  it("reports a lostBy deadline that is noticeMs before its expiry", async () => {
+  it("reports a lostBy time that is noticeMs milliseconds before it expires", async () => {
     const before = Date.now();
     const lock = await client.locks.acquire("noticed", { ttlMs: 60_000, noticeMs: 20_000 });
     const left = lock.lostBy.getTime() - before;
@@ -114,7 +114,9 @@ describe("a lock", () => {
     await relay.stop();
   });
 
-  it("detects its loss promptly after its first long poll was interrupted", { timeout: 100_000 }, async (t) => {
+  it("is promptly reported as lost after a forced release, even if the holder's connection was interrupted earlier", {
+    timeout: 100_000,
+  }, async (t) => {
     const relay = await Relay.start(node.url);
     const far = node.client(relay.url);
     t.after(async () => {
@@ -150,7 +152,7 @@ describe("a lock", () => {
     await promisify(execFile)(process.execPath, ["--input-type=module", "--eval", program], { timeout: 60_000 });
   });
 
-  it("requeues a waiter that has lost its position", async () => {
+  it("requeues a waiter that has lost its position in the wait queue", async () => {
     await client.tenant.createNamespaces(["lines"]);
     const ns = client.namespace("lines");
     const lock = await ns.locks.acquire("one");
@@ -165,7 +167,7 @@ describe("a lock", () => {
     await (await next).release();
   });
 
-  it("stays locked for atLeastMs, even if it is released earlier", async () => {
+  it("stays locked for the atLeastMs duration, even if it is released earlier", async () => {
     await client.locks.run("long", async () => {}, { atLeastMs: 600_000, ttlMs: 600_000 });
     await refused(client.locks.tryAcquire("long"), "LOCK_HELD");
     const began = performance.now();
@@ -181,7 +183,7 @@ describe("a lock", () => {
     await (await client.locks.tryAcquire("short")).release();
   });
 
-  it("rejects an atLeastMs that its lease cannot guarantee", async () => {
+  it("rejects an atLeastMs duration that its lease cannot guarantee", async () => {
     const lease = await client.leases.hold(60_000);
     for (const [message, options] of [
       [/cannot be negative/, { atLeastMs: -1 }],
@@ -209,7 +211,7 @@ describe("a lock", () => {
 });
 
 describe("a lease", () => {
-  it("is granted once per request ID, and only with an unused lease ID", async () => {
+  it("is granted once per request ID, and cannot take the ID of an existing lease", async () => {
     const named = { id: 77n, requestId: "begin-77" };
     const lease = await client.leases.hold(60_000, named);
     assert.equal((await client.leases.grant(60_000, named)).id, 77n);

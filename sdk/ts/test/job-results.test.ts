@@ -35,7 +35,7 @@ function consume(t: TestContext, queue: Queue, handler: Jobs["handle"], options:
   return stop;
 }
 
-it("stores a job's result only if its kind has a result schema and the result is valid", async (t) => {
+it("stores a job's result only if the job kind has a result schema and the result is valid", async (t) => {
   const queue = await tracked("typed");
   consume(t, queue, jobs.handle);
   const { text } = await queue.jobResult(repeat, await queue.sendJob(repeat, 2));
@@ -57,7 +57,7 @@ it("splits large results over several requests, and lists all pages", async () =
   assert.equal((await all(queue.jobs("done"))).length, 300);
 });
 
-it("keeps the visibility timeout when it reports progress", async () => {
+it("keeps a job's visibility timeout unchanged when the handler reports progress", async () => {
   const queue = await tracked("progress");
   await queue.update((settings) => ({ ...settings, visibilityMs: 1 }));
   await queue.sendAll(["long", "short"]);

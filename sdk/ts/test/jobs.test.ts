@@ -71,7 +71,7 @@ describe("jobs", () => {
     }
   });
 
-  it("can be run with Jobs.do even if the handler acknowledges its message in a transaction", async () => {
+  it("can be run directly with the Jobs.do method, even if the handler acknowledges in a transaction", async () => {
     using memory = createMemoryClient();
     for (const one of [client, memory]) {
       await one.tenant.createNamespaces(["results"]);

@@ -37,7 +37,7 @@ describe("a range", () => {
 });
 
 describe("a key", () => {
-  it("can keep its lease or its value in an update", async () => {
+  it("can have its value or its lease changed without affecting the other", async () => {
     const lease = await client.leases.hold(60_000);
     await client.kv.put("kept", "1", { lease: lease.id });
     await client.kv.put("kept", "2", { keepLease: true });

@@ -27,7 +27,7 @@ describe("a lease", () => {
 });
 
 describe("a lock", () => {
-  it("reports its holder's credential, and its process unless that is hidden", async () => {
+  it("reports its holder's credential, and its holder's process unless the holder hides it", async () => {
     using hiding = createClient({ url: node.url, apiKey: node.apiKey, hideProcess: true });
     await using _lock = await client.locks.acquire("named");
     await using _leadership = await client.elections.campaign("led", "");

@@ -580,7 +580,7 @@ class Walk {
         `register ${id} of ${service} at ${address} in ${zone}`,
         async () => {
           const registration = await registry.register({ id, service, address, zone, health, port: 80 }, { ttlMs: lastingMs });
-          // The replaced registration is notified asynchronously, so stop using it.
+          // A registration learns asynchronously that it has been replaced, so stop using the old registration now.
           this.#instances = this.#instances.filter(({ instance }) => instance.id !== id || instance.service !== service);
           this.#instances.push(registration);
         },

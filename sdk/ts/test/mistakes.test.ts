@@ -8,7 +8,7 @@ import { refused } from "./refused.js";
 const of = (value: unknown) => value as never;
 
 describe("an error", () => {
-  it("in a value is reported immediately, and does not affect other calls", async () => {
+  it("in an argument is reported immediately, and does not affect other calls", async () => {
     const put = (i: number) => client.kv.put(`harmed/${i}`, "");
     const wrong = [
       client.kv.put("a", of(5)),
@@ -56,7 +56,7 @@ describe("an error", () => {
 });
 
 describe("a call", () => {
-  it("stops waiting for a token at its timeout", async () => {
+  it("stops waiting for the token provider when its timeout expires", async () => {
     using stuck = createClient({ url: node.url, tokenProvider: () => new Promise(() => {}) });
     await refused(stuck.locks.get("a", { timeoutMs: 50 }), "TIMEOUT");
     await assert.rejects(stuck.locks.get("a", { signal: AbortSignal.timeout(50) }), { name: "TimeoutError" });

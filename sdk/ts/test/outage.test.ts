@@ -55,7 +55,7 @@ describe("a call", () => {
     mock.restoreAll();
   });
 
-  it("reports whether it may have been applied", async () => {
+  it("reports whether it may have been applied when it times out", async () => {
     // Trigger the timeout after each call has been rejected. A real timeout could interrupt an attempt and leave its outcome unknown.
     const timeoutMs = 600_000;
     let interrupted = 0;
@@ -105,7 +105,7 @@ describe("a consumer", () => {
     await relay.stop();
   });
 
-  it("repeats a receive whose response was lost, even if later attempts cannot connect", async (t) => {
+  it("retries a receive with the same request ID after a lost response, even across connection failures", async (t) => {
     using memory = createMemoryClient();
     const queue = memory.queue("lost-response");
     await queue.send("1");
@@ -191,7 +191,7 @@ describe("a consumer", () => {
 });
 
 describe("messages that have failed together", () => {
-  it("are redelivered at different times", async () => {
+  it("are retried at different times", async () => {
     const memory = createMemoryClient();
     memory.advance(0);
     const queue = memory.queue("apart");

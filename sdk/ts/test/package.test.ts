@@ -49,7 +49,7 @@ it("keeps error names when a minifier renames their classes", async () => {
   assert.deepEqual(names, ["LockHeldError", "ConflictError", "FlotillaError"]);
 });
 
-it("names an application's error subclass after that subclass", () => {
+it("uses the class name as the error name when an application subclasses an error", () => {
   class OwnError extends FlotillaError {}
   assert.equal(new OwnError("", { reason: "CLOSED" }).name, "OwnError");
 });
@@ -69,7 +69,7 @@ it("requires no newer Node version than it declares", async () => {
   createClient({ url: "http://127.0.0.1:1", apiKey: "a" }).close();
 });
 
-it("is the same package when it is installed from a git URL", () => {
+it("has the same package metadata when it is installed from a git URL", () => {
   const [root, own] = [require("../../../package.json"), require("../package.json")];
   for (const field of ["name", "version", "engines", "sideEffects", "dependencies", "peerDependencies", "peerDependenciesMeta"]) {
     assert.deepEqual(root[field], own[field], `copy ${field} to the package.json in the repository root`);

@@ -58,7 +58,7 @@ describe("concurrent calls", () => {
     }
   });
 
-  it("are all retried after a dropped connection, regardless of their number", async (t) => {
+  it("are all retried after a dropped connection, even if there are many of them", async (t) => {
     const relay = await Relay.start(node.url);
     t.after(() => relay.stop());
     const client = clientOf(relay.url, 480_000); // one deadline covers the CPU time of up to 60,000 attempts
@@ -70,7 +70,7 @@ describe("concurrent calls", () => {
     assert.deepEqual(await written, new Set([1n]));
   });
 
-  it("work through an HTTP/1.1-only proxy, like all other calls", async () => {
+  it("work through a proxy that supports only HTTP/1.1, as do locks and watches", async () => {
     const server = createServer((asked, answer) => {
       const { method, url: path, headers } = asked;
       const passed = request(node.url, { method, path, headers }, (found) => {

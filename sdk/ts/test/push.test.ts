@@ -58,7 +58,7 @@ describe("a push handler", () => {
     assert.equal((await pushHandler(handle, { secret })(request())).status, 204);
   });
 
-  it("converts errors to responses", async () => {
+  it("converts the callback's errors to HTTP responses", async () => {
     for (const [error, status, name, value] of [
       [Object.create(null), 500, "Flotilla-No-Retry", null],
       [permanent("no"), 422, "Flotilla-No-Retry", "true"],
@@ -107,7 +107,7 @@ describe("a push handler", () => {
     );
   });
 
-  it("can be created without its secret during a build, and then fails each request", async (t) => {
+  it("can be created without a signing secret, for example at build time, but then fails every request", async (t) => {
     const logged = t.mock.method(console, "error", () => {}).mock;
     const response = await pushHandler(() => assert.fail(), { secret: undefined })(request());
     assert.match(`${response.status} ${await response.text()}`, /500 .*signing secret/);
@@ -143,7 +143,7 @@ describe("a push handler", () => {
     }
   });
 
-  it("verifies plain headers with any of its secrets", async () => {
+  it("verifies headers that are passed as a plain object, using any of its secrets", async () => {
     const { headers, body } = signed();
     const message = await new PushVerifier([`whsec_${"A".repeat(32)}`, secret]).verify(headers, body);
     assert.deepEqual([message.id, message.text(), message.push.id], [9007199254740993n, "héllo", "msg_1"]);
@@ -161,7 +161,7 @@ describe("a push handler", () => {
     assert.match((await handler({ headers, body: JSON.parse(body) })).body, /already consumed/);
   });
 
-  it("works behind a body parser only if that keeps the raw body", async (t) => {
+  it("works behind a body parser only if the parser keeps the raw body", async (t) => {
     const handler = nodePushHandler(() => {}, { secret });
     const url = await serve(t, async (request, response) => {
       await handler(Object.assign(request, { body: {}, [request.url?.slice(1) ?? ""]: await buffer(request) }), response);
@@ -173,7 +173,7 @@ describe("a push handler", () => {
 });
 
 describe("a push target", () => {
-  it("gets requests that standardwebhooks verifies, with both secrets during a rotation", async (t) => {
+  it("receives requests that the standardwebhooks library can verify with either secret during a rotation", async (t) => {
     const requests: [string, Record<string, string>][] = [];
     const url = await serve(t, async (request, response) => {
       const body = await text(request);
@@ -200,7 +200,7 @@ describe("a push target", () => {
     assert.deepEqual([...(await new PushVerifier(second).verify(headers, body)).body], [255, 0]);
   });
 
-  it("runs scheduled jobs, which can finish in a transaction during or after the request", async (t) => {
+  it("runs scheduled jobs, which can be acknowledged in a transaction during or after the request", async (t) => {
     const queue = client.queue("jobs");
     let deferred: Message | undefined;
     const jobs = new Jobs().handleJob(welcome, async ({ args, message }) => {

@@ -38,7 +38,7 @@ describe("many messages", () => {
     );
   });
 
-  it("are all rejected if the fencing lock is lost", async () => {
+  it("are all rejected if their fencing token is stale", async () => {
     const lock = await client.locks.acquire("sender");
     const queue = client.queue("fenced");
     await queue.sendAll(["in time"], { fence: lock.fence });
@@ -49,7 +49,7 @@ describe("many messages", () => {
 });
 
 describe("a receipt", () => {
-  it("lets another caller settle a message", async () => {
+  it("lets another caller extend, nack or acknowledge a message", async () => {
     const queue = client.queue("receipts");
     await queue.send("job");
     const [message] = await queue.receive();
@@ -74,7 +74,7 @@ describe("a receipt", () => {
     await message.ack();
   });
 
-  it("cancels a message that was sent with afterLease", async () => {
+  it("can cancel a message that was sent with the afterLease option", async () => {
     const queue = client.queue("wills");
     const lease = await client.leases.hold(60_000);
     const kept = await queue.send("taken back", { afterLease: lease.id });
@@ -104,7 +104,7 @@ describe("receive", () => {
     await assert.rejects(waiting, /enough/);
   });
 
-  it("releases its messages when their lease ends", async () => {
+  it("with a lease redelivers the received messages when that lease ends", async () => {
     const queue = client.queue("leased");
     const lease = await client.leases.hold(60_000);
     await queue.send("job");
@@ -141,7 +141,7 @@ describe("a queue's dead letters", () => {
     assert.equal(text((await client.queue("repaired").receive())[0]), "by hand");
   });
 
-  it("stop their group until it is resumed", async () => {
+  it("block their FIFO message group until the group is resumed", async () => {
     const queue = client.queue("strict");
     await queue.set({ fifo: true, stops: true, deliveriesMax: 1, deadLetterQueue: "strict-dead" });
     await queue.sendAll([
@@ -227,7 +227,7 @@ describe("one message", () => {
 
 for (const [kind, connect] of Object.entries({ "on a node": () => client, "in memory": () => createMemoryClient() })) {
   describe(`updating a queue ${kind}`, () => {
-    it("keeps a concurrent change", async () => {
+    it("does not overwrite a concurrent change", async () => {
       const queue = connect().queue("updated");
       const seen: (number | undefined)[] = [];
       await queue.update(async (settings) => {
@@ -241,7 +241,7 @@ for (const [kind, connect] of Object.entries({ "on a node": () => client, "in me
       assert.deepEqual([groupInFlightMax, inFlightMax], [2, 5]);
     });
 
-    it("gives up if the settings never stop changing", async () => {
+    it("gives up if every attempt conflicts with a concurrent change", async () => {
       const queue = connect().queue("contended");
       let attempts = 0;
       const update = queue.update(async () => {

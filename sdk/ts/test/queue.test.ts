@@ -23,7 +23,7 @@ describe("a queue", () => {
     assert.equal((await queue.get()).ready, 0n);
   });
 
-  it("needs only one receive call per message from an idle consumer", async () => {
+  it("lets an idle consumer fetch each new message with a single receive call", async () => {
     const queue = client.queue("trickle");
     const internals = queue as unknown as Record<"receiveOnce" | "ready", () => Promise<unknown>>;
     const receives = mock.method(internals, "receiveOnce").mock;
@@ -74,7 +74,7 @@ describe("a queue", () => {
     assert.deepEqual({ ready, inFlight }, { ready: 0n, inFlight: 0n });
   });
 
-  it("lets handlers settle messages themselves", async () => {
+  it("lets handlers acknowledge or nack messages themselves", async () => {
     const queue = client.queue("settled");
     const ended = new AbortController();
     const failures: unknown[] = [];
@@ -153,7 +153,7 @@ describe("a queue", () => {
     }
   });
 
-  it("keeps being consumed regardless of what application callbacks throw", { timeout: 30_000 }, async () => {
+  it("keeps being consumed regardless of what value an application callback throws", { timeout: 30_000 }, async () => {
     const queue = client.queue("failing");
     const thrown = [Object.create(null), Object.assign(new Error(), { message: { code: 7 } }), new Error("not now")];
     await queue.send("1");

@@ -13,7 +13,7 @@ const hourly = { rate: 1, periodMs: hourMs };
 
 for (const [where, open] of Object.entries({ "on a node": () => client, "in memory": createMemoryClient })) {
   describe(`a rate limiter ${where}`, () => {
-    it("admits exactly the burst of concurrent checks", async () => {
+    it("allows exactly as many concurrent checks as the burst size", async () => {
       const limiter = open().rateLimiter({ ...hourly, burst: 7 });
       const results = await Promise.all(Array.from({ length: 30 }, () => limiter.check("burst")));
       assert.equal(results.filter(({ allowed }) => allowed).length, 7);
@@ -46,7 +46,7 @@ for (const [where, open] of Object.entries({ "on a node": () => client, "in memo
       assert.ok((await limiter.check("txn")).allowed);
     });
 
-    it("keeps used tokens when the limit changes", async () => {
+    it("still counts the tokens already used after the limit changes", async () => {
       const ns = open();
       await ns.rateLimiter({ ...hourly, burst: 3 }).check("plan", 3);
       assert.equal((await ns.rateLimiter({ rate: 10, periodMs: 24 * hourMs }).check("plan")).remaining, 6);
@@ -102,7 +102,7 @@ describe("a cached denial", () => {
     }
   });
 
-  it("does not apply to another namespace or limit", async (t) => {
+  it("is not reused for another namespace or another rate limit", async (t) => {
     const { own } = intercepted(t);
     await own.tenant.createNamespaces(["other"]);
     await own.rateLimiter(hourly).check("a");
@@ -135,7 +135,7 @@ describe("a cached denial", () => {
 });
 
 describe("failing open", () => {
-  it("does not wait for the client's timeout, and does not hide usage errors", async (t) => {
+  it("does not wait for the client's timeout, and does not hide invalid arguments", async (t) => {
     const { own, respond } = intercepted(t);
     respond.mockImplementation(() => new Promise(() => {}));
     const limiter = own.rateLimiter({ ...hourly, failOpen: true });
@@ -168,7 +168,7 @@ describe("failing open", () => {
   }
 });
 
-it("reports an older server as UNIMPLEMENTED", async (t) => {
+it("throws UNIMPLEMENTED if the server is too old for rate limits", async (t) => {
   const { own, respond } = intercepted(t);
   const limiter = own.rateLimiter(hourly);
   const calls = {

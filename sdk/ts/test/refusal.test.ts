@@ -219,7 +219,7 @@ describe("an error during the first registration", () => {
 });
 
 describe("a permanent error", () => {
-  it("is thrown immediately by an operation that has not started", async () => {
+  it("is thrown immediately if it occurs on an operation's first request", async () => {
     const gate = new Gate(node);
     gate.refuse("UNAUTHENTICATED");
     await refused(gate.client.kv.watch("a").next(), "UNAUTHENTICATED");
@@ -232,7 +232,7 @@ describe("a permanent error", () => {
     gate.client.close();
   });
 
-  it("stops a running operation after several minutes", async () => {
+  it("stops an already running operation only after several minutes of retries", async () => {
     const gate = new Gate(node);
     const changes = gate.client.kv.watchBatches("a");
     await changes.next();

@@ -13,7 +13,7 @@ it("stops waiting to retry once the client is closed", { timeout: 10_000 }, asyn
   await waits;
 });
 
-it("can wait indefinitely", async () => {
+it("can pause indefinitely, until its signal is aborted", async () => {
   const ended = new AbortController();
   let over = false;
   const waits = pause(Number.POSITIVE_INFINITY, ended.signal).then(() => {
@@ -25,7 +25,7 @@ it("can wait indefinitely", async () => {
   await waits;
 });
 
-it("ends with the signal's reason if that is aborted between two attempts", async () => {
+it("throws the abort reason if its signal is aborted between two attempts", async () => {
   const [ended, reason] = [new AbortController(), new Error("no longer needed")];
   const retryLoop = new RetryLoop(new Health(new AbortController().signal, async () => undefined), true);
   let attempts = 0;

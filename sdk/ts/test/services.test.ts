@@ -66,7 +66,7 @@ const limits: Schema<{ max: number }> = {
 };
 
 describe("a configuration document", () => {
-  it("is a live typed value that ignores invalid versions", async () => {
+  it("is watched as a typed value, and invalid versions are ignored", async () => {
     await assert.rejects(
       client.configs.watch("limits", limits),
       (error) => error instanceof FlotillaError && error.reason === "CONFIG_NOT_FOUND",

@@ -58,7 +58,7 @@ it("does not leak a connection that closed after a GOAWAY", async (t) => {
   await call().catch(() => {}); // keeps the transport from being garbage collected before the count above
 });
 
-it("opens few connections during an outage, and finds the server within a second", async (t) => {
+it("opens few connections during an outage, and reconnects within a second after it ends", async (t) => {
   let now = 0;
   t.mock.method(performance, "now", () => now);
   let down = true;

@@ -76,7 +76,7 @@ describe("the state of a client", () => {
     gate.client.close();
   });
 
-  it("recovers once no operation is waiting on the rejected call", async () => {
+  it("returns to connected once the operation whose calls were rejected is aborted", async () => {
     const states = new States();
     const gate = new Gate(node, { onStateChange: states.tell });
     const ended = new AbortController();
@@ -91,7 +91,7 @@ describe("the state of a client", () => {
     gate.client.close();
   });
 
-  it("reports an error that affects only a registration", async () => {
+  it("reports an error from a service registration, even while other calls succeed", async () => {
     const states = new States();
     const gate = new Gate(node, { onStateChange: states.tell });
     const registration = await gate.client.registry.register({ service: "held-up", address: "a", port: 1 }, { ttlMs: shortTtlMs });

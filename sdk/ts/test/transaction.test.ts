@@ -111,7 +111,7 @@ describe("a transaction", () => {
     assert.equal((await send("begun"))?.duplicate, false);
   });
 
-  it("releases a partition together with its final write", async () => {
+  it("releases a partition atomically with the worker's final write", async () => {
     const ended = new AbortController();
     const work = async (partition: Partition, signal: AbortSignal) => {
       if (partition.number === 0 && (await client.kv.get("done/0")) === undefined) {
@@ -125,7 +125,7 @@ describe("a transaction", () => {
     assert.equal((await client.kv.get("done/0"))?.text(), "yes");
   });
 
-  it("is rejected as a whole", async () => {
+  it("is rejected as a whole if one operation is invalid", async () => {
     await client.tenant.createNamespaces(["elsewhere"]);
     const there = client.namespace("elsewhere");
     await there.queue("in").send("job");

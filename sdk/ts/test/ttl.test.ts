@@ -83,7 +83,7 @@ describe("a TTL", () => {
     }
   }
 
-  it("is restarted only by a successful put, in memory", async () => {
+  it("is restarted only by a successful put in the in-memory client", async () => {
     const memory = createMemoryClient();
     memory.advance(0);
     await memory.transaction({

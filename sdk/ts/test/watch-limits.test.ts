@@ -101,7 +101,7 @@ async function* each<T>(first: readonly T[], then?: AsyncIterable<T>): AsyncGene
 }
 
 describe("watches near a limit", () => {
-  it("reuse the slots of closed watches, without losing the unread events of open watches", { timeout: 60_000 }, async () => {
+  it("can start after other watches are closed, without losing events on the watches that stay open", { timeout: 60_000 }, async () => {
     const limited = new Limited(10, 100);
     const interrupted = (error: FlotillaError) => assert.fail(error);
     const names = numbers(9).map((i) => `places/${i}/`);
@@ -119,7 +119,7 @@ describe("watches near a limit", () => {
     limited.client.close();
   });
 
-  it("share a stream at the stream limit", { timeout: 60_000 }, async () => {
+  it("share a stream once the limit on streams is reached", { timeout: 60_000 }, async () => {
     const limited = new Limited(100, 1);
     const all = new Map<string, Watch>();
     for (const i of numbers(4)) {
@@ -160,7 +160,7 @@ describe("watches near a limit", () => {
     far.close();
   });
 
-  it("start on a server that still counts closed watches", { timeout: 120_000 }, async () => {
+  it("can start even if the server still counts closed watches toward the limit", { timeout: 120_000 }, async () => {
     const far = (await newTenant({ watches_max: 20 })).client();
     const interrupted = (error: FlotillaError) => assert.fail(error);
     let watches = await Promise.all(numbers(20).map((i) => begin(far, `real/${i}/`, interrupted)));

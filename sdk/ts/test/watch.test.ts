@@ -62,7 +62,7 @@ describe("a watch", () => {
     await rm(dataDir, { recursive: true });
   });
 
-  it("keeps retrying after it has started, until the cause of an error is fixed", async () => {
+  it("keeps retrying if it reconnects to the wrong server, until the right server is back", async () => {
     const wrong = createServer((_, response) => response.writeHead(404).end());
     await new Promise<void>((resolve) => wrong.listen(0, "127.0.0.1", resolve));
     const elsewhere = `http://127.0.0.1:${(wrong.address() as AddressInfo).port}`;
@@ -100,7 +100,7 @@ describe("a watch", () => {
     await new Promise((resolve) => wrong.close(resolve));
   });
 
-  it("stops when its reader does, and reports a compacted start revision", async () => {
+  it("stops when the caller stops reading, and reports a compacted start revision", async () => {
     const node = await newTenant();
     const client = node.client();
     const controller = new AbortController();
@@ -129,7 +129,7 @@ describe("a watch", () => {
 });
 
 describe("an expiring token", () => {
-  it("is replaced during a watch, which delivers each change once", async () => {
+  it("is replaced during a watch without losing or repeating a change", async () => {
     const node = await newTenant();
     const server = node.client();
     let tokens = 0;

@@ -5,7 +5,7 @@ import type { ChangeBatch } from "@flotilla/client";
 import { WatchCreateSchema, WatchResponseSchema } from "../dist/gen/flotilla/v1/watch_pb.js";
 import { Watcher } from "../dist/watch-mux.js";
 
-it("a watch keeps its stream regardless of how many duplicate events it receives", () => {
+it("a watch keeps using the same stream even after many duplicate events", () => {
   const change = { type: "delete", key: "a", previous: undefined, revision: 1n } as const;
   const batches: ChangeBatch[] = [{ revision: 1n, changes: [change] }];
   const watcher = new Watcher({ request: () => create(WatchCreateSchema), take: () => batches.pop() ?? { revision: 2n, changes: [] } }, 0);

@@ -99,11 +99,12 @@ describe("watches of one client", () => {
     tally.client.close();
   });
 
-  it("use two streams when they start sequentially", async ({ mock }) => {
+  it("use at most two streams, plus one replacement stream, if they are started one after another", async ({ mock }) => {
     const tally = new Tally();
     const count = 150;
     const watches: AsyncGenerator<ChangeBatch, void, undefined>[] = [];
-    // Postpone all timers, so that the client waits for a watch that starts slowly. Mock timers could not clear the previous test's timers.
+    // Postpone all timers, so that the client keeps waiting for a watch that starts slowly. The test does not use mock timers, because
+    // they could not clear the timers of the previous test.
     const start = setTimeout;
     const postponed = mock.method(globalThis, "setTimeout", (run: () => void) => start(run, 3_600_000).unref());
     for (const i of numbers(count)) {
@@ -162,7 +163,7 @@ describe("watches of one client", () => {
     tally.client.close();
   });
 
-  it("stay on their old stream until the new stream is established", async () => {
+  it("keep receiving changes on their old stream until its replacement is established", async () => {
     const tally = new Tally();
     const first = await begin(tally.client, "stay/", { interrupted: () => assert.fail("the first watch must not be interrupted") });
     tally.refuses = true;

@@ -8,7 +8,7 @@ import { patienceMs } from "./timing.js";
 const { Server } = (await import("../dist/memory/server.js")) as unknown as { Server: new () => object };
 const { MemoryClient } = (await import("../dist/memory.js")) as unknown as { MemoryClient: new (server: object) => Client };
 
-it("withdraws the candidates of a closed client", { timeout: patienceMs }, async (t) => {
+it("withdraws a client's election candidates when the client closes", { timeout: patienceMs }, async (t) => {
   // A closing client spends at most two seconds on leaving its elections. A fake clock keeps a slow machine from exceeding that limit.
   t.mock.timers.enable({ apis: ["setTimeout", "Date"] });
   t.mock.method(performance, "now", () => Date.now());

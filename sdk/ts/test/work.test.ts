@@ -42,7 +42,7 @@ describe("a work group", () => {
     assert.equal(await client.workGroups.delete("indexers"), true);
   });
 
-  it("keeps running when progress reports are no longer required", { timeout: 60_000 }, async () => {
+  it("keeps its workers running when the group stops requiring progress reports", { timeout: 60_000 }, async () => {
     const gate = new Gate(node);
     const { workGroups } = gate.client;
     const ended = new AbortController();
@@ -156,7 +156,7 @@ describe("a transaction", () => {
 });
 
 describe("a tenant", () => {
-  it("has namespaces, and keys and tokens with restricted permissions", async () => {
+  it("manages namespaces, and creates API keys and tokens with restricted permissions", async () => {
     await using node = await DevNode.start({ flags }); // not the shared node, because this test deletes a namespace
     using client = node.client();
     await client.tenant.createNamespaces(["staging"]);

@@ -235,7 +235,7 @@ func TestPathologicalSchemasAreRejected(t *testing.T) {
 }
 
 // Large but realistic documents and schemas stay well within the limits.
-func TestLargeDocumentsAreChecked(t *testing.T) {
+func TestLargeDocumentsCanBeValidated(t *testing.T) {
 	t.Parallel()
 	schema, err := document.ParseSchema([]byte(`{"type": "array", "items": {
 		"type": "object", "required": ["name", "zone"], "additionalProperties": false, "properties": {

@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/config/document"
 )
 
-func TestWarningsNameNumbersThatYAMLVersionsReadDifferently(t *testing.T) {
+func TestNumbersThatDifferBetweenYAMLVersionsProduceWarnings(t *testing.T) {
 	t.Parallel()
 	for want, values := range map[string]string{
 		"octal in YAML 1.1":    "01234 0644 -010 0010",

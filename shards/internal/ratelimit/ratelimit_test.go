@@ -61,7 +61,7 @@ func show(r *flotillav1.RateLimitResult) string {
 	return fmt.Sprintf("%t, %d left, retry %s, reset %s", r.GetAllowed(), r.GetRemaining(), r.GetRetryAfter().AsDuration(), r.GetResetAfter().AsDuration())
 }
 
-func TestLimitOfOne(t *testing.T) {
+func TestRateOfOneAllowsOneCheckPerSecond(t *testing.T) {
 	n, l := newNamespace(t), &flotillav1.RateLimit{Name: "a", Rate: 1}
 	require.Equal(t, "true, 1 left, retry 0s, reset 0s", show(n.get(l)))
 	require.Equal(t, "true, 0 left, retry 0s, reset 1s", show(n.check(l)))
@@ -106,7 +106,7 @@ func TestInvalidLimits(t *testing.T) {
 	}
 }
 
-func TestChangedLimit(t *testing.T) {
+func TestChangedLimitAppliesImmediatelyAndRefundsNoTokens(t *testing.T) {
 	n := newNamespace(t)
 	n.check(limit(10, time.Minute, 0, 10))
 	require.Equal(t, "true, 90 left, retry 0s, reset 6s", show(n.get(limit(100, time.Minute, 0, 1))), "used tokens stay used")
@@ -118,7 +118,7 @@ func TestChangedLimit(t *testing.T) {
 	require.Equal(t, "false, 0 left, retry 50ms, reset 950ms", show(n.get(limit(10, time.Second, 0, 1))), "half a token is left")
 }
 
-func TestExtremeLimits(t *testing.T) {
+func TestExtremeLimitsDoNotOverflow(t *testing.T) {
 	const most = math.MaxUint32
 	n := newNamespace(t)
 	require.Equal(t, "true, 0 left, retry 0s, reset 876000h0m0s", show(n.check(limit(1, year, most, most))))
@@ -144,7 +144,7 @@ func TestCheckOfAnExistingBucketWritesOneRow(t *testing.T) {
 	require.Equal(t, 1, n.Meter().Rows-n.Reads)
 }
 
-func TestUnfinishedBucketSweepYieldsToOtherTimers(t *testing.T) {
+func TestUnfinishedCleanupOfBucketsLetsOtherTimersRun(t *testing.T) {
 	n := newNamespace(t)
 	for i := range 500 {
 		n.check(&flotillav1.RateLimit{Name: strconv.Itoa(i), Rate: 1})

@@ -15,7 +15,7 @@ func testForwarder() *forwarder {
 	return newForwarder(Config{Settings: flotilla.PushSettings{Concurrency: 8, BackoffMin: time.Second, BackoffMax: time.Hour, RetryPeriod: time.Minute}}, nil)
 }
 
-func TestThrottleAdjustsConcurrencyAndDelayToResponses(t *testing.T) {
+func TestForwarderAdaptsItsConcurrencyAndDelayToWebhookResponses(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := testForwarder()
@@ -43,7 +43,7 @@ func TestThrottleAdjustsConcurrencyAndDelayToResponses(t *testing.T) {
 	})
 }
 
-func TestPoisonMessageIsRetriedForTheRetryPeriod(t *testing.T) {
+func TestPoisonMessageIsDeadLetteredAfterTheRetryPeriod(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		result            webhook.Result

@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 )
 
-func TestHeaderErrorsOmitValues(t *testing.T) {
+func TestErrorsAboutHeadersDoNotRevealHeaderValues(t *testing.T) {
 	t.Parallel()
 	env := &term.Env{In: strings.NewReader(""), LookupEnv: func(string) (string, bool) { return "", false }}
 	for _, flags := range []headerFlags{

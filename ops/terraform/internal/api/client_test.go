@@ -108,7 +108,7 @@ func TestRetriesNeverApplyAChangeTwice(t *testing.T) {
 	}
 }
 
-func TestInterruptFinishesTheAttemptAndStopsRetries(t *testing.T) {
+func TestInterruptLetsTheCurrentAttemptFinishAndStopsRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		s := &script{onRequest: interrupt}

@@ -12,7 +12,7 @@ func fromNow(d time.Duration) types.String {
 	return types.StringValue(time.Now().Add(d).Format(time.RFC3339))
 }
 
-func TestOnlyAChangedExpiryMustBeInTheFuture(t *testing.T) {
+func TestAPIKeyExpiryInThePastIsRejectedOnlyIfItWasChanged(t *testing.T) {
 	prior := apiKey{ExpiresAt: fromNow(-time.Hour)}
 	planned := prior
 	planned.Description = "expired"
@@ -22,7 +22,7 @@ func TestOnlyAChangedExpiryMustBeInTheFuture(t *testing.T) {
 	require.ErrorContains(t, planned.check(t.Context(), nil, &prior), "expires_at")
 }
 
-func TestOnlyAnExistingScheduleMayBeNeverDue(t *testing.T) {
+func TestScheduleThatWillNeverRunIsValidOnlyIfItAlreadyExists(t *testing.T) {
 	past, daily := fromNow(-time.Hour), types.StringValue("1d")
 	for name, c := range map[string]struct {
 		prior, planned schedule
@@ -42,7 +42,7 @@ func TestOnlyAnExistingScheduleMayBeNeverDue(t *testing.T) {
 	}
 }
 
-func TestJobRetentionIsCheckedInThePlan(t *testing.T) {
+func TestJobRetentionIsValidatedDuringTerraformPlan(t *testing.T) {
 	planned := queue{Name: "reports", JobRetention: types.StringValue("30d")}
 	require.NoError(t, planned.check(t.Context(), nil, nil))
 	planned.JobRetention = types.StringValue("31d")

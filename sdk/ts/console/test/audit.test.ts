@@ -23,7 +23,7 @@ async function downloaded(page: Page): Promise<string> {
   return readFile(await file.path(), "utf8");
 }
 
-it("lists, pages and filters a tenant's entries by keyboard, and survives an outage", async (t) => {
+it("lists, pages and filters a tenant's audit entries by keyboard, and survives an outage", async (t) => {
   const page = await open(t, "#/audit");
   const table = page.getByRole("table", { name: "Audit log" });
   await table.getByText(formula).waitFor();

@@ -85,7 +85,7 @@ it("decodes the text encodings that editors use", () => {
   assert.equal(textOf(Buffer.of(0x41, 0)), undefined);
 });
 
-it("finds every difference, and preserves each line", () => {
+it("finds every difference between two texts, and shows each line unchanged", () => {
   const lines = () => some(12, () => oneOf(["a", "b", "a b", "a  c", "", "😀😁", "😀😂"]));
   for (let i = 0; i < 2000; i++) {
     const [before, after] = [
@@ -109,7 +109,7 @@ it("finds every difference, and preserves each line", () => {
   assert.equal(compare(numbers(0), numbers(1e6)), "apart");
 });
 
-it("lists a folder page by page, even when reusing reads from before a change", async () => {
+it("lists a folder correctly page by page, even if an earlier listing is out of date", async () => {
   const keys = () => [...new Set(some(120, () => `p${some(5, () => oneOf(["a", "/", "/", "0", ".", "\0", "\xff"])).join("")}`))].sort();
   let earlier: Folder | undefined;
   for (let i = 0; i < 500; i++) {
@@ -127,7 +127,7 @@ it("lists a folder page by page, even when reusing reads from before a change", 
   }
 });
 
-it("stops a listing after a number of round trips, and completes it later", async () => {
+it("stops listing a folder at the round-trip limit, and completes the listing on the next call", async () => {
   const folders = [..."abcdef"].map((name) => `${name}/`);
   const all = folders.flatMap((folder) => Array.from({ length: 20 }, (_, i) => `${folder}${10 + i}`));
   const range: Parameters<typeof listFolder>[0] = async ({ start, limit }) => {

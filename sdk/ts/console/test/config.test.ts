@@ -54,7 +54,7 @@ it("does not roll back over a version that the user has not seen", async (t) => 
   assert.equal(await served("raced"), "1");
 });
 
-it("keeps the audience of a rollout unless it is changed, and shows warnings", async (t) => {
+it("keeps the percentage and labels of a rollout unless the user changes them, and shows warnings", async (t) => {
   const { configs } = cluster.client;
   const labels = { ring: "canary" };
   await configs.publish("staged", "zip: 1", yaml);
@@ -144,7 +144,7 @@ it("keeps a draft through token expiry, navigation, an outage and a rejection", 
   assert.equal(await served("kept"), '{"half": "and whole"}');
 });
 
-it("creates a document, and offers an equivalent command for any content", async (t) => {
+it("creates a document, and shows an equivalent CLI command for any content", async (t) => {
   const [name, typed] = ["-<b>'שלום'</b>", "it's $HOME `id` \\n !!\n\t<script>alert(1)</script>\nمرحبا\n"];
   await cluster.client.tenant.createNamespaces(["other"]);
   const page = await open(t, "#/config?ns=other");

@@ -17,7 +17,7 @@ async function save(user: User): Promise<void> {
   await user.submit("Save");
 }
 
-it("shows the second editor of a key both versions, and merges them", async (t) => {
+it("shows both versions to the second user who edits a key, and merges them", async (t) => {
   const text = "checkout: off\nbanner: off\nreviews: off\nsearch: off\n";
   await cluster.client.kv.put("flags", text);
   const [first, second] = [await visit(t, "#/keys?key=flags"), await visit(t, "#/keys?key=flags")];
@@ -75,7 +75,7 @@ it("does not overwrite or delete a version that the user has not seen", async (t
   assert.equal(await stored("taken"), "newer");
 });
 
-it("preserves a key's lease and unedited bytes, whether saved by button or by the displayed CLI command", async (t) => {
+it("preserves a key's lease and unedited bytes, both with the Save button and with the displayed CLI command", async (t) => {
   const lease = await cluster.client.leases.hold(600_000);
   const user = await visit(t, "#/keys");
   const values: Record<string, (word: string) => Buffer> = {

@@ -36,7 +36,7 @@ function percentOfCore(seconds: number): Promise<number> {
   });
 }
 
-it("uses at most 1 % of a core on the node", slow, async (t) => {
+it("uses at most 1% of a CPU core on the node", slow, async (t) => {
   await work(cluster.client, AbortSignal.timeout(15_000));
   const alone = await percentOfCore(30);
   t.diagnostic(`with no console open: ${alone.toFixed(2)} %`);
@@ -63,7 +63,7 @@ async function memoryOf(page: Page): Promise<{ heap: number; nodes: number }> {
   return { heap: usedSize, nodes: nodes + jsEventListeners };
 }
 
-it("keeps its memory flat over ten minutes of changes", slow, async (t) => {
+it("does not leak memory over ten minutes of changes", slow, async (t) => {
   const ending = new AbortController();
   const working = work(cluster.client, ending.signal);
   const pages = [];

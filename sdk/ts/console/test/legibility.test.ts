@@ -61,7 +61,7 @@ it("shows a scroll hint in a long dialog, and keeps the focused field above its 
   await hint("none");
 });
 
-it("selects the checkbox of every action that full access grants", async (t) => {
+it("shows the permissions that the Full access option includes as checked", async (t) => {
   const user = new User(await open(t, "#/api-keys"));
   await user.click("New API key");
   await user.choose("Access", "Full access");
@@ -72,7 +72,7 @@ it("selects the checkbox of every action that full access grants", async (t) => 
   assert.ok(!(await user.field("queue-push").isChecked()));
 });
 
-it("mentions --after-lease only if delayed messages are missing from the list", async (t) => {
+it("shows the --after-lease hint only if the list omits some delayed messages", async (t) => {
   const queue = cluster.client.queue("reminders");
   for (let i = 0; i < 11; i++) {
     await queue.send("later", { delayMs: 3_600_000 });

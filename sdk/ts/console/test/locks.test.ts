@@ -36,7 +36,7 @@ const row = (page: Page, name: string) => page.getByRole("row").filter({ has: pa
 const line = (page: Page) => page.getByRole("list", { name: "Wait queue" }).getByRole("link");
 const commandOf = (page: Page) => page.locator(".command code").innerText();
 
-it("shows lock holders and live handovers, and recovers from an outage", async (t) => {
+it("shows lock holders, updates when a lock changes owner, and recovers from an outage", async (t) => {
   const shop = await space("shop");
   const page = await open(t, "#/locks?ns=shop");
   await page.getByText("No active locks").waitFor();

@@ -53,7 +53,7 @@ async function assertCheap(t: TestContext, of: Cluster, tabs: number): Promise<v
 describe("the map of a large cluster", slow, () => {
   setUp({ nodes: 3 });
 
-  it("uses at most 1 % of a core on a node in a three-node cluster", (t) => assertCheap(t, cluster, 1));
+  it("uses at most 1% of a CPU core on a node in a three-node cluster", (t) => assertCheap(t, cluster, 1));
 
   it("shows 100 nodes within a second, from a mock response", async (t) => {
     const page = await open(t, "#/tenants", { operator: true });
@@ -87,7 +87,7 @@ describe("the map of a large cluster", slow, () => {
     await inspect(page, "map-3000-replicas");
   });
 
-  it("shows 1,000 shards within a second, for at most 1 % of a core", async (t) => {
+  it("shows 1,000 shards within a second, using at most 1% of a CPU core", async (t) => {
     const large = await Cluster.start();
     t.after(() => large.stop());
     await large.shell("flotilla shard add 500 && flotilla shard add 483");

@@ -25,7 +25,7 @@ async function find(page: Page, what: string): Promise<void> {
   await page.keyboard.press("Enter");
 }
 
-it("shows nodes by zone, and navigates by keyboard to a replica's placement reason", async (t) => {
+it("shows nodes by zone, and lets a keyboard user see why a replica was placed on its node", async (t) => {
   const page = await openWell(t);
   await page.getByText("4 nodes in 3 zones are up").waitFor();
   await page.locator(".map-zone", { hasText: "Zone b" }).getByText("8 replicas").waitFor();
@@ -49,7 +49,7 @@ it("shows nodes by zone, and navigates by keyboard to a replica's placement reas
   await details(page).waitFor({ state: "detached" });
 });
 
-it("finds a namespace's shard, follows its move, and reports a failed search", async (t) => {
+it("finds a namespace's shard, updates when the namespace moves, and reports a failed search", async (t) => {
   const page = await open(t, "#/map", { operator: true });
   const [, home] = (await cluster.shell("flotilla placement explain acme/default")).match(/^shard (\d+)/) ?? [];
   await find(page, "acme");
@@ -69,7 +69,7 @@ it("finds a namespace's shard, follows its move, and reports a failed search", a
   await details(page).getByRole("heading", { name: "n4" }).waitFor();
 });
 
-it("shows paused placement with its planned steps and a blocked drain", async (t) => {
+it("shows that replica placement is paused, with the planned steps and a blocked node drain", async (t) => {
   const markup = `<img src=x onerror=alert(1)> שלום`;
   await cluster.shell(`flotilla placement pause '${markup}' && flotilla placement replicas 2 1 --yes && flotilla placement drain n4 --yes`);
   const page = await open(t, "#/map", { operator: true });

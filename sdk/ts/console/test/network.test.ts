@@ -79,7 +79,7 @@ it("displays a CLI command for allowed origins that does not overwrite a concurr
   assert.deepEqual([...(await cluster.client.tenant.origins())].sort(), ["https://*.mine.example", "https://theirs.example"]);
 });
 
-it("locks the user out only after confirmation, and recovers after the operator's repair", async (t) => {
+it("asks for confirmation before saving an allow-list that locks the user out", async (t) => {
   const page = await open(t, "#/network");
   await click(page, "Edit allow-list");
   await type(page, "Allowed addresses", "203.0.113.0/24");

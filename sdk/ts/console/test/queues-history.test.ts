@@ -13,7 +13,7 @@ function historyOf(seconds: number, at: (second: number) => Partial<Sample>): Hi
   return history;
 }
 
-it("keeps the start and the gaps of a long history in bounded memory", () => {
+it("keeps the first sample and the gaps of a long history, and limits the number of samples", () => {
   const history = historyOf(10_000, (second) => ({ afterGap: second === 777 }));
   assert.equal(history.length, samplesMax);
   assert.equal(history[0]?.at, 0);

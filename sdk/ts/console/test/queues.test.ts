@@ -72,7 +72,7 @@ it("shows which queue is growing and why, and keeps its chart history", async (t
   await page.unrouteAll({ behavior: "wait" });
 });
 
-it("shows an empty queue list, and draws an outage as a gap in the depth chart", async (t) => {
+it("shows an outage as a gap in the queue depth chart", async (t) => {
   const queue = (await space("gaps")).queue("mails");
   const page = await open(t, "#/queues?ns=gaps");
   await page.getByText("There are no queues yet.").waitFor();
@@ -87,7 +87,7 @@ it("shows an empty queue list, and draws an outage as a gap in the depth chart",
   assert.doesNotMatch(lines.join(" "), /,26\.0/, "the chart must not drop to zero during the outage");
 });
 
-it("pages through dead letters, and redrives one, or all after a typed confirmation", async (t) => {
+it("pages through dead letters, redrives a single message, and redrives all messages after a typed confirmation", async (t) => {
   const queue = (await space("letters")).queue("mails");
   await bury(queue, orders(1013));
   const page = await open(t, "#/queues?ns=letters&name=mails");

@@ -12,7 +12,7 @@ setUp({}, async () => {
 
 const isPaused = async (name: string) => (await cluster.client.schedules.get(name))?.paused;
 
-it("pauses a schedule by keyboard, and resumes it with the offered command", async (t) => {
+it("pauses a schedule by keyboard, and resumes it with the displayed CLI command", async (t) => {
   const page = await open(t, "#/schedules");
   await page.getByRole("row", { name: /nightly 30 2 \* \* \* Europe\/Berlin reports in / }).waitFor();
   await page.getByRole("row", { name: /tick .* skipping runs/ }).waitFor();

@@ -41,7 +41,7 @@ async function space(namespace: string) {
 const row = (page: Page, text: string) => page.getByRole("row").filter({ has: page.getByText(text, { exact: true }) });
 const critical = { health: "HEALTH_CRITICAL", healthNote: "GET /healthz: connection refused" };
 
-it("shows live which instances fail and why, and recovers from an outage", async (t) => {
+it("shows in real time which instances are failing and why, and recovers from an outage", async (t) => {
   const { registry, register } = await space("shop");
   const page = await open(t, "#/services?ns=shop");
   await page.getByText("No service is registered.").waitFor();
@@ -88,7 +88,7 @@ it("shows live which instances fail and why, and recovers from an outage", async
   await page.getByText("1–3 of 3").waitFor();
 });
 
-it("shows unusual IDs, reasons and metadata unchanged, with an API key limited to a prefix", async (t) => {
+it("shows unusual instance IDs, health notes and metadata unchanged", async (t) => {
   const { registry, leases, register } = await space("odd");
   const markup = `<img src=x onerror="document.title='run'">`;
   const metadata = { [markup]: "مرحبا بالعالم", long: "v".repeat(2000), z: "last" };

@@ -90,7 +90,7 @@ it("offers no write actions after a sign-in with a read-only link", async (t) =>
   await assert.rejects(cluster.shell(`FLOTILLA_API_KEY=${writer.secret} flotilla console --read-only`), /has no read-only permissions/);
 });
 
-it("starts on a page that a restricted key can access, and explains denials on other pages", async (t) => {
+it("starts on a page that a restricted API key can access, and explains why access to other pages is denied", async (t) => {
   const { secret } = await cluster.client.tenant.createApiKey({ permissions: [{ actions: ["read"], namespace: "team", prefix: "app/" }] });
   const page = await open(t, "", { key: secret });
   await page.getByRole("treeitem", { name: "colour" }).waitFor();

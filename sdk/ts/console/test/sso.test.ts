@@ -104,7 +104,7 @@ it("rejects a sign-in that another browser started", async (t) => {
   await second.getByText("This sign-in was not started in this tab").waitFor();
 });
 
-it("keeps a draft through a revocation, and shows a conflicting edit", async (t) => {
+it("keeps a draft when the session is revoked, and shows a conflicting edit", async (t) => {
   const ann = await signInAs(t, "ann");
   await press(ann, button(ann, "Edit role admins"));
   await type(ann, "Required claims", "groups=adm*");
@@ -246,7 +246,7 @@ it("shares one session between open tabs, until the last one closes", async (t) 
   assert.doesNotMatch(JSON.stringify(await last.context().storageState({ indexedDB: true })), /fls_/);
 });
 
-it("lists a person's changes under their email address without wrapping it, and filters by it", async (t) => {
+it("lists and filters a person's changes by email address", async (t) => {
   const person = "alexandra.montgomery@example.com";
   const page = await signInAs(t, "alexandra.montgomery");
   await page.getByText("this session").waitFor();
@@ -283,7 +283,7 @@ it("lists a person's changes under their email address without wrapping it, and 
   }
 });
 
-it("signs a device in", async (t) => {
+it("signs in a device with the code that its terminal shows", async (t) => {
   const post = async (name: string, form = {}) => (await fetch(endpoint(name), { method: "POST", body: new URLSearchParams(form) })).json();
   const { verification_uri, user_code, device_code } = await post("device");
   const page = await open(t, new URL(verification_uri).hash, { key: null });

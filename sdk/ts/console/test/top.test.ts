@@ -21,7 +21,7 @@ function load(t: TestContext): void {
   t.after(() => clearInterval(timer));
 }
 
-it("shows a tenant its hottest keys and rejections as they happen", async (t) => {
+it("shows a tenant its hottest keys and rejected requests in real time", async (t) => {
   const page = await open(t, "#/top");
   load(t);
   await rows(page, "Hottest keys").first().getByText(markup).waitFor();
@@ -35,7 +35,7 @@ it("shows a tenant its hottest keys and rejections as they happen", async (t) =>
   await inspect(page, "top");
 });
 
-it("shows an operator the tenants, but not their keys", async (t) => {
+it("shows an operator the traffic of tenants, but not their keys", async (t) => {
   load(t);
   const page = await open(t, "#/top", { operator: true });
   await rows(page, "Namespaces").getByText("acme/default").waitFor();
@@ -52,7 +52,7 @@ it("shows an operator the tenants, but not their keys", async (t) => {
   await page.getByText("Partial result from 2 of 3 nodes. n3 did not respond.").waitFor();
 });
 
-it("keeps the figures during an outage, and continues afterwards", async (t) => {
+it("keeps the statistics on screen during an outage, and resumes updating afterwards", async (t) => {
   const page = await open(t, "#/top");
   await rows(page, "API keys").first().waitFor();
   await overOutage(page, () => rows(page, "API keys").first().waitFor());

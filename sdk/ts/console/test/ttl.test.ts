@@ -54,7 +54,7 @@ for (const how of ["button", "command"]) {
   });
 }
 
-it("shows an extended TTL, and rejects an invalid TTL or a changed key", async (t) => {
+it("extends a key's TTL, but rejects the change if the TTL is invalid or the key has changed", async (t) => {
   const { kv } = cluster.client;
   await kv.put("session", "eve", { ttlMs: 1.5 * hourMs });
   const user = new User(await open(t, "#/keys?key=session"));

@@ -30,7 +30,7 @@ it("shows a tenant's usage and limits, and survives an outage", async (t) => {
   await written("50");
 });
 
-it("warns at 80 % of a limit, and names the queue", async (t) => {
+it("warns when a queue reaches 80% of a limit, and names that queue", async (t) => {
   await cluster.shell("flotilla tenant set-limits acme --limit messages_max=100; seq 79 | flotilla queue send mails --lines");
   const page = await open(t, "#/usage");
   const quota = page.getByRole("listitem").filter({ hasText: "Messages per queue" });
@@ -49,7 +49,7 @@ it("warns at 80 % of a limit, and names the queue", async (t) => {
   await page.getByRole("heading", { name: "mails" }).waitFor();
 });
 
-it("says when the credential cannot check every queue", async (t) => {
+it("shows a note when the credential lacks the permission to check every queue's usage", async (t) => {
   for (const [allow, notes] of Object.entries({ admin: 1, "admin,inspect": 0 })) {
     const page = await open(t, "#/usage", { key: await cluster.shell(`flotilla key create --allow ${allow}`) });
     await page.getByText("Current usage against limits").waitFor();
@@ -58,7 +58,7 @@ it("says when the credential cannot check every queue", async (t) => {
   }
 });
 
-it("sets the limits of an API key, and shows what they reject", async (t) => {
+it("sets the limits of an API key, and shows the requests that those limits reject", async (t) => {
   const page = await open(t, "#/api-keys");
   const dialog = page.getByRole("dialog");
   await press(page, page.getByRole("button", { name: "New API key" }));

@@ -22,7 +22,7 @@ func preVoteFrom(replica, lastIndex uint64) *raftpb.Message {
 	return &raftpb.Message{Type: raftpb.RequestPreVote, ShardID: 8, From: replica, Term: 5, LogTerm: 4, LogIndex: lastIndex}
 }
 
-func TestCampaignRedeliversEarlyRequestsAndStopsAfterRequestingVotes(t *testing.T) {
+func TestStartingACampaignRedeliversEarlierPreVoteRequests(t *testing.T) {
 	s, delivered := newCampaigns()
 	require.True(t, s.admits(preVoteFrom(3, 10), time.Now()))
 	advance := s.begin(8, 2, 1)
@@ -43,7 +43,7 @@ func TestHeartbeatEndsACampaign(t *testing.T) {
 	require.Empty(t, *delivered)
 }
 
-func TestPreVoteIsIgnoredOnlyIfGrantedByABetterCompetingCandidate(t *testing.T) {
+func TestCandidateIgnoresAPreVoteGrantedByAHigherPriorityCandidate(t *testing.T) {
 	for name, c := range map[string]struct {
 		rival            *raftpb.Message
 		earlier          time.Duration
@@ -64,7 +64,7 @@ func TestPreVoteIsIgnoredOnlyIfGrantedByABetterCompetingCandidate(t *testing.T) 
 	}
 }
 
-func TestCandidateYieldsOnlyToABetterCandidate(t *testing.T) {
+func TestCandidateYieldsOnlyToAHigherPriorityCandidate(t *testing.T) {
 	for name, c := range map[string]struct {
 		rival  *raftpb.Message
 		yields bool
@@ -85,14 +85,14 @@ func TestCandidateYieldsOnlyToABetterCandidate(t *testing.T) {
 	}
 }
 
-// sendTo records that the local replica, 3, sends its own pre-vote request or a response to replica 2.
+// sendTo records that the local replica (ID 3) sends replica 2 either a pre-vote request or a pre-vote response.
 func sendTo(s *campaigns, kind raftpb.MessageType, reject bool, at time.Time) {
 	m := preVoteFrom(3, 10)
 	m.Type, m.To, m.Reject = kind, 2, reject
 	s.sent(m, at)
 }
 
-func TestIgnoredPreVoteRequestOfABetterCandidateIsRedelivered(t *testing.T) {
+func TestUnansweredPreVoteRequestFromAHigherPriorityCandidateIsRedelivered(t *testing.T) {
 	for name, c := range map[string]struct {
 		rival            *raftpb.Message
 		responded, again bool
@@ -114,8 +114,8 @@ func TestIgnoredPreVoteRequestOfABetterCandidateIsRedelivered(t *testing.T) {
 			want = append(want, *c.rival)
 		}
 		require.Equal(t, want, *delivered, name)
-		// The rival is another candidate. If its request was redelivered, the local replica lets the rival win by ignoring the
-		// pre-vote that the rival grants. Otherwise, that pre-vote counts.
+		// The rival is another candidate. If its pre-vote request was redelivered, the local replica lets the rival win, and therefore
+		// ignores the rival's pre-vote. Otherwise, that pre-vote counts.
 		grant := &raftpb.Message{Type: raftpb.RequestPreVoteResp, ShardID: 8, From: 2}
 		require.Equal(t, !c.again, s.admits(grant, timedOut), name)
 	}
@@ -123,7 +123,7 @@ func TestIgnoredPreVoteRequestOfABetterCandidateIsRedelivered(t *testing.T) {
 
 func TestReplicaDefersToACandidateAfterGrantingItAPreVote(t *testing.T) {
 	for name, c := range map[string]struct {
-		// ticks is the time between the replica's response to the rival and the replica's own pre-vote request.
+		// ticks is the number of Raft ticks from when the replica responds to another candidate until it sends its own pre-vote request.
 		ticks                   int
 		rejected, third, defers bool
 	}{

@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-func TestGateCopiesABatchOnlyWhenItDropsMessages(t *testing.T) {
+func TestMessageFilterCopiesABatchOnlyWhenItDropsMessages(t *testing.T) {
 	g := &Gate{hooks: Hooks{Rejects: func(m Message) bool { return m.Shard == 2 }}}
 	g.Isolate([]shards.ShardID{4})
 	messages := []raftpb.Message{{ShardID: 1}, {ShardID: 2}, {ShardID: 3}, {ShardID: 4}, {ShardID: 5}}
@@ -24,7 +24,7 @@ func TestGateCopiesABatchOnlyWhenItDropsMessages(t *testing.T) {
 	require.Zero(t, testing.AllocsPerRun(10, func() { g.admit(kept, time.Now()) }))
 }
 
-func TestOnlyMembershipChangesAreForwarded(t *testing.T) {
+func TestOnlyMembershipChangeProposalsAreForwarded(t *testing.T) {
 	g := &Gate{hooks: Hooks{Rejects: func(Message) bool { return false }}}
 	messages := []raftpb.Message{
 		{Type: raftpb.Propose, Entries: []raftpb.Entry{{Type: raftpb.EncodedEntry}}},

@@ -13,8 +13,8 @@ func TestReadIndexRoundsSkipLaggingReplicas(t *testing.T) {
 	const shard, other, interval = 2, 3, 60 * time.Millisecond
 	began := time.Unix(1000, 0)
 	b := heartbeats{interval: interval}
-	// beat returns a heartbeat for the replica "to", whose log is known to reach the index "has". A nonzero round makes it the
-	// heartbeat of a ReadIndex request.
+	// beat returns a heartbeat message. The "to" argument is the receiving replica, and "has" is the index that its log is known to
+	// reach. If "round" is not zero, the heartbeat belongs to a ReadIndex request.
 	beat := func(to, has, round uint64) *raftpb.Message {
 		return &raftpb.Message{Type: raftpb.Heartbeat, ShardID: shard, To: to, Commit: has, Hint: round}
 	}
@@ -54,7 +54,7 @@ func TestReadIndexRoundsSkipLaggingReplicas(t *testing.T) {
 	require.Empty(t, b.groups)
 }
 
-func TestLaggingReplicaRepliesAreHandledOneAtATime(t *testing.T) {
+func TestHeartbeatResponsesFromALaggingReplicaAreHandledOneAtATime(t *testing.T) {
 	t.Parallel()
 	const shard = 2
 	began := time.Unix(1000, 0)

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRoundTripExcludesTheFollowersDisk(t *testing.T) {
+func TestRoundTripTimeExcludesTheFollowersDiskLatency(t *testing.T) {
 	t.Parallel()
 	const shard, diskTime = 2, 400 * time.Millisecond
 	now := time.Unix(1000, 0)

@@ -36,7 +36,7 @@ func TestStoppedReplicaSendsNoSnapshot(t *testing.T) {
 	require.NoError(t, st.Close())
 }
 
-func TestLogRetentionForSnapshotReceiversIsLimited(t *testing.T) {
+func TestLogIsRetainedForASnapshotReceiverOnlyUpToALimit(t *testing.T) {
 	t.Parallel()
 	streams := newStreams(nil)
 	streams.await(replicaKey{2, 8}, awaited{index: 70, applied: 1000})

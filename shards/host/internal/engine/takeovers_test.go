@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A leadership transfer request (TimeoutNow) is passed to Raft again when later messages arrive. That stops before the old leader
-// can have abandoned the transfer.
+// A leadership transfer request (TimeoutNow) is passed to Raft again when later messages arrive. These redeliveries stop before the
+// earliest time at which the old leader could abandon the transfer.
 func TestLeadershipTransferRequestsAreRedelivered(t *testing.T) {
 	t.Parallel()
 	s, began := takeovers{lasts: 20 * time.Millisecond}, time.Now()

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestUnreadableFlagFileIsRemoved(t *testing.T) {
+func TestUnreadableDragonboatMetadataFileIsRemoved(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	path := filepath.Join(dir, statusName)

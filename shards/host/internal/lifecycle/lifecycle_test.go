@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestEveryStateAndEvent(t *testing.T) {
+func TestTransitionsForEveryStateAndEvent(t *testing.T) {
 	t.Parallel()
 	events := []Event{LogOpened, OpenedOffline, CaughtUp, EntriesMissing, EntryFailed, StoreFailed, Stop}
 	// A dash means that the state does not change.
@@ -60,7 +60,7 @@ func allowed(s Status) string {
 	return strings.Join(names, " ")
 }
 
-func TestPermissions(t *testing.T) {
+func TestActionsAllowedInEachReplicaState(t *testing.T) {
 	t.Parallel()
 	for status, want := range map[Status]string{
 		{State: Starting}:   "apply name-leader linearizable serializable send outvote",
@@ -84,13 +84,13 @@ func TestPermissions(t *testing.T) {
 	}
 }
 
-func TestSoleVoterSendsSnapshotsFromADamagedStore(t *testing.T) {
+func TestSoleVoterMaySendSnapshotsEvenIfItsStoreIsDamaged(t *testing.T) {
 	t.Parallel()
 	require.True(t, Status{State: Serving, StoreDamaged: true}.MaySendSnapshot(true))
 	require.False(t, Status{State: Halted}.MaySendSnapshot(true))
 }
 
-func TestOnlyAnEmptyReplicaIsDeletedWithoutComparingOrSavingIt(t *testing.T) {
+func TestDeletingANonEmptyReplicaRequiresAPeerComparisonOrASavedCopy(t *testing.T) {
 	t.Parallel()
 	for state := range Stopped + 1 {
 		require.Equal(t, DeleteNow, Status{State: state}.MayDelete(false))

@@ -9,8 +9,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// The cache returns an mvcc.Head exactly as it was stored, for any field values.
-func TestHeadCachePreservesAllFields(t *testing.T) {
+// The cache returns a key's metadata (an mvcc.Head) exactly as it was stored, for any field values.
+func TestKeyMetadataCachePreservesAllFields(t *testing.T) {
 	t.Parallel()
 	h := NewHeads(1 << 20)
 	rapid.Check(t, func(r *rapid.T) {

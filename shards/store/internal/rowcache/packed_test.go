@@ -8,9 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The table grows with the number of keys and retains nearly all of them until it reaches its size limit. After that, it stays
-// nearly full and retains the most recent keys.
-func TestPackedTableGrowsUpToItsSizeLimit(t *testing.T) {
+// The cache's hash table grows with the number of keys, and retains nearly all of them until it reaches its size limit. After that, it
+// stays nearly full and retains the most recent keys.
+func TestCacheTableGrowsUpToItsSizeLimit(t *testing.T) {
 	t.Parallel()
 	const bytes = 1 << 20
 	p := newPacked(bytes)

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLargeRowsAreNeverStale(t *testing.T) {
+func TestCachedLargeRowsAreNeverStale(t *testing.T) {
 	t.Parallel()
 	r := NewRows()
 	defer r.Close()

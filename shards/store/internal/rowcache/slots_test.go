@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestSlotSizes(t *testing.T) {
+func TestRowCacheSlotSizes(t *testing.T) {
 	t.Parallel()
 	before := -1
 	for bytes := 1; bytes <= slotBytesMax; bytes++ {
@@ -30,7 +30,7 @@ func TestSlotSizes(t *testing.T) {
 
 // A cached value is always the last value that was set, and a removed row is gone. The test compares random operations with a
 // map. Many keys have the same hash, and the cache has only a few pages, which forces evictions.
-func TestSlotsAgreeWithAMap(t *testing.T) {
+func TestRowCacheBehavesLikeAMap(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		s := newSlots(PageBytes * int64(rapid.IntRange(1, 9).Draw(t, "pages")))
@@ -72,7 +72,7 @@ func TestSlotsAgreeWithAMap(t *testing.T) {
 }
 
 // The cache grows up to its limit, then retains the most recent rows, and releases memory as rows are removed.
-func TestSlotsGrowAndShrink(t *testing.T) {
+func TestRowCacheGrowsAndShrinks(t *testing.T) {
 	t.Parallel()
 	const most, valueBytes = 32 << 20, 300
 	s := newSlots(most)
@@ -119,7 +119,7 @@ func TestSlotsGrowAndShrink(t *testing.T) {
 	}
 }
 
-func TestSlotsHonorTheConditionsOfSetAndRemove(t *testing.T) {
+func TestRowCacheHonorsConditionalSetAndRemove(t *testing.T) {
 	t.Parallel()
 	s := newSlots(PageBytes)
 	defer s.Close()
@@ -134,7 +134,7 @@ func TestSlotsHonorTheConditionsOfSetAndRemove(t *testing.T) {
 }
 
 // Each cache page holds rows of one size class. With rows of many sizes, at least half of the cache must still hold live rows.
-func TestSlotsHoldRowsOfAllSizes(t *testing.T) {
+func TestRowCacheHoldsRowsOfAllSizes(t *testing.T) {
 	t.Parallel()
 	const most = 85 << 20
 	s := newSlots(most)

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestDroppedNamespacesAreBounded(t *testing.T) {
+func TestCacheTracksALimitedNumberOfDroppedNamespaces(t *testing.T) {
 	t.Parallel()
 	var s Shard
 	for i := range DroppedMax + 1 {

@@ -17,7 +17,7 @@ func covers(s *spans.Set, key string) bool {
 
 func between(start, end string) spans.Span { return spans.Span{Start: []byte(start), End: []byte(end)} }
 
-func TestDeletingAKeyRejoinsTheSpanThatItSplit(t *testing.T) {
+func TestWritingAndDeletingAKeyLeavesAnEmptyKeyRangeInOnePiece(t *testing.T) {
 	t.Parallel()
 	var s spans.Set
 	s.Add(between("a", "z"), 100)
@@ -35,7 +35,7 @@ func TestDeletingAKeyRejoinsTheSpanThatItSplit(t *testing.T) {
 	require.False(t, s.Deleted([]byte("zz"), 0))
 }
 
-func TestRefillingASpanCreatesFewSpans(t *testing.T) {
+func TestWritingManyKeysSplitsAnEmptyKeyRangeIntoFewPieces(t *testing.T) {
 	t.Parallel()
 	var s spans.Set
 	s.Add(between("a", "z"), 160)
@@ -45,7 +45,7 @@ func TestRefillingASpanCreatesFewSpans(t *testing.T) {
 	require.Less(t, s.Bytes(), 2000)
 }
 
-func TestTrimTakesFromTheLargestGroup(t *testing.T) {
+func TestEmptyKeyRangesAreEvictedFromThePrefixWithTheMostRanges(t *testing.T) {
 	t.Parallel()
 	var s spans.Set
 	s.Add(between("a1", "a2"), 32)

@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/svgplot"
 )
 
-// plotted returns a report with every point that -plots measures.
+// plotted returns a report with every data point that the -plots flag measures.
 func plotted(keysMost int) *report {
 	r := &report{Header: harness.Header{Command: "go run . -plots <dir>", CPUs: 2, GoVersion: "go1.26.8", Spread: harness.SpreadEven, Beside: "etcd 3.7.3"}}
 	for _, s := range plotSettings(keysMost) {
@@ -36,7 +36,7 @@ func plotted(keysMost int) *report {
 	return r
 }
 
-func TestPlotsAreRedrawnFromSavedPoints(t *testing.T) {
+func TestPlotsAreRedrawnFromSavedDataPoints(t *testing.T) {
 	t.Parallel()
 	first, second := t.TempDir(), t.TempDir()
 	r := plotted(1_000_000)
@@ -94,7 +94,7 @@ func TestPlotsSupportDarkMode(t *testing.T) {
 	}
 }
 
-func TestPlottingFailsWithoutPoints(t *testing.T) {
+func TestPlottingFailsWithoutDataPoints(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "other.json")
 	require.NoError(t, harness.WriteJSON(file, report{}))

@@ -47,7 +47,7 @@ etcd                 2.00 s  0 MB  0 MB  0 MB
 `, out.String())
 }
 
-func TestWaitsForTheLockArePrinted(t *testing.T) {
+func TestLockWaitTimesArePrinted(t *testing.T) {
 	t.Parallel()
 	even := harness.Result{Waits: &harness.WaitSpread{Mean: 10 * time.Millisecond, Longest: 15 * time.Millisecond, Rounds: []float64{1.5, 1.25, 1.4}}}
 	uneven := harness.Result{Waits: &harness.WaitSpread{Mean: 20 * time.Millisecond, Longest: 100 * time.Millisecond, Rounds: []float64{5, 2}}}

@@ -13,8 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
 )
 
-// A server stall delays every call that was due during it, not only the calls in flight.
-func TestSteadyLatencyStartsWhenACallWasDue(t *testing.T) {
+// A server stall delays every call that was scheduled to start during the stall, not only the calls in flight.
+func TestFixedRateLatencyIsMeasuredFromTheScheduledStartOfACall(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()

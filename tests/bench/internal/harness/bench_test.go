@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// -plots starts new servers for each key count, so leftover data would fill the disk.
+// With the -plots flag, the benchmark starts new servers for each key count, so leftover data would fill the disk.
 func TestServerDataIsRemovedAfterUse(t *testing.T) {
 	t.Parallel()
 	b, err := New(Options{Nodes: 1, FlotillaPath: "ours", EtcdPath: "theirs", Dir: t.TempDir()}, io.Discard, io.Discard)

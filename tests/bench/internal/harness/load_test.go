@@ -132,7 +132,7 @@ func (s *fakeLease) Close(context.Context) error {
 	return nil
 }
 
-// newFake returns a preloaded fakeTarget, and a Side that uses it as its only client.
+// newFake returns a preloaded fakeTarget, and a Side (one of the two servers being compared) whose only client is that fake.
 func newFake(t *testing.T, d Data) (*fakeTarget, *Side) {
 	t.Helper()
 	f := &fakeTarget{kvs: make(map[string]Found), locks: make(map[string]chan struct{})}

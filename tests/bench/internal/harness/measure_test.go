@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestParseStatHandlesAnyProcessName(t *testing.T) {
+func TestProcStatParsingHandlesAnyProcessName(t *testing.T) {
 	t.Parallel()
 	stat := []byte("42 (a) b (c)) S 1 42 42 0 -1 4194560 9 8 7 6 150 25 3 4 20 0 11 0 100 200 300\n")
 	cpu, err := parseStat(stat)
@@ -33,7 +33,7 @@ func TestParseStatus(t *testing.T) {
 	require.ErrorContains(t, err, "malformed")
 }
 
-func TestOwnProcFilesAreParsed(t *testing.T) {
+func TestProcFilesOfTheTestProcessAreParsed(t *testing.T) {
 	t.Parallel()
 	stat, err := os.ReadFile("/proc/self/stat")
 	require.NoError(t, err)
@@ -72,14 +72,14 @@ func TestPercentile(t *testing.T) {
 	require.EqualValues(t, 90, PerMille(hundred, 891))
 }
 
-func TestLongestWaitIsComparedWithTheMean(t *testing.T) {
+func TestLongestLockWaitIsComparedWithTheMeanWait(t *testing.T) {
 	t.Parallel()
 	require.Nil(t, newWaitSpread([]SliceResult{{}}))
 	require.Equal(t, &WaitSpread{Mean: 3, Longest: 8, Rounds: []float64{1.5, 2}},
 		newWaitSpread([]SliceResult{{waits: []time.Duration{1, 3, 2, 2}}, {}, {waits: []time.Duration{8, 0, 4, 4}}}))
 }
 
-func TestSummarizeWeightsIntervalsByTheirLength(t *testing.T) {
+func TestSummaryWeightsEachIntervalByItsLength(t *testing.T) {
 	t.Parallel()
 	r := Summarize([]SliceResult{
 		{

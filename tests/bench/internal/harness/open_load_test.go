@@ -22,11 +22,12 @@ func runOpen(t *testing.T, waitingMax int, do func(context.Context) (int64, erro
 	return l, err
 }
 
-func TestOpenLoadDoesNotWaitForEarlierCalls(t *testing.T) {
+func TestOpenLoopLoadDoesNotWaitForEarlierCalls(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		// The server stalls from 2 s to 3 s, so 100 calls pile up. Allow 101, because the call due at 3 s may start before those return.
+		// The server stalls from 2 s to 3 s, so 100 calls pile up. Allow 101, because the call that is due at 3 s may start before those
+		// 100 calls return.
 		l, err := runOpen(t, 101, func(context.Context) (int64, error) {
 			if since := time.Since(began); since >= 2*time.Second && since < 3*time.Second {
 				time.Sleep(3*time.Second - since) //nolint:forbidigo // the bubble's time
@@ -49,7 +50,7 @@ func TestOpenLoadDoesNotWaitForEarlierCalls(t *testing.T) {
 	})
 }
 
-func TestLoadEndsWhenTheServerIsBehind(t *testing.T) {
+func TestOpenLoopLoadEndsWhenTooManyCallsArePending(t *testing.T) {
 	t.Parallel()
 	unanswered := func(ctx context.Context) (int64, error) {
 		<-ctx.Done()
@@ -90,7 +91,7 @@ func TestFailedCallsCountAsMaximumLatency(t *testing.T) {
 	})
 }
 
-func TestOpenLoadStopsOnCancellation(t *testing.T) {
+func TestOpenLoopLoadStopsOnCancellation(t *testing.T) {
 	t.Parallel()
 	stopped := errors.New("stopped")
 	ctx, cancel := context.WithCancelCause(t.Context())

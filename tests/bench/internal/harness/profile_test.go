@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestEachServerHasAProfileOfItsOwn(t *testing.T) {
+func TestEachServerHasItsOwnProfileFile(t *testing.T) {
 	t.Parallel()
 	for other, o := range map[string]Options{
 		"etcd":   {Nodes: 1, FlotillaPath: "ours", EtcdPath: "theirs"},

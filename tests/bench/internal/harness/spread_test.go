@@ -16,12 +16,12 @@ func newSpreadCallers(t *testing.T, s Spread, keys, callers int) (*fakeTarget, [
 	return fake, NewCallers(side, d, callers)
 }
 
-func TestSpreadSelectsTheKeyDistribution(t *testing.T) {
+func TestSpreadOptionSelectsTheKeyDistribution(t *testing.T) {
 	t.Parallel()
 	const keys, calls = 1000, 20_000
 	for _, tc := range []struct {
 		spread Spread
-		// hottest is the most frequently used key, if any, and share is its fraction of the calls.
+		// hottest is the most frequently used key, if there is one. The "share" field is that key's fraction of the calls.
 		hottest int
 		share   float64
 		// inFront is the fraction of calls that go to the first half of the keys.
@@ -67,7 +67,7 @@ func TestHotKeysAreScatteredOverAllKeys(t *testing.T) {
 	}
 }
 
-func TestWorkloadsRunWithEachSpread(t *testing.T) {
+func TestWorkloadsRunWithEachKeyDistribution(t *testing.T) {
 	t.Parallel()
 	creates := map[string]bool{"put": true, "put-get": true, "txn": true}
 	for _, s := range []Spread{spreadSkewed, spreadGrowing} {
@@ -93,7 +93,7 @@ func TestWorkloadsRunWithEachSpread(t *testing.T) {
 	}
 }
 
-func TestGrowingDistributionReadsFavorTheNewestKeys(t *testing.T) {
+func TestGrowingKeyDistributionFavorsTheNewestKeys(t *testing.T) {
 	t.Parallel()
 	_, callers := newSpreadCallers(t, spreadGrowing, 1000, 2)
 	for range 500 {

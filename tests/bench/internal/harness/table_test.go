@@ -42,7 +42,7 @@ func TestCellFormatting(t *testing.T) {
 	}
 }
 
-func TestProgressWithoutATerminalPrintsEveryTenPercent(t *testing.T) {
+func TestProgressIsPrintedEveryTenPercentWithoutATerminal(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
 	p := newProgress(&out)

@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
 )
 
-func TestSimulatedLoadMatchesTheLargestKnownCluster(t *testing.T) {
+func TestSimulatedLoadMatchesTheLargestKnownKubernetesCluster(t *testing.T) {
 	t.Parallel()
 	const nodes = 130_000
 	require.Equal(t, 1_000_000, stockOf(nodes))
@@ -51,7 +51,7 @@ func (m *objectMap) write(_ context.Context, key, value string, known int64) (in
 	return m.revision, nil
 }
 
-func TestClusterWritesItsObjects(t *testing.T) {
+func TestSimulatedKubernetesClusterWritesItsObjects(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name string
@@ -87,7 +87,7 @@ func TestClusterWritesItsObjects(t *testing.T) {
 	}
 }
 
-func TestEventLatencyStartsWhenTheWriteWasDue(t *testing.T) {
+func TestEventLatencyIsMeasuredFromTheScheduledTimeOfTheWrite(t *testing.T) {
 	t.Parallel()
 	calls := []harness.OpenCall{
 		{Kind: harness.CreatePod, Due: 10, Took: 1, Revision: 7},
@@ -102,7 +102,7 @@ func TestEventLatencyStartsWhenTheWriteWasDue(t *testing.T) {
 	}, eventsOf(calls, []arrival{{6, 1}, {7, 12}, {8, 35}}, 100))
 }
 
-func TestSearchFindsTheLargestCluster(t *testing.T) {
+func TestSearchFindsTheLargestKubernetesClusterThatAServerSustains(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name          string
@@ -136,7 +136,7 @@ func TestSearchFindsTheLargestCluster(t *testing.T) {
 	require.ErrorIs(t, err, broken)
 }
 
-func TestClustersArePrinted(t *testing.T) {
+func TestKubernetesClusterResultsArePrinted(t *testing.T) {
 	t.Parallel()
 	try := func(nodes int, p99 time.Duration) kubernetesTry {
 		calls := harness.CallStats{Kind: "all calls", Asked: 138, Reached: 137, P50: time.Millisecond, P99: p99, P999: harness.Never}

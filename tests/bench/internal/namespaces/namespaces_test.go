@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
 )
 
-func TestNamespacesArePrinted(t *testing.T) {
+func TestNamespaceBenchmarkResultsArePrinted(t *testing.T) {
 	t.Parallel()
 	r := report{
 		Namespaces: &namespacesResult{Namespaces: 1000, KeysEach: 10, RestartSeconds: 0.5, Filled: harness.NodeState{Goroutines: 77}},

@@ -28,7 +28,7 @@ func (c clusterAtLevel) GetUpgrade(context.Context, *adminv1.GetUpgradeRequest) 
 	return &adminv1.GetUpgradeResponse{Status: &adminv1.UpgradeStatus{Level: c.level}}, nil
 }
 
-func TestRewindWarnsOnOlderClusters(t *testing.T) {
+func TestRewindDetectsOlderClustersThatMayAcceptStaleFencingTokens(t *testing.T) {
 	t.Parallel()
 	require.True(t, revivesStaleTokens(t.Context(), adminv1connect.UnimplementedAdminServiceHandler{}), "release 0.2.0")
 	require.True(t, revivesStaleTokens(t.Context(), clusterAtLevel{level: 9}), "a held upgrade")
@@ -36,7 +36,7 @@ func TestRewindWarnsOnOlderClusters(t *testing.T) {
 }
 
 // The state column of `backup list` shows a backup's base, and the tenants and namespaces that the backup lacks.
-func TestListShowsBackupDependencies(t *testing.T) {
+func TestBackupListShowsTheBaseOfEachBackup(t *testing.T) {
 	t.Parallel()
 	require.Empty(t, stateText(backupJSON{}, ""))
 	require.Equal(t, "verified, encrypted, based on acme.live.1", stateText(backupJSON{Encrypted: true, Base: "acme.live.1"}, "verified"))
@@ -45,7 +45,7 @@ func TestListShowsBackupDependencies(t *testing.T) {
 }
 
 // A restore prints each tenant's new API key immediately, because the command may be killed before all tenants are restored.
-func TestNewKeysAreShownAtOnce(t *testing.T) {
+func TestRestorePrintsEachNewAPIKeyImmediately(t *testing.T) {
 	t.Parallel()
 	plan := &backup.TenantPlan{Tenant: "boats-of-acme", Set: &backup.Found{Manifest: &backup.Manifest{}}}
 	var out bytes.Buffer
@@ -89,7 +89,7 @@ func (halfRestored) ExportTenant(_ context.Context, req *adminv1.ExportTenantReq
 }
 
 // If a tenant cannot be backed up, the command returns an error but keeps the incomplete backup.
-func TestCreateReportsAnIncompleteBackup(t *testing.T) {
+func TestBackupCreateCommandReportsAnIncompleteBackup(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
 	place := backup.Dir(t.TempDir())

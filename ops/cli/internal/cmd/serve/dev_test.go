@@ -12,7 +12,7 @@ import (
 )
 
 // Each dev node gets one address from each comma-separated list. If a list is too short, the remaining nodes use free ports.
-func TestEachNodeHasItsAddresses(t *testing.T) {
+func TestEachDevNodeGetsItsOwnAddresses(t *testing.T) {
 	t.Parallel()
 	opts := &devOptions{nodes: 3}
 	opts.config.Name, opts.config.DataDir, opts.config.Bootstrap = "dev", t.TempDir(), true
@@ -33,8 +33,9 @@ func TestEachNodeHasItsAddresses(t *testing.T) {
 	require.ErrorContains(t, opts.checkConfigs(), "--listen-api has 2 addresses, but --nodes is 1")
 }
 
-// The banner exports the URLs of all nodes, so that clients can fail over. Its curl examples use only the first URL.
-func TestBannerExportsAllNodes(t *testing.T) {
+// The startup banner prints export commands with the URLs of all nodes, so that clients can fail over. Its curl examples use only the
+// first URL.
+func TestStartupBannerPrintsTheURLsOfAllNodes(t *testing.T) {
 	t.Parallel()
 	const first, second = "http://127.0.0.1:7710", "http://127.0.0.1:7720"
 	for want, urls := range map[string][]string{first: nil, first + "," + second: {first, second}} {

@@ -66,8 +66,8 @@ func TestLogFormatsAreCaseInsensitive(t *testing.T) {
 	require.Error(t, format.Set("xml"))
 }
 
-// If the value is omitted, the next flag must not be used as a file name.
-func TestFlagIsNotUsedAsTheLogFileName(t *testing.T) {
+// If the log file flag is given without a value, the flag that follows it must not be used as the file name.
+func TestLogFileFlagDoesNotTakeTheNextFlagAsItsValue(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	_, err := openLogFile("--slow-operation=1s")

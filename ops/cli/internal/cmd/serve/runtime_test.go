@@ -98,7 +98,7 @@ func TestContainerKeepsMemoryHeadroom(t *testing.T) {
 
 // If the heap ballast counted toward a small GOMEMLIMIT, the process would collect garbage all the time. The test is not
 // parallel, because the limit belongs to the process.
-func TestBallastIsAddedToTheOperatorsMemoryLimit(t *testing.T) {
+func TestHeapBallastIsAddedToTheConfiguredGOMEMLIMIT(t *testing.T) {
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
 	for chosen, want := range map[int64]int64{64 << 30: 64<<30 + ballastBytes, math.MaxInt64: math.MaxInt64} {
 		debug.SetMemoryLimit(chosen)

@@ -8,7 +8,7 @@ import (
 	"github.com/flotillakv/flotilla/catalog"
 )
 
-func TestTheBannerNamesTheTenantsPlan(t *testing.T) {
+func TestStartupBannerShowsThePlanOfTheTenant(t *testing.T) {
 	t.Parallel()
 	const unlimited = "acme, on the unlimited plan (change it with 'flotilla tenant set-limits acme --plan standard')"
 	for plan, want := range map[string]string{"": unlimited, "unlimited": unlimited, "free": "acme, on the free plan"} {

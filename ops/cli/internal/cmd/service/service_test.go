@@ -22,8 +22,8 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// Any output of a health check is converted to a valid note for the instance. A failure to update the instance is reported
-// once.
+// Any output of a health check is converted to a valid value for the service instance's note field. A failure to update the instance is
+// reported once.
 func TestHealthCheckResultsAreReported(t *testing.T) {
 	t.Parallel()
 	ctx, stop := context.WithCancel(t.Context())
@@ -45,7 +45,7 @@ func TestHealthCheckResultsAreReported(t *testing.T) {
 	require.Equal(t, "flotilla: failed to mark orders as critical: nobody serves there\n", stderr.String())
 }
 
-func TestCheckPassesWhileItsOutputStaysOpen(t *testing.T) {
+func TestHealthCheckPassesEvenIfABackgroundProcessKeepsStdoutOpen(t *testing.T) {
 	t.Parallel()
 	// The background process keeps the check's stdout open. It exits when that pipe is closed.
 	check := healthCheck{command: `while echo; do sleep 0.1; done & exit 0`, timeout: time.Minute}
@@ -53,7 +53,7 @@ func TestCheckPassesWhileItsOutputStaysOpen(t *testing.T) {
 }
 
 // A signal cancels a pending registration.
-func TestASignalEndsTheWaitToRegister(t *testing.T) {
+func TestSignalCancelsAPendingRegistration(t *testing.T) {
 	t.Parallel()
 	suspended := connect.NewError(connect.CodePermissionDenied, errors.New("the tenant is suspended"))
 	detail, err := connect.NewErrorDetail(&flotillav1.ErrorInfo{Reason: flotillav1.Reason_REASON_TENANT_SUSPENDED})

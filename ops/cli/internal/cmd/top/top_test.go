@@ -24,7 +24,7 @@ func reportWith(name string) *adminv1.GetTopResponse {
 	}}
 }
 
-func TestNamesAreEscaped(t *testing.T) {
+func TestControlCharactersInNamesAreEscaped(t *testing.T) {
 	t.Parallel()
 	report := reportWith("\x1b[2J\r\nline\u202e\x9b")
 	for _, text := range []string{screenOf("title", report, 200, 50), tableOf(report, unlimited, unlimited)} {
@@ -44,7 +44,7 @@ func TestEveryListFitsOnASmallScreen(t *testing.T) {
 	}
 }
 
-func TestLiveViewOutlastsAnOutageButNotARevocation(t *testing.T) {
+func TestLiveViewSurvivesAnOutageButExitsIfItsCredentialIsRevoked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		revoked := connect.NewError(connect.CodeUnauthenticated, errors.New("revoked"))
@@ -65,7 +65,7 @@ func TestLiveViewOutlastsAnOutageButNotARevocation(t *testing.T) {
 	})
 }
 
-func TestNarrowScreenNamesTheLimitAndCountsWideCharacters(t *testing.T) {
+func TestTextIsFittedToANarrowScreen(t *testing.T) {
 	t.Parallel()
 	report := reportWith(strings.Repeat("x", 100))
 	report.Traffic.Total = &flotillav1.TopRow{RejectedPerSecond: map[string]float64{"api_key_requests_per_second": 1}}
@@ -83,7 +83,7 @@ func (c *frozenFirstNode) GetTop(ctx context.Context, _ *adminv1.GetTopRequest) 
 	return reportWith("jobs"), ctx.Err()
 }
 
-func TestFrozenNodeIsSkipped(t *testing.T) {
+func TestUnresponsiveNodeIsSkipped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
