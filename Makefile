@@ -194,13 +194,12 @@ test: ## Test the Go packages and the three SDKs, except for the packages of tes
 	@$(IN_MEMORY) MAKE='$(MAKE)' tests/run.sh test-go+test-ts+test-python
 
 .PHONY: test-integration
-test-integration: $(BUF) $(SSO_MODULES) $(TS_MODULES) $(GOTESTSUM) wheel-modules program ## Test with third-party software: a browser, Prometheus, proxies, etcd, the cloud SDKs and packaging tools
+test-integration: $(BUF) $(SSO_MODULES) $(TS_MODULES) $(GOTESTSUM) browser wheel-modules program ## Test with third-party software: a browser, Prometheus, proxies, etcd, the cloud SDKs and packaging tools
 	@$(call need,promtool,prometheus)
 	@$(call need,nginx,nginx-light)
 	@$(call need,haproxy,haproxy)
 	@$(call need,dig,bind9-dnsutils)
 	@$(call need,curl,curl)
-	@command -v google-chrome >/dev/null || $(call need,chromium,chromium)
 	@$(call need-modules,botocore,python3-botocore)
 	npm ci --prefix tests/sqs --no-audit --no-fund
 	@MAKE='$(MAKE)' tests/run.sh test-programs+test-modules test-browser+test-wheel
@@ -236,8 +235,13 @@ test-modules: $(GOTESTSUM) program
 test-ts: $(TS_MODULES) faults-program ## Test the TypeScript SDK
 	@cd $(TS) && $(TEST_ENV) NODE_EXTRA_CA_CERTS= npm test
 
+# Accepts the same browsers as sdk/ts/test/chromium.ts.
+.PHONY: browser
+browser:
+	@[ -n "$$CHROMIUM" ] || command -v chromium-browser >/dev/null || command -v google-chrome >/dev/null || $(call need,chromium,chromium)
+
 .PHONY: test-browser
-test-browser: $(SSO_MODULES) $(TS_MODULES) program ## Test the TypeScript SDK and the console in Chromium
+test-browser: $(SSO_MODULES) $(TS_MODULES) browser program ## Test the TypeScript SDK and the console in Chromium
 	cd $(TS) && { $(INTEGRATION_ENV) npm run test:browser; status=$$?; $(INTEGRATION_ENV) npm run test:console && exit $$status; }
 
 .PHONY: python-modules
@@ -304,7 +308,7 @@ test-terraform: opentofu $(GOTESTSUM) faults-program $(FIRST_PROVIDER) ## Test t
 		FLOTILLA_TOFU_PLUGINS_BEFORE=$(CURDIR)/$(FIRST_PROVIDER) $(GO_TEST) -count=1 ./tests/terraform
 
 .PHONY: test-console
-test-console: $(SSO_MODULES) $(TS_MODULES) ## Test the console with large lists and a ten-minute session; needs an idle Linux machine
+test-console: $(SSO_MODULES) $(TS_MODULES) browser ## Test the console with large lists and a ten-minute session; needs an idle Linux machine
 	$(MAKE) program
 	cd $(TS) && npm run build && npx tsc -p console/test
 	cd $(TS) && FLOTILLA_SLOW_TESTS=1 FLOTILLA_PROGRAM=$(CURDIR)/bin/flotilla node --test --test-concurrency=1 build/console/console/test/*.test.js
@@ -313,7 +317,7 @@ test-console: $(SSO_MODULES) $(TS_MODULES) ## Test the console with large lists 
 pictures: picture-console picture-demo ## Regenerate the console screenshots and the demo recording in docs/pictures
 
 .PHONY: picture-console
-picture-console:
+picture-console: browser
 	cd $(TS) && npm ci --no-audit --no-fund && npm run build && npx tsc -p console/test && node console/build.js $(CONSOLE_PAGE)
 	cd $(TS) && npm install --no-save --no-audit --no-fund @fontsource-variable/inter@5.3.2
 	$(MAKE) program
