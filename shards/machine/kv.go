@@ -91,6 +91,10 @@ func mutate[R mutation, A proto.Message](
 	var asked asked
 	if req.GetRequestId() != "" {
 		digest := digestOf(id, req.GetRequestId())
+		m.requests.numbers.prefetch(digest)
+		if put := c.GetPut(); put != nil { // wait for both lookups at the same time
+			mvcc.Prefetch(b.Namespace(id), put.GetKey())
+		}
 		if asked, err = m.askedOf(c, kind, digest, allowed); err != nil {
 			return nil, err
 		}

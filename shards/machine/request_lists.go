@@ -129,6 +129,9 @@ func (k *responseLists) has(one *responseList, entry uint64) bool {
 // the position up to which the list is now evicted, and the size of the evicted responses.
 func (k *responseLists) forget(one *responseList, most int) (f forgottenAnswers, bytes int) {
 	f = forgottenAnswers{entry: k.answers.at(one.oldest).entry, upTo: one.forgotten}
+	for i, a := 0, k.answers.at(one.oldest); i < min(most, one.count) && a.entry == f.entry; i, a = i+1, k.answers.at(a.next) {
+		k.numbers.prefetch(a.digest)
+	}
 	for ; most > 0 && one.count > 0 && k.answers.at(one.oldest).entry == f.entry; most-- {
 		number := one.oldest
 		answer := k.answers.at(number)

@@ -3,11 +3,13 @@ package machine
 import (
 	"encoding/binary"
 	"math/bits"
+
+	"github.com/flotillakv/flotilla/internal/prefetch"
 )
 
 // digestTable maps a request's digest to the number of its stored response. On a busy shard, every write looks up one digest,
 // inserts it and evicts another. A Go map of this size waits for memory in each of those steps. This table is less than half as
-// large, because it leaves the digests in keptAnswers.
+// large, because it leaves the digests in keptAnswers, and its cells can be prefetched.
 //
 // Its layout may differ between replicas, but its results do not.
 type digestTable struct {
@@ -46,6 +48,13 @@ func (t *digestTable) seedOnce(secret uint64, answers *keptAnswers) {
 				t.set(cell.number, answers)
 			}
 		}
+	}
+}
+
+// prefetch makes a later call for the same digest faster.
+func (t *digestTable) prefetch(digest requestDigest) {
+	if p, hash := t.locate(digest); p.count > 0 {
+		prefetch.Slice(p.cells[hash&p.mask():][:1])
 	}
 }
 

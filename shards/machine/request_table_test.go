@@ -32,6 +32,7 @@ func TestDigestTableBehavesLikeAMap(t *testing.T) {
 					table.seedOnce(random.Uint64(), answers)
 				}
 				digest := digestAt(random.IntN(digests))
+				table.prefetch(digest)
 				require.Equal(t, want[digest], table.get(digest, answers), "step %d", step)
 				if random.IntN(2) == 0 {
 					table.remove(digest, answers)

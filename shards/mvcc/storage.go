@@ -74,8 +74,6 @@ type Writer interface {
 }
 
 // Prefetch tells a Writer that a key is about to be written, if the Writer has a Prefetch method. It affects only performance.
-//
-// Deprecated: no Writer in this module uses the hint.
 func Prefetch(w Writer, key []byte) {
 	if p, ok := w.(interface{ Prefetch(key []byte) }); ok {
 		p.Prefetch(key)

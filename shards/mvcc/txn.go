@@ -77,6 +77,9 @@ func (t *Transaction) run(req *flotillav1.TxnRequest) (*flotillav1.TxnResponse, 
 		Responses:  make([]*flotillav1.TxnOperationResponse, len(operations)),
 	}
 	for i, op := range operations {
+		if i+1 < len(operations) && operations[i+1].GetPut() != nil {
+			Prefetch(t.w, operations[i+1].GetPut().GetKey())
+		}
 		var err error
 		if response.Responses[i], err = t.operation(op); err != nil {
 			return nil, err

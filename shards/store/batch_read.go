@@ -101,6 +101,19 @@ var _ interface {
 	mvcc.EventSeeker
 } = (*namespaceBatch)(nil)
 
+// Prefetch starts loading the cache entries that a write of the key needs. See mvcc.Prefetch.
+func (n *namespaceBatch) Prefetch(key []byte) {
+	b := n.b
+	if b.err != nil {
+		return
+	}
+	b.key = appendRow(b.key[:0], b.shard.number, n.ns, machine.TableVersions, key)
+	hash, s := b.hash(b.key), b.shard.store
+	s.heads.Prefetch(hash)
+	s.newest.PrefetchIndex(hash)
+	s.recents.current().prefetch(hash)
+}
+
 // Head implements mvcc.Writer.
 func (n *namespaceBatch) Head(key []byte) (mvcc.Head, error) {
 	b := n.b
@@ -401,7 +414,11 @@ func (b *Batch) findCommittedRow(hash uint64) (value []byte, ok bool, err error)
 // cacheVersions adds the versions that the batch has written to the cache. It runs before the commit.
 func (b *Batch) cacheVersions() {
 	newest, shard := b.shard.store.newest, b.shard.newest()
+	const ahead = 4 // enough rows to cover the time that memory takes to respond
 	for i := range b.overlay.entries {
+		if next := i + ahead; next < len(b.overlay.entries) && b.overlay.entries[next].rev != 0 {
+			newest.PrefetchRow(b.overlay.entries[next].hash)
+		}
 		switch e := &b.overlay.entries[i]; {
 		case e.rev == 0: // the entry is for an unversioned row, or for a key whose versions were only deleted
 		case e.deleted:

@@ -81,6 +81,8 @@ func (b *Batch) writeRow(table Table, ns tenancy.NamespaceID, key, value []byte,
 	if !deleted {
 		e.value = row[keyBytes:]
 	}
+	b.shard.store.fresh.Prefetch(hash)
+	b.shard.store.recents.current().prefetch(hash)
 	return nil
 }
 

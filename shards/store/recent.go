@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/flotillakv/flotilla/internal/prefetch"
 )
 
 // recents tracks the keys that may have rows in the memtables. A lookup in a full memtable costs several times as much as a
@@ -105,6 +107,11 @@ func newRecentKeys(bytes int) *recentKeys {
 func (k *recentKeys) place(hash uint64) (word int, bits uint64) {
 	bits = 1<<(hash&63) | 1<<(hash>>6&63) | 1<<(hash>>12&63) | 1<<(hash>>18&63)
 	return int(hash>>24) & (len(k.words) - 1), bits
+}
+
+func (k *recentKeys) prefetch(hash uint64) {
+	word, _ := k.place(hash)
+	prefetch.Slice(k.words[word : word+1])
 }
 
 func (k *recentKeys) add(hash uint64) {

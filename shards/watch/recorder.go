@@ -135,6 +135,9 @@ type unpaired struct {
 // UnwrapReader implements mvcc.ReaderWrapper.
 func (r *recording) UnwrapReader() mvcc.Reader { return r.Writer }
 
+// Prefetch passes on the hint of mvcc.Prefetch.
+func (r *recording) Prefetch(key []byte) { mvcc.Prefetch(r.Writer, key) }
+
 // PutVersion implements mvcc.Writer.
 func (r *recording) PutVersion(key []byte, rev mvcc.Revision, value []byte) error {
 	before, beforeBytes := r.versionBefore(key)

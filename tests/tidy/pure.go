@@ -23,7 +23,7 @@ func purePackages() []string {
 		"shards/machine", "shards/mvcc", "shards/procedure",
 		"shards/lock", "shards/election", "shards/queue", "shards/schedule", "shards/registry", "shards/config", "shards/workgroup",
 		"shards/internal/ratelimit", "shards/internal/tokenbucket", "shards/internal/trigger",
-		"internal/pushrules", "internal/wire", "internal/shardload", "internal/work", "shards/host/internal/lifecycle",
+		"internal/pushrules", "internal/wire", "internal/prefetch", "internal/shardload", "internal/work", "shards/host/internal/lifecycle",
 		"shards/host/internal/share", "shards/fair", "placement/plan", "placement/simulate", "tenancy/quota", "tenancy/refusal", "tests/model",
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"math/bits"
 	"runtime"
 	"sync"
+
+	"github.com/flotillakv/flotilla/internal/prefetch"
 )
 
 // packed is a compact hash table for small values, designed to hold ten million keys per node. Entries are
@@ -82,6 +84,16 @@ type Key struct{ tag, hash uint64 }
 // Key builds a Key from a row's prefix and the store's hash of that prefix.
 func (p *packed) Key(prefix []byte, hash uint64) Key {
 	return Key{tag: maphash.Bytes(p.seed, prefix), hash: hash}
+}
+
+// Prefetch starts loading the bucket of a key with the given hash.
+func (p *packed) Prefetch(hash uint64) {
+	k := Key{hash: hash}
+	part := p.part(k)
+	part.Lock()
+	bucket := part.bucket(k)
+	part.Unlock()
+	prefetch.Slice(bucket)
 }
 
 // get appends a key's value to b.
@@ -177,6 +189,7 @@ func (b packedBucket) used() int { return int(b[0]) }
 
 // place returns the offset of a key's entry in the bucket, or -1 if the bucket does not contain the key.
 func (b packedBucket) place(k Key) int {
+	prefetch.Slice(b) // the search would otherwise wait for one cache line after another
 	for at := 1; at < 1+b.used(); at += int(b[at]) {
 		if binary.LittleEndian.Uint64(b[at+3:]) == k.tag && binary.LittleEndian.Uint16(b[at+1:]) == uint16(k.hash) {
 			return at

@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"math/bits"
 	"sync"
+
+	"github.com/flotillakv/flotilla/internal/prefetch"
 )
 
 // slots caches complete keys and values of up to slotBytesMax. Its memory is outside the Go heap, and grows and
@@ -84,6 +86,30 @@ func newSlots(bytes int64) *slots {
 		p.reset()
 	}
 	return s
+}
+
+// PrefetchIndex starts loading the index cell of a key with the given hash.
+func (s *slots) PrefetchIndex(hash uint64) {
+	p := s.part(hash)
+	p.Lock()
+	defer p.Unlock()
+	prefetch.Slice(p.index[(int(uint32(hash))&p.index.mask())*slotCellBytes:][:slotCellBytes])
+}
+
+// PrefetchRow starts loading the row with the given hash, if there is one. The CPU prefetches the rest of a long row by itself.
+func (s *slots) PrefetchRow(hash uint64) {
+	const bytesMax = 512
+	p := s.part(hash)
+	p.Lock()
+	defer p.Unlock()
+	mask := p.index.mask()
+	for cell := int(uint32(hash)) & mask; p.index.at(cell) != 0; cell = (cell + 1) & mask {
+		if uint32(p.index.at(cell)>>32) == uint32(hash) {
+			row := p.slot(p.place(cell))
+			prefetch.Slice(row[:min(len(row), bytesMax)])
+			return
+		}
+	}
 }
 
 // get appends a row's value to b.
