@@ -50,6 +50,12 @@ const slowFrom = 20 * time.Millisecond
 
 func serve(t *testing.T, cfg gateway.Config) *served {
 	t.Helper()
+	return serveThrough(t, cfg, func(h *host.Host) route.Local { return h })
+}
+
+// serveThrough is like serve, but the gateway reaches its shards through a wrapper, which can inject faults.
+func serveThrough(t *testing.T, cfg gateway.Config, wrap func(*host.Host) route.Local) *served {
+	t.Helper()
 	s := &served{t: t, metrics: prometheus.NewRegistry()}
 	s.host = shardstest.Start(t, s.metrics, 2)
 	log := slog.New(slog.DiscardHandler)
@@ -65,7 +71,7 @@ func serve(t *testing.T, cfg gateway.Config) *served {
 	s.url = "http://" + listener.Addr().String()
 	cfg.ClusterID = catalogtest.ClusterID
 	s.server = gateway.New(cfg, route.NewExecutor(route.NewRouter(route.RouterConfig{
-		Local: s.host, Slow: shards.NewSlowLog(slowFrom, s.slow.Logger(), s.metrics), Metrics: route.NewMetrics(s.metrics),
+		Local: wrap(s.host), Slow: shards.NewSlowLog(slowFrom, s.slow.Logger(), s.metrics), Metrics: route.NewMetrics(s.metrics),
 	}), s.catalog, s.meter),
 		s.catalog, intercept.NewAuthenticator(intercept.AuthConfig{
 			Records: s.catalog, Guard: intercept.NewLoginLimiter(time.Now, prometheus.NewRegistry()), Now: time.Now, ClusterID: catalogtest.ClusterID,

@@ -2,6 +2,8 @@ package intercept
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -21,16 +23,21 @@ func Block(ctx context.Context, requestBytes int, wait func(context.Context) err
 }
 
 // Interruptible runs work, and cancels it when the caller's credential is no longer valid or the node stops.
-// It then returns that cause instead of the error of work. ctx must belong to a tenant's call.
+// The error then matches that cause. ctx must belong to a tenant's call.
 func Interruptible(ctx context.Context, work func(context.Context) error) error {
 	m := callFrom(ctx).middleware
 	served, cancel := m.Authenticator.WhileServed(ctx, func(f func()) func() bool { return context.AfterFunc(m.running, f) })
 	defer cancel()
 	err := work(served)
-	if err != nil && served.Err() != nil && ctx.Err() == nil {
-		return context.Cause(served)
+	cause := context.Cause(served)
+	switch {
+	case err == nil || cause == nil || ctx.Err() != nil || errors.Is(err, cause):
+		return err
+	case errors.Is(err, shards.ErrOutcomeUnknown): // the cause alone would claim that nothing was applied
+		return fmt.Errorf("%w: %w", err, cause)
+	default:
+		return cause
 	}
-	return err
 }
 
 // WhileServed returns a context that is canceled, with a cause, when the credential becomes invalid or the node

@@ -5,6 +5,8 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/binary"
+	"errors"
+	"fmt"
 	"net/http"
 	"strconv"
 	"sync"
@@ -16,6 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/route"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/lock"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
@@ -80,7 +83,10 @@ func (h *Handler) takeLock(w http.ResponseWriter, r *http.Request, t target) err
 	}
 	taken, err := h.acquire(ctx, req, ttl.AsDuration())
 	if err == nil {
-		return h.renew(w, r, t, taken.GetToken()) // the TTL starts now
+		if err = h.renew(w, r, t, taken.GetToken()); err == nil || errors.Is(err, lock.ErrNoClaim) { // the TTL starts now
+			return err
+		}
+		err = fmt.Errorf("%w: renew the lock after acquiring it: %w", shards.ErrOutcomeUnknown, err)
 	}
 	if token, differs := h.takenBefore(r, t, req); differs != nil {
 		return differs

@@ -2,7 +2,6 @@ package route
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"time"
 
@@ -19,12 +18,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-const (
-	// awaitSpare is how long before its deadline a wait returns, ready or not.
-	awaitSpare = time.Second
-	// leaveMax is the timeout for leaving a wait queue. After that, lease expiry removes the claim.
-	leaveMax = 10 * time.Second
-)
+// awaitSpare is how long before its deadline a wait returns, ready or not.
+const awaitSpare = time.Second
 
 // waitTime returns how long a Wait operation may block.
 func (a *admitted) waitTime() time.Duration {
@@ -252,43 +247,6 @@ func (e *Executor) poll(ctx context.Context, a *admitted, response proto.Message
 		await = a.op.Poll(a.request, response)
 	}
 	return response, nil
-}
-
-// inQueueKey marks the context of a wait that must outlast outages, because an error would cost the caller its position.
-type inQueueKey struct{}
-
-func isInQueue(ctx context.Context) bool { return ctx.Value(inQueueKey{}) != nil }
-
-// waitInQueue blocks a write that joined a wait queue, if the caller asked to wait. A caller that gives up leaves
-// the queue. A disconnected caller with a request ID can retry, so it keeps its position until its lease expires.
-func (e *Executor) waitInQueue(ctx context.Context, a *admitted, response proto.Message) (proto.Message, error) {
-	wait, await, leave, late := a.op.Queue(a.request, response)
-	if await == nil || wait <= 0 {
-		return response, nil
-	}
-	next, err := e.ask(context.WithValue(ctx, inQueueKey{}, true), await)
-	if err == nil {
-		if _, still, _, _ := a.op.Queue(a.request, next); still == nil {
-			return next, nil
-		}
-		err = late
-	}
-	if a.requestID() != "" && ctx.Err() != nil && !a.lostAccess(ctx) {
-		return nil, err
-	}
-	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveMax)
-	defer cancel()
-	_, _ = e.ask(leaving, leave) // otherwise, lease expiry removes the claim
-	return nil, err
-}
-
-// lostAccess reports whether a wait ended because its key was revoked, its address disallowed or its tenant suspended.
-// It is false if the caller can retry with a fresh token.
-func (a *admitted) lostAccess(ctx context.Context) bool {
-	cause, p := context.Cause(ctx), a.principal
-	renewable := p.Issuer != "" || !p.Expire.IsZero() && !time.Now().Before(p.Expire)
-	return errors.Is(cause, tenancy.ErrTenantSuspended) || errors.As(cause, new(*tenancy.AddressError)) ||
-		errors.Is(cause, tenancy.ErrUnauthenticated) && !renewable
 }
 
 // ask runs a follow-up request that an operation generated.

@@ -27,6 +27,7 @@
 //
 // A long poll waits at the shard's leader, across leader changes (await.go). [Waits] holds the waits of one stream, and [Watches]
 // holds its watches. reach.go detects that this node is cut off from a leader, so that waiting clients can move to another node.
+// A blocking lock or election request joins a wait queue, waits, and leaves the queue if it gives up (wait_queue.go).
 //
 // # Special cases
 //
