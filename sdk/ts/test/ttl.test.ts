@@ -33,7 +33,8 @@ function dropTtls({ operation }: Pick<Operation | TxnOperation, "operation">): v
 
 /** Connects to the node as if it were an older version, which ignores unknown binary fields and rejects them in JSON. */
 function olderServer(format: string): Client {
-  const downgrade: Interceptor = (next) => (request) => {
+  // If an interceptor throws synchronously, Connect leaves the call's deadline timer running, and the process cannot exit.
+  const downgrade: Interceptor = (next) => async (request) => {
     request.header.set("Authorization", `Bearer ${node.apiKey}`);
     if (request.stream || request.method.name !== "Batch") {
       return next(request);
