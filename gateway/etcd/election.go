@@ -72,12 +72,16 @@ func (s *electionServer) win(ctx context.Context, r *v3electionpb.CampaignReques
 			return nil, err
 		}
 	}
-	if err := s.queues.wait(ctx, p); err != nil {
+	won, _, err := s.queues.waitFirst(ctx, p)
+	if err != nil {
 		// Only a caller that is expected to retry, for example on another node, keeps its position.
 		if code := apierr.CodeOf(err); ctx.Err() != nil || code == connect.CodeUnauthenticated || code == connect.CodePermissionDenied || code == connect.CodeResourceExhausted {
 			_, _ = s.giveUp(context.WithoutCancel(ctx), leader)
 		}
 		return nil, err
+	}
+	if !won {
+		return nil, errNotLeader
 	}
 	return &v3electionpb.CampaignResponse{Header: p.header, Leader: leader}, nil
 }

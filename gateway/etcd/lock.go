@@ -55,18 +55,15 @@ func (s *lockServer) acquire(ctx context.Context, r *v3lockpb.LockRequest) (*v3l
 	if err != nil {
 		return nil, err
 	}
-	if err := s.queues.wait(ctx, p); err != nil {
+	held, header, err := s.queues.waitFirst(ctx, p)
+	if err != nil {
 		_, _ = s.queues.kv().DeleteRange(context.WithoutCancel(ctx), &pb.DeleteRangeRequest{Key: p.key})
 		return nil, err
 	}
-	held, err := s.queues.read(ctx, &pb.RangeRequest{Key: p.key, KeysOnly: true})
-	if err != nil {
-		return nil, err
-	}
-	if len(held.GetKvs()) == 0 { // its lease ended while it waited
+	if !held {
 		return nil, errSessionExpired
 	}
-	return &v3lockpb.LockResponse{Header: held.GetHeader(), Key: p.key}, nil
+	return &v3lockpb.LockResponse{Header: header, Key: p.key}, nil
 }
 
 // unlock deletes the key of a lock.

@@ -95,8 +95,17 @@ func (q queues) read(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse
 	return q.readRange(ctx, c, r, &hold)
 }
 
-// wait blocks until p is first in the queue.
-func (q queues) wait(ctx context.Context, p *place) error {
+// waitFirst blocks until no key is ahead of p. It then reports whether p is still in the queue: its lease may have ended in the
+// meantime, in which case a later caller is first.
+func (q queues) waitFirst(ctx context.Context, p *place) (first bool, header *pb.ResponseHeader, err error) {
+	if err := q.waitForPredecessors(ctx, p); err != nil {
+		return false, nil, err
+	}
+	own, err := q.read(ctx, &pb.RangeRequest{Key: p.key, KeysOnly: true})
+	return len(own.GetKvs()) > 0 && own.GetKvs()[0].GetCreateRevision() == p.revision, own.GetHeader(), err
+}
+
+func (q queues) waitForPredecessors(ctx context.Context, p *place) error {
 	for {
 		before, err := q.read(ctx, &pb.RangeRequest{
 			Key: p.prefix, RangeEnd: prefixEnd(p.prefix), MaxCreateRevision: p.revision - 1, KeysOnly: true,
