@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway"
 	"github.com/flotillakv/flotilla/gateway/route"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -102,18 +104,11 @@ func (c contended) lock(name string) *flotillav1.Lock {
 	return response.GetLock()
 }
 
-// stopWhen starts the gateway's shutdown once the channel is closed.
-func (c contended) stopWhen(ready <-chan struct{}) {
-	stopped := make(chan struct{})
-	go func() {
-		defer close(stopped)
-		select {
-		case <-ready:
-			_ = c.server.Stop(c.t.Context())
-		case <-c.t.Context().Done():
-		}
-	}()
-	c.t.Cleanup(func() { <-stopped })
+// stopper returns a function that starts the gateway's shutdown in the background.
+func (c contended) stopper() (stop func()) {
+	var stopping sync.WaitGroup
+	c.t.Cleanup(stopping.Wait)
+	return sync.OnceFunc(func() { stopping.Go(func() { _ = c.server.Stop(c.t.Context()) }) })
 }
 
 // A waiter that stays in the queue may be granted the lock later, so its caller must not conclude that nothing was applied.
@@ -121,14 +116,14 @@ func TestOutcomeIsUnknownIfAWaiterCannotBeRemoved(t *testing.T) {
 	t.Parallel()
 	c := newContended(t)
 	campaign := func() error {
-		_, err := c.elections.Campaign(t.Context(), &flotillav1.CampaignRequest{Name: "election", Lease: 7, Wait: durationpb.New(time.Hour)})
+		_, err := c.elections.Campaign(t.Context(), &flotillav1.CampaignRequest{Name: "election", Lease: 7, Wait: durationpb.New(waitMax)})
 		return err
 	}
 	c.shards.onAwait.Store(new(func() error {
 		c.shards.rejectWrites()
 		return &shards.DifferError{Shard: 2}
 	}))
-	for name, wait := range map[string]func() error{"lock": func() error { return c.acquire("lock", "", time.Hour) }, "election": campaign} {
+	for name, wait := range map[string]func() error{"lock": func() error { return c.acquire("lock", "", waitMax) }, "election": campaign} {
 		c.shards.onSubmit.Store(nil)
 		err := wait()
 		require.EqualValues(t, 1, c.lock(name).GetWaiterCount(), name)
@@ -152,7 +147,7 @@ func TestWaiterThatWasRemovedGetsTheErrorOfItsWait(t *testing.T) {
 	t.Parallel()
 	c := newContended(t)
 	c.shards.onAwait.Store(new(func() error { return &shards.DifferError{Shard: 2} }))
-	require.Equal(t, flotillav1.Reason_REASON_NOT_LEADER, infoIn(t, c.acquire("lock", "", time.Hour)).GetReason())
+	require.Equal(t, flotillav1.Reason_REASON_NOT_LEADER, infoIn(t, c.acquire("lock", "", waitMax)).GetReason())
 	require.Zero(t, c.lock("lock").GetWaiterCount())
 
 	// The wait itself shows that the waiter is gone, so it does not matter that the shard then rejects writes.
@@ -161,20 +156,19 @@ func TestWaiterThatWasRemovedGetsTheErrorOfItsWait(t *testing.T) {
 		c.shards.rejectWrites()
 		return err
 	}))
-	require.Equal(t, flotillav1.Reason_REASON_FENCING_TOKEN_STALE, infoIn(t, c.acquire("lock", "", time.Hour)).GetReason())
+	require.Equal(t, flotillav1.Reason_REASON_FENCING_TOKEN_STALE, infoIn(t, c.acquire("lock", "", waitMax)).GetReason())
 }
 
 // The reason stays SHUTTING_DOWN, because clients fail over when they see it.
 func TestShutdownReportsThatAWaiterWithARequestIDIsStillQueued(t *testing.T) {
 	t.Parallel()
 	c := newContended(t)
-	waiting := make(chan struct{})
+	stop := c.stopper()
 	c.shards.onAwait.Store(new(func() error {
-		close(waiting)
+		stop()
 		return nil
 	}))
-	c.stopWhen(waiting)
-	err := c.acquire("lock", "first", time.Hour)
+	err := c.acquire("lock", "first", waitMax)
 	require.EqualValues(t, 1, c.lock("lock").GetWaiterCount())
 	require.Equal(t, connect.CodeUnavailable, connect.CodeOf(err))
 	require.Equal(t, flotillav1.Reason_REASON_SHUTTING_DOWN, infoIn(t, err).GetReason())
@@ -186,13 +180,12 @@ func TestShutdownReportsThatAWaiterWithARequestIDIsStillQueued(t *testing.T) {
 func TestOutcomeIsUnknownIfAShutdownInterruptsTheWriteOfABlockingAcquire(t *testing.T) {
 	t.Parallel()
 	c := newContended(t)
-	applied := make(chan struct{})
+	stop := c.stopper()
 	c.shards.onSubmit.Store(new(func(call *shards.Call) error {
-		call.Done = func(machine.Result) { close(applied) } // the response is delayed indefinitely
+		call.Done = func(machine.Result) { stop() } // the response is delayed indefinitely
 		return nil
 	}))
-	c.stopWhen(applied)
-	err := c.acquire("free", "", time.Hour)
+	err := c.acquire("free", "", waitMax)
 	require.Len(t, c.lock("free").GetHolders(), 1)
 	require.Equal(t, flotillav1.Reason_REASON_OUTCOME_UNKNOWN, infoIn(t, err).GetReason())
 }
@@ -205,4 +198,44 @@ func TestHTTPLockIsReleasedIfItsTokenCannotBeReturned(t *testing.T) {
 	status := <-c.request(t.Context(), c.key, http.MethodPost, "/v1/locks/free?ttl=1h", http.NoBody)
 	require.Empty(t, c.lock("free").GetHolders())
 	require.Equal(t, http.StatusGatewayTimeout, status, "the outcome is unknown, because the release may fail too")
+}
+
+// With an Idempotency-Key, the lock stays held, so that a retry can return its token.
+func TestHTTPLockWithAnIdempotencyKeyHasAnUnknownOutcomeIfItsRenewalFails(t *testing.T) {
+	t.Parallel()
+	c := newContended(t)
+	acquire := func() int {
+		request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, c.url+"/v1/locks/free?ttl=1h", http.NoBody)
+		require.NoError(t, err)
+		request.Header.Set("Authorization", "Bearer "+c.key)
+		request.Header.Set("Idempotency-Key", "key")
+		response, err := http2().Do(request)
+		require.NoError(t, err)
+		require.NoError(t, response.Body.Close())
+		return response.StatusCode
+	}
+	var writes atomic.Int32
+	c.shards.onSubmit.Store(new(func(*shards.Call) error {
+		if writes.Add(1) == 2 { // the first write grants the lease, and the second acquires the lock
+			c.shards.rejectWrites()
+		}
+		return nil
+	}))
+	require.Equal(t, http.StatusGatewayTimeout, acquire())
+	require.Len(t, c.lock("free").GetHolders(), 1)
+	c.shards.onSubmit.Store(nil)
+	require.Equal(t, http.StatusOK, acquire())
+}
+
+func TestWaiterLearnsTheAddressOfTheClusterThatItsNamespaceMovedTo(t *testing.T) {
+	t.Parallel()
+	c := newContended(t)
+	moved := &catalog.ElsewhereError{Address: "https://other.example"}
+	c.shards.onAwait.Store(new(func() error {
+		c.shards.onSubmit.Store(new(func(*shards.Call) error { return moved }))
+		return moved
+	}))
+	err := c.acquire("lock", "", waitMax)
+	require.Equal(t, moved.Address, infoIn(t, err).GetMetadata()["elsewhere"])
+	require.ErrorContains(t, err, "keeps its position")
 }

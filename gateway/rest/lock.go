@@ -79,24 +79,32 @@ func (h *Handler) takeLock(w http.ResponseWriter, r *http.Request, t target) err
 		return err
 	}
 	if token != 0 {
-		return h.renew(w, r, t, token)
+		return h.renewAcquired(w, r, t, token)
 	}
 	taken, err := h.acquire(ctx, req, ttl.AsDuration())
 	if err == nil {
-		if err = h.renew(w, r, t, taken.GetToken()); err == nil || errors.Is(err, lock.ErrNoClaim) { // the TTL starts now
-			return err
+		if err = h.renewAcquired(w, r, t, taken.GetToken()); err == nil {
+			return nil
 		}
-		err = fmt.Errorf("%w: renew the lock after acquiring it: %w", shards.ErrOutcomeUnknown, err)
-	}
-	if token, differs := h.takenBefore(r, t, req); differs != nil {
+	} else if token, differs := h.takenBefore(r, t, req); differs != nil {
 		return differs
 	} else if token != 0 { // an earlier attempt acquired the lock
-		return h.renew(w, r, t, token)
+		return h.renewAcquired(w, r, t, token)
 	}
 	if retried == "" { // otherwise a retry may need the lease, so let it expire
 		h.dropLease(ctx, namespace, lease)
 	}
 	return err
+}
+
+// renewAcquired starts the TTL of a lock that this request or an earlier attempt has acquired, and writes the response. If that
+// fails, the lock may still be held, so the error must not say that nothing was applied.
+func (h *Handler) renewAcquired(w http.ResponseWriter, r *http.Request, t target, token uint64) error {
+	err := h.renew(w, r, t, token)
+	if err == nil || errors.Is(err, lock.ErrNoClaim) {
+		return err
+	}
+	return fmt.Errorf("%w: renew the lock after acquiring it: %w", shards.ErrOutcomeUnknown, err)
 }
 
 // takenBefore returns the token of an earlier attempt with the same Idempotency-Key that holds the lock, or 0.

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/lock"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -44,11 +45,15 @@ func (e *Executor) waitInQueue(ctx context.Context, a *admitted, response proto.
 	}
 	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveMax)
 	defer cancel()
-	if _, failed := e.ask(leaving, leave); failed != nil && !isClaimGone(failed) {
-		// The claim may still be granted before it times out, so the caller must not conclude that nothing was applied.
+	_, failed := e.ask(leaving, leave)
+	switch {
+	case failed == nil || isClaimGone(failed):
+		return nil, err
+	case errors.As(failed, new(*catalog.ElsewhereError)): // the claim has moved with its namespace
+		return nil, stillQueued(failed)
+	default: // the claim may still be granted before it times out
 		return nil, fmt.Errorf("%w: leave the wait queue: %w", shards.ErrOutcomeUnknown, failed)
 	}
-	return nil, err
 }
 
 // isClaimGone reports whether an error proves that the caller neither waits for the lock nor holds it.
@@ -56,14 +61,14 @@ func isClaimGone(err error) bool {
 	return errors.Is(err, lock.ErrNoClaim) || errors.Is(err, tenancy.ErrNamespaceNotFound)
 }
 
-// stillQueued returns the error for an interrupted caller that keeps its position. A shutdown or an expired token keeps its
-// reason, because the reason tells clients to retry on another node or with a new token.
+// stillQueued returns the error for an interrupted caller that keeps its position. It must not say that nothing was applied.
+// A shutdown, an expired token or a move keeps its reason, which tells clients where or with which credential to retry.
 func stillQueued(cause error) error {
 	described, ok := refusal.Of(cause)
 	if !ok {
 		return fmt.Errorf("%w: %w", shards.ErrOutcomeUnknown, cause)
 	}
-	described.Advice = "the request keeps its position in the wait queue, so retry it with the same request ID"
+	described.Advice = "the request keeps its position in the wait queue, so retry it with the same request ID, or revoke its lease"
 	return fmt.Errorf("%w: %w", &described, cause)
 }
 

@@ -28,8 +28,8 @@ type CampaignRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// An idempotency key that makes retries safe. Up to 64 bytes. A retry keeps its position in the
-	// wait queue, and uses its own `wait`.
+	// An idempotency key that makes retries safe. Up to 64 bytes. A retry must be identical,
+	// including `wait`. It keeps its position in the wait queue, and its wait starts again.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// The name of the election, 1 to 1,024 bytes. Elections are created on first use.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`

@@ -66,7 +66,8 @@ const (
 	Reason_REASON_NOT_LEADER Reason = 17
 	// The namespace is moving, or the request used an outdated route. Nothing was applied.
 	Reason_REASON_SHARD_MOVING Reason = 18
-	// The node is shutting down. Nothing was applied.
+	// The node is shutting down. Nothing was applied, except that a lock waiter or candidate with a
+	// request ID stays queued.
 	Reason_REASON_SHUTTING_DOWN Reason = 19
 	// The shard is overloaded. Nothing was applied. Retry later.
 	Reason_REASON_SHARD_BUSY Reason = 20

@@ -293,9 +293,9 @@ type AcquireLockRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// An idempotency key that makes retries safe. Up to 64 bytes. A retry keeps its position in the
-	// wait queue, and uses its own `wait`. Without an ID, a retry is a new request that competes with
-	// the original.
+	// An idempotency key that makes retries safe. Up to 64 bytes. A retry must be identical,
+	// including `wait`. It keeps its position in the wait queue, and its wait starts again. Without an
+	// ID, a retry is a new request that competes with the original.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// The name of the lock, 1 to 1,024 bytes. Locks are created on first use, and exist only while
 	// held.

@@ -32,8 +32,8 @@ export type CampaignRequest = Message<"flotilla.v1.CampaignRequest"> & {
   namespace: string;
 
   /**
-   * An idempotency key that makes retries safe. Up to 64 bytes. A retry keeps its position in the
-   * wait queue, and uses its own `wait`.
+   * An idempotency key that makes retries safe. Up to 64 bytes. A retry must be identical,
+   * including `wait`. It keeps its position in the wait queue, and its wait starts again.
    *
    * @generated from field: string request_id = 2;
    */

@@ -235,7 +235,8 @@ export enum Reason {
   SHARD_MOVING = 18,
 
   /**
-   * The node is shutting down. Nothing was applied.
+   * The node is shutting down. Nothing was applied, except that a lock waiter or candidate with a
+   * request ID stays queued.
    *
    * @generated from enum value: REASON_SHUTTING_DOWN = 19;
    */

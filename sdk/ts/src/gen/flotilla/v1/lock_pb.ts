@@ -192,9 +192,9 @@ export type AcquireLockRequest = Message<"flotilla.v1.AcquireLockRequest"> & {
   namespace: string;
 
   /**
-   * An idempotency key that makes retries safe. Up to 64 bytes. A retry keeps its position in the
-   * wait queue, and uses its own `wait`. Without an ID, a retry is a new request that competes with
-   * the original.
+   * An idempotency key that makes retries safe. Up to 64 bytes. A retry must be identical,
+   * including `wait`. It keeps its position in the wait queue, and its wait starts again. Without an
+   * ID, a retry is a new request that competes with the original.
    *
    * @generated from field: string request_id = 2;
    */
