@@ -20,7 +20,7 @@ TS := sdk/ts
 # The Python SDK, and the interpreter that Debian's Python packages are installed for.
 PY := sdk/python
 PYTHON ?= /usr/bin/python3
-IN_PY := cd $(PY) && PYTHONPATH=src PYTHONDONTWRITEBYTECODE=1
+IN_PY := cd $(PY) && PYTHONPATH=src
 # The console files that the binary embeds, built from $(TS)/console.
 CONSOLE_PAGE := $(CURDIR)/gateway/console/page
 # How long `make fuzz` runs each fuzz test.

@@ -45,7 +45,7 @@ func (c *cluster) write(p *tenancy.Principal, w writers, d time.Duration) float6
 				if _, err := m.Admit(c.t.Context(), p, 1, w.bytes); err == nil {
 					admitted.Add(int64(w.bytes))
 				}
-				<-time.After(w.pause + time.Duration(random.Int64N(int64(w.jitter)+1)))
+				time.Sleep(w.pause + time.Duration(random.Int64N(int64(w.jitter)+1))) //nolint:forbidigo // on the fake clock, and cheaper than a channel
 			}
 		})
 	}

@@ -71,10 +71,11 @@ type Namespace struct {
 	token     uint64
 	// kept holds the responses that are stored for retries, by request ID.
 	kept map[string]*internalv1.CallAnswer
-	// stored is a copy of the rows from before the current command. undo holds the functions that revert the command's changes.
-	stored map[string][]byte
-	undo   []func()
-	meter  work.Meter
+	// changed holds the earlier state of each row that the current command has changed. undo holds the functions that revert the
+	// command's changes.
+	changed map[string]storedRow
+	undo    []func()
+	meter   work.Meter
 }
 
 // New returns an empty namespace for a procedure and its dependencies.
@@ -100,13 +101,44 @@ func (n *Namespace) all() []*Namespace { return append([]*Namespace{n.first}, n.
 func (n *Namespace) Next(start, end []byte) (key, value []byte, ok bool) {
 	n.Reads++
 	first := ""
-	for k := range n.stored {
+	for k, stored := range n.stored {
 		if k >= string(start) && (len(end) == 0 || k < string(end)) && (!ok || k < first) {
-			first, ok = k, true
+			first, value, ok = k, stored, true
 		}
 	}
-	n.Meter().Read(len(first) + len(n.stored[first]))
-	return []byte(first), bytes.Clone(n.stored[first]), ok
+	n.Meter().Read(len(first) + len(value))
+	return []byte(first), bytes.Clone(value), ok
+}
+
+type storedRow struct {
+	value  []byte
+	exists bool
+}
+
+// stored yields the rows as they were before the current command, in any order.
+func (n *Namespace) stored(yield func(key string, value []byte) bool) {
+	for key, value := range n.Rows {
+		if _, changed := n.changed[key]; !changed && !yield(key, value) {
+			return
+		}
+	}
+	for key, row := range n.changed {
+		if row.exists && !yield(key, row.value) {
+			return
+		}
+	}
+}
+
+// keepRow records the state of a row before the current command changes it.
+func (n *Namespace) keepRow(key string) {
+	keep(n, n.Rows, key)
+	if n.changed == nil {
+		n.changed = make(map[string]storedRow)
+	}
+	if _, changed := n.changed[key]; !changed {
+		value, exists := n.Rows[key]
+		n.changed[key] = storedRow{value, exists}
+	}
 }
 
 // Meter implements procedure.Metered. It holds the work of the last request, timer or end of a lease.
@@ -149,11 +181,11 @@ func (n *Namespace) SignalSome(name []byte, most int) {
 	n.first.Told += most
 }
 
-// begin resets the per-command state and takes a snapshot of the rows.
+// begin resets the per-command state.
 func (n *Namespace) begin() {
 	n.first.meter = work.Meter{}
 	for _, one := range n.all() {
-		one.undo, one.Reads, one.stored = nil, 0, maps.Clone(one.Rows)
+		one.undo, one.Reads, one.changed = nil, 0, nil
 	}
 }
 
@@ -179,7 +211,7 @@ func (n *Namespace) Visit(start, end []byte) iter.Seq2[[]byte, []byte] {
 
 // SetRow implements procedure.Tx.
 func (n *Namespace) SetRow(key, value []byte) {
-	keep(n, n.Rows, string(key))
+	n.keepRow(string(key))
 	n.Meter().Write(len(key) + len(value))
 	n.Rows[string(key)] = value
 }
@@ -194,7 +226,7 @@ func (n *Namespace) AddRow(key, value []byte) {
 
 // DeleteRow implements procedure.Tx.
 func (n *Namespace) DeleteRow(key []byte) {
-	keep(n, n.Rows, string(key))
+	n.keepRow(string(key))
 	n.Meter().Write(len(key))
 	delete(n.Rows, string(key))
 }
