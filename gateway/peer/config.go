@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/internal/revocation"
+	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/fair"
 )
 
@@ -36,6 +37,9 @@ type PoolConfig struct {
 	InFlightMax, InFlightBytesMax int
 	// SilenceMax is how long a node with pending requests may send nothing before it is considered down. Default 3 s.
 	SilenceMax time.Duration
+	// Leader, if set, returns the node that leads a shard, or "" if it is unknown. A silent node is considered down after about a
+	// second if other nodes lead the shards of all of its pending commands.
+	Leader func(shards.ShardID) string
 	// ConnectTimeout limits how long it may take to establish a connection. Default 2 s.
 	ConnectTimeout time.Duration
 	Log            *slog.Logger

@@ -16,6 +16,6 @@
 //	    all pending commands fail.
 //
 // If operations are pending and the other node sends nothing for PoolConfig.SilenceMax, the connection to that node is closed.
-// This limits how long a frozen node can block callers. Watches use one stream per caller, so that a caller that reads slowly
-// delays only its own watches.
+// This limits how long a frozen node can block callers. The connection is closed sooner if the pending commands belong to shards
+// that other nodes lead. Watches use one stream per caller, so that a caller that reads slowly delays only its own watches.
 package peer

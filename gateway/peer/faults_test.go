@@ -57,6 +57,44 @@ func TestFrozenNodeIsDetected(t *testing.T) {
 	})
 }
 
+// During an election, a command may be sent to a second failed node. Once the new leader is known, it must not wait for SilenceMax.
+func TestFrozenNodeIsDetectedSoonerIfOtherNodesLeadTheShardsOfItsCommands(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		listener, err := fakeclock.Listen(t.Context())
+		require.NoError(t, err)
+		defer listener.Close()
+		server := grpc.NewServer()
+		internalv1grpc.RegisterPeerServiceServer(server, &frozenNode{})
+		go func() { _ = server.Serve(listener) }()
+		defer server.Stop()
+		encoded, err := proto.Marshal(command("a"))
+		require.NoError(t, err)
+
+		// timeToFail sends one command to each shard. The arguments are the leaders of those shards.
+		timeToFail := func(leaders ...string) time.Duration {
+			pool := peer.NewPool(t.Context(), peer.PoolConfig{
+				Address: func(string) string { return listener.Addr().String() },
+				Leader:  func(id shards.ShardID) string { return leaders[id] },
+				Dial: func(ctx context.Context, _ *net.Dialer, address string) (net.Conn, error) {
+					return fakeclock.Dial(ctx, "tcp", address)
+				},
+			})
+			defer pool.Close()
+			began, results := time.Now(), make(chan machine.Result, len(leaders))
+			for id := range leaders {
+				require.NoError(t, pool.Submit(there, shards.ShardID(id), &shards.Call{Tenant: "t", Command: encoded, Done: func(r machine.Result) { results <- r }}, ""))
+			}
+			require.ErrorIs(t, result(t, results).Err, shards.ErrOutcomeUnknown)
+			return time.Since(began)
+		}
+		early, late := timeToFail("other", "other"), []time.Duration{timeToFail("other", there), timeToFail("other", "")}
+		if fakeclock.Active() {
+			require.Equal(t, time.Second, early)
+		}
+		require.GreaterOrEqual(t, min(late[0], late[1]), 3*time.Second, "the node may still be the leader of one shard")
+	})
+}
+
 // frozenNode accepts streams but never responds. It counts the pings that it receives.
 type frozenNode struct {
 	internalv1grpc.UnimplementedPeerServiceServer

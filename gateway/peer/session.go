@@ -34,6 +34,9 @@ type session struct {
 	closing bool
 	// heard is when the last message arrived from the node, or when the link stopped being idle, whichever is later.
 	heard time.Time
+	// stalls counts the consecutive sweeps that found commands pending while heard was equal to stalledSince.
+	stalls       int
+	stalledSince time.Time
 }
 
 // register assigns IDs to operations and marks them pending.
@@ -191,11 +194,20 @@ const lateAfter = time.Second
 func (s *session) sweep(now time.Time) (silent time.Duration, asked int) {
 	s.mu.Lock()
 	var late []*operation
+	commands := false
 	for id, op := range s.pending {
 		if op.sent && now.After(op.deadline.Add(lateAfter)) {
 			delete(s.pending, id)
 			late = append(late, op)
+		} else if op.sent && op.call != nil {
+			commands = true
 		}
+	}
+	if !commands || !s.heard.Equal(s.stalledSince) {
+		s.stalls, s.stalledSince = 0, s.heard
+	}
+	if commands {
+		s.stalls++
 	}
 	silent, asked = now.Sub(s.heard), len(s.pending)
 	s.mu.Unlock()
@@ -204,6 +216,22 @@ func (s *session) sweep(now time.Time) (silent time.Duration, asked int) {
 	}
 	s.landed(late)
 	return silent, asked
+}
+
+// stalledShards returns the shards of the pending commands if the session is stalled (see stalledSweeps), and otherwise nil.
+func (s *session) stalledShards() map[shards.ShardID]bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.stalls < stalledSweeps {
+		return nil
+	}
+	stalled := make(map[shards.ShardID]bool)
+	for _, op := range s.pending {
+		if op.call != nil {
+			stalled[op.shard] = true
+		}
+	}
+	return stalled
 }
 
 func unreachable(node string, cause error) error {

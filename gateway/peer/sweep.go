@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+
+	"github.com/flotillakv/flotilla/shards"
 )
 
 const (
@@ -11,6 +13,9 @@ const (
 	sweepInterval = 250 * time.Millisecond
 	// pingAfter is how long a node may be silent before it is pinged.
 	pingAfter = time.Second
+	// stalledSweeps is how many sweeps in a row must find commands pending, with no message in between, for a session to be
+	// stalled. Counting sweeps instead of time ignores pauses of this process.
+	stalledSweeps = 4
 )
 
 // startSweeping schedules sweep, which repeats for as long as the link has pending operations or watches. The caller must
@@ -37,7 +42,7 @@ func (l *link) sweep() {
 	if s != nil {
 		silent, asked = s.sweep(time.Now())
 	}
-	if silent > l.cfg.SilenceMax {
+	if silent > l.cfg.SilenceMax || s != nil && l.ledElsewhere(s.stalledShards()) {
 		l.cut()
 	}
 
@@ -56,6 +61,21 @@ func (l *link) sweep() {
 	if l.sweeping {
 		time.AfterFunc(sweepInterval, l.sweep)
 	}
+}
+
+// ledElsewhere reports whether there are stalled shards, and other nodes lead all of them. A healthy node would have rejected
+// their commands at once. Without this check, a command that tries two failed nodes during an election, such as those of a lost
+// region, would wait for SilenceMax twice.
+func (l *link) ledElsewhere(stalled map[shards.ShardID]bool) bool {
+	if l.cfg.Leader == nil {
+		return false
+	}
+	for shard := range stalled {
+		if leader := l.cfg.Leader(shard); leader == "" || leader == l.node {
+			return false
+		}
+	}
+	return len(stalled) > 0
 }
 
 // cut closes the connection and its streams. It is called when the node has stopped responding. Queued operations fail, so that

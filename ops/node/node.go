@@ -232,10 +232,7 @@ func (n *Node) adminConfig() admin.Config {
 		AskReplica: n.halts.ask, Directory: n.local.directory,
 	}
 	if n.storage.host != nil {
-		cfg.Leader = func(id shards.ShardID) string {
-			node, _ := n.storage.host.Leader(id)
-			return node
-		}
+		cfg.Leader = n.storage.leaderOf
 	}
 	return cfg
 }

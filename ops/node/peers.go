@@ -210,11 +210,11 @@ func (c *peerClient) knownAddresses() []string {
 	return addresses
 }
 
-// newPool returns a connection pool that outlives ctx, and must be closed.
-func (c *peerClient) newPool(ctx context.Context) *peer.Pool {
+// newPool returns a connection pool that outlives ctx, and must be closed. leader is peer.PoolConfig.Leader, and may be nil.
+func (c *peerClient) newPool(ctx context.Context, leader func(shards.ShardID) string) *peer.Pool {
 	return peer.NewPool(context.WithoutCancel(ctx), peer.PoolConfig{
 		ClusterID: c.clusterID(), Address: c.peerAddress, TLS: c.ports.get(peerListener).clientTLS, Log: c.log,
-		Source: sourceIP(c.cfg.ListenPeer), Dial: c.connect, Revocations: c.guard,
+		Source: sourceIP(c.cfg.ListenPeer), Dial: c.connect, Revocations: c.guard, Leader: leader,
 	})
 }
 

@@ -36,7 +36,7 @@ func (r *routing) start(ctx context.Context) (func() error, error) {
 		cfg.Local = r.storage.host
 	}
 	if !r.cfg.standalone() {
-		pool := r.peers.newPool(ctx)
+		pool := r.peers.newPool(ctx, r.storage.leaderOf)
 		r.peers.pool = pool
 		cfg.Remote, cfg.Directory = pool, r.directory
 		metering.Remote, metering.Directory = pool, r.directory

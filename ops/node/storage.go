@@ -170,6 +170,14 @@ func (s *storage) shortenLogOf(ctx context.Context, id string, shard shards.Shar
 	})
 }
 
+// leaderOf returns the node that leads a shard as the local replica knows it, or "".
+func (s *storage) leaderOf(shard shards.ShardID) (node string) {
+	if s.host != nil {
+		node, _ = s.host.Leader(shard)
+	}
+	return node
+}
+
 // transferLeadership hands over all shards. It returns true on success, or if no other node is available.
 func (s *storage) transferLeadership(ctx context.Context) bool {
 	successors := s.peers.successors()
@@ -194,7 +202,7 @@ func (s *storage) setAsideAll(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, st.Close()) }()
-	s.peers.pool = s.peers.newPool(ctx)
+	s.peers.pool = s.peers.newPool(ctx, nil)
 	defer s.peers.pool.Close()
 	cfg := s.hostConfig()
 	cfg.Ask = s.peers.queryReplica
