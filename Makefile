@@ -141,7 +141,7 @@ generate: $(BUF) ## Generate the Go and TypeScript protobuf code, the console, t
 	cd $(TS) && npm ci --no-audit --no-fund
 	$(BUF) generate --template $(TS)/buf.gen.yaml
 	cd $(TS) && node console/build.js $(CONSOLE_PAGE)
-	$(GO) generate ./internal/wire ./gateway/openapi
+	$(GO) generate ./internal/wire ./gateway/console ./gateway/openapi
 	$(PYTHON) $(PY)/generate.py
 
 .PHONY: fmt
@@ -319,6 +319,7 @@ pictures: picture-console picture-demo ## Regenerate the console screenshots and
 .PHONY: picture-console
 picture-console: browser
 	cd $(TS) && npm ci --no-audit --no-fund && npm run build && npx tsc -p console/test && node console/build.js $(CONSOLE_PAGE)
+	$(GO) generate ./gateway/console
 	cd $(TS) && npm install --no-save --no-audit --no-fund @fontsource-variable/inter@5.3.2
 	$(MAKE) program
 	cd $(TS) && FLOTILLA_PROGRAM=$(CURDIR)/bin/flotilla node build/console/console/test/take-pictures.js

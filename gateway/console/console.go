@@ -9,7 +9,9 @@ import (
 	"compress/gzip"
 	"crypto/sha256"
 	"embed"
+	"encoding/base64"
 	"fmt"
+	"io"
 	"net/http"
 	"strconv"
 	"strings"
@@ -39,8 +41,14 @@ const (
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
-//go:embed page
+//go:embed page/index.html page/console.css page/icon.svg page/licenses.txt
 var page embed.FS
+
+// The script is embedded in compressed form, to keep the binary small. It is base64-encoded because the repository contains only text.
+//
+//go:generate sh -c "gzip -9n < page/console.js | base64 > console.js.gz.base64"
+//go:embed console.js.gz.base64
+var packedScript string
 
 // Mount serves the console at Path. Files are read on first use.
 func Mount(mux *http.ServeMux, audience Audience) {
@@ -61,8 +69,13 @@ func Mount(mux *http.ServeMux, audience Audience) {
 	}
 }
 
-func read(name string) []byte {
-	data, _ := page.ReadFile("page/" + name) // it is a part of the program, which the tests check
+// read returns an embedded file. It ignores errors, because the tests check every file.
+func read(name string) (data []byte) {
+	if name != "console.js" {
+		data, _ = page.ReadFile("page/" + name)
+	} else if script, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, strings.NewReader(packedScript))); err == nil {
+		data, _ = io.ReadAll(script)
+	}
 	return data
 }
 

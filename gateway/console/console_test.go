@@ -2,6 +2,7 @@ package console_test
 
 import (
 	"compress/gzip"
+	"crypto/sha256"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -63,4 +64,12 @@ func TestAllConsoleFilesAreServed(t *testing.T) {
 	}
 	t.Logf("%d bytes packed", packed)
 	require.LessOrEqual(t, packed, 250_000)
+}
+
+func TestEmbeddedScriptIsUpToDate(t *testing.T) {
+	t.Parallel()
+	script, err := os.ReadFile("page/console.js")
+	require.NoError(t, err)
+	served := get(t, console.Tenants, console.Path+"console.js").Body.Bytes()
+	require.Equal(t, sha256.Sum256(script), sha256.Sum256(served), "run make generate")
 }
