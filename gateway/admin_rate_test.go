@@ -83,7 +83,8 @@ func TestRetriedRequestWritesItsAuditEntry(t *testing.T) {
 	require.Len(t, told(), 1)
 	require.Contains(t, told()[0], fmt.Sprintf("lock force-released (holders: %d", holders))
 	require.Equal(t, connect.CodeAlreadyExists, connect.CodeOf(force()))
-	require.Equal(t, "default: lock force-released for all holders", told()[0])
+	require.Len(t, told(), 2)
+	require.Contains(t, told(), "default: lock force-released for all holders") // entries of the same millisecond are in random order
 }
 
 // TestCreatingAnUnusableAPIKeyFails tries to create API keys that would not be allowed to do anything. Each attempt must fail with an
