@@ -1,7 +1,6 @@
 package etcd
 
 import (
-	"bytes"
 	"context"
 
 	"connectrpc.com/connect"
@@ -61,81 +60,62 @@ func (s *electionServer) win(ctx context.Context, r *v3electionpb.CampaignReques
 	if err != nil {
 		return nil, err
 	}
-	p, err := s.queues.join(ctx, r.GetName(), lease, r.GetValue())
+	p, err := s.queues.join(ctx, r.GetName(), lease, r.GetValue(), false)
 	if err != nil {
 		return nil, err
-	}
-	leader := &v3electionpb.LeaderKey{Name: r.GetName(), Key: p.key, Rev: p.revision, Lease: lease}
-	if !p.joined && !bytes.Equal(p.value, r.GetValue()) {
-		if _, err := s.put(ctx, leader, r.GetValue()); err != nil {
-			_, _ = s.giveUp(context.WithoutCancel(ctx), leader)
-			return nil, err
-		}
 	}
 	won, _, err := s.queues.waitFirst(ctx, p)
 	if err != nil {
 		// Only a caller that is expected to retry, for example on another node, keeps its position.
 		if code := apierr.CodeOf(err); ctx.Err() != nil || code == connect.CodeUnauthenticated || code == connect.CodePermissionDenied || code == connect.CodeResourceExhausted {
-			_, _ = s.giveUp(context.WithoutCancel(ctx), leader)
+			s.queues.leave(ctx, p)
 		}
 		return nil, err
 	}
 	if !won {
 		return nil, errNotLeader
 	}
+	leader := &v3electionpb.LeaderKey{Name: r.GetName(), Key: p.key, Rev: p.revision, Lease: lease}
 	return &v3electionpb.CampaignResponse{Header: p.header, Leader: leader}, nil
 }
 
 // proclaim changes the leader's value.
 func (s *electionServer) proclaim(ctx context.Context, r *v3electionpb.ProclaimRequest) (*v3electionpb.ProclaimResponse, error) {
-	if r.GetLeader() == nil {
+	leader := r.GetLeader()
+	if leader == nil {
 		return nil, errMissingLeaderKey
 	}
-	header, err := s.put(ctx, r.GetLeader(), r.GetValue())
+	lease, err := s.queues.session(ctx, leader.GetLease())
 	if err != nil {
 		return nil, withoutCode(err)
 	}
-	return &v3electionpb.ProclaimResponse{Header: header}, nil
-}
-
-func (s *electionServer) put(ctx context.Context, leader *v3electionpb.LeaderKey, value []byte) (*pb.ResponseHeader, error) {
-	lease, err := s.queues.session(ctx, leader.GetLease())
-	if err != nil {
-		return nil, err
-	}
 	response, err := s.queues.kv().Txn(ctx, &pb.TxnRequest{
 		Compare: []*pb.Compare{createdAt(leader.GetKey(), leader.GetRev())},
-		Success: []*pb.RequestOp{putOperation(&pb.PutRequest{Key: leader.GetKey(), Value: value, Lease: lease})},
+		Success: []*pb.RequestOp{putOperation(&pb.PutRequest{Key: leader.GetKey(), Value: r.GetValue(), Lease: lease})},
 	})
 	if err != nil {
-		return nil, err
+		return nil, withoutCode(err)
 	}
 	if !response.GetSucceeded() {
 		return nil, errNotLeader
 	}
-	return response.GetHeader(), nil
+	return &v3electionpb.ProclaimResponse{Header: response.GetHeader()}, nil
 }
 
 // resign gives up leadership. It does nothing if the caller is not the leader.
 func (s *electionServer) resign(ctx context.Context, r *v3electionpb.ResignRequest) (*v3electionpb.ResignResponse, error) {
-	if r.GetLeader() == nil {
+	leader := r.GetLeader()
+	if leader == nil {
 		return nil, errMissingLeaderKey
 	}
-	header, err := s.giveUp(ctx, r.GetLeader())
+	response, err := s.queues.kv().Txn(ctx, &pb.TxnRequest{
+		Compare: []*pb.Compare{createdAt(leader.GetKey(), leader.GetRev())},
+		Success: []*pb.RequestOp{deleteOperation(leader.GetKey())},
+	})
 	if err != nil {
 		return nil, withoutCode(err)
 	}
-	return &v3electionpb.ResignResponse{Header: header}, nil
-}
-
-func (s *electionServer) giveUp(ctx context.Context, leader *v3electionpb.LeaderKey) (*pb.ResponseHeader, error) {
-	response, err := s.queues.kv().Txn(ctx, &pb.TxnRequest{
-		Compare: []*pb.Compare{createdAt(leader.GetKey(), leader.GetRev())},
-		Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{
-			RequestDeleteRange: &pb.DeleteRangeRequest{Key: leader.GetKey()},
-		}}},
-	})
-	return response.GetHeader(), err
+	return &v3electionpb.ResignResponse{Header: response.GetHeader()}, nil
 }
 
 // leader returns the current leader.

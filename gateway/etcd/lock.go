@@ -51,13 +51,13 @@ func (s *lockServer) acquire(ctx context.Context, r *v3lockpb.LockRequest) (*v3l
 	if err != nil {
 		return nil, err
 	}
-	p, err := s.queues.join(ctx, r.GetName(), lease, nil)
+	p, err := s.queues.join(ctx, r.GetName(), lease, nil, true)
 	if err != nil {
 		return nil, err
 	}
 	held, header, err := s.queues.waitFirst(ctx, p)
 	if err != nil {
-		_, _ = s.queues.kv().DeleteRange(context.WithoutCancel(ctx), &pb.DeleteRangeRequest{Key: p.key})
+		s.queues.leave(ctx, p)
 		return nil, err
 	}
 	if !held {

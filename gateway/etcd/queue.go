@@ -45,35 +45,55 @@ func placeKey(name []byte, lease int64) []byte {
 	return strconv.AppendInt(queuePrefix(name), lease, 16)
 }
 
-// place is a caller's position in a queue.
+// place is a caller's position in a queue. Calls with the same lease, such as a call and its retry, share one key.
 type place struct {
 	key    []byte
 	prefix []byte
-	// revision is the key's create revision.
-	revision int64
-	// joined is true if this call created the key. Otherwise, value is its existing value.
-	joined bool
-	value  []byte
-	header *pb.ResponseHeader
+	// revision is the key's create revision, and written is the revision at which this call wrote it.
+	revision, written int64
+	header            *pb.ResponseHeader
 }
 
-// join joins a queue, or returns the lease's existing position.
-func (q queues) join(ctx context.Context, name []byte, lease int64, value []byte) (*place, error) {
+// join joins a queue, or returns the lease's existing position. An existing key is written again, with the new value unless
+// keepValue is set, so that leave can tell which call joined last.
+func (q queues) join(ctx context.Context, name []byte, lease int64, value []byte, keepValue bool) (*place, error) {
 	p := &place{key: placeKey(name, lease), prefix: queuePrefix(name)}
 	response, err := q.kv().Txn(ctx, &pb.TxnRequest{
 		Compare: []*pb.Compare{createdAt(p.key, 0)},
 		Success: []*pb.RequestOp{putOperation(&pb.PutRequest{Key: p.key, Value: value, Lease: lease})},
-		Failure: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: p.key}}}},
+		Failure: []*pb.RequestOp{putOperation(&pb.PutRequest{Key: p.key, Value: value, Lease: lease, IgnoreValue: keepValue, PrevKv: true})},
 	})
 	if err != nil {
 		return nil, err
 	}
-	p.header, p.revision, p.joined = response.GetHeader(), response.GetHeader().GetRevision(), response.GetSucceeded()
-	if !p.joined {
-		kv := response.GetResponses()[0].GetResponseRange().GetKvs()[0]
-		p.revision, p.value = kv.GetCreateRevision(), kv.GetValue()
+	p.header = response.GetHeader()
+	p.revision, p.written = p.header.GetRevision(), p.header.GetRevision()
+	if !response.GetSucceeded() {
+		p.revision = response.GetResponses()[0].GetResponsePut().GetPrevKv().GetCreateRevision()
+		p.header.Revision-- // etcd reports the revision at which it found the key, before any write
 	}
 	return p, nil
+}
+
+// leave removes the key of a failed call, unless another call with the same lease may rely on it. That is so if one has joined
+// later, or if one joined earlier and the key is first: that call may have reported success.
+//
+// If leave fails, the key stays until its lease ends.
+func (q queues) leave(ctx context.Context, p *place) {
+	remove := deleteOperation(p.key)
+	if p.written != p.revision {
+		noneAhead := &pb.Compare{
+			Key: p.prefix, RangeEnd: prefixEnd(p.prefix), Target: pb.Compare_CREATE, Result: pb.Compare_GREATER,
+			TargetUnion: &pb.Compare_CreateRevision{CreateRevision: p.revision - 1},
+		}
+		remove = &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{
+			RequestTxn: &pb.TxnRequest{Compare: []*pb.Compare{noneAhead}, Failure: []*pb.RequestOp{remove}},
+		}}
+	}
+	joinedLast := &pb.Compare{
+		Key: p.key, Target: pb.Compare_MOD, Result: pb.Compare_EQUAL, TargetUnion: &pb.Compare_ModRevision{ModRevision: p.written},
+	}
+	_, _ = q.kv().Txn(context.WithoutCancel(ctx), &pb.TxnRequest{Compare: []*pb.Compare{joinedLast}, Success: []*pb.RequestOp{remove}})
 }
 
 func createdAt(key []byte, revision int64) *pb.Compare {
@@ -85,6 +105,10 @@ func createdAt(key []byte, revision int64) *pb.Compare {
 
 func putOperation(put *pb.PutRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}}
+}
+
+func deleteOperation(key []byte) *pb.RequestOp {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key}}}
 }
 
 // read reads keys that are not sent to the caller.

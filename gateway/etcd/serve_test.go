@@ -48,6 +48,21 @@ func (n node) ShardStatus(shard shards.ShardID) (shards.ReplicaStatus, bool) {
 	return status, ok
 }
 
+// hookedReads calls a test's hook before each read of a shard. An error rejects the read.
+type hookedReads struct {
+	*host.Host
+	hook *atomic.Pointer[func() error]
+}
+
+func (h hookedReads) QueryBatch(ctx context.Context, shard shards.ShardID, batch *shards.QueryBatch) error {
+	if hook := h.hook.Load(); hook != nil {
+		if err := (*hook)(); err != nil {
+			return err
+		}
+	}
+	return h.Host.QueryBatch(ctx, shard, batch)
+}
+
 const (
 	waitMax   = 20 * time.Second
 	pollEvery = 10 * time.Millisecond
@@ -63,6 +78,8 @@ type served struct {
 	meter   *meter.Meter
 	// leaderless makes the replicas report that they have no leader.
 	leaderless atomic.Bool
+	// onRead is the hook of hookedReads.
+	onRead atomic.Pointer[func() error]
 	// stop shuts the server down. It also runs when the test ends.
 	stop func()
 }
@@ -83,7 +100,7 @@ func (s *served) serve(cfg etcd.Config, log *slog.Logger) (address string) {
 	cfg.TempDir = s.t.TempDir()
 	listener, err := fakeclock.Listen(s.t.Context())
 	require.NoError(s.t, err)
-	server := etcd.New(cfg, route.NewExecutor(route.NewRouter(route.RouterConfig{Local: s.host}), s.catalog, s.meter), node{s.host, &s.leaderless}, intercept.NewAuthenticator(intercept.AuthConfig{
+	server := etcd.New(cfg, route.NewExecutor(route.NewRouter(route.RouterConfig{Local: hookedReads{s.host, &s.onRead}}), s.catalog, s.meter), node{s.host, &s.leaderless}, intercept.NewAuthenticator(intercept.AuthConfig{
 		Records: s.catalog, Guard: intercept.NewLoginLimiter(time.Now, prometheus.NewRegistry()), Now: time.Now, ClusterID: catalogtest.ClusterID,
 	}), s.metrics, log)
 	var serving sync.WaitGroup

@@ -28,10 +28,8 @@ func serviceCases() []testCase {
 	return []testCase{
 		{name: "lock and unlock", run: func(t *testing.T, w *world) {
 			lease := grant(t, w, 0x101)
-			for range 2 { // repeating the call with the same lease has no effect
-				held := call(w, "lock", noOptions(locks(w).Lock), &v3lockpb.LockRequest{Name: w.bytes("l"), Lease: lease})
-				call(w, "held", w.rangeRPC, &pb.RangeRequest{Key: held.GetKey()})
-			}
+			held := call(w, "lock", noOptions(locks(w).Lock), &v3lockpb.LockRequest{Name: w.bytes("l"), Lease: lease})
+			call(w, "held", w.rangeRPC, &pb.RangeRequest{Key: held.GetKey()})
 			call(w, "unlock", noOptions(locks(w).Unlock), &v3lockpb.UnlockRequest{Key: w.bytes("l/101")})
 			call(w, "unlock again", noOptions(locks(w).Unlock), &v3lockpb.UnlockRequest{Key: w.bytes("l/101")})
 		}},
@@ -158,6 +156,24 @@ func serviceCases() []testCase {
 			cancel()
 			_, err = stream.Recv()
 			w.note("%s", errorText(err))
+		}},
+		// Unlike etcd, Flotilla writes the key again, so its version and mod revision are not compared. This case is
+		// the last one, because the elections above compare absolute revisions.
+		{name: "lock again with the same lease", run: func(t *testing.T, w *world) {
+			lease := grant(t, w, 0x102)
+			var created []int64
+			for range 2 {
+				held, err := locks(w).Lock(w.ctx, &v3lockpb.LockRequest{Name: w.bytes("l"), Lease: lease})
+				require.NoError(t, err)
+				require.Equal(t, w.bytes("l/102"), held.GetKey())
+				got, err := w.client.Get(w.ctx, string(held.GetKey()))
+				require.NoError(t, err)
+				w.note("value %q, lease %x", got.Kvs[0].Value, got.Kvs[0].Lease)
+				created = append(created, got.Kvs[0].CreateRevision)
+				_, err = w.client.Put(w.ctx, string(held.GetKey()), "owner", clientv3.WithIgnoreLease())
+				require.NoError(t, err)
+			}
+			require.Equal(t, created[0], created[1])
 		}},
 	}
 }
