@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -25,30 +26,39 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
+// listen starts a server on the fake clock's network. It returns the configuration of a pool that connects to it.
+func listen(t *testing.T, serve func(net.Listener) error) peer.PoolConfig {
+	t.Helper()
+	listener, err := fakeclock.Listen(t.Context())
+	require.NoError(t, err)
+	go func() { _ = serve(listener) }()
+	return peer.PoolConfig{
+		Address: func(string) string { return listener.Addr().String() },
+		Dial: func(ctx context.Context, _ *net.Dialer, address string) (net.Conn, error) {
+			return fakeclock.Dial(ctx, "tcp", address)
+		},
+	}
+}
+
+// submitPut sends a put to a shard, and delivers its result to results.
+func submitPut(t *testing.T, pool *peer.Pool, id shards.ShardID, results chan<- machine.Result) {
+	t.Helper()
+	encoded, err := proto.Marshal(command("a"))
+	require.NoError(t, err)
+	require.NoError(t, pool.Submit(there, id, &shards.Call{Tenant: "t", Command: encoded, Done: func(r machine.Result) { results <- r }}, ""))
+}
+
 // The pool detects a node that has frozen with its connections still open.
 func TestFrozenNodeIsDetected(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
-		listener, err := fakeclock.Listen(t.Context())
-		require.NoError(t, err)
-		defer listener.Close()
-		server := grpc.NewServer()
 		frozen := &frozenNode{}
-		internalv1grpc.RegisterPeerServiceServer(server, frozen)
-		go func() { _ = server.Serve(listener) }()
-		defer server.Stop()
-
-		pool := peer.NewPool(t.Context(), peer.PoolConfig{
-			Address: func(string) string { return listener.Addr().String() }, SilenceMax: 1500 * time.Millisecond,
-			Dial: func(ctx context.Context, _ *net.Dialer, address string) (net.Conn, error) {
-				return fakeclock.Dial(ctx, "tcp", address)
-			},
-		})
+		cfg := frozen.start(t)
+		cfg.SilenceMax = 1500 * time.Millisecond
+		pool := peer.NewPool(t.Context(), cfg)
 		defer pool.Close()
 
-		encoded, err := proto.Marshal(command("a"))
-		require.NoError(t, err)
 		results := make(chan machine.Result, 1)
-		require.NoError(t, pool.Submit(there, shard, &shards.Call{Tenant: "t", Command: encoded, Done: func(r machine.Result) { results <- r }}, ""))
+		submitPut(t, pool, shard, results)
 		require.ErrorIs(t, result(t, results).Err, shards.ErrOutcomeUnknown)
 		require.Positive(t, frozen.pings.Load(), "the node was pinged")
 
@@ -60,29 +70,15 @@ func TestFrozenNodeIsDetected(t *testing.T) {
 // During an election, a command may be sent to a second failed node. Once the new leader is known, it must not wait for SilenceMax.
 func TestFrozenNodeIsDetectedSoonerIfOtherNodesLeadTheShardsOfItsCommands(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
-		listener, err := fakeclock.Listen(t.Context())
-		require.NoError(t, err)
-		defer listener.Close()
-		server := grpc.NewServer()
-		internalv1grpc.RegisterPeerServiceServer(server, &frozenNode{})
-		go func() { _ = server.Serve(listener) }()
-		defer server.Stop()
-		encoded, err := proto.Marshal(command("a"))
-		require.NoError(t, err)
-
+		cfg := new(frozenNode).start(t)
 		// timeToFail sends one command to each shard. The arguments are the leaders of those shards.
 		timeToFail := func(leaders ...string) time.Duration {
-			pool := peer.NewPool(t.Context(), peer.PoolConfig{
-				Address: func(string) string { return listener.Addr().String() },
-				Leader:  func(id shards.ShardID) string { return leaders[id] },
-				Dial: func(ctx context.Context, _ *net.Dialer, address string) (net.Conn, error) {
-					return fakeclock.Dial(ctx, "tcp", address)
-				},
-			})
+			cfg.Leader = func(id shards.ShardID) string { return leaders[id] }
+			pool := peer.NewPool(t.Context(), cfg)
 			defer pool.Close()
 			began, results := time.Now(), make(chan machine.Result, len(leaders))
 			for id := range leaders {
-				require.NoError(t, pool.Submit(there, shards.ShardID(id), &shards.Call{Tenant: "t", Command: encoded, Done: func(r machine.Result) { results <- r }}, ""))
+				submitPut(t, pool, shards.ShardID(id), results)
 			}
 			require.ErrorIs(t, result(t, results).Err, shards.ErrOutcomeUnknown)
 			return time.Since(began)
@@ -95,10 +91,39 @@ func TestFrozenNodeIsDetectedSoonerIfOtherNodesLeadTheShardsOfItsCommands(t *tes
 	})
 }
 
+// A former leader may hold a command until it has caught up. Closing its link would end the watches of all tenants on it.
+func TestFormerLeaderThatRespondsToPingsKeepsItsLink(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		if !fakeclock.Active() {
+			t.Skip("with a real clock, a busy machine can delay the response to a ping")
+		}
+		host := newHost()
+		server := peer.NewServer(peer.ServerConfig{Local: host}, prometheus.NewRegistry())
+		defer server.Stop(t.Context())
+		cfg := listen(t, server.Serve)
+		cfg.Leader = func(shards.ShardID) string { return "other" }
+		pool := peer.NewPool(t.Context(), cfg)
+		defer pool.Close()
+		results := make(chan machine.Result, 1)
+		submitPut(t, pool, shard, results)
+		<-host.came
+		time.AfterFunc(2*time.Second, func() { host.calls[0].Done(machine.Result{Response: &flotillav1.PutResponse{}}) })
+		require.NoError(t, result(t, results).Err)
+	})
+}
+
 // frozenNode accepts streams but never responds. It counts the pings that it receives.
 type frozenNode struct {
 	internalv1grpc.UnimplementedPeerServiceServer
 	pings atomic.Int64
+}
+
+func (f *frozenNode) start(t *testing.T) peer.PoolConfig {
+	t.Helper()
+	server := grpc.NewServer()
+	internalv1grpc.RegisterPeerServiceServer(server, f)
+	t.Cleanup(server.Stop)
+	return listen(t, server.Serve)
 }
 
 func (f *frozenNode) Exchange(stream grpc.BidiStreamingServer[internalv1.ExchangeRequest, internalv1.ExchangeResponse]) error {

@@ -190,8 +190,9 @@ var (
 // at its deadline. The extra time lets its caller get the actual result instead of an unknown outcome.
 const lateAfter = time.Second
 
-// sweep fails overdue operations. It returns how long the node has been silent, and how many operations are still pending.
-func (s *session) sweep(now time.Time) (silent time.Duration, asked int) {
+// sweep fails overdue operations. It returns how long the node has been silent, how many operations are still pending, and
+// the value of stalls.
+func (s *session) sweep(now time.Time) (silent time.Duration, asked, stalls int) {
 	s.mu.Lock()
 	var late []*operation
 	commands := false
@@ -209,29 +210,26 @@ func (s *session) sweep(now time.Time) (silent time.Duration, asked int) {
 	if commands {
 		s.stalls++
 	}
-	silent, asked = now.Sub(s.heard), len(s.pending)
+	silent, asked, stalls = now.Sub(s.heard), len(s.pending), s.stalls
 	s.mu.Unlock()
 	for _, op := range late {
 		op.lose(unreachable(s.node, errLate))
 	}
 	s.landed(late)
-	return silent, asked
+	return silent, asked, stalls
 }
 
-// stalledShards returns the shards of the pending commands if the session is stalled (see stalledSweeps), and otherwise nil.
-func (s *session) stalledShards() map[shards.ShardID]bool {
+// commandShards returns the shards of the pending commands.
+func (s *session) commandShards() map[shards.ShardID]bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.stalls < stalledSweeps {
-		return nil
-	}
-	stalled := make(map[shards.ShardID]bool)
+	pending := make(map[shards.ShardID]bool)
 	for _, op := range s.pending {
 		if op.call != nil {
-			stalled[op.shard] = true
+			pending[op.shard] = true
 		}
 	}
-	return stalled
+	return pending
 }
 
 func unreachable(node string, cause error) error {

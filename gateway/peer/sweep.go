@@ -16,6 +16,9 @@ const (
 	// stalledSweeps is how many sweeps in a row must find commands pending, with no message in between, for a session to be
 	// stalled. Counting sweeps instead of time ignores pauses of this process.
 	stalledSweeps = 4
+	// pingSweeps is how many such sweeps lead to a ping. A healthy node that is only slow with a command responds before the
+	// session is stalled.
+	pingSweeps = 2
 )
 
 // startSweeping schedules sweep, which repeats for as long as the link has pending operations or watches. The caller must
@@ -31,18 +34,18 @@ func (l *link) startSweeping() {
 	time.AfterFunc(sweepInterval, l.sweep)
 }
 
-// sweep fails overdue operations. It pings the node after pingAfter of silence, and drops the connection after SilenceMax.
+// sweep fails overdue operations. It pings a silent node, and drops the connection after SilenceMax.
 func (l *link) sweep() {
 	l.mu.Lock()
 	s := l.session
 	l.mu.Unlock()
 
 	var silent time.Duration
-	asked := 0
+	asked, stalls := 0, 0
 	if s != nil {
-		silent, asked = s.sweep(time.Now())
+		silent, asked, stalls = s.sweep(time.Now())
 	}
-	if silent > l.cfg.SilenceMax || s != nil && l.ledElsewhere(s.stalledShards()) {
+	if silent > l.cfg.SilenceMax || stalls >= stalledSweeps && l.ledElsewhere(s.commandShards()) {
 		l.cut()
 	}
 
@@ -53,7 +56,7 @@ func (l *link) sweep() {
 		return
 	}
 
-	if silent > pingAfter || l.watches > 0 && l.session == nil && !time.Now().Before(l.retryAt) {
+	if silent > pingAfter || stalls >= pingSweeps || l.watches > 0 && l.session == nil && !time.Now().Before(l.retryAt) {
 		l.ping = true
 		l.changed.Signal()
 	}
@@ -63,9 +66,8 @@ func (l *link) sweep() {
 	}
 }
 
-// ledElsewhere reports whether there are stalled shards, and other nodes lead all of them. A healthy node would have rejected
-// their commands at once. Without this check, a command that tries two failed nodes during an election, such as those of a lost
-// region, would wait for SilenceMax twice.
+// ledElsewhere reports whether there are stalled shards, and other nodes lead all of them. Without this check, a command that
+// tries two failed nodes during an election, such as those of a lost region, would wait for SilenceMax twice.
 func (l *link) ledElsewhere(stalled map[shards.ShardID]bool) bool {
 	if l.cfg.Leader == nil {
 		return false
