@@ -56,9 +56,11 @@ type place struct {
 
 // join joins a queue, or returns the lease's existing position. An existing key is written again, with the new value unless
 // keepValue is set, so that leave can tell which call joined last.
+//
+// The write is not canceled with ctx. It could still be applied then, and the caller would have no position to leave.
 func (q queues) join(ctx context.Context, name []byte, lease int64, value []byte, keepValue bool) (*place, error) {
 	p := &place{key: placeKey(name, lease), prefix: queuePrefix(name)}
-	response, err := q.kv().Txn(ctx, &pb.TxnRequest{
+	response, err := q.kv().Txn(context.WithoutCancel(ctx), &pb.TxnRequest{
 		Compare: []*pb.Compare{createdAt(p.key, 0)},
 		Success: []*pb.RequestOp{putOperation(&pb.PutRequest{Key: p.key, Value: value, Lease: lease})},
 		Failure: []*pb.RequestOp{putOperation(&pb.PutRequest{Key: p.key, Value: value, Lease: lease, IgnoreValue: keepValue, PrevKv: true})},
@@ -126,6 +128,9 @@ func (q queues) waitFirst(ctx context.Context, p *place) (first bool, header *pb
 		return false, nil, err
 	}
 	own, err := q.read(ctx, &pb.RangeRequest{Key: p.key, KeysOnly: true})
+	if err == nil {
+		err = ctx.Err() // a read can succeed after the caller has disconnected
+	}
 	return len(own.GetKvs()) > 0 && own.GetKvs()[0].GetCreateRevision() == p.revision, own.GetHeader(), err
 }
 

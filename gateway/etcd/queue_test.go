@@ -137,6 +137,29 @@ func TestFailedCallLeavesTheQueue(t *testing.T) {
 	})
 }
 
+func TestCallThatIsCanceledWhileItJoinsLeavesTheQueue(t *testing.T) {
+	t.Parallel()
+	forLockAndElection(t, func(ctx context.Context, c contest) {
+		revision := func() int64 {
+			response, err := pb.NewKVClient(c.conn).Range(ctx, &pb.RangeRequest{Key: []byte("queue")})
+			require.NoError(c.t, err)
+			return response.GetHeader().GetRevision()
+		}
+		calling, cancel := context.WithCancel(ctx)
+		defer cancel()
+		release := make(chan struct{})
+		c.onWrite.Store(new(func() {
+			cancel()
+			<-release
+		}))
+		require.Error(c.t, c.enter(calling, c.conn, 1))
+		before := revision() // the server receives this call after the cancellation, because they share a connection
+		close(release)
+		require.Eventually(c.t, func() bool { return revision() == before+2 }, waitMax/2, pollEvery, "the key is created and deleted")
+		require.Zero(c.t, c.queued(ctx))
+	})
+}
+
 func TestFailedCallOfTheHolderDoesNotReleaseTheLock(t *testing.T) {
 	t.Parallel()
 	forLockAndElection(t, func(ctx context.Context, c contest) {

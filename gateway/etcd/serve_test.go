@@ -48,14 +48,28 @@ func (n node) ShardStatus(shard shards.ShardID) (shards.ReplicaStatus, bool) {
 	return status, ok
 }
 
-// hookedReads calls a test's hook before each read of a shard. An error rejects the read.
-type hookedReads struct {
-	*host.Host
-	hook *atomic.Pointer[func() error]
+// hooks are functions that a test can set to run before each read or write of a shard.
+type hooks struct {
+	// onRead rejects the read if it returns an error.
+	onRead  atomic.Pointer[func() error]
+	onWrite atomic.Pointer[func()]
 }
 
-func (h hookedReads) QueryBatch(ctx context.Context, shard shards.ShardID, batch *shards.QueryBatch) error {
-	if hook := h.hook.Load(); hook != nil {
+// hookedHost is a shard host that calls hooks.
+type hookedHost struct {
+	*host.Host
+	*hooks
+}
+
+func (h hookedHost) Submit(shard shards.ShardID, call *shards.Call) error {
+	if hook := h.onWrite.Load(); hook != nil {
+		(*hook)()
+	}
+	return h.Host.Submit(shard, call)
+}
+
+func (h hookedHost) QueryBatch(ctx context.Context, shard shards.ShardID, batch *shards.QueryBatch) error {
+	if hook := h.onRead.Load(); hook != nil {
 		if err := (*hook)(); err != nil {
 			return err
 		}
@@ -78,8 +92,7 @@ type served struct {
 	meter   *meter.Meter
 	// leaderless makes the replicas report that they have no leader.
 	leaderless atomic.Bool
-	// onRead is the hook of hookedReads.
-	onRead atomic.Pointer[func() error]
+	hooks
 	// stop shuts the server down. It also runs when the test ends.
 	stop func()
 }
@@ -100,7 +113,7 @@ func (s *served) serve(cfg etcd.Config, log *slog.Logger) (address string) {
 	cfg.TempDir = s.t.TempDir()
 	listener, err := fakeclock.Listen(s.t.Context())
 	require.NoError(s.t, err)
-	server := etcd.New(cfg, route.NewExecutor(route.NewRouter(route.RouterConfig{Local: hookedReads{s.host, &s.onRead}}), s.catalog, s.meter), node{s.host, &s.leaderless}, intercept.NewAuthenticator(intercept.AuthConfig{
+	server := etcd.New(cfg, route.NewExecutor(route.NewRouter(route.RouterConfig{Local: hookedHost{s.host, &s.hooks}}), s.catalog, s.meter), node{s.host, &s.leaderless}, intercept.NewAuthenticator(intercept.AuthConfig{
 		Records: s.catalog, Guard: intercept.NewLoginLimiter(time.Now, prometheus.NewRegistry()), Now: time.Now, ClusterID: catalogtest.ClusterID,
 	}), s.metrics, log)
 	var serving sync.WaitGroup
