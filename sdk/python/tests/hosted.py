@@ -51,7 +51,8 @@ asgi: Callable[..., Any] = get_asgi_application()
 
 tasks = celery.Celery(broker="filesystem://")
 tasks.conf.broker_transport_options = {
-    **dict.fromkeys(("data_folder_in", "data_folder_out", "control_folder"), os.environ["SPOOL"]),
+    "data_folder_in": os.environ["INBOX"],
+    **dict.fromkeys(("data_folder_out", "control_folder"), os.environ["OUTBOX"]),
     "polling_interval": 0.1,
 }
 

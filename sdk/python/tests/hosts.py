@@ -24,11 +24,13 @@ class Hosted(Case):
         super().setUp()
         self.client.configs.publish("limits", "1")
         self.log = self.directory() / "log"
+        self.inbox, self.outbox = self.directory(), self.directory()
         self.variables = self.environment(
             FLOTILLA_API_URL=node().url.replace("127.0.0.1", "localhost"),
             PYTHONPATH=os.pathsep.join([os.environ.get("PYTHONPATH", "src"), str(PROJECT)]),
             NAMESPACE=self.namespace,
-            SPOOL=str(self.directory()),
+            INBOX=str(self.inbox),
+            OUTBOX=str(self.outbox),
             C_FORCE_ROOT="1",
         )
 
@@ -125,6 +127,9 @@ class Servers(Hosted):
 
         def report() -> str:
             self.start(*PYTHON, "celery", "--app=tests.hosted:tasks", "call", "report").wait(PATIENCE)
+            # Celery's filesystem broker crashes on a file that is still being written, so deliver only complete files.
+            [task] = self.outbox.glob("*.celery.msg")
+            task.rename(self.inbox / task.name)
             [result] = self.client.queue("results").receive(wait=PATIENCE)
             result.ack()
             return result.text
