@@ -51,6 +51,17 @@ func (d *disk) shutDown(t *testing.T) {
 	require.NoError(t, root.Close())
 }
 
+// remount mounts a disk that was shut down, which replays its journal.
+func (d *disk) remount(t *testing.T) {
+	t.Helper()
+	run(t, "umount", d.mount)
+	// A container that has started since the mount has a copy of it, and the new mount would reuse the stopped file system.
+	// Removing the directory unmounts it in all mount namespaces.
+	require.NoError(t, os.Remove(d.mount))
+	require.NoError(t, os.Mkdir(d.mount, 0o700))
+	run(t, "mount", "-o", "loop", d.image, d.mount)
+}
+
 // PowerOff kills nodes at the same moment. A node loses its unsynced writes if it has its own disk (ClusterConfig.Disks) or runs
 // inside the test process.
 func PowerOff(t *testing.T, nodes ...*Process) {
@@ -71,8 +82,7 @@ func PowerOff(t *testing.T, nodes ...*Process) {
 			require.NoError(t, simulated.LosePower())
 		}
 		if p.disk != nil {
-			run(t, "umount", p.disk.mount)
-			run(t, "mount", "-o", "loop", p.disk.image, p.disk.mount)
+			p.disk.remount(t)
 		}
 	}
 }
