@@ -57,14 +57,25 @@ type place struct {
 // join joins a queue, or returns the lease's existing position. An existing key is written again, with the new value unless
 // keepValue is set, so that leave can tell which call joined last.
 //
-// The write is not canceled with ctx. It could still be applied then, and the caller would have no position to leave.
+// The writes are not canceled with ctx. They could still be applied then, and the caller would have no position to leave.
 func (q queues) join(ctx context.Context, name []byte, lease int64, value []byte, keepValue bool) (*place, error) {
 	p := &place{key: placeKey(name, lease), prefix: queuePrefix(name)}
-	response, err := q.kv().Txn(context.WithoutCancel(ctx), &pb.TxnRequest{
-		Compare: []*pb.Compare{createdAt(p.key, 0)},
-		Success: []*pb.RequestOp{putOperation(&pb.PutRequest{Key: p.key, Value: value, Lease: lease})},
-		Failure: []*pb.RequestOp{putOperation(&pb.PutRequest{Key: p.key, Value: value, Lease: lease, IgnoreValue: keepValue, PrevKv: true})},
-	})
+	createOr := func(otherwise ...*pb.RequestOp) (*pb.TxnResponse, error) {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		return q.kv().Txn(context.WithoutCancel(ctx), &pb.TxnRequest{
+			Compare: []*pb.Compare{createdAt(p.key, 0)},
+			Success: []*pb.RequestOp{putOperation(&pb.PutRequest{Key: p.key, Value: value, Lease: lease})},
+			Failure: otherwise,
+		})
+	}
+	// The first transaction leaves an existing key alone. If the node or the shard has stalled, the client may have canceled this call
+	// long ago, and the key may belong to its retry. The cancellation arrives while the transaction commits.
+	response, err := createOr()
+	if err == nil && !response.GetSucceeded() {
+		response, err = createOr(putOperation(&pb.PutRequest{Key: p.key, Value: value, Lease: lease, IgnoreValue: keepValue, PrevKv: true}))
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -54,13 +54,19 @@ func forLockAndElection(t *testing.T, test func(ctx context.Context, c contest))
 	}
 }
 
-// queued returns the number of keys in the queue.
-func (c contest) queued(ctx context.Context) int64 {
+// read returns the keys in the queue.
+func (c contest) read(ctx context.Context) *pb.RangeResponse {
 	c.t.Helper()
-	response, err := pb.NewKVClient(c.conn).Range(ctx, &pb.RangeRequest{Key: []byte("queue/"), RangeEnd: []byte("queue0"), CountOnly: true})
+	response, err := pb.NewKVClient(c.conn).Range(ctx, &pb.RangeRequest{Key: []byte("queue/"), RangeEnd: []byte("queue0")})
 	require.NoError(c.t, err)
-	return response.GetCount()
+	return response
 }
+
+// queued returns the number of keys in the queue.
+func (c contest) queued(ctx context.Context) int64 { return c.read(ctx).GetCount() }
+
+// revision returns the namespace's revision, which every write increments.
+func (c contest) revision(ctx context.Context) int64 { return c.read(ctx).GetHeader().GetRevision() }
 
 // enqueue starts a call, and waits until its key is in the queue.
 func (c contest) enqueue(ctx context.Context, lease int64) <-chan error {
@@ -78,11 +84,43 @@ func (c contest) revoke(ctx context.Context, lease int64) {
 	require.NoError(c.t, err)
 }
 
+// otherGateway starts another gateway for the same shards, and connects to it.
+func (c contest) otherGateway() (*served, *grpc.ClientConn) {
+	c.t.Helper()
+	other := &served{t: c.t, host: c.host, catalog: c.catalog, meter: c.meter, metrics: prometheus.NewRegistry()}
+	return other, dial(c.t, other.serve(etcd.Config{}, slog.New(slog.DiscardHandler)))
+}
+
+// enterAndCancel starts a call on another gateway, and cancels it before its first write reaches the shard. The returned function
+// lets that write proceed, and waits until the gateway has finished the call.
+func (c contest) enterAndCancel(ctx context.Context, lease int64) (finish func()) {
+	c.t.Helper()
+	other, conn := c.otherGateway()
+	calling, cancel := context.WithCancel(ctx)
+	defer cancel()
+	release := make(chan struct{})
+	other.onWrite.Store(new(func() {
+		cancel()
+		select {
+		case <-release:
+		case <-ctx.Done():
+		}
+	}))
+	require.Error(c.t, c.enter(calling, conn, lease))
+	// The gateway receives this call after the cancellation, because they share a connection.
+	_, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("queue")})
+	require.NoError(c.t, err)
+	return func() {
+		close(release)
+		other.stop()
+	}
+}
+
 // enterAndStall starts a call on another gateway, which stalls after it has joined the queue. The returned function makes that
 // call fail, and waits for its response.
 func (c contest) enterAndStall(ctx context.Context, lease int64) (fail func()) {
 	c.t.Helper()
-	other := &served{t: c.t, host: c.host, catalog: c.catalog, meter: c.meter, metrics: prometheus.NewRegistry()}
+	other, conn := c.otherGateway()
 	stalled, release := make(chan struct{}), make(chan struct{})
 	other.onRead.Store(new(func() error {
 		close(stalled)
@@ -92,7 +130,6 @@ func (c contest) enterAndStall(ctx context.Context, lease int64) (fail func()) {
 		}
 		return &tenancy.QuotaError{}
 	}))
-	conn := dial(c.t, other.serve(etcd.Config{}, slog.New(slog.DiscardHandler)))
 	done := make(chan error, 1)
 	go func() { done <- c.enter(ctx, conn, lease) }()
 	select {
@@ -140,22 +177,39 @@ func TestFailedCallLeavesTheQueue(t *testing.T) {
 func TestCallThatIsCanceledWhileItJoinsLeavesTheQueue(t *testing.T) {
 	t.Parallel()
 	forLockAndElection(t, func(ctx context.Context, c contest) {
-		revision := func() int64 {
-			response, err := pb.NewKVClient(c.conn).Range(ctx, &pb.RangeRequest{Key: []byte("queue")})
-			require.NoError(c.t, err)
-			return response.GetHeader().GetRevision()
-		}
-		calling, cancel := context.WithCancel(ctx)
-		defer cancel()
-		release := make(chan struct{})
-		c.onWrite.Store(new(func() {
-			cancel()
-			<-release
-		}))
-		require.Error(c.t, c.enter(calling, c.conn, 1))
-		before := revision() // the server receives this call after the cancellation, because they share a connection
-		close(release)
-		require.Eventually(c.t, func() bool { return revision() == before+2 }, waitMax/2, pollEvery, "the key is created and deleted")
+		before := c.revision(ctx)
+		c.enterAndCancel(ctx, 1)()
+		require.Equal(c.t, before+2, c.revision(ctx), "the key is created and deleted")
+		require.Zero(c.t, c.queued(ctx))
+	})
+}
+
+// A node that was paused runs a call late, after the client has canceled it and has retried on another node.
+func TestCanceledCallThatArrivesLateDoesNotAffectItsRetry(t *testing.T) {
+	t.Parallel()
+	forLockAndElection(t, func(ctx context.Context, c contest) {
+		require.NoError(c.t, c.enter(ctx, c.conn, 1))
+		whileWaiting, whileHolding := c.enterAndCancel(ctx, 2), c.enterAndCancel(ctx, 2)
+		retry := c.enqueue(ctx, 2)
+		before := c.revision(ctx)
+		whileWaiting()
+		require.Equal(c.t, before, c.revision(ctx), "the waiter's key is unchanged")
+		c.revoke(ctx, 1)
+		require.NoError(c.t, <-retry)
+
+		before = c.revision(ctx)
+		whileHolding()
+		require.Equal(c.t, before, c.revision(ctx), "the holder's key keeps its value")
+	})
+}
+
+// Several calls with one lease time out while the shard has no quorum, and are applied when it recovers.
+func TestCanceledRetryDoesNotKeepTheKeyOfAFailedCall(t *testing.T) {
+	t.Parallel()
+	forLockAndElection(t, func(ctx context.Context, c contest) {
+		failFirst := c.enterAndStall(ctx, 1)
+		c.enterAndCancel(ctx, 1)()
+		failFirst()
 		require.Zero(c.t, c.queued(ctx))
 	})
 }
