@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { it, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Page } from "playwright-core";
+import { cpuCost } from "./cpu-cost.js";
 import { cluster, open, setUp, slow } from "./rig.js";
 import { stock, work } from "./shop.js";
 
@@ -27,27 +28,23 @@ if (!slow.skip) {
   setUp({}, () => stock(cluster.client));
 }
 
-/** percentOfCore measures the node's CPU usage while a key keeps changing, which forces the console to reload the keys. */
-function percentOfCore(seconds: number): Promise<number> {
-  return cluster.node(0).percentOfCore(async () => {
-    for (let i = 0; i < seconds; i++) {
-      await Promise.all([cluster.client.kv.put("orders/today", String(i)), sleep(1000)]);
-    }
-  });
+/** changeKey writes a key every second for five seconds, which forces the console to reload the keys. */
+async function changeKey(): Promise<void> {
+  for (let i = 0; i < 5; i++) {
+    await Promise.all([cluster.client.kv.put("orders/today", String(i)), sleep(1000)]);
+  }
 }
 
 it("uses at most 1% of a CPU core on the node", slow, async (t) => {
   await work(cluster.client, AbortSignal.timeout(15_000));
-  const alone = await percentOfCore(30);
-  t.diagnostic(`with no console open: ${alone.toFixed(2)} %`);
   const over = [];
   for (const address of addresses) {
     const page = await show(t, address);
     await page.getByRole("heading", { level: 1 }).waitFor();
-    const more = (await percentOfCore(15)) - alone;
+    const { baseline, perTab } = await cpuCost(cluster, [page], { rounds: 2, period: changeKey });
     await page.close();
-    t.diagnostic(`${address}: ${more.toFixed(2)} % more`);
-    over.push(...(more > 1 ? [address] : []));
+    t.diagnostic(`${address}: ${perTab.toFixed(2)} % above a baseline of ${baseline.toFixed(2)} %`);
+    over.push(...(perTab > 1 ? [address] : []));
   }
   assert.deepEqual(over, []);
 });

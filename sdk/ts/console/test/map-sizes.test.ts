@@ -3,6 +3,7 @@ import { describe, it, type TestContext } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import type { Page } from "playwright-core";
 import { Cluster } from "./cluster.js";
+import { cpuCost } from "./cpu-cost.js";
 import { answerWith, madeUp } from "./map-answers.js";
 import { cluster, firstView, inspect, open, press, setUp, slow } from "./rig.js";
 
@@ -14,40 +15,16 @@ async function assertQuick(t: TestContext, page: Page, what: string): Promise<vo
   assert.ok(ms <= 1000, `${ms} ms`);
 }
 
-/**
- * assertCheap opens several maps, so that their CPU cost is measurable above an idle node's noise. A node's own CPU usage drifts by more
- * than the limit, especially after it has started. To cancel that out, the maps alternate between running and being paused.
- */
+/** assertCheap checks the CPU cost of each open map. With several tabs, that cost is measurable even on a busier node. */
 async function assertCheap(t: TestContext, of: Cluster, tabs: number): Promise<void> {
   const pages = [];
   for (let i = 0; i < tabs; i++) {
     pages.push(await open(t, "#/map", { operator: true, of }));
     await pages[i]?.getByRole("heading", { name: "Cluster is healthy" }).waitFor({ timeout: 600_000 });
   }
-  const debuggers = await Promise.all(pages.map((page) => page.context().newCDPSession(page)));
-  let requests = 0;
-  for (const page of pages) {
-    page.on("request", () => requests++);
-  }
-  const measure = async (paused: boolean) => {
-    for (const command of paused ? (["Debugger.enable", "Debugger.pause"] as const) : (["Debugger.disable"] as const)) {
-      await Promise.all(debuggers.map((session) => session.send(command)));
-    }
-    requests = 0;
-    const percent = await of.node(0).percentOfCore(() => setTimeout(10_000));
-    assert.ok(paused ? requests <= tabs : requests >= tabs, `${requests} requests from ${paused ? "paused" : "running"} maps`);
-    return percent;
-  };
-  const rounds = 3;
-  let [watched, alone] = [0, 0];
-  for (let round = 0; round < rounds; round++) {
-    const [first, second, third, fourth] = [await measure(false), await measure(true), await measure(true), await measure(false)];
-    watched += (first + fourth) / 2 / rounds;
-    alone += (second + third) / 2 / rounds;
-  }
-  const each = (watched - alone) / tabs;
-  t.diagnostic(`${watched.toFixed(2)} % of a core with ${tabs} open, ${alone.toFixed(2)} % with none: ${each.toFixed(2)} % each`);
-  assert.ok(each <= 1, `${each} %`);
+  const { baseline, perTab } = await cpuCost(of, pages, { rounds: 3, period: () => setTimeout(10_000) });
+  t.diagnostic(`${baseline.toFixed(2)} % of a core with no map open, and ${perTab.toFixed(2)} % more for each of ${tabs}`);
+  assert.ok(perTab <= 1, `${perTab} %`);
 }
 
 describe("the map of a large cluster", slow, () => {

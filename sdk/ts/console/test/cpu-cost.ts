@@ -1,0 +1,50 @@
+// Measures how much CPU time open console tabs use on a node.
+import assert from "node:assert/strict";
+import type { Page } from "playwright-core";
+import type { Cluster } from "./cluster.js";
+
+export interface CostOptions {
+  /** Each round has two periods with running tabs, and two with paused tabs. */
+  readonly rounds: number;
+  /** Runs once per period, and determines its length. Every tab must poll at least once in that time. */
+  readonly period: () => Promise<unknown>;
+}
+
+/** CPU usage of a node, in percent of one core. */
+export interface Cost {
+  /** The usage while the tabs are paused. */
+  readonly baseline: number;
+  /** The additional usage for each running tab. */
+  readonly perTab: number;
+}
+
+/**
+ * cpuCost measures the CPU usage that the tabs cause on the first node. A node's own usage drifts by more than a tab costs, especially
+ * after it has started. To cancel that out, the tabs alternate between running and being paused in the debugger.
+ */
+export async function cpuCost(of: Cluster, tabs: readonly Page[], { rounds, period }: CostOptions): Promise<Cost> {
+  const debuggers = await Promise.all(tabs.map((tab) => tab.context().newCDPSession(tab)));
+  let requests = 0;
+  for (const tab of tabs) {
+    tab.on("request", () => requests++);
+  }
+  const measure = async (paused: boolean) => {
+    for (const command of paused ? (["Debugger.enable", "Debugger.pause"] as const) : (["Debugger.disable"] as const)) {
+      await Promise.all(debuggers.map((session) => session.send(command)));
+    }
+    requests = 0;
+    const percent = await of.node(0).percentOfCore(period);
+    assert.ok(
+      paused ? requests <= tabs.length : requests >= tabs.length,
+      `${requests} requests from ${paused ? "paused" : "running"} tabs`,
+    );
+    return percent;
+  };
+  let [running, baseline] = [0, 0];
+  for (let round = 0; round < rounds; round++) {
+    const [first, second, third, fourth] = [await measure(false), await measure(true), await measure(true), await measure(false)];
+    running += (first + fourth) / 2 / rounds;
+    baseline += (second + third) / 2 / rounds;
+  }
+  return { baseline, perTab: (running - baseline) / tabs.length };
+}
