@@ -376,7 +376,7 @@ chaos-availability: ## Check that SDK clients are served during SCHEDULES (100) 
 chaos-operations: ## Run SCHEDULES (100) random schedules of backups, moves and other operations under load, and check that they find planted bugs
 	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_OPERATION_SCHEDULES=$(SCHEDULES)x $(GO) test -timeout 2h -count 1 -v -run '^TestOperationsUnderLoad$$' ./tests/chaos
 	$(TEST_BUILD) FLOTILLA_BACKUP_SEEDS=$(SCHEDULES) $(GO) test -timeout 2h -count 1 -run '^TestBackupsRestoreWhatTheModelHeld$$' ./ops/backup
-	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_PLANTED_BUGS=1 $(GO) test -timeout 60m -count 1 -v -run '^TestPlanted(OperationBugs|BackupBugs|WatchBugs|Divergences)$$' ./tests/chaos
+	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_PLANTED_BUGS=1 $(GO) test -timeout 60m -count 1 -v -run '^TestPlanted(BugsInAdminOperations|BackupBugs|WatchBugs|ReplicaDivergences)AreDetected$$' ./tests/chaos
 
 .PHONY: test-upgrade
 test-upgrade: $(RELEASED:%=bin/released/%/flotilla) ## Test a rolling upgrade from each release, under load

@@ -52,6 +52,7 @@ func Checks() []Check {
 		{Name: "links", Run: checkLinks},
 		{Name: "changelog", Run: checkChangelog},
 		{Name: "test_command", Run: checkTestCommand},
+		{Name: "test_patterns", Run: checkTestPatterns},
 		{Name: "strays", Run: checkStrays},
 	}
 }
