@@ -7708,6 +7708,10 @@ func sizeCommand(m *internalv1.Command) int {
 		if o != nil {
 			n += 2 + protowire.SizeBytes(proto.Size(o.SkipLost))
 		}
+	case *internalv1.Command_UpdateZone:
+		if o != nil {
+			n += 2 + protowire.SizeBytes(proto.Size(o.UpdateZone))
+		}
 	}
 	for i := len(m.Expiries) - 1; i >= 0; i-- {
 		n += 2 + protowire.SizeBytes(proto.Size(m.Expiries[i]))
@@ -7873,6 +7877,12 @@ func encodeCommand(e *encoder, m *internalv1.Command) {
 			end := e.start
 			e.other(o.SkipLost)
 			e.prefix(274, end)
+		}
+	case *internalv1.Command_UpdateZone:
+		if o != nil {
+			end := e.start
+			e.other(o.UpdateZone)
+			e.prefix(282, end)
 		}
 	}
 	for i := len(m.Expiries) - 1; i >= 0; i-- {
@@ -8095,6 +8105,10 @@ func unknownCommand(found []protoreflect.Message, m *internalv1.Command) []proto
 	case *internalv1.Command_SkipLost:
 		if o != nil {
 			found = unknownOther(found, o.SkipLost.ProtoReflect())
+		}
+	case *internalv1.Command_UpdateZone:
+		if o != nil {
+			found = unknownOther(found, o.UpdateZone.ProtoReflect())
 		}
 	}
 	for i := len(m.Expiries) - 1; i >= 0; i-- {

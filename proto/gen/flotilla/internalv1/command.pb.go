@@ -53,6 +53,7 @@ type Command struct {
 	//	*Command_HashRows
 	//	*Command_ReleaseNamespace
 	//	*Command_SkipLost
+	//	*Command_UpdateZone
 	Operation isCommand_Operation `protobuf_oneof:"operation"`
 	// The namespace's quotas for keys and live bytes. 0 means unlimited. A command that would exceed
 	// a quota is rejected, unless it reduces the excess.
@@ -312,6 +313,15 @@ func (x *Command) GetSkipLost() *SkipLost {
 	return nil
 }
 
+func (x *Command) GetUpdateZone() *UpdateZone {
+	if x != nil {
+		if x, ok := x.Operation.(*Command_UpdateZone); ok {
+			return x.UpdateZone
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetKeysMax() uint64 {
 	if x != nil {
 		return x.KeysMax
@@ -504,6 +514,11 @@ type Command_SkipLost struct {
 	SkipLost *SkipLost `protobuf:"bytes,34,opt,name=skip_lost,json=skipLost,proto3,oneof"`
 }
 
+type Command_UpdateZone struct {
+	// From feature level 13: applies new time zone rules to a schedule.
+	UpdateZone *UpdateZone `protobuf:"bytes,35,opt,name=update_zone,json=updateZone,proto3,oneof"`
+}
+
 func (*Command_Put) isCommand_Operation() {}
 
 func (*Command_Delete) isCommand_Operation() {}
@@ -539,6 +554,8 @@ func (*Command_HashRows) isCommand_Operation() {}
 func (*Command_ReleaseNamespace) isCommand_Operation() {}
 
 func (*Command_SkipLost) isCommand_Operation() {}
+
+func (*Command_UpdateZone) isCommand_Operation() {}
 
 // ProcedureNames is a set of names within a procedure.
 type ProcedureNames struct {
@@ -1844,7 +1861,7 @@ var File_flotilla_internal_v1_command_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\"flotilla/internal/v1/command.proto\x12\x14flotilla.internal.v1\x1a\x1fflotilla/internal/v1/move.proto\x1a\x1fflotilla/internal/v1/pack.proto\x1a%flotilla/internal/v1/quarantine.proto\x1a flotilla/internal/v1/scrub.proto\x1a\x17flotilla/v1/fence.proto\x1a\x14flotilla/v1/kv.proto\x1a\x17flotilla/v1/lease.proto\"\x99\x0e\n" +
+	"\"flotilla/internal/v1/command.proto\x12\x14flotilla.internal.v1\x1a\x1fflotilla/internal/v1/move.proto\x1a\x1fflotilla/internal/v1/pack.proto\x1a%flotilla/internal/v1/quarantine.proto\x1a#flotilla/internal/v1/schedule.proto\x1a flotilla/internal/v1/scrub.proto\x1a\x17flotilla/v1/fence.proto\x1a\x14flotilla/v1/kv.proto\x1a\x17flotilla/v1/lease.proto\"\xde\x0e\n" +
 	"\aCommand\x12!\n" +
 	"\fnamespace_id\x18\x01 \x01(\x04R\vnamespaceId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12+\n" +
@@ -1870,7 +1887,9 @@ const file_flotilla_internal_v1_command_proto_rawDesc = "" +
 	"\bset_mark\x18\x1c \x01(\v2\x1d.flotilla.internal.v1.SetMarkH\x00R\asetMark\x12=\n" +
 	"\thash_rows\x18\x1d \x01(\v2\x1e.flotilla.internal.v1.RowSliceH\x00R\bhashRows\x12U\n" +
 	"\x11release_namespace\x18  \x01(\v2&.flotilla.internal.v1.ReleaseNamespaceH\x00R\x10releaseNamespace\x12=\n" +
-	"\tskip_lost\x18\" \x01(\v2\x1e.flotilla.internal.v1.SkipLostH\x00R\bskipLost\x12\x19\n" +
+	"\tskip_lost\x18\" \x01(\v2\x1e.flotilla.internal.v1.SkipLostH\x00R\bskipLost\x12C\n" +
+	"\vupdate_zone\x18# \x01(\v2 .flotilla.internal.v1.UpdateZoneH\x00R\n" +
+	"updateZone\x12\x19\n" +
 	"\bkeys_max\x18\r \x01(\x04R\akeysMax\x12(\n" +
 	"\x10stored_bytes_max\x18\x0e \x01(\x04R\x0estoredBytesMax\x12=\n" +
 	"\bwritable\x18\x11 \x01(\v2!.flotilla.internal.v1.KeyPrefixesR\bwritable\x12\x1a\n" +
@@ -2022,9 +2041,10 @@ var file_flotilla_internal_v1_command_proto_goTypes = []any{
 	(*SetMark)(nil),                    // 29: flotilla.internal.v1.SetMark
 	(*RowSlice)(nil),                   // 30: flotilla.internal.v1.RowSlice
 	(*ReleaseNamespace)(nil),           // 31: flotilla.internal.v1.ReleaseNamespace
-	(*KeyExpiry)(nil),                  // 32: flotilla.internal.v1.KeyExpiry
-	(*v1.Fence)(nil),                   // 33: flotilla.v1.Fence
-	(*v1.GrantLeaseRequest)(nil),       // 34: flotilla.v1.GrantLeaseRequest
+	(*UpdateZone)(nil),                 // 32: flotilla.internal.v1.UpdateZone
+	(*KeyExpiry)(nil),                  // 33: flotilla.internal.v1.KeyExpiry
+	(*v1.Fence)(nil),                   // 34: flotilla.v1.Fence
+	(*v1.GrantLeaseRequest)(nil),       // 35: flotilla.v1.GrantLeaseRequest
 }
 var file_flotilla_internal_v1_command_proto_depIdxs = []int32{
 	22, // 0: flotilla.internal.v1.Command.put:type_name -> flotilla.v1.PutRequest
@@ -2045,24 +2065,25 @@ var file_flotilla_internal_v1_command_proto_depIdxs = []int32{
 	30, // 15: flotilla.internal.v1.Command.hash_rows:type_name -> flotilla.internal.v1.RowSlice
 	31, // 16: flotilla.internal.v1.Command.release_namespace:type_name -> flotilla.internal.v1.ReleaseNamespace
 	20, // 17: flotilla.internal.v1.Command.skip_lost:type_name -> flotilla.internal.v1.SkipLost
-	4,  // 18: flotilla.internal.v1.Command.writable:type_name -> flotilla.internal.v1.KeyPrefixes
-	1,  // 19: flotilla.internal.v1.Command.touchable:type_name -> flotilla.internal.v1.ProcedureNames
-	4,  // 20: flotilla.internal.v1.Command.sendable:type_name -> flotilla.internal.v1.KeyPrefixes
-	32, // 21: flotilla.internal.v1.Command.expiries:type_name -> flotilla.internal.v1.KeyExpiry
-	4,  // 22: flotilla.internal.v1.ProcedureNames.names:type_name -> flotilla.internal.v1.KeyPrefixes
-	33, // 23: flotilla.internal.v1.Call.fence:type_name -> flotilla.v1.Fence
-	4,  // 24: flotilla.internal.v1.Call.sendable:type_name -> flotilla.internal.v1.KeyPrefixes
-	34, // 25: flotilla.internal.v1.GrantLease.request:type_name -> flotilla.v1.GrantLeaseRequest
-	12, // 26: flotilla.internal.v1.ExpireLeases.terms:type_name -> flotilla.internal.v1.NamespaceTerms
-	11, // 27: flotilla.internal.v1.ExpireLeases.grace:type_name -> flotilla.internal.v1.LeaseGrace
-	15, // 28: flotilla.internal.v1.ExpireLeasesResponse.sent:type_name -> flotilla.internal.v1.NamespaceSent
-	14, // 29: flotilla.internal.v1.ExpireLeasesResponse.work:type_name -> flotilla.internal.v1.NamespaceWork
-	12, // 30: flotilla.internal.v1.ExpireLeasesResponse.unused_terms:type_name -> flotilla.internal.v1.NamespaceTerms
-	31, // [31:31] is the sub-list for method output_type
-	31, // [31:31] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	32, // 18: flotilla.internal.v1.Command.update_zone:type_name -> flotilla.internal.v1.UpdateZone
+	4,  // 19: flotilla.internal.v1.Command.writable:type_name -> flotilla.internal.v1.KeyPrefixes
+	1,  // 20: flotilla.internal.v1.Command.touchable:type_name -> flotilla.internal.v1.ProcedureNames
+	4,  // 21: flotilla.internal.v1.Command.sendable:type_name -> flotilla.internal.v1.KeyPrefixes
+	33, // 22: flotilla.internal.v1.Command.expiries:type_name -> flotilla.internal.v1.KeyExpiry
+	4,  // 23: flotilla.internal.v1.ProcedureNames.names:type_name -> flotilla.internal.v1.KeyPrefixes
+	34, // 24: flotilla.internal.v1.Call.fence:type_name -> flotilla.v1.Fence
+	4,  // 25: flotilla.internal.v1.Call.sendable:type_name -> flotilla.internal.v1.KeyPrefixes
+	35, // 26: flotilla.internal.v1.GrantLease.request:type_name -> flotilla.v1.GrantLeaseRequest
+	12, // 27: flotilla.internal.v1.ExpireLeases.terms:type_name -> flotilla.internal.v1.NamespaceTerms
+	11, // 28: flotilla.internal.v1.ExpireLeases.grace:type_name -> flotilla.internal.v1.LeaseGrace
+	15, // 29: flotilla.internal.v1.ExpireLeasesResponse.sent:type_name -> flotilla.internal.v1.NamespaceSent
+	14, // 30: flotilla.internal.v1.ExpireLeasesResponse.work:type_name -> flotilla.internal.v1.NamespaceWork
+	12, // 31: flotilla.internal.v1.ExpireLeasesResponse.unused_terms:type_name -> flotilla.internal.v1.NamespaceTerms
+	32, // [32:32] is the sub-list for method output_type
+	32, // [32:32] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_command_proto_init() }
@@ -2073,6 +2094,7 @@ func file_flotilla_internal_v1_command_proto_init() {
 	file_flotilla_internal_v1_move_proto_init()
 	file_flotilla_internal_v1_pack_proto_init()
 	file_flotilla_internal_v1_quarantine_proto_init()
+	file_flotilla_internal_v1_schedule_proto_init()
 	file_flotilla_internal_v1_scrub_proto_init()
 	file_flotilla_internal_v1_command_proto_msgTypes[0].OneofWrappers = []any{
 		(*Command_Put)(nil),
@@ -2093,6 +2115,7 @@ func file_flotilla_internal_v1_command_proto_init() {
 		(*Command_HashRows)(nil),
 		(*Command_ReleaseNamespace)(nil),
 		(*Command_SkipLost)(nil),
+		(*Command_UpdateZone)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

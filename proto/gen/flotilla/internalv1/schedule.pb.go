@@ -169,6 +169,71 @@ func (x *ScheduleState) GetGaps() []uint64 {
 	return nil
 }
 
+// UpdateZone replaces the UTC offsets of a schedule with those from the leader's time zone
+// database. It has no effect if the schedule no longer uses that zone. The response is empty.
+type UpdateZone struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the schedule.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The name of the time zone.
+	Zone string `protobuf:"bytes,2,opt,name=zone,proto3" json:"zone,omitempty"`
+	// The new offsets.
+	Offsets       []*v1.ZoneOffset `protobuf:"bytes,3,rep,name=offsets,proto3" json:"offsets,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateZone) Reset() {
+	*x = UpdateZone{}
+	mi := &file_flotilla_internal_v1_schedule_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateZone) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateZone) ProtoMessage() {}
+
+func (x *UpdateZone) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_schedule_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateZone.ProtoReflect.Descriptor instead.
+func (*UpdateZone) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_schedule_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *UpdateZone) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *UpdateZone) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
+func (x *UpdateZone) GetOffsets() []*v1.ZoneOffset {
+	if x != nil {
+		return x.Offsets
+	}
+	return nil
+}
+
 var File_flotilla_internal_v1_schedule_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_schedule_proto_rawDesc = "" +
@@ -189,7 +254,12 @@ const file_flotilla_internal_v1_schedule_proto_rawDesc = "" +
 	"\n" +
 	"covered_ms\x18\t \x01(\x04R\tcoveredMs\x12&\n" +
 	"\x0fsteps_are_stars\x18\v \x01(\bR\rstepsAreStars\x12\x12\n" +
-	"\x04gaps\x18\f \x03(\x04R\x04gapsB\xd9\x01\n" +
+	"\x04gaps\x18\f \x03(\x04R\x04gaps\"g\n" +
+	"\n" +
+	"UpdateZone\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04zone\x18\x02 \x01(\tR\x04zone\x121\n" +
+	"\aoffsets\x18\x03 \x03(\v2\x17.flotilla.v1.ZoneOffsetR\aoffsetsB\xd9\x01\n" +
 	"\x18com.flotilla.internal.v1B\rScheduleProtoP\x01Z<github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1\xa2\x02\x03FIX\xaa\x02\x14Flotilla.Internal.V1\xca\x02\x14Flotilla\\Internal\\V1\xe2\x02 Flotilla\\Internal\\V1\\GPBMetadata\xea\x02\x16Flotilla::Internal::V1b\x06proto3"
 
 var (
@@ -204,18 +274,21 @@ func file_flotilla_internal_v1_schedule_proto_rawDescGZIP() []byte {
 	return file_flotilla_internal_v1_schedule_proto_rawDescData
 }
 
-var file_flotilla_internal_v1_schedule_proto_msgTypes = make([]protoimpl.MessageInfo, 1)
+var file_flotilla_internal_v1_schedule_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
 var file_flotilla_internal_v1_schedule_proto_goTypes = []any{
 	(*ScheduleState)(nil), // 0: flotilla.internal.v1.ScheduleState
-	(*v1.Schedule)(nil),   // 1: flotilla.v1.Schedule
+	(*UpdateZone)(nil),    // 1: flotilla.internal.v1.UpdateZone
+	(*v1.Schedule)(nil),   // 2: flotilla.v1.Schedule
+	(*v1.ZoneOffset)(nil), // 3: flotilla.v1.ZoneOffset
 }
 var file_flotilla_internal_v1_schedule_proto_depIdxs = []int32{
-	1, // 0: flotilla.internal.v1.ScheduleState.schedule:type_name -> flotilla.v1.Schedule
-	1, // [1:1] is the sub-list for method output_type
-	1, // [1:1] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	2, // 0: flotilla.internal.v1.ScheduleState.schedule:type_name -> flotilla.v1.Schedule
+	3, // 1: flotilla.internal.v1.UpdateZone.offsets:type_name -> flotilla.v1.ZoneOffset
+	2, // [2:2] is the sub-list for method output_type
+	2, // [2:2] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_schedule_proto_init() }
@@ -229,7 +302,7 @@ func file_flotilla_internal_v1_schedule_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_schedule_proto_rawDesc), len(file_flotilla_internal_v1_schedule_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   1,
+			NumMessages:   2,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -93,9 +93,11 @@ type TriggerSet struct {
 	// The number of reminders since a trigger last made progress.
 	Reminders uint32 `protobuf:"varint,3,opt,name=reminders,proto3" json:"reminders,omitempty"`
 	// The index of the trigger with which the next batch starts.
-	Turn          uint32 `protobuf:"varint,4,opt,name=turn,proto3" json:"turn,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Turn uint32 `protobuf:"varint,4,opt,name=turn,proto3" json:"turn,omitempty"`
+	// The size of the backlog rows of deleted triggers that are not removed yet.
+	DiscardedBytes uint64 `protobuf:"varint,5,opt,name=discarded_bytes,json=discardedBytes,proto3" json:"discarded_bytes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *TriggerSet) Reset() {
@@ -156,6 +158,13 @@ func (x *TriggerSet) GetTurn() uint32 {
 	return 0
 }
 
+func (x *TriggerSet) GetDiscardedBytes() uint64 {
+	if x != nil {
+		return x.DiscardedBytes
+	}
+	return 0
+}
+
 // TriggerRecord is a stored trigger.
 type TriggerRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -173,7 +182,7 @@ type TriggerRecord struct {
 	Paused v1.TriggerPauseReason `protobuf:"varint,6,opt,name=paused,proto3,enum=flotilla.v1.TriggerPauseReason" json:"paused,omitempty"`
 	// Why the last batch could not send a message, if it could not.
 	Blocked v1.TriggerState `protobuf:"varint,7,opt,name=blocked,proto3,enum=flotilla.v1.TriggerState" json:"blocked,omitempty"`
-	// The revision of the next event to read, or 0 if the trigger has nothing to send.
+	// The revision of the next event to read, or 0 if the history has nothing to send.
 	CursorRevision uint64 `protobuf:"varint,8,opt,name=cursor_revision,json=cursorRevision,proto3" json:"cursor_revision,omitempty"`
 	// The position of that event within its revision.
 	CursorSub uint32 `protobuf:"varint,9,opt,name=cursor_sub,json=cursorSub,proto3" json:"cursor_sub,omitempty"`
@@ -184,9 +193,19 @@ type TriggerRecord struct {
 	// The number of messages that reported a gap.
 	Gaps uint64 `protobuf:"varint,12,opt,name=gaps,proto3" json:"gaps,omitempty"`
 	// See flotilla.v1.Trigger. Set only in responses.
-	LagRevisions  uint64 `protobuf:"varint,13,opt,name=lag_revisions,json=lagRevisions,proto3" json:"lag_revisions,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	LagRevisions uint64 `protobuf:"varint,13,opt,name=lag_revisions,json=lagRevisions,proto3" json:"lag_revisions,omitempty"`
+	// The messages that precede the cursor, if there are any.
+	Backlog *TriggerBacklog `protobuf:"bytes,14,opt,name=backlog,proto3" json:"backlog,omitempty"`
+	// True if a compacted change did not fit into the backlog, and nobody has accepted the gap.
+	Overflowed bool `protobuf:"varint,15,opt,name=overflowed,proto3" json:"overflowed,omitempty"`
+	// The replaced settings that still apply to events after the cursor, oldest first.
+	Earlier []*EarlierTriggerSettings `protobuf:"bytes,16,rep,name=earlier,proto3" json:"earlier,omitempty"`
+	// The other prefixes under which the trigger may have unsent changes.
+	EarlierPrefixes [][]byte `protobuf:"bytes,17,rep,name=earlier_prefixes,json=earlierPrefixes,proto3" json:"earlier_prefixes,omitempty"`
+	// See flotilla.v1.Trigger. Set only in responses to reads.
+	BacklogBytesMax uint64 `protobuf:"varint,18,opt,name=backlog_bytes_max,json=backlogBytesMax,proto3" json:"backlog_bytes_max,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *TriggerRecord) Reset() {
@@ -310,6 +329,169 @@ func (x *TriggerRecord) GetLagRevisions() uint64 {
 	return 0
 }
 
+func (x *TriggerRecord) GetBacklog() *TriggerBacklog {
+	if x != nil {
+		return x.Backlog
+	}
+	return nil
+}
+
+func (x *TriggerRecord) GetOverflowed() bool {
+	if x != nil {
+		return x.Overflowed
+	}
+	return false
+}
+
+func (x *TriggerRecord) GetEarlier() []*EarlierTriggerSettings {
+	if x != nil {
+		return x.Earlier
+	}
+	return nil
+}
+
+func (x *TriggerRecord) GetEarlierPrefixes() [][]byte {
+	if x != nil {
+		return x.EarlierPrefixes
+	}
+	return nil
+}
+
+func (x *TriggerRecord) GetBacklogBytesMax() uint64 {
+	if x != nil {
+		return x.BacklogBytesMax
+	}
+	return 0
+}
+
+// TriggerBacklog describes a sequence of rows, each of which holds a flotilla.v1.NewMessage.
+type TriggerBacklog struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A token that is part of the rows' keys.
+	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The number of the first row.
+	First uint64 `protobuf:"varint,2,opt,name=first,proto3" json:"first,omitempty"`
+	// The number of rows.
+	Count uint64 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	// The size of the rows.
+	Bytes         uint64 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TriggerBacklog) Reset() {
+	*x = TriggerBacklog{}
+	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TriggerBacklog) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TriggerBacklog) ProtoMessage() {}
+
+func (x *TriggerBacklog) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TriggerBacklog.ProtoReflect.Descriptor instead.
+func (*TriggerBacklog) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_trigger_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *TriggerBacklog) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *TriggerBacklog) GetFirst() uint64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *TriggerBacklog) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *TriggerBacklog) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+// EarlierTriggerSettings selects a trigger's changes up to a revision.
+type EarlierTriggerSettings struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The settings, without the queue.
+	Settings *v1.TriggerSettings `protobuf:"bytes,1,opt,name=settings,proto3" json:"settings,omitempty"`
+	// The last revision to which they apply.
+	LastRevision  uint64 `protobuf:"varint,2,opt,name=last_revision,json=lastRevision,proto3" json:"last_revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EarlierTriggerSettings) Reset() {
+	*x = EarlierTriggerSettings{}
+	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EarlierTriggerSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EarlierTriggerSettings) ProtoMessage() {}
+
+func (x *EarlierTriggerSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EarlierTriggerSettings.ProtoReflect.Descriptor instead.
+func (*EarlierTriggerSettings) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_trigger_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *EarlierTriggerSettings) GetSettings() *v1.TriggerSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *EarlierTriggerSettings) GetLastRevision() uint64 {
+	if x != nil {
+		return x.LastRevision
+	}
+	return 0
+}
+
 // ChangeTriggerRequest is a call of flotilla.v1.TriggerService, with the caller's identity.
 type ChangeTriggerRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -334,14 +516,18 @@ type ChangeTriggerRequest struct {
 	// The trigger's version, if the gateway found its credential revoked.
 	RevokedVersion uint64 `protobuf:"varint,10,opt,name=revoked_version,json=revokedVersion,proto3" json:"revoked_version,omitempty"`
 	// The tenant's limit, or 0 for the highest.
-	TriggersMax   uint32 `protobuf:"varint,11,opt,name=triggers_max,json=triggersMax,proto3" json:"triggers_max,omitempty"`
+	TriggersMax uint32 `protobuf:"varint,11,opt,name=triggers_max,json=triggersMax,proto3" json:"triggers_max,omitempty"`
+	// See flotilla.v1.ResumeTriggerRequest.
+	AcceptGap bool `protobuf:"varint,12,opt,name=accept_gap,json=acceptGap,proto3" json:"accept_gap,omitempty"`
+	// If set, the prefixes that the caller may watch. They must cover the unsent changes.
+	Watchable     *KeyPrefixes `protobuf:"bytes,13,opt,name=watchable,proto3" json:"watchable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ChangeTriggerRequest) Reset() {
 	*x = ChangeTriggerRequest{}
-	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[2]
+	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -353,7 +539,7 @@ func (x *ChangeTriggerRequest) String() string {
 func (*ChangeTriggerRequest) ProtoMessage() {}
 
 func (x *ChangeTriggerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[2]
+	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -366,7 +552,7 @@ func (x *ChangeTriggerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeTriggerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeTriggerRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_trigger_proto_rawDescGZIP(), []int{2}
+	return file_flotilla_internal_v1_trigger_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ChangeTriggerRequest) GetNamespace() string {
@@ -446,6 +632,20 @@ func (x *ChangeTriggerRequest) GetTriggersMax() uint32 {
 	return 0
 }
 
+func (x *ChangeTriggerRequest) GetAcceptGap() bool {
+	if x != nil {
+		return x.AcceptGap
+	}
+	return false
+}
+
+func (x *ChangeTriggerRequest) GetWatchable() *KeyPrefixes {
+	if x != nil {
+		return x.Watchable
+	}
+	return nil
+}
+
 // ChangeTriggerResponse is the response to a ChangeTriggerRequest.
 type ChangeTriggerResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -459,7 +659,7 @@ type ChangeTriggerResponse struct {
 
 func (x *ChangeTriggerResponse) Reset() {
 	*x = ChangeTriggerResponse{}
-	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[3]
+	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -471,7 +671,7 @@ func (x *ChangeTriggerResponse) String() string {
 func (*ChangeTriggerResponse) ProtoMessage() {}
 
 func (x *ChangeTriggerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[3]
+	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -484,7 +684,7 @@ func (x *ChangeTriggerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeTriggerResponse.ProtoReflect.Descriptor instead.
 func (*ChangeTriggerResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_trigger_proto_rawDescGZIP(), []int{3}
+	return file_flotilla_internal_v1_trigger_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ChangeTriggerResponse) GetTrigger() *TriggerRecord {
@@ -516,7 +716,7 @@ type ReadTriggersRequest struct {
 
 func (x *ReadTriggersRequest) Reset() {
 	*x = ReadTriggersRequest{}
-	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[4]
+	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -528,7 +728,7 @@ func (x *ReadTriggersRequest) String() string {
 func (*ReadTriggersRequest) ProtoMessage() {}
 
 func (x *ReadTriggersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[4]
+	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -541,7 +741,7 @@ func (x *ReadTriggersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadTriggersRequest.ProtoReflect.Descriptor instead.
 func (*ReadTriggersRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_trigger_proto_rawDescGZIP(), []int{4}
+	return file_flotilla_internal_v1_trigger_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ReadTriggersRequest) GetNamespace() string {
@@ -576,7 +776,7 @@ type ReadTriggersResponse struct {
 
 func (x *ReadTriggersResponse) Reset() {
 	*x = ReadTriggersResponse{}
-	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[5]
+	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -588,7 +788,7 @@ func (x *ReadTriggersResponse) String() string {
 func (*ReadTriggersResponse) ProtoMessage() {}
 
 func (x *ReadTriggersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[5]
+	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -601,7 +801,7 @@ func (x *ReadTriggersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadTriggersResponse.ProtoReflect.Descriptor instead.
 func (*ReadTriggersResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_trigger_proto_rawDescGZIP(), []int{5}
+	return file_flotilla_internal_v1_trigger_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ReadTriggersResponse) GetTriggers() []*TriggerRecord {
@@ -630,7 +830,7 @@ type AdvanceTriggersRequest struct {
 
 func (x *AdvanceTriggersRequest) Reset() {
 	*x = AdvanceTriggersRequest{}
-	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[6]
+	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -642,7 +842,7 @@ func (x *AdvanceTriggersRequest) String() string {
 func (*AdvanceTriggersRequest) ProtoMessage() {}
 
 func (x *AdvanceTriggersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[6]
+	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -655,7 +855,7 @@ func (x *AdvanceTriggersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceTriggersRequest.ProtoReflect.Descriptor instead.
 func (*AdvanceTriggersRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_trigger_proto_rawDescGZIP(), []int{6}
+	return file_flotilla_internal_v1_trigger_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AdvanceTriggersRequest) GetNamespace() string {
@@ -710,7 +910,7 @@ type AdvanceTriggersResponse struct {
 
 func (x *AdvanceTriggersResponse) Reset() {
 	*x = AdvanceTriggersResponse{}
-	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -722,7 +922,7 @@ func (x *AdvanceTriggersResponse) String() string {
 func (*AdvanceTriggersResponse) ProtoMessage() {}
 
 func (x *AdvanceTriggersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_trigger_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -735,7 +935,7 @@ func (x *AdvanceTriggersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceTriggersResponse.ProtoReflect.Descriptor instead.
 func (*AdvanceTriggersResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_trigger_proto_rawDescGZIP(), []int{7}
+	return file_flotilla_internal_v1_trigger_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *AdvanceTriggersResponse) GetSentBytes() []uint32 {
@@ -770,13 +970,14 @@ var File_flotilla_internal_v1_trigger_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_trigger_proto_rawDesc = "" +
 	"\n" +
-	"\"flotilla/internal/v1/trigger.proto\x12\x14flotilla.internal.v1\x1a\x1fflotilla/internal/v1/push.proto\x1a\x17flotilla/v1/fence.proto\x1a\x19flotilla/v1/trigger.proto\"\x98\x01\n" +
+	"\"flotilla/internal/v1/trigger.proto\x12\x14flotilla.internal.v1\x1a\"flotilla/internal/v1/command.proto\x1a\x1fflotilla/internal/v1/push.proto\x1a\x17flotilla/v1/fence.proto\x1a\x19flotilla/v1/trigger.proto\"\xc1\x01\n" +
 	"\n" +
 	"TriggerSet\x12?\n" +
 	"\btriggers\x18\x01 \x03(\v2#.flotilla.internal.v1.TriggerRecordR\btriggers\x12\x17\n" +
 	"\awake_ms\x18\x02 \x01(\x04R\x06wakeMs\x12\x1c\n" +
 	"\treminders\x18\x03 \x01(\rR\treminders\x12\x12\n" +
-	"\x04turn\x18\x04 \x01(\rR\x04turn\"\xf8\x03\n" +
+	"\x04turn\x18\x04 \x01(\rR\x04turn\x12'\n" +
+	"\x0fdiscarded_bytes\x18\x05 \x01(\x04R\x0ediscardedBytes\"\xf7\x05\n" +
 	"\rTriggerRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x128\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1c.flotilla.v1.TriggerSettingsR\bsettings\x125\n" +
@@ -793,7 +994,22 @@ const file_flotilla_internal_v1_trigger_proto_rawDesc = "" +
 	" \x01(\x04R\rbehindSinceMs\x12\x12\n" +
 	"\x04sent\x18\v \x01(\x04R\x04sent\x12\x12\n" +
 	"\x04gaps\x18\f \x01(\x04R\x04gaps\x12#\n" +
-	"\rlag_revisions\x18\r \x01(\x04R\flagRevisions\"\xd6\x03\n" +
+	"\rlag_revisions\x18\r \x01(\x04R\flagRevisions\x12>\n" +
+	"\abacklog\x18\x0e \x01(\v2$.flotilla.internal.v1.TriggerBacklogR\abacklog\x12\x1e\n" +
+	"\n" +
+	"overflowed\x18\x0f \x01(\bR\n" +
+	"overflowed\x12F\n" +
+	"\aearlier\x18\x10 \x03(\v2,.flotilla.internal.v1.EarlierTriggerSettingsR\aearlier\x12)\n" +
+	"\x10earlier_prefixes\x18\x11 \x03(\fR\x0fearlierPrefixes\x12*\n" +
+	"\x11backlog_bytes_max\x18\x12 \x01(\x04R\x0fbacklogBytesMax\"b\n" +
+	"\x0eTriggerBacklog\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
+	"\x05first\x18\x02 \x01(\x04R\x05first\x12\x14\n" +
+	"\x05count\x18\x03 \x01(\x04R\x05count\x12\x14\n" +
+	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\"w\n" +
+	"\x16EarlierTriggerSettings\x128\n" +
+	"\bsettings\x18\x01 \x01(\v2\x1c.flotilla.v1.TriggerSettingsR\bsettings\x12#\n" +
+	"\rlast_revision\x18\x02 \x01(\x04R\flastRevision\"\xb6\x04\n" +
 	"\x14ChangeTriggerRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -808,7 +1024,10 @@ const file_flotilla_internal_v1_trigger_proto_rawDesc = "" +
 	"\x06paused\x18\t \x01(\bR\x06paused\x12'\n" +
 	"\x0frevoked_version\x18\n" +
 	" \x01(\x04R\x0erevokedVersion\x12!\n" +
-	"\ftriggers_max\x18\v \x01(\rR\vtriggersMaxB\r\n" +
+	"\ftriggers_max\x18\v \x01(\rR\vtriggersMax\x12\x1d\n" +
+	"\n" +
+	"accept_gap\x18\f \x01(\bR\tacceptGap\x12?\n" +
+	"\twatchable\x18\r \x01(\v2!.flotilla.internal.v1.KeyPrefixesR\twatchableB\r\n" +
 	"\v_if_version\"p\n" +
 	"\x15ChangeTriggerResponse\x12=\n" +
 	"\atrigger\x18\x01 \x01(\v2#.flotilla.internal.v1.TriggerRecordR\atrigger\x12\x18\n" +
@@ -852,40 +1071,47 @@ func file_flotilla_internal_v1_trigger_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_internal_v1_trigger_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_flotilla_internal_v1_trigger_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_flotilla_internal_v1_trigger_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_flotilla_internal_v1_trigger_proto_goTypes = []any{
 	(TriggerChange)(0),              // 0: flotilla.internal.v1.TriggerChange
 	(*TriggerSet)(nil),              // 1: flotilla.internal.v1.TriggerSet
 	(*TriggerRecord)(nil),           // 2: flotilla.internal.v1.TriggerRecord
-	(*ChangeTriggerRequest)(nil),    // 3: flotilla.internal.v1.ChangeTriggerRequest
-	(*ChangeTriggerResponse)(nil),   // 4: flotilla.internal.v1.ChangeTriggerResponse
-	(*ReadTriggersRequest)(nil),     // 5: flotilla.internal.v1.ReadTriggersRequest
-	(*ReadTriggersResponse)(nil),    // 6: flotilla.internal.v1.ReadTriggersResponse
-	(*AdvanceTriggersRequest)(nil),  // 7: flotilla.internal.v1.AdvanceTriggersRequest
-	(*AdvanceTriggersResponse)(nil), // 8: flotilla.internal.v1.AdvanceTriggersResponse
-	(*v1.TriggerSettings)(nil),      // 9: flotilla.v1.TriggerSettings
-	(*PushOwner)(nil),               // 10: flotilla.internal.v1.PushOwner
-	(v1.TriggerPauseReason)(0),      // 11: flotilla.v1.TriggerPauseReason
-	(v1.TriggerState)(0),            // 12: flotilla.v1.TriggerState
-	(*v1.Fence)(nil),                // 13: flotilla.v1.Fence
+	(*TriggerBacklog)(nil),          // 3: flotilla.internal.v1.TriggerBacklog
+	(*EarlierTriggerSettings)(nil),  // 4: flotilla.internal.v1.EarlierTriggerSettings
+	(*ChangeTriggerRequest)(nil),    // 5: flotilla.internal.v1.ChangeTriggerRequest
+	(*ChangeTriggerResponse)(nil),   // 6: flotilla.internal.v1.ChangeTriggerResponse
+	(*ReadTriggersRequest)(nil),     // 7: flotilla.internal.v1.ReadTriggersRequest
+	(*ReadTriggersResponse)(nil),    // 8: flotilla.internal.v1.ReadTriggersResponse
+	(*AdvanceTriggersRequest)(nil),  // 9: flotilla.internal.v1.AdvanceTriggersRequest
+	(*AdvanceTriggersResponse)(nil), // 10: flotilla.internal.v1.AdvanceTriggersResponse
+	(*v1.TriggerSettings)(nil),      // 11: flotilla.v1.TriggerSettings
+	(*PushOwner)(nil),               // 12: flotilla.internal.v1.PushOwner
+	(v1.TriggerPauseReason)(0),      // 13: flotilla.v1.TriggerPauseReason
+	(v1.TriggerState)(0),            // 14: flotilla.v1.TriggerState
+	(*v1.Fence)(nil),                // 15: flotilla.v1.Fence
+	(*KeyPrefixes)(nil),             // 16: flotilla.internal.v1.KeyPrefixes
 }
 var file_flotilla_internal_v1_trigger_proto_depIdxs = []int32{
 	2,  // 0: flotilla.internal.v1.TriggerSet.triggers:type_name -> flotilla.internal.v1.TriggerRecord
-	9,  // 1: flotilla.internal.v1.TriggerRecord.settings:type_name -> flotilla.v1.TriggerSettings
-	10, // 2: flotilla.internal.v1.TriggerRecord.owner:type_name -> flotilla.internal.v1.PushOwner
-	11, // 3: flotilla.internal.v1.TriggerRecord.paused:type_name -> flotilla.v1.TriggerPauseReason
-	12, // 4: flotilla.internal.v1.TriggerRecord.blocked:type_name -> flotilla.v1.TriggerState
-	13, // 5: flotilla.internal.v1.ChangeTriggerRequest.fence:type_name -> flotilla.v1.Fence
-	0,  // 6: flotilla.internal.v1.ChangeTriggerRequest.change:type_name -> flotilla.internal.v1.TriggerChange
-	9,  // 7: flotilla.internal.v1.ChangeTriggerRequest.settings:type_name -> flotilla.v1.TriggerSettings
-	10, // 8: flotilla.internal.v1.ChangeTriggerRequest.owner:type_name -> flotilla.internal.v1.PushOwner
-	2,  // 9: flotilla.internal.v1.ChangeTriggerResponse.trigger:type_name -> flotilla.internal.v1.TriggerRecord
-	2,  // 10: flotilla.internal.v1.ReadTriggersResponse.triggers:type_name -> flotilla.internal.v1.TriggerRecord
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	11, // 1: flotilla.internal.v1.TriggerRecord.settings:type_name -> flotilla.v1.TriggerSettings
+	12, // 2: flotilla.internal.v1.TriggerRecord.owner:type_name -> flotilla.internal.v1.PushOwner
+	13, // 3: flotilla.internal.v1.TriggerRecord.paused:type_name -> flotilla.v1.TriggerPauseReason
+	14, // 4: flotilla.internal.v1.TriggerRecord.blocked:type_name -> flotilla.v1.TriggerState
+	3,  // 5: flotilla.internal.v1.TriggerRecord.backlog:type_name -> flotilla.internal.v1.TriggerBacklog
+	4,  // 6: flotilla.internal.v1.TriggerRecord.earlier:type_name -> flotilla.internal.v1.EarlierTriggerSettings
+	11, // 7: flotilla.internal.v1.EarlierTriggerSettings.settings:type_name -> flotilla.v1.TriggerSettings
+	15, // 8: flotilla.internal.v1.ChangeTriggerRequest.fence:type_name -> flotilla.v1.Fence
+	0,  // 9: flotilla.internal.v1.ChangeTriggerRequest.change:type_name -> flotilla.internal.v1.TriggerChange
+	11, // 10: flotilla.internal.v1.ChangeTriggerRequest.settings:type_name -> flotilla.v1.TriggerSettings
+	12, // 11: flotilla.internal.v1.ChangeTriggerRequest.owner:type_name -> flotilla.internal.v1.PushOwner
+	16, // 12: flotilla.internal.v1.ChangeTriggerRequest.watchable:type_name -> flotilla.internal.v1.KeyPrefixes
+	2,  // 13: flotilla.internal.v1.ChangeTriggerResponse.trigger:type_name -> flotilla.internal.v1.TriggerRecord
+	2,  // 14: flotilla.internal.v1.ReadTriggersResponse.triggers:type_name -> flotilla.internal.v1.TriggerRecord
+	15, // [15:15] is the sub-list for method output_type
+	15, // [15:15] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_trigger_proto_init() }
@@ -893,15 +1119,16 @@ func file_flotilla_internal_v1_trigger_proto_init() {
 	if File_flotilla_internal_v1_trigger_proto != nil {
 		return
 	}
+	file_flotilla_internal_v1_command_proto_init()
 	file_flotilla_internal_v1_push_proto_init()
-	file_flotilla_internal_v1_trigger_proto_msgTypes[2].OneofWrappers = []any{}
+	file_flotilla_internal_v1_trigger_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_trigger_proto_rawDesc), len(file_flotilla_internal_v1_trigger_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   8,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1722,7 +1722,12 @@ type SetQueueRequest struct {
 	// If set, replaces all of the queue's notes.
 	Notes *QueueNotes `protobuf:"bytes,7,opt,name=notes,proto3" json:"notes,omitempty"`
 	// Set by the server.
-	HandleKey     []byte `protobuf:"bytes,8,opt,name=handle_key,json=handleKey,proto3" json:"handle_key,omitempty"`
+	HandleKey []byte `protobuf:"bytes,8,opt,name=handle_key,json=handleKey,proto3" json:"handle_key,omitempty"`
+	// If set, only the settings with these field names change, and the others keep their stored values.
+	// By default, a request replaces the settings that version 0.5.0 has, and each later setting that
+	// it sets. Names that the server does not know are ignored. Below feature level 13 the list is
+	// ignored, so send the current values of the other settings too.
+	UpdateFields  []string `protobuf:"bytes,9,rep,name=update_fields,json=updateFields,proto3" json:"update_fields,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1809,6 +1814,13 @@ func (x *SetQueueRequest) GetNotes() *QueueNotes {
 func (x *SetQueueRequest) GetHandleKey() []byte {
 	if x != nil {
 		return x.HandleKey
+	}
+	return nil
+}
+
+func (x *SetQueueRequest) GetUpdateFields() []string {
+	if x != nil {
+		return x.UpdateFields
 	}
 	return nil
 }
@@ -3763,7 +3775,7 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x05fence\x18\x06 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\x1a\n" +
 	"\bprogress\x18\a \x03(\fR\bprogress\"N\n" +
 	"\x16ExtendMessagesResponse\x124\n" +
-	"\aresults\x18\x01 \x03(\v2\x1a.flotilla.v1.ReceiptResultR\aresults\"\xc7\x02\n" +
+	"\aresults\x18\x01 \x03(\v2\x1a.flotilla.v1.ReceiptResultR\aresults\"\xec\x02\n" +
 	"\x0fSetQueueRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
@@ -3775,7 +3787,8 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"if_version\x18\x06 \x01(\x04H\x00R\tifVersion\x88\x01\x01\x12-\n" +
 	"\x05notes\x18\a \x01(\v2\x17.flotilla.v1.QueueNotesR\x05notes\x12\x1d\n" +
 	"\n" +
-	"handle_key\x18\b \x01(\fR\thandleKeyB\r\n" +
+	"handle_key\x18\b \x01(\fR\thandleKey\x12#\n" +
+	"\rupdate_fields\x18\t \x03(\tR\fupdateFieldsB\r\n" +
 	"\v_if_version\"\x80\x01\n" +
 	"\n" +
 	"QueueNotes\x128\n" +

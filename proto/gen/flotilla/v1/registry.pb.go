@@ -1363,7 +1363,9 @@ type SetServiceRequest struct {
 	// The complete settings. Omitted settings revert to their defaults.
 	Settings *ServiceSettings `protobuf:"bytes,4,opt,name=settings,proto3" json:"settings,omitempty"`
 	// If set, the request is rejected unless this lock is still held.
-	Fence         *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
+	Fence *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
+	// If set, only these settings change. See SetQueueRequest.update_fields.
+	UpdateFields  []string `protobuf:"bytes,6,rep,name=update_fields,json=updateFields,proto3" json:"update_fields,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1429,6 +1431,13 @@ func (x *SetServiceRequest) GetSettings() *ServiceSettings {
 func (x *SetServiceRequest) GetFence() *Fence {
 	if x != nil {
 		return x.Fence
+	}
+	return nil
+}
+
+func (x *SetServiceRequest) GetUpdateFields() []string {
+	if x != nil {
+		return x.UpdateFields
 	}
 	return nil
 }
@@ -1574,14 +1583,15 @@ const file_flotilla_v1_registry_proto_rawDesc = "" +
 	"\x05limit\x18\x04 \x01(\rR\x05limit\"`\n" +
 	"\x14ListServicesResponse\x124\n" +
 	"\bservices\x18\x01 \x03(\v2\x18.flotilla.v1.ServiceInfoR\bservices\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"\xce\x01\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\xf3\x01\n" +
 	"\x11SetServiceRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tR\trequestId\x12\x18\n" +
 	"\aservice\x18\x03 \x01(\tR\aservice\x128\n" +
 	"\bsettings\x18\x04 \x01(\v2\x1c.flotilla.v1.ServiceSettingsR\bsettings\x12(\n" +
-	"\x05fence\x18\x05 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"\x14\n" +
+	"\x05fence\x18\x05 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12#\n" +
+	"\rupdate_fields\x18\x06 \x03(\tR\fupdateFields\"\x14\n" +
 	"\x12SetServiceResponse*]\n" +
 	"\x06Health\x12\x16\n" +
 	"\x12HEALTH_UNSPECIFIED\x10\x00\x12\x12\n" +

@@ -117,10 +117,10 @@ type Schedule struct {
 	Jitter *durationpb.Duration `protobuf:"bytes,13,opt,name=jitter,proto3" json:"jitter,omitempty"`
 	// If set, the schedule does not run after this time.
 	EndsAt *timestamppb.Timestamp `protobuf:"bytes,14,opt,name=ends_at,json=endsAt,proto3" json:"ends_at,omitempty"`
-	// True if the schedule is paused.
+	// True if the schedule is paused. PutSchedule can pause a schedule, but only PauseSchedule resumes it.
 	Paused bool `protobuf:"varint,15,opt,name=paused,proto3" json:"paused,omitempty"`
-	// Set by the server: the time zone's UTC offset transitions. Future runs use these offsets until
-	// the schedule is saved again.
+	// Set by the server: the time zone's UTC offset transitions. The server updates them when the zone's
+	// rules change.
 	Offsets       []*ZoneOffset `protobuf:"bytes,16,rep,name=offsets,proto3" json:"offsets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -94,6 +94,9 @@ const (
 	TriggerState_TRIGGER_STATE_QUEUE_FULL TriggerState = 3
 	// The trigger waits, because the namespace is close to its storage quota.
 	TriggerState_TRIGGER_STATE_NAMESPACE_FULL TriggerState = 4
+	// Changes were compacted that did not fit into the backlog. Unless it is paused, the trigger still
+	// sends its backlog. It sends nothing later until you call ResumeTrigger with `accept_gap`.
+	TriggerState_TRIGGER_STATE_OVERFLOWED TriggerState = 5
 )
 
 // Enum value maps for TriggerState.
@@ -104,6 +107,7 @@ var (
 		2: "TRIGGER_STATE_PAUSED",
 		3: "TRIGGER_STATE_QUEUE_FULL",
 		4: "TRIGGER_STATE_NAMESPACE_FULL",
+		5: "TRIGGER_STATE_OVERFLOWED",
 	}
 	TriggerState_value = map[string]int32{
 		"TRIGGER_STATE_UNSPECIFIED":    0,
@@ -111,6 +115,7 @@ var (
 		"TRIGGER_STATE_PAUSED":         2,
 		"TRIGGER_STATE_QUEUE_FULL":     3,
 		"TRIGGER_STATE_NAMESPACE_FULL": 4,
+		"TRIGGER_STATE_OVERFLOWED":     5,
 	}
 )
 
@@ -208,7 +213,7 @@ type TriggerSettings struct {
 	// The kinds of change to send. Defaults to all kinds. Gaps are always reported.
 	Kinds []ChangeKind `protobuf:"varint,3,rep,packed,name=kinds,proto3,enum=flotilla.v1.ChangeKind" json:"kinds,omitempty"`
 	// If true, a message has the key's new value, or the last value of a deleted or expired key. If
-	// that value exceeds 16 KiB or was compacted, the message has `value_omitted` instead.
+	// that value exceeds 16 KiB or was lost in a gap, the message has `value_omitted` instead.
 	IncludeValues bool `protobuf:"varint,4,opt,name=include_values,json=includeValues,proto3" json:"include_values,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -283,7 +288,7 @@ type Trigger struct {
 	Version uint64 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
 	// Whether the trigger is sending.
 	State TriggerState `protobuf:"varint,4,opt,name=state,proto3,enum=flotilla.v1.TriggerState" json:"state,omitempty"`
-	// Why the trigger is paused. Set only in the state TRIGGER_STATE_PAUSED.
+	// Why the trigger is paused. A trigger that has overflowed can also be paused.
 	PauseReason TriggerPauseReason `protobuf:"varint,5,opt,name=pause_reason,json=pauseReason,proto3,enum=flotilla.v1.TriggerPauseReason" json:"pause_reason,omitempty"`
 	// The credential that last set or resumed the trigger, as named in the audit log. Revoking it
 	// pauses the trigger. Rotating it does not.
@@ -299,9 +304,16 @@ type Trigger struct {
 	// How many of those messages reported a gap.
 	Gaps uint64 `protobuf:"varint,11,opt,name=gaps,proto3" json:"gaps,omitempty"`
 	// If `set_by` is an API key that belonged to a person, that person. It outlasts the key.
-	KeyPerson     string `protobuf:"bytes,12,opt,name=key_person,json=keyPerson,proto3" json:"key_person,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	KeyPerson string `protobuf:"bytes,12,opt,name=key_person,json=keyPerson,proto3" json:"key_person,omitempty"`
+	// The number of unsent changes in the backlog, which keeps them apart from the history.
+	BacklogChanges uint64 `protobuf:"varint,13,opt,name=backlog_changes,json=backlogChanges,proto3" json:"backlog_changes,omitempty"`
+	// The size of those changes, in bytes.
+	BacklogBytes uint64 `protobuf:"varint,14,opt,name=backlog_bytes,json=backlogBytes,proto3" json:"backlog_bytes,omitempty"`
+	// The size to which the backlog can grow, given the backlogs of the namespace's other triggers.
+	// Set only by GetTrigger and ListTriggers.
+	BacklogBytesMax uint64 `protobuf:"varint,15,opt,name=backlog_bytes_max,json=backlogBytesMax,proto3" json:"backlog_bytes_max,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Trigger) Reset() {
@@ -416,6 +428,27 @@ func (x *Trigger) GetKeyPerson() string {
 		return x.KeyPerson
 	}
 	return ""
+}
+
+func (x *Trigger) GetBacklogChanges() uint64 {
+	if x != nil {
+		return x.BacklogChanges
+	}
+	return 0
+}
+
+func (x *Trigger) GetBacklogBytes() uint64 {
+	if x != nil {
+		return x.BacklogBytes
+	}
+	return 0
+}
+
+func (x *Trigger) GetBacklogBytesMax() uint64 {
+	if x != nil {
+		return x.BacklogBytesMax
+	}
+	return 0
 }
 
 // SetTriggerRequest is the request for SetTrigger.
@@ -1015,7 +1048,9 @@ type ResumeTriggerRequest struct {
 	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// If set, the request is rejected unless this lock is still held.
-	Fence         *Fence `protobuf:"bytes,4,opt,name=fence,proto3" json:"fence,omitempty"`
+	Fence *Fence `protobuf:"bytes,4,opt,name=fence,proto3" json:"fence,omitempty"`
+	// If true, a trigger that has overflowed reports the lost changes as a gap, and continues.
+	AcceptGap     bool `protobuf:"varint,5,opt,name=accept_gap,json=acceptGap,proto3" json:"accept_gap,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1078,6 +1113,13 @@ func (x *ResumeTriggerRequest) GetFence() *Fence {
 	return nil
 }
 
+func (x *ResumeTriggerRequest) GetAcceptGap() bool {
+	if x != nil {
+		return x.AcceptGap
+	}
+	return false
+}
+
 // ResumeTriggerResponse is the response from ResumeTrigger.
 type ResumeTriggerResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1133,7 +1175,7 @@ const file_flotilla_v1_trigger_proto_rawDesc = "" +
 	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12-\n" +
 	"\x05kinds\x18\x03 \x03(\x0e2\x17.flotilla.v1.ChangeKindR\x05kinds\x12%\n" +
-	"\x0einclude_values\x18\x04 \x01(\bR\rincludeValues\"\xd1\x03\n" +
+	"\x0einclude_values\x18\x04 \x01(\bR\rincludeValues\"\xcb\x04\n" +
 	"\aTrigger\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x128\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1c.flotilla.v1.TriggerSettingsR\bsettings\x12\x18\n" +
@@ -1149,7 +1191,10 @@ const file_flotilla_v1_trigger_proto_rawDesc = "" +
 	" \x01(\x04R\x04sent\x12\x12\n" +
 	"\x04gaps\x18\v \x01(\x04R\x04gaps\x12\x1d\n" +
 	"\n" +
-	"key_person\x18\f \x01(\tR\tkeyPerson\"\x93\x02\n" +
+	"key_person\x18\f \x01(\tR\tkeyPerson\x12'\n" +
+	"\x0fbacklog_changes\x18\r \x01(\x04R\x0ebacklogChanges\x12#\n" +
+	"\rbacklog_bytes\x18\x0e \x01(\x04R\fbacklogBytes\x12*\n" +
+	"\x11backlog_bytes_max\x18\x0f \x01(\x04R\x0fbacklogBytesMax\"\x93\x02\n" +
 	"\x11SetTriggerRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -1188,13 +1233,15 @@ const file_flotilla_v1_trigger_proto_rawDesc = "" +
 	"request_id\x18\x03 \x01(\tR\trequestId\x12(\n" +
 	"\x05fence\x18\x04 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"F\n" +
 	"\x14PauseTriggerResponse\x12.\n" +
-	"\atrigger\x18\x01 \x01(\v2\x14.flotilla.v1.TriggerR\atrigger\"\x91\x01\n" +
+	"\atrigger\x18\x01 \x01(\v2\x14.flotilla.v1.TriggerR\atrigger\"\xb0\x01\n" +
 	"\x14ResumeTriggerRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tR\trequestId\x12(\n" +
-	"\x05fence\x18\x04 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"G\n" +
+	"\x05fence\x18\x04 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\x1d\n" +
+	"\n" +
+	"accept_gap\x18\x05 \x01(\bR\tacceptGap\"G\n" +
 	"\x15ResumeTriggerResponse\x12.\n" +
 	"\atrigger\x18\x01 \x01(\v2\x14.flotilla.v1.TriggerR\atrigger*n\n" +
 	"\n" +
@@ -1202,13 +1249,14 @@ const file_flotilla_v1_trigger_proto_rawDesc = "" +
 	"\x17CHANGE_KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fCHANGE_KIND_PUT\x10\x01\x12\x16\n" +
 	"\x12CHANGE_KIND_DELETE\x10\x02\x12\x16\n" +
-	"\x12CHANGE_KIND_EXPIRE\x10\x03*\xa1\x01\n" +
+	"\x12CHANGE_KIND_EXPIRE\x10\x03*\xbf\x01\n" +
 	"\fTriggerState\x12\x1d\n" +
 	"\x19TRIGGER_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14TRIGGER_STATE_ACTIVE\x10\x01\x12\x18\n" +
 	"\x14TRIGGER_STATE_PAUSED\x10\x02\x12\x1c\n" +
 	"\x18TRIGGER_STATE_QUEUE_FULL\x10\x03\x12 \n" +
-	"\x1cTRIGGER_STATE_NAMESPACE_FULL\x10\x04*\xae\x01\n" +
+	"\x1cTRIGGER_STATE_NAMESPACE_FULL\x10\x04\x12\x1c\n" +
+	"\x18TRIGGER_STATE_OVERFLOWED\x10\x05*\xae\x01\n" +
 	"\x12TriggerPauseReason\x12$\n" +
 	" TRIGGER_PAUSE_REASON_UNSPECIFIED\x10\x00\x12\"\n" +
 	"\x1eTRIGGER_PAUSE_REASON_REQUESTED\x10\x01\x12+\n" +

@@ -103,7 +103,9 @@ type SetWorkGroupRequest struct {
 	// partitions as in a rebalance.
 	Settings *WorkGroupSettings `protobuf:"bytes,4,opt,name=settings,proto3" json:"settings,omitempty"`
 	// If set, the request is rejected unless this lock is still held.
-	Fence         *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
+	Fence *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
+	// If set, only these settings of an existing group change. See SetQueueRequest.update_fields.
+	UpdateFields  []string `protobuf:"bytes,6,rep,name=update_fields,json=updateFields,proto3" json:"update_fields,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -169,6 +171,13 @@ func (x *SetWorkGroupRequest) GetSettings() *WorkGroupSettings {
 func (x *SetWorkGroupRequest) GetFence() *Fence {
 	if x != nil {
 		return x.Fence
+	}
+	return nil
+}
+
+func (x *SetWorkGroupRequest) GetUpdateFields() []string {
+	if x != nil {
+		return x.UpdateFields
 	}
 	return nil
 }
@@ -1672,14 +1681,15 @@ const file_flotilla_v1_workgroup_proto_rawDesc = "" +
 	"partitions\x18\x01 \x01(\rR\n" +
 	"partitions\x12/\n" +
 	"\x05grace\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05grace\x12B\n" +
-	"\x0fprogress_within\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0eprogressWithin\"\xcc\x01\n" +
+	"\x0fprogress_within\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0eprogressWithin\"\xf1\x01\n" +
 	"\x13SetWorkGroupRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tR\trequestId\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12:\n" +
 	"\bsettings\x18\x04 \x01(\v2\x1e.flotilla.v1.WorkGroupSettingsR\bsettings\x12(\n" +
-	"\x05fence\x18\x05 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"\x16\n" +
+	"\x05fence\x18\x05 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12#\n" +
+	"\rupdate_fields\x18\x06 \x03(\tR\fupdateFields\"\x16\n" +
 	"\x14SetWorkGroupResponse\"\x82\x02\n" +
 	"\x14JoinWorkGroupRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +

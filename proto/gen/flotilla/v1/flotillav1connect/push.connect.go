@@ -62,8 +62,9 @@ const (
 
 // PushServiceClient is a client for the flotilla.v1.PushService service.
 type PushServiceClient interface {
-	// SetPushTarget creates a target or replaces its settings. It keeps the signing secret, and does
-	// not resume a paused or disabled target. The target then depends on the caller's credential.
+	// SetPushTarget creates a target or replaces its settings. It keeps the signing secret. The target
+	// then depends on the caller's credential. A paused or disabled target is not resumed, unless it
+	// was paused only because its credential was revoked.
 	SetPushTarget(context.Context, *v1.SetPushTargetRequest) (*v1.SetPushTargetResponse, error)
 	// GetPushTarget returns a target, its health and its recent attempts. It fails with
 	// PUSH_TARGET_NOT_FOUND if the queue has no target.
@@ -203,8 +204,9 @@ func (c *pushServiceClient) TestPushTarget(ctx context.Context, req *v1.TestPush
 
 // PushServiceHandler is an implementation of the flotilla.v1.PushService service.
 type PushServiceHandler interface {
-	// SetPushTarget creates a target or replaces its settings. It keeps the signing secret, and does
-	// not resume a paused or disabled target. The target then depends on the caller's credential.
+	// SetPushTarget creates a target or replaces its settings. It keeps the signing secret. The target
+	// then depends on the caller's credential. A paused or disabled target is not resumed, unless it
+	// was paused only because its credential was revoked.
 	SetPushTarget(context.Context, *v1.SetPushTargetRequest) (*v1.SetPushTargetResponse, error)
 	// GetPushTarget returns a target, its health and its recent attempts. It fails with
 	// PUSH_TARGET_NOT_FOUND if the queue has no target.

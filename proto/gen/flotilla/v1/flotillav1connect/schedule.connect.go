@@ -61,7 +61,7 @@ const (
 type ScheduleServiceClient interface {
 	// PutSchedule creates or updates a schedule. It never triggers runs retroactively or repeats a
 	// run. A schedule with no future runs is rejected, unless it already exists with the same timing.
-	// This makes it safe to keep saving a schedule that has finished.
+	// This makes it safe to keep saving a schedule that has finished. A paused schedule stays paused.
 	PutSchedule(context.Context, *v1.PutScheduleRequest) (*v1.PutScheduleResponse, error)
 	// GetSchedule returns a schedule and its upcoming runs.
 	GetSchedule(context.Context, *v1.GetScheduleRequest) (*v1.GetScheduleResponse, error)
@@ -187,7 +187,7 @@ func (c *scheduleServiceClient) DeleteSchedule(ctx context.Context, req *v1.Dele
 type ScheduleServiceHandler interface {
 	// PutSchedule creates or updates a schedule. It never triggers runs retroactively or repeats a
 	// run. A schedule with no future runs is rejected, unless it already exists with the same timing.
-	// This makes it safe to keep saving a schedule that has finished.
+	// This makes it safe to keep saving a schedule that has finished. A paused schedule stays paused.
 	PutSchedule(context.Context, *v1.PutScheduleRequest) (*v1.PutScheduleResponse, error)
 	// GetSchedule returns a schedule and its upcoming runs.
 	GetSchedule(context.Context, *v1.GetScheduleRequest) (*v1.GetScheduleResponse, error)

@@ -57,8 +57,9 @@ const (
 // TriggerServiceClient is a client for the flotilla.v1.TriggerService service.
 type TriggerServiceClient interface {
 	// SetTrigger creates a trigger, which starts with the next change, or replaces its settings. An
-	// existing trigger keeps its position, and is not resumed. The trigger then depends on the
-	// caller's credential.
+	// existing trigger still sends its unsent changes, so the caller must also be allowed to watch
+	// their prefixes. The trigger then depends on the caller's credential. A paused trigger is not
+	// resumed, unless it was paused only because its credential was revoked.
 	SetTrigger(context.Context, *v1.SetTriggerRequest) (*v1.SetTriggerResponse, error)
 	// GetTrigger returns a trigger and its lag, or fails with TRIGGER_NOT_FOUND.
 	GetTrigger(context.Context, *v1.GetTriggerRequest) (*v1.GetTriggerResponse, error)
@@ -69,7 +70,7 @@ type TriggerServiceClient interface {
 	// PauseTrigger stops a trigger, which keeps its position.
 	PauseTrigger(context.Context, *v1.PauseTriggerRequest) (*v1.PauseTriggerResponse, error)
 	// ResumeTrigger continues with the oldest unsent change. The trigger then depends on the caller's
-	// credential.
+	// credential. For a trigger that has overflowed, it fails with WRONG_STATE unless `accept_gap` is set.
 	ResumeTrigger(context.Context, *v1.ResumeTriggerRequest) (*v1.ResumeTriggerResponse, error)
 }
 
@@ -168,8 +169,9 @@ func (c *triggerServiceClient) ResumeTrigger(ctx context.Context, req *v1.Resume
 // TriggerServiceHandler is an implementation of the flotilla.v1.TriggerService service.
 type TriggerServiceHandler interface {
 	// SetTrigger creates a trigger, which starts with the next change, or replaces its settings. An
-	// existing trigger keeps its position, and is not resumed. The trigger then depends on the
-	// caller's credential.
+	// existing trigger still sends its unsent changes, so the caller must also be allowed to watch
+	// their prefixes. The trigger then depends on the caller's credential. A paused trigger is not
+	// resumed, unless it was paused only because its credential was revoked.
 	SetTrigger(context.Context, *v1.SetTriggerRequest) (*v1.SetTriggerResponse, error)
 	// GetTrigger returns a trigger and its lag, or fails with TRIGGER_NOT_FOUND.
 	GetTrigger(context.Context, *v1.GetTriggerRequest) (*v1.GetTriggerResponse, error)
@@ -180,7 +182,7 @@ type TriggerServiceHandler interface {
 	// PauseTrigger stops a trigger, which keeps its position.
 	PauseTrigger(context.Context, *v1.PauseTriggerRequest) (*v1.PauseTriggerResponse, error)
 	// ResumeTrigger continues with the oldest unsent change. The trigger then depends on the caller's
-	// credential.
+	// credential. For a trigger that has overflowed, it fails with WRONG_STATE unless `accept_gap` is set.
 	ResumeTrigger(context.Context, *v1.ResumeTriggerRequest) (*v1.ResumeTriggerResponse, error)
 }
 

@@ -1039,8 +1039,9 @@ export const PushOutcomeSchema: GenEnum<PushOutcome> = /*@__PURE__*/
  */
 export const PushService: GenService<{
   /**
-   * SetPushTarget creates a target or replaces its settings. It keeps the signing secret, and does
-   * not resume a paused or disabled target. The target then depends on the caller's credential.
+   * SetPushTarget creates a target or replaces its settings. It keeps the signing secret. The target
+   * then depends on the caller's credential. A paused or disabled target is not resumed, unless it
+   * was paused only because its credential was revoked.
    *
    * @generated from rpc flotilla.v1.PushService.SetPushTarget
    */

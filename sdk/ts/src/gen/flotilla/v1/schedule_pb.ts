@@ -143,15 +143,15 @@ export type Schedule = Message<"flotilla.v1.Schedule"> & {
   endsAt?: Timestamp | undefined;
 
   /**
-   * True if the schedule is paused.
+   * True if the schedule is paused. PutSchedule can pause a schedule, but only PauseSchedule resumes it.
    *
    * @generated from field: bool paused = 15;
    */
   paused: boolean;
 
   /**
-   * Set by the server: the time zone's UTC offset transitions. Future runs use these offsets until
-   * the schedule is saved again.
+   * Set by the server: the time zone's UTC offset transitions. The server updates them when the zone's
+   * rules change.
    *
    * @generated from field: repeated flotilla.v1.ZoneOffset offsets = 16;
    */
@@ -786,7 +786,7 @@ export const ScheduleService: GenService<{
   /**
    * PutSchedule creates or updates a schedule. It never triggers runs retroactively or repeats a
    * run. A schedule with no future runs is rejected, unless it already exists with the same timing.
-   * This makes it safe to keep saving a schedule that has finished.
+   * This makes it safe to keep saving a schedule that has finished. A paused schedule stays paused.
    *
    * @generated from rpc flotilla.v1.ScheduleService.PutSchedule
    */

@@ -14,7 +14,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file flotilla/v1/trigger.proto.
  */
 export const file_flotilla_v1_trigger: GenFile = /*@__PURE__*/
-  fileDesc("ChlmbG90aWxsYS92MS90cmlnZ2VyLnByb3RvEgtmbG90aWxsYS52MSJwCg9UcmlnZ2VyU2V0dGluZ3MSDgoGcHJlZml4GAEgASgMEg0KBXF1ZXVlGAIgASgJEiYKBWtpbmRzGAMgAygOMhcuZmxvdGlsbGEudjEuQ2hhbmdlS2luZBIWCg5pbmNsdWRlX3ZhbHVlcxgEIAEoCCLoAgoHVHJpZ2dlchIMCgRuYW1lGAEgASgJEi4KCHNldHRpbmdzGAIgASgLMhwuZmxvdGlsbGEudjEuVHJpZ2dlclNldHRpbmdzEg8KB3ZlcnNpb24YAyABKAQSKAoFc3RhdGUYBCABKA4yGS5mbG90aWxsYS52MS5UcmlnZ2VyU3RhdGUSNQoMcGF1c2VfcmVhc29uGAUgASgOMh8uZmxvdGlsbGEudjEuVHJpZ2dlclBhdXNlUmVhc29uEg4KBnNldF9ieRgGIAEoCRIuCgp1cGRhdGVkX2F0GAcgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIVCg1sYWdfcmV2aXNpb25zGAggASgEEiYKA2xhZxgJIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIMCgRzZW50GAogASgEEgwKBGdhcHMYCyABKAQSEgoKa2V5X3BlcnNvbhgMIAEoCSLTAQoRU2V0VHJpZ2dlclJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEgwKBG5hbWUYAiABKAkSEgoKcmVxdWVzdF9pZBgDIAEoCRIhCgVmZW5jZRgEIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlEi4KCHNldHRpbmdzGAUgASgLMhwuZmxvdGlsbGEudjEuVHJpZ2dlclNldHRpbmdzEhcKCmlmX3ZlcnNpb24YBiABKARIAIgBARIOCgZwYXVzZWQYByABKAhCDQoLX2lmX3ZlcnNpb24iOwoSU2V0VHJpZ2dlclJlc3BvbnNlEiUKB3RyaWdnZXIYASABKAsyFC5mbG90aWxsYS52MS5UcmlnZ2VyIjQKEUdldFRyaWdnZXJSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRIMCgRuYW1lGAIgASgJIjsKEkdldFRyaWdnZXJSZXNwb25zZRIlCgd0cmlnZ2VyGAEgASgLMhQuZmxvdGlsbGEudjEuVHJpZ2dlciI4ChNMaXN0VHJpZ2dlcnNSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRIOCgZwcmVmaXgYAiABKAkiPgoUTGlzdFRyaWdnZXJzUmVzcG9uc2USJgoIdHJpZ2dlcnMYASADKAsyFC5mbG90aWxsYS52MS5UcmlnZ2VyIm4KFERlbGV0ZVRyaWdnZXJSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRIMCgRuYW1lGAIgASgJEhIKCnJlcXVlc3RfaWQYAyABKAkSIQoFZmVuY2UYBCABKAsyEi5mbG90aWxsYS52MS5GZW5jZSIoChVEZWxldGVUcmlnZ2VyUmVzcG9uc2USDwoHZGVsZXRlZBgBIAEoCCJtChNQYXVzZVRyaWdnZXJSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRIMCgRuYW1lGAIgASgJEhIKCnJlcXVlc3RfaWQYAyABKAkSIQoFZmVuY2UYBCABKAsyEi5mbG90aWxsYS52MS5GZW5jZSI9ChRQYXVzZVRyaWdnZXJSZXNwb25zZRIlCgd0cmlnZ2VyGAEgASgLMhQuZmxvdGlsbGEudjEuVHJpZ2dlciJuChRSZXN1bWVUcmlnZ2VyUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSDAoEbmFtZRgCIAEoCRISCgpyZXF1ZXN0X2lkGAMgASgJEiEKBWZlbmNlGAQgASgLMhIuZmxvdGlsbGEudjEuRmVuY2UiPgoVUmVzdW1lVHJpZ2dlclJlc3BvbnNlEiUKB3RyaWdnZXIYASABKAsyFC5mbG90aWxsYS52MS5UcmlnZ2VyKm4KCkNoYW5nZUtpbmQSGwoXQ0hBTkdFX0tJTkRfVU5TUEVDSUZJRUQQABITCg9DSEFOR0VfS0lORF9QVVQQARIWChJDSEFOR0VfS0lORF9ERUxFVEUQAhIWChJDSEFOR0VfS0lORF9FWFBJUkUQAyqhAQoMVHJpZ2dlclN0YXRlEh0KGVRSSUdHRVJfU1RBVEVfVU5TUEVDSUZJRUQQABIYChRUUklHR0VSX1NUQVRFX0FDVElWRRABEhgKFFRSSUdHRVJfU1RBVEVfUEFVU0VEEAISHAoYVFJJR0dFUl9TVEFURV9RVUVVRV9GVUxMEAMSIAocVFJJR0dFUl9TVEFURV9OQU1FU1BBQ0VfRlVMTBAEKq4BChJUcmlnZ2VyUGF1c2VSZWFzb24SJAogVFJJR0dFUl9QQVVTRV9SRUFTT05fVU5TUEVDSUZJRUQQABIiCh5UUklHR0VSX1BBVVNFX1JFQVNPTl9SRVFVRVNURUQQARIrCidUUklHR0VSX1BBVVNFX1JFQVNPTl9DUkVERU5USUFMX1JFVk9LRUQQAhIhCh1UUklHR0VSX1BBVVNFX1JFQVNPTl9SRVNUT1JFRBADMpIECg5UcmlnZ2VyU2VydmljZRJNCgpTZXRUcmlnZ2VyEh4uZmxvdGlsbGEudjEuU2V0VHJpZ2dlclJlcXVlc3QaHy5mbG90aWxsYS52MS5TZXRUcmlnZ2VyUmVzcG9uc2USUgoKR2V0VHJpZ2dlchIeLmZsb3RpbGxhLnYxLkdldFRyaWdnZXJSZXF1ZXN0Gh8uZmxvdGlsbGEudjEuR2V0VHJpZ2dlclJlc3BvbnNlIgOQAgESWAoMTGlzdFRyaWdnZXJzEiAuZmxvdGlsbGEudjEuTGlzdFRyaWdnZXJzUmVxdWVzdBohLmZsb3RpbGxhLnYxLkxpc3RUcmlnZ2Vyc1Jlc3BvbnNlIgOQAgESVgoNRGVsZXRlVHJpZ2dlchIhLmZsb3RpbGxhLnYxLkRlbGV0ZVRyaWdnZXJSZXF1ZXN0GiIuZmxvdGlsbGEudjEuRGVsZXRlVHJpZ2dlclJlc3BvbnNlElMKDFBhdXNlVHJpZ2dlchIgLmZsb3RpbGxhLnYxLlBhdXNlVHJpZ2dlclJlcXVlc3QaIS5mbG90aWxsYS52MS5QYXVzZVRyaWdnZXJSZXNwb25zZRJWCg1SZXN1bWVUcmlnZ2VyEiEuZmxvdGlsbGEudjEuUmVzdW1lVHJpZ2dlclJlcXVlc3QaIi5mbG90aWxsYS52MS5SZXN1bWVUcmlnZ2VyUmVzcG9uc2ViBnByb3RvMw", [file_flotilla_v1_fence, file_google_protobuf_duration, file_google_protobuf_timestamp]);
+  fileDesc("ChlmbG90aWxsYS92MS90cmlnZ2VyLnByb3RvEgtmbG90aWxsYS52MSJwCg9UcmlnZ2VyU2V0dGluZ3MSDgoGcHJlZml4GAEgASgMEg0KBXF1ZXVlGAIgASgJEiYKBWtpbmRzGAMgAygOMhcuZmxvdGlsbGEudjEuQ2hhbmdlS2luZBIWCg5pbmNsdWRlX3ZhbHVlcxgEIAEoCCKzAwoHVHJpZ2dlchIMCgRuYW1lGAEgASgJEi4KCHNldHRpbmdzGAIgASgLMhwuZmxvdGlsbGEudjEuVHJpZ2dlclNldHRpbmdzEg8KB3ZlcnNpb24YAyABKAQSKAoFc3RhdGUYBCABKA4yGS5mbG90aWxsYS52MS5UcmlnZ2VyU3RhdGUSNQoMcGF1c2VfcmVhc29uGAUgASgOMh8uZmxvdGlsbGEudjEuVHJpZ2dlclBhdXNlUmVhc29uEg4KBnNldF9ieRgGIAEoCRIuCgp1cGRhdGVkX2F0GAcgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIVCg1sYWdfcmV2aXNpb25zGAggASgEEiYKA2xhZxgJIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIMCgRzZW50GAogASgEEgwKBGdhcHMYCyABKAQSEgoKa2V5X3BlcnNvbhgMIAEoCRIXCg9iYWNrbG9nX2NoYW5nZXMYDSABKAQSFQoNYmFja2xvZ19ieXRlcxgOIAEoBBIZChFiYWNrbG9nX2J5dGVzX21heBgPIAEoBCLTAQoRU2V0VHJpZ2dlclJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEgwKBG5hbWUYAiABKAkSEgoKcmVxdWVzdF9pZBgDIAEoCRIhCgVmZW5jZRgEIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlEi4KCHNldHRpbmdzGAUgASgLMhwuZmxvdGlsbGEudjEuVHJpZ2dlclNldHRpbmdzEhcKCmlmX3ZlcnNpb24YBiABKARIAIgBARIOCgZwYXVzZWQYByABKAhCDQoLX2lmX3ZlcnNpb24iOwoSU2V0VHJpZ2dlclJlc3BvbnNlEiUKB3RyaWdnZXIYASABKAsyFC5mbG90aWxsYS52MS5UcmlnZ2VyIjQKEUdldFRyaWdnZXJSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRIMCgRuYW1lGAIgASgJIjsKEkdldFRyaWdnZXJSZXNwb25zZRIlCgd0cmlnZ2VyGAEgASgLMhQuZmxvdGlsbGEudjEuVHJpZ2dlciI4ChNMaXN0VHJpZ2dlcnNSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRIOCgZwcmVmaXgYAiABKAkiPgoUTGlzdFRyaWdnZXJzUmVzcG9uc2USJgoIdHJpZ2dlcnMYASADKAsyFC5mbG90aWxsYS52MS5UcmlnZ2VyIm4KFERlbGV0ZVRyaWdnZXJSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRIMCgRuYW1lGAIgASgJEhIKCnJlcXVlc3RfaWQYAyABKAkSIQoFZmVuY2UYBCABKAsyEi5mbG90aWxsYS52MS5GZW5jZSIoChVEZWxldGVUcmlnZ2VyUmVzcG9uc2USDwoHZGVsZXRlZBgBIAEoCCJtChNQYXVzZVRyaWdnZXJSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRIMCgRuYW1lGAIgASgJEhIKCnJlcXVlc3RfaWQYAyABKAkSIQoFZmVuY2UYBCABKAsyEi5mbG90aWxsYS52MS5GZW5jZSI9ChRQYXVzZVRyaWdnZXJSZXNwb25zZRIlCgd0cmlnZ2VyGAEgASgLMhQuZmxvdGlsbGEudjEuVHJpZ2dlciKCAQoUUmVzdW1lVHJpZ2dlclJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEgwKBG5hbWUYAiABKAkSEgoKcmVxdWVzdF9pZBgDIAEoCRIhCgVmZW5jZRgEIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlEhIKCmFjY2VwdF9nYXAYBSABKAgiPgoVUmVzdW1lVHJpZ2dlclJlc3BvbnNlEiUKB3RyaWdnZXIYASABKAsyFC5mbG90aWxsYS52MS5UcmlnZ2VyKm4KCkNoYW5nZUtpbmQSGwoXQ0hBTkdFX0tJTkRfVU5TUEVDSUZJRUQQABITCg9DSEFOR0VfS0lORF9QVVQQARIWChJDSEFOR0VfS0lORF9ERUxFVEUQAhIWChJDSEFOR0VfS0lORF9FWFBJUkUQAyq/AQoMVHJpZ2dlclN0YXRlEh0KGVRSSUdHRVJfU1RBVEVfVU5TUEVDSUZJRUQQABIYChRUUklHR0VSX1NUQVRFX0FDVElWRRABEhgKFFRSSUdHRVJfU1RBVEVfUEFVU0VEEAISHAoYVFJJR0dFUl9TVEFURV9RVUVVRV9GVUxMEAMSIAocVFJJR0dFUl9TVEFURV9OQU1FU1BBQ0VfRlVMTBAEEhwKGFRSSUdHRVJfU1RBVEVfT1ZFUkZMT1dFRBAFKq4BChJUcmlnZ2VyUGF1c2VSZWFzb24SJAogVFJJR0dFUl9QQVVTRV9SRUFTT05fVU5TUEVDSUZJRUQQABIiCh5UUklHR0VSX1BBVVNFX1JFQVNPTl9SRVFVRVNURUQQARIrCidUUklHR0VSX1BBVVNFX1JFQVNPTl9DUkVERU5USUFMX1JFVk9LRUQQAhIhCh1UUklHR0VSX1BBVVNFX1JFQVNPTl9SRVNUT1JFRBADMpIECg5UcmlnZ2VyU2VydmljZRJNCgpTZXRUcmlnZ2VyEh4uZmxvdGlsbGEudjEuU2V0VHJpZ2dlclJlcXVlc3QaHy5mbG90aWxsYS52MS5TZXRUcmlnZ2VyUmVzcG9uc2USUgoKR2V0VHJpZ2dlchIeLmZsb3RpbGxhLnYxLkdldFRyaWdnZXJSZXF1ZXN0Gh8uZmxvdGlsbGEudjEuR2V0VHJpZ2dlclJlc3BvbnNlIgOQAgESWAoMTGlzdFRyaWdnZXJzEiAuZmxvdGlsbGEudjEuTGlzdFRyaWdnZXJzUmVxdWVzdBohLmZsb3RpbGxhLnYxLkxpc3RUcmlnZ2Vyc1Jlc3BvbnNlIgOQAgESVgoNRGVsZXRlVHJpZ2dlchIhLmZsb3RpbGxhLnYxLkRlbGV0ZVRyaWdnZXJSZXF1ZXN0GiIuZmxvdGlsbGEudjEuRGVsZXRlVHJpZ2dlclJlc3BvbnNlElMKDFBhdXNlVHJpZ2dlchIgLmZsb3RpbGxhLnYxLlBhdXNlVHJpZ2dlclJlcXVlc3QaIS5mbG90aWxsYS52MS5QYXVzZVRyaWdnZXJSZXNwb25zZRJWCg1SZXN1bWVUcmlnZ2VyEiEuZmxvdGlsbGEudjEuUmVzdW1lVHJpZ2dlclJlcXVlc3QaIi5mbG90aWxsYS52MS5SZXN1bWVUcmlnZ2VyUmVzcG9uc2ViBnByb3RvMw", [file_flotilla_v1_fence, file_google_protobuf_duration, file_google_protobuf_timestamp]);
 
 /**
  * TriggerSettings configures a trigger.
@@ -45,7 +45,7 @@ export type TriggerSettings = Message<"flotilla.v1.TriggerSettings"> & {
 
   /**
    * If true, a message has the key's new value, or the last value of a deleted or expired key. If
-   * that value exceeds 16 KiB or was compacted, the message has `value_omitted` instead.
+   * that value exceeds 16 KiB or was lost in a gap, the message has `value_omitted` instead.
    *
    * @generated from field: bool include_values = 4;
    */
@@ -94,7 +94,7 @@ export type Trigger = Message<"flotilla.v1.Trigger"> & {
   state: TriggerState;
 
   /**
-   * Why the trigger is paused. Set only in the state TRIGGER_STATE_PAUSED.
+   * Why the trigger is paused. A trigger that has overflowed can also be paused.
    *
    * @generated from field: flotilla.v1.TriggerPauseReason pause_reason = 5;
    */
@@ -149,6 +149,28 @@ export type Trigger = Message<"flotilla.v1.Trigger"> & {
    * @generated from field: string key_person = 12;
    */
   keyPerson: string;
+
+  /**
+   * The number of unsent changes in the backlog, which keeps them apart from the history.
+   *
+   * @generated from field: uint64 backlog_changes = 13;
+   */
+  backlogChanges: bigint;
+
+  /**
+   * The size of those changes, in bytes.
+   *
+   * @generated from field: uint64 backlog_bytes = 14;
+   */
+  backlogBytes: bigint;
+
+  /**
+   * The size to which the backlog can grow, given the backlogs of the namespace's other triggers.
+   * Set only by GetTrigger and ListTriggers.
+   *
+   * @generated from field: uint64 backlog_bytes_max = 15;
+   */
+  backlogBytesMax: bigint;
 };
 
 /**
@@ -500,6 +522,13 @@ export type ResumeTriggerRequest = Message<"flotilla.v1.ResumeTriggerRequest"> &
    * @generated from field: flotilla.v1.Fence fence = 4;
    */
   fence?: Fence | undefined;
+
+  /**
+   * If true, a trigger that has overflowed reports the lost changes as a gap, and continues.
+   *
+   * @generated from field: bool accept_gap = 5;
+   */
+  acceptGap: boolean;
 };
 
 /**
@@ -611,6 +640,14 @@ export enum TriggerState {
    * @generated from enum value: TRIGGER_STATE_NAMESPACE_FULL = 4;
    */
   NAMESPACE_FULL = 4,
+
+  /**
+   * Changes were compacted that did not fit into the backlog. Unless it is paused, the trigger still
+   * sends its backlog. It sends nothing later until you call ResumeTrigger with `accept_gap`.
+   *
+   * @generated from enum value: TRIGGER_STATE_OVERFLOWED = 5;
+   */
+  OVERFLOWED = 5,
 }
 
 /**
@@ -666,8 +703,9 @@ export const TriggerPauseReasonSchema: GenEnum<TriggerPauseReason> = /*@__PURE__
  *
  * The body is a JSON object with `trigger`, `kind` ("put", "delete" or "expire"), `key`, `revision`
  * and optionally `value`. Bytes that are not UTF-8 are in `key_base64` or `value_base64` instead.
- * If unsent changes are compacted, one message of the kind "gap" reports the revisions from
- * `revision` to `last_revision`.
+ * Before unsent changes are compacted, they are saved in the trigger's backlog. If they do not fit,
+ * the trigger overflows. Once you accept that, a message of the kind "gap" reports the revisions
+ * from `revision` to `last_revision`.
  *
  * All calls require the `queue-send` permission on the trigger's name. Setting, resuming and reading
  * also require `queue-send` on its queue and `watch` on its prefix. For reads, `inspect` is enough.
@@ -678,8 +716,9 @@ export const TriggerPauseReasonSchema: GenEnum<TriggerPauseReason> = /*@__PURE__
 export const TriggerService: GenService<{
   /**
    * SetTrigger creates a trigger, which starts with the next change, or replaces its settings. An
-   * existing trigger keeps its position, and is not resumed. The trigger then depends on the
-   * caller's credential.
+   * existing trigger still sends its unsent changes, so the caller must also be allowed to watch
+   * their prefixes. The trigger then depends on the caller's credential. A paused trigger is not
+   * resumed, unless it was paused only because its credential was revoked.
    *
    * @generated from rpc flotilla.v1.TriggerService.SetTrigger
    */
@@ -730,7 +769,7 @@ export const TriggerService: GenService<{
   },
   /**
    * ResumeTrigger continues with the oldest unsent change. The trigger then depends on the caller's
-   * credential.
+   * credential. For a trigger that has overflowed, it fails with WRONG_STATE unless `accept_gap` is set.
    *
    * @generated from rpc flotilla.v1.TriggerService.ResumeTrigger
    */
