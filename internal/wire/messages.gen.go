@@ -7089,6 +7089,9 @@ func sizeRequestAnswer(m *internalv1.RequestAnswer) int {
 		return 0
 	}
 	n := len(unknownOfRequestAnswer.get(m))
+	if m.Group != 0 {
+		n += 1 + 8
+	}
 	if m.Key != 0 {
 		n += 1 + 8
 	}
@@ -7118,6 +7121,9 @@ func encodeRequestAnswer(e *encoder, m *internalv1.RequestAnswer) {
 		return
 	}
 	e.raw(unknownOfRequestAnswer.get(m))
+	if m.Group != 0 {
+		e.fixed64Field(65, m.Group)
+	}
 	if m.Key != 0 {
 		e.fixed64Field(57, m.Key)
 	}
@@ -7162,6 +7168,8 @@ func decodeRequestAnswer(b []byte, m *internalv1.RequestAnswer, depth int, borro
 			m.Writable = number
 		case 57:
 			m.Key = number
+		case 65:
+			m.Group = number
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false

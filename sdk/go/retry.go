@@ -2,12 +2,9 @@ package flotilla
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
-	"strconv"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect"
@@ -38,9 +35,11 @@ func retryable(err error) (after time.Duration, ok bool) {
 		return 0, false
 	}
 	switch e.Reason {
+	case flotillav1.Reason_REASON_OUTCOME_UNKNOWN:
+		return e.RetryAfter, e.Metadata["forgotten"] == ""
 	case flotillav1.Reason_REASON_NOT_LEADER, flotillav1.Reason_REASON_SHARD_MOVING,
 		flotillav1.Reason_REASON_SHUTTING_DOWN, flotillav1.Reason_REASON_SHARD_BUSY,
-		flotillav1.Reason_REASON_OUTCOME_UNKNOWN, flotillav1.Reason_REASON_STREAM_STALLED,
+		flotillav1.Reason_REASON_STREAM_STALLED,
 		flotillav1.Reason_REASON_DEADLINE_EXCEEDED: // the server limits each attempt, even if the caller has more time
 		return e.RetryAfter, true
 	case flotillav1.Reason_REASON_QUOTA_EXCEEDED:
@@ -201,26 +200,4 @@ func (b *retryBudget) spend(err error) bool {
 	}
 	b.tenths -= 10
 	return true
-}
-
-// requestIDs generates request IDs. A random prefix makes them unique across clients.
-type requestIDs struct {
-	prefix string
-	last   *atomic.Uint64
-}
-
-func newRequestIDs() requestIDs {
-	return requestIDs{prefix: rand.Text()[:22] + ".", last: new(atomic.Uint64)}
-}
-
-// or returns own, or a new ID if own is empty.
-func (r requestIDs) or(own string) string {
-	if own != "" {
-		return own
-	}
-	return r.next()
-}
-
-func (r requestIDs) next() string {
-	return r.prefix + strconv.FormatUint(r.last.Add(1), 36)
 }

@@ -153,7 +153,7 @@ func TestStoredResponsesMatchTheModel(t *testing.T) {
 			var want []uint64
 			kept := false
 			if i == levelAt {
-				commands, model.fairly = append(commands, raise(machine.Level)), true
+				commands, model.fairly = append(commands, raise(machine.LevelEvicted-1)), true // the model has no evicted responses
 			}
 
 			entry := straight.index + 1

@@ -65,7 +65,7 @@ func (m *Machine) dropNamespaceSlice(b Batch, c *internalv1.Command, req *intern
 // beginDrop deletes the namespace's own rows, and marks the namespace as dropped.
 func (m *Machine) beginDrop(b Batch, ns *namespace, drop *internalv1.NamespaceDrop) error {
 	ns.drop, ns.state, ns.ageBucket, ns.leases = drop, NewState(ns.id), 0, 0
-	ns.wroteMS, ns.markedMS, ns.backups = 0, 0, nil
+	ns.wroteMS, ns.markedMS, ns.backups, ns.evictedUntilMS = 0, 0, nil, 0
 	ns.keyLeases, ns.keepsLeases, ns.triggers = nil, false, 0
 	ns.byteMS, ns.accountedMS, ns.written = 0, 0, ns.state.Revision
 	// Reset the fencing token to the value that a restarted replica gets when it loads the dropped namespace from its row (R4).

@@ -98,7 +98,13 @@ func mutate[R mutation, A proto.Message](
 		if asked, err = m.askedOf(c, kind, digest, allowed); err != nil {
 			return nil, err
 		}
+		if m.shard.GetLevel() >= LevelEvicted {
+			asked.group = groupOf(id, req.GetRequestId(), c)
+		}
 		answer, err := m.requests.find(b, &asked)
+		if answer == nil && err == nil && ns.evictedUntilMS != 0 {
+			answer, err = m.findEvicted(b, ns, &asked)
+		}
 		if called, ok := answer.(*internalv1.CallAnswer); ok {
 			if called, err = callAgain(s, c.GetCall(), called); err != nil {
 				return nil, err

@@ -249,5 +249,8 @@ const LevelInvalidate = 12
 // LevelSkipLost is the feature level from which a shard records that it has skipped lost writes. See skip_lost.go.
 const LevelSkipLost = 13
 
+// LevelEvicted is the feature level from which a retry is recognized after its response was evicted from memory.
+const LevelEvicted = 13
+
 // LevelHolders is the feature level from which a rewind leaves locks, leaderships and partitions with their holders (B5).
 const LevelHolders = 13

@@ -182,7 +182,7 @@ func (m *Machine) Apply(b Batch, index uint64, entry []byte, dst []Result) ([]Re
 		m.shard.EndedRound = header.Round
 	}
 
-	if err := m.requests.endEntry(b, m.namespaces, index, m.moment()); err != nil {
+	if err := m.storeAnswers(b, index); err != nil {
 		return nil, fmt.Errorf("entry %d: %w", index, err)
 	}
 	m.hashEntry(index, entry)

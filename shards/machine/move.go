@@ -239,7 +239,10 @@ func (s *moveStep) arrive() error {
 		return err
 	}
 	state := s.req.GetState()
+	// This shard may have evicted responses while they arrived. Rows for evicted responses are not part of a backup.
+	hasEvicted := s.ns.evictedUntilMS != 0 || state.GetEvictedUntilMs() != 0 && state.GetMove().GetStage() == stageLeft
 	s.ns.restore(state)
+	s.ns.evictedUntilMS = 0
 	s.ns.written = s.ns.state.Revision
 	s.ns.clockAhead = int64(state.GetMove().GetClockMs() - s.m.Clock())
 	move := &internalv1.NamespaceMove{}
@@ -248,6 +251,11 @@ func (s *moveStep) arrive() error {
 	}
 	s.enter(move)
 	s.response.Arrived = true
+	if hasEvicted {
+		if err := s.m.alone(s.b, s.ns).keepEvictedUntil(s.ns.clock(s.m) + groupKeptMS); err != nil {
+			return err
+		}
+	}
 	resume := s.m.resumeLeases
 	// If the counters do not come from a LEAVE step, the namespace was restored from a backup. Its leases then get their full
 	// TTLs, which gives their holders time to reconnect.

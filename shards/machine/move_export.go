@@ -31,7 +31,7 @@ type Stored interface {
 //nolint:gochecknoglobals // a constant table
 var exportedTables = []Table{
 	TableVersions, TableEvents, TableLeaseKeys, TableLeaseHeld, TableStoredHours, TableProcedures, TableDeletions, TableKeyLeases,
-	TableLeases, TableTimers, TableAges,
+	TableEvicted, TableLeases, TableTimers, TableAges,
 }
 
 // historyTables is the first exported table that is not part of the key history, which consists of the versions and the
@@ -159,6 +159,11 @@ func (e *export) table(table Table) (done bool, err error) {
 		return e.scan(table, shardRows, LeaseKey(e.id, 0), LeaseKey(e.id+1, 0))
 	case TableKeyLeases:
 		if e.state.GetKeyLeases() == nil { // an older node could not continue an export that stops in this table
+			return true, nil
+		}
+		return e.scan(table, e.id, nil, nil)
+	case TableEvicted:
+		if e.whole || e.state.GetEvictedUntilMs() == 0 { // likewise, and a backup has no request IDs
 			return true, nil
 		}
 		return e.scan(table, e.id, nil, nil)

@@ -213,7 +213,7 @@ func (n notingBatch) note(table Table, of tenancy.NamespaceID, key []byte) error
 		return nil
 	}
 	ns, err := n.m.namespaces.get(n.Batch, owner)
-	if err != nil || !ns.isFollowed() || table == TableLeases && ns.move.GetWithoutLeases() {
+	if err != nil || !ns.tracks(table) {
 		return err
 	}
 	number := binary.BigEndian.AppendUint64(nil, ns.move.GetChanges())
@@ -223,4 +223,16 @@ func (n notingBatch) note(table Table, of tenancy.NamespaceID, key []byte) error
 		return fmt.Errorf("note a change: %w", err)
 	}
 	return nil
+}
+
+// tracks reports whether a move or a backup needs to know the namespace's changes to a table.
+func (n *namespace) tracks(table Table) bool {
+	switch backup := n.move.GetWithoutLeases(); table {
+	case TableLeases:
+		return n.isFollowed() && !backup
+	case TableEvicted: // the writes of other namespaces can evict a response before the last part is exported
+		return n.isFollowed() && !backup || n.move.GetStage() == stageLeft
+	default:
+		return n.isFollowed()
+	}
 }

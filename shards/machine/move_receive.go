@@ -33,6 +33,8 @@ func isMoved(row *internalv1.MovedRow) bool {
 		return (err == nil || row.GetRemoved()) && len(key) == leaseIDBytes
 	case TableKeyLeases:
 		return isKeyLeaseRow(key, row.GetValue(), row.GetRemoved())
+	case TableEvicted:
+		return len(key) > 0 && (row.GetRemoved() || len(row.GetValue()) >= expiryBytes)
 	case TableAges:
 		return len(key) == bucketBytes
 	case TableTimers:
@@ -78,6 +80,11 @@ func (s *moveStep) takeRow(row *internalv1.MovedRow) error {
 	case TableAges:
 		s.m.backlog.addAge(age{binary.BigEndian.Uint64(key), id})
 		return s.setOrDelete(TableAges, shardRows, append(key[:bucketBytes:bucketBytes], namespaceKey(id)...), row)
+	case TableEvicted:
+		if row.GetRemoved() { // this shard may have written a newer row with the same key, and an expired row does no harm
+			return nil
+		}
+		return s.m.storeEvicted(s.b, s.ns, key, row.GetValue()[expiryBytes:], answerKeptMS)
 	default:
 		return s.setOrDelete(table, id, key, row)
 	}

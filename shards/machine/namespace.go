@@ -78,6 +78,8 @@ type namespace struct {
 	messagesMax uint64
 	// forgotten is the position up to which the namespace's stored responses have been evicted.
 	forgotten forgottenAnswers
+	// evictedUntilMS is when the last row of TableEvicted expires, or 0 if there are no rows.
+	evictedUntilMS uint64
 	// drop is the progress of the namespace's deletion, or nil. A dropped namespace's counters are reset, except for epoch,
 	// forgotten and clockAhead.
 	drop *internalv1.NamespaceDrop
@@ -199,6 +201,7 @@ func (n *namespace) record() *internalv1.NamespaceState {
 	rec.FencingToken, rec.LostUpTo, rec.InvalidationCursor = n.token, n.lostUpTo, n.invalidation
 	rec.KeysMax, rec.StoredBytesMax, rec.MessagesMax = n.limits.KeysMax, n.limits.StoredBytesMax, n.messagesMax
 	rec.AnswersForgottenIndex, rec.AnswersForgotten = n.forgotten.entry, n.forgotten.upTo
+	rec.EvictedUntilMs = n.evictedUntilMS
 	rec.Asleep, rec.Sleeps, rec.Quarantined = n.asleep, n.sleeps, n.quarantined
 	rec.Move, rec.ClockAheadMs, rec.ChangedIn = n.move, n.clockAhead, n.changedIn
 	rec.WroteMs, rec.MarkedMs, rec.Backups = n.wroteMS, n.markedMS, n.backups
@@ -213,7 +216,7 @@ func (n *namespace) restore(rec *internalv1.NamespaceState) {
 	n.keyLeases, n.keepsLeases = proto.CloneOf(rec.GetKeyLeases()), rec.GetKeepsLeases()
 	n.byteMS, n.accountedMS = rec.GetByteMs(), rec.GetAccountedMs()
 	n.token, n.lostUpTo, n.invalidation = rec.GetFencingToken(), rec.GetLostUpTo(), rec.GetInvalidationCursor()
-	n.asleep, n.sleeps = rec.GetAsleep(), rec.GetSleeps()
+	n.asleep, n.sleeps, n.evictedUntilMS = rec.GetAsleep(), rec.GetSleeps(), rec.GetEvictedUntilMs()
 	n.limits, n.messagesMax = mvcc.Quota{KeysMax: rec.GetKeysMax(), StoredBytesMax: rec.GetStoredBytesMax()}, rec.GetMessagesMax()
 }
 

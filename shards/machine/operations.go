@@ -112,7 +112,7 @@ func keysProcedure() *procedure.Procedure {
 	return &procedure.Procedure{ID: keysID, Ops: []*procedure.Op{
 		procedure.Write(procedure.Declaration[*flotillav1.AddRequest]{
 			Number: 1, Level: LevelAdd, Key: (*flotillav1.AddRequest).GetKey, Action: tenancy.ActionRead | tenancy.ActionWrite, CheckWithin: mvcc.CheckAdd,
-			Bytes: func(req *flotillav1.AddRequest) int { return len(req.GetKey()) + leaseIDBytes },
+			Bytes: func(req *flotillav1.AddRequest) int { return len(req.GetKey()) + leaseIDBytes }, Frequent: true,
 		}, onKeys((*mvcc.Transaction).Add)),
 		procedure.Read(procedure.Declaration[*flotillav1.GetWithTTLRequest]{
 			Number: 2, Level: LevelKeyLeases, Key: (*flotillav1.GetWithTTLRequest).GetKey, Action: tenancy.ActionRead,

@@ -27,6 +27,8 @@ type asked struct {
 	request []byte
 	// writable is a digest of the caller's permissions, as in internal.v1.RequestAnswer.
 	writable uint64
+	// group is a hash of the group of a generated request ID, or 0 if the response must be kept after its eviction.
+	group uint64
 }
 
 // askedOf returns the data by which the current command's request is compared with its retries.

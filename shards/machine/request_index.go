@@ -18,8 +18,8 @@ import (
 // memory. All responses of a log entry are stored in one row, so a group commit writes only one additional row.
 //
 // When the shard has too many responses, it evicts the oldest responses of the namespace that has the most. A namespace that uses
-// less than an equal share therefore loses none. An evicted response can be in the same row as live responses, so it is not
-// deleted immediately. Two invariants cover this:
+// less than an equal share therefore loses none. request_evicted.go explains how a retry is recognized after that. An evicted
+// response can be in the same row as live responses, so it is not deleted immediately. Two invariants cover this:
 //
 // I1: a response counts as evicted if its row is deleted, or if it comes before the position in its namespace's state row
 // (answers_forgotten_index and answers_forgotten).
@@ -38,6 +38,7 @@ type requestIndex struct {
 	key     uint64
 	pending pendingAnswers
 	row     []byte // a reused encoding buffer
+	whole   wholeGroups
 }
 
 func newRequestIndex(max int) *requestIndex {
@@ -86,6 +87,7 @@ func (r *requestIndex) applied(digest requestDigest) bool {
 func (r *requestIndex) keep(ns tenancy.NamespaceID, asked *asked, revision mvcc.Revision, response proto.Message) {
 	a := r.pending.encode(asked.digest, response)
 	a.Kind, a.Revision, a.Request, a.Writable = uint32(asked.kind), uint64(revision), asked.hash(r.key), asked.writable
+	a.Group = asked.group
 	r.pending.add(ns, a)
 }
 
@@ -98,9 +100,10 @@ func (r *requestIndex) adopt(ns tenancy.NamespaceID, answer *internalv1.RequestA
 	}
 }
 
-// endEntry stores the responses of the current log entry, and evicts old responses. From levelFairAnswers on, it evicts from the
+// storeAnswers stores the responses of the current log entry, and evicts old responses. From levelFairAnswers on, it evicts from the
 // namespace that has the most. Below that level, it evicts the shard's oldest responses.
-func (r *requestIndex) endEntry(b Batch, namespaces *namespaceCache, index uint64, now moment) error {
+func (m *Machine) storeAnswers(b Batch, index uint64) error {
+	r, now := m.requests, m.moment()
 	if len(r.pending.list) == 0 {
 		return nil
 	}
@@ -123,8 +126,14 @@ func (r *requestIndex) endEntry(b Batch, namespaces *namespaceCache, index uint6
 		return err
 	}
 
-	for r.count > r.max {
-		if err := r.forgetOfMost(b, namespaces); err != nil {
+	for e := (eviction{m: m, b: b}); r.count > r.max; {
+		one, most := r.most(), min(r.ahead(), r.count-r.max)
+		if now.level >= LevelEvicted && one.ns != shardRows {
+			if err := e.record(one, most); err != nil {
+				return err
+			}
+		}
+		if err := r.evict(b, m.namespaces, one, most); err != nil {
 			return err
 		}
 	}
@@ -194,7 +203,7 @@ func (r *requestIndex) admit(entry uint64, row *internalv1.RequestAnswers, forgo
 		for _, a := range answers {
 			bytes := answerBytes(a)
 			e.kept += bytes
-			r.add(one, keptAnswer{digest: requestDigest(a.GetDigest()), entry: entry, bytes: uint32(bytes)})
+			r.add(one, keptAnswer{digest: requestDigest(a.GetDigest()), group: a.GetGroup(), entry: entry, bytes: uint32(bytes)})
 		}
 		r.moved(one)
 		e.responseLists = append(e.responseLists, one)
@@ -223,10 +232,8 @@ func (r *requestIndex) forgetOutlived(b Batch, now moment, most int) error {
 	return nil
 }
 
-// forgetOfMost evicts the oldest responses of the namespace that has the most. One call evicts responses of only one log entry.
-// It also stops when the namespace is down to the count of the namespace with the second most.
-func (r *requestIndex) forgetOfMost(b Batch, namespaces *namespaceCache) error {
-	one, most := r.most(), min(r.ahead(), r.count-r.max)
+// evict evicts at most the given number of a namespace's oldest responses, all from one log entry.
+func (r *requestIndex) evict(b Batch, namespaces *namespaceCache, one *responseList, most int) error {
 	// A partial eviction is recorded in the namespace's state. Responses that were stored below levelFairAnswers have no
 	// namespace, so their whole row is evicted instead.
 	if one.ns == shardRows {

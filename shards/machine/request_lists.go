@@ -10,6 +10,7 @@ import (
 // response, so it contains no pointers that the garbage collector would have to scan.
 type keptAnswer struct {
 	digest requestDigest
+	group  uint64 // see asked.group
 	entry  uint64 // the index of the log entry whose row holds the response
 	next   uint32 // the number of the namespace's next response; noAnswer for the newest
 	bytes  uint32 // the size of the response, as estimated by answerBytes

@@ -63,6 +63,8 @@ const (
 	TableHeads Table = 19
 	// TableKeyLeases holds the leases of a namespace's keys with a TTL. See key_lease_record.go.
 	TableKeyLeases Table = 20
+	// TableEvicted holds a namespace's request IDs that no longer fit into the shard's memory. See request_evicted.go.
+	TableEvicted Table = 21
 )
 
 // shardRows is the reserved namespace ID under which the shard-wide tables are stored.

@@ -197,6 +197,11 @@ func (m *Machine) wake(b Batch, id tenancy.NamespaceID, whose byte, name []byte)
 	}
 	m.maintained = id
 	before := ns.state
+	if whose == keysID && len(name) > 0 && name[0] == evictedTimer { // the namespace does not change in a way that a backup needs
+		err = m.alone(b, ns).sweepEvicted(name[1:])
+		m.maintained = 0
+		return err
+	}
 	if whose == keysID { // keys also expire in a namespace that sleeps, and do not wake it
 		s := m.expiring(b, ns)
 		err = s.sweepKeyLeases(s.ttlClock())

@@ -57,6 +57,10 @@ type Declaration[R proto.Message] struct {
 	CheckWithin func(R, mvcc.Limits) error
 	// FreesSpace is true if the operation is allowed even on a nearly full disk, and in a namespace that has reached its quota.
 	FreesSpace bool
+	// Frequent is true if clients send the operation at high rates, and never reuse its request ID much later. A busy shard then
+	// keeps less about the request IDs that SDKs generate, and may reject a late retry. Never set it for an operation that waits
+	// or releases something.
+	Frequent bool
 	// Inspects is true if the operation only displays state. Such an operation is also allowed for a caller that has
 	// tenancy.ActionInspect on the same names.
 	Inspects bool
@@ -166,8 +170,8 @@ func (d Declaration[R]) Inspecting() Declaration[R] {
 type Op struct {
 	Level      uint32
 	FreesSpace bool
-	// Inspects, Sends and RecordsActor are copies of the Declaration fields with the same names.
-	Inspects, Sends, RecordsActor bool
+	// Frequent, Inspects, Sends and RecordsActor are copies of the Declaration fields with the same names.
+	Frequent, Inspects, Sends, RecordsActor bool
 	// Key returns the single key that a request touches. It returns nil if the request touches no key, or may touch several keys.
 	Key func(proto.Message) []byte
 	// Fill is Declaration.Fill. It is nil if the gateway adds no data to the operation's requests.
@@ -340,7 +344,7 @@ func declared[R, A proto.Message](d Declaration[R]) *Op {
 	var answer A
 	op := &Op{
 		Level: d.Level, FreesSpace: d.FreesSpace, Inspects: d.Inspects, Sends: d.Sends, Redact: d.Redact, number: uint32(d.Number),
-		RecordsActor: d.RecordsActor,
+		RecordsActor: d.RecordsActor, Frequent: d.Frequent,
 		IsCall:       true, Limits: MaxStored | MaxMessages | History,
 		Key:     func(proto.Message) []byte { return nil },
 		Check:   func(req proto.Message) error { return d.Check(typed[R](req)) },

@@ -27,6 +27,7 @@ const (
 // Procedure returns the queue procedure for the state machine.
 func Procedure() *procedure.Procedure {
 	sending := withJobs(newer(billed(accessed(declare(1, sends, checkSend), leaving)), sendHasNewFields), replacing)
+	sending.Frequent = true
 	sending.Attributes = func(req *flotillav1.SendMessagesRequest, visit func(map[string]string)) {
 		for _, m := range req.GetMessages() {
 			visit(m.GetAttributes())

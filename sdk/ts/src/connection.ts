@@ -13,7 +13,7 @@ import { closed, FlotillaError, fromCall, invalid, unsupported } from "./errors.
 import { BatchRequestSchema, KVService, type Operation, type OperationResult, OperationSchema } from "./gen/flotilla/v1/kv_pb.js";
 import { type ClientState, Health } from "./health.js";
 import type { LeaseRenewer } from "./lease-renewer.js";
-import { randomHex } from "./random.js";
+import { requestIds } from "./request-id.js";
 import { Retries } from "./retry.js";
 import { RetryLoop } from "./retry-loop.js";
 import { msOf } from "./time.js";
@@ -42,6 +42,8 @@ interface Routing {
 
 /** The timeout of a connectivity probe. */
 const probeMs = 5000;
+/** The writes without a request ID that have the same effect if they are applied twice in a row. */
+const harmlessToRepeat = /^(Set|Update|ExchangeToken)/;
 /** The idempotency level of read-only methods. */
 const noSideEffects = 1 satisfies MethodOptions_IdempotencyLevel.NO_SIDE_EFFECTS;
 
@@ -60,8 +62,8 @@ export class Connection implements Caller {
   readonly #transports: readonly Transport[];
   readonly #batchers: readonly Batcher[];
   readonly #closing = new AbortController();
-  /** A random prefix that makes request IDs unique across clients. */
-  readonly #prefix = `${randomHex(14)}.`;
+  /** Returns a new request ID, which makes retries of a write idempotent. */
+  readonly requestId = requestIds();
   readonly #waitChannel: WaitChannel | undefined;
   /** Set by `renewerOf`, so that the keys-only bundle does not include the class. */
   renewer: LeaseRenewer | undefined;
@@ -70,7 +72,6 @@ export class Connection implements Caller {
   #watches: WatchMux | undefined;
   readonly health: Health;
   readonly #retries: Retries;
-  #requests = 0;
   /** False once the transport has failed to encode a call in a batch. */
   #batchesCalls = true;
 
@@ -106,12 +107,6 @@ export class Connection implements Caller {
     } catch (error) {
       return fromCall(error);
     }
-  }
-
-  /** Returns a new request ID, which makes retries of a write idempotent. */
-  requestId(): string {
-    this.#requests++;
-    return this.#prefix + this.#requests.toString(36);
   }
 
   /** The process to report with claims. It is read once, because a retry must match the original request. */
@@ -165,7 +160,8 @@ export class Connection implements Caller {
     const { namespace = "", requestId, wait } = request as Routing;
     const repeatable = !changes || Boolean(requestId) || method.name === "KeepAlive";
     const call: Routed<MessageShape<O>> = { namespace, changes, repeatable, waitMs: msOf(wait), send };
-    return this.#retry(options, call, () => toBinary(method.input, request));
+    const once = !repeatable && !harmlessToRepeat.test(method.name);
+    return this.#retry(options, call, () => toBinary(method.input, request), once);
   }
 
   /** Sends an operation in a batch with concurrent operations. */
@@ -218,13 +214,14 @@ export class Connection implements Caller {
     }
   }
 
-  async #retry<T>(options: CallOptions, call: Routed<T>, encode: () => unknown): Promise<T> {
+  async #retry<T>(options: CallOptions, call: Routed<T>, encode: () => unknown, once = false): Promise<T> {
     const { timeoutMs = this.timeoutMs } = options;
     if (Number.isNaN(timeoutMs)) {
       throw invalid("must be a number of milliseconds", "timeoutMs");
     }
     const attempt = {
       changes: call.changes,
+      once,
       make: (signal: AbortSignal, leftMs: number) => this.#endpoints.attempt(call, signal, leftMs),
       check: () => void encoded(encode),
     };

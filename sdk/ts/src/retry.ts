@@ -33,7 +33,7 @@ const retryable: ReadonlySet<string> = new Set([
 
 /** Returns the minimum delay before a retry, or undefined if the error is not retryable. */
 export function retryDelay(error: FlotillaError): number | undefined {
-  if (error.final) {
+  if (error.final || error.metadata["forgotten"]) {
     return undefined;
   }
   if (retryable.has(error.reason)) {
@@ -46,6 +46,8 @@ export function retryDelay(error: FlotillaError): number | undefined {
 export interface Attempt<T> {
   /** Whether the call is a write, which may be applied even if no response arrives. */
   readonly changes: boolean;
+  /** Whether it must not be sent again once it may have been applied, like the creation of an API key. */
+  readonly once?: boolean;
   make(signal: AbortSignal, leftMs: number): Promise<T>;
   /** Throws if the request cannot be encoded. */
   check(): void;
@@ -100,7 +102,7 @@ export class Retries {
         }
         const wait = retryDelay(error);
         const left = end - performance.now() - attemptMinMs;
-        if (wait === undefined || left <= wait) {
+        if (wait === undefined || left <= wait || (unknown && attempt.once)) {
           throw withOutcome(error, unknown);
         }
         this.#health.waiting(error);

@@ -29,11 +29,13 @@ const (
 
 // Procedure returns the declarations of the rate limit operations.
 func Procedure() *procedure.Procedure {
+	checking := declare[*flotillav1.CheckRateLimitRequest](1, tenancy.ActionRateLimitCheck)
+	checking.Frequent = true
 	return &procedure.Procedure{
 		ID: ID, Wake: sweep, Timers: map[byte]string{timerSweep: "sweep"},
 		IsMark: func([]byte) bool { return true },
 		Ops: []*procedure.Op{
-			procedure.Write(declare[*flotillav1.CheckRateLimitRequest](1, tenancy.ActionRateLimitCheck), check),
+			procedure.Write(checking, check),
 			procedure.Read(declare[*flotillav1.GetRateLimitRequest](2, tenancy.ActionRead), get),
 			procedure.Write(declare[*flotillav1.RefundRateLimitRequest](3, tenancy.ActionWrite).FreeingSpace(), refund),
 			procedure.Write(procedure.Declaration[*flotillav1.ResetRateLimitRequest]{

@@ -722,8 +722,11 @@ type NamespaceState struct {
 	TriggersBehind bool `protobuf:"varint,40,opt,name=triggers_behind,json=triggersBehind,proto3" json:"triggers_behind,omitempty"`
 	// Where SkipLost continues to invalidate fencing tokens and receipts. Empty if it has finished.
 	InvalidationCursor []byte `protobuf:"bytes,41,opt,name=invalidation_cursor,json=invalidationCursor,proto3" json:"invalidation_cursor,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The time on the namespace's clock at which the last row about an evicted response expires. 0 if
+	// there are no such rows.
+	EvictedUntilMs uint64 `protobuf:"varint,42,opt,name=evicted_until_ms,json=evictedUntilMs,proto3" json:"evicted_until_ms,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *NamespaceState) Reset() {
@@ -1027,6 +1030,13 @@ func (x *NamespaceState) GetInvalidationCursor() []byte {
 		return x.InvalidationCursor
 	}
 	return nil
+}
+
+func (x *NamespaceState) GetEvictedUntilMs() uint64 {
+	if x != nil {
+		return x.EvictedUntilMs
+	}
+	return 0
 }
 
 // KeyLeaseState holds a namespace's counters for the leases of keys with a TTL.
@@ -1521,7 +1531,10 @@ type RequestAnswer struct {
 	// The first 8 bytes of SHA-256 of the Command's `writable`; 0 if it had none.
 	Writable uint64 `protobuf:"fixed64,6,opt,name=writable,proto3" json:"writable,omitempty"`
 	// Overrides the row's hash key, for a response that was moved from another shard.
-	Key           uint64 `protobuf:"fixed64,7,opt,name=key,proto3" json:"key,omitempty"`
+	Key uint64 `protobuf:"fixed64,7,opt,name=key,proto3" json:"key,omitempty"`
+	// From feature level 13: a hash of the group of a request ID that an SDK generated. 0 if the
+	// response must stay available after it is evicted from memory.
+	Group         uint64 `protobuf:"fixed64,8,opt,name=group,proto3" json:"group,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1601,6 +1614,13 @@ func (x *RequestAnswer) GetWritable() uint64 {
 func (x *RequestAnswer) GetKey() uint64 {
 	if x != nil {
 		return x.Key
+	}
+	return 0
+}
+
+func (x *RequestAnswer) GetGroup() uint64 {
+	if x != nil {
+		return x.Group
 	}
 	return 0
 }
@@ -5352,7 +5372,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"lease_turn\x18\x16 \x01(\x04R\tleaseTurn\x12\x1c\n" +
 	"\n" +
-	"lost_up_to\x18\x17 \x01(\x04R\blostUpTo\"\xb0\v\n" +
+	"lost_up_to\x18\x17 \x01(\x04R\blostUpTo\"\xda\v\n" +
 	"\x0eNamespaceState\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12)\n" +
@@ -5398,7 +5418,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\fkeeps_leases\x18& \x01(\bR\vkeepsLeases\x12\x1a\n" +
 	"\btriggers\x18' \x01(\rR\btriggers\x12'\n" +
 	"\x0ftriggers_behind\x18( \x01(\bR\x0etriggersBehind\x12/\n" +
-	"\x13invalidation_cursor\x18) \x01(\fR\x12invalidationCursorB\t\n" +
+	"\x13invalidation_cursor\x18) \x01(\fR\x12invalidationCursor\x12(\n" +
+	"\x10evicted_until_ms\x18* \x01(\x04R\x0eevictedUntilMsB\t\n" +
 	"\a_leader\"\xda\x02\n" +
 	"\rKeyLeaseState\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x14\n" +
@@ -5438,7 +5459,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"StoredHour\x12!\n" +
 	"\fbyte_seconds\x18\x01 \x01(\x04R\vbyteSeconds\x12\x1d\n" +
 	"\n" +
-	"live_bytes\x18\x02 \x01(\x04R\tliveBytes\"\xcd\x01\n" +
+	"live_bytes\x18\x02 \x01(\x04R\tliveBytes\"\xe3\x01\n" +
 	"\rRequestAnswer\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\fR\x06digest\x12\x1f\n" +
 	"\bresponse\x18\x02 \x01(\fH\x00R\bresponse\x88\x01\x01\x12\x12\n" +
@@ -5446,7 +5467,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\brevision\x18\x04 \x01(\x04R\brevision\x12\x18\n" +
 	"\arequest\x18\x05 \x01(\x06R\arequest\x12\x1a\n" +
 	"\bwritable\x18\x06 \x01(\x06R\bwritable\x12\x10\n" +
-	"\x03key\x18\a \x01(\x06R\x03keyB\v\n" +
+	"\x03key\x18\a \x01(\x06R\x03key\x12\x14\n" +
+	"\x05group\x18\b \x01(\x06R\x05groupB\v\n" +
 	"\t_response\"\x8a\x01\n" +
 	"\x10NamespaceAnswers\x12!\n" +
 	"\fnamespace_id\x18\x01 \x01(\x04R\vnamespaceId\x12\x14\n" +

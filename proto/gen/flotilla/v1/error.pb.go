@@ -76,7 +76,8 @@ const (
 	Reason_REASON_QUOTA_EXCEEDED Reason = 21
 	// The node's disk is nearly full, so the node rejects writes until space is freed.
 	Reason_REASON_DISK_FULL Reason = 22
-	// The write may or may not have been applied. Retry it only with the same request ID.
+	// The write may or may not have been applied. Retry it only with the same request ID. Metadata:
+	// forgotten, if the shard no longer knows the request ID, so that a retry cannot help.
 	Reason_REASON_OUTCOME_UNKNOWN Reason = 23
 	// A write with this request ID was already applied, but its response was too large to store.
 	// Metadata: revision.

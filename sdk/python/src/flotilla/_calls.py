@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import itertools
 import random
-import secrets
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
@@ -17,6 +16,7 @@ from ._denials import Denials
 from ._endpoints import Endpoints, Routed
 from ._errors import FlotillaError, UnavailableError, closed
 from ._http import Http, Settings
+from ._request_ids import RequestIds
 from ._tasks import Tasks, backoff, exponential, fire, log
 from ._tracing import Tracing, trace_parent
 from ._wire import Json, encode, to_duration
@@ -71,16 +71,12 @@ class Link:
         self.withdrawing = False
         self.renewals: dict[str, list[Any]] = {}  # the leases that are due, by namespace
         self.problems: dict[object, tuple[float, FlotillaError]] = {}  # the start time and latest error
-        self._request_prefix = secrets.token_urlsafe(15)
-        self._requests = itertools.count()
+        self.request_id = RequestIds()
         self._budget: float = _BUDGET_MAX
         self._budget_at = time.monotonic()
         self._probing = False
         self._next_quota_log = time.monotonic()
         self._serverless = settings.serverless
-
-    def request_id(self) -> str:
-        return f"{self._request_prefix}.{next(self._requests):x}"
 
     def waiting(self, error: FlotillaError) -> None:
         """Log a wait on a quota, which would otherwise look like a slow server. Call it before each retry."""
@@ -356,7 +352,7 @@ class Caller:
                 error.outcome_unknown = unknown
                 wrong_servers += error.reason == "WRONG_SERVER"
                 retryable = (
-                    isinstance(error, UnavailableError)
+                    (isinstance(error, UnavailableError) and "forgotten" not in error.metadata)
                     or (error.reason == "QUOTA_EXCEEDED" and error.retry_after is not None)
                     or (error.reason == "WRONG_SERVER" and wrong_servers < servers)
                 )

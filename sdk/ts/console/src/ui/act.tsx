@@ -27,6 +27,8 @@ export interface Act {
   readonly problem?: string | undefined;
   /** For calls without a request ID: what to check before trying again if the outcome is unknown. */
   readonly ifUnknown?: string;
+  /** Set if trying again after an unknown outcome could create something twice. The dialog then cannot be submitted again. */
+  readonly once?: boolean;
   /** Runs the action and returns a success message. Retries use the same request ID, so it takes effect only once. */
   readonly run: (requestId: string) => Promise<ComponentChildren>;
 }
@@ -87,7 +89,8 @@ export function ActDialog(act: Act) {
   const busy = useSignal(false);
   const failure = useSignal<string | undefined>(undefined);
   const close = useClose();
-  const confirmed = act.confirm === undefined || typed.value.trim() === spell(act.confirm).trim();
+  const spent = useSignal(false);
+  const confirmed = !spent.value && (act.confirm === undefined || typed.value.trim() === spell(act.confirm).trim());
   const submit = async (event: Event) => {
     event.preventDefault();
     if (busy.value || !confirmed || act.problem !== undefined) {
@@ -101,8 +104,11 @@ export function ActDialog(act: Act) {
       close();
     } catch (error) {
       failure.value = whyNot(error, act);
+      spent.value = act.once === true && error instanceof FlotillaError && error.outcomeUnknown;
       if (opened.value === undefined) {
-        ask({ ...act, body: <Notice tone="bad">{failure.value}</Notice>, run: () => act.run(requestId) }); // the dialog has closed
+        // The dialog has closed.
+        const shown = spent.value ? { body: undefined, problem: failure.value } : { body: <Notice tone="bad">{failure.value}</Notice> };
+        ask({ ...act, ...shown, run: () => act.run(requestId) });
       }
     }
     busy.value = false;

@@ -75,6 +75,7 @@ export function NewApiKey() {
         aws: aws.value,
       })}
       ifUnknown={ifUnknown}
+      once
       run={create}
     />
   );
@@ -134,6 +135,7 @@ export function RotateApiKey({ of: key, own }: { of: APIKey; own: boolean }) {
       }
       command={accountCommand("key rotate", [key.id], { overlap: `${hours}h`, aws: aws.value })}
       ifUnknown={ifUnknown}
+      once
       run={rotate}
     />
   );

@@ -265,7 +265,8 @@ export enum Reason {
   DISK_FULL = 22,
 
   /**
-   * The write may or may not have been applied. Retry it only with the same request ID.
+   * The write may or may not have been applied. Retry it only with the same request ID. Metadata:
+   * forgotten, if the shard no longer knows the request ID, so that a retry cannot help.
    *
    * @generated from enum value: REASON_OUTCOME_UNKNOWN = 23;
    */
