@@ -7013,6 +7013,9 @@ func sizeJobTotals(m *internalv1.JobTotals) int {
 		return 0
 	}
 	n := len(unknownOfJobTotals.get(m))
+	if m.ListedBatch != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.ListedBatch))
+	}
 	if m.LastBatch != 0 {
 		n += 1 + protowire.SizeVarint(uint64(m.LastBatch))
 	}
@@ -7033,6 +7036,9 @@ func encodeJobTotals(e *encoder, m *internalv1.JobTotals) {
 		return
 	}
 	e.raw(unknownOfJobTotals.get(m))
+	if m.ListedBatch != 0 {
+		e.varintField(40, uint64(m.ListedBatch))
+	}
 	if m.LastBatch != 0 {
 		e.varintField(32, uint64(m.LastBatch))
 	}
@@ -7062,6 +7068,8 @@ func decodeJobTotals(b []byte, m *internalv1.JobTotals, depth int, borrow bool) 
 			m.FirstBatch = number
 		case 32:
 			m.LastBatch = number
+		case 40:
+			m.ListedBatch = number
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false

@@ -32,7 +32,7 @@
 //
 //	Q7: while the message exists, its record has its location. writeMessage maintains this, and also the location in the
 //	    row of a unique key, through which a send finds the message to replace (replace.go).
-//	Q8: the record of a deleted message is exempt from quotas, and is in exactly one batch (job_retention.go).
+//	Q8: the record of a deleted message is exempt from quotas, and is in exactly one batch (job_retention.go, job_share.go).
 //
 // # Push targets
 //

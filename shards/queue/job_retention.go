@@ -26,7 +26,7 @@ const (
 
 // isExempt reports whether a row belongs to the finished jobs.
 func isExempt(key []byte) bool {
-	return key[0] == finishedRows || key[0] == batchRows || key[0] == totalsRow
+	return key[0] >= finishedRows && key[0] <= rankRows
 }
 
 // finishedJobs is one operation's view of a namespace's finished jobs.
@@ -37,6 +37,8 @@ type finishedJobs struct {
 	batch  *internalv1.JobBatch
 	number uint64
 	added  int
+	// shares holds the unsaved shares of the queues that the operation has changed.
+	shares []*share
 }
 
 func openFinished(tx procedure.Tx) *finishedJobs {
@@ -61,6 +63,9 @@ func (q *queue) storeFinished(j *job) {
 	f.totals.Bytes += size
 	f.totals.Jobs++
 	f.added++
+	if f.isListed(f.number) {
+		f.shareOf(f.batch.GetQueue()).add(1, size)
+	}
 }
 
 // useBatch selects the batch with the given number if the job fits into it, and otherwise starts a new batch.
@@ -86,11 +91,15 @@ func (f *finishedJobs) saveBatch() {
 	}
 }
 
-// save evicts the oldest jobs beyond the limits, and stores the totals.
+// save evicts jobs beyond the limits, and stores the totals.
 func (f *finishedJobs) save() {
 	f.saveBatch()
-	for evicted := 0; f.overLimit() && evicted < max(1, evictionsPerJob*f.added) && f.seekFirst(); f.totals.FirstBatch++ {
-		evicted += f.deleteBatch(f.totals.GetFirstBatch())
+	if most := max(1, evictionsPerJob*f.added); f.tx.Level() >= levelJobShares {
+		f.evictFromLargest(most)
+	} else {
+		for evicted := 0; f.overLimit() && evicted < most && f.seekFirst(); f.totals.FirstBatch++ {
+			evicted += f.deleteBatch(f.totals.GetFirstBatch())
+		}
 	}
 	if f.overLimit() {
 		f.tx.WakeAt(f.tx.ClockMS(), batchTimer(0))
@@ -132,6 +141,9 @@ func (f *finishedJobs) deleteBatch(number uint64) int {
 	f.tx.LetSleep(b.GetExpiresMs(), batchTimer(number))
 	f.totals.Jobs -= uint64(len(b.GetIds()))
 	f.totals.Bytes -= b.GetBytes()
+	if f.isListed(number) {
+		f.unlist(number, b)
+	}
 	return len(b.GetIds())
 }
 

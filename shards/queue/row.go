@@ -21,6 +21,9 @@ import (
 //	9 | name | 0xff | state | ^id  -> internal.v1.JobRecord afterwards; empty while a dead job has a message
 //	10 | number (8 B)              -> internal.v1.JobBatch
 //	11                             -> internal.v1.JobTotals
+//	12 | name                      -> internal.v1.JobTotals of the queue's listed batches, see job_share.go
+//	13 | name | 0xff | number (8 B) -> nothing; lists a batch
+//	14 | ^size class (1 B) | name  -> nothing; orders the queues by their share of the finished jobs
 //	3 | name | 0xff | life (8 B) | ... is the prefix of a generation's contents:
 //	    1 | priority (1 B) | group                       -> internal.v1.QueueLane
 //	    2 | priority (1 B) | group | 0xff | place (8 B)  -> internal.v1.QueueMessage
@@ -49,6 +52,9 @@ const (
 	finishedRows = 9
 	batchRows    = 10
 	totalsRow    = 11
+	shareRows    = 12
+	listedRows   = 13
+	rankRows     = 14
 
 	laneRows     = 1
 	messageRows  = 2

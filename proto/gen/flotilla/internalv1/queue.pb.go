@@ -1439,7 +1439,9 @@ type JobTotals struct {
 	// No JobBatch has a lower number.
 	FirstBatch uint64 `protobuf:"varint,3,opt,name=first_batch,json=firstBatch,proto3" json:"first_batch,omitempty"`
 	// The number of the newest JobBatch.
-	LastBatch     uint64 `protobuf:"varint,4,opt,name=last_batch,json=lastBatch,proto3" json:"last_batch,omitempty"`
+	LastBatch uint64 `protobuf:"varint,4,opt,name=last_batch,json=lastBatch,proto3" json:"last_batch,omitempty"`
+	// From feature level 13: the batches up to this number are also listed by queue.
+	ListedBatch   uint64 `protobuf:"varint,5,opt,name=listed_batch,json=listedBatch,proto3" json:"listed_batch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1498,6 +1500,13 @@ func (x *JobTotals) GetFirstBatch() uint64 {
 func (x *JobTotals) GetLastBatch() uint64 {
 	if x != nil {
 		return x.LastBatch
+	}
+	return 0
+}
+
+func (x *JobTotals) GetListedBatch() uint64 {
+	if x != nil {
+		return x.ListedBatch
 	}
 	return 0
 }
@@ -1654,14 +1663,15 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"expires_ms\x18\x02 \x01(\x04R\texpiresMs\x12\x10\n" +
 	"\x03ids\x18\x03 \x03(\x04R\x03ids\x12\x16\n" +
 	"\x06states\x18\x04 \x01(\fR\x06states\x12\x14\n" +
-	"\x05bytes\x18\x05 \x01(\x04R\x05bytes\"u\n" +
+	"\x05bytes\x18\x05 \x01(\x04R\x05bytes\"\x98\x01\n" +
 	"\tJobTotals\x12\x12\n" +
 	"\x04jobs\x18\x01 \x01(\x04R\x04jobs\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x1f\n" +
 	"\vfirst_batch\x18\x03 \x01(\x04R\n" +
 	"firstBatch\x12\x1d\n" +
 	"\n" +
-	"last_batch\x18\x04 \x01(\x04R\tlastBatchB\xd6\x01\n" +
+	"last_batch\x18\x04 \x01(\x04R\tlastBatch\x12!\n" +
+	"\flisted_batch\x18\x05 \x01(\x04R\vlistedBatchB\xd6\x01\n" +
 	"\x18com.flotilla.internal.v1B\n" +
 	"QueueProtoP\x01Z<github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1\xa2\x02\x03FIX\xaa\x02\x14Flotilla.Internal.V1\xca\x02\x14Flotilla\\Internal\\V1\xe2\x02 Flotilla\\Internal\\V1\\GPBMetadata\xea\x02\x16Flotilla::Internal::V1b\x06proto3"
 
