@@ -132,7 +132,7 @@ func (r *report) writeQueues(w *writer) {
 		}
 	})
 	one("backlog_messages", "Messages that are ready or in flight. Use this for autoscaling.", func(q queue) float64 { return float64(q.GetReady() + q.GetInFlight()) })
-	one("oldest_ready_age_seconds", "Time since the oldest message that can be received was sent; 0 if there is none.", func(q queue) float64 {
+	one("oldest_ready_age_seconds", "How long the oldest ready message has been ready, excluding its delay; 0 if there is none.", func(q queue) float64 {
 		if q.GetOldestAt() == nil {
 			return 0
 		}

@@ -6389,6 +6389,9 @@ func sizeQueueMessage(m *internalv1.QueueMessage) int {
 		return 0
 	}
 	n := len(unknownOfQueueMessage.get(m))
+	if m.ReadyMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.ReadyMs))
+	}
 	if m.FirstSentMs != 0 {
 		n += 1 + protowire.SizeVarint(uint64(m.FirstSentMs))
 	}
@@ -6439,6 +6442,9 @@ func encodeQueueMessage(e *encoder, m *internalv1.QueueMessage) {
 		return
 	}
 	e.raw(unknownOfQueueMessage.get(m))
+	if m.ReadyMs != 0 {
+		e.varintField(120, uint64(m.ReadyMs))
+	}
 	if m.FirstSentMs != 0 {
 		e.varintField(112, uint64(m.FirstSentMs))
 	}
@@ -6528,6 +6534,8 @@ func decodeQueueMessage(b []byte, m *internalv1.QueueMessage, depth int, borrow 
 			m.ThrottledAt = number
 		case 112:
 			m.FirstSentMs = number
+		case 120:
+			m.ReadyMs = number
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false

@@ -197,6 +197,29 @@ func TestTemplateEncodingsAndLineEndings(t *testing.T) {
 	}
 }
 
+func TestPublisherCannotSetReservedVariables(t *testing.T) {
+	t.Parallel()
+	document := func(field string) []*flotilla.ConfigVersion {
+		return []*flotilla.ConfigVersion{{Name: "app", ContentType: "application/json", Body: []byte(`{"` + field + `": "x"}`)}}
+	}
+	for field, name := range map[string]string{
+		"node_options": "NODE_OPTIONS", "https.proxy": "HTTPS_PROXY", "Flotilla-Api-Url": "FLOTILLA_API_URL", "pythonpath": "PYTHONPATH",
+		"java.tool.options": "JAVA_TOOL_OPTIONS", "ssl_cert_file": "SSL_CERT_FILE", "npm_config_node_options": "NPM_CONFIG_NODE_OPTIONS",
+	} {
+		_, err := Variables(document(field), "", "OTHER")
+		require.ErrorContains(t, err, "--allow-variable "+name)
+		got, err := Variables(document(field), "", name)
+		require.NoError(t, err)
+		require.Equal(t, []string{name + "=x"}, got)
+	}
+	_, err := Variables(document("options"), "NODE_")
+	require.ErrorContains(t, err, "NODE_OPTIONS")
+	for _, field := range []string{"node_env", "trust_proxy", "env", "port", "pythonunbuffered", "database_url"} {
+		_, err := Variables(document(field), "")
+		require.NoError(t, err)
+	}
+}
+
 func TestVariables(t *testing.T) {
 	t.Parallel()
 	variables := func(prefix string, bodies ...string) ([]string, error) {

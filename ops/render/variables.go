@@ -21,9 +21,6 @@ const (
 var (
 	notInVariables = regexp.MustCompile(`[^A-Z0-9_]`)
 	variableName   = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
-	// reserved matches important system variables, such as PATH. A document field with a name such as "path" must not overwrite
-	// them by accident.
-	reserved = regexp.MustCompile(`^(PATH|HOME|SHELL|IFS|BASH_ENV|LD_\w*|DYLD_\w*)$`)
 )
 
 // ValidatePrefix checks that a prefix is valid at the start of an environment variable name.
@@ -36,10 +33,11 @@ func ValidatePrefix(prefix string) error {
 
 // Variables converts the fields of documents to sorted NAME=value environment variables. For example, the field db.host becomes
 // the prefix followed by DB_HOST. Lists are encoded as JSON, and null fields are skipped. Later documents override earlier ones.
-func Variables(documents []*flotilla.ConfigVersion, prefix string) ([]string, error) {
+// A reserved variable is rejected unless it is one of the allowed names.
+func Variables(documents []*flotilla.ConfigVersion, prefix string, allowed ...string) ([]string, error) {
 	values := make(map[string]string)
 	for _, version := range documents {
-		f := flattening{prefix: prefix, values: values, fields: make(map[string]string)}
+		f := flattening{prefix: prefix, allowed: allowed, values: values, fields: make(map[string]string)}
 		if err := f.document(version); err != nil {
 			return nil, fmt.Errorf("version %d of %q: %w", version.Version, version.Name, err)
 		}
@@ -57,8 +55,9 @@ func Variables(documents []*flotilla.ConfigVersion, prefix string) ([]string, er
 
 // A flattening turns one document into variables.
 type flattening struct {
-	prefix string
-	values map[string]string
+	prefix  string
+	allowed []string
+	values  map[string]string
 	// fields maps each variable name to the field that it came from.
 	fields map[string]string
 	bytes  int
@@ -102,8 +101,11 @@ func (f *flattening) set(field, value string) error {
 	switch {
 	case taken:
 		return fmt.Errorf("the fields %q and %q would both be %s", other, field, name)
-	case !variableName.MatchString(name), reserved.MatchString(name):
-		return fmt.Errorf("the field %q maps to the invalid or reserved variable %q: rename it, or use --prefix", field, name)
+	case !variableName.MatchString(name):
+		return fmt.Errorf("the field %q maps to the invalid variable %q: rename it, or use --prefix", field, name)
+	case reserved.MatchString(name) && !slices.Contains(f.allowed, name):
+		return fmt.Errorf("the field %q maps to the reserved variable %q, which can load code or redirect requests: "+
+			"rename it, use --prefix, or pass --allow-variable %s", field, name, name)
 	case strings.ContainsRune(value, 0):
 		return fmt.Errorf("the field %q contains a NUL byte, which is not allowed in a variable", field)
 	case len(name)+1+len(value) > variableBytesMax:

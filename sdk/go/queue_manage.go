@@ -92,7 +92,7 @@ type QueueInfo struct {
 	AtLimit bool
 	// HasPushTarget is true if the queue has a push target. See PushTargets.
 	HasPushTarget bool
-	// OldestAt is when the oldest available message was sent, or zero if there is none.
+	// OldestAt is when the oldest available message became available, or zero if there is none.
 	OldestAt time.Time
 	// Sent, Delivered, Acked, Returned, DeadLettered, Expired and Canceled are cumulative counters.
 	Sent, Delivered, Acked, Returned, DeadLettered, Expired, Canceled uint64

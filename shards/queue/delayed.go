@@ -190,6 +190,7 @@ func (q *queue) releaseOne(key []byte, dueMS uint64, m *internalv1.QueueMessage)
 		q.expire(m)
 		return
 	}
+	q.becomesReady(m)
 	q.push(m, m.GetMessage().GetDeliveries() > 0)
 }
 

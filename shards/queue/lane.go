@@ -96,7 +96,21 @@ const levelHeadSent = 10
 // records the time.
 const headBytesMax = 4 << 20
 
-// headSentMS returns when the first waiting message of a lane was sent, or 0 if it is a placeholder. The lane must not be empty.
+// levelReadyTime is the feature level from which a message's age starts when it becomes available, and so excludes its delay.
+const levelReadyTime = 13
+
+// becomesReady starts the age of a message.
+func (q *queue) becomesReady(m *internalv1.QueueMessage) {
+	if now := q.tx.TimeMS(); q.tx.Level() >= levelReadyTime && now != sentMS(m) {
+		m.ReadyMs = now
+	}
+}
+
+func sentMS(m *internalv1.QueueMessage) uint64 {
+	return uint64(m.GetMessage().GetSentAt().AsTime().UnixMilli())
+}
+
+// headSentMS returns when the first waiting message of a lane became available, or 0 if it is a placeholder. The lane must not be empty.
 func (q *queue) headSentMS(l *lane) uint64 {
 	if l.HeadSentMs != nil {
 		return l.GetHeadSentMs()
@@ -106,21 +120,27 @@ func (q *queue) headSentMS(l *lane) uint64 {
 		procedure.Fail(errMessageMissing)
 	}
 	q.headBytes += len(row)
-	// These are the protobuf field numbers of QueueMessage.message and Message.sent_at. Only those fields are read, because
-	// decoding the whole row would copy the message body.
-	const message, sentAt = 1, 8
+	// These are the protobuf field numbers of QueueMessage.message, QueueMessage.ready_ms and Message.sent_at. Only those fields
+	// are read, because decoding the whole row would copy the message body.
+	const message, ready, sentAt = 1, 15, 8
+	if ms, n := protowire.ConsumeVarint(fieldOf(row, ready)); n > 0 {
+		return ms
+	}
 	return uint64(procedure.DecodeRow[timestamppb.Timestamp](fieldOf(fieldOf(row, message), sentAt)).AsTime().UnixMilli())
 }
 
-// fieldOf returns a length-delimited field of an encoded protobuf message, or nil.
+// fieldOf returns the value of a field of an encoded protobuf message, without its length, or nil.
 func fieldOf(encoded []byte, wanted protowire.Number) []byte {
 	for {
 		number, kind, n := protowire.ConsumeField(encoded)
 		if n < 0 {
 			return nil
 		}
-		if number == wanted && kind == protowire.BytesType {
-			value, _ := protowire.ConsumeBytes(encoded[protowire.SizeTag(number):])
+		if number == wanted {
+			value := encoded[protowire.SizeTag(number):n]
+			if kind == protowire.BytesType {
+				value, _ = protowire.ConsumeBytes(value)
+			}
 			return value
 		}
 		encoded = encoded[n:]
@@ -259,9 +279,10 @@ func (q *queue) push(m *internalv1.QueueMessage, back bool) {
 		place = q.placeBack(l, m)
 	} else {
 		l.End++
+		q.becomesReady(m)
 	}
 	if place == l.next() && q.tx.Level() >= levelHeadSent {
-		l.HeadSentMs = new(uint64(m.GetMessage().GetSentAt().AsTime().UnixMilli()))
+		l.HeadSentMs = new(cmp.Or(m.GetReadyMs(), sentMS(m)))
 	}
 	q.writeMessage(q.messageKey(l.id, place), m, !back || !q.GetSettings().GetFifo())
 	q.Ready++

@@ -50,7 +50,7 @@ func (q *queue) replace(old *spot, m *internalv1.QueueMessage, sent *flotillav1.
 	procedure.WriteRow(q.tx, q.uniqueKey(m.GetUniqueKey()), &internalv1.QueueDedup{MessageId: m.GetMessage().GetId()})
 	var waitedMS uint64
 	if m.FirstSentMs = q.tx.TimeMS(); old != nil {
-		m.FirstSentMs = cmp.Or(old.GetFirstSentMs(), uint64(old.GetMessage().GetSentAt().AsTime().UnixMilli()))
+		m.FirstSentMs = cmp.Or(old.GetFirstSentMs(), sentMS(old.QueueMessage))
 		waitedMS = q.tx.TimeMS() - min(q.tx.TimeMS(), m.GetFirstSentMs())
 		q.replaced(old.QueueMessage, m.GetMessage().GetId())
 	}

@@ -37,7 +37,7 @@ func TestConfigRunCommandRestartsItsChildWhenTheConfigChanges(t *testing.T) {
 	publishYAML(t, home, "app", "db: {port: 0}")
 	run.Await(t, "the check failed")
 	publishYAML(t, home, "app", "path: /nowhere")
-	run.Await(t, `the field "path" maps to the invalid or reserved variable "PATH"`)
+	run.Await(t, `the field "path" maps to the reserved variable "PATH"`)
 	require.Zero(t, home.Run(t, "config", "delete", "app").Code)
 	run.Await(t, `configuration document "app" not found`)
 	node.Kill(t)
@@ -184,4 +184,41 @@ func TestConfigRunCommandRestartsOneInstanceAtATime(t *testing.T) {
 		run.End(t)
 	}
 	require.Equal(t, 2, home.Run(t, "config", "run", "app", "--ready", "true", "--", "true").Code)
+}
+
+func TestConfigRunCommandSurvivesAVersionThatCrashes(t *testing.T) {
+	t.Parallel()
+	for mode, flags := range map[string][]string{
+		"variables": {"--ready", "test $V = 3"},
+		"file":      {"--as-file", "--ready", "grep -q 3 $CONFIG_FILE"},
+	} {
+		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
+			home := process.Shared(t).Home
+			publishYAML(t, home, "app", "v: 1")
+			runs := map[string]*process.Command{}
+			for _, name := range []string{"a", "b"} {
+				args := append([]string{"config", "run", "app", "--quiet-time", "10ms", "--restart-lock", "restart", "--restart-hold", "0s"}, flags...)
+				script := `V=${V:-$(tr -dc 0-9 <$CONFIG_FILE)}; echo $V >>` + name + `; test $V != 2 && exec sleep 1000`
+				runs[name] = home.Launch(t, append(args, "--", "sh", "-c", script)...)
+				awaitText(t, home, name, "1\n")
+			}
+
+			publishYAML(t, home, "app", "v: 2")
+			require.Eventually(t, func() bool { return len(textIn(home, "a")+textIn(home, "b")) > len("1\n1\n") }, time.Minute, 10*time.Millisecond)
+			first, second := "a", "b"
+			if textIn(home, "a") == "1\n" {
+				first, second = second, first
+			}
+			awaitText(t, home, first, "1\n2\n1\n")
+			runs[first].Await(t, `returning to version 1 of "app"`)
+			runs[second].Await(t, "waiting for the restart lock")
+
+			publishYAML(t, home, "app", "v: 3")
+			awaitText(t, home, first, "1\n2\n1\n3\n")
+			require.Eventually(t, func() bool { return strings.HasSuffix(textIn(home, second), "3\n") }, time.Minute, 10*time.Millisecond)
+			runs[first].End(t)
+			runs[second].End(t)
+		})
+	}
 }

@@ -57,9 +57,8 @@ func TestCommandsUseTheDevNodeOfTheCurrentDirectory(t *testing.T) {
 	})
 }
 
-// TestCLIOnlyReadsFromADevNodeStartedInAnotherDirectory stops the current directory's dev node. Commands may then read from another
-// directory's dev node, with a notice, but may write to that node only if the user selects it explicitly.
-func TestCLIOnlyReadsFromADevNodeStartedInAnotherDirectory(t *testing.T) {
+// The current directory's dev node is stopped. Commands may then use another directory's dev node only if the user selects it.
+func TestCLIDoesNotFallBackToAnotherProjectsDevNode(t *testing.T) {
 	t.Parallel()
 	account := process.NewHome(t)
 	shop, game := in(t, account, "shop"), in(t, account, "game")
@@ -68,8 +67,9 @@ func TestCLIOnlyReadsFromADevNodeStartedInAnotherDirectory(t *testing.T) {
 	stopped.Stop(t)
 	for _, home := range []*process.Home{game, in(t, account, "game", "src")} {
 		read := home.Run(t, "kv", "get", "k")
-		require.Equal(t, "shop", read.Stdout)
-		require.Contains(t, read.Stderr, "the dev node in "+stopped.DataDir+" is not running: using the dev node in "+running.DataDir)
+		require.Empty(t, read.Stdout)
+		require.Equal(t, tryAgain, read.Code)
+		require.Contains(t, read.Stderr, "the dev node in "+stopped.DataDir+" is not running")
 		for _, line := range [][]string{{"kv", "put", "k", "game"}, {"tenant", "create", "acme"}, {"namespace", "create", "new", "--tenant", "dev"}} {
 			refused := home.Run(t, line...)
 			require.NotZero(t, refused.Code)

@@ -41,8 +41,9 @@ func TestCommandCanDeadLetterAMessageWithItsExitStatus(t *testing.T) {
 func TestDeadLetterReasonIncludesTheEndOfTheCommandsStderr(t *testing.T) {
 	t.Parallel()
 	for flag, want := range map[string]string{
-		"--hide-stderr=false": `^the command ended with exit status 3:\n…[\d\n]{900,}\n30000\nno such mailbox$`,
-		"--hide-stderr":       `^the command ended with exit status 3$`,
+		"--store-stderr":  `^the command ended with exit status 3:\n…[\d\n]{900,}\n30000\nno such mailbox$`,
+		"--concurrency=1": `^the command ended with exit status 3$`, // by default
+		"--hide-stderr":   `^the command ended with exit status 3$`,
 	} {
 		dev := process.Shared(t)
 		require.Zero(t, dev.Home.Run(t, "queue", "set", "jobs", "--deliveries-max", "1", "--dead-letter-queue", "dead").Code)

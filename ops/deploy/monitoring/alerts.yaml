@@ -410,7 +410,7 @@ groups:
           severity: warning
         annotations:
           summary: Messages wait too long in queue {{ $labels.tenant }}/{{ $labels.ns }}/{{ $labels.queue }}.
-          description: The oldest ready message was sent {{ $value | humanizeDuration }} ago.
+          description: The oldest ready message has waited for {{ $value | humanizeDuration }}.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaqueuemessagesold
 
       # An empty queue without settings is forgotten, while its dead letters stay in NAME/dead.

@@ -81,7 +81,7 @@ export interface QueueInfo {
   readonly atLimit: boolean;
   /** Whether the queue has a push target. See `PushTargets`. */
   readonly hasPushTarget: boolean;
-  /** When the oldest waiting message was sent, or `undefined` if there is none. */
+  /** When the oldest waiting message became ready, or `undefined` if there is none. */
   readonly oldestAt: Date | undefined;
   /** The cumulative message counts of a queue. */
   readonly counts: QueueCounts;

@@ -77,15 +77,15 @@ func SaveDevNode(devFile string) error {
 }
 
 // findDevNode prefers the node that was started in the working directory or its nearest parent, and then the most
-// recently started node. If that node is stopped, it falls back to a running node and records this in the result.
-func findDevNode(known []devNode) (Target, error) {
+// recently started node. It prefers a running node among equals. It replaces a directory's stopped node with another project's
+// node only if byURL is set, because the caller then needs only the credentials for a URL that the user has chosen.
+func findDevNode(known []devNode, byURL bool) (Target, error) {
 	here, _ := os.Getwd()
 	nodes := append(devNodesAbove(here), known...)
 	slices.SortStableFunc(nodes, func(a, b devNode) int {
 		return cmp.Compare(levelsAbove(here, a.Directory), levelsAbove(here, b.Directory))
 	})
 	var meant *Target // the preferred node, running or not
-	var meantDir string
 	meantLevel := math.MaxInt
 	for _, n := range nodes {
 		info, err := ReadTenantFile(n.File)
@@ -95,12 +95,12 @@ func findDevNode(known []devNode) (Target, error) {
 		dataDir, level := filepath.Dir(n.File), levelsAbove(here, n.Directory)
 		to := Target{TenantFile: info, Name: "the dev node in " + dataDir, near: level != math.MaxInt, dataDir: dataDir}
 		if meant == nil {
-			meant, meantDir, meantLevel = &to, dataDir, level
+			meant, meantLevel = &to, level
+		}
+		if level > meantLevel && !byURL {
+			break
 		}
 		if DevNodeRuns(dataDir) {
-			if level > meantLevel {
-				to.near, to.stopped = false, meantDir
-			}
 			return to, nil
 		}
 	}

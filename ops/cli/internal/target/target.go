@@ -62,8 +62,6 @@ type Target struct {
 	near bool
 	// Named is set for a named context.
 	Named bool
-	// stopped is the data directory of the preferred dev node, if that node is stopped and this target is a fallback.
-	stopped string
 	// Stale is set for a stopped dev node from an unrelated directory.
 	Stale bool
 	// dataDir is empty unless the target is a dev node.
@@ -114,11 +112,7 @@ func (c *Selector) Find() (Target, error) {
 	if err := readSettings(devNodesFile, nodes); err != nil {
 		return Target{}, err
 	}
-	to, err := findDevNode(nodes.all())
-	if err == nil && to.stopped != "" && c.changesTarget() {
-		return Target{}, &stoppedError{to.stopped, true}
-	}
-	return to, err
+	return findDevNode(nodes.all(), c.cmd != nil && c.namesURL())
 }
 
 const (
@@ -187,7 +181,7 @@ func (n *Context) target(name string) (Target, error) {
 // AnnotationChanges marks a command that makes changes although its verb is usually read-only.
 const AnnotationChanges = "changes"
 
-// readOnly reports whether the command only reads, based on its verb. Such a command may fall back to another dev node.
+// readOnly reports whether the command only reads, based on its verb.
 func (c *Selector) readOnly() bool {
 	return c.cmd.Annotations[AnnotationChanges] == "" && slices.Contains([]string{
 		"audit", "bundle", "compare", "console", "diff", "dns", "explain", "export", "get", "history", "list", "next", "observe", "operations", "peek", "plan", "range",
@@ -199,7 +193,7 @@ func (c *Selector) readOnly() bool {
 func (c *Selector) changesTarget() bool { return c.cmd != nil && !c.readOnly() && !c.namesURL() }
 
 // Announce prints the target once, if the command makes changes. It stays silent for scripts that run in the node's
-// directory or select a context explicitly. Read-only commands announce only a fallback to another dev node.
+// directory or select a context explicitly.
 func (c *Selector) Announce(to Target) {
 	if c.announced {
 		return
@@ -209,11 +203,7 @@ func (c *Selector) Announce(to Target) {
 	if to.Tenant != "" {
 		tenant = ", tenant " + to.Tenant
 	}
-	switch {
-	case to.stopped != "":
-		c.env.Notef("the dev node in %s is not running: using %s%s", to.stopped, to.Name, tenant)
-	case c.readOnly() || to.near && !c.env.Terminal || to.Name == "":
-	default:
+	if !c.readOnly() && (!to.near || c.env.Terminal) && to.Name != "" {
 		c.env.Notef("using %s%s", to.Name, tenant)
 	}
 }

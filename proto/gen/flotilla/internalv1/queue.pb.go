@@ -482,7 +482,7 @@ type QueueLane struct {
 	// The QueueDelivered.turn of each message in flight, sorted, if the lane is FIFO and a run was received with
 	// ReceiveMessagesRequest.sqs_rules. Otherwise empty.
 	Turns []uint64 `protobuf:"varint,18,rep,packed,name=turns,proto3" json:"turns,omitempty"`
-	// When the first waiting message was sent, in Unix milliseconds; 0 if it was taken out. Absent if unknown.
+	// When the first waiting message became available, in Unix milliseconds; 0 if it was taken out. Absent if unknown.
 	HeadSentMs    *uint64 `protobuf:"varint,19,opt,name=head_sent_ms,json=headSentMs,proto3,oneof" json:"head_sent_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -688,7 +688,10 @@ type QueueMessage struct {
 	// Set once the message has failed at a push target.
 	Retries *PushRetries `protobuf:"bytes,13,opt,name=retries,proto3" json:"retries,omitempty"`
 	// When the first of the messages that this one replaced was sent, in Unix milliseconds, or 0.
-	FirstSentMs   uint64 `protobuf:"varint,14,opt,name=first_sent_ms,json=firstSentMs,proto3" json:"first_sent_ms,omitempty"`
+	FirstSentMs uint64 `protobuf:"varint,14,opt,name=first_sent_ms,json=firstSentMs,proto3" json:"first_sent_ms,omitempty"`
+	// From feature level 13: when the message became available, in Unix milliseconds, if that was
+	// after it was sent. Otherwise 0.
+	ReadyMs       uint64 `protobuf:"varint,15,opt,name=ready_ms,json=readyMs,proto3" json:"ready_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -817,6 +820,13 @@ func (x *QueueMessage) GetRetries() *PushRetries {
 func (x *QueueMessage) GetFirstSentMs() uint64 {
 	if x != nil {
 		return x.FirstSentMs
+	}
+	return 0
+}
+
+func (x *QueueMessage) GetReadyMs() uint64 {
+	if x != nil {
+		return x.ReadyMs
 	}
 	return 0
 }
@@ -1586,7 +1596,7 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\x05turns\x18\x12 \x03(\x04R\x05turns\x12%\n" +
 	"\fhead_sent_ms\x18\x13 \x01(\x04H\x00R\n" +
 	"headSentMs\x88\x01\x01B\x0f\n" +
-	"\r_head_sent_ms\"\xf6\x03\n" +
+	"\r_head_sent_ms\"\x91\x04\n" +
 	"\fQueueMessage\x12.\n" +
 	"\amessage\x18\x01 \x01(\v2\x14.flotilla.v1.MessageR\amessage\x12\"\n" +
 	"\rkept_until_ms\x18\x02 \x01(\x04R\vkeptUntilMs\x12\x14\n" +
@@ -1603,7 +1613,8 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\aexcused\x18\v \x01(\rR\aexcused\x12!\n" +
 	"\fthrottled_at\x18\f \x01(\x04R\vthrottledAt\x12;\n" +
 	"\aretries\x18\r \x01(\v2!.flotilla.internal.v1.PushRetriesR\aretries\x12\"\n" +
-	"\rfirst_sent_ms\x18\x0e \x01(\x04R\vfirstSentMs\"\x80\x01\n" +
+	"\rfirst_sent_ms\x18\x0e \x01(\x04R\vfirstSentMs\x12\x19\n" +
+	"\bready_ms\x18\x0f \x01(\x04R\areadyMs\"\x80\x01\n" +
 	"\rQueueDelivery\x12@\n" +
 	"\bmessages\x18\x01 \x03(\v2$.flotilla.internal.v1.QueueDeliveredR\bmessages\x12\x14\n" +
 	"\x05lease\x18\x02 \x01(\x03R\x05lease\x12\x17\n" +

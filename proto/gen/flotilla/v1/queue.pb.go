@@ -1925,7 +1925,8 @@ type Queue struct {
 	// The number of messages in the dead-letter queue. 0 unless the caller has `queue-receive` or
 	// `inspect` on that queue.
 	Dead uint64 `protobuf:"varint,6,opt,name=dead,proto3" json:"dead,omitempty"`
-	// When the oldest available message was sent. Unset if there is none. Only the next 100 groups to
+	// When the oldest available message became available: when it was sent, its delay ended, or it
+	// was moved to this queue. Unset if there is none. Only the next 100 groups to
 	// be served are considered.
 	OldestAt *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=oldest_at,json=oldestAt,proto3" json:"oldest_at,omitempty"`
 	// The number of stopped groups. See QueueSettings.stops.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -60,8 +61,8 @@ type restartGate struct {
 	timeout time.Duration // limits one run of --ready
 
 	lock *flotilla.Lock
-	// unready is set from a restart until the program is ready.
-	unready bool
+	// unready is set from a restart until the program is ready. Any goroutine may read it.
+	unready atomic.Bool
 	// stopWaiting cancels the wait for readiness.
 	stopWaiting context.CancelFunc
 	waiting     sync.WaitGroup
@@ -96,10 +97,12 @@ func (g *restartGate) leave(ctx context.Context, applied bool, variables []strin
 	if g.lock == nil {
 		return
 	}
-	g.unready = g.unready || applied
+	if applied {
+		g.unready.Store(true)
+	}
 	ctx, g.stopWaiting = context.WithCancel(ctx)
 	g.waiting.Go(func() {
-		if !g.unready || g.awaitReady(ctx, variables) {
+		if !g.unready.Load() || g.awaitReady(ctx, variables) {
 			g.release(ctx)
 		}
 	})
@@ -137,5 +140,6 @@ func (g *restartGate) release(ctx context.Context) {
 		defer cancel()
 		_ = g.lock.Release(ctx) // on failure, the lock expires
 	}
-	g.lock, g.unready = nil, false
+	g.lock = nil
+	g.unready.Store(false)
 }

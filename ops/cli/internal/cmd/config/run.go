@@ -42,7 +42,7 @@ const (
 type configRunOptions struct {
 	template.ChangeFlags
 	restart                   restartFlags
-	names, command            []string
+	names, command, allowed   []string
 	prefix, check, signalName string
 	signal                    syscall.Signal
 	asFile, once              bool
@@ -57,12 +57,16 @@ func newRunCommand(env *term.Env) *cobra.Command {
 Later documents override earlier ones. With --as-file, a single document is written to a file, whose
 path replaces {} in the arguments and is set in $` + configFileVariable + `.
 
+A version is rejected if it sets a variable that can load code or redirect requests, such as
+NODE_OPTIONS, HTTPS_PROXY or FLOTILLA_API_URL, unless --allow-variable names it.
+
 When a document changes, the command is restarted or receives --signal. It keeps running unchanged
 during an outage, or if a document is deleted or rejected. Signals are forwarded, and flotilla exits
 with the command's status.
 
 All instances see a change at the same time. Use --splay to spread their restarts, or --restart-lock
-to restart them one at a time.`,
+to restart them one at a time. If the command exits before it is ready, its instance returns to the
+previous version and keeps the lock, so that the others wait for a fix.`,
 		Example: `  $ flotilla config run shared orders -- ./orders
   $ flotilla config run orders --restart-lock orders-restart --ready 'curl -fs localhost:8080/ready' -- ./orders
   $ flotilla config run alerts --as-file --check 'amtool check-config {}' --signal HUP -- alertmanager --config.file={}`,
@@ -79,12 +83,13 @@ to restart them one at a time.`,
 	opts.Bind(f)
 	opts.restart.bind(f)
 	f.StringVar(&opts.prefix, "prefix", "", "prefix for variable names, such as APP_")
+	f.StringSliceVar(&opts.allowed, "allow-variable", nil, "let the documents set this reserved variable, such as NODE_OPTIONS; repeatable")
 	f.BoolVar(&opts.asFile, "as-file", false, "pass the document as a file instead of variables")
 	f.StringVar(&opts.check, "check", "", "shell command that validates each new version; it receives the variables, or the file as {}")
 	f.StringVar(&opts.signalName, "signal", "", "with --as-file: send this signal, such as HUP, instead of restarting")
 	f.BoolVar(&opts.once, "once", false, "ignore later changes")
 	f.DurationVar(&opts.grace, "grace", child.GraceDefault, "time for the command to exit on restart before it is killed")
-	config.OnCommandLine(f, "prefix", "as-file", "check", "signal", "once", "grace")
+	config.OnCommandLine(f, "prefix", "allow-variable", "as-file", "check", "signal", "once", "grace")
 	cmd.MarkFlagsMutuallyExclusive("as-file", "prefix")
 	for _, flag := range []string{"signal", "splay", "restart-lock"} {
 		cmd.MarkFlagsMutuallyExclusive("once", flag)
@@ -129,6 +134,8 @@ type configRun struct {
 	dir, path string
 	// current is the configuration that the program is using.
 	current *programConfig
+	// proven is the last configuration with which the program was ready, while it tries another under the restart lock.
+	proven  *programConfig
 	program *child.Process
 	// If the program started with an earlier version, skipped is the served version and rejection is the reason.
 	skipped   servedDocuments
@@ -249,7 +256,7 @@ func (r *configRun) prepare(ctx context.Context, served servedDocuments) (next *
 	next = &programConfig{versions: strings.Join(versions, ", ")}
 	if r.asFile {
 		next.content, next.variables = documents[0].Body, []string{configFileVariable + "=" + r.path}
-	} else if next.variables, err = render.Variables(documents, r.prefix); err != nil {
+	} else if next.variables, err = render.Variables(documents, r.prefix, r.allowed...); err != nil {
 		return nil, err
 	}
 	if r.current != nil && slices.Equal(next.variables, r.current.variables) && bytes.Equal(next.content, r.current.content) {
@@ -361,14 +368,29 @@ func (r *configRun) supervise(ctx context.Context) error {
 		case s := <-r.signals:
 			// Some programs survive SIGQUIT, but during a restart no program can handle it.
 			ending = ending || s == syscall.SIGTERM || s == syscall.SIGINT || s == syscall.SIGQUIT && restarting
+			if slices.Contains(child.Signals(), s) {
+				r.proven = nil // if the program exits now, its configuration is not the cause
+			}
 			r.program.Forward(s)
 		case report, ok := <-r.program.Reports:
 			ended, err := r.program.Handle(report, ok)
 			if !ended {
 				continue
 			}
-			if !restarting || ending {
+			if ending || !restarting && !r.failedItsTrial(err) {
 				return err
+			}
+			if !restarting {
+				if entering || busy { // a newer change must start again, from the previous version
+					preparing.Wait()
+					entered, prepared, entering, busy = make(chan error, 1), make(chan preparation, 1), false, false
+					timer.Done(false)
+					timer.Changed()
+				}
+				if err := r.rollBack(err); err != nil {
+					return err
+				}
+				continue
 			}
 			r.endLeftovers()
 			if err := r.start(); err != nil {
@@ -393,6 +415,9 @@ func (r *configRun) reportProblem(before string, err error) string {
 
 // apply signals the program, or stops it for a restart.
 func (r *configRun) apply(next *programConfig) (restarts bool) {
+	if r.proven == nil || !r.gate.unready.Load() {
+		r.proven = r.current
+	}
 	r.current = next
 	if r.signal != 0 {
 		r.env.Notef("signaling the command for %s", next.versions)
@@ -415,4 +440,33 @@ func (r *configRun) endLeftovers() {
 		child.KillDescendants(r.grace)
 		child.ReapExited()
 	}
+}
+
+// failedItsTrial reports whether the program has exited before it was ready with a new version, under the restart lock.
+func (r *configRun) failedItsTrial(exited error) bool {
+	return r.proven != nil && r.gate.unready.Load() && !errors.Is(exited, exit.ErrInterrupted)
+}
+
+// rollBack starts the program with its previous version. The instance keeps the restart lock until the documents change again,
+// because the other instances would otherwise crash too.
+func (r *configRun) rollBack(exited error) error {
+	r.gate.pause()
+	r.endLeftovers()
+	why := "the command exited"
+	if exited != nil {
+		why = exit.Describe(exited)
+	}
+	r.env.Notef("%s failed (%s): returning to %s, and keeping the restart lock until you publish a fix", r.current.versions, why, r.proven.versions)
+	r.current, r.proven = r.proven, nil
+	if r.asFile {
+		staged, err := render.Stage(r.path, r.current.content, 0o600)
+		if err != nil {
+			return err
+		}
+		defer staged.Discard()
+		if err := staged.Commit(); err != nil {
+			return err
+		}
+	}
+	return r.start()
 }

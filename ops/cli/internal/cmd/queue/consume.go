@@ -31,7 +31,7 @@ const deadStatusMax = 125
 func newConsumeCommand(env *term.Env) *cobra.Command {
 	consume := flotilla.ConsumeOptions{}
 	var deadStatus int
-	var hideStderr, storeResult bool
+	var storeStderr, hideStderr, storeResult bool
 	cmd := &cobra.Command{
 		Use:   "consume QUEUE [flags] -- COMMAND [ARG]...",
 		Short: "Run a command for each message",
@@ -47,8 +47,8 @@ are terminated. If a command fails during shutdown, its message is returned with
 delivery.
 
 If the command exits with --dead-letter-status, the message is dead-lettered without further
-retries. A failed message keeps the exit status and the end of the command's stderr, up to 1 KiB, as
-its reason. Anyone who can view the queue can read it, unless you pass --hide-stderr.
+retries. A failed message keeps the exit status as its reason. --store-stderr adds the end of the
+command's stderr, up to 1 KiB, which anyone who can view the queue can then read.
 
 If the queue tracks jobs, --store-result stores the command's stdout as the job's result. More than
 16 KiB dead-letters the job. The command is terminated if its job is canceled.`,
@@ -73,7 +73,8 @@ If the queue tracks jobs, --store-result stores the command's stdout as the job'
 	f.IntVar(&consume.Concurrency, "concurrency", 1, "maximum number of concurrent commands")
 	f.DurationVar(&consume.Visibility, "visibility", 0, "visibility timeout, extended while the command runs; messages are redelivered after it if this machine fails (default 30s)")
 	f.IntVar(&deadStatus, "dead-letter-status", 0, "exit status, from 1 to 125, that dead-letters the message immediately (default none)")
-	f.BoolVar(&hideStderr, "hide-stderr", false, "do not store the end of the command's stderr with a failed message")
+	f.BoolVar(&storeStderr, "store-stderr", false, "store the end of the command's stderr with a failed message")
+	f.BoolVar(&hideStderr, "hide-stderr", false, "never read the command's stderr, so that it can be a terminal; overrides --store-stderr")
 	f.BoolVar(&storeResult, "store-result", false, "store the command's stdout as the result of a tracked job, instead of printing it")
 	consume.OnError = func(m *flotilla.Message, err error) {
 		if failed, ok := errors.AsType[*commandError](err); ok {
@@ -83,8 +84,8 @@ If the queue tracks jobs, --store-result stores the command's stdout as the job'
 	}
 	return api.WatchCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string, _ *api.OutageLog) error {
 		command := &messageCommand{
-			env: env, args: args[1:], ending: ctx, grace: child.GraceDefault, deadStatus: exit.StatusError(deadStatus), hideStderr: hideStderr,
-			storeResult: storeResult,
+			env: env, args: args[1:], ending: ctx, grace: child.GraceDefault, deadStatus: exit.StatusError(deadStatus),
+			hideStderr: hideStderr, storeStderr: storeStderr, storeResult: storeResult,
 		}
 		if consume.Visibility > 0 { // the command must exit before the message is redelivered
 			command.grace = min(command.grace, consume.Visibility/3)
@@ -105,8 +106,8 @@ type messageCommand struct {
 	ending context.Context //nolint:containedctx // shared by all messages
 	grace  time.Duration
 	// deadStatus is the exit status that dead-letters the message, or 0 for none.
-	deadStatus              exit.StatusError
-	hideStderr, storeResult bool
+	deadStatus                           exit.StatusError
+	hideStderr, storeStderr, storeResult bool
 }
 
 // run runs the command for a message, and terminates it if ctx is canceled.
@@ -117,7 +118,7 @@ func (c *messageCommand) run(ctx context.Context, m *flotilla.Message) error {
 		env.Out = &result
 	}
 	variables := messageVariables(m)
-	if !c.hideStderr {
+	if !c.hideStderr { // the supervisor relays it, so that neither a closed pipe nor the terminal's job control stops the command
 		variables = append(variables, child.KeepStderr)
 	}
 	// The command has its own process group, so that Ctrl-C stops the consumer but not the work in progress.
@@ -137,6 +138,9 @@ func (c *messageCommand) run(ctx context.Context, m *flotilla.Message) error {
 			if ended && err == nil {
 				closeCommand() // waits until stdout has been copied
 				return m.SetResult(result)
+			}
+			if ended && !c.storeStderr {
+				return c.settle(ctx, m, err, nil)
 			}
 			if ended {
 				return c.settle(ctx, m, err, report.Stderr)

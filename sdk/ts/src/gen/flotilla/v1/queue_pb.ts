@@ -1166,7 +1166,8 @@ export type Queue = Message$1<"flotilla.v1.Queue"> & {
   dead: bigint;
 
   /**
-   * When the oldest available message was sent. Unset if there is none. Only the next 100 groups to
+   * When the oldest available message became available: when it was sent, its delay ended, or it
+   * was moved to this queue. Unset if there is none. Only the next 100 groups to
    * be served are considered.
    *
    * @generated from field: google.protobuf.Timestamp oldest_at = 7;
