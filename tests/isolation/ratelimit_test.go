@@ -27,7 +27,7 @@ func TestPermissionToCheckARateLimitCannotResetIt(t *testing.T) {
 	daily := flotilla.RateLimit{Rate: 1, Period: 24 * time.Hour}
 	require.True(t, guarded(daily).Allowed)
 
-	require.Equal(t, http.StatusOK, plain(t, http2(""), http.MethodPost, "/v1/ratelimits/logins?rate=1000000&period=1ms", checker))
-	require.Greater(t, guarded(flotilla.RateLimit{Rate: 1_000_000, Period: time.Millisecond}).ResetAfter, 23*time.Hour)
+	require.Equal(t, http.StatusOK, plain(t, http2(""), http.MethodPost, "/v1/ratelimits/logins?rate=4000000000&period=1d", checker))
+	require.Greater(t, guarded(flotilla.RateLimit{Rate: 4_000_000_000, Period: 24 * time.Hour}).ResetAfter, 23*time.Hour)
 	require.Greater(t, guarded(daily).RetryAfter, 23*time.Hour)
 }

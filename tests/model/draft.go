@@ -17,7 +17,7 @@ type draft struct {
 	// decided holds the comparison results of the request's transactions, including nested ones, in the order in which they will run.
 	decided []*flotillav1.TxnResponse
 	// buckets has a copy of the rate limits, by name.
-	buckets map[string]bucket
+	buckets map[bucketID]bucket
 	// before holds the keys at the start of the request.
 	before  snapshot
 	keys    snapshot

@@ -27,7 +27,7 @@ type Model struct {
 	snapshots []snapshot
 	changes   [][]string
 	compact   uint64
-	buckets   map[string]bucket
+	buckets   map[bucketID]bucket
 	// leased is nil if the namespace does not support TTLs.
 	leased *Leased
 }
@@ -37,7 +37,7 @@ func New() *Model {
 	return &Model{
 		Leases:    map[int64]bool{},
 		Tokens:    map[string]uint64{},
-		buckets:   map[string]bucket{},
+		buckets:   map[bucketID]bucket{},
 		snapshots: []snapshot{nil, {}},
 		changes:   [][]string{nil, nil},
 	}

@@ -2,6 +2,7 @@ package model
 
 import (
 	"cmp"
+	"maps"
 	"math/big"
 	"time"
 
@@ -15,6 +16,16 @@ import (
 type bucket struct {
 	used         *big.Rat
 	atMS, fullMS int64
+}
+
+// bucketID identifies a bucket. A name has one for each period.
+type bucketID struct {
+	name   string
+	period time.Duration
+}
+
+func bucketOf(limit *flotillav1.RateLimit) bucketID {
+	return bucketID{limit.GetName(), cmp.Or(limit.GetPeriod().AsDuration(), time.Second)}
 }
 
 // CheckRateLimit is RateLimitService.CheckRateLimit, without the limit on buckets.
@@ -37,13 +48,13 @@ func (m *Leased) RefundRateLimit(req *flotillav1.RefundRateLimitRequest) (*floti
 	b := m.begin().bucket(limit)
 	b.used = excess(b.used, costOf(limit))
 	b.fullMS = min(b.fullMS, b.atMS+refillMS(limit, b.used))
-	m.buckets[limit.GetName()] = b
+	m.buckets[bucketOf(limit)] = b
 	return &flotillav1.RefundRateLimitResponse{Result: b.result(limit)}, nil
 }
 
 // ResetRateLimit is RateLimitService.ResetRateLimit, for a valid name.
 func (m *Leased) ResetRateLimit(req *flotillav1.ResetRateLimitRequest) (*flotillav1.ResetRateLimitResponse, error) {
-	delete(m.buckets, req.GetName())
+	maps.DeleteFunc(m.buckets, func(id bucketID, _ bucket) bool { return id.name == req.GetName() })
 	return &flotillav1.ResetRateLimitResponse{}, nil
 }
 
@@ -62,7 +73,7 @@ func (d *draft) checkRateLimits(limits []*flotillav1.RateLimit, response *flotil
 		b := d.bucket(limit)
 		b.used.Add(b.used, costOf(limit))
 		b.fullMS = b.atMS + refillMS(limit, b.used)
-		d.buckets[limit.GetName()] = b
+		d.buckets[bucketOf(limit)] = b
 		after := b.result(limit)
 		after.Allowed, after.RetryAfter = true, nil
 		response.RateLimits[i] = after
@@ -71,7 +82,7 @@ func (d *draft) checkRateLimits(limits []*flotillav1.RateLimit, response *flotil
 
 // bucket returns a copy of a bucket, refilled at the limit's rate.
 func (d *draft) bucket(limit *flotillav1.RateLimit) bucket {
-	b, now := d.buckets[limit.GetName()], int64(d.model.leased.NowMS())
+	b, now := d.buckets[bucketOf(limit)], int64(d.model.leased.NowMS())
 	if now >= b.fullMS {
 		return bucket{new(big.Rat), now, now}
 	}
@@ -95,7 +106,7 @@ func costOf(limit *flotillav1.RateLimit) *big.Rat {
 }
 
 func perMS(limit *flotillav1.RateLimit) *big.Rat {
-	return big.NewRat(int64(limit.GetRate())*int64(time.Millisecond), int64(cmp.Or(limit.GetPeriod().AsDuration(), time.Second)))
+	return big.NewRat(int64(limit.GetRate())*int64(time.Millisecond), int64(bucketOf(limit).period))
 }
 
 // refillMS returns the time in which a bucket gains the tokens, rounded up.

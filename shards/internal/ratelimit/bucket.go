@@ -8,6 +8,7 @@ import (
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/internal/tokenbucket"
+	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -42,7 +43,10 @@ func openToTake(tx procedure.Tx, limit *flotillav1.RateLimit) bucket {
 // readBucket returns the bucket as of its last write, in the fractions of the call's pace.
 func readBucket(rows procedure.Reader, limit *flotillav1.RateLimit) bucket {
 	b := bucket{record: readRecord(rows, idOf(limit.GetName())), pace: paceOf(limit), cost: uint64(max(limit.GetCost(), 1))}
-	if b.exists() {
+	// Reads do not know the level, so they always separate the periods.
+	if tx, writes := rows.(procedure.Tx); b.exists() && (!writes || tx.Level() >= levelPeriods) {
+		b.choose(b.pace.PeriodNS, procedure.ClockMS(rows))
+	} else if b.exists() {
 		b.used = b.pace.Convert(b.used, b.periodNS)
 	}
 	b.periodNS = b.pace.PeriodNS
@@ -90,6 +94,9 @@ func (b *bucket) take(tx procedure.Tx) error {
 	if most := procedure.KeysMax(tx); !b.exists() && most > 0 && readSummary(tx).buckets >= most {
 		return &tenancy.QuotaError{Limit: tenancy.LimitRateLimitBuckets, Value: most}
 	}
+	if len(b.others) >= periodsMax {
+		return mvcc.Invalid("period", "the name is already in use with %d other periods: use another name", periodsMax)
+	}
 	b.used.Whole += b.cost
 	if fullMS := b.fullAtOwnPaceMS(); b.keepsPace() && fullMS < b.fullMS {
 		b.keepPace()
@@ -102,7 +109,7 @@ func (b *bucket) take(tx procedure.Tx) error {
 
 func (b *bucket) refund(tx procedure.Tx) {
 	b.used = b.pace.Sub(b.used, tokenbucket.Tokens{Whole: b.cost})
-	if b.fullMS = b.atMS + b.waitMS(b.pace.Burst); b.fullMS == b.atMS {
+	if b.fullMS = b.atMS + b.waitMS(b.pace.Burst); b.fullMS == b.atMS && len(b.others) == 0 {
 		b.remove(tx)
 	} else {
 		b.write(tx)

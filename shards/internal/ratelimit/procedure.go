@@ -21,8 +21,12 @@ const Level = 12
 // levelCheckOnly is the feature level from which a caller can check a bucket without having the write permission.
 const levelCheckOnly = 13
 
+// levelPeriods is the feature level from which limits with one name and different periods have separate buckets.
+const levelPeriods = 13
+
 const (
 	nameBytesMax = 512
+	periodsMax   = 8
 	periodMin    = time.Millisecond
 	periodMax    = 366 * 24 * time.Hour
 )

@@ -74,7 +74,7 @@ func TestRateOfOneAllowsOneCheckPerSecond(t *testing.T) {
 }
 
 func TestCheckWithoutTheWritePermissionCannotRefillABucket(t *testing.T) {
-	n, hourly, huge := newNamespace(t), limit(1, time.Hour, 10, 1), limit(math.MaxUint32, time.Millisecond, 100, 1)
+	n, hourly, huge := newNamespace(t), limit(1, time.Hour, 10, 1), limit(math.MaxUint32, time.Hour, 100, 1)
 	n.NoWrite = true
 	n.check(limit(1, time.Hour, 10, 10))
 	n.Pass(t, 1000)
@@ -82,7 +82,7 @@ func TestCheckWithoutTheWritePermissionCannotRefillABucket(t *testing.T) {
 	n.Pass(t, 1000)
 	require.False(t, n.check(hourly).GetAllowed())
 
-	faster := limit(1, time.Second, 10, 1)
+	faster := limit(3600, time.Hour, 10, 1)
 	denied := n.check(faster)
 	require.False(t, denied.GetAllowed())
 	n.Pass(t, uint64(denied.GetRetryAfter().AsDuration().Milliseconds()))
@@ -98,8 +98,8 @@ func TestCheckWithoutTheWritePermissionCannotRefillABucket(t *testing.T) {
 // it passes, the bucket is full no sooner than it would be without its checks.
 func TestChecksWithoutTheWritePermissionOnlyTakeTokens(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
+		period := time.Duration(rapid.Int64Range(1e6, 1e10).Draw(t, "period"))
 		draw := func() *flotillav1.RateLimit {
-			period := time.Duration(rapid.Int64Range(1e6, 1e10).Draw(t, "period"))
 			return limit(rapid.Uint32Range(1, 1000).Draw(t, "rate"), period, rapid.Uint32Range(5, 50).Draw(t, "burst"), rapid.Uint32Range(1, 5).Draw(t, "cost"))
 		}
 		l, writer, checker, disturbed := draw(), newNamespace(t), newNamespace(t), newNamespace(t)
@@ -119,14 +119,14 @@ func TestChecksWithoutTheWritePermissionOnlyTakeTokens(t *testing.T) {
 		for range 20 {
 			pass()
 			disturbed.check(draw())
-			require.GreaterOrEqual(t, storedResetAfter(disturbed), storedResetAfter(writer))
+			require.GreaterOrEqual(t, storedResetAfter(disturbed, period), storedResetAfter(writer, period))
 		}
 	})
 }
 
 // storedResetAfter reads the bucket with the lowest rate, which reveals when it is full at the latest.
-func storedResetAfter(n namespace) time.Duration {
-	return n.get(limit(1, year, 1, 1)).GetResetAfter().AsDuration()
+func storedResetAfter(n namespace, period time.Duration) time.Duration {
+	return n.get(limit(1, period, 1, 1)).GetResetAfter().AsDuration()
 }
 
 func TestRefundAndReset(t *testing.T) {
@@ -166,12 +166,52 @@ func TestChangedLimitAppliesImmediatelyAndRefundsNoTokens(t *testing.T) {
 	n := newNamespace(t)
 	n.check(limit(10, time.Minute, 0, 10))
 	require.Equal(t, "true, 90 left, retry 0s, reset 6s", show(n.get(limit(100, time.Minute, 0, 1))), "used tokens stay used")
+	require.Equal(t, "false, 0 left, retry 100ms, reset 1s", show(n.check(limit(600, time.Minute, 10, 1))), "a higher rate applies at once")
+}
+
+func TestLimitsWithOneNameAndDifferentPeriodsBothApply(t *testing.T) {
+	n, fast, slow := newNamespace(t), limit(5, time.Second, 0, 1), limit(10, time.Hour, 0, 1)
+	allowed := 0
+	for range 100 {
+		if n.check(fast).GetAllowed() && n.check(slow).GetAllowed() {
+			allowed++
+		}
+		n.Pass(t, 500)
+	}
+	require.Equal(t, 10, allowed)
+
+	n.refund(limit(5, time.Second, 0, 5))
+	require.False(t, n.get(slow).GetAllowed(), "a refund applies to one period")
+	n.check(fast)
+	n.reset("a")
+	n.requireEmpty()
+}
+
+func TestNumberOfPeriodsPerNameIsLimited(t *testing.T) {
+	n := newNamespace(t)
+	for minutes := range time.Duration(8) {
+		require.True(t, n.check(limit(1, (minutes+1)*time.Minute, 0, 1)).GetAllowed())
+	}
+	_, err := n.Do(t, &flotillav1.CheckRateLimitRequest{Limit: limit(1, time.Second, 0, 1)})
+	require.ErrorAs(t, err, new(*mvcc.InvalidError))
+	n.Pass(t, 60_000)
+	require.True(t, n.check(limit(1, time.Second, 0, 1)).GetAllowed(), "a full bucket does not count")
+	n.Pass(t, 7*60_000)
+	n.requireEmpty()
+}
+
+func TestPeriodsShareABucketAtLevel12(t *testing.T) {
+	n := newNamespace(t)
+	n.OldLevel = 12
+	n.check(limit(10, time.Minute, 0, 10))
 	require.Equal(t, "false, 0 left, retry 100ms, reset 1s", show(n.check(limit(10, time.Second, 0, 1))), "a higher rate applies at once")
 	require.Equal(t, "false, 0 left, retry 54s, reset 1m0s", show(n.check(limit(10, time.Minute, 2, 1))), "a lower burst does not refund used tokens")
 	require.Equal(t, "false, 0 left, retry 1m0s, reset 1m0s", show(n.check(limit(1, year, 0, 1))), "a lower rate does not postpone the reset")
 	n.Pass(t, 9000)
 	n.check(limit(10, time.Minute, 0, 1))
-	require.Equal(t, "false, 0 left, retry 50ms, reset 950ms", show(n.get(limit(10, time.Second, 0, 1))), "half a token is left")
+	require.Equal(t, "false, 0 left, retry 50ms, reset 950ms", show(n.check(limit(10, time.Second, 0, 1))), "half a token is left")
+	n.OldLevel = 0
+	require.False(t, n.check(limit(10, time.Minute, 0, 1)).GetAllowed(), "used tokens survive the upgrade")
 }
 
 func TestExtremeLimitsDoNotOverflow(t *testing.T) {
@@ -180,6 +220,7 @@ func TestExtremeLimitsDoNotOverflow(t *testing.T) {
 	require.Equal(t, "true, 0 left, retry 0s, reset 876000h0m0s", show(n.check(limit(1, year, most, most))))
 	n.Pass(t, uint64(3*year.Milliseconds()))
 	require.EqualValues(t, 3, n.get(limit(1, year, most, 1)).GetRemaining())
+	n.OldLevel = 12 // also converts the used tokens to the shortest period
 	require.Equal(t, "true, 0 left, retry 0s, reset 1ms", show(n.check(limit(most, time.Millisecond, most, most))))
 	n.Pass(t, 1000)
 	n.requireEmpty()

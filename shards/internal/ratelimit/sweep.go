@@ -81,7 +81,7 @@ func sweep(tx procedure.Tx, _ []byte) {
 		switch r := readRecord(tx, s.nextID); {
 		case r.visitMS != s.nextMS:
 			procedure.Fail(fmt.Errorf("%w: a visit without a rate limit bucket", procedure.ErrBadRow))
-		case r.fullMS <= now:
+		case r.allFullMS() <= now:
 			r.deleteRows(tx)
 			s.buckets--
 		default:

@@ -6,6 +6,7 @@ import { checkName, invalid } from "./refused.js";
 import type { Space } from "./space.js";
 
 const nameBytesMax = 512;
+const periodsMax = 8;
 const millisecondNs = 1_000_000n;
 
 /** The stored state of a bucket. */
@@ -29,7 +30,8 @@ interface Bucket extends State {
 /** The token buckets of a namespace. The client has already validated each limit and applied its defaults. */
 export class RateLimits {
   readonly #space: Space;
-  readonly #states: Table<string, State>;
+  /** The buckets of each name, one for each period. */
+  readonly #states: Table<string, readonly State[]>;
 
   constructor(space: Space) {
     this.#space = space;
@@ -70,15 +72,18 @@ export class RateLimits {
     const periodNs = period.seconds * 1000n * millisecondNs + BigInt(period.nanos);
     const [gainPerMs, atMs] = [BigInt(limit.rate) * millisecondNs, Math.floor(this.#space.clock.now)];
     const call = { name, periodNs, gainPerMs, atMs, burst: BigInt(limit.burst) * periodNs, cost: BigInt(limit.cost) * periodNs };
-    const state = this.#states.get(name);
+    const state = this.#states.get(name)?.find((other) => other.periodNs === periodNs);
     if (state === undefined || atMs >= state.fullMs) {
       return { ...call, used: 0n, fullMs: atMs };
     }
-    const used = minus(divideUp(state.used * periodNs, state.periodNs), BigInt(atMs - state.atMs) * gainPerMs);
+    const used = minus(state.used, BigInt(atMs - state.atMs) * gainPerMs);
     return { ...call, used, fullMs: state.fullMs };
   }
 
   #take(bucket: Bucket): RateLimitResult {
+    if (this.#others(bucket).length >= periodsMax) {
+      throw invalid("period", `the name is already in use with ${periodsMax} other periods: use another name`);
+    }
     const used = bucket.used + bucket.cost;
     return resultOf(this.#store({ ...bucket, used, fullMs: bucket.atMs + Number(divideUp(used, bucket.gainPerMs)) }), true);
   }
@@ -89,10 +94,16 @@ export class RateLimits {
   }
 
   #store(bucket: Bucket): Bucket {
-    const { name, fullMs } = bucket;
-    this.#states.set(name, bucket);
-    this.#space.at(fullMs, () => this.#states.get(name) === bucket && this.#states.delete(name));
+    const { name } = bucket;
+    const states = [bucket, ...this.#others(bucket)];
+    this.#states.set(name, states);
+    this.#space.at(Math.max(...states.map(({ fullMs }) => fullMs)), () => this.#states.get(name) === states && this.#states.delete(name));
     return bucket;
+  }
+
+  /** Returns the buckets of the name's other periods that are not full. */
+  #others({ name, periodNs, atMs }: Bucket): State[] {
+    return (this.#states.get(name) ?? []).filter((state) => state.periodNs !== periodNs && state.fullMs > atMs);
   }
 }
 
