@@ -277,11 +277,36 @@ func TestPublishingReturnsWarnings(t *testing.T) {
 	for level, want := range map[uint32]int{9: 0, 10: 1} {
 		n := proceduretest.New(config.Procedure())
 		n.OldLevel = level
-		response, err := do(t, n, &flotillav1.PublishConfigRequest{Name: "a", Body: []byte("zip: 01234"), ContentType: "yaml", Warnings: []string{"a", "b"}})
+		response, err := do(t, n, &flotillav1.PublishConfigRequest{Name: "a", Body: []byte("size: 1e3"), ContentType: "yaml", Warnings: []string{"a", "b"}})
 		require.NoError(t, err)
 		published, _ := response.(*flotillav1.PublishConfigResponse)
 		require.Len(t, published.GetWarnings(), want)
 	}
+}
+
+func TestLeadingZerosAreRejectedOnlyInNewText(t *testing.T) {
+	t.Parallel()
+	n := proceduretest.New(config.Procedure())
+	yaml := func(body string) *flotillav1.PublishConfigRequest {
+		return &flotillav1.PublishConfigRequest{Name: "a", Body: []byte(body), ContentType: "application/yaml"}
+	}
+	for _, value := range []string{"01234", "0644", "-010", "+007", "089", "00", "0_1", "!!int 010", "[{b: &x 010}]"} {
+		_, err := do(t, n, yaml("a: 1\nzip: "+value))
+		require.ErrorContains(t, err, "line 2", value)
+	}
+	_, err := do(t, n, yaml(`{010: [0, -0, 0.5, 0x1F, 0o17, "01234", '007', !!str 010, 01:30, 2026-01-02, 10]}`))
+	require.NoError(t, err)
+
+	// A gateway of an earlier release does not reject the text.
+	old := yaml("zip: 01234")
+	old.Json, old.Rollout = []byte(`{"zip":668}`), &flotillav1.Rollout{Percent: new(10.0)}
+	version := proceduretest.Must[*flotillav1.PublishConfigResponse](t, n, old).GetVersion()
+	_, err = do(t, n, &flotillav1.EndRolloutRequest{Name: "a", Version: version, Promote: true})
+	require.NoError(t, err)
+	_, err = do(t, n, yaml("zip: '01234'"))
+	require.NoError(t, err)
+	_, err = do(t, n, &flotillav1.RollbackConfigRequest{Name: "a", Version: version})
+	require.NoError(t, err)
 }
 
 // Old versions are deleted, except for the version that is being served.

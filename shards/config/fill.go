@@ -39,6 +39,9 @@ func preflightPublish(req *flotillav1.PublishConfigRequest, answer proto.Message
 	present, _ := answer.(*flotillav1.GetConfigResponse)
 	req.CheckedSchema = present.GetSchemaSerial()
 	meaning, err := document.Parse(req.GetContentType(), req.GetBody())
+	if err == nil {
+		err = document.CheckLeadingZeros(req.GetContentType(), req.GetBody())
+	}
 	if err != nil {
 		return mvcc.Invalid("body", "%v", err)
 	}

@@ -132,23 +132,23 @@ func TestConfigRunCommandExitsOnSIGQUITDuringARestart(t *testing.T) {
 func TestConfigValuesKeepTheirOriginalText(t *testing.T) {
 	t.Parallel()
 	home := process.Shared(t).Home
-	const yaml = "zip: &zip 01234\nbase: &base {version: 1.10}\napp: {<<: *base, phone: +4930123456, zip: *zip}\n" +
-		"debug: False\nratio: 1.0\nlist: [01234, 1.10, 0x1F, True, 0644, +2]\n"
+	const yaml = "zip: &zip 1_234\nbase: &base {version: 1.10}\napp: {<<: *base, phone: +4930123456, zip: *zip}\n" +
+		"debug: False\nratio: 1.0\nlist: [+1234567, 1.10, 0x1F, True, 0o644, +2]\n"
 	published := home.RunWithInput(t, yaml, "config", "publish", "a", "-", "--type", "yaml")
 	require.Equal(t, "1\n", published.Stdout)
-	require.Contains(t, published.Stderr, "warning: line 1: 01234 is octal in YAML 1.1 and decimal in YAML 1.2")
+	require.Contains(t, published.Stderr, "warning: line 1: 1_234 is a number in YAML 1.1 and a string in YAML 1.2")
 	const toml = "at = 1979-05-27 07:32:00Z\n[[t]]\nv = [1.10, {n = 1_000}]\n[db]\nphone = +49 # comment\n"
 	require.Zero(t, home.RunWithInput(t, toml, "config", "publish", "b", "-", "--type", "toml").Code)
 
 	got := home.Run(t, "config", "run", "a", "b", "--once", "--", "printenv", "ZIP", "APP_VERSION", "APP_PHONE", "APP_ZIP", "DEBUG", "LIST", "AT", "T", "DB_PHONE")
 	require.Equal(t, []string{
-		"01234", "1.10", "+4930123456", "01234", "False", `["01234",1.10,31,true,420,2]`, "1979-05-27 07:32:00Z", `[{"v":[1.10,{"n":1000}]}]`, "+49", "",
+		"1_234", "1.10", "+4930123456", "1_234", "False", `["+1234567",1.10,31,true,420,2]`, "1979-05-27 07:32:00Z", `[{"v":[1.10,{"n":1000}]}]`, "+49", "",
 	}, strings.Split(got.Stdout, "\n"), got.Stderr)
 
 	writeIn(t, home, "a.tmpl", `{{with config "a"}}{{.zip}} {{printf "%s %q %.2f %d" .zip .app.version .ratio .ratio}} {{join "," .list}} {{toJSON .app}}
 {{if .debug}}debug{{end}}{{eq .debug false}} {{gt .app.version 1}} {{add .ratio (index .list 2)}}{{end}}`)
 	got = home.Run(t, "template", "--dry-run", "a.tmpl")
-	require.Equal(t, `01234 01234 "1.10" 1.00 1 01234,1.10,0x1F,True,0644,+2 {"phone":"+4930123456","version":1.10,"zip":"01234"}
+	require.Equal(t, `1_234 1_234 "1.10" 1.00 1 +1234567,1.10,0x1F,True,0o644,+2 {"phone":"+4930123456","version":1.10,"zip":1234}
 true true 32`, got.Stdout, got.Stderr)
 }
 

@@ -232,12 +232,12 @@ func TestReplacingAConfigRolloutKeepsTheSettingsThatAreNotGiven(t *testing.T) {
 func TestPublishingAConfigReturnsWarnings(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		ns := process.Dev(t).Client(t).Namespace("default")
-		body, yaml := []byte("zip: 01234"), &flotilla.PublishOptions{ContentType: "yaml"}
+		body, yaml := []byte("size: 1e3"), &flotilla.PublishOptions{ContentType: "yaml"}
 		version, warnings, err := ns.Configs.PublishWithWarnings(t.Context(), "app", body, yaml)
 		require.NoError(t, err)
 		require.EqualValues(t, 1, version)
 		require.Len(t, warnings, 1)
-		require.Contains(t, warnings[0], "01234 is octal")
+		require.Contains(t, warnings[0], "1e3 is a string")
 
 		result, err := ns.KV.Txn(t.Context(), flotilla.Txn{Then: []flotilla.Op{flotilla.OpPublish("app", body, yaml)}})
 		require.NoError(t, err)

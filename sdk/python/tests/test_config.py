@@ -32,8 +32,8 @@ class Config(Case):
 
     def test_warnings_are_logged_when_a_document_is_published(self):
         with self.assertLogs("flotilla") as logged:
-            self.client.configs.publish("limits", "zip: 01234", content_type="yaml")
-        self.assertIn("01234", logged.output[0])
+            self.client.configs.publish("limits", "size: 1_000", content_type="yaml")
+        self.assertIn("1_000", logged.output[0])
 
     def test_an_application_starts_with_the_newest_valid_version(self):
         for body in ({"orders_max": 1}, {"orders_max": 2}, {"typo": 3}, {"typo": 4}):

@@ -55,8 +55,8 @@ describe("a document's history", () => {
 
   it("reports the server's warnings", async () => {
     const warnings: string[] = [];
-    await client.configs.publish("warned", "zip: 01234", { contentType: "yaml", onWarning: (warning) => warnings.push(warning) });
-    assert.match(warnings.join(), /01234/);
+    await client.configs.publish("warned", "size: 1e3", { contentType: "yaml", onWarning: (warning) => warnings.push(warning) });
+    assert.match(warnings.join(), /1e3/);
   });
 
   it("deduplicates a publish by request ID, and rejects a publish with a stale fencing token", async () => {

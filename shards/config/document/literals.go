@@ -81,6 +81,23 @@ func quotedTOML(text []byte) []byte {
 	return append(quoted, text[copied:]...)
 }
 
+var leadingZero = regexp.MustCompile(`^[-+]?0_*\d[\d_]*$`)
+
+// CheckLeadingZeros rejects a YAML integer with a leading zero, such as 01234, which different readers take for 668, 1234 or text.
+// It applies only to new text. Parse accepts such integers, because stored versions can contain them.
+func CheckLeadingZeros(contentType string, body []byte) (err error) {
+	document := parsedYAML(contentType, body)
+	if document == nil {
+		return nil
+	}
+	eachScalar(document, func(node *yaml.Node, isKey bool) {
+		if err == nil && !isKey && (node.Style == 0 || node.ShortTag() != "!!str") && leadingZero.MatchString(node.Value) {
+			err = fmt.Errorf("line %d: %.50s could be octal, decimal or text: quote it, or write a decimal number without a leading zero", node.Line, node.Value)
+		}
+	})
+	return err
+}
+
 // These patterns match the unquoted scalars that are numbers in YAML 1.1, and in the core schema of YAML 1.2, respectively.
 var (
 	numberIn11 = regexp.MustCompile(`^[-+]?(0b[01_]+|0[0-7_]*|0x[\da-fA-F_]+|[1-9][\d_]*(:[0-5]?\d)*|` +

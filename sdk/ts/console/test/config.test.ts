@@ -63,13 +63,13 @@ it("keeps the percentage and labels of a rollout unless the user changes them, a
   const percent = page.getByLabel("Rollout percentage");
   await button(page, "Edit").click();
   assert.equal(await percent.inputValue(), "10");
-  await text(page).fill("zip: 01234");
+  await text(page).fill("size: 1e3");
   await button(page, "Review and publish").click();
   await page.getByRole("dialog", { name: "to 10 % of clients with ring=canary" }).waitFor();
   const sent = page.waitForRequest(/\/PublishConfig$/);
   await button(page, "Publish").click();
   assert.ok((await sent).postDataBuffer()?.includes("canary"), "a cluster that is being upgraded needs the audience");
-  await page.getByText("Version 3 is published. Warning: line 1: 01234 is octal").waitFor();
+  await page.getByText("Version 3 is published. Warning: line 1: 1e3 is a string").waitFor();
   assert.deepEqual((await configs.info("staged"))?.rollout, { version: 3n, percent: 10, labels });
 
   await page.getByRole("heading", { name: "Version 3" }).waitFor();
