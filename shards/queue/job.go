@@ -90,7 +90,7 @@ func (q *queue) newJob(sent *flotillav1.NewMessage, m *flotillav1.Message) *job 
 		Queue: q.name, Secret: q.secretFor(m.GetId()), SentMs: q.tx.TimeMS(), RetentionMs: ms(q.GetSettings().GetJobRetention()),
 	}}
 	if sent.GetDedupId() != "" || sent.GetUniqueKey() != "" {
-		j.ContentHash = q.contentHash(sent)
+		j.ContentHash = q.contentHash(sent, q.comparedBody(sent, q.tx.Level()))
 	}
 	return j
 }

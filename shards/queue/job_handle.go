@@ -69,19 +69,33 @@ func idOfHandle(handle string) uint64 {
 
 // duplicateOf returns the result of sending a duplicate. Deduplication IDs and unique keys can be guessed, so the result has the
 // original's handle only if the sender has asked for the same work.
-func (q *queue) duplicateOf(original uint64, m *flotillav1.NewMessage) *flotillav1.SendResult {
+func (q *queue) duplicateOf(original uint64, m *flotillav1.NewMessage, level uint32) *flotillav1.SendResult {
 	result := &flotillav1.SendResult{Id: original, Duplicate: true}
 	if !q.GetHasJobs() {
 		return result
 	}
-	if j := q.findJob(original); j != nil && subtle.ConstantTimeCompare(j.GetContentHash(), q.contentHash(m)) == 1 {
+	j := q.findJob(original)
+	matches := func(body []byte) bool {
+		return subtle.ConstantTimeCompare(j.GetContentHash(), q.contentHash(m, body)) == 1
+	}
+	// A job that was sent below levelCanonicalBodies has the hash of its exact body.
+	if j != nil && (matches(m.GetBody()) || level >= levelCanonicalBodies && matches(q.comparedBody(m, level))) {
 		result.Handle = j.handle()
 	}
 	return result
 }
 
-// contentHash hashes a message's group, body and attributes. It omits the trace context, which differs for every send.
-func (q *queue) contentHash(m *flotillav1.NewMessage) []byte {
+// comparedBody returns the form of a body in which duplicates are compared. Each language writes the same JSON value differently.
+func (q *queue) comparedBody(m *flotillav1.NewMessage, level uint32) []byte {
+	if level < levelCanonicalBodies {
+		return m.GetBody()
+	}
+	procedure.Charge(q.rows, len(m.GetBody())/canonicalBytesPerUnit)
+	return canonicalJSON(m.GetBody())
+}
+
+// contentHash hashes a body with a message's group and attributes. It omits the trace context, which differs for every send.
+func (q *queue) contentHash(m *flotillav1.NewMessage, body []byte) []byte {
 	procedure.Charge(q.rows, jobUnits+len(m.GetAttributes())/attributesPerUnit)
 	hash := sha256.New()
 	add := func(part []byte) { // writing to a hash cannot fail
@@ -89,7 +103,7 @@ func (q *queue) contentHash(m *flotillav1.NewMessage) []byte {
 		_, _ = hash.Write(part)
 	}
 	add([]byte(m.GetGroup()))
-	add(m.GetBody())
+	add(body)
 	for _, name := range slices.Sorted(maps.Keys(m.GetAttributes())) {
 		if name != "traceparent" && name != "tracestate" {
 			add([]byte(name))
@@ -129,7 +143,7 @@ func sendRetries() procedure.Poll[*flotillav1.SendMessagesRequest, *flotillav1.S
 			q := openQueue(tx, req.GetQueue())
 			for i := from; i < end; i++ {
 				if r := stored.GetResults()[i]; r.GetDuplicate() {
-					r.Handle = q.duplicateOf(r.GetId(), req.GetMessages()[i]).GetHandle()
+					r.Handle = q.duplicateOf(r.GetId(), req.GetMessages()[i], tx.Level()).GetHandle()
 				} else {
 					r.Handle = q.findJob(r.GetId()).handle()
 				}

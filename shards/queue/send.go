@@ -74,7 +74,7 @@ func (q *queue) send(m *flotillav1.NewMessage, owner []byte) (*flotillav1.SendRe
 		return nil, err
 	}
 	if original != 0 {
-		return q.duplicateOf(original, m), nil
+		return q.duplicateOf(original, m, q.tx.Level()), nil
 	}
 
 	var replaced *spot
