@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -126,18 +127,34 @@ func TestImportRejectsAFileWithAnInvalidLine(t *testing.T) {
 	})
 }
 
-// A key that had a lease no longer expires after an import.
-func TestImportWarnsAboutLeases(t *testing.T) {
+func TestImportedKeysKeepTheirExpiryTime(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		home := process.NewHome(t)
 		client := home.Dev(t, filepath.Join(home.Dir, "flotilla-data")).Client(t)
 		require.NoError(t, client.CreateNamespaces(t.Context(), "copy"))
-		require.Zero(t, home.Run(t, "kv", "put", "session", "eve", "--ttl", "1h").Code)
-		require.Zero(t, home.Run(t, "kv", "put", "stays", "1").Code)
-		exported := home.Run(t, "kv", "export").Stdout
-		require.Equal(t, 1, strings.Count(exported, `"lease":"`), exported)
-		got := home.RunWithInput(t, exported, "kv", "import", "-", "--namespace", "copy")
+		source, copied := client.Namespace("default"), client.Namespace("copy").KV
+		lease, err := source.Leases.Grant(t.Context(), 2*time.Hour, nil)
+		require.NoError(t, err)
+		for key, opts := range map[string]*flotilla.PutOptions{"session": {TTL: time.Hour}, "worker": {Lease: lease.ID}, "stays": nil} {
+			_, err := source.KV.Put(t.Context(), key, []byte("1"), opts)
+			require.NoError(t, err)
+		}
+		const ended = `{"key": "ended", "value": "1", "expires_at": "1999-01-01T00:00:00Z"}`
+		got := home.RunWithInput(t, home.Run(t, "kv", "export").Stdout+ended, "kv", "import", "-", "--namespace", "copy")
 		require.Zero(t, got.Code, got.Stderr)
-		require.Contains(t, got.Stderr, "1 of these keys had a lease")
+		for key, want := range map[string]time.Duration{"session": time.Hour, "worker": 2 * time.Hour, "stays": 0} {
+			read, err := copied.GetWithTTL(t.Context(), key)
+			require.NoError(t, err)
+			require.Equal(t, want, read.RemainingTTL.Round(time.Hour), key)
+		}
+		require.Contains(t, got.Stderr, "skipped 1 keys")
+		_, err = copied.Get(t.Context(), "ended", nil)
+		require.ErrorIs(t, err, flotilla.ErrKeyNotFound)
+
+		const olderExport = `{"key": "old", "value": "1", "lease": "7"}`
+		got = home.RunWithInput(t, olderExport, "kv", "import", "-")
+		require.Equal(t, usage, got.Code)
+		require.Contains(t, got.Stderr, "--permanent")
+		require.Contains(t, home.RunWithInput(t, olderExport+"\n"+ended, "kv", "import", "-", "--permanent").Stdout, "2 keys")
 	})
 }

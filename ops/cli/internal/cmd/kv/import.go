@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
+	"time"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
@@ -21,45 +21,22 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/config"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-func newExportCommand(env *term.Env) *cobra.Command {
-	var prefix string
-	cmd := &cobra.Command{
-		Use: "export", Short: "Export keys and values as JSON lines",
-		Long: `Prints one line of JSON per key, all from the same revision. A leased key has a "lease" field with
-the lease ID. 'kv import' writes it without a lease.`,
-		Example: "  $ flotilla kv export > keys.jsonl\n  $ flotilla kv import keys.jsonl --namespace staging",
-	}
-	cmd.Flags().StringVar(&prefix, "prefix", "", "include only keys with this prefix")
-	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
-		count := output.NewCounter(env, "keys")
-		for found, err := range ns.KV.Range(ctx, flotilla.KeyRange{Prefix: prefix}, nil) {
-			if err != nil {
-				return err
-			}
-			line := keyJSON(found)
-			if utf8.Valid(found.Value) { // include empty values
-				line = append(slices.DeleteFunc(line, func(m output.Member) bool { return m.Name == "value?" }), output.Member{"value", found.Value})
-			}
-			if err := output.JSON(env.Out, line); err != nil {
-				return err
-			}
-			count.Add(1)
-		}
-		return nil
-	})
-}
-
 func newImportCommand(env *term.Env) *cobra.Command {
-	return api.NamespaceCommand(env, &cobra.Command{
+	var permanent bool
+	cmd := &cobra.Command{
 		Use: "import FILE", Short: "Import keys from JSON lines",
 		Long: `Imports the output of 'kv export'. Use "-" to read stdin. Each line has "key" and "value", or
-"key_base64" and "value_base64" for binary data. Other fields are ignored, so leased keys become
-permanent. If the import fails partway, you can run it again.`,
+"key_base64" and "value_base64" for binary data. A key with "expires_at" gets a TTL that ends at
+that time, and is skipped if it has already expired. If the import fails partway, you can run it again.`,
 		Example: "  $ flotilla kv import keys.jsonl\n  $ echo '{\"key\": \"a\", \"value\": \"1\"}' | flotilla kv import -",
-	}, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+	}
+	cmd.Flags().BoolVar(&permanent, "permanent", false, "import all keys without a TTL, including those that have expired")
+	config.OnCommandLine(cmd.Flags(), "permanent")
+	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		in := env.In
 		if args[0] != "-" {
 			file, err := os.Open(args[0])
@@ -69,7 +46,7 @@ permanent. If the import fails partway, you can run it again.`,
 			defer file.Close()
 			in = file
 		}
-		written, err := importKeys(ctx, env, ns.KV, in)
+		written, err := importKeys(ctx, env, ns.KV, in, permanent)
 		if err != nil {
 			return fmt.Errorf("%w (%d keys were written)", err, written)
 		}
@@ -85,17 +62,21 @@ const (
 )
 
 // importKeys writes the keys from in. If a key appears twice, the last value wins.
-func importKeys(ctx context.Context, env *term.Env, kv *flotilla.KV, in io.Reader) (written int, err error) {
-	if err := checkLines(in); err != nil {
+func importKeys(ctx context.Context, env *term.Env, kv *flotilla.KV, in io.Reader, permanent bool) (written int, err error) {
+	if err := checkLines(in, permanent); err != nil {
 		return 0, err
 	}
-	count, leased := output.NewCounter(env, "keys"), 0
-	batch := make(map[string][]byte)
+	count, expired := output.NewCounter(env, "keys"), 0
+	batch := make(map[string]*importedKey)
 	write := func() error {
 		group, ctx := errgroup.WithContext(ctx)
-		for key, value := range batch { //tidy:order they are different keys
+		for key, line := range batch { //tidy:order they are different keys
 			group.Go(func() error {
-				_, err := kv.Put(ctx, key, value, nil)
+				var opts flotilla.PutOptions
+				if line.ExpiresAt != nil {
+					opts.TTL = max(time.Until(*line.ExpiresAt), time.Second)
+				}
+				_, err := kv.Put(ctx, key, line.value(), &opts)
 				return err
 			})
 		}
@@ -107,30 +88,32 @@ func importKeys(ctx context.Context, env *term.Env, kv *flotilla.KV, in io.Reade
 		clear(batch)
 		return nil
 	}
-	err = eachLine(in, func(line *importedKey) error {
+	err = eachLine(in, permanent, func(line *importedKey) error {
+		if line.ExpiresAt != nil && time.Until(*line.ExpiresAt) <= 0 {
+			expired++
+			return nil
+		}
 		key := line.key()
 		if _, twice := batch[key]; twice || len(batch) == importConcurrency {
 			if err := write(); err != nil {
 				return err
 			}
 		}
-		if batch[key] = line.value(); line.leased() {
-			leased++
-		}
+		batch[key] = line
 		return nil
 	})
 	if err == nil || exit.IsUsage(err) { // write the keys before an invalid line
 		err = errors.Join(write(), err)
 	}
-	if err == nil && leased > 0 {
-		env.Notef("%d of these keys had a lease, but were imported without one and will not expire", leased)
+	if err == nil && expired > 0 {
+		env.Notef("skipped %d keys that have expired since the export", expired)
 	}
 	return written, err
 }
 
 // checkLines validates a regular file in advance, so that an invalid line prevents all writes. Streams are validated
 // during the import instead.
-func checkLines(in io.Reader) error {
+func checkLines(in io.Reader, permanent bool) error {
 	file, ok := in.(*os.File)
 	if !ok {
 		return nil
@@ -142,15 +125,15 @@ func checkLines(in io.Reader) error {
 	if err != nil {
 		return err
 	}
-	if err := eachLine(file, func(*importedKey) error { return nil }); err != nil {
+	if err := eachLine(file, permanent, func(*importedKey) error { return nil }); err != nil {
 		return err
 	}
 	_, err = file.Seek(begin, io.SeekStart)
 	return err
 }
 
-// eachLine calls do for each key, and stops at the first error.
-func eachLine(in io.Reader, do func(*importedKey) error) error {
+// eachLine calls do for each key, and stops at the first error. With permanent, the keys have no expiry time.
+func eachLine(in io.Reader, permanent bool, do func(*importedKey) error) error {
 	lines := bufio.NewScanner(transform.NewReader(in, unicode.BOMOverride(transform.Nop)))
 	lines.Buffer(nil, lineBytesMax)
 	for number := 1; lines.Scan(); number++ {
@@ -160,6 +143,11 @@ func eachLine(in io.Reader, do func(*importedKey) error) error {
 		line, err := parseLine(lines.Bytes())
 		if err != nil {
 			return exit.Usagef("line %d: %w", number, err)
+		}
+		if permanent {
+			line.ExpiresAt = nil
+		} else if line.leased() && line.ExpiresAt == nil {
+			return exit.Usagef(`line %d: the key has a "lease" but no "expires_at": export it again, or pass --permanent to import it without a TTL`, number)
 		}
 		if err := do(line); err != nil {
 			return err
@@ -178,7 +166,8 @@ type importedKey struct {
 	Value       *string `json:"value"`
 	ValueBase64 []byte  `json:"value_base64"`
 	// Lease is the lease ID, which other programs may encode as a number.
-	Lease any `json:"lease"`
+	Lease     any        `json:"lease"`
+	ExpiresAt *time.Time `json:"expires_at"`
 }
 
 func parseLine(text []byte) (*importedKey, error) {
