@@ -42,8 +42,8 @@ func (l RateLimit) proto(name string, cost uint32) *flotillav1.RateLimit {
 }
 
 // A RateLimiter applies one limit to any number of named buckets, which all clients of the namespace share. A bucket
-// starts full, and does not have to be created. A RateLimiter is safe for concurrent use. Below feature level 12,
-// its calls fail with ErrUnimplemented.
+// starts full, and does not have to be created. From feature level 13, a name has a separate bucket for each period.
+// A RateLimiter is safe for concurrent use. Below feature level 12, its calls fail with ErrUnimplemented.
 type RateLimiter struct {
 	kv    *KV
 	limit RateLimit
@@ -52,8 +52,9 @@ type RateLimiter struct {
 
 // RateLimiterOptions configures a RateLimiter.
 type RateLimiterOptions struct {
-	// FailOpen makes Check allow a request if the cluster is unavailable, does not respond in time, or throttles the
-	// tenant. Other errors are still returned, and a check with a Fence never fails open.
+	// FailOpen makes Check allow a request if the cluster is unavailable or does not respond in time, unless the client
+	// knows that the bucket is empty. If the API key or the tenant is throttled, Check denies the request. Other
+	// errors are still returned, and a check with a Fence never fails open.
 	FailOpen bool
 	// FailOpenAfter is the longest time that Check waits before it fails open. It defaults to 1 second.
 	FailOpenAfter time.Duration
@@ -91,6 +92,9 @@ type RateLimitResult struct {
 	ResetAfter time.Duration
 	// FailedOpen is the error that made Check fail open, or nil. If it is set, the bucket's state is unknown.
 	FailedOpen error
+	// Throttled is the quota error that kept a check with FailOpen from reaching the bucket, or nil. If it is set, the
+	// request is denied.
+	Throttled error
 }
 
 // Check takes tokens from a bucket if it has enough. A denial is not an error, and takes nothing.
@@ -116,8 +120,8 @@ func (l *RateLimiter) Check(ctx context.Context, name string, opts *BucketOption
 	}
 	response := &flotillav1.CheckRateLimitResponse{}
 	if err := l.kv.operateIfSupported(ctx, req, response); err != nil {
-		if failOpen && canFailOpen(err) && l.limit.isValid(name, opts.Cost) {
-			return &RateLimitResult{Allowed: true, FailedOpen: err}, nil
+		if failOpen && l.limit.isValid(name, opts.Cost) {
+			return l.decideLocally(check, err)
 		}
 		return nil, err
 	}
@@ -125,7 +129,30 @@ func (l *RateLimiter) Check(ctx context.Context, name string, opts *BucketOption
 	result := rateLimitResult(response.GetResult())
 	if !result.Allowed {
 		denials.remember(check, *result)
+	} else {
+		denials.allowed(check)
 	}
+	return result, nil
+}
+
+// decideLocally returns the result of a check with FailOpen that has failed. A flood of requests can get the caller
+// throttled, so throttling must not turn the limit off.
+func (l *RateLimiter) decideLocally(check bucketCheck, err error) (*RateLimitResult, error) {
+	throttled := err
+	if isOutage(err) { // the check may have timed out because it waited on a quota
+		throttled = l.kv.client.quotaLog.since(check.started)
+	} else if !isThrottling(err) {
+		return nil, err
+	}
+	result := l.kv.client.denials.pending(check)
+	if e, ok := errors.AsType[*Error](throttled); ok && result == nil {
+		wait := max(e.RetryAfter, time.Millisecond)
+		result = &RateLimitResult{RetryAfter: wait, ResetAfter: wait}
+	}
+	if result == nil {
+		return &RateLimitResult{Allowed: true, FailedOpen: err}, nil
+	}
+	result.Throttled = throttled
 	return result, nil
 }
 
@@ -153,7 +180,7 @@ func (l *RateLimiter) Refund(ctx context.Context, name string, opts *BucketOptio
 	return rateLimitResult(response.GetResult()), nil
 }
 
-// Reset fills a bucket. It ignores opts.Cost.
+// Reset fills the buckets of a name, for all periods. It ignores opts.Cost.
 func (l *RateLimiter) Reset(ctx context.Context, name string, opts *BucketOptions) error {
 	opts = orZero(opts)
 	defer l.kv.client.denials.forget(l.bucket(name))
@@ -177,15 +204,17 @@ func rateLimitResult(r *flotillav1.RateLimitResult) *RateLimitResult {
 	}
 }
 
-// canFailOpen reports whether err is an outage, a timeout or throttling. The bucket quota does not count, because a
-// flood of names would then turn the limit off.
-func canFailOpen(err error) bool {
+// isThrottling reports whether err is about the request rate of the API key or the tenant.
+func isThrottling(err error) bool {
 	e, ok := errors.AsType[*Error](err)
-	if !ok {
+	return ok && e.Is(ErrQuotaExceeded) && strings.HasSuffix(e.Metadata["limit"], "_per_second")
+}
+
+// isOutage reports whether the cluster is unavailable or did not respond in time.
+func isOutage(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	if !ok || e.Is(ErrQuotaExceeded) {
 		return false
-	}
-	if e.Is(ErrQuotaExceeded) {
-		return strings.HasSuffix(e.Metadata["limit"], "_per_second")
 	}
 	_, temporary := retryable(e)
 	return temporary || e.Code == connect.CodeDeadlineExceeded

@@ -56,16 +56,38 @@ func (c *denialCache) begin(check *bucketCheck) *RateLimitResult {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	check.started, check.refills = time.Now(), *c.refillsOf(check.bucket)
+	return c.find(check, denialAgeMax)
+}
+
+// pending returns a denial of any age whose retry time has not come, or nil. It decides a check that the server could not.
+func (c *denialCache) pending(check bucketCheck) *RateLimitResult {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	check.started = time.Now()
+	return c.find(&check, math.MaxInt64)
+}
+
+// allowed discards a denial that an allowed check has disproved.
+func (c *denialCache) allowed(check bucketCheck) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if d, ok := c.denials[check.bucket]; ok && d.check.limit.Period == check.limit.Period && d.received.Before(check.started) {
+		delete(c.denials, check.bucket)
+	}
+}
+
+func (c *denialCache) find(check *bucketCheck, ageMax time.Duration) *RateLimitResult {
 	d, ok := c.denials[check.bucket]
 	if !ok {
 		return nil
 	}
-	if check.started.Sub(d.check.started) >= min(d.result.RetryAfter, denialAgeMax) {
+	age := check.started.Sub(d.check.started)
+	if age >= d.result.RetryAfter {
 		delete(c.denials, check.bucket)
 		return nil
 	}
 	// A cost above the burst is invalid, which the server must report.
-	if check.limit != d.check.limit || check.cost < d.check.cost || check.cost > check.limit.Burst {
+	if age >= ageMax || check.limit != d.check.limit || check.cost < d.check.cost || check.cost > check.limit.Burst {
 		return nil
 	}
 	return d.repeat(check)

@@ -2,6 +2,7 @@ package flotilla_test
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -89,7 +90,6 @@ func TestRateLimiterFailsOpen(t *testing.T) {
 		open     bool
 	}{
 		"no leader":    {flotillav1.Reason_REASON_NOT_LEADER, nil, true},
-		"throttled":    {flotillav1.Reason_REASON_QUOTA_EXCEEDED, map[string]string{"limit": "requests_per_second"}, true},
 		"bucket quota": {flotillav1.Reason_REASON_QUOTA_EXCEEDED, map[string]string{"limit": "rate_limit_buckets_max"}, false},
 		"invalid":      {flotillav1.Reason_REASON_INVALID_FIELD, nil, false},
 		"older server": {flotillav1.Reason_REASON_INVALID_FIELD, map[string]string{"field": "call"}, false},
@@ -120,6 +120,53 @@ func TestRateLimiterFailsOpen(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRateLimiterThatFailsOpenDeniesWhenThrottled(t *testing.T) {
+	t.Parallel()
+	for _, retryTimesOut := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			var attempts atomic.Int32
+			_, client := startInProcess(t, func(*flotillav1.Operation) *flotillav1.OperationResult {
+				if attempts.Add(1) > 1 && retryTimesOut {
+					<-t.Context().Done()
+					return nil
+				}
+				result := refusal(connect.CodeResourceExhausted, flotillav1.Reason_REASON_QUOTA_EXCEEDED, map[string]string{"limit": "requests_per_second"})
+				result.GetError().GetInfo().RetryAfter = durationpb.New(100 * time.Millisecond)
+				return result
+			})
+			limiter := client.Namespace("default").RateLimiter(flotilla.RateLimit{Rate: 1}, &flotilla.RateLimiterOptions{FailOpen: true})
+			result, err := limiter.Check(t.Context(), "b", nil)
+			require.NoError(t, err)
+			require.False(t, result.Allowed)
+			require.ErrorIs(t, result.Throttled, flotilla.ErrQuotaExceeded)
+			require.Positive(t, result.RetryAfter)
+		})
+	}
+}
+
+func TestRateLimiterDoesNotFailOpenForABucketThatIsKnownToBeEmpty(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var attempts atomic.Int32
+		minute := durationpb.New(time.Minute)
+		denial, err := anypb.New(&flotillav1.CheckRateLimitResponse{Result: &flotillav1.RateLimitResult{RetryAfter: minute, ResetAfter: minute}})
+		require.NoError(t, err)
+		_, client := startInProcess(t, func(*flotillav1.Operation) *flotillav1.OperationResult {
+			if attempts.Add(1) == 1 {
+				return &flotillav1.OperationResult{Result: &flotillav1.OperationResult_Call{Call: denial}}
+			}
+			return refusal(connect.CodeUnavailable, flotillav1.Reason_REASON_NOT_LEADER, nil)
+		})
+		limiter := client.Namespace("default").RateLimiter(flotilla.RateLimit{Rate: 1}, &flotilla.RateLimiterOptions{FailOpen: true})
+		for _, allowed := range []bool{false, false, true} {
+			result, err := limiter.Check(t.Context(), "b", nil)
+			require.NoError(t, err)
+			require.Equal(t, allowed, result.Allowed)
+			<-time.After(40 * time.Second)
+		}
+	})
 }
 
 func TestRateLimiterFailsOpenIfTheServerDoesNotRespond(t *testing.T) {

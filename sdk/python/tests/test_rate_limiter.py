@@ -46,6 +46,14 @@ class Denials(Case):
         self.assertTrue(self.limiter.check("a", request_id="retry"))
         self.assertTrue(self.client.rate_limiter(2, HOUR, burst=3).check("a"))
 
+    @mock.patch("flotilla._rate_limiter._FAIL_OPEN_SECONDS", PATIENCE)
+    def test_a_bucket_that_is_known_to_be_empty_does_not_fail_open(self) -> None:
+        self.cache_stale_denial("a")
+        limiter = self.client.rate_limiter(1, HOUR, burst=3, fail_open=True)
+        with mock.patch.object(Http, "call", side_effect=UnavailableError("", "NOT_LEADER", retry_after=3600)):
+            for self.now.return_value, allowed in (60, False), (3600, True):
+                self.assertEqual(limiter.check("a").allowed, allowed)
+
     def test_cached_denials_are_evicted(self) -> None:
         with mock.patch("flotilla._denials._CAPACITY", 2):
             for name in "abc":
@@ -74,15 +82,6 @@ class Denials(Case):
         asyncio.run(run())
 
 
-class Names(Case):
-    def test_limits_with_the_same_name_share_a_bucket(self) -> None:
-        hourly, daily = self.client.rate_limiter(1, HOUR), self.client.rate_limiter(1, 24 * HOUR)
-        self.assertTrue(hourly.check("a"))
-        denial = daily.check("a")
-        self.assertFalse(denial)
-        self.assertLessEqual(denial.reset_after, HOUR)
-
-
 class Failures(Case):
     def test_failing_open_does_not_wait_for_the_client_timeout(self) -> None:
         relay = self.relay()
@@ -99,13 +98,16 @@ class Failures(Case):
         self.assertRaises(UnavailableError, hasty.rate_limiter(1, fail_open=True).check, "a", fence=Fence("lock", 1))
 
     @mock.patch("flotilla._rate_limiter._FAIL_OPEN_SECONDS", PATIENCE)
-    def test_the_limiter_fails_open_when_throttled_but_not_on_other_rejections(self) -> None:
+    def test_failing_open_denies_when_throttled_and_raises_other_rejections(self) -> None:
         def quota(limit: str) -> QuotaError:
             return QuotaError(limit, "QUOTA_EXCEEDED", metadata={"limit": limit}, retry_after=3600)
 
         limiter = self.client.rate_limiter(1, fail_open=True)
-        with mock.patch.object(Http, "call", side_effect=quota("requests_per_second")):
-            self.assertIsInstance(limiter.check("a").failed_open, QuotaError)
+        brief = QuotaError("", "QUOTA_EXCEEDED", metadata={"limit": "requests_per_second"}, retry_after=0.001)
+        for errors in [quota("requests_per_second")], [brief, UnavailableError("", "NOT_LEADER", retry_after=3600)]:
+            with mock.patch.object(Http, "call", side_effect=errors):
+                result = limiter.check("a")
+            self.assertEqual((result.allowed, result.throttled.reason), (False, "QUOTA_EXCEEDED"))
         denied, older = AccessError("", "PERMISSION_DENIED"), error_of_call(404, UNKNOWN_SERVICE)
         for error in quota("rate_limit_buckets_max"), quota("failed_logins_per_minute"), denied, older:
             with mock.patch.object(Http, "call", side_effect=error):

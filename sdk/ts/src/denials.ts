@@ -7,7 +7,7 @@ interface Denial {
   readonly limit: RateLimit;
   readonly result: RateLimitResult;
   readonly receivedAt: number;
-  readonly expiresAt: number;
+  readonly requestedAt: number;
 }
 
 /** Caches a client's recent denials, so that a caller who is over a limit does not use up the tenant's request rate. */
@@ -26,20 +26,28 @@ export class Denials {
   async check(namespace: string, limit: RateLimit, send: () => Promise<RateLimitResult>): Promise<RateLimitResult> {
     const key = keyOf(namespace, limit.name);
     const now = performance.now();
-    const cached = this.#denials.get(key);
-    if (cached !== undefined && now < cached.expiresAt && covers(cached.limit, limit)) {
-      return resultAt(now, cached, limit.cost);
+    const cached = this.pending(namespace, limit, lifetimeMaxMs);
+    if (cached !== undefined) {
+      return cached;
     }
     const generation = this.#generation;
     const result = await send();
-    this.#denials.delete(key);
+    if (!result.allowed || this.#denials.get(key)?.limit.periodMs === limit.periodMs) {
+      this.#denials.delete(key);
+    }
     if (!result.allowed && generation === this.#generation) {
       // The lifetime starts with the request, so that a slow response cannot prolong the denial.
-      const expiresAt = now + Math.min(result.retryAfterMs, lifetimeMaxMs);
-      this.#denials.set(key, { limit, result, receivedAt: performance.now(), expiresAt });
+      this.#denials.set(key, { limit, result, receivedAt: performance.now(), requestedAt: now });
       this.#evict(now);
     }
     return result;
+  }
+
+  /** Returns a denial that applies to the limit, and whose retry time has not come. */
+  pending(namespace: string, limit: RateLimit, ageMaxMs = Number.POSITIVE_INFINITY): RateLimitResult | undefined {
+    const [now, denial] = [performance.now(), this.#denials.get(keyOf(namespace, limit.name))];
+    const applies = denial && now < denial.requestedAt + Math.min(denial.result.retryAfterMs, ageMaxMs) && covers(denial.limit, limit);
+    return applies ? resultAt(now, denial, limit.cost) : undefined;
   }
 
   /** Drops the denial of a bucket that may have gained tokens. */
@@ -49,8 +57,8 @@ export class Denials {
   }
 
   #evict(now: number): void {
-    for (const [key, { expiresAt }] of this.#denials) {
-      if (this.#denials.size <= this.#capacity && now < expiresAt) {
+    for (const [key, { requestedAt, result }] of this.#denials) {
+      if (this.#denials.size <= this.#capacity && now < requestedAt + result.retryAfterMs) {
         return;
       }
       this.#denials.delete(key);

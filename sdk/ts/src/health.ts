@@ -64,6 +64,8 @@ export class Health {
   #state: ClientState = { connected: true, since: new Date(), error: undefined };
   readonly #onQuotaWait: (error: FlotillaError) => void;
   #nextQuotaReport = 0;
+  /** The latest quota error that a call has waited on. */
+  lastQuotaWait: { readonly at: number; readonly error: FlotillaError } | undefined;
   #watched = false;
   #wake = () => {};
 
@@ -86,6 +88,9 @@ export class Health {
 
   /** Reports a wait on a quota, which would otherwise look like a slow server. Call it before each retry. */
   waiting(error: FlotillaError): void {
+    if (error.reason === "QUOTA_EXCEEDED") {
+      this.lastQuotaWait = { at: performance.now(), error };
+    }
     if (error.reason === "QUOTA_EXCEEDED" && performance.now() >= this.#nextQuotaReport) {
       this.#nextQuotaReport = performance.now() + quotaReportEveryMs;
       queueMicrotask(() => this.#onQuotaWait(error)); // an exception must not fail the call

@@ -40,6 +40,8 @@ export interface RateLimitResult {
   readonly resetAfterMs: number;
   /** The error, if the check failed and was allowed only because of `failOpen`. The numbers are then 0. */
   readonly failedOpen?: FlotillaError;
+  /** The quota error that kept a check with `failOpen` from reaching the bucket. The request is then denied. */
+  readonly throttled?: FlotillaError;
 }
 
 /** @internal Validates and encodes a limit. The client validates it so that an outage or a cached denial cannot hide a mistake. */

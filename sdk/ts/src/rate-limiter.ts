@@ -19,9 +19,10 @@ export interface RateLimiterOptions {
   /** The number of tokens in a full bucket. Default: `rate`. */
   readonly burst?: number;
   /**
-   * Makes `check` allow a request if the cluster is unavailable or throttles the tenant. The check then waits for at
-   * most a second, unless the call sets `timeoutMs`. Other errors are still thrown, and a check with a `fence` never
-   * fails open. See `RateLimitResult.failedOpen`.
+   * Makes `check` allow a request if the cluster is unavailable, unless the client knows that the bucket is empty. If
+   * the API key or the tenant is throttled, it denies the request. The check waits for at most a second, unless the
+   * call sets `timeoutMs`. Other errors are still thrown, and a check with a `fence` never fails open. See
+   * `RateLimitResult.failedOpen` and `RateLimitResult.throttled`.
    */
   readonly failOpen?: boolean;
 }
@@ -30,7 +31,7 @@ export interface RateLimiterOptions {
 export type RateLimitCallOptions = Omit<ChangeOptions, "previous">;
 
 /**
- * A distributed token bucket rate limiter. Each name is a separate bucket, which starts full:
+ * A distributed token bucket rate limiter. Each name has a separate bucket for each period, which starts full:
  *
  * ```ts
  * const limiter = client.rateLimiter({ rate: 100, periodMs: 60_000 });
@@ -69,12 +70,13 @@ export class RateLimiter {
       rateLimitResult((await this.#connection.call(RateLimitService.method.checkRateLimit, request, { ...options, timeoutMs })).result);
     this.#connection.closed.throwIfAborted();
     options.signal?.throwIfAborted();
+    const startedAt = performance.now();
     try {
       // Only the server knows whether a request ID was already allowed, and whether a fence is stale.
       return await (options.requestId || options.fence ? send() : this.#denials.check(this.#namespace, limit, send));
     } catch (error) {
-      if (failOpen && !options.signal?.aborted && isOutage(error)) {
-        return { allowed: true, remaining: 0, retryAfterMs: 0, resetAfterMs: 0, failedOpen: error };
+      if (failOpen && !options.signal?.aborted && error instanceof FlotillaError && (isOutage(error) || isThrottling(error))) {
+        return this.#decideLocally(limit, error, startedAt);
       }
       throw error;
     }
@@ -96,7 +98,7 @@ export class RateLimiter {
     }
   }
 
-  /** Fills a bucket. */
+  /** Fills the buckets of a name, for all periods. */
   async reset(name: string, options: RateLimitCallOptions = {}): Promise<void> {
     try {
       await this.#connection.call(RateLimitService.method.resetRateLimit, { ...this.#writeFields(options), name }, options);
@@ -113,6 +115,18 @@ export class RateLimiter {
     return { rateLimit: this.#limit(name, cost) };
   }
 
+  /** Decides a check that has failed. A flood of requests can get the caller throttled, so that must not turn the limit off. */
+  #decideLocally(limit: RateLimit, error: FlotillaError, startedAt: number): RateLimitResult {
+    const denial = this.#denials.pending(this.#namespace, limit);
+    const waited = this.#connection.health.lastQuotaWait; // a check can time out because it waited on a quota
+    const throttled = isThrottling(error) ? error : waited && waited.at >= startedAt ? waited.error : undefined;
+    if (throttled === undefined) {
+      return denial ?? { allowed: true, remaining: 0, retryAfterMs: 0, resetAfterMs: 0, failedOpen: error };
+    }
+    const waitMs = Math.max(throttled.retryAfter ?? 0, 1);
+    return { allowed: false, remaining: 0, retryAfterMs: waitMs, resetAfterMs: waitMs, ...denial, throttled };
+  }
+
   #limit(name: string, cost: number): RateLimit {
     const { rate, periodMs = 1000, burst = rate } = this.#options;
     return { name, rate, periodMs, burst, cost };
@@ -123,13 +137,12 @@ export class RateLimiter {
   }
 }
 
-/** Reports whether the cluster is unavailable or throttles the tenant. */
-function isOutage(error: unknown): error is FlotillaError {
-  if (!(error instanceof FlotillaError)) {
-    return false;
-  }
-  if (error.reason === "QUOTA_EXCEEDED") {
-    return error.metadata["limit"]?.endsWith("_per_second") ?? false; // a flood of bucket names must not turn the limit off
-  }
-  return error.reason === "TIMEOUT" || retryDelay(error) !== undefined;
+/** Reports whether an error is about the request rate of the API key or the tenant. */
+function isThrottling(error: FlotillaError): boolean {
+  return error.reason === "QUOTA_EXCEEDED" && (error.metadata["limit"]?.endsWith("_per_second") ?? false);
+}
+
+/** Reports whether the cluster is unavailable or did not respond in time. */
+function isOutage(error: FlotillaError): boolean {
+  return error.reason !== "QUOTA_EXCEEDED" && (error.reason === "TIMEOUT" || retryDelay(error) !== undefined);
 }

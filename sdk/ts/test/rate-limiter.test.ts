@@ -49,7 +49,7 @@ for (const [where, open] of Object.entries({ "on a node": () => client, "in memo
     it("still counts the tokens already used after the limit changes", async () => {
       const ns = open();
       await ns.rateLimiter({ ...hourly, burst: 3 }).check("plan", 3);
-      assert.equal((await ns.rateLimiter({ rate: 10, periodMs: 24 * hourMs }).check("plan")).remaining, 6);
+      assert.equal((await ns.rateLimiter({ ...hourly, rate: 10 }).check("plan")).remaining, 6);
     });
   });
 }
@@ -149,9 +149,33 @@ describe("failing open", () => {
     }
   });
 
+  it("denies a throttled check, also if a retry then finds the cluster unavailable", async (t) => {
+    const { own, respond } = intercepted(t);
+    const throttle = (retryAfter: number) => () =>
+      Promise.reject(new FlotillaError("", { reason: "QUOTA_EXCEEDED", metadata: { limit: "requests_per_second" }, retryAfter }));
+    respond.mockImplementation(() => Promise.reject(new FlotillaError("", { reason: "NOT_LEADER", retryAfter: hourMs })));
+    for (const retryAfter of [hourMs, 1]) {
+      respond.mockImplementationOnce(throttle(retryAfter));
+      const result = await own.rateLimiter({ ...hourly, failOpen: true }).check("a", 1, { timeoutMs: hourMs });
+      assert.deepEqual([result.allowed, result.throttled?.reason, result.retryAfterMs], [false, "QUOTA_EXCEEDED", retryAfter]);
+    }
+  });
+
+  it("does not cover a bucket that is known to be empty", async (t) => {
+    let now = 0;
+    t.mock.method(performance, "now", () => now);
+    const { own, respond } = intercepted(t);
+    const check = async () => (await own.rateLimiter({ ...hourly, failOpen: true }).check("a", 1, { timeoutMs: hourMs })).allowed;
+    assert.deepEqual([await check(), await check()], [true, false]);
+    respond.mockImplementation(() => Promise.reject(new FlotillaError("", { reason: "NOT_LEADER", retryAfter: hourMs })));
+    now = hourMs - 1;
+    assert.equal(await check(), false);
+    now = hourMs;
+    assert.equal(await check(), true);
+  });
+
   const cases: [ErrorDetails, boolean][] = [
     [{ reason: "NOT_LEADER" }, true],
-    [{ reason: "QUOTA_EXCEEDED", metadata: { limit: "requests_per_second" } }, true],
     [{ reason: "QUOTA_EXCEEDED", metadata: { limit: "rate_limit_buckets_max" } }, false],
     [{ reason: "QUOTA_EXCEEDED", metadata: { limit: "failed_logins_per_minute" } }, false],
     [{ reason: "PERMISSION_DENIED" }, false],

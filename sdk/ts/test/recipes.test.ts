@@ -42,7 +42,7 @@ it("stores sessions and idempotency records with one call per request", async (t
 
 it("rate limits an HTTP API with one call per request, and sets Retry-After", async (t) => {
   const { client, functions, calls } = await load(t, "rate-limits.md", ["rateLimit"]);
-  const middleware = functions.rateLimit((request: IncomingMessage) => request.url);
+  const middleware = functions.rateLimit((request: IncomingMessage) => decodeURIComponent(request.url ?? ""));
   const server = createServer((request, response) => middleware(request, response, () => response.end())).listen(0, "127.0.0.1");
   t.after(() => server.close());
   await once(server, "listening");
@@ -56,7 +56,8 @@ it("rate limits an HTTP API with one call per request, and sets Retry-After", as
   assert.deepEqual([response.status, calls()], [429, allowed + 1]);
   assert.match(response.headers.get("Retry-After") ?? "", /^[1-9]\d?$/);
   assert.equal((await request("bob")).status, 200);
-  client.close();
   t.mock.method(console, "error", () => {});
+  assert.equal((await request("%")).status, 503, "an exception in userOf must not end the process");
+  client.close();
   assert.equal((await request("bob")).status, 503);
 });

@@ -66,6 +66,7 @@ class Link:
         self.servers = [Http(settings, self.tasks, url) for url in settings.urls]
         self.batchers = [Batcher(http, self.tasks) for http in self.servers]
         self.denials = Denials()
+        self.last_quota_wait: tuple[float, FlotillaError] | None = None  # its time and error
         self.polls = 0
         self.withdrawals: set[Callable[[], Awaitable[None]]] = set()  # one for each claim that is not held yet
         self.withdrawing = False
@@ -80,7 +81,10 @@ class Link:
 
     def waiting(self, error: FlotillaError) -> None:
         """Log a wait on a quota, which would otherwise look like a slow server. Call it before each retry."""
-        if error.reason == "QUOTA_EXCEEDED" and time.monotonic() >= self._next_quota_log:
+        if error.reason != "QUOTA_EXCEEDED":
+            return
+        self.last_quota_wait = time.monotonic(), error
+        if time.monotonic() >= self._next_quota_log:
             self._next_quota_log = time.monotonic() + _QUOTA_LOG_SECONDS
             log.warning("waiting on a quota: %s", error)
 

@@ -133,8 +133,9 @@ class AsyncClient:
         :param rate: the number of tokens that a bucket gains per period, at an even pace.
         :param period: from 1 millisecond to 366 days.
         :param burst: the number of tokens in a full bucket. Defaults to `rate`.
-        :param fail_open: make `check` allow a request if the cluster is unavailable or throttles the tenant. The check
-            then waits for at most a second. Other errors are still raised. See `RateLimitResult.failed_open`.
+        :param fail_open: make `check` allow a request if the cluster is unavailable, unless the client knows that the
+            bucket is empty. If the API key or the tenant is throttled, it denies the request. The check waits for at
+            most a second. Other errors are still raised. See `RateLimitResult.failed_open` and `throttled`.
         """
         return AsyncRateLimiter(self._caller, Limit.of(rate, period, burst), fail_open)
 

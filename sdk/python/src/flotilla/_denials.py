@@ -6,6 +6,7 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from datetime import timedelta
+from math import inf
 from time import monotonic
 
 from ._rate_limit import Limit, RateLimitResult
@@ -20,7 +21,7 @@ class _Denial:
     cost: int
     result: RateLimitResult
     received_at: float
-    expires_at: float
+    requested_at: float
 
     def result_at(self, now: float, cost: int) -> RateLimitResult:
         age = timedelta(seconds=now - self.received_at)
@@ -41,18 +42,24 @@ class Denials:
     ) -> RateLimitResult:
         """Return a cached denial if it applies. Otherwise call `send`, and cache a denial from it."""
         now, generation = monotonic(), self._generation
-        cached = self._denials.get(bucket)
-        if cached and now < cached.expires_at and limit == cached.limit and cost >= cached.cost:
-            return cached.result_at(now, cost)
+        if (cached := self.pending(bucket, limit, cost, _LIFETIME_SECONDS_MAX)) is not None:
+            return cached
         result = await send()
-        self._denials.pop(bucket, None)
+        if bucket in self._denials and (not result.allowed or self._denials[bucket].limit.seconds == limit.seconds):
+            del self._denials[bucket]
         if not result.allowed and generation == self._generation:
             # The lifetime starts with the request, so that a slow response cannot prolong the denial.
-            expires_at = now + min(result.retry_after.total_seconds(), _LIFETIME_SECONDS_MAX)
-            self._denials[bucket] = _Denial(limit, cost, result, monotonic(), expires_at)
+            self._denials[bucket] = _Denial(limit, cost, result, monotonic(), now)
             if len(self._denials) > _CAPACITY:
                 self._denials.popitem(last=False)
         return result
+
+    def pending(self, bucket: tuple[str, str], limit: Limit, cost: int, age_max: float = inf) -> RateLimitResult | None:
+        """Return a denial that applies to a check, and whose retry time has not come."""
+        now, denial = monotonic(), self._denials.get(bucket)
+        if denial is None or now >= denial.requested_at + min(denial.result.retry_after.total_seconds(), age_max):
+            return None
+        return denial.result_at(now, cost) if limit == denial.limit and cost >= denial.cost else None
 
     def forget(self, bucket: tuple[str, str]) -> None:
         """Drop the denial of a bucket that may have gained tokens."""

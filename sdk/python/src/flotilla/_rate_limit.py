@@ -27,6 +27,8 @@ class RateLimitResult:
     """The time until the bucket is full."""
     failed_open: FlotillaError | None = None
     """The error, if the check failed and was allowed only because of `fail_open`. The numbers are then zero."""
+    throttled: FlotillaError | None = None
+    """The quota error that kept a check with `fail_open` from reaching the bucket. The request is then denied."""
 
     def __bool__(self) -> bool:
         return self.allowed

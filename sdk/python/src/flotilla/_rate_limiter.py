@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import time
+from dataclasses import replace
 from datetime import timedelta
 
 from ._calls import Caller
@@ -15,7 +17,7 @@ _FAIL_OPEN_SECONDS = 1
 
 
 class AsyncRateLimiter:
-    """A distributed token bucket rate limiter. Each name is a separate bucket, which starts full.
+    """A distributed token bucket rate limiter. Each name has a separate bucket for each period, which starts full.
 
     `get` requires the read permission on the name, and the other calls require write. For `check` and `condition`,
     rate-limit-check is enough. All require feature level 12.
@@ -43,14 +45,15 @@ class AsyncRateLimiter:
                 response = await caller.write("RateLimitService/CheckRateLimit", request, request_id)
             return rate_limit_result(response["result"])
 
+        started_at = time.monotonic()
         try:
             # Only the server knows whether a request ID was already allowed, and whether a fence is stale.
             if request_id or fence:
                 return await send()
             return await caller.link.denials.check((caller.namespace, name), self._limit, cost, send)
         except FlotillaError as error:
-            if fail_open and _is_outage(error):
-                return RateLimitResult(True, 0, timedelta(), timedelta(), error)
+            if fail_open and (isinstance(error, UnavailableError) or _is_throttling(error)):
+                return self._decide_locally(name, cost, error, started_at)
             raise
 
     async def get(self, name: str, cost: int = 1) -> RateLimitResult:
@@ -68,7 +71,7 @@ class AsyncRateLimiter:
         return rate_limit_result(response["result"])
 
     async def reset(self, name: str, *, fence: Fence | None = None, request_id: str | None = None) -> None:
-        """Fill a bucket."""
+        """Fill the buckets of a name, for all periods."""
         await self._add_tokens("RateLimitService/ResetRateLimit", name, {"name": name, "fence": fence}, request_id)
 
     def condition(self, name: str, cost: int = 1) -> Condition:
@@ -77,6 +80,18 @@ class AsyncRateLimiter:
         The tokens are taken only if all conditions are true and the transaction commits. It never fails open.
         """
         return Condition({"rateLimit": self._limit.encode(name, cost)})
+
+    def _decide_locally(self, name: str, cost: int, error: FlotillaError, started_at: float) -> RateLimitResult:
+        """Decide a check that has failed. A flood can get the caller throttled, so that must not turn the limit off."""
+        link = self._caller.link
+        denial = link.denials.pending((self._caller.namespace, name), self._limit, cost)
+        if not _is_throttling(error):
+            # A check can time out because it waited on a quota.
+            if link.last_quota_wait is None or link.last_quota_wait[0] < started_at:
+                return RateLimitResult(True, 0, timedelta(), timedelta(), error) if denial is None else denial
+            error = link.last_quota_wait[1]
+        wait = timedelta(seconds=max(error.retry_after or 0, 0.001))
+        return replace(RateLimitResult(False, 0, wait, wait) if denial is None else denial, throttled=error)
 
     async def _add_tokens(self, rpc: str, name: str, request: Json, request_id: str | None) -> Json:
         denials = self._caller.link.denials
@@ -87,8 +102,6 @@ class AsyncRateLimiter:
             denials.forget((self._caller.namespace, name))
 
 
-def _is_outage(error: FlotillaError) -> bool:
-    """Return whether the cluster is unavailable or throttles the tenant."""
-    if isinstance(error, QuotaError):
-        return error.metadata.get("limit", "").endswith("_per_second")  # a flood of names must not turn the limit off
-    return isinstance(error, UnavailableError)
+def _is_throttling(error: FlotillaError) -> bool:
+    """Return whether an error is about the request rate of the API key or the tenant."""
+    return isinstance(error, QuotaError) and error.metadata.get("limit", "").endswith("_per_second")

@@ -34,7 +34,7 @@ with code 7. A bucket starts full, and does not have to be created.`,
   $ flotilla ratelimit check alerts/disk --rate 1 --period 1h && ./send-alert`,
 	}
 	out, flags, f := output.Bind(env, cmd), bindLimit(cmd), cmd.Flags()
-	f.BoolVar(&limiter.FailOpen, "fail-open", false, "allow the call if the cluster is unavailable or throttles the tenant")
+	f.BoolVar(&limiter.FailOpen, "fail-open", false, "allow the call if the cluster is unavailable")
 	config.OnCommandLine(f, "fail-open")
 	cmdline.BindFence(f, &fence)
 	cmd.MarkFlagsMutuallyExclusive("fail-open", "fence")
@@ -46,6 +46,9 @@ with code 7. A bucket starts full, and does not have to be created.`,
 		if result.FailedOpen != nil {
 			env.Note("failing open:", exit.Describe(result.FailedOpen))
 			return out.PrintResult(output.Object{{"allowed", true}, {"failed_open", true}}, "allowed\n")
+		}
+		if result.Throttled != nil {
+			env.Note("denied without a check:", exit.Describe(result.Throttled))
 		}
 		if err := printResult(out, result); err != nil || result.Allowed {
 			return err
