@@ -41,7 +41,7 @@ RELEASED := 1871503 a75e774 d332e564 7fe61c4a b1fd5db8 06d10d90
 LAST_RELEASE := bin/released/$(lastword $(RELEASED))/flotilla
 # The stages of `make chaos` and `make release-check`.
 CHAOS_STAGES := chaos-clusters chaos-etcd chaos-processes chaos-links chaos-disk chaos-availability chaos-operations test-upgrade
-RELEASE_STAGES := cross-compile test-openapi test-terraform test-minio test-python-hosts test-runtimes test-applications test-console endure-python \
+RELEASE_STAGES := cross-compile test-openapi test-terraform test-minio test-pydantic test-python-hosts test-runtimes test-applications test-console endure-python \
 	test-determinism $(CHAOS_STAGES) soak test-chart test-control-plane test-release
 # The first release of the Terraform provider. Tests upgrade from it, and use it to send values that later releases reject in the plan.
 FIRST_PROVIDER := bin/released/7fe61c4a/terraform-plugins
@@ -267,6 +267,11 @@ test-python-hosts: ## Run the Python SDK under gevent, gunicorn, uvicorn, uWSGI 
 	@$(call need,uwsgi_python3,uwsgi-plugin-python3)
 	$(MAKE) program
 	$(IN_PY) $(PYTHON) -m unittest tests.hosts
+
+.PHONY: test-pydantic
+test-pydantic: program ## Test the Python SDK's typed values with Pydantic 2 from conda-forge
+	@test -x bin/pydantic/bin/python || micromamba create -q -y -p $(CURDIR)/bin/pydantic -c conda-forge python=3.12 pydantic=2 httpx
+	$(IN_PY) $(CURDIR)/bin/pydantic/bin/python -m unittest tests.pydantic_models
 
 .PHONY: test-runtimes
 test-runtimes: $(TS_MODULES) program ## Run a push handler in workerd, Next.js, Express, Deno and Bun

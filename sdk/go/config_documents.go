@@ -2,7 +2,6 @@ package flotilla
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"iter"
 	"maps"
@@ -13,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/sdk/go/internal/jsonvalue"
 )
 
 // Configs manages a namespace's configuration documents. Use Watch to track a document's latest value.
@@ -61,7 +61,7 @@ func (v *ConfigVersion) JSON() []byte {
 // Decode decodes a JSON, YAML or TOML document like json.Unmarshal. Other types require a *string or *[]byte.
 func (v *ConfigVersion) Decode(into any) error {
 	if meaning := v.JSON(); meaning != nil {
-		return json.Unmarshal(meaning, into)
+		return jsonvalue.Decode(meaning, into)
 	}
 	switch to := into.(type) {
 	case *string:

@@ -2,7 +2,6 @@ package flotilla
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"reflect"
@@ -11,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/flotillakv/flotilla/sdk/go/internal/jsonvalue"
 )
 
 // JobArgs is implemented by a JSON-serializable struct that holds a job's arguments.
@@ -51,7 +52,7 @@ func (s *Schedules) PutJob(ctx context.Context, schedule Schedule, args JobArgs)
 
 // NewJob encodes a job as a message, for SendAll and transactions.
 func NewJob(args JobArgs, opts *SendOptions) (NewMessage, error) {
-	body, err := json.Marshal(args)
+	body, err := jsonvalue.Encode(args)
 	if err != nil {
 		return NewMessage{}, invalid("args", fmt.Sprintf("cannot encode job kind %q as JSON: %v", args.Kind(), err))
 	}
@@ -94,7 +95,7 @@ func HandleJob[A JobArgs](jobs *Jobs, do func(context.Context, *Job[A]) error) {
 	}
 	jobs.handlers[kind] = func(ctx context.Context, m *Message) error {
 		job := &Job[A]{Message: m}
-		if err := json.Unmarshal(m.Body, &job.Args); err != nil {
+		if err := jsonvalue.Decode(m.Body, &job.Args); err != nil {
 			return Permanent(fmt.Errorf("flotilla: cannot decode the arguments of job kind %q: %w", kind, err))
 		}
 		return do(ctx, job)
@@ -109,7 +110,7 @@ func HandleJobResult[A JobArgs, R any](jobs *Jobs, do func(context.Context, *Job
 		if err != nil {
 			return err
 		}
-		encoded, err := json.Marshal(result)
+		encoded, err := jsonvalue.Encode(result)
 		if err != nil {
 			return Permanent(fmt.Errorf("flotilla: cannot encode the result of job kind %q as JSON: %w", kindOf[A](), err))
 		}

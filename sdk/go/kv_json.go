@@ -2,10 +2,11 @@ package flotilla
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/flotillakv/flotilla/sdk/go/internal/jsonvalue"
 )
 
 // TypedKV stores values of type T as JSON. Its reads return the decoded value, followed by the result of the KV
@@ -39,9 +40,9 @@ func (t *TypedKV[T]) ExtendTTL(ctx context.Context, key string, opts *ExtendTTLO
 	return value, read, err
 }
 
-// Put is KV.Put for a typed value.
+// Put is KV.Put for a typed value. It fails if the value would not be read back equal, such as a string with invalid UTF-8.
 func (t *TypedKV[T]) Put(ctx context.Context, key string, value T, opts *PutOptions) (*PutResult, error) {
-	encoded, err := json.Marshal(&value) // the pointer finds MarshalJSON methods with either kind of receiver
+	encoded, err := jsonvalue.Encode(&value) // the pointer finds MarshalJSON methods with either kind of receiver
 	if err != nil {
 		return nil, fmt.Errorf("flotilla: encode the value of key %q: %w", key, err)
 	}
@@ -53,13 +54,17 @@ type UpdateOptions struct {
 	// TTL, if set, starts a new TTL. By default, an existing key keeps its lease or its TTL and deadline, and a new
 	// key does not expire.
 	TTL time.Duration
+	// IfExists makes the update fail with ErrKeyNotFound instead of creating the key.
+	IfExists bool
 	// Fence, if set, rejects the write unless the lock is still held.
 	Fence *Fence
 }
 
 // Update reads a key, calls change to modify its value, writes the value and returns it. A missing key starts as the
-// zero value. If change returns an error, Update returns that error and writes nothing. JSON fields that T does not
-// have are dropped.
+// zero value. If change returns an error, Update returns that error and writes nothing. Whatever change leaves alone
+// keeps its stored text, including the fields that T does not have. If that is not possible, Update fails.
+//
+// If a key with a TTL or a lease disappears during the update, Update returns ErrKeyNotFound, unless opts sets a TTL.
 //
 // If another client changes the key first, Update backs off and starts again, so change can run several times. It
 // gives up at the context's deadline, or else after Config.Timeout.
@@ -67,8 +72,9 @@ func (t *TypedKV[T]) Update(ctx context.Context, key string, change func(value *
 	ctx, cancel := context.WithDeadline(ctx, t.kv.client.deadline(ctx))
 	defer cancel()
 	var zero T
+	own := *orZero(opts)
 	for attempt := 1; ; attempt++ {
-		value, conflict, err := t.tryUpdate(ctx, key, change, orZero(opts))
+		value, conflict, err := t.tryUpdate(ctx, key, change, &own)
 		switch {
 		case err == nil:
 			return value, nil
@@ -81,10 +87,11 @@ func (t *TypedKV[T]) Update(ctx context.Context, key string, change func(value *
 }
 
 // tryUpdate makes one attempt. conflict is true if the key changed after the read, and the write can never be applied.
+// It sets opts.IfExists if a later attempt would recreate an expiring key as a permanent key.
 func (t *TypedKV[T]) tryUpdate(ctx context.Context, key string, change func(*T, bool) error, opts *UpdateOptions) (value T, conflict bool, err error) {
 	value, read, err := t.Get(ctx, key, nil)
 	exists := err == nil
-	if !exists && !errors.Is(err, ErrKeyNotFound) {
+	if !exists && (opts.IfExists || !errors.Is(err, ErrKeyNotFound)) {
 		return value, false, err
 	}
 	if err := change(&value, exists); err != nil {
@@ -94,8 +101,15 @@ func (t *TypedKV[T]) tryUpdate(ctx context.Context, key string, change func(*T, 
 	put := &PutOptions{IfAbsent: !exists, TTL: opts.TTL, Fence: opts.Fence}
 	if exists {
 		put.IfRevision, put.KeepLease = read.ModRevision, opts.TTL == 0 && read.Lease != 0
+		opts.IfExists = opts.IfExists || put.KeepLease
+		var merged []byte
+		if merged, err = jsonvalue.Update(read.Value, &value); err != nil {
+			return value, false, fmt.Errorf("flotilla: update the value of key %q: %w", key, err)
+		}
+		_, err = t.kv.Put(ctx, key, merged, put)
+	} else {
+		_, err = t.Put(ctx, key, value, put)
 	}
-	_, err = t.Put(ctx, key, value, put)
 	if errors.Is(err, ErrKeyExists) {
 		return value, !OutcomeUnknown(err), err // a delayed attempt could still succeed if the key is deleted
 	}
@@ -103,7 +117,7 @@ func (t *TypedKV[T]) tryUpdate(ctx context.Context, key string, change func(*T, 
 }
 
 func decodeValue(kv *KeyValue, into any) error {
-	if err := json.Unmarshal(kv.Value, into); err != nil {
+	if err := jsonvalue.Decode(kv.Value, into); err != nil {
 		return fmt.Errorf("flotilla: decode the value of key %q: %w", kv.Key, err)
 	}
 	return nil

@@ -34,14 +34,60 @@ func TestTypedUpdate(t *testing.T) {
 	require.Equal(t, 7, value)
 	require.True(t, read.Expires)
 
-	value, err = numbers.Update(ctx, "n", func(n *int, exists bool) (err error) {
+	deleteAndAdd := func(n *int, exists bool) (err error) {
 		if *n++; exists {
 			_, err = kv.Delete(ctx, "n", nil)
 		}
 		return err
-	}, nil)
+	}
+	_, err = numbers.Update(ctx, "n", deleteAndAdd, nil)
+	require.ErrorIs(t, err, flotilla.ErrKeyNotFound, "a key with a TTL is not recreated without it")
+	_, err = numbers.Update(ctx, "n", deleteAndAdd, &flotilla.UpdateOptions{IfExists: true})
+	require.ErrorIs(t, err, flotilla.ErrKeyNotFound)
+	_, err = numbers.Put(ctx, "n", 7, nil)
 	require.NoError(t, err)
-	require.Equal(t, 1, value, "a key that is deleted during an update starts from zero")
+	value, err = numbers.Update(ctx, "n", deleteAndAdd, nil)
+	require.NoError(t, err)
+	require.Equal(t, 1, value, "a permanent key that is deleted during an update starts from zero")
+}
+
+func TestTypedValuesReadBackEqualOrAreRejected(t *testing.T) {
+	t.Parallel()
+	type inner struct{ Any any }
+	type value struct {
+		inner
+		Text string
+		List []any
+	}
+	ctx, kv := t.Context(), namespace("typed-equal")
+	values := flotilla.JSON[value](kv)
+	want := value{inner{1.5}, "<a&b> \ufffd", []any{json.Number("9007199254740993"), 1e20, nil, map[string]any{"a": 2.0}}}
+	_, err := values.Put(ctx, "v", want, nil)
+	require.NoError(t, err)
+	got, read, err := values.Get(ctx, "v", nil)
+	require.NoError(t, err)
+	require.Equal(t, want, got)
+	require.Contains(t, string(read.Value), "<a&b>")
+
+	_, err = values.Put(ctx, "v", value{Text: "\xff"}, nil)
+	require.ErrorContains(t, err, "UTF-8")
+	_, err = values.Update(ctx, "v", func(v *value, _ bool) error { v.Text = "\xff"; return nil }, nil)
+	require.ErrorContains(t, err, "UTF-8")
+	_, err = flotilla.JSON[struct{ Err error }](kv).Put(ctx, "v", struct{ Err error }{flotilla.ErrClosed}, nil)
+	require.ErrorContains(t, err, "read back")
+}
+
+func TestTypedUpdateKeepsTheCaseOfStoredNames(t *testing.T) {
+	t.Parallel()
+	type cart struct{ Items, Tags []string }
+	ctx, kv := t.Context(), namespace("typed-case")
+	_, err := kv.Put(ctx, "c", []byte(`{"items": ["tea"], "coupon": 1.10}`), nil)
+	require.NoError(t, err)
+	_, err = flotilla.JSON[cart](kv).Update(ctx, "c", func(c *cart, _ bool) error { c.Items = append(c.Items, "milk"); return nil }, nil)
+	require.NoError(t, err)
+	read, err := kv.Get(ctx, "c", nil)
+	require.NoError(t, err)
+	require.Equal(t, `{"items":["tea","milk"],"coupon":1.10}`, string(read.Value)) //nolint:testifylint // the exact text is the point
 }
 
 func TestTypedUpdateGivesUpAfterRepeatedConflicts(t *testing.T) {

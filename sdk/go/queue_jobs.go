@@ -3,7 +3,6 @@ package flotilla
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"iter"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/sdk/go/internal/jsonvalue"
 )
 
 // jobWaitDefault limits a wait whose context has no deadline.
@@ -95,7 +95,7 @@ func JobResult[R any](ctx context.Context, q *Queue, ref JobRef) (R, error) {
 	if len(job.Result) == 0 {
 		return result, fmt.Errorf("flotilla: job %d is done, but has no result: %s", job.ID, cmp.Or(job.Reason, "it was acknowledged without one"))
 	}
-	if err := json.Unmarshal(job.Result, &result); err != nil {
+	if err := jsonvalue.Decode(job.Result, &result); err != nil {
 		return result, fmt.Errorf("flotilla: cannot decode the result of job %d: %w", job.ID, err)
 	}
 	return result, nil

@@ -21,7 +21,9 @@ import (
 
 // The manual quotes the following functions. TestManualSnippetsMatchTestedCode in sdk/go checks that they match.
 
-type Session struct{ User string }
+type Session struct {
+	User string `json:"user"`
+}
 
 func signIn(ctx context.Context, ns *flotilla.Namespace, user string) (string, error) {
 	id := rand.Text()
@@ -81,7 +83,9 @@ func export(ctx context.Context, ns *flotilla.Namespace, user, team string) (*fl
 }
 
 func addToCart(ctx context.Context, ns *flotilla.Namespace, item string) ([]string, error) {
-	type Cart struct{ Items []string }
+	type Cart struct {
+		Items []string `json:"items"`
+	}
 	cart, err := flotilla.JSON[Cart](ns.KV).Update(ctx, "carts/eve", func(cart *Cart, _ bool) error {
 		if len(cart.Items) >= 100 {
 			return errors.New("the cart is full") // writes nothing

@@ -1,12 +1,19 @@
 """Tests of typed values that the shared scenarios do not cover."""
 
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from typing import Any
 from unittest import mock
 
-from flotilla import ConflictError, InvalidError
+from flotilla import ConflictError, InvalidError, JobKind
 
 from .expiry_scenario import Count, hours
 from .rig import PATIENCE, Case
+
+
+@dataclass
+class Box:
+    value: Any
 
 
 def increment(current: Count | None) -> Count:
@@ -24,7 +31,7 @@ class TypedValues(Case):
         self.assertEqual((after.value, hours(after.remaining)), (Count(8), "2h"))
         self.assertLessEqual(after.remaining, before.remaining)
 
-    def test_update_recreates_a_deleted_key_without_its_ttl(self) -> None:
+    def test_update_recreates_a_deleted_key_only_if_it_was_permanent(self) -> None:
         counts = self.client.typed_kv(Count)
         counts.put("a", Count(5), ttl=3600)
         seen: list[Count | None] = []
@@ -34,8 +41,12 @@ class TypedValues(Case):
             self.client.kv.delete("a")
             return increment(current)
 
+        for if_exists in False, True:
+            with self.refused(ConflictError, "KEY_NOT_FOUND"):
+                counts.update("a", delete_and_increment, if_exists=if_exists)
+        counts.put("a", Count(6))
         counts.update("a", delete_and_increment)
-        self.assertEqual(seen, [Count(5), None])
+        self.assertEqual(seen, [Count(5), Count(6), None])
         after = counts.get_with_ttl("a")
         self.assertEqual((after.value, after.remaining), (Count(1), None))
 
@@ -46,6 +57,16 @@ class TypedValues(Case):
             self.assertRaises(InvalidError, counts.update, "a", increment)
             self.assertRaises(TypeError, counts.put, "a", {"count": 1})
             self.assertEqual(self.client.kv.get("a").value, value)
+
+    def test_a_value_is_read_back_equal_or_rejected(self) -> None:
+        boxes = self.client.typed_kv(Box)
+        for value in (1, 2), {1: "a"}, float("inf"), [float("nan")]:
+            self.assertRaises(InvalidError, boxes.put, "a", Box(value))
+            self.assertRaises(InvalidError, JobKind("box", Box), Box(value))
+        self.assertIsNone(boxes.get("a"))
+        boxes.put("a", Box(["Жук", "\ud83d", 2**70]))
+        self.assertEqual(boxes.get("a").value, Box(["Жук", "\ud83d", 2**70]))
+        self.assertIn("Жук", self.client.kv.get("a").text)
 
     def test_conflicts_are_retried_until_the_timeout(self) -> None:
         counts = self.client.typed_kv(Count)

@@ -1,5 +1,6 @@
 import { invalid } from "./errors.js";
 import type { KeyRange } from "./gen/flotilla/v1/kv_pb.js";
+import { parseText } from "./json.js";
 
 /** A key or a value. Strings are encoded as UTF-8. */
 export type Data = string | Uint8Array;
@@ -21,9 +22,13 @@ export type Keys =
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true }); // keeps a BOM, because it is part of the key or value
+const loneSurrogate = /\p{Surrogate}/u;
 
 export function encode(data: Data): Uint8Array<ArrayBuffer> {
   if (typeof data === "string") {
+    if (loneSurrogate.test(data)) {
+      throw invalid("the string has half of a surrogate pair, which UTF-8 cannot hold: call toWellFormed() on it, or pass bytes");
+    }
     return encoder.encode(data);
   }
   if (!ArrayBuffer.isView(data)) {
@@ -52,16 +57,7 @@ export function dataOf(bytes: Uint8Array): Data {
 
 /** Parses JSON, ignoring a byte order mark. */
 export function parse(bytes: Uint8Array): unknown {
-  return JSON.parse(decode(bytes).replace(/^\uFEFF/, ""));
-}
-
-/** Encodes a value as JSON, for use with `put`. */
-export function json(value: unknown): string {
-  const text = JSON.stringify(value);
-  if (text === undefined) {
-    throw new TypeError("cannot encode a function, a symbol or undefined as JSON");
-  }
-  return text;
+  return parseText(decode(bytes).replace(/^\uFEFF/, ""));
 }
 
 /** Converts keys to a protobuf range. */

@@ -2,6 +2,7 @@ import { anySignal, onAbort } from "./abort.js";
 import type { CallOptions } from "./call.js";
 import type { ConfigVersion, PublishedVersion, Subject } from "./config-version.js";
 import { FlotillaError, report } from "./errors.js";
+import { json, parseText } from "./json.js";
 import { Resource } from "./resource.js";
 import { type Schema, validated } from "./schema.js";
 import { pause } from "./time.js";
@@ -242,10 +243,9 @@ export class WatchedConfig<T> extends Resource {
       }
       return { value: fallback, version: 0n, stale: false };
     }
-    const means = version.value();
-    const value = await checked(this.#name, version.version, means, this.#schema);
+    const value = await checked(this.#name, version.version, version.value(), this.#schema);
     try {
-      await store?.save(JSON.stringify({ name: this.#name, version: String(version.version), means }));
+      await store?.save(json({ name: this.#name, version: String(version.version), means: version.value() }));
     } catch (error) {
       report(onError, error);
     }
@@ -260,7 +260,7 @@ export class WatchedConfig<T> extends Resource {
       if (text === undefined || text === null) {
         return undefined;
       }
-      const saved: unknown = JSON.parse(text);
+      const saved = parseText(text);
       if (typeof saved !== "object" || saved === null || !("name" in saved && "version" in saved && "means" in saved)) {
         throw new TypeError("the saved data is not a configuration document");
       }

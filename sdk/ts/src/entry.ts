@@ -36,7 +36,7 @@ export class Entry {
     return decode(this.value);
   }
 
-  /** Parses the value as JSON. */
+  /** Parses the value as JSON. An integer that a number would round becomes a bigint. */
   json(): unknown {
     return parse(this.value);
   }

@@ -6,7 +6,7 @@
 
 export type { AllowList, AllowListOptions, AuditEntry, AuditOptions, SetAllowListOptions, SettingOptions } from "./account.js";
 export type { ApiKeyInfo, ApiKeyLimits, ApiKeyOptions, RotateOptions } from "./apikey.js";
-export { type Data, json, type Keys } from "./bytes.js";
+export type { Data, Keys } from "./bytes.js";
 export type { CallOptions } from "./call.js";
 export type { Change, ChangeBatch } from "./change.js";
 export type { Claim, ClaimOptions } from "./claim.js";
@@ -39,6 +39,7 @@ export type { IssuerInfo, IssuerOptions, IssuerRule } from "./issuer.js";
 export { JobError, type JobFailure, type JobInfo, type JobState } from "./job-info.js";
 export type { JobRef, WaitJobOptions } from "./job-lookup.js";
 export { type Job, type JobKind, type JobKindWithResult, Jobs, jobKind, newJob, PushJobs } from "./jobs.js";
+export { json } from "./json.js";
 export { type KeyChange, parseKeyChange } from "./key-change.js";
 export { KV } from "./kv.js";
 export type {

@@ -1,12 +1,12 @@
 import { create } from "@bufbuild/protobuf";
-import { json } from "./bytes.js";
+import { encode } from "./bytes.js";
 import { FlotillaError } from "./errors.js";
 import { MessageSchema } from "./gen/flotilla/v1/queue_pb.js";
 import { Message, type MessageOptions, type NewMessage, type SourceQueue, testReceipt } from "./message.js";
 import { permanent } from "./permanent.js";
 import type { PushedMessage } from "./push-verify.js";
 import { randomHex } from "./random.js";
-import { type Schema, validated } from "./schema.js";
+import { encodeTyped, type Schema, validated } from "./schema.js";
 
 /** The message attribute that holds the job's kind. Producers in other languages use it too. */
 const kindAttribute = "kind";
@@ -52,8 +52,7 @@ export async function newJob<Input, Args>(
   args: Input,
   options: MessageOptions = {},
 ): Promise<NewMessage> {
-  const body = json(args);
-  await validated(schema, JSON.parse(body), `cannot send a job of kind ${JSON.stringify(kind)}`);
+  const { text: body } = await encodeTyped(schema, args, `cannot send a job of kind ${JSON.stringify(kind)}`);
   return { ...options, body, attributes: { ...options.attributes, [kindAttribute]: kind } };
 }
 
@@ -123,8 +122,8 @@ export class Jobs<M extends Message = Message> {
    * ```
    */
   async do<Input, Args>(kind: JobKind<Input, Args>, args: Input, signal = new AbortController().signal): Promise<void> {
-    const { attributes = {} } = await newJob(kind, args);
-    const body = new TextEncoder().encode(json(args));
+    const { attributes = {}, body: text } = await newJob(kind, args);
+    const body = encode(text);
     const message = create(MessageSchema, { id: 1n, body, attributes: { ...attributes }, deliveries: 1, receipt: testReceipt });
     await this.handle(this.asDelivered(new Message(stubQueue, message)), signal);
   }
@@ -145,9 +144,7 @@ export class PushJobs extends Jobs<PushedMessage> {
 
 async function encodeResult(kind: string, schema: Schema<unknown>, result: unknown): Promise<string> {
   try {
-    const text = json(result);
-    await validated(schema, JSON.parse(text), `invalid result of a job of kind ${JSON.stringify(kind)}`);
-    return text;
+    return (await encodeTyped(schema, result, `invalid result of a job of kind ${JSON.stringify(kind)}`)).text;
   } catch (error) {
     throw permanent(error);
   }

@@ -12,11 +12,12 @@ export function createKeys(options: ClientOptions): KV {
   return new KV(connect(options), options.namespace ?? "default");
 }
 
-export { type Data, json, type Keys } from "./bytes.js";
+export type { Data, Keys } from "./bytes.js";
 export type { Change } from "./change.js";
 export type { ClientOptions } from "./connect.js";
 export { Entry, type EntryWithTtl } from "./entry.js";
 export { AccessError, CompactedError, ConflictError, FlotillaError, QuotaError, UnavailableError } from "./errors.js";
+export { json } from "./json.js";
 export { KV } from "./kv.js";
 export { type TypedEntry, type TypedEntryWithTtl, TypedKV, type UpdateOptions } from "./kv-typed.js";
 export { Live, type LiveOptions } from "./live.js";

@@ -1,11 +1,15 @@
-import { type Data, json } from "./bytes.js";
+import type { Data } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import type { Entry, EntryWithTtl } from "./entry.js";
-import { ConflictError, invalid } from "./errors.js";
+import { ConflictError, FlotillaError, invalid } from "./errors.js";
+import { parseText, stringify } from "./json.js";
+import { mergeJson } from "./json-merge.js";
 import type { KV } from "./kv.js";
 import type { ExtendTtlOptions, Fence, PutOptions, ReadOptions } from "./kv-options.js";
-import { type Schema, validated } from "./schema.js";
+import { encodeTyped, type Schema, same, validated } from "./schema.js";
 import { backoff, pause } from "./time.js";
+
+const cannotStore = "cannot store the value";
 
 /** A key's parsed value. */
 export interface TypedEntry<T> {
@@ -25,6 +29,8 @@ export interface TypedEntryWithTtl<T> extends TypedEntry<T> {
 export interface UpdateOptions extends CallOptions {
   /** Sets a new TTL. By default, the key keeps its lease, or its TTL and deadline. */
   readonly ttlMs?: number;
+  /** Fails with `KEY_NOT_FOUND` instead of creating the key. */
+  readonly ifExists?: boolean;
   /** Rejects the write unless this lock is still held. */
   readonly fence?: Fence;
 }
@@ -63,28 +69,38 @@ export class TypedKV<T, Input = T> {
     return this.#decodeWithTtl(await this.#kv.extendTtl(key, options));
   }
 
-  /** Writes a key, and returns the value as a read would. */
+  /** Writes a key, and returns the value as a read would. It fails if that would not equal the given value. */
   async put(key: Data, value: Input, options: PutOptions & { readonly previous?: never } = {}): Promise<TypedEntry<T>> {
-    const text = json(value);
-    const parsed = await validated(this.#schema, JSON.parse(text), "cannot store the value");
-    return { value: parsed, revision: (await this.#kv.put(key, text, options)).revision };
+    const { text, output } = await encodeTyped(this.#schema, value, cannotStore);
+    return { value: output, revision: (await this.#kv.put(key, text, options)).revision };
   }
 
   /**
    * Replaces a value with the result of `change`, which gets `undefined` if the key does not exist. If another write
    * comes first, it calls `change` again, so the function should have no side effects. If conflicts continue until
    * the timeout, it throws a `ConflictError`.
+   *
+   * Whatever `change` leaves alone keeps its stored text, including the fields that the schema does not have. If that
+   * is not possible, the update fails. If a key with a TTL or a lease disappears during the update, it fails with
+   * `KEY_NOT_FOUND`, unless `ttlMs` is set.
    */
   async update(key: Data, change: (current: T | undefined) => Input | Promise<Input>, options: UpdateOptions = {}): Promise<TypedEntry<T>> {
-    const { ttlMs, ...call } = options;
+    const { ttlMs, ifExists = false, ...call } = options;
+    let mustExist = ifExists;
     const deadline = performance.now() + (options.timeoutMs ?? this.#kv.timeoutMs);
     for (let attempts = 1; ; attempts++) {
-      const current = await this.get(key, call);
-      const value = await change(current?.value);
+      const current = await this.#kv.get(key, call);
+      if (current === undefined && mustExist) {
+        throw FlotillaError.of("the key to update has expired or does not exist", { reason: "KEY_NOT_FOUND" });
+      }
+      mustExist ||= ttlMs === undefined && current?.lease !== undefined;
+      const { text, output } = await (current
+        ? this.#changed(current, change)
+        : encodeTyped(this.#schema, await change(undefined), cannotStore));
       const condition = current ? { ifRevision: current.revision } : ({ ifAbsent: true } as const);
       const lifetime = ttlMs === undefined ? current && ({ keepLease: true } as const) : { ttlMs };
       try {
-        return await this.put(key, value, { ...call, ...condition, ...lifetime });
+        return { value: output, revision: (await this.#kv.put(key, text, { ...call, ...condition, ...lifetime })).revision };
       } catch (error) {
         const delayMs = backoff(attempts, 250);
         if (!canStartOver(error) || performance.now() + delayMs >= deadline) {
@@ -93,6 +109,23 @@ export class TypedKV<T, Input = T> {
         await pause(delayMs, options.signal);
       }
     }
+  }
+
+  /** Returns the stored JSON with the changes that `change` makes to its value. */
+  async #changed(entry: Entry, change: (current: T) => Input | Promise<Input>): Promise<{ text: string; output: T }> {
+    const { value } = await this.#decode(entry);
+    const before = stringify(value ?? null, (what) => what); // change may modify the value
+    const changed = await change(value);
+    const after = await encodeTyped(this.#schema, changed, cannotStore);
+    const text = mergeJson(entry.text(), before, after.text);
+    if (text === after.text) {
+      return after;
+    }
+    const output = await validated(this.#schema, parseText(text), cannotStore);
+    if (!same(after.output, output, changed)) {
+      throw invalid(`${cannotStore}: with the unchanged fields of the key, it would be read back as a different value`);
+    }
+    return { text, output };
   }
 
   async #decode(entry: Entry): Promise<TypedEntry<T>> {

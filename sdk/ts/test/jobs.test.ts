@@ -37,7 +37,7 @@ describe("jobs", () => {
 
   it("with invalid arguments are not sent", async () => {
     await refused(client.queue("wrong").sendJob(resize, { width: "7" as unknown as number }), "INVALID_FIELD");
-    await assert.rejects(newJob(resize, { width: Number.NaN }), /cannot send a job of kind "resize": width: /);
+    await assert.rejects(newJob(resize, { width: Number.NaN }), /cannot send a job of kind "resize": .*NaN in "width"/);
     assert.equal((await client.queue("wrong").get()).counts.sent, 0n);
   });
 

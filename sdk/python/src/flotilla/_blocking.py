@@ -157,8 +157,9 @@ class Client(Facade, of=AsyncClient):
         :param rate: the number of tokens that a bucket gains per period, at an even pace.
         :param period: from 1 millisecond to 366 days.
         :param burst: the number of tokens in a full bucket. Defaults to `rate`.
-        :param fail_open: make `check` allow a request if the cluster is unavailable or throttles the tenant. The check
-            then waits for at most a second. Other errors are still raised. See `RateLimitResult.failed_open`.
+        :param fail_open: make `check` allow a request if the cluster is unavailable, unless the client knows that the
+            bucket is empty. If the API key or the tenant is throttled, it denies the request. The check waits for at
+            most a second. Other errors are still raised. See `RateLimitResult.failed_open` and `throttled`.
         """
         return wrap(self._inner.rate_limiter(rate, period, burst=burst, fail_open=fail_open))
 
@@ -1124,7 +1125,7 @@ class Queue(Facade, of=AsyncQueue):
 
 
 class RateLimiter(Facade, of=AsyncRateLimiter):
-    """A distributed token bucket rate limiter. Each name is a separate bucket, which starts full.
+    """A distributed token bucket rate limiter. Each name has a separate bucket for each period, which starts full.
 
     `get` requires the read permission on the name, and the other calls require write. For `check` and `condition`,
     rate-limit-check is enough. All require feature level 12.
@@ -1153,7 +1154,7 @@ class RateLimiter(Facade, of=AsyncRateLimiter):
         return run(self._inner.refund(name, cost, fence=fence, request_id=request_id))
 
     def reset(self, name: str, *, fence: Fence | None = None, request_id: str | None = None) -> None:
-        """Fill a bucket."""
+        """Fill the buckets of a name, for all periods."""
         run(self._inner.reset(name, fence=fence, request_id=request_id))
 
     def condition(self, name: str, cost: int = 1) -> Condition:
@@ -1479,6 +1480,7 @@ class TypedKV(Facade, Generic[T], of=AsyncTypedKV):
     """Reads and writes JSON values of one class. A stored value that does not match raises InvalidError.
 
     The class is a Pydantic model, or a dataclass whose fields are plain JSON values. Only Pydantic checks field types.
+    A write raises InvalidError if its value would not be read back equal.
     """
 
     __slots__ = ()
@@ -1531,16 +1533,22 @@ class TypedKV(Facade, Generic[T], of=AsyncTypedKV):
         change: Callable[[T | None], T],
         *,
         ttl: Duration | None = None,
+        if_exists: bool = False,
         fence: Fence | None = None,
     ) -> TypedEntry[T]:
         """Replace a value with the result of `change`, which gets None if the key does not exist.
 
         If another write comes first, `change` is called again, so it should have no side effects. If conflicts continue
-        until the client's timeout, this raises ConflictError. Stored fields that the class lacks are dropped.
+        until the client's timeout, this raises ConflictError.
+
+        Whatever `change` leaves alone keeps its stored value, including the fields that the class lacks. If that is not
+        possible, this raises InvalidError. If a key with a TTL or a lease disappears during the update, this raises
+        ConflictError with the reason KEY_NOT_FOUND, unless `ttl` is set.
 
         :param ttl: a new TTL. By default, the key keeps its lease, or its TTL and deadline.
+        :param if_exists: raise that error instead of creating the key.
         """
-        return run(self._inner.update(key, threaded(change), ttl=ttl, fence=fence))
+        return run(self._inner.update(key, threaded(change), ttl=ttl, if_exists=if_exists, fence=fence))
 
 
 class Partition(Facade, of=AsyncPartition):

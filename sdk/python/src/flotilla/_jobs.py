@@ -60,7 +60,7 @@ class JobKindWithResult(JobKind[Args], Generic[Args, Returned]):
 
     def __init__(self, name: str, args: type[Args], result: type[Returned]) -> None:
         super().__init__(name, args)
-        self._result_codec = Codec(result, f"the result of job kind {name!r}", compact=True)
+        self._result_codec = Codec(result, f"the result of job kind {name!r}")
 
     def _store(self, message: Any, returned: object) -> Awaitable[None] | None:
         if inspect.isawaitable(returned):

@@ -42,12 +42,13 @@ class AsyncTypedKV(Generic[T]):
     """Reads and writes JSON values of one class. A stored value that does not match raises InvalidError.
 
     The class is a Pydantic model, or a dataclass whose fields are plain JSON values. Only Pydantic checks field types.
+    A write raises InvalidError if its value would not be read back equal.
     """
 
     def __init__(self, caller: Caller, kind: type[T]) -> None:
         self._caller = caller
         self._kv = AsyncKV(caller)
-        self._codec = Codec(kind, "typed_kv", compact=True)
+        self._codec = Codec(kind, "typed_kv")
 
     async def get(self, key: Data, *, revision: int | None = None, serializable: bool = False) -> TypedEntry[T] | None:
         """Return a key's value and revision, or None. See `KV.get`."""
@@ -98,25 +99,40 @@ class AsyncTypedKV(Generic[T]):
         change: Callable[[T | None], T | Awaitable[T]],
         *,
         ttl: Duration | None = None,
+        if_exists: bool = False,
         fence: Fence | None = None,
     ) -> TypedEntry[T]:
         """Replace a value with the result of `change`, which gets None if the key does not exist.
 
         If another write comes first, `change` is called again, so it should have no side effects. If conflicts continue
-        until the client's timeout, this raises ConflictError. Stored fields that the class lacks are dropped.
+        until the client's timeout, this raises ConflictError.
+
+        Whatever `change` leaves alone keeps its stored value, including the fields that the class lacks. If that is not
+        possible, this raises InvalidError. If a key with a TTL or a lease disappears during the update, this raises
+        ConflictError with the reason KEY_NOT_FOUND, unless `ttl` is set.
 
         :param ttl: a new TTL. By default, the key keeps its lease, or its TTL and deadline.
+        :param if_exists: raise that error instead of creating the key.
         """
         deadline, conflicts = time.monotonic() + self._caller.timeout, 0
         while True:
-            current = await self.get(key)
-            value = await invoke(change, current.value if current else None)
+            current = await self._kv.get(key)
+            if current is None and if_exists:
+                raise ConflictError(f"key {key!r} has expired or does not exist", "KEY_NOT_FOUND")
+            if_exists = if_exists or (ttl is None and current is not None and current.lease is not None)
+            old: T | None = None
+            encode: Callable[[T], str] = self._codec.encode
+            if current is not None:
+                old = self._decode(current)
+                encode = self._codec.updater(current.value, old)
+            value = await invoke(change, old)
+            text = encode(value)
             try:
                 if current is None:
-                    revision = await self.put(key, value, ttl=ttl, if_absent=True, fence=fence)
+                    revision = await self._kv.put(key, text, ttl=ttl, if_absent=True, fence=fence)
                 else:
-                    revision = await self.put(
-                        key, value, ttl=ttl, keep_lease=ttl is None, if_revision=current.revision, fence=fence
+                    revision = await self._kv.put(
+                        key, text, ttl=ttl, keep_lease=ttl is None, if_revision=current.revision, fence=fence
                     )
                 return TypedEntry(value, revision)
             except ConflictError as error:
