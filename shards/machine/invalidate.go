@@ -3,7 +3,10 @@ package machine
 import (
 	"bytes"
 	"encoding/binary"
+	"slices"
 
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
@@ -11,8 +14,8 @@ import (
 //
 // B4: no fencing token or receipt from before a restore is valid after it, and no version or run number is issued twice.
 //
-// The INVALIDATE step runs before the namespace gets its name. It visits the rows of the procedures, and then the objects that are
-// attached to leases. Its cursor is stored as the position of the move, so a late repetition cannot invalidate anything new. The same
+// The INVALIDATE step runs before the namespace gets its name. It visits the rows of the procedures, the objects that are
+// attached to leases, and then the keys of etcd locks. Its cursor is stored as the position of the move, so a late repetition cannot invalidate anything new. The same
 // work follows a loss of writes: see skip_lost.go.
 
 // The first byte of the cursor. The rest is the next key.
@@ -21,7 +24,22 @@ const (
 	invalidatingRows
 	invalidatingHeld
 	invalidated
+	// From LevelHolders on, these two come before invalidated.
+	reservingEtcdLocks
+	endingEtcdSessions
 )
+
+// phaseAfter returns the first byte of the cursor for the next phase.
+func (m *Machine) phaseAfter(phase byte) byte {
+	switch {
+	case phase == invalidatingHeld && m.ShardLevel() >= LevelHolders:
+		return reservingEtcdLocks
+	case phase == endingEtcdSessions:
+		return invalidated
+	default:
+		return phase + 1
+	}
+}
 
 // invalidate applies one slice of the INVALIDATE step.
 func (s *moveStep) invalidate() error {
@@ -54,15 +72,20 @@ func (m *Machine) invalidateFrom(b Batch, ns *namespace, cursor []byte) ([]byte,
 	before := ns.state
 	for cursor[0] != invalidated && !m.backgroundDone() {
 		table, visit := TableProcedures, (*scope).invalidateRow
-		if cursor[0] == invalidatingHeld {
+		switch cursor[0] {
+		case invalidatingHeld:
 			table, visit = TableLeaseHeld, (*scope).invalidateHeld
+		case reservingEtcdLocks:
+			table, visit = TableLeaseKeys, (*scope).reserveEtcdLock
+		case endingEtcdSessions:
+			table, visit = TableLeaseKeys, (*scope).endEtcdSession
 		}
 		keys, err := keysIn(b, table, ns.id, cursor[1:], nil, 1)
 		if err != nil {
 			return nil, err
 		}
 		if len(keys) == 0 {
-			cursor = []byte{cursor[0] + 1}
+			cursor = []byte{m.phaseAfter(cursor[0])}
 			continue
 		}
 		m.meter.Read(len(keys[0]))
@@ -110,6 +133,58 @@ func (s *scope) invalidateHeld(row []byte) (skipTo []byte, err error) {
 		}
 	})
 	if lease = s.m.leases.find(leaseName{s.id, id}); err == nil && lease != nil && lease.attached() == 0 {
+		_, err = s.endStaleLease(id)
+	}
+	return nil, err
+}
+
+// reservedSuffix is appended to the key of an etcd lock to name the key that reserves it.
+const reservedSuffix = "-reserved"
+
+// etcdSession returns the lease in a row of TableLeaseKeys, if the row's key is an etcd lock.
+func (s *scope) etcdSession(row []byte) (id int64, ttlSeconds uint64, ok bool) {
+	if len(row) <= leaseIDBytes {
+		return 0, 0, false
+	}
+	id = int64(binary.BigEndian.Uint64(row))
+	lease := s.m.leases.find(leaseName{s.id, id})
+	if lease == nil || !isEtcdLock(AttachedKey(row), id) {
+		return 0, 0, false
+	}
+	return id, lease.TTLSeconds, true
+}
+
+// reserveEtcdLock keeps an etcd lock taken for one TTL, because a holder that the shard has forgotten may still be running. It copies
+// the key to a lease that nobody renews.
+func (s *scope) reserveEtcdLock(row []byte) (skipTo []byte, err error) {
+	if s.ns.asleep && len(row) > leaseIDBytes && isEtcdLock(AttachedKey(row), int64(binary.BigEndian.Uint64(row))) {
+		if err := s.m.wakeUp(s.batch, s.ns); err != nil { // loads its leases
+			return nil, err
+		}
+	}
+	_, ttlSeconds, ok := s.etcdSession(row)
+	key := slices.Concat(AttachedKey(row), []byte(reservedSuffix))
+	if !ok || len(key) > mvcc.HardLimits.KeyBytesMax {
+		return nil, nil
+	}
+	found, err := mvcc.Get(s.keySpace(), &s.ns.state, &flotillav1.GetRequest{Key: AttachedKey(row)})
+	if err != nil {
+		return nil, err
+	}
+	put := &flotillav1.PutRequest{Key: key, Value: found.GetKv().GetValue(), Lease: s.pickLeaseID()}
+	if err := s.addLease(put.GetLease(), ttlSeconds); err != nil {
+		return nil, err
+	}
+	if _, err := mvcc.PutCreatedAt(s.keySpace(), &s.ns.state, s, put, mvcc.Revision(found.GetKv().GetCreateRevision())); err != nil {
+		return nil, err
+	}
+	return nil, s.commitTTLs()
+}
+
+// endEtcdSession revokes the lease of an etcd lock. Its client may have unlocked in a lost write, and would otherwise keep the lock
+// for as long as it runs, without knowing.
+func (s *scope) endEtcdSession(row []byte) (skipTo []byte, err error) {
+	if id, _, ok := s.etcdSession(row); ok {
 		_, err = s.endStaleLease(id)
 	}
 	return nil, err

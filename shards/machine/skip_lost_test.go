@@ -75,6 +75,24 @@ func TestSkipLostInvalidatesTokensInEveryStateOfANamespace(t *testing.T) {
 	}
 }
 
+// The holder of an etcd lock may have unlocked in a lost write. Its session would keep the lock forever, and a second Lock call would
+// return at once while the real holder is still running.
+func TestSkipLostEndsEtcdLocks(t *testing.T) {
+	t.Parallel()
+	s := levelled(t)
+	s.entry(1000, grant(1, 0xa1, 10*time.Second), putOn(1, 0xa1, "mutex/a1"), putOn(1, 0xa1, "other/a1"), grant(1, 7, time.Hour), putOn(1, 7, "service"))
+	sleep := &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_SLEEP, Sleep: 1}
+	require.NoError(t, s.entry(1000, &internalv1.Command{NamespaceId: 1, Epoch: 1, Operation: &internalv1.Command_MoveNamespace{MoveNamespace: sleep}})[0].Err)
+	require.NoError(t, s.entry(5000, skipLost(lostFloor, 1))[0].Err)
+	s.load()
+
+	require.ErrorIs(t, s.entry(5000, putOn(1, 0xa1, "mutex/a1"))[0].Err, mvcc.ErrLeaseNotFound, "the session has ended")
+	s.expire(14_000, 10, 10)
+	require.Regexp(t, `: mutex/a1-reserved@\d+ other/a1-reserved@\d+ service@7$`, s.keys(1), "the locks stay taken for one TTL")
+	s.expire(17_000, 10, 10)
+	require.Regexp(t, `: service@7$`, s.keys(1))
+}
+
 // A recovery can be resumed with a higher floor, at any feature level. A namespace may have lost all its rows.
 func TestSkipLostCanBeRepeatedAndKeepsTheHistory(t *testing.T) {
 	t.Parallel()
