@@ -49,6 +49,11 @@ func (r *report) writeTriggers(w *writer) {
 	each("lag_seconds", "Time since the trigger last had nothing to send.", func(t trigger) float64 { return t.GetLag().AsDuration().Seconds() })
 	each("lag_revisions", "Revisions that the trigger still has to read.", func(t trigger) float64 { return float64(t.GetLagRevisions()) })
 	each("paused", "1 while the trigger is paused.", func(t trigger) float64 { return flag(t.GetPauseReason() != 0) })
+	each("backlog_bytes", "Size of the unsent changes that the trigger keeps apart from the history.", func(t trigger) float64 { return float64(t.GetBacklogBytes()) })
+	each("backlog_bytes_max", "Size to which the trigger's backlog can grow.", func(t trigger) float64 { return float64(t.GetBacklogBytesMax()) })
+	each("overflowed", "1 while the trigger has lost changes, and nobody has accepted the gap.", func(t trigger) float64 {
+		return flag(t.GetState() == flotillav1.TriggerState_TRIGGER_STATE_OVERFLOWED)
+	})
 	each("sent_messages_total", "Messages that the trigger has sent.", func(t trigger) float64 { return float64(t.GetSent()) })
-	each("gaps_total", "Times that changes were compacted before the trigger had sent them.", func(t trigger) float64 { return float64(t.GetGaps()) })
+	each("gaps_total", "Gaps that the trigger has reported for lost changes.", func(t trigger) float64 { return float64(t.GetGaps()) })
 }

@@ -33,8 +33,8 @@ func newStateMaintenance(env *environment, sv *serving) *stateMaintenance {
 	}
 }
 
-// maintain raises the feature levels of shards and starts compactions, until ctx is done. Checking an idle shard takes only a few
-// memory reads, because there is no work per namespace, and a command is proposed only if it is needed.
+// maintain raises the feature levels of shards, and starts compactions and time zone checks, until ctx is done. Between those checks,
+// an idle shard costs only a few memory reads, and a command is proposed only if it is needed.
 func (sm *stateMaintenance) maintain(ctx context.Context) {
 	ticker := time.NewTicker(sm.cfg.MaintenanceInterval)
 	defer ticker.Stop()
@@ -56,7 +56,10 @@ func (sm *stateMaintenance) maintain(ctx context.Context) {
 				sm.raiseLevel(ctx, s)
 				if !s.mustSkipLost() {
 					sm.compactSoon(ctx, s)
+					sm.checkZonesSoon(ctx, s)
 				}
+			} else {
+				s.zones.due.Store(nil)
 			}
 		}
 	}

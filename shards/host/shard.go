@@ -53,6 +53,7 @@ type shard struct {
 	served    *servedTime
 	expiry    expiryState
 	compactor compactor
+	zones     zoneCheck
 	history   historyState
 	// mismatch is set while the replica's rows are known to differ from those of other replicas. See rows.go.
 	mismatch atomic.Pointer[store.Mismatch]

@@ -65,12 +65,20 @@ func (m *Machine) purgeSlice(b Batch, req *internalv1.PurgeSlice) (proto.Message
 		}
 
 		id, m.maintained = ns.id, ns.id
+		used, saved, err := m.saveUnsent(b, ns, units)
+		if err != nil {
+			return nil, fmt.Errorf("save the unsent changes of triggers: %w", err)
+		}
+		if units -= used; !saved {
+			m.maintained, response.LastNamespaceId = 0, uint64(id)
+			return response, nil
+		}
 		if m.shard.GetLevel() >= levelDeletions {
 			ns.state.RememberDeletions()
 		}
 		var result mvcc.PurgeResult
 		if m.limitsWork() {
-			result, err = mvcc.PurgeWithin(&headWriter{b.Namespace(id), b, id}, &ns.state, budget, units)
+			result, err = mvcc.PurgeWithin(&headWriter{b.Namespace(id), b, id}, &ns.state, budget, max(units, 1))
 		} else {
 			result, err = mvcc.Purge(b.Namespace(id), &ns.state, budget)
 			result.Cost.Rows = 3*result.Events + result.Versions // an estimate, which only schedules work at these levels

@@ -300,6 +300,8 @@ func (m *Machine) dispatch(b Batch, c *internalv1.Command) (proto.Message, error
 		return op.ReleaseNamespace, m.release(b, tenancy.NamespaceID(c.GetNamespaceId()))
 	case *internalv1.Command_SkipLost:
 		return m.skipLost(b, op.SkipLost)
+	case *internalv1.Command_UpdateZone:
+		return m.updateZone(b, tenancy.NamespaceID(c.GetNamespaceId()), op.UpdateZone)
 	case *internalv1.Command_HashRows:
 		// The machine only returns which rows to hash. The replica computes the hash after it has committed the entry.
 		return &internalv1.RowSlice{Start: op.HashRows.GetStart(), BytesMax: op.HashRows.GetBytesMax(), Index: m.Applied()}, nil

@@ -186,7 +186,7 @@ func Counters(rows Rows, id tenancy.NamespaceID, state mvcc.State) (*internalv1.
 	counters := StateProto(state)
 	counters.Leases, counters.Move = stored.GetLeases(), stored.GetMove()
 	counters.KeepsLeases, counters.Triggers = stored.GetKeepsLeases(), stored.GetTriggers()
-	_, counters.TriggersBehind, err = triggerBacklog(rows, id, stored.GetTriggers())
+	_, counters.TriggersBehind, err = unsentChanges(rows, id, stored.GetTriggers())
 	return counters, err
 }
 

@@ -43,12 +43,12 @@ func (s *moveStep) sleepOrWake(sleep bool) error {
 	if err := s.m.restLeases(s.b, ns.id); err != nil {
 		return err
 	}
-	unsent, _, err := triggerBacklog(s.b, ns.id, ns.triggers)
+	unsent, _, err := unsentChanges(s.b, ns.id, ns.triggers)
 	if err != nil {
 		return err
 	}
 	upTo := ns.state.Revision
-	if unsent != 0 { // keep the unsent changes, and the values that they replaced
+	if unsent != 0 { // unsent changes are cheaper to keep in the history than in a backlog
 		upTo = unsent - 1
 	}
 	_, err = compact(s.m.alone(s.b, ns), &flotillav1.CompactRequest{Revision: uint64(upTo)})

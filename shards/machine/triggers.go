@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 
+	"github.com/flotillakv/flotilla/internal/work"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/internal/trigger"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -69,12 +70,29 @@ func (w *triggerWriter) PutVersion(key []byte, rev mvcc.Revision, stored []byte)
 	return tx.commit()
 }
 
-// triggerBacklog returns the result of trigger.Backlog for a namespace with the given number of triggers.
-func triggerBacklog(rows Rows, id tenancy.NamespaceID, triggers uint32) (oldest mvcc.Revision, sending bool, err error) {
+// unsentChanges returns the result of trigger.Unsent for a namespace with the given number of triggers.
+func unsentChanges(rows Rows, id tenancy.NamespaceID, triggers uint32) (oldest mvcc.Revision, sending bool, err error) {
 	if triggers > 0 {
-		err = procedure.Try(func() { oldest, sending = trigger.Backlog(procedureRows{rows, id, trigger.ID}) })
+		err = procedure.Try(func() { oldest, sending = trigger.Unsent(procedureRows{rows, id, trigger.ID}) })
 	}
 	return oldest, sending, err
+}
+
+// saveUnsent saves the compacted changes that a namespace's triggers have not sent yet, with about the given units of work. It
+// returns the units that it has used, and whether the compacted history may now be purged.
+func (m *Machine) saveUnsent(b Batch, ns *namespace, units int) (used int, done bool, err error) {
+	if ns.triggers == 0 || m.shard.GetLevel() < trigger.LevelBacklog {
+		return 0, true, nil
+	}
+	before, tx := ns.state, m.alone(b, ns).begin()
+	var changed bool
+	err = procedure.Try(func() { changed, done = trigger.SaveCompacted(tx.of(trigger.ID), max(units, work.SliceUnits)) })
+	if err == nil && changed {
+		if err = tx.commit(); err == nil {
+			err = m.changed(b, ns, before, ns.historySeconds)
+		}
+	}
+	return m.meter.Units() - tx.unitsBefore, done, err
 }
 
 // History implements trigger.Tx.
@@ -89,11 +107,19 @@ func (t procedureTx) SetTriggerCount(count int) { t.triggers = new(uint32(count)
 // KeyState implements trigger.Rows.
 func (t procedureTx) KeyState() mvcc.State { return t.s.ns.state }
 
+// StoredBytesMax implements trigger.Rows.
+func (t procedureTx) StoredBytesMax() uint64 { return t.s.ns.limits.StoredBytesMax }
+
 // KeyState implements trigger.Rows.
-func (r callRows) KeyState() mvcc.State {
+func (r callRows) KeyState() mvcc.State { return StateOf(r.namespaceState()) }
+
+// StoredBytesMax implements trigger.Rows.
+func (r callRows) StoredBytesMax() uint64 { return r.namespaceState().GetStoredBytesMax() }
+
+func (r callRows) namespaceState() *internalv1.NamespaceState {
 	var rec internalv1.NamespaceState
 	if err := readState(r.rows, r.ns, &rec); err != nil {
 		procedure.Fail(err)
 	}
-	return StateOf(&rec)
+	return &rec
 }

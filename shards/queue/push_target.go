@@ -160,6 +160,12 @@ func (q *queue) reencryptTarget(req *internalv1.ChangePushRequest) (*internalv1.
 	return &internalv1.ChangePushResponse{}, nil
 }
 
+// originalPushSettings is the number of the last field of PushSettings that every client knows. See procedure.MergeSettings.
+const originalPushSettings = 7
+
+// levelNewOwner is the feature level from which setting a target ends a pause that a revoked credential caused.
+const levelNewOwner = 13
+
 func (q *queue) setTarget(req *internalv1.ChangePushRequest) error {
 	old, target := q.pushTarget(), procedure.OrNew(proto.CloneOf(req.GetRecord()))
 	var mismatch error
@@ -174,6 +180,7 @@ func (q *queue) setTarget(req *internalv1.ChangePushRequest) error {
 		return mvcc.Invalid("queue", "must be at most %d bytes, to leave space for the dead-letter suffix %s", most, lettersSuffix)
 	}
 
+	target.Settings = procedure.MergeSettings(q.tx, old.GetSettings(), target.GetSettings(), nil, originalPushSettings)
 	readable := old != nil && old.GetOwner().GetSecretScope() == target.GetOwner().GetSecretScope()
 	sameURL := old.GetSettings().GetUrl() == target.GetSettings().GetUrl()
 	if req.GetKeepSecretHeaders() && len(old.GetSecretHeaderNames()) > 0 {
@@ -206,6 +213,9 @@ func (q *queue) setTarget(req *internalv1.ChangePushRequest) error {
 	}
 
 	q.Push.Concurrency = target.GetSettings().GetConcurrency()
+	if q.pausedOnlyForOwner() {
+		q.Push.Paused = 0
+	}
 	if req.GetPaused() {
 		q.pause(flotillav1.PushPauseReason_PUSH_PAUSE_REASON_REQUESTED)
 	}
@@ -230,9 +240,18 @@ func (q *queue) pauseIfInvalid(location string, revoked bool) {
 	}
 }
 
-// pause keeps the first reason, except that a request replaces a restore. Resuming all restored targets then skips this target.
+// pausedOnlyForOwner reports whether a valid credential is all that the target needs to continue.
+func (q *queue) pausedOnlyForOwner() bool {
+	return q.GetPush().GetPaused() == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_CREDENTIAL_REVOKED && q.tx.Level() >= levelNewOwner
+}
+
+// pause keeps the first reason, with two exceptions. A request replaces a restore, so that resuming all restored targets skips this
+// target. Any reason replaces a revocation, so that setting the target does not resume it.
 func (q *queue) pause(reason flotillav1.PushPauseReason) {
 	q.change()
+	if q.pausedOnlyForOwner() {
+		q.Push.Paused = reason
+	}
 	restored := q.GetPush().GetPaused() == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_RESTORED
 	if restored && reason == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_REQUESTED && q.tx.Level() >= levelPushRules {
 		q.Push.Paused = reason

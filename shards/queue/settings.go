@@ -25,6 +25,9 @@ const (
 	rateMax            = 100_000
 )
 
+// originalSettings is the number of the last field of QueueSettings that every client knows. See procedure.MergeSettings.
+const originalSettings = 14
+
 // setLevel returns the feature level that the request's fields require, or 0 if it uses only the original fields.
 func setLevel(req *flotillav1.SetQueueRequest) uint32 {
 	switch s := req.GetSettings(); { // the cases are ordered from the highest feature level to the lowest
@@ -99,6 +102,10 @@ func set(tx procedure.Tx, req *flotillav1.SetQueueRequest) (*flotillav1.SetQueue
 		return nil, q.otherVersion()
 	}
 
+	req, err := q.withKeptSettings(req)
+	if err != nil {
+		return nil, err
+	}
 	before, wanted := q.GetSettings(), req.GetSettings()
 	if q.messages() > 0 && (before.GetFifo() != wanted.GetFifo() || wanted.GetFifo() && ms(before.GetDelay()) != ms(wanted.GetDelay())) {
 		return nil, ErrNotEmpty
@@ -129,6 +136,23 @@ func set(tx procedure.Tx, req *flotillav1.SetQueueRequest) (*flotillav1.SetQueue
 	}
 	s.save()
 	return &flotillav1.SetQueueResponse{}, nil
+}
+
+// withKeptSettings returns a request that also has the stored settings which the given request does not change.
+func (q *queue) withKeptSettings(req *flotillav1.SetQueueRequest) (*flotillav1.SetQueueRequest, error) {
+	if q.tx.Level() < procedure.LevelMerge || q.GetSettings() == nil {
+		return req, nil
+	}
+	merged := proto.CloneOf(req)
+	merged.Settings = procedure.MergeSettings(q.tx, q.effectiveSettings(), req.GetSettings(), req.GetUpdateFields(), originalSettings)
+	if len(merged.GetHandleKey()) == 0 {
+		merged.HandleKey = q.GetHandleKey()
+	}
+	authorized := merged.GetSettings().GetDeadLetterQueue() == req.GetSettings().GetDeadLetterQueue() // see setAccess
+	return merged, cmp.Or(
+		procedure.Require(authorized, "settings.dead_letter_queue", "must have its current value unless update_fields lists it"),
+		checkSet(merged),
+	)
 }
 
 // visibilityMS returns the requested visibility timeout, or the queue's default.

@@ -60,10 +60,15 @@ func list(rows procedure.Rows, req *flotillav1.ListServicesRequest) (*flotillav1
 	return response, nil
 }
 
+// originalSettings is the number of the last field of ServiceSettings that every client knows. See procedure.MergeSettings.
+const originalSettings = 2
+
 func set(tx procedure.Tx, req *flotillav1.SetServiceRequest) (*flotillav1.SetServiceResponse, error) {
 	s := openService(tx, req.GetService())
-	s.Settings = req.GetSettings()
-	if s.Settings.GetKeepPercent() == 0 { // default settings are not stored
+	s.Settings = procedure.MergeSettings(tx, s.GetSettings(), req.GetSettings(), req.GetUpdateFields(), originalSettings)
+	// Default settings are not stored. keep_for has no effect by itself, but a later partial update may rely on it.
+	partial := tx.Level() >= procedure.LevelMerge && len(req.GetUpdateFields()) > 0
+	if s.Settings.GetKeepPercent() == 0 && (!partial || s.Settings.GetKeepFor() == nil) {
 		s.Settings = nil
 	}
 	s.save()

@@ -23,8 +23,6 @@ const (
 	everyMax     = 365 * 24 * time.Hour
 	jitterMax    = time.Hour
 	offsetsMax   = 1000
-	// offsetsFor is the length of the future period for which a schedule stores the UTC offset changes of its time zone.
-	offsetsFor = 20 * 365 * 24 * time.Hour
 )
 
 // ErrNotFound means that there is no schedule with this name.
@@ -83,37 +81,4 @@ func checkGet(req *flotillav1.GetScheduleRequest) error {
 
 func checkList(req *flotillav1.ListSchedulesRequest) error {
 	return procedure.CheckPage(req, listMax, nameBytesMax)
-}
-
-// fill adds the time zone's UTC offsets to a request, using this node's time zone database (S2).
-func fill(req *flotillav1.PutScheduleRequest, with procedure.Filling) error {
-	now := with.Now
-	s := req.GetSchedule()
-	if s == nil {
-		return nil
-	}
-
-	s.Offsets = nil
-	if s.GetZone() == "" {
-		return nil
-	}
-	zone, err := time.LoadLocation(s.GetZone())
-	if err != nil || s.GetZone() == "Local" {
-		return mvcc.Invalid("schedule.zone", "must be a case-sensitive time zone name, such as Europe/Berlin or UTC")
-	}
-
-	for at := now; ; {
-		from, until := at.In(zone).ZoneBounds()
-		_, offset := at.In(zone).Zone()
-		if n := len(s.Offsets); n == 0 || s.Offsets[n-1].GetOffset() != int32(offset) {
-			s.Offsets = append(s.Offsets, &flotillav1.ZoneOffset{From: max(0, from.Unix()), Offset: int32(offset)})
-		}
-		if until.IsZero() || until.Sub(now) > offsetsFor {
-			return nil
-		}
-		if !until.After(at) { // time.Time.ZoneBounds can return a bound that is not after the given time at the end of a year
-			until = at.Add(time.Hour)
-		}
-		at = until
-	}
 }

@@ -14,20 +14,32 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
+// originalSettings is the number of the last field of Schedule that every client knows. See procedure.MergeSettings.
+const originalSettings = 16
+
 func put(tx procedure.Tx, req *flotillav1.PutScheduleRequest) (*flotillav1.PutScheduleResponse, error) {
 	wanted := req.GetSchedule()
 	s := open(tx, wanted.GetName())
-	again := s != nil && sameTimes(wanted, s.GetSchedule())
+	again, held := s != nil && sameTimes(wanted, s.GetSchedule()), false
 	if s == nil {
 		s = &schedule{tx: tx, name: wanted.GetName(), ScheduleState: &internalv1.ScheduleState{Life: tx.NextToken(), MadeMs: tx.TimeMS()}}
 	} else {
+		if tx.Level() >= procedure.LevelMerge {
+			wanted = procedure.MergeSettings(tx, s.GetSchedule(), wanted, nil, originalSettings)
+			wanted.Paused = wanted.GetPaused() || s.GetSchedule().GetPaused()
+		}
 		// Runs that are already due are started with the schedule's old settings. The jitter is cleared, so that they start
 		// immediately.
 		s.Schedule.Jitter = nil
 		if !s.GetSchedule().GetPaused() {
 			s.run()
 		}
-		s.skipAll()
+		// A paused schedule keeps its missed runs for the resume, unless they belong to other times.
+		if held = again && s.GetSchedule().GetPaused() && s.GetNextMs() != 0 && s.GetNextMs() <= tx.TimeMS() && tx.Level() >= procedure.LevelMerge; held {
+			wanted.Offsets = s.GetSchedule().GetOffsets() // the new offsets begin only now
+		} else {
+			s.skipAll()
+		}
 		s.forgetEarlyRuns(again)
 		if !proto.Equal(wanted.GetEvery(), s.GetSchedule().GetEvery()) {
 			s.MadeMs = tx.TimeMS()
@@ -41,7 +53,9 @@ func put(tx procedure.Tx, req *flotillav1.PutScheduleRequest) (*flotillav1.PutSc
 		s.CoveredMs = 0
 	}
 
-	s.NextMs = s.times.after(max(tx.TimeMS(), s.GetCoveredMs()))
+	if !held {
+		s.NextMs = s.times.after(max(tx.TimeMS(), s.GetCoveredMs()))
+	}
 	if s.GetNextMs() == 0 && (!again || tx.Level() < levelPutAgain) {
 		return nil, &mvcc.InvalidError{Field: "schedule", Message: "is never due: its time has passed, or no date matches"}
 	}
@@ -52,8 +66,12 @@ func put(tx procedure.Tx, req *flotillav1.PutScheduleRequest) (*flotillav1.PutSc
 	s.sendQueued()
 	s.save()
 	response := &flotillav1.PutScheduleResponse{}
-	if s.GetNextMs() != 0 {
-		response.NextAt = procedure.Time(s.GetNextMs())
+	next := s.GetNextMs()
+	if held {
+		next = s.times.after(tx.TimeMS())
+	}
+	if next != 0 {
+		response.NextAt = procedure.Time(next)
 	}
 	return response, nil
 }

@@ -191,6 +191,7 @@ func TestEditingAPausedScheduleDoesNotStartMissedRuns(t *testing.T) {
 	n.mustPut(paused)
 	n.pass(365 * 24 * time.Hour)
 	n.mustPut(cron("0 0 1 1 *", ""))
+	do[*flotillav1.PauseScheduleResponse](n, &flotillav1.PauseScheduleRequest{Name: "s", Resume: true})
 	n.pass(time.Hour)
 	require.Empty(t, n.settle())
 	runs := do[*flotillav1.ListRunsResponse](n, &flotillav1.ListRunsRequest{Name: "s"}).GetRuns()

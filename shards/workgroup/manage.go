@@ -8,13 +8,17 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
+// originalSettings is the number of the last field of WorkGroupSettings that every client knows. See procedure.MergeSettings.
+const originalSettings = 3
+
 func set(tx procedure.Tx, req *flotillav1.SetWorkGroupRequest) (*flotillav1.SetWorkGroupResponse, error) {
 	g := open(tx, req.GetName())
 	if g == nil {
 		g = newGroup(tx, req.GetName(), &internalv1.WorkGroupState{})
 	}
-	if !proto.Equal(g.GetSettings(), req.GetSettings()) {
-		g.Settings = req.GetSettings()
+	wanted := procedure.MergeSettings(tx, g.GetSettings(), req.GetSettings(), req.GetUpdateFields(), originalSettings)
+	if !proto.Equal(g.GetSettings(), wanted) {
+		g.Settings = wanted
 		g.notifyAll()
 	}
 	g.settle()

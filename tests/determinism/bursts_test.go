@@ -183,6 +183,7 @@ func (g *generator) fireRareTimers() {
 	g.advance(10 * time.Minute)
 	g.drain()
 	g.burst(attachmentBurst, func(g *generator, _ *namespace) { g.drain() })
+	g.fillBacklogs()
 }
 
 func (c client) call(req proto.Message) proto.Message { return c.do(must(c.admit(req))) }

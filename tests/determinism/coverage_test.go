@@ -108,6 +108,7 @@ var timerKinds = sync.OnceValue(func() map[timerKind]string {
 	kinds := map[timerKind]string{
 		{0}: "clock sweep", {lock.ID, 1}: "lock.timerLapse", {registry.ID}: "instance removal", {keysID}: "key expiry",
 		{rateLimitID, 1}: "ratelimit.timerSweep", {triggerID, 1}: "trigger.timerReminder", {backfillTimer}: "backfill",
+		{triggerID, 2}: "trigger.timerEarlier", {triggerID, 3}: "trigger.timerDiscard",
 	}
 	isKind := regexp.MustCompile(`^timer[A-Z]`)
 	for id, name := range map[byte]string{lock.ID: "lock", queue.ID: "queue", schedule.ID: "schedule", workgroup.ID: "workgroup"} {

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -29,6 +30,7 @@ const (
 // workflows are the administrative actions that take several commands. Clients continue to send requests between the steps.
 var workflows = []func(*generator, *namespace){
 	(*generator).move, (*generator).abortMove, (*generator).rewind, (*generator).quarantine, (*generator).recreate, (*generator).skipLost,
+	(*generator).updateZone,
 }
 
 // move moves a namespace to another shard and back, so that the shard under test is first the source and then the target.
@@ -103,6 +105,19 @@ func (g *generator) skipLost(ns *namespace) {
 	if g.node.replica.Level() >= 13 {
 		g.do(shardCommand(&internalv1.SkipLost{Floor: g.header.TimeMS*machine.RevisionsPerMS + g.header.Sequence, NamespaceIds: []uint64{ns.id}, Last: pick(g, true, false)}))
 	}
+}
+
+// updateZone applies new time zone rules to a schedule.
+func (g *generator) updateZone(ns *namespace) {
+	if g.node.replica.Level() < 13 {
+		return
+	}
+	c := client{generator: g, ns: ns}
+	g.commit(must(c.admit(&flotillav1.PutScheduleRequest{Schedule: &flotillav1.Schedule{
+		Name: "zoned", Queue: "q", Zone: "UTC", When: &flotillav1.Schedule_Cron{Cron: pick(g, "0 * * * *", "0 3 * * *")},
+	}})))
+	g.traffic(2)
+	g.commit(ns.command(0, &internalv1.UpdateZone{Name: "zoned", Zone: "UTC", Offsets: []*flotillav1.ZoneOffset{{Offset: pick[int32](g, -7200, 1800)}}}))
 }
 
 func (g *generator) quarantine(ns *namespace) {

@@ -144,8 +144,9 @@ func TestTriggersWaitWhileTheirQueueIsFull(t *testing.T) {
 
 		require.NoError(t, errors.Join(u.KV.Compact(ctx, last-1), u.KV.Compact(ctx, last)))
 		require.Equal(t, first, u.next("small").Revision)
-		require.Equal(t, &flotilla.KeyChange{Trigger: "small", Kind: flotilla.ChangeGap, Key: "k/", Revision: first + 1, LastRevision: last - 1}, u.next("small"))
-		require.Equal(t, last, u.next("small").Revision)
+		for revision := first + 1; revision <= last; revision++ {
+			require.Equal(t, &flotilla.KeyChange{Trigger: "small", Kind: flotilla.ChangePut, Key: "k/a", Revision: revision, Value: []byte{}}, u.next("small"))
+		}
 
 		// Putting an idle namespace to sleep must keep the revision history that a paused trigger still needs.
 		operate(t, dev, done, "trigger pause small")

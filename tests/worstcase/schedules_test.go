@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
@@ -34,6 +35,21 @@ func scheduleCases() []worstCase {
 			},
 		},
 		{
+			name: "new time zone rules", n: 40, full: 1000,
+			bounds: bounds{"UpdateZone": slice},
+			run: func(s *shard, n int) {
+				put := cron(0, "0 0 29 2 */7")
+				put.Schedule.Zone, put.Schedule.Offsets, put.Schedule.Body = "UTC", []*flotillav1.ZoneOffset{{}}, make([]byte, 256<<10)
+				s.do(put)
+				update := &internalv1.UpdateZone{Name: name(0), Zone: "UTC"}
+				for i := range n {
+					update.Offsets = append(update.Offsets, &flotillav1.ZoneOffset{From: int64(s.timeMS/1000) + int64(i)*86400, Offset: int32(i%2) * 3600})
+				}
+				s.measure()
+				s.do(update)
+			},
+		},
+		{
 			name: "replacing schedules that are far behind", n: 1, full: 128,
 			bounds: bounds{"Txn": request, "PutSchedule": largeSlice, "PauseSchedule": largeSlice},
 			run: func(s *shard, n int) {
@@ -41,7 +57,7 @@ func scheduleCases() []worstCase {
 				s.do(txn(n, put))
 				s.advance(300 * 24 * time.Hour)
 				s.measure()
-				s.do(&flotillav1.PauseScheduleRequest{Name: name(0)}, put(0))
+				s.do(&flotillav1.PauseScheduleRequest{Name: name(0)}, cron(0, "* * * * 2 *"))
 				s.largest(n, put)
 				s.do(txn(n, func(i int) proto.Message { return &flotillav1.DeleteScheduleRequest{Name: name(i)} }))
 			},

@@ -8,6 +8,7 @@ import (
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/procedure"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -46,6 +47,34 @@ func triggerCases() []worstCase {
 				s.measure()
 				s.repeat(batch)
 				s.requireSent(n)
+			},
+		},
+		{
+			name: "saving and sending the backlogs of the most triggers", n: 100, full: 5000,
+			bounds: bounds{"PurgeSlice": 2 * background, "AdvanceTriggers": triggerBatch},
+			run: func(s *shard, n int) {
+				batch := s.triggers(tenancy.TriggersMax, func(int) string { return "" })
+				s.fill(n, 200, 0)
+				s.do(&flotillav1.CompactRequest{Revision: call[*flotillav1.PutResponse](s, &flotillav1.PutRequest{Key: []byte("last")}).GetRevision()})
+				s.measure()
+				s.repeat(&internalv1.PurgeSlice{EventsMax: 512})
+				s.repeat(batch)
+				s.requireSent(n + 1)
+			},
+		},
+		{
+			name: "changing and deleting a trigger that is far behind", n: 3000, full: 100_000,
+			bounds: bounds{"ChangeTrigger": slice, "trigger timer: earlier settings": slice, "trigger timer: discard": slice},
+			run: func(s *shard, n int) {
+				s.triggers(1, func(int) string { return "" })
+				s.fill(n, 200, 0)
+				s.measure()
+				s.triggers(1, func(int) string { return "other" })
+				s.pass(time.Second)
+				require.Greater(s.tb, s.countRows(machine.TableProcedures), n)
+				s.do(&internalv1.ChangeTriggerRequest{Name: padded(0, 128), Change: internalv1.TriggerChange_TRIGGER_CHANGE_DELETE})
+				s.pass(time.Second)
+				require.Zero(s.tb, s.countRows(machine.TableProcedures))
 			},
 		},
 		{

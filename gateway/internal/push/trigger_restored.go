@@ -41,6 +41,9 @@ func (r *resumption) triggers(ctx context.Context, ns namespace, original string
 }
 
 func (r *resumption) resumeTrigger(ctx context.Context, ns namespace, t *internalv1.TriggerRecord) (problem string, err error) {
+	if t.GetOverflowed() {
+		return "its backlog has overflowed: the tenant must accept the gap", nil
+	}
 	revoked, err := r.isTriggerRevoked(ctx, ns, t)
 	if revoked {
 		return "its credential is no longer valid: the tenant must resume the trigger", nil

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -85,7 +86,7 @@ func (s triggerService) PauseTrigger(ctx context.Context, req *flotillav1.PauseT
 
 // ResumeTrigger implements flotillav1connect.TriggerServiceHandler.
 func (s triggerService) ResumeTrigger(ctx context.Context, req *flotillav1.ResumeTriggerRequest) (*flotillav1.ResumeTriggerResponse, error) {
-	t, _, err := s.change(ctx, req, &internalv1.ChangeTriggerRequest{Change: internalv1.TriggerChange_TRIGGER_CHANGE_RESUME})
+	t, _, err := s.change(ctx, req, &internalv1.ChangeTriggerRequest{Change: internalv1.TriggerChange_TRIGGER_CHANGE_RESUME, AcceptGap: req.GetAcceptGap()})
 	return &flotillav1.ResumeTriggerResponse{Trigger: t}, err
 }
 
@@ -104,13 +105,13 @@ func (s triggerService) change(ctx context.Context, req triggerMutation, op *int
 		return nil, false, err
 	}
 	p, _ := tenancy.FromContext(ctx)
+	if op.Owner, err = s.ownerOf(ctx, ns, ""); err != nil {
+		return nil, false, err
+	}
 	if kind := op.GetChange(); kind == internalv1.TriggerChange_TRIGGER_CHANGE_SET || kind == internalv1.TriggerChange_TRIGGER_CHANGE_RESUME {
 		if err := s.takeOver(ctx, p, ns, op); err != nil {
 			return nil, false, err
 		}
-	}
-	if op.Owner, err = s.ownerOf(ctx, ns, ""); err != nil {
-		return nil, false, err
 	}
 	// The operation depends on the trigger's state, so a retry is recognized by the caller and its original request.
 	asked, err := proto.MarshalOptions{Deterministic: true}.MarshalAppend(fmt.Appendf(nil, "%s %T ", p.Actor(), req), req)
@@ -127,21 +128,26 @@ func (s triggerService) change(ctx context.Context, req triggerMutation, op *int
 
 // takeOver prepares an operation after which the trigger depends on the caller's credential.
 func (s triggerService) takeOver(ctx context.Context, p *tenancy.Principal, ns namespace, op *internalv1.ChangeTriggerRequest) error {
-	if hasRate(p.KeyLimits) {
-		return errLimitedTrigger
-	}
 	if err := intercept.ConfirmSession(ctx); err != nil {
 		return err
 	}
 	op.TriggersMax = uint32(min(p.Limits.TriggersMax, tenancy.TriggersMax))
-	found, err := s.readTriggers(ctx, ns, &internalv1.ReadTriggersRequest{Prefix: op.GetName(), Exact: true})
-	if described, _ := refusal.Of(err); described.Reason == flotillav1.Reason_REASON_TRIGGER_NOT_FOUND {
-		return nil
+	if watchable := p.Permissions.Prefixes(tenancy.ActionWatch, ns.name); !watchable.All() {
+		op.Watchable = &internalv1.KeyPrefixes{Prefixes: watchable}
 	}
-	if err != nil {
+	var current *internalv1.TriggerRecord
+	found, err := s.readTriggers(ctx, ns, &internalv1.ReadTriggersRequest{Prefix: op.GetName(), Exact: true})
+	if described, _ := refusal.Of(err); err == nil {
+		current = found[0]
+	} else if described.Reason != flotillav1.Reason_REASON_TRIGGER_NOT_FOUND {
 		return err
 	}
-	current := found[0]
+	if hasRate(p.KeyLimits) && !setsAgain(op, current) {
+		return errLimitedTrigger
+	}
+	if current == nil {
+		return nil
+	}
 	if op.GetChange() == internalv1.TriggerChange_TRIGGER_CHANGE_RESUME {
 		if op.Settings = current.GetSettings(); !mayRun(p.Permissions, ns, current) {
 			return errHiddenTrigger
@@ -153,6 +159,12 @@ func (s triggerService) takeOver(ctx context.Context, p *tenancy.Principal, ns n
 		op.RevokedVersion = current.GetVersion()
 	}
 	return err
+}
+
+// setsAgain reports whether an API key sets its own trigger without changing it, as a deployment does. current can be nil.
+func setsAgain(op *internalv1.ChangeTriggerRequest, current *internalv1.TriggerRecord) bool {
+	origin := current.GetOwner().GetKeyOrigin()
+	return origin != "" && origin == op.GetOwner().GetKeyOrigin() && proto.Equal(op.GetSettings(), current.GetSettings())
 }
 
 func (s triggerService) read(ctx context.Context, req *internalv1.ReadTriggersRequest) ([]*flotillav1.Trigger, error) {
@@ -192,10 +204,9 @@ func (s *Sender) pauseReason(ctx context.Context, ns namespace, t *internalv1.Tr
 	return triggerRevoked, nil
 }
 
-// isTriggerRevoked reports whether a trigger's credential could no longer set it. That includes a key that has since got a rate limit.
+// isTriggerRevoked reports whether a trigger's credential has ended, or has lost the permissions that the trigger needs.
 func (s *Sender) isTriggerRevoked(ctx context.Context, ns namespace, t *internalv1.TriggerRecord) (bool, error) {
-	revoked, err := s.hasLost(ctx, ns, t.GetOwner(), func(p tenancy.Permissions) bool { return mayRun(p, ns, t) })
-	return err == nil && (revoked || hasRate(s.keyLimitsOf(ctx, t.GetOwner()))), err
+	return s.hasLost(ctx, ns, t.GetOwner(), func(p tenancy.Permissions) bool { return mayRun(p, ns, t) })
 }
 
 func hasRate(l *tenancy.KeyLimits) bool {
@@ -203,7 +214,8 @@ func hasRate(l *tenancy.KeyLimits) bool {
 }
 
 func mayRun(p tenancy.Permissions, ns namespace, t *internalv1.TriggerRecord) bool {
-	return p.Allow(tenancy.ActionWatch, ns.name, tenancy.KeysWith(t.GetSettings().GetPrefix())) &&
+	hidden := func(prefix []byte) bool { return !p.Allow(tenancy.ActionWatch, ns.name, tenancy.KeysWith(prefix)) }
+	return !hidden(t.GetSettings().GetPrefix()) && !slices.ContainsFunc(t.GetEarlierPrefixes(), hidden) &&
 		p.Allow(tenancy.ActionQueueSend, ns.name, tenancy.OneKey([]byte(t.GetSettings().GetQueue())))
 }
 
@@ -218,11 +230,14 @@ func triggerFor(p *tenancy.Principal, ns namespace, t *internalv1.TriggerRecord)
 		State: cmp.Or(t.GetBlocked(), flotillav1.TriggerState_TRIGGER_STATE_ACTIVE),
 		SetBy: t.GetOwner().GetActor(), KeyPerson: t.GetOwner().GetPerson(), UpdatedAt: timeOf(t.GetUpdatedMs()),
 		LagRevisions: t.GetLagRevisions(), Sent: t.GetSent(), Gaps: t.GetGaps(),
+		BacklogChanges: t.GetBacklog().GetCount(), BacklogBytes: t.GetBacklog().GetBytes(), BacklogBytesMax: t.GetBacklogBytesMax(),
 	}
-	if t.GetPaused() != 0 {
+	if t.GetOverflowed() {
+		shown.State = flotillav1.TriggerState_TRIGGER_STATE_OVERFLOWED
+	} else if t.GetPaused() != 0 {
 		shown.State = flotillav1.TriggerState_TRIGGER_STATE_PAUSED
 	}
-	if t.GetCursorRevision() != 0 {
+	if t.GetCursorRevision() != 0 || t.GetBacklog() != nil {
 		shown.Lag = durationpb.New(max(time.Since(time.UnixMilli(int64(t.GetBehindSinceMs()))), 0).Truncate(time.Millisecond))
 	}
 	return shown

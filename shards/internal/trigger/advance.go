@@ -66,24 +66,10 @@ func (b *batch) run(t *record) {
 	out := queue.NewBatch(b.tx.Of(queue.ID), t.GetSettings().GetQueue())
 	defer out.Save()
 	t.Blocked = 0
-	if oldest := uint64(b.state.CompactRevision); t.GetCursorRevision() < oldest { // G2
-		if !b.send(t, out, gapMessage(t, oldest-1)) {
-			return
-		}
-		t.Gaps++
-		t.CursorRevision, t.CursorSub = oldest, 0
+	send := func(m *flotillav1.NewMessage) bool { return b.send(t, out, m) }
+	if consumeBacklog(b.tx, t, b.isDone, send); t.GetBacklog() == nil && isDue(t) {
+		historyOf(b.tx).consume(t, b.state.Revision, b.isDone, send)
 	}
-	h := history{b.tx, b.tx.History(), b.state.CompactRevision}
-	for e := range h.events(mvcc.EventPosition{Revision: mvcc.Revision(t.GetCursorRevision()), Sub: t.GetCursorSub()}) {
-		t.CursorRevision, t.CursorSub = uint64(e.Revision), e.Sub
-		if b.isDone() {
-			return
-		}
-		if c, ok := h.changeFor(t, e); ok && !b.send(t, out, changeMessage(t, c)) {
-			return
-		}
-	}
-	t.CursorRevision, t.CursorSub, t.BehindSinceMs = 0, 0, 0
 }
 
 // send sends a message, or records in the trigger why it cannot.

@@ -52,8 +52,8 @@ func (f Filter) Matches(key []byte, kind flotillav1.ChangeKind) bool {
 func Start(tx procedure.Tx, key []byte, kind flotillav1.ChangeKind, revision mvcc.Revision) Filter {
 	s := open(tx)
 	for _, t := range s.GetTriggers() {
-		if t.GetCursorRevision() == 0 && wants(t, kind) && bytes.HasPrefix(key, t.GetSettings().GetPrefix()) {
-			t.CursorRevision, t.BehindSinceMs = uint64(revision), tx.TimeMS()
+		if t.GetCursorRevision() == 0 && wants(t.GetSettings(), kind) && bytes.HasPrefix(key, t.GetSettings().GetPrefix()) {
+			t.CursorRevision, t.BehindSinceMs = uint64(revision), cmp.Or(t.GetBehindSinceMs(), tx.TimeMS())
 		}
 	}
 	s.saveAndSignal()
@@ -71,8 +71,8 @@ func KindOf(stored []byte) flotillav1.ChangeKind {
 	return kindDelete
 }
 
-func wants(t *record, kind flotillav1.ChangeKind) bool {
-	return kindBits(t.GetSettings())&(1<<kind) != 0
+func wants(s *flotillav1.TriggerSettings, kind flotillav1.ChangeKind) bool {
+	return kindBits(s)&(1<<kind) != 0
 }
 
 func kindBits(s *flotillav1.TriggerSettings) (bits byte) {

@@ -22,10 +22,12 @@ const (
 
 // history reads a namespace's changes, and counts the work.
 type history struct {
-	tx      procedure.Tx
-	keys    mvcc.Reader
-	compact mvcc.Revision
+	tx    procedure.Tx
+	keys  mvcc.Reader
+	state mvcc.State
 }
+
+func historyOf(tx Tx) history { return history{tx, tx.History(), tx.KeyState()} }
 
 type event struct {
 	mvcc.EventPosition
@@ -38,6 +40,68 @@ type keyChange struct {
 	kind     flotillav1.ChangeKind
 	value    []byte
 	hasValue bool
+}
+
+// consume passes the messages for a trigger's changes up to a revision to accept, and moves the cursor past those that it accepts.
+// It stops early once spent returns true.
+func (h history) consume(t *record, last mvcc.Revision, spent func() bool, accept func(*flotillav1.NewMessage) bool) {
+	for lost, next := h.gap(t); lost != 0; lost, next = h.gap(t) {
+		if !accept(gapMessage(t, uint64(lost))) {
+			return
+		}
+		t.Gaps++
+		moveCursor(t, next)
+	}
+	for e := range h.events(cursorOf(t)) {
+		if moveCursor(t, e.EventPosition); e.Revision > last || spent() {
+			return
+		}
+		if c, ok := h.changeFor(cursorSettings(t), e); ok && !accept(changeMessage(t, c)) {
+			return
+		}
+	}
+	moveCursor(t, mvcc.EventPosition{})
+}
+
+func cursorOf(t *record) mvcc.EventPosition {
+	return mvcc.EventPosition{Revision: mvcc.Revision(t.GetCursorRevision()), Sub: t.GetCursorSub()}
+}
+
+func moveCursor(t *record, to mvcc.EventPosition) {
+	t.CursorRevision, t.CursorSub = uint64(to.Revision), to.Sub
+	dropUnneeded(t)
+}
+
+// gap returns the last revision of the lost changes at a trigger's cursor, and the position after them. It returns 0 if the cursor's
+// event can be read. A gap names one prefix, so it ends where the settings change.
+func (h history) gap(t *record) (lost mvcc.Revision, next mvcc.EventPosition) {
+	at, compact, purged := cursorOf(t), h.state.CompactRevision, h.state.PurgedRevision
+	switch {
+	case at.Revision >= compact:
+		return 0, at
+	case h.tx.Level() < LevelBacklog:
+		return compact - 1, mvcc.EventPosition{Revision: compact}
+	case at.Revision > purged:
+		return 0, at
+	}
+	// Events are purged in order, and the purged revision may have some of them left.
+	lost, next = purged, mvcc.EventPosition{Revision: purged + 1}
+	for e := range h.events(at) {
+		if e.EventPosition == at {
+			return 0, at
+		}
+		if e.Revision <= purged {
+			if lost, next = e.Revision, e.EventPosition; e.Sub == 0 {
+				lost--
+			}
+		}
+		break
+	}
+	if earlier := t.GetEarlier(); len(earlier) > 0 && mvcc.Revision(earlier[0].GetLastRevision()) < lost {
+		lost = mvcc.Revision(earlier[0].GetLastRevision())
+		next = mvcc.EventPosition{Revision: lost + 1}
+	}
+	return lost, next
 }
 
 func (h history) events(from mvcc.EventPosition) iter.Seq[event] {
@@ -56,18 +120,18 @@ func (h history) events(from mvcc.EventPosition) iter.Seq[event] {
 	}
 }
 
-// changeFor describes an event, or returns false if the trigger does not select it.
-func (h history) changeFor(t *record, e event) (keyChange, bool) {
-	if !bytes.HasPrefix(e.key, t.GetSettings().GetPrefix()) {
+// changeFor describes an event, or returns false if the settings do not select it.
+func (h history) changeFor(s *flotillav1.TriggerSettings, e event) (keyChange, bool) {
+	if !bytes.HasPrefix(e.key, s.GetPrefix()) {
 		return keyChange{}, false
 	}
 	stored := h.smallVersion(e.key, e.Revision)
 	c := keyChange{event: e, kind: KindOf(stored)}
-	if !wants(t, c.kind) || !t.GetSettings().GetIncludeValues() {
-		return c, wants(t, c.kind)
+	if !wants(s, c.kind) || !s.GetIncludeValues() {
+		return c, wants(s, c.kind)
 	}
 	if c.kind != kindPut {
-		if e.Revision <= h.compact { // G2: the previous version may or may not have been purged
+		if e.Revision <= h.state.CompactRevision && h.tx.Level() < LevelBacklog { // the previous version may have been purged
 			return c, true
 		}
 		stored = h.smallVersion(e.key, e.Revision-1)

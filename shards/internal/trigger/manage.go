@@ -25,7 +25,21 @@ var (
 		Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.FailedPrecondition, HTTPStatus: 412,
 		What: "the trigger's version does not match the request", Advice: "nothing was changed; read the trigger again",
 	})
+	errOverflowed = refusal.ByState(refusal.Error{
+		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
+		What:   "the trigger's backlog has overflowed, so changes were lost",
+		Advice: "nothing was changed; to continue with a gap message, run `flotilla trigger resume --accept-gap`",
+	})
 )
+
+const (
+	pausedOnRequest = flotillav1.TriggerPauseReason_TRIGGER_PAUSE_REASON_REQUESTED
+	pausedRevoked   = flotillav1.TriggerPauseReason_TRIGGER_PAUSE_REASON_CREDENTIAL_REVOKED
+	pausedRestored  = flotillav1.TriggerPauseReason_TRIGGER_PAUSE_REASON_RESTORED
+)
+
+// originalSettings is the number of the last field of TriggerSettings that every client knows. See procedure.MergeSettings.
+const originalSettings = 4
 
 func change(tx procedure.Tx, req *internalv1.ChangeTriggerRequest) (*internalv1.ChangeTriggerResponse, error) {
 	s := open(tx)
@@ -33,6 +47,9 @@ func change(tx procedure.Tx, req *internalv1.ChangeTriggerRequest) (*internalv1.
 	t := &record{Name: req.GetName()}
 	if found {
 		t = s.GetTriggers()[at]
+		if t.GetPaused() == pausedRevoked && tx.Level() >= LevelBacklog && t.GetOwner().GetLocation() != req.GetOwner().GetLocation() {
+			t.Paused = pausedRestored // a new credential alone must not start a copy
+		}
 		pauseIfInvalid(t, req.GetOwner().GetLocation(), req.GetRevokedVersion() == t.GetVersion())
 	}
 	if req.IfVersion != nil && req.GetIfVersion() != t.GetVersion() {
@@ -44,6 +61,8 @@ func change(tx procedure.Tx, req *internalv1.ChangeTriggerRequest) (*internalv1.
 		if found {
 			s.Triggers = slices.Delete(s.Triggers, at, at+1)
 			s.tx.SetTriggerCount(len(s.GetTriggers()))
+			s.DiscardedBytes += t.GetBacklog().GetBytes()
+			s.discard(t.GetBacklog())
 			s.save()
 		}
 		return &internalv1.ChangeTriggerResponse{Deleted: found}, nil
@@ -55,25 +74,45 @@ func change(tx procedure.Tx, req *internalv1.ChangeTriggerRequest) (*internalv1.
 			s.Triggers = slices.Insert(s.Triggers, at, t)
 			s.tx.SetTriggerCount(len(s.GetTriggers()))
 		}
-		t.Settings, t.Owner, t.Blocked = req.GetSettings(), req.GetOwner(), 0
-		if req.GetPaused() {
-			t.Paused = flotillav1.TriggerPauseReason_TRIGGER_PAUSE_REASON_REQUESTED
+		if err := s.replace(t, req); err != nil {
+			return nil, err
 		}
 	case !found:
 		return nil, errNotFound
 	case kind == internalv1.TriggerChange_TRIGGER_CHANGE_PAUSE:
-		t.Paused = flotillav1.TriggerPauseReason_TRIGGER_PAUSE_REASON_REQUESTED
+		t.Paused = pausedOnRequest
 	case kind != internalv1.TriggerChange_TRIGGER_CHANGE_RESUME:
 		return nil, mvcc.Invalid("change", "must be set")
 	case !proto.Equal(req.GetSettings(), t.GetSettings()): // the caller was authorized for other settings
 		return nil, errVersion.With(refusal.Facts{"version": t.GetVersion()})
+	case t.GetOverflowed() && !req.GetAcceptGap():
+		return nil, errOverflowed
 	default:
-		t.Owner, t.Paused, t.Blocked = req.GetOwner(), 0, 0
+		t.Owner, t.Paused, t.Blocked, t.Overflowed = req.GetOwner(), 0, 0, false
 	}
 
 	t.Version, t.UpdatedMs = tx.NextToken(), tx.TimeMS()
 	s.saveAndSignal()
 	return &internalv1.ChangeTriggerResponse{Trigger: withLag(t, s.tx.KeyState())}, nil
+}
+
+// replace gives a trigger new settings and a new owner.
+func (s set) replace(t *record, req *internalv1.ChangeTriggerRequest) error {
+	next := procedure.MergeSettings(s.tx, t.GetSettings(), req.GetSettings(), nil, originalSettings)
+	if s.tx.Level() >= LevelBacklog {
+		if err := cmp.Or(checkWatchable(t, req.GetWatchable()), keepSettings(t, next, s.tx.KeyState().Revision)); err != nil {
+			return err
+		}
+		if t.GetPaused() == pausedRevoked {
+			t.Paused = 0
+		}
+	}
+	t.Settings, t.Owner, t.Blocked = next, req.GetOwner(), 0
+	if req.GetPaused() {
+		t.Paused = pausedOnRequest
+	}
+	s.saveEarlier()
+	return nil
 }
 
 // pauseIfInvalid pauses a trigger that was copied from another namespace, or whose credential is revoked. As for push targets, this
@@ -82,16 +121,18 @@ func pauseIfInvalid(t *record, location string, revoked bool) {
 	switch {
 	case t.GetPaused() != 0:
 	case t.GetOwner().GetLocation() != location:
-		t.Paused = flotillav1.TriggerPauseReason_TRIGGER_PAUSE_REASON_RESTORED
+		t.Paused = pausedRestored
 	case revoked:
-		t.Paused = flotillav1.TriggerPauseReason_TRIGGER_PAUSE_REASON_CREDENTIAL_REVOKED
+		t.Paused = pausedRevoked
 	}
 }
 
 func read(rows procedure.Rows, req *internalv1.ReadTriggersRequest) (*internalv1.ReadTriggersResponse, error) {
 	response, state := &internalv1.ReadTriggersResponse{}, extended[Rows](rows).KeyState()
-	for _, t := range readSet(rows).GetTriggers() {
+	all, limit := readSet(rows), extended[Rows](rows).StoredBytesMax()
+	for _, t := range all.GetTriggers() {
 		if rest, ok := strings.CutPrefix(t.GetName(), req.GetPrefix()); ok && (rest == "" || !req.GetExact()) {
+			t.BacklogBytesMax = backlogBytesMax(all, t, limit)
 			response.Triggers = append(response.Triggers, withLag(t, state))
 		}
 	}

@@ -21,15 +21,15 @@ func changeMessage(t *record, c keyChange) *flotillav1.NewMessage {
 	body := beginBody(t, kind, c.key, uint64(c.Revision))
 	if c.hasValue {
 		body = appendField(append(body, ','), "value", c.value)
-	} else if t.GetSettings().GetIncludeValues() {
+	} else if cursorSettings(t).GetIncludeValues() {
 		body = append(body, `,"value_omitted":true`...)
 	}
 	return &flotillav1.NewMessage{Body: append(body, '}'), Group: groupOf(c.key)}
 }
 
-// gapMessage reports that the changes from the cursor to the given revision were compacted. Its key is the trigger's prefix.
+// gapMessage reports that the changes from the cursor to the given revision were lost. Its key is the trigger's prefix.
 func gapMessage(t *record, last uint64) *flotillav1.NewMessage {
-	prefix := t.GetSettings().GetPrefix()
+	prefix := cursorSettings(t).GetPrefix()
 	body := beginBody(t, "gap", prefix, t.GetCursorRevision())
 	return &flotillav1.NewMessage{Body: fmt.Appendf(body, `,"last_revision":"%d"}`, last), Group: groupOf(prefix)}
 }

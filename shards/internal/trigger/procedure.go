@@ -21,6 +21,10 @@ const ID = 9
 // Level is the feature level that introduced triggers.
 const Level = 12
 
+// LevelBacklog is the feature level from which unsent changes survive a compaction and new settings, and from which setting a
+// trigger ends a pause that a revoked credential caused.
+const LevelBacklog = 13
+
 const (
 	nameBytesMax   = 128
 	prefixBytesMax = 512
@@ -43,6 +47,8 @@ type Rows interface {
 	procedure.Reader
 	// KeyState returns the namespace's counters, without the changes of the current transaction.
 	KeyState() mvcc.State
+	// StoredBytesMax returns the namespace's last known limit, even in an operation that is exempt from it.
+	StoredBytesMax() uint64
 }
 
 // Procedure returns the trigger procedure for the state machine. Its operations are internal, because the gateway vouches for the
@@ -63,8 +69,8 @@ func Procedure() *procedure.Procedure {
 			procedure.Internal(procedure.Write(advancing, advance)),
 		},
 		IsMark: func([]byte) bool { return true },
-		Wake:   remind,
-		Timers: map[byte]string{timerReminder: "reminder"},
+		Wake:   wake,
+		Timers: map[byte]string{timerReminder: "reminder", timerEarlier: "earlier settings", timerDiscard: "discard"},
 	}
 }
 
@@ -122,6 +128,9 @@ func checkAdvance(req *internalv1.AdvanceTriggersRequest) error {
 }
 
 func audit(req *internalv1.ChangeTriggerRequest, _ proto.Message) (subject, detail string) {
+	if req.GetAcceptGap() {
+		return req.GetName(), "trigger resumed, accepting a gap"
+	}
 	return req.GetName(), map[internalv1.TriggerChange]string{
 		internalv1.TriggerChange_TRIGGER_CHANGE_SET:    fmt.Sprintf("trigger set from %.64q to queue %.64q", req.GetSettings().GetPrefix(), req.GetSettings().GetQueue()),
 		internalv1.TriggerChange_TRIGGER_CHANGE_DELETE: "trigger deleted",

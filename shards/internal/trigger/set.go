@@ -9,13 +9,19 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// These are the keys of the two rows.
+// These are the keys of the two rows that all triggers share, and the first byte of the backlogs' keys.
 const (
-	setRow    = 1
-	filterRow = 2
+	setRow      = 1
+	filterRow   = 2
+	backlogRows = 3
 )
 
-const timerReminder = 1
+// These are the kinds of timers.
+const (
+	timerReminder = iota + 1
+	timerEarlier  // continues set.saveEarlier
+	timerDiscard  // continues set.discard, for the backlog in the rest of its name
+)
 
 // The interval between reminders doubles up to reminderDoublings times while no trigger makes progress.
 const (
@@ -45,18 +51,23 @@ func readSet(rows procedure.Reader) *internalv1.TriggerSet {
 
 func open(tx procedure.Tx) set { return set{readSet(tx), extended[Tx](tx)} }
 
-// Backlog returns the oldest revision that any trigger still has to read, or 0. It also reports whether a trigger that is not
-// paused has unsent changes.
-func Backlog(rows procedure.Reader) (oldest mvcc.Revision, sending bool) {
+// Unsent returns the oldest revision that any trigger still has to read, or 0. It also reports whether a trigger has changes that
+// it may send.
+func Unsent(rows procedure.Reader) (oldest mvcc.Revision, sending bool) {
 	for _, t := range readSet(rows).GetTriggers() {
 		if at := mvcc.Revision(t.GetCursorRevision()); at != 0 {
-			oldest, sending = min(cmp.Or(oldest, at), at), sending || isDue(t)
+			oldest = min(cmp.Or(oldest, at), at)
 		}
+		sending = sending || isDue(t)
 	}
 	return oldest, sending
 }
 
-func isDue(t *record) bool { return t.GetCursorRevision() != 0 && t.GetPaused() == 0 }
+func hasUnsent(t *record) bool { return t.GetCursorRevision() != 0 || t.GetBacklog() != nil }
+
+func isDue(t *record) bool {
+	return t.GetPaused() == 0 && (t.GetBacklog() != nil || t.GetCursorRevision() != 0 && !t.GetOverflowed())
+}
 
 // save stores the triggers and their filter, and sets or cancels the reminder (G3).
 func (s set) save() {
@@ -87,9 +98,16 @@ func (s set) saveAndSignal() {
 	}
 }
 
-func remind(tx procedure.Tx, _ []byte) {
+func wake(tx procedure.Tx, timer []byte) {
 	s := open(tx)
-	if at := s.GetWakeMs(); at != 0 && at <= tx.ClockMS() {
+	switch at := s.GetWakeMs(); {
+	case timer[0] == timerEarlier:
+		s.saveEarlier()
+		s.save()
+	case timer[0] == timerDiscard:
+		s.discard(procedure.DecodeRow[internalv1.TriggerBacklog](timer[1:]))
+		s.save()
+	case at != 0 && at <= tx.ClockMS():
 		s.WakeMs, s.Reminders = 0, min(s.GetReminders()+1, reminderDoublings)
 		s.saveAndSignal()
 	}
