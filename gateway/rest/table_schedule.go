@@ -64,7 +64,7 @@ func scheduleParams() []Param {
 		{Name: "catch_up", Kind: Count, Doc: "How many missed runs to send after an outage or pause. The default is 1."},
 		{Name: "group", Doc: "The message group."},
 		{Name: "priority", Kind: Count, Doc: "The message priority, from 0 to 9."},
-		{Name: "paused", Kind: Bool, Doc: "Saves the schedule as paused."},
+		{Name: "paused", Kind: Bool, Doc: "Also pauses the schedule. A paused schedule stays paused without it."},
 		fenceParam(),
 	}
 }

@@ -150,15 +150,45 @@ func (r *Registry) Services(ctx context.Context, prefix string) iter.Seq2[Servic
 	})
 }
 
-// Set changes the settings of a service.
-func (r *Registry) Set(ctx context.Context, service string, settings ServiceSettings) error {
-	req := &flotillav1.SetServiceRequest{Namespace: r.namespace, RequestId: r.client.ids.next(), Service: service}
-	if settings.KeepPercent != 0 {
-		req.Settings = &flotillav1.ServiceSettings{KeepPercent: limitOf(settings.KeepPercent)}
-		if settings.KeepFor != 0 {
-			req.Settings.KeepFor = durationpb.New(settings.KeepFor)
-		}
+func (s ServiceSettings) proto() *flotillav1.ServiceSettings {
+	p := &flotillav1.ServiceSettings{KeepPercent: limitOf(s.KeepPercent)}
+	if s.KeepFor != 0 {
+		p.KeepFor = durationpb.New(s.KeepFor)
 	}
+	return p
+}
+
+// Set replaces the settings of a service.
+func (r *Registry) Set(ctx context.Context, service string, settings ServiceSettings) error {
+	if settings.KeepPercent == 0 {
+		return r.set(ctx, service, nil, nil)
+	}
+	return r.set(ctx, service, settings.proto(), nil)
+}
+
+// Update changes some settings of a service, like WorkGroups.Update. It also requires the permission to list the service.
+func (r *Registry) Update(ctx context.Context, service string, change func(*ServiceSettings)) error {
+	var settings ServiceSettings
+	for first, err := range r.Services(ctx, service) { // a name sorts before all others that it is a prefix of
+		if err != nil {
+			return err
+		}
+		if first.Name == service {
+			settings = first.Settings
+		}
+		break
+	}
+	before := settings.proto()
+	change(&settings)
+	fields := changedFields(before, settings.proto())
+	if len(fields) == 0 {
+		return nil
+	}
+	return r.set(ctx, service, settings.proto(), fields)
+}
+
+func (r *Registry) set(ctx context.Context, service string, settings *flotillav1.ServiceSettings, fields []string) error {
+	req := &flotillav1.SetServiceRequest{Namespace: r.namespace, RequestId: r.client.ids.next(), Service: service, Settings: settings, UpdateFields: fields}
 	_, err := callWithRetry(ctx, r.client, req, r.client.services.SetService)
 	return err
 }

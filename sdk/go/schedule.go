@@ -57,7 +57,7 @@ type Schedule struct {
 	Jitter time.Duration
 	// EndsAt is an optional end time.
 	EndsAt time.Time
-	// Paused suspends the schedule.
+	// Paused suspends the schedule. Putting it again with false does not resume it: use Resume.
 	Paused bool
 }
 

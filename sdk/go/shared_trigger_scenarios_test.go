@@ -36,6 +36,8 @@ func (s *tenantScenario) triggers(ctx context.Context, verb string, args []strin
 		return []string{"done"}, triggers.Pause(ctx, name)
 	case "resumetrigger":
 		return []string{"done"}, triggers.Resume(ctx, name)
+	case "acceptgap":
+		return []string{"done"}, triggers.AcceptGap(ctx, name)
 	case "deletetrigger":
 		deleted, err := triggers.Delete(ctx, name)
 		return []string{ifSo(deleted, "done") + ifSo(!deleted, "nothing")}, err

@@ -47,14 +47,19 @@ type Trigger struct {
 	LagRevisions uint64
 	// Sent counts the trigger's messages, and Gaps counts those of the kind ChangeGap.
 	Sent, Gaps uint64
+	// BacklogChanges counts the unsent changes that are kept apart from the history. BacklogBytes is their size, which can grow to
+	// BacklogBytesMax. Only Get and List set that limit.
+	BacklogChanges, BacklogBytes, BacklogBytesMax uint64
 }
 
-// These are the values of Trigger.State. Only a paused trigger needs Resume. The others continue once there is space.
+// These are the values of Trigger.State. A paused trigger needs Resume, and one that has overflowed needs AcceptGap. The others
+// continue once there is space.
 const (
 	TriggerActive        = flotillav1.TriggerState_TRIGGER_STATE_ACTIVE
 	TriggerPaused        = flotillav1.TriggerState_TRIGGER_STATE_PAUSED
 	TriggerQueueFull     = flotillav1.TriggerState_TRIGGER_STATE_QUEUE_FULL
 	TriggerNamespaceFull = flotillav1.TriggerState_TRIGGER_STATE_NAMESPACE_FULL
+	TriggerOverflowed    = flotillav1.TriggerState_TRIGGER_STATE_OVERFLOWED
 )
 
 // SetTriggerOptions configures Triggers.Set.
@@ -65,7 +70,8 @@ type SetTriggerOptions struct {
 	Paused bool
 }
 
-// Set creates a trigger, which starts with the next change, or replaces its settings. It does not resume a paused trigger.
+// Set creates a trigger, which starts with the next change, or replaces its settings. Unsent changes are still sent. It resumes
+// a paused trigger only if a revoked credential was the reason.
 func (t *Triggers) Set(ctx context.Context, name string, settings TriggerSettings, opts *SetTriggerOptions) (*Trigger, error) {
 	opts = orZero(opts)
 	req := &flotillav1.SetTriggerRequest{
@@ -121,6 +127,14 @@ func (t *Triggers) Resume(ctx context.Context, name string) error {
 	return err
 }
 
+// AcceptGap is like Resume, but also continues a trigger that has overflowed. The trigger then reports the lost changes in a
+// message of the kind ChangeGap.
+func (t *Triggers) AcceptGap(ctx context.Context, name string) error {
+	req := &flotillav1.ResumeTriggerRequest{Namespace: t.namespace, Name: name, RequestId: t.client.ids.next(), AcceptGap: true}
+	_, err := callWithRetry(ctx, t.client, req, t.client.triggers.ResumeTrigger)
+	return err
+}
+
 // Delete deletes a trigger, and reports whether it existed. Its messages stay in the queue.
 func (t *Triggers) Delete(ctx context.Context, name string) (bool, error) {
 	req := &flotillav1.DeleteTriggerRequest{Namespace: t.namespace, Name: name, RequestId: t.client.ids.next()}
@@ -136,6 +150,7 @@ func triggerOf(p *flotillav1.Trigger) *Trigger {
 		Name: p.GetName(), Settings: TriggerSettings{Prefix: string(s.GetPrefix()), Queue: s.GetQueue(), IncludeValues: s.GetIncludeValues()},
 		Version: p.GetVersion(), State: p.GetState(), PauseReason: p.GetPauseReason(), SetBy: p.GetSetBy(), KeyPerson: p.GetKeyPerson(),
 		Lag: p.GetLag().AsDuration(), LagRevisions: p.GetLagRevisions(), Sent: p.GetSent(), Gaps: p.GetGaps(),
+		BacklogChanges: p.GetBacklogChanges(), BacklogBytes: p.GetBacklogBytes(), BacklogBytesMax: p.GetBacklogBytesMax(),
 	}
 	if p.GetUpdatedAt() != nil {
 		t.UpdatedAt = p.GetUpdatedAt().AsTime()

@@ -32,17 +32,41 @@ func workGroupSettings(s *flotillav1.WorkGroupSettings) WorkGroupSettings {
 	return WorkGroupSettings{int(s.GetPartitions()), s.GetGrace().AsDuration(), s.GetProgressWithin().AsDuration()}
 }
 
-// Set creates or updates a group.
+func (s WorkGroupSettings) proto() *flotillav1.WorkGroupSettings {
+	p := &flotillav1.WorkGroupSettings{Partitions: uint32(max(s.Partitions, 0))}
+	if s.Grace != 0 {
+		p.Grace = durationpb.New(s.Grace)
+	}
+	if s.ProgressWithin != 0 {
+		p.ProgressWithin = durationpb.New(s.ProgressWithin)
+	}
+	return p
+}
+
+// Set creates a group or replaces its settings.
 func (g *WorkGroups) Set(ctx context.Context, name string, settings WorkGroupSettings) error {
-	req := &flotillav1.SetWorkGroupRequest{
-		Namespace: g.namespace, RequestId: g.client.ids.next(), Name: name, Settings: &flotillav1.WorkGroupSettings{Partitions: uint32(max(settings.Partitions, 0))},
+	return g.set(ctx, name, settings.proto(), nil)
+}
+
+// Update changes some settings of a group, or creates it. It calls change with the current settings, and stores only those that
+// change modifies, so it does not undo a concurrent change of the others. Below feature level 13, the last write wins.
+func (g *WorkGroups) Update(ctx context.Context, name string, change func(*WorkGroupSettings)) error {
+	current, err := readWithRetry(ctx, g.client, &flotillav1.GetWorkGroupRequest{Namespace: g.namespace, Name: name}, g.client.groups.GetWorkGroup)
+	if err != nil {
+		return err
 	}
-	if settings.Grace != 0 {
-		req.Settings.Grace = durationpb.New(settings.Grace)
+	settings := workGroupSettings(current.GetSettings())
+	before := settings.proto()
+	change(&settings)
+	fields := changedFields(before, settings.proto())
+	if len(fields) == 0 && current.GetSettings() != nil {
+		return nil
 	}
-	if settings.ProgressWithin != 0 {
-		req.Settings.ProgressWithin = durationpb.New(settings.ProgressWithin)
-	}
+	return g.set(ctx, name, settings.proto(), fields)
+}
+
+func (g *WorkGroups) set(ctx context.Context, name string, settings *flotillav1.WorkGroupSettings, fields []string) error {
+	req := &flotillav1.SetWorkGroupRequest{Namespace: g.namespace, RequestId: g.client.ids.next(), Name: name, Settings: settings, UpdateFields: fields}
 	_, err := callWithRetry(ctx, g.client, req, g.client.groups.SetWorkGroup)
 	return err
 }

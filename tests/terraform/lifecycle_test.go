@@ -26,7 +26,7 @@ func TestLifecycle(t *testing.T) {
 	require.Contains(t, asWorker.Run(t, "kv", "put", "flags/dark", "off").Stderr, "write")
 	w.cli("kv delete --namespace shop flags/dark")
 
-	t.Log("changes by hand are drift")
+	t.Log("changes by hand are drift, except pauses")
 	w.write("limits.yaml", "orders_max: 99")
 	for _, command := range []string{
 		"tenant set-limits acme --plan standard --limit keys_max=7",
@@ -50,8 +50,7 @@ func TestLifecycle(t *testing.T) {
 	require.Equal(t, map[string]string{
 		"flotilla_tenant.acme": "limits plan", "flotilla_namespace.shop": "deletion_protection", "flotilla_allow_list.office": "ranges",
 		"flotilla_api_key.worker": "allow_list", "flotilla_issuer.ci": "audience rules", "flotilla_queue.mails": "visibility",
-		"flotilla_push_target.mails": "paused", "flotilla_schedule.digest": "paused", "flotilla_config_document.limits": "body",
-		"flotilla_trigger.carts": "paused",
+		"flotilla_config_document.limits": "body",
 	}, w.plan())
 	w.edit(`"full access"`, `"renamed"`)
 	w.edit(`"Acme"`, `"Acme Ltd"`)

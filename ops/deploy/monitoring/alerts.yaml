@@ -448,6 +448,27 @@ groups:
           description: It is unavailable or disabled, its credential was revoked, or a restore lost its secrets. The messages stay in the queue.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillapushtargetdown
 
+      # Paused triggers are included, because their backlogs grow too.
+      - alert: FlotillaTriggerLagging
+        expr: max by (cluster, tenant, ns, trigger) (flotilla_trigger_lag_seconds) > 900
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Trigger {{ $labels.tenant }}/{{ $labels.ns }}/{{ $labels.trigger }} is behind.
+          description: It last caught up {{ $value | humanizeDuration }} ago. It loses changes once its backlog is full.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillatriggerlagging
+
+      - alert: FlotillaTriggerOverflowed
+        expr: max by (cluster, tenant, ns, trigger) (flotilla_trigger_overflowed) == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Trigger {{ $labels.tenant }}/{{ $labels.ns }}/{{ $labels.trigger }} has lost changes.
+          description: Its backlog was full. It sends no new changes until someone accepts the gap.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillatriggeroverflowed
+
       - alert: FlotillaQueueNearlyFull
         expr: max by (cluster, tenant, ns, queue) (sum without (state) (flotilla_queue_messages) / flotilla_queue_messages_max) > 0.8
         for: 5m

@@ -68,6 +68,9 @@ class TenantCommands:
     async def do_resumetrigger(self, name):
         await done(self.client.triggers.resume(name))
 
+    async def do_acceptgap(self, name):
+        await done(self.client.triggers.accept_gap(name))
+
     async def do_deletetrigger(self, name):
         return "done" if await done(self.client.triggers.delete(name)) else "nothing"
 

@@ -47,7 +47,7 @@ export interface ScheduleMessage {
   readonly jitterMs?: number;
   /** No runs are scheduled after this time. */
   readonly endsAt?: Date;
-  /** Whether the schedule is paused. A paused schedule sends nothing. */
+  /** Pauses the schedule, which then sends nothing. Putting it again without this does not resume it: use `resume`. */
   readonly paused?: boolean;
 }
 

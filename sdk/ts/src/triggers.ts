@@ -34,8 +34,8 @@ export interface TriggerInfo {
   readonly settings: Required<TriggerSettings> | undefined;
   /** Changes whenever a call changes the trigger. */
   readonly version: bigint;
-  /** Only a paused trigger needs `resume`. The others continue once there is space. */
-  readonly state: "active" | "paused" | "queue-full" | "namespace-full" | "unspecified";
+  /** A paused trigger needs `resume`, and one that has overflowed needs `acceptGap`. The others continue once there is space. */
+  readonly state: "active" | "paused" | "overflowed" | "queue-full" | "namespace-full" | "unspecified";
   /** Why the trigger is paused, if it is. */
   readonly pauseReason: "requested" | "credential-revoked" | "restored" | undefined;
   /** The credential that last set or resumed the trigger. */
@@ -52,6 +52,12 @@ export interface TriggerInfo {
   readonly sent: bigint;
   /** How many of those messages reported a gap. */
   readonly gaps: bigint;
+  /** The number of unsent changes that are kept apart from the history. */
+  readonly backlogChanges: bigint;
+  /** The size of those changes. */
+  readonly backlogBytes: bigint;
+  /** The size to which the backlog can grow. Only `get` and `list` set it. */
+  readonly backlogBytesMax: bigint;
 }
 
 /**
@@ -68,7 +74,10 @@ export class Triggers {
     this.#namespace = namespace;
   }
 
-  /** Creates a trigger, which starts with the next change, or replaces its settings. It does not resume a paused trigger. */
+  /**
+   * Creates a trigger, which starts with the next change, or replaces its settings. Unsent changes are still sent. It resumes a paused
+   * trigger only if a revoked credential was the reason.
+   */
   async set(name: string, trigger: TriggerOptions, options: CallOptions = {}): Promise<TriggerInfo> {
     const { prefix, queue, kinds = [], includeValues = false, paused = false, ifVersion } = trigger;
     const numbers = { put: ChangeKind.PUT, delete: ChangeKind.DELETE, expire: ChangeKind.EXPIRE };
@@ -104,6 +113,11 @@ export class Triggers {
     await this.#connection.unary(TriggerService.method.resumeTrigger, this.#change(name), options);
   }
 
+  /** Like `resume`, but also continues a trigger that has overflowed. It then reports the lost changes in a message of the kind "gap". */
+  async acceptGap(name: string, options: CallOptions = {}): Promise<void> {
+    await this.#connection.unary(TriggerService.method.resumeTrigger, { ...this.#change(name), acceptGap: true }, options);
+  }
+
   /** Deletes a trigger, and returns whether it existed. Its messages stay in the queue. */
   async delete(name: string, options: CallOptions = {}): Promise<boolean> {
     return (await this.#connection.unary(TriggerService.method.deleteTrigger, this.#change(name), options)).deleted;
@@ -115,7 +129,7 @@ export class Triggers {
 }
 
 function triggerInfo(trigger = create(TriggerSchema)): TriggerInfo {
-  const { name, settings, version, setBy, keyPerson, lagRevisions, sent, gaps } = trigger;
+  const { name, settings, version, setBy, keyPerson, lagRevisions, sent, gaps, backlogChanges, backlogBytes, backlogBytesMax } = trigger;
   return {
     name,
     version,
@@ -124,6 +138,9 @@ function triggerInfo(trigger = create(TriggerSchema)): TriggerInfo {
     lagRevisions,
     sent,
     gaps,
+    backlogChanges,
+    backlogBytes,
+    backlogBytesMax,
     settings: settings && {
       prefix: dataOf(settings.prefix),
       queue: settings.queue,

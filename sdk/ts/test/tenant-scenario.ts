@@ -67,6 +67,8 @@ export class TenantScenario {
         return done(triggers.pause(name));
       case "resumetrigger":
         return done(triggers.resume(name));
+      case "acceptgap":
+        return done(triggers.acceptGap(name));
       case "deletetrigger":
         return (await triggers.delete(name)) ? "done" : "nothing";
       case "parsechange": {

@@ -370,6 +370,17 @@ scenarios:
       - FlotillaPushDelayed{reason="no_sender"}
       - FlotillaPushTargetDown{tenant="acme",ns="live",queue="mails"}
 
+  - name: triggers fall behind
+    after: 20m
+    series:
+      a/api flotilla_trigger_lag_seconds{ns="live",trigger="index"}: 1000...
+      a/api flotilla_trigger_lag_seconds{ns="live",trigger="busy"}: 30...
+      a/api flotilla_trigger_overflowed{ns="live",trigger="index"}: 1...
+      a/api flotilla_trigger_overflowed{ns="live",trigger="busy"}: 0...
+    fires:
+      - FlotillaTriggerLagging{tenant="acme",ns="live",trigger="index"}
+      - FlotillaTriggerOverflowed{tenant="acme",ns="live",trigger="index"}
+
   - name: a tenant outgrows its plan
     after: 20m
     series:

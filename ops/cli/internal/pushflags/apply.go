@@ -8,6 +8,7 @@ import (
 
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -53,16 +54,25 @@ func checkedTarget(ctx context.Context, ns *flotilla.Namespace, queue string, ch
 }
 
 func (p *Flags) replace(ctx context.Context, ns *flotilla.Namespace, current *flotilla.PushTarget) (string, error) {
-	settings, keep := p.override(current.Settings), !p.ClearHeaders && len(p.SecretHeaders) == 0
+	settings, keep := p.withoutCleared(p.override(current.Settings)), !p.ClearHeaders && len(p.SecretHeaders) == 0
 	if keep && len(current.SecretHeaderNames) > 0 && settings.URL != current.Settings.URL {
 		return "", exit.Usagef("secret headers are not sent to a new URL: provide %s again, or run 'flotilla push set' with --clear-headers",
 			strings.Join(current.SecretHeaderNames, ", "))
 	}
+	// Setting a target ends a pause that a revoked credential caused. That credential chose the URL, so the user must repeat it.
+	revoked := current.PauseReason == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_CREDENTIAL_REVOKED
+	paused := p.Paused || revoked && p.Settings.URL == ""
 	secret, err := ns.PushTargets.Set(ctx, current.Queue, settings, &flotilla.SetPushOptions{
-		SecretHeaders: p.SecretHeaders, KeepSecretHeaders: keep, SigningSecret: p.SigningSecret, IfVersion: &current.Version, Paused: p.Paused,
+		SecretHeaders: p.SecretHeaders, KeepSecretHeaders: keep, SigningSecret: p.SigningSecret, IfVersion: &current.Version, Paused: paused,
 	})
-	if err == nil && (current.State == flotilla.PushPaused || current.State == flotilla.PushDisabled) {
-		p.env.Notef("nothing is delivered until you run: flotilla push resume %s", term.ShellQuote(current.Queue))
+	if err == nil && isStopped(current) {
+		if now, err := ns.PushTargets.Get(ctx, current.Queue); err != nil || isStopped(now) {
+			p.env.Notef("nothing is delivered until you run: flotilla push resume %s", term.ShellQuote(current.Queue))
+		}
 	}
 	return secret, err
+}
+
+func isStopped(t *flotilla.PushTarget) bool {
+	return t.State == flotilla.PushPaused || t.State == flotilla.PushDisabled
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/flotillakv/flotilla/internal/webhook"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	"github.com/flotillakv/flotilla/ops/config"
@@ -58,12 +59,9 @@ func BindAll(env *term.Env, cmd *cobra.Command) *Flags {
 
 // Parse validates the flags, and reads the files and variables that they name.
 func (p *Flags) Parse() (err error) {
-	if err := p.rejectZero(); err != nil {
-		return err
-	}
 	switch s := &p.Settings; {
 	case s.Concurrency < 0 || s.Concurrency > concurrencyMax:
-		return exit.Usagef("--concurrency must be 1 to %d", concurrencyMax)
+		return exit.Usagef("--concurrency must be 1 to %d, or 0 for the default", concurrencyMax)
 	case min(s.Timeout, s.RetryPeriod, s.BackoffMin, s.BackoffMax) < 0:
 		return exit.Usagef("timeouts and retry delays must be positive")
 	case max(s.BackoffMin, s.BackoffMax) > webhook.DelayMax:
@@ -76,18 +74,15 @@ func (p *Flags) Parse() (err error) {
 	return err
 }
 
-// rejectZero rejects an explicit zero, which would otherwise be treated as an omitted flag.
-func (p *Flags) rejectZero() error {
-	s := &p.Settings
-	for name, zero := range map[string]bool{
-		"timeout": s.Timeout == 0, "concurrency": s.Concurrency == 0, "retry-period": s.RetryPeriod == 0,
-		"backoff-min": s.BackoffMin == 0, "backoff-max": s.BackoffMax == 0,
-	} {
-		if zero && p.cmd.Flags().Changed(name) {
-			return exit.Usagef("--%s must be greater than 0", name)
-		}
-	}
-	return nil
+// withoutCleared returns s without the settings whose flags were given as 0, which restores their defaults.
+func (p *Flags) withoutCleared(s flotilla.PushSettings) flotilla.PushSettings {
+	f, given := p.cmd.Flags(), &p.Settings
+	cmdline.CopyIfGiven(f, "timeout", &s.Timeout, given.Timeout)
+	cmdline.CopyIfGiven(f, "concurrency", &s.Concurrency, given.Concurrency)
+	cmdline.CopyIfGiven(f, "retry-period", &s.RetryPeriod, given.RetryPeriod)
+	cmdline.CopyIfGiven(f, "backoff-min", &s.BackoffMin, given.BackoffMin)
+	cmdline.CopyIfGiven(f, "backoff-max", &s.BackoffMax, given.BackoffMax)
+	return s
 }
 
 // Given reports whether any of the flags that Bind adds was used.

@@ -70,7 +70,7 @@ func (*pushTarget) schema() schema.Schema {
 			"retry_period": durationArgument("How long to retry a message before it is dead-lettered.", "3d"),
 			"backoff_min":  durationArgument("The delay before the first retry.", "1s"),
 			"backoff_max":  durationArgument("The longest delay between retries.", "1h"),
-			"paused":       boolArgument("Stops deliveries. A target that the cluster has paused or disabled shows up as drift."),
+			"paused":       pausedArgument("Stops or resumes deliveries. A disabled target counts as paused."),
 			"secret_headers_wo": schema.MapAttribute{
 				Description: "Request headers that are stored encrypted, such as `Authorization`.",
 				ElementType: types.StringType, Optional: true, Sensitive: true, WriteOnly: true,
@@ -163,6 +163,11 @@ func (p *pushTarget) read(ctx context.Context, c *api.Client) error {
 	return nil
 }
 
+func (p *pushTarget) lacksCredential(ctx context.Context, c *api.Client) bool {
+	got, _ := c.Push.GetPushTarget(ctx, &flotillav1.GetPushTargetRequest{Namespace: p.Namespace, Queue: p.Queue}) // read reports errors
+	return got.GetTarget().GetPauseReason() == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_CREDENTIAL_REVOKED
+}
+
 func (p *pushTarget) create(ctx context.Context, c *api.Client) error {
 	req := p.request(0)
 	req.SigningSecret = api.TrimSecret(p.SigningSecret.ValueString())
@@ -174,6 +179,7 @@ func (p *pushTarget) create(ctx context.Context, c *api.Client) error {
 
 func (p *pushTarget) update(ctx context.Context, c *api.Client, prior *pushTarget) error {
 	req := p.request(prior.Version)
+	req.Paused = p.Paused && (!prior.Paused || p.lacksCredential(ctx, c)) // other pauses keep their reason
 	// The server does not keep secret headers for a new URL.
 	sameNames := sameHeaderNames(slices.Collect(maps.Keys(p.SecretHeaders)), prior.SecretHeaderNames)
 	if len(p.SecretHeaders) > 0 && sameNames && p.URL == prior.URL && !rotates(prior.SecretHeadersVersion, p.SecretHeadersVersion) {

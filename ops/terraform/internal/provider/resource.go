@@ -148,6 +148,7 @@ func (r *managed[M, P]) ModifyPlan(ctx context.Context, req resource.ModifyPlanR
 }
 
 func (r *managed[M, P]) planComputed(ctx context.Context, req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse) {
+	r.planPaused(ctx, req, resp)
 	if p, ok := any(new(M)).(planner); ok {
 		p.plan(ctx, r.client, req, resp)
 	}

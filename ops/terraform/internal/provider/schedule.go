@@ -62,7 +62,7 @@ func (*schedule) schema() schema.Schema {
 			"catch_up":   countArgument("How many missed runs to send after an outage.", catchUpDefault, 0),
 			"jitter":     durationArgument("The maximum random delay of a run.", "0s"),
 			"ends_at":    formatted(timeFormat, nullableArgument("The time after which there are no more runs.")),
-			"paused":     boolArgument("Pauses the schedule."),
+			"paused":     pausedArgument("Pauses or resumes the schedule."),
 		},
 	}
 }
@@ -121,11 +121,14 @@ func (s *schedule) create(ctx context.Context, c *api.Client) error {
 	if err := requireAbsent(ctx, c, *s); err != nil {
 		return err
 	}
-	return s.update(ctx, c, nil)
+	return s.update(ctx, c, &schedule{})
 }
 
-func (s *schedule) update(ctx context.Context, c *api.Client, _ *schedule) error {
+func (s *schedule) update(ctx context.Context, c *api.Client, prior *schedule) error {
 	_, err := c.Schedules.PutSchedule(ctx, &flotillav1.PutScheduleRequest{Namespace: s.Namespace, Schedule: s.message()})
+	if err == nil && prior.Paused && !s.Paused {
+		_, err = c.Schedules.PauseSchedule(ctx, &flotillav1.PauseScheduleRequest{Namespace: s.Namespace, Name: s.Name, Resume: true})
+	}
 	return err
 }
 

@@ -42,7 +42,7 @@ func (*trigger) schema() schema.Schema {
 			"queue":          requiredArgument("The queue to send to."),
 			"kinds":          kinds,
 			"include_values": boolArgument("Adds values of up to 16 KiB to the messages."),
-			"paused":         boolArgument("Pauses the trigger. A trigger that the cluster has paused shows up as drift."),
+			"paused":         pausedArgument("Pauses or resumes the trigger."),
 			"version":        versionAttribute(),
 		},
 	}
@@ -73,8 +73,13 @@ func (t *trigger) read(ctx context.Context, c *api.Client) error {
 		kinds = append(kinds, enumName("CHANGE_KIND_", kind))
 	}
 	t.Prefix, t.Queue, t.Kinds, t.IncludeValues = text(s.GetPrefix()), s.GetQueue(), stringSet(kinds), s.GetIncludeValues()
-	t.Paused, t.Version = got.GetState() == flotillav1.TriggerState_TRIGGER_STATE_PAUSED, got.GetVersion()
+	t.Paused, t.Version = got.GetPauseReason() != 0, got.GetVersion()
 	return nil
+}
+
+func (t *trigger) lacksCredential(ctx context.Context, c *api.Client) bool {
+	got, _ := c.Triggers.GetTrigger(ctx, &flotillav1.GetTriggerRequest{Namespace: t.Namespace, Name: t.Name}) // read reports errors
+	return got.GetTrigger().GetPauseReason() == flotillav1.TriggerPauseReason_TRIGGER_PAUSE_REASON_CREDENTIAL_REVOKED
 }
 
 func (t *trigger) create(ctx context.Context, c *api.Client) error {
@@ -87,7 +92,8 @@ func (t *trigger) update(ctx context.Context, c *api.Client, prior *trigger) err
 		settings.Kinds = append(settings.Kinds, flotillav1.ChangeKind(flotillav1.ChangeKind_value[enumConstant("CHANGE_KIND_", kind)]))
 	}
 	set, err := c.Triggers.SetTrigger(ctx, &flotillav1.SetTriggerRequest{
-		Namespace: t.Namespace, Name: t.Name, Settings: settings, IfVersion: &prior.Version, Paused: t.Paused,
+		Namespace: t.Namespace, Name: t.Name, Settings: settings, IfVersion: &prior.Version,
+		Paused: t.Paused && (!prior.Paused || t.lacksCredential(ctx, c)), // other pauses keep their reason
 	})
 	if t.Version = set.GetTrigger().GetVersion(); err != nil || t.Paused || !prior.Paused {
 		return err

@@ -1247,6 +1247,7 @@ class Schedules(Facade, of=AsyncSchedules):
         :param zone: the time zone of `cron`, such as "Europe/Berlin". Defaults to UTC.
         :param overlap: what to do if the previous message is still unacknowledged when a run is due.
         :param catch_up: how many missed runs to send after an outage or a pause. Defaults to 1.
+        :param paused: also pause the schedule. False does not resume it.
         """
         return run(self._inner.put(
             name,
@@ -1443,7 +1444,7 @@ class Triggers(Facade, of=AsyncTriggers):
         :param kinds: any of "put", "delete" and "expire". Defaults to all three.
         :param include_values: add values of up to 16 KiB to the messages.
         :param if_version: raise ConflictError unless the trigger has this version. 0 means no trigger.
-        :param paused: also pause the trigger. False does not resume it.
+        :param paused: also pause the trigger. Setting it ends only a pause that a revoked credential caused.
         """
         return run(self._inner.set(
             name,
@@ -1470,6 +1471,10 @@ class Triggers(Facade, of=AsyncTriggers):
     def resume(self, name: str) -> None:
         """Continue with the oldest unsent change. The trigger then depends on this client's credential."""
         run(self._inner.resume(name))
+
+    def accept_gap(self, name: str) -> None:
+        """Like `resume`, but also continue a trigger that has overflowed. It then sends a message of the kind "gap"."""
+        run(self._inner.accept_gap(name))
 
     def delete(self, name: str) -> bool:
         """Delete a trigger, and return whether it existed. Its messages stay in the queue."""

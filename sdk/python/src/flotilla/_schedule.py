@@ -87,6 +87,7 @@ class AsyncSchedules:
         :param zone: the time zone of `cron`, such as "Europe/Berlin". Defaults to UTC.
         :param overlap: what to do if the previous message is still unacknowledged when a run is due.
         :param catch_up: how many missed runs to send after an outage or a pause. Defaults to 1.
+        :param paused: also pause the schedule. False does not resume it.
         """
         message = to_scheduled_message(queue, body, attributes, group, priority)
         timing = to_timing(cron, every, at, zone, overlap, catch_up, jitter, ends_at, paused)

@@ -18,7 +18,7 @@ class KeyChange:
 
     trigger: str
     kind: str
-    """One of "put", "delete", "expire" or "gap". A gap means that changes were compacted before they were sent."""
+    """One of "put", "delete", "expire" or "gap". A gap means that changes were lost before they were sent."""
     key: str
     """The key that changed. For a gap, the trigger's prefix."""
     revision: int
@@ -27,7 +27,7 @@ class KeyChange:
     value: bytes | None
     """The new value, or the last value of a deleted or expired key, if the message includes it."""
     value_omitted: bool
-    """True if the trigger includes values, but this value was too large or already compacted."""
+    """True if the trigger includes values, but this value was too large or was lost in a gap."""
 
     @classmethod
     def parse(cls, body: str | bytes) -> KeyChange:
@@ -59,7 +59,7 @@ class TriggerInfo:
     include_values: bool
     version: int
     state: str
-    """One of "active", "paused", "queue_full" or "namespace_full". Only "paused" requires `resume`."""
+    """One of "active", "queue_full", "namespace_full", "paused" (see `resume`) or "overflowed" (see `accept_gap`)."""
     pause_reason: str
     """One of "requested", "credential_revoked" or "restored", if the trigger is paused."""
     set_by: str
@@ -70,6 +70,11 @@ class TriggerInfo:
     lag_revisions: int
     sent: int
     gaps: int
+    backlog_changes: int = 0
+    """The number of unsent changes that are kept apart from the history."""
+    backlog_bytes: int = 0
+    backlog_bytes_max: int = 0
+    """The size to which the backlog can grow. Only `get` and `scan` set it."""
 
 
 class AsyncTriggers:
@@ -94,7 +99,7 @@ class AsyncTriggers:
         :param kinds: any of "put", "delete" and "expire". Defaults to all three.
         :param include_values: add values of up to 16 KiB to the messages.
         :param if_version: raise ConflictError unless the trigger has this version. 0 means no trigger.
-        :param paused: also pause the trigger. False does not resume it.
+        :param paused: also pause the trigger. Setting it ends only a pause that a revoked credential caused.
         """
         settings = {
             "prefix": to_bytes(prefix, "prefix"),
@@ -129,6 +134,10 @@ class AsyncTriggers:
         """Continue with the oldest unsent change. The trigger then depends on this client's credential."""
         await self._caller.write("TriggerService/ResumeTrigger", {"name": name})
 
+    async def accept_gap(self, name: str) -> None:
+        """Like `resume`, but also continue a trigger that has overflowed. It then sends a message of the kind "gap"."""
+        await self._caller.write("TriggerService/ResumeTrigger", {"name": name, "acceptGap": True})
+
     async def delete(self, name: str) -> bool:
         """Delete a trigger, and return whether it existed. Its messages stay in the queue."""
         return "deleted" in await self._caller.write("TriggerService/DeleteTrigger", {"name": name})
@@ -151,4 +160,7 @@ def _trigger_info(trigger: Json) -> TriggerInfo:
         lag_revisions=int_of(trigger, "lagRevisions"),
         sent=int_of(trigger, "sent"),
         gaps=int_of(trigger, "gaps"),
+        backlog_changes=int_of(trigger, "backlogChanges"),
+        backlog_bytes=int_of(trigger, "backlogBytes"),
+        backlog_bytes_max=int_of(trigger, "backlogBytesMax"),
     )

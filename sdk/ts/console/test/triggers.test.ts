@@ -22,6 +22,10 @@ it("manages a trigger by keyboard, and shows its lag across an outage", async (t
   await cluster.shell(await page.locator("dialog .command code").innerText());
   const { settings } = await triggers.get("index");
   assert.deepEqual(settings, { prefix: "users/", queue: "reindex", kinds: ["put", "expire"], includeValues: true });
+  await page.getByLabel("Include values").uncheck();
+  await page.getByLabel("Send deletions").check();
+  await cluster.shell(await page.locator("dialog .command code").innerText());
+  assert.deepEqual((await triggers.get("index")).settings, { prefix: "users/", queue: "reindex", kinds: [], includeValues: false });
   await click("Cancel");
 
   await click("Pause index");

@@ -1,7 +1,7 @@
-import { create, type MessageInitShape } from "@bufbuild/protobuf";
+import { create, equals, type MessageInitShape } from "@bufbuild/protobuf";
 import { type Timestamp, timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
 import { NewMessageSchema } from "../gen/flotilla/v1/queue_pb.js";
-import { Overlap, type Schedule, type ScheduleRunSchema, ScheduleService } from "../gen/flotilla/v1/schedule_pb.js";
+import { Overlap, type Schedule, type ScheduleRunSchema, ScheduleSchema, ScheduleService } from "../gen/flotilla/v1/schedule_pb.js";
 import { msOf } from "../time.js";
 import { Cron } from "./cron.js";
 import { Table } from "./journal.js";
@@ -109,7 +109,11 @@ export class Schedules {
       throw invalid("schedule", "is never due: its moment has passed, or no day is like that");
     }
     const { runs = [], going = [], queued } = before ?? {};
-    this.#planned.set(name, { schedule, madeAt, after, next, runs, going, queued });
+    const paused = schedule.paused || (before?.schedule.paused ?? false);
+    // A paused schedule keeps its missed runs for the resume, unless they belong to other times.
+    const missed = before?.schedule.paused && before.next !== undefined && before.next <= now && sameTimes(before.schedule, schedule);
+    const times = missed ? { after: before.after, next: before.next } : { after, next };
+    this.#planned.set(name, { schedule: { ...schedule, paused }, madeAt, ...times, runs, going, queued });
     this.#wake(name, next);
     return next;
   }
@@ -264,4 +268,9 @@ function tell(planned: Planned, count: number) {
   const blocked = going.length > 0 && schedule.overlap !== Overlap.ALLOW;
   const skips = why && why !== "missed" && (why !== "overlap" || blocked) && !schedule.paused && next.length > 0;
   return { schedule, next, ...(skips && runs[0] && { skipping: runs[0] }) };
+}
+
+function sameTimes(a: Schedule, b: Schedule): boolean {
+  const timing = ({ when, zone, endsAt }: Schedule) => create(ScheduleSchema, { when, zone, ...(endsAt && { endsAt }) });
+  return equals(ScheduleSchema, timing(a), timing(b));
 }

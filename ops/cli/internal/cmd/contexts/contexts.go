@@ -35,11 +35,14 @@ one.`
 func newSetCommand() *cobra.Command {
 	named := &target.Context{}
 	cmd := &cobra.Command{
-		Use: "set NAME", Short: "Create or replace a context",
-		Long: "Saves a cluster's addresses and credentials. --api-key is stored in a file that only you can read.",
+		Use: "set NAME", Short: "Create or change a context",
+		Long: `Saves a cluster's addresses and credentials. --api-key is stored in a file that only you can read.
+
+An existing context keeps the settings that you omit, and an empty value clears a setting. --api-key
+and --api-token-file replace each other.`,
 		Example: `  $ flotilla context set production --api-url https://kv.example.com --api-token-file ~/production.key
   $ flotilla context use production`,
-		RunE: func(_ *cobra.Command, args []string) error { return runSet(args[0], named) },
+		RunE: func(cmd *cobra.Command, args []string) error { return runSet(args[0], cmd.Flags(), named) },
 	}
 	f := cmd.Flags()
 	f.StringSliceVar(&named.APIURLs, "api-url", nil, "comma-separated base URLs of the API")
@@ -53,12 +56,9 @@ func newSetCommand() *cobra.Command {
 	return cmd
 }
 
-func runSet(name string, named *target.Context) error {
+func runSet(name string, f *pflag.FlagSet, named *target.Context) error {
 	if err := tenancy.ValidateName("context", name); err != nil || name == target.DevContext {
 		return exit.Usagef("invalid context name %q: use lowercase letters, digits and hyphens; %q is reserved", name, target.DevContext)
-	}
-	if len(named.APIURLs) == 0 && named.OpsURL == "" {
-		return exit.Usagef("--api-url or --ops-url is required")
 	}
 	for _, file := range []*string{&named.TokenFile, &named.CAFile, &named.OperatorTokenFile} {
 		if *file == "" {
@@ -71,7 +71,21 @@ func runSet(name string, named *target.Context) error {
 		*file = absolute
 	}
 	return target.UpdateContexts(func(known *target.Contexts) error {
-		known.Named[name] = named
+		c := cmp.Or(known.Named[name], &target.Context{})
+		if named.APIKey != "" || named.TokenFile != "" { // a context has one credential, which may have been a sign-in
+			c.APIKey, c.TokenFile, c.Tenant = "", "", ""
+		}
+		cmdline.CopyIfGiven(f, "api-url", &c.APIURLs, named.APIURLs)
+		cmdline.CopyIfGiven(f, "api-key", &c.APIKey, named.APIKey)
+		cmdline.CopyIfGiven(f, "api-token-file", &c.TokenFile, named.TokenFile)
+		cmdline.CopyIfGiven(f, "ca-file", &c.CAFile, named.CAFile)
+		cmdline.CopyIfGiven(f, "namespace", &c.Namespace, named.Namespace)
+		cmdline.CopyIfGiven(f, "ops-url", &c.OpsURL, named.OpsURL)
+		cmdline.CopyIfGiven(f, "operator-token-file", &c.OperatorTokenFile, named.OperatorTokenFile)
+		if len(c.APIURLs) == 0 && c.OpsURL == "" {
+			return exit.Usagef("--api-url or --ops-url is required")
+		}
+		known.Named[name] = c
 		return nil
 	})
 }

@@ -36,7 +36,7 @@ secret, which is shown only once. Requires the queue-push and queue-receive perm
 
 An existing target keeps its signing secret and the settings that you omit. --header replaces all
 plain headers, and the --secret-header flags replace all secret headers. If you change the URL, you
-must provide the secret headers again.`,
+must provide the secret headers again. A value of 0 restores a setting's default.`,
 		Example: `  $ flotilla push set mails https://app.example.com/jobs
   $ flotilla push set mails --timeout 5m --secret-header-env Authorization=APP_TOKEN`,
 	}

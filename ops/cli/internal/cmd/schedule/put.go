@@ -36,8 +36,8 @@ func newPutCommand(env *term.Env) *cobra.Command {
 		Short:      "Create or replace a schedule",
 		SuggestFor: []string{"set", "create"},
 		Long: `Creates a schedule that sends BODY to QUEUE, and prints the next run time. Use "-" to read the body
-from stdin. An existing schedule is replaced entirely. Putting a finished schedule again unchanged
-is allowed, and sends nothing.
+from stdin. An existing schedule is replaced entirely, but stays paused if it is paused. Putting a
+finished schedule again unchanged is allowed, and sends nothing.
 
 With --url, it also sets the queue's push target, like 'flotilla push set', and QUEUE defaults to
 NAME. A new target's signing secret is printed once, and is the only output on stdout. An existing
@@ -140,6 +140,9 @@ func (o *putOptions) run(ctx context.Context, ns *flotilla.Namespace, _ []string
 	status := "not due again: the schedule has finished"
 	if !next.IsZero() {
 		status = "next at " + inZone(next, o.schedule.Zone)
+	}
+	if saved, err := ns.Schedules.Get(ctx, o.schedule.Name, 1); err == nil && saved.Paused { // the put itself has succeeded
+		status = "still paused: to resume it, run: flotilla schedule resume " + term.ShellQuote(o.schedule.Name)
 	}
 	if o.push.Settings.URL == "" {
 		return o.env.Println(status)

@@ -170,7 +170,8 @@ func newSetCommand(env *term.Env) *cobra.Command {
 	var settings flotilla.ServiceSettings
 	cmd := &cobra.Command{
 		Use: "set NAME", Short: "Change the settings of a service",
-		Long: `Replaces the settings of a service. Omitted settings are reset to their defaults.
+		Long: `Changes the given settings of a service, and keeps the others. A value of 0 restores the default.
+To change only one setting, you also need the service-resolve permission.
 
 With --keep-percent 50, if more than half of the instances lose their leases within a minute, they
 stay listed as doubtful. A network failure is then the more likely cause.`,
@@ -179,7 +180,13 @@ stay listed as doubtful. A network failure is then the more likely cause.`,
 	cmd.Flags().IntVar(&settings.KeepPercent, "keep-percent", 0, "keep instances listed if more than this percentage expire together; 0 disables it")
 	cmd.Flags().DurationVar(&settings.KeepFor, "keep-for", 0, "maximum time to keep doubtful instances listed (default 1h)")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
-		return ns.Registry.Set(ctx, args[0], settings)
+		if cmd.Flags().Changed("keep-percent") && cmd.Flags().Changed("keep-for") && settings.KeepPercent != 0 {
+			return ns.Registry.Set(ctx, args[0], settings) // needs no permission to read
+		}
+		return ns.Registry.Update(ctx, args[0], func(current *flotilla.ServiceSettings) {
+			cmdline.CopyIfGiven(cmd.Flags(), "keep-percent", &current.KeepPercent, settings.KeepPercent)
+			cmdline.CopyIfGiven(cmd.Flags(), "keep-for", &current.KeepFor, settings.KeepFor)
+		})
 	})
 }
 

@@ -45,6 +45,7 @@ func newGetCommand(env *term.Env) *cobra.Command {
 			{"include values", strconv.FormatBool(t.Settings.IncludeValues)},
 			{"lag", t.Lag.String()},
 			{"unread revisions", output.Int(t.LagRevisions)},
+			{"backlog", fmt.Sprintf("%d changes, %d of %d bytes", t.BacklogChanges, t.BacklogBytes, t.BacklogBytesMax)},
 			{"sent", output.Int(t.Sent)},
 			{"gaps", output.Int(t.Gaps)},
 			{"set by", t.SetBy},
@@ -63,6 +64,9 @@ func triggerJSON(t *flotilla.Trigger) output.Object {
 		{"pause_reason?", pauseReasonOf(t)},
 		{"lag", t.Lag},
 		{"lag_revisions", t.LagRevisions},
+		{"backlog_changes", t.BacklogChanges},
+		{"backlog_bytes", t.BacklogBytes},
+		{"backlog_bytes_max", t.BacklogBytesMax},
 		{"sent", t.Sent},
 		{"gaps", t.Gaps},
 		{"set_by", t.SetBy},
@@ -83,11 +87,14 @@ func stateOf(t *flotilla.Trigger) string {
 	if t.State == flotilla.TriggerPaused {
 		return "paused (" + pauseReasonOf(t) + ")"
 	}
+	if t.State == flotilla.TriggerOverflowed {
+		return "overflowed (changes were lost)"
+	}
 	return enumName(t.State, "TRIGGER_STATE_")
 }
 
 func pauseReasonOf(t *flotilla.Trigger) string {
-	if t.State != flotilla.TriggerPaused {
+	if t.PauseReason == 0 {
 		return ""
 	}
 	return enumName(t.PauseReason, "TRIGGER_PAUSE_REASON_")

@@ -106,17 +106,20 @@ func newSetCommand(env *term.Env) *cobra.Command {
 	var settings flotilla.WorkGroupSettings
 	cmd := &cobra.Command{
 		Use: "set NAME", Short: "Create or update a work group",
-		Long:    "Creates or updates a work group. Omitted settings are reset to their defaults.",
+		Long:    "Creates a work group, or changes the given settings and keeps the others. A duration of 0 turns\nits setting off.",
 		Example: "  $ flotilla workgroup set indexers --partitions 32 --grace 1m",
 	}
 	f := cmd.Flags()
-	f.IntVar(&settings.Partitions, "partitions", 0, "number of partitions, from 1 to 4096")
+	f.IntVar(&settings.Partitions, "partitions", 0, "number of partitions, from 1 to 4096; required for a new group")
 	f.DurationVar(&settings.Grace, "grace", 0, "how long to reserve a lost worker's partitions for its return")
 	config.OnCommandLine(f, "grace")
 	f.DurationVar(&settings.ProgressWithin, "progress-within", 0, "reassign a worker's partitions after this long without progress; 0 disables it")
-	_ = cmd.MarkFlagRequired("partitions")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
-		return ns.WorkGroups.Set(ctx, args[0], settings)
+		return ns.WorkGroups.Update(ctx, args[0], func(current *flotilla.WorkGroupSettings) {
+			cmdline.CopyIfGiven(f, "partitions", &current.Partitions, settings.Partitions)
+			cmdline.CopyIfGiven(f, "grace", &current.Grace, settings.Grace)
+			cmdline.CopyIfGiven(f, "progress-within", &current.ProgressWithin, settings.ProgressWithin)
+		})
 	})
 }
 

@@ -58,8 +58,10 @@ export function TriggerForm({ of: current }: { of?: Trigger }) {
       }
       problem={chosen.value.length === 0 ? "Select at least one kind of change." : undefined}
       command={changeCommand("trigger set", [request.name, settings.prefix, settings.queue], {
-        kinds: kinds.length > 0 && kinds.map(kindName).join(","),
+        // The command keeps omitted settings, so an edit must also name those that it clears.
+        kinds: (kinds.length > 0 || current !== undefined) && kinds.map(kindName).join(","),
         "include-values": values.value,
+        "include-values=false": current !== undefined && !values.value,
       })}
       run={async (requestId) => {
         await api.unary(TriggerService.method.setTrigger, { ...request, requestId });
@@ -100,7 +102,7 @@ export function TriggerActions({ of: trigger }: { of: Trigger }) {
       }),
     );
   const { pauseTrigger, resumeTrigger, deleteTrigger } = TriggerService.method;
-  const pause = action("Pause", "Changes wait until you resume it. If they are compacted first, it reports a gap.", (request) =>
+  const pause = action("Pause", "Changes are kept until you resume it, as long as they fit into its backlog.", (request) =>
     api.unary(pauseTrigger, request),
   );
   const resume = action("Resume", "It continues with its oldest unsent change, and pauses if your credential is revoked.", (request) =>
@@ -109,10 +111,26 @@ export function TriggerActions({ of: trigger }: { of: Trigger }) {
   const remove = action("Delete", "Unsent changes are never sent. Earlier messages stay in the queue.", (request) =>
     api.unary(deleteTrigger, request),
   );
+  const acceptGap = button("Accept gap", () =>
+    ask({
+      title: (
+        <>
+          Accept the gap in <Name of={name} />?
+        </>
+      ),
+      verb: "Accept gap",
+      body: <p>Changes were lost because its backlog was full. It sends what it has kept, reports the gap in a message, and continues.</p>,
+      command: changeCommand("trigger resume", [name], { "accept-gap": true }),
+      run: async (requestId) => {
+        await api.unary(resumeTrigger, { ...named, requestId, acceptGap: true });
+        return "The trigger was resumed.";
+      },
+    }),
+  );
+  const stopped = state === TriggerState.OVERFLOWED ? acceptGap : state === TriggerState.PAUSED && resume;
   return (
     <>
-      {maySet && button("Edit", () => openDialog(<TriggerForm of={trigger} />))} {state === TriggerState.PAUSED ? maySet && resume : pause}{" "}
-      {remove}
+      {maySet && button("Edit", () => openDialog(<TriggerForm of={trigger} />))} {stopped ? maySet && stopped : pause} {remove}
     </>
   );
 }

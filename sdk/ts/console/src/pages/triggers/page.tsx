@@ -100,6 +100,8 @@ function stateOf({ state, pauseReason }: Trigger) {
           {pausedWords[pauseReason] ?? "paused"}
         </Badge>
       );
+    case TriggerState.OVERFLOWED:
+      return <Badge tone="bad">overflowed: changes lost</Badge>;
     case TriggerState.QUEUE_FULL:
       return <Badge tone="bad">queue full</Badge>;
     case TriggerState.NAMESPACE_FULL:
@@ -109,10 +111,11 @@ function stateOf({ state, pauseReason }: Trigger) {
   }
 }
 
-function lagOf({ settings, lag, lagRevisions, gaps }: Trigger) {
+function lagOf({ settings, lag, lagRevisions, backlogChanges, gaps }: Trigger) {
+  const saved = backlogChanges > 0n ? `, ${counted(backlogChanges, "saved change")}` : "";
   return settings ? (
     <>
-      {lag ? `${span(msOf(lag))}, ${counted(lagRevisions, "revision")}` : "caught up"}{" "}
+      {lag ? `${span(msOf(lag))}, ${counted(lagRevisions, "revision")}${saved}` : "caught up"}{" "}
       {gaps > 0n && <Badge tone="warn">{counted(gaps, "gap")}</Badge>}
     </>
   ) : (
