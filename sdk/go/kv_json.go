@@ -64,7 +64,8 @@ type UpdateOptions struct {
 // zero value. If change returns an error, Update returns that error and writes nothing. Whatever change leaves alone
 // keeps its stored text, including the fields that T does not have. If that is not possible, Update fails.
 //
-// If a key with a TTL or a lease disappears during the update, Update returns ErrKeyNotFound, unless opts sets a TTL.
+// Update does not recreate a key that had a TTL or a lease as a permanent key. Unless opts sets a TTL, it returns
+// ErrKeyNotFound for as long as the namespace's history has that key.
 //
 // If another client changes the key first, Update backs off and starts again, so change can run several times. It
 // gives up at the context's deadline, or else after Config.Timeout.
@@ -93,6 +94,11 @@ func (t *TypedKV[T]) tryUpdate(ctx context.Context, key string, change func(*T, 
 	exists := err == nil
 	if !exists && (opts.IfExists || !errors.Is(err, ErrKeyNotFound)) {
 		return value, false, err
+	}
+	if !exists && opts.TTL == 0 {
+		if err := t.kv.checkHadNoLease(ctx, key); err != nil {
+			return value, false, err
+		}
 	}
 	if err := change(&value, exists); err != nil {
 		return value, false, err

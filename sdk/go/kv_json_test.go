@@ -42,7 +42,7 @@ func TestTypedUpdate(t *testing.T) {
 	}
 	_, err = numbers.Update(ctx, "n", deleteAndAdd, nil)
 	require.ErrorIs(t, err, flotilla.ErrKeyNotFound, "a key with a TTL is not recreated without it")
-	_, err = numbers.Update(ctx, "n", deleteAndAdd, &flotilla.UpdateOptions{IfExists: true})
+	_, err = numbers.Update(ctx, "never", deleteAndAdd, &flotilla.UpdateOptions{IfExists: true})
 	require.ErrorIs(t, err, flotilla.ErrKeyNotFound)
 	_, err = numbers.Put(ctx, "n", 7, nil)
 	require.NoError(t, err)
@@ -96,6 +96,9 @@ func TestTypedUpdateGivesUpAfterRepeatedConflicts(t *testing.T) {
 		s, client := startInProcess(t, func(op *flotillav1.Operation) *flotillav1.OperationResult {
 			if op.GetPut() != nil {
 				return refusal(connect.CodeFailedPrecondition, flotillav1.Reason_REASON_KEY_EXISTS, nil)
+			}
+			if op.GetCall() != nil { // an older server cannot tell whether the key had a lease
+				return refusal(connect.CodeInvalidArgument, flotillav1.Reason_REASON_INVALID_FIELD, map[string]string{"field": "call"})
 			}
 			return &flotillav1.OperationResult{Result: &flotillav1.OperationResult_Get{Get: &flotillav1.GetResponse{}}}
 		})

@@ -2,6 +2,8 @@ package flotilla
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -26,6 +28,20 @@ func (k *KV) GetWithTTL(ctx context.Context, key string) (*TTLResult, error) {
 		return nil, err
 	}
 	return ttlResult(key, response.GetKv(), response.GetRemainingTtl())
+}
+
+// checkHadNoLease returns ErrKeyNotFound if a missing key had a TTL or a lease. Older servers cannot tell.
+func (k *KV) checkHadNoLease(ctx context.Context, key string) error {
+	response := &flotillav1.GetWithTTLResponse{}
+	err := k.operateIfSupported(ctx, &flotillav1.GetWithTTLRequest{Namespace: k.namespace, Key: []byte(key)}, response)
+	switch {
+	case response.GetHadLease():
+		return fmt.Errorf("%w: it had a TTL or a lease, so set a TTL or use Put to create it again", notFound(key))
+	case errors.Is(err, ErrUnimplemented):
+		return nil
+	default:
+		return err
+	}
 }
 
 // ExtendTTLOptions configures KV.ExtendTTL.

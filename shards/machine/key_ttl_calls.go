@@ -48,6 +48,10 @@ func getWithTTL(rows procedure.Rows, req *flotillav1.GetWithTTLRequest) (*flotil
 		return nil, err
 	}
 	response := &flotillav1.GetWithTTLResponse{Revision: found.GetRevision(), Kv: found.GetKv()}
+	if found.GetKv() == nil {
+		response.HadLease, err = mvcc.HadLease(keys.Namespace(call.ns), &state, req.GetKey())
+		return response, err
+	}
 	if id := found.GetKv().GetLease(); id != 0 {
 		lease, _, err := readLease(call.rows, call.ns, rec.GetKeyLeases(), id)
 		if err != nil {

@@ -10,6 +10,16 @@ func Get(r Reader, st *State, req *flotillav1.GetRequest) (*flotillav1.GetRespon
 	return view{r: r, base: r, st: st, revision: st.Revision}.get(req)
 }
 
+// HadLease reports whether a key that does not exist had a lease when it was deleted. It returns false if that is compacted.
+func HadLease(r Reader, st *State, key []byte) (bool, error) {
+	deleted, _, ok, err := r.Version(key, st.Revision)
+	if err != nil || !ok || deleted <= st.CompactRevision {
+		return false, err
+	}
+	last, err := lookup(r, key, deleted-1)
+	return last.Lease != 0, err
+}
+
 // getAnswer combines the messages of a response, so that they need only one allocation.
 type getAnswer struct {
 	response flotillav1.GetResponse

@@ -58,6 +58,12 @@ func (m *Leased) GetWithTTL(req *flotillav1.GetWithTTLRequest) *flotillav1.GetWi
 	if l, ok := m.leases[response.GetKv().GetLease()]; ok {
 		response.RemainingTtl = durationpb.New(time.Duration(max(l.endMS-graceMS, m.NowMS())-m.NowMS()) * time.Millisecond)
 	}
+	for revision := m.Revision(); response.GetKv() == nil && revision >= max(m.compact, 1); revision-- {
+		if last := m.snapshots[revision][string(req.GetKey())]; last != nil {
+			response.HadLease = last.GetLease() != 0
+			break
+		}
+	}
 	return response
 }
 

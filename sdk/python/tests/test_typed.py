@@ -41,9 +41,9 @@ class TypedValues(Case):
             self.client.kv.delete("a")
             return increment(current)
 
-        for if_exists in False, True:
+        for key, if_exists in ("a", False), ("never", True):
             with self.refused(ConflictError, "KEY_NOT_FOUND"):
-                counts.update("a", delete_and_increment, if_exists=if_exists)
+                counts.update(key, delete_and_increment, if_exists=if_exists)
         counts.put("a", Count(6))
         counts.update("a", delete_and_increment)
         self.assertEqual(seen, [Count(5), Count(6), None])

@@ -81,8 +81,8 @@ export class TypedKV<T, Input = T> {
    * the timeout, it throws a `ConflictError`.
    *
    * Whatever `change` leaves alone keeps its stored text, including the fields that the schema does not have. If that
-   * is not possible, the update fails. If a key with a TTL or a lease disappears during the update, it fails with
-   * `KEY_NOT_FOUND`, unless `ttlMs` is set.
+   * is not possible, the update fails. It does not recreate a key that had a TTL or a lease as a permanent key.
+   * Unless `ttlMs` is set, it fails with `KEY_NOT_FOUND` for as long as the namespace's history has that key.
    */
   async update(key: Data, change: (current: T | undefined) => Input | Promise<Input>, options: UpdateOptions = {}): Promise<TypedEntry<T>> {
     const { ttlMs, ifExists = false, ...call } = options;
@@ -90,8 +90,9 @@ export class TypedKV<T, Input = T> {
     const deadline = performance.now() + (options.timeoutMs ?? this.#kv.timeoutMs);
     for (let attempts = 1; ; attempts++) {
       const current = await this.#kv.get(key, call);
-      if (current === undefined && mustExist) {
-        throw FlotillaError.of("the key to update has expired or does not exist", { reason: "KEY_NOT_FOUND" });
+      if (current === undefined && (mustExist || (ttlMs === undefined && (await this.#kv.hadLease(key, call))))) {
+        const advice = ifExists ? "" : ": it had a TTL or a lease, so set ttlMs or use put to create it again";
+        throw FlotillaError.of(`the key to update does not exist${advice}`, { reason: "KEY_NOT_FOUND" });
       }
       mustExist ||= ttlMs === undefined && current?.lease !== undefined;
       const { text, output } = await (current

@@ -68,6 +68,18 @@ export class KV {
     return entryWithTtl(await this.#connection.call(KVService.method.getWithTTL, request, options));
   }
 
+  /** @internal Reports whether a missing key had a TTL or a lease. Older servers cannot tell. */
+  async hadLease(key: Data, options: CallOptions): Promise<boolean> {
+    try {
+      return (await this.#connection.call(KVService.method.getWithTTL, { namespace: this.#namespace, key: encode(key) }, options)).hadLease;
+    } catch (error) {
+      if (error instanceof FlotillaError && error.reason === "UNIMPLEMENTED") {
+        return false;
+      }
+      throw error;
+    }
+  }
+
   /**
    * Reads a key and restarts its TTL, as a sliding session needs. Returns `undefined` if the key does not exist. It
    * never shortens the remaining time, changes the revision or notifies watches. A key without a TTL of its own is

@@ -76,7 +76,7 @@ it("does not recreate a key with a TTL as a permanent key", async () => {
   };
   await counts.put("ended", 5, { ttlMs: 3_600_000 });
   await refused(counts.update("ended", deleteAndAdd), "KEY_NOT_FOUND");
-  await refused(counts.update("ended", deleteAndAdd, { ifExists: true }), "KEY_NOT_FOUND");
+  await refused(counts.update("never", deleteAndAdd, { ifExists: true }), "KEY_NOT_FOUND");
   await counts.put("ended", 5);
   assert.equal((await counts.update("ended", deleteAndAdd)).value, 1);
 });

@@ -564,7 +564,10 @@ type GetWithTTLResponse struct {
 	Kv *KeyValue `protobuf:"bytes,2,opt,name=kv,proto3" json:"kv,omitempty"`
 	// The time until the key's TTL or lease expires. Zero if the key is about to be deleted, and
 	// unset if it does not expire.
-	RemainingTtl  *durationpb.Duration `protobuf:"bytes,3,opt,name=remaining_ttl,json=remainingTtl,proto3" json:"remaining_ttl,omitempty"`
+	RemainingTtl *durationpb.Duration `protobuf:"bytes,3,opt,name=remaining_ttl,json=remainingTtl,proto3" json:"remaining_ttl,omitempty"`
+	// True if the key does not exist, and had a TTL or a lease when it expired or was deleted. False
+	// once that deletion has been compacted.
+	HadLease      bool `protobuf:"varint,4,opt,name=had_lease,json=hadLease,proto3" json:"had_lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -618,6 +621,13 @@ func (x *GetWithTTLResponse) GetRemainingTtl() *durationpb.Duration {
 		return x.RemainingTtl
 	}
 	return nil
+}
+
+func (x *GetWithTTLResponse) GetHadLease() bool {
+	if x != nil {
+		return x.HadLease
+	}
+	return false
 }
 
 // ExtendTTLRequest is the request for ExtendTTL.
@@ -3476,11 +3486,12 @@ const file_flotilla_v1_kv_proto_rawDesc = "" +
 	"\x02kv\x18\x02 \x01(\v2\x15.flotilla.v1.KeyValueR\x02kv\"C\n" +
 	"\x11GetWithTTLRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
-	"\x03key\x18\x02 \x01(\fR\x03key\"\x97\x01\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\"\xb4\x01\n" +
 	"\x12GetWithTTLResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12%\n" +
 	"\x02kv\x18\x02 \x01(\v2\x15.flotilla.v1.KeyValueR\x02kv\x12>\n" +
-	"\rremaining_ttl\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\fremainingTtl\"\xb8\x01\n" +
+	"\rremaining_ttl\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\fremainingTtl\x12\x1b\n" +
+	"\thad_lease\x18\x04 \x01(\bR\bhadLease\"\xb8\x01\n" +
 	"\x10ExtendTTLRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +

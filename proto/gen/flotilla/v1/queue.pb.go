@@ -638,7 +638,7 @@ type SendResult struct {
 	Receipt string `protobuf:"bytes,4,opt,name=receipt,proto3" json:"receipt,omitempty"`
 	// For a tracked message, an unguessable string with which the sender can call GetJob. A duplicate
 	// gets the original's handle only if it has the same body, group and attributes, apart from the
-	// trace context.
+	// trace context. From feature level 13, JSON bodies are compared by value.
 	Handle        string `protobuf:"bytes,5,opt,name=handle,proto3" json:"handle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

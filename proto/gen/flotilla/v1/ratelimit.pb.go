@@ -29,7 +29,8 @@ type RateLimit struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// The number of tokens that the bucket gains per `period`, at an even pace. At least 1.
 	Rate uint32 `protobuf:"varint,2,opt,name=rate,proto3" json:"rate,omitempty"`
-	// The period of the rate, from 1 millisecond to 366 days. Defaults to 1 second.
+	// The period of the rate, from 1 millisecond to 366 days. Defaults to 1 second. From feature
+	// level 13, a name has a separate bucket for each period, up to eight.
 	Period *durationpb.Duration `protobuf:"bytes,3,opt,name=period,proto3" json:"period,omitempty"`
 	// The number of tokens in a full bucket. Defaults to `rate`.
 	Burst uint32 `protobuf:"varint,4,opt,name=burst,proto3" json:"burst,omitempty"`

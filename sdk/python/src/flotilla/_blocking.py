@@ -1547,8 +1547,8 @@ class TypedKV(Facade, Generic[T], of=AsyncTypedKV):
         until the client's timeout, this raises ConflictError.
 
         Whatever `change` leaves alone keeps its stored value, including the fields that the class lacks. If that is not
-        possible, this raises InvalidError. If a key with a TTL or a lease disappears during the update, this raises
-        ConflictError with the reason KEY_NOT_FOUND, unless `ttl` is set.
+        possible, this raises InvalidError. It does not recreate a key that had a TTL or a lease as a permanent key.
+        Without `ttl`, it raises ConflictError with the reason KEY_NOT_FOUND while the namespace's history has that key.
 
         :param ttl: a new TTL. By default, the key keeps its lease, or its TTL and deadline.
         :param if_exists: raise that error instead of creating the key.

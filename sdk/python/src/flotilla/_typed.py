@@ -11,11 +11,12 @@ from typing import Generic, TypeVar
 from ._calls import Caller
 from ._codec import Codec
 from ._entry import Entry, EntryWithTTL
-from ._errors import ConflictError, InvalidError
+from ._errors import ConflictError, FlotillaError, InvalidError
 from ._kv import AsyncKV
 from ._lease import AsyncLease
+from ._older import explaining_call
 from ._tasks import backoff, invoke
-from ._wire import Data, Duration, Fence
+from ._wire import Data, Duration, Fence, to_bytes
 
 T = TypeVar("T")
 
@@ -108,18 +109,20 @@ class AsyncTypedKV(Generic[T]):
         until the client's timeout, this raises ConflictError.
 
         Whatever `change` leaves alone keeps its stored value, including the fields that the class lacks. If that is not
-        possible, this raises InvalidError. If a key with a TTL or a lease disappears during the update, this raises
-        ConflictError with the reason KEY_NOT_FOUND, unless `ttl` is set.
+        possible, this raises InvalidError. It does not recreate a key that had a TTL or a lease as a permanent key.
+        Without `ttl`, it raises ConflictError with the reason KEY_NOT_FOUND while the namespace's history has that key.
 
         :param ttl: a new TTL. By default, the key keeps its lease, or its TTL and deadline.
         :param if_exists: raise that error instead of creating the key.
         """
         deadline, conflicts = time.monotonic() + self._caller.timeout, 0
+        had_lease = False
         while True:
             current = await self._kv.get(key)
-            if current is None and if_exists:
-                raise ConflictError(f"key {key!r} has expired or does not exist", "KEY_NOT_FOUND")
-            if_exists = if_exists or (ttl is None and current is not None and current.lease is not None)
+            if current is None and (if_exists or (ttl is None and (had_lease or await self._had_lease(key)))):
+                advice = "" if if_exists else ": it had a TTL or a lease, so set ttl or use put to create it again"
+                raise ConflictError(f"key {key!r} does not exist{advice}", "KEY_NOT_FOUND")
+            had_lease = current is not None and current.lease is not None
             old: T | None = None
             encode: Callable[[T], str] = self._codec.encode
             if current is not None:
@@ -143,6 +146,16 @@ class AsyncTypedKV(Generic[T]):
                 if time.monotonic() + delay >= deadline:
                     raise
             await self._caller.link.tasks.sleep(delay)
+
+    async def _had_lease(self, key: Data) -> bool:
+        """Return whether a missing key had a TTL or a lease. Older servers cannot tell."""
+        try:
+            with explaining_call("get_with_ttl"):
+                return "hadLease" in await self._caller.read("KVService/GetWithTTL", {"key": to_bytes(key, "key")})
+        except FlotillaError as error:
+            if error.reason != "UNIMPLEMENTED":
+                raise
+            return False
 
     def _with_ttl(self, entry: EntryWithTTL | None) -> TypedEntryWithTTL[T] | None:
         return None if entry is None else TypedEntryWithTTL(self._decode(entry), entry.revision, entry.remaining)

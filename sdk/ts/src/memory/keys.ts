@@ -111,7 +111,11 @@ export class Keys {
   #getWithTtl(key: Uint8Array) {
     checkKey(key);
     const kv = this.#newest.get(ordered(key));
-    return { revision: this.#revision, kv, remainingTtl: kv?.lease ? durationOf(this.#leases.remainingMs(kv.lease)) : undefined };
+    if (kv === undefined) {
+      const deletion = this.since(this.#compacted + 1n).findLast((change) => ordered(change.kv.key) === ordered(key));
+      return { revision: this.#revision, hadLease: Boolean(deletion?.before?.lease) };
+    }
+    return { revision: this.#revision, kv, remainingTtl: kv.lease ? durationOf(this.#leases.remainingMs(kv.lease)) : undefined };
   }
 
   #extendTtl({ key, ttl }: ExtendTTLRequest) {

@@ -384,7 +384,7 @@ export type SendResult = Message$1<"flotilla.v1.SendResult"> & {
   /**
    * For a tracked message, an unguessable string with which the sender can call GetJob. A duplicate
    * gets the original's handle only if it has the same body, group and attributes, apart from the
-   * trace context.
+   * trace context. From feature level 13, JSON bodies are compared by value.
    *
    * @generated from field: string handle = 5;
    */

@@ -37,7 +37,8 @@ export type RateLimit = Message<"flotilla.v1.RateLimit"> & {
   rate: number;
 
   /**
-   * The period of the rate, from 1 millisecond to 366 days. Defaults to 1 second.
+   * The period of the rate, from 1 millisecond to 366 days. Defaults to 1 second. From feature
+   * level 13, a name has a separate bucket for each period, up to eight.
    *
    * @generated from field: google.protobuf.Duration period = 3;
    */
