@@ -21,8 +21,12 @@ func (q *queue) deadLetterQueue() string {
 }
 
 // bury moves a message to the dead-letter queue. It does so even if the dead-letter queue has reached its size limit.
+// A message that a newer one has superseded is canceled instead.
 func (q *queue) bury(m *internalv1.QueueMessage) {
 	q.change()
+	if q.outdated(m, false) {
+		return
+	}
 	q.Counts.Dead++
 	to := q.others.open(q.deadLetterQueue())
 	if m.GetSpent() && q.GetSettings().GetFifo() && to.version() == 0 {
@@ -147,7 +151,9 @@ func redrive(tx procedure.Tx, req *flotillav1.RedriveMessagesRequest) (*flotilla
 func (q *queue) sendBack(m *internalv1.QueueMessage, to *queue) {
 	q.letOthersIn(m)
 	m.Message.DeadFrom, m.Message.Reason, m.Message.DeadDeliveries = "", "", 0
-	to.adopt(m)
+	if !to.outdated(m, false) {
+		to.adopt(m)
+	}
 }
 
 // turnBack moves the first message of a lane to the end of that lane.

@@ -361,3 +361,53 @@ func FuzzHandleAndPageToken(f *testing.F) {
 		}
 	})
 }
+
+func TestSupersededJobIsCanceledInsteadOfDeadLettered(t *testing.T) {
+	t.Parallel()
+	for _, order := range []string{"newer is waiting", "newer is done", "newer is sent later"} {
+		n := newTracked(t, &flotillav1.QueueSettings{})
+		n.send(debounced("old", 0, 0))
+		older := n.receive("q", 1)[0]
+		fail := func() {
+			do[*flotillav1.NackMessagesResponse](n, &flotillav1.NackMessagesRequest{Queue: "q", Receipts: []string{older.GetReceipt()}, DeadLetter: true})
+		}
+		if order == "newer is sent later" {
+			fail()
+			require.Equal(t, jobDead, n.job(older.GetId()).GetState())
+		}
+		n.send(debounced("new", 0, 0))
+		if order == "newer is waiting" {
+			fail()
+		}
+		newer := n.receive("q", 10)
+		require.Equal(t, "new", bodies(newer), order)
+		n.ack(newer...)
+		if order == "newer is done" {
+			fail()
+		}
+		require.Equal(t, jobCanceled, n.job(older.GetId()).GetState(), order)
+		do[*flotillav1.RedriveMessagesResponse](n, &flotillav1.RedriveMessagesRequest{Queue: "q/dead"})
+		require.Empty(t, n.receive("q", 10), order)
+		n.requireNoContents()
+	}
+}
+
+func TestNewestDebouncedJobCanBeRedriven(t *testing.T) {
+	t.Parallel()
+	n := newTracked(t, &flotillav1.QueueSettings{DeliveriesMax: 1, DeadLetterQueue: "dead"})
+	n.send(debounced("only", 0, 0))
+	n.nack(0, false, n.receive("q", 1)...)
+	do[*flotillav1.RedriveMessagesResponse](n, &flotillav1.RedriveMessagesRequest{Queue: "dead"})
+	again := n.receive("q", 10)
+	require.Equal(t, "only", bodies(again))
+	n.ack(again...)
+	n.requireNoContents()
+}
+
+// requireNoContents requires that only the queues' own rows remain after the retention period.
+func (n *namespace) requireNoContents() {
+	n.pass(2 * jobRetention)
+	for key := range n.Rows {
+		require.Contains(n.t, []string{"\x01q", "\x01dead", "\x01q/dead"}, key)
+	}
+}

@@ -48,6 +48,7 @@ func (q *queue) checkCapacity(replaced *spot) error {
 // replace adds a message that takes over its unique key, and cancels the old message unless that is nil.
 func (q *queue) replace(old *spot, m *internalv1.QueueMessage, sent *flotillav1.NewMessage, when moment) {
 	procedure.WriteRow(q.tx, q.uniqueKey(m.GetUniqueKey()), &internalv1.QueueDedup{MessageId: m.GetMessage().GetId()})
+	q.cancelDeadReplacement(m)
 	var waitedMS uint64
 	if m.FirstSentMs = q.tx.TimeMS(); old != nil {
 		m.FirstSentMs = cmp.Or(old.GetFirstSentMs(), sentMS(old.QueueMessage))

@@ -38,6 +38,7 @@ import (
 //	    10                                               -> the first orphaned delivery (8 B), if there is one: see lease.go
 //	    10 | delivery (8 B)                              -> nothing; marks the delivery as orphaned
 //	    11 | unique key                                  -> internal.v1.QueueDedup, see replacementStarted
+//	    12 | source queue | 0xff | unique key            -> internal.v1.QueueDedup, see deadReplacementStored
 //
 // The names of timers and lease attachments also include the generation (life). Groups are UTF-8, like queue names.
 const (
@@ -67,6 +68,7 @@ const (
 	recountRows  = 9
 	orphanRows   = 10 // above deliveryRows, because a purge needs these rows to delete a delivery
 	startedRows  = 11
+	buriedRows   = 12
 )
 
 func stateKey(name string) []byte { return append([]byte{stateRows}, name...) }
@@ -123,6 +125,10 @@ func (q *queue) dedupKey(id string) []byte { return append(q.key(dedupRows, len(
 func (q *queue) uniqueKey(key string) []byte { return append(q.key(uniqueRows, len(key)), key...) }
 
 func (q *queue) startedKey(key string) []byte { return append(q.key(startedRows, len(key)), key...) }
+
+func (q *queue) buriedKey(source, key string) []byte {
+	return append(append(append(q.key(buriedRows, len(source)+1+len(key)), source...), procedure.NameEnd), key...)
+}
 
 func (q *queue) recountKey() []byte { return q.key(recountRows, 0) }
 

@@ -279,7 +279,9 @@ func (q *queue) comeBack(given *internalv1.QueueDelivered, why comeback) {
 		if !left {
 			m.Message.Deliveries++
 		}
-		q.bury(m)
+		if !q.outdated(m, overtaken) {
+			q.bury(m)
+		}
 		return
 	}
 

@@ -89,6 +89,7 @@ func (q *queue) writeMessage(key []byte, m *internalv1.QueueMessage, vacant bool
 	}
 	q.jobStored(key, m)
 	q.holderStored(key, m)
+	q.deadReplacementStored(key, m)
 }
 
 func (q *queue) decodeDelivery(number uint64, row []byte) *delivery {
