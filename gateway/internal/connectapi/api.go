@@ -82,7 +82,7 @@ func (a *API) Handler(mux *http.ServeMux) http.Handler {
 	mux.Handle(admin.SettingsHandler(a.Exec, a.Catalog, options))
 	mux.Handle(admin.TenantHandler(a.Exec, a.Catalog, a.Authenticator, options))
 	mux.Handle(HealthHandler(a.Ready, Services("flotilla.v1")))
-	return limitBodyTime(intercept.KeepCertificate(CheckQuery(rewriteDecodeErrors(mux, a.Log))), intercept.TimeoutMax+intercept.ReadSlack, a.Log)
+	return limitBodyTime(intercept.KeepCertificate(allowDuplex(CheckQuery(rewriteDecodeErrors(mux, a.Log)))), intercept.TimeoutMax+intercept.ReadSlack, a.Log)
 }
 
 // principalOf returns the caller, whom the middleware has authenticated before any handler runs.
