@@ -96,8 +96,12 @@ func (e *PanicError) Error() string { return fmt.Sprintf("the handler panicked: 
 // Permanent). Acks and nacks are retried for nine minutes, or for the visibility timeout if that is longer.
 //
 // The handler's context is canceled when the message is lost. While disconnected, a handler can run for the
-// queue's visibility timeout, although the message may be redelivered after 30 s. If it is not, the work
-// counts. The context of a tracked job is also canceled within 10 s of Queue.CancelJob.
+// queue's visibility timeout, although the message may be redelivered after 30 s. The context is also canceled when the
+// grace period ends, and within 10 s of Queue.CancelJob.
+//
+// A handler that uses its context may have stopped early, so once the context is canceled, its message is returned to the queue
+// whatever it returns. That does not count as an attempt. If such a handler finishes its work anyway, it should call
+// Message.Ack with context.WithoutCancel. A handler that never uses its context is acknowledged as usual.
 //
 // When ctx is done, Consume stops receiving and immediately returns unstarted messages to the queue. It retries
 // outages and temporary errors. It fails only on a configuration error at startup, such as ErrPermissionDenied,
@@ -108,8 +112,11 @@ func (q *Queue) Consume(ctx context.Context, handler func(context.Context, *Mess
 	working, stop := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer stop(nil)
 	c.working = working
+	// A handler that outlasts the grace period must not lose its message, which would count as a failed attempt.
+	holding, stopHolding := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopHolding()
 	var renewing sync.WaitGroup
-	renewing.Go(c.renew)
+	renewing.Go(func() { c.renew(holding) })
 	reporting, stopReporting := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer stopReporting(nil)
 	c.reporting = reporting
@@ -121,6 +128,7 @@ func (q *Queue) Consume(ctx context.Context, handler func(context.Context, *Mess
 	defer grace.Stop()
 	c.handlers.Wait()
 	stop(nil)
+	stopHolding()
 	renewing.Wait()
 	c.background.Wait()
 	return err
@@ -240,7 +248,7 @@ func (c *consumer) begin(ctx context.Context, m *Message) {
 		free := sync.OnceFunc(func() { <-c.slots })
 		defer free()
 		if ctx.Err() != nil {
-			c.nack(ctx, c.working, m, NackOptions{Untried: true}, NackOptions{Untried: true})
+			c.settle(ctx, context.WithoutCancel(ctx), m, m.Return)
 			return
 		}
 		working, lose := context.WithCancelCause(c.working)
@@ -248,11 +256,17 @@ func (c *consumer) begin(ctx context.Context, m *Message) {
 		if trace := c.queue.client.cfg.Tracing; trace != nil && trace.Extract != nil {
 			working = trace.Extract(working, m.Attributes)
 		}
+		if m.attempt != nil {
+			m.attempt.consumed = true
+		}
 		c.mu.Lock()
 		c.held[m] = &handling{lose: lose, renewed: m.asked}
 		c.mu.Unlock()
 		c.learnVisibility()
-		err := c.handle(working, m)
+		watching := &handlerContext{Context: working}
+		err := c.handle(watching, m)
+		// The handler may also have used the context of Consume.
+		interrupted := watching.interruption() != nil || ctx.Err() != nil && errors.Is(err, ctx.Err())
 		c.settling <- struct{}{}
 		defer func() { <-c.settling }()
 		c.mu.Lock()
@@ -260,23 +274,29 @@ func (c *consumer) begin(ctx context.Context, m *Message) {
 		c.mu.Unlock()
 		if err != nil && c.opts.OnError != nil {
 			c.opts.OnError(m, err)
-		} else if err != nil && working.Err() == nil && !m.isStale() {
+		} else if err != nil && !interrupted && working.Err() == nil && !m.isStale() {
 			logHandlerFailure(working, m, err)
 		}
 		free()
-		if m.settled.Load() || err != nil && m.isStale() {
+		if m.settled.Load() || (err != nil || interrupted) && m.isStale() {
 			return
 		}
+		_, permanent := errors.AsType[*permanentError](err)
+		if interrupted || err != nil && !permanent && errors.Is(context.Cause(working), errGraceOver) {
+			c.settle(ctx, context.WithoutCancel(working), m, m.Return)
+			return
+		}
+		m.flushProgress(working)
 		if err == nil {
 			c.settle(ctx, context.WithoutCancel(working), m, m.Ack)
 			return
 		}
-		back := NackOptions{Delay: c.opts.Backoff(m.Deliveries), Untried: errors.Is(context.Cause(working), errGraceOver)}
+		back := NackOptions{Delay: c.opts.Backoff(m.Deliveries)}
 		if retry, ok := errors.AsType[*retryAfterError](err); ok {
 			back.Delay = retry.delay
 		}
 		explained := back
-		if _, permanent := errors.AsType[*permanentError](err); permanent {
+		if permanent {
 			explained = NackOptions{DeadLetter: true}
 		}
 		explained.Reason = err.Error()
@@ -416,20 +436,20 @@ func (c *consumer) learnVisibility() {
 const jobHeartbeatMax = 10 * time.Second
 
 // renew periodically extends all held messages, and cancels the handlers of lost messages.
-func (c *consumer) renew() {
+func (c *consumer) renew(ctx context.Context) {
 	every := min(max(c.visibility()/3, time.Millisecond), jobHeartbeatMax)
 	timer := time.NewTimer(every)
 	defer timer.Stop()
 	for {
 		select {
-		case <-c.working.Done():
+		case <-ctx.Done():
 			return
 		case <-timer.C:
 		}
 		held, lostAt := c.heldMessages()
 		next := every
 		for part := range slices.Chunk(held, batchItemsMax) {
-			if !c.extend(part, lostAt) {
+			if !c.extend(ctx, part, lostAt) {
 				next = every / 5 // retry soon after an outage
 			}
 		}
@@ -465,17 +485,22 @@ func (c *consumer) heldMessages() (held []*Message, lostAt time.Time) {
 }
 
 // extend extends the messages' visibility timeout. It returns false if the request fails or times out.
-func (c *consumer) extend(held []*Message, until time.Time) bool {
+func (c *consumer) extend(ctx context.Context, held []*Message, until time.Time) bool {
 	receipts := make([]string, len(held))
+	var progress [][]byte
 	for i, m := range held {
 		receipts[i] = m.Receipt
+		if unsent := m.unsentProgress(); unsent != nil {
+			progress = append(progress, make([][]byte, len(held)-len(progress))...)
+			progress[i] = *unsent
+		}
 	}
 	asked := time.Now()
 	if limit := asked.Add(c.visibility() / 3); limit.Before(until) {
 		until = limit
 	}
-	ctx, cancel := context.WithDeadline(c.working, until)
-	errs, err := c.queue.extend(ctx, receipts, c.visibility())
+	ctx, cancel := context.WithDeadline(ctx, until)
+	errs, err := c.queue.extend(ctx, receipts, c.visibility(), progress...)
 	cancel()
 	if err != nil {
 		return false
@@ -483,6 +508,9 @@ func (c *consumer) extend(held []*Message, until time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i, m := range held {
+		if progress != nil && progress[i] != nil {
+			m.attempt.unsent.Store(nil) // the handler sends its next report itself
+		}
 		h := c.held[m]
 		switch {
 		case h == nil, m.settled.Load(): // already handled

@@ -15,6 +15,12 @@ import (
 // JobResultBytesMax is the size limit of a job's result.
 const JobResultBytesMax = 16 << 10
 
+const (
+	progressBytesMax = 1 << 10
+	// progressTimeout is how long a progress report delays a consumer's handler at most.
+	progressTimeout = 2 * time.Second
+)
+
 // visibilityUnknown is the visibility timeout of a message that another process received.
 const visibilityUnknown = -1
 
@@ -25,6 +31,9 @@ type jobAttempt struct {
 	visibility atomic.Int64
 	// stale is true once the server has rejected the receipt, for example because the job was canceled.
 	stale atomic.Bool
+	// consumed is true if a consumer extends the visibility timeout. It then also sends the progress in unsent.
+	consumed bool
+	unsent   atomic.Pointer[[]byte]
 }
 
 // newJobAttempt returns nil for an untracked message.
@@ -61,7 +70,8 @@ func (m *Message) SetResult(result []byte) error {
 
 // ReportProgress stores up to 1 KiB as JobInfo.Progress, and restarts the visibility timeout. It returns
 // ErrReceiptStale if the job was canceled, and does nothing if the message is not tracked. For a message from
-// Queue.Received, call Extend first to set the timeout.
+// Queue.Received, call Extend first to set the timeout. An outage or a rate limit is not an error: a consumer sends
+// the latest progress later.
 func (m *Message) ReportProgress(ctx context.Context, progress []byte) error {
 	if m.attempt == nil {
 		return nil
@@ -73,12 +83,49 @@ func (m *Message) ReportProgress(ctx context.Context, progress []byte) error {
 	if visibility == visibilityUnknown {
 		return invalid("message", "the visibility timeout of this receipt is unknown: call Extend before ReportProgress")
 	}
-	errs, err := m.queue.extend(ctx, []string{m.Receipt}, visibility, progress)
-	if err != nil {
-		return err
+	deferrable := m.attempt.consumed && len(progress) <= progressBytesMax
+	keep := func() error {
+		if deferrable && ctx.Err() == nil {
+			m.attempt.unsent.Store(new(append([]byte{}, progress...)))
+		}
+		return ctx.Err()
 	}
-	m.noteStale(errs[0])
-	return errs[0]
+	// At a rate limit, reports would use up the allowance that extensions need.
+	if deferrable && (m.unsentProgress() != nil || m.queue.client.quotaLog.throttled()) && !m.isStale() {
+		return keep()
+	}
+	timeout := m.queue.client.cfg.Timeout
+	if deferrable {
+		timeout = min(timeout, progressTimeout)
+	}
+	sending, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	errs, err := m.queue.extend(sending, []string{m.Receipt}, visibility, progress)
+	if err == nil {
+		m.noteStale(errs[0])
+		return errs[0]
+	}
+	if _, temporary := retryable(err); ctx.Err() == nil && (temporary || over(sending) || errors.Is(err, ErrQuotaExceeded)) {
+		return keep()
+	}
+	return err
+}
+
+// flushProgress makes a last attempt to report unsent progress, before the message is settled.
+func (m *Message) flushProgress(ctx context.Context) {
+	if unsent := m.unsentProgress(); unsent != nil {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), progressTimeout)
+		defer cancel()
+		_, _ = m.queue.extend(ctx, []string{m.Receipt}, time.Duration(m.attempt.visibility.Load()), *unsent) // the outcome matters more
+	}
+}
+
+// unsentProgress returns the progress that could not be reported, or nil.
+func (m *Message) unsentProgress() *[]byte {
+	if m.attempt == nil {
+		return nil
+	}
+	return m.attempt.unsent.Load()
 }
 
 // result returns the value from SetResult, or nil.

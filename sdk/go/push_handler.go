@@ -3,6 +3,7 @@ package flotilla
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"math"
@@ -29,6 +30,7 @@ type PushHandlerOptions struct {
 
 // NewPushHandler returns the HTTP handler for a push target. It verifies each request and passes its message to handle.
 // Returning nil acknowledges the message. An error or a panic causes a retry, and its text becomes Message.Reason.
+// So does any result of a handler that uses its context, if the request is canceled.
 // See also Permanent, RetryAfter, DeferAck and Message.SetResult.
 //
 //	handler, err := flotilla.NewPushHandler(jobs.Handle, flotilla.PushHandlerOptions{Secrets: []string{secret}})
@@ -125,7 +127,12 @@ func (h *pushHandler) run(ctx context.Context, m *Message) (err error) {
 	if h.tracing.Extract != nil {
 		ctx = h.tracing.Extract(ctx, m.Attributes)
 	}
-	return h.handle(ctx, m)
+	watching := &handlerContext{Context: ctx}
+	err = h.handle(watching, m)
+	if cause := watching.interruption(); cause != nil && !m.settled.Load() {
+		return fmt.Errorf("flotilla: the handler may have stopped early, because its request was canceled: %w", cause)
+	}
+	return err
 }
 
 // pushResponse sets the response headers for a handler's result. It returns the status, and the error if it is a failure.

@@ -3,11 +3,13 @@ package flotilla
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"time"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -65,14 +67,10 @@ func (q *Queue) WaitJob(ctx context.Context, ref JobRef) (*JobInfo, error) {
 		defer cancel()
 	}
 	job, loop := &JobInfo{}, q.client.newRetryLoop(false)
+	defer loop.finish()
 	for !job.State.Finished() {
-		wait := durationpb.New(awaitFor)
-		err := q.client.persist(ctx, awaitMax, loop, func(ctx context.Context) (err error) {
-			job, err = q.getJob(ctx, ref, wait)
-			wait = nil // after a failure, detect recovery immediately
-			return err
-		})
-		if err != nil {
+		var err error
+		if job, err = q.awaitJob(ctx, ref, loop); err != nil {
 			return nil, err
 		}
 	}
@@ -80,6 +78,50 @@ func (q *Queue) WaitJob(ctx context.Context, ref JobRef) (*JobInfo, error) {
 		return nil, &JobError{Job: job}
 	}
 	return job, nil
+}
+
+// awaitJob waits on the client's stream of waits, or else makes one long poll. The job may still be unfinished.
+func (q *Queue) awaitJob(ctx context.Context, ref JobRef, loop *retryLoop) (job *JobInfo, err error) {
+	c, req, response := q.client, &flotillav1.GetJobRequest{Namespace: q.namespace, Queue: q.name}, &flotillav1.GetJobResponse{}
+	if err := ref.identify(req); err != nil {
+		return nil, err
+	}
+	waitRequest, err := anypb.New(req)
+	if err != nil {
+		return nil, err
+	}
+	var wait *durationpb.Duration
+	index := c.endpoints.serving(q.namespace)
+	if blocked, _ := c.endpoints.support[index].blocked(); !c.streamsTo(index) && !blocked && !loop.worked.Load() {
+		// A pipelined read lasts until it is known whether streams work, so a burst of waits does not become long polls.
+		if c.operate(ctx, q.namespace, req, response) == nil {
+			loop.succeeded()
+			return jobInfo(response.GetJob()), nil
+		}
+	}
+	asked := time.Now()
+	packed, err := c.waits.await(ctx, q.namespace, waitRequest)
+	switch {
+	case err == nil && packed != nil:
+		err = packed.UnmarshalTo(response)
+		return jobInfo(response.GetJob()), err
+	case errors.Is(err, errNoStream):
+		wait = durationpb.New(awaitFor)
+	case err != nil:
+		if time.Since(asked) > awaitFor { // the server had accepted the wait
+			loop.succeeded()
+		}
+		// After any other error, the read below gets the final response, for example with a renewed token.
+		if pause, again := loop.shouldRetry(err); ctx.Err() != nil || again && !c.backOff(ctx, pause) {
+			return nil, c.stopped(ctx, err)
+		}
+	}
+	err = c.persist(ctx, awaitMax, loop, func(ctx context.Context) (err error) {
+		job, err = q.getJob(ctx, ref, wait)
+		wait = nil // after a failure, detect recovery immediately
+		return err
+	})
+	return job, err
 }
 
 // JobResult is like Queue.WaitJob, and decodes the result as JSON. See HandleJobResult.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"log/slog"
+	"strings"
 	"sync"
 	"time"
 )
@@ -40,6 +41,12 @@ func (q *quotaLog) since(start time.Time) error {
 		return nil
 	}
 	return q.last
+}
+
+// throttled reports whether a rate limit has rejected a call within the last second.
+func (q *quotaLog) throttled() bool {
+	e, ok := errors.AsType[*Error](q.since(time.Now().Add(-time.Second)))
+	return ok && strings.HasSuffix(e.Metadata["limit"], "_per_second")
 }
 
 // record stores a quota error, and reports whether a warning is due.

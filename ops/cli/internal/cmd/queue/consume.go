@@ -42,9 +42,9 @@ FLOTILLA_MESSAGE_DUE hold the schedule's name and due time. A traced message set
 characters in variables are replaced with U+FFFD.
 
 If the command exits with 0, the message is acknowledged. Otherwise, it is redelivered after a
-delay. When interrupted, the consumer waits for running commands to finish. If it is killed, they
-are terminated. If a command fails during shutdown, its message is returned without counting the
-delivery.
+delay. When interrupted, the consumer gives running commands 30 s to finish, and then terminates
+them. If it is killed, they are terminated too. If a command is terminated or fails during shutdown,
+its message is returned without counting the delivery.
 
 If the command exits with --dead-letter-status, the message is dead-lettered without further
 retries. A failed message keeps the exit status as its reason. --store-stderr adds the end of the
@@ -135,6 +135,9 @@ func (c *messageCommand) run(ctx context.Context, m *flotilla.Message) error {
 			command.Stop()
 		case report, ok := <-command.Reports:
 			ended, err := command.Handle(report, ok)
+			if ended && err == nil && done == nil { // it may have handled the signal, and stopped early
+				return c.settle(ctx, m, errors.New("the command was terminated before it finished"), nil)
+			}
 			if ended && err == nil {
 				closeCommand() // waits until stdout has been copied
 				return m.SetResult(result)
