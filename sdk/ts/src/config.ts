@@ -22,6 +22,7 @@ import { follow } from "./follow.js";
 import { type ConfigDocument, ConfigService, type GetConfigResponse } from "./gen/flotilla/v1/config_pb.js";
 import type { Fence } from "./kv-options.js";
 import type { Schema } from "./schema.js";
+import { waitFor } from "./wait-for.js";
 
 /** Options for all changes to a document. */
 export interface ConfigChangeOptions extends CallOptions {
@@ -285,7 +286,7 @@ export class Configs {
       labels: { ...subject.labels },
       ...(news !== undefined && { knownSerials: [...news.known], wait: news.wait }),
     };
-    return (await this.#connection.unary(ConfigService.method.fetchConfigs, request, options)).documents;
+    return (await waitFor(this.#connection, ConfigService.method.fetchConfigs, request, options)).documents;
   }
 
   #change({ fence, requestId }: ConfigChangeOptions) {

@@ -1,5 +1,6 @@
 import type { Transport } from "@connectrpc/connect";
 import { newServerlessTransport, newTransport, openStreams, openWaits } from "#transport";
+import { onAbort } from "./abort.js";
 import { Connection } from "./connection.js";
 import { authorized, type Credential } from "./credential.js";
 import type { FlotillaError } from "./errors.js";
@@ -60,15 +61,19 @@ export function connect(options: ClientOptions): Connection {
     const transports = urls.map((url) => newServerlessTransport(url, [authorize]));
     return new Connection(transports, timeoutMs, { traceparent, onStateChange, onQuotaWait, serverless, hideProcess });
   }
-  const transports = (detached: boolean) => urls.map((url) => newTransport(url, [authorize], detached, urls.length > 1));
-  return new Connection(transports(false), timeoutMs, {
+  const closing = new AbortController();
+  const transports = (detached: boolean) => urls.map((url) => newTransport(url, [authorize], detached, urls.length > 1, closing.signal));
+  const attached = transports(false);
+  const connection = new Connection(attached, timeoutMs, {
     traceparent,
     onStateChange,
     onQuotaWait,
     hideProcess,
     openStreams,
-    openWaits: (closed, endpoints) => openWaits?.(endpoints.combine(transports(true)), closed),
+    openWaits: (closed, endpoints, detached) => openWaits?.(endpoints.combine(detached ? transports(true) : attached), closed),
   });
+  onAbort(connection.closed, () => closing.abort());
+  return connection;
 }
 
 function baseUrl(text: string): string {

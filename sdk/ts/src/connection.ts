@@ -25,7 +25,8 @@ export interface Extras {
   readonly serverless?: boolean | undefined;
   readonly hideProcess?: boolean | undefined;
   readonly openStreams?: OpenStreams | undefined;
-  readonly openWaits?: (closed: AbortSignal, endpoints: Endpoints) => WaitChannel | undefined;
+  /** A `detached` channel does not keep the process alive. */
+  readonly openWaits?: (closed: AbortSignal, endpoints: Endpoints, detached: boolean) => WaitChannel | undefined;
   /** Returns the W3C Trace Context `traceparent` header for the current call. */
   readonly traceparent?: (() => string | undefined) | undefined;
   /** Called when the client disconnects or reconnects. See `Client.state`. */
@@ -56,7 +57,7 @@ export class Connection implements Caller {
   readonly serverless: boolean;
   readonly #hideProcess: boolean;
   #process: ClientProcess | undefined;
-  readonly #traceparent: () => string | undefined;
+  readonly traceparent: () => string | undefined;
   readonly #endpoints: Endpoints;
   /** One transport and one batcher per node. */
   readonly #transports: readonly Transport[];
@@ -65,6 +66,10 @@ export class Connection implements Caller {
   /** Returns a new request ID, which makes retries of a write idempotent. */
   readonly requestId = requestIds();
   readonly #waitChannel: WaitChannel | undefined;
+  /** The channel for the waits that an application awaits, which keep the process alive. See `waitFor`. */
+  readonly sharedWaits: WaitChannel | undefined;
+  /** The numbers of waits that cannot use `sharedWaits`. */
+  readonly waiting = { polls: 0, readers: 0 };
   /** Set by `renewerOf`, so that the keys-only bundle does not include the class. */
   renewer: LeaseRenewer | undefined;
   /** Set by the first rate limiter, for the same reason. */
@@ -86,9 +91,10 @@ export class Connection implements Caller {
     this.#retries = new Retries(this.health);
     shared(this.#closing.signal);
     this.timeoutMs = timeoutMs;
-    this.#traceparent = traceparent;
+    this.traceparent = traceparent;
     this.#batchers = transports.map((transport) => new Batcher(transport, this.#closing.signal, openStreams));
-    this.#waitChannel = openWaits?.(this.#closing.signal, this.#endpoints);
+    this.#waitChannel = openWaits?.(this.#closing.signal, this.#endpoints, true);
+    this.sharedWaits = openWaits?.(this.#closing.signal, this.#endpoints, false);
   }
 
   /**
@@ -121,7 +127,7 @@ export class Connection implements Caller {
     return this.#watches;
   }
 
-  /** The channel for long waits, if the transport has one. */
+  /** The channel for waits that do not keep the process alive, if the transport has one. */
   get waitChannel(): WaitChannel | undefined {
     return this.#waitChannel;
   }
@@ -142,7 +148,7 @@ export class Connection implements Caller {
     options: CallOptions = {},
   ): Promise<MessageShape<O>> {
     let request = create(method.input, input);
-    const traceparent = this.#traceparent();
+    const traceparent = this.traceparent();
     const header = traceparent === undefined ? undefined : { traceparent };
     const send = async (node: number, signal: AbortSignal, leftMs: number) => {
       try {
@@ -173,7 +179,7 @@ export class Connection implements Caller {
     { namespace = "", requestId } = operation.value as Routing,
     isEmpty?: (result: OperationResult["result"]) => boolean,
   ): Promise<OperationResult["result"]> {
-    const traceParent = this.#traceparent() ?? "";
+    const traceParent = this.traceparent() ?? "";
     const send = (node: number, signal: AbortSignal, leftMs: number) =>
       (this.#batchers[node] as Batcher).add({ operation, traceParent }, bytes, signal, leftMs);
     const encode = () => toBinary(OperationSchema, create(OperationSchema, { operation }));

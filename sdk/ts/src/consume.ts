@@ -2,6 +2,7 @@ import { anySignal, onAbort } from "./abort.js";
 import type { CallOptions } from "./call.js";
 import { delaysOf } from "./delay.js";
 import { FlotillaError, fromCall, invalid, report } from "./errors.js";
+import { HandlerSignal } from "./handler-signal.js";
 import { logHandlerFailure, type Message, type SourceQueue } from "./message.js";
 import { isPermanent } from "./permanent.js";
 import type { QueueInfo } from "./queue-info.js";
@@ -25,7 +26,8 @@ export interface ConsumeOptions {
   /** The delay before a failed message is retried. Default: about one second, doubling up to 5 minutes. */
   readonly backoffMs?: (deliveries: number) => number;
   /**
-   * How long handlers can keep running after the consumer stops, before their signals abort. If the server is
+   * How long handlers can keep running after the consumer stops, before their signals abort. If a handler uses its
+   * signal, its message is then returned to the queue, which does not count as an attempt. If the server is
    * unavailable, acknowledgements are retried for another ten seconds. Default: 30 s.
    */
   readonly graceMs?: number;
@@ -49,6 +51,7 @@ const requestIdLifetimeMs = 9 * 60_000;
 
 /** The part of a `Queue` that a consumer uses. */
 interface ConsumedQueue extends SourceQueue {
+  readonly throttled: boolean;
   get(): Promise<QueueInfo>;
   receiveOnce(options: { readonly max: number; readonly visibilityMs: number }, requestId: string): Promise<Message[]>;
   ready(waitMs: number, options: CallOptions): Promise<boolean>;
@@ -59,7 +62,7 @@ interface ConsumedQueue extends SourceQueue {
 /** A message that is being handled, acknowledged or nacked. */
 interface Held {
   readonly message: Message;
-  readonly lose: AbortController;
+  readonly lose: HandlerSignal;
   /** When the message was received or last extended. */
   renewedAt: number;
 }
@@ -202,7 +205,8 @@ class Consumer {
   }
 
   #begin(message: Message, requestedAt: number, ending: boolean): void {
-    const held = { message, lose: new AbortController(), renewedAt: requestedAt };
+    const held = { message, lose: new HandlerSignal(), renewedAt: requestedAt };
+    message.consumer = this.#queue;
     this.#held.add(held);
     this.#handling++;
     const work = this.#handle(held, ending);
@@ -216,35 +220,49 @@ class Consumer {
 
   async #handle(held: Held, ending: boolean): Promise<void> {
     const { message, lose } = held;
-    let settle = (options: SettleOptions) => message.ack(options);
     let failed: { readonly error: unknown } | undefined;
+    let interrupted = ending;
     try {
-      if (ending) {
-        settle = (options) => message.nack({ ...options, untried: true });
-      } else {
+      if (!ending) {
         await this.#handler(message, lose.signal);
+        interrupted = lose.interrupted;
       }
     } catch (error) {
       failed = { error };
-      report(this.#options.onError ?? (lose.signal.aborted || message.stale ? undefined : logHandlerFailure), error, message);
+      interrupted = lose.interrupted || (lose.aborted && !isPermanent(error)) || this.#isStop(error);
+      report(this.#options.onError ?? (interrupted || message.stale ? undefined : logHandlerFailure), error, message);
     } finally {
       this.#handling--;
       this.#wake();
     }
+    if (message.settled || ((failed || interrupted) && message.stale)) {
+      return;
+    }
     try {
-      if (!message.settled && !(failed && message.stale)) {
-        await this.#settle(failed ? this.#nackAfter(held, failed.error) : settle);
+      if (interrupted) {
+        await this.#settle((options) => message.nack({ ...options, untried: true })); // a reason would record a failed attempt
+      } else {
+        if (message.unsentProgress) {
+          await message.flushProgress();
+        }
+        await this.#settle(failed ? this.#nackAfter(message, failed.error) : (options) => message.ack(options));
       }
     } catch (error) {
       report(this.#options.onError, error, message); // the message will be redelivered
     }
   }
 
+  /** Reports whether a handler has failed because it used the signal that stops the consumer. */
+  #isStop(error: unknown): boolean {
+    const { signal } = this.#options;
+    return signal?.aborted === true && (error === signal.reason || Object(error).cause === signal.reason);
+  }
+
   /** Returns a function that nacks a message after its handler has failed. */
-  #nackAfter({ message, lose }: Held, error: unknown): (options: SettleOptions) => Promise<void> {
+  #nackAfter(message: Message, error: unknown): (options: SettleOptions) => Promise<void> {
     const reason = reasonOf(error);
     const delayMs = delaysOf(error).retryMs ?? (this.#options.backoffMs ?? handlerBackoffMs)(message.deliveries);
-    const back = { delayMs, untried: lose.signal.aborted };
+    const back = { delayMs };
     const nackOptions = isPermanent(error) ? { reason, deadLetter: true } : { reason, ...back };
     return (options) =>
       message.nack({ ...options, ...nackOptions }).catch((failure: unknown) => {
@@ -309,12 +327,14 @@ class Consumer {
     const held = [...this.#held].filter(({ message, renewedAt }) => !message.settled && (message.tracked || renewedAt <= due));
     for (let i = 0; i < held.length; i += receivedMax) {
       const part = held.slice(i, i + receivedMax);
+      const progress = part.map(({ message }) => message.unsentProgress);
       const requestedAt = performance.now();
       const errors = await this.#queue
         .extendAll(
           part.map(({ message }) => message.receipt),
           this.#visibilityMs,
           { timeoutMs: Math.min(this.#visibilityMs / 3, jobHeartbeatMs) },
+          progress.some(Boolean) ? progress.map((one) => one ?? new Uint8Array()) : [],
         )
         .catch((error: unknown) => fromCall(error));
       // Visibility timers pause during a server outage, so keep working for up to the queue's own visibility timeout.
@@ -323,6 +343,9 @@ class Consumer {
         const error = errors instanceof FlotillaError ? errors : errors[at];
         if (error === undefined) {
           one.renewedAt = requestedAt;
+          if (progress[at]) {
+            one.message.unsentProgress = undefined; // the handler sends its next report itself
+          }
         } else if (one.message.settled) {
           // The message was settled in the meantime.
         } else if (error.reason === "RECEIPT_STALE" || performance.now() > one.renewedAt + keptMs) {

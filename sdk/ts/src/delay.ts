@@ -1,7 +1,8 @@
 import { invalid } from "./errors.js";
 
 // Registered symbols also work when an application loads both the CommonJS and the ES module.
-const retryTag = Symbol.for("@flotilla/client/retryAfter");
+/** @internal */
+export const retryTag = Symbol.for("@flotilla/client/retryAfter");
 const deferTag = Symbol.for("@flotilla/client/deferAck");
 
 /**

@@ -7,6 +7,7 @@ import { acquireClaim, Claim, type ClaimArgs, type ClaimOptions, type WaitQueue 
 import type { Connection } from "./connection.js";
 import { follow } from "./follow.js";
 import { AwaitLeadershipRequestSchema, ElectionService, type LeaderResponse } from "./gen/flotilla/v1/election_pb.js";
+import { waitFor } from "./wait-for.js";
 
 /** The leader of an election. */
 export interface Leader {
@@ -111,7 +112,7 @@ export class Elections {
     let known: bigint | undefined;
     const states = follow(this.#connection, options.signal, async (call, wait) => {
       const request = { namespace: this.#namespace, name, wait, ...(known !== undefined && { knownVersion: known }) };
-      const response = await this.#connection.unary(ElectionService.method.leader, request, call);
+      const response = await waitFor(this.#connection, ElectionService.method.leader, request, call);
       if (response.version === known) {
         return undefined;
       }
@@ -134,7 +135,7 @@ export class Elections {
           call,
         ),
       wait: async (token, wait, call) => {
-        const response = await this.#connection.unary(service.awaitLeadership, { namespace, name, token, wait }, call);
+        const response = await waitFor(this.#connection, service.awaitLeadership, { namespace, name, token, wait }, call);
         return response.waiting;
       },
       leave: async (requestId, token, call) => {

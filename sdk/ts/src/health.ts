@@ -97,6 +97,12 @@ export class Health {
     }
   }
 
+  /** Whether a rate limit has rejected a call within the last second. */
+  get throttled(): boolean {
+    const last = this.lastQuotaWait;
+    return last !== undefined && performance.now() - last.at < 1000 && /_per_second$/.test(last.error.metadata["limit"] ?? "");
+  }
+
   /** Records the result of an attempt. */
   attempted(error?: FlotillaError): void {
     const part = error && partOf(error);

@@ -6,6 +6,7 @@ import { FlotillaError, invalid, unsupported } from "./errors.js";
 import { JobService } from "./gen/flotilla/v1/job_pb.js";
 import { isFinished, JobError, type JobInfo, type JobState, jobInfo, stateNumber } from "./job-info.js";
 import { after, durationOf } from "./time.js";
+import { waitFor } from "./wait-for.js";
 
 /**
  * Identifies a job by its ID, its handle, or the result of its send. A handle requires the `queue-send` permission,
@@ -44,8 +45,8 @@ export class JobLookup {
     this.#scope = { namespace, queue };
   }
 
-  async get(ref: JobRef, options: CallOptions, waitMs = 0): Promise<JobInfo> {
-    const request = { ...this.#scope, ...identify(ref), ...(waitMs > 0 && { wait: durationOf(waitMs) }) };
+  async get(ref: JobRef, options: CallOptions): Promise<JobInfo> {
+    const request = { ...this.#scope, ...identify(ref) };
     return jobInfo((await this.#connection.unary(JobService.method.getJob, request, options)).job);
   }
 
@@ -77,7 +78,11 @@ export class JobLookup {
     const timer = after(() => late.abort(FlotillaError.of(text, { reason: "TIMEOUT" })), timeoutMs);
     const end = anySignal(late.signal, signal);
     const retryLoop = this.#connection.retryLoop();
-    const poll = () => this.get(ref, { signal: end.signal, timeoutMs: pollMs + 5000 }, retryLoop.rejected ? 0 : pollMs);
+    const poll = async () => {
+      const request = { ...this.#scope, ...identify(ref), wait: durationOf(retryLoop.rejected ? 0 : pollMs) };
+      const options = { signal: end.signal, timeoutMs: pollMs + 5000 };
+      return jobInfo((await waitFor(this.#connection, JobService.method.getJob, request, options)).job);
+    };
     try {
       for (;;) {
         const job = await retryLoop.retry(end.signal, poll);

@@ -11,6 +11,7 @@ import {
   type Lock as LockMessage,
   LockService,
 } from "./gen/flotilla/v1/lock_pb.js";
+import { waitFor } from "./wait-for.js";
 
 export type LockOptions = ClaimOptions & {
   /** Acquires a shared (read) lock, which other shared holders can hold at the same time. */
@@ -172,7 +173,7 @@ export class Locks {
         );
       },
       wait: async (token, wait, call) => {
-        const response = await this.#connection.unary(service.awaitLock, { namespace, name, token, wait }, call);
+        const response = await waitFor(this.#connection, service.awaitLock, { namespace, name, token, wait }, call);
         return response.waiting;
       },
       leave: async (requestId, token, call) => {

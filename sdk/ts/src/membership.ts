@@ -8,6 +8,7 @@ import type { Partition, Work, WorkOptions } from "./partition.js";
 import { isPermanent } from "./permanent.js";
 import type { RetryLoop } from "./retry-loop.js";
 import { durationOf, handlerBackoffMs, msOf, pause } from "./time.js";
+import { waitFor } from "./wait-for.js";
 
 /** How long a crashed worker keeps its partitions. */
 export const ttlMsDefault = 15_000;
@@ -112,7 +113,7 @@ export class Membership {
       async (call, wait) => {
         const request = { namespace: this.#namespace, name: this.#group, token: this.token, wait };
         const query = { ...request, ...(known !== undefined && { knownVersion: known }) };
-        const response = await this.#connection.unary(WorkGroupService.method.awaitAssignment, query, call);
+        const response = await waitFor(this.#connection, WorkGroupService.method.awaitAssignment, query, call);
         if (response.version === known) {
           return undefined;
         }

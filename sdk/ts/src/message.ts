@@ -6,6 +6,7 @@ import { delaysOf } from "./delay.js";
 import { FlotillaError, invalid } from "./errors.js";
 import type { Message as MessageMessage, NewMessageSchema } from "./gen/flotilla/v1/queue_pb.js";
 import { permanent } from "./permanent.js";
+import { classifyFailure } from "./retry-loop.js";
 import { durationOf } from "./time.js";
 
 /** Options for one message. */
@@ -149,7 +150,8 @@ export interface JobDelivery extends Delivery {
   setResult(result: Data): void;
   /**
    * Stores up to 1 KiB as the job's progress, and restarts the visibility timeout. It fails with `RECEIPT_STALE` if
-   * the job was canceled. For a delivery from `Queue.received`, call `extend` first to set the timeout.
+   * the job was canceled. For a delivery from `Queue.received`, call `extend` first to set the timeout. An outage or a
+   * rate limit is not an error: a consumer sends the latest progress later.
    */
   reportProgress(progress: Data, options?: CallOptions): Promise<void>;
 }
@@ -178,12 +180,22 @@ export interface SourceQueue {
 export const testReceipt = "(test)";
 
 const resultBytesMax = 16 << 10;
+const progressBytesMax = 1 << 10;
+/** How long a progress report delays a consumer's handler at most. */
+const progressMs = 2000;
 
 /**
  * Returns the delivery for a receipt. `received` has the visibility timeout of the receive, if this process made it.
- * Progress repeats the last timeout, because the queue's default could be shorter.
+ * Progress repeats the last timeout, because the queue's default could be shorter. `onUnsent` gets the progress that
+ * could not be reported because of an outage or a rate limit.
  */
-export function deliveryOf(queue: SourceQueue, receipt: string, tracked = true, received?: Visibility): JobDelivery {
+export function deliveryOf(
+  queue: SourceQueue,
+  receipt: string,
+  tracked = true,
+  received?: Visibility,
+  onUnsent?: (progress: Bytes) => void,
+): JobDelivery {
   let visibility = received;
   const extend = async (visibilityMs: number | undefined, options: CallOptions, progress?: Bytes[]) => {
     const [error] = await queue.extendAll([receipt], visibilityMs, options, progress);
@@ -216,7 +228,16 @@ export function deliveryOf(queue: SourceQueue, receipt: string, tracked = true, 
       if (visibility === undefined) {
         throw invalid("the visibility timeout of this receipt is unknown: use Queue.received, and call extend before reportProgress");
       }
-      await extend(visibility.visibilityMs, options, [encode(progress)]);
+      const bytes = new Uint8Array(encode(progress));
+      try {
+        await extend(visibility.visibilityMs, options, [bytes]);
+      } catch (error) {
+        const temporary = error instanceof FlotillaError && (classifyFailure(error) === "outage" || error.reason === "QUOTA_EXCEEDED");
+        if (!temporary || options.signal?.aborted) {
+          throw error;
+        }
+        onUnsent?.(bytes);
+      }
     },
   };
   return delivery;
@@ -248,6 +269,10 @@ export class Message extends StoredMessage implements JobDelivery {
   settled = false;
   /** @internal Whether the server has rejected the receipt of a tracked message, for example after a cancellation. */
   stale = false;
+  /** @internal Set if a consumer extends the visibility timeout. It then also sends `unsentProgress`. */
+  consumer: { readonly throttled: boolean } | undefined;
+  /** @internal */
+  unsentProgress: Bytes | undefined;
   readonly #delivery: JobDelivery;
 
   /** @internal */
@@ -256,7 +281,7 @@ export class Message extends StoredMessage implements JobDelivery {
     this.receipt = message.receipt;
     this.queue = queue.name;
     this.namespace = queue.namespace;
-    this.#delivery = deliveryOf(queue, message.receipt, message.tracked, received);
+    this.#delivery = deliveryOf(queue, message.receipt, message.tracked, received, (progress) => this.#defer(progress));
   }
 
   /** Acknowledges the message, which deletes it from the queue. */
@@ -286,12 +311,31 @@ export class Message extends StoredMessage implements JobDelivery {
 
   /** Stores the job's progress, and restarts the visibility timeout. See `JobDelivery.reportProgress`. */
   async reportProgress(progress: Data, options: CallOptions = {}): Promise<void> {
+    // At a rate limit, reports would use up the allowance that extensions need.
+    const later = this.unsentProgress || this.consumer?.throttled;
+    if (later && this.tracked && !this.stale && !options.signal?.aborted && this.#defer(new Uint8Array(encode(progress)))) {
+      return;
+    }
     try {
-      await this.#delivery.reportProgress(progress, options);
+      await this.#delivery.reportProgress(progress, this.consumer ? { timeoutMs: progressMs, ...options } : options);
     } catch (error) {
       this.stale ||= error instanceof FlotillaError && error.reason === "RECEIPT_STALE";
       throw error;
     }
+  }
+
+  /** @internal Makes a last attempt to report unsent progress, before the message is settled. */
+  async flushProgress(): Promise<void> {
+    await this.#delivery.reportProgress(this.unsentProgress ?? "", { timeoutMs: progressMs }).catch(() => {}); // the outcome matters more
+  }
+
+  /** Leaves a progress report to the consumer's next extension, and returns whether that is possible. */
+  #defer(progress: Bytes): boolean {
+    const possible = this.consumer !== undefined && progress.length <= progressBytesMax;
+    if (possible) {
+      this.unsentProgress = progress;
+    }
+    return possible;
   }
 
   /** @internal */

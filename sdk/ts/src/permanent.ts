@@ -1,3 +1,5 @@
+import { retryTag } from "./delay.js";
+
 const tag = Symbol.for("@flotilla/client/permanent");
 
 /**
@@ -13,7 +15,12 @@ export function permanent(error: unknown): Error {
   return Object.defineProperty(marked, tag, { value: true });
 }
 
-/** @internal */
-export function isPermanent(error: unknown): boolean {
-  return typeof error === "object" && error !== null && tag in error;
+/** @internal Reports whether an error is marked, or wraps a marked error as its cause or in an `AggregateError`. */
+export function isPermanent(error: unknown, depth = 8): boolean {
+  if (typeof error !== "object" || error === null || depth === 0) {
+    return false;
+  }
+  const { cause, errors } = error as { cause?: unknown; errors?: unknown };
+  const wrapped = error instanceof AggregateError && Array.isArray(errors) ? errors : [];
+  return tag in error || (!(retryTag in error) && [cause, ...wrapped].some((inner) => isPermanent(inner, depth - 1)));
 }

@@ -1,6 +1,8 @@
 import { base64Decode, base64Encode } from "@bufbuild/protobuf/wire";
+import { onAbort } from "./abort.js";
 import { type Data, dataOf, encode } from "./bytes.js";
 import { delaysOf } from "./delay.js";
+import { HandlerSignal } from "./handler-signal.js";
 import { logHandlerFailure } from "./message.js";
 import { isPermanent } from "./permanent.js";
 import { checkLambdaResult, checkResponse } from "./push-result.js";
@@ -177,7 +179,7 @@ function responder(handle: PushCallback, { onError = logFailure }: PushHandlerOp
     try {
       message = await verifier.verify(request.headers, await read(chunks));
       if (!message.push.test) {
-        await checkResponse(await handle(message, signal), signal);
+        await run(handle, message, signal);
       }
       if (message.result?.length) {
         const headers = { "Flotilla-Result": "body", "Content-Type": "application/octet-stream" };
@@ -192,6 +194,27 @@ function responder(handle: PushCallback, { onError = logFailure }: PushHandlerOp
       return reply;
     }
   };
+}
+
+/** Runs the callback. It fails with a retryable error if the callback may have stopped because the request was aborted. */
+async function run(handle: PushCallback, message: PushedMessage, request: AbortSignal): Promise<void> {
+  const own = new HandlerSignal();
+  const leave = onAbort(request, () => own.abort(request.reason));
+  if (request.aborted) {
+    own.abort(request.reason);
+  }
+  try {
+    await checkResponse(await handle(message, own.signal), request);
+  } catch (error) {
+    if (!own.interrupted) {
+      throw error;
+    }
+  } finally {
+    leave();
+  }
+  if (own.interrupted && !message.settled) {
+    throw new Error("the handler may have stopped early, because its request was aborted");
+  }
 }
 
 function replyTo(error: unknown): Reply {

@@ -31,6 +31,7 @@ import { type UniqueOptions, unique } from "./queue-unique.js";
 import type { RetryLoop } from "./retry-loop.js";
 import { validated } from "./schema.js";
 import { durationOf } from "./time.js";
+import { waitFor } from "./wait-for.js";
 
 /** Options that apply to a whole send request. */
 export interface SendAllOptions extends CallOptions {
@@ -381,7 +382,7 @@ export class Queue {
   /** @internal Waits up to `waitMs`, and returns whether a message may be available. It does not write to the log. */
   async ready(waitMs: number, options: CallOptions): Promise<boolean> {
     const request = { namespace: this.namespace, queue: this.name, wait: durationOf(waitMs) };
-    return (await this.#connection.unary(QueueService.method.awaitMessages, request, options)).ready;
+    return (await waitFor(this.#connection, QueueService.method.awaitMessages, request, options, waitMs)).ready;
   }
 
   /**
@@ -487,6 +488,11 @@ export class Queue {
   ): Promise<bigint> {
     const request = { ...this.#change(undefined), remove: options.remove ?? false };
     return (await this.#connection.unary(QueueService.method.purgeQueue, request, options)).messages;
+  }
+
+  /** @internal */
+  get throttled(): boolean {
+    return this.#connection.health.throttled;
   }
 
   /** @internal */

@@ -11,6 +11,7 @@ import { randomHex } from "./random.js";
 import { Resource } from "./resource.js";
 import { classifyFailure, type RetryLoop } from "./retry-loop.js";
 import { after, backoff, pause } from "./time.js";
+import { waitFor } from "./wait-for.js";
 
 export type RegisterOptions = CallOptions &
   (
@@ -275,7 +276,7 @@ export class Registration extends Resource {
       this.#connection,
       signal,
       async (call, wait) => {
-        const response = await this.#connection.unary(RegistryService.method.awaitInstance, { ...query, wait }, call);
+        const response = await waitFor(this.#connection, RegistryService.method.awaitInstance, { ...query, wait }, call);
         return response.ended ? response : undefined;
       },
       this.#connection.retryLoop(true),

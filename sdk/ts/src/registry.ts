@@ -6,6 +6,7 @@ import { type HealthState, healths, type Instance, type InstanceOptions, instanc
 import { type RegisterOptions, Registration } from "./registration.js";
 import { ServiceCache, type ServiceCacheOptions } from "./service-cache.js";
 import { durationOf, msOf } from "./time.js";
+import { waitFor } from "./wait-for.js";
 
 export interface ResolveOptions extends CallOptions {
   /** Omits critical instances. */
@@ -73,7 +74,7 @@ export class Registry {
         wait,
         ...(known !== undefined && { knownVersion: known }),
       };
-      const response = await this.#connection.unary(RegistryService.method.resolveService, query, call);
+      const response = await waitFor(this.#connection, RegistryService.method.resolveService, query, call);
       if (response.version === known) {
         return undefined;
       }

@@ -1,7 +1,7 @@
 import { create } from "@bufbuild/protobuf";
 import type { Any } from "@bufbuild/protobuf/wkt";
 import type { Transport } from "@connectrpc/connect";
-import { anySignal } from "./abort.js";
+import { anySignal, onAbort } from "./abort.js";
 import { FlotillaError, fromCall, fromMessage } from "./errors.js";
 import { type AwaitRequest, AwaitRequestSchema, type WaitResult, WaitSchema, WaitService } from "./gen/flotilla/v1/wait_pb.js";
 import { background, exponential } from "./time.js";
@@ -10,19 +10,23 @@ import { background, exponential } from "./time.js";
 const bufferedAfterMs = 5000;
 /** The initial and maximum time for which streams are then avoided. It doubles with each consecutive failure. */
 const avoidedFirstMs = 1000;
-const avoidedMaxMs = 600_000;
+const avoidedMaxMs = 60_000;
+/** The heartbeat interval, which keeps proxies from closing the stream. A stream that misses a heartbeat is replaced. */
+const heartbeatMs = 10_000;
 /** The maximum number of new waits in one message. */
 const messageMax = 1000;
 
-/** Waits for responses that may take a long time, without keeping the process alive. */
+/** Waits for responses that may take a long time. */
 export interface WaitChannel {
   /**
-   * Resolves to true when the response arrives, or to false if the channel is unavailable. Throws if the request is
-   * rejected.
+   * Resolves to the response, to true if that must be fetched separately, or to false if the channel is unavailable.
+   * Throws if the request is rejected.
    */
-  wait(query: Any, signal: AbortSignal): Promise<boolean>;
+  wait(query: Any, signal: AbortSignal, traceParent?: string): Promise<Any | boolean>;
   /** How much longer the channel is unavailable. */
   readonly closedForMs?: number;
+  /** Reports whether the last stream worked. If not, it tests another in the background when that is due. */
+  works?(): boolean;
 }
 
 /** Multiplexes a client's waits over one stream, which stays open while any wait is pending. */
@@ -43,16 +47,27 @@ export class Waits implements WaitChannel {
     return Math.max(0, this.#avoidedUntil - performance.now());
   }
 
-  async wait(query: Any, signal: AbortSignal): Promise<boolean> {
+  works(): boolean {
+    if (this.#failures > 0) {
+      this.#open();
+    }
+    return this.#failures === 0;
+  }
+
+  async wait(query: Any, signal: AbortSignal, traceParent = ""): Promise<Any | boolean> {
+    signal.throwIfAborted();
+    return this.#open()?.wait(query, signal, traceParent) ?? false;
+  }
+
+  #open(): Stream | undefined {
     if (this.#stream === undefined || this.#stream.over) {
       if (performance.now() < this.#avoidedUntil) {
-        return false;
+        return undefined;
       }
       this.#stream = new Stream();
-      void this.#stream.run(this.#transport, this.#closed).then((responded) => this.#onOutcome(responded));
+      void this.#stream.run(this.#transport, this.#closed, (responded) => this.#onOutcome(responded));
     }
-    await this.#stream.wait(query, signal);
-    return true;
+    return this.#stream;
   }
 
   #onOutcome(responded: boolean): void {
@@ -65,7 +80,7 @@ export class Waits implements WaitChannel {
 
 /** A wait that has no response yet. */
 interface Pending {
-  resolve(): void;
+  resolve(response: Any | true): void;
   reject(error: unknown): void;
 }
 
@@ -74,48 +89,59 @@ class Stream {
   over = false;
   readonly #pending = new Map<bigint, Pending>();
   #lastId = 0n;
-  #begun: { id: bigint; request: Any }[] = [];
+  #begun: { id: bigint; request: Any; traceParent: string }[] = [];
+  #responded = false;
+  #heartbeatDue = false;
   #ended: bigint[] = [];
   #wake: () => void = () => {};
 
-  wait(request: Any, signal: AbortSignal): Promise<void> {
+  wait(request: Any, signal: AbortSignal, traceParent: string): Promise<Any | true> {
     const id = ++this.#lastId;
-    return new Promise<void>((resolve, reject) => {
-      const leave = () => {
+    return new Promise((resolve, reject) => {
+      const settled = onAbort(signal, () => {
+        settled();
         this.#pending.delete(id);
         this.#ended.push(id);
         this.#wake();
         reject(signal.reason);
-      };
-      const settled = () => signal.removeEventListener("abort", leave);
+      });
       this.#pending.set(id, {
-        resolve: () => {
+        resolve: (response) => {
           settled();
-          resolve();
+          resolve(response);
         },
         reject: (error) => {
           settled();
           reject(error);
         },
       });
-      signal.addEventListener("abort", leave, { once: true });
-      this.#begun.push({ id, request });
+      this.#begun.push({ id, request, traceParent });
       this.#wake();
     });
   }
 
-  /** Runs the stream until it ends, and returns whether the server ever responded. */
-  async run(transport: Transport, closed: AbortSignal): Promise<boolean> {
+  /** Runs the stream until it ends. It calls `onOutcome` at the first response, or at the end if there was none. */
+  async run(transport: Transport, closed: AbortSignal, onOutcome: (responded: boolean) => void): Promise<void> {
     const silent = new AbortController();
-    const bufferedTimer = background(() => silent.abort(new Error("the server did not respond")), bufferedAfterMs);
+    const giveUp = () => silent.abort(new Error("the server did not respond"));
+    const beat = () => {
+      this.#heartbeatDue = true;
+      this.#wake();
+      timer = background(giveUp, heartbeatMs);
+    };
+    let timer = background(giveUp, bufferedAfterMs);
     const end = anySignal(closed, silent.signal);
-    let responded = false;
     let cause: unknown;
     try {
       const response = await transport.stream(WaitService.method.await, end.signal, undefined, undefined, this.#messages());
       for await (const { results } of response.message) {
-        clearTimeout(bufferedTimer);
-        responded = true;
+        clearTimeout(timer);
+        timer = background(beat, heartbeatMs);
+        if (!this.#responded) {
+          this.#responded = true;
+          this.#wake();
+          onOutcome(true);
+        }
         results.forEach((result) => {
           this.#complete(result);
         });
@@ -123,15 +149,17 @@ class Stream {
     } catch (error) {
       cause = error;
     }
-    clearTimeout(bufferedTimer);
+    clearTimeout(timer);
     end.leave();
     this.over = true;
     this.#wake();
+    if (!this.#responded) {
+      onOutcome(false);
+    }
     const cut = cause === undefined ? FlotillaError.of("the stream has ended", { reason: "UNREACHABLE" }) : fromCall(cause);
     for (const one of this.#pending.values()) {
       one.reject(cut);
     }
-    return responded;
   }
 
   #complete({ id, result }: WaitResult): void {
@@ -140,7 +168,7 @@ class Stream {
     if (result.case === "error") {
       one?.reject(fromMessage(result.value));
     } else {
-      one?.resolve();
+      one?.resolve(result.case === "answer" ? result.value : true);
     }
     this.#wake(); // there may be nothing left to wait for
   }
@@ -152,8 +180,11 @@ class Stream {
         const waits = this.#begun.splice(0, messageMax).map((one) => create(WaitSchema, one));
         const cancelIds = this.#begun.length === 0 ? this.#ended.splice(0) : []; // never cancel a wait before it is sent
         yield create(AwaitRequestSchema, { waits, cancelIds });
-      } else if (this.#pending.size === 0) {
+      } else if (this.#pending.size === 0 && this.#responded) {
         this.over = true;
+      } else if (this.#heartbeatDue) {
+        this.#heartbeatDue = false;
+        yield create(AwaitRequestSchema);
       } else {
         await new Promise<void>((resolve) => {
           this.#wake = resolve;

@@ -5,11 +5,12 @@ import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { it, type TestContext } from "node:test";
 import { createConnectTransport } from "@connectrpc/connect-web";
-import { type ConsumeOptions, createClient, JobError, Jobs, jobKind, nodePushHandler, type Queue } from "@flotilla/client";
+import { type ConsumeOptions, createClient, JobError, Jobs, jobKind, nodePushHandler, permanent, type Queue } from "@flotilla/client";
 import { createMemoryClient } from "@flotilla/client/testing";
 import { z } from "zod";
 import { client, node } from "./node.js";
 import { all } from "./refused.js";
+import { Relay } from "./relay.js";
 import { eventually } from "./timing.js";
 
 const hourMs = 3_600_000;
@@ -88,6 +89,88 @@ it("aborts the handler of a canceled job after ten seconds, without a nack", asy
   await eventually(async () => errors.length > 0);
   await stop();
   assert.deepEqual(errors, ["Error: stopped"], "a nack would have reported a stale receipt");
+});
+
+it("returns the job of a handler that noticed a shutdown, without a failed attempt", async (t) => {
+  const queue = await tracked("deployed");
+  const bodies = ["returns", "throws", "combines", "permanent", "acks", "unaware"];
+  const sent = await queue.sendAll(bodies);
+  let [started, graceOver] = [0, false];
+  const handler: Jobs["handle"] = async (message, signal) => {
+    started++;
+    if (message.text() === "unaware") {
+      return eventually(async () => graceOver);
+    }
+    await once(message.text() === "combines" ? AbortSignal.any([signal]) : signal, "abort");
+    graceOver = true;
+    if (message.text() === "acks") {
+      await message.ack();
+    } else if (message.text() === "throws") {
+      throw signal.reason;
+    } else if (message.text() === "permanent") {
+      throw permanent(new Error("interrupted"));
+    }
+  };
+  const stop = consume(t, queue, handler, { graceMs: 0 });
+  await eventually(async () => started === bodies.length);
+  await stop();
+  const found = await Promise.all(sent.map((one) => queue.job(one.handle ?? "")));
+  assert.deepEqual(
+    found.map((job) => [job?.state, job?.attempts, job?.failures.length]),
+    [...Array(4).fill(["ready", 0, 0]), ...Array(2).fill(["done", 1, 0])],
+  );
+});
+
+it("dead-letters a job whose permanent error is wrapped", async (t) => {
+  const queue = await tracked("wrapped");
+  consume(t, queue, () => Promise.any([Promise.reject(new Error("outer", { cause: permanent("inner") }))]));
+  await assert.rejects(queue.waitJob(await queue.send("x")), { reason: "JOB_DEAD" });
+});
+
+it("sends the progress from an outage afterwards", async (t) => {
+  const queue = await tracked("outage");
+  const sent = await queue.send("x");
+  const relay = await Relay.start(node.url);
+  t.after(() => relay.stop());
+  using relayed = node.client(relay.url);
+  const intervals = t.mock.method(globalThis, "setInterval");
+  const handler: Jobs["handle"] = async (message) => {
+    relay.refusing = true;
+    relay.cut();
+    await message.reportProgress("first");
+    await message.reportProgress("latest");
+    relay.refusing = false;
+    heartbeat?.();
+    await eventually(async () => (await queue.job(sent))?.progress.length === "latest".length);
+  };
+  const stop = consume(t, relayed.queue("outage"), handler, { visibilityMs: hourMs });
+  const [heartbeat] = intervals.mock.calls[0]?.arguments ?? [];
+  assert.equal((await queue.waitJob(sent)).attempts, 1);
+  await stop();
+});
+
+it("shares one connection among 5,000 waits and other calls, and closes it with the client", async (t) => {
+  const queue = await tracked("many");
+  const sent = (await Promise.all([1, 2, 3, 4, 5].map(() => queue.sendAll(Array(1000).fill("x"))))).flat();
+  const relay = await Relay.start(node.url);
+  t.after(() => relay.stop());
+  using relayed = node.client(relay.url);
+  const waits = Promise.all(
+    sent.map((one) =>
+      relayed
+        .queue("many")
+        .waitJob(one.handle ?? "")
+        .catch((error: JobError) => error.reason),
+    ),
+  );
+  // This wait is the last in line, so the others are pending once it has ended.
+  await assert.rejects(relayed.queue("many").waitJob(999_999_999n), { reason: "JOB_NOT_FOUND" });
+  await relayed.kv.put("key", "value");
+  await relayed.queue("many").purge();
+  assert.deepEqual(new Set(await waits), new Set(["JOB_CANCELED"]));
+  assert.equal(relay.connections, 1);
+  relayed.close();
+  await eventually(async () => relay.open === 0);
 });
 
 it("waits for a push handler's job result over the fetch transport, and retries a failed poll", async (t) => {

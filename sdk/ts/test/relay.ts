@@ -5,6 +5,9 @@ export class Relay {
   readonly url: string;
   /** Whether new connections are dropped immediately. */
   refusing = false;
+  /** The numbers of connections that were forwarded, and that are still open. */
+  connections = 0;
+  open = 0;
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
   #to: string;
@@ -40,6 +43,9 @@ export class Relay {
   }
 
   #relay(client: Socket): void {
+    this.connections++;
+    this.open++;
+    client.once("close", () => this.open--);
     const node = connect(Number(new URL(this.#to).port), "127.0.0.1");
     for (const [socket, other] of [
       [client, node],

@@ -7,6 +7,7 @@ import { basename } from "node:path";
 import { connect as connectTls } from "node:tls";
 import { Code, ConnectError, type Interceptor, type Transport } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
+import { onAbort } from "../abort.js";
 import type { OpenStreams } from "../batcher.js";
 import type { ClientProcess } from "../client-process.js";
 import { Pipelines } from "../pipeline.js";
@@ -25,8 +26,15 @@ export function shared(signal: AbortSignal): void {
 /**
  * Creates a transport that uses one HTTP/2 connection, and falls back to HTTP/1.1 if a proxy requires it. A
  * `detached` transport never keeps the process alive. If there are other nodes, a dead connection is detected sooner.
+ * Once `closed` aborts, connections are closed as soon as they are idle.
  */
-export function newTransport(baseUrl: string, interceptors: Interceptor[], detached = false, hasOthers = false): Transport {
+export function newTransport(
+  baseUrl: string,
+  interceptors: Interceptor[],
+  detached = false,
+  hasOthers = false,
+  closed?: AbortSignal,
+): Transport {
   const options = { baseUrl, useBinaryFormat: true, interceptors, acceptCompression: [] };
   const Agent = baseUrl.startsWith("https:") ? HttpsAgent : HttpAgent;
   let http1: Transport | undefined;
@@ -43,6 +51,9 @@ export function newTransport(baseUrl: string, interceptors: Interceptor[], detac
     }
   };
   const sessionManager = new Sessions(baseUrl, detached ? { createConnection: connectDetached } : undefined, hasOthers);
+  if (closed) {
+    onAbort(closed, () => sessionManager.close());
+  }
   const http2 = createConnectTransport({ ...options, httpVersion: "2", sessionManager });
   return {
     unary: (...call) => withFallback((transport) => transport.unary(...call)),

@@ -11,6 +11,9 @@ const pingTimeoutMs = 5000;
 const connectTimeoutMs = 10_000;
 /** A connection without streams is closed after this long. */
 const idleMs = 15 * 60_000;
+/** The same after its client is closed, and the time after which any remaining streams are then ended. */
+const closingIdleMs = 100;
+const closingMs = 5000;
 
 /**
  * One HTTP/2 connection, which closes itself when the server stops responding to pings.
@@ -27,6 +30,7 @@ export class Session {
   /** The handshake or ping that new requests wait for. */
   #pending: { readonly done: Promise<void>; readonly finish: () => void } | undefined;
   #connected = false;
+  #closing = false;
   /** The number of open streams and waiting requests. They keep the process alive. */
   #users = 0;
   /** When the server last sent something, by the wall clock: the monotonic clock stops while a machine is suspended. */
@@ -80,6 +84,15 @@ export class Session {
     }
   }
 
+  /** Closes the connection once it is idle. A stream that missed its cancellation cannot keep the process alive for long. */
+  close(): void {
+    if (!this.#closing) {
+      this.#closing = true;
+      background(() => this.#connection.destroy(), closingMs);
+      this.#plan();
+    }
+  }
+
   /** Records that the server has sent data. */
   heard(): void {
     this.#heardAt = Date.now();
@@ -104,7 +117,7 @@ export class Session {
     clearTimeout(this.#timer);
     if (this.#users === 0) {
       // After GOAWAY, Node waits for the server to close the socket.
-      this.#timer = background(() => this.#connection.destroy(), this.closed ? 0 : idleMs);
+      this.#timer = background(() => this.#connection.destroy(), this.closed ? 0 : this.#closing ? closingIdleMs : idleMs);
       return;
     }
     const check = () => {

@@ -22,6 +22,7 @@ export class Sessions {
   readonly #options: SecureClientSessionOptions | undefined;
   readonly #hasOthers: boolean;
   #session: Session | undefined;
+  #closing = false;
   /** The session of each stream, which may be an earlier one that is shutting down. */
   readonly #sessions = new WeakMap<ClientHttp2Stream, Session>();
   /** When the first and last connections since the last response were opened, and when the next is allowed. */
@@ -45,6 +46,9 @@ export class Sessions {
         this.#session = new Session(this.authority, this.#options, this.#hasOthers);
       }
       const session = this.#session;
+      if (this.#closing) {
+        session.close();
+      }
       const stream = await session.open({ ...headers, ":method": method, ":path": path }, options);
       if (stream !== undefined) {
         this.#sessions.set(stream, session);
@@ -53,6 +57,12 @@ export class Sessions {
         });
       }
     }
+  }
+
+  /** Closes the connection soon. Later requests, such as those that leave a wait queue, still work. */
+  close(): void {
+    this.#closing = true;
+    this.#session?.close();
   }
 
   notifyResponseByteRead(stream: ClientHttp2Stream): void {

@@ -8,7 +8,13 @@ import type { WaitChannel } from "../waits.js";
 export function shared(_signal: AbortSignal): void {}
 
 /** Creates a transport that uses `fetch`, for browsers and edge runtimes. */
-export function newTransport(baseUrl: string, interceptors: Interceptor[], _detached = false, _hasOthers = false): Transport {
+export function newTransport(
+  baseUrl: string,
+  interceptors: Interceptor[],
+  _detached = false,
+  _hasOthers = false,
+  _closed?: AbortSignal,
+): Transport {
   return createConnectTransport({ baseUrl, useBinaryFormat: true, interceptors, fetch: fetchWithoutRedirects });
 }
 
