@@ -29,7 +29,7 @@ fastapi_view = fastapi.FastAPI()
 
 @fastapi_view.post("/jobs")
 async def fastapi_jobs(request: fastapi.Request):
-    return await handler.respond_with(fastapi.Response, request.headers, await request.body())
+    return await handler.respond_with(fastapi.Response, request.headers, await request.body(), request.receive)
 
 
 @fastapi_view.post("/blocking")

@@ -11,6 +11,7 @@ import flotilla
 from flotilla._calls import RetryLoop
 from flotilla._errors import timed_out
 from flotilla._http import Http
+from flotilla._streams import Waits
 
 HANGS = 3600
 
@@ -60,7 +61,8 @@ class Hedging(unittest.TestCase):
                 finally:
                     await asyncio.sleep(10)  # let abandoned requests finish
 
-        with mock.patch("time.monotonic", lambda: clock.now), mock.patch.object(Http, "call", call):
+        no_streams = mock.patch.object(Waits, "available", lambda _: False)
+        with mock.patch("time.monotonic", lambda: clock.now), mock.patch.object(Http, "call", call), no_streams:
             loop = asyncio.SelectorEventLoop(clock)
             self.addCleanup(loop.close)
             return loop.run_until_complete(run())

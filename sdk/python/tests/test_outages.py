@@ -185,7 +185,7 @@ class Outages(Case):
 
         class Handler(BaseHTTPRequestHandler):
             def do_POST(self):
-                self.rfile.read(int(self.headers["content-length"]))
+                self.rfile.read(int(self.headers.get("content-length", 0)))
                 self.send_response(status)
                 self.end_headers()
                 self.wfile.write(body)

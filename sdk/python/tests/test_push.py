@@ -5,6 +5,8 @@ import base64
 import hmac
 import io
 import json
+import socket
+import sys
 import threading
 import time
 import types
@@ -52,6 +54,58 @@ def as_response(body, status, headers):
 
 
 class Handlers(unittest.TestCase):
+    def test_a_disconnect_stops_an_asgi_handler(self):
+        started, stopped = threading.Event(), threading.Event()
+
+        def blocking(_, message):
+            started.set()
+            eventually(lambda: message.cancelled)
+            stopped.set()
+
+        async def suspended(*_):
+            started.set()
+            try:
+                await asyncio.Future()
+            except asyncio.CancelledError:
+                stopped.set()
+
+        async def request(function):
+            headers, body = signed()
+            events, sent = [{"type": "http.disconnect"}, {"type": "http.request", "body": body.encode()}], []
+
+            async def receive():
+                if len(events) == 1:
+                    await asyncio.to_thread(started.wait, PATIENCE)
+                return events.pop()
+
+            async def send(event):
+                sent.append(event)
+
+            encoded = [(name.encode(), value.encode()) for name, value in headers.items()]
+            await handler_for(function)({"type": "http", "method": "POST", "headers": encoded}, receive, send)
+            return sent[0]["status"]
+
+        for function in blocking, suspended:
+            started.clear()
+            stopped.clear()
+            self.assertEqual(asyncio.run(asyncio.wait_for(request(function), PATIENCE)), 500)
+            self.assertTrue(stopped.wait(PATIENCE))
+
+    @unittest.skipUnless(sys.platform == "linux", "only Linux reports a disconnect without a read")
+    def test_a_wsgi_handler_sees_a_disconnect(self):
+        (headers, body), (near, far), seen = signed(), socket.socketpair(), []
+
+        def handle(_, message):
+            seen.append(message.cancelled)
+            far.close()
+            seen.append(message.cancelled)
+
+        environ = {"HTTP_" + name.upper(): value for name, value in headers.items()}
+        environ |= {"REQUEST_METHOD": "POST", "CONTENT_LENGTH": len(body), "wsgi.input": io.BytesIO(body.encode())}
+        with near, far:
+            handler_for(handle).wsgi({**environ, "gunicorn.socket": near}, lambda status, _: seen.append(status[:3]))
+        self.assertEqual(seen, [False, True, "500"])
+
     def test_handler_exceptions_are_converted_to_http_responses(self):
         with self.assertLogs("flotilla"):
             for error, status, name, value in [

@@ -55,16 +55,18 @@ class Tracing(Case):
         heads = re.findall(rf"/{method} HTTP/1.1\r\n(.*?)\r\n\r\n", self.line.recorded.decode("latin-1"), re.DOTALL)
         return [dict(line.split(": ", 1) for line in head.split("\r\n")).get("traceparent") for head in heads]
 
-    def test_calls_retries_and_watches_carry_the_trace_of_their_caller(self):
+    def test_calls_retries_and_waits_carry_the_trace_of_their_caller(self):
         client = self.connect(self.line.url, tracing=TRACING)
         with trace(parent(1)):
             self.line.lose_answer_to = b"KVService/Put"
             client.kv.put("a", "")
-            client.kv.watch("a").close()
+            with self.refused(flotilla.NotFoundError, "JOB_NOT_FOUND"):
+                client.queue("empty").wait_job(1)
         client.kv.get("a")
         self.assertGreater(len(self.headers("Put")), 1)
-        sent = [set(self.headers(method)) for method in ("Put", "WatchOne", "Get")]
-        self.assertEqual(sent, [{parent(1)}, {parent(1)}, {None}])
+        sent = [set(self.headers(method)) for method in ("Put", "Get")]
+        self.assertEqual(sent, [{parent(1)}, {None}])
+        self.assertIn(f'"traceParent":"{parent(1)}"}}]}}'.encode(), self.line.recorded)
         self.assertNotIn(b"baggage", self.line.recorded)
 
     def test_each_call_in_a_batch_has_its_own_trace_and_lease_renewals_are_not_traced(self):

@@ -42,20 +42,23 @@ class Transactions(Case):
 
     @asynchronous
     async def test_a_released_lock_is_not_reported_as_lost_if_the_response_arrives_late(self, client):
-        call, noticed = _calls.Caller.call, asyncio.Event()
+        call, wait_for, noticed = _calls.Caller.call, _calls.Caller.wait_for, asyncio.Event()
 
-        async def delayed(caller, rpc, request, **options):
+        async def noticing(*args, **options):
             try:
-                response = await call(caller, rpc, request, **options)
+                return await wait_for(*args, **options)
             except flotilla.LostError:
                 noticed.set()
                 raise
+
+        async def delayed(caller, rpc, request, **options):
+            response = await call(caller, rpc, request, **options)
             if rpc == "KVService/Txn":
                 await noticed.wait()
                 await client.kv.get("a")  # gives the lock's background task time to handle the error
             return response
 
-        with mock.patch.object(_calls.Caller, "call", delayed):
+        with mock.patch.multiple(_calls.Caller, call=delayed, wait_for=noticing):
             async with client.locks.acquire("reports", ttl=3600) as lock:
                 self.line.lose_answer_to = b"releaseLock"
                 await client.transaction([txn.release(lock)])

@@ -13,7 +13,7 @@ from ._http import Http
 from ._tasks import Slots, Tasks, first, ignore_exception
 from ._wire import Json, error_of_result, wrong_server
 
-_CALLS_MAX = 32  # requests in flight, excluding long polls and lease renewals
+_CALLS_MAX = 32  # requests in flight, excluding waits, lease renewals and urgent calls
 _BATCHES_MAX = 4  # batches in flight per namespace
 _BATCH_CALLS_MAX = 200
 _BATCH_BYTES_MAX = 512 << 10
@@ -23,8 +23,10 @@ _FIELDS = {"Get": "get", "Put": "put", "Delete": "delete", "Txn": "txn"}
 _OTHERS = frozenset(
     "Add AcquireLock AwaitLock ReleaseLock Campaign AwaitLeadership Resign SendMessages AwaitMessages AckMessages "
     "NackMessages SetHealth AwaitInstance GetWithTTL ExtendTTL CheckRateLimit GetRateLimit RefundRateLimit "
-    "ResetRateLimit".split()
+    "ResetRateLimit ExtendMessages GetJob".split()
 )
+# These calls never queue behind others, because a delay could lose a message, a lock or a partition.
+_URGENT = frozenset("AckMessages NackMessages ExtendMessages ReportProgress ReleasePartitions".split())
 
 
 @dataclass(eq=False, slots=True)
@@ -36,6 +38,9 @@ class _Call:
     deadline: float
     response: asyncio.Future[Json | None]  # None means that the call must be sent unbatched
     sent: bool = False
+
+
+_LaneKey = tuple[str, bool]  # the namespace, and whether the calls are urgent
 
 
 @dataclass(slots=True)
@@ -52,28 +57,36 @@ class Batcher:
     def __init__(self, http: Http, tasks: Tasks) -> None:
         self._http = http
         self._tasks = tasks
-        self._slots = Slots(_CALLS_MAX)
-        self._lanes: dict[str, _Lane] = {}
+        # By urgency. At a connection limit, each kind gets one connection. With lease renewals and the streams of
+        # waits and watches, the client then needs five.
+        self._slots = {False: Slots(_CALLS_MAX), True: Slots(_CALLS_MAX)}
+        self._scarce_slots = {False: Slots(1), True: Slots(1)}
+        self._lanes: dict[_LaneKey, _Lane] = {}
 
     async def call(self, namespace: str, rpc: str, body: str, timeout: float, parent: str) -> Json:
         deadline = time.monotonic() + timeout
         method = rpc.partition("/")[2]
+        urgent = method in _URGENT
         if (method in _FIELDS or method in _OTHERS) and len(body) < _BATCH_BYTES_MAX // 4:
             call = _Call(rpc, method, body, parent, deadline, asyncio.Future())
-            response = await self._batched(namespace, call, timeout)
+            response = await self._batched((namespace, urgent), call, timeout)
             if response is not None:
                 return response
-        if not await self._slots.take(deadline - time.monotonic()):
+        slots = self._slots_for(urgent)
+        if not await slots.take(deadline - time.monotonic()):
             raise timed_out(sent=False)
         try:
             return await self._http.call(rpc, body, deadline - time.monotonic(), parent)
         finally:
-            self._slots.give()
+            slots.give()
 
-    async def _batched(self, namespace: str, call: _Call, timeout: float) -> Json | None:
-        lane = self._lanes.setdefault(namespace, _Lane())
+    def _slots_for(self, urgent: bool) -> Slots:
+        return (self._scarce_slots if self._http.crowded else self._slots)[urgent]
+
+    async def _batched(self, key: _LaneKey, call: _Call, timeout: float) -> Json | None:
+        lane = self._lanes.setdefault(key, _Lane())
         if not lane.waiting:
-            self._add_sender(namespace, lane)
+            self._add_sender(key, lane)
         lane.waiting[call] = None
         call.response.add_done_callback(ignore_exception)
         try:
@@ -84,28 +97,29 @@ class Batcher:
             return call.response.result()
         raise timed_out(sent=call.sent)
 
-    def _add_sender(self, namespace: str, lane: _Lane) -> None:
+    def _add_sender(self, key: _LaneKey, lane: _Lane) -> None:
         if lane.senders < _BATCHES_MAX:
             lane.senders += 1
-            self._tasks.spawn(self._send_all(namespace, lane))
+            self._tasks.spawn(self._send_all(key, lane))
 
-    async def _send_all(self, namespace: str, lane: _Lane) -> None:
+    async def _send_all(self, key: _LaneKey, lane: _Lane) -> None:
         try:
             while lane.waiting:
-                if not await self._slots.take(1):
+                slots = self._slots_for(key[1])
+                if not await slots.take(1):
                     continue
                 try:
                     calls = _take(lane)
                     if lane.waiting:
-                        self._add_sender(namespace, lane)
+                        self._add_sender(key, lane)
                     if calls:
                         await self._send(calls)
                 finally:
-                    self._slots.give()
+                    slots.give()
         finally:
             lane.senders -= 1
             if not lane.senders:
-                del self._lanes[namespace]
+                del self._lanes[key]
 
     async def _send(self, calls: list[_Call]) -> None:
         for call in calls:

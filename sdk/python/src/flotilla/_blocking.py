@@ -70,7 +70,7 @@ class Client(Facade, of=AsyncClient):
         namespace: str = "default",
         timeout: Duration = 10,
         tls: ssl.SSLContext | None = None,
-        watches_max: int = 256,
+        watches_max: int = 10_000,
         serverless: bool = False,
         hide_process: bool = False,
         tracing: Tracing | None = None,
@@ -83,7 +83,7 @@ class Client(Facade, of=AsyncClient):
             $FLOTILLA_API_KEY.
         :param timeout: the timeout of a call, including retries.
         :param tls: the SSL context for HTTPS. The default trusts the system's certificate authorities.
-        :param watches_max: the maximum number of open key watches. Each watch uses a connection.
+        :param watches_max: the maximum number of open key watches.
         :param serverless: for processes that are frozen between invocations. Calls then leave no timer or probe
             behind. Locks, leases, watches and consumers still run in the background until you end them.
         :param hide_process: do not send the host name, process ID and script name with locks and campaigns.
@@ -809,7 +809,10 @@ class Message(Facade, of=AsyncMessage):
 
     @property
     def cancelled(self) -> bool:
-        """Whether the handler should stop, because the message was lost or canceled, or the grace period ended."""
+        """Whether the handler should stop, because the message was lost or canceled, or the grace period ended.
+
+        Once a handler has seen True, returning does not acknowledge the message. If it finishes anyway, it calls `ack`.
+        """
         return wrap(self._inner.cancelled)
 
     def ack(self) -> None:
@@ -837,7 +840,8 @@ class Message(Facade, of=AsyncMessage):
         """Store up to 1 KiB as the job's progress, and restart the visibility timeout.
 
         It raises LostError if the job was canceled, and does nothing if the message is not tracked. For a message from
-        `Queue.received`, call `extend` first to set the timeout.
+        `Queue.received`, call `extend` first to set the timeout. An outage or a rate limit is not an error: a consumer
+        sends the latest progress later.
         """
         run(self._inner.report_progress(progress))
 

@@ -320,7 +320,7 @@ class _Threads(Threaded):
                 cancelled = True
         self._idle.append(worker)
         result, error = outcome
-        if cancelled and not any(hasattr(arg, "cancelled") for arg in args):
+        if cancelled and not any(hasattr(type(arg), "cancelled") for arg in args):
             raise asyncio.CancelledError  # the callback could not observe the cancellation
         if isinstance(error, Exception):
             raise error

@@ -1,8 +1,9 @@
-"""Deadlines, request IDs, retries, long polling and the client's connection state."""
+"""Deadlines, request IDs, retries, waits and the client's connection state."""
 
 from __future__ import annotations
 
 import asyncio
+import functools
 import itertools
 import random
 import time
@@ -14,9 +15,10 @@ from typing import Any, TypeVar
 from ._batcher import Batcher
 from ._denials import Denials
 from ._endpoints import Endpoints, Routed
-from ._errors import FlotillaError, UnavailableError, closed
-from ._http import Http, Settings
+from ._errors import FlotillaError, InvalidError, UnavailableError, closed
+from ._http import Http, Settings, is_connection_limit
 from ._request_ids import RequestIds
+from ._streams import NoStream, Restart, Waits, Watches
 from ._tasks import Tasks, backoff, exponential, fire, log
 from ._tracing import Tracing, trace_parent
 from ._wire import Json, encode, to_duration
@@ -27,6 +29,7 @@ REQUEST_ID_SECONDS = 9 * 60  # the server remembers a request id for ten minutes
 _ATTEMPT_SECONDS_MIN = 0.05
 _POLL_SECONDS = 15
 _POLLS_MAX = 32
+_READS_PER_SECOND = 50  # for all waits that have neither the stream nor a long poll
 _KNOWN_OUTAGE_SECONDS = 1
 _FIX_SECONDS = 5 * 60
 _QUOTA_LOG_SECONDS = 60
@@ -67,7 +70,12 @@ class Link:
         self.batchers = [Batcher(http, self.tasks) for http in self.servers]
         self.denials = Denials()
         self.last_quota_wait: tuple[float, FlotillaError] | None = None  # its time and error
-        self.polls = 0
+        overtaken = [functools.partial(self.endpoints.overtaken.__getitem__, at) for at in range(len(self.servers))]
+        self.waits = [Waits(http, self.tasks, end, self.attempted) for http, end in zip(self.servers, overtaken)]
+        self.watches = [Watches(http, self.tasks, end, self.attempted) for http, end in zip(self.servers, overtaken)]
+        self.open_watches = 0
+        self.polls = 0  # long polls in flight
+        self.readers = 0  # waits that sleep between two reads
         self.withdrawals: set[Callable[[], Awaitable[None]]] = set()  # one for each claim that is not held yet
         self.withdrawing = False
         self.renewals: dict[str, list[Any]] = {}  # the leases that are due, by namespace
@@ -88,6 +96,14 @@ class Link:
             self._next_quota_log = time.monotonic() + _QUOTA_LOG_SECONDS
             log.warning("waiting on a quota: %s", error)
 
+    @property
+    def throttled(self) -> bool:
+        """Whether a rate limit has rejected a call within the last second."""
+        if self.last_quota_wait is None:
+            return False
+        at, error = self.last_quota_wait
+        return time.monotonic() - at < 1 and error.metadata.get("limit", "").endswith("_per_second")
+
     def record_problem(self, what: object, error: FlotillaError) -> None:
         self.problems[what] = (self.problems.get(what, (time.monotonic(),))[0], error)
 
@@ -98,6 +114,8 @@ class Link:
             self.problems.pop(self, None)
             return
         self.record_problem(self, error)
+        for stream in (*self.waits, *self.watches):
+            stream.forget_failures()
         if not self._probing and not self._serverless:
             self._probing = True
             self.tasks.spawn(self._probe())
@@ -298,30 +316,75 @@ class Caller:
     async def wait_for(
         self, rpc: str, request: Json, done: Callable[[Json], object], retries: RetryLoop, *, idle: float | None = None
     ) -> Json:
-        """Poll, across outages, until `done` accepts the response.
+        """Wait, across outages, until `done` accepts the response.
 
-        Each long poll uses a connection, so their number is limited. Other calls poll twice per second. `idle` marks a
-        low-priority wait, which uses at most half of the long polls and otherwise polls every `idle` seconds.
+        Waits share one stream. Without it, they fall back to long polls. Each long poll uses a connection, so their
+        number is limited, and the other waits repeat a read. `idle` marks a low-priority wait, which uses at most half
+        of the long polls and otherwise reads every `idle` seconds.
         """
         link = self.link
         request = {"namespace": self.namespace, **request}
 
         async def ask() -> Json:
-            if retries.rejected or link.polls >= (_POLLS_MAX if idle is None else _POLLS_MAX // 2):
-                return await self.call(rpc, request, changes=False)
-            link.polls += 1
-            try:
-                poll = {**request, "wait": to_duration(_POLL_SECONDS, "wait")}
-                return await self.within(_POLL_SECONDS + 5).call(rpc, poll, changes=False, waits=_POLL_SECONDS)
-            finally:
-                link.polls -= 1
+            while not retries.rejected:
+                server = link.endpoints.serving(self.namespace)
+                try:
+                    response = await self._wait_on_stream(server, rpc, request, retries)
+                except Restart:
+                    continue
+                except NoStream:
+                    response = await self._long_poll(server, rpc, request, idle is not None)
+                if response is not None:
+                    return response
+                break
+            return await self.call(rpc, request, changes=False)
 
         while True:
             asked = time.monotonic()
             response = await retries.retry(ask)
             if done(response):
                 return response
-            await link.tasks.sleep(asked + (idle or 0.5) - time.monotonic())
+            await self._pause_between_reads(asked, idle or 0.5)
+
+    async def _wait_on_stream(self, server: int, rpc: str, request: Json, retries: RetryLoop) -> Json | None:
+        link, asked = self.link, time.monotonic()
+        try:
+            return await link.waits[server].wait(rpc, request, trace_parent(self.tracing))
+        except InvalidError:
+            return None  # an ordinary read explains the problem, also if the server is too old for the request
+        except FlotillaError as error:
+            link.endpoints.failed(self.namespace, server, error)
+            link.attempted(error)
+            raise
+        finally:
+            if time.monotonic() - asked > _POLL_SECONDS:  # the server had accepted the wait
+                retries.succeeded()
+
+    async def _long_poll(self, server: int, rpc: str, request: Json, idle: bool) -> Json | None:
+        """Return None if there is no connection to spare."""
+        link = self.link
+        most = _POLLS_MAX if link.waits[server].blocked and not link.servers[server].crowded else 1
+        if link.polls >= (most // 2 if idle else most):
+            return None
+        link.polls += 1
+        try:
+            poll = {**request, "wait": to_duration(_POLL_SECONDS, "wait")}
+            return await self.within(_POLL_SECONDS + 5).call(rpc, poll, changes=False, waits=_POLL_SECONDS)
+        finally:
+            link.polls -= 1
+
+    async def _pause_between_reads(self, asked: float, least: float) -> None:
+        """Sleep for longer the more waits repeat reads, but only while the stream is not available."""
+        link = self.link
+        link.readers += 1
+        try:
+            while (left := asked + min(max(least, link.readers / _READS_PER_SECOND), 60) - time.monotonic()) > 0:
+                await asyncio.sleep(min(left, 0.5))
+                link.tasks.check()
+                if link.waits[link.endpoints.serving(self.namespace)].available():
+                    return
+        finally:
+            link.readers -= 1
 
     async def call(self, rpc: str, request: Json, *, changes: bool, waits: float | None = None) -> Json:
         """Retry a call until it succeeds, fails permanently or times out.
@@ -360,7 +423,7 @@ class Caller:
                     or (error.reason == "QUOTA_EXCEEDED" and error.retry_after is not None)
                     or (error.reason == "WRONG_SERVER" and wrong_servers < servers)
                 )
-                if waits and not changes and error.reason == "NOT_LEADER":
+                if waits and not changes and (error.reason == "NOT_LEADER" or is_connection_limit(error)):
                     raise  # wait_for reports it, and finds a healthy server with a read that does not wait
                 least = error.retry_after or 0
                 left = deadline - time.monotonic() - _ATTEMPT_SECONDS_MIN

@@ -48,7 +48,7 @@ class AsyncClient:
         namespace: str = "default",
         timeout: Duration = 10,
         tls: ssl.SSLContext | None = None,
-        watches_max: int = 256,
+        watches_max: int = 10_000,
         serverless: bool = False,
         hide_process: bool = False,
         tracing: Tracing | None = None,
@@ -61,7 +61,7 @@ class AsyncClient:
             $FLOTILLA_API_KEY.
         :param timeout: the timeout of a call, including retries.
         :param tls: the SSL context for HTTPS. The default trusts the system's certificate authorities.
-        :param watches_max: the maximum number of open key watches. Each watch uses a connection.
+        :param watches_max: the maximum number of open key watches.
         :param serverless: for processes that are frozen between invocations. Calls then leave no timer or probe
             behind. Locks, leases, watches and consumers still run in the background until you end them.
         :param hide_process: do not send the host name, process ID and script name with locks and campaigns.

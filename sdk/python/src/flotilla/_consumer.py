@@ -11,11 +11,13 @@ from dataclasses import dataclass
 
 from ._calls import REQUEST_ID_SECONDS, Caller, RetryLoop
 from ._delay import RetryAfter
-from ._errors import ClosedError, FlotillaError, LostError, PermanentError, UnavailableError
+from ._errors import ClosedError, FlotillaError, LostError, PermanentError, UnavailableError, find_error
 from ._handles import AsyncRunning
+from ._jobs import InvalidResultError
 from ._message import AsyncMessage, nack_request
 from ._tasks import (
     Interrupted,
+    Threaded,
     fire,
     first,
     handler_backoff,
@@ -34,6 +36,7 @@ RECEIVED_MAX = 100
 _SETTLE_SECONDS = 10  # how long a stopping consumer retries acks and nacks
 _JOB_HEARTBEAT_SECONDS = 10  # extensions of a tracked message detect its cancellation
 _DELAY_SECONDS_MAX = 12 * 3600
+_EFFECTS_OF_STOPPING = (InterruptedError, InvalidResultError, LostError)  # not worth reporting after a cancellation
 
 
 @dataclass(frozen=True)
@@ -52,6 +55,7 @@ class _Job:
     handling: asyncio.Task[object] | None = None
     expiry: asyncio.TimerHandle | None = None
     stale: bool = False  # the server has rejected its receipt
+    interrupted: bool = False  # its handler was running when it was cancelled
 
     def keep(self, seconds: float) -> None:
         self.forget()
@@ -68,7 +72,7 @@ class _Job:
     def interrupt(self) -> None:
         self.message._cancelled = True
         if self.handling is not None:
-            self.handling.cancel()
+            self.interrupted |= self.handling.cancel()
 
 
 class AsyncConsumer(AsyncRunning):
@@ -140,6 +144,7 @@ class AsyncConsumer(AsyncRunning):
 
     def _begin(self, message: AsyncMessage, asked: float) -> None:
         job = _Job(message)
+        message._consumed = True
         visibility = self._options.visibility
         age = time.monotonic() - asked
         if age > visibility / 3:  # after an outage only the server knows how much time is left
@@ -157,6 +162,8 @@ class AsyncConsumer(AsyncRunning):
                 self._handling -= 1
                 fire(self._capacity_freed)
             if not job.message._settled and not (job.message._stale and method == "NackMessages"):
+                if "untried" not in request:
+                    await job.message._flush_progress()
                 await self._settle(job.message, method, request)
         except ClosedError:
             pass
@@ -178,18 +185,26 @@ class AsyncConsumer(AsyncRunning):
         handling.add_done_callback(ignore_exception)
         await first(handling)
         error = InterruptedError("the handler was cancelled") if handling.cancelled() else handling.exception()
+        # A handler that noticed its cancellation may have stopped early, however it ends. A thread notices only if it
+        # checks, so one that never saw the cancellation has run to its end.
+        blocking = isinstance(self._options.handler, Threaded)
+        if message._saw_cancelled or (job.interrupted and not blocking):
+            if isinstance(error, Exception) and not isinstance(error, _EFFECTS_OF_STOPPING):
+                await self._report(error, message)
+            return untried
         if error is None:
             return "AckMessages", {}
-        if (message._cancelled and handling.cancelled()) or (message._stale and isinstance(error, LostError)):
+        if (message._cancelled and handling.cancelled()) or (message._stale and find_error(error, LostError)):
             return untried
         if isinstance(error, Exception):
             await self._report(error, message)
-        reason = _describe(error)
-        if isinstance(error, PermanentError):
-            return "NackMessages", nack_request(None, reason, True)
+        if (permanent := find_error(error, PermanentError)) is not None:
+            return "NackMessages", nack_request(None, _describe(permanent), True)
         if message._cancelled:
             return untried
-        delay = error.seconds if isinstance(error, RetryAfter) else await self._delay(message.deliveries)
+        retry = find_error(error, RetryAfter)
+        reason = _describe(retry or error)
+        delay = retry.seconds if retry else await self._delay(message.deliveries)
         return "NackMessages", nack_request(delay, reason, False)
 
     async def _delay(self, deliveries: int) -> float:
@@ -240,8 +255,13 @@ class AsyncConsumer(AsyncRunning):
         asked = time.monotonic()
         receipts = [job.message.receipt for job in jobs]
         request = {"queue": self._queue, "receipts": receipts, "visibility": self._visibility}
-        response = await self._caller.within(max(timeout, 1)).write("QueueService/ExtendMessages", request)
-        for job, result in zip(jobs, response["results"]):
+        unsent = [job.message._unsent_progress for job in jobs]
+        progress = {"progress": [one or b"" for one in unsent]} if any(unsent) else {}
+        caller = self._caller.within(max(timeout, 1))
+        response = await caller.write("QueueService/ExtendMessages", {**request, **progress})
+        for job, result, sent in zip(jobs, response["results"], unsent):
+            if sent is not None:
+                job.message._unsent_progress = None  # the handler sends its next report itself
             if job not in self._jobs:
                 continue
             if "error" not in result:

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import TypeVar
+
+E = TypeVar("E", bound=BaseException)
 
 
 class FlotillaError(Exception):
@@ -103,6 +106,17 @@ _CLASSES = {reason: kind for kind, reasons in _REASONS.items() for reason in rea
 
 def class_of(reason: str) -> type[FlotillaError]:
     return _CLASSES.get(reason, FlotillaError)
+
+
+def find_error(error: BaseException | None, kind: type[E]) -> E | None:
+    """Return the error if it is of a class, or else the first such member of an exception group."""
+    if error is None or isinstance(error, kind):
+        return error
+    members = getattr(error, "exceptions", ())  # Python 3.10 has groups only through a backport
+    for member in members if isinstance(members, tuple) else ():
+        if isinstance(member, BaseException) and (found := find_error(member, kind)) is not None:
+            return found
+    return None
 
 
 def invalid(field: str, problem: str) -> InvalidError:

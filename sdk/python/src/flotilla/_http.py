@@ -29,6 +29,9 @@ T = TypeVar("T")
 
 _IDLE_MAX = 32
 _IDLE_SECONDS = 10  # HTTP/1.1 has no pings, and a gateway may drop a connection silently while the process is frozen
+_IDLE_KEPT, _TRIM_SECONDS = 2, 1  # further connections of a burst are closed soon, because they count toward limits
+_CROWDED_SECONDS = 60
+_CONNECTION_LIMITS = ("connections_max", "api_key_connections_max")
 _CONNECT_SECONDS = 3
 _SILENCE_SECONDS = 45  # the server writes to a quiet stream every 10 to 15 s
 _RESPONSE_BYTES_MAX = 128 << 20
@@ -55,9 +58,23 @@ class Http:
         self._settings = settings
         self._tasks = tasks
         self._idle: list[_Connection] = []  # most recently used last
-        self.streams = 0
+        self._trimming: asyncio.TimerHandle | None = None
+        self._crowded_until = 0.0
         self._used_at = 0.0
         self._urls: dict[str, httpx.URL] = {}
+
+    @property
+    def serverless(self) -> bool:
+        return self._settings.serverless
+
+    @property
+    def tls(self) -> ssl.SSLContext:
+        return self._settings.tls
+
+    @property
+    def crowded(self) -> bool:
+        """Whether the server has recently rejected a connection, because the tenant or the API key has too many."""
+        return time.monotonic() < self._crowded_until
 
     async def call(self, rpc: str, body: str, timeout: float, parent: str = "") -> Json:
         self._tasks.check()
@@ -76,12 +93,14 @@ class Http:
                 self.close_idle()  # they may be as dead as this one
             raise
         if len(self._idle) < _IDLE_MAX and not self._tasks.closing.done():
+            connection.idle_since = time.monotonic()
             self._idle.append(connection)
+            self._plan_trim()
         else:
             connection.discard()
         decoded = _parse(response.content)
         if response.status_code != 200:
-            raise error_of_call(response.status_code, decoded)
+            raise self.note_rejection(error_of_call(response.status_code, decoded))
         if decoded is None:
             raise wrong_server("the response is not JSON")
         return decoded
@@ -89,10 +108,8 @@ class Http:
     async def stream(self, rpc: str, body: str, timeout: float, end: Signal) -> AsyncGenerator[Json, None]:
         """Yield the messages of a stream, which fails when `end` fires. `timeout` applies until the first message."""
         self._tasks.check()
-        content = _ENVELOPE.pack(0, len(body)) + body.encode()
-        request = self._request(rpc, content, "application/connect+json", None, trace_parent(self._settings.tracing))
+        request = self.stream_request(rpc, body, trace_parent(self._settings.tracing))
         connection = _Connection(self._settings, self._tasks)
-        self.streams += 1
         try:
             response = await connection.run(connection.send(request, whole=False), timeout, end)
             if response.status_code != 200:
@@ -103,16 +120,36 @@ class Http:
             while chunk := await connection.run(connection.receive(), timeout, end):
                 timeout = _SILENCE_SECONDS
                 buffer += chunk
-                for decoded in _messages(buffer):
+                for decoded in messages_in(buffer):
                     yield decoded
-            raise _ended()
+            raise stream_ended()
         finally:
-            self.streams -= 1
             connection.discard()
+
+    def stream_request(self, rpc: str, body: str, parent: str = "") -> httpx.Request:
+        return self._request(rpc, envelope(body), "application/connect+json", None, parent)
+
+    def note_rejection(self, error: FlotillaError) -> FlotillaError:
+        """Make a rejected connection retryable. The client then uses fewer connections, so a retry can succeed."""
+        if is_connection_limit(error):
+            self._crowded_until = time.monotonic() + _CROWDED_SECONDS
+            error.retry_after = error.retry_after or 0.01
+            self.close_idle()
+        return error
 
     def close_idle(self) -> None:
         while self._idle:
             self._idle.pop().discard()
+
+    def _plan_trim(self) -> None:
+        if len(self._idle) > _IDLE_KEPT and self._trimming is None and not self.serverless:
+            self._trimming = self._tasks.loop.call_later(_TRIM_SECONDS, self._trim)
+
+    def _trim(self) -> None:
+        self._trimming = None
+        while len(self._idle) > _IDLE_KEPT and time.monotonic() - self._idle[0].idle_since >= _TRIM_SECONDS:
+            self._idle.pop(0).discard()
+        self._plan_trim()
 
     def _request(
         self, rpc: str, content: bytes, content_type: str, timeout: float | None, parent: str
@@ -142,6 +179,10 @@ class Http:
             raise AccessError(f"the function passed as api_key failed: {error}", "UNAUTHENTICATED") from error
 
 
+def is_connection_limit(error: FlotillaError) -> bool:
+    return error.reason == "QUOTA_EXCEEDED" and error.metadata.get("limit") in _CONNECTION_LIMITS
+
+
 def checked_credential(credential: str) -> str:
     credential = credential.strip()
     if not (credential and credential.isascii() and credential.isprintable()):
@@ -159,6 +200,7 @@ class _Connection:
         self._step: asyncio.Task[Any] | None = None
         self._stream: httpx.Response | None = None
         self._chunks: Any = None
+        self.idle_since = 0.0
 
     async def run(self, step: Coroutine[Any, Any, T], timeout: float, *ends: Signal) -> T:
         """Run a step in a task of its own, where httpx cannot swallow the caller's cancellation."""
@@ -175,7 +217,7 @@ class _Connection:
         except FlotillaError:
             raise
         except Exception as error:  # older versions of httpx let the errors of ssl and anyio through
-            raise _failure(error) from error
+            raise failure_of(error) from error
 
     async def send(self, request: httpx.Request, *, whole: bool) -> httpx.Response:
         response = self._stream = await self._transport.handle_async_request(request)
@@ -217,7 +259,12 @@ def _acceptable(tls: ssl.SSLContext) -> ssl.SSLContext:
     return cast(ssl.SSLContext, current)
 
 
-def _messages(buffer: bytearray) -> Iterator[Json]:
+def envelope(message: str) -> bytes:
+    encoded = message.encode()
+    return _ENVELOPE.pack(0, len(encoded)) + encoded
+
+
+def messages_in(buffer: bytearray) -> Iterator[Json]:
     """Remove and yield the complete messages at the start of the buffer."""
     while len(buffer) >= _ENVELOPE.size:
         flags, size = _ENVELOPE.unpack_from(buffer)
@@ -231,7 +278,7 @@ def _messages(buffer: bytearray) -> Iterator[Json]:
         if message is None:
             raise wrong_server("a stream message is not JSON")
         if flags & _END_OF_STREAM:
-            raise error_of_call(200, message["error"]) if "error" in message else _ended()
+            raise error_of_call(200, message["error"]) if "error" in message else stream_ended()
         yield message
 
 
@@ -243,7 +290,7 @@ def _parse(content: bytes | bytearray) -> Json | None:
     return value if isinstance(value, dict) else None
 
 
-def _ended() -> FlotillaError:
+def stream_ended() -> FlotillaError:
     return UnavailableError("the server closed the stream", "UNREACHABLE")
 
 
@@ -251,7 +298,7 @@ def _too_large() -> FlotillaError:
     return FlotillaError(f"the response exceeds {_RESPONSE_BYTES_MAX >> 20} MiB", "TOO_LARGE", outcome_unknown=True)
 
 
-def _failure(error: Exception) -> FlotillaError:
+def failure_of(error: Exception) -> FlotillaError:
     text = str(error) or type(error).__name__
     if "CERTIFICATE_VERIFY_FAILED" in text:
         message = f"the server's certificate is not trusted: set tls to an SSLContext that trusts its CA ({text})"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 from collections.abc import Mapping
 from dataclasses import KW_ONLY, dataclass
@@ -9,7 +10,7 @@ from datetime import datetime
 from typing import Any, Literal
 
 from ._calls import Caller
-from ._errors import FlotillaError, LostError, invalid
+from ._errors import FlotillaError, LostError, QuotaError, UnavailableError, invalid
 from ._jobs import Job, checked_result, message_content
 from ._wire import (
     Data,
@@ -26,6 +27,8 @@ from ._wire import (
 )
 
 _REASON_BYTES_MAX = 1024
+_PROGRESS_BYTES_MAX = 1024
+_PROGRESS_SECONDS = 2  # how long a progress report delays a consumer's handler at most
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,6 +123,9 @@ class AsyncMessage:
         self._stale = False  # the server has rejected the receipt of a tracked message
         self._settled = False
         self._cancelled = False
+        self._saw_cancelled = False
+        self._consumed = False  # a consumer extends its visibility timeout
+        self._unsent_progress: bytes | None = None  # the consumer sends it with the next extension
 
     @property
     def text(self) -> str:
@@ -130,7 +136,11 @@ class AsyncMessage:
 
     @property
     def cancelled(self) -> bool:
-        """Whether the handler should stop, because the message was lost or canceled, or the grace period ended."""
+        """Whether the handler should stop, because the message was lost or canceled, or the grace period ended.
+
+        Once a handler has seen True, returning does not acknowledge the message. If it finishes anyway, it calls `ack`.
+        """
+        self._saw_cancelled = self._cancelled
         return self._cancelled
 
     async def ack(self) -> None:
@@ -161,20 +171,38 @@ class AsyncMessage:
         """Store up to 1 KiB as the job's progress, and restart the visibility timeout.
 
         It raises LostError if the job was canceled, and does nothing if the message is not tracked. For a message from
-        `Queue.received`, call `extend` first to set the timeout.
+        `Queue.received`, call `extend` first to set the timeout. An outage or a rate limit is not an error: a consumer
+        sends the latest progress later.
         """
         if not self._reports:
             return
         if self._extension is None:
             raise invalid("message", "its visibility timeout is unknown: call extend before report_progress")
+        encoded = to_bytes(progress, "progress")
+        # At a rate limit, reports would use up the allowance that extensions need.
+        later = self._unsent_progress is not None or self._caller.link.throttled
+        if later and self._consumed and len(encoded) <= _PROGRESS_BYTES_MAX and not self._stale:
+            self._unsent_progress = encoded
+            return
+        caller = self._caller.within(min(self._caller.timeout, _PROGRESS_SECONDS)) if self._consumed else self._caller
         try:
-            await self._call("ExtendMessages", {**self._extension, "progress": [to_bytes(progress, "progress")]}, None)
+            await self._call("ExtendMessages", {**self._extension, "progress": [encoded]}, None, caller)
         except LostError:
             self._stale = True
             raise
+        except (UnavailableError, QuotaError):
+            if self._consumed and len(encoded) <= _PROGRESS_BYTES_MAX:
+                self._unsent_progress = encoded
 
     def __repr__(self) -> str:
         return f"<Message {self.id} of {self.queue!r}, delivery {self.deliveries}>"
+
+    async def _flush_progress(self) -> None:
+        """Make a last attempt to report unsent progress, before the message is settled."""
+        if self._unsent_progress is not None and self._extension is not None:
+            request = {**self._extension, "progress": [self._unsent_progress]}
+            with contextlib.suppress(FlotillaError):  # the outcome matters more
+                await self._call("ExtendMessages", request, None, self._caller.within(_PROGRESS_SECONDS))
 
     async def _settle(self, method: str, request: Json, request_id: str | None = None) -> None:
         if method == "AckMessages" and self._results:
@@ -182,9 +210,9 @@ class AsyncMessage:
         await self._call(method, request, request_id)
         self._settled = True
 
-    async def _call(self, method: str, request: Json, request_id: str | None) -> None:
+    async def _call(self, method: str, request: Json, request_id: str | None, caller: Caller | None = None) -> None:
         request = {"queue": self.queue, "receipts": [self.receipt], **request}
-        [result] = (await self._caller.write(f"QueueService/{method}", request, request_id))["results"]
+        [result] = (await (caller or self._caller).write(f"QueueService/{method}", request, request_id))["results"]
         if "error" in result:
             raise error_of_result(result["error"])
 

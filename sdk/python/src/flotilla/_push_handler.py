@@ -17,9 +17,10 @@ from http import HTTPStatus
 from typing import Any, NamedTuple, TypeVar
 
 from ._delay import DeferAck, RetryAfter
-from ._errors import FlotillaError, PermanentError
+from ._errors import FlotillaError, PermanentError, find_error
+from ._push_disconnect import Receive, asgi_disconnect, wsgi_disconnected
 from ._push_verify import PushedMessage, PushVerifier
-from ._tasks import log
+from ._tasks import first, ignore_exception, log
 from ._tracing import Tracing, checked_tracing, handler_scope
 
 _BYTES_MAX = 4 << 20  # exceeds the envelope of the largest message
@@ -29,7 +30,6 @@ _ERROR_STATUSES = frozenset(status for status in HTTPStatus if status >= 400)
 _CONSUMED = "the request body was already consumed: mount the push handler before any middleware that reads it"
 
 _Response = TypeVar("_Response")
-_Receive = Callable[[], Awaitable[Mapping[str, Any]]]
 _Send = Callable[[Any], Awaitable[None]]
 
 
@@ -46,7 +46,8 @@ class PushHandler:
 
     Returning acknowledges the message. An exception is logged and causes a retry, and its text becomes the message's
     `reason`. Returning a response whose status is not 2xx also causes a retry. See also PermanentError, RetryAfter,
-    DeferAck and `PushedMessage.set_result`.
+    DeferAck and `PushedMessage.set_result`. If the sender disconnects, an async handler is cancelled, and a blocking
+    handler should check `PushedMessage.cancelled`.
 
     The object is an ASGI application, and its `wsgi` method is a WSGI application. With `tracing`, the handler
     continues the sender's trace.
@@ -64,18 +65,24 @@ class PushHandler:
 
     def respond(self, headers: Mapping[str, str], body: bytes | str) -> PushResponse:
         """Handle a request, given its raw body. Use this in a Flask view, or in another blocking view."""
-        return _for_view(self._respond(headers, body, _reject_awaitable))
+        environ = getattr(headers, "environ", {})  # Flask's headers are a view of it
+        return _for_view(self._respond(headers, body, _reject_awaitable, environ))
 
     async def respond_with(
-        self, response_class: Callable[..., _Response], headers: Mapping[str, str], body: bytes | str
+        self,
+        response_class: Callable[..., _Response],
+        headers: Mapping[str, str],
+        body: bytes | str,
+        receive: Receive | None = None,
     ) -> _Response:
         """Handle a request in an async view, and return the framework's response. A blocking handler runs in a thread.
 
         `response_class` is FastAPI's `Response`, Django's `HttpResponse`, or anything else that accepts the body and
-        the keywords `headers` and `status` (or `status_code`).
+        the keywords `headers` and `status` (or `status_code`). `receive` is FastAPI's `request.receive`, which reports
+        a disconnect. Django cancels the view instead.
         """
         status = "status_code" if "status_code" in inspect.signature(response_class).parameters else "status"
-        response = await self._respond_async(headers, body)
+        response = await self._respond_async(headers, body, receive)
         return response_class(response.body, headers=response.headers, **{status: response.status})
 
     async def respond_async(self, headers: Mapping[str, str], body: bytes | str) -> PushResponse:
@@ -87,7 +94,7 @@ class PushHandler:
         """Handle an event from a Lambda function URL or API Gateway. Use this method as the function's handler."""
         body = event.get("body") or ""
         raw = base64.b64decode(body) if event.get("isBase64Encoded") else body
-        response = self._respond(event.get("headers") or {}, raw, lambda work: self._loop.run_until_complete(work))
+        response = self._respond(event.get("headers") or {}, raw, lambda work: self._loop.run_until_complete(work), {})
         # Lambda responds with 200 to a result without statusCode, which would acknowledge a failed message.
         return {"statusCode": response.status, "headers": response.headers, "body": response.body}
 
@@ -95,17 +102,17 @@ class PushHandler:
         """Handle a WSGI request."""
         headers = {name[5:].replace("_", "-"): value for name, value in environ.items() if name.startswith("HTTP_")}
         body = _read_wsgi(environ) if environ["REQUEST_METHOD"] == "POST" else _wrong_method()
-        response = body if isinstance(body, PushResponse) else self.respond(headers, body)
+        response = body if isinstance(body, PushResponse) else self._respond(headers, body, _reject_awaitable, environ)
         start_response(f"{response.status} {HTTPStatus(response.status).phrase}", list(response.headers.items()))
         return [response.body.encode(errors="replace")]
 
-    async def __call__(self, scope: Mapping[str, Any], receive: _Receive, send: _Send) -> None:
+    async def __call__(self, scope: Mapping[str, Any], receive: Receive, send: _Send) -> None:
         """Handle an ASGI request."""
         if scope["type"] != "http":
             raise ValueError(f"a push handler does not support {scope['type']}")  # servers then skip lifespan events
         headers = {name.decode("latin-1"): value.decode("latin-1") for name, value in scope["headers"]}
         body = await _read_asgi(receive) if scope["method"] == "POST" else _wrong_method()
-        response = body if isinstance(body, PushResponse) else await self._respond_async(headers, body)
+        response = body if isinstance(body, PushResponse) else await self._respond_async(headers, body, receive)
         await _send_asgi(response, send)
 
     @functools.cached_property
@@ -115,20 +122,38 @@ class PushHandler:
         weakref.finalize(self, loop.close)
         return loop
 
-    def _respond(self, headers: Mapping[str, str], body: bytes | str, wait: Callable[[Any], object]) -> PushResponse:
+    def _respond(
+        self, headers: Mapping[str, str], body: bytes | str, wait: Callable[[Any], object], environ: Mapping[str, Any]
+    ) -> PushResponse:
         if isinstance(message := self._accept(headers, body), PushResponse):
             return message
+        message._cancellation.disconnected = functools.partial(wsgi_disconnected, environ)
         try:
             with handler_scope(self._tracing, message.attributes):
                 result = self._handler(message)
                 _check_result(wait(result) if inspect.isawaitable(result) else result)
         except Exception as error:
-            return _response_to(error, message)
-        return _success(message)
+            return _stopped() if message._cancellation.seen else _response_to(error, message)
+        return _stopped() if message._cancellation.seen else _success(message)
 
-    async def _respond_async(self, headers: Mapping[str, str], body: bytes | str) -> PushResponse:
+    async def _respond_async(
+        self, headers: Mapping[str, str], body: bytes | str, receive: Receive | None = None
+    ) -> PushResponse:
         if isinstance(message := self._accept(headers, body), PushResponse):
             return message
+        handling = asyncio.create_task(self._handle(message))
+        handling.add_done_callback(ignore_exception)
+        disconnect = asyncio.create_task(asgi_disconnect(receive))
+        try:
+            await first(handling, disconnect)
+        finally:  # also if the framework cancels the view
+            disconnect.cancel()
+            if stopped := handling.cancel():
+                message._cancellation.disconnected = lambda: True
+        await first(handling)
+        return _stopped() if stopped else handling.result()
+
+    async def _handle(self, message: PushedMessage) -> PushResponse:
         try:
             with handler_scope(self._tracing, message.attributes):
                 call = functools.partial(contextvars.copy_context().run, self._handler, message)
@@ -163,7 +188,7 @@ def _read_wsgi(environ: Mapping[str, Any]) -> bytes | PushResponse:
     return bytes(body)
 
 
-async def _read_asgi(receive: _Receive) -> bytes | PushResponse:
+async def _read_asgi(receive: Receive) -> bytes | PushResponse:
     body, more = bytearray(), True
     while more and len(body) <= _BYTES_MAX:
         try:
@@ -192,7 +217,7 @@ class _StarletteResponse(PushResponse):
     def __reduce__(self) -> tuple[type[PushResponse], tuple[object, ...]]:
         return PushResponse, tuple(self)
 
-    async def __call__(self, scope: Mapping[str, Any], receive: _Receive, send: _Send) -> None:
+    async def __call__(self, scope: Mapping[str, Any], receive: Receive, send: _Send) -> None:
         await _send_asgi(self, send)
         if self.background is not None:
             await self.background()
@@ -267,14 +292,19 @@ def _success(message: PushedMessage) -> PushResponse:
     return PushResponse(message._results[0].decode(), 200, headers)
 
 
+def _stopped() -> PushResponse:
+    return _failure(500, "the handler was cancelled, because the sender disconnected")
+
+
 def _response_to(error: Exception, message: PushedMessage) -> PushResponse:
-    if isinstance(error, DeferAck):
-        return PushResponse("", 202, {"Flotilla-Defer-Ack": str(max(1, math.ceil(error.seconds)))})
-    if isinstance(error, RetryAfter):  # 429 or 503 would slow down the whole target
-        return _failure(500, str(error), {"Retry-After": str(max(1, math.ceil(error.seconds)))})
+    permanent = find_error(error, PermanentError)
+    if permanent is None and (deferred := find_error(error, DeferAck)):
+        return PushResponse("", 202, {"Flotilla-Defer-Ack": str(max(1, math.ceil(deferred.seconds)))})
+    if permanent is None and (retry := find_error(error, RetryAfter)):  # 429 or 503 would slow down the whole target
+        return _failure(500, str(retry), {"Retry-After": str(max(1, math.ceil(retry.seconds)))})
     log.error("the handler failed for message %d of queue %r", message.id, message.queue, exc_info=error)
-    if isinstance(error, PermanentError):
-        return _failure(422, str(error), {"Flotilla-No-Retry": "true"})
+    if permanent is not None:
+        return _failure(422, str(permanent), {"Flotilla-No-Retry": "true"})
     return _failure(500, f"{type(error).__name__}: {error}")
 
 

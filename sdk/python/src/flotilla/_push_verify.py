@@ -8,7 +8,7 @@ import hmac
 import json
 import re
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
@@ -19,6 +19,14 @@ from ._wire import Data, datetime_of, moment_of
 
 _TOLERANCE_SECONDS = 300  # between a request's timestamp and the local clock, which limits replays
 _KEY_BYTES_MIN = 24
+
+
+class Cancellation:
+    """Connects a pushed message to its request."""
+
+    def __init__(self) -> None:
+        self.disconnected: Callable[[], bool] = bool
+        self.seen = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +57,16 @@ class PushedMessage:
     """Whether the message is tracked as a job, so that it can have a result."""
     _results: list[bytes] = field(default_factory=list, init=False, repr=False, compare=False)
     _settled: bool = field(default=False, init=False, repr=False, compare=False)
+    _cancellation: Cancellation = field(default_factory=Cancellation, init=False, repr=False, compare=False)
+
+    @property
+    def cancelled(self) -> bool:
+        """Whether the handler should stop, because the sender has disconnected, for example after a cancellation.
+
+        Once a handler has seen True, returning does not acknowledge the message. Lambda does not report disconnects.
+        """
+        self._cancellation.seen = self._cancellation.seen or self._cancellation.disconnected()
+        return self._cancellation.seen
 
     @property
     def text(self) -> str:

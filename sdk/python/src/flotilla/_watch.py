@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import AsyncGenerator
 from dataclasses import dataclass
 
 from ._calls import Caller, RetryLoop
 from ._entry import Entry, entry_in, entry_of
 from ._errors import FlotillaError, QuotaError, UnavailableError
 from ._handles import Feed
+from ._streams import NoStream, Restart
 from ._tasks import exponential
 from ._wire import Json, encode, error_of_result, int_of
 
@@ -53,6 +55,8 @@ class Watch:
                 server = link.endpoints.serving(self._caller.namespace)
                 try:
                     await self._read(server, feed, retries)
+                except Restart:
+                    pass
                 except FlotillaError as error:
                     self._slow_starts += error.reason == "TIMEOUT"
                     link.endpoints.failed(self._caller.namespace, server, error)
@@ -67,19 +71,41 @@ class Watch:
 
     async def _read(self, server: int, feed: Feed[Change], retries: RetryLoop) -> None:
         link = self._caller.link
-        if (streams := sum(http.streams for http in link.servers)) >= self._caller.shared.settings.watches_max:
-            advice = f"the client has {streams} watches open: watch a common prefix, or raise watches_max"
+        if link.open_watches >= self._caller.shared.settings.watches_max:
+            advice = f"the client has {link.open_watches} watches open: watch a common prefix, or raise watches_max"
             raise QuotaError(advice, "TOO_MANY_WATCHES")
+        link.open_watches += 1
+        try:
+            try:
+                await self._follow(link.watches[server].watch(self._position()), feed, retries)
+            except NoStream:
+                await self._follow(self._own_stream(server), feed, retries)
+        finally:
+            link.open_watches -= 1
+
+    def _position(self) -> Json:
         resumes = self._reported != 0 and self._reported + 1 == self._next
-        body = encode({"watch": {**self._request, "startRevision": self._next, "resumes": resumes}})
-        changes: list[Change] = []  # from a partially received revision
+        return {**self._request, "startRevision": self._next, "resumes": resumes}
+
+    async def _own_stream(self, server: int) -> AsyncGenerator[Json, None]:
+        """Yield the responses of a separate connection, until the shared stream is available."""
+        link = self._caller.link
         # The timeout grows, in case all servers are slow.
         timeout = exponential(3, 12, self._slow_starts // 2) if len(link.servers) > 1 else 12
+        body = encode({"watch": self._position()})
         stream = link.servers[server].stream("WatchService/WatchOne", body, timeout, link.endpoints.overtaken[server])
         async with contextlib.aclosing(stream) as messages:
             async for message in messages:
+                yield (response := message.get("watch", {}))
+                if not response.get("fragment") and link.watches[server].available():
+                    return
+
+    async def _follow(self, stream: AsyncGenerator[Json, None], feed: Feed[Change], retries: RetryLoop) -> None:
+        link = self._caller.link
+        changes: list[Change] = []  # from a partially received revision
+        async with contextlib.aclosing(stream) as responses:
+            async for response in responses:
                 self._slow_starts = 0
-                response = message.get("watch", {})
                 if "error" in response:
                     raise error_of_result(response["error"])
                 if response.get("canceled"):

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 
 from ._calls import Caller, RetryLoop
-from ._errors import FlotillaError, LostError, PermanentError
+from ._errors import FlotillaError, LostError, PermanentError, find_error
 from ._handles import AsyncRunning, limit_of, opens
 from ._lease import AsyncLease, hold
 from ._tasks import (
@@ -163,7 +163,7 @@ class _Membership:
                 partition._working = False
                 if call.cancelled() or (error := call.exception()) is None or partition.cancelled:
                     return
-                if isinstance(error, PermanentError):
+                if find_error(error, PermanentError) is not None:
                     self._failure = error
                     fire(self._over)
                     return

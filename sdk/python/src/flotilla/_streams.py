@@ -1,0 +1,272 @@
+"""Multiplexes a client's waits over one stream per server, and its key watches over another."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import time
+from collections import deque
+from collections.abc import AsyncGenerator, Callable, Iterator
+
+from ._duplex import Duplex, Unsupported
+from ._errors import FlotillaError, InvalidError, UnavailableError, closed, copy_of, timed_out
+from ._http import Http
+from ._tasks import Signal, Tasks, exponential, fire, first, ignore_exception, signal
+from ._wire import Json, encode, error_of_result, int_of
+
+_START_SECONDS = 5  # without a response by then, a proxy may be buffering the request
+_HEARTBEAT_SECONDS = 10
+_AVOID_SECONDS_MAX = 60
+_BLOCKED_FAILURES = 3  # fewer consecutive failures may be an outage
+_MESSAGE_WAITS_MAX = 500
+_MESSAGE_BYTES_MAX = 256 << 10
+_UNREAD_BYTES_MAX = 1 << 20  # per watch
+
+
+class NoStream(Exception):
+    """The shared stream is not available, so the caller must make a call of its own."""
+
+
+class Restart(Exception):
+    """The wait or watch has ended for a harmless reason, and can be started again immediately."""
+
+
+class _Inbox:
+    """The unread messages of one wait or watch."""
+
+    def __init__(self) -> None:
+        self.messages: deque[tuple[Json, int]] = deque()  # with their sizes
+        self.bytes = 0
+        self._error: Exception | None = None
+        self._changed = signal()
+
+    def put(self, message: Json, size: int = 0) -> None:
+        self.messages.append((message, size))
+        self.bytes += size
+        fire(self._changed)
+
+    def fail(self, error: Exception) -> None:
+        self._error = copy_of(error) if isinstance(error, FlotillaError) else type(error)()
+        fire(self._changed)
+
+    async def get(self) -> Json:
+        while not self.messages:
+            if self._error is not None:
+                raise self._error
+            self._changed = signal()
+            await self._changed
+        message, size = self.messages.popleft()
+        self.bytes -= size
+        return message
+
+
+class _SharedStream:
+    """A stream that is open while it has members, and for a few seconds afterwards.
+
+    `overtaken` returns the signal for a failover from this server, and `connected` is called when a stream starts.
+    """
+
+    _RPC: str
+    _HEARTBEAT: str  # a request to which the server responds
+    _SILENT_BEATS_MAX: int
+
+    def __init__(self, http: Http, tasks: Tasks, overtaken: Callable[[], Signal], connected: Callable[[], None]):
+        self._http = http
+        self._tasks = tasks
+        self._overtaken = overtaken
+        self._connected = connected
+        self._ids = itertools.count(1)
+        self._members: dict[int, _Inbox] = {}
+        self._unsent: dict[int, str] = {}  # the requests of new members
+        self._canceled: list[int] = []
+        self._wake: Signal | None = None  # None while there is no stream
+        self._failures = 0  # consecutive streams that never started
+        self._avoided_until = 0.0
+
+    @property
+    def blocked(self) -> bool:
+        """Whether streams have failed so consistently that the server or a proxy must be blocking them."""
+        return self._failures >= _BLOCKED_FAILURES
+
+    def available(self) -> bool:
+        """Report whether to use the stream. If it has failed, test it again in the background when that is due."""
+        if self._failures and time.monotonic() >= self._avoided_until:
+            self._open()
+        return not self._failures
+
+    def forget_failures(self) -> None:
+        """Attribute the failures so far to an outage."""
+        self._failures, self._avoided_until = min(self._failures, 1), 0
+
+    @contextlib.contextmanager
+    def _join(self, request: Callable[[int], Json]) -> Iterator[_Inbox]:
+        self._tasks.check()
+        if not self.available():
+            raise NoStream
+        member = next(self._ids)
+        self._unsent[member] = encode(request(member))
+        inbox = self._members[member] = _Inbox()
+        fire(self._open())
+        try:
+            yield inbox
+        finally:
+            self._leave(member)
+
+    def _leave(self, member: int) -> None:
+        if self._members.pop(member, None) is not None and self._unsent.pop(member, None) is None:
+            self._canceled.append(member)
+        if self._wake is not None:
+            fire(self._wake)
+
+    def _open(self) -> Signal:
+        if self._wake is None:
+            self._wake = signal()
+            self._tasks.spawn(self._run())
+        return self._wake
+
+    async def _run(self) -> None:
+        duplex, error = Duplex(), None
+        try:
+            await self._serve(duplex)
+        except Exception as failure:
+            error = failure
+        finally:
+            members, self._members, self._unsent, self._canceled, self._wake = self._members, {}, {}, [], None
+            duplex.close()
+            for inbox in members.values():
+                inbox.fail(error or closed())
+
+    async def _serve(self, duplex: Duplex) -> None:
+        """Run one stream until it is idle. An exception is passed to its members."""
+        heard = [signal()]
+        receiving = self._tasks.spawn(self._receive(duplex, heard))
+        receiving.add_done_callback(ignore_exception)
+        overtaken = self._overtaken()
+        try:
+            await first(heard[0], receiving, overtaken, self._tasks.closing, timeout=_START_SECONDS)
+            self._tasks.check()
+            if not heard[0].done():
+                if overtaken.done():
+                    raise Restart
+                raise self._not_started(receiving)
+            self._failures = 0
+            self._connected()
+            beat_at, silent_beats, used = time.monotonic() + _HEARTBEAT_SECONDS, 0, True
+            while not receiving.done():
+                self._tasks.check()
+                if overtaken.done():
+                    raise Restart
+                if not self._members and (self._http.serverless or not used and time.monotonic() >= beat_at):
+                    return
+                used = used or bool(self._unsent)
+                for message in self._requests():
+                    duplex.send(message)
+                self._unsent, self._canceled = {}, []
+                if time.monotonic() >= beat_at:
+                    silent_beats = 0 if heard[0].done() else silent_beats + 1
+                    if silent_beats >= self._SILENT_BEATS_MAX:
+                        raise timed_out(sent=False)
+                    beat_at, heard[0], used = time.monotonic() + _HEARTBEAT_SECONDS, signal(), False
+                    duplex.send(self._HEARTBEAT)
+                self._wake = signal()
+                await first(self._wake, receiving, overtaken, self._tasks.closing, timeout=beat_at - time.monotonic())
+            receiving.result()
+        except InvalidError:
+            raise NoStream from None  # one malformed request must not fail the others
+        except FlotillaError as error:
+            if error.reason == "UNAUTHENTICATED":
+                raise Restart from None  # a token has expired, and the next stream gets the current one
+            raise
+        finally:
+            receiving.cancel()
+
+    async def _receive(self, duplex: Duplex, heard: list[Signal]) -> None:
+        request = self._http.stream_request(self._RPC, "")
+        async with contextlib.aclosing(duplex.open(request, self._http.tls, self._HEARTBEAT)) as messages:
+            async for message in messages:
+                fire(heard[0])
+                self._deliver(message)
+
+    def _not_started(self, receiving: asyncio.Task[None]) -> Exception:
+        """Record a stream that got no response, and return the error for its members."""
+        error = receiving.exception() if receiving.done() else None
+        if isinstance(error, UnavailableError) and not error.outcome_unknown:
+            return error  # the server is down, so other calls would fail too
+        if isinstance(error, FlotillaError):
+            self._http.note_rejection(error)
+        self._failures += _BLOCKED_FAILURES if isinstance(error, Unsupported) else 1
+        self._avoided_until = time.monotonic() + exponential(0.5, _AVOID_SECONDS_MAX, self._failures - 1)
+        return NoStream()
+
+    def _requests(self) -> Iterator[str]:
+        """Yield the messages that start the unsent members, and cancel those that have left."""
+        raise NotImplementedError
+
+    def _deliver(self, message: Json) -> None:
+        raise NotImplementedError
+
+
+class Waits(_SharedStream):
+    """The waits for locks, messages, jobs, services, configuration and partitions."""
+
+    _RPC, _HEARTBEAT, _SILENT_BEATS_MAX = "WaitService/Await", "{}", 1
+
+    async def wait(self, rpc: str, request: Json, parent: str) -> Json | None:
+        """Return the response once the request's condition is met, or None if it is too large for the stream."""
+        packed = {"@type": f"type.googleapis.com/flotilla.v1.{rpc.partition('/')[2]}Request", **request}
+        with self._join(lambda member: {"id": member, "request": packed, "traceParent": parent or None}) as inbox:
+            result = await inbox.get()
+        if "error" in result:
+            raise error_of_result(result["error"])
+        return result.get("answer")
+
+    def _requests(self) -> Iterator[str]:
+        if self._canceled:
+            yield encode({"cancelIds": self._canceled})
+        waits = deque(self._unsent.values())
+        while waits:
+            part: list[str] = []
+            size = 0
+            while waits and len(part) < _MESSAGE_WAITS_MAX and size < _MESSAGE_BYTES_MAX:
+                part.append(waits.popleft())
+                size += len(part[-1])
+            yield '{"waits":[' + ",".join(part) + "]}"
+
+    def _deliver(self, message: Json) -> None:
+        for result in message.get("results", ()):
+            if (inbox := self._members.pop(int_of(result, "id"), None)) is not None:
+                inbox.put(result)
+
+
+class Watches(_SharedStream):
+    """The key watches. A watch that is not read is canceled and restarted later, so that it delays no other watch."""
+
+    _RPC, _HEARTBEAT, _SILENT_BEATS_MAX = "WatchService/Watch", '{"progress":{}}', 4
+
+    async def watch(self, request: Json) -> AsyncGenerator[Json, None]:
+        with self._join(lambda member: {"create": {**request, "watchId": member}}) as inbox:
+            while True:
+                yield await inbox.get()
+
+    def _requests(self) -> Iterator[str]:
+        yield from (encode({"cancel": {"watchId": member}}) for member in self._canceled)
+        yield from self._unsent.values()
+
+    def _deliver(self, message: Json) -> None:
+        member = int_of(message, "watchId")
+        if (inbox := self._members.get(member)) is None:
+            return
+        behind = inbox.bytes
+        inbox.put(message, _size(message))
+        if message.get("canceled"):
+            del self._members[member]
+        elif behind > _UNREAD_BYTES_MAX and not message.get("fragment"):
+            self._leave(member)
+            inbox.fail(Restart())
+
+
+def _size(response: Json) -> int:
+    """Estimate the memory that a watch response uses."""
+    pairs = (event.get(field, {}) for event in response.get("events", ()) for field in ("kv", "prevKv"))
+    return 256 + sum(256 + len(pair.get("key", "")) + len(pair.get("value", "")) for pair in pairs)
