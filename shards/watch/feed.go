@@ -44,7 +44,7 @@ type feed struct {
 	matched mvcc.Revision
 	// passed is a copy of feed.matched that can be read without holding mu.
 	passed  atomic.Uint64
-	touched []*watcher // a temporary list that feed.match reuses
+	touched []*group // a temporary list that feed.match reuses
 
 	// behind holds the lagging watches. recent caches the newest events for them (see recent.go).
 	behind map[*watcher]struct{}
@@ -167,32 +167,6 @@ func (f *feed) deliver(p *parcel) {
 	case parcelMark:
 		p.mark(f.matched)
 	}
-}
-
-// match adds events to the buffers of the matching watches. It first collects each watch's events, and then pushes them all at
-// once, so that a buffer never holds part of a revision.
-func (f *feed) match(events []*Event) {
-	for _, e := range events {
-		f.index.find(e.Key, func(w *watcher) {
-			if e.Revision < w.liveFrom || !w.wants(e) {
-				return
-			}
-			if len(w.staged) == 0 {
-				f.touched = append(f.touched, w)
-			}
-			w.staged = append(w.staged, e)
-		})
-	}
-	for i, w := range f.touched {
-		if !w.stream.push(w, w.staged) {
-			f.hub.metrics.overflows.Inc()
-			f.index.remove(w)
-			f.countBehind(w, true)
-		}
-		w.staged = nil
-		f.touched[i] = nil
-	}
-	f.touched = f.touched[:0]
 }
 
 // toHistory makes all live watches fall back to reading history.

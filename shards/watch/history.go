@@ -30,6 +30,8 @@ type page struct {
 	split bool
 	// newest is the namespace's revision at the time of the read.
 	newest mvcc.Revision
+	// scanned is the number of events that were examined. It exceeds pageEventsMax only for a revision that has more.
+	scanned int
 }
 
 // revision returns the last revision that the page covers. If p.split is true, the page covers only part of that revision.
@@ -109,19 +111,19 @@ func (w *watcher) scan(r mvcc.Reader, p *page, from position, to mvcc.Revision) 
 		p.next = from
 	}
 
-	seen, last := 0, from.revision
+	last := from.revision
 	for it.Next() && it.Revision() <= to {
 		at := position{it.Revision(), it.Sub()}
 		if at.before(from) {
 			continue
 		}
-		full := p.bytes >= answerBytesMax || seen >= pageEventsMax
+		full := p.bytes >= answerBytesMax || p.scanned >= pageEventsMax
 		if full && at.revision != last {
 			p.next, p.done = at, false
 			return nil
 		}
 		last = at.revision
-		seen++
+		p.scanned++
 		if !w.covers(it.Key()) {
 			continue
 		}

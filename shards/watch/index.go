@@ -27,6 +27,8 @@ type group struct {
 	// reach is the greatest range end in this node's subtree. An empty value means that a range in the subtree has no upper
 	// bound.
 	reach []byte
+	// staged holds the matching events of the parcel that the feed's worker is processing.
+	staged []*Event
 }
 
 // isKey reports whether [start, end) is a single key.
@@ -84,12 +86,10 @@ func (x *index) remove(w *watcher) {
 	}
 }
 
-// find calls visit for each watch whose range contains key. visit must not modify the index.
-func (x *index) find(key []byte, visit func(*watcher)) {
+// find calls visit for each group whose range contains key. visit must not modify the index.
+func (x *index) find(key []byte, visit func(*group)) {
 	if g := x.keys[string(key)]; g != nil {
-		for _, w := range g.watches {
-			visit(w)
-		}
+		visit(g)
 	}
 	x.visits += x.ranges.find(key, visit)
 }
@@ -115,9 +115,9 @@ func (g *group) all(visit func(*watcher)) {
 	g.right.all(visit)
 }
 
-// find visits the matching watches in the subtree, and returns the number of nodes that it examined. It skips any subtree whose
+// find visits the matching groups in the subtree, and returns the number of nodes that it examined. It skips any subtree whose
 // ranges all end at or before key.
-func (g *group) find(key []byte, visit func(*watcher)) (visits int) {
+func (g *group) find(key []byte, visit func(*group)) (visits int) {
 	for g != nil {
 		visits++
 		if !endsAfter(g.reach, key) {
@@ -128,9 +128,7 @@ func (g *group) find(key []byte, visit func(*watcher)) (visits int) {
 			return visits // all ranges in the right subtree also start after key
 		}
 		if endsAfter(g.end, key) {
-			for _, w := range g.watches {
-				visit(w)
-			}
+			visit(g)
 		}
 		g = g.right
 	}

@@ -49,7 +49,7 @@ func TestWatchIndexMatchesALinearScan(t *testing.T) {
 		require.Equal(t, len(all), x.size)
 		key := []byte(rapid.StringMatching(`[ab]{1,4}`).Draw(t, "look up"))
 		found := map[*watcher]int{}
-		x.find(key, func(w *watcher) { found[w]++ })
+		findWatches(&x, key, func(w *watcher) { found[w]++ })
 
 		for _, w := range all {
 			want := 0
@@ -81,7 +81,7 @@ func TestIndexLookupVisitsOnlyASmallFractionOfTheWatches(t *testing.T) {
 	for i := range watches {
 		x.visits = 0
 		hits := 0
-		x.find(fmt.Appendf(nil, "service/%05d/key", i), func(*watcher) { hits++ })
+		findWatches(&x, fmt.Appendf(nil, "service/%05d/key", i), func(*watcher) { hits++ })
 		require.Equal(t, 3, hits)
 		most = max(most, x.visits)
 	}
@@ -89,7 +89,7 @@ func TestIndexLookupVisitsOnlyASmallFractionOfTheWatches(t *testing.T) {
 	t.Logf("at most %d of %d nodes were looked at", most, watches+1)
 
 	x.visits = 0
-	x.find([]byte("nobody"), func(w *watcher) { require.Empty(t, w.start) })
+	findWatches(&x, []byte("nobody"), func(w *watcher) { require.Empty(t, w.start) })
 	require.Less(t, x.visits, 5*depth)
 }
 
@@ -101,7 +101,7 @@ func TestWatchesOfEqualRangesShareAnIndexNode(t *testing.T) {
 		x.add(indexed("a", "b"))
 	}
 	hits := 0
-	x.find([]byte("ab"), func(*watcher) { hits++ })
+	findWatches(&x, []byte("ab"), func(*watcher) { hits++ })
 	require.Equal(t, 1000, hits)
 	require.Equal(t, 1, x.visits)
 }
@@ -118,9 +118,17 @@ func BenchmarkIndexFind(b *testing.B) {
 			}
 			i := 0
 			for b.Loop() {
-				x.find(keys[i%watches], func(*watcher) {})
+				findWatches(&x, keys[i%watches], func(*watcher) {})
 				i += 7919
 			}
 		})
 	}
+}
+
+func findWatches(x *index, key []byte, visit func(*watcher)) {
+	x.find(key, func(g *group) {
+		for _, w := range g.watches {
+			visit(w)
+		}
+	})
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/mvcc/mvcctest"
 	"github.com/flotillakv/flotilla/shards/watch"
 )
@@ -79,12 +80,13 @@ func TestStalledClientStaysWithinBufferLimit(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		counts := map[int64]int{}
-		for len(counts) < 5 || counts[5] < 1000 {
+		for total := 0; total < 5000; {
 			answers, err := c.Next(ctx, nil)
 			require.NoError(t, err)
 
 			for _, a := range answers {
 				counts[a.WatchID] += len(a.Events)
+				total += len(a.Events)
 			}
 		}
 		require.Equal(t, map[int64]int{1: 1000, 2: 1000, 3: 1000, 4: 1000, 5: 1000}, counts)
@@ -173,4 +175,42 @@ func BenchmarkFanOut(b *testing.B) {
 	}
 	seen.Wait()
 	b.ReportMetric(float64(b.N+1)*watches/b.Elapsed().Seconds(), "events/s")
+}
+
+// The memory that one commit needs does not grow with the number of its events times the number of watches.
+//
+//nolint:paralleltest // the test counts the allocations of the whole process
+func TestOneCommitIsHeldOnceForAllWatches(t *testing.T) {
+	const watches, keys = 4000, 5000
+	for name, spec := range map[string]func(int) watch.Spec{
+		"one prefix":       func(int) watch.Spec { return prefixSpec("k") },
+		"different ranges": func(i int) watch.Spec { return watch.Spec{Start: []byte("k"), End: fmt.Appendf(nil, "l%d", i)} },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newShard(t, watch.Config{})
+			var puts []func(mvcc.Writer, *mvcc.State) error
+			for i := range keys {
+				puts = append(puts, s.putting(fmt.Sprint("k", i), ""))
+			}
+			s.apply(puts...)
+			stalled, reader := watch.NewStream(watch.StreamConfig{}), newClient(t, s, watch.StreamConfig{})
+			defer stalled.Close()
+			for i := range watches {
+				require.NoError(t, stalled.Create(s.hub, watch.Owner{Tenant: "t", Namespace: testNamespace}, spec(i)))
+			}
+			reader.create(spec(0))
+			reader.next()
+
+			var before, after runtime.MemStats
+			runtime.ReadMemStats(&before)
+			s.delete("k")
+			synctest.Wait()
+			runtime.ReadMemStats(&after)
+			require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(64<<20), name)
+
+			answers, err := reader.Next(t.Context(), nil)
+			require.NoError(t, err)
+			require.Len(t, answers[0].Events, keys, name)
+		})
+	}
 }

@@ -35,7 +35,7 @@ func (s *Stream) Next(ctx context.Context, dst []Answer) ([]Answer, error) {
 		}
 
 		if history != nil {
-			dst = s.readHistory(history, dst)
+			dst = s.readHistory(ctx, history, dst)
 		}
 		for i := had; i < len(dst); i++ {
 			if !s.complete(&dst[i]) {
@@ -148,7 +148,18 @@ func (s *Stream) eventsAnswer(w *watcher, events []*Event) Answer {
 }
 
 // readHistory reads a page of history for a watch, and appends its events.
-func (s *Stream) readHistory(w *watcher, dst []Answer) []Answer {
+func (s *Stream) readHistory(ctx context.Context, w *watcher, dst []Answer) []Answer {
+	if !s.account.sending.startReadingUnless(ctx.Done()) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.makeReady(w)
+		return dst
+	}
+	var p page
+	defer func(began time.Time, had int, sending *sending) {
+		sending.endReadingPage(began, p.scanned > pageEventsMax && len(dst) == had)
+	}(time.Now(), len(dst), &s.account.sending)
+
 	s.mu.Lock()
 	from, to := w.readFrom(), w.historyTo
 	s.mu.Unlock()
@@ -157,8 +168,6 @@ func (s *Stream) readHistory(w *watcher, dst []Answer) []Answer {
 	p, ok := w.feed.recentPage(w, from, to)
 	var err error
 	if !ok {
-		s.account.sending.startReading()
-		defer s.account.sending.endReading()
 		if s.postponed(w, 0) {
 			return dst
 		}

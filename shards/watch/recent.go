@@ -105,7 +105,7 @@ func (f *feed) recentPage(w *watcher, from position, to mvcc.Revision) (page, bo
 			p.next, p.done = position{revision: e.Revision}, false
 			break
 		}
-		last = e.Revision
+		last, p.scanned = e.Revision, i+1
 		if !w.covers(e.Key) || !w.wants(e) {
 			continue
 		}

@@ -3,6 +3,7 @@ package watch
 import (
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // readersMax is the number of a tenant's streams that may read history concurrently. A page of history counts as in flight only
@@ -74,7 +75,36 @@ func (a *sending) forget(s *Stream) {
 // charged the result to the account.
 func (a *sending) startReading() { a.readers <- struct{}{} }
 
+// startReadingUnless is like startReading, but returns false if it has to wait and done is closed first.
+func (a *sending) startReadingUnless(done <-chan struct{}) bool {
+	select {
+	case a.readers <- struct{}{}:
+		return true
+	default:
+	}
+	select {
+	case a.readers <- struct{}{}:
+		return true
+	case <-done:
+		return false
+	}
+}
+
 func (a *sending) endReading() { <-a.readers }
+
+// wastedReadPause is how many times its own duration a wasted read keeps its slot. All of a tenant's slots together then use at most
+// half of a CPU for such reads.
+const wastedReadPause = 2*readersMax - 1
+
+// endReadingPage is endReading for a page of history. The read was wasted if it scanned a very large revision without delivering
+// anything, because nothing matched or the watch is throttled. No rate limit counts that work, and thousands of watches can repeat it.
+func (a *sending) endReadingPage(began time.Time, wasted bool) {
+	if wasted {
+		time.AfterFunc(wastedReadPause*time.Since(began), a.endReading)
+	} else {
+		a.endReading()
+	}
+}
 
 // cost estimates the memory that a response uses while it is in flight: its events, which may not be shared with other watches,
 // plus the protocol handler's encoded copy.

@@ -420,15 +420,15 @@ func (s *Stream) signal() {
 
 // push adds events to a live watch's buffer. If they do not fit, it makes the watch fall back to history and returns false. The
 // caller must hold the feed's mu.
-func (s *Stream) push(w *watcher, events []*Event) bool {
+func (s *Stream) push(w *watcher, list eventList) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if w.ended {
 		return true
 	}
-	kept := w.hold(events)
+	kept := w.hold(list)
 	if !kept {
-		w.fall(events[0].Revision - 1)
+		w.fall(list.events[0].Revision - 1)
 	}
 	s.makeReady(w)
 	return kept

@@ -50,7 +50,6 @@ type watcher struct {
 	group    *group        // the watch's entry in the feed's index, or nil while the watch is lagging
 	place    int           // the watch's index in group.watches
 	liveFrom mvcc.Revision // the feed skips older events for this watch
-	staged   []*Event      // matching events of the batch that the worker is processing
 	counted  bool          // the watch is in feed.behind
 
 	// The following fields are guarded by stream.mu.
@@ -104,11 +103,8 @@ func (w *watcher) readsHistory() bool {
 }
 
 // hold appends events to the watch's buffer, or returns false if they do not fit. It may retain the slice.
-func (w *watcher) hold(events []*Event) bool {
-	size := 0
-	for _, e := range events {
-		size += e.size()
-	}
+func (w *watcher) hold(list eventList) bool {
+	events, size := list.events, list.bytes
 	if w.bytes+size > w.bytesMax() {
 		return false
 	}
