@@ -1,17 +1,15 @@
 package host
 
 import (
-	"bytes"
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
-	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/fair"
 	"github.com/flotillakv/flotilla/shards/machine"
-	"github.com/flotillakv/flotilla/shards/turns"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -22,15 +20,8 @@ import (
 // A wait is never checked against an older state than its caller has seen. The caller may have read from a follower that
 // applied an entry before the leader did, or from a newer leader. Each new wait therefore first takes part in a ReadIndex round.
 
-const (
-	// waitsMax limits the waits on a node. One tenant can use at most a quarter of them.
-	waitsMax = 1 << 20
-	// checksMax limits how many waits are checked in one batch, against a single view of the shard.
-	checksMax = 512
-	// waitResponseBytesMax limits the size of a response that is delivered directly to a waiter, because thousands of waiters may
-	// wake at once. If the response is larger, the waiter is only woken, and fetches the response with a separate read.
-	waitResponseBytesMax = 32 << 10
-)
+// waitsMax limits the waits on a node. One tenant can use at most a quarter of them.
+const waitsMax = 1 << 20
 
 // A waitBudget divides a node's capacity for waits among tenants.
 type waitBudget struct {
@@ -79,10 +70,14 @@ type waits struct {
 	freshNext        bool
 	// later holds the signals for which a timer is running that will check the next waiter (see leaveRest).
 	later map[machine.Signal]struct{}
-	// catchingUp is set while the admit goroutine runs, and checking while the check goroutine runs.
-	catchingUp, checking bool
-	ended                error
-	goroutines           sync.WaitGroup
+	// catchingUp is set while the admit goroutine runs.
+	catchingUp bool
+	ended      error
+	goroutines sync.WaitGroup
+
+	// count is the number of parked waits. It can be read without mu.
+	count  atomic.Int64
+	raised raisedSignals
 }
 
 // parked represents a wait that has no response yet. waits.mu guards its mutable fields.
@@ -189,6 +184,7 @@ func (w *waits) park(shard shards.ShardID, one *parked) error {
 		w.parked[one.signal] = line
 	}
 	line.add(one)
+	w.count.Add(1)
 	one.due = true
 	one.HeldBy(one, 0)
 	if len(w.arrived) == cap(w.arrived) {
@@ -261,36 +257,9 @@ func (w *waits) leave(one *parked) bool {
 		delete(w.parked, one.signal)
 	}
 	one.prev, one.next = nil, nil
+	w.count.Add(-1)
 	w.budget.giveBack(one.Tenant)
 	return true
-}
-
-// signal schedules checks of the waits for the given signals. It is called on the apply goroutine.
-func (w *waits) signal(signals []machine.Signal) {
-	if len(signals) == 0 {
-		return
-	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if len(w.parked) == 0 {
-		return
-	}
-	for _, s := range signals {
-		most := s.Most
-		if s.Most = 0; s.Name != "" {
-			w.recheck(w.parked[s], most)
-			continue
-		}
-		// A signal without a name means that the namespace has left the shard, so all of its waits are rechecked.
-		for other, line := range w.parked {
-			if other.Namespace == s.Namespace {
-				w.recheck(line, 0)
-			}
-		}
-	}
-	if !w.signalled.empty() {
-		w.startChecking()
-	}
 }
 
 // recheck schedules checks of the oldest waits in a queue. The second argument limits their number, and 0 means no limit. The
@@ -331,113 +300,6 @@ func (w *waits) leaveRest(s machine.Signal) {
 	})
 }
 
-// startChecking starts the checker goroutine unless it is running. The caller holds mu.
-func (w *waits) startChecking() {
-	if !w.checking {
-		w.checking = true
-		w.goroutines.Go(w.check)
-	}
-}
-
-// check is the checker goroutine. It evaluates batches of waits until no more waits are queued for a check.
-func (w *waits) check() {
-	for due := w.take(); len(due) > 0; due = w.take() {
-		w.respond(due)
-	}
-}
-
-// take returns the next batch of waits to check. If a signal arrives while they are being checked, they are queued again, so no
-// signal is missed.
-func (w *waits) take() (due []*parked) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	from := &w.signalled
-	fresh := from.empty() || w.freshNext && !w.fresh.empty()
-	if fresh {
-		from = &w.fresh
-	}
-	w.freshNext = !fresh
-	if due = from.take(checksMax); len(due) == 0 {
-		w.checking = false
-		return nil
-	}
-	for _, one := range due {
-		one.due, one.checked = false, true
-	}
-	return due
-}
-
-// A question identifies the request of a wait. Thousands of waits can have the same request, for example when they all wait for
-// the instances of one service. Each distinct request is therefore evaluated only once per batch.
-type question struct {
-	namespace tenancy.NamespaceID
-	operation uint32
-	request   string
-}
-
-// respond completes the waits that are ready.
-func (w *waits) respond(due []*parked) {
-	answers, errs := make([]*internalv1.CallAnswer, len(due)), make([]error, len(due))
-	err := w.read(func(v *View) error {
-		same := make(map[question]int)
-		for i, one := range due {
-			asked := question{one.Namespace, one.Call.GetOperation(), string(one.Call.GetRequest())}
-			if before, ok := same[asked]; ok {
-				answers[i], errs[i] = answers[before], errs[before]
-				continue
-			}
-			same[asked] = i
-			if _, _, errs[i] = v.Namespace(one.Namespace); errs[i] == nil {
-				answers[i], errs[i] = machine.PollCall(v.rows, one.Namespace, turns.ShortOnly(), one.Call)
-			}
-			if v.isAtFault(errs[i]) {
-				return errs[i]
-			}
-			// A long read or a large response would delay all waits of the shard. In that case the waiter is woken without the
-			// result, and repeats the read as an ordinary query. Waking it is correct, because only a wait that is ready reads
-			// that much data.
-			if len(answers[i].GetAnswer()) > waitResponseBytesMax || errors.Is(errs[i], turns.ErrLong) {
-				answers[i], errs[i] = &internalv1.CallAnswer{Withheld: true}, nil
-			}
-		}
-		return nil
-	})
-	for i, one := range due {
-		if err != nil {
-			errs[i] = err
-		}
-		if answers[i] == nil && errs[i] == nil {
-			continue
-		}
-		w.mu.Lock()
-		if errs[i] == nil {
-			one = w.longest(one)
-		}
-		mine := w.leave(one)
-		if mine && errs[i] == nil {
-			w.leaveRest(one.signal)
-		}
-		w.mu.Unlock()
-		if mine {
-			one.Done(answers[i], errs[i])
-		}
-	}
-}
-
-// longest chooses the wait that receives the response computed for the given wait. It returns the oldest wait for the same signal
-// if that has the same request, so that new waiters cannot starve it. Otherwise, it returns the given wait. The caller holds mu.
-func (w *waits) longest(one *parked) *parked {
-	line := w.parked[one.signal]
-	if line == nil || line.first.Call.GetOperation() != one.Call.GetOperation() || !bytes.Equal(line.first.Call.GetRequest(), one.Call.GetRequest()) {
-		return one
-	}
-	// If the given wait was canceled during its check, the oldest wait may have begun after the response was computed.
-	if !line.first.checked && line.first.Since.After(one.Since) {
-		return one
-	}
-	return line.first
-}
-
 // endAll fails all pending waits. It does not prevent new ones.
 func (w *waits) endAll(err error) {
 	w.mu.Lock()
@@ -474,6 +336,7 @@ func (w *waits) close(err error) {
 	w.mu.Lock()
 	w.ended = err
 	w.mu.Unlock()
+	w.raised.close()
 	w.endAll(err)
 	w.goroutines.Wait()
 }

@@ -22,6 +22,18 @@ func (l *waitQueue) add(one *parked) {
 	l.waits[one.Tenant] = append(l.waits[one.Tenant], one)
 }
 
+// addFirst puts waits in front of their tenant's other waits.
+func (l *waitQueue) addFirst(tenant tenancy.TenantID, first []*parked) {
+	if len(first) == 0 {
+		return
+	}
+	later := l.waits[tenant]
+	if len(later) == 0 {
+		l.add(first[0]) // lists the tenant
+	}
+	l.waits[tenant] = append(first, later...)
+}
+
 // take removes and returns at most the given number of waits, with an equal share for each tenant.
 func (l *waitQueue) take(most int) (due []*parked) {
 	for !l.empty() && len(due) < most {

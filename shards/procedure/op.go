@@ -345,7 +345,7 @@ func declared[R, A proto.Message](d Declaration[R]) *Op {
 	op := &Op{
 		Level: d.Level, FreesSpace: d.FreesSpace, Inspects: d.Inspects, Sends: d.Sends, Redact: d.Redact, number: uint32(d.Number),
 		RecordsActor: d.RecordsActor, Frequent: d.Frequent,
-		IsCall:       true, Limits: MaxStored | MaxMessages | History,
+		IsCall: true, Limits: MaxStored | MaxMessages | History,
 		Key:     func(proto.Message) []byte { return nil },
 		Check:   func(req proto.Message) error { return d.Check(typed[R](req)) },
 		Bytes:   wire.Size,
