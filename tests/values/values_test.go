@@ -86,8 +86,17 @@ func TestAnUpdateInAnotherLanguageChangesNothingElse(t *testing.T) {
 
 func anyUpdate(t *rapid.T) (update call, mayFail bool) {
 	update.Edits = rapid.SampledFrom([][]string{
-		{"count"}, {"remove"}, {"prepend"}, {"reverse"}, {"rename"}, {"rename owner"}, {"delete note"},
-		{"replace"}, {"count", "reverse"}, {"count", "prepend"}, {"remove", "prepend"},
+		{"count"},
+		{"remove"},
+		{"prepend"},
+		{"reverse"},
+		{"rename"},
+		{"rename owner"},
+		{"delete note"},
+		{"replace"},
+		{"count", "reverse"},
+		{"count", "prepend"},
+		{"remove", "prepend"},
 	}).Draw(t, "edits")
 	update.Text = "new " + anyText(t)
 	return update, len(update.Edits) > 1 || update.Edits[0] == "replace"

@@ -189,8 +189,8 @@ func TestLimitsWithOneNameAndDifferentPeriodsBothApply(t *testing.T) {
 
 func TestNumberOfPeriodsPerNameIsLimited(t *testing.T) {
 	n := newNamespace(t)
-	for minutes := range time.Duration(8) {
-		require.True(t, n.check(limit(1, (minutes+1)*time.Minute, 0, 1)).GetAllowed())
+	for i := range 8 {
+		require.True(t, n.check(limit(1, time.Duration(i+1)*time.Minute, 0, 1)).GetAllowed())
 	}
 	_, err := n.Do(t, &flotillav1.CheckRateLimitRequest{Limit: limit(1, time.Second, 0, 1)})
 	require.ErrorAs(t, err, new(*mvcc.InvalidError))

@@ -94,7 +94,7 @@ type pointer struct {
 func restoreFloats(v reflect.Value, seen map[pointer]bool) {
 	switch v.Kind() {
 	case reflect.Interface:
-		if number, ok := v.Interface().(json.Number); !ok {
+		if number, ok := reflect.TypeAssert[json.Number](v); !ok {
 			restoreFloats(v.Elem(), seen)
 		} else if f, exact := floatOf(number); exact && v.CanSet() && v.NumMethod() == 0 {
 			v.Set(reflect.ValueOf(f))
@@ -107,8 +107,8 @@ func restoreFloats(v reflect.Value, seen map[pointer]bool) {
 	case reflect.Struct:
 		for i := range v.NumField() {
 			// encoding/json also sets the exported fields of an embedded struct whose own type is unexported.
-			field := v.Field(i)
-			if field.CanInterface() || v.Type().Field(i).Anonymous && reflect.Indirect(field).Kind() == reflect.Struct {
+			field, declared := v.Field(i), v.Type().Field(i)
+			if declared.Tag.Get("json") != "-" && (declared.IsExported() || declared.Anonymous && reflect.Indirect(field).Kind() == reflect.Struct) {
 				restoreFloats(field, seen)
 			}
 		}
