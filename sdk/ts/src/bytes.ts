@@ -40,6 +40,11 @@ export function encode(data: Data): Uint8Array<ArrayBuffer> {
   return data as Uint8Array<ArrayBuffer>;
 }
 
+/** Like `encode`, for a status text, which is often truncated and must not fail its call. It replaces half of a surrogate pair. */
+export function encodeStatus(data: Data): Uint8Array<ArrayBuffer> {
+  return typeof data === "string" ? encoder.encode(data) : encode(data);
+}
+
 export function decode(bytes: Uint8Array): string {
   return decoder.decode(bytes);
 }

@@ -1,6 +1,6 @@
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { timestampDate, timestampFromDate } from "@bufbuild/protobuf/wkt";
-import { type Data, decode, encode, parse } from "./bytes.js";
+import { type Data, decode, encode, encodeStatus, parse } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import { delaysOf } from "./delay.js";
 import { FlotillaError, invalid } from "./errors.js";
@@ -228,7 +228,7 @@ export function deliveryOf(
       if (visibility === undefined) {
         throw invalid("the visibility timeout of this receipt is unknown: use Queue.received, and call extend before reportProgress");
       }
-      const bytes = new Uint8Array(encode(progress));
+      const bytes = new Uint8Array(encodeStatus(progress));
       try {
         await extend(visibility.visibilityMs, options, [bytes]);
       } catch (error) {
@@ -313,7 +313,7 @@ export class Message extends StoredMessage implements JobDelivery {
   async reportProgress(progress: Data, options: CallOptions = {}): Promise<void> {
     // At a rate limit, reports would use up the allowance that extensions need.
     const later = this.unsentProgress || this.consumer?.throttled;
-    if (later && this.tracked && !this.stale && !options.signal?.aborted && this.#defer(new Uint8Array(encode(progress)))) {
+    if (later && this.tracked && !this.stale && !options.signal?.aborted && this.#defer(new Uint8Array(encodeStatus(progress)))) {
       return;
     }
     try {

@@ -1,6 +1,6 @@
 import { create } from "@bufbuild/protobuf";
 import { timestampDate, timestampFromDate } from "@bufbuild/protobuf/wkt";
-import { type Data, decode, parse } from "./bytes.js";
+import { type Data, decode, encodeStatus, parse } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import type { Connection } from "./connection.js";
 import { type ConsumeOptions, consume } from "./consume.js";
@@ -518,7 +518,7 @@ export class Queue {
       receipts: [receipt],
       delay: durationOf(options.delayMs ?? 0),
       untried: options.untried ?? false,
-      reason: decode(new TextEncoder().encode(options.reason ?? "").subarray(0, reasonBytesMax)).replace(/\uFFFD$/, ""),
+      reason: decode(encodeStatus(options.reason ?? "").subarray(0, reasonBytesMax)).replace(/\uFFFD$/, ""),
       deadLetter: options.deadLetter ?? false,
     };
     throwIfError((await this.#connection.call(QueueService.method.nackMessages, request, options)).results[0]?.error);

@@ -33,7 +33,10 @@ it("returns the arguments and the result of a job with the types of their schema
   });
   for (const [i, [schema, value]] of equal.entries()) {
     const kind = jobKind(`kind-${i}`, schema, schema);
-    jobs.handleJob(kind, ({ args }) => args);
+    jobs.handleJob(kind, async ({ args, message }) => {
+      await message.reportProgress("😀".slice(0, 1)); // a truncated status does not fail the job
+      return args;
+    });
     assert.deepEqual(await queue.jobResult(kind, await queue.sendJob(kind, value)), value);
   }
 });
