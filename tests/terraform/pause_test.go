@@ -3,6 +3,7 @@ package terraform
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -48,7 +49,10 @@ func TestAnApplyEndsAPauseOnlyIfTheConfigurationSaysSo(t *testing.T) {
 	w.edit("paused = false", "paused = null")
 	secret := strings.TrimSpace(w.cli("key create --allow watch,queue-send"))
 	w.cli("trigger set a a/ second --api-key " + secret)
-	w.cli("key revoke --yes " + strings.Split(secret, "_")[1])
+	w.cli("key revoke " + strings.Split(secret, "_")[1])
+	require.Eventually(t, func() bool {
+		return strings.Contains(w.node.Home.Run(t, "trigger", "get", "a").Stdout, "credential-revoked")
+	}, time.Minute, 100*time.Millisecond)
 	require.Equal(t, map[string]string{"flotilla_trigger.a": "paused"}, w.plan())
 	w.apply()
 	require.Zero(t, paused())
