@@ -191,6 +191,9 @@ func (a *admitted) attachLimits(level uint32) {
 	if a.command == nil {
 		return
 	}
+	if level >= machine.LevelTenants {
+		a.command.Tenant = uint64(machine.TenantKeyOf(a.tenant))
+	}
 	if a.op.Limits&procedure.MaxStored != 0 && level >= machine.LevelQuotas {
 		a.command.KeysMax, a.command.StoredBytesMax = uint64(a.limits.KeysMax), uint64(a.limits.StoredBytesMax)
 	}

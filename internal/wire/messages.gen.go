@@ -7213,6 +7213,9 @@ func sizeNamespaceAnswers(m *internalv1.NamespaceAnswers) int {
 		return 0
 	}
 	n := len(unknownOfNamespaceAnswers.get(m))
+	if m.Tenant != 0 {
+		n += 1 + 8
+	}
 	for i := len(m.Answers) - 1; i >= 0; i-- {
 		n += 1 + protowire.SizeBytes(sizeRequestAnswer(m.Answers[i]))
 	}
@@ -7230,6 +7233,9 @@ func encodeNamespaceAnswers(e *encoder, m *internalv1.NamespaceAnswers) {
 		return
 	}
 	e.raw(unknownOfNamespaceAnswers.get(m))
+	if m.Tenant != 0 {
+		e.fixed64Field(33, m.Tenant)
+	}
 	for i := len(m.Answers) - 1; i >= 0; i-- {
 		end := e.start
 		encodeRequestAnswer(e, m.Answers[i])
@@ -7260,6 +7266,8 @@ func decodeNamespaceAnswers(b []byte, m *internalv1.NamespaceAnswers, depth int,
 			if !decodeRequestAnswer(body, element, depth+1, borrow) {
 				return false
 			}
+		case 33:
+			m.Tenant = number
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false
@@ -7737,6 +7745,9 @@ func sizeCommand(m *internalv1.Command) int {
 			n += 2 + protowire.SizeBytes(proto.Size(o.UpdateZone))
 		}
 	}
+	if m.Tenant != 0 {
+		n += 2 + 8
+	}
 	for i := len(m.Expiries) - 1; i >= 0; i-- {
 		n += 2 + protowire.SizeBytes(proto.Size(m.Expiries[i]))
 	}
@@ -7909,6 +7920,9 @@ func encodeCommand(e *encoder, m *internalv1.Command) {
 			e.prefix(282, end)
 		}
 	}
+	if m.Tenant != 0 {
+		e.fixed64Field(289, m.Tenant)
+	}
 	for i := len(m.Expiries) - 1; i >= 0; i-- {
 		end := e.start
 		e.other(m.Expiries[i])
@@ -8040,6 +8054,8 @@ func decodeCommand(b []byte, m *internalv1.Command, depth int, borrow bool) bool
 			m.Actor = string(body)
 		case 248:
 			m.LeasesMax = number
+		case 289:
+			m.Tenant = number
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false

@@ -33,11 +33,8 @@ func DueSchedulesOf(rows Rows, timeMS, clockMS uint64, most int) ([]DueSchedules
 	}
 	s := dueSearch{rows: rows, shard: &shard, most: most, found: make(map[tenancy.NamespaceID]DueSchedules)}
 	err := errors.Join(s.afterCursor(0, clockMS), s.afterCursor(calendar, timeMS))
-	if turn := shard.GetTimerTurn(); shard.GetOverdueGroups() > 0 {
-		s.looked = 0
-		if err = errors.Join(err, s.overdue(turn, nil)); len(turn) > 0 {
-			err = errors.Join(err, s.overdue(nil, turn))
-		}
+	if shard.GetOverdueGroups() > 0 {
+		err = errors.Join(err, s.overdue())
 	}
 	if err != nil {
 		return nil, err
@@ -65,24 +62,37 @@ func (s *dueSearch) afterCursor(flag, nowMS uint64) error {
 	return s.between(scanStart(s.shard, &timerQueue{flag: flag}), binary.BigEndian.AppendUint64(nil, flag|nowMS+1))
 }
 
-// overdue searches the first groups of each turn in a range of TableOverdue.
-func (s *dueSearch) overdue(from, before []byte) error {
-	var turnEnd []byte
-	for groups := 0; !s.exhausted(); groups++ {
-		key, first, ok, err := firstRowFrom(s.rows, TableOverdue, from)
-		if err != nil || !ok || before != nil && bytes.Compare(key, before) >= 0 {
+// overdue searches the turns of TableOverdue in their order. It advances the turns in its own copy of the shard's state.
+func (s *dueSearch) overdue() error {
+	s.looked = 0
+	seen := make(map[string]bool)
+	// A tenant with few namespaces repeats them while the others go on. After a whole round of repetitions, nothing is left.
+	for repeated := 0; repeated <= len(seen) && !s.exhausted(); s.looked++ {
+		key, first, err := findTimerTurn(s.rows, s.shard)
+		if err != nil {
 			return err
 		}
-		if bytes.Compare(key, turnEnd) >= 0 {
-			_, turnEnd = turnRange(first)
-			groups = 0
+		passTimerTurn(s.shard, key)
+		start, end := turnRange(key)
+		if repeated++; !seen[string(start)] {
+			seen[string(start)], repeated = true, 0
+			if err := s.turn(key, first, end); err != nil {
+				return err
+			}
 		}
+	}
+	return nil
+}
+
+// turn searches the first groups of one turn. It takes the turn's first row, and the end of its range.
+func (s *dueSearch) turn(key, first, end []byte) (err error) {
+	for groups, ok := 0, true; ok && bytes.Compare(key, end) < 0 && groups <= s.most && !s.exhausted(); groups++ {
 		s.looked++
 		if err := s.between(first, groupEnd(first)); err != nil {
 			return err
 		}
-		if from = append(key, 0); groups == s.most {
-			from = turnEnd
+		if key, first, ok, err = firstRowFrom(s.rows, TableOverdue, append(key, 0)); err != nil {
+			return err
 		}
 	}
 	return nil

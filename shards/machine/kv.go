@@ -75,6 +75,10 @@ func mutate[R mutation, A proto.Message](
 		return nil, err
 	}
 
+	if err := m.learnTenant(b, ns, TenantKey(c.GetTenant())); err != nil {
+		return nil, err
+	}
+
 	allowed := writableOf(c)
 	before, s := ns.state, &m.scope
 	*s = scope{

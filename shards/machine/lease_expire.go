@@ -4,13 +4,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/tenancy"
 )
 
 // dueLease is a lease whose deadline has passed.
 type dueLease struct {
 	name     leaseName
 	attached attachment
+	tenant   TenantKey // whose turn it was
 }
 
 // expireLeases ends the leases whose deadlines the shard clock has reached, and fires the timers that are due. It reads the
@@ -36,7 +36,7 @@ func (m *Machine) expireLeases(b Batch, req *internalv1.ExpireLeases) (proto.Mes
 			return nil, err
 		}
 		if m.limitsWork() {
-			m.shard.LeaseTurn = uint64(d.name.ns)
+			m.storeLeaseTurn(d.tenant, d.name.ns)
 		}
 	}
 
@@ -57,6 +57,9 @@ func (m *Machine) expireLeases(b Batch, req *internalv1.ExpireLeases) (proto.Mes
 	atMS, ok := m.leases.nextDeadline(m.Clock(), 0)
 	onlySpared := req.GetGrace() != nil && len(due) == 0
 	response.More = ok && atMS <= m.Clock() && !onlySpared || m.timersDue()
+	if !response.GetMore() {
+		m.shard.TenantTurns = nil
+	}
 	return response, nil
 }
 
@@ -77,7 +80,7 @@ func (m *Machine) fireTimers(b Batch, req *internalv1.ExpireLeases, spent backgr
 // exceeds the key limit by itself still expires, but as the only lease of its command.
 func (m *Machine) dueLeases(b Batch, req *internalv1.ExpireLeases) ([]dueLease, error) {
 	var due []dueLease
-	keys, turn := uint64(0), tenancy.NamespaceID(m.shard.GetLeaseTurn())
+	keys, turns := uint64(0), m.leaseTurns()
 	var spared []*heldLease
 	defer func() {
 		for _, held := range spared {
@@ -87,15 +90,15 @@ func (m *Machine) dueLeases(b Batch, req *internalv1.ExpireLeases) ([]dueLease, 
 
 	for uint64(len(due)+len(spared)) < uint64(req.GetLeasesMax()) {
 		var held *heldLease
+		var err error
 		if m.limitsWork() {
-			held = m.leases.takeInTurn(turn, m.Clock())
+			held, err = m.takeInTurn(b, turns)
 		} else {
 			held = m.leases.takeDue(m.Clock())
 		}
 		if held == nil {
-			break
+			return due, err
 		}
-		turn = held.name.ns
 		if inGrace(held.Lease, req.GetGrace()) {
 			spared = append(spared, held)
 			continue
@@ -110,7 +113,7 @@ func (m *Machine) dueLeases(b Batch, req *internalv1.ExpireLeases) ([]dueLease, 
 			return nil, err
 		}
 		m.maintained = 0
-		due = append(due, dueLease{held.name, attached})
+		due = append(due, dueLease{held.name, attached, turns.tenant})
 	}
 	return due, nil
 }

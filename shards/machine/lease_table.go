@@ -49,10 +49,7 @@ type heldLease struct {
 }
 
 func newLeaseTable() *leaseTable {
-	return &leaseTable{
-		byName: make(map[leaseName]leaseSlot), within: make(map[leaseName]keysDigest),
-		overdue: overdueLeases{queues: make(map[tenancy.NamespaceID]*leaseQueue)},
-	}
+	return &leaseTable{byName: make(map[leaseName]leaseSlot), within: make(map[leaseName]keysDigest)}
 }
 
 // load fills the table from the stored lease rows. It calls the given function to learn how far a namespace's clock is ahead

@@ -8,38 +8,106 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// overdueLeases holds the leases whose deadlines have passed, in one queue per namespace. From work.Level on, the namespaces
-// take turns, so that a namespace in which millions of keys expire does not delay the release of another namespace's lock.
+// overdueLeases holds the leases whose deadlines have passed, in one queue per namespace. From work.Level on, tenants and their
+// namespaces take turns, so that millions of expiring keys do not delay the release of a lock elsewhere.
 //
 // Like the main expiry queue, these queues can contain obsolete items, which never affect the order of expiry (R4).
 type overdueLeases struct {
-	namespaces idSet
-	queues     map[tenancy.NamespaceID]*leaseQueue
+	tenants    idSet // has TenantKey values
+	namespaces map[TenantKey]*idSet
+	queues     map[tenancy.NamespaceID]*overdueQueue
 }
 
-// takeInTurn is like takeDue, but takes the first lease of the next namespace after the given one that has any due leases.
-func (t *leaseTable) takeInTurn(after tenancy.NamespaceID, clockMS uint64) *heldLease {
+type overdueQueue struct {
+	leaseQueue
+	tenant TenantKey // see TenantKey.orNamespace
+}
+
+func (o *overdueLeases) list(id tenancy.NamespaceID, q *overdueQueue) {
+	if o.queues == nil {
+		o.queues, o.namespaces = make(map[tenancy.NamespaceID]*overdueQueue), make(map[TenantKey]*idSet)
+	}
+	if o.namespaces[q.tenant] == nil {
+		o.namespaces[q.tenant] = new(idSet)
+		o.tenants.add(tenancy.NamespaceID(q.tenant))
+	}
+	o.namespaces[q.tenant].add(id)
+	o.queues[id] = q
+}
+
+func (o *overdueLeases) unlist(id tenancy.NamespaceID) {
+	tenant := o.queues[id].tenant
+	delete(o.queues, id)
+	if o.namespaces[tenant].remove(id); o.namespaces[tenant].count == 0 {
+		delete(o.namespaces, tenant)
+		o.tenants.remove(tenancy.NamespaceID(tenant))
+	}
+}
+
+// regroup is called when a namespace's tenant becomes known.
+func (o *overdueLeases) regroup(id tenancy.NamespaceID, tenant TenantKey) {
+	if q := o.queues[id]; q != nil {
+		o.unlist(id)
+		q.tenant = tenant
+		o.list(id, q)
+	}
+}
+
+// leaseTurns is a position in the round-robin over the overdue leases. It starts at the stored position.
+type leaseTurns struct {
+	shard  *internalv1.ShardState
+	tenant TenantKey
+	// namespaces has the last namespace of each tenant that has had a turn since the start.
+	namespaces map[TenantKey]tenancy.NamespaceID
+}
+
+func (m *Machine) leaseTurns() *leaseTurns {
+	return &leaseTurns{shard: &m.shard, tenant: TenantKey(m.shard.GetLeaseTurn()), namespaces: make(map[TenantKey]tenancy.NamespaceID)}
+}
+
+func (t *leaseTurns) lastOf(tenant TenantKey) tenancy.NamespaceID {
+	if id, ok := t.namespaces[tenant]; ok {
+		return id
+	}
+	return tenancy.NamespaceID(turnOf(t.shard, tenant).GetLeaseTurn())
+}
+
+// storeLeaseTurn records that a namespace has had a turn.
+func (m *Machine) storeLeaseTurn(tenant TenantKey, id tenancy.NamespaceID) {
+	if m.shard.LeaseTurn = uint64(tenant); tenant != TenantKey(id) {
+		turnToChange(&m.shard, tenant).LeaseTurn = uint64(id)
+	}
+}
+
+// takeInTurn is like leaseTable.takeDue, but takes the first lease of the namespace whose turn is next, and advances the turns.
+func (m *Machine) takeInTurn(rows Rows, turns *leaseTurns) (*heldLease, error) {
+	t, clockMS := m.leases, m.Clock()
 	for atMS, ok := t.settle(clockMS); ok && atMS <= clockMS; atMS, ok = t.settle(clockMS) {
 		ns := t.queue[0].name.ns
 		if t.overdue.queues[ns] == nil {
-			t.overdue.queues[ns] = new(leaseQueue)
-			t.overdue.namespaces.add(ns)
+			tenant, err := m.tenantOf(rows, ns)
+			if err != nil {
+				return nil, err
+			}
+			t.overdue.list(ns, &overdueQueue{tenant: tenant.orNamespace(ns)})
 		}
-		heap.Push(t.overdue.queues[ns], heap.Pop(&t.queue))
+		heap.Push(&t.overdue.queues[ns].leaseQueue, heap.Pop(&t.queue))
 	}
-	held := t.nextOverdue(after, clockMS)
+	held := t.nextOverdue(turns, clockMS)
 	if held != nil {
-		held.queuedMS = 0
-		heap.Pop(t.overdue.queues[held.name.ns])
+		q := t.overdue.queues[held.name.ns]
+		held.queuedMS, turns.tenant, turns.namespaces[q.tenant] = 0, q.tenant, held.name.ns
+		heap.Pop(&q.leaseQueue)
 	}
-	return held
+	return held, nil
 }
 
-// nextOverdue returns the first overdue lease of the next namespace after the given one, or nil if no lease is overdue.
-func (t *leaseTable) nextOverdue(after tenancy.NamespaceID, clockMS uint64) *heldLease {
-	for t.overdue.namespaces.count > 0 {
-		ns := t.overdue.namespaces.after(after)
-		for queue := t.overdue.queues[ns]; len(*queue) > 0; {
+// nextOverdue returns the first overdue lease of the namespace whose turn is next, or nil if no lease is overdue.
+func (t *leaseTable) nextOverdue(turns *leaseTurns, clockMS uint64) *heldLease {
+	for t.overdue.tenants.count > 0 {
+		tenant := TenantKey(t.overdue.tenants.after(tenancy.NamespaceID(turns.tenant)))
+		ns := t.overdue.namespaces[tenant].after(turns.lastOf(tenant))
+		for queue := &t.overdue.queues[ns].leaseQueue; len(*queue) > 0; {
 			front := &(*queue)[0]
 			switch held := &t.held[front.slot]; {
 			case !t.current(*front):
@@ -54,15 +122,14 @@ func (t *leaseTable) nextOverdue(after tenancy.NamespaceID, clockMS uint64) *hel
 				heap.Fix(queue, 0)
 			}
 		}
-		delete(t.overdue.queues, ns)
-		t.overdue.namespaces.remove(ns)
+		t.overdue.unlist(ns)
 	}
 	return nil
 }
 
 // nextDeadline returns the deadline of an overdue lease if there is one. Otherwise, it is like settle for clockMS plus aheadMS.
 func (t *leaseTable) nextDeadline(clockMS, aheadMS uint64) (atMS uint64, ok bool) {
-	if held := t.nextOverdue(0, clockMS); held != nil {
+	if held := t.nextOverdue(&leaseTurns{}, clockMS); held != nil {
 		return held.DeadlineMS, true
 	}
 	return t.settle(clockMS + aheadMS)
@@ -77,14 +144,15 @@ func (m *Machine) expireSmallLeases(b Batch, req *internalv1.ExpireLeases, respo
 	if m.meter.Units() < work.SliceUnits {
 		return nil
 	}
-	turn, limit := tenancy.NamespaceID(m.shard.GetLeaseTurn()), m.meter.Units()+work.SliceUnits
+	turns, limit := m.leaseTurns(), m.meter.Units()+work.SliceUnits
 	seen := make(map[tenancy.NamespaceID]bool)
 	for n := response.GetLeases(); n < uint64(req.GetLeasesMax()) && m.meter.Units() < limit; n++ {
-		held := m.leases.takeInTurn(turn, m.Clock())
+		held, err := m.takeInTurn(b, turns)
 		if held == nil {
-			break
+			return err
 		}
-		if turn = held.name.ns; seen[turn] {
+		turn := held.name.ns
+		if seen[turn] {
 			m.leases.putBack(held)
 			break
 		}
@@ -97,7 +165,7 @@ func (m *Machine) expireSmallLeases(b Batch, req *internalv1.ExpireLeases, respo
 		if err != nil {
 			return err
 		}
-		if err := m.expireAndCount(b, dueLease{held.name, attached}, response, spent); err != nil {
+		if err := m.expireAndCount(b, dueLease{name: held.name, attached: attached}, response, spent); err != nil {
 			return err
 		}
 	}

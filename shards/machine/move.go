@@ -251,6 +251,11 @@ func (s *moveStep) arrive() error {
 	}
 	s.enter(move)
 	s.response.Arrived = true
+	if state.GetMove().GetStage() == stageLeft { // a backup may be restored for another tenant
+		if err := s.m.learnTenant(s.b, s.ns, TenantKey(state.GetTenant())); err != nil {
+			return err
+		}
+	}
 	if hasEvicted {
 		if err := s.m.alone(s.b, s.ns).keepEvictedUntil(s.ns.clock(s.m) + groupKeptMS); err != nil {
 			return err

@@ -49,6 +49,8 @@ type namespace struct {
 	id        tenancy.NamespaceID
 	epoch     uint64
 	ageBucket uint64
+	// tenant is 0 until it is known. See tenant.go.
+	tenant TenantKey
 	// historySeconds is the history retention in the last command that wrote to the namespace. See noteAge.
 	historySeconds uint64
 	// wroteMS is when the revision last increased, and markedMS is when noteMoment last recorded a write. backups holds the IDs
@@ -81,7 +83,7 @@ type namespace struct {
 	// evictedUntilMS is when the last row of TableEvicted expires, or 0 if there are no rows.
 	evictedUntilMS uint64
 	// drop is the progress of the namespace's deletion, or nil. A dropped namespace's counters are reset, except for epoch,
-	// forgotten and clockAhead.
+	// tenant, forgotten and clockAhead.
 	drop *internalv1.NamespaceDrop
 	// move is the progress of a move, or nil if the namespace is not moving.
 	move *internalv1.NamespaceMove
@@ -192,7 +194,10 @@ func Counters(rows Rows, id tenancy.NamespaceID, state mvcc.State) (*internalv1.
 
 func (n *namespace) record() *internalv1.NamespaceState {
 	if n.drop != nil {
-		return &internalv1.NamespaceState{Epoch: n.epoch, Drop: n.drop, AnswersForgottenIndex: n.forgotten.entry, AnswersForgotten: n.forgotten.upTo, ClockAheadMs: n.clockAhead}
+		return &internalv1.NamespaceState{
+			Epoch: n.epoch, Drop: n.drop, AnswersForgottenIndex: n.forgotten.entry, AnswersForgotten: n.forgotten.upTo, ClockAheadMs: n.clockAhead,
+			Tenant: uint64(n.tenant),
+		}
 	}
 	rec := StateProto(n.state)
 	rec.Epoch, rec.AgeBucket, rec.HistorySeconds, rec.Leases = n.epoch, n.ageBucket, n.historySeconds, n.leases
@@ -201,7 +206,7 @@ func (n *namespace) record() *internalv1.NamespaceState {
 	rec.FencingToken, rec.LostUpTo, rec.InvalidationCursor = n.token, n.lostUpTo, n.invalidation
 	rec.KeysMax, rec.StoredBytesMax, rec.MessagesMax = n.limits.KeysMax, n.limits.StoredBytesMax, n.messagesMax
 	rec.AnswersForgottenIndex, rec.AnswersForgotten = n.forgotten.entry, n.forgotten.upTo
-	rec.EvictedUntilMs = n.evictedUntilMS
+	rec.EvictedUntilMs, rec.Tenant = n.evictedUntilMS, uint64(n.tenant)
 	rec.Asleep, rec.Sleeps, rec.Quarantined = n.asleep, n.sleeps, n.quarantined
 	rec.Move, rec.ClockAheadMs, rec.ChangedIn = n.move, n.clockAhead, n.changedIn
 	rec.WroteMs, rec.MarkedMs, rec.Backups = n.wroteMS, n.markedMS, n.backups
@@ -263,7 +268,7 @@ func (c *namespaceCache) get(rows Rows, id tenancy.NamespaceID) (*namespace, err
 		ns.epoch, ns.drop, ns.move = rec.GetEpoch(), rec.GetDrop(), rec.GetMove()
 		ns.notified, ns.quarantined = !ns.here(), rec.GetQuarantined()
 		ns.forgotten = forgottenAnswers{rec.GetAnswersForgottenIndex(), rec.GetAnswersForgotten()}
-		ns.clockAhead, ns.changedIn = rec.GetClockAheadMs(), rec.GetChangedIn()
+		ns.clockAhead, ns.changedIn, ns.tenant = rec.GetClockAheadMs(), rec.GetChangedIn(), TenantKey(rec.GetTenant())
 		if ns.drop == nil {
 			ns.restore(&rec)
 		}

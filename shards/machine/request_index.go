@@ -17,8 +17,8 @@ import (
 // requestIndex finds the responses that are stored for retries. The responses are on disk, and only their positions are in
 // memory. All responses of a log entry are stored in one row, so a group commit writes only one additional row.
 //
-// When the shard has too many responses, it evicts the oldest responses of the namespace that has the most. A namespace that uses
-// less than an equal share therefore loses none. request_evicted.go explains how a retry is recognized after that. An evicted
+// When the shard has too many responses, it evicts from the tenant that has the most, and there the oldest responses of the namespace
+// that has the most. A tenant that uses less than an equal share therefore loses none. request_evicted.go explains how a retry is recognized after that. An evicted
 // response can be in the same row as live responses, so it is not deleted immediately. Two invariants cover this:
 //
 // I1: a response counts as evicted if its row is deleted, or if it comes before the position in its namespace's state row
@@ -108,6 +108,13 @@ func (m *Machine) storeAnswers(b Batch, index uint64) error {
 		return nil
 	}
 	row, outlivedMax := r.pendingRow(now), math.MaxInt
+	for _, group := range row.GetNamespaces() {
+		tenant, err := m.tenantOf(b, tenancy.NamespaceID(group.GetNamespaceId()))
+		if err != nil {
+			return err
+		}
+		group.Tenant = uint64(tenant)
+	}
 	if now.level >= levelFairAnswers {
 		outlivedMax = answersOutlivedMax
 	}
@@ -127,7 +134,8 @@ func (m *Machine) storeAnswers(b Batch, index uint64) error {
 	}
 
 	for e := (eviction{m: m, b: b}); r.count > r.max; {
-		one, most := r.most(), min(r.ahead(), r.count-r.max)
+		one, most := r.most()
+		most = min(most, r.count-r.max)
 		if now.level >= LevelEvicted && one.ns != shardRows {
 			if err := e.record(one, most); err != nil {
 				return err
@@ -195,7 +203,7 @@ func (r *requestIndex) admit(entry uint64, row *internalv1.RequestAnswers, forgo
 		if len(answers) == 0 {
 			continue
 		}
-		one := r.of(ns)
+		one := r.of(ns, TenantKey(group.GetTenant()))
 		if one.count == 0 {
 			one.forgotten = place
 		}

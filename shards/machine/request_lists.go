@@ -50,19 +50,26 @@ const noAnswer = 0
 type responseList struct {
 	// ns is the namespace that the responses belong to. It is shardRows for responses that were stored below levelFairAnswers,
 	// because their namespace was not recorded.
-	ns             tenancy.NamespaceID
-	count          int
+	ns tenancy.NamespaceID
+	portion
+	tenant         *tenantResponses
 	oldest, newest uint32
 	// forgotten is the number of the namespace's responses that were evicted from the log entry that holds its oldest live
 	// response.
 	forgotten uint64
-	place     int // the list's index in responseListHeap
 }
 
-// responseLists holds each namespace's list, and tracks the longest.
+// tenantResponses holds the lists of a tenant's namespaces.
+type tenantResponses struct {
+	portion
+	lists portions[*responseList]
+}
+
+// responseLists holds each namespace's list, and tracks the longest list of the tenant with the most responses.
 type responseLists struct {
 	byNamespace map[tenancy.NamespaceID]*responseList
-	queue       responseListHeap
+	byTenant    map[TenantKey]*tenantResponses
+	tenants     portions[*tenantResponses]
 	numbers     digestTable
 	answers     keptAnswers
 	free        uint32 // the number of the first unused slot; the unused slots form a linked list
@@ -72,34 +79,61 @@ type responseLists struct {
 func newResponseLists() responseLists {
 	return responseLists{
 		byNamespace: make(map[tenancy.NamespaceID]*responseList),
+		byTenant:    make(map[TenantKey]*tenantResponses),
 		answers:     keptAnswers{count: 1}, // number 0 is reserved for noAnswer
 	}
 }
 
 // of returns a namespace's list, and creates the list if necessary. The caller must add responses to it, and then call moved to
 // restore the heap order.
-func (k *responseLists) of(ns tenancy.NamespaceID) *responseList {
-	one := k.byNamespace[ns]
-	if one == nil {
-		one = &responseList{ns: ns}
+func (k *responseLists) of(ns tenancy.NamespaceID, tenant TenantKey) *responseList {
+	one, key := k.byNamespace[ns], tenant.orNamespace(ns)
+	switch {
+	case one == nil:
+		one = &responseList{ns: ns, portion: portion{key: uint64(ns)}}
 		k.byNamespace[ns] = one
-		heap.Push(&k.queue, one)
+	case one.tenant.key == uint64(key):
+		return one
+	default: // its tenant has become known
+		k.leaveTenant(one)
 	}
+	if one.tenant = k.byTenant[key]; one.tenant == nil {
+		one.tenant = &tenantResponses{portion: portion{key: uint64(key)}}
+		k.byTenant[key] = one.tenant
+		heap.Push(&k.tenants, one.tenant)
+	}
+	one.tenant.count += one.count
+	heap.Push(&one.tenant.lists, one)
 	return one
 }
 
 // moved restores the heap order after a list's count has changed. It discards an empty list.
 func (k *responseLists) moved(one *responseList) {
 	if one.count > 0 {
-		heap.Fix(&k.queue, one.place)
+		heap.Fix(&one.tenant.lists, one.place)
+		heap.Fix(&k.tenants, one.tenant.place)
 		return
 	}
-	heap.Remove(&k.queue, one.place)
+	k.leaveTenant(one)
 	delete(k.byNamespace, one.ns)
 }
 
-// most returns the longest list.
-func (k *responseLists) most() *responseList { return k.queue[0] }
+func (k *responseLists) leaveTenant(one *responseList) {
+	tenant := one.tenant
+	heap.Remove(&tenant.lists, one.place)
+	if tenant.count -= one.count; len(tenant.lists) > 0 {
+		heap.Fix(&k.tenants, tenant.place)
+		return
+	}
+	heap.Remove(&k.tenants, tenant.place)
+	delete(k.byTenant, TenantKey(tenant.key))
+}
+
+// most returns the list from which to evict, and how many responses it can lose before that is another list.
+func (k *responseLists) most() (one *responseList, ahead int) {
+	lists := k.tenants[0].lists
+	return lists[0], min(k.tenants.ahead(), lists.ahead())
+}
 
 func (k *responseLists) add(one *responseList, answer keptAnswer) {
 	number := k.free
@@ -117,6 +151,7 @@ func (k *responseLists) add(one *responseList, answer keptAnswer) {
 	}
 	one.newest = number
 	one.count++
+	one.tenant.count++
 	k.count++
 }
 
@@ -140,6 +175,7 @@ func (k *responseLists) forget(one *responseList, most int) (f forgottenAnswers,
 		bytes += int(answer.bytes)
 		one.oldest = answer.next
 		one.count--
+		one.tenant.count--
 		k.count--
 		*answer = keptAnswer{next: k.free}
 		k.free = number
@@ -164,48 +200,4 @@ func (k *responseLists) firstOf(ns tenancy.NamespaceID, entry uint64) (first uin
 		return 0, true
 	}
 	return one.forgotten, true
-}
-
-// ahead returns how many more responses the longest list has than the second longest. The result is at least 1.
-func (k *responseLists) ahead() int {
-	next := 0
-	for _, one := range k.queue[1:min(3, len(k.queue))] {
-		next = max(next, one.count)
-	}
-	return max(k.queue[0].count-next, 1)
-}
-
-// responseListHeap implements heap.Interface. The longest list comes first. Ties go to the lowest namespace ID, so that all
-// replicas agree.
-type responseListHeap []*responseList
-
-func (q responseListHeap) Len() int { return len(q) }
-
-func (q responseListHeap) Less(i, j int) bool {
-	if q[i].count != q[j].count {
-		return q[i].count > q[j].count
-	}
-	return q[i].ns < q[j].ns
-}
-
-func (q responseListHeap) Swap(i, j int) {
-	q[i], q[j] = q[j], q[i]
-	q[i].place, q[j].place = i, j
-}
-
-// Push implements heap.Interface.
-func (q *responseListHeap) Push(one any) {
-	if one, ok := one.(*responseList); ok {
-		one.place = len(*q)
-		*q = append(*q, one)
-	}
-}
-
-// Pop implements heap.Interface.
-func (q *responseListHeap) Pop() any {
-	last := len(*q) - 1
-	one := (*q)[last]
-	(*q)[last] = nil
-	*q = (*q)[:last]
-	return one
 }

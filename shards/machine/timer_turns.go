@@ -13,15 +13,15 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// From work.Level on, a command fires timers until it has done work.BackgroundUnits, and namespaces take turns.
+// From work.Level on, a command fires timers until it has done work.BackgroundUnits, and tenants take turns.
 //
-// A stored cursor moves through each clock's timers in time order. It fires a namespace's due timers until they have used
-// work.SliceUnits. It then passes over the namespace's further timers, so that they do not delay those of other namespaces, and
+// A stored cursor moves through each clock's timers in time order. It fires a tenant's due timers until they have used
+// work.SliceUnits. It then passes over the tenant's further timers, so that they do not delay those of other tenants, and
 // lists them as overdue. The timers that share a time and a namespace are called a group, and need only one row in that list:
 //
-//	TableOverdue  shard  namespace id (8 B) | time (8 B) -> the key in TableTimers at which the group continues
+//	TableOverdue  shard  tenant (8 B), if known | namespace id (8 B) | time (8 B) -> the key in TableTimers at which the group continues
 //
-// The namespaces in the list are served round-robin, with one turn for each clock.
+// The tenants in the list are served round-robin. Each gives its turns to its namespaces in order, with one turn for each clock.
 //
 //	W1: every timer before the cursor is covered by a row of TableOverdue, unless its namespace is paused.
 //	W2: a namespace's timers on one clock are started in time order.
@@ -36,19 +36,59 @@ const (
 )
 
 // overdueKey returns the key of the row in TableOverdue for a timer's group.
-func overdueKey(timer []byte) []byte { return slices.Concat(timer[8:timerGroupBytes], timer[:8]) }
+func overdueKey(tenant TenantKey, timer []byte) []byte {
+	key := make([]byte, 0, tenantOverdueBytes)
+	if tenant != 0 {
+		key = binary.BigEndian.AppendUint64(key, uint64(tenant))
+	}
+	return append(append(key, timer[8:timerGroupBytes]...), timer[:8]...)
+}
+
+// tenantOverdueBytes is the length of a key in TableOverdue that starts with a tenant.
+const tenantOverdueBytes = 8 + timerGroupBytes
 
 // groupEnd returns the first key after the timers of a group.
 func groupEnd(timer []byte) []byte { return tenancy.KeysWith(timer[:timerGroupBytes]).End }
 
-// turnRange returns the range of TableOverdue that has a timer's namespace and clock.
-func turnRange(timer []byte) (start, end []byte) {
-	owner := timerOwner(timer)
-	onCalendar := binary.BigEndian.AppendUint64(namespaceKey(owner), calendar)
-	if binary.BigEndian.Uint64(timer) < calendar {
-		return namespaceKey(owner), onCalendar
+// turnRange returns the range of TableOverdue that has the same namespace and clock as one of its keys.
+func turnRange(key []byte) (start, end []byte) {
+	owner, at := key[:len(key)-8], binary.BigEndian.Uint64(key[len(key)-8:])
+	onCalendar := binary.BigEndian.AppendUint64(bytes.Clone(owner), calendar)
+	if at < calendar {
+		return bytes.Clone(owner), onCalendar
 	}
-	return onCalendar, namespaceKey(owner + 1)
+	end = bytes.Clone(owner)
+	binary.BigEndian.PutUint64(end[len(end)-8:], binary.BigEndian.Uint64(end[len(end)-8:])+1)
+	return onCalendar, end
+}
+
+// findTimerTurn returns the first row of TableOverdue in the turn that is next. There must be a row.
+func findTimerTurn(rows Rows, shard *internalv1.ShardState) (key, first []byte, err error) {
+	key, first, ok, err := firstRowFrom(rows, TableOverdue, shard.GetTimerTurn())
+	if err == nil && !ok {
+		key, first, _, err = firstRowFrom(rows, TableOverdue, nil)
+	}
+	if err == nil && len(key) == tenantOverdueBytes {
+		if from := turnOf(shard, TenantKey(binary.BigEndian.Uint64(key))).GetTimerTurn(); bytes.Compare(from, key) > 0 {
+			var laterKey, later []byte
+			if laterKey, later, _, err = firstRowFrom(rows, TableOverdue, from); bytes.HasPrefix(laterKey, key[:8]) {
+				key, first = laterKey, later
+			}
+		}
+	}
+	if err != nil || len(first) < timerNameAt || len(key) < timerGroupBytes {
+		return nil, nil, cmp.Or(err, errBadTimer)
+	}
+	return key, first, nil
+}
+
+// passTimerTurn records that the namespace and the clock of a key in TableOverdue have had their turn.
+func passTimerTurn(shard *internalv1.ShardState, key []byte) {
+	_, shard.TimerTurn = turnRange(key)
+	if len(key) == tenantOverdueBytes {
+		turnToChange(shard, TenantKey(binary.BigEndian.Uint64(key))).TimerTurn = shard.GetTimerTurn()
+		shard.TimerTurn = append(bytes.Clone(key[:8]), 0xff) // above all namespace IDs
+	}
 }
 
 // timerCursor returns the cursor of the clock with the given flag.
@@ -85,7 +125,11 @@ func (m *Machine) trackTimer(b Batch, timer []byte) error {
 
 // listOverdue lists a timer, and the timers after it in its group.
 func (m *Machine) listOverdue(b Batch, timer []byte) error {
-	key := overdueKey(timer)
+	tenant, err := m.tenantOf(b, timerOwner(timer))
+	if err != nil {
+		return err
+	}
+	key := overdueKey(tenant, timer)
 	first, listed, err := b.Row(TableOverdue, shardRows, key)
 	if err != nil || listed && bytes.Compare(first, timer) <= 0 {
 		return err
@@ -121,13 +165,15 @@ type timerRun struct {
 	m     *Machine
 	b     Batch
 	spent backgroundWork
+	// tenants holds the units that each tenant's timers have used.
+	tenants map[TenantKey]int
 	// stalled holds the turns, by the start of their turnRange, that have fired no timer since the last turn that did.
 	stalled map[string]bool
 }
 
 // fireInTurns fires due timers until the command's budget is used or no more can fire.
 func (m *Machine) fireInTurns(b Batch, spent backgroundWork) error {
-	r := timerRun{m: m, b: b, spent: spent, stalled: make(map[string]bool)}
+	r := timerRun{m: m, b: b, spent: spent, tenants: make(map[TenantKey]int), stalled: make(map[string]bool)}
 	for limit := m.meter.Units() + work.BackgroundUnits; m.meter.Units() < limit; {
 		before := m.meter.Rows
 		for i := range m.timers {
@@ -185,9 +231,13 @@ func (r *timerRun) fireOrList(timer []byte) (fired bool, err error) {
 	if paused, err := r.isPaused(timer); err != nil || paused {
 		return false, err
 	}
-	waits := r.spent[owner] >= work.SliceUnits
+	tenant, err := m.tenantOf(r.b, owner)
+	if err != nil {
+		return false, err
+	}
+	waits := r.spent[owner] >= work.SliceUnits || tenant != 0 && r.tenants[tenant] >= work.SliceUnits
 	if !waits && m.shard.GetOverdueGroups() > 0 { // W2
-		start, end := turnRange(timer)
+		start, end := turnRange(overdueKey(tenant, timer))
 		earlier, err := keysIn(r.b, TableOverdue, shardRows, start, end, 1)
 		if err != nil {
 			return false, err
@@ -206,20 +256,17 @@ func (r *timerRun) nextTurn() error {
 	if m.shard.GetOverdueGroups() == 0 {
 		return nil
 	}
-	_, first, ok, err := firstRowFrom(r.b, TableOverdue, m.shard.GetTimerTurn())
-	if err == nil && !ok {
-		_, first, _, err = firstRowFrom(r.b, TableOverdue, nil)
+	key, first, err := findTimerTurn(r.b, &m.shard)
+	if err != nil {
+		return err
 	}
-	if err != nil || len(first) < timerNameAt {
-		return cmp.Or(err, errBadTimer)
-	}
-	start, end := turnRange(first)
+	start, end := turnRange(key)
 	if r.stalled[string(start)] {
 		return nil
 	}
-	m.shard.TimerTurn = end
+	passTimerTurn(&m.shard, key)
 	for limit := m.meter.Units() + work.SliceUnits; ; {
-		finished, err := r.continueGroup(first, limit)
+		finished, err := r.continueGroup(key, first, limit)
 		if err != nil || m.meter.Units() >= limit {
 			return err
 		}
@@ -227,7 +274,7 @@ func (r *timerRun) nextTurn() error {
 			r.stalled[string(start)] = true
 			return nil
 		}
-		var key []byte
+		var ok bool
 		if key, first, ok, err = firstRowFrom(r.b, TableOverdue, start); err != nil || !ok || bytes.Compare(key, end) >= 0 {
 			return err
 		}
@@ -236,12 +283,12 @@ func (r *timerRun) nextTurn() error {
 
 // continueGroup fires the next timers of an overdue group, and lists the rest again. It returns false if it had to stop early,
 // because the command's work has reached the limit or the tenant may run no more schedules.
-func (r *timerRun) continueGroup(first []byte, limit int) (finished bool, err error) {
+func (r *timerRun) continueGroup(key, first []byte, limit int) (finished bool, err error) {
 	m := r.m
 	m.meter.Read(len(first))
 	m.meter.Write(timerGroupBytes)
 	m.shard.OverdueGroups--
-	if err := r.b.DeleteRow(TableOverdue, shardRows, overdueKey(first)); err != nil {
+	if err := r.b.DeleteRow(TableOverdue, shardRows, key); err != nil {
 		return false, fmt.Errorf("unlist overdue timers: %w", err)
 	}
 	if paused, err := r.isPaused(first); err != nil || paused {
@@ -278,9 +325,14 @@ func (r *timerRun) admit(timer []byte) bool {
 }
 
 func (r *timerRun) fire(timer []byte) error {
+	tenant, err := r.m.tenantOf(r.b, timerOwner(timer))
+	if err != nil {
+		return err
+	}
 	before := r.m.meter.Units()
-	err := r.m.wakeOne(r.b, timer)
+	err = r.m.wakeOne(r.b, timer)
 	r.spent[timerOwner(timer)] += r.m.meter.Units() - before
+	r.tenants[tenant] += r.m.meter.Units() - before
 	clear(r.stalled)
 	return err
 }

@@ -86,6 +86,9 @@ func (c client) admit(req proto.Message) (command, error) {
 	next.NamespaceId, next.Epoch, next.Level, next.Actor = c.ns.id, c.ns.epoch, level, c.prefix
 	next.KeysMax, next.StoredBytesMax, next.LeasesMax = uint64(limits.KeysMax), uint64(limits.StoredBytesMax), uint64(limits.LeasesMax)
 	next.MessagesMax, next.HistorySeconds = uint64(limits.MessagesMax), uint64(limits.HistorySeconds)
+	if c.node.replica.Level() >= machine.LevelTenants {
+		next.Tenant = uint64(machine.TenantKeyOf(tenancy.TenantID(fmt.Sprint(c.ns.id % 2))))
+	}
 	if c.prefix != "" {
 		names := &internalv1.KeyPrefixes{Prefixes: [][]byte{[]byte(c.prefix)}}
 		next.Writable, next.Sendable = names, names

@@ -95,7 +95,10 @@ type Command struct {
 	// The namespace's lease quota, for commands that write keys with a TTL.
 	LeasesMax uint64 `protobuf:"varint,31,opt,name=leases_max,json=leasesMax,proto3" json:"leases_max,omitempty"`
 	// In a rewind's transaction: the leases and deadlines for the keys that it puts with a TTL.
-	Expiries      []*KeyExpiry `protobuf:"bytes,33,rep,name=expiries,proto3" json:"expiries,omitempty"`
+	Expiries []*KeyExpiry `protobuf:"bytes,33,rep,name=expiries,proto3" json:"expiries,omitempty"`
+	// Identifies the namespace's tenant, so that the shard can divide its capacity among tenants. See
+	// machine.TenantKey.
+	Tenant        uint64 `protobuf:"fixed64,36,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -418,6 +421,13 @@ func (x *Command) GetExpiries() []*KeyExpiry {
 		return x.Expiries
 	}
 	return nil
+}
+
+func (x *Command) GetTenant() uint64 {
+	if x != nil {
+		return x.Tenant
+	}
+	return 0
 }
 
 type isCommand_Operation interface {
@@ -1861,7 +1871,7 @@ var File_flotilla_internal_v1_command_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\"flotilla/internal/v1/command.proto\x12\x14flotilla.internal.v1\x1a\x1fflotilla/internal/v1/move.proto\x1a\x1fflotilla/internal/v1/pack.proto\x1a%flotilla/internal/v1/quarantine.proto\x1a#flotilla/internal/v1/schedule.proto\x1a flotilla/internal/v1/scrub.proto\x1a\x17flotilla/v1/fence.proto\x1a\x14flotilla/v1/kv.proto\x1a\x17flotilla/v1/lease.proto\"\xde\x0e\n" +
+	"\"flotilla/internal/v1/command.proto\x12\x14flotilla.internal.v1\x1a\x1fflotilla/internal/v1/move.proto\x1a\x1fflotilla/internal/v1/pack.proto\x1a%flotilla/internal/v1/quarantine.proto\x1a#flotilla/internal/v1/schedule.proto\x1a flotilla/internal/v1/scrub.proto\x1a\x17flotilla/v1/fence.proto\x1a\x14flotilla/v1/kv.proto\x1a\x17flotilla/v1/lease.proto\"\xf6\x0e\n" +
 	"\aCommand\x12!\n" +
 	"\fnamespace_id\x18\x01 \x01(\x04R\vnamespaceId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12+\n" +
@@ -1904,7 +1914,8 @@ const file_flotilla_internal_v1_command_proto_rawDesc = "" +
 	"\x05actor\x18\x1e \x01(\tR\x05actor\x12\x1d\n" +
 	"\n" +
 	"leases_max\x18\x1f \x01(\x04R\tleasesMax\x12;\n" +
-	"\bexpiries\x18! \x03(\v2\x1f.flotilla.internal.v1.KeyExpiryR\bexpiriesB\v\n" +
+	"\bexpiries\x18! \x03(\v2\x1f.flotilla.internal.v1.KeyExpiryR\bexpiries\x12\x16\n" +
+	"\x06tenant\x18$ \x01(\x06R\x06tenantB\v\n" +
 	"\toperation\"g\n" +
 	"\x0eProcedureNames\x12\x1c\n" +
 	"\tprocedure\x18\x01 \x01(\rR\tprocedure\x127\n" +

@@ -449,10 +449,12 @@ type ShardState struct {
 	OverdueGroups uint64 `protobuf:"varint,20,opt,name=overdue_groups,json=overdueGroups,proto3" json:"overdue_groups,omitempty"`
 	// The key in that table at which the next turn starts.
 	TimerTurn []byte `protobuf:"bytes,21,opt,name=timer_turn,json=timerTurn,proto3" json:"timer_turn,omitempty"`
-	// The namespace of the last lease that expired.
+	// The tenant of the last lease that expired, or its namespace if the tenant is unknown.
 	LeaseTurn uint64 `protobuf:"varint,22,opt,name=lease_turn,json=leaseTurn,proto3" json:"lease_turn,omitempty"`
 	// The floor of the last SkipLost that has covered all namespaces. Stored from feature level 13 on.
-	LostUpTo      uint64 `protobuf:"varint,23,opt,name=lost_up_to,json=lostUpTo,proto3" json:"lost_up_to,omitempty"`
+	LostUpTo uint64 `protobuf:"varint,23,opt,name=lost_up_to,json=lostUpTo,proto3" json:"lost_up_to,omitempty"`
+	// While leases or timers are overdue: whose turn is next within some tenants. Sorted by tenant.
+	TenantTurns   []*TenantTurn `protobuf:"bytes,24,rep,name=tenant_turns,json=tenantTurns,proto3" json:"tenant_turns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -634,6 +636,77 @@ func (x *ShardState) GetLostUpTo() uint64 {
 	return 0
 }
 
+func (x *ShardState) GetTenantTurns() []*TenantTurn {
+	if x != nil {
+		return x.TenantTurns
+	}
+	return nil
+}
+
+// TenantTurn records which of a tenant's namespaces gets the tenant's next turn.
+type TenantTurn struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// See Command.tenant.
+	Tenant uint64 `protobuf:"fixed64,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// The namespace of the tenant's last lease that expired.
+	LeaseTurn uint64 `protobuf:"varint,2,opt,name=lease_turn,json=leaseTurn,proto3" json:"lease_turn,omitempty"`
+	// The key in the table of overdue timers at which the tenant's next turn starts.
+	TimerTurn     []byte `protobuf:"bytes,3,opt,name=timer_turn,json=timerTurn,proto3" json:"timer_turn,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TenantTurn) Reset() {
+	*x = TenantTurn{}
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TenantTurn) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TenantTurn) ProtoMessage() {}
+
+func (x *TenantTurn) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TenantTurn.ProtoReflect.Descriptor instead.
+func (*TenantTurn) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *TenantTurn) GetTenant() uint64 {
+	if x != nil {
+		return x.Tenant
+	}
+	return 0
+}
+
+func (x *TenantTurn) GetLeaseTurn() uint64 {
+	if x != nil {
+		return x.LeaseTurn
+	}
+	return 0
+}
+
+func (x *TenantTurn) GetTimerTurn() []byte {
+	if x != nil {
+		return x.TimerTurn
+	}
+	return nil
+}
+
 // NamespaceState is a namespace's metadata row. A namespace without this row is empty and at its
 // initial revision.
 type NamespaceState struct {
@@ -725,13 +798,15 @@ type NamespaceState struct {
 	// The time on the namespace's clock at which the last row about an evicted response expires. 0 if
 	// there are no such rows.
 	EvictedUntilMs uint64 `protobuf:"varint,42,opt,name=evicted_until_ms,json=evictedUntilMs,proto3" json:"evicted_until_ms,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The Command.tenant of the namespace, or 0 until a command has carried it.
+	Tenant        uint64 `protobuf:"fixed64,43,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NamespaceState) Reset() {
 	*x = NamespaceState{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[1]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -743,7 +818,7 @@ func (x *NamespaceState) String() string {
 func (*NamespaceState) ProtoMessage() {}
 
 func (x *NamespaceState) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[1]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -756,7 +831,7 @@ func (x *NamespaceState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceState.ProtoReflect.Descriptor instead.
 func (*NamespaceState) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{1}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *NamespaceState) GetEpoch() uint64 {
@@ -1039,6 +1114,13 @@ func (x *NamespaceState) GetEvictedUntilMs() uint64 {
 	return 0
 }
 
+func (x *NamespaceState) GetTenant() uint64 {
+	if x != nil {
+		return x.Tenant
+	}
+	return 0
+}
+
 // KeyLeaseState holds a namespace's counters for the leases of keys with a TTL.
 type KeyLeaseState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1068,7 +1150,7 @@ type KeyLeaseState struct {
 
 func (x *KeyLeaseState) Reset() {
 	*x = KeyLeaseState{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[2]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1080,7 +1162,7 @@ func (x *KeyLeaseState) String() string {
 func (*KeyLeaseState) ProtoMessage() {}
 
 func (x *KeyLeaseState) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[2]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1093,7 +1175,7 @@ func (x *KeyLeaseState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyLeaseState.ProtoReflect.Descriptor instead.
 func (*KeyLeaseState) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{2}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *KeyLeaseState) GetCount() uint64 {
@@ -1192,7 +1274,7 @@ type NamespaceMove struct {
 
 func (x *NamespaceMove) Reset() {
 	*x = NamespaceMove{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[3]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1204,7 +1286,7 @@ func (x *NamespaceMove) String() string {
 func (*NamespaceMove) ProtoMessage() {}
 
 func (x *NamespaceMove) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[3]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1217,7 +1299,7 @@ func (x *NamespaceMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceMove.ProtoReflect.Descriptor instead.
 func (*NamespaceMove) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{3}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *NamespaceMove) GetStage() NamespaceMoveStage {
@@ -1267,7 +1349,7 @@ type DeletedKeys struct {
 
 func (x *DeletedKeys) Reset() {
 	*x = DeletedKeys{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[4]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1279,7 +1361,7 @@ func (x *DeletedKeys) String() string {
 func (*DeletedKeys) ProtoMessage() {}
 
 func (x *DeletedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[4]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1292,7 +1374,7 @@ func (x *DeletedKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletedKeys.ProtoReflect.Descriptor instead.
 func (*DeletedKeys) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{4}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *DeletedKeys) GetSpans() []*DeletedSpan {
@@ -1317,7 +1399,7 @@ type DeletedSpan struct {
 
 func (x *DeletedSpan) Reset() {
 	*x = DeletedSpan{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[5]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1329,7 +1411,7 @@ func (x *DeletedSpan) String() string {
 func (*DeletedSpan) ProtoMessage() {}
 
 func (x *DeletedSpan) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[5]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1342,7 +1424,7 @@ func (x *DeletedSpan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletedSpan.ProtoReflect.Descriptor instead.
 func (*DeletedSpan) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{5}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DeletedSpan) GetFirst() []byte {
@@ -1389,7 +1471,7 @@ type NamespaceDrop struct {
 
 func (x *NamespaceDrop) Reset() {
 	*x = NamespaceDrop{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[6]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1401,7 +1483,7 @@ func (x *NamespaceDrop) String() string {
 func (*NamespaceDrop) ProtoMessage() {}
 
 func (x *NamespaceDrop) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[6]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1414,7 +1496,7 @@ func (x *NamespaceDrop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceDrop.ProtoReflect.Descriptor instead.
 func (*NamespaceDrop) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{6}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *NamespaceDrop) GetLeaseId() int64 {
@@ -1473,7 +1555,7 @@ type StoredHour struct {
 
 func (x *StoredHour) Reset() {
 	*x = StoredHour{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1485,7 +1567,7 @@ func (x *StoredHour) String() string {
 func (*StoredHour) ProtoMessage() {}
 
 func (x *StoredHour) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1498,7 +1580,7 @@ func (x *StoredHour) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredHour.ProtoReflect.Descriptor instead.
 func (*StoredHour) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{7}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *StoredHour) GetByteSeconds() uint64 {
@@ -1541,7 +1623,7 @@ type RequestAnswer struct {
 
 func (x *RequestAnswer) Reset() {
 	*x = RequestAnswer{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[8]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1553,7 +1635,7 @@ func (x *RequestAnswer) String() string {
 func (*RequestAnswer) ProtoMessage() {}
 
 func (x *RequestAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[8]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1566,7 +1648,7 @@ func (x *RequestAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestAnswer.ProtoReflect.Descriptor instead.
 func (*RequestAnswer) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{8}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RequestAnswer) GetDigest() []byte {
@@ -1632,14 +1714,16 @@ type NamespaceAnswers struct {
 	// The number of earlier responses that were evicted and deleted.
 	First uint64 `protobuf:"varint,2,opt,name=first,proto3" json:"first,omitempty"`
 	// In the order of the entry.
-	Answers       []*RequestAnswer `protobuf:"bytes,3,rep,name=answers,proto3" json:"answers,omitempty"`
+	Answers []*RequestAnswer `protobuf:"bytes,3,rep,name=answers,proto3" json:"answers,omitempty"`
+	// The namespace's NamespaceState.tenant.
+	Tenant        uint64 `protobuf:"fixed64,4,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NamespaceAnswers) Reset() {
 	*x = NamespaceAnswers{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[9]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1651,7 +1735,7 @@ func (x *NamespaceAnswers) String() string {
 func (*NamespaceAnswers) ProtoMessage() {}
 
 func (x *NamespaceAnswers) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[9]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1664,7 +1748,7 @@ func (x *NamespaceAnswers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceAnswers.ProtoReflect.Descriptor instead.
 func (*NamespaceAnswers) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{9}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *NamespaceAnswers) GetNamespaceId() uint64 {
@@ -1686,6 +1770,13 @@ func (x *NamespaceAnswers) GetAnswers() []*RequestAnswer {
 		return x.Answers
 	}
 	return nil
+}
+
+func (x *NamespaceAnswers) GetTenant() uint64 {
+	if x != nil {
+		return x.Tenant
+	}
+	return 0
 }
 
 // RequestAnswers contains the stored responses for a log entry. It uses `answers` below feature
@@ -1711,7 +1802,7 @@ type RequestAnswers struct {
 
 func (x *RequestAnswers) Reset() {
 	*x = RequestAnswers{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[10]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1723,7 +1814,7 @@ func (x *RequestAnswers) String() string {
 func (*RequestAnswers) ProtoMessage() {}
 
 func (x *RequestAnswers) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[10]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1736,7 +1827,7 @@ func (x *RequestAnswers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestAnswers.ProtoReflect.Descriptor instead.
 func (*RequestAnswers) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{10}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RequestAnswers) GetTimeMs() uint64 {
@@ -1818,7 +1909,7 @@ type TenantRecord struct {
 
 func (x *TenantRecord) Reset() {
 	*x = TenantRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[11]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1830,7 +1921,7 @@ func (x *TenantRecord) String() string {
 func (*TenantRecord) ProtoMessage() {}
 
 func (x *TenantRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[11]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1843,7 +1934,7 @@ func (x *TenantRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantRecord.ProtoReflect.Descriptor instead.
 func (*TenantRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{11}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TenantRecord) GetCreateTimeMs() uint64 {
@@ -1997,7 +2088,7 @@ type EtcdUser struct {
 
 func (x *EtcdUser) Reset() {
 	*x = EtcdUser{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[12]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2009,7 +2100,7 @@ func (x *EtcdUser) String() string {
 func (*EtcdUser) ProtoMessage() {}
 
 func (x *EtcdUser) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[12]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2022,7 +2113,7 @@ func (x *EtcdUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EtcdUser.ProtoReflect.Descriptor instead.
 func (*EtcdUser) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{12}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *EtcdUser) GetName() string {
@@ -2115,7 +2206,7 @@ type EtcdRole struct {
 
 func (x *EtcdRole) Reset() {
 	*x = EtcdRole{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[13]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2127,7 +2218,7 @@ func (x *EtcdRole) String() string {
 func (*EtcdRole) ProtoMessage() {}
 
 func (x *EtcdRole) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[13]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2140,7 +2231,7 @@ func (x *EtcdRole) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EtcdRole.ProtoReflect.Descriptor instead.
 func (*EtcdRole) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{13}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *EtcdRole) GetName() string {
@@ -2172,7 +2263,7 @@ type EtcdPermission struct {
 
 func (x *EtcdPermission) Reset() {
 	*x = EtcdPermission{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[14]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2184,7 +2275,7 @@ func (x *EtcdPermission) String() string {
 func (*EtcdPermission) ProtoMessage() {}
 
 func (x *EtcdPermission) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[14]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2197,7 +2288,7 @@ func (x *EtcdPermission) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EtcdPermission.ProtoReflect.Descriptor instead.
 func (*EtcdPermission) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{14}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *EtcdPermission) GetPrefix() []byte {
@@ -2235,7 +2326,7 @@ type EtcdNameRecord struct {
 
 func (x *EtcdNameRecord) Reset() {
 	*x = EtcdNameRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[15]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2247,7 +2338,7 @@ func (x *EtcdNameRecord) String() string {
 func (*EtcdNameRecord) ProtoMessage() {}
 
 func (x *EtcdNameRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[15]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2260,7 +2351,7 @@ func (x *EtcdNameRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EtcdNameRecord.ProtoReflect.Descriptor instead.
 func (*EtcdNameRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{15}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *EtcdNameRecord) GetTenant() string {
@@ -2297,7 +2388,7 @@ type TenantRestore struct {
 
 func (x *TenantRestore) Reset() {
 	*x = TenantRestore{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[16]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2309,7 +2400,7 @@ func (x *TenantRestore) String() string {
 func (*TenantRestore) ProtoMessage() {}
 
 func (x *TenantRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[16]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2322,7 +2413,7 @@ func (x *TenantRestore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantRestore.ProtoReflect.Descriptor instead.
 func (*TenantRestore) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{16}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TenantRestore) GetBackup() []byte {
@@ -2385,7 +2476,7 @@ type RemovedTenantRecord struct {
 
 func (x *RemovedTenantRecord) Reset() {
 	*x = RemovedTenantRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[17]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2397,7 +2488,7 @@ func (x *RemovedTenantRecord) String() string {
 func (*RemovedTenantRecord) ProtoMessage() {}
 
 func (x *RemovedTenantRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[17]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2410,7 +2501,7 @@ func (x *RemovedTenantRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovedTenantRecord.ProtoReflect.Descriptor instead.
 func (*RemovedTenantRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{17}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RemovedTenantRecord) GetName() string {
@@ -2505,7 +2596,7 @@ type NamespaceRecord struct {
 
 func (x *NamespaceRecord) Reset() {
 	*x = NamespaceRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[18]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2517,7 +2608,7 @@ func (x *NamespaceRecord) String() string {
 func (*NamespaceRecord) ProtoMessage() {}
 
 func (x *NamespaceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[18]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2530,7 +2621,7 @@ func (x *NamespaceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceRecord.ProtoReflect.Descriptor instead.
 func (*NamespaceRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{18}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *NamespaceRecord) GetId() uint64 {
@@ -2655,7 +2746,7 @@ type NamespaceRewind struct {
 
 func (x *NamespaceRewind) Reset() {
 	*x = NamespaceRewind{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[19]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2667,7 +2758,7 @@ func (x *NamespaceRewind) String() string {
 func (*NamespaceRewind) ProtoMessage() {}
 
 func (x *NamespaceRewind) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[19]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2680,7 +2771,7 @@ func (x *NamespaceRewind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceRewind.ProtoReflect.Descriptor instead.
 func (*NamespaceRewind) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{19}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *NamespaceRewind) GetRequest() string {
@@ -2730,7 +2821,7 @@ type NamespaceElsewhere struct {
 
 func (x *NamespaceElsewhere) Reset() {
 	*x = NamespaceElsewhere{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[20]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2742,7 +2833,7 @@ func (x *NamespaceElsewhere) String() string {
 func (*NamespaceElsewhere) ProtoMessage() {}
 
 func (x *NamespaceElsewhere) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[20]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2755,7 +2846,7 @@ func (x *NamespaceElsewhere) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceElsewhere.ProtoReflect.Descriptor instead.
 func (*NamespaceElsewhere) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{20}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *NamespaceElsewhere) GetClusterId() string {
@@ -2831,7 +2922,7 @@ type APIKeyRecord struct {
 
 func (x *APIKeyRecord) Reset() {
 	*x = APIKeyRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[21]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2843,7 +2934,7 @@ func (x *APIKeyRecord) String() string {
 func (*APIKeyRecord) ProtoMessage() {}
 
 func (x *APIKeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[21]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2856,7 +2947,7 @@ func (x *APIKeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use APIKeyRecord.ProtoReflect.Descriptor instead.
 func (*APIKeyRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{21}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *APIKeyRecord) GetTenant() string {
@@ -2970,7 +3061,7 @@ type KeyUseRecord struct {
 
 func (x *KeyUseRecord) Reset() {
 	*x = KeyUseRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[22]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2982,7 +3073,7 @@ func (x *KeyUseRecord) String() string {
 func (*KeyUseRecord) ProtoMessage() {}
 
 func (x *KeyUseRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[22]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2995,7 +3086,7 @@ func (x *KeyUseRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyUseRecord.ProtoReflect.Descriptor instead.
 func (*KeyUseRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{22}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *KeyUseRecord) GetTimeMs() uint64 {
@@ -3025,7 +3116,7 @@ type OperatorRecord struct {
 
 func (x *OperatorRecord) Reset() {
 	*x = OperatorRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[23]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3037,7 +3128,7 @@ func (x *OperatorRecord) String() string {
 func (*OperatorRecord) ProtoMessage() {}
 
 func (x *OperatorRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[23]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3050,7 +3141,7 @@ func (x *OperatorRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperatorRecord.ProtoReflect.Descriptor instead.
 func (*OperatorRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{23}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *OperatorRecord) GetSecretHash() []byte {
@@ -3104,7 +3195,7 @@ type TokenKeyRecord struct {
 
 func (x *TokenKeyRecord) Reset() {
 	*x = TokenKeyRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[24]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3116,7 +3207,7 @@ func (x *TokenKeyRecord) String() string {
 func (*TokenKeyRecord) ProtoMessage() {}
 
 func (x *TokenKeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[24]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3129,7 +3220,7 @@ func (x *TokenKeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenKeyRecord.ProtoReflect.Descriptor instead.
 func (*TokenKeyRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{24}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TokenKeyRecord) GetSeed() []byte {
@@ -3170,7 +3261,7 @@ type PairKeyRecord struct {
 
 func (x *PairKeyRecord) Reset() {
 	*x = PairKeyRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[25]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3182,7 +3273,7 @@ func (x *PairKeyRecord) String() string {
 func (*PairKeyRecord) ProtoMessage() {}
 
 func (x *PairKeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[25]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3195,7 +3286,7 @@ func (x *PairKeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PairKeyRecord.ProtoReflect.Descriptor instead.
 func (*PairKeyRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{25}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PairKeyRecord) GetKey() []byte {
@@ -3241,7 +3332,7 @@ type SecretsKeyRecord struct {
 
 func (x *SecretsKeyRecord) Reset() {
 	*x = SecretsKeyRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3253,7 +3344,7 @@ func (x *SecretsKeyRecord) String() string {
 func (*SecretsKeyRecord) ProtoMessage() {}
 
 func (x *SecretsKeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3266,7 +3357,7 @@ func (x *SecretsKeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecretsKeyRecord.ProtoReflect.Descriptor instead.
 func (*SecretsKeyRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{26}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SecretsKeyRecord) GetKey() []byte {
@@ -3309,7 +3400,7 @@ type MasterKeyInfo struct {
 
 func (x *MasterKeyInfo) Reset() {
 	*x = MasterKeyInfo{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3321,7 +3412,7 @@ func (x *MasterKeyInfo) String() string {
 func (*MasterKeyInfo) ProtoMessage() {}
 
 func (x *MasterKeyInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3334,7 +3425,7 @@ func (x *MasterKeyInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterKeyInfo.ProtoReflect.Descriptor instead.
 func (*MasterKeyInfo) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{27}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *MasterKeyInfo) GetCreateTimeMs() uint64 {
@@ -3388,7 +3479,7 @@ type InheritedKey struct {
 
 func (x *InheritedKey) Reset() {
 	*x = InheritedKey{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3400,7 +3491,7 @@ func (x *InheritedKey) String() string {
 func (*InheritedKey) ProtoMessage() {}
 
 func (x *InheritedKey) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3413,7 +3504,7 @@ func (x *InheritedKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InheritedKey.ProtoReflect.Descriptor instead.
 func (*InheritedKey) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{28}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *InheritedKey) GetClusterId() string {
@@ -3455,7 +3546,7 @@ type IssuersRecord struct {
 
 func (x *IssuersRecord) Reset() {
 	*x = IssuersRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3467,7 +3558,7 @@ func (x *IssuersRecord) String() string {
 func (*IssuersRecord) ProtoMessage() {}
 
 func (x *IssuersRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3480,7 +3571,7 @@ func (x *IssuersRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuersRecord.ProtoReflect.Descriptor instead.
 func (*IssuersRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{29}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *IssuersRecord) GetIssuers() []*v1.Issuer {
@@ -3544,7 +3635,7 @@ type PurgeRecord struct {
 
 func (x *PurgeRecord) Reset() {
 	*x = PurgeRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3556,7 +3647,7 @@ func (x *PurgeRecord) String() string {
 func (*PurgeRecord) ProtoMessage() {}
 
 func (x *PurgeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3569,7 +3660,7 @@ func (x *PurgeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRecord.ProtoReflect.Descriptor instead.
 func (*PurgeRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{30}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PurgeRecord) GetShardId() uint64 {
@@ -3673,7 +3764,7 @@ type NamespaceMoveRecord struct {
 
 func (x *NamespaceMoveRecord) Reset() {
 	*x = NamespaceMoveRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3685,7 +3776,7 @@ func (x *NamespaceMoveRecord) String() string {
 func (*NamespaceMoveRecord) ProtoMessage() {}
 
 func (x *NamespaceMoveRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3698,7 +3789,7 @@ func (x *NamespaceMoveRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceMoveRecord.ProtoReflect.Descriptor instead.
 func (*NamespaceMoveRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{31}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *NamespaceMoveRecord) GetTenant() string {
@@ -3811,7 +3902,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3823,7 +3914,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3836,7 +3927,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{32}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AuditRecord) GetEntry() *v11.AuditEntry {
@@ -3865,7 +3956,7 @@ type UsageRecord struct {
 
 func (x *UsageRecord) Reset() {
 	*x = UsageRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3877,7 +3968,7 @@ func (x *UsageRecord) String() string {
 func (*UsageRecord) ProtoMessage() {}
 
 func (x *UsageRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3890,7 +3981,7 @@ func (x *UsageRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRecord.ProtoReflect.Descriptor instead.
 func (*UsageRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{33}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *UsageRecord) GetUsage() *v1.Usage {
@@ -3927,7 +4018,7 @@ type HourUsage struct {
 
 func (x *HourUsage) Reset() {
 	*x = HourUsage{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3939,7 +4030,7 @@ func (x *HourUsage) String() string {
 func (*HourUsage) ProtoMessage() {}
 
 func (x *HourUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3952,7 +4043,7 @@ func (x *HourUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HourUsage.ProtoReflect.Descriptor instead.
 func (*HourUsage) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{34}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *HourUsage) GetHour() uint32 {
@@ -3982,7 +4073,7 @@ type UsageBatchRecord struct {
 
 func (x *UsageBatchRecord) Reset() {
 	*x = UsageBatchRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3994,7 +4085,7 @@ func (x *UsageBatchRecord) String() string {
 func (*UsageBatchRecord) ProtoMessage() {}
 
 func (x *UsageBatchRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4007,7 +4098,7 @@ func (x *UsageBatchRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageBatchRecord.ProtoReflect.Descriptor instead.
 func (*UsageBatchRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{35}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *UsageBatchRecord) GetTenants() []*TenantUsage {
@@ -4030,7 +4121,7 @@ type TenantUsage struct {
 
 func (x *TenantUsage) Reset() {
 	*x = TenantUsage{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4042,7 +4133,7 @@ func (x *TenantUsage) String() string {
 func (*TenantUsage) ProtoMessage() {}
 
 func (x *TenantUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4055,7 +4146,7 @@ func (x *TenantUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantUsage.ProtoReflect.Descriptor instead.
 func (*TenantUsage) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{36}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *TenantUsage) GetNumber() uint64 {
@@ -4087,7 +4178,7 @@ type StoredRun struct {
 
 func (x *StoredRun) Reset() {
 	*x = StoredRun{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4099,7 +4190,7 @@ func (x *StoredRun) String() string {
 func (*StoredRun) ProtoMessage() {}
 
 func (x *StoredRun) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4112,7 +4203,7 @@ func (x *StoredRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredRun.ProtoReflect.Descriptor instead.
 func (*StoredRun) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{37}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *StoredRun) GetStartHour() uint64 {
@@ -4155,7 +4246,7 @@ type ShardRecord struct {
 
 func (x *ShardRecord) Reset() {
 	*x = ShardRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4167,7 +4258,7 @@ func (x *ShardRecord) String() string {
 func (*ShardRecord) ProtoMessage() {}
 
 func (x *ShardRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4180,7 +4271,7 @@ func (x *ShardRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRecord.ProtoReflect.Descriptor instead.
 func (*ShardRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{38}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ShardRecord) GetNamespaces() uint64 {
@@ -4226,7 +4317,7 @@ type ShardRemoval struct {
 
 func (x *ShardRemoval) Reset() {
 	*x = ShardRemoval{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4238,7 +4329,7 @@ func (x *ShardRemoval) String() string {
 func (*ShardRemoval) ProtoMessage() {}
 
 func (x *ShardRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4251,7 +4342,7 @@ func (x *ShardRemoval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRemoval.ProtoReflect.Descriptor instead.
 func (*ShardRemoval) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{39}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ShardRemoval) GetSinceMs() uint64 {
@@ -4328,7 +4419,7 @@ type ClusterRecord struct {
 
 func (x *ClusterRecord) Reset() {
 	*x = ClusterRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4340,7 +4431,7 @@ func (x *ClusterRecord) String() string {
 func (*ClusterRecord) ProtoMessage() {}
 
 func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4353,7 +4444,7 @@ func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecord.ProtoReflect.Descriptor instead.
 func (*ClusterRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{40}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ClusterRecord) GetNextNamespaceId() uint64 {
@@ -4504,7 +4595,7 @@ type UpgradeHold struct {
 
 func (x *UpgradeHold) Reset() {
 	*x = UpgradeHold{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4516,7 +4607,7 @@ func (x *UpgradeHold) String() string {
 func (*UpgradeHold) ProtoMessage() {}
 
 func (x *UpgradeHold) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4529,7 +4620,7 @@ func (x *UpgradeHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeHold.ProtoReflect.Descriptor instead.
 func (*UpgradeHold) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{41}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *UpgradeHold) GetSinceMs() uint64 {
@@ -4570,7 +4661,7 @@ type PlacementPause struct {
 
 func (x *PlacementPause) Reset() {
 	*x = PlacementPause{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[42]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4582,7 +4673,7 @@ func (x *PlacementPause) String() string {
 func (*PlacementPause) ProtoMessage() {}
 
 func (x *PlacementPause) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[42]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4595,7 +4686,7 @@ func (x *PlacementPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementPause.ProtoReflect.Descriptor instead.
 func (*PlacementPause) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{42}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PlacementPause) GetSinceMs() uint64 {
@@ -4686,7 +4777,7 @@ type NodeRecord struct {
 
 func (x *NodeRecord) Reset() {
 	*x = NodeRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[43]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4698,7 +4789,7 @@ func (x *NodeRecord) String() string {
 func (*NodeRecord) ProtoMessage() {}
 
 func (x *NodeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[43]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4711,7 +4802,7 @@ func (x *NodeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRecord.ProtoReflect.Descriptor instead.
 func (*NodeRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{43}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *NodeRecord) GetName() string {
@@ -4892,7 +4983,7 @@ type NodeJoinSecret struct {
 
 func (x *NodeJoinSecret) Reset() {
 	*x = NodeJoinSecret{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[44]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4904,7 +4995,7 @@ func (x *NodeJoinSecret) String() string {
 func (*NodeJoinSecret) ProtoMessage() {}
 
 func (x *NodeJoinSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[44]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4917,7 +5008,7 @@ func (x *NodeJoinSecret) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeJoinSecret.ProtoReflect.Descriptor instead.
 func (*NodeJoinSecret) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{44}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *NodeJoinSecret) GetOwnId() string {
@@ -4963,7 +5054,7 @@ type NodeDrain struct {
 
 func (x *NodeDrain) Reset() {
 	*x = NodeDrain{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[45]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4975,7 +5066,7 @@ func (x *NodeDrain) String() string {
 func (*NodeDrain) ProtoMessage() {}
 
 func (x *NodeDrain) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[45]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4988,7 +5079,7 @@ func (x *NodeDrain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeDrain.ProtoReflect.Descriptor instead.
 func (*NodeDrain) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{45}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *NodeDrain) GetSinceMs() uint64 {
@@ -5036,7 +5127,7 @@ type PlacementRecord struct {
 
 func (x *PlacementRecord) Reset() {
 	*x = PlacementRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[46]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5048,7 +5139,7 @@ func (x *PlacementRecord) String() string {
 func (*PlacementRecord) ProtoMessage() {}
 
 func (x *PlacementRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[46]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5061,7 +5152,7 @@ func (x *PlacementRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementRecord.ProtoReflect.Descriptor instead.
 func (*PlacementRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{46}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *PlacementRecord) GetReplicas() []*ReplicaRecord {
@@ -5132,7 +5223,7 @@ type ReplicaMove struct {
 
 func (x *ReplicaMove) Reset() {
 	*x = ReplicaMove{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[47]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5144,7 +5235,7 @@ func (x *ReplicaMove) String() string {
 func (*ReplicaMove) ProtoMessage() {}
 
 func (x *ReplicaMove) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[47]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5157,7 +5248,7 @@ func (x *ReplicaMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaMove.ProtoReflect.Descriptor instead.
 func (*ReplicaMove) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{47}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ReplicaMove) GetFromNodeId() string {
@@ -5214,7 +5305,7 @@ type PlacementStepRecord struct {
 
 func (x *PlacementStepRecord) Reset() {
 	*x = PlacementStepRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[48]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5226,7 +5317,7 @@ func (x *PlacementStepRecord) String() string {
 func (*PlacementStepRecord) ProtoMessage() {}
 
 func (x *PlacementStepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[48]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5239,7 +5330,7 @@ func (x *PlacementStepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementStepRecord.ProtoReflect.Descriptor instead.
 func (*PlacementStepRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{48}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *PlacementStepRecord) GetTimeMs() uint64 {
@@ -5292,7 +5383,7 @@ type ReplicaRecord struct {
 
 func (x *ReplicaRecord) Reset() {
 	*x = ReplicaRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[49]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5304,7 +5395,7 @@ func (x *ReplicaRecord) String() string {
 func (*ReplicaRecord) ProtoMessage() {}
 
 func (x *ReplicaRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[49]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5317,7 +5408,7 @@ func (x *ReplicaRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRecord.ProtoReflect.Descriptor instead.
 func (*ReplicaRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{49}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ReplicaRecord) GetReplicaId() uint64 {
@@ -5345,7 +5436,7 @@ var File_flotilla_internal_v1_record_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\n" +
-	"!flotilla/internal/v1/record.proto\x12\x14flotilla.internal.v1\x1a\x1dflotilla/admin/v1/admin.proto\x1a&flotilla/internal/v1/certificate.proto\x1a%flotilla/internal/v1/quarantine.proto\x1a\x1eflotilla/internal/v1/sso.proto\x1a\x18flotilla/v1/tenant.proto\"\xbf\x05\n" +
+	"!flotilla/internal/v1/record.proto\x12\x14flotilla.internal.v1\x1a\x1dflotilla/admin/v1/admin.proto\x1a&flotilla/internal/v1/certificate.proto\x1a%flotilla/internal/v1/quarantine.proto\x1a\x1eflotilla/internal/v1/sso.proto\x1a\x18flotilla/v1/tenant.proto\"\x84\x06\n" +
 	"\n" +
 	"ShardState\x12#\n" +
 	"\rapplied_index\x18\x01 \x01(\x04R\fappliedIndex\x12\x17\n" +
@@ -5372,7 +5463,15 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"lease_turn\x18\x16 \x01(\x04R\tleaseTurn\x12\x1c\n" +
 	"\n" +
-	"lost_up_to\x18\x17 \x01(\x04R\blostUpTo\"\xda\v\n" +
+	"lost_up_to\x18\x17 \x01(\x04R\blostUpTo\x12C\n" +
+	"\ftenant_turns\x18\x18 \x03(\v2 .flotilla.internal.v1.TenantTurnR\vtenantTurns\"b\n" +
+	"\n" +
+	"TenantTurn\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\x06R\x06tenant\x12\x1d\n" +
+	"\n" +
+	"lease_turn\x18\x02 \x01(\x04R\tleaseTurn\x12\x1d\n" +
+	"\n" +
+	"timer_turn\x18\x03 \x01(\fR\ttimerTurn\"\xf2\v\n" +
 	"\x0eNamespaceState\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12)\n" +
@@ -5419,7 +5518,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\btriggers\x18' \x01(\rR\btriggers\x12'\n" +
 	"\x0ftriggers_behind\x18( \x01(\bR\x0etriggersBehind\x12/\n" +
 	"\x13invalidation_cursor\x18) \x01(\fR\x12invalidationCursor\x12(\n" +
-	"\x10evicted_until_ms\x18* \x01(\x04R\x0eevictedUntilMsB\t\n" +
+	"\x10evicted_until_ms\x18* \x01(\x04R\x0eevictedUntilMs\x12\x16\n" +
+	"\x06tenant\x18+ \x01(\x06R\x06tenantB\t\n" +
 	"\a_leader\"\xda\x02\n" +
 	"\rKeyLeaseState\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x14\n" +
@@ -5469,11 +5569,12 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\bwritable\x18\x06 \x01(\x06R\bwritable\x12\x10\n" +
 	"\x03key\x18\a \x01(\x06R\x03key\x12\x14\n" +
 	"\x05group\x18\b \x01(\x06R\x05groupB\v\n" +
-	"\t_response\"\x8a\x01\n" +
+	"\t_response\"\xa2\x01\n" +
 	"\x10NamespaceAnswers\x12!\n" +
 	"\fnamespace_id\x18\x01 \x01(\x04R\vnamespaceId\x12\x14\n" +
 	"\x05first\x18\x02 \x01(\x04R\x05first\x12=\n" +
-	"\aanswers\x18\x03 \x03(\v2#.flotilla.internal.v1.RequestAnswerR\aanswers\"\xdd\x01\n" +
+	"\aanswers\x18\x03 \x03(\v2#.flotilla.internal.v1.RequestAnswerR\aanswers\x12\x16\n" +
+	"\x06tenant\x18\x04 \x01(\x06R\x06tenant\"\xdd\x01\n" +
 	"\x0eRequestAnswers\x12\x17\n" +
 	"\atime_ms\x18\x02 \x01(\x04R\x06timeMs\x12=\n" +
 	"\aanswers\x18\x01 \x03(\v2#.flotilla.internal.v1.RequestAnswerR\aanswers\x12F\n" +
@@ -5848,7 +5949,7 @@ func file_flotilla_internal_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_internal_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_flotilla_internal_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
+var file_flotilla_internal_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
 var file_flotilla_internal_v1_record_proto_goTypes = []any{
 	(NamespaceMoveStage)(0),     // 0: flotilla.internal.v1.NamespaceMoveStage
 	(TenantState)(0),            // 1: flotilla.internal.v1.TenantState
@@ -5857,128 +5958,130 @@ var file_flotilla_internal_v1_record_proto_goTypes = []any{
 	(NodeState)(0),              // 4: flotilla.internal.v1.NodeState
 	(ReplicaState)(0),           // 5: flotilla.internal.v1.ReplicaState
 	(*ShardState)(nil),          // 6: flotilla.internal.v1.ShardState
-	(*NamespaceState)(nil),      // 7: flotilla.internal.v1.NamespaceState
-	(*KeyLeaseState)(nil),       // 8: flotilla.internal.v1.KeyLeaseState
-	(*NamespaceMove)(nil),       // 9: flotilla.internal.v1.NamespaceMove
-	(*DeletedKeys)(nil),         // 10: flotilla.internal.v1.DeletedKeys
-	(*DeletedSpan)(nil),         // 11: flotilla.internal.v1.DeletedSpan
-	(*NamespaceDrop)(nil),       // 12: flotilla.internal.v1.NamespaceDrop
-	(*StoredHour)(nil),          // 13: flotilla.internal.v1.StoredHour
-	(*RequestAnswer)(nil),       // 14: flotilla.internal.v1.RequestAnswer
-	(*NamespaceAnswers)(nil),    // 15: flotilla.internal.v1.NamespaceAnswers
-	(*RequestAnswers)(nil),      // 16: flotilla.internal.v1.RequestAnswers
-	(*TenantRecord)(nil),        // 17: flotilla.internal.v1.TenantRecord
-	(*EtcdUser)(nil),            // 18: flotilla.internal.v1.EtcdUser
-	(*EtcdRole)(nil),            // 19: flotilla.internal.v1.EtcdRole
-	(*EtcdPermission)(nil),      // 20: flotilla.internal.v1.EtcdPermission
-	(*EtcdNameRecord)(nil),      // 21: flotilla.internal.v1.EtcdNameRecord
-	(*TenantRestore)(nil),       // 22: flotilla.internal.v1.TenantRestore
-	(*RemovedTenantRecord)(nil), // 23: flotilla.internal.v1.RemovedTenantRecord
-	(*NamespaceRecord)(nil),     // 24: flotilla.internal.v1.NamespaceRecord
-	(*NamespaceRewind)(nil),     // 25: flotilla.internal.v1.NamespaceRewind
-	(*NamespaceElsewhere)(nil),  // 26: flotilla.internal.v1.NamespaceElsewhere
-	(*APIKeyRecord)(nil),        // 27: flotilla.internal.v1.APIKeyRecord
-	(*KeyUseRecord)(nil),        // 28: flotilla.internal.v1.KeyUseRecord
-	(*OperatorRecord)(nil),      // 29: flotilla.internal.v1.OperatorRecord
-	(*TokenKeyRecord)(nil),      // 30: flotilla.internal.v1.TokenKeyRecord
-	(*PairKeyRecord)(nil),       // 31: flotilla.internal.v1.PairKeyRecord
-	(*SecretsKeyRecord)(nil),    // 32: flotilla.internal.v1.SecretsKeyRecord
-	(*MasterKeyInfo)(nil),       // 33: flotilla.internal.v1.MasterKeyInfo
-	(*InheritedKey)(nil),        // 34: flotilla.internal.v1.InheritedKey
-	(*IssuersRecord)(nil),       // 35: flotilla.internal.v1.IssuersRecord
-	(*PurgeRecord)(nil),         // 36: flotilla.internal.v1.PurgeRecord
-	(*NamespaceMoveRecord)(nil), // 37: flotilla.internal.v1.NamespaceMoveRecord
-	(*AuditRecord)(nil),         // 38: flotilla.internal.v1.AuditRecord
-	(*UsageRecord)(nil),         // 39: flotilla.internal.v1.UsageRecord
-	(*HourUsage)(nil),           // 40: flotilla.internal.v1.HourUsage
-	(*UsageBatchRecord)(nil),    // 41: flotilla.internal.v1.UsageBatchRecord
-	(*TenantUsage)(nil),         // 42: flotilla.internal.v1.TenantUsage
-	(*StoredRun)(nil),           // 43: flotilla.internal.v1.StoredRun
-	(*ShardRecord)(nil),         // 44: flotilla.internal.v1.ShardRecord
-	(*ShardRemoval)(nil),        // 45: flotilla.internal.v1.ShardRemoval
-	(*ClusterRecord)(nil),       // 46: flotilla.internal.v1.ClusterRecord
-	(*UpgradeHold)(nil),         // 47: flotilla.internal.v1.UpgradeHold
-	(*PlacementPause)(nil),      // 48: flotilla.internal.v1.PlacementPause
-	(*NodeRecord)(nil),          // 49: flotilla.internal.v1.NodeRecord
-	(*NodeJoinSecret)(nil),      // 50: flotilla.internal.v1.NodeJoinSecret
-	(*NodeDrain)(nil),           // 51: flotilla.internal.v1.NodeDrain
-	(*PlacementRecord)(nil),     // 52: flotilla.internal.v1.PlacementRecord
-	(*ReplicaMove)(nil),         // 53: flotilla.internal.v1.ReplicaMove
-	(*PlacementStepRecord)(nil), // 54: flotilla.internal.v1.PlacementStepRecord
-	(*ReplicaRecord)(nil),       // 55: flotilla.internal.v1.ReplicaRecord
-	nil,                         // 56: flotilla.internal.v1.IssuersRecord.PeopleEntry
-	(*Quarantine)(nil),          // 57: flotilla.internal.v1.Quarantine
-	(*v1.Limits)(nil),           // 58: flotilla.v1.Limits
-	(*CertificateSet)(nil),      // 59: flotilla.internal.v1.CertificateSet
-	(*v1.APIKeyLimits)(nil),     // 60: flotilla.v1.APIKeyLimits
-	(*v1.Permission)(nil),       // 61: flotilla.v1.Permission
-	(v11.OperatorRole)(0),       // 62: flotilla.admin.v1.OperatorRole
-	(*v1.Issuer)(nil),           // 63: flotilla.v1.Issuer
-	(*SSORecord)(nil),           // 64: flotilla.internal.v1.SSORecord
-	(*v11.AuditEntry)(nil),      // 65: flotilla.admin.v1.AuditEntry
-	(*v1.Usage)(nil),            // 66: flotilla.v1.Usage
-	(*NodeCertificate)(nil),     // 67: flotilla.internal.v1.NodeCertificate
-	(*QuarantineRecord)(nil),    // 68: flotilla.internal.v1.QuarantineRecord
+	(*TenantTurn)(nil),          // 7: flotilla.internal.v1.TenantTurn
+	(*NamespaceState)(nil),      // 8: flotilla.internal.v1.NamespaceState
+	(*KeyLeaseState)(nil),       // 9: flotilla.internal.v1.KeyLeaseState
+	(*NamespaceMove)(nil),       // 10: flotilla.internal.v1.NamespaceMove
+	(*DeletedKeys)(nil),         // 11: flotilla.internal.v1.DeletedKeys
+	(*DeletedSpan)(nil),         // 12: flotilla.internal.v1.DeletedSpan
+	(*NamespaceDrop)(nil),       // 13: flotilla.internal.v1.NamespaceDrop
+	(*StoredHour)(nil),          // 14: flotilla.internal.v1.StoredHour
+	(*RequestAnswer)(nil),       // 15: flotilla.internal.v1.RequestAnswer
+	(*NamespaceAnswers)(nil),    // 16: flotilla.internal.v1.NamespaceAnswers
+	(*RequestAnswers)(nil),      // 17: flotilla.internal.v1.RequestAnswers
+	(*TenantRecord)(nil),        // 18: flotilla.internal.v1.TenantRecord
+	(*EtcdUser)(nil),            // 19: flotilla.internal.v1.EtcdUser
+	(*EtcdRole)(nil),            // 20: flotilla.internal.v1.EtcdRole
+	(*EtcdPermission)(nil),      // 21: flotilla.internal.v1.EtcdPermission
+	(*EtcdNameRecord)(nil),      // 22: flotilla.internal.v1.EtcdNameRecord
+	(*TenantRestore)(nil),       // 23: flotilla.internal.v1.TenantRestore
+	(*RemovedTenantRecord)(nil), // 24: flotilla.internal.v1.RemovedTenantRecord
+	(*NamespaceRecord)(nil),     // 25: flotilla.internal.v1.NamespaceRecord
+	(*NamespaceRewind)(nil),     // 26: flotilla.internal.v1.NamespaceRewind
+	(*NamespaceElsewhere)(nil),  // 27: flotilla.internal.v1.NamespaceElsewhere
+	(*APIKeyRecord)(nil),        // 28: flotilla.internal.v1.APIKeyRecord
+	(*KeyUseRecord)(nil),        // 29: flotilla.internal.v1.KeyUseRecord
+	(*OperatorRecord)(nil),      // 30: flotilla.internal.v1.OperatorRecord
+	(*TokenKeyRecord)(nil),      // 31: flotilla.internal.v1.TokenKeyRecord
+	(*PairKeyRecord)(nil),       // 32: flotilla.internal.v1.PairKeyRecord
+	(*SecretsKeyRecord)(nil),    // 33: flotilla.internal.v1.SecretsKeyRecord
+	(*MasterKeyInfo)(nil),       // 34: flotilla.internal.v1.MasterKeyInfo
+	(*InheritedKey)(nil),        // 35: flotilla.internal.v1.InheritedKey
+	(*IssuersRecord)(nil),       // 36: flotilla.internal.v1.IssuersRecord
+	(*PurgeRecord)(nil),         // 37: flotilla.internal.v1.PurgeRecord
+	(*NamespaceMoveRecord)(nil), // 38: flotilla.internal.v1.NamespaceMoveRecord
+	(*AuditRecord)(nil),         // 39: flotilla.internal.v1.AuditRecord
+	(*UsageRecord)(nil),         // 40: flotilla.internal.v1.UsageRecord
+	(*HourUsage)(nil),           // 41: flotilla.internal.v1.HourUsage
+	(*UsageBatchRecord)(nil),    // 42: flotilla.internal.v1.UsageBatchRecord
+	(*TenantUsage)(nil),         // 43: flotilla.internal.v1.TenantUsage
+	(*StoredRun)(nil),           // 44: flotilla.internal.v1.StoredRun
+	(*ShardRecord)(nil),         // 45: flotilla.internal.v1.ShardRecord
+	(*ShardRemoval)(nil),        // 46: flotilla.internal.v1.ShardRemoval
+	(*ClusterRecord)(nil),       // 47: flotilla.internal.v1.ClusterRecord
+	(*UpgradeHold)(nil),         // 48: flotilla.internal.v1.UpgradeHold
+	(*PlacementPause)(nil),      // 49: flotilla.internal.v1.PlacementPause
+	(*NodeRecord)(nil),          // 50: flotilla.internal.v1.NodeRecord
+	(*NodeJoinSecret)(nil),      // 51: flotilla.internal.v1.NodeJoinSecret
+	(*NodeDrain)(nil),           // 52: flotilla.internal.v1.NodeDrain
+	(*PlacementRecord)(nil),     // 53: flotilla.internal.v1.PlacementRecord
+	(*ReplicaMove)(nil),         // 54: flotilla.internal.v1.ReplicaMove
+	(*PlacementStepRecord)(nil), // 55: flotilla.internal.v1.PlacementStepRecord
+	(*ReplicaRecord)(nil),       // 56: flotilla.internal.v1.ReplicaRecord
+	nil,                         // 57: flotilla.internal.v1.IssuersRecord.PeopleEntry
+	(*Quarantine)(nil),          // 58: flotilla.internal.v1.Quarantine
+	(*v1.Limits)(nil),           // 59: flotilla.v1.Limits
+	(*CertificateSet)(nil),      // 60: flotilla.internal.v1.CertificateSet
+	(*v1.APIKeyLimits)(nil),     // 61: flotilla.v1.APIKeyLimits
+	(*v1.Permission)(nil),       // 62: flotilla.v1.Permission
+	(v11.OperatorRole)(0),       // 63: flotilla.admin.v1.OperatorRole
+	(*v1.Issuer)(nil),           // 64: flotilla.v1.Issuer
+	(*SSORecord)(nil),           // 65: flotilla.internal.v1.SSORecord
+	(*v11.AuditEntry)(nil),      // 66: flotilla.admin.v1.AuditEntry
+	(*v1.Usage)(nil),            // 67: flotilla.v1.Usage
+	(*NodeCertificate)(nil),     // 68: flotilla.internal.v1.NodeCertificate
+	(*QuarantineRecord)(nil),    // 69: flotilla.internal.v1.QuarantineRecord
 }
 var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
-	57, // 0: flotilla.internal.v1.ShardState.quarantines:type_name -> flotilla.internal.v1.Quarantine
-	12, // 1: flotilla.internal.v1.NamespaceState.drop:type_name -> flotilla.internal.v1.NamespaceDrop
-	9,  // 2: flotilla.internal.v1.NamespaceState.move:type_name -> flotilla.internal.v1.NamespaceMove
-	8,  // 3: flotilla.internal.v1.NamespaceState.key_leases:type_name -> flotilla.internal.v1.KeyLeaseState
-	0,  // 4: flotilla.internal.v1.NamespaceMove.stage:type_name -> flotilla.internal.v1.NamespaceMoveStage
-	11, // 5: flotilla.internal.v1.DeletedKeys.spans:type_name -> flotilla.internal.v1.DeletedSpan
-	14, // 6: flotilla.internal.v1.NamespaceAnswers.answers:type_name -> flotilla.internal.v1.RequestAnswer
-	14, // 7: flotilla.internal.v1.RequestAnswers.answers:type_name -> flotilla.internal.v1.RequestAnswer
-	15, // 8: flotilla.internal.v1.RequestAnswers.namespaces:type_name -> flotilla.internal.v1.NamespaceAnswers
-	58, // 9: flotilla.internal.v1.TenantRecord.limits:type_name -> flotilla.v1.Limits
-	1,  // 10: flotilla.internal.v1.TenantRecord.state:type_name -> flotilla.internal.v1.TenantState
-	22, // 11: flotilla.internal.v1.TenantRecord.restore:type_name -> flotilla.internal.v1.TenantRestore
-	18, // 12: flotilla.internal.v1.TenantRecord.etcd_user:type_name -> flotilla.internal.v1.EtcdUser
-	19, // 13: flotilla.internal.v1.EtcdUser.roles:type_name -> flotilla.internal.v1.EtcdRole
-	59, // 14: flotilla.internal.v1.EtcdUser.used_certificates:type_name -> flotilla.internal.v1.CertificateSet
-	59, // 15: flotilla.internal.v1.EtcdUser.revoked_certificates:type_name -> flotilla.internal.v1.CertificateSet
-	60, // 16: flotilla.internal.v1.EtcdUser.limits:type_name -> flotilla.v1.APIKeyLimits
-	20, // 17: flotilla.internal.v1.EtcdRole.permissions:type_name -> flotilla.internal.v1.EtcdPermission
-	19, // 18: flotilla.internal.v1.EtcdNameRecord.role:type_name -> flotilla.internal.v1.EtcdRole
-	26, // 19: flotilla.internal.v1.NamespaceRecord.elsewhere:type_name -> flotilla.internal.v1.NamespaceElsewhere
-	25, // 20: flotilla.internal.v1.NamespaceRecord.rewind:type_name -> flotilla.internal.v1.NamespaceRewind
-	61, // 21: flotilla.internal.v1.APIKeyRecord.permissions:type_name -> flotilla.v1.Permission
-	60, // 22: flotilla.internal.v1.APIKeyRecord.limits:type_name -> flotilla.v1.APIKeyLimits
-	62, // 23: flotilla.internal.v1.OperatorRecord.role:type_name -> flotilla.admin.v1.OperatorRole
-	33, // 24: flotilla.internal.v1.TokenKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
-	34, // 25: flotilla.internal.v1.PairKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
-	33, // 26: flotilla.internal.v1.PairKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
-	34, // 27: flotilla.internal.v1.SecretsKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
-	33, // 28: flotilla.internal.v1.SecretsKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
-	33, // 29: flotilla.internal.v1.InheritedKey.info:type_name -> flotilla.internal.v1.MasterKeyInfo
-	63, // 30: flotilla.internal.v1.IssuersRecord.issuers:type_name -> flotilla.v1.Issuer
-	64, // 31: flotilla.internal.v1.IssuersRecord.sso:type_name -> flotilla.internal.v1.SSORecord
-	56, // 32: flotilla.internal.v1.IssuersRecord.people:type_name -> flotilla.internal.v1.IssuersRecord.PeopleEntry
-	3,  // 33: flotilla.internal.v1.NamespaceMoveRecord.state:type_name -> flotilla.internal.v1.NamespaceMoveState
-	2,  // 34: flotilla.internal.v1.NamespaceMoveRecord.departure:type_name -> flotilla.internal.v1.DepartureStage
-	65, // 35: flotilla.internal.v1.AuditRecord.entry:type_name -> flotilla.admin.v1.AuditEntry
-	66, // 36: flotilla.internal.v1.UsageRecord.usage:type_name -> flotilla.v1.Usage
-	43, // 37: flotilla.internal.v1.UsageRecord.stored:type_name -> flotilla.internal.v1.StoredRun
-	40, // 38: flotilla.internal.v1.UsageRecord.hours:type_name -> flotilla.internal.v1.HourUsage
-	66, // 39: flotilla.internal.v1.HourUsage.usage:type_name -> flotilla.v1.Usage
-	42, // 40: flotilla.internal.v1.UsageBatchRecord.tenants:type_name -> flotilla.internal.v1.TenantUsage
-	66, // 41: flotilla.internal.v1.TenantUsage.usage:type_name -> flotilla.v1.Usage
-	45, // 42: flotilla.internal.v1.ShardRecord.removal:type_name -> flotilla.internal.v1.ShardRemoval
-	48, // 43: flotilla.internal.v1.ClusterRecord.pause:type_name -> flotilla.internal.v1.PlacementPause
-	47, // 44: flotilla.internal.v1.ClusterRecord.upgrade_hold:type_name -> flotilla.internal.v1.UpgradeHold
-	4,  // 45: flotilla.internal.v1.NodeRecord.state:type_name -> flotilla.internal.v1.NodeState
-	51, // 46: flotilla.internal.v1.NodeRecord.drain:type_name -> flotilla.internal.v1.NodeDrain
-	67, // 47: flotilla.internal.v1.NodeRecord.certificates:type_name -> flotilla.internal.v1.NodeCertificate
-	50, // 48: flotilla.internal.v1.NodeRecord.join_secret:type_name -> flotilla.internal.v1.NodeJoinSecret
-	55, // 49: flotilla.internal.v1.PlacementRecord.replicas:type_name -> flotilla.internal.v1.ReplicaRecord
-	53, // 50: flotilla.internal.v1.PlacementRecord.move:type_name -> flotilla.internal.v1.ReplicaMove
-	68, // 51: flotilla.internal.v1.PlacementRecord.quarantine:type_name -> flotilla.internal.v1.QuarantineRecord
-	5,  // 52: flotilla.internal.v1.ReplicaRecord.state:type_name -> flotilla.internal.v1.ReplicaState
-	53, // [53:53] is the sub-list for method output_type
-	53, // [53:53] is the sub-list for method input_type
-	53, // [53:53] is the sub-list for extension type_name
-	53, // [53:53] is the sub-list for extension extendee
-	0,  // [0:53] is the sub-list for field type_name
+	58, // 0: flotilla.internal.v1.ShardState.quarantines:type_name -> flotilla.internal.v1.Quarantine
+	7,  // 1: flotilla.internal.v1.ShardState.tenant_turns:type_name -> flotilla.internal.v1.TenantTurn
+	13, // 2: flotilla.internal.v1.NamespaceState.drop:type_name -> flotilla.internal.v1.NamespaceDrop
+	10, // 3: flotilla.internal.v1.NamespaceState.move:type_name -> flotilla.internal.v1.NamespaceMove
+	9,  // 4: flotilla.internal.v1.NamespaceState.key_leases:type_name -> flotilla.internal.v1.KeyLeaseState
+	0,  // 5: flotilla.internal.v1.NamespaceMove.stage:type_name -> flotilla.internal.v1.NamespaceMoveStage
+	12, // 6: flotilla.internal.v1.DeletedKeys.spans:type_name -> flotilla.internal.v1.DeletedSpan
+	15, // 7: flotilla.internal.v1.NamespaceAnswers.answers:type_name -> flotilla.internal.v1.RequestAnswer
+	15, // 8: flotilla.internal.v1.RequestAnswers.answers:type_name -> flotilla.internal.v1.RequestAnswer
+	16, // 9: flotilla.internal.v1.RequestAnswers.namespaces:type_name -> flotilla.internal.v1.NamespaceAnswers
+	59, // 10: flotilla.internal.v1.TenantRecord.limits:type_name -> flotilla.v1.Limits
+	1,  // 11: flotilla.internal.v1.TenantRecord.state:type_name -> flotilla.internal.v1.TenantState
+	23, // 12: flotilla.internal.v1.TenantRecord.restore:type_name -> flotilla.internal.v1.TenantRestore
+	19, // 13: flotilla.internal.v1.TenantRecord.etcd_user:type_name -> flotilla.internal.v1.EtcdUser
+	20, // 14: flotilla.internal.v1.EtcdUser.roles:type_name -> flotilla.internal.v1.EtcdRole
+	60, // 15: flotilla.internal.v1.EtcdUser.used_certificates:type_name -> flotilla.internal.v1.CertificateSet
+	60, // 16: flotilla.internal.v1.EtcdUser.revoked_certificates:type_name -> flotilla.internal.v1.CertificateSet
+	61, // 17: flotilla.internal.v1.EtcdUser.limits:type_name -> flotilla.v1.APIKeyLimits
+	21, // 18: flotilla.internal.v1.EtcdRole.permissions:type_name -> flotilla.internal.v1.EtcdPermission
+	20, // 19: flotilla.internal.v1.EtcdNameRecord.role:type_name -> flotilla.internal.v1.EtcdRole
+	27, // 20: flotilla.internal.v1.NamespaceRecord.elsewhere:type_name -> flotilla.internal.v1.NamespaceElsewhere
+	26, // 21: flotilla.internal.v1.NamespaceRecord.rewind:type_name -> flotilla.internal.v1.NamespaceRewind
+	62, // 22: flotilla.internal.v1.APIKeyRecord.permissions:type_name -> flotilla.v1.Permission
+	61, // 23: flotilla.internal.v1.APIKeyRecord.limits:type_name -> flotilla.v1.APIKeyLimits
+	63, // 24: flotilla.internal.v1.OperatorRecord.role:type_name -> flotilla.admin.v1.OperatorRole
+	34, // 25: flotilla.internal.v1.TokenKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
+	35, // 26: flotilla.internal.v1.PairKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
+	34, // 27: flotilla.internal.v1.PairKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
+	35, // 28: flotilla.internal.v1.SecretsKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
+	34, // 29: flotilla.internal.v1.SecretsKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
+	34, // 30: flotilla.internal.v1.InheritedKey.info:type_name -> flotilla.internal.v1.MasterKeyInfo
+	64, // 31: flotilla.internal.v1.IssuersRecord.issuers:type_name -> flotilla.v1.Issuer
+	65, // 32: flotilla.internal.v1.IssuersRecord.sso:type_name -> flotilla.internal.v1.SSORecord
+	57, // 33: flotilla.internal.v1.IssuersRecord.people:type_name -> flotilla.internal.v1.IssuersRecord.PeopleEntry
+	3,  // 34: flotilla.internal.v1.NamespaceMoveRecord.state:type_name -> flotilla.internal.v1.NamespaceMoveState
+	2,  // 35: flotilla.internal.v1.NamespaceMoveRecord.departure:type_name -> flotilla.internal.v1.DepartureStage
+	66, // 36: flotilla.internal.v1.AuditRecord.entry:type_name -> flotilla.admin.v1.AuditEntry
+	67, // 37: flotilla.internal.v1.UsageRecord.usage:type_name -> flotilla.v1.Usage
+	44, // 38: flotilla.internal.v1.UsageRecord.stored:type_name -> flotilla.internal.v1.StoredRun
+	41, // 39: flotilla.internal.v1.UsageRecord.hours:type_name -> flotilla.internal.v1.HourUsage
+	67, // 40: flotilla.internal.v1.HourUsage.usage:type_name -> flotilla.v1.Usage
+	43, // 41: flotilla.internal.v1.UsageBatchRecord.tenants:type_name -> flotilla.internal.v1.TenantUsage
+	67, // 42: flotilla.internal.v1.TenantUsage.usage:type_name -> flotilla.v1.Usage
+	46, // 43: flotilla.internal.v1.ShardRecord.removal:type_name -> flotilla.internal.v1.ShardRemoval
+	49, // 44: flotilla.internal.v1.ClusterRecord.pause:type_name -> flotilla.internal.v1.PlacementPause
+	48, // 45: flotilla.internal.v1.ClusterRecord.upgrade_hold:type_name -> flotilla.internal.v1.UpgradeHold
+	4,  // 46: flotilla.internal.v1.NodeRecord.state:type_name -> flotilla.internal.v1.NodeState
+	52, // 47: flotilla.internal.v1.NodeRecord.drain:type_name -> flotilla.internal.v1.NodeDrain
+	68, // 48: flotilla.internal.v1.NodeRecord.certificates:type_name -> flotilla.internal.v1.NodeCertificate
+	51, // 49: flotilla.internal.v1.NodeRecord.join_secret:type_name -> flotilla.internal.v1.NodeJoinSecret
+	56, // 50: flotilla.internal.v1.PlacementRecord.replicas:type_name -> flotilla.internal.v1.ReplicaRecord
+	54, // 51: flotilla.internal.v1.PlacementRecord.move:type_name -> flotilla.internal.v1.ReplicaMove
+	69, // 52: flotilla.internal.v1.PlacementRecord.quarantine:type_name -> flotilla.internal.v1.QuarantineRecord
+	5,  // 53: flotilla.internal.v1.ReplicaRecord.state:type_name -> flotilla.internal.v1.ReplicaState
+	54, // [54:54] is the sub-list for method output_type
+	54, // [54:54] is the sub-list for method input_type
+	54, // [54:54] is the sub-list for extension type_name
+	54, // [54:54] is the sub-list for extension extendee
+	0,  // [0:54] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_record_proto_init() }
@@ -5989,16 +6092,16 @@ func file_flotilla_internal_v1_record_proto_init() {
 	file_flotilla_internal_v1_certificate_proto_init()
 	file_flotilla_internal_v1_quarantine_proto_init()
 	file_flotilla_internal_v1_sso_proto_init()
-	file_flotilla_internal_v1_record_proto_msgTypes[1].OneofWrappers = []any{}
-	file_flotilla_internal_v1_record_proto_msgTypes[8].OneofWrappers = []any{}
-	file_flotilla_internal_v1_record_proto_msgTypes[21].OneofWrappers = []any{}
+	file_flotilla_internal_v1_record_proto_msgTypes[2].OneofWrappers = []any{}
+	file_flotilla_internal_v1_record_proto_msgTypes[9].OneofWrappers = []any{}
+	file_flotilla_internal_v1_record_proto_msgTypes[22].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_record_proto_rawDesc), len(file_flotilla_internal_v1_record_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   51,
+			NumMessages:   52,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
