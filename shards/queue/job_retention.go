@@ -37,12 +37,15 @@ type finishedJobs struct {
 	batch  *internalv1.JobBatch
 	number uint64
 	added  int
-	// shares holds the unsaved shares of the queues that the operation has changed.
+	// lastStored is the number of the last batch from before this operation.
+	lastStored uint64
+	// shares holds the shares that the operation has loaded.
 	shares []*share
 }
 
 func openFinished(tx procedure.Tx) *finishedJobs {
-	return &finishedJobs{tx: tx, totals: procedure.OrNew(procedure.ReadRow[internalv1.JobTotals](tx, []byte{totalsRow}))}
+	totals := procedure.OrNew(procedure.ReadRow[internalv1.JobTotals](tx, []byte{totalsRow}))
+	return &finishedJobs{tx: tx, totals: totals, lastStored: totals.GetLastBatch()}
 }
 
 // storeFinished writes the record of a job whose message is gone, and schedules its deletion.

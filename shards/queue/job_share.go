@@ -1,7 +1,9 @@
 package queue
 
 import (
+	"cmp"
 	"encoding/binary"
+	"math"
 	"math/bits"
 	"slices"
 
@@ -23,7 +25,10 @@ type share struct {
 	queue string
 	*internalv1.JobTotals
 	// rank is the key of the queue's stored row in rankRows, or nil.
-	rank []byte
+	rank    []byte
+	changed bool
+	// listed has the batches that this operation has listed. Tx.Next does not see their rows.
+	listed []uint64
 }
 
 func shareKey(queue string) []byte { return append([]byte{shareRows}, queue...) }
@@ -35,17 +40,26 @@ func listedKey(queue string, number uint64) []byte {
 func (s *share) add(jobs int, bytes uint64) {
 	s.Jobs += uint64(jobs)
 	s.Bytes += bytes
+	s.changed = true
 }
 
-// rankKey sorts the largest shares first. A share is measured by the limit that it uses more of. It is rounded to four classes
-// per doubling, so that the row rarely changes.
+// class measures a share by the limit that it uses more of. There are four classes per doubling, so that the class rarely changes.
+// It is 0 only for an empty share.
+func (s *share) class() byte {
+	if s.GetJobs() == 0 {
+		return 0
+	}
+	size := 4 * max(s.GetJobs(), s.GetBytes()/(finishedBytesMax/finishedJobsMax))
+	exponent := bits.Len64(size) - 3
+	return byte(4*uint64(exponent) + size>>exponent)
+}
+
+// rankKey sorts the largest shares first. It returns nil for an empty share.
 func (s *share) rankKey() []byte {
 	if s.GetJobs() == 0 {
 		return nil
 	}
-	size := 4 * max(s.GetJobs(), s.GetBytes()/(finishedBytesMax/finishedJobsMax))
-	exponent := bits.Len64(size) - 3
-	return append([]byte{rankRows, ^byte(4*uint64(exponent) + size>>exponent)}, s.queue...)
+	return append([]byte{rankRows, ^s.class()}, s.queue...)
 }
 
 func (f *finishedJobs) isListed(number uint64) bool { return number <= f.totals.GetListedBatch() }
@@ -62,6 +76,9 @@ func (f *finishedJobs) shareOf(queue string) *share {
 
 func (f *finishedJobs) saveShares() {
 	for _, s := range f.shares {
+		if !s.changed {
+			continue
+		}
 		if rank := s.rankKey(); !slices.Equal(rank, s.rank) {
 			if s.rank != nil {
 				f.tx.DeleteRow(s.rank)
@@ -76,49 +93,62 @@ func (f *finishedJobs) saveShares() {
 			procedure.WriteRow(f.tx, shareKey(s.queue), s.JobTotals)
 		}
 	}
-	f.shares = nil
 }
 
 // evictFromLargest deletes about the given number of jobs if the namespace is over its limits. It first lists the newer batches.
 func (f *finishedJobs) evictFromLargest(most int) {
+	defer f.saveShares()
 	// An operation adds at most one batch per job, so it catches up. A timer adds no jobs, and lists a whole slice.
 	for listed := 0; f.overLimit() && !f.isListed(f.totals.GetLastBatch()); listed++ {
 		if listed >= most && (f.added > 0 || procedure.SliceDone(f.tx)) {
-			f.saveShares()
 			return
 		}
 		f.listNext()
 	}
-	f.saveShares()
-	for evicted := 0; f.overLimit() && evicted < most; f.saveShares() {
-		rank, _, ok := f.tx.Next([]byte{rankRows}, []byte{rankRows + 1})
-		if !ok {
+	ranks := []byte{rankRows}
+	for evicted := 0; f.overLimit() && evicted < most; {
+		// Each eviction shrinks one share, so the largest is loaded already, or is the next by its stored rank.
+		if rank, _, ok := f.tx.Next(ranks, []byte{rankRows + 1}); ok {
+			f.shareOf(string(rank[2:]))
+			ranks = append(rank, 0)
+		}
+		if len(f.shares) == 0 {
 			procedure.Fail(procedure.ErrBadRow)
 		}
-		s := f.shareOf(string(rank[2:]))
-		oldest, _, ok := f.tx.Next(listedKey(s.queue, s.GetFirstBatch()), listedKey(s.queue, f.totals.GetLastBatch()+1))
-		if !ok {
-			procedure.Fail(procedure.ErrBadRow)
-		}
-		s.FirstBatch = binary.BigEndian.Uint64(oldest[len(oldest)-8:])
-		evicted += max(f.deleteBatch(s.GetFirstBatch()), 1)
+		largest := slices.MaxFunc(f.shares, func(a, b *share) int { return cmp.Compare(a.class(), b.class()) })
+		evicted += max(f.deleteBatch(f.takeOldest(largest)), 1)
 	}
+}
+
+// takeOldest returns the number of a share's oldest batch. This operation may have deleted that batch already.
+func (f *finishedJobs) takeOldest(s *share) (number uint64) {
+	if key, _, ok := f.tx.Next(listedKey(s.queue, s.GetFirstBatch()), listedKey(s.queue, math.MaxUint64)); ok {
+		number = binary.BigEndian.Uint64(key[len(key)-8:])
+	} else if len(s.listed) > 0 {
+		number, s.listed = s.listed[0], s.listed[1:]
+	} else {
+		return 0 // the share is empty, and the next stored rank is still to be loaded
+	}
+	s.FirstBatch, s.changed = number+1, true
+	return number
 }
 
 // listNext lists the oldest batch that is not listed yet.
 func (f *finishedJobs) listNext() {
 	number := max(f.totals.GetListedBatch()+1, f.totals.GetFirstBatch())
+	f.totals.ListedBatch = number
 	b := procedure.ReadRow[internalv1.JobBatch](f.tx, batchKey(number))
-	if b == nil { // it has expired
-		f.totals.ListedBatch = f.totals.GetLastBatch()
-		if next, _, ok := f.tx.Next(batchKey(number), []byte{batchRows + 1}); ok {
+	if b == nil { // it has expired, so skip to the next stored batch, or else to the new ones
+		f.totals.ListedBatch = max(number, f.lastStored)
+		if next, _, ok := f.tx.Next(batchKey(number+1), []byte{batchRows + 1}); ok {
 			f.totals.ListedBatch = binary.BigEndian.Uint64(next[1:]) - 1
 		}
 		return
 	}
-	f.totals.ListedBatch = number
 	f.tx.AddRow(listedKey(b.GetQueue(), number), nil)
-	f.shareOf(b.GetQueue()).add(len(b.GetIds()), b.GetBytes())
+	s := f.shareOf(b.GetQueue())
+	s.add(len(b.GetIds()), b.GetBytes())
+	s.listed = append(s.listed, number)
 }
 
 // unlist removes a deleted batch from its queue's share.
@@ -127,4 +157,5 @@ func (f *finishedJobs) unlist(number uint64, b *internalv1.JobBatch) {
 	s := f.shareOf(b.GetQueue())
 	s.Jobs -= uint64(len(b.GetIds()))
 	s.Bytes -= b.GetBytes()
+	s.changed = true
 }
