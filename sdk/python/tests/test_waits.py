@@ -66,9 +66,10 @@ class Waits(Case):
         sent = self.queue.send_all(["x"] * 40)
         with mock.patch("flotilla._duplex._check_response", side_effect=Unsupported), ThreadPoolExecutor(40) as threads:
             client = self.limited_client()
-            with client.kv.watch("key") as changes:
+            with client.locks.acquire("lock", ttl=SHORT_TTL), client.kv.watch("key") as changes:
                 jobs = threads.map(lambda one: client.queue("jobs").wait_job(one, timeout=PATIENCE), sent)
-                self.client.kv.put("key", "value")
+                self.outlive(SHORT_TTL)
+                client.kv.put("key", "value")
                 self.assertEqual(changes.poll(PATIENCE).entry.value, b"value")
                 with self.queue.consume(lambda _: None):
                     self.assertEqual({job.state for job in jobs}, {"done"})

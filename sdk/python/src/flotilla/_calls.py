@@ -16,10 +16,10 @@ from ._batcher import Batcher
 from ._denials import Denials
 from ._endpoints import Endpoints, Routed
 from ._errors import FlotillaError, InvalidError, UnavailableError, closed
-from ._http import Http, Settings, is_connection_limit
+from ._http import Http, Settings
 from ._request_ids import RequestIds
 from ._streams import NoStream, Restart, Waits, Watches
-from ._tasks import Tasks, backoff, exponential, fire, log
+from ._tasks import Interrupted, Tasks, backoff, exponential, fire, log, until
 from ._tracing import Tracing, trace_parent
 from ._wire import Json, encode, to_duration
 
@@ -369,7 +369,10 @@ class Caller:
         link.polls += 1
         try:
             poll = {**request, "wait": to_duration(_POLL_SECONDS, "wait")}
-            return await self.within(_POLL_SECONDS + 5).call(rpc, poll, changes=False, waits=_POLL_SECONDS)
+            polling = self.within(_POLL_SECONDS + 5).call(rpc, poll, changes=False, waits=_POLL_SECONDS)
+            return await until(polling, link.servers[server].rejected)
+        except Interrupted:  # another call needs the connection
+            return None
         finally:
             link.polls -= 1
 
@@ -423,7 +426,7 @@ class Caller:
                     or (error.reason == "QUOTA_EXCEEDED" and error.retry_after is not None)
                     or (error.reason == "WRONG_SERVER" and wrong_servers < servers)
                 )
-                if waits and not changes and (error.reason == "NOT_LEADER" or is_connection_limit(error)):
+                if waits and not changes and error.reason == "NOT_LEADER":
                     raise  # wait_for reports it, and finds a healthy server with a read that does not wait
                 least = error.retry_after or 0
                 left = deadline - time.monotonic() - _ATTEMPT_SECONDS_MIN

@@ -21,7 +21,7 @@ from typing import Any, TypeVar, cast
 import httpx
 
 from ._errors import AccessError, FlotillaError, UnavailableError, invalid, timed_out
-from ._tasks import Signal, Tasks, first, ignore_exception
+from ._tasks import Signal, Tasks, fire, first, ignore_exception, signal
 from ._tracing import Tracing, trace_parent
 from ._wire import Json, error_of_call, wrong_server
 
@@ -60,6 +60,7 @@ class Http:
         self._idle: list[_Connection] = []  # most recently used last
         self._trimming: asyncio.TimerHandle | None = None
         self._crowded_until = 0.0
+        self.rejected = signal()  # fires when the server rejects a connection
         self._used_at = 0.0
         self._urls: dict[str, httpx.URL] = {}
 
@@ -131,8 +132,10 @@ class Http:
 
     def note_rejection(self, error: FlotillaError) -> FlotillaError:
         """Make a rejected connection retryable. The client then uses fewer connections, so a retry can succeed."""
-        if is_connection_limit(error):
+        if error.reason == "QUOTA_EXCEEDED" and error.metadata.get("limit") in _CONNECTION_LIMITS:
             self._crowded_until = time.monotonic() + _CROWDED_SECONDS
+            fire(self.rejected)
+            self.rejected = signal()
             error.retry_after = error.retry_after or 0.01
             self.close_idle()
         return error
@@ -177,10 +180,6 @@ class Http:
             return checked_credential(self._settings.credential())
         except Exception as error:  # it may recover, so long-running operations must be able to retry
             raise AccessError(f"the function passed as api_key failed: {error}", "UNAUTHENTICATED") from error
-
-
-def is_connection_limit(error: FlotillaError) -> bool:
-    return error.reason == "QUOTA_EXCEEDED" and error.metadata.get("limit") in _CONNECTION_LIMITS
 
 
 def checked_credential(credential: str) -> str:

@@ -12,10 +12,11 @@ from collections.abc import AsyncGenerator, Callable, Iterator
 from ._duplex import Duplex, Unsupported
 from ._errors import FlotillaError, InvalidError, UnavailableError, closed, copy_of, timed_out
 from ._http import Http
-from ._tasks import Signal, Tasks, exponential, fire, first, ignore_exception, signal
+from ._tasks import Interrupted, Signal, Tasks, exponential, fire, first, ignore_exception, signal, until
 from ._wire import Json, encode, error_of_result, int_of
 
-_START_SECONDS = 5  # without a response by then, a proxy may be buffering the request
+_START_SECONDS = 5
+_DOUBT_SECONDS = 0.75  # without a response by then, a proxy may be buffering the request
 _HEARTBEAT_SECONDS = 10
 _AVOID_SECONDS_MAX = 60
 _BLOCKED_FAILURES = 3  # fewer consecutive failures may be an outage
@@ -144,7 +145,9 @@ class _SharedStream:
         receiving.add_done_callback(ignore_exception)
         overtaken = self._overtaken()
         try:
-            await first(heard[0], receiving, overtaken, self._tasks.closing, timeout=_START_SECONDS)
+            with contextlib.suppress(Interrupted):
+                ends = (heard[0], receiving, overtaken, self._tasks.closing)
+                await until(self._detect_buffering(), *ends, timeout=_START_SECONDS)
             self._tasks.check()
             if not heard[0].done():
                 if overtaken.done():
@@ -180,6 +183,14 @@ class _SharedStream:
             raise
         finally:
             receiving.cancel()
+
+    async def _detect_buffering(self) -> None:
+        """Return once an ordinary call has overtaken the stream, so that a slow server is not taken for a proxy."""
+        await asyncio.sleep(_DOUBT_SECONDS)
+        asked = time.monotonic()
+        with contextlib.suppress(FlotillaError):
+            await self._http.call("KVService/Batch", "{}", _START_SECONDS)
+        await asyncio.sleep(_DOUBT_SECONDS + time.monotonic() - asked)
 
     async def _receive(self, duplex: Duplex, heard: list[Signal]) -> None:
         request = self._http.stream_request(self._RPC, "")
