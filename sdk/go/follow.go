@@ -24,7 +24,7 @@ func follow[Req, Res any, ReqPtr message[Req], ResPtr message[Res]](
 	defer loop.finish()
 	ask := func(wait *durationpb.Duration) (reply *Res, err error) {
 		err = c.persist(ctx, awaitMax, loop, func(ctx context.Context) (err error) {
-			if reply, err = readWithRetry(ctx, c, request(wait), call); err != nil {
+			if reply, err = readState[Req, Res, ReqPtr, ResPtr](ctx, c, request(wait), wait != nil, call); err != nil {
 				wait = nil // detect recovery immediately
 			}
 			return err
@@ -61,6 +61,26 @@ func follow[Req, Res any, ReqPtr message[Req], ResPtr message[Res]](
 		}
 	}
 	return nil
+}
+
+// separateReadsMax is how many waits can read their state with calls of their own at the same time.
+const separateReadsMax = 2
+
+// readState makes the read or long poll that precedes or replaces a wait on the stream. In a burst, the reads are pipelined,
+// because separate calls would open many connections.
+func readState[Req, Res any, ReqPtr message[Req], ResPtr message[Res]](
+	ctx context.Context, c *Client, req *Req, longPoll bool, call func(context.Context, *Req) (*Res, error),
+) (*Res, error) {
+	if !longPoll {
+		defer c.waits.reads.Add(-1)
+		if c.waits.reads.Add(1) > separateReadsMax {
+			response := new(Res)
+			if err := c.operate(ctx, namespaceOf(req), ReqPtr(req), ResPtr(response)); !errors.Is(err, ErrTooLarge) {
+				return response, err
+			}
+		}
+	}
+	return readWithRetry(ctx, c, req, call)
 }
 
 // followVersions is like follow for versioned state, and skips repeated versions.

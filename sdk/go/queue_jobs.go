@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -54,7 +55,15 @@ func (r *SendResult) identify(req *flotillav1.GetJobRequest) error {
 
 // Job returns a job's status in constant time, or ErrJobNotFound. See QueueSettings.JobRetention.
 func (q *Queue) Job(ctx context.Context, ref JobRef) (*JobInfo, error) {
-	return q.getJob(ctx, ref, nil)
+	req := &flotillav1.GetJobRequest{Namespace: q.namespace, Queue: q.name}
+	if err := ref.identify(req); err != nil {
+		return nil, err
+	}
+	response, err := readWithRetry(ctx, q.client, req, q.client.jobs.GetJob)
+	if err != nil {
+		return nil, err
+	}
+	return jobInfo(response.GetJob()), nil
 }
 
 // WaitJob waits until a job is done, and returns it with its result. It returns a JobError if the job finishes in any
@@ -81,7 +90,7 @@ func (q *Queue) WaitJob(ctx context.Context, ref JobRef) (*JobInfo, error) {
 }
 
 // awaitJob waits on the client's stream of waits, or else makes one long poll. The job may still be unfinished.
-func (q *Queue) awaitJob(ctx context.Context, ref JobRef, loop *retryLoop) (job *JobInfo, err error) {
+func (q *Queue) awaitJob(ctx context.Context, ref JobRef, loop *retryLoop) (*JobInfo, error) {
 	c, req, response := q.client, &flotillav1.GetJobRequest{Namespace: q.namespace, Queue: q.name}, &flotillav1.GetJobResponse{}
 	if err := ref.identify(req); err != nil {
 		return nil, err
@@ -91,14 +100,6 @@ func (q *Queue) awaitJob(ctx context.Context, ref JobRef, loop *retryLoop) (job 
 		return nil, err
 	}
 	var wait *durationpb.Duration
-	index := c.endpoints.serving(q.namespace)
-	if blocked, _ := c.endpoints.support[index].blocked(); !c.streamsTo(index) && !blocked && !loop.worked.Load() {
-		// A pipelined read lasts until it is known whether streams work, so a burst of waits does not become long polls.
-		if c.operate(ctx, q.namespace, req, response) == nil {
-			loop.succeeded()
-			return jobInfo(response.GetJob()), nil
-		}
-	}
 	asked := time.Now()
 	packed, err := c.waits.await(ctx, q.namespace, waitRequest)
 	switch {
@@ -117,11 +118,16 @@ func (q *Queue) awaitJob(ctx context.Context, ref JobRef, loop *retryLoop) (job 
 		}
 	}
 	err = c.persist(ctx, awaitMax, loop, func(ctx context.Context) (err error) {
-		job, err = q.getJob(ctx, ref, wait)
+		req := proto.CloneOf(req) // a hedged request may still be reading the previous one
+		req.Wait = wait
+		response, err = readState(ctx, c, req, wait != nil, c.jobs.GetJob)
 		wait = nil // after a failure, detect recovery immediately
 		return err
 	})
-	return job, err
+	if err != nil {
+		return nil, err
+	}
+	return jobInfo(response.GetJob()), nil
 }
 
 // JobResult is like Queue.WaitJob, and decodes the result as JSON. See HandleJobResult.
@@ -201,16 +207,4 @@ func (q *Queue) jobWithMessage(ctx context.Context, ref JobRef) (*JobInfo, error
 		}
 	}
 	return job, err
-}
-
-func (q *Queue) getJob(ctx context.Context, ref JobRef, wait *durationpb.Duration) (*JobInfo, error) {
-	req := &flotillav1.GetJobRequest{Namespace: q.namespace, Queue: q.name, Wait: wait}
-	if err := ref.identify(req); err != nil {
-		return nil, err
-	}
-	response, err := readWithRetry(ctx, q.client, req, q.client.jobs.GetJob)
-	if err != nil {
-		return nil, err
-	}
-	return jobInfo(response.GetJob()), nil
 }

@@ -134,7 +134,7 @@ func TestPushHandlerThatNoticedACanceledRequestDoesNotAcknowledge(t *testing.T) 
 	require.Equal(t, http.StatusInternalServerError, w.Code)
 }
 
-func TestThousandsOfJobWaitsUseAtMostFourConnections(t *testing.T) {
+func TestThousandsOfWaitsUseAtMostFourConnections(t *testing.T) {
 	t.Parallel()
 	const count = 5000
 	ctx, q := t.Context(), wholeNamespace("many-waits").Queue("jobs")
@@ -158,6 +158,18 @@ func TestThousandsOfJobWaitsUseAtMostFourConnections(t *testing.T) {
 			errs <- err
 		}()
 	}
+	var observing sync.WaitGroup
+	for range count {
+		observing.Add(1)
+		go func() {
+			started := sync.OnceFunc(observing.Done)
+			defer started()
+			for range ns.Elections.Observe(ctx, "leader") {
+				started()
+			}
+		}()
+	}
+	observing.Wait()
 	require.Eventually(t, func() bool {
 		return counted.bytes.Load() > int64(count*(len(sent[0].Handle)+len("type.googleapis.com/flotilla.v1.GetJobRequest")))
 	}, time.Minute, 10*time.Millisecond)

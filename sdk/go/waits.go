@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect"
@@ -26,6 +27,9 @@ const (
 // waitsTriesMax limits retries while stream support is unknown, before falling back to long polling.
 const waitsTriesMax = 5
 
+// waitsFew is the number of pending waits up to which all of them fall back. More long polls would crowd out other calls.
+const waitsFew = 16
+
 var (
 	// errNoStream means that streams are unavailable, so the caller must long-poll.
 	errNoStream = errors.New("there is no stream to wait on")
@@ -43,6 +47,10 @@ type waits struct {
 	endpoints *endpoints
 	tracing   *Tracing
 	quotaLog  *quotaLog
+	// pending counts the calls of await, and reads those of readState.
+	pending, reads atomic.Int64
+	// polledAt is when one of many waits last fell back to a long poll, in Unix nanoseconds.
+	polledAt atomic.Int64
 
 	mu       sync.Mutex
 	sessions map[int]*waitSession // by endpoint
@@ -79,12 +87,14 @@ func (c *Client) checkWait(ctx context.Context, namespace string, request *anypb
 // await blocks until the request's condition is met, reconnecting as needed. A nil response is too large for
 // the stream and must be fetched separately. On errNoStream, the caller must long-poll.
 func (w *waits) await(ctx context.Context, namespace string, request *anypb.Any) (*anypb.Any, error) {
+	w.pending.Add(1)
+	defer w.pending.Add(-1)
 	for n := 1; ; n++ {
 		asked := time.Now()
 		reply, err := w.ask(ctx, namespace, request)
 		after, again := retryable(err)
 		if errors.Is(err, errStreamUnknown) {
-			if err, again = errNoStream, n < waitsTriesMax; !again {
+			if err, again = errNoStream, n < waitsTriesMax || !w.mayPoll(); !again {
 				return nil, err
 			}
 		}
@@ -99,6 +109,13 @@ func (w *waits) await(ctx context.Context, namespace string, request *anypb.Any)
 			return nil, err
 		}
 	}
+}
+
+// mayPoll reports whether a wait may fall back to a long poll while stream support is unknown, as it is after an outage. If there
+// are many waits, only one at a time does. It detects the outage and finds a healthy endpoint for the others.
+func (w *waits) mayPoll() bool {
+	now, last := time.Now().UnixNano(), w.polledAt.Load()
+	return w.pending.Load() <= waitsFew || time.Duration(now-last).Abs() > awaitFor && w.polledAt.CompareAndSwap(last, now)
 }
 
 // ask waits on the namespace's stream, without retries.
