@@ -159,17 +159,22 @@ func TestThousandsOfWaitsUseAtMostFourConnections(t *testing.T) {
 		}()
 	}
 	var observing sync.WaitGroup
+	var failed atomic.Bool
 	for range count {
 		observing.Add(1)
 		go func() {
 			started := sync.OnceFunc(observing.Done)
 			defer started()
-			for range ns.Elections.Observe(ctx, "leader") {
+			for _, err := range ns.Elections.Observe(ctx, "leader") {
+				if err != nil {
+					failed.Store(true)
+				}
 				started()
 			}
 		}()
 	}
 	observing.Wait()
+	require.False(t, failed.Load())
 	require.Eventually(t, func() bool {
 		return counted.bytes.Load() > int64(count*(len(sent[0].Handle)+len("type.googleapis.com/flotilla.v1.GetJobRequest")))
 	}, time.Minute, 10*time.Millisecond)

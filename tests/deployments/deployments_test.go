@@ -85,7 +85,7 @@ func deploy(t *testing.T, command []string) {
 		require.NoError(t, err)
 		require.Equal(t, "whole", string(job.Result))
 		require.Empty(t, job.Failures)
-		require.EqualValues(t, 1, job.Attempts)
+		require.Equal(t, 1, job.Attempts)
 	}
 	w.stop(t)
 }
