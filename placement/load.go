@@ -1,7 +1,6 @@
 package placement
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -222,7 +221,7 @@ func addLoad(view *plan.View, said map[string]*internalv1.LoadResponse) {
 
 func nodeLoad(said *internalv1.LoadResponse) *plan.NodeLoad {
 	free := said.GetDiskFreeBytes() - min(said.GetDiskFreeBytes(), said.GetDiskReserveBytes())
-	load := &plan.NodeLoad{Processor: said.GetProcessor(), DiskBytes: said.GetDataBytes() + free, Damaged: said.GetStoreDamaged()}
+	load := &plan.NodeLoad{Processor: said.GetProcessor(), DiskBytes: said.GetDataBytes() + free, Damaged: said.GetStoreDamaged(), CopyRefused: said.GetCopyRefused()}
 	// Measure disk usage relative to the space that this node can use, which is its own data plus the free space. Other programs'
 	// files are left out, because a disk that is nearly full of them may still have enough space for a node with little data.
 	load.Disk = partOf(said.GetDataBytes(), load.DiskBytes)
@@ -243,13 +242,17 @@ func shardLoads(said map[string]*internalv1.LoadResponse) map[uint64]plan.ShardL
 	led := make(map[uint64]bool)
 	for _, id := range slices.Sorted(maps.Keys(said)) { // sorted, because floating-point sums depend on the order
 		node := said[id]
+		// The rest of the node's data is mostly Raft logs, which also hold the writes that are not in the store's files yet.
+		rest := node.GetDataBytes()
+		for _, r := range node.GetReplicas() {
+			rest -= min(rest, r.GetDiskBytes())
+		}
 		for _, r := range node.GetReplicas() {
 			load := loads[r.GetShard()]
 			load.Reads += r.GetReads()
 			load.ReadBytes += r.GetReadBytes()
 			load.Applying = max(load.Applying, r.GetApplying())
-			// If a replica's size is unknown, assume an equal share of its node's data.
-			load.Bytes = max(load.Bytes, cmp.Or(r.GetDiskBytes(), node.GetDataBytes()/uint64(len(node.GetReplicas()))))
+			load.Bytes = max(load.Bytes, r.GetDiskBytes()+rest/uint64(len(node.GetReplicas())))
 			// Prefer the leader's write rate. All replicas apply the same writes, but one that is catching up reports a higher
 			// rate.
 			writer := r.GetLeads() || !led[r.GetShard()]

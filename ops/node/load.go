@@ -157,6 +157,7 @@ func (m *loadMonitor) current() *internalv1.LoadResponse {
 	m.mu.Unlock()
 	if m.storage.host != nil {
 		load.Replicas = placement.ReplicaLoads(m.storage.host.Loads())
+		load.CopyRefused = m.storage.host.CopyRefused()
 		load.StoreDamaged = m.storage.host.Store().Damage() != nil
 		load.Damage, load.ScrubbedMs = m.storage.repair.DataProblem(), uint64(max(m.scrubs.files.LastSuccess().UnixMilli(), 0))
 	}

@@ -123,6 +123,7 @@ func (s *storage) hostConfig() host.Config {
 	cfg.NodeID, cfg.Dir, cfg.LogStores = s.id(), s.dir.Raft(), s.dir.Identity().LogStoreShards
 	cfg.FS, cfg.Now, cfg.Exit = s.cfg.System.FS, s.cfg.System.Now, s.cfg.System.Exit
 	cfg.Time = s.clusterTime
+	cfg.FreeBytes, cfg.ReserveBytes = s.freeBytes, s.cfg.Disk.WithDefaults().LowBytes
 	cfg.ElectionTimeout = s.cfg.ElectionTimeout
 	return cfg
 }

@@ -18,6 +18,8 @@ type NodeLoad struct {
 	DiskBytes uint64
 	// Damaged is set while the node's store is damaged and has not been replaced yet.
 	Damaged bool
+	// CopyRefused is set for a while after the node has stopped copying a replica for lack of disk space.
+	CopyRefused bool
 }
 
 func (n *node) damaged() bool { return n.Load != nil && n.Load.Damaged }
@@ -154,7 +156,12 @@ func (n *node) disk(more uint64) float64 {
 
 // hasCapacity reports whether a node has the disk and memory for one more replica.
 func (n *node) hasCapacity(bytes uint64) bool {
-	return n.Load == nil || n.disk(bytes) < diskShort-shortMargin && n.Load.Memory < memoryShort-shortMargin
+	return n.Load == nil || n.disk(bytes) < diskShort-shortMargin && n.fitsCopy(bytes) && n.Load.Memory < memoryShort-shortMargin
+}
+
+// fitsCopy reports whether a node has the space to receive a replica, which is on its disk twice until the copy is complete.
+func (n *node) fitsCopy(bytes uint64) bool {
+	return !n.Load.CopyRefused && (bytes == 0 || n.disk(n.arriving+2*bytes) <= 1)
 }
 
 // lacks describes the node's shortage of disk or memory, or returns "" if it has none.

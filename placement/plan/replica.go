@@ -42,7 +42,7 @@ func (b *board) nextOf(g *group, system bool) (Step, bool) {
 	return Step{}, false
 }
 
-// giveUp cancels the addition of a replica, by removing the replica again. It does so if the replica's node is damaged or
+// giveUp cancels the addition of a replica, by removing the replica again. It does so if the replica's node is damaged, out of disk space or
 // dead, or must lose its replicas for another reason.
 //
 // A replica in the state PROMOTING may or may not already be a voter in the Raft group. Removing it is correct in both cases. If
@@ -58,6 +58,8 @@ func (b *board) giveUp(g *group, system bool) (Step, bool) {
 			return b.remove(g, m, whyLost(m.node)), true
 		case m.state != promoting && m.node.damaged():
 			return b.remove(g, m, "its node's store is damaged"), true
+		case m.state != promoting && m.node.Load != nil && m.node.Load.CopyRefused:
+			return b.remove(g, m, "its node lacks the disk space for the copy"), true
 		case m.state != promoting && m.node.dead() && b.candidate(g, system) != nil:
 			return b.remove(g, m, "its node died before it caught up, and another node can host it"), true
 		}

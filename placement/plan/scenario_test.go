@@ -21,7 +21,7 @@ import (
 //
 //	cluster [replication=3] [level=1]   starts a new cluster
 //	  node NAME [region=R] [zone=Z] [level=N] [dead|missing|alive=DURATION] [state=draining|full|removed] [drained=true]
-//	            [processor=PERCENT] [memory=PERCENT] [disk=PERCENT] [damaged=true]
+//	            [processor=PERCENT] [memory=PERCENT] [disk=PERCENT] [damaged=true] [copy-refused=true]
 //	  shard ID [NODE=STATE ...] [leader=NODE] [replicas=N] [move=FROM>TO] [writes=N] [reads=N] [applying=PERCENT] [size=N]
 //	           [origin=NODE]
 //	node NAME ...                       adds or changes nodes, one per line
@@ -272,6 +272,8 @@ func (s *scenario) node(args []datadriven.CmdArg) {
 				n.record.Drain = &internalv1.NodeDrain{}
 			}
 
+		case "copy-refused":
+			n.load = &plan.NodeLoad{DiskBytes: 100, CopyRefused: value == "true"}
 		case "damaged":
 			n.load = &plan.NodeLoad{DiskBytes: 100, Damaged: value == "true"}
 		case "hosts":

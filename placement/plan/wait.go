@@ -166,6 +166,12 @@ func (n *node) capacityProblem(bytes uint64) string {
 	if n.Load.Memory >= memoryShort-shortMargin {
 		return fmt.Sprintf("%s has no capacity: it uses %s of its memory, and accepts replicas only below %s", n.name(), percent(n.Load.Memory), percent(memoryShort-shortMargin))
 	}
+	if n.Load.CopyRefused {
+		return n.name() + " has no capacity: it ran out of disk space during a copy in the last five minutes"
+	}
+	if n.disk(bytes) < diskShort-shortMargin {
+		return fmt.Sprintf("%s has no capacity: copying the replica's %d MiB needs twice that much free space above the disk reserve", n.name(), (bytes+1<<20-1)>>20)
+	}
 	return fmt.Sprintf("%s has no capacity: with the replica's %d MiB %s of its disk would be used, and it accepts replicas only below %s",
 		n.name(), (bytes+1<<20-1)>>20, percent(n.disk(bytes)), percent(diskShort-shortMargin))
 }

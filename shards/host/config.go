@@ -35,6 +35,10 @@ type Config struct {
 	Dir string
 	// FS accesses the Raft logs in Dir. Default: the real file system.
 	FS store.FS
+	// FreeBytes returns the free space on the disk, of which the copy of a replica leaves ReserveBytes unused. By default, copies
+	// are not limited.
+	FreeBytes    func() (uint64, error)
+	ReserveBytes uint64
 	// Exit ends the process after an error on which the engine would panic. The default is failstop.Exit.
 	Exit func(error)
 	// Now reads the wall clock. The default is the system clock.

@@ -29,6 +29,7 @@ type environment struct {
 	ctx     context.Context //nolint:containedctx // it represents the host's lifetime
 	workers sync.WaitGroup
 
+	copies    *copySpace
 	diskSpace atomic.Uint32 // holds a shards.Room value
 	// acceptedLevel is the highest feature level of a command that may be proposed. agreedLevel is the feature level that all
 	// nodes support, to which this node raises the shards that it leads. It is 0 until SetLevel is called.
@@ -43,6 +44,7 @@ type environment struct {
 
 func newEnvironment(ctx context.Context, cfg Config, st *store.Store, m *metrics, log *slog.Logger, onHalt func(error)) *environment {
 	e := &environment{ctx: ctx, cfg: cfg, log: log, metrics: m, onHalt: onHalt, levelChanged: make(chan struct{}, 1)}
+	e.copies = newCopySpace(cfg, log)
 	e.store.Store(st)
 	e.acceptedLevel.Store(machine.Level)
 	return e

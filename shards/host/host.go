@@ -3,6 +3,7 @@ package host
 import (
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 	"time"
 
@@ -84,7 +85,7 @@ func (h *Host) engineConfig() engine.Config {
 		HeartbeatInterval: 2 * cfg.RTT, TakeoverTimeout: cfg.ElectionTimeout / 2,
 		Hooks: engine.Hooks{
 			LeaderChanged: h.leaderChanged, Disconnected: h.disconnected, Rejects: h.rejects, AwaitSaved: h.awaitSaved,
-			AdmitsSnapshot: h.admitsSnapshot, WithholdsSnapshots: h.withholdsSnapshots, Announces: h.announces,
+			AdmitsSnapshot: h.admitsSnapshot, AdmitsChunk: h.admitsChunk, WithholdsSnapshots: h.withholdsSnapshots, Announces: h.announces,
 		},
 	}
 }
@@ -106,6 +107,9 @@ func (h *Host) newShard(id shards.ShardID, replicaID uint64) *shard {
 	s.waits = newWaits(h.waitBudget, s.catchUpForWaits, s.readForWaits)
 	s.replica = replica.New(s.rows, s.clock, &applyListener{shard: s, serving: h.serving}, s.watches)
 	s.replica.LimitLargeBatches(h.largeBatches)
+	s.replica.ReadSnapshotsThrough(func(r io.Reader, stop <-chan struct{}) io.Reader {
+		return &restoreReader{Reader: r, shard: s, stop: stop}
+	})
 	s.served = newServedTime(s.clock, s.replica, s.isSplit, h.cfg.ElectionTimeout)
 	overlap := func() time.Duration { return h.OverlapInterval(id) }
 	queue := newWriteQueue(id, h.cfg.Queue, h.scans.shared, st.Congested)

@@ -30,6 +30,9 @@ func (su *supervisor) rejects(m engine.Message) bool {
 	if log == nil || !status.MayVote() || m.Kind == engine.TakeOver && !status.MayLead() {
 		return true // Raft resends the message if it is still needed
 	}
+	if !s.admitsEntries(m.EntryBytes) {
+		return true
+	}
 	if (m.Kind == engine.TakeOver || m.Kind == engine.PreVoteResponse) && !s.mayCampaign() {
 		return true
 	}

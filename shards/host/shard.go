@@ -22,6 +22,7 @@ type shard struct {
 	replicaID uint64
 	// alone is set on a node without peers.
 	alone bool
+	voter voterState
 	// currentState is a lifecycle.State. Only transition changes it.
 	currentState atomic.Uint32
 

@@ -59,6 +59,8 @@ type Replica struct {
 	lostUpTo atomic.Uint64
 	backlog  atomic.Pointer[machine.Backlog]
 
+	snapshotReader func(io.Reader, <-chan struct{}) io.Reader
+
 	record      atomic.Pointer[internalv1.QuarantineRecord]
 	quarantines atomic.Pointer[[]*internalv1.Quarantine]
 
@@ -345,8 +347,17 @@ func (r *Replica) SaveSnapshot(prepared any, w io.Writer, stop <-chan struct{}) 
 	}
 }
 
+// ReadSnapshotsThrough wraps the reader of each incoming snapshot. The wrapper may block until stop is closed, and must then return
+// store.ErrStopped. Call it before Open.
+func (r *Replica) ReadSnapshotsThrough(wrap func(from io.Reader, stop <-chan struct{}) io.Reader) {
+	r.snapshotReader = wrap
+}
+
 // RecoverFromSnapshot implements statemachine.IOnDiskStateMachine.
 func (r *Replica) RecoverFromSnapshot(from io.Reader, stop <-chan struct{}) error {
+	if r.snapshotReader != nil {
+		from = r.snapshotReader(from, stop)
+	}
 	err := r.shard.Restore(from, stop)
 	if errors.Is(err, store.ErrStopped) {
 		return statemachine.ErrSnapshotStopped // the comment on SaveSnapshot explains why this error is used

@@ -556,7 +556,9 @@ type LoadResponse struct {
 	// The round-trip time to each node that this node reaches directly, in microseconds, by node ID.
 	RoundTripMicros map[string]uint64 `protobuf:"bytes,13,rep,name=round_trip_micros,json=roundTripMicros,proto3" json:"round_trip_micros,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Set if it was requested.
-	Health        *NodeHealth `protobuf:"bytes,14,opt,name=health,proto3" json:"health,omitempty"`
+	Health *NodeHealth `protobuf:"bytes,14,opt,name=health,proto3" json:"health,omitempty"`
+	// It has recently stopped copying a replica, because the copy would have used its disk reserve.
+	CopyRefused   bool `protobuf:"varint,20,opt,name=copy_refused,json=copyRefused,proto3" json:"copy_refused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -687,6 +689,13 @@ func (x *LoadResponse) GetHealth() *NodeHealth {
 		return x.Health
 	}
 	return nil
+}
+
+func (x *LoadResponse) GetCopyRefused() bool {
+	if x != nil {
+		return x.CopyRefused
+	}
+	return false
 }
 
 // NodeHealth is a node's part of the cluster status. It must not name a tenant.
@@ -1527,7 +1536,7 @@ const file_flotilla_internal_v1_membership_proto_rawDesc = "" +
 	"\aboot_id\x18\x02 \x01(\tR\x06bootId\x12\x1a\n" +
 	"\bfounders\x18\x03 \x03(\tR\bfounders\"%\n" +
 	"\vLoadRequest\x12\x16\n" +
-	"\x06health\x18\x01 \x01(\bR\x06health\"\xc3\x05\n" +
+	"\x06health\x18\x01 \x01(\bR\x06health\"\xe6\x05\n" +
 	"\fLoadResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1c\n" +
 	"\tprocessor\x18\x02 \x01(\x01R\tprocessor\x12!\n" +
@@ -1545,7 +1554,8 @@ const file_flotilla_internal_v1_membership_proto_rawDesc = "" +
 	"\rstore_damaged\x18\v \x01(\bR\fstoreDamaged\x126\n" +
 	"\x05calls\x18\f \x01(\v2 .flotilla.internal.v1.CallCountsR\x05calls\x12c\n" +
 	"\x11round_trip_micros\x18\r \x03(\v27.flotilla.internal.v1.LoadResponse.RoundTripMicrosEntryR\x0froundTripMicros\x128\n" +
-	"\x06health\x18\x0e \x01(\v2 .flotilla.internal.v1.NodeHealthR\x06health\x1aB\n" +
+	"\x06health\x18\x0e \x01(\v2 .flotilla.internal.v1.NodeHealthR\x06health\x12!\n" +
+	"\fcopy_refused\x18\x14 \x01(\bR\vcopyRefused\x1aB\n" +
 	"\x14RoundTripMicrosEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xf1\x04\n" +

@@ -45,6 +45,8 @@ type Hooks struct {
 	Rejects func(Message) bool
 	// AdmitsSnapshot is called before each incoming snapshot. It may block.
 	AdmitsSnapshot func(shard shards.ShardID, sender, receiver uint64) bool
+	// AdmitsChunk, if set, is called before each chunk of an incoming snapshot is written.
+	AdmitsChunk func(shard shards.ShardID, receiver uint64, bytes int, first bool) bool
 	// AwaitSaved blocks until a leader has saved its log up to the commit index in a message that it is about to send. If it
 	// returns false, the message is dropped.
 	AwaitSaved func(shard shards.ShardID, leader, commit uint64) bool

@@ -80,7 +80,11 @@ func (g *Gate) Create(cfg config.NodeHostConfig, messages raftio.MessageHandler,
 			if !g.passes() || g.isolates(chunk.ShardID) {
 				return false
 			}
-			return (chunk.ChunkId != 0 || g.hooks.AdmitsSnapshot(shards.ShardID(chunk.ShardID), chunk.From, chunk.ReplicaID)) && chunks(chunk)
+			shard, first := shards.ShardID(chunk.ShardID), chunk.ChunkId == 0
+			if first && !g.hooks.AdmitsSnapshot(shard, chunk.From, chunk.ReplicaID) {
+				return false
+			}
+			return (g.hooks.AdmitsChunk == nil || g.hooks.AdmitsChunk(shard, chunk.ReplicaID, len(chunk.Data), first)) && chunks(chunk)
 		},
 	)
 	g.campaigns.deliver = messages

@@ -37,6 +37,8 @@ type Message struct {
 	Commit uint64
 	// LastCommand is the index of the message's last entry for the state machine, or 0.
 	LastCommand uint64
+	// EntryBytes is the size of the message's log entries.
+	EntryBytes int
 	// Stored is the index of the last entry that an Acknowledgment covers.
 	Stored uint64
 }
@@ -60,6 +62,9 @@ func describe(m *raftpb.Message) Message {
 		}
 	case raftpb.Replicate:
 		d.Kind = Replicate
+		for i := range m.Entries {
+			d.EntryBytes += len(m.Entries[i].Cmd)
+		}
 		for i := len(m.Entries) - 1; i >= 0 && d.LastCommand == 0; i-- {
 			if e := &m.Entries[i]; len(e.Cmd) > 0 && !e.IsConfigChange() {
 				d.LastCommand = e.Index
