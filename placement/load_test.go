@@ -98,8 +98,8 @@ func TestLoadReportsAreAggregated(t *testing.T) {
 	require.Equal(t, &plan.NodeLoad{Processor: 0.5, Memory: 0.25, Disk: 0.375, DiskBytes: 160}, view.Nodes[0].Load)
 	require.Equal(t, &plan.NodeLoad{Disk: 1, DiskBytes: 40}, view.Nodes[1].Load)
 	require.Nil(t, view.Nodes[2].Load)
-	require.Equal(t, plan.ShardLoad{Writes: 100, Reads: 15, Applying: 0.2, Bytes: 30}, view.Shards[0].Load, "the write rate must come from the leader, not from follower b")
-	require.Equal(t, plan.ShardLoad{Writes: 7, Bytes: 5}, view.Shards[1].Load)
+	require.Equal(t, plan.ShardLoad{Writes: 100, Reads: 15, Applying: 0.2, Bytes: 40}, view.Shards[0].Load, "the write rate must come from the leader, not from follower b")
+	require.Equal(t, plan.ShardLoad{Writes: 7, Bytes: 5 + 55/2}, view.Shards[1].Load, "the size includes a share of the Raft logs")
 	require.Zero(t, view.Shards[2].Load)
 }
 
