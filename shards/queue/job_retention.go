@@ -37,15 +37,13 @@ type finishedJobs struct {
 	batch  *internalv1.JobBatch
 	number uint64
 	added  int
-	// lastStored is the number of the last batch from before this operation.
-	lastStored uint64
 	// shares holds the shares that the operation has loaded.
 	shares []*share
 }
 
 func openFinished(tx procedure.Tx) *finishedJobs {
 	totals := procedure.OrNew(procedure.ReadRow[internalv1.JobTotals](tx, []byte{totalsRow}))
-	return &finishedJobs{tx: tx, totals: totals, lastStored: totals.GetLastBatch()}
+	return &finishedJobs{tx: tx, totals: totals}
 }
 
 // storeFinished writes the record of a job whose message is gone, and schedules its deletion.

@@ -120,16 +120,14 @@ func (f *finishedJobs) evictFromLargest(most int) {
 	}
 }
 
-// takeOldest returns the number of a share's oldest batch. This operation may have deleted that batch already.
+// takeOldest returns the number of a share's oldest batch, or 0 if it finds none. This transaction may have deleted that batch already.
 func (f *finishedJobs) takeOldest(s *share) (number uint64) {
 	if key, _, ok := f.tx.Next(listedKey(s.queue, s.GetFirstBatch()), listedKey(s.queue, math.MaxUint64)); ok {
 		number = binary.BigEndian.Uint64(key[len(key)-8:])
-	} else if len(s.listed) > 0 {
+		s.FirstBatch, s.changed = number+1, true
+	} else if len(s.listed) > 0 { // FirstBatch stays, because an earlier operation of the transaction may have listed older batches
 		number, s.listed = s.listed[0], s.listed[1:]
-	} else {
-		return 0 // the share is empty, and the next stored rank is still to be loaded
 	}
-	s.FirstBatch, s.changed = number+1, true
 	return number
 }
 
@@ -138,17 +136,29 @@ func (f *finishedJobs) listNext() {
 	number := max(f.totals.GetListedBatch()+1, f.totals.GetFirstBatch())
 	f.totals.ListedBatch = number
 	b := procedure.ReadRow[internalv1.JobBatch](f.tx, batchKey(number))
-	if b == nil { // it has expired, so skip to the next stored batch, or else to the new ones
-		f.totals.ListedBatch = max(number, f.lastStored)
-		if next, _, ok := f.tx.Next(batchKey(number+1), []byte{batchRows + 1}); ok {
-			f.totals.ListedBatch = binary.BigEndian.Uint64(next[1:]) - 1
-		}
+	if b == nil { // it has expired
+		f.totals.ListedBatch = f.batchAfter(number) - 1
 		return
 	}
 	f.tx.AddRow(listedKey(b.GetQueue(), number), nil)
 	s := f.shareOf(b.GetQueue())
 	s.add(len(b.GetIds()), b.GetBytes())
 	s.listed = append(s.listed, number)
+}
+
+// batchAfter returns the number of the next batch that exists, or that the next new batch will get.
+func (f *finishedJobs) batchAfter(number uint64) uint64 {
+	if next, _, ok := f.tx.Next(batchKey(number+1), []byte{batchRows + 1}); ok {
+		return binary.BigEndian.Uint64(next[1:])
+	}
+	// Tx.Next does not see the batches that the operations of this transaction have added. They have the last numbers.
+	last := f.totals.GetLastBatch()
+	for ; last > number; last-- {
+		if _, added := f.tx.Row(batchKey(last)); !added {
+			break
+		}
+	}
+	return last + 1
 }
 
 // unlist removes a deleted batch from its queue's share.

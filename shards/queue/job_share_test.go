@@ -1,12 +1,14 @@
 package queue_test
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"pgregory.net/rapid"
 
@@ -60,6 +62,64 @@ func TestBusyQueueDoesNotEvictTheResultsOfAQuietQueue(t *testing.T) {
 	}
 }
 
+// finishTogether sends jobs with the largest result to a queue, and acknowledges each with its own operation of one transaction.
+func (n *namespace) finishTogether(name string, jobs int) {
+	do[*flotillav1.SendMessagesResponse](n, &flotillav1.SendMessagesRequest{Queue: name, Messages: slices.Repeat(text("a"), jobs)})
+	var acks []proto.Message
+	for _, m := range n.receive(name, uint32(jobs)) {
+		acks = append(acks, &flotillav1.AckMessagesRequest{Queue: name, Receipts: receipts(m), Results: [][]byte{make([]byte, queue.ResultBytesMax)}})
+	}
+	n.DoTogether(n.t, acks...)
+}
+
+// finishLargeJobs finishes 100 jobs with the largest result in the queue "q", for each round. It returns the ID of the first job.
+func (n *namespace) finishLargeJobs(rounds int) (first uint64) {
+	for range rounds {
+		sent := do[*flotillav1.SendMessagesResponse](n, &flotillav1.SendMessagesRequest{Queue: "q", Messages: slices.Repeat(text("a"), 100)})
+		first = cmp.Or(first, sent.GetResults()[0].GetId())
+		do[*flotillav1.AckMessagesResponse](n, &flotillav1.AckMessagesRequest{
+			Queue: "q", Receipts: receipts(n.receive("q", 100)...), Results: slices.Repeat([][]byte{make([]byte, queue.ResultBytesMax)}, 100),
+		})
+	}
+	return first
+}
+
+func TestTransactionThatReachesTheLimitListsItsOwnBatches(t *testing.T) {
+	t.Parallel()
+	n := newTracked(t, &flotillav1.QueueSettings{})
+	settings := &flotillav1.QueueSettings{JobRetention: durationpb.New(time.Minute)}
+	do[*flotillav1.SetQueueResponse](n, &flotillav1.SetQueueRequest{Queue: "brief", Settings: settings, HandleKey: []byte("key")})
+	n.finishLargeJobs(21)
+	n.runJob("brief", 0)
+	n.pass(2 * time.Minute) // the first batch that is not listed expires
+
+	n.finishTogether("brief", 64)
+	n.pass(2 * time.Minute)
+
+	n.finishLargeJobs(3)
+	n.pass(time.Second)
+	require.Less(t, n.storedBytes(), 33<<20)
+	do[*flotillav1.PurgeQueueResponse](n, &flotillav1.PurgeQueueRequest{Queue: "brief", Remove: true})
+	n.requireNothingLeft()
+}
+
+func TestBatchesThatATransactionListedAreEvictedLater(t *testing.T) {
+	t.Parallel()
+	n := newTracked(t, &flotillav1.QueueSettings{})
+	first := n.finishLargeJobs(20)
+	n.finishTogether("q", 100)
+	n.finishLargeJobs(1)
+	n.pass(time.Second)
+	n.requireNoJob(&flotillav1.GetJobRequest{Queue: "q", Id: first})
+}
+
+func (n *namespace) storedBytes() (stored int) {
+	for _, row := range n.Rows {
+		stored += len(row)
+	}
+	return stored
+}
+
 // Queues of different sizes and retentions finish jobs in bursts, around the namespace's limit.
 func TestFinishedJobsStayWithinTheirLimit(t *testing.T) {
 	t.Parallel()
@@ -80,11 +140,7 @@ func TestFinishedJobsStayWithinTheirLimit(t *testing.T) {
 		do[*flotillav1.AckMessagesResponse](n, &flotillav1.AckMessagesRequest{Queue: name, Receipts: taken, Results: slices.Repeat([][]byte{result}, len(taken))})
 		n.pass(time.Duration(step[2]) * time.Second)
 	}
-	stored := 0
-	for _, row := range n.Rows {
-		stored += len(row)
-	}
-	require.InDelta(t, 31<<20, stored, 1.1*(1<<20))
+	require.InDelta(t, 31<<20, n.storedBytes(), 1.1*(1<<20))
 	for _, name := range names[2:] {
 		do[*flotillav1.PurgeQueueResponse](n, &flotillav1.PurgeQueueRequest{Queue: name, Remove: true})
 	}

@@ -359,6 +359,20 @@ func (n *Namespace) Do(t T, req proto.Message) (proto.Message, error) {
 	return op.Answer(answer)
 }
 
+// DoTogether runs writes as parts of one transaction, in which Next does not see the earlier parts. Each must succeed.
+func (n *Namespace) DoTogether(t T, requests ...proto.Message) {
+	t.Helper()
+	n.begin()
+	n.Part = true
+	for _, req := range requests {
+		call, err := n.table.Op(req).Call(req)
+		require.NoError(t, err)
+		_, _, err = n.table.Apply(call, n.Of)
+		require.NoError(t, err)
+	}
+	n.Part = false
+}
+
 // Ready reports whether a waiting request would return now.
 func (n *Namespace) Ready(t T, req proto.Message) bool {
 	t.Helper()
