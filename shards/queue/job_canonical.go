@@ -3,6 +3,7 @@ package queue
 import (
 	"bytes"
 	"encoding/json"
+	"regexp"
 	"slices"
 	"strconv"
 	"unicode/utf8"
@@ -19,8 +20,8 @@ const (
 	canonicalDepthMax = 32
 )
 
-// canonicalJSON returns the same JSON text for all spellings of a value. It ignores white space, escapes, the notation of numbers,
-// the order of members, and members that are null. It returns other bodies, and JSON that is nested too deeply, unchanged.
+// canonicalJSON returns the same JSON text for all spellings of a value. It ignores white space, escapes, the notation of numbers
+// and timestamps, the order of members, and members that are null. It returns other bodies, and JSON that is nested too deeply, unchanged.
 func canonicalJSON(body []byte) []byte {
 	if !utf8.Valid(body) || !json.Valid(body) {
 		return body
@@ -111,7 +112,7 @@ func (c *canonicalizer) text() {
 			end, escaped = end+1, true
 		}
 	}
-	token := c.take(end + 1)
+	token := trimTimestamp(c.take(end + 1))
 	var text string
 	if !escaped || json.Unmarshal(token, &text) != nil {
 		c.out = append(c.out, token...)
@@ -127,6 +128,23 @@ func (c *canonicalizer) text() {
 		}
 	}
 	c.out = append(c.out, '"')
+}
+
+// timestamp matches an RFC 3339 timestamp as a JSON string. Its groups are the whole seconds, the fraction and the offset.
+var timestamp = regexp.MustCompile(`^("\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(\.\d{1,9})?(Z|[-+]\d\d:\d\d)"$`)
+
+// trimTimestamp removes the trailing zeros from the fraction of a timestamp, and writes UTC as Z. It returns other strings unchanged.
+// JavaScript writes three fractional digits, Python none or six, and Go as few as possible.
+func trimTimestamp(token []byte) []byte {
+	const start = `"2006-01-02T`
+	if len(token) < len(start) || token[len(start)-1] != 'T' {
+		return token
+	}
+	parts := timestamp.FindSubmatch(token)
+	if parts == nil {
+		return token
+	}
+	return slices.Concat(parts[1], bytes.TrimRight(parts[2], ".0"), bytes.Replace(parts[3], []byte("+00:00"), []byte("Z"), 1), []byte{'"'})
 }
 
 // number writes a number as its significant digits and an exponent, which loses no precision.

@@ -44,6 +44,23 @@ func TestDuplicateWithAnEqualJSONValueGetsTheHandle(t *testing.T) {
 	require.True(t, getsHandle(t, `{"a": 1}`, `{"a": 1}`, [2]uint32{12, 0}), "a job from before the upgrade is still recognized")
 }
 
+func TestDuplicateWithAnotherSpellingOfATimestampGetsTheHandle(t *testing.T) {
+	t.Parallel()
+	for times, want := range map[[2]string]bool{
+		{"10Z", "10.000Z"}:                   true,
+		{"10.12Z", "10.120000+00:00"}:        true,
+		{"10.120+02:00", "10.12+02:00"}:      true,
+		{"10Z", "10.001Z"}:                   false,
+		{"10.1Z", "10.01Z"}:                  false,
+		{"10Z", "10+02:00"}:                  false,
+		{"10Z", "10"}:                        false,
+		{"10Z and more", "10.000Z and more"}: false,
+	} {
+		const start = `{"at":"2027-01-05T12:00:`
+		require.Equal(t, want, getsHandle(t, start+times[0]+`"}`, start+times[1]+`"}`, [2]uint32{}), times)
+	}
+}
+
 func FuzzDuplicateBody(f *testing.F) {
 	f.Add(`{"a":[1e99999999999,"\\",{},[],-0.10],"a":null}`)
 	f.Add(strings.Repeat("[", 40) + strings.Repeat("]", 40))
