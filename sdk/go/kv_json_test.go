@@ -2,6 +2,9 @@ package flotilla_test
 
 import (
 	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -75,6 +78,68 @@ func TestTypedValuesReadBackEqualOrAreRejected(t *testing.T) {
 	require.ErrorContains(t, err, "UTF-8")
 	_, err = flotilla.JSON[struct{ Err error }](kv).Put(ctx, "v", struct{ Err error }{flotilla.ErrClosed}, nil)
 	require.ErrorContains(t, err, "read back")
+}
+
+// A tagSet is encoded as an array in random order.
+type tagSet map[string]bool
+
+func setOf(tags []string) tagSet {
+	set := tagSet{}
+	for _, tag := range tags {
+		set[tag] = true
+	}
+	return set
+}
+
+func (s *tagSet) MarshalJSON() ([]byte, error) { return json.Marshal(slices.Collect(maps.Keys(*s))) }
+
+func (s *tagSet) UnmarshalJSON(text []byte) error {
+	var tags []string
+	err := json.Unmarshal(text, &tags)
+	*s = setOf(tags)
+	return err
+}
+
+func TestTypedValuesCanBeSets(t *testing.T) {
+	t.Parallel()
+	ctx, kv := t.Context(), namespace("typed-set")
+	sets, want := flotilla.JSON[tagSet](kv), setOf(strings.Split("abcdefghijklmnopqrstuvwxyz", ""))
+	_, err := sets.Put(ctx, "s", want, nil)
+	require.NoError(t, err)
+	_, err = kv.Put(ctx, "s", []byte(`["\u0061","\u0062","\u0063","d","e","f","g","h","i","j","k","l"]`), nil)
+	require.NoError(t, err)
+	_, err = sets.Update(ctx, "s", func(s *tagSet, _ bool) error { *s = setOf([]string{"a", "e", "k"}); return nil }, nil)
+	require.NoError(t, err)
+	got, _, err := sets.Get(ctx, "s", nil)
+	require.NoError(t, err)
+	require.Equal(t, setOf([]string{"a", "e", "k"}), got)
+}
+
+type maskedText string
+
+func (maskedText) MarshalText() ([]byte, error) { return []byte("***"), nil }
+
+func TestTypedValuesDoNotStoreTheMaskOfASecret(t *testing.T) {
+	t.Parallel()
+	type account struct {
+		Uses   int
+		Tokens map[string][]maskedText
+	}
+	ctx, kv := t.Context(), namespace("typed-secret")
+	accounts := flotilla.JSON[account](kv)
+	_, err := accounts.Put(ctx, "a", account{Tokens: map[string][]maskedText{"api": {"s3cr3t"}}}, nil)
+	require.ErrorContains(t, err, "maskedText would be read back as a different value")
+	require.NotContains(t, err.Error(), "s3cr3t")
+
+	_, err = kv.Put(ctx, "a", []byte(`{"Uses":0,"Tokens":{"api":["old"]}}`), nil)
+	require.NoError(t, err)
+	_, err = accounts.Update(ctx, "a", func(a *account, _ bool) error { a.Tokens["api"][0] = "new"; return nil }, nil)
+	require.ErrorContains(t, err, "different value")
+	_, err = accounts.Update(ctx, "a", func(a *account, _ bool) error { a.Uses++; return nil }, nil)
+	require.NoError(t, err)
+	read, err := kv.Get(ctx, "a", nil)
+	require.NoError(t, err)
+	require.JSONEq(t, `{"Uses":1,"Tokens":{"api":["old"]}}`, string(read.Value))
 }
 
 func TestTypedUpdateKeepsTheCaseOfStoredNames(t *testing.T) {

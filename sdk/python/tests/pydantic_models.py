@@ -58,6 +58,10 @@ class Private(Counted):
     _cache: object = PrivateAttr(default_factory=object)
 
 
+class Members(BaseModel):
+    ids: set[int]
+
+
 class Line(BaseModel):
     count: int
 
@@ -94,6 +98,9 @@ class Models(Case):
         self.assertEqual(self.updated(Alias, '{"uses":0,"pageSize":5}', page_size=6), '{"uses":0,"pageSize":6}')
         order = '{"lines":[{"count":%d,"gift":true}]}'
         self.assertEqual(self.updated(Order, order % 1, lines=[Line(count=2)]), order % 2)
+
+    def test_an_update_removes_from_a_set(self) -> None:
+        self.assertEqual(self.updated(Members, '{"ids":[3,1,2]}', ids={2, 3}), '{"ids":[2,3]}')
 
     def test_an_update_that_would_lose_a_new_secret_is_rejected(self) -> None:
         self.assertRaises(InvalidError, self.updated, Secret, '{"token":"old"}', token=SecretStr("new"))

@@ -16,6 +16,14 @@ class Box:
     value: Any
 
 
+@dataclass
+class Sorted:
+    tags: list[str]
+
+    def __post_init__(self) -> None:
+        self.tags.sort()
+
+
 def increment(current: Count | None) -> Count:
     return Count(current.count + 1 if current else 1)
 
@@ -67,6 +75,11 @@ class TypedValues(Case):
         boxes.put("a", Box(["Жук", "\ud83d", 2**70]))
         self.assertEqual(boxes.get("a").value, Box(["Жук", "\ud83d", 2**70]))
         self.assertIn("Жук", self.client.kv.get("a").text)
+
+    def test_an_update_removes_from_a_list_that_the_class_reorders(self) -> None:
+        self.client.kv.put("a", '{"tags":["c","\\u0061","b"]}')
+        self.client.typed_kv(Sorted).update("a", lambda _: Sorted(["b", "c"]))
+        self.assertEqual(self.client.kv.get("a").text, '{"tags":["b","c"]}')
 
     def test_conflicts_are_retried_until_the_timeout(self) -> None:
         counts = self.client.typed_kv(Count)

@@ -22,7 +22,7 @@ function merge(stored: Tree, before: Tree | undefined, after: Tree, name: string
     return stored;
   }
   const arrays = Array.isArray(stored) && Array.isArray(before) && Array.isArray(after);
-  return arrays && stored.length === before.length ? mergeArrays(stored, before, after, name) : after;
+  return arrays && stored.length === before.length ? mergeArrays(inOrderOf(before, stored), before, after, name) : after;
 }
 
 function mergeObjects(stored: Members, before: Members, after: Members): Members {
@@ -44,6 +44,18 @@ interface Element {
   /** The stored text of an old element, or the result for a new element. */
   stored: Tree;
   unchanged: boolean;
+}
+
+/** Reorders the stored elements as the schema has done, for example by sorting them. */
+function inOrderOf(before: Tree[], stored: Tree[]): Tree[] {
+  const element = (value: Tree): Element => {
+    const isString = typeof value === "string" && value.startsWith('"'); // other languages escape other characters
+    return { value, key: isString ? JSON.stringify(JSON.parse(value)) : textOf(value, true), stored: value, unchanged: false };
+  };
+  const [olds, news] = [stored.map(element), before.map(element)];
+  matchUnchanged(olds, news);
+  const others = olds.filter(({ unchanged }) => !unchanged).reverse();
+  return news.map((one) => (one.unchanged ? one : (others.pop() as Element)).stored);
 }
 
 /**

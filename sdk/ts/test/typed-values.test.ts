@@ -71,6 +71,13 @@ it("updates a value whose schema has transforms and random defaults", async () =
   assert.equal((await client.kv.get("transformed"))?.text(), want);
 });
 
+it("removes an element from a list that the schema reorders", async () => {
+  const sorted = z.array(z.string()).transform((tags) => [...tags].sort());
+  await client.kv.put("sorted", '["\\u0063","\\u0061","b"]');
+  await new TypedKV(client.kv, sorted).update("sorted", (tags = []) => tags.filter((tag) => tag !== "a"));
+  assert.deepEqual((await client.kv.get("sorted"))?.json(), ["b", "c"]);
+});
+
 it("does not recreate a key with a TTL as a permanent key", async () => {
   const counts = new TypedKV(client.kv, z.number());
   const deleteAndAdd = async (count = 0) => {

@@ -4,8 +4,6 @@ package jsonvalue
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
-	"fmt"
 	"reflect"
 	"strconv"
 	"strings"
@@ -17,7 +15,7 @@ func Encode(value any) ([]byte, error) {
 	if err != nil || value == nil {
 		return text, err
 	}
-	return text, checkReadsAs(text, reflect.TypeOf(value), text)
+	return text, checkReadsAs(text, value, text)
 }
 
 // Decode is like json.Unmarshal. However, in an interface value, an integer that a float64 would round becomes a json.Number.
@@ -43,33 +41,14 @@ func marshal(value any) ([]byte, error) {
 	return bytes.TrimSuffix(text.Bytes(), []byte("\n")), err
 }
 
-// reencode returns a JSON text as a type sees it.
-func reencode(text []byte, as reflect.Type) ([]byte, error) {
+// reencode decodes a JSON text as a type, and returns that value and its JSON.
+func reencode(text []byte, as reflect.Type) (reflect.Value, []byte, error) {
 	value := reflect.New(as)
 	if err := Decode(text, value.Interface()); err != nil {
-		return nil, err
+		return value, nil, err
 	}
-	return marshal(value.Elem().Interface())
-}
-
-// checkReadsAs fails unless text decodes to the value whose encoding is want.
-func checkReadsAs(text []byte, as reflect.Type, want []byte) error {
-	got, err := reencode(text, as)
-	if err != nil {
-		return fmt.Errorf("it could not be read back: %w", err)
-	}
-	if bytes.Equal(got, want) {
-		return nil
-	}
-	// encoding/json writes this escape for an invalid byte, but not for the replacement character itself.
-	if replaced := []byte(`\ufffd`); bytes.Count(want, replaced) > bytes.Count(got, replaced) {
-		return errors.New("a string is not valid UTF-8: use []byte for binary data")
-	}
-	var a, b any // a struct in an interface value becomes a map, whose members have another order
-	if Decode(got, &a) != nil || Decode(want, &b) != nil || !reflect.DeepEqual(a, b) {
-		return errors.New("it would be read back as a different value")
-	}
-	return nil
+	encoded, err := marshal(value.Elem().Interface())
+	return value.Elem(), encoded, err
 }
 
 // hasLongNumber reports whether a text has enough consecutive digits for an integer above 2^53.
@@ -106,10 +85,8 @@ func restoreFloats(v reflect.Value, seen map[pointer]bool) {
 		}
 	case reflect.Struct:
 		for i := range v.NumField() {
-			// encoding/json also sets the exported fields of an embedded struct whose own type is unexported.
-			field, declared := v.Field(i), v.Type().Field(i)
-			if declared.Tag.Get("json") != "-" && (declared.IsExported() || declared.Anonymous && reflect.Indirect(field).Kind() == reflect.Struct) {
-				restoreFloats(field, seen)
+			if isEncoded(v, i) {
+				restoreFloats(v.Field(i), seen)
 			}
 		}
 	case reflect.Slice, reflect.Array:
@@ -125,6 +102,12 @@ func restoreFloats(v reflect.Value, seen map[pointer]bool) {
 		}
 	default:
 	}
+}
+
+// isEncoded reports whether encoding/json uses a struct's field. That includes an embedded struct whose own type is unexported.
+func isEncoded(v reflect.Value, i int) bool {
+	declared := v.Type().Field(i)
+	return declared.Tag.Get("json") != "-" && (declared.IsExported() || declared.Anonymous && reflect.Indirect(v.Field(i)).Kind() == reflect.Struct)
 }
 
 // floatOf converts a number. An integer is exact only if the float64 has its value, and is encoded with the same digits.

@@ -13,8 +13,7 @@ import (
 // Update returns the stored JSON with the changes that were made to its decoded value. Everything else keeps its text,
 // including the members that the value's type does not have. The TypeScript and Python SDKs use the same rules.
 func Update(stored []byte, changed any) ([]byte, error) {
-	as := reflect.TypeOf(changed)
-	before, err := reencode(stored, as)
+	_, before, err := reencode(stored, reflect.TypeOf(changed))
 	if err != nil {
 		return nil, err
 	}
@@ -30,7 +29,7 @@ func Update(stored []byte, changed any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return merged, checkReadsAs(merged, as, after)
+	return merged, checkReadsAs(merged, changed, after)
 }
 
 // merge applies the difference between before and after to stored. All are compact JSON. before is nil if the type omitted it.
@@ -81,6 +80,7 @@ func mergeArrays(stored, before, after [][]byte) ([]byte, error) {
 	if len(stored) != len(before) {
 		return join('[', after, ']'), nil
 	}
+	stored = inOrderOf(before, stored)
 	sources, kept := matchUnchanged(before, after)
 	merged := slices.Clone(after)
 	added, allAdded := make(map[int][]int), [][]byte{} // added is indexed by the number of unchanged elements that come first
@@ -122,6 +122,27 @@ func mergeArrays(stored, before, after [][]byte) ([]byte, error) {
 		}
 	}
 	return join('[', merged, ']'), nil
+}
+
+// inOrderOf reorders the stored elements as the type has done, for example because it holds them in a set.
+func inOrderOf(before, stored [][]byte) [][]byte {
+	respelled := slices.Clone(stored) // other languages escape other characters
+	for i, element := range stored {
+		var text string
+		if element[0] == '"' && json.Unmarshal(element, &text) == nil {
+			respelled[i], _ = marshal(text) // a string can always be encoded
+		}
+	}
+	sources, matched := matchUnchanged(respelled, before)
+	ordered, other := make([][]byte, len(stored)), 0
+	for j, i := range sources {
+		if i < 0 {
+			other += slices.Index(matched[other:], false)
+			i, matched[other] = other, true
+		}
+		ordered[j] = stored[i]
+	}
+	return ordered
 }
 
 // matchUnchanged returns the index in before of each element of after, or -1, and which elements of before were matched.

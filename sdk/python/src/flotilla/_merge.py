@@ -46,7 +46,7 @@ def merge(stored: Tree, before: Tree, after: Tree, name: str = "the value") -> T
     if before == after:
         return stored
     if all(isinstance(tree, list) for tree in (stored, before, after)) and len(stored) == len(before):
-        return _merge_arrays(stored, before, after, name)
+        return _merge_arrays(_in_order_of(before, stored), before, after, name)
     return after
 
 
@@ -70,6 +70,13 @@ def _merge_objects(stored: dict[str, Tree], before: dict[str, Tree], after: dict
         elif value is not None or old is not None:
             merged[name] = value  # also a default, because the next read may compute another
     return merged
+
+
+def _in_order_of(before: list[Tree], stored: list[Tree]) -> list[Tree]:
+    """Reorder the stored elements as the class has done, for example because it holds them in a set."""
+    sources = _match_unchanged([text_of(value, True) for value in stored], [text_of(value, True) for value in before])
+    others = iter(sorted(set(range(len(stored))) - set(sources.values())))
+    return [stored[sources[j] if j in sources else next(others)] for j in range(len(before))]
 
 
 def _merge_arrays(stored: list[Tree], before: list[Tree], after: list[Tree], name: str) -> Tree:
