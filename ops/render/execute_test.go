@@ -205,6 +205,8 @@ func TestPublisherCannotSetReservedVariables(t *testing.T) {
 	for field, name := range map[string]string{
 		"node_options": "NODE_OPTIONS", "https.proxy": "HTTPS_PROXY", "Flotilla-Api-Url": "FLOTILLA_API_URL", "pythonpath": "PYTHONPATH",
 		"java.tool.options": "JAVA_TOOL_OPTIONS", "ssl_cert_file": "SSL_CERT_FILE", "npm_config_node_options": "NPM_CONFIG_NODE_OPTIONS",
+		"uv_index_url": "UV_INDEX_URL", "pip_config_file": "PIP_CONFIG_FILE", "dotenv_config_path": "DOTENV_CONFIG_PATH",
+		"ts_node_compiler": "TS_NODE_COMPILER", "aws_config_file": "AWS_CONFIG_FILE",
 	} {
 		_, err := Variables(document(field), "", "OTHER")
 		require.ErrorContains(t, err, "--allow-variable "+name)
@@ -214,7 +216,7 @@ func TestPublisherCannotSetReservedVariables(t *testing.T) {
 	}
 	_, err := Variables(document("options"), "NODE_")
 	require.ErrorContains(t, err, "NODE_OPTIONS")
-	for _, field := range []string{"node_env", "trust_proxy", "env", "port", "pythonunbuffered", "database_url"} {
+	for _, field := range []string{"node_env", "trust_proxy", "env", "port", "pythonunbuffered", "database_url", "uv_threadpool_size"} {
 		_, err := Variables(document(field), "")
 		require.NoError(t, err)
 	}
