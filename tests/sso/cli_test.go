@@ -49,6 +49,7 @@ func TestIntegrationSSOCommands(t *testing.T) {
 	fails("sso role set admins --claim groups=admins", "--allow is required")
 	run("", "sso role set admins --claim groups=admins --allow everything")
 	run("", "operator sso role set admins --claim groups=admins --role owner")
+	run("", "operator sso role set admins --claim groups=admins") // keeps the operator role
 	fails("sso set --session-lifetime 1h --if-version 1", "someone else has changed")
 	run("", "sso set --skip-userinfo --omit-scopes profile")
 	run("", "sso set --omit-scopes email")

@@ -55,6 +55,7 @@ func (a *API) Handler(mux *http.ServeMux) http.Handler {
 	options := connect.WithHandlerOptions(
 		connect.WithInterceptors(connect.UnaryInterceptorFunc(releaseResponse)),
 		a.Connect(),
+		connect.WithInterceptors(connect.UnaryInterceptorFunc(useIdempotencyKey)),
 		connect.WithReadMaxBytes(a.RequestBytesMax/3*4+jsonBytesMax),
 		connect.WithCompressMinBytes(16<<10), // compressing small messages costs more than it saves
 		connect.WithCodec(binaryCodec{}),

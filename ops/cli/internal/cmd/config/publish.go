@@ -58,7 +58,7 @@ With --replaces-rollout, the new version keeps that rollout's percentage and lab
 	o.rollout.bind(f)
 	cmd.MarkFlagsMutuallyExclusive("schema", "no-schema")
 	cmd.MarkFlagsMutuallyExclusive("promote", "percent")
-	cmd.MarkFlagsMutuallyExclusive("promote", "label")
+	cmd.MarkFlagsMutuallyExclusive("promote", "label", "no-labels")
 	return api.NamespaceCommand(env, cmd, o.run)
 }
 

@@ -40,6 +40,7 @@ rollout.`,
 	f.BoolVar(&o.abort, "abort", false, "stop serving the version")
 	f.Uint64Var(&o.version, "if-version", 0, "change the rollout only if this is the version being rolled out")
 	cmd.MarkFlagsMutuallyExclusive("promote", "abort", "percent")
+	cmd.MarkFlagsMutuallyExclusive("promote", "abort", "label", "no-labels")
 	return api.NamespaceCommand(env, cmd, o.run)
 }
 
@@ -66,28 +67,33 @@ func (o *rolloutOptions) run(ctx context.Context, ns *flotilla.Namespace, args [
 
 // rolloutFlags selects the audience of a rollout.
 type rolloutFlags struct {
-	flags   *pflag.FlagSet
-	percent float64
-	labels  map[string]string
+	flags    *pflag.FlagSet
+	percent  float64
+	labels   map[string]string
+	noLabels bool
 }
 
 func (r *rolloutFlags) bind(f *pflag.FlagSet) {
 	r.flags = f
 	f.Float64Var(&r.percent, "percent", 100, "serve the version to this percentage of clients")
 	f.StringToStringVar(&r.labels, "label", nil, "serve the version to clients with this label, as name=value")
-	config.OnCommandLine(f, "label")
+	// An empty --label is an error instead, because an unset variable in a script must not widen the audience.
+	f.BoolVar(&r.noLabels, "no-labels", false, "remove the rollout's labels, so that only the percentage selects clients")
+	config.OnCommandLine(f, "label", "no-labels")
 }
 
 func (r *rolloutFlags) given() bool {
-	return r.flags.Changed("percent") || r.flags.Changed("label")
+	return r.flags.Changed("percent") || r.changesLabels()
 }
+
+func (r *rolloutFlags) changesLabels() bool { return r.flags.Changed("label") || r.noLabels }
 
 // apply returns a rollout with the changes that the flags make.
 func (r *rolloutFlags) apply(rollout flotilla.Rollout) *flotilla.Rollout {
 	if r.flags.Changed("percent") {
 		rollout.Percent = &r.percent
 	}
-	if r.flags.Changed("label") {
+	if r.changesLabels() {
 		rollout.Labels = r.labels
 	}
 	return &rollout
@@ -97,7 +103,7 @@ func (r *rolloutFlags) apply(rollout flotilla.Rollout) *flotilla.Rollout {
 // from the rollout that the version replaces.
 func (r *rolloutFlags) replacing(ctx context.Context, configs *flotilla.Configs, name string, replaced uint64) (rollout *flotilla.Rollout, err error) {
 	var present flotilla.Rollout
-	if replaced != 0 && r.flags.Changed("percent") != r.flags.Changed("label") {
+	if replaced != 0 && r.flags.Changed("percent") != r.changesLabels() {
 		_, info, err := configs.Get(ctx, name, 0)
 		if info == nil {
 			return nil, fmt.Errorf("read the rollout, to keep the rest of its audience: %w", err)

@@ -115,7 +115,7 @@ func newListCommand(env *term.Env) *cobra.Command {
 				next += fmt.Sprintf(" (skipping: %s, %d so far)", s.Skipped, s.Count)
 			}
 			if info.Paused {
-				next = "pauses"
+				next = "paused"
 			}
 			return shown, []string{term.Quote(info.Name), whenText(info), term.Quote(info.Queue), next}
 		})

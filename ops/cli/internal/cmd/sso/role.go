@@ -51,9 +51,11 @@ func (c commands) roleRow(role *flotillav1.SSORole) []string {
 
 func (c commands) setRole() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "set NAME", Short: "Create or replace a role",
+		Use: "set NAME", Short: "Create or change a role",
 		Long: `A person who has all of a role's claims gets the role. A value that ends in * matches by prefix. The
-change also applies to existing sessions.`,
+change also applies to existing sessions.
+
+An existing role keeps the settings that you omit. --claim replaces all of its claims.`,
 		Example: `  $ flotilla sso role set admins --claim groups=platform --allow everything
   $ flotilla sso role set developers --claim groups=engineering --allow read,write,watch:staging`,
 	}
@@ -62,21 +64,16 @@ change also applies to existing sessions.`,
 	var allow allowflag.Flag
 	if c.operators {
 		cmd.Example = "  $ flotilla operator sso role set on-call --claim groups=sre --role operator"
-		f.StringVar(&role.OperatorRole, "role", "viewer", "viewer, operator or owner")
+		f.StringVar(&role.OperatorRole, "role", "viewer", "viewer, operator or owner; the default applies only to a new role")
 	} else {
-		allow.Bind(f, `required; "everything" allows all actions`)
+		allow.Bind(f, `required for a new role; "everything" allows all actions`)
 	}
 	cmd.PreRunE = func(_ *cobra.Command, args []string) (err error) {
 		role.Name = args[0]
-		if len(*claims) == 0 {
-			return exit.Usagef("--claim is required, as in --claim groups=platform")
-		}
 		if role.Claims, err = allowflag.ParseClaims(*claims, "role"); err != nil {
 			return err
 		}
-		if role.Permissions, err = allow.Permissions(); err == nil && !c.operators && len(role.GetPermissions()) == 0 {
-			return exit.Usagef("--allow is required: use --allow everything for full access")
-		}
+		role.Permissions, err = allow.Permissions()
 		return err
 	}
 	return c.command(cmd, func(ctx context.Context, client api.SSOClient, out *output.Printer, _ []string) error {
@@ -85,8 +82,17 @@ change also applies to existing sessions.`,
 				return "", exit.NotFoundf("there is no provider: set one with `%s set`", c.path)
 			}
 			if i := indexOf(p, role.GetName()); i >= 0 {
-				p.Roles[i] = role
-				return "replaced the role " + role.GetName(), nil
+				current := p.GetRoles()[i]
+				cmdline.CopyIfGiven(f, "claim", &current.Claims, role.GetClaims())
+				cmdline.CopyIfGiven(f, "allow", &current.Permissions, role.GetPermissions())
+				cmdline.CopyIfGiven(f, "role", &current.OperatorRole, role.GetOperatorRole())
+				return "updated the role " + role.GetName(), nil
+			}
+			if len(role.GetClaims()) == 0 {
+				return "", exit.Usagef("--claim is required for a new role, as in --claim groups=platform")
+			}
+			if !c.operators && len(role.GetPermissions()) == 0 {
+				return "", exit.Usagef("--allow is required for a new role: use --allow everything for full access")
 			}
 			p.Roles = append(p.Roles, role)
 			return "created the role " + role.GetName(), nil
