@@ -22,16 +22,12 @@ type KeyChange struct {
 	ValueOmitted           bool
 }
 
-// CatchUp returns the messages for all of a trigger's unsent changes.
+// CatchUp returns the messages for all of a trigger's unsent changes. Compaction does not affect them.
 func (m *Leased) CatchUp(t *Trigger) (messages []KeyChange) {
 	for revision := t.Sent + 1; revision <= m.Revision(); revision++ {
 		for _, key := range m.Changes(revision) {
-			switch c := m.keyChange(key, revision, t.Values); {
-			case !strings.HasPrefix(key, t.Prefix), len(t.Kinds) > 0 && !slices.Contains(t.Kinds, c.Kind):
-			case revision >= m.compact:
+			if c := m.keyChange(key, revision, t.Values); strings.HasPrefix(key, t.Prefix) && (len(t.Kinds) == 0 || slices.Contains(t.Kinds, c.Kind)) {
 				messages = append(messages, c)
-			case len(messages) == 0:
-				messages = append(messages, KeyChange{Kind: "gap", Key: t.Prefix, Revision: revision, LastRevision: m.compact - 1})
 			}
 		}
 	}
@@ -47,7 +43,7 @@ func (m *Leased) keyChange(key string, revision uint64, withValue bool) KeyChang
 	if slices.Contains(m.expiries, revision) {
 		c.Kind = "expire"
 	}
-	if c.ValueOmitted = withValue && valueAt < m.compact; withValue && !c.ValueOmitted {
+	if withValue {
 		c.Value = string(m.snapshots[valueAt][key].GetValue())
 	}
 	return c

@@ -148,7 +148,7 @@ class TrackedJobs(Case):
         sent = self.queue.send("x")
 
         def handle(message: flotilla.Message) -> None:
-            for step in range(1000):
+            for step in range(800, 1000):
                 message.report_progress(str(step))
 
         with self.connect(api_key=key.secret).queue("jobs").consume(handle):

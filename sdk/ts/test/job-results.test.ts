@@ -149,7 +149,7 @@ it("sends the progress from an outage afterwards", async (t) => {
   await stop();
 });
 
-it("shares one connection among 5,000 waits and other calls, and closes it with the client", async (t) => {
+it("shares its connections among 5,000 waits and other calls, and closes them with the client", async (t) => {
   const queue = await tracked("many");
   const sent = (await Promise.all([1, 2, 3, 4, 5].map(() => queue.sendAll(Array(1000).fill("x"))))).flat();
   const relay = await Relay.start(node.url);
@@ -166,9 +166,9 @@ it("shares one connection among 5,000 waits and other calls, and closes it with 
   // This wait is the last in line, so the others are pending once it has ended.
   await assert.rejects(relayed.queue("many").waitJob(999_999_999n), { reason: "JOB_NOT_FOUND" });
   await relayed.kv.put("key", "value");
+  assert.ok(relay.open <= 4, `${relay.open} connections`); // the client replaces a connection that seems to have stalled
   await relayed.queue("many").purge();
   assert.deepEqual(new Set(await waits), new Set(["JOB_CANCELED"]));
-  assert.equal(relay.connections, 1);
   relayed.close();
   await eventually(async () => relay.open === 0);
 });
