@@ -37,6 +37,8 @@ type Call struct {
 	TellsSlow bool
 	// RewriteRate is the tenant's limit on bytes per second if the command may write stored values again, and otherwise 0.
 	RewriteRate uint64
+	// Delay is set by the host if the call must stay in its queue for that long, because its tenant is being slowed.
+	Delay time.Duration
 	// SubmitCork, if set, lets the calls that are submitted together share a log entry. It is valid only during the submission.
 	SubmitCork *cork.Cork
 	// DoneCork is set by the host if it completes several calls together. It is valid only while Done runs.

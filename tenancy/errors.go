@@ -162,11 +162,19 @@ func (e *QuotaError) Told() refusal.Error {
 		advice = "close some pages, or have connections_max raised: its last 10% are reserved for clients other than browsers"
 	case LimitFailedLogins:
 		advice = "find the client that sends an expired or revoked credential, replace the credential, and wait"
+	case LimitTotalHistory:
+		advice = "write less often, compact old revisions, or ask the operator for a higher limit"
+	case LimitDiskShare:
+		advice = "a disk is nearly full: delete data, compact old revisions, or ask the operator for more disk space"
 	}
-	return refusal.Error{
+	told := refusal.Error{
 		Reason: flotillav1.Reason_REASON_QUOTA_EXCEEDED, Code: codes.ResourceExhausted,
 		Advice: advice, Facts: refusal.Facts{"limit": e.Limit, "value": e.Value}, RetryAfter: e.RetryAfter,
 	}
+	if e.Limit == LimitDiskShare && e.RetryAfter == 0 {
+		told.Reason, told.HTTPStatus = flotillav1.Reason_REASON_DISK_FULL, 507
+	}
+	return told
 }
 
 // TooLargeError means that a request exceeds a tenant's size limit.

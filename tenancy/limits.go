@@ -58,6 +58,12 @@ type Limits struct {
 	PushesPerSecond int
 	// TriggersMax limits the triggers in one namespace. The default and maximum is TriggersMax.
 	TriggersMax int
+	// TotalStoredBytesMax limits the size of all namespaces together, including the overhead of their rows.
+	TotalStoredBytesMax int
+	// TotalHistoryBytesMax is the budget for the history of all namespaces. Beyond it, history is shortened and writes are slowed.
+	TotalHistoryBytesMax int
+	// TotalLeasesMax limits the leases of all namespaces together.
+	TotalLeasesMax int
 }
 
 // TriggersMax is the highest value of Limits.TriggersMax. Each write is compared with all triggers of its namespace.
@@ -121,6 +127,9 @@ func (l *Limits) fields(p *flotillav1.Limits) []limitField {
 		{&l.PushConcurrencyMax, &p.PushConcurrencyMax},
 		{&l.PushesPerSecond, &p.PushesPerSecond},
 		{&l.TriggersMax, &p.TriggersMax},
+		{&l.TotalStoredBytesMax, &p.TotalStoredBytesMax},
+		{&l.TotalHistoryBytesMax, &p.TotalHistoryBytesMax},
+		{&l.TotalLeasesMax, &p.TotalLeasesMax},
 	}
 }
 
@@ -140,10 +149,14 @@ func (l Limits) Proto() *flotillav1.Limits {
 }
 
 // Override returns a copy of the limits in which each nonzero field of the argument replaces the corresponding limit.
+// A total that the argument leaves unset grows in proportion to the limit that it belongs to, so that it does not defeat that limit.
 func (l Limits) Override(own *flotillav1.Limits) Limits {
 	if own == nil {
 		return l
 	}
+	l.TotalStoredBytesMax = scaled(l.TotalStoredBytesMax, l.StoredBytesMax, own.GetStoredBytesMax())
+	l.TotalHistoryBytesMax = scaled(l.TotalHistoryBytesMax, l.HistorySeconds, own.GetHistorySeconds())
+	l.TotalLeasesMax = scaled(l.TotalLeasesMax, l.LeasesMax, own.GetLeasesMax())
 	for _, f := range l.fields(own) {
 		if *f.told != 0 {
 			*f.limit = int(min(*f.told, math.MaxInt))
@@ -151,6 +164,22 @@ func (l Limits) Override(own *flotillav1.Limits) Limits {
 	}
 	return l
 }
+
+// scaled returns a total after its limit was changed. Lowering the limit leaves the total as it is.
+func scaled(total, from int, to uint64) int {
+	if from == 0 || to <= uint64(from) {
+		return total
+	}
+	return int(min(float64(total)/float64(from)*float64(to), math.MaxInt/2))
+}
+
+// These are the names of the totals. LimitDiskShare is a tenant's share of a disk that is short of space.
+const (
+	LimitTotalStored  = "total_stored_bytes_max"
+	LimitTotalHistory = "total_history_bytes_max"
+	LimitTotalLeases  = "total_leases_max"
+	LimitDiskShare    = "disk_share_bytes"
+)
 
 const (
 	// RequestBytesRead is the size of the largest request that any port accepts.

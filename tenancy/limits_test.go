@@ -42,6 +42,7 @@ func TestLimitsConvertToAndFromProto(t *testing.T) {
 		BatchOperationsMax: 5, NamespacesMax: 6, RangeKeysMax: 7, LeasesMax: 8, WatchesMax: 9, WatchStreamsMax: 10,
 		RequestsPerSecond: 11, RequestsBurst: 12, BytesPerSecond: 13, BytesBurst: 14, StoredBytesMax: 15, KeysMax: 16,
 		ConnectionsMax: 17, MessagesMax: 18, HistorySeconds: 19, PushConcurrencyMax: 20, PushesPerSecond: 21, TriggersMax: 22,
+		TotalStoredBytesMax: 23, TotalHistoryBytesMax: 24, TotalLeasesMax: 25,
 	}
 	message := limits.Proto().ProtoReflect()
 	fields := message.Descriptor().Fields()
@@ -49,7 +50,7 @@ func TestLimitsConvertToAndFromProto(t *testing.T) {
 		field := fields.Get(i)
 		require.Equal(t, uint64(field.Number()), message.Get(field).Uint(), "%s", field.Name())
 	}
-	require.Equal(t, protoreflect.FieldNumber(22), fields.Get(fields.Len()-1).Number())
+	require.Equal(t, protoreflect.FieldNumber(25), fields.Get(fields.Len()-1).Number())
 	require.Equal(t, limits, tenancy.Limits{}.Override(limits.Proto()))
 	require.Equal(t, limits, limits.Override(nil))
 	require.Equal(t, limits, limits.Override(&flotillav1.Limits{}))
@@ -82,4 +83,15 @@ func TestValuesAboveATenantLimitAreRejected(t *testing.T) {
 	require.Equal(t, &tenancy.TooLargeError{Limit: "batch_operations_max", Value: 3, Max: 2}, limits.CheckBatch(3))
 	require.NoError(t, limits.CheckNamespaces(1, 2))
 	require.Equal(t, &tenancy.QuotaError{Limit: "namespaces_max", Value: 3}, limits.CheckNamespaces(2, 2))
+}
+
+func TestTotalsGrowWithTheLimitsThatAnOperatorRaises(t *testing.T) {
+	t.Parallel()
+	plan, err := tenancy.PlanLimits(tenancy.PlanStandard)
+	require.NoError(t, err)
+	raised := plan.Override(&flotillav1.Limits{StoredBytesMax: 20 << 30, HistorySeconds: 7200, LeasesMax: 10})
+	require.Equal(t, 10*plan.TotalStoredBytesMax, raised.TotalStoredBytesMax)
+	require.Equal(t, 2*plan.TotalHistoryBytesMax, raised.TotalHistoryBytesMax)
+	require.Equal(t, plan.TotalLeasesMax, raised.TotalLeasesMax)
+	require.Equal(t, 5, plan.Override(&flotillav1.Limits{StoredBytesMax: 20 << 30, TotalStoredBytesMax: 5}).TotalStoredBytesMax)
 }

@@ -29,12 +29,14 @@ func PlanLimits(plan string) (Limits, error) {
 			NamespacesMax: 10, LeasesMax: 10_000, WatchesMax: 1_000, WatchStreamsMax: 100, ConnectionsMax: 100,
 			RequestsPerSecond: 100, RequestsBurst: 500, BytesPerSecond: 1 << 20, BytesBurst: 8 << 20,
 			StoredBytesMax: 64 << 20, KeysMax: 100_000, MessagesMax: 10_000, PushConcurrencyMax: 20, PushesPerSecond: 50, TriggersMax: 5,
+			TotalStoredBytesMax: 256 << 20, TotalHistoryBytesMax: 256 << 20, TotalLeasesMax: 20_000,
 		}.WithDefaults(), nil
 	case PlanStandard:
 		return Limits{
 			NamespacesMax: 1_000, LeasesMax: 100_000, WatchesMax: 20_000, WatchStreamsMax: 2_000, ConnectionsMax: 2_000,
 			RequestsPerSecond: 5_000, RequestsBurst: 10_000, BytesPerSecond: 16 << 20, BytesBurst: 64 << 20,
 			StoredBytesMax: 2 << 30, KeysMax: 5_000_000, MessagesMax: 1_000_000, PushConcurrencyMax: 500, PushesPerSecond: 2_500, TriggersMax: 20,
+			TotalStoredBytesMax: 8 << 30, TotalHistoryBytesMax: 4 << 30, TotalLeasesMax: 500_000,
 		}.WithDefaults(), nil
 	case PlanUnlimited, "":
 		return Limits{}.WithDefaults(), nil

@@ -113,7 +113,7 @@ func exceededLimit(err error) string {
 // storesTooMuch distinguishes storage quotas from temporary limits.
 func storesTooMuch(err error) bool {
 	e, ok := errors.AsType[*tenancy.QuotaError](err)
-	return ok && (e.Limit == "stored_bytes_max" || e.Limit == "keys_max")
+	return ok && (e.Limit == "stored_bytes_max" || e.Limit == "keys_max" || e.Limit == tenancy.LimitTotalStored)
 }
 
 // toStatus converts err for etcd clients. fault marks an internal error, which the handler must log.

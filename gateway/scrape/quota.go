@@ -12,6 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/meter"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
+	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -52,7 +53,7 @@ func (s quotaService) GetQuotaUsage(ctx context.Context, _ *flotillav1.GetQuotaU
 	r.cutQueues()
 	s.readQuotas(ctx, p, r)
 	return &flotillav1.GetQuotaUsageResponse{
-		Quotas: r.quotas, RejectedShare: rejectedShare(r.rates),
+		Quotas: append(r.quotas, r.historyLength()), RejectedShare: rejectedShare(r.rates),
 		Incomplete: r.tooManyNamespaces || r.tooManyQueues || r.unavailable || r.rates.Partial || r.restricted(),
 	}, nil
 }
@@ -60,7 +61,7 @@ func (s quotaService) GetQuotaUsage(ctx context.Context, _ *flotillav1.GetQuotaU
 // readQuotas adds the usage and the rejections of each limit to an administrator's report of the whole tenant.
 func (s *Scraper) readQuotas(ctx context.Context, p *tenancy.Principal, r *report) {
 	r.rates = s.kv.Top().Rates(ctx, p.Ref())
-	r.quotas = slices.Concat(r.rateQuotas(), r.storageQuotas(), s.nodeQuotas(p))
+	r.quotas = slices.Concat(r.rateQuotas(), r.storageQuotas(), r.totalQuotas(), s.nodeQuotas(p))
 	for _, limit := range slices.Sorted(maps.Keys(r.rates.Rejected)) {
 		entry := r.quota(limit)
 		if entry == nil {
@@ -121,6 +122,31 @@ func (r *report) storageQuotas() []*flotillav1.QuotaUsage {
 	}
 	namespaces := []*flotillav1.QuotaUsage{usageOf("namespaces_max", *r.namespaceCount, r.limits.NamespacesMax)}
 	return slices.Concat(namespaces, fullest(bytes), fullest(keys), fullest(leases), fullest(messages), fullest(triggers))
+}
+
+func (r *report) totalQuotas() []*flotillav1.QuotaUsage {
+	var stored, history, leases uint64
+	for _, ns := range r.namespaces {
+		size := machine.SizeOf(0, ns.size)
+		stored, history, leases = stored+size.StoredBytes, history+size.HistoryBytes, leases+size.Leases
+	}
+	return []*flotillav1.QuotaUsage{
+		usageOf(tenancy.LimitTotalStored, stored, r.limits.TotalStoredBytesMax),
+		usageOf(tenancy.LimitTotalLeases, leases, r.limits.TotalLeasesMax),
+		usageOf(tenancy.LimitTotalHistory, history, r.limits.TotalHistoryBytesMax),
+	}
+}
+
+// historyLength returns the length of the tenant's shortest history. It is not a metric, because alerts on the share of a limit
+// would fire whenever the history is complete.
+func (r *report) historyLength() *flotillav1.QuotaUsage {
+	length := &flotillav1.QuotaUsage{Limit: "history_seconds", Used: float64(r.limits.HistorySeconds), Max: uint64(r.limits.HistorySeconds)}
+	for _, ns := range r.namespaces {
+		if kept := r.now.Sub(time.UnixMilli(int64(ns.size.GetShortenedMs()))).Truncate(time.Second).Seconds(); kept < length.GetUsed() {
+			length.Used, length.Namespace, length.Warning = max(kept, 0), ns.name, true
+		}
+	}
+	return length
 }
 
 func (s *Scraper) nodeQuotas(p *tenancy.Principal) []*flotillav1.QuotaUsage {

@@ -7745,6 +7745,12 @@ func sizeCommand(m *internalv1.Command) int {
 			n += 2 + protowire.SizeBytes(proto.Size(o.UpdateZone))
 		}
 	}
+	if m.NoLeases != nil {
+		n += 2 + protowire.SizeBytes(proto.Size(m.NoLeases))
+	}
+	if m.NoGrowth != nil {
+		n += 2 + protowire.SizeBytes(proto.Size(m.NoGrowth))
+	}
 	if m.Tenant != 0 {
 		n += 2 + 8
 	}
@@ -7919,6 +7925,16 @@ func encodeCommand(e *encoder, m *internalv1.Command) {
 			e.other(o.UpdateZone)
 			e.prefix(282, end)
 		}
+	}
+	if m.NoLeases != nil {
+		end := e.start
+		e.other(m.NoLeases)
+		e.prefix(306, end)
+	}
+	if m.NoGrowth != nil {
+		end := e.start
+		e.other(m.NoGrowth)
+		e.prefix(298, end)
 	}
 	if m.Tenant != 0 {
 		e.fixed64Field(289, m.Tenant)
@@ -8150,6 +8166,12 @@ func unknownCommand(found []protoreflect.Message, m *internalv1.Command) []proto
 		if o != nil {
 			found = unknownOther(found, o.UpdateZone.ProtoReflect())
 		}
+	}
+	if m.NoLeases != nil {
+		found = unknownOther(found, m.NoLeases.ProtoReflect())
+	}
+	if m.NoGrowth != nil {
+		found = unknownOther(found, m.NoGrowth.ProtoReflect())
 	}
 	for i := len(m.Expiries) - 1; i >= 0; i-- {
 		found = unknownOther(found, m.Expiries[i].ProtoReflect())

@@ -53,7 +53,7 @@ func TestTenantTable(t *testing.T) {
 	t.Parallel()
 	tenant := &adminv1.Tenant{Name: "acme", Limits: &flotillav1.Limits{KeysMax: 7, MessagesMax: 9}, OwnLimits: &flotillav1.Limits{KeysMax: 7}}
 	table := adminOutput(t, "tenant get acme", &adminv1.GetTenantResponse{Tenant: tenant})
-	require.Contains(t, table, "keys_max              7 *\n")
+	require.Contains(t, table, "keys_max                 7 *\n")
 	require.Regexp(t, `messages_max +9\n`, table)
 	all := adminOutput(t, "tenant get acme -o json", &adminv1.GetTenantResponse{Tenant: tenant})
 	require.Contains(t, all, `"messages_max":"9"`)

@@ -145,6 +145,8 @@ func (m *loadMonitor) current() *internalv1.LoadResponse {
 		DiskReserveBytes: m.cfg.Disk.WithDefaults().LowBytes,
 		Calls:            &internalv1.CallCounts{ByShard: m.routing.router.CallCounts()},
 	}
+	sums := m.totals.Load().Report()
+	load.Tenants, load.Shortage = sums.Sizes, sums.Shortage
 	load.RoundTripMicros = make(map[string]uint64)
 	for node, took := range m.peers.links.RoundTrips() {
 		load.RoundTripMicros[node] = uint64(took.Microseconds())

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -13,6 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/internal/revocation"
 	"github.com/flotillakv/flotilla/internal/secrets"
 	"github.com/flotillakv/flotilla/ops/datadir"
+	"github.com/flotillakv/flotilla/ops/internal/totals"
 	"github.com/flotillakv/flotilla/placement"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
@@ -20,6 +22,9 @@ import (
 
 // localNode is what all components share: the configuration, the node's identity, and its view of the cluster.
 type localNode struct {
+	// totals is nil until the node enforces the totals of tenants.
+	totals atomic.Pointer[totals.Keeper]
+
 	cfg         Config
 	log         *slog.Logger
 	metrics     *prometheus.Registry

@@ -284,6 +284,7 @@ func (n *Node) startPlacement(ctx context.Context) (func() error, error) {
 		tasks = append(tasks, agent.Run, reportHealth, skipLost, n.scrubs.files.Run, n.scrubs.rows.Run, rebuilder.Run,
 			placement.NewReaper(id, host, cat, log).WithMetrics(local.metrics).Run,
 			placement.NewMover(id, host, cat, n.load.cluster, local.clusterTime.Now, log).WithPolicy(cfg.policy()).Run)
+		tasks = append(tasks, n.load.totalsTasks()...)
 	}
 	if host != nil && cfg.Backups.To != "" {
 		backUp, err := newBackupTask(local, host, cat, n.adminConfig(), n.check)

@@ -11,6 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/oidc"
 	"github.com/flotillakv/flotilla/gateway/route"
 	"github.com/flotillakv/flotilla/gateway/unread"
+	"github.com/flotillakv/flotilla/tenancy"
 )
 
 // routing provides access to all shards, local or remote, and to the catalog.
@@ -56,7 +57,7 @@ func (r *routing) start(ctx context.Context) (func() error, error) {
 	metering.Ledger, metering.BootID = r.catalog, r.bootID
 	r.meter = meter.New(metering, r.metrics)
 	if r.storage.host != nil {
-		admission := scheduleAdmission{r.catalog, r.meter}
+		admission := scheduleAdmission{r.catalog, r.meter, func(id tenancy.TenantID) bool { return r.totals.Load().Report().Full[id] }}
 		r.storage.host.SetTerms(admission.termsOf)
 		r.storage.host.SetOwners(admission.ownersOf)
 	}

@@ -13,13 +13,15 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// suspendedBackoff is how long a suspended tenant's schedules wait before they are checked again.
+// suspendedBackoff is how long the schedules of a suspended or full tenant wait before they are checked again.
 const suspendedBackoff = 30 * time.Second
 
 // scheduleAdmission applies the tenants' limits to the schedules that are due on this node's shards.
 type scheduleAdmission struct {
 	catalog *catalog.Catalog
 	meter   *meter.Meter
+	// isFull reports whether a tenant may not add data, because of its totals.
+	isFull func(tenancy.TenantID) bool
 }
 
 // dueTenant is a tenant with schedules that are due.
@@ -28,6 +30,7 @@ type dueTenant struct {
 	timers, runs []int // the number due in each namespace
 	all          int
 	meter        *meter.Tenant
+	full         bool
 }
 
 // termsOf implements shards.Terms. It reads the tenants' limits from the catalog, and meters the messages sent.
@@ -64,7 +67,7 @@ func (a scheduleAdmission) dueTenants(found []catalog.Terms, due map[uint64]mach
 		if t == nil {
 			// An error means that this node tracks too many tenants. The resulting nil meter admits everything.
 			counted, _ := a.meter.Tenant(&tenancy.Principal{Tenant: terms.Tenant.ID, Number: terms.Tenant.Number, Limits: terms.Tenant.Limits})
-			t = &dueTenant{meter: counted}
+			t = &dueTenant{meter: counted, full: a.isFull(terms.Tenant.ID)}
 			byNumber[terms.Tenant.Number], tenants = t, append(tenants, t)
 		}
 		here := due[terms.GetNamespaceId()]
@@ -108,7 +111,7 @@ func (t *dueTenant) admit(slots int) []*internalv1.NamespaceTerms {
 
 // admitOne admits one run, or returns the retry delay and the spacing between further retries.
 func (t *dueTenant) admitOne(tenant *catalog.Tenant) (later, apart time.Duration) {
-	if tenant.State != catalog.TenantActive {
+	if tenant.State != catalog.TenantActive || t.full {
 		return suspendedBackoff, 0
 	}
 	err := t.meter.AdmitScheduled()

@@ -21,6 +21,7 @@ func TestSchedulerSharesItsCapacityFairlyAmongTenants(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	n := scheduleAdmission{meter: meter.New(meter.Config{NodeID: "n1", Now: func() time.Time { return now }}, prometheus.NewRegistry())}
+	n.isFull = func(tenancy.TenantID) bool { return false }
 	loud := &catalog.Tenant{ID: "loud", Number: 1, State: catalog.TenantActive, Limits: tenancy.Limits{RequestsPerSecond: 100, RequestsBurst: 150}}
 	quiet := &catalog.Tenant{ID: "quiet", Number: 2, State: catalog.TenantActive}
 	suspended := &catalog.Tenant{ID: "suspended", Number: 3, State: catalog.TenantSuspended}

@@ -46,6 +46,7 @@ func (c *selfCheck) report(ctx context.Context) *internalv1.NodeHealth {
 	if !c.health.serving.Load() {
 		report.Activity = "starting or stopping"
 	}
+	report.Restrained = c.totals.Load().Report().Named
 	fault, backoff := c.health.peers.links.Unreliable()
 	report.Fault, report.BackoffMs = string(fault), backoff.Milliseconds()
 	if runner := c.backups.Load(); runner != nil {

@@ -168,14 +168,14 @@ func (q *writeQueue) throttle(c *queuedCall) bool {
 	}
 	delay, ok := t.admit(len(c.Command), now)
 	if delay > 0 {
-		c.notBefore = q.now() + delay
+		c.notBefore = max(c.notBefore, q.now()+delay)
 	}
 	return ok
 }
 
 // throttleEnded reports whether a call may be sent ahead of its time. If not, its tenant's queue is resumed later.
 func (q *writeQueue) throttleEnded(c queuedCall, now time.Duration) bool {
-	if q.closed || q.moves[namespaceOf(c.Command)] == nil {
+	if q.closed || c.Delay == 0 && q.moves[namespaceOf(c.Command)] == nil {
 		return true
 	}
 	q.resumeAfter(c.balance, min(c.notBefore-now, throttlePoll))

@@ -32,6 +32,8 @@ type serving struct {
 	// pushReady holds the function to call when a push target has deliverable messages. OnPushReady sets it.
 	pushReady     atomic.Pointer[pushListener]
 	triggersReady atomic.Pointer[func(tenancy.NamespaceID)]
+	// restrained is nil unless SetRestraints has named a tenant.
+	restrained atomic.Pointer[map[tenancy.TenantID]restrainedTenant]
 }
 
 // largeBatchMemory is the part of the memory limit of the Go runtime that allows for one large batch.
@@ -61,6 +63,11 @@ func (sv *serving) Submit(id shards.ShardID, c *shards.Call) error {
 	}
 	if s.mustSkipLost() && !precedesSkip(c) {
 		return &shards.NotLeaderError{Shard: id}
+	}
+	if restrained := sv.restrained.Load(); restrained != nil && s.leads() {
+		if err := (*restrained)[c.Tenant].restrain(s, c); err != nil {
+			return err
+		}
 	}
 
 	sv.scans.observe(c.Tenant)

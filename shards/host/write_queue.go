@@ -68,7 +68,7 @@ type writeQueue struct {
 type queuedCall struct {
 	*shards.Call
 	balance *share.Balance
-	// notBefore is the time until which a moveThrottle delays the call.
+	// notBefore is the time until which a moveThrottle or a Restraint delays the call.
 	notBefore time.Duration
 	// take sets these fields. expected is the effort that was added to the balance's InFlight, and overRate means that the call
 	// must be rejected because its tenant has rewritten too many bytes.
@@ -100,6 +100,9 @@ func (q *writeQueue) push(c *shards.Call) error {
 	}
 	balance := q.ledger.Use(key, min(c.Weight, fair.WeightMax), now)
 	queued := queuedCall{Call: c, balance: balance}
+	if c.Delay > 0 {
+		queued.notBefore = now + c.Delay
+	}
 	if len(q.moves) > 0 && !q.throttle(&queued) {
 		return &shards.BusyError{Shard: q.shard, Queue: "tenant", RetryAfter: throttleDelayMax / 4}
 	}

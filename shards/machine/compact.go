@@ -65,6 +65,18 @@ func (m *Machine) purgeSlice(b Batch, req *internalv1.PurgeSlice) (proto.Message
 		}
 
 		id, m.maintained = ns.id, ns.id
+		if ns.state.History.Pending() {
+			cost, err := mvcc.CountHistory(b.Namespace(id), &ns.state, units)
+			if err != nil {
+				return nil, fmt.Errorf("count the history: %w", err)
+			}
+			m.namespaces.touch(ns)
+			m.meter.Add(cost)
+			if units -= cost.Units(); ns.state.History.Pending() || units <= 0 {
+				m.maintained, response.LastNamespaceId = 0, uint64(id)
+				return response, nil
+			}
+		}
 		used, saved, err := m.saveUnsent(b, ns, units)
 		if err != nil {
 			return nil, fmt.Errorf("save the unsent changes of triggers: %w", err)
@@ -170,6 +182,9 @@ func AppendAgeKey(dst []byte, bucket uint64, id tenancy.NamespaceID) []byte {
 // been written since, it gets one more age row in the next bucket. That row makes sure that the history of its last writes is
 // eventually compacted too.
 func (m *Machine) compactAged(b Batch, req *internalv1.CompactAged) (proto.Message, error) {
+	if len(req.GetNamespaces()) > 0 && m.ShardLevel() >= LevelTotals {
+		return m.shortenHistory(b, req)
+	}
 	response := &internalv1.CompactAgedResponse{}
 	for {
 		row, err := m.backlog.findOldest(b)

@@ -67,6 +67,7 @@ func (m *Machine) beginDrop(b Batch, ns *namespace, drop *internalv1.NamespaceDr
 	ns.drop, ns.state, ns.ageBucket, ns.leases = drop, NewState(ns.id), 0, 0
 	ns.wroteMS, ns.markedMS, ns.backups, ns.evictedUntilMS = 0, 0, nil, 0
 	ns.keyLeases, ns.keepsLeases, ns.triggers = nil, false, 0
+	ns.shortenedMS, ns.exemptBytes = 0, 0
 	ns.byteMS, ns.accountedMS, ns.written = 0, 0, ns.state.Revision
 	// Reset the fencing token to the value that a restarted replica gets when it loads the dropped namespace from its row (R4).
 	_, ns.token = BeginsAt(ns.id)

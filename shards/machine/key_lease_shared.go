@@ -43,6 +43,9 @@ func (s *scope) reserveSharing(id int64, most uint64) error {
 	if most != 0 && s.ns.leases+uint64(len(s.ttls.sharing)) >= most {
 		return &tenancy.QuotaError{Limit: "leases_max", Value: most}
 	}
+	if over := reached(s.m.command.GetNoLeases()); over != nil {
+		return over
+	}
 	if s.ttls.sharing == nil {
 		s.ttls.sharing = make(map[int64]bool)
 	}

@@ -91,6 +91,7 @@ func mutate[R mutation, A proto.Message](
 		m.namespaces.touch(ns)
 	}
 
+	s.quota.NoGrowth = reached(c.GetNoGrowth())
 	m.meter.Limited, m.meter.ExemptUnits = m.limitsWork(), m.meter.Units()
 	var asked asked
 	if req.GetRequestId() != "" {
@@ -160,6 +161,9 @@ func (m *Machine) changed(b Batch, ns *namespace, before mvcc.State, historySeco
 	}
 	if ns.state.Revision != before.Revision {
 		if err := m.noteAge(b, ns, before.Revision, historySeconds); err != nil {
+			return err
+		}
+		if err := m.countHistory(b, ns, before.Revision); err != nil {
 			return err
 		}
 	}

@@ -102,6 +102,9 @@ func grantLease(c *internalv1.GrantLease) func(*scope, *flotillav1.GrantLeaseReq
 		if s.ns.leases >= leasesMax {
 			return nil, &tenancy.QuotaError{Limit: "leases_max", Value: leasesMax}
 		}
+		if over := reached(s.m.command.GetNoLeases()); over != nil {
+			return nil, over
+		}
 
 		ttl, err := ttlSeconds(req.GetTtl())
 		if err != nil {

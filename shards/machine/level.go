@@ -184,7 +184,7 @@ const LevelJoinSecret = 13
 var fieldsOfLevels = [...]struct {
 	level uint32
 	last  protowire.Number
-}{{1, 12}, {2, 16}, {4, 21}, {5, 22}, {6, 24}, {7, 25}, {8, 26}, {9, 28}, {10, 30}, {11, 32}, {12, 33}, {13, 36}}
+}{{1, 12}, {2, 16}, {4, 21}, {5, 22}, {6, 24}, {7, 25}, {8, 26}, {9, 28}, {10, 30}, {11, 32}, {12, 33}, {13, 38}}
 
 // levelField is the number of the field in which a command declares its required level.
 const levelField = 19

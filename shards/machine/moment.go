@@ -49,12 +49,16 @@ func (m *Machine) noteMoment(b Batch, ns *namespace, before mvcc.Revision) error
 }
 
 // MomentsOf decodes the moments in an exported row of TableAges. It returns nil for a row of any other table.
-func MomentsOf(row *internalv1.MovedRow) (list []Moment) {
+func MomentsOf(row *internalv1.MovedRow) []Moment {
 	if Table(row.GetTable()) != TableAges || row.GetRemoved() {
 		return nil
 	}
-	_, n := binary.Uvarint(row.GetValue())
-	for rest := row.GetValue()[max(n, 0):]; len(rest) > 0; {
+	return momentsIn(row.GetValue())
+}
+
+func momentsIn(row []byte) (list []Moment) {
+	_, n := binary.Uvarint(row)
+	for rest := row[max(n, 0):]; len(rest) > 0; {
 		at, size := binary.Uvarint(rest)
 		revision, more := binary.Uvarint(rest[max(size, 0):])
 		if size <= 0 || more <= 0 {

@@ -274,7 +274,10 @@ func (s *moveStep) arrive() error {
 	if err := s.m.alone(s.b, s.ns).resumeTTLs(); err != nil { // they may have been paused when the backup was taken
 		return err
 	}
-	if s.ns.state.PurgedRevision != s.ns.state.CompactRevision {
+	if state.GetMove().GetStage() != stageLeft { // a backup may contain rows that were purged before its counters were read
+		s.ns.state.History, s.ns.shortenedMS = mvcc.HistoryCount{}, 0
+	}
+	if s.ns.state.PurgedRevision != s.ns.state.CompactRevision || s.ns.state.History.Pending() {
 		return s.m.listPurge(s.b, s.ns.id)
 	}
 	return nil

@@ -72,6 +72,10 @@ type namespace struct {
 	token uint64
 	// lostUpTo is the result of procedure.LostUpTo.
 	lostUpTo uint64
+	// shortenedMS is the time before which history was last compacted ahead of its retention, and exemptBytes is the size of the
+	// procedure rows that stored_bytes_max leaves out. reported is the last Size that a flush has returned. See size.go.
+	shortenedMS, exemptBytes uint64
+	reported                 Size
 	// invalidation is the cursor of an unfinished invalidation after lost writes, or empty. See skip_lost.go.
 	invalidation []byte
 	// limits and messagesMax are the quotas in the last command that could add data. They are remembered for background work,
@@ -154,6 +158,11 @@ func StateOf(rec *internalv1.NamespaceState) mvcc.State {
 
 		BackupRevision:   mvcc.Revision(rec.GetBackupRevision()),
 		RestoredRevision: mvcc.Revision(rec.GetRestoredRevision()),
+
+		History: mvcc.HistoryCount{
+			Enabled: rec.GetCountsHistory(), Bytes: rec.GetHistoryBytes(), Until: mvcc.Revision(rec.GetUncountedUntil()),
+			Next: mvcc.EventPosition{Revision: mvcc.Revision(rec.GetUncountedRevision()), Sub: rec.GetUncountedSub()},
+		},
 	}
 }
 
@@ -172,6 +181,9 @@ func StateProto(state mvcc.State) *internalv1.NamespaceState {
 
 		PurgeCursorRevision: uint64(state.PurgeCursor.Revision),
 		PurgeCursorSub:      state.PurgeCursor.Sub,
+
+		CountsHistory: state.History.Enabled, HistoryBytes: state.History.Bytes, UncountedUntil: uint64(state.History.Until),
+		UncountedRevision: uint64(state.History.Next.Revision), UncountedSub: state.History.Next.Sub,
 	}
 }
 
@@ -188,6 +200,7 @@ func Counters(rows Rows, id tenancy.NamespaceID, state mvcc.State) (*internalv1.
 	counters := StateProto(state)
 	counters.Leases, counters.Move = stored.GetLeases(), stored.GetMove()
 	counters.KeepsLeases, counters.Triggers = stored.GetKeepsLeases(), stored.GetTriggers()
+	counters.ShortenedMs, counters.ExemptBytes = stored.GetShortenedMs(), stored.GetExemptBytes()
 	_, counters.TriggersBehind, err = unsentChanges(rows, id, stored.GetTriggers())
 	return counters, err
 }
@@ -210,6 +223,7 @@ func (n *namespace) record() *internalv1.NamespaceState {
 	rec.Asleep, rec.Sleeps, rec.Quarantined = n.asleep, n.sleeps, n.quarantined
 	rec.Move, rec.ClockAheadMs, rec.ChangedIn = n.move, n.clockAhead, n.changedIn
 	rec.WroteMs, rec.MarkedMs, rec.Backups = n.wroteMS, n.markedMS, n.backups
+	rec.ShortenedMs, rec.ExemptBytes = n.shortenedMS, n.exemptBytes
 	return rec
 }
 
@@ -217,6 +231,7 @@ func (n *namespace) record() *internalv1.NamespaceState {
 func (n *namespace) restore(rec *internalv1.NamespaceState) {
 	n.ageBucket, n.historySeconds = rec.GetAgeBucket(), rec.GetHistorySeconds()
 	n.wroteMS, n.markedMS, n.backups = rec.GetWroteMs(), rec.GetMarkedMs(), rec.GetBackups()
+	n.shortenedMS, n.exemptBytes = rec.GetShortenedMs(), rec.GetExemptBytes()
 	n.leases, n.triggers, n.state = rec.GetLeases(), rec.GetTriggers(), StateOf(rec)
 	n.keyLeases, n.keepsLeases = proto.CloneOf(rec.GetKeyLeases()), rec.GetKeepsLeases()
 	n.byteMS, n.accountedMS = rec.GetByteMs(), rec.GetAccountedMs()
@@ -233,6 +248,8 @@ type namespaceCache struct {
 	dirty []*namespace
 	// work holds the number of commands per namespace that the last flush counted.
 	work []Work
+	// sizes holds the sizes that the last flush found to have changed.
+	sizes []Size
 }
 
 // Work is the number of commands that a batch applied to a namespace. Namespaces that did not change are not reported.
@@ -298,13 +315,17 @@ func (c *namespaceCache) flush(b Batch, changes []Change) ([]Change, error) {
 		return 1
 	})
 
-	c.work = c.work[:0]
+	c.work, c.sizes = c.work[:0], c.sizes[:0]
 	for _, ns := range c.dirty {
 		if ns.commands > 0 {
 			c.work = append(c.work, Work{ns.id, ns.commands, ns.commandBytes})
 			ns.commands, ns.commandBytes = 0, 0
 		}
-		row, err := proto.Marshal(ns.record())
+		rec := ns.record()
+		if size := SizeOf(ns.id, rec); size.differsFrom(ns.reported) {
+			c.sizes, ns.reported = append(c.sizes, size), size
+		}
+		row, err := proto.Marshal(rec)
 		if err != nil {
 			return nil, fmt.Errorf("encode a namespace's state: %w", err)
 		}

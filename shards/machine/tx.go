@@ -80,15 +80,20 @@ func (t *tx) of(id byte) procedureTx { return procedureTx{tx: t, id: id} }
 
 // commit stores all changes, unless they would exceed the namespace's quota.
 func (t *tx) commit() error {
+	exempt := 0
 	for _, row := range t.rows {
+		rows, bytes := row.change()
 		if isMark := procedures.Procedure(row.key[0]).IsMark; isMark == nil || !isMark(row.key[1:]) {
-			t.kv.Hold(row.change())
+			t.kv.Hold(rows, bytes)
+		} else {
+			exempt += rows*mvcc.RowOverheadBytes + bytes
 		}
 	}
 
 	if err := t.kv.Commit(); err != nil {
 		return err
 	}
+	t.s.m.countExempt(t.s.ns, exempt)
 	t.s.ns.token = t.token
 	if t.triggers != nil {
 		t.s.ns.triggers = *t.triggers

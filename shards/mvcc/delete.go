@@ -100,6 +100,7 @@ func (d *deletion) remove(key []byte, cur current) error {
 		return &DuplicateKeyError{}
 	}
 	d.txn.change.removed(key, cur.valueBytes)
+	d.txn.change.history += int64(rowBytes(key, 0) + rowBytes(key, TombstoneBytes))
 	w := write{key: key, stored: d.txn.tombstone, leaseFrom: cur.Lease}
 	d.txn.meter.write(w)
 	if len(d.writes) == cap(d.writes) {

@@ -118,7 +118,7 @@ func (p *purger) run(st *State, from EventPosition, eventsMax int) (PurgeResult,
 	if err := p.remember(); err != nil {
 		return PurgeResult{}, err
 	}
-	if err := p.remove(); err != nil {
+	if err := p.remove(&st.History); err != nil {
 		return PurgeResult{}, err
 	}
 
@@ -237,11 +237,12 @@ func (p *purger) remember() error {
 	return p.w.SetDeletions(record)
 }
 
-func (p *purger) remove() error {
+func (p *purger) remove(history *HistoryCount) error {
 	for _, v := range p.dropped {
 		if err := p.w.DeleteVersion(v.key, v.revision, v.valueBytes); err != nil {
 			return err
 		}
+		history.add(-int64(rowBytes(v.key, v.valueBytes)))
 	}
 	for _, e := range p.events {
 		if e.revision == p.compact {
@@ -250,6 +251,7 @@ func (p *purger) remove() error {
 		if err := p.w.DeleteEvent(e.revision, e.sub); err != nil {
 			return err
 		}
+		history.add(-int64(rowBytes(e.key, 0)))
 	}
 	return nil
 }

@@ -127,5 +127,6 @@ func planPut(h Hooks, req *flotillav1.PutRequest, prev current, revision Revisio
 		}
 	}
 	p.change.created(req.GetKey(), len(next.Value))
+	p.change.history += int64(rowBytes(req.GetKey(), 0) + len(p.stored) - len(next.Value))
 	return p, nil
 }

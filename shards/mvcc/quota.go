@@ -10,6 +10,8 @@ type Quota struct {
 	KeysMax uint64
 	// StoredBytesMax limits State.LiveBytes.
 	StoredBytesMax uint64
+	// NoGrowth, if set, rejects every write that increases State.Keys or State.LiveBytes.
+	NoGrowth *tenancy.QuotaError
 }
 
 // Reached reports whether a namespace is at or above one of its limits.
@@ -24,6 +26,9 @@ func (q Quota) check(st *State, change counters) error {
 	}
 	if exceeds(q.StoredBytesMax, st.LiveBytes, change.bytes) {
 		return &tenancy.QuotaError{Limit: "stored_bytes_max", Value: q.StoredBytesMax}
+	}
+	if q.NoGrowth != nil && (change.keys > 0 || change.bytes > 0) {
+		return q.NoGrowth
 	}
 	return nil
 }

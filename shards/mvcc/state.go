@@ -22,6 +22,8 @@ type State struct {
 	// BackupRevision is the revision of the backup that the namespace was restored from, and RestoredRevision is the revision at
 	// which it resumed. Both are 0 if it was never restored. The revisions in between were lost, and cannot be read.
 	BackupRevision, RestoredRevision Revision
+	// History counts the space that compaction can free.
+	History HistoryCount
 }
 
 // EventPosition identifies an event in a namespace's history.
@@ -51,10 +53,11 @@ func (st *State) readable(requested uint64, newest Revision) (Revision, error) {
 	return at, nil
 }
 
-// counters is a change to a State's Keys and LiveBytes.
+// counters is a change to a State's Keys, LiveBytes and History.
 type counters struct {
-	keys  int64
-	bytes int64
+	keys    int64
+	bytes   int64
+	history int64
 }
 
 // created counts a new key.
@@ -63,16 +66,18 @@ func (c *counters) created(key []byte, valueBytes int) {
 	c.bytes += int64(len(key) + valueBytes)
 }
 
-// removed counts a deleted key.
+// removed counts a deleted or replaced version, which becomes history.
 func (c *counters) removed(key []byte, valueBytes int) {
 	c.keys--
 	c.bytes -= int64(len(key) + valueBytes)
+	c.history += int64(rowBytes(key, valueBytes))
 }
 
 // add counts another change.
 func (c *counters) add(other counters) {
 	c.keys += other.keys
 	c.bytes += other.bytes
+	c.history += other.history
 }
 
 // apply adds the change to the counters in st, and sets st's revision. A negative change wraps around when it is converted to
@@ -81,4 +86,5 @@ func (c counters) apply(st *State, revision Revision) {
 	st.Revision = revision
 	st.Keys += uint64(c.keys)
 	st.LiveBytes += uint64(c.bytes)
+	st.History.add(c.history)
 }

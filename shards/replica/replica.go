@@ -79,6 +79,7 @@ type Replica struct {
 
 	past   past
 	hashes hashes
+	sizes  Sizes
 }
 
 // New creates a replica on top of a shard's store. As the replica applies entries, it advances the given clock and notifies
@@ -137,6 +138,9 @@ func (r *Replica) Backlog() machine.Backlog {
 // only on the goroutine that calls Update.
 func (r *Replica) Work() []machine.Work { return r.work }
 
+// Sizes returns the sizes of the replica's tenants.
+func (r *Replica) Sizes() *Sizes { return &r.sizes }
+
 // noteTime copies the state machine's clocks, next expiry, lease count, feature level, quarantines and backlog to atomic fields,
 // so that other goroutines can read them.
 func (r *Replica) noteTime() {
@@ -175,6 +179,7 @@ func (r *Replica) load() (uint64, error) {
 		return 0, fmt.Errorf("open the replica: %w", err)
 	}
 	r.applied.Store(applied)
+	r.sizes.reset()
 	r.past.begin(applied, r.machine.History())
 	r.clock.Observe(0, r.machine.Clock())
 	r.noteTime()
@@ -292,6 +297,7 @@ func (r *Replica) apply(entries []statemachine.Entry) (err error) {
 	}
 
 	r.work = append(r.work, r.machine.Work()...)
+	r.sizes.update(r.machine.Sizes())
 	r.bytes.Add(int64(size))
 	r.events.Add(int64(batch.EventsPut()))
 	r.noteTime()

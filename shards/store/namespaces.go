@@ -26,6 +26,11 @@ func (n *namespaceBatch) NamespacesFrom(first tenancy.NamespaceID, most int) ([]
 	return listNamespaces(n.b, n.b.shard.number, first, most)
 }
 
+// NamespacesFrom returns the first namespaces that have rows, in ascending order and starting at the given ID.
+func (v *View) NamespacesFrom(first tenancy.NamespaceID, most int) ([]tenancy.NamespaceID, error) {
+	return listNamespaces(v, v.shard.number, first, most)
+}
+
 func listNamespaces(from scanner, shard uint32, first tenancy.NamespaceID, most int) (ids []tenancy.NamespaceID, err error) {
 	it, err := from.openScan(appendRow(nil, shard, first, 0, nil), appendRow(nil, shard+1, 0, 0, nil))
 	if err != nil {

@@ -88,6 +88,9 @@ func (c client) admit(req proto.Message) (command, error) {
 	next.MessagesMax, next.HistorySeconds = uint64(limits.MessagesMax), uint64(limits.HistorySeconds)
 	if c.node.replica.Level() >= machine.LevelTenants {
 		next.Tenant = uint64(machine.TenantKeyOf(tenancy.TenantID(fmt.Sprint(c.ns.id % 2))))
+		if c.ns.limited && c.IntN(10) == 0 {
+			next.NoGrowth, next.NoLeases = &internalv1.ReachedLimit{Limit: tenancy.LimitTotalStored}, &internalv1.ReachedLimit{Limit: tenancy.LimitTotalLeases}
+		}
 	}
 	if c.prefix != "" {
 		names := &internalv1.KeyPrefixes{Prefixes: [][]byte{[]byte(c.prefix)}}

@@ -173,6 +173,11 @@ func (g *generator) maintenance(ns *namespace) command {
 	case 0, 1:
 		return shardCommand(&internalv1.PurgeSlice{EventsMax: pick[uint32](g, 1, 10, 1000), AfterNamespaceId: rarely(g, 2, ns.id)})
 	case 2:
+		if g.node.replica.Level() >= machine.LevelTotals && g.IntN(2) == 0 {
+			return shardCommand(&internalv1.CompactAged{
+				BeforeMs: pick(g, 0, g.header.TimeMS-600_000, g.header.TimeMS), Namespaces: []*internalv1.OwnedNamespace{{NamespaceId: ns.id}},
+			})
+		}
 		return shardCommand(&internalv1.CompactAged{BeforeMs: g.header.TimeMS - pick[uint64](g, 0, 3_600_000), NamespacesMax: pick[uint32](g, 1, 100)})
 	case 3:
 		number := uint64(2 + len(g.log)/50)

@@ -61,6 +61,7 @@ func Diagnose(survey Survey) *adminv1.GetStatusResponse {
 	// Within a severity, causes come before their symptoms.
 	c.checkReachability(status.GetRegions())
 	c.checkDisks()
+	c.checkRestraints()
 	c.checkLinks()
 	c.checkClocks()
 	c.checkReliability()

@@ -87,6 +87,13 @@ var diagnosisCases = []struct {
 	{"damaged", 3, "files_damaged[b]", "b", 0, func(s *survey) { s.health("b").Damage = "100%" }},
 	{"two full disks", 3, "disk_full[b c]", "bc", 0, func(s *survey) { s.health("b").ReadOnly, s.health("c").ReadOnly = true, true }},
 	{"low disk", 3, "disk_low[b]", "abc", 1, func(s *survey) { s.health("b").DiskUsableBytes, s.health("b").DiskSizeBytes = 9, 100 }},
+	{"tenant fills a disk", 3, "disk_filled_by_tenant[b]", "abc", 1, func(s *survey) {
+		s.health("b").Restrained = []*internalv1.RestrainedTenant{{Name: "acme", FillsDisk: true}}
+	}},
+	{"history shorter than the backup interval", 1, "backup_history_gap[a]", "", 0, func(s *survey) {
+		s.health("a").Backup = &internalv1.BackupHealth{Responsible: true, IntervalMs: 1e6}
+		s.health("a").Restrained = []*internalv1.RestrainedTenant{{Name: "acme", ShortenedMs: 1, KeptMs: 6e5}}
+	}},
 	{"lossy", 3, "node_unreliable[b]", "abc", 1, func(s *survey) { s.health("b").Fault = string(links.FaultPacketLoss) }},
 	{"set aside", 3, "replica_set_aside[b]", "abc", 1, func(s *survey) { s.health("b").SetAside = 1 }},
 	{"quarantine", 3, "namespace_quarantined[]", "abc", 1, func(s *survey) { s.replica("b").Quarantined = 1 }},

@@ -98,7 +98,11 @@ type Command struct {
 	Expiries []*KeyExpiry `protobuf:"bytes,33,rep,name=expiries,proto3" json:"expiries,omitempty"`
 	// Identifies the namespace's tenant, so that the shard can divide its capacity among tenants. See
 	// machine.TenantKey.
-	Tenant        uint64 `protobuf:"fixed64,36,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant uint64 `protobuf:"fixed64,36,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// Set by the leader if the command may not add data, because its tenant has reached a total.
+	NoGrowth *ReachedLimit `protobuf:"bytes,37,opt,name=no_growth,json=noGrowth,proto3" json:"no_growth,omitempty"`
+	// Like no_growth, for leases.
+	NoLeases      *ReachedLimit `protobuf:"bytes,38,opt,name=no_leases,json=noLeases,proto3" json:"no_leases,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -430,6 +434,20 @@ func (x *Command) GetTenant() uint64 {
 	return 0
 }
 
+func (x *Command) GetNoGrowth() *ReachedLimit {
+	if x != nil {
+		return x.NoGrowth
+	}
+	return nil
+}
+
+func (x *Command) GetNoLeases() *ReachedLimit {
+	if x != nil {
+		return x.NoLeases
+	}
+	return nil
+}
+
 type isCommand_Operation interface {
 	isCommand_Operation()
 }
@@ -567,6 +585,60 @@ func (*Command_SkipLost) isCommand_Operation() {}
 
 func (*Command_UpdateZone) isCommand_Operation() {}
 
+// ReachedLimit is a limit that the leader has found to be reached.
+type ReachedLimit struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name and value of the limit, for the error.
+	Limit         string `protobuf:"bytes,1,opt,name=limit,proto3" json:"limit,omitempty"`
+	Value         uint64 `protobuf:"varint,2,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReachedLimit) Reset() {
+	*x = ReachedLimit{}
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReachedLimit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReachedLimit) ProtoMessage() {}
+
+func (x *ReachedLimit) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReachedLimit.ProtoReflect.Descriptor instead.
+func (*ReachedLimit) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ReachedLimit) GetLimit() string {
+	if x != nil {
+		return x.Limit
+	}
+	return ""
+}
+
+func (x *ReachedLimit) GetValue() uint64 {
+	if x != nil {
+		return x.Value
+	}
+	return 0
+}
+
 // ProcedureNames is a set of names within a procedure.
 type ProcedureNames struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -580,7 +652,7 @@ type ProcedureNames struct {
 
 func (x *ProcedureNames) Reset() {
 	*x = ProcedureNames{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[1]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -592,7 +664,7 @@ func (x *ProcedureNames) String() string {
 func (*ProcedureNames) ProtoMessage() {}
 
 func (x *ProcedureNames) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[1]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -605,7 +677,7 @@ func (x *ProcedureNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcedureNames.ProtoReflect.Descriptor instead.
 func (*ProcedureNames) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{1}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ProcedureNames) GetProcedure() uint32 {
@@ -641,7 +713,7 @@ type Call struct {
 
 func (x *Call) Reset() {
 	*x = Call{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[2]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -653,7 +725,7 @@ func (x *Call) String() string {
 func (*Call) ProtoMessage() {}
 
 func (x *Call) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[2]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -666,7 +738,7 @@ func (x *Call) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Call.ProtoReflect.Descriptor instead.
 func (*Call) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{2}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Call) GetOperation() uint32 {
@@ -720,7 +792,7 @@ type CallAnswer struct {
 
 func (x *CallAnswer) Reset() {
 	*x = CallAnswer{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[3]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -732,7 +804,7 @@ func (x *CallAnswer) String() string {
 func (*CallAnswer) ProtoMessage() {}
 
 func (x *CallAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[3]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -745,7 +817,7 @@ func (x *CallAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallAnswer.ProtoReflect.Descriptor instead.
 func (*CallAnswer) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{3}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *CallAnswer) GetAnswer() []byte {
@@ -780,7 +852,7 @@ type KeyPrefixes struct {
 
 func (x *KeyPrefixes) Reset() {
 	*x = KeyPrefixes{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[4]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -792,7 +864,7 @@ func (x *KeyPrefixes) String() string {
 func (*KeyPrefixes) ProtoMessage() {}
 
 func (x *KeyPrefixes) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[4]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -805,7 +877,7 @@ func (x *KeyPrefixes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyPrefixes.ProtoReflect.Descriptor instead.
 func (*KeyPrefixes) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{4}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *KeyPrefixes) GetPrefixes() [][]byte {
@@ -831,7 +903,7 @@ type DropNamespaceSlice struct {
 
 func (x *DropNamespaceSlice) Reset() {
 	*x = DropNamespaceSlice{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[5]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -843,7 +915,7 @@ func (x *DropNamespaceSlice) String() string {
 func (*DropNamespaceSlice) ProtoMessage() {}
 
 func (x *DropNamespaceSlice) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[5]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -856,7 +928,7 @@ func (x *DropNamespaceSlice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropNamespaceSlice.ProtoReflect.Descriptor instead.
 func (*DropNamespaceSlice) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{5}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DropNamespaceSlice) GetRowsMax() uint32 {
@@ -887,7 +959,7 @@ type DropNamespaceSliceResponse struct {
 
 func (x *DropNamespaceSliceResponse) Reset() {
 	*x = DropNamespaceSliceResponse{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[6]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -899,7 +971,7 @@ func (x *DropNamespaceSliceResponse) String() string {
 func (*DropNamespaceSliceResponse) ProtoMessage() {}
 
 func (x *DropNamespaceSliceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[6]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -912,7 +984,7 @@ func (x *DropNamespaceSliceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropNamespaceSliceResponse.ProtoReflect.Descriptor instead.
 func (*DropNamespaceSliceResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{6}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DropNamespaceSliceResponse) GetRows() uint64 {
@@ -940,7 +1012,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -952,7 +1024,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -965,7 +1037,7 @@ func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseLevel.ProtoReflect.Descriptor instead.
 func (*RaiseLevel) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{7}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RaiseLevel) GetLevel() uint32 {
@@ -986,7 +1058,7 @@ type RaiseLevelResponse struct {
 
 func (x *RaiseLevelResponse) Reset() {
 	*x = RaiseLevelResponse{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[8]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -998,7 +1070,7 @@ func (x *RaiseLevelResponse) String() string {
 func (*RaiseLevelResponse) ProtoMessage() {}
 
 func (x *RaiseLevelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[8]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1011,7 +1083,7 @@ func (x *RaiseLevelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseLevelResponse.ProtoReflect.Descriptor instead.
 func (*RaiseLevelResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{8}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RaiseLevelResponse) GetLevel() uint32 {
@@ -1037,7 +1109,7 @@ type GrantLease struct {
 
 func (x *GrantLease) Reset() {
 	*x = GrantLease{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[9]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1049,7 +1121,7 @@ func (x *GrantLease) String() string {
 func (*GrantLease) ProtoMessage() {}
 
 func (x *GrantLease) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[9]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1062,7 +1134,7 @@ func (x *GrantLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantLease.ProtoReflect.Descriptor instead.
 func (*GrantLease) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{9}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GrantLease) GetRequest() *v1.GrantLeaseRequest {
@@ -1105,7 +1177,7 @@ type ExpireLeases struct {
 
 func (x *ExpireLeases) Reset() {
 	*x = ExpireLeases{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[10]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1117,7 +1189,7 @@ func (x *ExpireLeases) String() string {
 func (*ExpireLeases) ProtoMessage() {}
 
 func (x *ExpireLeases) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[10]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1130,7 +1202,7 @@ func (x *ExpireLeases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpireLeases.ProtoReflect.Descriptor instead.
 func (*ExpireLeases) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{10}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ExpireLeases) GetLeasesMax() uint32 {
@@ -1174,7 +1246,7 @@ type LeaseGrace struct {
 
 func (x *LeaseGrace) Reset() {
 	*x = LeaseGrace{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[11]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1186,7 +1258,7 @@ func (x *LeaseGrace) String() string {
 func (*LeaseGrace) ProtoMessage() {}
 
 func (x *LeaseGrace) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[11]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1199,7 +1271,7 @@ func (x *LeaseGrace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseGrace.ProtoReflect.Descriptor instead.
 func (*LeaseGrace) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{11}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LeaseGrace) GetRenewedBeforeMs() uint64 {
@@ -1241,7 +1313,7 @@ type NamespaceTerms struct {
 
 func (x *NamespaceTerms) Reset() {
 	*x = NamespaceTerms{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[12]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1253,7 +1325,7 @@ func (x *NamespaceTerms) String() string {
 func (*NamespaceTerms) ProtoMessage() {}
 
 func (x *NamespaceTerms) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[12]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1266,7 +1338,7 @@ func (x *NamespaceTerms) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceTerms.ProtoReflect.Descriptor instead.
 func (*NamespaceTerms) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{12}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *NamespaceTerms) GetNamespaceId() uint64 {
@@ -1346,7 +1418,7 @@ type ExpireLeasesResponse struct {
 
 func (x *ExpireLeasesResponse) Reset() {
 	*x = ExpireLeasesResponse{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[13]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1358,7 +1430,7 @@ func (x *ExpireLeasesResponse) String() string {
 func (*ExpireLeasesResponse) ProtoMessage() {}
 
 func (x *ExpireLeasesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[13]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1371,7 +1443,7 @@ func (x *ExpireLeasesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpireLeasesResponse.ProtoReflect.Descriptor instead.
 func (*ExpireLeasesResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{13}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ExpireLeasesResponse) GetLeases() uint64 {
@@ -1429,7 +1501,7 @@ type NamespaceWork struct {
 
 func (x *NamespaceWork) Reset() {
 	*x = NamespaceWork{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[14]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1441,7 +1513,7 @@ func (x *NamespaceWork) String() string {
 func (*NamespaceWork) ProtoMessage() {}
 
 func (x *NamespaceWork) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[14]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1454,7 +1526,7 @@ func (x *NamespaceWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceWork.ProtoReflect.Descriptor instead.
 func (*NamespaceWork) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{14}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *NamespaceWork) GetNamespaceId() uint64 {
@@ -1484,7 +1556,7 @@ type NamespaceSent struct {
 
 func (x *NamespaceSent) Reset() {
 	*x = NamespaceSent{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[15]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1496,7 +1568,7 @@ func (x *NamespaceSent) String() string {
 func (*NamespaceSent) ProtoMessage() {}
 
 func (x *NamespaceSent) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[15]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1509,7 +1581,7 @@ func (x *NamespaceSent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceSent.ProtoReflect.Descriptor instead.
 func (*NamespaceSent) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{15}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *NamespaceSent) GetNamespaceId() uint64 {
@@ -1540,7 +1612,7 @@ type PurgeSlice struct {
 
 func (x *PurgeSlice) Reset() {
 	*x = PurgeSlice{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[16]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1552,7 +1624,7 @@ func (x *PurgeSlice) String() string {
 func (*PurgeSlice) ProtoMessage() {}
 
 func (x *PurgeSlice) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[16]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1565,7 +1637,7 @@ func (x *PurgeSlice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeSlice.ProtoReflect.Descriptor instead.
 func (*PurgeSlice) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{16}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PurgeSlice) GetEventsMax() uint32 {
@@ -1597,7 +1669,7 @@ type PurgeSliceResponse struct {
 
 func (x *PurgeSliceResponse) Reset() {
 	*x = PurgeSliceResponse{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[17]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1609,7 +1681,7 @@ func (x *PurgeSliceResponse) String() string {
 func (*PurgeSliceResponse) ProtoMessage() {}
 
 func (x *PurgeSliceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[17]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1622,7 +1694,7 @@ func (x *PurgeSliceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeSliceResponse.ProtoReflect.Descriptor instead.
 func (*PurgeSliceResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{17}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PurgeSliceResponse) GetPurged() uint64 {
@@ -1653,13 +1725,16 @@ type CompactAged struct {
 	BeforeMs uint64 `protobuf:"varint,1,opt,name=before_ms,json=beforeMs,proto3" json:"before_ms,omitempty"`
 	// At most this many namespaces.
 	NamespacesMax uint32 `protobuf:"varint,2,opt,name=namespaces_max,json=namespacesMax,proto3" json:"namespaces_max,omitempty"`
+	// From feature level 13: if set, only these namespaces are compacted, whatever their retention.
+	// They also start to count their history, which is all that happens if before_ms is 0.
+	Namespaces    []*OwnedNamespace `protobuf:"bytes,3,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CompactAged) Reset() {
 	*x = CompactAged{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[18]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1671,7 +1746,7 @@ func (x *CompactAged) String() string {
 func (*CompactAged) ProtoMessage() {}
 
 func (x *CompactAged) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[18]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1684,7 +1759,7 @@ func (x *CompactAged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactAged.ProtoReflect.Descriptor instead.
 func (*CompactAged) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{18}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CompactAged) GetBeforeMs() uint64 {
@@ -1697,6 +1772,68 @@ func (x *CompactAged) GetBeforeMs() uint64 {
 func (x *CompactAged) GetNamespacesMax() uint32 {
 	if x != nil {
 		return x.NamespacesMax
+	}
+	return 0
+}
+
+func (x *CompactAged) GetNamespaces() []*OwnedNamespace {
+	if x != nil {
+		return x.Namespaces
+	}
+	return nil
+}
+
+// OwnedNamespace is a namespace and its tenant.
+type OwnedNamespace struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The namespace ID.
+	NamespaceId uint64 `protobuf:"varint,1,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
+	// See Command.tenant.
+	Tenant        uint64 `protobuf:"fixed64,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OwnedNamespace) Reset() {
+	*x = OwnedNamespace{}
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OwnedNamespace) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OwnedNamespace) ProtoMessage() {}
+
+func (x *OwnedNamespace) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OwnedNamespace.ProtoReflect.Descriptor instead.
+func (*OwnedNamespace) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *OwnedNamespace) GetNamespaceId() uint64 {
+	if x != nil {
+		return x.NamespaceId
+	}
+	return 0
+}
+
+func (x *OwnedNamespace) GetTenant() uint64 {
+	if x != nil {
+		return x.Tenant
 	}
 	return 0
 }
@@ -1714,7 +1851,7 @@ type CompactAgedResponse struct {
 
 func (x *CompactAgedResponse) Reset() {
 	*x = CompactAgedResponse{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[19]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1726,7 +1863,7 @@ func (x *CompactAgedResponse) String() string {
 func (*CompactAgedResponse) ProtoMessage() {}
 
 func (x *CompactAgedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[19]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1739,7 +1876,7 @@ func (x *CompactAgedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactAgedResponse.ProtoReflect.Descriptor instead.
 func (*CompactAgedResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{19}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *CompactAgedResponse) GetCompacted() uint64 {
@@ -1772,7 +1909,7 @@ type SkipLost struct {
 
 func (x *SkipLost) Reset() {
 	*x = SkipLost{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[20]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1784,7 +1921,7 @@ func (x *SkipLost) String() string {
 func (*SkipLost) ProtoMessage() {}
 
 func (x *SkipLost) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[20]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1797,7 +1934,7 @@ func (x *SkipLost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SkipLost.ProtoReflect.Descriptor instead.
 func (*SkipLost) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{20}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SkipLost) GetFloor() uint64 {
@@ -1832,7 +1969,7 @@ type SkipLostResponse struct {
 
 func (x *SkipLostResponse) Reset() {
 	*x = SkipLostResponse{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[21]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1844,7 +1981,7 @@ func (x *SkipLostResponse) String() string {
 func (*SkipLostResponse) ProtoMessage() {}
 
 func (x *SkipLostResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[21]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1857,7 +1994,7 @@ func (x *SkipLostResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SkipLostResponse.ProtoReflect.Descriptor instead.
 func (*SkipLostResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{21}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SkipLostResponse) GetFinished() uint32 {
@@ -1871,7 +2008,7 @@ var File_flotilla_internal_v1_command_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\"flotilla/internal/v1/command.proto\x12\x14flotilla.internal.v1\x1a\x1fflotilla/internal/v1/move.proto\x1a\x1fflotilla/internal/v1/pack.proto\x1a%flotilla/internal/v1/quarantine.proto\x1a#flotilla/internal/v1/schedule.proto\x1a flotilla/internal/v1/scrub.proto\x1a\x17flotilla/v1/fence.proto\x1a\x14flotilla/v1/kv.proto\x1a\x17flotilla/v1/lease.proto\"\xf6\x0e\n" +
+	"\"flotilla/internal/v1/command.proto\x12\x14flotilla.internal.v1\x1a\x1fflotilla/internal/v1/move.proto\x1a\x1fflotilla/internal/v1/pack.proto\x1a%flotilla/internal/v1/quarantine.proto\x1a#flotilla/internal/v1/schedule.proto\x1a flotilla/internal/v1/scrub.proto\x1a\x17flotilla/v1/fence.proto\x1a\x14flotilla/v1/kv.proto\x1a\x17flotilla/v1/lease.proto\"\xf8\x0f\n" +
 	"\aCommand\x12!\n" +
 	"\fnamespace_id\x18\x01 \x01(\x04R\vnamespaceId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12+\n" +
@@ -1915,8 +2052,13 @@ const file_flotilla_internal_v1_command_proto_rawDesc = "" +
 	"\n" +
 	"leases_max\x18\x1f \x01(\x04R\tleasesMax\x12;\n" +
 	"\bexpiries\x18! \x03(\v2\x1f.flotilla.internal.v1.KeyExpiryR\bexpiries\x12\x16\n" +
-	"\x06tenant\x18$ \x01(\x06R\x06tenantB\v\n" +
-	"\toperation\"g\n" +
+	"\x06tenant\x18$ \x01(\x06R\x06tenant\x12?\n" +
+	"\tno_growth\x18% \x01(\v2\".flotilla.internal.v1.ReachedLimitR\bnoGrowth\x12?\n" +
+	"\tno_leases\x18& \x01(\v2\".flotilla.internal.v1.ReachedLimitR\bnoLeasesB\v\n" +
+	"\toperation\":\n" +
+	"\fReachedLimit\x12\x14\n" +
+	"\x05limit\x18\x01 \x01(\tR\x05limit\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value\"g\n" +
 	"\x0eProcedureNames\x12\x1c\n" +
 	"\tprocedure\x18\x01 \x01(\rR\tprocedure\x127\n" +
 	"\x05names\x18\x02 \x01(\v2!.flotilla.internal.v1.KeyPrefixesR\x05names\"\xc6\x01\n" +
@@ -1991,10 +2133,16 @@ const file_flotilla_internal_v1_command_proto_rawDesc = "" +
 	"\x12PurgeSliceResponse\x12\x16\n" +
 	"\x06purged\x18\x01 \x01(\x04R\x06purged\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x12*\n" +
-	"\x11last_namespace_id\x18\x03 \x01(\x04R\x0flastNamespaceId\"Q\n" +
+	"\x11last_namespace_id\x18\x03 \x01(\x04R\x0flastNamespaceId\"\x97\x01\n" +
 	"\vCompactAged\x12\x1b\n" +
 	"\tbefore_ms\x18\x01 \x01(\x04R\bbeforeMs\x12%\n" +
-	"\x0enamespaces_max\x18\x02 \x01(\rR\rnamespacesMax\"G\n" +
+	"\x0enamespaces_max\x18\x02 \x01(\rR\rnamespacesMax\x12D\n" +
+	"\n" +
+	"namespaces\x18\x03 \x03(\v2$.flotilla.internal.v1.OwnedNamespaceR\n" +
+	"namespaces\"K\n" +
+	"\x0eOwnedNamespace\x12!\n" +
+	"\fnamespace_id\x18\x01 \x01(\x04R\vnamespaceId\x12\x16\n" +
+	"\x06tenant\x18\x02 \x01(\x06R\x06tenant\"G\n" +
 	"\x13CompactAgedResponse\x12\x1c\n" +
 	"\tcompacted\x18\x01 \x01(\x04R\tcompacted\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\"Y\n" +
@@ -2018,83 +2166,88 @@ func file_flotilla_internal_v1_command_proto_rawDescGZIP() []byte {
 	return file_flotilla_internal_v1_command_proto_rawDescData
 }
 
-var file_flotilla_internal_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_flotilla_internal_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_flotilla_internal_v1_command_proto_goTypes = []any{
 	(*Command)(nil),                    // 0: flotilla.internal.v1.Command
-	(*ProcedureNames)(nil),             // 1: flotilla.internal.v1.ProcedureNames
-	(*Call)(nil),                       // 2: flotilla.internal.v1.Call
-	(*CallAnswer)(nil),                 // 3: flotilla.internal.v1.CallAnswer
-	(*KeyPrefixes)(nil),                // 4: flotilla.internal.v1.KeyPrefixes
-	(*DropNamespaceSlice)(nil),         // 5: flotilla.internal.v1.DropNamespaceSlice
-	(*DropNamespaceSliceResponse)(nil), // 6: flotilla.internal.v1.DropNamespaceSliceResponse
-	(*RaiseLevel)(nil),                 // 7: flotilla.internal.v1.RaiseLevel
-	(*RaiseLevelResponse)(nil),         // 8: flotilla.internal.v1.RaiseLevelResponse
-	(*GrantLease)(nil),                 // 9: flotilla.internal.v1.GrantLease
-	(*ExpireLeases)(nil),               // 10: flotilla.internal.v1.ExpireLeases
-	(*LeaseGrace)(nil),                 // 11: flotilla.internal.v1.LeaseGrace
-	(*NamespaceTerms)(nil),             // 12: flotilla.internal.v1.NamespaceTerms
-	(*ExpireLeasesResponse)(nil),       // 13: flotilla.internal.v1.ExpireLeasesResponse
-	(*NamespaceWork)(nil),              // 14: flotilla.internal.v1.NamespaceWork
-	(*NamespaceSent)(nil),              // 15: flotilla.internal.v1.NamespaceSent
-	(*PurgeSlice)(nil),                 // 16: flotilla.internal.v1.PurgeSlice
-	(*PurgeSliceResponse)(nil),         // 17: flotilla.internal.v1.PurgeSliceResponse
-	(*CompactAged)(nil),                // 18: flotilla.internal.v1.CompactAged
-	(*CompactAgedResponse)(nil),        // 19: flotilla.internal.v1.CompactAgedResponse
-	(*SkipLost)(nil),                   // 20: flotilla.internal.v1.SkipLost
-	(*SkipLostResponse)(nil),           // 21: flotilla.internal.v1.SkipLostResponse
-	(*v1.PutRequest)(nil),              // 22: flotilla.v1.PutRequest
-	(*v1.DeleteRequest)(nil),           // 23: flotilla.v1.DeleteRequest
-	(*v1.TxnRequest)(nil),              // 24: flotilla.v1.TxnRequest
-	(*v1.CompactRequest)(nil),          // 25: flotilla.v1.CompactRequest
-	(*v1.KeepAliveRequest)(nil),        // 26: flotilla.v1.KeepAliveRequest
-	(*v1.RevokeLeaseRequest)(nil),      // 27: flotilla.v1.RevokeLeaseRequest
-	(*MoveNamespace)(nil),              // 28: flotilla.internal.v1.MoveNamespace
-	(*SetMark)(nil),                    // 29: flotilla.internal.v1.SetMark
-	(*RowSlice)(nil),                   // 30: flotilla.internal.v1.RowSlice
-	(*ReleaseNamespace)(nil),           // 31: flotilla.internal.v1.ReleaseNamespace
-	(*UpdateZone)(nil),                 // 32: flotilla.internal.v1.UpdateZone
-	(*KeyExpiry)(nil),                  // 33: flotilla.internal.v1.KeyExpiry
-	(*v1.Fence)(nil),                   // 34: flotilla.v1.Fence
-	(*v1.GrantLeaseRequest)(nil),       // 35: flotilla.v1.GrantLeaseRequest
+	(*ReachedLimit)(nil),               // 1: flotilla.internal.v1.ReachedLimit
+	(*ProcedureNames)(nil),             // 2: flotilla.internal.v1.ProcedureNames
+	(*Call)(nil),                       // 3: flotilla.internal.v1.Call
+	(*CallAnswer)(nil),                 // 4: flotilla.internal.v1.CallAnswer
+	(*KeyPrefixes)(nil),                // 5: flotilla.internal.v1.KeyPrefixes
+	(*DropNamespaceSlice)(nil),         // 6: flotilla.internal.v1.DropNamespaceSlice
+	(*DropNamespaceSliceResponse)(nil), // 7: flotilla.internal.v1.DropNamespaceSliceResponse
+	(*RaiseLevel)(nil),                 // 8: flotilla.internal.v1.RaiseLevel
+	(*RaiseLevelResponse)(nil),         // 9: flotilla.internal.v1.RaiseLevelResponse
+	(*GrantLease)(nil),                 // 10: flotilla.internal.v1.GrantLease
+	(*ExpireLeases)(nil),               // 11: flotilla.internal.v1.ExpireLeases
+	(*LeaseGrace)(nil),                 // 12: flotilla.internal.v1.LeaseGrace
+	(*NamespaceTerms)(nil),             // 13: flotilla.internal.v1.NamespaceTerms
+	(*ExpireLeasesResponse)(nil),       // 14: flotilla.internal.v1.ExpireLeasesResponse
+	(*NamespaceWork)(nil),              // 15: flotilla.internal.v1.NamespaceWork
+	(*NamespaceSent)(nil),              // 16: flotilla.internal.v1.NamespaceSent
+	(*PurgeSlice)(nil),                 // 17: flotilla.internal.v1.PurgeSlice
+	(*PurgeSliceResponse)(nil),         // 18: flotilla.internal.v1.PurgeSliceResponse
+	(*CompactAged)(nil),                // 19: flotilla.internal.v1.CompactAged
+	(*OwnedNamespace)(nil),             // 20: flotilla.internal.v1.OwnedNamespace
+	(*CompactAgedResponse)(nil),        // 21: flotilla.internal.v1.CompactAgedResponse
+	(*SkipLost)(nil),                   // 22: flotilla.internal.v1.SkipLost
+	(*SkipLostResponse)(nil),           // 23: flotilla.internal.v1.SkipLostResponse
+	(*v1.PutRequest)(nil),              // 24: flotilla.v1.PutRequest
+	(*v1.DeleteRequest)(nil),           // 25: flotilla.v1.DeleteRequest
+	(*v1.TxnRequest)(nil),              // 26: flotilla.v1.TxnRequest
+	(*v1.CompactRequest)(nil),          // 27: flotilla.v1.CompactRequest
+	(*v1.KeepAliveRequest)(nil),        // 28: flotilla.v1.KeepAliveRequest
+	(*v1.RevokeLeaseRequest)(nil),      // 29: flotilla.v1.RevokeLeaseRequest
+	(*MoveNamespace)(nil),              // 30: flotilla.internal.v1.MoveNamespace
+	(*SetMark)(nil),                    // 31: flotilla.internal.v1.SetMark
+	(*RowSlice)(nil),                   // 32: flotilla.internal.v1.RowSlice
+	(*ReleaseNamespace)(nil),           // 33: flotilla.internal.v1.ReleaseNamespace
+	(*UpdateZone)(nil),                 // 34: flotilla.internal.v1.UpdateZone
+	(*KeyExpiry)(nil),                  // 35: flotilla.internal.v1.KeyExpiry
+	(*v1.Fence)(nil),                   // 36: flotilla.v1.Fence
+	(*v1.GrantLeaseRequest)(nil),       // 37: flotilla.v1.GrantLeaseRequest
 }
 var file_flotilla_internal_v1_command_proto_depIdxs = []int32{
-	22, // 0: flotilla.internal.v1.Command.put:type_name -> flotilla.v1.PutRequest
-	23, // 1: flotilla.internal.v1.Command.delete:type_name -> flotilla.v1.DeleteRequest
-	24, // 2: flotilla.internal.v1.Command.txn:type_name -> flotilla.v1.TxnRequest
-	25, // 3: flotilla.internal.v1.Command.compact:type_name -> flotilla.v1.CompactRequest
-	16, // 4: flotilla.internal.v1.Command.purge_slice:type_name -> flotilla.internal.v1.PurgeSlice
-	18, // 5: flotilla.internal.v1.Command.compact_aged:type_name -> flotilla.internal.v1.CompactAged
-	9,  // 6: flotilla.internal.v1.Command.grant_lease:type_name -> flotilla.internal.v1.GrantLease
-	26, // 7: flotilla.internal.v1.Command.keep_alive:type_name -> flotilla.v1.KeepAliveRequest
-	27, // 8: flotilla.internal.v1.Command.revoke_lease:type_name -> flotilla.v1.RevokeLeaseRequest
-	10, // 9: flotilla.internal.v1.Command.expire_leases:type_name -> flotilla.internal.v1.ExpireLeases
-	5,  // 10: flotilla.internal.v1.Command.drop_namespace_slice:type_name -> flotilla.internal.v1.DropNamespaceSlice
-	7,  // 11: flotilla.internal.v1.Command.raise_level:type_name -> flotilla.internal.v1.RaiseLevel
-	2,  // 12: flotilla.internal.v1.Command.call:type_name -> flotilla.internal.v1.Call
-	28, // 13: flotilla.internal.v1.Command.move_namespace:type_name -> flotilla.internal.v1.MoveNamespace
-	29, // 14: flotilla.internal.v1.Command.set_mark:type_name -> flotilla.internal.v1.SetMark
-	30, // 15: flotilla.internal.v1.Command.hash_rows:type_name -> flotilla.internal.v1.RowSlice
-	31, // 16: flotilla.internal.v1.Command.release_namespace:type_name -> flotilla.internal.v1.ReleaseNamespace
-	20, // 17: flotilla.internal.v1.Command.skip_lost:type_name -> flotilla.internal.v1.SkipLost
-	32, // 18: flotilla.internal.v1.Command.update_zone:type_name -> flotilla.internal.v1.UpdateZone
-	4,  // 19: flotilla.internal.v1.Command.writable:type_name -> flotilla.internal.v1.KeyPrefixes
-	1,  // 20: flotilla.internal.v1.Command.touchable:type_name -> flotilla.internal.v1.ProcedureNames
-	4,  // 21: flotilla.internal.v1.Command.sendable:type_name -> flotilla.internal.v1.KeyPrefixes
-	33, // 22: flotilla.internal.v1.Command.expiries:type_name -> flotilla.internal.v1.KeyExpiry
-	4,  // 23: flotilla.internal.v1.ProcedureNames.names:type_name -> flotilla.internal.v1.KeyPrefixes
-	34, // 24: flotilla.internal.v1.Call.fence:type_name -> flotilla.v1.Fence
-	4,  // 25: flotilla.internal.v1.Call.sendable:type_name -> flotilla.internal.v1.KeyPrefixes
-	35, // 26: flotilla.internal.v1.GrantLease.request:type_name -> flotilla.v1.GrantLeaseRequest
-	12, // 27: flotilla.internal.v1.ExpireLeases.terms:type_name -> flotilla.internal.v1.NamespaceTerms
-	11, // 28: flotilla.internal.v1.ExpireLeases.grace:type_name -> flotilla.internal.v1.LeaseGrace
-	15, // 29: flotilla.internal.v1.ExpireLeasesResponse.sent:type_name -> flotilla.internal.v1.NamespaceSent
-	14, // 30: flotilla.internal.v1.ExpireLeasesResponse.work:type_name -> flotilla.internal.v1.NamespaceWork
-	12, // 31: flotilla.internal.v1.ExpireLeasesResponse.unused_terms:type_name -> flotilla.internal.v1.NamespaceTerms
-	32, // [32:32] is the sub-list for method output_type
-	32, // [32:32] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	24, // 0: flotilla.internal.v1.Command.put:type_name -> flotilla.v1.PutRequest
+	25, // 1: flotilla.internal.v1.Command.delete:type_name -> flotilla.v1.DeleteRequest
+	26, // 2: flotilla.internal.v1.Command.txn:type_name -> flotilla.v1.TxnRequest
+	27, // 3: flotilla.internal.v1.Command.compact:type_name -> flotilla.v1.CompactRequest
+	17, // 4: flotilla.internal.v1.Command.purge_slice:type_name -> flotilla.internal.v1.PurgeSlice
+	19, // 5: flotilla.internal.v1.Command.compact_aged:type_name -> flotilla.internal.v1.CompactAged
+	10, // 6: flotilla.internal.v1.Command.grant_lease:type_name -> flotilla.internal.v1.GrantLease
+	28, // 7: flotilla.internal.v1.Command.keep_alive:type_name -> flotilla.v1.KeepAliveRequest
+	29, // 8: flotilla.internal.v1.Command.revoke_lease:type_name -> flotilla.v1.RevokeLeaseRequest
+	11, // 9: flotilla.internal.v1.Command.expire_leases:type_name -> flotilla.internal.v1.ExpireLeases
+	6,  // 10: flotilla.internal.v1.Command.drop_namespace_slice:type_name -> flotilla.internal.v1.DropNamespaceSlice
+	8,  // 11: flotilla.internal.v1.Command.raise_level:type_name -> flotilla.internal.v1.RaiseLevel
+	3,  // 12: flotilla.internal.v1.Command.call:type_name -> flotilla.internal.v1.Call
+	30, // 13: flotilla.internal.v1.Command.move_namespace:type_name -> flotilla.internal.v1.MoveNamespace
+	31, // 14: flotilla.internal.v1.Command.set_mark:type_name -> flotilla.internal.v1.SetMark
+	32, // 15: flotilla.internal.v1.Command.hash_rows:type_name -> flotilla.internal.v1.RowSlice
+	33, // 16: flotilla.internal.v1.Command.release_namespace:type_name -> flotilla.internal.v1.ReleaseNamespace
+	22, // 17: flotilla.internal.v1.Command.skip_lost:type_name -> flotilla.internal.v1.SkipLost
+	34, // 18: flotilla.internal.v1.Command.update_zone:type_name -> flotilla.internal.v1.UpdateZone
+	5,  // 19: flotilla.internal.v1.Command.writable:type_name -> flotilla.internal.v1.KeyPrefixes
+	2,  // 20: flotilla.internal.v1.Command.touchable:type_name -> flotilla.internal.v1.ProcedureNames
+	5,  // 21: flotilla.internal.v1.Command.sendable:type_name -> flotilla.internal.v1.KeyPrefixes
+	35, // 22: flotilla.internal.v1.Command.expiries:type_name -> flotilla.internal.v1.KeyExpiry
+	1,  // 23: flotilla.internal.v1.Command.no_growth:type_name -> flotilla.internal.v1.ReachedLimit
+	1,  // 24: flotilla.internal.v1.Command.no_leases:type_name -> flotilla.internal.v1.ReachedLimit
+	5,  // 25: flotilla.internal.v1.ProcedureNames.names:type_name -> flotilla.internal.v1.KeyPrefixes
+	36, // 26: flotilla.internal.v1.Call.fence:type_name -> flotilla.v1.Fence
+	5,  // 27: flotilla.internal.v1.Call.sendable:type_name -> flotilla.internal.v1.KeyPrefixes
+	37, // 28: flotilla.internal.v1.GrantLease.request:type_name -> flotilla.v1.GrantLeaseRequest
+	13, // 29: flotilla.internal.v1.ExpireLeases.terms:type_name -> flotilla.internal.v1.NamespaceTerms
+	12, // 30: flotilla.internal.v1.ExpireLeases.grace:type_name -> flotilla.internal.v1.LeaseGrace
+	16, // 31: flotilla.internal.v1.ExpireLeasesResponse.sent:type_name -> flotilla.internal.v1.NamespaceSent
+	15, // 32: flotilla.internal.v1.ExpireLeasesResponse.work:type_name -> flotilla.internal.v1.NamespaceWork
+	13, // 33: flotilla.internal.v1.ExpireLeasesResponse.unused_terms:type_name -> flotilla.internal.v1.NamespaceTerms
+	20, // 34: flotilla.internal.v1.CompactAged.namespaces:type_name -> flotilla.internal.v1.OwnedNamespace
+	35, // [35:35] is the sub-list for method output_type
+	35, // [35:35] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_command_proto_init() }
@@ -2134,7 +2287,7 @@ func file_flotilla_internal_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_command_proto_rawDesc), len(file_flotilla_internal_v1_command_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   22,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -558,7 +558,11 @@ type LoadResponse struct {
 	// Set if it was requested.
 	Health *NodeHealth `protobuf:"bytes,14,opt,name=health,proto3" json:"health,omitempty"`
 	// It has recently stopped copying a replica, because the copy would have used its disk reserve.
-	CopyRefused   bool `protobuf:"varint,20,opt,name=copy_refused,json=copyRefused,proto3" json:"copy_refused,omitempty"`
+	CopyRefused bool `protobuf:"varint,20,opt,name=copy_refused,json=copyRefused,proto3" json:"copy_refused,omitempty"`
+	// The largest tenants of the shards that the node leads.
+	Tenants []*TenantSize `protobuf:"bytes,22,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	// Set if the node is short of disk space.
+	Shortage      *DiskShortage `protobuf:"bytes,21,opt,name=shortage,proto3" json:"shortage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -698,7 +702,247 @@ func (x *LoadResponse) GetCopyRefused() bool {
 	return false
 }
 
-// NodeHealth is a node's part of the cluster status. It must not name a tenant.
+func (x *LoadResponse) GetTenants() []*TenantSize {
+	if x != nil {
+		return x.Tenants
+	}
+	return nil
+}
+
+func (x *LoadResponse) GetShortage() *DiskShortage {
+	if x != nil {
+		return x.Shortage
+	}
+	return nil
+}
+
+// TenantSize is what a tenant stores on one shard.
+type TenantSize struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The shard.
+	Shard uint64 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	// See Command.tenant.
+	Tenant uint64 `protobuf:"fixed64,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// The usage of the tenant's totals.
+	StoredBytes   uint64 `protobuf:"varint,3,opt,name=stored_bytes,json=storedBytes,proto3" json:"stored_bytes,omitempty"`
+	HistoryBytes  uint64 `protobuf:"varint,4,opt,name=history_bytes,json=historyBytes,proto3" json:"history_bytes,omitempty"`
+	Leases        uint64 `protobuf:"varint,5,opt,name=leases,proto3" json:"leases,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TenantSize) Reset() {
+	*x = TenantSize{}
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TenantSize) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TenantSize) ProtoMessage() {}
+
+func (x *TenantSize) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TenantSize.ProtoReflect.Descriptor instead.
+func (*TenantSize) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *TenantSize) GetShard() uint64 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *TenantSize) GetTenant() uint64 {
+	if x != nil {
+		return x.Tenant
+	}
+	return 0
+}
+
+func (x *TenantSize) GetStoredBytes() uint64 {
+	if x != nil {
+		return x.StoredBytes
+	}
+	return 0
+}
+
+func (x *TenantSize) GetHistoryBytes() uint64 {
+	if x != nil {
+		return x.HistoryBytes
+	}
+	return 0
+}
+
+func (x *TenantSize) GetLeases() uint64 {
+	if x != nil {
+		return x.Leases
+	}
+	return 0
+}
+
+// DiskShortage asks the leaders of a node's shards to restrain the tenants that fill its disk.
+type DiskShortage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The tenants that use more than their share. Their history is shortened.
+	Tenants []uint64 `protobuf:"fixed64,1,rep,packed,name=tenants,proto3" json:"tenants,omitempty"`
+	// That share, in bytes.
+	ShareBytes uint64 `protobuf:"varint,2,opt,name=share_bytes,json=shareBytes,proto3" json:"share_bytes,omitempty"`
+	// True if they may not add data.
+	StopsGrowth bool `protobuf:"varint,3,opt,name=stops_growth,json=stopsGrowth,proto3" json:"stops_growth,omitempty"`
+	// With stops_growth: how many bytes of history each of them may still write.
+	HeadroomBytes uint64 `protobuf:"varint,4,opt,name=headroom_bytes,json=headroomBytes,proto3" json:"headroom_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiskShortage) Reset() {
+	*x = DiskShortage{}
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiskShortage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiskShortage) ProtoMessage() {}
+
+func (x *DiskShortage) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiskShortage.ProtoReflect.Descriptor instead.
+func (*DiskShortage) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *DiskShortage) GetTenants() []uint64 {
+	if x != nil {
+		return x.Tenants
+	}
+	return nil
+}
+
+func (x *DiskShortage) GetShareBytes() uint64 {
+	if x != nil {
+		return x.ShareBytes
+	}
+	return 0
+}
+
+func (x *DiskShortage) GetStopsGrowth() bool {
+	if x != nil {
+		return x.StopsGrowth
+	}
+	return false
+}
+
+func (x *DiskShortage) GetHeadroomBytes() uint64 {
+	if x != nil {
+		return x.HeadroomBytes
+	}
+	return 0
+}
+
+// RestrainedTenant is a tenant that a node names in the cluster status.
+type RestrainedTenant struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The tenant's name.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// True if it uses more than its share of this node's disk, which is short of space.
+	FillsDisk bool `protobuf:"varint,2,opt,name=fills_disk,json=fillsDisk,proto3" json:"fills_disk,omitempty"`
+	// If this node has recently shortened its history: the time before which history was lost, in
+	// Unix milliseconds, and how much history was kept.
+	ShortenedMs   int64 `protobuf:"varint,3,opt,name=shortened_ms,json=shortenedMs,proto3" json:"shortened_ms,omitempty"`
+	KeptMs        int64 `protobuf:"varint,4,opt,name=kept_ms,json=keptMs,proto3" json:"kept_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestrainedTenant) Reset() {
+	*x = RestrainedTenant{}
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestrainedTenant) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestrainedTenant) ProtoMessage() {}
+
+func (x *RestrainedTenant) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestrainedTenant.ProtoReflect.Descriptor instead.
+func (*RestrainedTenant) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *RestrainedTenant) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RestrainedTenant) GetFillsDisk() bool {
+	if x != nil {
+		return x.FillsDisk
+	}
+	return false
+}
+
+func (x *RestrainedTenant) GetShortenedMs() int64 {
+	if x != nil {
+		return x.ShortenedMs
+	}
+	return 0
+}
+
+func (x *RestrainedTenant) GetKeptMs() int64 {
+	if x != nil {
+		return x.KeptMs
+	}
+	return 0
+}
+
+// NodeHealth is a node's part of the cluster status. Only `restrained` may name a tenant.
 type NodeHealth struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The node's running replicas.
@@ -733,13 +977,15 @@ type NodeHealth struct {
 	BackoffMs int64 `protobuf:"varint,16,opt,name=backoff_ms,json=backoffMs,proto3" json:"backoff_ms,omitempty"`
 	// Why the node would not start again if it were stopped; empty if no reason is known.
 	RestartObstacle string `protobuf:"bytes,20,opt,name=restart_obstacle,json=restartObstacle,proto3" json:"restart_obstacle,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The tenants that fill its disk, or whose history it has shortened.
+	Restrained    []*RestrainedTenant `protobuf:"bytes,25,rep,name=restrained,proto3" json:"restrained,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeHealth) Reset() {
 	*x = NodeHealth{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -751,7 +997,7 @@ func (x *NodeHealth) String() string {
 func (*NodeHealth) ProtoMessage() {}
 
 func (x *NodeHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -764,7 +1010,7 @@ func (x *NodeHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeHealth.ProtoReflect.Descriptor instead.
 func (*NodeHealth) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{7}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *NodeHealth) GetReplicas() []*ReplicaHealth {
@@ -886,6 +1132,13 @@ func (x *NodeHealth) GetRestartObstacle() string {
 	return ""
 }
 
+func (x *NodeHealth) GetRestrained() []*RestrainedTenant {
+	if x != nil {
+		return x.Restrained
+	}
+	return nil
+}
+
 // ReplicaHealth describes a replica.
 type ReplicaHealth struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -907,7 +1160,7 @@ type ReplicaHealth struct {
 
 func (x *ReplicaHealth) Reset() {
 	*x = ReplicaHealth{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[8]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -919,7 +1172,7 @@ func (x *ReplicaHealth) String() string {
 func (*ReplicaHealth) ProtoMessage() {}
 
 func (x *ReplicaHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[8]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -932,7 +1185,7 @@ func (x *ReplicaHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaHealth.ProtoReflect.Descriptor instead.
 func (*ReplicaHealth) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{8}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ReplicaHealth) GetShard() uint64 {
@@ -1013,7 +1266,7 @@ type BackupHealth struct {
 
 func (x *BackupHealth) Reset() {
 	*x = BackupHealth{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[9]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1025,7 +1278,7 @@ func (x *BackupHealth) String() string {
 func (*BackupHealth) ProtoMessage() {}
 
 func (x *BackupHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[9]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1038,7 +1291,7 @@ func (x *BackupHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupHealth.ProtoReflect.Descriptor instead.
 func (*BackupHealth) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{9}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *BackupHealth) GetResponsible() bool {
@@ -1122,7 +1375,7 @@ type CallCounts struct {
 
 func (x *CallCounts) Reset() {
 	*x = CallCounts{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[10]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1134,7 +1387,7 @@ func (x *CallCounts) String() string {
 func (*CallCounts) ProtoMessage() {}
 
 func (x *CallCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[10]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1147,7 +1400,7 @@ func (x *CallCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallCounts.ProtoReflect.Descriptor instead.
 func (*CallCounts) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{10}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CallCounts) GetByShard() map[uint64]uint64 {
@@ -1187,7 +1440,7 @@ type ReplicaLoad struct {
 
 func (x *ReplicaLoad) Reset() {
 	*x = ReplicaLoad{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[11]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1199,7 +1452,7 @@ func (x *ReplicaLoad) String() string {
 func (*ReplicaLoad) ProtoMessage() {}
 
 func (x *ReplicaLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[11]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1212,7 +1465,7 @@ func (x *ReplicaLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaLoad.ProtoReflect.Descriptor instead.
 func (*ReplicaLoad) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{11}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReplicaLoad) GetShard() uint64 {
@@ -1311,7 +1564,7 @@ type NamespaceLoad struct {
 
 func (x *NamespaceLoad) Reset() {
 	*x = NamespaceLoad{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[12]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1323,7 +1576,7 @@ func (x *NamespaceLoad) String() string {
 func (*NamespaceLoad) ProtoMessage() {}
 
 func (x *NamespaceLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[12]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1336,7 +1589,7 @@ func (x *NamespaceLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceLoad.ProtoReflect.Descriptor instead.
 func (*NamespaceLoad) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{12}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *NamespaceLoad) GetNamespaceId() uint64 {
@@ -1385,7 +1638,7 @@ type ShortenLogRequest struct {
 
 func (x *ShortenLogRequest) Reset() {
 	*x = ShortenLogRequest{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[13]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1397,7 +1650,7 @@ func (x *ShortenLogRequest) String() string {
 func (*ShortenLogRequest) ProtoMessage() {}
 
 func (x *ShortenLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[13]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1410,7 +1663,7 @@ func (x *ShortenLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenLogRequest.ProtoReflect.Descriptor instead.
 func (*ShortenLogRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{13}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ShortenLogRequest) GetShard() uint64 {
@@ -1435,7 +1688,7 @@ type ShortenLogResponse struct {
 
 func (x *ShortenLogResponse) Reset() {
 	*x = ShortenLogResponse{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[14]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1447,7 +1700,7 @@ func (x *ShortenLogResponse) String() string {
 func (*ShortenLogResponse) ProtoMessage() {}
 
 func (x *ShortenLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[14]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1460,7 +1713,7 @@ func (x *ShortenLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenLogResponse.ProtoReflect.Descriptor instead.
 func (*ShortenLogResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{14}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ShortenLogResponse) GetReplica() uint64 {
@@ -1536,7 +1789,7 @@ const file_flotilla_internal_v1_membership_proto_rawDesc = "" +
 	"\aboot_id\x18\x02 \x01(\tR\x06bootId\x12\x1a\n" +
 	"\bfounders\x18\x03 \x03(\tR\bfounders\"%\n" +
 	"\vLoadRequest\x12\x16\n" +
-	"\x06health\x18\x01 \x01(\bR\x06health\"\xe6\x05\n" +
+	"\x06health\x18\x01 \x01(\bR\x06health\"\xe2\x06\n" +
 	"\fLoadResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1c\n" +
 	"\tprocessor\x18\x02 \x01(\x01R\tprocessor\x12!\n" +
@@ -1555,10 +1808,31 @@ const file_flotilla_internal_v1_membership_proto_rawDesc = "" +
 	"\x05calls\x18\f \x01(\v2 .flotilla.internal.v1.CallCountsR\x05calls\x12c\n" +
 	"\x11round_trip_micros\x18\r \x03(\v27.flotilla.internal.v1.LoadResponse.RoundTripMicrosEntryR\x0froundTripMicros\x128\n" +
 	"\x06health\x18\x0e \x01(\v2 .flotilla.internal.v1.NodeHealthR\x06health\x12!\n" +
-	"\fcopy_refused\x18\x14 \x01(\bR\vcopyRefused\x1aB\n" +
+	"\fcopy_refused\x18\x14 \x01(\bR\vcopyRefused\x12:\n" +
+	"\atenants\x18\x16 \x03(\v2 .flotilla.internal.v1.TenantSizeR\atenants\x12>\n" +
+	"\bshortage\x18\x15 \x01(\v2\".flotilla.internal.v1.DiskShortageR\bshortage\x1aB\n" +
 	"\x14RoundTripMicrosEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xf1\x04\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x9a\x01\n" +
+	"\n" +
+	"TenantSize\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x16\n" +
+	"\x06tenant\x18\x02 \x01(\x06R\x06tenant\x12!\n" +
+	"\fstored_bytes\x18\x03 \x01(\x04R\vstoredBytes\x12#\n" +
+	"\rhistory_bytes\x18\x04 \x01(\x04R\fhistoryBytes\x12\x16\n" +
+	"\x06leases\x18\x05 \x01(\x04R\x06leases\"\x93\x01\n" +
+	"\fDiskShortage\x12\x18\n" +
+	"\atenants\x18\x01 \x03(\x06R\atenants\x12\x1f\n" +
+	"\vshare_bytes\x18\x02 \x01(\x04R\n" +
+	"shareBytes\x12!\n" +
+	"\fstops_growth\x18\x03 \x01(\bR\vstopsGrowth\x12%\n" +
+	"\x0eheadroom_bytes\x18\x04 \x01(\x04R\rheadroomBytes\"\x81\x01\n" +
+	"\x10RestrainedTenant\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
+	"\n" +
+	"fills_disk\x18\x02 \x01(\bR\tfillsDisk\x12!\n" +
+	"\fshortened_ms\x18\x03 \x01(\x03R\vshortenedMs\x12\x17\n" +
+	"\akept_ms\x18\x04 \x01(\x03R\x06keptMs\"\xb9\x05\n" +
 	"\n" +
 	"NodeHealth\x12?\n" +
 	"\breplicas\x18\x01 \x03(\v2#.flotilla.internal.v1.ReplicaHealthR\breplicas\x12\x1a\n" +
@@ -1580,7 +1854,10 @@ const file_flotilla_internal_v1_membership_proto_rawDesc = "" +
 	"\x05fault\x18\x0f \x01(\tR\x05fault\x12\x1d\n" +
 	"\n" +
 	"backoff_ms\x18\x10 \x01(\x03R\tbackoffMs\x12)\n" +
-	"\x10restart_obstacle\x18\x14 \x01(\tR\x0frestartObstacle\"\xc3\x01\n" +
+	"\x10restart_obstacle\x18\x14 \x01(\tR\x0frestartObstacle\x12F\n" +
+	"\n" +
+	"restrained\x18\x19 \x03(\v2&.flotilla.internal.v1.RestrainedTenantR\n" +
+	"restrained\"\xc3\x01\n" +
 	"\rReplicaHealth\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\x04R\areplica\x12\x18\n" +
@@ -1660,7 +1937,7 @@ func file_flotilla_internal_v1_membership_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_internal_v1_membership_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_flotilla_internal_v1_membership_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_flotilla_internal_v1_membership_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_flotilla_internal_v1_membership_proto_goTypes = []any{
 	(Memory)(0),                // 0: flotilla.internal.v1.Memory
 	(*HelloRequest)(nil),       // 1: flotilla.internal.v1.HelloRequest
@@ -1670,52 +1947,58 @@ var file_flotilla_internal_v1_membership_proto_goTypes = []any{
 	(*GatherResponse)(nil),     // 5: flotilla.internal.v1.GatherResponse
 	(*LoadRequest)(nil),        // 6: flotilla.internal.v1.LoadRequest
 	(*LoadResponse)(nil),       // 7: flotilla.internal.v1.LoadResponse
-	(*NodeHealth)(nil),         // 8: flotilla.internal.v1.NodeHealth
-	(*ReplicaHealth)(nil),      // 9: flotilla.internal.v1.ReplicaHealth
-	(*BackupHealth)(nil),       // 10: flotilla.internal.v1.BackupHealth
-	(*CallCounts)(nil),         // 11: flotilla.internal.v1.CallCounts
-	(*ReplicaLoad)(nil),        // 12: flotilla.internal.v1.ReplicaLoad
-	(*NamespaceLoad)(nil),      // 13: flotilla.internal.v1.NamespaceLoad
-	(*ShortenLogRequest)(nil),  // 14: flotilla.internal.v1.ShortenLogRequest
-	(*ShortenLogResponse)(nil), // 15: flotilla.internal.v1.ShortenLogResponse
-	nil,                        // 16: flotilla.internal.v1.HelloResponse.MemoryEntry
-	nil,                        // 17: flotilla.internal.v1.HelloResponse.SeenEntry
-	nil,                        // 18: flotilla.internal.v1.Directory.NodesEntry
-	nil,                        // 19: flotilla.internal.v1.Directory.PlacementsEntry
-	nil,                        // 20: flotilla.internal.v1.LoadResponse.RoundTripMicrosEntry
-	nil,                        // 21: flotilla.internal.v1.CallCounts.ByShardEntry
-	(*NodeRecord)(nil),         // 22: flotilla.internal.v1.NodeRecord
-	(*ClusterRecord)(nil),      // 23: flotilla.internal.v1.ClusterRecord
-	(*RevocationsRecord)(nil),  // 24: flotilla.internal.v1.RevocationsRecord
-	(*PlacementRecord)(nil),    // 25: flotilla.internal.v1.PlacementRecord
+	(*TenantSize)(nil),         // 8: flotilla.internal.v1.TenantSize
+	(*DiskShortage)(nil),       // 9: flotilla.internal.v1.DiskShortage
+	(*RestrainedTenant)(nil),   // 10: flotilla.internal.v1.RestrainedTenant
+	(*NodeHealth)(nil),         // 11: flotilla.internal.v1.NodeHealth
+	(*ReplicaHealth)(nil),      // 12: flotilla.internal.v1.ReplicaHealth
+	(*BackupHealth)(nil),       // 13: flotilla.internal.v1.BackupHealth
+	(*CallCounts)(nil),         // 14: flotilla.internal.v1.CallCounts
+	(*ReplicaLoad)(nil),        // 15: flotilla.internal.v1.ReplicaLoad
+	(*NamespaceLoad)(nil),      // 16: flotilla.internal.v1.NamespaceLoad
+	(*ShortenLogRequest)(nil),  // 17: flotilla.internal.v1.ShortenLogRequest
+	(*ShortenLogResponse)(nil), // 18: flotilla.internal.v1.ShortenLogResponse
+	nil,                        // 19: flotilla.internal.v1.HelloResponse.MemoryEntry
+	nil,                        // 20: flotilla.internal.v1.HelloResponse.SeenEntry
+	nil,                        // 21: flotilla.internal.v1.Directory.NodesEntry
+	nil,                        // 22: flotilla.internal.v1.Directory.PlacementsEntry
+	nil,                        // 23: flotilla.internal.v1.LoadResponse.RoundTripMicrosEntry
+	nil,                        // 24: flotilla.internal.v1.CallCounts.ByShardEntry
+	(*NodeRecord)(nil),         // 25: flotilla.internal.v1.NodeRecord
+	(*ClusterRecord)(nil),      // 26: flotilla.internal.v1.ClusterRecord
+	(*RevocationsRecord)(nil),  // 27: flotilla.internal.v1.RevocationsRecord
+	(*PlacementRecord)(nil),    // 28: flotilla.internal.v1.PlacementRecord
 }
 var file_flotilla_internal_v1_membership_proto_depIdxs = []int32{
-	22, // 0: flotilla.internal.v1.HelloRequest.node:type_name -> flotilla.internal.v1.NodeRecord
+	25, // 0: flotilla.internal.v1.HelloRequest.node:type_name -> flotilla.internal.v1.NodeRecord
 	3,  // 1: flotilla.internal.v1.HelloResponse.directory:type_name -> flotilla.internal.v1.Directory
-	22, // 2: flotilla.internal.v1.HelloResponse.node:type_name -> flotilla.internal.v1.NodeRecord
-	16, // 3: flotilla.internal.v1.HelloResponse.memory:type_name -> flotilla.internal.v1.HelloResponse.MemoryEntry
-	17, // 4: flotilla.internal.v1.HelloResponse.seen:type_name -> flotilla.internal.v1.HelloResponse.SeenEntry
-	18, // 5: flotilla.internal.v1.Directory.nodes:type_name -> flotilla.internal.v1.Directory.NodesEntry
-	19, // 6: flotilla.internal.v1.Directory.placements:type_name -> flotilla.internal.v1.Directory.PlacementsEntry
-	23, // 7: flotilla.internal.v1.Directory.cluster:type_name -> flotilla.internal.v1.ClusterRecord
-	24, // 8: flotilla.internal.v1.Directory.revocations:type_name -> flotilla.internal.v1.RevocationsRecord
-	12, // 9: flotilla.internal.v1.LoadResponse.replicas:type_name -> flotilla.internal.v1.ReplicaLoad
-	11, // 10: flotilla.internal.v1.LoadResponse.calls:type_name -> flotilla.internal.v1.CallCounts
-	20, // 11: flotilla.internal.v1.LoadResponse.round_trip_micros:type_name -> flotilla.internal.v1.LoadResponse.RoundTripMicrosEntry
-	8,  // 12: flotilla.internal.v1.LoadResponse.health:type_name -> flotilla.internal.v1.NodeHealth
-	9,  // 13: flotilla.internal.v1.NodeHealth.replicas:type_name -> flotilla.internal.v1.ReplicaHealth
-	10, // 14: flotilla.internal.v1.NodeHealth.backup:type_name -> flotilla.internal.v1.BackupHealth
-	21, // 15: flotilla.internal.v1.CallCounts.by_shard:type_name -> flotilla.internal.v1.CallCounts.ByShardEntry
-	13, // 16: flotilla.internal.v1.ReplicaLoad.busiest:type_name -> flotilla.internal.v1.NamespaceLoad
-	0,  // 17: flotilla.internal.v1.HelloResponse.MemoryEntry.value:type_name -> flotilla.internal.v1.Memory
-	22, // 18: flotilla.internal.v1.HelloResponse.SeenEntry.value:type_name -> flotilla.internal.v1.NodeRecord
-	22, // 19: flotilla.internal.v1.Directory.NodesEntry.value:type_name -> flotilla.internal.v1.NodeRecord
-	25, // 20: flotilla.internal.v1.Directory.PlacementsEntry.value:type_name -> flotilla.internal.v1.PlacementRecord
-	21, // [21:21] is the sub-list for method output_type
-	21, // [21:21] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	25, // 2: flotilla.internal.v1.HelloResponse.node:type_name -> flotilla.internal.v1.NodeRecord
+	19, // 3: flotilla.internal.v1.HelloResponse.memory:type_name -> flotilla.internal.v1.HelloResponse.MemoryEntry
+	20, // 4: flotilla.internal.v1.HelloResponse.seen:type_name -> flotilla.internal.v1.HelloResponse.SeenEntry
+	21, // 5: flotilla.internal.v1.Directory.nodes:type_name -> flotilla.internal.v1.Directory.NodesEntry
+	22, // 6: flotilla.internal.v1.Directory.placements:type_name -> flotilla.internal.v1.Directory.PlacementsEntry
+	26, // 7: flotilla.internal.v1.Directory.cluster:type_name -> flotilla.internal.v1.ClusterRecord
+	27, // 8: flotilla.internal.v1.Directory.revocations:type_name -> flotilla.internal.v1.RevocationsRecord
+	15, // 9: flotilla.internal.v1.LoadResponse.replicas:type_name -> flotilla.internal.v1.ReplicaLoad
+	14, // 10: flotilla.internal.v1.LoadResponse.calls:type_name -> flotilla.internal.v1.CallCounts
+	23, // 11: flotilla.internal.v1.LoadResponse.round_trip_micros:type_name -> flotilla.internal.v1.LoadResponse.RoundTripMicrosEntry
+	11, // 12: flotilla.internal.v1.LoadResponse.health:type_name -> flotilla.internal.v1.NodeHealth
+	8,  // 13: flotilla.internal.v1.LoadResponse.tenants:type_name -> flotilla.internal.v1.TenantSize
+	9,  // 14: flotilla.internal.v1.LoadResponse.shortage:type_name -> flotilla.internal.v1.DiskShortage
+	12, // 15: flotilla.internal.v1.NodeHealth.replicas:type_name -> flotilla.internal.v1.ReplicaHealth
+	13, // 16: flotilla.internal.v1.NodeHealth.backup:type_name -> flotilla.internal.v1.BackupHealth
+	10, // 17: flotilla.internal.v1.NodeHealth.restrained:type_name -> flotilla.internal.v1.RestrainedTenant
+	24, // 18: flotilla.internal.v1.CallCounts.by_shard:type_name -> flotilla.internal.v1.CallCounts.ByShardEntry
+	16, // 19: flotilla.internal.v1.ReplicaLoad.busiest:type_name -> flotilla.internal.v1.NamespaceLoad
+	0,  // 20: flotilla.internal.v1.HelloResponse.MemoryEntry.value:type_name -> flotilla.internal.v1.Memory
+	25, // 21: flotilla.internal.v1.HelloResponse.SeenEntry.value:type_name -> flotilla.internal.v1.NodeRecord
+	25, // 22: flotilla.internal.v1.Directory.NodesEntry.value:type_name -> flotilla.internal.v1.NodeRecord
+	28, // 23: flotilla.internal.v1.Directory.PlacementsEntry.value:type_name -> flotilla.internal.v1.PlacementRecord
+	24, // [24:24] is the sub-list for method output_type
+	24, // [24:24] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_membership_proto_init() }
@@ -1731,7 +2014,7 @@ func file_flotilla_internal_v1_membership_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_membership_proto_rawDesc), len(file_flotilla_internal_v1_membership_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   21,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -799,7 +799,19 @@ type NamespaceState struct {
 	// there are no such rows.
 	EvictedUntilMs uint64 `protobuf:"varint,42,opt,name=evicted_until_ms,json=evictedUntilMs,proto3" json:"evicted_until_ms,omitempty"`
 	// The Command.tenant of the namespace, or 0 until a command has carried it.
-	Tenant        uint64 `protobuf:"fixed64,43,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant uint64 `protobuf:"fixed64,43,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// From feature level 13: true if history_bytes is maintained.
+	CountsHistory bool `protobuf:"varint,44,opt,name=counts_history,json=countsHistory,proto3" json:"counts_history,omitempty"`
+	// The size of the replaced versions, tombstones and events that are not purged yet.
+	HistoryBytes uint64 `protobuf:"varint,45,opt,name=history_bytes,json=historyBytes,proto3" json:"history_bytes,omitempty"`
+	// While older history is being counted: the next event to count, and the last revision to count.
+	UncountedRevision uint64 `protobuf:"varint,46,opt,name=uncounted_revision,json=uncountedRevision,proto3" json:"uncounted_revision,omitempty"`
+	UncountedSub      uint32 `protobuf:"varint,47,opt,name=uncounted_sub,json=uncountedSub,proto3" json:"uncounted_sub,omitempty"`
+	UncountedUntil    uint64 `protobuf:"varint,48,opt,name=uncounted_until,json=uncountedUntil,proto3" json:"uncounted_until,omitempty"`
+	// The time before which history was last compacted ahead of its retention, in Unix milliseconds.
+	ShortenedMs uint64 `protobuf:"varint,49,opt,name=shortened_ms,json=shortenedMs,proto3" json:"shortened_ms,omitempty"`
+	// From feature level 13: the size of the procedure rows that live_bytes leaves out.
+	ExemptBytes   uint64 `protobuf:"varint,50,opt,name=exempt_bytes,json=exemptBytes,proto3" json:"exempt_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1117,6 +1129,55 @@ func (x *NamespaceState) GetEvictedUntilMs() uint64 {
 func (x *NamespaceState) GetTenant() uint64 {
 	if x != nil {
 		return x.Tenant
+	}
+	return 0
+}
+
+func (x *NamespaceState) GetCountsHistory() bool {
+	if x != nil {
+		return x.CountsHistory
+	}
+	return false
+}
+
+func (x *NamespaceState) GetHistoryBytes() uint64 {
+	if x != nil {
+		return x.HistoryBytes
+	}
+	return 0
+}
+
+func (x *NamespaceState) GetUncountedRevision() uint64 {
+	if x != nil {
+		return x.UncountedRevision
+	}
+	return 0
+}
+
+func (x *NamespaceState) GetUncountedSub() uint32 {
+	if x != nil {
+		return x.UncountedSub
+	}
+	return 0
+}
+
+func (x *NamespaceState) GetUncountedUntil() uint64 {
+	if x != nil {
+		return x.UncountedUntil
+	}
+	return 0
+}
+
+func (x *NamespaceState) GetShortenedMs() uint64 {
+	if x != nil {
+		return x.ShortenedMs
+	}
+	return 0
+}
+
+func (x *NamespaceState) GetExemptBytes() uint64 {
+	if x != nil {
+		return x.ExemptBytes
 	}
 	return 0
 }
@@ -5471,7 +5532,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"lease_turn\x18\x02 \x01(\x04R\tleaseTurn\x12\x1d\n" +
 	"\n" +
-	"timer_turn\x18\x03 \x01(\fR\ttimerTurn\"\xf2\v\n" +
+	"timer_turn\x18\x03 \x01(\fR\ttimerTurn\"\x81\x0e\n" +
 	"\x0eNamespaceState\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12)\n" +
@@ -5519,7 +5580,14 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x0ftriggers_behind\x18( \x01(\bR\x0etriggersBehind\x12/\n" +
 	"\x13invalidation_cursor\x18) \x01(\fR\x12invalidationCursor\x12(\n" +
 	"\x10evicted_until_ms\x18* \x01(\x04R\x0eevictedUntilMs\x12\x16\n" +
-	"\x06tenant\x18+ \x01(\x06R\x06tenantB\t\n" +
+	"\x06tenant\x18+ \x01(\x06R\x06tenant\x12%\n" +
+	"\x0ecounts_history\x18, \x01(\bR\rcountsHistory\x12#\n" +
+	"\rhistory_bytes\x18- \x01(\x04R\fhistoryBytes\x12-\n" +
+	"\x12uncounted_revision\x18. \x01(\x04R\x11uncountedRevision\x12#\n" +
+	"\runcounted_sub\x18/ \x01(\rR\funcountedSub\x12'\n" +
+	"\x0funcounted_until\x180 \x01(\x04R\x0euncountedUntil\x12!\n" +
+	"\fshortened_ms\x181 \x01(\x04R\vshortenedMs\x12!\n" +
+	"\fexempt_bytes\x182 \x01(\x04R\vexemptBytesB\t\n" +
 	"\a_leader\"\xda\x02\n" +
 	"\rKeyLeaseState\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x14\n" +

@@ -135,7 +135,8 @@ type QuotaUsage struct {
 	Used float64 `protobuf:"fixed64,2,opt,name=used,proto3" json:"used,omitempty"`
 	// The limit's value, or 0 for unlimited. A queue's own `messages_max` applies if it is lower.
 	Max uint64 `protobuf:"varint,3,opt,name=max,proto3" json:"max,omitempty"`
-	// True if `used` is at least 80% of `max`, or if `rejected` is not 0.
+	// True if `used` is at least 80% of `max`, or if `rejected` is not 0. For `history_seconds`, `used`
+	// is the actual length of the history, and this is true if that has been shortened.
 	Warning bool `protobuf:"varint,4,opt,name=warning,proto3" json:"warning,omitempty"`
 	// The namespace, for a limit per namespace or queue.
 	Namespace string `protobuf:"bytes,5,opt,name=namespace,proto3" json:"namespace,omitempty"`

@@ -260,9 +260,17 @@ type Limits struct {
 	// The rate limit for requests to push targets, per node.
 	PushesPerSecond uint64 `protobuf:"varint,21,opt,name=pushes_per_second,json=pushesPerSecond,proto3" json:"pushes_per_second,omitempty"`
 	// The maximum number of triggers per namespace, up to 50.
-	TriggersMax   uint64 `protobuf:"varint,22,opt,name=triggers_max,json=triggersMax,proto3" json:"triggers_max,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	TriggersMax uint64 `protobuf:"varint,22,opt,name=triggers_max,json=triggersMax,proto3" json:"triggers_max,omitempty"`
+	// The storage quota across all namespaces, in bytes. It counts what stored_bytes_max counts, plus
+	// 64 bytes per key. Like the following totals, it takes effect within a few seconds.
+	TotalStoredBytesMax uint64 `protobuf:"varint,23,opt,name=total_stored_bytes_max,json=totalStoredBytesMax,proto3" json:"total_stored_bytes_max,omitempty"`
+	// The budget for old revisions across all namespaces, in bytes. Beyond it, history is shortened
+	// to as little as ten minutes, and writes are then slowed.
+	TotalHistoryBytesMax uint64 `protobuf:"varint,24,opt,name=total_history_bytes_max,json=totalHistoryBytesMax,proto3" json:"total_history_bytes_max,omitempty"`
+	// The maximum number of leases across all namespaces.
+	TotalLeasesMax uint64 `protobuf:"varint,25,opt,name=total_leases_max,json=totalLeasesMax,proto3" json:"total_leases_max,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Limits) Reset() {
@@ -445,6 +453,27 @@ func (x *Limits) GetPushesPerSecond() uint64 {
 func (x *Limits) GetTriggersMax() uint64 {
 	if x != nil {
 		return x.TriggersMax
+	}
+	return 0
+}
+
+func (x *Limits) GetTotalStoredBytesMax() uint64 {
+	if x != nil {
+		return x.TotalStoredBytesMax
+	}
+	return 0
+}
+
+func (x *Limits) GetTotalHistoryBytesMax() uint64 {
+	if x != nil {
+		return x.TotalHistoryBytesMax
+	}
+	return 0
+}
+
+func (x *Limits) GetTotalLeasesMax() uint64 {
+	if x != nil {
+		return x.TotalLeasesMax
 	}
 	return 0
 }
@@ -2612,7 +2641,7 @@ const file_flotilla_v1_tenant_proto_rawDesc = "" +
 	"Permission\x12-\n" +
 	"\aactions\x18\x01 \x03(\x0e2\x13.flotilla.v1.ActionR\aactions\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x16\n" +
-	"\x06prefix\x18\x03 \x01(\fR\x06prefix\"\xf6\x06\n" +
+	"\x06prefix\x18\x03 \x01(\fR\x06prefix\"\x8c\b\n" +
 	"\x06Limits\x12\"\n" +
 	"\rkey_bytes_max\x18\x01 \x01(\x04R\vkeyBytesMax\x12&\n" +
 	"\x0fvalue_bytes_max\x18\x02 \x01(\x04R\rvalueBytesMax\x12*\n" +
@@ -2639,7 +2668,10 @@ const file_flotilla_v1_tenant_proto_rawDesc = "" +
 	"\x0fhistory_seconds\x18\x13 \x01(\x04R\x0ehistorySeconds\x120\n" +
 	"\x14push_concurrency_max\x18\x14 \x01(\x04R\x12pushConcurrencyMax\x12*\n" +
 	"\x11pushes_per_second\x18\x15 \x01(\x04R\x0fpushesPerSecond\x12!\n" +
-	"\ftriggers_max\x18\x16 \x01(\x04R\vtriggersMax\"\x8c\x02\n" +
+	"\ftriggers_max\x18\x16 \x01(\x04R\vtriggersMax\x123\n" +
+	"\x16total_stored_bytes_max\x18\x17 \x01(\x04R\x13totalStoredBytesMax\x125\n" +
+	"\x17total_history_bytes_max\x18\x18 \x01(\x04R\x14totalHistoryBytesMax\x12(\n" +
+	"\x10total_leases_max\x18\x19 \x01(\x04R\x0etotalLeasesMax\"\x8c\x02\n" +
 	"\x05Usage\x12\x1a\n" +
 	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x1d\n" +
 	"\n" +

@@ -63,6 +63,9 @@ func row(q flotilla.QuotaUsage) (object any, cells []string) {
 	} else if q.Rejected > 0 && q.Used == 0 { // not one of the tenant's limits
 		used, most = "-", "-"
 	}
+	if q.Limit == "history_seconds" && !q.Warning { // a complete history is not close to a limit
+		share = "-"
+	}
 	if q.Warning {
 		share += " (warning)"
 	}

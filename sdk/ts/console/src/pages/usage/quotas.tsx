@@ -1,6 +1,6 @@
 import { type GetQuotaUsageResponse, QuotaService, type QuotaUsage } from "#sdk/gen/flotilla/v1/quota_pb.js";
 import { LimitsSchema } from "#sdk/gen/flotilla/v1/tenant_pb.js";
-import { count } from "../../format.js";
+import { count, span } from "../../format.js";
 import { type Polled, usePoll } from "../../poll.js";
 import { href } from "../../route.js";
 import { api, identity } from "../../session.js";
@@ -15,6 +15,7 @@ const otherTitles: Readonly<Record<string, string>> = {
   api_key_bytes_per_second: "Bandwidth of an API key",
   api_key_connections_max: "Connections of an API key",
   browser_connections_max: "Connections from browsers",
+  disk_share_bytes: "Share of a nearly full disk",
 };
 
 /** useQuotas polls less often for more namespaces, because the server reads each of them. */
@@ -33,7 +34,8 @@ function describe({ limit }: QuotaUsage) {
 /** Quotas shows the usage and the rejections of each limit. */
 export function Quotas({ of: { quotas, incomplete, rejectedShare } }: { of: GetQuotaUsageResponse }) {
   const rejecting = quotas.filter(({ rejected }) => rejected > 0n);
-  const measured = quotas.filter((quota) => describe(quota).group !== undefined);
+  const measured = quotas.filter((quota) => quota.limit !== "history_seconds" && describe(quota).group !== undefined);
+  const shortened = quotas.find(({ limit, warning }) => limit === "history_seconds" && warning);
   const seesAllQueues = identity.value?.permissions.some(
     ({ actions, namespace, prefix }) => !namespace && !prefix?.length && (actions.includes("inspect") || actions.includes("queue-receive")),
   );
@@ -53,6 +55,11 @@ export function Quotas({ of: { quotas, incomplete, rejectedShare } }: { of: GetQ
         <Notice tone="warn">
           <strong>At 80 % of the limit or more: {near.join(", ")}.</strong> Requests beyond a limit are rejected. Reduce your usage, or ask
           your operator for a higher limit.
+        </Notice>
+      )}
+      {shortened && (
+        <Notice tone="warn">
+          <strong>History was shortened to {span(shortened.used * 1000)}.</strong> It exceeded its budget, or a disk is short of space.
         </Notice>
       )}
       <Card title="Current usage against limits">

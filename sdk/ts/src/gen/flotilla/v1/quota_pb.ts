@@ -94,7 +94,8 @@ export type QuotaUsage = Message<"flotilla.v1.QuotaUsage"> & {
   max: bigint;
 
   /**
-   * True if `used` is at least 80% of `max`, or if `rejected` is not 0.
+   * True if `used` is at least 80% of `max`, or if `rejected` is not 0. For `history_seconds`, `used`
+   * is the actual length of the history, and this is true if that has been shortened.
    *
    * @generated from field: bool warning = 4;
    */
