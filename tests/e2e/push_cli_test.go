@@ -41,7 +41,7 @@ func TestCLICommandsForPushTargets(t *testing.T) {
 	require.NoError(t, webhook.CheckSecret(secret), created.Stderr)
 	require.Empty(t, run(done, "push set q --timeout 1m --paused"))
 	run(usage, "push set q "+r.url+"/other")
-	run(usage, "push set q --retry-period 0")
+	run(usage, "push set q --retry-period -1s")
 	run(usage, "push set q --concurrency 1001")
 
 	rotated := run(done, "push rotate q")
