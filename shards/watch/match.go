@@ -37,8 +37,8 @@ func (f *feed) match(events []*Event) {
 func (f *feed) pushStaged(g *group) {
 	all := listOf(g.staged)
 	var puts, deletes *eventList
-	for i := len(g.watches) - 1; i >= 0; i-- { // backwards, because a watch that overflows is replaced by the last
-		w, list := g.watches[i], all
+	for _, w := range slices.Backward(g.watches) { // backwards, because a watch that overflows is replaced by the last
+		list := all
 		switch {
 		case w.noPut && w.noDelete:
 			continue
