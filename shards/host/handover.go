@@ -47,6 +47,10 @@ func (l *leadership) transfer(ctx context.Context, s *shard, replica uint64) err
 	if l.isRestoring(ctx, s, replica) || ctx.Err() != nil {
 		return cmp.Or(ctx.Err(), shards.ErrSuccessorNotReady)
 	}
+	// The engine also rejects commands during the transfer. But one that reaches it just after it has stepped down, and before this
+	// node knows that, would have an unknown outcome.
+	s.transferUntil.Store(new(time.Now().Add(l.cfg.ElectionTimeout)))
+	defer s.transferUntil.Store(nil)
 	if err := l.engine.TransferLeader(s.id, replica); err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package host
 import (
 	"log/slog"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -23,6 +24,8 @@ type shard struct {
 	// alone is set on a node without peers.
 	alone bool
 	voter voterState
+	// transferUntil is set during a leadership transfer, to the time at which the engine gives up.
+	transferUntil atomic.Pointer[time.Time]
 	// currentState is a lifecycle.State. Only transition changes it.
 	currentState atomic.Uint32
 
@@ -144,6 +147,9 @@ func (s *shard) checkServes(c shards.Consistency) error {
 func (s *shard) checkProposable() error {
 	if !s.leads() {
 		return s.notLeader()
+	}
+	if until := s.transferUntil.Load(); until != nil && time.Now().Before(*until) {
+		return &shards.NotLeaderError{Shard: s.id}
 	}
 	return s.checkServes(shards.Linearizable)
 }
