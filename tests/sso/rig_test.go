@@ -160,7 +160,8 @@ func (c *cluster) tenant(t *testing.T) *account {
 
 func (c *cluster) createTenant(t *testing.T, name string) *account {
 	t.Helper()
-	_, err := c.admin(c.owner).CreateTenants(t.Context(), &adminv1.CreateTenantsRequest{Tenants: []*adminv1.NewTenant{{Name: name}}})
+	// Unlike a real clock, advance also moves the monotonic reading back, after which a rate limit would not refill.
+	_, err := c.admin(c.owner).CreateTenants(t.Context(), &adminv1.CreateTenantsRequest{Tenants: []*adminv1.NewTenant{{Name: name, Plan: "unlimited"}}})
 	require.NoError(t, err)
 	return c.account(t, name, c.owner)
 }
