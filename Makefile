@@ -36,6 +36,8 @@ REGION_SCHEDULES ?= 12
 DETERMINISMTIME ?= 20m
 # How long `make soak` runs. Resource growth is checked only in runs of 25m or more.
 SOAKTIME ?= 30m
+HOSTILE_SEEDS ?= 4
+HOSTILE_TIME ?= 10s
 # The releases, oldest first: two snapshots, 0.2.0, 0.3.0, 0.4.0 and 0.5.0. `make test-upgrade` upgrades from each.
 RELEASED := 1871503 a75e774 d332e564 7fe61c4a b1fd5db8 06d10d90
 LAST_RELEASE := bin/released/$(lastword $(RELEASED))/flotilla
@@ -216,6 +218,11 @@ test-system: $(GOTESTSUM) faults-program $(LAST_RELEASE) ## Run the end-to-end t
 .PHONY: test-many-tenants
 test-many-tenants: $(GOTESTSUM) faults-program
 	@$(TEST_BUILD) $(TEST_ENV) FLOTILLA_MANY_TENANTS=1 $(GO_TEST) -run '^TestTopFindsTheNoisyTenant$$' ./tests/protocols
+
+.PHONY: test-hostile
+test-hostile: $(GOTESTSUM) faults-program ## Run a hostile tenant beside a quiet one on a small node, with HOSTILE_SEEDS seeds for HOSTILE_TIME each
+	@$(TEST_BUILD) $(TEST_ENV) FLOTILLA_HOSTILE_SEEDS=$(HOSTILE_SEEDS) FLOTILLA_HOSTILE_TIME=$(HOSTILE_TIME) $(GO_TEST) -count=1 -timeout 0 \
+		-run '^TestHostileTenant' ./tests/hostile
 
 .PHONY: test-system-packages
 test-system-packages: $(GOTESTSUM) faults-program $(LAST_RELEASE)

@@ -1,6 +1,7 @@
 package process
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"syscall"
@@ -19,18 +20,26 @@ const diskBytes = 8 << 30
 // newDisk mounts a new disk until the test ends. That requires Linux and root; elsewhere it returns nil.
 func newDisk(t *testing.T, mount string) *disk {
 	t.Helper()
+	d, err := mountDisk(t, mount, diskBytes)
+	if err != nil {
+		t.Logf("power failures only kill the node, because %v", err)
+	}
+	return d
+}
+
+func mountDisk(t *testing.T, mount string, bytes int64) (*disk, error) {
+	t.Helper()
 	d := &disk{image: mount + ".ext4", mount: mount}
 	require.NoError(t, os.Mkdir(mount, 0o700))
 	require.NoError(t, os.WriteFile(d.image, nil, 0o600))
-	require.NoError(t, os.Truncate(d.image, diskBytes))
-	for _, command := range [][]string{{"mkfs.ext4", "-q", d.image}, {"mount", "-o", "loop", d.image, d.mount}} {
+	require.NoError(t, os.Truncate(d.image, bytes))
+	for _, command := range [][]string{{"mkfs.ext4", "-q", "-m0", d.image}, {"mount", "-o", "loop", d.image, d.mount}} {
 		if output, err := exec.CommandContext(t.Context(), command[0], command[1:]...).CombinedOutput(); err != nil {
-			t.Logf("power failures only kill the node, because %s failed: %v: %s", command[0], err, output)
-			return nil
+			return nil, fmt.Errorf("%s failed: %w: %s", command[0], err, output)
 		}
 	}
 	t.Cleanup(func() { run(t, "umount", d.mount) })
-	return d
+	return d, nil
 }
 
 func run(t *testing.T, program string, args ...string) {
