@@ -483,7 +483,7 @@ test-release: opentofu $(LAST_RELEASE) ## Build a release twice, then install an
 		FLOTILLA_TOFU=$(TOFU) $(GO) test -timeout 40m -count 1 -v .
 
 .PHONY: test-chart
-test-chart: ## Test the Helm chart against a kube-apiserver; the first build takes 15 minutes
+test-chart: ## Test the Helm chart and a shortened history against a kube-apiserver; the first build takes 15 minutes
 	cd tests/kubernetes && $(TEST_BUILD) $(GO) test -vet=off -timeout 40m -count 1 -v ./...
 
 .PHONY: test-control-plane

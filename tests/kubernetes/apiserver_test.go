@@ -37,34 +37,51 @@ type server struct {
 
 const namespace = "harbor"
 
+// A store is a Flotilla node for a kube-apiserver.
+type store struct {
+	*process
+	dataDir string
+	EtcdURL string `json:"etcd_url"`
+}
+
+func startStore(t *testing.T, env []string, flags ...string) *store {
+	t.Helper()
+	s := &store{dataDir: t.TempDir()}
+	s.process = start(t, "the API server's store", env, flotilla, append([]string{
+		"dev", "--data-dir", s.dataDir, "--listen-api", "127.0.0.1:0", "--listen-ops", "127.0.0.1:0", "--listen-etcd", "127.0.0.1:0",
+	}, flags...)...)
+	until(t, "the store is ready", func() bool {
+		require.True(t, s.running())
+		return strings.Contains(s.output(), "flotilla is ready")
+	})
+	require.NoError(t, json.Unmarshal(read(t, s.dataDir+"/dev.json"), s))
+	return s
+}
+
 func startServer(t *testing.T) *server {
+	t.Helper()
+	return startServerOn(t, startStore(t, nil))
+}
+
+func startServerOn(t *testing.T, store *store, flags ...string) *server {
 	t.Helper()
 	dir, token := t.TempDir(), rand.Text()
 	file := func(name string, data []byte) string {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), data, 0o600))
 		return filepath.Join(dir, name)
 	}
-	store := start(t, "the API server's store", nil, flotilla, "dev", "--data-dir", dir+"/store",
-		"--listen-api", "127.0.0.1:0", "--listen-ops", "127.0.0.1:0", "--listen-etcd", "127.0.0.1:0")
-	until(t, "the store is ready", func() bool {
-		require.True(t, store.running())
-		return strings.Contains(store.output(), "flotilla is ready")
-	})
-	var info struct {
-		EtcdURL string `json:"etcd_url"`
-	}
-	require.NoError(t, json.Unmarshal(read(t, dir+"/store/dev.json"), &info))
-
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	require.NoError(t, err)
 	der, err := x509.MarshalECPrivateKey(key)
 	require.NoError(t, err)
 	keyFile, port := file("key", pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: der})), freePorts(t, 1)[0]
-	api := start(t, "kube-apiserver", []string{asAPIServer + "=1"}, apiServer, "--etcd-servers", info.EtcdURL, "--cert-dir", dir,
+	api := start(t, "kube-apiserver", []string{asAPIServer + "=1"}, apiServer, append([]string{
+		"--etcd-servers", store.EtcdURL, "--cert-dir", dir,
 		"--bind-address", "127.0.0.1", "--advertise-address", "127.0.0.1", "--secure-port", port, "--endpoint-reconciler-type", "none",
 		"--service-cluster-ip-range", "10.0.0.0/24", "--authorization-mode", "RBAC",
 		"--token-auth-file", file("tokens", []byte(token+",admin,1,system:masters\n")),
-		"--service-account-issuer", "https://issuer.invalid", "--service-account-key-file", keyFile, "--service-account-signing-key-file", keyFile)
+		"--service-account-issuer", "https://issuer.invalid", "--service-account-key-file", keyFile, "--service-account-signing-key-file", keyFile,
+	}, flags...)...)
 
 	kubeconfig := file("kubeconfig", fmt.Appendf(nil, `
 current-context: test

@@ -77,7 +77,7 @@ func build(dir string) (err error) {
 	err = os.WriteFile(overlay, fmt.Appendf(nil, `{"Replace": {%q: %q}}`,
 		filepath.Join(root, "ops/cmd/flotilla/resolver.go"), filepath.Join(here, "testdata/resolver.go")), 0o600)
 	flotilla = filepath.Join(dir, "flotilla")
-	goCommand(root, "build", "-overlay", overlay, "-o", dir, "./ops/cmd/flotilla", "./ops/cmd/flotilla-buckets")
+	goCommand(root, "build", "-tags", "faults", "-overlay", overlay, "-o", dir, "./ops/cmd/flotilla", "./ops/cmd/flotilla-buckets")
 	certManagerSource = source("github.com/cert-manager/cert-manager@v1.21.3")
 	prometheusSource = source("github.com/prometheus-operator/prometheus-operator@v0.91.0")
 	return err
