@@ -418,6 +418,19 @@ func TestLogSizeTriggersCompaction(t *testing.T) {
 	require.Equal(t, before, n.hash(), "entries were flushed to the store before they were removed from the log")
 }
 
+// Neither the size nor the number of these entries would cause a compaction on a large disk.
+func TestLogsAreLimitedToAShareOfASmallDisk(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		n := newNode(t, host.Config{FreeBytes: func() (uint64, error) { return 100 << 20, nil }, ReserveBytes: 32 << 20})
+		for range 35 {
+			n.put(10, "k", string(make([]byte, 1_000_000)))
+		}
+		status, _ := n.host.ShardStatus(dataShard)
+		require.Eventually(t, func() bool { return n.host.FirstLogIndex(dataShard) > status.Applied-10 }, 10*time.Second, 100*time.Millisecond)
+		require.Less(t, n.host.FirstLogIndex(dataShard), status.Applied-3, "a follower may still need the last entries")
+	})
+}
+
 // TestLogIsCompactedOnRequest compacts a log on request, and then repeats the request although there are no new entries.
 func TestLogIsCompactedOnRequest(t *testing.T) {
 	t.Parallel()

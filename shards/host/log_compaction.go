@@ -21,6 +21,12 @@ const (
 	keptSmallEntries = 1024
 	// While the disk is nearly full, the limit on a log's size in bytes is divided by fullDiskLogDivisor.
 	fullDiskLogDivisor = 16
+	// All logs together may use 1/logSpaceDivisor of the space that is available to them above the disk reserve, but at least
+	// logSpaceMin. Beyond that, the logs that exceed an equal share are compacted. A share is at least logShareMin, so that the
+	// entries in flight are always kept.
+	logSpaceDivisor = 8
+	logSpaceMin     = 32 << 20
+	logShareMin     = 8 << 20
 	// unflushedAgeMax is how long an applied entry may be stored only in the log. Until the state is flushed, damage to the entry
 	// cannot be repaired, and a restart has to apply it again.
 	unflushedAgeMax = time.Minute
@@ -85,7 +91,9 @@ func (lm *logMaintenance) boundLog(ctx context.Context, s *shard) {
 	}
 
 	keep := uint64(keptLargeEntries)
-	if bytes < bytesMax {
+	if space, over := lm.logSpace(); over && (first || bytes >= logShareMin/2) && lm.exceedsShare(s, space) {
+		bytesMax = min(bytesMax, space/2)
+	} else if bytes < bytesMax {
 		if entries < lm.cfg.SnapshotEntries {
 			return
 		}
@@ -94,6 +102,30 @@ func (lm *logMaintenance) boundLog(ctx context.Context, s *shard) {
 	if _, err := lm.compactLog(ctx, s, lm.planCompaction(s, keep, bytesMax)); err != nil && ctx.Err() == nil {
 		lm.log.Warn("log compaction failed, will retry", "shard_id", uint64(s.id), "err", err)
 	}
+}
+
+// logSpace returns the space for all logs, and whether they exceed it. The space is 0 if it does not restrict them. Without this
+// limit, a tenant could fill a small disk by writing to every shard, even with requests that store nothing.
+func (lm *logMaintenance) logSpace() (space int64, over bool) {
+	used := lm.engine.LogBytes()
+	if used < logShareMin || lm.cfg.FreeBytes == nil {
+		return 0, false
+	}
+	free, err := lm.cfg.FreeBytes()
+	if err != nil { // the disk monitor logs the failure
+		return 0, false
+	}
+	space = max(int64((free-min(free, lm.cfg.ReserveBytes)+uint64(used))/logSpaceDivisor), logSpaceMin)
+	return space, used > space
+}
+
+func (lm *logMaintenance) logShare(space int64) int64 {
+	return max(space/int64(max(len(lm.running()), 1)), logShareMin)
+}
+
+func (lm *logMaintenance) exceedsShare(s *shard, space int64) bool {
+	_, more := lm.engine.EntriesFitting(s.id, s.replicaID, lm.logShare(space))
+	return more
 }
 
 // preventReplay makes a shard's new replicas start from a snapshot once members have been removed repeatedly. While the log is
@@ -117,10 +149,15 @@ func (s *shard) headStart() float64 {
 	return float64(uint32(uint64(s.id)*0x61c88647+s.replicaID*0x55555555)) / (1 << 32)
 }
 
-// planCompaction decides which entries to delete. It normally keeps the given number of applied entries, but keeps more if a
-// replica that is receiving a snapshot will need them afterwards. Otherwise, if the log were compacted during every transfer,
-// that replica would need one snapshot after another.
+// planCompaction decides which entries to delete. It normally keeps the given number of applied entries, up to half of the log's
+// share of the disk. It keeps more if a replica that is receiving a snapshot will need them afterwards. Otherwise, if the log were
+// compacted during every transfer, that replica would need one snapshot after another.
 func (lm *logMaintenance) planCompaction(s *shard, keep uint64, bytesMax int64) engine.Compaction {
+	if space, _ := lm.logSpace(); space > 0 {
+		if fitting, more := lm.engine.EntriesFitting(s.id, s.replicaID, lm.logShare(space)/2); more {
+			keep = min(keep, max(fitting, 1))
+		}
+	}
 	needed := lm.engine.Streams.FirstNeeded(s.id, s.replica.AppliedBytes(), engine.CatchUpLogs*bytesMax)
 	if needed > 0 && needed+keep < s.replica.AppliedIndex() {
 		return engine.Compaction{Through: needed}

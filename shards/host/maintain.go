@@ -24,6 +24,8 @@ type stateMaintenance struct {
 	// owners does the same for SetOwners, and charges holds the work that waits for that function.
 	owners  atomic.Pointer[Owners]
 	charges chan backgroundCharge
+	// short holds the value that was last passed to SetDiskShort.
+	short atomic.Bool
 }
 
 func newStateMaintenance(env *environment, sv *serving) *stateMaintenance {
@@ -80,6 +82,9 @@ const (
 	reclaimBackoff = 4
 )
 
+// SetDiskShort makes the node reclaim deleted data sooner while it restrains tenants for lack of disk space.
+func (sm *stateMaintenance) SetDiskShort(short bool) { sm.short.Store(short) }
+
 // reclaimSpace frees the space of deleted data, range by range, until ctx is done.
 func (sm *stateMaintenance) reclaimSpace(ctx context.Context) {
 	for wait := reclaimEvery; ; {
@@ -89,7 +94,7 @@ func (sm *stateMaintenance) reclaimSpace(ctx context.Context) {
 		}
 
 		urgent, began := sm.ReadOnly(), time.Now()
-		worked, err := sm.Store().Reclaim(ctx, urgent)
+		worked, err := sm.Store().Reclaim(ctx, urgent || sm.short.Load())
 		if err != nil && ctx.Err() == nil {
 			sm.log.Warn("cannot reclaim disk space, will retry", "err", err)
 		}

@@ -18,14 +18,18 @@ const (
 	smallWriteBytes = 4 << 10
 	// slowedDebtMax limits the wait that a single write can cause, in case the rate is raised again.
 	slowedDebtMax = 2 * time.Minute
+	// Deletions write their keys and their responses, so they are slowed too. They must be able to end a restraint, so they get at
+	// least deletionRateMin bytes per second, after a burst of deletionBurstBytes.
+	deletionRateMin    = 128 << 10
+	deletionBurstBytes = 16 << 20
 )
 
-// A Restraint limits the writes of a tenant that has reached one of its totals, or that fills a disk. It never affects deletions,
-// renewals or releases.
+// A Restraint limits the writes of a tenant that has reached one of its totals, or that fills a disk. It never affects renewals,
+// releases or compactions, and only slows deletions.
 type Restraint struct {
 	// NoGrowth rejects the writes that add data, and NoLeases those that add leases. Both may be nil.
 	NoGrowth, NoLeases *internalv1.ReachedLimit
-	// Slowed, if set, limits writes to BytesPerSecond. A rate of 0 rejects them.
+	// Slowed, if set, limits writes to BytesPerSecond. A rate of 0 rejects all but deletions.
 	Slowed         *internalv1.ReachedLimit
 	BytesPerSecond uint64
 }
@@ -40,8 +44,8 @@ type restrainedTenant struct {
 }
 
 type writePace struct {
-	mu           sync.Mutex
-	small, large pacing.Bucket
+	mu                      sync.Mutex
+	small, large, deletions pacing.Bucket
 }
 
 // SetRestraints replaces all restraints. It must not be called concurrently.
@@ -64,11 +68,22 @@ func (sv *serving) SetRestraints(all Restraints) {
 // restrain delays or rejects a call, and adds the limits that the state machine must check to its command.
 func (t restrainedTenant) restrain(s *shard, c *shards.Call) error {
 	r, ok := t.byShard[s.id]
-	if !ok || s.replica.Level() < machine.LevelTotals || machine.IsRenewal(c.Command) || shards.RoomForDeletions.Admits(c) {
+	if !ok || s.replica.Level() < machine.LevelTotals || machine.IsRenewal(c.Command) || shards.RoomForMaintenance.Admits(c) {
 		return nil
 	}
+	if shards.RoomForDeletions.Admits(c) {
+		if r.Slowed == nil {
+			return nil
+		}
+		r.BytesPerSecond = max(r.BytesPerSecond, deletionRateMin)
+		return t.pace.slow(c, r, &t.pace.deletions, deletionBurstBytes)
+	}
 	if r.Slowed != nil {
-		if err := t.pace.slow(c, r); err != nil {
+		bucket := &t.pace.large
+		if len(c.Command) <= smallWriteBytes {
+			bucket = &t.pace.small
+		}
+		if err := t.pace.slow(c, r, bucket, 0); err != nil {
 			return err
 		}
 	}
@@ -83,30 +98,30 @@ func (t restrainedTenant) restrain(s *shard, c *shards.Call) error {
 }
 
 // slow sets a call's delay. A call that would wait for too long is rejected with the time after which to retry it.
-func (p *writePace) slow(c *shards.Call, r Restraint) error {
+func (p *writePace) slow(c *shards.Call, r Restraint, bucket *pacing.Bucket, burstBytes int) error {
 	over := &tenancy.QuotaError{Limit: r.Slowed.GetLimit(), Value: r.Slowed.GetValue()}
 	if r.BytesPerSecond == 0 {
 		return over
 	}
-	bucket := &p.large
-	if len(c.Command) <= smallWriteBytes {
-		bucket = &p.small
+	timeFor := func(bytes int) time.Duration {
+		return time.Duration(bytes) * time.Second / time.Duration(r.BytesPerSecond)
 	}
+	burst, paid := timeFor(burstBytes), c.Cost()
 	spend := func(bytes int) time.Duration {
-		return bucket.Spend(min(time.Duration(bytes)*time.Second/time.Duration(r.BytesPerSecond), slowedDebtMax), time.Now())
+		return bucket.Spend(min(timeFor(bytes), burst+slowedDebtMax), time.Now())
 	}
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if debt := bucket.Debt(time.Now()); debt > throttleDelayMax {
+	if debt := bucket.Debt(time.Now()) - burst; debt > throttleDelayMax {
 		over.RetryAfter = debt - throttleDelayMax/2
 		return over
 	}
-	c.Delay = spend(c.Cost())
+	c.Delay = max(spend(paid)-burst, 0)
 	done := c.Done
 	c.Done = func(result machine.Result) {
 		p.mu.Lock()
-		spend(result.RewrittenBytes)
+		spend(max(result.WrittenBytes-paid, 0))
 		p.mu.Unlock()
 		done(result)
 	}

@@ -141,8 +141,9 @@ func mutate[R mutation, A proto.Message](
 		if s.kept != nil {
 			kept = s.kept
 		}
-		m.requests.keep(id, &asked, ns.state.Revision, kept)
+		m.keptBytes = m.requests.keep(id, &asked, ns.state.Revision, kept)
 	}
+	ns.writtenBytes += uint64(m.writtenBytes())
 	return response, nil
 }
 

@@ -23,6 +23,8 @@ type Result struct {
 	Err error
 	// Units is the command's work, and RewrittenBytes is the size of the stored values that it wrote again. See package work.
 	Units, RewrittenBytes int
+	// WrittenBytes is the size of all rows that the command wrote, including its stored response. It is known only on a replica.
+	WrittenBytes int
 }
 
 // Change reports that a namespace has advanced to a new revision.
@@ -60,6 +62,7 @@ type Machine struct {
 	scope       scope              // the scope of that command, if it changes a namespace
 	memory      txMemory
 	meter       work.Meter // the work of that command
+	keptBytes   int        // the size of the response that it has stored
 	entryCost   work.Cost  // the work of the entry's finished commands
 	budget      entryBudget
 	monitor     Monitor
@@ -167,7 +170,7 @@ func (m *Machine) Apply(b Batch, index uint64, entry []byte, dst []Result) ([]Re
 		if err != nil {
 			return nil, fmt.Errorf("entry %d: %w", index, err)
 		}
-		m.inCommand, m.maintained, m.meter = true, 0, work.Meter{OnLarge: m.monitor.Large}
+		m.inCommand, m.maintained, m.keptBytes, m.meter = true, 0, 0, work.Meter{OnLarge: m.monitor.Large}
 		result, err := m.applyCommand(m.noting(b), raw)
 		if err == nil {
 			err = m.hashCommandEffect(b)

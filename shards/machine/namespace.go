@@ -105,6 +105,8 @@ type namespace struct {
 	quarantined bool
 	// commands and commandBytes count the commands since the counters were last flushed, and their encoded size.
 	commands, commandBytes int
+	// writtenBytes is what commands have written since the last Size was reported. It is not stored.
+	writtenBytes uint64
 	// written is the revision at the last flush.
 	written mvcc.Revision
 	dirty   bool
@@ -161,7 +163,8 @@ func StateOf(rec *internalv1.NamespaceState) mvcc.State {
 
 		History: mvcc.HistoryCount{
 			Enabled: rec.GetCountsHistory(), Bytes: rec.GetHistoryBytes(), Until: mvcc.Revision(rec.GetUncountedUntil()),
-			Next: mvcc.EventPosition{Revision: mvcc.Revision(rec.GetUncountedRevision()), Sub: rec.GetUncountedSub()},
+			Next:     mvcc.EventPosition{Revision: mvcc.Revision(rec.GetUncountedRevision()), Sub: rec.GetUncountedSub()},
+			KeyBytes: rec.GetKeyBytes(),
 		},
 	}
 }
@@ -183,7 +186,7 @@ func StateProto(state mvcc.State) *internalv1.NamespaceState {
 		PurgeCursorSub:      state.PurgeCursor.Sub,
 
 		CountsHistory: state.History.Enabled, HistoryBytes: state.History.Bytes, UncountedUntil: uint64(state.History.Until),
-		UncountedRevision: uint64(state.History.Next.Revision), UncountedSub: state.History.Next.Sub,
+		UncountedRevision: uint64(state.History.Next.Revision), UncountedSub: state.History.Next.Sub, KeyBytes: state.History.KeyBytes,
 	}
 }
 
@@ -322,8 +325,10 @@ func (c *namespaceCache) flush(b Batch, changes []Change) ([]Change, error) {
 			ns.commands, ns.commandBytes = 0, 0
 		}
 		rec := ns.record()
-		if size := SizeOf(ns.id, rec); size.differsFrom(ns.reported) {
-			c.sizes, ns.reported = append(c.sizes, size), size
+		if size := SizeOf(ns.id, rec); size.differsFrom(ns.reported) || ns.writtenBytes >= sizeStepBytes {
+			ns.reported = size
+			size.WrittenBytes, ns.writtenBytes = ns.writtenBytes, 0
+			c.sizes = append(c.sizes, size)
 		}
 		row, err := proto.Marshal(rec)
 		if err != nil {

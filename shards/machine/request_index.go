@@ -84,11 +84,14 @@ func (r *requestIndex) applied(digest requestDigest) bool {
 }
 
 // keep stores the response to a request in the current log entry, so that a retry gets the same response.
-func (r *requestIndex) keep(ns tenancy.NamespaceID, asked *asked, revision mvcc.Revision, response proto.Message) {
+//
+// It returns the approximate size of the stored response.
+func (r *requestIndex) keep(ns tenancy.NamespaceID, asked *asked, revision mvcc.Revision, response proto.Message) (bytes int) {
 	a := r.pending.encode(asked.digest, response)
 	a.Kind, a.Revision, a.Request, a.Writable = uint32(asked.kind), uint64(revision), asked.hash(r.key), asked.writable
 	a.Group = asked.group
 	r.pending.add(ns, a)
+	return mvcc.RowOverheadBytes + len(a.GetDigest()) + len(a.GetResponse())
 }
 
 // adopt stores a response that moved here with its namespace, and restarts its retention.

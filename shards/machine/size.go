@@ -22,6 +22,10 @@ type Size struct {
 	Tenant TenantKey
 	// StoredBytes includes the overhead of rows, and the rows that stored_bytes_max leaves out.
 	StoredBytes, HistoryBytes, Leases uint64
+	// KeyBytes is the length of the live keys, which deleting them would write again.
+	KeyBytes uint64
+	// WrittenBytes is what the namespace's commands have written since its previous Size. Only Machine.Sizes sets it.
+	WrittenBytes uint64
 	// Uncounted is set if the namespace has history that it has not started to count.
 	Uncounted bool
 	// Purging is set while compacted history is waiting to be purged.
@@ -36,6 +40,7 @@ func SizeOf(id tenancy.NamespaceID, rec *internalv1.NamespaceState) Size {
 	return Size{
 		Namespace: id, Tenant: TenantKey(rec.GetTenant()), HistoryBytes: rec.GetHistoryBytes(), Leases: rec.GetLeases(),
 		StoredBytes: rec.GetLiveBytes() + rec.GetKeys()*2*mvcc.RowOverheadBytes + rec.GetExemptBytes(),
+		KeyBytes:    rec.GetKeyBytes(),
 		Uncounted:   !rec.GetCountsHistory() && rec.GetRevision() > max(rec.GetPurgedRevision(), uint64(NewState(id).Revision)),
 		Purging:     rec.GetPurgedRevision() != rec.GetCompactRevision(),
 	}
@@ -52,6 +57,7 @@ func ReadSize(rows Rows, id tenancy.NamespaceID) (Size, error) {
 func (s Size) differsFrom(old Size) bool {
 	s.StoredBytes, s.HistoryBytes = s.StoredBytes/sizeStepBytes, s.HistoryBytes/sizeStepBytes
 	old.StoredBytes, old.HistoryBytes = old.StoredBytes/sizeStepBytes, old.HistoryBytes/sizeStepBytes
+	s.KeyBytes, old.KeyBytes = s.KeyBytes/sizeStepBytes, old.KeyBytes/sizeStepBytes
 	return s != old
 }
 
@@ -80,6 +86,9 @@ func (m *Machine) countExempt(ns *namespace, bytes int) {
 		m.namespaces.touch(ns)
 	}
 }
+
+// writtenBytes returns what the current command has written so far, including the response that is stored for retries.
+func (m *Machine) writtenBytes() int { return m.meter.WrittenBytes + m.keptBytes }
 
 // reached returns the error for a limit that the leader has added to a command, or nil.
 func reached(limit *internalv1.ReachedLimit) *tenancy.QuotaError {

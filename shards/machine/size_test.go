@@ -128,3 +128,19 @@ func TestRenewingAKeyLeaseCountsTheKeyAsRewritten(t *testing.T) {
 	s.accept(1, write)
 	require.Equal(t, len(key), s.entry(1000, keepAlive(1, s.leaseOfKey(key)))[0].RewrittenBytes)
 }
+
+func TestExpiryOfALongKeyCountsEveryCopyOfTheKey(t *testing.T) {
+	t.Parallel()
+	s, key := newShard(t), strings.Repeat("k", 4000)
+	s.raiseTo(machine.LevelTotals)
+	s.accept(1, put(1, 1, "first", "", ""))
+	write := put(1, 1, key, "", "")
+	write.GetPut().Ttl, write.Level, write.LeasesMax = durationpb.New(time.Second), machine.LevelKeyLeases, 10
+	require.Greater(t, s.entry(1, write)[0].WrittenBytes, 3*len(key))
+	require.EqualValues(t, len(key), machine.SizeOf(1, s.firstRecord()).KeyBytes)
+
+	s.expire(minuteMS, 10, 10)
+	size := machine.SizeOf(1, s.firstRecord())
+	require.Zero(t, size.KeyBytes)
+	require.InDelta(t, 4*len(key), size.HistoryBytes, 300, "two versions and two events")
+}

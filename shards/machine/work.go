@@ -37,7 +37,7 @@ func (m *Machine) SetMonitor(o Monitor) { m.monitor = o }
 // countCommand adds the work of a finished command to its entry and its result.
 func (m *Machine) countCommand(r Result) Result {
 	if r.Units = m.meter.Units(); r.Err == nil {
-		r.RewrittenBytes = m.meter.RewrittenBytes
+		r.RewrittenBytes, r.WrittenBytes = m.meter.RewrittenBytes, m.writtenBytes()
 	}
 	m.entryCost.Add(m.meter.Cost)
 	m.budget.spend(&m.command, r.Units)

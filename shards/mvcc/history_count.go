@@ -13,6 +13,9 @@ type HistoryCount struct {
 	Enabled bool
 	// Bytes is the size that has been counted.
 	Bytes uint64
+	// KeyBytes is the length of the live keys, which deleting them would write again. It leaves out the keys from before counting
+	// started.
+	KeyBytes uint64
 	// The events from Next up to the revision Until were written before counting started. CountHistory adds them, and must finish
 	// before they are purged. Until is 0 if there are none.
 	Next  EventPosition
@@ -25,6 +28,12 @@ func (h *HistoryCount) Pending() bool { return h.Until != NoRevision }
 func (h *HistoryCount) add(bytes int64) {
 	if h.Enabled {
 		h.Bytes = uint64(max(int64(h.Bytes)+bytes, 0)) // the metadata of the oldest versions was never counted
+	}
+}
+
+func (h *HistoryCount) addKeys(bytes int64) {
+	if h.Enabled {
+		h.KeyBytes = uint64(max(int64(h.KeyBytes)+bytes, 0))
 	}
 }
 

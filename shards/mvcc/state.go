@@ -58,17 +58,21 @@ type counters struct {
 	keys    int64
 	bytes   int64
 	history int64
+	// keyBytes is the part of bytes that is in keys.
+	keyBytes int64
 }
 
 // created counts a new key.
 func (c *counters) created(key []byte, valueBytes int) {
 	c.keys++
+	c.keyBytes += int64(len(key))
 	c.bytes += int64(len(key) + valueBytes)
 }
 
 // removed counts a deleted or replaced version, which becomes history.
 func (c *counters) removed(key []byte, valueBytes int) {
 	c.keys--
+	c.keyBytes -= int64(len(key))
 	c.bytes -= int64(len(key) + valueBytes)
 	c.history += int64(rowBytes(key, valueBytes))
 }
@@ -78,6 +82,7 @@ func (c *counters) add(other counters) {
 	c.keys += other.keys
 	c.bytes += other.bytes
 	c.history += other.history
+	c.keyBytes += other.keyBytes
 }
 
 // apply adds the change to the counters in st, and sets st's revision. A negative change wraps around when it is converted to
@@ -87,4 +92,5 @@ func (c counters) apply(st *State, revision Revision) {
 	st.Keys += uint64(c.keys)
 	st.LiveBytes += uint64(c.bytes)
 	st.History.add(c.history)
+	st.History.addKeys(c.keyBytes)
 }

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -21,6 +22,8 @@ type TenantSize struct {
 	// Namespace is one of the namespaces.
 	Namespace                         tenancy.NamespaceID
 	StoredBytes, HistoryBytes, Leases uint64
+	// KeyBytes is the length of the live keys. WrittenBytes is what the tenant has recently written. See recentWrites.
+	KeyBytes, WrittenBytes uint64
 	// Purging is the number of namespaces whose compacted history is not purged yet.
 	Purging int
 	// Changes increases whenever the size of one of the namespaces is updated.
@@ -32,6 +35,8 @@ type Sizes struct {
 	mu       sync.Mutex
 	byID     map[tenancy.NamespaceID]machine.Size
 	byTenant map[machine.TenantKey]*tenantSizes
+	// written survives a load of the replica, as the files do that it accounts for.
+	written recentWrites
 	// incomplete holds the namespaces whose tenant is unknown, or whose history is not counted.
 	incomplete map[tenancy.NamespaceID]bool
 	// updated holds the namespaces that have changed since the replica was loaded, so that Scan does not overwrite their sizes
@@ -80,7 +85,7 @@ func (s *Sizes) Scan(read func(add func(machine.Size)) error) error {
 	return err
 }
 
-// Version returns a number that increases whenever the result of Tenants changes.
+// Version returns a number that increases whenever the result of Tenants changes, other than by the passing of time.
 func (s *Sizes) Version() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -100,7 +105,7 @@ func (s *Sizes) Tenants() []TenantSize {
 		}
 		list = append(list, t.TenantSize)
 	}
-	return list
+	return s.written.addTo(list, time.Now())
 }
 
 // NamespacesOf returns the namespaces that a tenant's sum includes.
@@ -156,6 +161,9 @@ func (s *Sizes) set(size machine.Size, changes uint64) {
 	if id <= tenancy.LedgerNamespace { // the cluster's own data is exempt
 		return
 	}
+	if size.WrittenBytes > 0 && size.Tenant != 0 && s.written.add(size, time.Now()) {
+		s.version++
+	}
 	sized := size.StoredBytes+size.HistoryBytes >= sizedBytesMin || size.Leases >= sizedLeasesMin
 	if size.Uncounted || sized && size.Tenant == 0 {
 		s.incomplete[id] = true
@@ -192,6 +200,7 @@ func (s *Sizes) set(size machine.Size, changes uint64) {
 func (t *TenantSize) add(size machine.Size, sign int) {
 	t.StoredBytes += uint64(sign) * size.StoredBytes
 	t.HistoryBytes += uint64(sign) * size.HistoryBytes
+	t.KeyBytes += uint64(sign) * size.KeyBytes
 	t.Leases += uint64(sign) * size.Leases
 	if size.Purging {
 		t.Purging += sign

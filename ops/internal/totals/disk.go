@@ -25,11 +25,18 @@ type Disk struct {
 
 func (d Disk) usable() uint64 { return d.FreeBytes - min(d.FreeBytes, d.ReserveBytes) }
 
+// spare returns the usable space that would be left if keys of the given total length were deleted. A deletion writes its key again,
+// and expiry can be neither slowed nor rejected. Keys can be much smaller on disk, so no more than two margins are set aside.
+func (d Disk) spare(keyBytes uint64) uint64 {
+	return d.usable() - min(d.usable(), keyBytes, 2*d.margin())
+}
+
 func (d Disk) margin() uint64 { return max(d.ReserveBytes/4*3, (d.DataBytes+d.usable())/marginShare) }
 
-// shortage returns the tenants that a disk is short of space for, given the bytes that each has on it, or nil.
-func (d Disk) shortage(used map[machine.TenantKey]uint64) *internalv1.DiskShortage {
-	usable, margin := d.usable(), d.margin()
+// shortage returns the tenants that a disk is short of space for, or nil. It takes the bytes that each tenant uses, and the
+// length of all keys.
+func (d Disk) shortage(used map[machine.TenantKey]uint64, keyBytes uint64) *internalv1.DiskShortage {
+	usable, margin := d.spare(keyBytes), d.margin()
 	if usable >= 2*margin || len(used) == 0 {
 		return nil
 	}
@@ -48,13 +55,14 @@ func (d Disk) shortage(used map[machine.TenantKey]uint64) *internalv1.DiskShorta
 	return shortage
 }
 
-// fairShare returns the size to which the largest tenants would have to shrink to free the missing bytes, but at least the average
-// size. The sizes are in ascending order.
+// fairShare returns the size to which the largest tenants would have to shrink to free the missing bytes, but at least three
+// quarters of the average size. With the average itself, two tenants could keep growing by overtaking each other. The sizes are in
+// ascending order.
 func fairShare(sizes []uint64, missing uint64) uint64 {
 	var sum, level uint64
 	for i, size := range slices.Backward(sizes) {
 		sum += size
 		level = max(level, (sum-min(sum, missing))/uint64(len(sizes)-i))
 	}
-	return max(level, sum/uint64(len(sizes)))
+	return max(level, sum/uint64(len(sizes))/4*3)
 }

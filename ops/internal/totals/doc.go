@@ -12,5 +12,6 @@
 // backup still reads cannot be purged. It keeps counting, so the tenant is slowed further until the purge resumes.
 //
 // A node that is short of disk space names the tenants that use more than their share (disk.go). The leaders of its shards first
-// shorten their history, then reject their growth and slow their other writes, and finally reject those too.
+// shorten their history, then reject their growth and slow their other writes, and finally reject those too. Deletions are only
+// slowed. A tenant's use includes its recent writes, because stored responses and deleted data occupy the disk for a while.
 package totals

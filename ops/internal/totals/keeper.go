@@ -38,6 +38,7 @@ type Host interface {
 	Sizes() []host.ShardSizes
 	SizesVersion() string
 	SetRestraints(all host.Restraints)
+	SetDiskShort(short bool)
 	ShortenHistory(ctx context.Context, id shards.ShardID, tenant machine.TenantKey, keep time.Duration) int
 }
 
@@ -65,6 +66,8 @@ type Keeper struct {
 	// tenant is large enough to fill a disk.
 	version         string
 	watching, large bool
+	// keyBytes is the length of all keys on this node in the last round.
+	keyBytes uint64
 }
 
 // A Report is the result of a round. It must not be modified.
@@ -81,6 +84,7 @@ type Report struct {
 // tenant is what a Keeper knows about a tenant that has data on its node.
 type tenant struct {
 	// These fields are computed in each round. purging is set while a shard that this node leads has compacted history to purge.
+	// local estimates the tenant's space on this node's disk.
 	usage
 	namespace      tenancy.NamespaceID
 	changes, local uint64
@@ -172,7 +176,7 @@ func (k *Keeper) isIdle(ctx context.Context) bool {
 		}
 	}
 	disk, err := k.cfg.Disk()
-	return err != nil || disk.usable() >= 2*disk.margin()
+	return err != nil || disk.spare(k.keyBytes) >= 2*disk.margin()
 }
 
 // addLocal starts the sums with this node's replicas, and returns their shards.
@@ -180,6 +184,7 @@ func (k *Keeper) addLocal(report *Report) (local []shards.ShardID) {
 	for _, t := range k.tenants {
 		t.usage, t.namespace, t.changes, t.local, t.led, t.purging, t.shortages = usage{}, 0, 0, 0, t.led[:0], false, nil
 	}
+	k.keyBytes = 0
 	for _, s := range k.cfg.Host.Sizes() {
 		local = append(local, s.Shard)
 		for _, size := range s.Tenants {
@@ -189,7 +194,8 @@ func (k *Keeper) addLocal(report *Report) (local []shards.ShardID) {
 				k.tenants[size.Tenant] = t
 			}
 			t.stored, t.history, t.leases = t.stored+size.StoredBytes, t.history+size.HistoryBytes, t.leases+size.Leases
-			t.namespace, t.changes, t.local = size.Namespace, t.changes+size.Changes, t.stored+t.history
+			t.namespace, t.changes, k.keyBytes = size.Namespace, t.changes+size.Changes, k.keyBytes+size.KeyBytes
+			t.local += max(size.StoredBytes+size.HistoryBytes, size.WrittenBytes) // recent writes include the newest data and history
 			if s.Leads {
 				t.led, t.leaders, t.purging = append(t.led, s.Shard), 1, t.purging || size.Purging > 0
 				report.Sizes = append(report.Sizes, &internalv1.TenantSize{
@@ -223,7 +229,8 @@ func (k *Keeper) checkDisk(report *Report, local []shards.ShardID) {
 	for key, t := range k.tenants {
 		used[key] = t.local
 	}
-	report.Shortage = disk.shortage(used)
+	report.Shortage = disk.shortage(used, k.keyBytes)
+	k.cfg.Host.SetDiskShort(report.Shortage != nil)
 	k.addShortage(shortage{report.Shortage, local})
 }
 

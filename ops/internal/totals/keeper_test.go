@@ -30,6 +30,7 @@ type testNode struct {
 	restraints host.Restraints
 	kept       []time.Duration
 	asked      int
+	short      bool
 }
 
 func newTestNode(t *testing.T) *testNode {
@@ -62,6 +63,8 @@ func (n *testNode) Sizes() []host.ShardSizes {
 func (n *testNode) SizesVersion() string { return fmt.Sprint(n.big, n.small) }
 
 func (n *testNode) SetRestraints(all host.Restraints) { n.restraints = all }
+
+func (n *testNode) SetDiskShort(short bool) { n.short = short }
 
 func (n *testNode) ShortenHistory(_ context.Context, _ shards.ShardID, _ machine.TenantKey, keep time.Duration) int {
 	n.kept = append(n.kept, keep)
@@ -132,6 +135,7 @@ func TestShortDiskRestrainsItsCauseInStages(t *testing.T) {
 	require.Len(t, n.kept, 1)
 	require.Len(t, n.Report().Named, 1)
 	require.Equal(t, "big", n.Report().Named[0].GetName())
+	require.True(t, n.short, "deleted data is reclaimed sooner")
 
 	n.disk.FreeBytes = 850 * mib
 	r := n.decide(t)
@@ -142,6 +146,22 @@ func TestShortDiskRestrainsItsCauseInStages(t *testing.T) {
 	r = n.decide(t)
 	require.NotNil(t, r.Slowed)
 	require.Zero(t, r.BytesPerSecond)
+}
+
+func TestSpaceIsSetAsideForDeletingKeys(t *testing.T) {
+	t.Parallel()
+	n := newTestNode(t)
+	n.big.StoredBytes, n.disk.FreeBytes = 600*mib, 1400*mib
+	require.Zero(t, n.decide(t))
+	n.big.KeyBytes = 600 * mib
+	require.Equal(t, tenancy.LimitDiskShare, n.decide(t).NoGrowth.GetLimit())
+}
+
+func TestTenantsOfSimilarSizeAreRestrainedTogether(t *testing.T) {
+	t.Parallel()
+	disk := Disk{FreeBytes: 800 * mib, ReserveBytes: 512 * mib}
+	require.Len(t, disk.shortage(map[machine.TenantKey]uint64{1: 620 * mib, 2: 600 * mib}, 0).GetTenants(), 2)
+	require.Equal(t, []uint64{1}, disk.shortage(map[machine.TenantKey]uint64{1: 1000 * mib, 2: 220 * mib}, 0).GetTenants())
 }
 
 func TestLeaderActsForTheDiskOfAFollower(t *testing.T) {

@@ -811,7 +811,9 @@ type NamespaceState struct {
 	// The time before which history was last compacted ahead of its retention, in Unix milliseconds.
 	ShortenedMs uint64 `protobuf:"varint,49,opt,name=shortened_ms,json=shortenedMs,proto3" json:"shortened_ms,omitempty"`
 	// From feature level 13: the size of the procedure rows that live_bytes leaves out.
-	ExemptBytes   uint64 `protobuf:"varint,50,opt,name=exempt_bytes,json=exemptBytes,proto3" json:"exempt_bytes,omitempty"`
+	ExemptBytes uint64 `protobuf:"varint,50,opt,name=exempt_bytes,json=exemptBytes,proto3" json:"exempt_bytes,omitempty"`
+	// From feature level 13: the length of the live keys. See mvcc.HistoryCount.
+	KeyBytes      uint64 `protobuf:"varint,51,opt,name=key_bytes,json=keyBytes,proto3" json:"key_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1178,6 +1180,13 @@ func (x *NamespaceState) GetShortenedMs() uint64 {
 func (x *NamespaceState) GetExemptBytes() uint64 {
 	if x != nil {
 		return x.ExemptBytes
+	}
+	return 0
+}
+
+func (x *NamespaceState) GetKeyBytes() uint64 {
+	if x != nil {
+		return x.KeyBytes
 	}
 	return 0
 }
@@ -5532,7 +5541,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"lease_turn\x18\x02 \x01(\x04R\tleaseTurn\x12\x1d\n" +
 	"\n" +
-	"timer_turn\x18\x03 \x01(\fR\ttimerTurn\"\x81\x0e\n" +
+	"timer_turn\x18\x03 \x01(\fR\ttimerTurn\"\x9e\x0e\n" +
 	"\x0eNamespaceState\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12)\n" +
@@ -5587,7 +5596,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\runcounted_sub\x18/ \x01(\rR\funcountedSub\x12'\n" +
 	"\x0funcounted_until\x180 \x01(\x04R\x0euncountedUntil\x12!\n" +
 	"\fshortened_ms\x181 \x01(\x04R\vshortenedMs\x12!\n" +
-	"\fexempt_bytes\x182 \x01(\x04R\vexemptBytesB\t\n" +
+	"\fexempt_bytes\x182 \x01(\x04R\vexemptBytes\x12\x1b\n" +
+	"\tkey_bytes\x183 \x01(\x04R\bkeyBytesB\t\n" +
 	"\a_leader\"\xda\x02\n" +
 	"\rKeyLeaseState\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x14\n" +

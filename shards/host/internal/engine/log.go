@@ -28,6 +28,14 @@ func (e *Engine) PendingWrite(shard shards.ShardID) uint64 {
 	return raftlog.PendingWrite(e.log.ILogDB, uint64(shard))
 }
 
+// LogBytes returns the size of the entries in all logs. It is 0 for a legacy log.
+func (e *Engine) LogBytes() int64 { return raftlog.LiveBytes(e.log.ILogDB) }
+
+// EntriesFitting returns how many of a replica's newest entries fit into the given size, and whether its log has older entries too.
+func (e *Engine) EntriesFitting(shard shards.ShardID, replica uint64, bytes int64) (entries uint64, more bool) {
+	return raftlog.Fitting(e.log.ILogDB, uint64(shard), replica, bytes)
+}
+
 // SyncTime returns the typical duration of a sync of the logs. See raftlog.SyncTime.
 func (e *Engine) SyncTime() time.Duration { return raftlog.SyncTime(e.log.ILogDB) }
 
