@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -24,9 +23,6 @@ import (
 )
 
 const (
-	// neighborInterval is the quiet tenant's pause between two writes, and neighborLockTTL is the TTL of its lock.
-	neighborInterval = 5 * time.Millisecond
-	neighborLockTTL  = 5 * time.Second
 	// repeatFor is how long an expensive request is repeated, by repeatCallers callers.
 	repeatFor     = 10 * time.Second
 	repeatCallers = 4
@@ -36,10 +32,7 @@ const (
 type worstCaseResult struct {
 	Step string        `json:"step"`
 	Took time.Duration `json:"took_ns"`
-	// LongestWait is the longest latency of the quiet tenant's writes.
-	LongestWait time.Duration `json:"longest_wait_ns"`
-	Failed      int           `json:"failed_calls"`
-	LockLost    bool          `json:"lock_lost"`
+	experience
 	// Applying is the fraction of time that the shard spent applying log entries for either tenant.
 	Applying float64 `json:"applying"`
 	Note     string  `json:"note,omitempty"`
@@ -48,9 +41,12 @@ type worstCaseResult struct {
 // worstCaseRun is a cluster with one data shard, which an expensive tenant shares with a quiet tenant.
 type worstCaseRun struct {
 	*Scenario
-	cluster     *harness.Server
-	opsURL      string
-	busy, quiet *flotilla.Namespace
+	cluster        *harness.Server
+	apiURL, opsURL string
+	busyKey        string
+	busyClient     *flotilla.Client
+	busy           *flotilla.Namespace
+	quiet          neighbor
 	// note is added to the result of the running step.
 	note string
 }
@@ -72,9 +68,10 @@ func (b *Scenario) Measure(ctx context.Context) (err error) {
 		}
 	}
 	var t harness.Table
-	t.Row("step", "took", "quiet tenant's longest wait", "failed calls", "lock lost", "shard busy", "")
+	t.Row("step", "took", "quiet tenant's longest write", "lock handover", "due message", "failed calls", "lock lost", "shard busy", "")
 	for _, r := range b.report.WorstCases {
-		t.Row(r.Step, harness.Latency(r.Took), harness.Latency(r.LongestWait), fmt.Sprint(r.Failed), fmt.Sprint(r.LockLost), fmt.Sprintf("%.0f%%", 100*r.Applying), r.Note)
+		t.Row(r.Step, harness.Latency(r.Took), harness.Latency(r.LongestWait), harness.Latency(r.LongestHandover), harness.Latency(r.LatestMessage),
+			fmt.Sprint(r.Failed), fmt.Sprint(r.LockLost), fmt.Sprintf("%.0f%%", 100*r.Applying), r.Note)
 	}
 	t.Print(b.Out)
 	return err
@@ -103,10 +100,17 @@ func (b *Scenario) runWorstCase(ctx context.Context, name string, run worstCase)
 	if err != nil {
 		return err
 	}
-	// The higher byte rate limit shortens the preparation. It also ensures that repeated requests are slowed down by the shard, and not
-	// by the rate limit.
+	// The higher rate limits shorten the preparation. They also ensure that repeated requests are slowed down by the shard, and not
+	// by a rate limit.
+	limits := &flotillav1.Limits{BytesPerSecond: 1e9, BytesBurst: 1e9}
+	switch name {
+	case "responses":
+		limits.RequestsPerSecond = 20_000
+	case "watches":
+		limits = nil // only the byte rate keeps the events from using all CPUs
+	}
 	keys, err := harness.CreateTenants(ctx, operator, &adminv1.NewTenant{Name: "quiet", Plan: "standard"},
-		&adminv1.NewTenant{Name: "busy", Plan: "standard", Limits: &flotillav1.Limits{BytesPerSecond: 1e9, BytesBurst: 1e9}})
+		&adminv1.NewTenant{Name: "busy", Plan: "standard", Limits: limits})
 	if err != nil {
 		return err
 	}
@@ -115,46 +119,36 @@ func (b *Scenario) runWorstCase(ctx context.Context, name string, run worstCase)
 		return err
 	}
 	defer quiet.Close()
+	waiter, err := harness.ConnectOnce(info.APIURL, keys[0])
+	if err != nil {
+		return err
+	}
+	defer waiter.Close()
 	busy, err := flotilla.New(flotilla.Config{URL: info.APIURL, APIKey: keys[1], Timeout: time.Minute})
 	if err != nil {
 		return err
 	}
 	defer busy.Close()
-	return run(ctx, &worstCaseRun{Scenario: b, cluster: s.Server, opsURL: info.OpsURL, busy: busy.Namespace("default"), quiet: quiet.Namespace("default")})
+	return run(ctx, &worstCaseRun{
+		Scenario: b, cluster: s.Server, apiURL: info.APIURL, opsURL: info.OpsURL, busyKey: keys[1], busyClient: busy, busy: busy.Namespace("default"),
+		quiet: neighbor{quiet.Namespace("default"), waiter.Namespace("default")},
+	})
 }
 
-// step runs a function while the quiet tenant writes in a loop and holds a lock.
+// step runs a function, and records what the quiet tenant experiences meanwhile.
 func (w *worstCaseRun) step(ctx context.Context, name string, do func() error) error {
 	w.Progress.Say("%s", name)
-	lock, err := w.quiet.Locks.Acquire(ctx, "lock", &flotilla.AcquireOptions{TTL: neighborLockTTL})
-	if err != nil {
-		return err
-	}
 	applied, err := w.shardMetric(ctx, "apply_seconds_sum")
 	if err != nil {
 		return err
 	}
 	r, began := worstCaseResult{Step: name}, time.Now()
-	running, stop := context.WithCancel(ctx)
-	var writer sync.WaitGroup
-	var writeErr error
-	writer.Go(func() {
-		for harness.Wait(running, neighborInterval) == nil {
-			sent := time.Now()
-			if _, err := w.quiet.KV.Put(ctx, "key", nil, nil); err != nil {
-				r.Failed, writeErr = r.Failed+1, fmt.Errorf("the quiet tenant's write: %w", err)
-			}
-			r.LongestWait = max(r.LongestWait, time.Since(sent))
-		}
-	})
-	err = do()
-	stop()
-	writer.Wait()
+	r.experience, err = w.quiet.during(ctx, do)
 	total, metricErr := w.shardMetric(ctx, "apply_seconds_sum")
-	r.Took, r.LockLost, r.Note, w.note = time.Since(began), lock.Err() != nil, w.note, ""
+	r.Took, r.Note, w.note = time.Since(began), w.note, ""
 	r.Applying = (total - applied) / r.Took.Seconds()
 	w.report.WorstCases = append(w.report.WorstCases, r)
-	return errors.Join(err, writeErr, metricErr, lock.Err(), lock.Release(ctx))
+	return errors.Join(err, metricErr)
 }
 
 // repeat is a step in which several callers send a transaction repeatedly.

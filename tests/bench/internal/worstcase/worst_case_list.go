@@ -24,18 +24,24 @@ const (
 
 func worstCases() map[string]worstCase {
 	return map[string]worstCase{
-		"due":          dueMessages(standardMessagesMax, 200, 35*time.Second),
-		"due-large":    dueMessages(8000, 250_000, time.Minute),
-		"cold-lease":   coldLease,
-		"cold-prefix":  coldPrefix,
-		"consumer":     deadConsumer,
-		"schedules":    dueSchedules,
-		"ttls":         expiringKeys,
-		"lease":        fullLeases,
-		"prefix":       largePrefix(10, 200),
-		"prefix-large": largePrefix(1, 20_000),
-		"rewrite":      rewrittenValues,
-		"tombstones":   locksOverTombstones,
+		"due":            dueMessages(standardMessagesMax, 200, 35*time.Second),
+		"due-large":      dueMessages(8000, 250_000, time.Minute),
+		"cold-lease":     coldLease,
+		"cold-prefix":    coldPrefix,
+		"consumer":       deadConsumer,
+		"schedules":      dueSchedules,
+		"ttls":           expiringKeys,
+		"lease":          fullLeases,
+		"prefix":         largePrefix(10, 200),
+		"prefix-large":   largePrefix(1, 20_000),
+		"rewrite":        rewrittenValues,
+		"tombstones":     locksOverTombstones,
+		"watches":        watchedDeletion,
+		"waits":          awaitedService(leaseKeysMax, 100_000, false),
+		"filters":        awaitedService(2000, 2000, true),
+		"due-namespaces": dueInAllNamespaces(0),
+		"due-spread":     dueInAllNamespaces(2 * time.Second),
+		"responses":      storedResponses,
 	}
 }
 
