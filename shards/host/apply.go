@@ -99,6 +99,7 @@ func (l *applyListener) Applied(header machine.Header, results []machine.Result)
 func (l *applyListener) Signaled(signals []machine.Signal) {
 	l.shard.waits.signal(signals)
 	l.serving.signalPush(l.shard, signals)
+	l.shard.announceDeadline()
 }
 
 func (l *applyListener) Halted(err error) {

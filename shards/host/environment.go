@@ -36,6 +36,8 @@ type environment struct {
 	acceptedLevel, agreedLevel atomic.Uint32
 	// levelChanged is signaled when the feature level of a shard may have to be raised.
 	levelChanged chan struct{}
+	// deadlineNear is signaled when a shard gets a lease or timer that is due soon.
+	deadlineNear chan struct{}
 
 	// Each query holds this lock in shared mode, so that the store is not closed while a query uses it.
 	reading     sync.RWMutex
@@ -43,7 +45,7 @@ type environment struct {
 }
 
 func newEnvironment(ctx context.Context, cfg Config, st *store.Store, m *metrics, log *slog.Logger, onHalt func(error)) *environment {
-	e := &environment{ctx: ctx, cfg: cfg, log: log, metrics: m, onHalt: onHalt, levelChanged: make(chan struct{}, 1)}
+	e := &environment{ctx: ctx, cfg: cfg, log: log, metrics: m, onHalt: onHalt, levelChanged: make(chan struct{}, 1), deadlineNear: make(chan struct{}, 1)}
 	e.copies = newCopySpace(cfg, log)
 	e.store.Store(st)
 	e.acceptedLevel.Store(machine.Level)

@@ -17,9 +17,11 @@ import (
 )
 
 const (
-	// leaseInterval is the time between checks for expired leases. Leases should expire within one second of their deadline, and
-	// this interval is a tenth of that.
+	// leaseInterval is the time between the regular checks for expired leases and due timers.
 	leaseInterval = 100 * time.Millisecond
+	// A deadline before the next regular check gets a check of its own. checkSpacing is the minimum time between those, because each
+	// can cost a log entry.
+	checkSpacing = 20 * time.Millisecond
 	// These limit the size of one expiry command, because the shard's other commands wait while it is applied.
 	expireLeasesMax = 1000
 	expireKeysMax   = 2000
@@ -30,6 +32,8 @@ type expiryState struct {
 	// confirming is set while expireWithQuorum runs. proposed is set while an expiry command is in flight, and during the
 	// pause after it.
 	confirming, proposed atomic.Bool
+	// announced is the last deadline that announceDeadline has reported.
+	announced atomic.Uint64
 	// unused holds the runs of schedules that tenants have paid for, but that did not fit into the last command.
 	unused atomic.Pointer[[]*internalv1.NamespaceTerms]
 	// warnings limits the log messages about rejected commands, which are retried every leaseInterval.
@@ -43,7 +47,10 @@ func (sm *stateMaintenance) expireLeases(ctx context.Context) {
 	ticker := time.NewTicker(leaseInterval)
 	defer ticker.Stop()
 	more := make(chan struct{}, 1) // signaled when an expiry command has reached its size limit
-	for {
+	extra := time.NewTimer(leaseInterval)
+	defer extra.Stop()
+	for checked := time.Now(); ; {
+		regular := true
 		select {
 		case <-ctx.Done():
 			for _, s := range sm.running() {
@@ -55,11 +62,45 @@ func (sm *stateMaintenance) expireLeases(ctx context.Context) {
 			return
 		case <-ticker.C:
 		case <-more:
+		case <-sm.deadlineNear:
+			extra.Reset(checkSpacing - time.Since(checked))
+			continue
+		case <-extra.C:
+			regular = false
 		}
+		next := leaseInterval
 		for _, s := range sm.running() {
-			sm.confirmLeading(ctx, s)
+			if regular {
+				sm.confirmLeading(ctx, s)
+			}
 			sm.expireDue(ctx, s, more)
+			next = min(next, s.untilDeadline())
 		}
+		if checked = time.Now(); next < leaseInterval {
+			extra.Reset(max(next, checkSpacing))
+		}
+	}
+}
+
+// untilDeadline returns the time until this node must expire a lease or run a timer of the shard, but at most leaseInterval.
+func (s *shard) untilDeadline() time.Duration {
+	expiry, now := s.replica.NextExpiry(), s.clock.NowMS()
+	// A deadline that is long past is held up by something else, such as a backlog or a lost quorum.
+	if interval := uint64(leaseInterval.Milliseconds()); expiry > now+interval || expiry+interval < now || !s.leads() {
+		return leaseInterval
+	}
+	return time.Duration(expiry-min(expiry, now)) * time.Millisecond
+}
+
+// announceDeadline wakes expireLeases if the entries that were just applied have set a deadline before its next regular check.
+func (s *shard) announceDeadline() {
+	expiry := s.replica.NextExpiry()
+	if expiry > s.replica.ClockMS()+uint64(leaseInterval.Milliseconds()) || !s.leads() || s.expiry.announced.Swap(expiry) == expiry {
+		return
+	}
+	select {
+	case s.env.deadlineNear <- struct{}{}:
+	default:
 	}
 }
 

@@ -92,6 +92,20 @@ func TestHostExpiresLeasesOnTime(t *testing.T) {
 	})
 }
 
+// Timers share the check with leases. Waiting for the next regular check would add up to 100 ms to each due message.
+func TestDeadlinesDoNotWaitForTheRegularCheck(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		n := newNode(t, host.Config{})
+		for id := int64(1); id <= 5; id++ {
+			granted := time.Now()
+			n.grant(1, id, 1)
+			n.putOn(1, id, "k")
+			n.awaitGone(1, "k")
+			require.InDelta(t, 1250*time.Millisecond, time.Since(granted), float64(25*time.Millisecond), "the TTL and its margin")
+		}
+	})
+}
+
 // A restart extends a lease by the downtime. It does not shorten the lease, lose it, or reset its TTL.
 func TestRestartExtendsLeasesByTheDowntime(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {

@@ -20,6 +20,6 @@
 // extends leases. The comment on replica.Clock explains why clock steps, restarts and leader changes do not expire
 // a lease early, and why it expires eventually.
 //
-// Replicas never expire leases on their own. Ten times per second, the leader checks for expired leases and
+// Replicas never expire leases on their own. When a deadline has passed, the leader
 // proposes a command that removes a limited number. Each lease and its keys are removed in one revision.
 package machine

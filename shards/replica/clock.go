@@ -41,7 +41,7 @@ import (
 //  2. The clock keeps most of its progress when the leader changes. Followers run their own estimates, and a shard with leases
 //     logs its clock at least every five seconds, which limits what a crash loses. A new leader logs it more often at first, so
 //     the clock advances even if leaders keep crashing (servedTime.logInterval). An election changes no deadline.
-//  3. The leader compares its estimate with the earliest deadline every 100 ms, and proposes an expiry once that is reached
+//  3. The leader compares its estimate with the earliest deadline at least every 100 ms, and proposes an expiry once it is reached
 //     (expireDue). The entry carries the estimate, so the machine's clock reaches the deadline too.
 //  4. The grace period after an outage never spares a lease that is five seconds overdue, so repeated outages cannot keep a
 //     lease alive (servedTime.grace). Leases do pause while their namespace is asleep, quarantined or between two shards.
