@@ -26,7 +26,7 @@ func (t *Transaction) delete(req *flotillav1.DeleteRequest) (*flotillav1.DeleteR
 	if err := t.meter.check(); err != nil {
 		return nil, err
 	}
-	t.set.add(d.writes...)
+	t.set.adopt(d.writes)
 	if len(d.writes) > 1 { // only a range has several keys, and skipping a single key would save nothing
 		start, end, _ := Bounds(req.GetRange())
 		t.set.cleared.add(start, end)

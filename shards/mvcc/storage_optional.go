@@ -34,6 +34,14 @@ type KeyHistoryReader interface {
 	KeyHistory(key []byte, from Revision) VersionIterator
 }
 
+// A BulkWriter is a Writer that takes hints about a large transaction, which blocks its shard until it is stored.
+type BulkWriter interface {
+	// Reserve announces the number of keys that are about to be written.
+	Reserve(keys int)
+	// Prefetch announces one of the next keys.
+	Prefetch(key []byte)
+}
+
 // Detail says how much of a version a scan needs. Each level includes the earlier ones.
 type Detail int
 

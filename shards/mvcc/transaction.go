@@ -128,7 +128,7 @@ func (t *Transaction) DeleteKeys(keys [][]byte) (deleted int, err error) {
 			return 0, err
 		}
 	}
-	t.set.add(d.writes...)
+	t.set.adopt(d.writes)
 	return len(d.writes), nil
 }
 
@@ -143,6 +143,9 @@ func (t *Transaction) Hold(rows, bytes int) {
 	t.change.add(counters{keys: int64(rows), bytes: int64(bytes)})
 }
 
+// A transaction with bulkWritesMin writes uses the hints of a BulkWriter. prefetchAhead writes cover the time that memory takes to respond.
+const bulkWritesMin, prefetchAhead = 256, 8
+
 // Commit stores the transaction's writes, unless they would exceed the namespace's quota. Any other error is a storage failure.
 func (t *Transaction) Commit() error {
 	if len(t.set.writes) == 0 && t.change == (counters{}) {
@@ -156,7 +159,16 @@ func (t *Transaction) Commit() error {
 		t.change.apply(t.st, t.st.Revision)
 		return nil
 	}
+	var bulk BulkWriter
+	if len(t.set.writes) >= bulkWritesMin {
+		if bulk, _ = Optional[BulkWriter](t.w); bulk != nil {
+			bulk.Reserve(len(t.set.writes))
+		}
+	}
 	for sub, write := range t.set.writes {
+		if next := sub + prefetchAhead; bulk != nil && next < len(t.set.writes) {
+			bulk.Prefetch(t.set.writes[next].key)
+		}
 		if err := t.w.PutVersion(write.key, t.revision, write.stored); err != nil {
 			return err
 		}

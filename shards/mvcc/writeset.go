@@ -50,6 +50,15 @@ func (s *writeSet) release() {
 
 func (s *writeSet) add(writes ...write) { s.writes = append(s.writes, writes...) }
 
+// adopt is like add, but the caller gives up the slice, which saves copying a large deletion.
+func (s *writeSet) adopt(writes []write) {
+	if s.writes == nil {
+		s.writes = writes
+	} else {
+		s.add(writes...)
+	}
+}
+
 // has reports whether the set contains a write to key.
 func (s *writeSet) has(key []byte) bool {
 	if len(s.writes) == 0 {

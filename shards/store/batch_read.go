@@ -101,6 +101,13 @@ var _ interface {
 	mvcc.EventSeeker
 } = (*namespaceBatch)(nil)
 
+// Reserve implements mvcc.BulkWriter.
+func (n *namespaceBatch) Reserve(keys int) {
+	if n.b.err == nil {
+		n.b.overlay.reserve(keys)
+	}
+}
+
 // Prefetch starts loading the cache entries that a write of the key needs. See mvcc.Prefetch.
 func (n *namespaceBatch) Prefetch(key []byte) {
 	b := n.b
@@ -416,6 +423,10 @@ func (b *Batch) cacheVersions() {
 	newest, shard := b.shard.store.newest, b.shard.newest()
 	const ahead = 4 // enough rows to cover the time that memory takes to respond
 	for i := range b.overlay.entries {
+		// The index was prefetched for each write, but a large batch has displaced it from the CPU's cache since.
+		if next := i + 3*ahead; len(b.overlay.entries) > overlayKept/8 && next < len(b.overlay.entries) {
+			newest.PrefetchIndex(b.overlay.entries[next].hash)
+		}
 		if next := i + ahead; next < len(b.overlay.entries) && b.overlay.entries[next].rev != 0 {
 			newest.PrefetchRow(b.overlay.entries[next].hash)
 		}

@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"maps"
 	"slices"
 
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -37,6 +38,16 @@ type overlayEntry struct {
 const overlayKept = 1 << 15
 
 func newOverlay() overlay { return overlay{first: make(map[uint64]int32)} }
+
+// reserve allocates space for more entries at once, which is much faster than growing in steps.
+func (o *overlay) reserve(entries int) {
+	if entries <= cap(o.entries)-len(o.entries) || entries < len(o.entries) {
+		return
+	}
+	first := make(map[uint64]int32, len(o.first)+entries)
+	maps.Copy(first, o.first)
+	o.first, o.entries = first, slices.Grow(o.entries, entries+entries/16) // the margin is for the rows that follow the keys
+}
 
 // find returns the entry of a prefix, or nil if the batch did not write it.
 func (o *overlay) find(hash uint64, prefix []byte) *overlayEntry {
