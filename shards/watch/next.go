@@ -26,6 +26,10 @@ const (
 func (s *Stream) Next(ctx context.Context, dst []Answer) ([]Answer, error) {
 	had := len(dst)
 	s.wasSent()
+	if s.releaseBulkSlot != nil {
+		s.releaseBulkSlot()
+		s.releaseBulkSlot = nil
+	}
 	for {
 		var history *watcher
 		var err error
@@ -44,6 +48,7 @@ func (s *Stream) Next(ctx context.Context, dst []Answer) ([]Answer, error) {
 		}
 
 		s.payThrottled(ctx)
+		s.awaitBulkSlot(ctx, dst[had:])
 		if dst, err = s.validate(ctx, dst, had); err != nil {
 			return dst, err
 		}
