@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"slices"
 	"time"
@@ -30,6 +31,8 @@ const (
 type connection struct {
 	client http.Client
 	key    string
+	// body belongs to the latest response.
+	body io.Reader
 }
 
 func (w *worstCaseRun) connect() *connection {
@@ -41,7 +44,11 @@ func (w *worstCaseRun) connect() *connection {
 // Do implements connect.HTTPClient.
 func (c *connection) Do(request *http.Request) (*http.Response, error) {
 	request.Header.Set("Authorization", "Bearer "+c.key)
-	return c.client.Do(request)
+	response, err := c.client.Do(request)
+	if err == nil {
+		c.body = response.Body
+	}
+	return response, err
 }
 
 // watchedDeletion deletes keys that every watch covers. The watches could not receive all of the events within the byte rate.
@@ -66,7 +73,8 @@ func watchedDeletion(ctx context.Context, w *worstCaseRun) error {
 
 // openWatches opens a stream with watches of all job keys, and discards their events until ctx ends.
 func (w *worstCaseRun) openWatches(ctx context.Context, count int) error {
-	stream, err := flotillav1connect.NewWatchServiceClient(w.connect(), w.apiURL).Watch(ctx)
+	conn := w.connect()
+	stream, err := flotillav1connect.NewWatchServiceClient(conn, w.apiURL).Watch(ctx)
 	if err != nil {
 		return err
 	}
@@ -84,11 +92,8 @@ func (w *worstCaseRun) openWatches(ctx context.Context, count int) error {
 			}
 		}
 	}
-	go func() {
-		for err := error(nil); err == nil; {
-			_, err = stream.Receive()
-		}
-	}()
+	// Decoding the events would delay the quiet tenant's clients, which run in the same process.
+	go func() { _, _ = io.Copy(io.Discard, conn.body) }()
 	return nil
 }
 
