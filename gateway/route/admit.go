@@ -134,7 +134,7 @@ func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, met
 		return admitted{}, err
 	}
 	rewrites := metered.Class == meter.Unsized && meter.Rewrites(op, req)
-	if rewrites || metered.Class == meter.Renewal { // renewing the TTL of a key writes the key again
+	if rewrites {
 		a.timing.rewriteRate = uint64(a.limits.BytesPerSecond)
 	}
 	a.attachLimits(level)

@@ -3,11 +3,14 @@ package route
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/intercept"
+	"github.com/flotillakv/flotilla/gateway/meter"
+	"github.com/flotillakv/flotilla/gateway/retry"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -29,8 +32,16 @@ const (
 // the next. Thousands of callers therefore need few log entries, and a single caller never waits. Only namespaces
 // with pending renewals use memory.
 type renewals struct {
-	mu   sync.Mutex
-	byNS map[tenancy.NamespaceID]*renewalQueue
+	mu     sync.Mutex
+	queues map[renewalBatch]*renewalQueue
+}
+
+// renewalBatch identifies the renewals that can share a command.
+type renewalBatch struct {
+	namespace tenancy.NamespaceID
+	// ofKeys is set for the leases of keys with a TTL. Renewing them writes the keys again, so the byte rate can reject it. That must
+	// not affect other leases.
+	ofKeys bool
 }
 
 // renewalQueue holds a namespace's renewals while a command is in flight.
@@ -43,6 +54,9 @@ type renewalQueue struct {
 type renewal struct {
 	ids   []int64
 	route catalog.Route
+	// counted pays for the keys that are written again. rewriteRate is the shards.Call.RewriteRate.
+	counted     meter.Operation
+	rewriteRate uint64
 	// answered is closed when response or err is set.
 	answered chan struct{}
 	response *flotillav1.KeepAliveResponse
@@ -51,14 +65,18 @@ type renewal struct {
 
 // keepAlive renews leases for one caller.
 func (e *Executor) keepAlive(ctx context.Context, a *admitted, req *flotillav1.KeepAliveRequest) (*flotillav1.KeepAliveResponse, error) {
-	r := &renewal{ids: req.GetIds(), route: a.route, answered: make(chan struct{})}
-	first, err := e.renewals.join(r)
+	r := &renewal{ids: req.GetIds(), route: a.route, counted: a.counted, answered: make(chan struct{})}
+	batch := renewalBatch{a.route.Namespace, slices.ContainsFunc(r.ids, machine.MayBeKeyLease)}
+	if batch.ofKeys {
+		r.rewriteRate = uint64(a.limits.BytesPerSecond)
+	}
+	first, err := e.renewals.join(batch, r)
 	if err != nil {
 		return nil, err
 	}
 	if first {
 		// Canceling this caller must not cancel the other renewals.
-		go e.renew(context.WithoutCancel(ctx), a.tenant, r.route.Namespace, []*renewal{r})
+		go e.renew(context.WithoutCancel(ctx), a.tenant, batch, []*renewal{r})
 	}
 	select {
 	case <-r.answered:
@@ -69,15 +87,15 @@ func (e *Executor) keepAlive(ctx context.Context, a *admitted, req *flotillav1.K
 }
 
 // join queues a renewal. If no command is in flight, it returns true instead, and the caller must run it.
-func (rs *renewals) join(r *renewal) (first bool, err error) {
+func (rs *renewals) join(batch renewalBatch, r *renewal) (first bool, err error) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	queue, ok := rs.byNS[r.route.Namespace]
+	queue, ok := rs.queues[batch]
 	if !ok {
-		if rs.byNS == nil {
-			rs.byNS = make(map[tenancy.NamespaceID]*renewalQueue)
+		if rs.queues == nil {
+			rs.queues = make(map[renewalBatch]*renewalQueue)
 		}
-		rs.byNS[r.route.Namespace] = &renewalQueue{}
+		rs.queues[batch] = &renewalQueue{}
 		return true, nil
 	}
 	if queue.ids+len(r.ids) > renewalsWaitingMax {
@@ -89,12 +107,12 @@ func (rs *renewals) join(r *renewal) (first bool, err error) {
 }
 
 // next dequeues as many renewals as fit in one command. If the queue is empty, it is deleted.
-func (rs *renewals) next(ns tenancy.NamespaceID) []*renewal {
+func (rs *renewals) next(batch renewalBatch) []*renewal {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	queue := rs.byNS[ns]
+	queue := rs.queues[batch]
 	if len(queue.waiting) == 0 {
-		delete(rs.byNS, ns)
+		delete(rs.queues, batch)
 		return nil
 	}
 	n, ids := 0, 0
@@ -107,10 +125,10 @@ func (rs *renewals) next(ns tenancy.NamespaceID) []*renewal {
 	return taken
 }
 
-// renew runs commands until the namespace's queue is empty. If a command is slow, another goroutine takes over the queue.
-func (e *Executor) renew(ctx context.Context, tenant tenancy.TenantID, ns tenancy.NamespaceID, callers []*renewal) {
-	for ; len(callers) > 0; callers = e.renewals.next(ns) {
-		takeOver := time.AfterFunc(renewalOverlapAfter, func() { e.renew(ctx, tenant, ns, e.renewals.next(ns)) })
+// renew runs commands until their queue is empty. If a command is slow, another goroutine takes over the queue.
+func (e *Executor) renew(ctx context.Context, tenant tenancy.TenantID, batch renewalBatch, callers []*renewal) {
+	for ; len(callers) > 0; callers = e.renewals.next(batch) {
+		takeOver := time.AfterFunc(renewalOverlapAfter, func() { e.renew(ctx, tenant, batch, e.renewals.next(batch)) })
 		response, err := e.renewOnce(ctx, tenant, callers)
 		first := 0
 		for _, r := range callers {
@@ -138,15 +156,21 @@ func (e *Executor) renewOnce(ctx context.Context, tenant tenancy.TenantID, calle
 			ids = append(ids, r.ids...)
 		}
 	}
-	route := callers[len(callers)-1].route // the newest route
+	newest := callers[len(callers)-1]
+	route, t := newest.route, timing{rewriteRate: newest.rewriteRate}
 	ctx, cancel := context.WithTimeout(ctx, renewalTimeout)
 	defer cancel()
-	result, err := e.router.Propose(ctx, route.Shard, tenant, &internalv1.Command{
+	result, err := e.router.propose(ctx, route.Shard, tenant, &internalv1.Command{
 		NamespaceId: uint64(route.Namespace), Epoch: route.Epoch,
 		Operation: &internalv1.Command_KeepAlive{KeepAlive: &flotillav1.KeepAliveRequest{Ids: ids}},
-	})
-	if err != nil {
+	}, &t)
+	if err := retry.Conclude(err, t.unknown); err != nil {
 		return nil, err
+	}
+	if rewritten := t.call.RewrittenBytes(); rewritten > 0 {
+		for _, r := range callers {
+			r.counted.Rewrote(rewritten * len(r.ids) / len(ids))
+		}
 	}
 	response, ok := result.(*flotillav1.KeepAliveResponse)
 	if !ok || len(response.GetLeases()) != len(ids) {

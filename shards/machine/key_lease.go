@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"math"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -24,6 +25,11 @@ const endlessSeconds = LeaseTTLSecondsMax + 1
 // keyLeaseFloor returns the ID above which key leases are issued at a wall clock time. The time keeps the IDs of a recreated
 // namespace apart from earlier ones, as in B1. The high bit keeps them apart from dedicated leases, and from IDs that people choose.
 func keyLeaseFloor(nowMS uint64) int64 { return 1<<61 + int64(min(nowMS, 1<<44)*restoreRaiseMS) }
+
+// MayBeKeyLease reports whether an ID is in the range of key leases.
+func MayBeKeyLease(id int64) bool {
+	return id >= keyLeaseFloor(0) && id <= keyLeaseFloor(math.MaxUint64)
+}
 
 // ttlClock returns the clock that the deadlines of key leases use.
 func (s *scope) ttlClock() uint64 { return TTLClock(s.ns.keyLeases, s.ns.clock(s.m)) }

@@ -2,12 +2,14 @@ package e2e
 
 import (
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
@@ -87,5 +89,40 @@ func TestHistoryOverItsBudgetIsShortenedAndThenSlowed(t *testing.T) {
 
 		_, err := kv.Get(t.Context(), "k", &flotilla.GetOptions{Revision: 2})
 		require.ErrorAs(t, err, new(*flotilla.CompactedError))
+	})
+}
+
+// Renewing a TTL writes the key again, although the request contains only the ID of its lease.
+func TestRenewingLongKeysCountsTowardTheByteRate(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		requireFakeClock(t)
+		dev := process.Dev(t, "--data-shards", "1")
+		ns := dev.Client(t).Namespace(dev.Info.Namespace)
+		lease, err := ns.Leases.Grant(t.Context(), time.Hour, nil)
+		require.NoError(t, err)
+		var ids []int64
+		for i := range 100 {
+			key := fmt.Sprintf("%4000d", i)
+			_, err := ns.KV.Put(t.Context(), key, nil, &flotilla.PutOptions{TTL: time.Hour})
+			require.NoError(t, err)
+			stored, err := ns.KV.Get(t.Context(), key, nil)
+			require.NoError(t, err)
+			ids = append(ids, stored.Lease)
+		}
+		outputOfLine(t, dev.Home, "tenant set-limits dev --limit bytes_per_second=100000 --limit bytes_burst=100000")
+		<-time.After(totalsDelay)
+
+		began := time.Now()
+		for range 20 { // 80 seconds of the rate, of which a minute is allowed in advance
+			_, err := ns.Leases.KeepAlive(t.Context(), ids...)
+			require.NoError(t, err)
+		}
+		require.Greater(t, time.Since(began), 10*time.Second)
+
+		began = time.Now()
+		_, err = ns.Leases.KeepAlive(t.Context(), lease.ID)
+		require.NoError(t, err)
+		require.Less(t, time.Since(began), time.Second, "other leases are still renewed immediately")
+		curlOf(dev).put(t, "/v1/kv/large", strings.Repeat("v", 100_000)).refused(t, http.StatusTooManyRequests, flotillav1.Reason_REASON_QUOTA_EXCEEDED)
 	})
 }
