@@ -34,8 +34,17 @@ func (s *scope) CheckRateLimits(limits []*flotillav1.RateLimit, othersHold bool)
 	return results, cmp.Or(failure, err)
 }
 
-// KeysMax serves procedure.KeysMax.
-func (t procedureTx) KeysMax() uint64 { return t.s.quota.KeysMax }
+// restrainedBucketsMax is the number of rate limiter buckets that a namespace may have while its tenant may not add data. It is not 0,
+// because a bucket is deleted whenever it has refilled.
+const restrainedBucketsMax = 1000
+
+// KeysMax serves procedure.KeysMax, which limits the buckets of the rate limiter.
+func (t procedureTx) KeysMax() uint64 {
+	if t.s.quota.NoGrowth != nil {
+		return min(cmp.Or(t.s.quota.KeysMax, restrainedBucketsMax), restrainedBucketsMax)
+	}
+	return t.s.quota.KeysMax
+}
 
 // onlyDenied reports whether a rate limit denied a transaction that has changed nothing. Its response is not stored, so that a
 // flood of denials cannot evict the responses of real writes. Call it before the commit.

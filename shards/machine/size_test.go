@@ -119,6 +119,22 @@ func TestReachedTotalsRejectOnlyGrowth(t *testing.T) {
 	require.NoError(t, full(revoke(1, 7)).Err)
 }
 
+func TestReachedTotalLimitsTheBucketsOfTheRateLimiter(t *testing.T) {
+	t.Parallel()
+	s := newShard(t)
+	s.raiseTo(machine.LevelTotals)
+	check := func(name int) machine.Result {
+		c := checkBucket(t, fmt.Sprint(name), "")
+		c.NoGrowth = &internalv1.ReachedLimit{Limit: tenancy.LimitTotalStored}
+		return s.entry(1, c)[0]
+	}
+	for name := range 1000 {
+		require.NoError(t, check(name).Err)
+	}
+	requireQuota(t, tenancy.LimitRateLimitBuckets, check(1000))
+	require.NoError(t, check(0).Err)
+}
+
 func TestRenewingAKeyLeaseCountsTheKeyAsRewritten(t *testing.T) {
 	t.Parallel()
 	s, key := newShard(t), strings.Repeat("k", 4000)
