@@ -48,8 +48,10 @@ func advanceTriggers(c client) proto.Message {
 func (g *generator) fillBacklogs() {
 	c := client{generator: g, ns: g.newNamespace()}
 	g.steady = true
+	// A change has its own log entry. A random expiry command in the same entry would fire its timer before the coverage check sees it.
 	change := func(name, format string, args ...any) {
-		c.call(c.parse("flotilla.internal.v1.ChangeTriggerRequest", "name: %q %s", name, fmt.Sprintf(format, args...)))
+		req := c.parse("flotilla.internal.v1.ChangeTriggerRequest", "name: %q %s", name, fmt.Sprintf(format, args...))
+		require.NoError(g.t, g.commit(must(c.admit(req)))[0].Err)
 	}
 	stored := func() []*internalv1.TriggerRecord {
 		return as[*internalv1.ReadTriggersResponse](c.read(&internalv1.ReadTriggersRequest{})).GetTriggers()
@@ -71,6 +73,7 @@ func (g *generator) fillBacklogs() {
 	g.move(c.ns)
 	change("a", "change: TRIGGER_CHANGE_DELETE")
 	g.drain()
+	require.Positive(g.t, g.covered["trigger.timerDiscard"])
 	change("b", "accept_gap: true "+settings, "RESUME", "k")
 	for range 5 {
 		c.call(&internalv1.AdvanceTriggersRequest{ValidVersions: []uint64{stored()[0].GetVersion()}})
