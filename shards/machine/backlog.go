@@ -24,7 +24,7 @@ type Backlog struct {
 
 // Backlog returns the pending maintenance work as of the entries applied so far.
 func (m *Machine) Backlog() (b Backlog) {
-	if b.Purges = m.backlog.purges.count; b.Purges > 0 {
+	if b.Purges = m.backlog.purges.count(); b.Purges > 0 {
 		b.SinceMS = m.backlog.sinceMS
 	}
 	if m.backlog.oldest != noAge() {
@@ -38,34 +38,36 @@ func (m *Machine) Backlog() (b Backlog) {
 // scan from the start of either table would therefore get slower with every row that has been processed and deleted.
 type backlog struct {
 	// purges holds the keys of TablePurges, and sinceMS is when that table was last empty.
-	purges  idSet
+	purges  tenantGroups
 	sinceMS uint64
 	// oldest is a lower bound for the keys of TableAges, from which scans of that table start. The bound may differ between
 	// replicas. That is safe, because a scan finds the same first row from any lower bound.
 	oldest age
 }
 
-func (l *backlog) load(rows Rows, nowMS uint64) error {
-	err := eachRow(rows, TablePurges, shardRows, nil, nil, func(key, _ []byte) error {
-		if len(key) != 8 {
-			return errors.New("a purge row is malformed")
-		}
-		l.addPurge(tenancy.NamespaceID(binary.BigEndian.Uint64(key)), nowMS)
-		return nil
-	})
+func (m *Machine) loadBacklog(rows Rows) error {
+	keys, err := keysIn(rows, TablePurges, shardRows, nil, nil, math.MaxInt)
 	if err != nil {
 		return err
 	}
-	l.oldest = age{}
-	_, err = l.findOldest(rows)
+	for _, key := range keys {
+		if len(key) != 8 {
+			return errors.New("a purge row is malformed")
+		}
+		if err := m.addPurge(rows, tenancy.NamespaceID(binary.BigEndian.Uint64(key))); err != nil {
+			return err
+		}
+	}
+	m.backlog.oldest = age{}
+	_, err = m.backlog.findOldest(rows)
 	return err
 }
 
-func (l *backlog) addPurge(id tenancy.NamespaceID, nowMS uint64) {
-	if l.purges.count == 0 {
-		l.sinceMS = nowMS
+func (m *Machine) addPurge(rows Rows, id tenancy.NamespaceID) error {
+	if m.backlog.purges.count() == 0 {
+		m.backlog.sinceMS = m.Now()
 	}
-	l.purges.add(id)
+	return m.addToGroups(rows, &m.backlog.purges, id)
 }
 
 // addAge lowers l.oldest to a new row's key if necessary. It must be called for each row that is written to TableAges.

@@ -34,8 +34,7 @@ func (m *Machine) listPurge(b Batch, id tenancy.NamespaceID) error {
 	if err := b.SetRow(TablePurges, shardRows, namespaceKey(id), nil); err != nil {
 		return fmt.Errorf("list a purge: %w", err)
 	}
-	m.backlog.addPurge(id, m.Now())
-	return nil
+	return m.addPurge(b, id)
 }
 
 // unlistPurge removes a namespace from the purge list, if it is listed.
@@ -43,14 +42,18 @@ func (m *Machine) unlistPurge(b Batch, id tenancy.NamespaceID) error {
 	if err := b.DeleteRow(TablePurges, shardRows, namespaceKey(id)); err != nil {
 		return fmt.Errorf("end a purge: %w", err)
 	}
-	m.backlog.purges.remove(id)
+	purges, tenant := &m.backlog.purges, m.backlog.purges.tenantOf[id]
+	if turn := turnOf(&m.shard, tenant); purges.remove(id) && turn != nil && purges.namespaces[tenant] == nil {
+		turn.PurgeTurn = 0
+		m.dropEmptyTurns()
+	}
 	return nil
 }
 
-// purgeSlice deletes a limited amount of compacted history. It goes through the namespaces on the purge list in ID order, until
-// it has visited the requested number of events. The leader starts each PurgeSlice command after the namespace at which the
-// previous command ended. A namespace therefore waits for at most one command per other namespace, however much history the
-// others have. From work.Level on, the command also stops when it has done the work that purgeUnits allows.
+// purgeSlice deletes a limited amount of compacted history. The tenants on the purge list take turns, and pass each turn to their
+// next namespace, until the command has visited the requested number of events. The leader starts each PurgeSlice command after the
+// namespace at which the previous command ended. A tenant therefore waits for at most one command per other tenant, however much
+// history the others have. From work.Level on, the command also stops when it has done the work that purgeUnits allows.
 func (m *Machine) purgeSlice(b Batch, req *internalv1.PurgeSlice) (proto.Message, error) {
 	response := &internalv1.PurgeSliceResponse{}
 	id := tenancy.NamespaceID(req.GetAfterNamespaceId())
@@ -65,6 +68,9 @@ func (m *Machine) purgeSlice(b Batch, req *internalv1.PurgeSlice) (proto.Message
 		}
 
 		id, m.maintained = ns.id, ns.id
+		if tenant := m.backlog.purges.tenantOf[id]; m.backlog.purges.namespaces[tenant].count > 1 {
+			turnToChange(&m.shard, tenant).PurgeTurn = uint64(id)
+		}
 		if ns.state.History.Pending() {
 			cost, err := mvcc.CountHistory(b.Namespace(id), &ns.state, units)
 			if err != nil {
@@ -122,14 +128,24 @@ func purgeUnits(eventsMax uint32) int {
 	return int(min(max(uint64(eventsMax)*unitsPerEvent, work.BackgroundUnits), work.EntryUnits))
 }
 
-// nextPurge returns the first namespace after id on the purge list that can be purged now, or nil. It wraps around at the end of
-// the list. A namespace that is being moved or backed up is skipped, because the export reads its history.
+// nextPurge returns the namespace on the purge list whose turn follows that of id, or nil if none can be purged now. A namespace
+// that is being moved or backed up is skipped, because the export reads its history.
 func (m *Machine) nextPurge(b Batch, id tenancy.NamespaceID) (*namespace, error) {
-	for range m.backlog.purges.count {
-		id = m.backlog.purges.after(id)
-		ns, err := m.namespaces.get(b, id)
-		if err != nil || m.shard.GetMoving() == 0 || ns.here() && !ns.isFollowed() {
-			return ns, err
+	purges := &m.backlog.purges
+	tenant, err := m.tenantOf(b, id)
+	if err != nil {
+		return nil, err
+	}
+	tenant = tenant.orNamespace(id)
+	for range purges.tenants.count {
+		tenant = purges.tenantAfter(tenant)
+		id = tenancy.NamespaceID(turnOf(&m.shard, tenant).GetPurgeTurn())
+		for range purges.namespaces[tenant].count {
+			id = purges.namespaces[tenant].after(id)
+			ns, err := m.namespaces.get(b, id)
+			if err != nil || m.shard.GetMoving() == 0 || ns.here() && !ns.isFollowed() {
+				return ns, err
+			}
 		}
 	}
 	return nil, nil

@@ -122,7 +122,7 @@ func (m *Machine) dropRows(b Batch, ns *namespace, budget int) (removed uint64, 
 	if ns.drop.GetAgeBucket() != noBucket || budget <= 0 {
 		return removed, nil
 	}
-	timers, more, err := dropTimers(b, ns, budget)
+	timers, more, err := m.dropTimers(b, ns, budget)
 	m.meter.Rows += int(timers)
 	if err == nil && !more {
 		ns.drop = &internalv1.NamespaceDrop{Done: true, Moved: true}
@@ -134,14 +134,17 @@ func (m *Machine) dropRows(b Batch, ns *namespace, budget int) (removed uint64, 
 const noBucket = math.MaxUint64
 
 // dropTimers deletes a namespace's timers from the shard's timer table. It scans at most the given number of rows.
-func dropTimers(b Batch, ns *namespace, most int) (removed uint64, more bool, err error) {
+func (m *Machine) dropTimers(b Batch, ns *namespace, most int) (removed uint64, more bool, err error) {
 	own, next, more, err := timersOf(b, ns.id, ns.drop.GetTimer(), most)
 	if err != nil {
 		return 0, false, err
 	}
 	ns.drop.Timer = next
 	for _, key := range own {
-		if err := b.DeleteRow(TableTimers, shardRows, key); err != nil {
+		if m.belongsInIndex(key) { // the caller counts the timer's two rows as one
+			m.meter.WrittenBytes += len(key)
+		}
+		if err := m.deleteTimer(b, key); err != nil {
 			return 0, false, fmt.Errorf("drop a timer: %w", err)
 		}
 	}

@@ -64,10 +64,10 @@ func (m *Machine) startBackfill(b Batch) error {
 func (m *Machine) backfillLater(b Batch, id tenancy.NamespaceID, key []byte) error {
 	timer := timerKey(m.Clock(), shardRows, backfillTimer, append(namespaceKey(id), key...))
 	m.meter.Write(len(timer))
-	if err := b.SetRow(TableTimers, shardRows, timer, nil); err != nil {
+	if err := m.storeTimer(b, timer); err != nil {
 		return fmt.Errorf("store the position of the backfill: %w", err)
 	}
-	return m.trackTimer(b, timer)
+	return nil
 }
 
 // backfill runs one slice, starting at the position in a timer's name.

@@ -58,7 +58,7 @@ func (m *Machine) expireLeases(b Batch, req *internalv1.ExpireLeases) (proto.Mes
 	onlySpared := req.GetGrace() != nil && len(due) == 0
 	response.More = ok && atMS <= m.Clock() && !onlySpared || m.timersDue()
 	if !response.GetMore() {
-		m.shard.TenantTurns = nil
+		m.endExpiryTurns()
 	}
 	return response, nil
 }
@@ -66,7 +66,9 @@ func (m *Machine) expireLeases(b Batch, req *internalv1.ExpireLeases) (proto.Mes
 // fireTimers fires due timers, unless the command only logs the shard clock. Afterwards, timersDue is exact.
 func (m *Machine) fireTimers(b Batch, req *internalv1.ExpireLeases, spent backgroundWork) (err error) {
 	if req.GetLeasesMax() > 0 {
-		err = m.fireInTurns(b, spent)
+		if err = m.fireInTurns(b, spent); err == nil {
+			err = m.correctFirstTimers(b, spent)
+		}
 	}
 	for i := range m.timers {
 		if line := &m.timers[i]; err == nil && line.from <= m.reached(line) {

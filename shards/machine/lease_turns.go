@@ -13,44 +13,8 @@ import (
 //
 // Like the main expiry queue, these queues can contain obsolete items, which never affect the order of expiry (R4).
 type overdueLeases struct {
-	tenants    idSet // has TenantKey values
-	namespaces map[TenantKey]*idSet
-	queues     map[tenancy.NamespaceID]*overdueQueue
-}
-
-type overdueQueue struct {
-	leaseQueue
-	tenant TenantKey // see TenantKey.orNamespace
-}
-
-func (o *overdueLeases) list(id tenancy.NamespaceID, q *overdueQueue) {
-	if o.queues == nil {
-		o.queues, o.namespaces = make(map[tenancy.NamespaceID]*overdueQueue), make(map[TenantKey]*idSet)
-	}
-	if o.namespaces[q.tenant] == nil {
-		o.namespaces[q.tenant] = new(idSet)
-		o.tenants.add(tenancy.NamespaceID(q.tenant))
-	}
-	o.namespaces[q.tenant].add(id)
-	o.queues[id] = q
-}
-
-func (o *overdueLeases) unlist(id tenancy.NamespaceID) {
-	tenant := o.queues[id].tenant
-	delete(o.queues, id)
-	if o.namespaces[tenant].remove(id); o.namespaces[tenant].count == 0 {
-		delete(o.namespaces, tenant)
-		o.tenants.remove(tenancy.NamespaceID(tenant))
-	}
-}
-
-// regroup is called when a namespace's tenant becomes known.
-func (o *overdueLeases) regroup(id tenancy.NamespaceID, tenant TenantKey) {
-	if q := o.queues[id]; q != nil {
-		o.unlist(id)
-		q.tenant = tenant
-		o.list(id, q)
-	}
+	tenantGroups
+	queues map[tenancy.NamespaceID]*leaseQueue
 }
 
 // leaseTurns is a position in the round-robin over the overdue leases. It starts at the stored position.
@@ -85,19 +49,21 @@ func (m *Machine) takeInTurn(rows Rows, turns *leaseTurns) (*heldLease, error) {
 	for atMS, ok := t.settle(clockMS); ok && atMS <= clockMS; atMS, ok = t.settle(clockMS) {
 		ns := t.queue[0].name.ns
 		if t.overdue.queues[ns] == nil {
-			tenant, err := m.tenantOf(rows, ns)
-			if err != nil {
+			if err := m.addToGroups(rows, &t.overdue.tenantGroups, ns); err != nil {
 				return nil, err
 			}
-			t.overdue.list(ns, &overdueQueue{tenant: tenant.orNamespace(ns)})
+			if t.overdue.queues == nil {
+				t.overdue.queues = make(map[tenancy.NamespaceID]*leaseQueue)
+			}
+			t.overdue.queues[ns] = new(leaseQueue)
 		}
-		heap.Push(&t.overdue.queues[ns].leaseQueue, heap.Pop(&t.queue))
+		heap.Push(t.overdue.queues[ns], heap.Pop(&t.queue))
 	}
 	held := t.nextOverdue(turns, clockMS)
 	if held != nil {
-		q := t.overdue.queues[held.name.ns]
-		held.queuedMS, turns.tenant, turns.namespaces[q.tenant] = 0, q.tenant, held.name.ns
-		heap.Pop(&q.leaseQueue)
+		tenant := t.overdue.tenantOf[held.name.ns]
+		held.queuedMS, turns.tenant, turns.namespaces[tenant] = 0, tenant, held.name.ns
+		heap.Pop(t.overdue.queues[held.name.ns])
 	}
 	return held, nil
 }
@@ -105,9 +71,9 @@ func (m *Machine) takeInTurn(rows Rows, turns *leaseTurns) (*heldLease, error) {
 // nextOverdue returns the first overdue lease of the namespace whose turn is next, or nil if no lease is overdue.
 func (t *leaseTable) nextOverdue(turns *leaseTurns, clockMS uint64) *heldLease {
 	for t.overdue.tenants.count > 0 {
-		tenant := TenantKey(t.overdue.tenants.after(tenancy.NamespaceID(turns.tenant)))
+		tenant := t.overdue.tenantAfter(turns.tenant)
 		ns := t.overdue.namespaces[tenant].after(turns.lastOf(tenant))
-		for queue := &t.overdue.queues[ns].leaseQueue; len(*queue) > 0; {
+		for queue := t.overdue.queues[ns]; len(*queue) > 0; {
 			front := &(*queue)[0]
 			switch held := &t.held[front.slot]; {
 			case !t.current(*front):
@@ -122,7 +88,8 @@ func (t *leaseTable) nextOverdue(turns *leaseTurns, clockMS uint64) *heldLease {
 				heap.Fix(queue, 0)
 			}
 		}
-		t.overdue.unlist(ns)
+		t.overdue.remove(ns)
+		delete(t.overdue.queues, ns)
 	}
 	return nil
 }

@@ -227,13 +227,18 @@ func (m *Machine) raiseLevel(b Batch, req *internalv1.RaiseLevel) (proto.Message
 			return nil, err
 		}
 	}
-	limited := m.limitsWork()
+	limited, indexed := m.limitsWork(), m.ShardLevel() >= LevelTenants
 	m.shard.Level = max(m.shard.GetLevel(), level)
 	if m.limitsWork() && !limited { // replicas differ in which paused timers they have passed, but the cursors must agree
 		if err := m.findTimers(b); err != nil {
 			return nil, err
 		}
 		if err := m.startBackfill(b); err != nil {
+			return nil, err
+		}
+	}
+	if m.ShardLevel() >= LevelTenants && !indexed {
+		if err := m.indexOldTimers(b, nil); err != nil {
 			return nil, err
 		}
 	}

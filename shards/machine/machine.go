@@ -48,8 +48,9 @@ type Machine struct {
 	leases     *leaseTable
 	backlog    backlog
 	// timers has one queue for timers on the shard clock, and one for calendar timers.
-	timers  [2]timerQueue
-	signals []Signal // raised since the last TakeSignals
+	timers      [2]timerQueue
+	firstTimers firstTimers
+	signals     []Signal // raised since the last TakeSignals
 	// terms holds the tenant limits that the current command carries, for the namespaces whose schedules may be due.
 	terms map[tenancy.NamespaceID]*internalv1.NamespaceTerms
 	// sent lists the messages that schedules have sent in the current command, and sentCount is their number.
@@ -87,6 +88,7 @@ func (m *Machine) Load(rows Rows) (applied uint64, err error) {
 	m.requests = newRequestIndex(m.requests.max)
 	m.leases = newLeaseTable()
 	m.backlog = backlog{oldest: noAge()}
+	m.firstTimers = firstTimers{}
 	m.forgetTimers(0)
 
 	value, ok, err := rows.Row(TableState, shardRows, nil)
@@ -112,10 +114,13 @@ func (m *Machine) Load(rows Rows) (applied uint64, err error) {
 	if err := m.requests.load(rows); err != nil {
 		return 0, err
 	}
-	if err := m.backlog.load(rows, m.Now()); err != nil {
+	if err := m.loadBacklog(rows); err != nil {
 		return 0, err
 	}
 	if err := m.leases.load(rows, func(ns tenancy.NamespaceID) (int64, bool, error) { return m.leaseClock(rows, ns) }); err != nil {
+		return 0, err
+	}
+	if err := m.firstTimers.load(rows); err != nil {
 		return 0, err
 	}
 	if err := m.loadTimers(rows); err != nil {

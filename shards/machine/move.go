@@ -319,6 +319,7 @@ func (s *moveStep) activateTimer(key []byte) error {
 		return errBadTimer
 	}
 	s.m.meter.Write(len(key))
+	s.m.countIndexRow(key)
 	if err := s.b.DeleteRow(TableTimers, s.ns.id, key); err != nil {
 		return fmt.Errorf("activate a timer: %w", err)
 	}

@@ -141,7 +141,8 @@ func (s *moveStep) restTimers() (more bool, err error) {
 	s.m.namespaces.touch(s.ns)
 	for _, key := range own {
 		s.m.meter.Write(len(key))
-		if err := s.b.DeleteRow(TableTimers, shardRows, key); err != nil {
+		s.m.countIndexRow(key)
+		if err := s.m.deleteTimer(s.b, key); err != nil {
 			return false, fmt.Errorf("have a timer rest: %w", err)
 		}
 		if err := s.b.SetRow(TableTimers, s.ns.id, restingKey(key, s.ns.clockAhead), nil); err != nil {

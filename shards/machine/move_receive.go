@@ -41,7 +41,8 @@ func isMoved(row *internalv1.MovedRow) bool {
 		return len(key) >= restingTimerNameAt
 	case TableLeaseKeys, TableLeaseHeld, TableStoredHours, TableProcedures, TableDeletions:
 		return true
-	case TableState, TableRequests, TablePurges, TableChanges, TableChanged, TableProposers, TableQuarantined, TableOverdue, TableHeads:
+	case TableState, TableRequests, TablePurges, TableChanges, TableChanged, TableProposers, TableQuarantined, TableOverdue, TableHeads,
+		TableTimerIndex:
 	}
 	return false
 }

@@ -65,6 +65,8 @@ const (
 	TableKeyLeases Table = 20
 	// TableEvicted holds a namespace's request IDs that no longer fit into the shard's memory. See request_evicted.go.
 	TableEvicted Table = 21
+	// TableTimerIndex lists the timers of TableTimers by namespace. See timer_index.go.
+	TableTimerIndex Table = 22
 )
 
 // shardRows is the reserved namespace ID under which the shard-wide tables are stored.

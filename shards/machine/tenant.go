@@ -52,6 +52,8 @@ func (m *Machine) learnTenant(rows Rows, ns *namespace, tenant TenantKey) error 
 	ns.tenant = tenant
 	m.namespaces.touch(ns)
 	m.leases.overdue.regroup(ns.id, tenant)
+	m.firstTimers.due.regroup(ns.id, tenant)
+	m.backlog.purges.regroup(ns.id, tenant)
 	return nil
 }
 
@@ -77,6 +79,20 @@ func turnToChange(shard *internalv1.ShardState, tenant TenantKey) *internalv1.Te
 		shard.TenantTurns = slices.Insert(shard.TenantTurns, at, &internalv1.TenantTurn{Tenant: uint64(tenant)})
 	}
 	return shard.GetTenantTurns()[at]
+}
+
+// endExpiryTurns forgets the turns of leases and timers, once none is overdue.
+func (m *Machine) endExpiryTurns() {
+	for _, t := range m.shard.GetTenantTurns() {
+		t.LeaseTurn, t.TimerTurn = 0, nil
+	}
+	m.dropEmptyTurns()
+}
+
+func (m *Machine) dropEmptyTurns() {
+	m.shard.TenantTurns = slices.DeleteFunc(m.shard.GetTenantTurns(), func(t *internalv1.TenantTurn) bool {
+		return t.GetLeaseTurn() == 0 && len(t.GetTimerTurn()) == 0 && t.GetPurgeTurn() == 0
+	})
 }
 
 func findTurn(shard *internalv1.ShardState, tenant TenantKey) (at int, found bool) {

@@ -23,7 +23,7 @@ const (
 	sweptTimersMax = 256
 )
 
-// isSweep reports whether a timer belongs to the shard itself. That includes the timer of heads_backfill.go.
+// isSweep reports whether a timer belongs to the shard itself. That includes the timers of heads_backfill.go and timer_index.go.
 func isSweep(timer []byte) bool { return timerOwner(timer) == shardRows }
 
 // setTime updates the machine's time from the timestamp of a log entry. If the time has gone back far enough, it starts a

@@ -59,11 +59,11 @@ func (s *scope) setTimer(t timer) (err error) {
 	moment := s.ns.momentOf(t.atMS)
 	key := timerKey(moment, s.id, t.procedure, t.name)
 	if t.gone {
-		if err = s.batch.DeleteRow(TableTimers, shardRows, key); err == nil && s.ns.move != nil {
+		if err = s.m.deleteTimer(s.batch, key); err == nil && s.ns.move != nil {
 			err = s.batch.DeleteRow(TableTimers, s.id, restingTimerKey(t.atMS, t.procedure, t.name))
 		}
-	} else if err = s.batch.SetRow(TableTimers, shardRows, key, nil); err == nil {
-		err = s.m.trackTimer(s.batch, key)
+	} else {
+		err = s.m.storeTimer(s.batch, key)
 	}
 	if err != nil {
 		return fmt.Errorf("store a timer: %w", err)
@@ -177,12 +177,15 @@ func (m *Machine) wakeOne(b Batch, key []byte) error {
 	if _, set, err := b.Row(TableTimers, shardRows, key); err != nil || !set {
 		return err
 	}
-	if err := b.DeleteRow(TableTimers, shardRows, key); err != nil {
+	if err := m.deleteTimer(b, key); err != nil {
 		return fmt.Errorf("remove a timer: %w", err)
 	}
 	m.meter.Write(len(key))
 	if isSweep(key) && key[timerNameAt-1] == backfillTimer {
 		return m.backfill(b, key[timerNameAt:])
+	}
+	if isSweep(key) && key[timerNameAt-1] == indexTimer {
+		return m.indexOldTimers(b, key[timerNameAt:])
 	}
 	if isSweep(key) {
 		return m.sweep(b, key[timerNameAt:])

@@ -26,7 +26,8 @@ import (
 //	W1: every timer before the cursor is covered by a row of TableOverdue, unless its namespace is paused.
 //	W2: a namespace's timers on one clock are started in time order.
 //
-// The list only points to timers, so canceling or moving a timer does not have to update it.
+// The list only points to timers, so canceling or moving a timer does not have to update it. timer_lookahead.go lists timers
+// that the cursor has not reached yet.
 
 const (
 	// timerGroupBytes is the length of the prefix that the keys of a group's timers share.
@@ -169,36 +170,45 @@ type timerRun struct {
 	tenants map[TenantKey]int
 	// stalled holds the turns, by the start of their turnRange, that have fired no timer since the last turn that did.
 	stalled map[string]bool
+	// listedAhead holds the namespaces whose timers lookAhead has listed.
+	listedAhead map[tenancy.NamespaceID]bool
 }
 
 // fireInTurns fires due timers until the command's budget is used or no more can fire.
 func (m *Machine) fireInTurns(b Batch, spent backgroundWork) error {
-	r := timerRun{m: m, b: b, spent: spent, tenants: make(map[TenantKey]int), stalled: make(map[string]bool)}
-	for limit := m.meter.Units() + work.BackgroundUnits; m.meter.Units() < limit; {
+	r := timerRun{
+		m: m, b: b, spent: spent,
+		tenants: make(map[TenantKey]int), stalled: make(map[string]bool), listedAhead: make(map[tenancy.NamespaceID]bool),
+	}
+	for limit, lookedAhead := m.meter.Units()+work.BackgroundUnits, false; m.meter.Units() < limit; {
 		before := m.meter.Rows
 		for i := range m.timers {
-			if err := r.advance(&m.timers[i]); err != nil {
+			behind, err := r.advance(&m.timers[i])
+			if err == nil && behind && !lookedAhead {
+				lookedAhead, err = true, r.lookAhead()
+			}
+			if err != nil {
 				return err
 			}
 		}
-		if err := r.nextTurn(); err != nil || m.meter.Rows == before {
+		if err := r.nextTurns(); err != nil || m.meter.Rows == before {
 			return err
 		}
 	}
 	return nil
 }
 
-// advance moves a clock's cursor over due timers, for one slice of work.
-func (r *timerRun) advance(line *timerQueue) error {
+// advance moves a clock's cursor over due timers, for one slice of work. It reports whether it has stopped at a due timer.
+func (r *timerRun) advance(line *timerQueue) (behind bool, err error) {
 	m := r.m
 	cursor, end := timerCursor(&m.shard, line.flag), binary.BigEndian.AppendUint64(nil, line.flag|m.reached(line)+1)
 	for limit := m.meter.Units() + work.SliceUnits; line.from <= m.reached(line); {
 		due, err := timersIn(r.b, scanStart(&m.shard, line), end, timersPerSeek)
 		if err != nil {
-			return err
+			return false, err
 		}
 		if len(due) == 0 {
-			return m.findNextTimer(r.b, line)
+			return false, m.findNextTimer(r.b, line)
 		}
 		// Move the cursor first, so that trackTimer lists any timer that is set between these keys.
 		*cursor = append(bytes.Clone(due[len(due)-1]), 0)
@@ -209,10 +219,10 @@ func (r *timerRun) advance(line *timerQueue) error {
 			}
 			if m.meter.Units() >= limit {
 				*cursor = timer
-				return nil
+				return true, nil
 			}
 			if fired, err := r.fireOrList(timer); err != nil {
-				return err
+				return false, err
 			} else if !fired {
 				passedUntil = groupEnd(timer)
 			}
@@ -221,7 +231,7 @@ func (r *timerRun) advance(line *timerQueue) error {
 			*cursor = passedUntil
 		}
 	}
-	return nil
+	return false, nil
 }
 
 // fireOrList handles a timer that the cursor has reached. If it does not fire the timer, the cursor may pass the whole group.
@@ -248,6 +258,19 @@ func (r *timerRun) fireOrList(timer []byte) (fired bool, err error) {
 		return false, m.listOverdue(r.b, timer)
 	}
 	return true, r.fire(timer)
+}
+
+// nextTurns gives turns until they have used one slice of work, so that small turns do not each wait for a slice of the cursors.
+// Below LevelTenants, it gives one turn.
+func (r *timerRun) nextTurns() error {
+	m := r.m
+	for limit := m.meter.Units() + work.SliceUnits; m.meter.Units() < limit; {
+		before := m.meter.Rows
+		if err := r.nextTurn(); err != nil || m.meter.Rows == before || m.ShardLevel() < LevelTenants {
+			return err
+		}
+	}
+	return nil
 }
 
 // nextTurn gives the next namespace in TableOverdue one slice of work.
@@ -319,9 +342,11 @@ func (r *timerRun) isPaused(timer []byte) (bool, error) {
 	return r.m.isResting(r.b, timerOwner(timer))
 }
 
-// admit reports whether the tenant limits in the command allow a timer to fire.
+// admit reports whether the tenant limits in the command allow a timer to fire. If the leader has not seen a schedule that lookAhead
+// has found, the schedule waits for the next command, which has those limits.
 func (r *timerRun) admit(timer []byte) bool {
-	return timer[timerNameAt-1] != schedule.ID || r.m.takeTurn(timerOwner(timer))
+	owner := timerOwner(timer)
+	return timer[timerNameAt-1] != schedule.ID || (!r.listedAhead[owner] || r.m.terms[owner] != nil) && r.m.takeTurn(owner)
 }
 
 func (r *timerRun) fire(timer []byte) error {

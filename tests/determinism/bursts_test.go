@@ -159,6 +159,12 @@ func (g *generator) upgradeLegacyQueue(level uint32) {
 	messages := &flotillav1.SendMessagesRequest{Queue: burstQueue, Messages: []*flotillav1.NewMessage{{}, {Delay: seconds(1)}}}
 	g.raise(8)
 	g.commit(must(c.admit(messages)), must(c.admit(&flotillav1.ReceiveMessagesRequest{Queue: burstQueue, Limit: 1})))
+	var timers []command // too many to index in one step, and due at different times
+	for i := range 600 {
+		at := &flotillav1.Schedule_At{At: timestamppb.New(c.now().Add(time.Second + time.Duration(i)*time.Millisecond))}
+		timers = append(timers, must(c.admit(&flotillav1.PutScheduleRequest{Schedule: &flotillav1.Schedule{Name: strconv.Itoa(i), Queue: "q", When: at}})))
+	}
+	g.commit(timers...)
 	g.raise(level)
 	g.commit(must(c.admit(messages)))
 	g.advance(5 * time.Second)

@@ -86,12 +86,15 @@ type timerKind [2]byte
 // upgrade to feature level 12.
 const backfillTimer = 0x80
 
+// indexTimer is like backfillTimer. It indexes the existing timers after the upgrade to feature level 13.
+const indexTimer = 0x81
+
 // keysID is the procedure ID that identifies key expiry timers.
 const keysID = 7
 
 func kindOf(owner byte, name []byte) timerKind {
 	switch owner {
-	case 0, backfillTimer, registry.ID:
+	case 0, backfillTimer, indexTimer, registry.ID:
 		return timerKind{owner}
 	case lock.ID:
 		if _, claim, _ := procedure.SplitNumbered(name); claim == 0 {
@@ -108,7 +111,7 @@ var timerKinds = sync.OnceValue(func() map[timerKind]string {
 	kinds := map[timerKind]string{
 		{0}: "clock sweep", {lock.ID, 1}: "lock.timerLapse", {registry.ID}: "instance removal", {keysID}: "key expiry",
 		{rateLimitID, 1}: "ratelimit.timerSweep", {triggerID, 1}: "trigger.timerReminder", {backfillTimer}: "backfill",
-		{triggerID, 2}: "trigger.timerEarlier", {triggerID, 3}: "trigger.timerDiscard",
+		{triggerID, 2}: "trigger.timerEarlier", {triggerID, 3}: "trigger.timerDiscard", {indexTimer}: "timer indexing",
 	}
 	isKind := regexp.MustCompile(`^timer[A-Z]`)
 	for id, name := range map[byte]string{lock.ID: "lock", queue.ID: "queue", schedule.ID: "schedule", workgroup.ID: "workgroup"} {

@@ -453,10 +453,14 @@ type ShardState struct {
 	LeaseTurn uint64 `protobuf:"varint,22,opt,name=lease_turn,json=leaseTurn,proto3" json:"lease_turn,omitempty"`
 	// The floor of the last SkipLost that has covered all namespaces. Stored from feature level 13 on.
 	LostUpTo uint64 `protobuf:"varint,23,opt,name=lost_up_to,json=lostUpTo,proto3" json:"lost_up_to,omitempty"`
-	// While leases or timers are overdue: whose turn is next within some tenants. Sorted by tenant.
-	TenantTurns   []*TenantTurn `protobuf:"bytes,24,rep,name=tenant_turns,json=tenantTurns,proto3" json:"tenant_turns,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// While leases, timers or purges are waiting: whose turn is next within some tenants. Sorted by tenant.
+	TenantTurns []*TenantTurn `protobuf:"bytes,24,rep,name=tenant_turns,json=tenantTurns,proto3" json:"tenant_turns,omitempty"`
+	// The last tenant whose due timers were looked up ahead of the cursors.
+	LookaheadTurn uint64 `protobuf:"varint,25,opt,name=lookahead_turn,json=lookaheadTurn,proto3" json:"lookahead_turn,omitempty"`
+	// True while the timers from before feature level 13 are being added to the timer index.
+	IndexingTimers bool `protobuf:"varint,26,opt,name=indexing_timers,json=indexingTimers,proto3" json:"indexing_timers,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ShardState) Reset() {
@@ -643,6 +647,20 @@ func (x *ShardState) GetTenantTurns() []*TenantTurn {
 	return nil
 }
 
+func (x *ShardState) GetLookaheadTurn() uint64 {
+	if x != nil {
+		return x.LookaheadTurn
+	}
+	return 0
+}
+
+func (x *ShardState) GetIndexingTimers() bool {
+	if x != nil {
+		return x.IndexingTimers
+	}
+	return false
+}
+
 // TenantTurn records which of a tenant's namespaces gets the tenant's next turn.
 type TenantTurn struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -651,7 +669,9 @@ type TenantTurn struct {
 	// The namespace of the tenant's last lease that expired.
 	LeaseTurn uint64 `protobuf:"varint,2,opt,name=lease_turn,json=leaseTurn,proto3" json:"lease_turn,omitempty"`
 	// The key in the table of overdue timers at which the tenant's next turn starts.
-	TimerTurn     []byte `protobuf:"bytes,3,opt,name=timer_turn,json=timerTurn,proto3" json:"timer_turn,omitempty"`
+	TimerTurn []byte `protobuf:"bytes,3,opt,name=timer_turn,json=timerTurn,proto3" json:"timer_turn,omitempty"`
+	// The tenant's last namespace whose history was purged.
+	PurgeTurn     uint64 `protobuf:"varint,4,opt,name=purge_turn,json=purgeTurn,proto3" json:"purge_turn,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -705,6 +725,13 @@ func (x *TenantTurn) GetTimerTurn() []byte {
 		return x.TimerTurn
 	}
 	return nil
+}
+
+func (x *TenantTurn) GetPurgeTurn() uint64 {
+	if x != nil {
+		return x.PurgeTurn
+	}
+	return 0
 }
 
 // NamespaceState is a namespace's metadata row. A namespace without this row is empty and at its
@@ -5506,7 +5533,7 @@ var File_flotilla_internal_v1_record_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\n" +
-	"!flotilla/internal/v1/record.proto\x12\x14flotilla.internal.v1\x1a\x1dflotilla/admin/v1/admin.proto\x1a&flotilla/internal/v1/certificate.proto\x1a%flotilla/internal/v1/quarantine.proto\x1a\x1eflotilla/internal/v1/sso.proto\x1a\x18flotilla/v1/tenant.proto\"\x84\x06\n" +
+	"!flotilla/internal/v1/record.proto\x12\x14flotilla.internal.v1\x1a\x1dflotilla/admin/v1/admin.proto\x1a&flotilla/internal/v1/certificate.proto\x1a%flotilla/internal/v1/quarantine.proto\x1a\x1eflotilla/internal/v1/sso.proto\x1a\x18flotilla/v1/tenant.proto\"\xd4\x06\n" +
 	"\n" +
 	"ShardState\x12#\n" +
 	"\rapplied_index\x18\x01 \x01(\x04R\fappliedIndex\x12\x17\n" +
@@ -5534,14 +5561,18 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"lease_turn\x18\x16 \x01(\x04R\tleaseTurn\x12\x1c\n" +
 	"\n" +
 	"lost_up_to\x18\x17 \x01(\x04R\blostUpTo\x12C\n" +
-	"\ftenant_turns\x18\x18 \x03(\v2 .flotilla.internal.v1.TenantTurnR\vtenantTurns\"b\n" +
+	"\ftenant_turns\x18\x18 \x03(\v2 .flotilla.internal.v1.TenantTurnR\vtenantTurns\x12%\n" +
+	"\x0elookahead_turn\x18\x19 \x01(\x04R\rlookaheadTurn\x12'\n" +
+	"\x0findexing_timers\x18\x1a \x01(\bR\x0eindexingTimers\"\x81\x01\n" +
 	"\n" +
 	"TenantTurn\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\x06R\x06tenant\x12\x1d\n" +
 	"\n" +
 	"lease_turn\x18\x02 \x01(\x04R\tleaseTurn\x12\x1d\n" +
 	"\n" +
-	"timer_turn\x18\x03 \x01(\fR\ttimerTurn\"\x9e\x0e\n" +
+	"timer_turn\x18\x03 \x01(\fR\ttimerTurn\x12\x1d\n" +
+	"\n" +
+	"purge_turn\x18\x04 \x01(\x04R\tpurgeTurn\"\x9e\x0e\n" +
 	"\x0eNamespaceState\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12)\n" +
