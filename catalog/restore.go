@@ -364,6 +364,8 @@ type naming struct {
 	replaces bool
 	// rewind is stored with the namespace; nil unless it is rewound.
 	rewind *internalv1.NamespaceRewind
+	// compared says which changes of the replaced namespace have been compared, if that is known.
+	compared *comparedUpTo
 	// ticket is set if the namespace arrives from another cluster.
 	ticket string
 	// asleep makes the first request wake the namespace, which restarts the leases that it keeps.
@@ -523,7 +525,7 @@ func (c *restoreCatalog) vacate(
 	case !how.replaces && (state.GetKeys() > 0 || state.GetLeases() > 0): // written since the first check
 		rejected = inUse(tenant, name)
 	case how.replaces:
-		rejected = c.reconcilePaused(ctx, by, at)
+		rejected = c.reconcilePaused(ctx, by, at, how.compared)
 	}
 	if rejected != nil {
 		if err := c.backups.EndBackup(ctx, Backup{namespace: id, epoch: m.Message.GetEpoch(), since: m.Message.GetSinceMs()}); err != nil {

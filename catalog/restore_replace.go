@@ -52,7 +52,9 @@ func (c *restoreCatalog) Rewind(
 	at := restoredAt(id, r.Message)
 	live := routeOf(present.Message)
 	live.Epoch = 0 // a backup may be changing it
-	if err := c.catchUp(ctx, at, live, backup); err != nil {
+	began := time.Now()
+	compared, err := c.catchUp(ctx, at, live, backup)
+	if err != nil {
 		return 0, err
 	}
 	state, err := c.client.stateOf(ctx, at.Shard, id)
@@ -72,11 +74,18 @@ func (c *restoreCatalog) Rewind(
 	if err := c.keepLeases(ctx, routeOf(present.Message), at, limits); err != nil {
 		return 0, err
 	}
+	// Leave only the last changes for the pause. They may take as long to compare as they took to accumulate.
+	if done, err := c.compareChanges(ctx, at, live, compared, time.Now().Add(catchUpTime+time.Since(began))); err != nil {
+		return 0, err
+	} else if !done {
+		compared = nil
+	}
 	if rewind != nil {
 		rewind.Revision = state.GetRevision()
 	}
 	how := restoredNaming(backup, state.GetRevision())
 	how.replaces, how.rewind, how.audit = true, rewind, how.audit+", in place"
+	how.compared = compared
 	how.protected = false // a rewind restores data, and keeps the current setting
 	return state.GetRevision(), c.open(ctx, at, tenant, name, limits, how)
 }
@@ -90,14 +99,16 @@ type comparison struct {
 	leasedKeys, keyLeases bool
 	// holders and etcdLocks compare the holders of locks and partitions instead.
 	holders, etcdLocks bool
+	// only limits the comparison to these keys and their leases, unless it is empty.
+	only [][]byte
 	// from is the position at which to start. If until is not zero, no page is started after that time.
 	from  []byte
 	until time.Time
 }
 
 // reconcile invalidates everything in a rewound copy that is stale in the live namespace (shards/machine/rewind.go). It runs twice:
-// while the namespace is served, and again while its callers wait for the swap. The second run finds only recent changes, and skips
-// the leased keys, which take too long to read.
+// while the namespace is served, and again while its callers wait for the swap. The second run finds only recent changes. It skips
+// the leased keys, which take too long to read, and leaves them to compareChanges.
 //
 // It returns the next position if it stops early.
 func (c *restoreCatalog) reconcile(ctx context.Context, rewound, live Route, what comparison) (next []byte, err error) {
@@ -112,6 +123,10 @@ func (c *restoreCatalog) reconcile(ctx context.Context, rewound, live Route, wha
 			list := &internalv1.ExportNamespace{
 				Issued: true, From: from, Epoch: at.Epoch,
 				LeasedKeys: what.leasedKeys, KeyLeases: what.keyLeases, Holders: what.holders, EtcdLocks: what.etcdLocks,
+				OnlyKeys: what.only,
+			}
+			if len(what.only) > 0 { // the live keys may have left the leases that they have in the copy
+				list.OnlyLeases = machine.KeyLeasesIn(pages[0].GetIssued())
 			}
 			if pages[i], err = c.client.Export(ctx, at, list); err != nil {
 				return nil, err
@@ -129,27 +144,17 @@ func (c *restoreCatalog) reconcile(ctx context.Context, rewound, live Route, wha
 			}
 			rows = rows[done.GetReconciled():]
 		}
-		if from == nil || !what.until.IsZero() && time.Now().After(what.until) {
+		if from == nil || hasPassed(what.until) {
 			return from, nil
 		}
 	}
 }
 
-// pausedEtcdLocksTime limits the search for etcd locks while callers wait, because it visits all keys that have a lease.
-const pausedEtcdLocksTime = 2 * time.Second
-
-// keepHolders gives a rewound copy the lock holders of the live namespace (shards/machine/rewind_holders.go). It follows each run of
-// reconcile. If etcdLocksUntil is not zero, the search for etcd locks stops at that time.
-func (c *restoreCatalog) keepHolders(ctx context.Context, rewound, live Route, etcdLocksUntil time.Time) error {
-	if err := c.RequireLevel(ctx, machine.LevelHolders); errors.As(err, new(*shards.LevelError)) {
-		return nil
-	} else if err != nil {
+// keepHolders gives a rewound copy the holders of the live namespace's locks, leaderships and partitions
+// (shards/machine/rewind_holders.go). It follows compareKeys, and requires machine.LevelHolders.
+func (c *restoreCatalog) keepHolders(ctx context.Context, rewound, live Route) error {
+	if _, err := c.reconcile(ctx, rewound, live, comparison{holders: true}); err != nil {
 		return err
-	}
-	for _, what := range []comparison{{etcdLocks: true, until: etcdLocksUntil}, {holders: true}} {
-		if _, err := c.reconcile(ctx, rewound, live, what); err != nil {
-			return err
-		}
 	}
 	return c.renewLeases(ctx, rewound) // a holder may just have renewed its lease in the live namespace
 }

@@ -70,7 +70,7 @@ func (c *restoreCatalog) keyLeaseCounters(ctx context.Context, at Route) (*inter
 }
 
 // reconcilePaused is the run of reconcile during which callers wait.
-func (c *restoreCatalog) reconcilePaused(ctx context.Context, rewound, live Route) error {
+func (c *restoreCatalog) reconcilePaused(ctx context.Context, rewound, live Route, compared *comparedUpTo) error {
 	keyLeases, err := c.supportsKeyLeases(ctx)
 	for _, at := range []Route{rewound, live} {
 		if keyLeases && err == nil {
@@ -83,7 +83,7 @@ func (c *restoreCatalog) reconcilePaused(ctx context.Context, rewound, live Rout
 		_, err = c.reconcile(ctx, rewound, live, comparison{keyLeases: keyLeases})
 	}
 	if err == nil {
-		err = c.keepHolders(ctx, rewound, live, time.Now().Add(pausedEtcdLocksTime))
+		err = c.keepHoldersPaused(ctx, rewound, live, compared)
 	}
 	return err
 }
@@ -106,22 +106,29 @@ func (c *restoreCatalog) presentTTLClock(ctx context.Context, live Route, backup
 	return min(counters.GetTtlClockMs(), byWallClock), nil
 }
 
-// catchUp brings a rewound copy up to date with the live namespace, while that is still served.
-func (c *restoreCatalog) catchUp(ctx context.Context, at, live Route, backup *internalv1.BackupState) error {
+// catchUp brings a rewound copy up to date with the live namespace, while that is still served. It returns the position from which
+// the namespace's changes must be compared again, or nil below machine.LevelHolders.
+func (c *restoreCatalog) catchUp(ctx context.Context, at, live Route, backup *internalv1.BackupState) (*comparedUpTo, error) {
 	if err := c.renewLeases(ctx, at); err != nil {
-		return err
+		return nil, err
+	}
+	compared, err := c.presentPosition(ctx, live)
+	if err != nil {
+		return nil, err
 	}
 	clockMS, err := c.presentTTLClock(ctx, live, backup)
 	if err == nil && clockMS != 0 {
 		err = c.catchUpTTLs(ctx, at, live, clockMS)
 	}
-	if err == nil { // leased keys are compared late, because most are not compared again
+	if err != nil {
+		return nil, err
+	}
+	if compared == nil {
 		_, err = c.reconcile(ctx, at, live, comparison{leasedKeys: true})
+	} else if _, err = c.compareKeys(ctx, at, live, comparison{}); err == nil {
+		err = c.keepHolders(ctx, at, live)
 	}
-	if err == nil {
-		err = c.keepHolders(ctx, at, live, time.Time{})
-	}
-	return err
+	return compared, err
 }
 
 // catchUpTTLs compares the leases of keys with a TTL, and deletes the keys that were due before that began. With millions of them,

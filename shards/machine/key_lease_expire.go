@@ -57,8 +57,8 @@ func (s *scope) setKeyTimer(atMS uint64) error {
 	if state.TimerMs = atMS; atMS == 0 {
 		return nil
 	}
-	// Only a restored copy settles at its first epoch. Its timer stays paused until SETTLE, because a rewind may still extend deadlines.
-	if s.ns.stage() != stageSettling || s.ns.epoch > 1 {
+	// The timer of a restored copy stays paused until SETTLE, because a rewind may still extend deadlines.
+	if !s.ns.isRestoredCopy() {
 		return s.setTimer(timer{atMS: atMS, procedure: keysID, name: name})
 	}
 	if err := s.batch.SetRow(TableTimers, s.id, restingTimerKey(atMS, keysID, name), nil); err != nil {

@@ -149,7 +149,8 @@ func (m *Machine) expire(b Batch, d dueLease) (deleted int, err error) {
 	if ns.drop != nil { // the namespace is being deleted, so the lease's keys are already gone
 		return 0, m.dropLease(b, d.name)
 	}
-	if ns.keepsLeases {
+	// Holders cannot renew their leases in a restored copy before it is served, however long the restore takes.
+	if ns.keepsLeases || ns.isRestoredCopy() && m.ShardLevel() >= LevelHolders {
 		_, err := m.renew(b, ns, d.name.id)
 		m.leases.putBack(m.leases.find(d.name))
 		return 0, err

@@ -55,6 +55,9 @@ func (n *namespace) here() bool { return n.drop == nil && !n.isElsewhere() }
 // clockStopped reports whether a move has stopped the namespace's clock.
 func (n *namespace) clockStopped() bool { return n.isElsewhere() || n.move.GetStage() == stageArrived }
 
+// isRestoredCopy reports whether the namespace has been restored, and has not settled yet. Nothing else settles at its first epoch.
+func (n *namespace) isRestoredCopy() bool { return n.stage() == stageSettling && n.epoch <= 1 }
+
 // isFollowed reports whether the namespace's changes are being tracked for a move or a backup.
 func (n *namespace) isFollowed() bool { return n.move.GetStage() == stageFollowed }
 

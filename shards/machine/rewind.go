@@ -61,6 +61,8 @@ type issuedPage struct {
 	response internalv1.ExportNamespaceResponse
 	// holder is set by the callback of a scan, for the row that it describes.
 	holder []byte
+	// selected holds the sorted keys of the only rows to list, unless it is nil.
+	selected map[Table][][]byte
 }
 
 // listIssued returns the page of a namespace's issued rows that begins at the key in the request.
@@ -73,14 +75,22 @@ func listIssued(
 	if len(req.GetExpiryKeys()) > 0 {
 		return listExpiries(from, id, req)
 	}
+	if req.GetChanges() {
+		return listChanges(from.Namespace(id), StateOf(state), req.GetFrom())
+	}
 	p := &issuedPage{from: from, id: id, start: req.GetFrom(), left: issuedPageCost}
+	if len(req.GetOnlyKeys()) > 0 {
+		if err := procedure.Try(func() { p.selectRows(StateOf(state), req) }); err != nil {
+			return nil, err
+		}
+	}
 	if req.GetHolders() || req.GetEtcdLocks() {
 		return &p.response, procedure.Try(func() { p.scanHolders(state, clockIn(state, clockMS), req) })
 	}
 	if req.GetKeyLeases() {
 		p.response.TtlClockMs, p.response.KeyLeases = TTLClock(state.GetKeyLeases(), clockIn(state, clockMS)), state.GetKeyLeases().GetCount()
 	}
-	if lost := state.GetLostUpTo(); lost != 0 && len(p.start) == 0 {
+	if lost := state.GetLostUpTo(); lost != 0 && len(p.start) == 0 && p.selected == nil {
 		p.response.Issued = []*internalv1.IssuedRow{{Key: []byte{issuedLost, 0}, Numbers: []uint64{lost}}}
 	}
 	exists := func([]byte) ([]uint64, []byte) { return []uint64{1}, nil }
@@ -143,7 +153,7 @@ func (p *issuedPage) scanRange(kind byte, table Table, of tenancy.NamespaceID, p
 	for seek := true; seek && (end == nil || bytes.Compare(slices.Concat(prefix, start), end) < 0); {
 		seek = false
 		var failed error
-		it := p.from.Rows(table, of, slices.Concat(prefix, start), end)
+		it := p.rows(table, of, slices.Concat(prefix, start), end)
 		for !seek && failed == nil && it.Next() {
 			key := append([]byte{kind}, it.Key()[len(prefix):]...)
 			if p.left <= 0 {

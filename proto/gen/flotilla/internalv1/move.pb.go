@@ -639,7 +639,14 @@ type ExportNamespace struct {
 	// With `issued`: instead list the holders of locks, leaderships and partitions. Requires feature level 13.
 	Holders bool `protobuf:"varint,12,opt,name=holders,proto3" json:"holders,omitempty"`
 	// With `issued`: instead list the keys of etcd locks and elections. Requires feature level 13.
-	EtcdLocks     bool `protobuf:"varint,13,opt,name=etcd_locks,json=etcdLocks,proto3" json:"etcd_locks,omitempty"`
+	EtcdLocks bool `protobuf:"varint,13,opt,name=etcd_locks,json=etcdLocks,proto3" json:"etcd_locks,omitempty"`
+	// With `issued`: instead list the keys that have changed since the position in `from`. If that is empty, only
+	// return the current position. Requires feature level 13.
+	Changes bool `protobuf:"varint,14,opt,name=changes,proto3" json:"changes,omitempty"`
+	// With `issued`: list only the rows that describe these keys or their leases. Requires feature level 13.
+	OnlyKeys [][]byte `protobuf:"bytes,15,rep,name=only_keys,json=onlyKeys,proto3" json:"only_keys,omitempty"`
+	// With `only_keys` and `key_leases`: also list these leases.
+	OnlyLeases    []int64 `protobuf:"varint,16,rep,packed,name=only_leases,json=onlyLeases,proto3" json:"only_leases,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -765,6 +772,27 @@ func (x *ExportNamespace) GetEtcdLocks() bool {
 	return false
 }
 
+func (x *ExportNamespace) GetChanges() bool {
+	if x != nil {
+		return x.Changes
+	}
+	return false
+}
+
+func (x *ExportNamespace) GetOnlyKeys() [][]byte {
+	if x != nil {
+		return x.OnlyKeys
+	}
+	return nil
+}
+
+func (x *ExportNamespace) GetOnlyLeases() []int64 {
+	if x != nil {
+		return x.OnlyLeases
+	}
+	return nil
+}
+
 // ExportNamespaceResponse is a part of a namespace.
 type ExportNamespaceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -790,8 +818,10 @@ type ExportNamespaceResponse struct {
 	// One entry for each of `expiry_keys` that had a TTL.
 	Expiries []*KeyExpiry `protobuf:"bytes,11,rep,name=expiries,proto3" json:"expiries,omitempty"`
 	// With `issued`: the namespace's TTL clock, and its number of leases of keys with a TTL.
-	TtlClockMs    uint64 `protobuf:"varint,12,opt,name=ttl_clock_ms,json=ttlClockMs,proto3" json:"ttl_clock_ms,omitempty"`
-	KeyLeases     uint64 `protobuf:"varint,13,opt,name=key_leases,json=keyLeases,proto3" json:"key_leases,omitempty"`
+	TtlClockMs uint64 `protobuf:"varint,12,opt,name=ttl_clock_ms,json=ttlClockMs,proto3" json:"ttl_clock_ms,omitempty"`
+	KeyLeases  uint64 `protobuf:"varint,13,opt,name=key_leases,json=keyLeases,proto3" json:"key_leases,omitempty"`
+	// With `changes`: the changed keys. `to` is empty if the history no longer reaches back to `from`.
+	ChangedKeys   [][]byte `protobuf:"bytes,14,rep,name=changed_keys,json=changedKeys,proto3" json:"changed_keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -915,6 +945,13 @@ func (x *ExportNamespaceResponse) GetKeyLeases() uint64 {
 		return x.KeyLeases
 	}
 	return 0
+}
+
+func (x *ExportNamespaceResponse) GetChangedKeys() [][]byte {
+	if x != nil {
+		return x.ChangedKeys
+	}
+	return nil
 }
 
 // ExportPlace is an export cursor.
@@ -1161,7 +1198,7 @@ const file_flotilla_internal_v1_move_proto_rawDesc = "" +
 	"\brevision\x18\x03 \x01(\x04R\brevision\x12\x10\n" +
 	"\x03sub\x18\x04 \x01(\rR\x03sub\x12\x14\n" +
 	"\x05value\x18\x05 \x01(\fR\x05value\x12\x18\n" +
-	"\aremoved\x18\x06 \x01(\bR\aremoved\"\x82\x03\n" +
+	"\aremoved\x18\x06 \x01(\bR\aremoved\"\xda\x03\n" +
 	"\x0fExportNamespace\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\fR\x04from\x12\x1b\n" +
 	"\tbytes_max\x18\x02 \x01(\rR\bbytesMax\x12\x14\n" +
@@ -1180,7 +1217,11 @@ const file_flotilla_internal_v1_move_proto_rawDesc = "" +
 	"\x0fexpiry_revision\x18\v \x01(\x04R\x0eexpiryRevision\x12\x18\n" +
 	"\aholders\x18\f \x01(\bR\aholders\x12\x1d\n" +
 	"\n" +
-	"etcd_locks\x18\r \x01(\bR\tetcdLocks\"\x85\x04\n" +
+	"etcd_locks\x18\r \x01(\bR\tetcdLocks\x12\x18\n" +
+	"\achanges\x18\x0e \x01(\bR\achanges\x12\x1b\n" +
+	"\tonly_keys\x18\x0f \x03(\fR\bonlyKeys\x12\x1f\n" +
+	"\vonly_leases\x18\x10 \x03(\x03R\n" +
+	"onlyLeases\"\xa8\x04\n" +
 	"\x17ExportNamespaceResponse\x122\n" +
 	"\x04rows\x18\x01 \x03(\v2\x1e.flotilla.internal.v1.MovedRowR\x04rows\x12=\n" +
 	"\aanswers\x18\x02 \x03(\v2#.flotilla.internal.v1.RequestAnswerR\aanswers\x12\x0e\n" +
@@ -1197,7 +1238,8 @@ const file_flotilla_internal_v1_move_proto_rawDesc = "" +
 	"\fttl_clock_ms\x18\f \x01(\x04R\n" +
 	"ttlClockMs\x12\x1d\n" +
 	"\n" +
-	"key_leases\x18\r \x01(\x04R\tkeyLeases\"\x99\x01\n" +
+	"key_leases\x18\r \x01(\x04R\tkeyLeases\x12!\n" +
+	"\fchanged_keys\x18\x0e \x03(\fR\vchangedKeys\"\x99\x01\n" +
 	"\vExportPlace\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\rR\x05table\x12\x10\n" +
 	"\x03row\x18\x02 \x01(\fR\x03row\x12\x1a\n" +
