@@ -40,7 +40,12 @@ type Config struct {
 	Shards ShardMonitor
 	// RootKeys, if set, wrap and unwrap the master keys.
 	RootKeys *secrets.RootKeys
+	// CacheBytes limits the memory of cached records. The default is CacheBytesDefault.
+	CacheBytes int
 }
+
+// CacheBytesDefault is the default of Config.CacheBytes.
+const CacheBytesDefault = store.CacheBytesMax
 
 // A Catalog reads and changes the records. Per-request lookups use a bounded cache, which Run keeps up to date. A
 // Catalog is safe for concurrent use.
@@ -71,7 +76,7 @@ type Catalog struct {
 // clock for cache freshness, and the default for Config.Time.
 func New(host Host, directory *Directory, cfg Config, now func() time.Time, log *slog.Logger) (*Catalog, error) {
 	base := &common{
-		store: store.New(host, directory.known, cmp.Or(cfg.FreshFor, 5*time.Second), now),
+		store: store.New(host, directory.known, cmp.Or(cfg.FreshFor, 5*time.Second), cmp.Or(cfg.CacheBytes, CacheBytesDefault), now),
 		host:  host, directory: directory, now: now, monitor: cfg.Shards, rootKeys: cfg.RootKeys, log: log, manyDue: make(chan struct{}, 1),
 	}
 	if cfg.Time != nil {

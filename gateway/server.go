@@ -13,6 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/access"
 	"github.com/flotillakv/flotilla/gateway/console"
+	"github.com/flotillakv/flotilla/gateway/inflight"
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/internal/connectapi"
 	"github.com/flotillakv/flotilla/gateway/internal/push"
@@ -65,6 +66,8 @@ type Config struct {
 	// Unread limits the memory of unread responses and pending waits. By default the server has its own buffer of
 	// unread.BytesMax.
 	Unread *unread.Answers
+	// InFlight limits the memory of calls in progress. It may be nil.
+	InFlight *inflight.Limiter
 	// Pusher serves push targets. By default, targets can be managed and tested, but no messages are delivered.
 	Pusher *Pusher
 	// SSO serves single sign-on. It may be nil.
@@ -96,7 +99,7 @@ func New(
 		cfg.Pusher = NewPusher(PushConfig{ClusterID: cfg.ClusterID, Exec: kv, Catalog: cat, Log: log})
 	}
 	s := &Server{middleware: intercept.NewMiddleware(intercept.Config{
-		Authenticator: authenticator, Meter: kv.Meter(), Top: kv.Top(), Metrics: metrics, Log: log, Tracing: cfg.Tracing,
+		Authenticator: authenticator, Meter: kv.Meter(), Top: kv.Top(), Metrics: metrics, Log: log, Tracing: cfg.Tracing, InFlight: cfg.InFlight,
 	})}
 	mux := http.NewServeMux()
 	console.Mount(mux, console.Tenants)
@@ -128,8 +131,8 @@ func New(
 	s.http.HTTP2 = &http.HTTP2Config{
 		MaxConcurrentStreams:          1000,
 		MaxReceiveBufferPerConnection: 4 << 20,
-		MaxReceiveBufferPerStream:     2 << 20,
-		MaxReadFrameSize:              256 << 10,
+		MaxReceiveBufferPerStream:     connectapi.StreamWindowBytes,
+		MaxReadFrameSize:              32 << 10, // each connection keeps a buffer for its largest frame
 		// A frozen client with an open stream is never idle. It is recognized by not responding to a ping.
 		SendPingTimeout: cfg.PingAfter,
 		PingTimeout:     cfg.PingAfter,

@@ -88,22 +88,37 @@ type heldBuffer struct {
 	release func()
 }
 
+// pooledBytesMin is a capacity at which grpc-go returns a buffer to its pool.
+const pooledBytesMin = 2 << 10
+
+// Get implements mem.BufferPool.
+func (b *heldBuffer) Get(length int) *[]byte {
+	buffer := b.BufferPool.Get(max(length, pooledBytesMin))
+	*buffer = (*buffer)[:length]
+	return buffer
+}
+
 // Put implements mem.BufferPool.
 func (b *heldBuffer) Put(buffer *[]byte) {
 	b.BufferPool.Put(buffer)
 	b.release()
 }
 
-// encode encodes the message into one buffer. grpc-go does not free unsent buffers when a connection closes, so a
+// wrap returns data as a buffer that calls release. grpc-go does not free unsent buffers when a connection closes, so a
 // cleanup function releases those during garbage collection.
+func (b *heldBuffer) wrap(data *[]byte) mem.Buffer {
+	runtime.AddCleanup(b, func(release func()) { release() }, b.release)
+	return mem.NewBuffer(data, b)
+}
+
+// encode encodes the message into one buffer.
 func (m heldMessage) encode() (mem.BufferSlice, error) {
 	buffer, err := encodeInSlices(m.message, m.buffer.Get, runtime.Gosched)
 	if err != nil {
 		m.buffer.Put(buffer)
 		return nil, err
 	}
-	runtime.AddCleanup(m.buffer, func(release func()) { release() }, m.buffer.release)
-	return mem.BufferSlice{mem.NewBuffer(buffer, m.buffer)}, nil
+	return mem.BufferSlice{m.buffer.wrap(buffer)}, nil
 }
 
 // responseBytes estimates the size of a response that may be large.

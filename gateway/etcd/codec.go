@@ -25,6 +25,8 @@ func (c codec) Marshal(message any) (mem.BufferSlice, error) {
 			parts[i] = mem.SliceBuffer(part)
 		}
 		return parts, nil
+	case trackedMessage:
+		return m.encode(), nil
 	case heldMessage:
 		return m.encode()
 	}

@@ -42,16 +42,17 @@ func (s *Server) newHTTP(life context.Context) *http.Server {
 	s.handleHealth(mux)
 	mux.HandleFunc("GET /version", serveVersion)
 	mux.HandleFunc("GET "+metricsPath, s.serveMetrics)
-	mux.Handle("/v3/", webhook.RejectDeliveries(intercept.NotStored(procedures)))
+	mux.Handle("/v3/", webhook.RejectDeliveries(intercept.NotStored(s.limitInFlight(procedures))))
 	other := s.cfg.Origins.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.bound(mux, w, r) }))
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetHTTP2(true)
 	return &http.Server{
-		Protocols: protocols, ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: 64 << 10,
+		Protocols: protocols, ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: headerBytesMax,
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams: httpStreamsMax, MaxReceiveBufferPerConnection: windowBytes, MaxReceiveBufferPerStream: windowBytes,
-			SendPingTimeout: pingAfter, PingTimeout: pingTimeout,
+			MaxReadFrameSize: 32 << 10, // each connection keeps a buffer for its largest frame
+			SendPingTimeout:  pingAfter, PingTimeout: pingTimeout,
 		},
 		ErrorLog:    slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 		ConnContext: withPeer,

@@ -59,7 +59,7 @@ func (s *Server) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServ
 	_, err := s.run(stream.Context(), &call{
 		Call: intercept.Call{Procedure: info.FullMethod, Stream: true},
 		handler: func(ctx context.Context, _ any) (any, error) {
-			return nil, handler(srv, &enteredStream{ServerStream: stream, ctx: ctx})
+			return nil, handler(srv, &enteredStream{ServerStream: stream, ctx: ctx, server: s, oneRequest: !info.IsClientStream})
 		},
 	})
 	return err
@@ -153,6 +153,9 @@ func (c *call) handleTenant(ctx context.Context) (any, error) {
 	if err := grpc.SetHeader(ctx, cost); err != nil {
 		return nil, err
 	}
+	if c.Hold.Bytes() == 0 && !c.caller.answer.asJSON {
+		return s.sampleSmall(c.Connection, c.caller.principal.Tenant, response), nil
+	}
 	return c.caller.answer.attach(response), nil
 }
 
@@ -200,7 +203,14 @@ func (s *Server) leaderlessFor(shard shards.ShardID) time.Duration {
 // enteredStream is a stream with an authenticated context.
 type enteredStream struct {
 	grpc.ServerStream
-	ctx context.Context //nolint:containedctx // grpc.ServerStream requires it
+	ctx        context.Context //nolint:containedctx // grpc.ServerStream requires it
+	server     *Server
+	oneRequest bool
+}
+
+// RecvMsg implements grpc.ServerStream.
+func (s *enteredStream) RecvMsg(into any) error {
+	return s.server.receive(s.ctx, intercept.InFlight(s.ctx), into, s.ServerStream.RecvMsg, s.oneRequest)
 }
 
 // Context implements grpc.ServerStream.

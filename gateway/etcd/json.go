@@ -25,7 +25,7 @@ import (
 )
 
 // newJSON serves the procedures as JSON, as etcd does.
-func (s *Server) newJSON(life context.Context) (http.Handler, error) {
+func (s *Server) newJSON(life context.Context) (*runtime.ServeMux, error) {
 	mux := runtime.NewServeMux(
 		runtime.WithMarshalerOption(runtime.MIMEWildcard, marshaler{&runtime.JSONPb{
 			MarshalOptions: protojson.MarshalOptions{UseProtoNames: true}, UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},

@@ -27,6 +27,7 @@ import (
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/access"
 	"github.com/flotillakv/flotilla/gateway/etcd/split"
+	"github.com/flotillakv/flotilla/gateway/inflight"
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/route"
@@ -34,7 +35,6 @@ import (
 	"github.com/flotillakv/flotilla/gateway/unread"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/watch"
-	"github.com/flotillakv/flotilla/tenancy"
 )
 
 // Config configures the etcd v3 API. Zero fields use the defaults.
@@ -62,6 +62,8 @@ type Config struct {
 	// Unread limits the memory of responses over 8 KiB that are being assembled or are unread. By default the server
 	// has its own buffer of unread.BytesMax.
 	Unread *unread.Answers
+	// InFlight limits the memory of calls in progress. It may be nil.
+	InFlight *inflight.Limiter
 	// TLS encrypts the port if it is set. Clients with a verified certificate need no password.
 	TLS *tls.Config
 	// Catalog stores the users and roles that operators manage. If it is nil, there are none.
@@ -110,8 +112,12 @@ func (c Config) withDefaults() Config {
 const (
 	// recvOverheadBytes is how far a message may exceed the write limit, as in etcd.
 	recvOverheadBytes = 512 << 10
-	// windowBytes is the flow-control window. It is large enough that busy connections do not wait for updates.
+	// windowBytes is the flow-control window of a connection. It is large enough that busy connections do not wait for updates.
 	windowBytes = 1 << 20
+	// streamWindowBytes is how much each gRPC call can buffer before it is read. Reading a larger message widens the window.
+	streamWindowBytes = 64 << 10
+	// headerBytesMax limits the headers of a request.
+	headerBytesMax = 64 << 10
 	// streamWorkers is the size of the goroutine pool. Growing a new stack for each request used a twelfth of a busy
 	// server's CPU time. If all workers are busy, a request gets a new goroutine.
 	streamWorkers = 256
@@ -144,6 +150,8 @@ type Server struct {
 	health     *healthServer
 	snapshots  *snapshots
 	streams    intercept.Streams
+	// queued limits the unread messages in gRPC's queues that cfg.Unread does not count: small responses and watch events.
+	queued *unread.Answers
 	// stopping is closed at shutdown, to end streams and waits.
 	stopping <-chan struct{}
 }
@@ -153,7 +161,7 @@ func New(cfg Config, kv *route.Executor, node Node, authenticator *intercept.Aut
 	cfg = cfg.withDefaults()
 	metrics := intercept.NewNamedMetrics(reg, "flotilla_etcd_request_duration_seconds", "flotilla_etcd_open_streams",
 		func(code connect.Code) string { return codes.Code(code).String() })
-	middleware := intercept.NewMiddleware(intercept.Config{Authenticator: authenticator, Meter: kv.Meter(), Top: kv.Top(), Metrics: metrics, Log: log, Tracing: cfg.Tracing})
+	middleware := intercept.NewMiddleware(intercept.Config{Authenticator: authenticator, Meter: kv.Meter(), Top: kv.Top(), Metrics: metrics, Log: log, Tracing: cfg.Tracing, InFlight: cfg.InFlight})
 	life := middleware.Running()
 	s := &Server{
 		cfg: cfg, exec: kv, node: node, log: log, identity: newIdentity(cfg.ClusterID, cfg.NodeID),
@@ -163,7 +171,7 @@ func New(cfg Config, kv *route.Executor, node Node, authenticator *intercept.Aut
 			catalog: cfg.Catalog, operators: cfg.Operators, namespaces: cfg.Namespaces,
 		},
 		middleware: middleware, stopping: life.Done(), split: split.New(life, cfg.TLS),
-		snapshots: newSnapshots(),
+		snapshots: newSnapshots(), queued: unread.New(cfg.Unread.Max() / intercept.SmallResponsesPart),
 	}
 	if cfg.HandshakeFailed != nil {
 		s.split.OnHandshakeError(cfg.HandshakeFailed)
@@ -173,7 +181,7 @@ func New(cfg Config, kv *route.Executor, node Node, authenticator *intercept.Aut
 	}
 	inHTTP := []grpc.ServerOption{
 		grpc.UnaryInterceptor(s.unary), grpc.StreamInterceptor(s.stream), grpc.ForceServerCodecV2(newCodec()),
-		grpc.MaxRecvMsgSize(tenancy.RequestBytesRead + recvOverheadBytes), grpc.MaxSendMsgSize(math.MaxInt32),
+		grpc.MaxSendMsgSize(math.MaxInt32),
 	}
 	if cfg.Access != nil {
 		inHTTP = append(inHTTP, grpc.StatsHandler(cfg.Access.GRPC()))
@@ -182,13 +190,13 @@ func New(cfg Config, kv *route.Executor, node Node, authenticator *intercept.Aut
 		grpc.Creds(drainableCredentials{s.split, middleware}), grpc.ConnectionTimeout(connectionTimeout),
 		grpc.MaxConcurrentStreams(uint32(2*cfg.StreamsMax)),
 		grpc.NumStreamWorkers(streamWorkers),
-		grpc.InitialWindowSize(windowBytes), grpc.InitialConnWindowSize(windowBytes),
+		grpc.InitialWindowSize(streamWindowBytes), grpc.InitialConnWindowSize(windowBytes), grpc.MaxHeaderListSize(headerBytesMax),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: keepaliveMin}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}),
 	)
 	s.grpc, s.grpcInHTTP, s.calls = grpc.NewServer(options...), grpc.NewServer(inHTTP...), newCalls(s)
 	s.health = newHealthServer(s.ready)
-	for _, r := range []grpc.ServiceRegistrar{s.grpc, s.grpcInHTTP, s.calls} {
+	for _, r := range []grpc.ServiceRegistrar{countingRegistrar{s.grpc, s}, countingRegistrar{s.grpcInHTTP, s}, s.calls} {
 		s.register(r)
 	}
 	s.http = s.newHTTP(life)

@@ -47,7 +47,7 @@ func (w *watchStream) send(ctx context.Context) (err error) {
 func (w *watchStream) sendResponse(ctx context.Context, a *watch.Answer) error {
 	switch {
 	case len(a.Events) > 0:
-		return w.sends.send(w.grpc, w.encode(a))
+		return w.sendEvents(ctx, w.encode(a))
 	case a.Canceled:
 		return w.sendCanceled(ctx, a)
 	case a.All && a.Revision == 0: // there is no watch

@@ -16,6 +16,9 @@ const StillValidEvery = time.Second
 // Block runs wait, which blocks until something happens, such as a lock becoming free. It is Interruptible, and
 // counts the waiting call's memory toward the tenant's response buffer.
 func Block(ctx context.Context, requestBytes int, wait func(context.Context) error) error {
+	if err := InFlight(ctx).Last(); err != nil {
+		return err
+	}
 	if err := HoldOf(ctx).Resize(CallBytes + requestBytes); err != nil {
 		return err
 	}

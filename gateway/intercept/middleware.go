@@ -14,6 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/access"
 	"github.com/flotillakv/flotilla/gateway/apierr"
+	"github.com/flotillakv/flotilla/gateway/inflight"
 	"github.com/flotillakv/flotilla/gateway/internal/top"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/retry"
@@ -43,6 +44,8 @@ type Config struct {
 	Tracing *traces.Tracer
 	// Top summarizes recent traffic. It may be nil.
 	Top *top.Tracker
+	// InFlight limits the memory of calls in progress. It may be nil.
+	InFlight *inflight.Limiter
 }
 
 // Middleware runs the calls of one server. It is safe for concurrent use.
@@ -104,6 +107,7 @@ type Call struct {
 	http       *HTTPCall
 	middleware *Middleware
 	cost       *meter.Call
+	inFlight   *inflight.Call
 	id         string
 	idOnce     sync.Once
 	// certificate is set if the client certificate authenticated the call.
@@ -131,6 +135,14 @@ func ConnectionOf(ctx context.Context) *meter.Connection {
 		return c.Connection
 	}
 	return meter.ConnectionFrom(ctx)
+}
+
+// InFlight returns a tenant's call as its limits count it. It is nil if there are no limits.
+func InFlight(ctx context.Context) *inflight.Call {
+	if c := callFrom(ctx); c != nil {
+		return c.inFlight
+	}
+	return nil
 }
 
 // Run runs one call.
@@ -208,6 +220,18 @@ func (m *Middleware) handle(ctx context.Context, c *Call, p Protocol) (err error
 		defer c.certificate.streams.Add(-1)
 	}
 	if ctx, err = m.Authenticator.Enter(ctx, principal, m.Meter, ConnectionOf(ctx)); err != nil {
+		return err
+	}
+	if c.inFlight = inflight.From(ctx); c.inFlight != nil { // the protocol had to read the request first
+		err = c.inFlight.Authenticated(principal.Tenant)
+	} else {
+		c.inFlight, err = m.InFlight.BeginAs(ConnectionOf(ctx), principal.Tenant)
+		defer c.inFlight.End()
+	}
+	if err == nil && c.Stream {
+		err = c.inFlight.Last()
+	}
+	if err != nil {
 		return err
 	}
 	if !c.Stream {

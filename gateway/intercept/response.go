@@ -42,7 +42,11 @@ type response struct {
 
 // KeepResponse makes the HTTP response available to handlers. See NewStall and HoldOf.
 func KeepResponse(answers *unread.Answers, next http.Handler) http.Handler {
-	small := &smallResponses{budget: unread.New(smallResponsesMax)}
+	bytesMax := unread.BytesMax
+	if answers != nil {
+		bytesMax = answers.Max()
+	}
+	small := &smallResponses{budget: unread.New(bytesMax / SmallResponsesPart)}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		kept := &response{ResponseWriter: w, answers: answers}
 		if r.ProtoMajor == 2 {

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// smallResponsesMax limits the bytes used by all small unread responses. A tenant gets at most a quarter.
-	smallResponsesMax = 256 << 20
+	// SmallResponsesPart divides the size of the response buffer into the separate limit for small responses.
+	SmallResponsesPart = 4
 	// unreadBytes estimates the memory per response: its goroutine and its HTTP/2 stream state.
 	unreadBytes = 32 << 10
 	// sampledOf is the number of responses that each sample represents.

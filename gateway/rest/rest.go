@@ -10,10 +10,10 @@
 package rest
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
-	"io"
 	"log/slog"
 	"net/http"
 	"slices"
@@ -24,6 +24,7 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/flotillakv/flotilla/gateway/apierr"
+	"github.com/flotillakv/flotilla/gateway/inflight"
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/route"
 	"github.com/flotillakv/flotilla/gateway/scrape"
@@ -158,14 +159,26 @@ func (h *Handler) readBody(w http.ResponseWriter, r *http.Request, limits tenanc
 	if r.ContentLength > int64(limits.ValueBytesMax) { // a caller that waits for "100 Continue" need not send it
 		return nil, &mvcc.TooLargeError{Limit: "value_bytes_max", Value: uint64(r.ContentLength), Max: uint64(limits.ValueBytesMax)}
 	}
-	value, err := io.ReadAll(http.MaxBytesReader(w, r.Body, int64(limits.ValueBytesMax)))
+	call, size := intercept.InFlight(r.Context()), int(r.ContentLength)
+	err := call.TryReserve(size)
+	if err != nil && r.ProtoMajor == 1 { // a waiting HTTP/2 request would use up the window of its connection
+		err = call.Reserve(r.Context(), size, 0)
+	}
+	if err != nil {
+		return nil, err
+	}
+	buffer, err := call.Read(http.MaxBytesReader(w, r.Body, int64(limits.ValueBytesMax)), size, limits.ValueBytesMax+1)
+	defer inflight.Recycle(buffer)
+	if errors.As(err, new(*tenancy.QuotaError)) {
+		return nil, err
+	}
 	if tooLarge, ok := errors.AsType[*http.MaxBytesError](err); ok {
 		return nil, &mvcc.TooLargeError{Limit: "value_bytes_max", Value: uint64(tooLarge.Limit + 1), Max: uint64(tooLarge.Limit)}
 	}
 	if err != nil {
 		return nil, &mvcc.InvalidError{Field: "body", Message: "could not be read completely; nothing was written"}
 	}
-	return value, h.middleware.Authenticator.StillValid(r.Context())
+	return bytes.Clone(buffer), h.middleware.Authenticator.StillValid(r.Context())
 }
 
 func writeJSON(w http.ResponseWriter, body any) error {

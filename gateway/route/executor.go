@@ -187,6 +187,8 @@ func (e *Executor) query(ctx context.Context, a *admitted) (proto.Message, error
 		Emit: func(_ int, r proto.Message, err error) { response, refused = r, err },
 	}
 	a.timing.read = &batch.Times
+	// That pointer keeps the batch alive, and a read that waits for the byte rate must not hold its discarded response.
+	defer func() { batch.Emit = nil }()
 	if err := e.router.QueryBatch(ctx, a.route.Shard, batch); err != nil {
 		return nil, err
 	}

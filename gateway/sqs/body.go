@@ -12,12 +12,12 @@ import (
 const (
 	// requestBytesMax is large enough for a maximum-size message in which every byte is written as a six-byte JSON escape.
 	requestBytesMax = 6*messageBytesMax + 64<<10
-	// unverifiedBytesMax limits the memory used by large bodies whose signatures have not been verified yet. A signature can be
+	// UnverifiedBytesDefault limits the memory used by large bodies whose signatures have not been verified yet. A signature can be
 	// verified only after the whole body has been read, and access key IDs are not secret, so anyone can make the server buffer a
 	// body. One client address may use at most a quarter of the limit. The memory is not charged to the key's tenant, because
 	// anyone could then exhaust that tenant's memory limit.
-	unverifiedBytesMax = 256 << 20
-	// Bodies up to smallBodyBytes do not count toward unverifiedBytesMax, because a client can already make the server buffer as
+	UnverifiedBytesDefault = 256 << 20
+	// Bodies up to smallBodyBytes do not count toward that limit, because a client can already make the server buffer as
 	// much in request headers.
 	smallBodyBytes = 64 << 10
 )

@@ -1,6 +1,7 @@
 package sqs
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	stdlog "log"
@@ -13,6 +14,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/flotillakv/flotilla/gateway/access"
+	"github.com/flotillakv/flotilla/gateway/inflight"
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/route"
@@ -48,6 +50,10 @@ type Config struct {
 	Access *access.Log
 	// Unread limits the memory of unread responses and long polls.
 	Unread *unread.Answers
+	// InFlight limits the memory of calls in progress. It may be nil.
+	InFlight *inflight.Limiter
+	// UnverifiedBytesMax limits the memory of large bodies whose signatures are not verified yet. The default is UnverifiedBytesDefault.
+	UnverifiedBytesMax int
 	// Tracing creates a span for each sampled call. It may be nil.
 	Tracing *traces.Tracer
 }
@@ -68,9 +74,9 @@ type Server struct {
 // New returns a Server.
 func New(cfg Config, kv *route.Executor, keys intercept.PairKeys, auth *intercept.Authenticator, metrics *intercept.Metrics, log *slog.Logger) *Server {
 	s := &Server{
-		cfg: cfg, exec: kv, keys: keys, known: newKnownQueues(), unverified: unread.New(unverifiedBytesMax),
+		cfg: cfg, exec: kv, keys: keys, known: newKnownQueues(), unverified: unread.New(cmp.Or(cfg.UnverifiedBytesMax, UnverifiedBytesDefault)),
 		lookups:    newLookupAllowances(),
-		middleware: intercept.NewMiddleware(intercept.Config{Authenticator: auth, Meter: kv.Meter(), Top: kv.Top(), Metrics: metrics, Log: log, Tracing: cfg.Tracing}),
+		middleware: intercept.NewMiddleware(intercept.Config{Authenticator: auth, Meter: kv.Meter(), Top: kv.Top(), Metrics: metrics, Log: log, Tracing: cfg.Tracing, InFlight: cfg.InFlight}),
 	}
 	s.http = intercept.NewHTTPServer(intercept.HTTPConfig{
 		TLS: cfg.TLS, Proxies: cfg.Proxies, Access: cfg.Access, Unread: cfg.Unread, ErrorLog: cfg.ErrorLog, Log: log,
@@ -127,6 +133,9 @@ func (c *call) Authenticate(ctx context.Context) (*tenancy.Principal, error) {
 func (c *call) Handle(ctx context.Context) error {
 	if c.malformed != nil {
 		return c.malformed
+	}
+	if err := intercept.InFlight(ctx).TryReserve(c.RequestBytes); err != nil {
+		return err
 	}
 	result, err := c.run(ctx, &c.params)
 	if err != nil {

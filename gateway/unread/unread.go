@@ -10,9 +10,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// BytesMax limits the unread response bytes of all tenants. A tenant gets at most a quarter, which fits two
-// of the largest etcd responses. It is the same on all machines, so that success does not depend on the
-// node. Only clients that stop reading reach it, and their streams are closed.
+// BytesMax limits the unread response bytes of all tenants, on a node that is not short of memory. A tenant gets at
+// most a quarter, which fits two of the largest etcd responses. Only clients that stop reading reach it, and their
+// streams are closed.
 const BytesMax = 1 << 30
 
 // Answers counts the bytes of answers that were not taken, by tenant. A tenant that has
@@ -50,6 +50,9 @@ func (a *Answers) Open(tenant tenancy.TenantID) *Part {
 
 // small is each tenant's allowance while any space is free.
 func (a *Answers) small() int64 { return a.max / 16384 }
+
+// Max returns the limit for all tenants together.
+func (a *Answers) Max() int { return int(a.max) }
 
 // Bytes returns the total.
 func (a *Answers) Bytes() int { return int(a.total.Load()) }
@@ -97,6 +100,9 @@ func (c *Part) GiveBack(bytes int) {
 	c.bytes.Add(-int64(bytes))
 	c.answers.total.Add(-int64(bytes))
 }
+
+// Bytes returns the tenant's usage.
+func (c *Part) Bytes() int { return int(c.bytes.Load()) }
 
 // Max returns the tenant's current byte limit.
 func (c *Part) Max() int {

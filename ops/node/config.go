@@ -116,6 +116,8 @@ type Config struct {
 	SQSRegion string
 	Shards    host.Config
 	Store     store.Config
+	// MemoryBytes is the memory that the node may use, which sizes its buffers and its limits on calls. Default 16 GiB.
+	MemoryBytes int64
 	// Disk sets the free space below which the node becomes read-only.
 	Disk datadir.Watermark
 	// Backups configures automatic cluster backups.
@@ -197,6 +199,7 @@ func (c Config) WithDefaults() Config {
 	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, c.Shards.WithDefaults().ElectionTimeout)
 	c.Backups.Every = cmp.Or(c.Backups.Every, time.Hour)
 	c.SnapshotBytesPerSecond = cmp.Or(c.SnapshotBytesPerSecond, 64<<20)
+	c.MemoryBytes = cmp.Or(c.MemoryBytes, memoryBytesDefault)
 	c.Region = strings.ToLower(c.Region)
 	c.System = c.System.withDefaults()
 	if c.Log == nil {

@@ -20,7 +20,7 @@ func newEtcdServer(n *Node, p *port) (server, error) {
 	cfg := n.local.cfg.Etcd
 	cfg.TLS, cfg.Proxies, cfg.Origins = p.tls, n.middleware.proxies, n.local.cfg.Gateway.Origins
 	cfg.ClusterID, cfg.NodeID = n.local.clusterID(), n.local.id()
-	cfg.Members, cfg.TempDir, cfg.Unread = n.etcdMembers, n.local.dir.Path(), n.middleware.unread
+	cfg.Members, cfg.TempDir, cfg.Unread, cfg.InFlight = n.etcdMembers, n.local.dir.Path(), n.middleware.unread, n.middleware.inFlight
 	cfg.Ready, cfg.Tracing, cfg.Access = n.health.settled, n.telemetry.tracing, n.telemetry.access
 	cfg.Catalog, cfg.Operators = n.routing.catalog, etcdOperators(n.local.cfg.EtcdOperators)
 	cfg.HandshakeFailed, cfg.Level = p.handshakes.failed, n.local.directory.Level

@@ -3,9 +3,11 @@ package node
 import (
 	"context"
 	"errors"
+	"math"
 
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway"
+	"github.com/flotillakv/flotilla/gateway/inflight"
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/oidc"
@@ -51,7 +53,8 @@ func (r *routing) start(ctx context.Context) (func() error, error) {
 	cfg.Top = gateway.NewTop(top)
 	r.router = route.NewRouter(cfg)
 	var err error
-	if r.catalog, err = catalog.New(r.router, r.directory, catalog.Config{Time: r.clusterTime, Shards: r.peers.links, RootKeys: r.rootKeys}, r.cfg.System.Now, r.log); err != nil {
+	records := catalog.Config{Time: r.clusterTime, Shards: r.peers.links, RootKeys: r.rootKeys, CacheBytes: r.cfg.buffer(catalog.CacheBytesDefault)}
+	if r.catalog, err = catalog.New(r.router, r.directory, records, r.cfg.System.Now, r.log); err != nil {
 		return nil, err
 	}
 	metering.Ledger, metering.BootID = r.catalog, r.bootID
@@ -86,11 +89,12 @@ type middleware struct {
 	loginLimiter  *intercept.LoginLimiter
 	requests      *intercept.Metrics
 	unread        *unread.Answers
+	inFlight      *inflight.Limiter
 }
 
 func (m *middleware) start(ctx context.Context) (func() error, error) {
 	m.loginLimiter, m.requests = intercept.NewLoginLimiter(m.cfg.System.Now, m.metrics), intercept.NewMetrics(m.metrics)
-	m.unread = unread.New(unread.BytesMax)
+	m.unread, m.inFlight = unread.New(m.cfg.buffer(unread.BytesMax)), inflight.New(int(min(m.cfg.MemoryBytes, math.MaxInt)))
 	m.keyUses = intercept.NewKeyUses(m.routing.catalog, m.cfg.System.Now, m.log)
 	issuers := oidc.New(oidc.Config{AllowPrivate: m.cfg.PrivateIssuers, Dial: m.cfg.System.DialTarget, Now: m.cfg.System.Now, Log: m.log})
 	stop := m.startSSO(ctx, issuers)

@@ -65,7 +65,7 @@ func (n *Node) serve(ctx context.Context, p *port) (func() error, error) {
 func newAPIServer(n *Node, p *port) (server, error) {
 	cfg := n.local.cfg.Gateway
 	cfg.TLS, cfg.ClusterID, cfg.APIURL, cfg.Proxies = p.tls, n.local.clusterID(), n.local.directory.APIURL, n.middleware.proxies
-	cfg.Unread, cfg.Tracing, cfg.Access = n.middleware.unread, n.telemetry.tracing, n.telemetry.access
+	cfg.Unread, cfg.InFlight, cfg.Tracing, cfg.Access = n.middleware.unread, n.middleware.inFlight, n.telemetry.tracing, n.telemetry.access
 	cfg.Ready, cfg.ErrorLog, cfg.Pusher, cfg.SSO = n.health.ready, p.handshakes.errorLog(), n.routing.pusher, n.middleware.sso
 	s := gateway.New(cfg, n.routing.exec, n.routing.catalog, n.middleware.authenticator, n.middleware.requests, n.local.log)
 	return serverFuncs{s.Serve, func(ctx context.Context) {
@@ -79,6 +79,7 @@ func newSQSServer(n *Node, p *port) (server, error) {
 	return sqs.New(sqs.Config{
 		Region: n.local.cfg.SQSRegion, EncryptedVolumes: n.local.cfg.EncryptedVolumes,
 		ClusterID: n.local.clusterID(), Proxies: n.middleware.proxies, Unread: n.middleware.unread,
+		InFlight: n.middleware.inFlight, UnverifiedBytesMax: n.local.cfg.buffer(sqs.UnverifiedBytesDefault),
 		Access: n.telemetry.access, Tracing: n.telemetry.tracing, TLS: p.tls, ErrorLog: p.handshakes.errorLog(), ConnState: p.handshakes.connState(),
 	}, n.routing.exec, n.routing.catalog, n.middleware.authenticator, n.middleware.requests, n.local.log), nil
 }

@@ -120,6 +120,7 @@ func (s *storage) startHost(ctx context.Context) (func() error, error) {
 // hostConfig returns the host settings that do not depend on running components.
 func (s *storage) hostConfig() host.Config {
 	cfg := s.cfg.Shards
+	cfg.Watch = s.cfg.watchBuffers()
 	cfg.NodeID, cfg.Dir, cfg.LogStores = s.id(), s.dir.Raft(), s.dir.Identity().LogStoreShards
 	cfg.FS, cfg.Now, cfg.Exit = s.cfg.System.FS, s.cfg.System.Now, s.cfg.System.Exit
 	cfg.Time = s.clusterTime

@@ -114,7 +114,7 @@ func (sv *serving) serveShort(ctx context.Context, s *shard, v *View, b *shards.
 	q := &b.Queries[i]
 	switch req := q.Request.(type) {
 	case *flotillav1.GetRequest: // the most common query is always short
-		return v.serve(q, ctx.Err)
+		return sv.serveGet(ctx, v, b.Tenant, q)
 	case *internalv1.ExportSmall:
 		return sv.backUp(ctx, v, q)
 	case *internalv1.ExportNamespace:
@@ -132,7 +132,27 @@ func (sv *serving) serveShort(ctx context.Context, s *shard, v *View, b *shards.
 		// The system's own queries must not wait for slots that tenants occupy.
 		return v.serve(q, ctx.Err)
 	}
+	lane, err := sv.readGate.enter(ctx, b.Tenant)
+	if err != nil {
+		return nil, err
+	}
+	defer sv.readGate.leave(b.Tenant, lane)
 	return sv.readSlots.Briefly(ctx, b.Tenant, func(interrupted func() error) (proto.Message, error) { return sv.scan(v, q, interrupted) })
+}
+
+func (sv *serving) serveGet(ctx context.Context, v *View, tenant tenancy.TenantID, q *shards.Query) (proto.Message, error) {
+	if sv.readGate.gatesGet() {
+		lane, err := sv.readGate.enter(ctx, tenant)
+		if err != nil {
+			return nil, err
+		}
+		defer sv.readGate.leave(tenant, lane)
+	}
+	response, err := v.serve(q, ctx.Err)
+	if got, ok := response.(*flotillav1.GetResponse); ok {
+		sv.readGate.sawValue(len(got.GetKv().GetValue()))
+	}
+	return response, err
 }
 
 // backUp runs a query of a backup, which gives way even to the tenant that it copies.

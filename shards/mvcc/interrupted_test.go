@@ -59,3 +59,17 @@ func TestTransactionWithManyShortRangesCanBeCanceled(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, 10*1001/128, asked)
 }
+
+// Sorting keeps all values in memory, so a few large values must make a read count as long.
+func TestSortingLargeValuesChecksForInterruption(t *testing.T) {
+	t.Parallel()
+	s := newSpace()
+	for i := range 4 {
+		s.put(t, &flotillav1.PutRequest{Key: fmt.Append(nil, i), Value: make([]byte, 1<<20)})
+	}
+	asked := 0
+	_, err := mvcc.Range(s.store, &s.state, &flotillav1.RangeRequest{SortTarget: flotillav1.SortTarget_SORT_TARGET_VALUE},
+		mvcc.ReadLimits{Interrupted: func() error { asked++; return nil }})
+	require.NoError(t, err)
+	require.Equal(t, 8, asked)
+}

@@ -75,6 +75,7 @@ const visitsBetweenChecks = 128
 type interruptCheck struct {
 	interrupted func() error
 	visits      int
+	collected   int // bytes since the last check for them
 }
 
 // newInterruptCheck returns nil if interrupted is nil. A nil check never stops the read.
@@ -94,6 +95,23 @@ func (a *interruptCheck) visit() error {
 		return nil
 	}
 	return a.interrupted()
+}
+
+// collectedBetweenChecks is the size of the values that a read collects for sorting between checks. A read that sorts a few
+// large values thus becomes a long read, of which a tenant can run only one at a time.
+const collectedBetweenChecks = 512 << 10
+
+// collect is like visit, for a value that is kept for sorting.
+func (a *interruptCheck) collect(bytes int) error {
+	if a == nil {
+		return nil
+	}
+	for a.collected += bytes; a.collected >= collectedBetweenChecks; a.collected -= collectedBetweenChecks {
+		if err := a.interrupted(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // budget tracks a transaction's cost against its limits. A nil budget is unlimited. A Get or Range outside a transaction has a

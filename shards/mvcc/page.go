@@ -112,6 +112,9 @@ func (p *page) visitToSort(key []byte, cur current) (more bool, err error) {
 			return false, err
 		}
 		p.add(key, cur, false, size+cur.valueBytes)
+		if err := p.interrupt.collect(cur.valueBytes); err != nil {
+			return false, err
+		}
 	}
 	if len(p.kvs) > SortKeysMax {
 		return false, &TooLargeError{Limit: "sort_keys_max", Value: uint64(len(p.kvs)), Max: SortKeysMax}

@@ -225,6 +225,34 @@ var checks = []struct {
 		outcomes{"native": "OUTCOME_UNKNOWN", "etcd": rpctypes.ErrTimeout.Error(), "SQS": empty},
 	},
 
+	{"a large request while others use the tenant's memory", func(f *fixture, connect func() client) string {
+		c := connect()
+		require.Equal(f.t, ok, c.write("key", "v"))
+		release := f.fillRequests()
+		require.Equal(f.t, ok, c.write("small", "v"))
+		before := f.stored()
+		outcome := c.write("large", strings.Repeat("v", 100_000))
+		require.Equal(f.t, before, f.stored())
+		release()
+		require.Equal(f.t, ok, c.write("large", strings.Repeat("v", 100_000)))
+		return outcome
+	}, throttled},
+	{"a large request while others briefly use the tenant's memory", func(f *fixture, connect func() client) string {
+		c := connect()
+		require.Equal(f.t, ok, c.write("key", "v"))
+		time.AfterFunc(time.Second, f.fillRequests())
+		return c.write("large", strings.Repeat("v", 100_000))
+	}, everywhere(ok).except("gRPC", throttled["native"]).except("SQS", throttled["SQS"])},
+	// A connection's first call is exempt, so the test makes a second one over each protocol that can.
+	{"a second wait while the tenant has too many", func(f *fixture, connect func() client) string {
+		c := connect()
+		f.fillStreams()
+		go c.wait()
+		synctest.Wait()
+		require.Equal(f.t, ok, connect().write("key", "v"))
+		return strings.TrimPrefix(f.interrupt(c, func() {}), "returned early: ")
+	}, everywhere("still waiting").except("gRPC", throttled["native"]).except("pipeline", throttled["native"]).except("etcd-gRPC", throttled["etcd"])},
+
 	{"a panic in a write", withPanic(func(c client) string { return c.write("key", "v") }), internal},
 	{"a panic in a read", withPanic(func(c client) string { return c.read("key") }), internal},
 }

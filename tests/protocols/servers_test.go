@@ -23,6 +23,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway"
 	"github.com/flotillakv/flotilla/gateway/access"
 	"github.com/flotillakv/flotilla/gateway/etcd"
+	"github.com/flotillakv/flotilla/gateway/inflight"
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/route"
@@ -44,15 +45,16 @@ const clientAddress, proxyAddress, balancerAddress = "127.0.0.1", "127.0.0.2", "
 
 // A fixture holds a new tenant and a new server for each protocol. All fixtures of a test use the same shards.
 type fixture struct {
-	t       *testing.T
-	catalog *catalog.Catalog
-	shards  *faultyHost
-	exec    *route.Executor
-	unread  *unread.Answers
-	log     lockedBuffer
-	access  lockedBuffer
-	stop    func() // returns without waiting for the shutdown
-	serving sync.WaitGroup
+	t        *testing.T
+	catalog  *catalog.Catalog
+	shards   *faultyHost
+	exec     *route.Executor
+	unread   *unread.Answers
+	inFlight *inflight.Limiter
+	log      lockedBuffer
+	access   lockedBuffer
+	stop     func() // returns without waiting for the shutdown
+	serving  sync.WaitGroup
 
 	api, etcd, sqs string // the listen addresses
 
@@ -74,6 +76,7 @@ type fixture struct {
 func newFixture(t *testing.T, h *host.Host, cat *catalog.Catalog, tenant tenancy.TenantID) *fixture {
 	t.Helper()
 	f := &fixture{t: t, catalog: cat, shards: &faultyHost{Host: h}, tenant: tenant, unread: unread.New(unread.BytesMax), closed: make(chan struct{})}
+	f.inFlight = inflight.New(1 << 30)
 	ctx := t.Context()
 	require.NoError(t, cat.CreateTenant(ctx, tenant))
 	_, err := cat.CreateNamespaces(ctx, tenant, []string{"default"}, tenancy.Limits{}.WithDefaults())
@@ -89,9 +92,9 @@ func newFixture(t *testing.T, h *host.Host, cat *catalog.Catalog, tenant tenancy
 	metrics := intercept.NewMetrics(reg)
 	proxies, err := intercept.ParseProxies([]string{proxyAddress})
 	require.NoError(t, err)
-	apiServer := gateway.New(gateway.Config{Unread: f.unread, Access: logged, Proxies: proxies}, exec, cat, authenticator, metrics, log)
-	etcdServer := etcd.New(etcd.Config{Unread: f.unread, Access: logged, Proxies: proxies, TempDir: t.TempDir()}, exec, h, authenticator, reg, log)
-	sqsServer := sqs.New(sqs.Config{Unread: f.unread, Access: logged, Proxies: proxies, Region: sqs.RegionDefault}, exec, cat, authenticator, metrics, log)
+	apiServer := gateway.New(gateway.Config{Unread: f.unread, InFlight: f.inFlight, Access: logged, Proxies: proxies}, exec, cat, authenticator, metrics, log)
+	etcdServer := etcd.New(etcd.Config{Unread: f.unread, InFlight: f.inFlight, Access: logged, Proxies: proxies, TempDir: t.TempDir()}, exec, h, authenticator, reg, log)
+	sqsServer := sqs.New(sqs.Config{Unread: f.unread, InFlight: f.inFlight, Access: logged, Proxies: proxies, Region: sqs.RegionDefault}, exec, cat, authenticator, metrics, log)
 
 	listen := func(serve func(net.Listener) error) string {
 		listener, err := fakeclock.Listen(ctx)
@@ -170,6 +173,27 @@ func (f *fixture) fillBuffer() {
 	for bytes := unread.BytesMax; bytes > 0; {
 		if hold.Add(bytes) != nil {
 			bytes /= 2
+		}
+	}
+}
+
+// fillRequests uses up the tenant's share of the memory for requests, until release is called.
+func (f *fixture) fillRequests() (release func()) {
+	call, err := f.inFlight.BeginAs(nil, f.tenant)
+	require.NoError(f.t, err)
+	for call.TryReserve(inflight.SmallBytes+1) == nil {
+		call.Keep()
+	}
+	return call.End
+}
+
+// fillStreams counts as many streams as the tenant may have.
+func (f *fixture) fillStreams() {
+	for {
+		call, err := f.inFlight.BeginAs(nil, f.tenant)
+		if err != nil || call.Last() != nil {
+			call.End()
+			return
 		}
 	}
 }

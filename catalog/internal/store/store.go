@@ -32,8 +32,8 @@ type Store struct {
 
 // New creates a store. known returns the newest catalog revision that the node has seen. A serializable read must not be older.
 // Cached records are used for freshFor on the clock now (K2).
-func New(host Host, known func() uint64, freshFor time.Duration, now func() time.Time) *Store {
-	st := &Store{Cache: NewCache(CacheBytesMax), host: host, known: known}
+func New(host Host, known func() uint64, freshFor time.Duration, cacheBytes int, now func() time.Time) *Store {
+	st := &Store{Cache: NewCache(cacheBytes), host: host, known: known}
 	st.Freshness.init(freshFor, now)
 	st.mark.Store(&knownMark{})
 	return st

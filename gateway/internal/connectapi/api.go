@@ -52,11 +52,12 @@ type API struct {
 
 // Handler adds the services to mux, and returns the handler to serve in place of mux.
 func (a *API) Handler(mux *http.ServeMux) http.Handler {
+	messageBytesMax := a.RequestBytesMax/3*4 + jsonBytesMax
 	options := connect.WithHandlerOptions(
 		connect.WithInterceptors(connect.UnaryInterceptorFunc(releaseResponse)),
 		a.Connect(),
 		connect.WithInterceptors(connect.UnaryInterceptorFunc(useIdempotencyKey)),
-		connect.WithReadMaxBytes(a.RequestBytesMax/3*4+jsonBytesMax),
+		connect.WithReadMaxBytes(messageBytesMax),
 		connect.WithCompressMinBytes(16<<10), // compressing small messages costs more than it saves
 		connect.WithCodec(binaryCodec{}),
 		intercept.StrictJSON(),
@@ -83,7 +84,8 @@ func (a *API) Handler(mux *http.ServeMux) http.Handler {
 	mux.Handle(admin.SettingsHandler(a.Exec, a.Catalog, options))
 	mux.Handle(admin.TenantHandler(a.Exec, a.Catalog, a.Authenticator, options))
 	mux.Handle(HealthHandler(a.Ready, Services("flotilla.v1")))
-	return limitBodyTime(intercept.KeepCertificate(allowDuplex(CheckQuery(rewriteDecodeErrors(mux, a.Log)))), intercept.TimeoutMax+intercept.ReadSlack, a.Log)
+	counted := limitInFlight(rewriteDecodeErrors(mux, a.Log), a.InFlight, messageBytesMax)
+	return limitBodyTime(intercept.KeepCertificate(allowDuplex(CheckQuery(counted))), intercept.TimeoutMax+intercept.ReadSlack, a.Log)
 }
 
 // principalOf returns the caller, whom the middleware has authenticated before any handler runs.

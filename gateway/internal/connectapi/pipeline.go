@@ -57,7 +57,9 @@ func (h *kvHandler) Pipeline(ctx context.Context, stream *connect.BidiStream[flo
 		}
 		sent <- err
 	}()
+	pending := &pendingMessages{call: intercept.InFlight(ctx)}
 	pipeline := h.Exec.NewPipeline(operationTimeout, func(op *flotillav1.Operation, response proto.Message, err error) {
+		pending.finishOne()
 		if !responses.add(h.resultOf(ctx, op, response, err), operationBytes(op)) {
 			cancel(fmt.Errorf("%w: the client is not reading its responses", shards.ErrOutcomeUnknown))
 		}
@@ -71,18 +73,18 @@ func (h *kvHandler) Pipeline(ctx context.Context, stream *connect.BidiStream[flo
 			}
 		})
 	}
-	err := h.receive(ctx, stream, responses, func(ops []*flotillav1.Operation) { pipeline.Start(ctx, ops) })
+	err := receiveOperations(ctx, pending.receiver(stream.Receive), responses, func(ops []*flotillav1.Operation) { pipeline.Start(ctx, ops) })
 	pipeline.Wait()
 	responses.Close()
 	return errors.Join(err, <-sent)
 }
 
-// receive starts operations as they arrive, until the client closes its side or the node stops.
-func (h *kvHandler) receive(
-	ctx context.Context, stream *connect.BidiStream[flotillav1.PipelineRequest, flotillav1.PipelineResponse],
+// receiveOperations starts operations as they arrive, until the client closes its side or the node stops.
+func receiveOperations(
+	ctx context.Context, receive func() (*flotillav1.PipelineRequest, error),
 	responses *responseQueue, start func([]*flotillav1.Operation),
 ) error {
-	return intercept.ReceiveEach(ctx, stream.Receive, func(message *flotillav1.PipelineRequest) error {
+	return intercept.ReceiveEach(ctx, receive, func(message *flotillav1.PipelineRequest) error {
 		if n := len(message.GetOperations()); n > pipelineOperationsMax {
 			return &tenancy.TooLargeError{Limit: "operations of a message", Value: uint64(n), Max: pipelineOperationsMax}
 		}

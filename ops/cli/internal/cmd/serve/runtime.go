@@ -83,6 +83,8 @@ func tuneMemory(env *term.Env, cfg *node.Config, nodes, ballast int) {
 		goLimit = debug.SetMemoryLimit(-1) // reads the limit without changing it
 	}
 	about := []any{"memory_bytes", limits.Least()}
+	// GOMEMLIMIT is only a target for the garbage collector, so it does not cause calls to be rejected.
+	cfg.MemoryBytes = int64(min(limits.Least(), math.MaxInt64)) / int64(nodes)
 	outsideGo := int64(0)
 	if !cfg.GatewayOnly {
 		cfg.Store = divideMemory(limits, goLimit, nodes, cfg.Store)
