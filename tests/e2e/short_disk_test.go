@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/internal/simdisk"
@@ -99,7 +98,7 @@ func TestStoredResponsesCountTowardTheShareOfADisk(t *testing.T) {
 			callers.Go(func() {
 				for range 50 {
 					_, err := kv.Txn(t.Context(), flotilla.Txn{Then: []flotilla.Op{flotilla.OpDelete("none", nil), flotilla.OpGet("k")}})
-					assert.NoError(t, err)
+					require.NoError(t, err)
 				}
 			})
 		}
