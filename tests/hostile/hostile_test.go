@@ -26,7 +26,16 @@ const (
 	nodeDiskBytes   = 2 << 30
 )
 
-func TestMain(m *testing.M) { os.Exit(process.Main(m)) }
+func TestMain(m *testing.M) {
+	url := os.Getenv(urlVariable)
+	if url == "" {
+		os.Exit(process.Main(m))
+	}
+	if err := runNeighbor(context.Background(), url, os.Getenv(keyVariable)); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
 
 func nodeFlags() []string { return []string{"--data-shards", "1", "--push-allow", "127.0.0.1"} }
 
@@ -49,7 +58,7 @@ func play(t *testing.T, seed uint64, duration time.Duration) {
 	t.Logf("%s plan, backups: %t", plan, backups)
 	cluster := process.Confined(t, nodeMemoryBytes, nodeDiskBytes, nodeFlags()...)
 	hostile := newTenant(t, cluster, plan)
-	quiet := startNeighbor(t, cluster.Info.APIURL, createTenant(t, cluster, "quiet", plan))
+	checkNeighbor := startNeighbor(t, cluster.Info.APIURL, createTenant(t, cluster, "quiet", plan))
 
 	ctx, stop := context.WithTimeout(t.Context(), duration)
 	var playing sync.WaitGroup
@@ -72,7 +81,7 @@ func play(t *testing.T, seed uint64, duration time.Duration) {
 
 	require.False(t, cluster.Nodes[0].HasEnded(), "the node has exited")
 	t.Logf("the node used up to %d MiB; the hostile tenant's calls: %s", cluster.Nodes[0].PeakMemory(t)>>20, hostile.summary())
-	quiet.check(t)
+	checkNeighbor()
 	require.NotEmpty(t, hostile.accepted, "the hostile tenant did nothing")
 }
 

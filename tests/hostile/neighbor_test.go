@@ -1,50 +1,91 @@
 package hostile
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"fmt"
+	"io"
+	"os"
+	"os/exec"
 	"strconv"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// roundInterval keeps the neighbor within the free plan's request rate.
-const roundInterval = 100 * time.Millisecond
+const (
+	// roundInterval keeps the neighbor within the free plan's request rate.
+	roundInterval = 100 * time.Millisecond
+	// These variables make the test binary act as the neighbor.
+	urlVariable, keyVariable = "FLOTILLA_NEIGHBOR_URL", "FLOTILLA_NEIGHBOR_KEY"
+)
+
+// startNeighbor starts the quiet tenant, and waits until it holds its lock. The returned function stops it, and requires that nothing has
+// disturbed it. It runs in a process of its own, because the hostile tenant's goroutines would otherwise delay its client.
+func startNeighbor(t *testing.T, url, key string) (check func()) {
+	t.Helper()
+	self, err := os.Executable()
+	require.NoError(t, err)
+	cmd := exec.CommandContext(t.Context(), self)
+	cmd.Env = []string{urlVariable + "=" + url, keyVariable + "=" + key}
+	process.EndWithTest(cmd)
+	var report bytes.Buffer
+	cmd.Stderr = &report
+	stdin, err := cmd.StdinPipe()
+	require.NoError(t, err)
+	stdout, err := cmd.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, cmd.Start())
+	wait := sync.OnceValue(cmd.Wait)
+	t.Cleanup(func() { _ = wait() })
+	if _, err := stdout.Read(make([]byte, 1)); err != nil {
+		require.NoError(t, wait(), "%s", &report)
+	}
+	return func() {
+		require.NoError(t, stdin.Close())
+		require.NoError(t, wait(), "the quiet tenant was disturbed: %s", &report)
+		t.Log(strings.TrimSpace(report.String()))
+	}
+}
 
 // A neighbor is the quiet tenant. It holds a lock, and makes a few small calls per round. Its client never retries by itself, so that
 // each failure shows.
 type neighbor struct {
 	*flotilla.Namespace
-	lock  *flotilla.Lock
-	stop  func()
-	done  chan struct{}
-	// These fields belong to the goroutine that runs the rounds, until done is closed.
 	rounds  int
 	longest time.Duration
-	err     error
 }
 
-func startNeighbor(t *testing.T, url, key string) *neighbor {
-	t.Helper()
+// runNeighbor is the neighbor's process. It writes to stdout once it holds its lock, and runs until stdin is closed.
+func runNeighbor(ctx context.Context, url, key string) error {
 	client, err := flotilla.New(flotilla.Config{URL: url, APIKey: key, AttemptsMax: 1})
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = client.Close() })
-	n := &neighbor{Namespace: client.Namespace("default"), done: make(chan struct{})}
-	n.lock, err = n.Locks.Acquire(t.Context(), "held", &flotilla.AcquireOptions{TTL: 5 * time.Second})
-	require.NoError(t, err)
-	running, stop := context.WithCancel(t.Context())
-	n.stop = stop
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	n := &neighbor{Namespace: client.Namespace("default")}
+	lock, err := n.Locks.Acquire(ctx, "held", &flotilla.AcquireOptions{TTL: 5 * time.Second})
+	if err != nil {
+		return err
+	}
+	fmt.Println()
+	running, stop := context.WithCancel(ctx)
 	go func() {
-		defer close(n.done)
-		for ; n.err == nil && sleep(running, roundInterval); n.rounds++ {
-			n.err = n.round(t.Context())
-		}
+		defer stop()
+		_, _ = io.Copy(io.Discard, os.Stdin)
 	}()
-	return n
+	for ; err == nil && sleep(running, roundInterval); n.rounds++ {
+		err = n.round(ctx)
+	}
+	fmt.Fprintf(os.Stderr, "the quiet tenant's longest call in %d rounds took %s\n", n.rounds, n.longest.Round(time.Millisecond))
+	return errors.Join(err, lock.Err(), lock.Release(ctx))
 }
 
 func (n *neighbor) round(ctx context.Context) error {
@@ -90,15 +131,4 @@ func (n *neighbor) round(ctx context.Context) error {
 func (n *neighbor) add(ctx context.Context, round int) error {
 	_, err := n.KV.Add(ctx, "counter", 1, &flotilla.AddOptions{RequestID: fmt.Sprint("round-", round)})
 	return err
-}
-
-// check stops the neighbor, and requires that nothing has disturbed it.
-func (n *neighbor) check(t *testing.T) {
-	t.Helper()
-	n.stop()
-	<-n.done
-	t.Logf("the quiet tenant's longest call in %d rounds took %s", n.rounds, n.longest.Round(time.Millisecond))
-	require.NoError(t, n.err, "a call of the quiet tenant failed")
-	require.NoError(t, n.lock.Err(), "the quiet tenant lost its lock")
-	require.NoError(t, n.lock.Release(t.Context()))
 }
