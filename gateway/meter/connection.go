@@ -28,6 +28,8 @@ type Connection struct {
 	lastCall atomic.Int64
 	// state holds the per-connection values that StateOf returns, keyed by their type.
 	state sync.Map
+	// owner is the tenant that has sent all requests so far, or nil.
+	owner atomic.Pointer[Tenant]
 
 	mu            sync.Mutex
 	tenants, keys []*Tenant
@@ -102,7 +104,11 @@ func (m *Meter) enterTenant(c *Connection, p *tenancy.Principal) error {
 	if err := t.connect(c, p, limitConnections, p.Limits.ConnectionsMax); err != nil {
 		return err
 	}
-	c.tenants = append(c.tenants, t)
+	if c.tenants = append(c.tenants, t); len(c.tenants) == 1 {
+		c.owner.Store(t)
+	} else {
+		c.owner.Store(nil)
+	}
 	return nil
 }
 
@@ -174,9 +180,9 @@ const readAheadBytes = 1 << 10
 func (c *conn) Read(p []byte) (int, error) {
 	if len(c.ahead) == 0 {
 		if len(p) == 0 || len(p) >= len(c.buf) {
-			return c.Conn.Read(p) //nolint:wrapcheck // callers expect the socket's own errors
+			return c.readSocket(p)
 		}
-		n, err := c.Conn.Read(c.buf[:])
+		n, err := c.readSocket(c.buf[:])
 		if n == 0 {
 			return 0, err //nolint:wrapcheck // callers expect the socket's own errors
 		}
@@ -185,6 +191,15 @@ func (c *conn) Read(p []byte) (int, error) {
 	n := copy(p, c.ahead)
 	c.ahead = c.ahead[n:]
 	return n, nil
+}
+
+// readSocket passes the owner's turnstile, because what it reads starts work before any limit is checked.
+func (c *conn) readSocket(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if owner := c.connection.owner.Load(); owner != nil && n > 0 {
+		owner.yield(1)
+	}
+	return n, err //nolint:wrapcheck // callers expect the socket's own errors
 }
 
 // Close implements net.Conn.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/flotillakv/flotilla/internal/yield"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -141,6 +142,7 @@ type Meter struct {
 	keysN, keyHomesN atomic.Int64
 	sweeps           atomic.Uint32
 	leases           atomic.Uint64
+	turnstiles       yield.Group
 
 	mu sync.Mutex
 	// active holds the tenants whose tokens are refilled at each tick. urgent holds the tenants that need a refill immediately.

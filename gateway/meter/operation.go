@@ -69,6 +69,7 @@ func (m *Meter) AdmitRequest(ctx context.Context, p *tenancy.Principal, r Reques
 
 	over, err := by.admit(r)
 	if err != nil {
+		by.tenant.yield(1) // no rate limits the rejections
 		return Operation{}, err
 	}
 	o.mustAfford = r.Class == Read && (over.either() || by.limitsKeyBytes())

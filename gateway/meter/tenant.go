@@ -4,6 +4,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/flotillakv/flotilla/internal/yield"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/quota"
 )
@@ -35,6 +36,7 @@ type Tenant struct {
 	// connections holds the open connections.
 	connections *connectionSet
 	used        counters
+	turnstile   yield.Turnstile
 
 	// mu serializes changes of direct and leased, and guards the fields below.
 	mu sync.Mutex

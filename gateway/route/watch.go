@@ -70,6 +70,7 @@ func (w *Watches) create(ctx context.Context, req *flotillav1.WatchCreate) error
 		return err
 	}
 	w.CountFor(operation)
+	w.exec.meter.Yield(principal, 1) // a stream's buffer can hold thousands of these requests
 	namespace := cmp.Or(req.GetNamespace(), tenancy.DefaultNamespace)
 	if err := tenancy.ValidateName("namespace", namespace); err != nil {
 		return err
@@ -100,6 +101,23 @@ func (w *Watches) create(ctx context.Context, req *flotillav1.WatchCreate) error
 		place.Monitor = w.exec.router.monitor
 	}
 	return w.Begin(ctx, place, spec)
+}
+
+// eventsPerRequest events take about as much CPU time to send as a small request takes to serve.
+const eventsPerRequest = 64
+
+// Next is like watching.Watches.Next. One commit can wake all of a tenant's streams, so it lets other tenants use the CPU first.
+func (w *Watches) Next(ctx context.Context, dst []watch.Answer) ([]watch.Answer, error) {
+	had := len(dst)
+	dst, err := w.Watches.Next(ctx, dst)
+	if principal, ok := tenancy.FromContext(ctx); ok && err == nil {
+		events := 0
+		for i := had; i < len(dst); i++ {
+			events += len(dst[i].Events)
+		}
+		w.exec.meter.Yield(principal, len(dst)-had+events/eventsPerRequest)
+	}
+	return dst, err
 }
 
 // UsableWatches returns how much of a watch or stream limit a principal may use. Limited API keys and visitors must leave a

@@ -44,7 +44,6 @@ func newServing(env *environment, reg prometheus.Registerer) *serving {
 	sv := &serving{environment: env, readSlots: turns.New(env.cfg.LongReadsMax), scans: newScanPacer(env.cfg.LongReadsMax), waitBudget: newWaitBudget()}
 	sv.readGate = newReadGate()
 	sv.largeBatches = make(chan struct{}, max(1, min(debug.SetMemoryLimit(-1)/largeBatchMemory, int64(runtime.GOMAXPROCS(0)))))
-	sv.watchUsage.Pace(env.cfg.LongReadsMax, sv.scans.shared)
 	sv.watchMetrics = watch.NewMetrics(reg, &sv.watchUsage)
 	env.metrics.watchReadSlots(sv.readSlots)
 	return sv

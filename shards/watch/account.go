@@ -16,21 +16,16 @@ type Accounts struct {
 	// These fields are node-wide totals in bytes: waiting counts the events in watch buffers, queued counts the events in feed
 	// queues, and sending counts the in-flight responses.
 	waiting, queued, sending atomic.Int64
-
-	// Pace sets these fields.
-	bulkSlots int
-	shared    func() bool
 }
 
 // An account tracks one tenant's usage. It exists while the tenant has watches or watch streams on this node.
 type account struct {
 	tenant           tenancy.TenantID
-	watches, streams int           // guarded by Accounts.mu
-	bytes            amount        // the size of the events in watch buffers
-	queued           amount        // the size of the events in feed queues, which are not yet matched to watches
-	recent           atomic.Int64  // bytes of recent events cached for lagging watches
-	sending          sending       // the responses that have been handed out but not yet sent
-	bulk             chan struct{} // the semaphore of awaitBulkSlot
+	watches, streams int          // guarded by Accounts.mu
+	bytes            amount       // the size of the events in watch buffers
+	queued           amount       // the size of the events in feed queues, which are not yet matched to watches
+	recent           atomic.Int64 // bytes of recent events cached for lagging watches
+	sending          sending      // the responses that have been handed out but not yet sent
 }
 
 // open counts a new watch, or returns a *tenancy.QuotaError if the tenant is at its limit. Each successful call must be paired
@@ -84,7 +79,6 @@ func (a *Accounts) of(tenant tenancy.TenantID) *account {
 	}
 	return &account{
 		tenant: tenant, sending: newSending(&a.sending), bytes: amount{all: &a.waiting}, queued: amount{all: &a.queued},
-		bulk: make(chan struct{}, a.bulkSlots),
 	}
 }
 

@@ -26,10 +26,6 @@ const (
 func (s *Stream) Next(ctx context.Context, dst []Answer) ([]Answer, error) {
 	had := len(dst)
 	s.wasSent()
-	if s.releaseBulkSlot != nil {
-		s.releaseBulkSlot()
-		s.releaseBulkSlot = nil
-	}
 	for {
 		var history *watcher
 		var err error
@@ -48,7 +44,6 @@ func (s *Stream) Next(ctx context.Context, dst []Answer) ([]Answer, error) {
 		}
 
 		s.payThrottled(ctx)
-		s.awaitBulkSlot(ctx, dst[had:])
 		if dst, err = s.validate(ctx, dst, had); err != nil {
 			return dst, err
 		}

@@ -89,8 +89,6 @@ type Stream struct {
 	expected int
 
 	// account is the tenant's account, set when the first watch is created. All watches of a stream belong to one tenant.
-	// releaseBulkSlot is set while the stream may hold a slot. Only the goroutine that calls Next uses it.
-	releaseBulkSlot func()
 	// sending is this stream's part of the tenant's in-flight bytes.
 	accounts   *Accounts
 	account    *account
