@@ -38,7 +38,9 @@ var scripts = []script{
 		func(p *player) request { return p.put(0) },
 		func(p *player) request { return &v1.AddRequest{Key: append(p.key(0)[:10:10], '+'), Delta: 1} },
 		func(p *player) request { return &v1.GetRequest{Key: p.key(0)} },
-		func(p *player) request { return &v1.RangeRequest{Keys: p.keys(), CountTotal: true, SortTarget: v1.SortTarget_SORT_TARGET_VALUE} },
+		func(p *player) request {
+			return &v1.RangeRequest{Keys: p.keys(), CountTotal: true, SortTarget: v1.SortTarget_SORT_TARGET_VALUE}
+		},
 		func(p *player) request {
 			return txn(p, func(int) *v1.TxnOperation {
 				return &v1.TxnOperation{Operation: &v1.TxnOperation_Range{Range: &v1.RangeRequest{Keys: p.keys()}}}
@@ -65,7 +67,9 @@ var scripts = []script{
 		func(p *player) request { return &v1.ExtendTTLRequest{Key: p.key(0), Ttl: p.duration()} },
 		func(p *player) request { return &v1.GetWithTTLRequest{Key: p.key(0)} },
 		func(p *player) request {
-			return txn(p, func(i int) *v1.TxnOperation { return putOperation(&v1.PutRequest{Key: p.key(i), IgnoreValue: true, Ttl: p.duration()}) })
+			return txn(p, func(i int) *v1.TxnOperation {
+				return putOperation(&v1.PutRequest{Key: p.key(i), IgnoreValue: true, Ttl: p.duration()})
+			})
 		},
 		deleteKeys,
 	}},
@@ -98,17 +102,25 @@ var scripts = []script{
 	}},
 	{name: "locks", required: 2, wait: awaitLeader, steps: []step{
 		grant,
-		func(p *player) request { return &v1.CampaignRequest{Name: p.name(), Lease: p.lease, Value: p.value(4096), LineUp: true} },
+		func(p *player) request {
+			return &v1.CampaignRequest{Name: p.name(), Lease: p.lease, Value: p.value(4096), LineUp: true}
+		},
 		func(p *player) request { return &v1.AwaitLeadershipRequest{Name: p.name(), Token: p.token} },
-		func(p *player) request { return &v1.ProclaimRequest{Name: p.name(), Token: p.token, Value: p.value(4096)} },
+		func(p *player) request {
+			return &v1.ProclaimRequest{Name: p.name(), Token: p.token, Value: p.value(4096)}
+		},
 		func(p *player) request { return &v1.LeaderRequest{Name: p.name()} },
 		func(p *player) request { return &v1.ResignRequest{Name: p.name(), Token: p.token} },
-		func(p *player) request { return &v1.AcquireLockRequest{Name: p.label(0, 1024), Lease: p.lease, LineUp: true} },
+		func(p *player) request {
+			return &v1.AcquireLockRequest{Name: p.label(0, 1024), Lease: p.lease, LineUp: true}
+		},
 		func(p *player) request { return &v1.AwaitLockRequest{Name: p.label(0, 1024), Token: p.token} },
 		func(p *player) request { return &v1.GetLockRequest{Name: p.label(0, 1024)} },
 		func(*player) request { return &v1.ListLocksRequest{Limit: batchMax} },
 		func(p *player) request { return &v1.ReleaseLockRequest{Name: p.label(0, 1024), Token: p.token} },
-		func(p *player) request { return &v1.AcquireLockRequest{Name: p.name(), Lease: p.lease, Shared: true, LineUp: true} },
+		func(p *player) request {
+			return &v1.AcquireLockRequest{Name: p.name(), Lease: p.lease, Shared: true, LineUp: true}
+		},
 		func(p *player) request { return &v1.ForceReleaseLockRequest{Name: p.name()} },
 		revoke,
 	}},
@@ -123,7 +135,9 @@ var scripts = []script{
 		func(p *player) request { return &v1.AwaitMessagesRequest{Queue: p.name()} },
 		func(p *player) request { return &v1.PeekMessagesRequest{Queue: p.name(), Limit: 100} },
 		receive,
-		func(p *player) request { return &v1.ExtendMessagesRequest{Queue: p.name(), Receipts: p.receipts, Visibility: p.duration()} },
+		func(p *player) request {
+			return &v1.ExtendMessagesRequest{Queue: p.name(), Receipts: p.receipts, Visibility: p.duration()}
+		},
 		func(p *player) request {
 			return &v1.NackMessagesRequest{Queue: p.name(), Receipts: p.receipts, Reason: string(p.value(1024)), DeadLetter: true}
 		},
@@ -134,15 +148,21 @@ var scripts = []script{
 			return &v1.AckMessagesRequest{Queue: p.name(), Receipts: p.receipts, Results: slices.Repeat([][]byte{p.value(16 << 10)}, len(p.receipts))}
 		},
 		func(p *player) request { return &v1.GetJobRequest{Queue: p.name(), Id: p.id} },
-		func(p *player) request { return &v1.ListJobsRequest{Queue: p.name(), State: v1.JobState_JOB_STATE_DONE} },
+		func(p *player) request {
+			return &v1.ListJobsRequest{Queue: p.name(), State: v1.JobState_JOB_STATE_DONE}
+		},
 		func(p *player) request { return &v1.GetQueueRequest{Queue: p.name()} },
 		func(*player) request { return &v1.ListQueuesRequest{} },
 		revoke,
 	}},
 	{name: "delays", required: 1, wait: awaitMessages, steps: []step{
-		func(p *player) request { return send(p, func(m *v1.NewMessage) { m.At, m.DedupId = p.dueTime(), p.label(p.random.Int(), 128) }) },
+		func(p *player) request {
+			return send(p, func(m *v1.NewMessage) { m.At, m.DedupId = p.dueTime(), p.label(p.random.Int(), 128) })
+		},
 		func(p *player) request { return &v1.GetMessageRequest{Queue: p.name(), Id: p.id} },
-		func(p *player) request { return &v1.RescheduleMessageRequest{Queue: p.name(), Id: p.id, At: p.dueTime()} },
+		func(p *player) request {
+			return &v1.RescheduleMessageRequest{Queue: p.name(), Id: p.id, At: p.dueTime()}
+		},
 		func(p *player) request { return &v1.CancelMessageRequest{Queue: p.name(), Id: p.id} },
 		func(p *player) request { return &v1.PurgeQueueRequest{Queue: p.name()} },
 	}},
@@ -168,7 +188,9 @@ var scripts = []script{
 	}},
 	{name: "schedules", required: 1, wait: awaitMessages, steps: []step{
 		func(p *player) request {
-			return txn(p, func(i int) *v1.TxnOperation { return &v1.TxnOperation{Operation: &v1.TxnOperation_PutSchedule{PutSchedule: p.schedule(i)}} })
+			return txn(p, func(i int) *v1.TxnOperation {
+				return &v1.TxnOperation{Operation: &v1.TxnOperation_PutSchedule{PutSchedule: p.schedule(i)}}
+			})
 		},
 		func(p *player) request { return p.schedule(0) },
 		func(p *player) request { return &v1.RunScheduleRequest{Name: p.label(0, 256)} },
@@ -185,7 +207,9 @@ var scripts = []script{
 				return &v1.TxnOperation{Operation: &v1.TxnOperation_RegisterInstance{RegisterInstance: p.register(p.label(i, 128))}}
 			})
 		},
-		func(p *player) request { return &v1.SetServiceRequest{Service: p.name(), Settings: &v1.ServiceSettings{KeepPercent: 50}} },
+		func(p *player) request {
+			return &v1.SetServiceRequest{Service: p.name(), Settings: &v1.ServiceSettings{KeepPercent: 50}}
+		},
 		func(p *player) request { return p.register(fmt.Sprint(p.number)) },
 		func(p *player) request {
 			health := pick(p.random, v1.Health_HEALTH_PASSING, v1.Health_HEALTH_CRITICAL)
@@ -196,15 +220,23 @@ var scripts = []script{
 		},
 		func(p *player) request { return &v1.ResolveServiceRequest{Service: p.name()} },
 		func(*player) request { return &v1.ListServicesRequest{} },
-		func(p *player) request { return &v1.DeregisterInstanceRequest{Service: p.name(), Id: fmt.Sprint(p.number)} },
+		func(p *player) request {
+			return &v1.DeregisterInstanceRequest{Service: p.name(), Id: fmt.Sprint(p.number)}
+		},
 		revoke,
 	}},
 	{name: "configs", required: 1, wait: awaitConfigs, steps: []step{
 		func(p *player) request { return p.publish(nil) },
 		func(p *player) request { return p.publish(&v1.Rollout{Percent: new(10.0), Labels: p.metadata(16)}) },
-		func(p *player) request { return &v1.SetRolloutRequest{Name: p.name(), Rollout: &v1.Rollout{Version: p.version, Percent: new(50.0)}} },
-		func(p *player) request { return &v1.EndRolloutRequest{Name: p.name(), Version: p.version, Promote: true} },
-		func(p *player) request { return &v1.DiffConfigRequest{Name: p.name(), From: p.version - 1, To: p.version} },
+		func(p *player) request {
+			return &v1.SetRolloutRequest{Name: p.name(), Rollout: &v1.Rollout{Version: p.version, Percent: new(50.0)}}
+		},
+		func(p *player) request {
+			return &v1.EndRolloutRequest{Name: p.name(), Version: p.version, Promote: true}
+		},
+		func(p *player) request {
+			return &v1.DiffConfigRequest{Name: p.name(), From: p.version - 1, To: p.version}
+		},
 		func(p *player) request { return &v1.RollbackConfigRequest{Name: p.name(), Version: p.version - 1} },
 		func(p *player) request { return &v1.GetConfigRequest{Name: p.name()} },
 		func(p *player) request { return &v1.FetchConfigsRequest{Names: []string{p.name()}} },
@@ -217,13 +249,21 @@ var scripts = []script{
 		func(p *player) request {
 			return &v1.SetWorkGroupRequest{Name: p.name(), Settings: &v1.WorkGroupSettings{Partitions: uint32(min(p.count, 4096)), Grace: p.duration()}}
 		},
-		func(p *player) request { return &v1.JoinWorkGroupRequest{Name: p.name(), Worker: p.label(0, 128), Lease: p.lease} },
+		func(p *player) request {
+			return &v1.JoinWorkGroupRequest{Name: p.name(), Worker: p.label(0, 128), Lease: p.lease}
+		},
 		func(p *player) request { return &v1.AwaitAssignmentRequest{Name: p.name(), Token: p.token} },
-		func(p *player) request { return &v1.ReportProgressRequest{Name: p.name(), Token: p.token, ProgressWithin: p.duration()} },
-		func(p *player) request { return &v1.ReleasePartitionsRequest{Name: p.name(), Token: p.token, PartitionTokens: []uint64{p.token + 1}} },
+		func(p *player) request {
+			return &v1.ReportProgressRequest{Name: p.name(), Token: p.token, ProgressWithin: p.duration()}
+		},
+		func(p *player) request {
+			return &v1.ReleasePartitionsRequest{Name: p.name(), Token: p.token, PartitionTokens: []uint64{p.token + 1}}
+		},
 		func(p *player) request { return &v1.GetWorkGroupRequest{Name: p.name()} },
 		func(*player) request { return &v1.ListWorkGroupsRequest{} },
-		func(p *player) request { return &v1.LeaveWorkGroupRequest{Name: p.name(), Token: p.token, ForGood: true} },
+		func(p *player) request {
+			return &v1.LeaveWorkGroupRequest{Name: p.name(), Token: p.token, ForGood: true}
+		},
 		func(p *player) request { return &v1.DeleteWorkGroupRequest{Name: p.name()} },
 		revoke,
 	}},
@@ -310,7 +350,9 @@ func (p *player) rateLimit(i int) *v1.RateLimit {
 	return &v1.RateLimit{Name: p.label(i, 512), Rate: 100, Period: p.duration(), Cost: 1}
 }
 
-func awaitLeader(p *player) request { return &v1.LeaderRequest{Name: p.name(), KnownVersion: new(p.version)} }
+func awaitLeader(p *player) request {
+	return &v1.LeaderRequest{Name: p.name(), KnownVersion: new(p.version)}
+}
 
 func awaitMessages(p *player) request { return &v1.AwaitMessagesRequest{Queue: p.name()} }
 
