@@ -37,7 +37,7 @@ const (
 
 // A Limiter holds a node's limits. A nil Limiter limits nothing. It is safe for concurrent use.
 type Limiter struct {
-	calls, requests *unread.Answers
+	calls, requests, backlogs *unread.Answers
 	// uncounted is the number of further short calls that may count toward no tenant. It spares the calls of a node
 	// under ordinary load from locking.
 	uncounted atomic.Int64
@@ -56,7 +56,7 @@ type owner struct {
 // New returns the limits for a node with this much memory.
 func New(memoryBytes int) *Limiter {
 	memoryBytes = max(memoryBytes, memoryBytesMin)
-	l := &Limiter{calls: unread.New(memoryBytes / callsPart), requests: unread.New(memoryBytes / requestsPart), seed: maphash.MakeSeed()}
+	l := &Limiter{calls: unread.New(memoryBytes / callsPart), requests: unread.New(memoryBytes / requestsPart), backlogs: unread.New(memoryBytes / requestsPart), seed: maphash.MakeSeed()}
 	l.uncounted.Store(int64(memoryBytes / callsPart / callBytes / uncountedPart))
 	return l
 }

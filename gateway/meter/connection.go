@@ -30,6 +30,9 @@ type Connection struct {
 	state sync.Map
 	// owner is the tenant that has sent all requests so far, or nil.
 	owner atomic.Pointer[Tenant]
+	// received counts the bytes that were read from the socket. onReceived is the argument of OnReceived.
+	received   atomic.Int64
+	onReceived atomic.Pointer[func()]
 
 	mu            sync.Mutex
 	tenants, keys []*Tenant
@@ -199,6 +202,7 @@ func (c *conn) readSocket(p []byte) (int, error) {
 	if owner := c.connection.owner.Load(); owner != nil && n > 0 {
 		owner.yield(1)
 	}
+	c.connection.countReceived(n)
 	return n, err //nolint:wrapcheck // callers expect the socket's own errors
 }
 

@@ -36,3 +36,19 @@ func (c *Connection) Closed() bool {
 	defer c.mu.Unlock()
 	return c.closed
 }
+
+// ReceivedStep is the number of bytes between two calls of the function that was passed to OnReceived.
+const ReceivedStep = 32 << 10
+
+// Received returns the number of bytes that were read from the socket.
+func (c *Connection) Received() int64 { return c.received.Load() }
+
+// OnReceived sets a function that the socket's reader calls whenever it has received another ReceivedStep bytes.
+func (c *Connection) OnReceived(notify func()) { c.onReceived.Store(&notify) }
+
+func (c *Connection) countReceived(bytes int) {
+	total := c.received.Add(int64(bytes))
+	if notify := c.onReceived.Load(); notify != nil && total%ReceivedStep < int64(bytes) {
+		(*notify)()
+	}
+}

@@ -90,7 +90,7 @@ func TestScriptsCoverTheOperationTable(t *testing.T) {
 	hostile := newTenant(t, process.NewCluster(t, 1, nodeFlags()...), tenancy.PlanUnlimited)
 	for i, s := range scripts {
 		mild := &tactic{tenant: hostile, script: s, seed: uint64(i), keyBytes: 16, valueBytes: 10, count: 4, namespaces: 1, delay: time.Minute}
-		p := mild.newPlayer(0, newConnection())
+		p := mild.newPlayer(0, newConnection(0))
 		for _, next := range s.steps {
 			request := next(p)
 			if err := p.send(t.Context(), request); err != nil {

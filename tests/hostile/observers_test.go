@@ -19,14 +19,16 @@ const openInterval = 500 * time.Millisecond
 // watch keeps a stream with count watches open. They cover all keys, and half of them start at the oldest revision.
 func (p *player) watch(ctx context.Context, count int) {
 	client := flotillav1connect.NewWatchServiceClient(p.connection, p.url, connect.WithInterceptors(process.Bearer(p.tenant.key)))
+	keys := &v1.KeyRange{Start: []byte(p.script.name), End: append([]byte("~"), p.key(0)[1:]...)}
 	for again := true; again; again = sleep(ctx, openInterval) {
 		stream, err := client.Watch(ctx)
 		if err != nil {
 			continue
 		}
 		receive := func() (ended int, err error) {
-			if p.unread {
-				<-ctx.Done()
+			if p.unread { // the requests keep coming, although the server cannot respond
+				sleep(ctx, openInterval)
+				return max(count, 1000), ctx.Err()
 			}
 			response, err := stream.Receive()
 			if response.GetError() != nil {
@@ -37,7 +39,7 @@ func (p *player) watch(ctx context.Context, count int) {
 		keepOpen(ctx, count, receive, func(id, missing int) (err error) {
 			for ; missing > 0 && err == nil; id, missing = id+1, missing-1 {
 				err = stream.Send(&v1.WatchRequest{Request: &v1.WatchRequest_Create{Create: &v1.WatchCreate{
-					Namespace: p.namespace, WatchId: int64(id), Target: &v1.WatchCreate_Range{Range: &v1.KeyRange{Prefix: []byte(p.script.name)}},
+					Namespace: p.namespace, WatchId: int64(id), Target: &v1.WatchCreate_Range{Range: keys},
 					StartRevision: uint64(id % 2), PrevKv: true,
 				}}})
 			}

@@ -70,8 +70,12 @@ func (t *tactic) String() string {
 // play runs the players and observers until ctx ends.
 func (t *tactic) play(ctx context.Context) {
 	connections := make([]*http.Client, t.connections)
+	windowBytes := 0
+	if t.unread {
+		windowBytes = 1 << 10
+	}
 	for i := range connections {
-		connections[i] = newConnection()
+		connections[i] = newConnection(windowBytes)
 		defer connections[i].CloseIdleConnections()
 	}
 	var running sync.WaitGroup

@@ -58,7 +58,7 @@ func newTenant(t *testing.T, cluster *process.Cluster, plan string) *tenant {
 	for i := range min(limits.NamespacesMax, namespacesMax) - 2 {
 		h.namespaces = append(h.namespaces, fmt.Sprint("n", i))
 	}
-	connection := newConnection()
+	connection := newConnection(0)
 	defer connection.CloseIdleConnections()
 	for names := range slices.Chunk(h.namespaces, 100) {
 		_, err := h.call(t.Context(), connection, &v1.CreateNamespacesRequest{Names: names}, true)
@@ -68,11 +68,13 @@ func newTenant(t *testing.T, cluster *process.Cluster, plan string) *tenant {
 	return h
 }
 
-// newConnection returns a client that has its own HTTP/2 connection.
-func newConnection() *http.Client {
+// newConnection returns a client that has its own HTTP/2 connection. With a small window, unread responses soon block the server.
+func newConnection(windowBytes int) *http.Client {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
-	return &http.Client{Transport: &http.Transport{Protocols: protocols, MaxConnsPerHost: 1, DisableCompression: true}}
+	return &http.Client{Transport: &http.Transport{
+		Protocols: protocols, MaxConnsPerHost: 1, DisableCompression: true, HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: windowBytes},
+	}}
 }
 
 // methods returns the unary RPCs of the public API by the names of their requests.

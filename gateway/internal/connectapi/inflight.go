@@ -43,6 +43,14 @@ func limitInFlight(next http.Handler, limiter *inflight.Limiter, messageBytesMax
 		defer call.End()
 		if err == nil {
 			r = r.WithContext(inflight.NewContext(r.Context(), call))
+			if r.ProtoMajor > 1 && method.IsStreamingClient() {
+				body, done := call.CountBacklog(r.Body, StreamWindowBytes)
+				defer done()
+				r.Body = struct {
+					io.Reader
+					io.Closer
+				}{body, r.Body}
+			}
 			err = countMessages(r, call, method, messageBytesMax)
 		}
 		if err != nil {

@@ -1,0 +1,78 @@
+package inflight_test
+
+import (
+	"io"
+	"net"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/gateway/inflight"
+	"github.com/flotillakv/flotilla/gateway/meter"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// endless is a listener whose clients never stop sending.
+type endless struct{ net.Listener }
+
+func (endless) Accept() (net.Conn, error) { return &endlessConn{}, nil }
+
+type endlessConn struct {
+	net.Conn
+	closed bool
+}
+
+func (c *endlessConn) Read(p []byte) (int, error) {
+	if c.closed {
+		return 0, net.ErrClosed
+	}
+	return len(p), nil
+}
+
+func (c *endlessConn) Close() error {
+	c.closed = true
+	return nil
+}
+
+func (*endlessConn) RemoteAddr() net.Addr { return &net.TCPAddr{} }
+
+func TestRequestsThatStreamsDoNotReadCountTowardTheTenant(t *testing.T) {
+	const memory, window = 1 << 30, 2 << 20
+	limiter := inflight.New(memory)
+	// fill lets a new connection receive a window's worth for a stream, and reports whether it is still open.
+	fill := func(tenant tenancy.TenantID, handlerKeepsUp bool) (open bool, done func()) {
+		conn, err := meter.Listener(endless{}).Accept()
+		require.NoError(t, err)
+		call, err := limiter.BeginAs(meter.ConnectionOf(conn.RemoteAddr()), tenant)
+		require.NoError(t, err)
+		buffer := strings.NewReader("")
+		body, done := call.CountBacklog(buffer, window)
+		for received := 0; received < window && err == nil; received += 16 << 10 {
+			if _, err = conn.Read(make([]byte, 16<<10)); handlerKeepsUp {
+				buffer.Reset("request")
+				_, _ = io.ReadFull(body, make([]byte, len("request")))
+			}
+		}
+		return err == nil, done
+	}
+
+	var stalled []func()
+	for open := true; open; {
+		require.LessOrEqual(t, len(stalled)*window, memory/16+window)
+		var done func()
+		open, done = fill("hostile", false)
+		stalled = append(stalled, done)
+	}
+	require.Greater(t, len(stalled), 16)
+	open, _ := fill("hostile", true)
+	require.True(t, open, "a stream that is read holds nothing")
+	open, _ = fill("neighbor", false)
+	require.True(t, open)
+
+	for _, done := range stalled {
+		done()
+	}
+	open, _ = fill("hostile", false)
+	require.True(t, open, "ended streams hold nothing")
+}
