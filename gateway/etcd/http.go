@@ -61,7 +61,7 @@ func (s *Server) newHTTP(life context.Context) *http.Server {
 			connection.Begin()
 			defer connection.End()
 			if isGRPC(r) {
-				s.grpcInHTTP.ServeHTTP(w, r)
+				s.grpcInHTTP.ServeHTTP(w, pace(r))
 				return
 			}
 			if rest, ok := strings.CutPrefix(r.URL.Path, "/v3beta/"); ok { // clients that date from etcd 3.3

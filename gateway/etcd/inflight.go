@@ -109,7 +109,12 @@ func (s *Server) readMessage(ctx context.Context, call *inflight.Call, stream tr
 	if compressed && (header[0] != 1 || stream.RecvCompress() != "gzip") {
 		return status.Error(codes.Internal, "the request has an unsupported compression flag")
 	}
-	if err := call.Reserve(ctx, size, streamWindowBytes); err != nil {
+	if body, ok := ctx.Value(pacedBodyKey{}).(*pacedBody); ok { // waiting would use up the window of the connection
+		if err := call.TryReserve(size); err != nil {
+			return err
+		}
+		body.accept(len(header) + size)
+	} else if err := call.Reserve(ctx, size, streamWindowBytes); err != nil {
 		return err
 	}
 	parts, err := stream.Read(size)

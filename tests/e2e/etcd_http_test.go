@@ -83,6 +83,8 @@ func TestEtcdHTTPS(t *testing.T) {
 		answer, err := pb.NewKVClient(conn).Range(t.Context(), &pb.RangeRequest{Key: []byte("http")})
 		require.NoError(t, err)
 		require.EqualValues(t, 1, answer.GetCount())
+		_, err = pb.NewKVClient(conn).Put(t.Context(), &pb.PutRequest{Key: []byte("large"), Value: make([]byte, 1<<20)})
+		require.NoError(t, err, "a request may be larger than the stream's window")
 	}
 
 	response, err := http.Get(strings.Replace(dev.Info.EtcdURL, "https:", "http:", 1) + "/health")
