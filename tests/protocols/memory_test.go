@@ -33,7 +33,7 @@ import (
 )
 
 // withFixture runs a test on the fake clock.
-func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
+func withFixture(t *testing.T, test func(*fixture)) {
 	t.Helper()
 	fakeclock.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {
@@ -44,12 +44,13 @@ func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
 		catalogtest.RaiseLevel(t, cat)
 		f := newFixture(t, h, cat, "tenant")
 		defer func() { close(f.closed); f.stop(); f.serving.Wait() }()
-		test(t, f)
+		test(f)
 	})
 }
 
 func TestRequestsAreMeasuredBeforeTheyAreDecoded(t *testing.T) {
-	withFixture(t, func(t *testing.T, f *fixture) {
+	withFixture(t, func(f *fixture) {
+		t := f.t
 		const limit = "request_elements_max"
 		ctx, value := t.Context(), bytes.Repeat([]byte("v"), 100_000)
 		dense := slices.Repeat([]*flotillav1.Operation{{}}, 600_000)
@@ -102,7 +103,8 @@ func TestRequestsAreMeasuredBeforeTheyAreDecoded(t *testing.T) {
 }
 
 func TestReadsThatWaitForTheByteRateHoldNoResponse(t *testing.T) {
-	withFixture(t, func(t *testing.T, f *fixture) {
+	withFixture(t, func(f *fixture) {
+		t := f.t
 		c := unaryClient(f, true, connect.WithGRPC())
 		require.Equal(t, ok, c.write("key", strings.Repeat("v", 1<<20)))
 		f.limit(&flotillav1.Limits{BytesPerSecond: 1 << 20})
@@ -191,7 +193,8 @@ func (c *windowlessClient) isClosed() bool {
 }
 
 func TestEtcdConnectionIsClosedIfSmallResponsesPileUp(t *testing.T) {
-	withFixture(t, func(t *testing.T, f *fixture) {
+	withFixture(t, func(f *fixture) {
+		t := f.t
 		reader := etcdGRPCClient(f)
 		require.Equal(t, ok, reader.write("key", strings.Repeat("v", 8000)))
 		c := newWindowlessClient(f)
@@ -214,7 +217,8 @@ func TestEtcdConnectionIsClosedIfSmallResponsesPileUp(t *testing.T) {
 }
 
 func TestEtcdConnectionIsClosedIfEventsOutliveTheirStreams(t *testing.T) {
-	withFixture(t, func(t *testing.T, f *fixture) {
+	withFixture(t, func(f *fixture) {
+		t := f.t
 		writer, c := etcdGRPCClient(f), newWindowlessClient(f)
 		watch := func(streams int) {
 			for range streams {
