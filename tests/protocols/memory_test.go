@@ -7,6 +7,7 @@ import (
 	"net"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -106,26 +107,29 @@ func TestReadsThatWaitForTheByteRateHoldNoResponse(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		t := f.t
 		c := unaryClient(f, true, connect.WithGRPC())
-		require.Equal(t, ok, c.write("key", strings.Repeat("v", 1<<20)))
+		const keys = 40 // different ones, because repeated reads of a throttled key are rejected without running
+		for i := range keys + 1 {
+			require.Equal(t, ok, c.write(strconv.Itoa(i), strings.Repeat("v", 1<<20)))
+		}
 		f.limit(&flotillav1.Limits{BytesPerSecond: 1 << 20})
 		heap := func() int {
 			var stats runtime.MemStats
 			runtime.GC()
+			runtime.GC() // empties the pools
 			runtime.ReadMemStats(&stats)
 			return int(stats.HeapAlloc)
 		}
 		for range 5 {
-			c.read("key") // uses up the burst
+			c.read(strconv.Itoa(keys)) // uses up the burst
 		}
-		before := heap()
 		var reads sync.WaitGroup
-		for range 100 {
-			reads.Go(func() { c.read("key") })
+		for i := range keys {
+			reads.Go(func() { c.read(strconv.Itoa(i)) })
 		}
 		<-time.After(time.Second)
-		grown := heap() - before
+		waiting := heap()
 		reads.Wait()
-		require.Less(t, grown, 30<<20)
+		require.Less(t, waiting-heap(), 20<<20)
 	})
 }
 
