@@ -213,7 +213,7 @@ test-go: $(GOTESTSUM) faults-program
 
 .PHONY: test-system
 test-system: $(GOTESTSUM) faults-program $(LAST_RELEASE) ## Run the end-to-end tests, and test tenant isolation, clusters with faults and a rolling upgrade
-	@$(IN_MEMORY) MAKE='$(MAKE)' tests/run.sh test-system-packages test-many-tenants
+	@$(IN_MEMORY) MAKE='$(MAKE)' tests/run.sh test-system-packages test-many-tenants test-hostile
 
 .PHONY: test-many-tenants
 test-many-tenants: $(GOTESTSUM) faults-program
