@@ -36,8 +36,8 @@ type KeyHistoryReader interface {
 
 // A BulkWriter is a Writer that takes hints about a large transaction, which blocks its shard until it is stored.
 type BulkWriter interface {
-	// Reserve announces the number of keys that are about to be written.
-	Reserve(keys int)
+	// Reserve announces the number of keys that are about to be written, and the total sizes of the keys and of their versions.
+	Reserve(keys, keyBytes, storedBytes int) error
 	// Prefetch announces one of the next keys.
 	Prefetch(key []byte)
 }

@@ -143,8 +143,8 @@ func (t *Transaction) Hold(rows, bytes int) {
 	t.change.add(counters{keys: int64(rows), bytes: int64(bytes)})
 }
 
-// A transaction with bulkWritesMin writes uses the hints of a BulkWriter. prefetchAhead writes cover the time that memory takes to respond.
-const bulkWritesMin, prefetchAhead = 256, 8
+// prefetchAhead writes cover the time that memory takes to respond.
+const prefetchAhead = 8
 
 // Commit stores the transaction's writes, unless they would exceed the namespace's quota. Any other error is a storage failure.
 func (t *Transaction) Commit() error {
@@ -159,11 +159,9 @@ func (t *Transaction) Commit() error {
 		t.change.apply(t.st, t.st.Revision)
 		return nil
 	}
-	var bulk BulkWriter
-	if len(t.set.writes) >= bulkWritesMin {
-		if bulk, _ = Optional[BulkWriter](t.w); bulk != nil {
-			bulk.Reserve(len(t.set.writes))
-		}
+	bulk, err := t.reserve()
+	if err != nil {
+		return err
 	}
 	for sub, write := range t.set.writes {
 		if next := sub + prefetchAhead; bulk != nil && next < len(t.set.writes) {
@@ -185,6 +183,23 @@ func (t *Transaction) Commit() error {
 	t.change.apply(t.st, t.revision)
 	t.set.release()
 	return nil
+}
+
+// reserve announces a large transaction to the writer. It returns nil if the transaction is small, or the writer takes no hints.
+func (t *Transaction) reserve() (BulkWriter, error) {
+	const writesMin, bytesMin = 256, 4 << 20
+	keyBytes, storedBytes := 0, 0
+	for i := range t.set.writes {
+		keyBytes, storedBytes = keyBytes+len(t.set.writes[i].key), storedBytes+len(t.set.writes[i].stored)
+	}
+	if len(t.set.writes) < writesMin && storedBytes < bytesMin {
+		return nil, nil
+	}
+	bulk, ok := Optional[BulkWriter](t.w)
+	if !ok {
+		return nil, nil
+	}
+	return bulk, bulk.Reserve(len(t.set.writes), keyBytes, storedBytes)
 }
 
 // committed runs one request as a transaction of its own.

@@ -1,8 +1,10 @@
 package store
 
 import (
+	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -102,10 +104,26 @@ var _ interface {
 } = (*namespaceBatch)(nil)
 
 // Reserve implements mvcc.BulkWriter.
-func (n *namespaceBatch) Reserve(keys int) {
-	if n.b.err == nil {
-		n.b.overlay.reserve(keys)
+func (n *namespaceBatch) Reserve(keys, keyBytes, storedBytes int) error {
+	const recordBytes = 8 // the kind and the lengths of a record in a Pebble batch
+	b := n.b
+	if b.err != nil || b.indexed {
+		return b.err
 	}
+	b.overlay.reserve(keys)
+	events := keys*(recordBytes+eventBytes) + keyBytes
+	versions := keys*(recordBytes+versionBytes(nil)) + keyBytes + storedBytes
+	// The events and the plain rows join the versions at the commit.
+	return errors.Join(reserveBytes(b.events, events), reserveBytes(b.writes, versions+events+(versions+events)/32))
+}
+
+// reserveBytes grows a batch at once. Pebble would double it several times, and copy it each time.
+func reserveBytes(batch *pebble.Batch, bytes int) error {
+	data := batch.Repr()
+	if bytes <= max(len(data), cap(data)-len(data)) {
+		return nil
+	}
+	return batch.SetRepr(slices.Grow(data, bytes))
 }
 
 // Prefetch starts loading the cache entries that a write of the key needs. See mvcc.Prefetch.

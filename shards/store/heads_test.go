@@ -163,3 +163,29 @@ func requireHead(t require.TestingT, ns mvcc.Writer, key string) {
 	require.NoError(t, err)
 	require.Equal(t, expected, head)
 }
+
+func TestReservingSpaceKeepsABatchsEarlierWrites(t *testing.T) {
+	t.Parallel()
+	sh := openStore(t, testConfig(vfs.NewMem())).Shard(1)
+	b := sh.NewBatch()
+	w := b.Namespace(1)
+	keys := []string{"before", "after"}
+	for i, key := range keys {
+		require.NoError(t, w.PutVersion([]byte(key), 2, encodedPut([]byte(key))))
+		require.NoError(t, w.PutEvent(2, uint32(i), []byte(key)))
+		require.NoError(t, (&namespaceBatch{b, 1}).Reserve(100_000, 1<<20, 8<<20))
+	}
+	require.NoError(t, b.Commit())
+	require.NoError(t, b.Close())
+	view := sh.NewView()
+	events := view.Namespace(1).Events(2)
+	for _, key := range keys {
+		_, stored, _, err := view.Namespace(1).Version([]byte(key), 2)
+		require.NoError(t, err)
+		require.Equal(t, encodedPut([]byte(key)), stored)
+		require.True(t, events.Next())
+	}
+	require.False(t, events.Next())
+	require.NoError(t, events.Close())
+	require.NoError(t, view.Close())
+}
