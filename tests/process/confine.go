@@ -1,6 +1,7 @@
 package process
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
@@ -44,7 +45,8 @@ func memoryGroup(t *testing.T, bytes int64) (dir string, err error) {
 	if _, err := os.Stat(parent); err != nil {
 		parent, limitFile, swapFile = "/sys/fs/cgroup", "memory.max", "memory.swap.max"
 	}
-	if dir, err = os.MkdirTemp(parent, "flotilla-test-"); err != nil {
+	dir = filepath.Join(parent, "flotilla-test-"+rand.Text())
+	if err := os.Mkdir(dir, 0o700); err != nil {
 		return "", err
 	}
 	t.Cleanup(func() { require.NoError(t, os.Remove(dir)) })
