@@ -92,14 +92,19 @@ type streamBody struct {
 
 // Read implements io.Reader.
 func (s *streamBody) Read(p []byte) (int, error) {
+	// A read may block for as long as the client is idle, so the stream must not count meanwhile.
 	s.waiting.Store(true)
+	counted := s.backlog.counted.Load()
+	if counted {
+		s.backlog.update()
+	}
 	n, err := s.body.Read(p)
 	if n == len(p) {
 		s.consumed.Add(int64(n))
 	} else { // the buffer is empty
 		s.consumed.Store(s.call.connection.Received())
 	}
-	if s.waiting.Store(err != nil); n < len(p) && s.backlog.counted.Load() {
+	if s.waiting.Store(err != nil); counted || s.backlog.counted.Load() {
 		s.backlog.update()
 	}
 	return n, err

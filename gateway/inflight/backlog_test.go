@@ -76,3 +76,44 @@ func TestRequestsThatStreamsDoNotReadCountTowardTheTenant(t *testing.T) {
 	open, _ = fill("hostile", false)
 	require.True(t, open, "ended streams hold nothing")
 }
+
+// idleBody returns its buffered bytes, and then calls idle instead of blocking.
+type idleBody struct {
+	buffered int
+	idle     func()
+}
+
+func (b *idleBody) Read(p []byte) (int, error) {
+	if b.buffered == 0 {
+		b.idle()
+		return 0, io.EOF
+	}
+	n := min(len(p), b.buffered)
+	b.buffered -= n
+	return n, nil
+}
+
+func TestStreamsThatHaveCaughtUpHoldNothingWhileTheyAreIdle(t *testing.T) {
+	const memory, window = 1 << 30, 2 << 20
+	limiter := inflight.New(memory)
+	// Each client sends one large message before its handler reads it. The next client connects while that handler waits for more.
+	var connect func(clients int)
+	connect = func(clients int) {
+		if clients == 0 {
+			return
+		}
+		conn, err := meter.Listener(endless{}).Accept()
+		require.NoError(t, err)
+		call, err := limiter.BeginAs(meter.ConnectionOf(conn.RemoteAddr()), "tenant")
+		require.NoError(t, err)
+		body, done := call.CountBacklog(&idleBody{buffered: window, idle: func() { connect(clients - 1) }}, window)
+		defer done()
+		_, _ = conn.Read(make([]byte, window)) // other streams of the connection have received this
+		_, err = conn.Read(make([]byte, window))
+		require.NoError(t, err, "the connection was closed")
+		_, err = io.ReadFull(body, make([]byte, window))
+		require.NoError(t, err)
+		_, _ = body.Read(make([]byte, 1))
+	}
+	connect(100)
+}

@@ -166,8 +166,9 @@ func (c *Call) findAccount() tenancy.TenantID {
 	return c.account
 }
 
-// Authenticated moves a call from Begin to its tenant. It fails if the tenant is at a limit.
-func (c *Call) Authenticated(tenant tenancy.TenantID) error {
+// Authenticated moves a call from Begin to its tenant. It fails if the tenant is at a limit. A large request first waits for the
+// tenant's memory, and keeps counting toward its previous account meanwhile.
+func (c *Call) Authenticated(ctx context.Context, tenant tenancy.TenantID) error {
 	if c == nil {
 		return nil
 	}
@@ -175,24 +176,41 @@ func (c *Call) Authenticated(tenant tenancy.TenantID) error {
 	if o := entry.Load(); o == nil || *o != (owner{c.credential, tenant}) {
 		entry.Store(&owner{c.credential, tenant})
 	}
+	if hasRequest, err := c.moveCall(tenant); err != nil || !hasRequest {
+		return err
+	}
+	return waitForMemory(ctx, c.moveRequest(), c.moveRequest)
+}
+
+// moveCall changes the call's account, and reports whether its request still counts toward the previous account.
+func (c *Call) moveCall(tenant tenancy.TenantID) (hasRequest bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ended || c.account == tenant {
-		return nil
+		return false, nil
 	}
 	c.account = tenant
 	if c.counted != nil {
 		c.uncount()
-		if err := c.count(); err != nil {
-			return err
-		}
+		err = c.count()
 	}
-	if c.requests == nil {
+	return c.requests != nil, err
+}
+
+// moveRequest moves the request's memory to the call's account. If it fails, nothing has changed.
+func (c *Call) moveRequest() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ended {
 		return nil
 	}
+	moved := c.limiter.requests.Hold(c.account)
+	if err := moved.Resize(c.kept + c.current); err != nil {
+		return tooManyBytes(err)
+	}
 	c.requests.Release()
-	c.requests = nil
-	return c.resize(c.current)
+	c.requests = moved
+	return nil
 }
 
 // Last marks the call as a stream or a blocking call. It fails once the tenant has three quarters of its calls, so that

@@ -3,8 +3,10 @@ package inflight_test
 import (
 	"bytes"
 	"compress/gzip"
+	"context"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
@@ -69,7 +71,7 @@ func TestUnauthenticatedCallsCountTowardTheKnownTenantOrTheAddress(t *testing.T)
 	}
 	first, err := large("quiet key")()
 	require.NoError(t, err)
-	require.NoError(t, first.Authenticated("quiet"))
+	require.NoError(t, first.Authenticated(canceled(), "quiet"))
 	first.End()
 
 	strangers := fill(t, large("noisy key"))
@@ -79,12 +81,43 @@ func TestUnauthenticatedCallsCountTowardTheKnownTenantOrTheAddress(t *testing.T)
 	require.NoError(t, err)
 
 	for _, call := range strangers {
-		require.NoError(t, call.Authenticated("noisy"))
+		require.NoError(t, call.Authenticated(canceled(), "noisy"))
 	}
 	require.Empty(t, fill(t, large("noisy key")))
 	second, err := large("second noisy key")()
 	require.NoError(t, err)
-	require.ErrorAs(t, second.Authenticated("noisy"), new(*tenancy.QuotaError))
+	require.ErrorAs(t, second.Authenticated(canceled(), "noisy"), new(*tenancy.QuotaError))
+}
+
+func TestRequestWithNewCredentialWaitsForTheMemoryOfItsTenant(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := inflight.New(memoryBytes)
+		running := fill(t, func() (*inflight.Call, error) {
+			call, err := l.BeginAs(nil, "tenant")
+			require.NoError(t, err)
+			return call, call.TryReserve(1 << 20)
+		})
+		unknown := func() (*inflight.Call, error) {
+			call, err := l.Begin(nil, "", "192.0.2.1:1234")
+			require.NoError(t, err)
+			return call, call.TryReserve(1 << 20)
+		}
+		call, err := l.Begin(nil, "new token", "192.0.2.1:1234")
+		require.NoError(t, err)
+		require.NoError(t, call.TryReserve(1<<20))
+		fill(t, unknown)
+
+		moved := make(chan error, 1)
+		go func() { moved <- call.Authenticated(t.Context(), "tenant") }()
+		synctest.Wait()
+		require.Empty(t, moved)
+		require.Empty(t, fill(t, unknown), "the waiting request still counts toward its address")
+		for _, other := range running {
+			other.End()
+		}
+		require.NoError(t, <-moved)
+	})
 }
 
 func TestMessagesCountAtTheirDecodedSize(t *testing.T) {
@@ -120,6 +153,34 @@ func TestMessagesCountAtTheirDecodedSize(t *testing.T) {
 		call := begin()
 		return call, call.Measure(dense, schema)
 	}), 2)
+}
+
+func TestOrdinaryTransactionThatWasAdmittedIsNotRejectedOnceItIsRead(t *testing.T) {
+	t.Parallel()
+	batch := new(flotillav1.BatchRequest)
+	for range 1000 {
+		put := &flotillav1.PutRequest{Key: []byte("some/key"), Value: make([]byte, 32)}
+		batch.Operations = append(batch.Operations, &flotillav1.Operation{Operation: &flotillav1.Operation_Put{Put: put}})
+	}
+	encoded, err := proto.Marshal(batch)
+	require.NoError(t, err)
+	l := inflight.New(memoryBytes)
+	admitted := fill(t, func() (*inflight.Call, error) {
+		call, err := l.BeginAs(nil, "tenant")
+		require.NoError(t, err)
+		return call, call.Reserve(canceled(), len(encoded), 0)
+	})
+	require.NotEmpty(t, admitted)
+	for _, call := range admitted {
+		require.NoError(t, call.Measure(encoded, batch.ProtoReflect().Descriptor()))
+	}
+}
+
+// canceled returns a context with which a call does not wait for memory.
+func canceled() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	return ctx
 }
 
 func TestCompressedMessagesCountAsTheyGrow(t *testing.T) {

@@ -25,6 +25,9 @@ const (
 	elementBytes = 128
 	// elementsMax limits the nested messages and list entries of one message.
 	elementsMax = 500_000
+	// A message that waits for memory also reserves it for one element per expectedElementSpacing bytes, up to expectedElementsMax.
+	// Measure cannot wait, and would otherwise reject ordinary transactions while other messages take all memory that becomes free.
+	expectedElementSpacing, expectedElementsMax = 16, 4096
 	// waitMax is how long a message waits for memory. It outlasts the operations that hold the memory.
 	waitMax = 12 * time.Second
 )
@@ -32,7 +35,11 @@ const (
 // Reserve counts a message of this size before it is read, in place of the call's previous message. If the tenant is at its
 // limit, Reserve waits for a while. buffered is how many bytes the transport can accept meanwhile, which count as further calls.
 func (c *Call) Reserve(ctx context.Context, size, buffered int) error {
-	err := c.TryReserve(size)
+	if size <= SmallBytes {
+		return c.hold(0)
+	}
+	bytes := copies*size + elementBytes*min(size/expectedElementSpacing, expectedElementsMax)
+	err := c.hold(bytes)
 	if err == nil {
 		return nil
 	}
@@ -44,6 +51,11 @@ func (c *Call) Reserve(ctx context.Context, size, buffered int) error {
 		return err
 	}
 	defer part.GiveBack(buffered)
+	return waitForMemory(ctx, err, func() error { return c.hold(bytes) })
+}
+
+// waitForMemory repeats an attempt that has failed with err, until it succeeds or the call may wait no longer.
+func waitForMemory(ctx context.Context, err error, attempt func() error) error {
 	deadline := time.Now().Add(waitMax)
 	if end, ok := ctx.Deadline(); ok { // the caller must learn in time that nothing was applied
 		deadline = time.Now().Add(min(waitMax, time.Until(end)/2))
@@ -52,7 +64,7 @@ func (c *Call) Reserve(ctx context.Context, size, buffered int) error {
 		if !pacing.Sleep(ctx, pause) {
 			break
 		}
-		err = c.TryReserve(size)
+		err = attempt()
 	}
 	return err
 }
@@ -87,10 +99,17 @@ func (c *Call) resize(bytes int) error {
 		c.requests.Release()
 		c.current, err = 0, c.requests.Resize(bytes)
 	}
+	if err == nil {
+		c.current = bytes
+	}
+	return tooManyBytes(err)
+}
+
+// tooManyBytes converts the result of resizing a hold on the memory for requests.
+func tooManyBytes(err error) error {
 	if full, ok := errors.AsType[*tenancy.QuotaError](err); ok {
 		return &tenancy.QuotaError{Limit: "concurrent_request_bytes_max", Value: full.Value / copies, RetryAfter: retryAfter}
 	}
-	c.current = bytes
 	return nil
 }
 

@@ -223,7 +223,7 @@ func (m *Middleware) handle(ctx context.Context, c *Call, p Protocol) (err error
 		return err
 	}
 	if c.inFlight = inflight.From(ctx); c.inFlight != nil { // the protocol had to read the request first
-		err = c.inFlight.Authenticated(principal.Tenant)
+		err = c.inFlight.Authenticated(ctx, principal.Tenant)
 	} else {
 		c.inFlight, err = m.InFlight.BeginAs(ConnectionOf(ctx), principal.Tenant)
 		defer c.inFlight.End()
