@@ -24,6 +24,9 @@ const (
 	// voterReservePart is the part of the reserve that a voter's snapshot must leave free. A voter that cannot catch up weakens its
 	// shard, so it may use the rest.
 	voterReservePart = 4
+	// catchUpBytesMin is the size from which a voter's log entries are checked too. A voter that has been offline receives up to 64 MiB in
+	// each message, and can use up the whole reserve between two checks of the disk.
+	catchUpBytesMin = 1 << 20
 )
 
 // copySpace decides whether the disk has space for the replicas that are being copied to this node.
@@ -169,9 +172,27 @@ func (su *supervisor) admitsChunk(id shards.ShardID, receiver uint64, bytes int,
 	return su.copies.admits(copyPart{shard: id, bytes: bytes, first: first, voter: s != nil && s.isVoter()})
 }
 
-// admitsEntries reports whether a replica may store log entries. A voter always may, until the whole node stops writing.
+// admitsEntries reports whether a replica may store log entries. A voter may store small messages until the whole node stops writing.
 func (s *shard) admitsEntries(bytes int) bool {
-	return bytes == 0 || s.isVoter() || s.env.copies.admits(copyPart{shard: s.id, bytes: bytes, entries: true})
+	switch {
+	case bytes == 0:
+		return true
+	case s.isVoter():
+		return bytes < catchUpBytesMin || s.env.copies.admitsCatchUp(s.id, uint64(bytes))
+	default:
+		return s.env.copies.admits(copyPart{shard: s.id, bytes: bytes, entries: true})
+	}
+}
+
+// admitsCatchUp reports whether a large message of a voter fits into both the log and the store.
+func (c *copySpace) admitsCatchUp(shard shards.ShardID, bytes uint64) bool {
+	if c.fits(2*bytes, true) {
+		return true
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.refuse(shard, 0)
+	return false
 }
 
 // voterCheckEvery limits how often a joining replica asks the engine for its group, which is slow.

@@ -35,3 +35,21 @@ func TestCopiesLeaveTheDiskReserveFree(t *testing.T) {
 		require.False(t, e.CopyRefused(), "an operator has freed space")
 	})
 }
+
+func TestVoterCatchesUpOnlyWhileTheEntriesFit(t *testing.T) {
+	t.Parallel()
+	const reserve, message = 512 << 20, 64 << 20
+	free := uint64(1 << 30)
+	cfg := Config{FreeBytes: func() (uint64, error) { return free, nil }, ReserveBytes: reserve}
+	s := &shard{id: 2, env: &environment{copies: newCopySpace(cfg, slog.New(slog.DiscardHandler))}}
+	s.voter.known.Store(true)
+	for s.admitsEntries(message) {
+		free -= 2 * message // the log and the store
+		require.GreaterOrEqual(t, free, uint64(reserve/voterReservePart))
+	}
+	require.Less(t, free, uint64(reserve))
+	require.True(t, s.admitsEntries(1000), "renewals and compactions continue")
+
+	free = reserve
+	require.True(t, s.admitsEntries(message))
+}
