@@ -7492,6 +7492,9 @@ func sizeExportNamespaceResponse(m *internalv1.ExportNamespaceResponse) int {
 		return 0
 	}
 	n := len(unknownOfExportNamespaceResponse.get(m))
+	for i := len(m.ChangedKeys) - 1; i >= 0; i-- {
+		n += 1 + protowire.SizeBytes(len(m.ChangedKeys[i]))
+	}
 	if m.KeyLeases != 0 {
 		n += 1 + protowire.SizeVarint(uint64(m.KeyLeases))
 	}
@@ -7539,6 +7542,9 @@ func encodeExportNamespaceResponse(e *encoder, m *internalv1.ExportNamespaceResp
 		return
 	}
 	e.raw(unknownOfExportNamespaceResponse.get(m))
+	for i := len(m.ChangedKeys) - 1; i >= 0; i-- {
+		e.bytesField(114, m.ChangedKeys[i])
+	}
 	if m.KeyLeases != 0 {
 		e.varintField(104, uint64(m.KeyLeases))
 	}
@@ -7625,6 +7631,8 @@ func decodeExportNamespaceResponse(b []byte, m *internalv1.ExportNamespaceRespon
 			m.TtlClockMs = number
 		case 104:
 			m.KeyLeases = number
+		case 114:
+			m.ChangedKeys = append(m.ChangedKeys, append([]byte{}, body...))
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false
