@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/flotillakv/flotilla/internal/pacing"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
@@ -44,8 +46,8 @@ type restrainedTenant struct {
 }
 
 type writePace struct {
-	mu                      sync.Mutex
-	small, large, deletions pacing.Bucket
+	mu                                    sync.Mutex
+	small, large, deletions, keyDeletions pacing.Bucket
 }
 
 // SetRestraints replaces all restraints. It must not be called concurrently.
@@ -76,7 +78,11 @@ func (t restrainedTenant) restrain(s *shard, c *shards.Call) error {
 			return nil
 		}
 		r.BytesPerSecond = max(r.BytesPerSecond, deletionRateMin)
-		return t.pace.slow(c, r, &t.pace.deletions, deletionBurstBytes)
+		bucket := &t.pace.deletions
+		if deletesOneKey(c.Command) {
+			bucket = &t.pace.keyDeletions
+		}
+		return t.pace.slow(c, r, bucket, deletionBurstBytes)
 	}
 	if r.Slowed != nil {
 		bucket := &t.pace.large
@@ -95,6 +101,13 @@ func (t restrainedTenant) restrain(s *shard, c *shards.Call) error {
 		c.Command = slices.Concat(c.Command, limits) // concatenated messages are decoded as one
 	}
 	return nil
+}
+
+// deletesOneKey reports whether a command deletes a single key. An etcd client releases a lock that way, so the command must not wait
+// for the debt of a large range.
+func deletesOneKey(command []byte) bool {
+	var c internalv1.Command
+	return proto.Unmarshal(command, &c) == nil && c.GetDelete().GetKey() != nil
 }
 
 // slow sets a call's delay. A call that would wait for too long is rejected with the time after which to retry it.

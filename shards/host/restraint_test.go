@@ -45,6 +45,8 @@ func TestDeletionsOfARestrainedTenantAreSlowedByWhatTheyWrite(t *testing.T) {
 		require.NoError(t, remove("10", "22"), "the burst is not used up yet")
 		require.ErrorAs(t, remove("a", "b"), &over)
 		require.Positive(t, over.RetryAfter)
+		unlock := &flotillav1.DeleteRequest{Target: &flotillav1.DeleteRequest_Key{Key: []byte("lock")}}
+		require.NoError(t, propose(&internalv1.Command{Operation: &internalv1.Command_Delete{Delete: unlock}}), "single keys have their own allowance")
 		require.NoError(t, propose(&internalv1.Command{Operation: &internalv1.Command_Compact{Compact: &flotillav1.CompactRequest{Revision: 20}}}))
 		<-time.After(over.RetryAfter)
 		require.NoError(t, remove("a", "b"))
