@@ -194,6 +194,9 @@ func (d *resolver) address(ctx context.Context) string {
 	if !ok {
 		return ""
 	}
+	if !d.proxies.TrustsAny() { // looking for a missing header is slow
+		return p.Addr.String()
+	}
 	return d.proxies.Client(p.Addr.String(), metadata.ValueFromIncomingContext(ctx, intercept.ForwardedFor))
 }
 

@@ -52,6 +52,9 @@ func parseProxy(text string) (netip.Prefix, error) {
 	return prefix, err
 }
 
+// TrustsAny reports whether any proxy is trusted.
+func (p Proxies) TrustsAny() bool { return len(p.trusted) > 0 }
+
 // Trusts reports whether an address belongs to a proxy.
 func (p Proxies) Trusts(address netip.Addr) bool {
 	for _, prefix := range p.trusted {
