@@ -220,11 +220,11 @@ func (w *worstCaseRun) metric(ctx context.Context, series string) (value float64
 	return value, err
 }
 
-// awaitIdle waits for a second in which the shard has had almost nothing to apply.
+// awaitIdle waits for a second in which the shard has had little more to apply than the quiet tenant's writes.
 func (w *worstCaseRun) awaitIdle(ctx context.Context) error {
 	for before := math.Inf(-1); ; {
 		total, err := w.shardMetric(ctx, "apply_seconds_sum")
-		if err != nil || total-before < 0.05 {
+		if err != nil || total-before < 0.15 {
 			return err
 		}
 		before = total

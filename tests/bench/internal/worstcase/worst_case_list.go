@@ -70,7 +70,8 @@ func (w *worstCaseRun) awaitReady(ctx context.Context, count int, since time.Tim
 	})
 }
 
-// whenDue measures the quiet tenant from just before the due time until the messages due at that time are ready.
+// whenDue measures the quiet tenant from just before the due time until the messages due at that time are ready. count is
+// the number in the default namespace, so it also waits for the shard to finish the others.
 func (w *worstCaseRun) whenDue(ctx context.Context, name string, count int, due time.Time) error {
 	left := time.Until(due) - 200*time.Millisecond
 	if left < 0 {
@@ -80,7 +81,7 @@ func (w *worstCaseRun) whenDue(ctx context.Context, name string, count int, due 
 	if err := harness.Wait(ctx, left); err != nil {
 		return err
 	}
-	return w.step(ctx, name, func() error { return w.awaitReady(ctx, count, due) })
+	return w.step(ctx, name, func() error { return errors.Join(w.awaitReady(ctx, count, due), w.awaitIdle(ctx)) })
 }
 
 func dueMessages(count, size int, preparation time.Duration) worstCase {
@@ -146,12 +147,14 @@ func deadConsumer(ctx context.Context, w *worstCaseRun) error {
 	})
 }
 
-// expiry measures the quiet tenant until all leases except its own have expired.
+// expiry measures the quiet tenant until all job keys have expired.
 func (w *worstCaseRun) expiry(ctx context.Context, name string) error {
 	return w.step(ctx, name, func() error {
 		return await(ctx, func() (bool, error) {
-			leases, err := w.shardMetric(ctx, "leases")
-			return leases <= 1, err
+			for _, err := range w.busy.KV.Range(ctx, flotilla.Prefix("jobs/"), &flotilla.RangeOptions{Limit: 1}) {
+				return false, err
+			}
+			return true, nil
 		})
 	})
 }
