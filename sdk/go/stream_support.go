@@ -30,12 +30,22 @@ var errStreamsBlocked = errors.New("a proxy is blocking bidirectional streams")
 func (s *streamSupport) disable() { s.blockedUntil.Store(math.MaxInt64) }
 
 // markBlocked records that streams are blocked.
-func (s *streamSupport) markBlocked() { s.hold(protocolCacheTTL) }
+func (s *streamSupport) markBlocked() {
+	s.guesses.Store(0)
+	s.hold(protocolCacheTTL)
+}
 
 // markMaybeBlocked is like markBlocked when the server may just be slow. The mark lasts one second, and doubles
 // each time.
 func (s *streamSupport) markMaybeBlocked() {
 	s.hold(pacing.Backoff{First: time.Second, Max: protocolCacheTTL}.Delay(int(s.guesses.Add(1)) - 1))
+}
+
+// inDoubt reports whether streams are only guessed to be blocked, and fewer than two further probes have confirmed that. A probe
+// counts when it starts, and again when it fails.
+func (s *streamSupport) inDoubt() bool {
+	guesses := s.guesses.Load()
+	return guesses > 0 && guesses < 5
 }
 
 // postponeProbe postpones the next probe when a probe starts.

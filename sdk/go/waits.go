@@ -69,7 +69,9 @@ func (c *Client) openWaits(ctx context.Context, index int) (*waitStream, error) 
 	to := attemptTracker{all: c.endpoints}
 	to.start(index)
 	if !c.streamsTo(to.index) {
-		if held, _ := c.endpoints.support[to.index].blocked(); held {
+		// One slow response must not turn thousands of waits into long polls, each of which may open a connection.
+		support := &c.endpoints.support[to.index]
+		if held, _ := support.blocked(); held && !support.inDoubt() {
 			return nil, errNoStream
 		}
 		return nil, errStreamUnknown

@@ -185,3 +185,52 @@ func TestBlockedCallsContinueOnANewStreamAfterAStreamFailure(t *testing.T) {
 	}
 	require.True(t, way.broke.Load())
 }
+
+// slowFirstStream makes a client's first stream look as if a proxy were buffering it, and counts the client's long polls for jobs.
+type slowFirstStream struct {
+	http.Client
+	delayed atomic.Bool
+	polls   atomic.Int64
+	// waiting is closed when the client opens a stream for its waits.
+	waiting chan struct{}
+	once    sync.Once
+}
+
+func (c *slowFirstStream) Do(req *http.Request) (*http.Response, error) {
+	switch {
+	case strings.HasSuffix(req.URL.Path, "/GetJob"):
+		c.polls.Add(1)
+	case strings.HasSuffix(req.URL.Path, "/Await"):
+		c.once.Do(func() { close(c.waiting) })
+	case req.ContentLength < 0 && !c.delayed.Swap(true):
+		<-req.Context().Done()
+		return nil, req.Context().Err()
+	}
+	return c.Client.Do(req)
+}
+
+func TestOneSlowStreamDoesNotTurnManyWaitsIntoLongPolls(t *testing.T) {
+	t.Parallel()
+	const count = 500
+	ctx, q := t.Context(), wholeNamespace("slow-stream").Queue("jobs")
+	require.NoError(t, q.Set(ctx, flotilla.QueueSettings{JobRetention: time.Hour}))
+	sent, err := q.SendAll(ctx, make([]flotilla.NewMessage, count)...)
+	require.NoError(t, err)
+	protocols := new(http.Protocols)
+	protocols.SetUnencryptedHTTP2(true)
+	transport := &http.Transport{Protocols: protocols}
+	defer transport.CloseIdleConnections()
+	slow := &slowFirstStream{Client: http.Client{Transport: transport}, waiting: make(chan struct{})}
+	client, err := flotilla.New(flotilla.Config{URL: exampleNode.URL, APIKey: exampleNode.APIKey, HTTPClient: slow})
+	require.NoError(t, err)
+	defer client.Close()
+	for _, job := range sent {
+		go func() { _, _ = client.Namespace("slow-stream").Queue("jobs").WaitJob(ctx, job) }()
+	}
+	select {
+	case <-slow.waiting:
+	case <-time.After(time.Minute):
+		require.FailNow(t, "the waits never used a stream")
+	}
+	require.Less(t, slow.polls.Load(), int64(count/2))
+}
