@@ -23,7 +23,7 @@ PY := sdk/python
 PYTHON ?= /usr/bin/python3
 IN_PY := cd $(PY) && PYTHONPATH=src
 # The console files that the binary embeds, built from $(TS)/console.
-CONSOLE_PAGE := $(CURDIR)/gateway/console/page
+CONSOLE_PAGE := $(CURDIR)/gateway/services/console/page
 # How long `make fuzz` runs each fuzz test.
 FUZZTIME ?= 30s
 # How long `make chaos-disk` starts new fault schedules.
@@ -68,13 +68,13 @@ need-modules = $(PYTHON) -c 'import importlib.util, sys; sys.exit(not all(map(im
 need-commit = git cat-file -e '$(1)^{commit}' || { echo "this clone lacks release $(1): run git fetch --unshallow"; exit 1; }
 
 # The slowest packages start first, so that the others fill the gaps. Those that mostly wait run beside the TypeScript and Python suites.
-SLOWEST := ./sdk/go ./gateway ./gateway/peer ./gateway/etcd ./ops/cli ./catalog \
-	./shards/host ./gateway/meter ./shards/store ./shards/config/document ./tests/model
+SLOWEST := ./sdk/go ./gateway ./gateway/pipeline/peer ./gateway/protocols/etcd ./ops/cli ./placement/catalog \
+	./shards/host ./gateway/pipeline/meter ./shards/store ./shards/procedures/config/document ./tests/model
 # The slowest system tests. They would nearly double the duration of `make test`, so `make test-system` runs them.
 SYSTEM := ./tests/e2e ./tests/chaos ./tests/linear ./tests/isolation
 # The packages that `make test-race` covers, and the cluster tests through which it covers a whole node.
-CONCURRENT := ./internal/... ./catalog ./catalog/internal/store ./gateway/etcd ./gateway/gather ./gateway/intercept ./gateway/meter ./gateway/route ./gateway/unread ./gateway/watching \
-	./gateway/peer ./placement ./sdk/go ./shards/host/... ./shards/raftlog ./shards/store/... ./shards/transport ./shards/turns ./shards/watch
+CONCURRENT := ./internal/... ./placement/catalog ./placement/catalog/internal/store ./gateway/protocols/etcd ./gateway/pipeline/internal/gather ./gateway/pipeline/intercept ./gateway/pipeline/meter ./gateway/pipeline/route ./gateway/pipeline/unread ./gateway/pipeline/watching \
+	./gateway/pipeline/peer ./placement ./sdk/go ./shards/host/... ./shards/raft/raftlog ./shards/store/... ./shards/raft/transport ./shards/turns ./shards/watch
 CONCURRENT_CLUSTERS := TestRollingRestartFailsNoCall|TestWipedNodeGetsNewReplicas
 # It also runs the tests that depend on cgo, because it is the only target that builds with it.
 CGO_TESTS := TestMemoryIsDividedAmongCachesAndMemTables|TestConfiguredCacheSizeIsUsed|TestContainerKeepsMemoryHeadroom
@@ -144,7 +144,7 @@ generate: $(BUF) ## Generate the Go and TypeScript protobuf code, the console, t
 	cd $(TS) && npm ci --no-audit --no-fund
 	$(BUF) generate --template $(TS)/buf.gen.yaml
 	cd $(TS) && node console/build.js $(CONSOLE_PAGE)
-	$(GO) generate ./internal/wire ./gateway/console ./gateway/openapi
+	$(GO) generate ./proto/wire ./gateway/services/console ./gateway/protocols/openapi
 	$(PYTHON) $(PY)/generate.py
 
 .PHONY: fmt
@@ -324,7 +324,7 @@ test-terraform: opentofu $(GOTESTSUM) faults-program $(FIRST_PROVIDER) ## Test t
 test-minio: $(GOTESTSUM) ## Test backups in object storage with MinIO from conda-forge, or with the binary in MINIO
 	@command -v $(MINIO) >/dev/null || micromamba create -q -y -p $(CURDIR)/bin/minio -c conda-forge minio-server=2025.01.20.14.49.07 || \
 		{ echo "install MinIO, which the tests need, and set MINIO to its path"; exit 1; }
-	@$(TEST_BUILD) $(INTEGRATION_ENV) FLOTILLA_MINIO=$(MINIO) $(GO_TEST) -count=1 -run '^TestMinIO' ./ops/backup
+	@$(TEST_BUILD) $(INTEGRATION_ENV) FLOTILLA_MINIO=$(MINIO) $(GO_TEST) -count=1 -run '^TestMinIO' ./ops/data/backup
 
 .PHONY: test-console
 test-console: $(SSO_MODULES) $(TS_MODULES) browser ## Test the console with large lists and a ten-minute session; needs an idle Linux machine
@@ -338,7 +338,7 @@ pictures: picture-console picture-demo ## Regenerate the console screenshots and
 .PHONY: picture-console
 picture-console: browser
 	cd $(TS) && npm ci --no-audit --no-fund && npm run build && npx tsc -p console/test && node console/build.js $(CONSOLE_PAGE)
-	$(GO) generate ./gateway/console
+	$(GO) generate ./gateway/services/console
 	cd $(TS) && npm install --no-save --no-audit --no-fund @fontsource-variable/inter@5.3.2
 	$(MAKE) program
 	cd $(TS) && FLOTILLA_PROGRAM=$(CURDIR)/bin/flotilla node build/console/console/test/take-pictures.js
@@ -365,7 +365,7 @@ chaos: ## Kill, pause, partition and replace cluster nodes; takes about 100 minu
 
 .PHONY: chaos-clusters
 chaos-clusters:
-	$(TEST_BUILD) FLOTILLA_SLOW_TESTS=1 $(GO) test -p 1 -timeout 90m -count 1 -v ./tests/linear ./tests/chaos ./shards/replica
+	$(TEST_BUILD) FLOTILLA_SLOW_TESTS=1 $(GO) test -p 1 -timeout 90m -count 1 -v ./tests/linear ./tests/chaos ./shards/raft/replica
 
 .PHONY: chaos-etcd
 chaos-etcd:
@@ -373,7 +373,7 @@ chaos-etcd:
 
 .PHONY: chaos-processes
 chaos-processes:
-	$(TEST_BUILD) FLOTILLA_REAL_PROCESSES=1 $(GO) test -timeout 30m -count 1 ./tests/e2e ./shards/host ./gateway/peer ./placement
+	$(TEST_BUILD) FLOTILLA_REAL_PROCESSES=1 $(GO) test -timeout 30m -count 1 ./tests/e2e ./shards/host ./gateway/pipeline/peer ./placement
 
 .PHONY: chaos-links
 chaos-links:
@@ -394,7 +394,7 @@ chaos-availability: ## Check that SDK clients are served during SCHEDULES (100) 
 .PHONY: chaos-operations
 chaos-operations: ## Run SCHEDULES (100) random schedules of backups, moves and other operations under load, and check that they find planted bugs
 	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_OPERATION_SCHEDULES=$(SCHEDULES)x $(GO) test -timeout 2h -count 1 -v -run '^TestOperationsUnderLoad$$' ./tests/chaos
-	$(TEST_BUILD) FLOTILLA_BACKUP_SEEDS=$(SCHEDULES) $(GO) test -timeout 2h -count 1 -run '^TestBackupsRestoreWhatTheModelHeld$$' ./ops/backup
+	$(TEST_BUILD) FLOTILLA_BACKUP_SEEDS=$(SCHEDULES) $(GO) test -timeout 2h -count 1 -run '^TestBackupsRestoreWhatTheModelHeld$$' ./ops/data/backup
 	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_PLANTED_BUGS=1 $(GO) test -timeout 60m -count 1 -v -run '^TestPlanted(BugsInAdminOperations|BackupBugs|WatchBugs|ReplicaDivergences)AreDetected$$' ./tests/chaos
 
 .PHONY: test-upgrade
@@ -537,7 +537,7 @@ bench-plots: ## Benchmark puts and gets against etcd for six minutes, and plot t
 .PHONY: picture-demo
 picture-demo: ## Record flotilla demo to docs/pictures/demo.svg; takes a minute
 	mkdir -p docs/pictures
-	$(GO) run ./ops/demo/record docs/pictures/demo.svg
+	$(GO) run ./ops/cmd/recorddemo docs/pictures/demo.svg
 
 .PHONY: bench-ts
 bench-ts: ## Benchmark the TypeScript SDK against the etcd3 npm package with etcd

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/flotillakv/flotilla/gateway"
-	"github.com/flotillakv/flotilla/gateway/unread"
+	"github.com/flotillakv/flotilla/gateway/pipeline/unread"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 

@@ -14,11 +14,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/flotillakv/flotilla/gateway/console"
-	"github.com/flotillakv/flotilla/gateway/intercept"
-	"github.com/flotillakv/flotilla/gateway/internal/connectapi"
-	"github.com/flotillakv/flotilla/gateway/internal/sso"
-	"github.com/flotillakv/flotilla/gateway/rest"
+	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
+	"github.com/flotillakv/flotilla/gateway/protocols/connectapi"
+	"github.com/flotillakv/flotilla/gateway/protocols/rest"
+	"github.com/flotillakv/flotilla/gateway/services/console"
+	"github.com/flotillakv/flotilla/gateway/services/sso"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 

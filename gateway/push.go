@@ -1,6 +1,6 @@
 package gateway
 
-import "github.com/flotillakv/flotilla/gateway/internal/push"
+import "github.com/flotillakv/flotilla/gateway/services/push"
 
 type (
 	// A Pusher delivers queue messages to push targets.

@@ -16,9 +16,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/flotillakv/flotilla/gateway"
-	"github.com/flotillakv/flotilla/gateway/meter"
-	"github.com/flotillakv/flotilla/gateway/scrape"
-	"github.com/flotillakv/flotilla/gateway/unread"
+	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
+	"github.com/flotillakv/flotilla/gateway/pipeline/unread"
+	"github.com/flotillakv/flotilla/gateway/services/scrape"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	"github.com/flotillakv/flotilla/tenancy"

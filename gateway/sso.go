@@ -1,6 +1,6 @@
 package gateway
 
-import "github.com/flotillakv/flotilla/gateway/internal/sso"
+import "github.com/flotillakv/flotilla/gateway/services/sso"
 
 type (
 	// SSO signs people in with OpenID Connect, and verifies their sessions.

@@ -1,6 +1,6 @@
 package gateway
 
-import "github.com/flotillakv/flotilla/gateway/internal/top"
+import "github.com/flotillakv/flotilla/gateway/pipeline/top"
 
 type (
 	// Top summarizes a node's recent traffic for `flotilla top`.

@@ -3,7 +3,7 @@ package placement
 import (
 	"context"
 
-	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 

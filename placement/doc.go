@@ -17,13 +17,13 @@
 //
 // In this example, two nodes join a single-node cluster with a replication factor of three.
 //
-//  1. loop.go runs after each record change, and once per second. It reads the records (catalog/cluster.go).
+//  1. loop.go runs after each record change, and once per second. It reads the records (placement/catalog/cluster.go).
 //     observe.go builds a view of live nodes and replicas, and load.go adds their load.
 //  2. plan/plan.go computes the next steps and their reasons. plan/replica.go finds that the shard has one of
 //     three replicas, and plan/spread.go chooses a node.
 //  3. loop.go adds a replica in the state ADDING to the shard's record (plan/step.go), in one transaction with an
 //     entry in the placement history. After a conflict, it plans again.
-//  4. On every node, the catalog watch (catalog/follower.go) updates the directory (catalog/directory.go), which
+//  4. On every node, the catalog watch (placement/catalog/follower.go) updates the directory (placement/catalog/directory.go), which
 //     wakes the agent (agent.go). action.go determines the agent's next action.
 //  5. On the shard's leader, act.go reads the record again, adds a non-voting member to the Raft group
 //     (shards/host/members.go), and sets the state to CATCHING_UP.
@@ -58,7 +58,7 @@
 // Nodes measure the load of their replicas (shards/host/load.go) and their own free capacity. The loop polls all
 // nodes every ten seconds, as does a node that serves an operator's request (Loads). The figures are not stored.
 // They are used to balance leaders, and to move replicas off nodes that are low on disk or memory. A node with a
-// nearly full disk gives up leadership by itself. ops/datadir/disk.go has the thresholds.
+// nearly full disk gives up leadership by itself. ops/data/datadir/disk.go has the thresholds.
 //
 // The reports also list each shard's busiest namespaces. The mover uses them to move namespaces off hot shards (relieve.go and
 // plan/relief.go). The time of a namespace's last move is stored in its record, so a new leader does not move it again too soon.
@@ -78,18 +78,18 @@
 // A node may be started from an outdated copy of its data directory. Each start of a node gets a new boot ID, which is stored in
 // the data directory and in the node's catalog record. The node therefore knows that its directory is outdated if the directory
 // does not contain the boot ID in the record. The replicas in such a copy have forgotten votes and log entries, so they stay out
-// of their Raft groups and are replaced, unless most of the shard's voters are such copies (see ops/internal/rollback). The node cannot trust
+// of their Raft groups and are replaced, unless most of the shard's voters are such copies (see ops/data/rollback). The node cannot trust
 // its own copy of the record for this check, because that may be outdated too. Replicas that have voters on other nodes therefore
 // stay isolated until another node reports the recorded boot ID. If the copy was taken while the node kept running, the boot ID
 // matches. Such a copy is detected only when a Raft heartbeat refers to entries that the replica had acknowledged but no longer
 // has.
 //
-// Permanent quorum loss is repaired offline (ops/recovery). The surviving replica uses a stand-in for the other
+// Permanent quorum loss is repaired offline (ops/data/recovery). The surviving replica uses a stand-in for the other
 // members (shards/host/standin.go) to commit its whole log and remove them. The cluster gets a new ID, which locks
 // the lost nodes out on all ports.
 //
 // Each node watches the catalog to update its directory and its cache of routes and API keys. It checks twice per second that the
-// watch is current (see K2 in catalog/internal/store/freshness.go). While the watch lags, the cache is bypassed so that revocations take effect
+// watch is current (see K2 in placement/catalog/internal/store/freshness.go). While the watch lags, the cache is bypassed so that revocations take effect
 // in time (K3), and a stalled watch is restarted. While the system shard is unreachable, cached records stay in use
 // (ops/decisions/0007-routes-and-keys-outlive-the-system-shard.md).
 //

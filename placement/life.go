@@ -6,8 +6,8 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/internal/pacing"
+	"github.com/flotillakv/flotilla/placement/catalog"
 )
 
 const (

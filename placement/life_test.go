@@ -11,8 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/placement"
+	"github.com/flotillakv/flotilla/placement/catalog"
 )
 
 // signs is a fake of the catalog's liveness leases, including their expiry.

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/internal/pacing"
+	"github.com/flotillakv/flotilla/placement/catalog"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -92,13 +92,13 @@ type Moves interface {
 // on, the target serves them, and the source keeps rejecting those that use the old route.
 //
 //   - A write that precedes LEAVE in the source's log is applied there and copied. A later one is rejected. The gateway then
-//     rereads the route and retries until the request's deadline (Executor.follow in gateway/route).
+//     rereads the route and retries until the request's deadline (Executor.follow in gateway/pipeline/route).
 //   - A read is rejected and retried in the same way. A linearizable read on the source cannot miss a write on the target: that
 //     write was acknowledged after LEAVE was committed, so the read sees LEAVE and is rejected. A serializable read may still be
 //     served by a source replica that has not applied LEAVE, and is stale as on any lagging replica. A target replica that has
 //     not applied ARRIVE rejects reads, so a partial copy is never visible.
 //   - A watch is ended by the source replica when it applies LEAVE. The gateway finds the new shard, and resumes the watch at
-//     the first revision that it has not delivered (gateway/watching). The history is copied with its revisions, so no event
+//     the first revision that it has not delivered (gateway/pipeline/watching). The history is copied with its revisions, so no event
 //     is skipped or repeated. A watch that is cut off in the middle of a revision cannot be resumed this way. It is canceled
 //     with the revision from which the client must restart it (watch.Answer.Lost).
 //   - A lease is granted, renewed and revoked by writes. Its deadline is stored by the namespace's clock, which stands still

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"

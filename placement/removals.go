@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/shards"
 )
 

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/internal/pacing"
+	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )

@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/target"
-	"github.com/flotillakv/flotilla/ops/datadir"
+	"github.com/flotillakv/flotilla/ops/data/datadir"
 )
 
 // Every operator command connects to the dev node of the working directory, even if it is given a token. It must not use the default port,

@@ -20,7 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/ops/cli/internal/target"
-	"github.com/flotillakv/flotilla/ops/internal/setaside"
+	"github.com/flotillakv/flotilla/ops/data/setaside"
 	"github.com/flotillakv/flotilla/ops/node"
 	"github.com/flotillakv/flotilla/shards/store"
 )

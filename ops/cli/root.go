@@ -21,11 +21,11 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/flotillakv/flotilla/ops/buckets"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/config"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
-	"github.com/flotillakv/flotilla/ops/config"
+	"github.com/flotillakv/flotilla/ops/data/buckets"
 	"github.com/flotillakv/flotilla/ops/node"
 	"github.com/flotillakv/flotilla/ops/version"
 )

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/ops/config"
+	"github.com/flotillakv/flotilla/ops/cli/internal/config"
 )
 
 // An environment variable that sets a flag of one command must not set another command's flag of the same name. For example, a child

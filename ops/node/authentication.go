@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/flotillakv/flotilla/internal/nodetls"
+	"github.com/flotillakv/flotilla/internal/network/nodetls"
 	"github.com/flotillakv/flotilla/internal/pacing"
-	"github.com/flotillakv/flotilla/ops/joinsecret"
+	"github.com/flotillakv/flotilla/ops/tls/joinsecret"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/machine"
 )

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/ops/joinsecret"
+	"github.com/flotillakv/flotilla/ops/tls/joinsecret"
 )
 
 func TestAdviceNamesTheJoinSecretFileOnlyIfItIsUsable(t *testing.T) {

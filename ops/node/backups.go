@@ -7,9 +7,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/flotillakv/flotilla/gateway/admin"
-	"github.com/flotillakv/flotilla/ops/backup"
-	"github.com/flotillakv/flotilla/ops/buckets"
+	"github.com/flotillakv/flotilla/gateway/services/admin"
+	"github.com/flotillakv/flotilla/ops/data/backup"
+	"github.com/flotillakv/flotilla/ops/data/buckets"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"

@@ -12,7 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/flotillakv/flotilla/ops/clock"
-	"github.com/flotillakv/flotilla/ops/tlsfiles"
+	"github.com/flotillakv/flotilla/ops/tls/tlsfiles"
 )
 
 // TLS configures the certificates of a node's ports, as PEM files.

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/gateway"
-	"github.com/flotillakv/flotilla/gateway/etcd"
-	"github.com/flotillakv/flotilla/gateway/intercept"
-	"github.com/flotillakv/flotilla/ops/datadir"
+	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
+	"github.com/flotillakv/flotilla/gateway/protocols/etcd"
+	"github.com/flotillakv/flotilla/ops/data/datadir"
 	"github.com/flotillakv/flotilla/placement/plan"
 	"github.com/flotillakv/flotilla/shards/host"
 	"github.com/flotillakv/flotilla/shards/store"

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/ops/clock"
-	"github.com/flotillakv/flotilla/ops/datadir"
+	"github.com/flotillakv/flotilla/ops/data/datadir"
 	"github.com/flotillakv/flotilla/shards"
 )
 

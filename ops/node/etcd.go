@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/flotillakv/flotilla/gateway/etcd"
-	"github.com/flotillakv/flotilla/gateway/intercept"
-	"github.com/flotillakv/flotilla/ops/tlsfiles"
+	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
+	"github.com/flotillakv/flotilla/gateway/protocols/etcd"
+	"github.com/flotillakv/flotilla/ops/tls/tlsfiles"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"

@@ -13,9 +13,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/flotillakv/flotilla/internal/fsync"
+	"github.com/flotillakv/flotilla/internal/disk/fsync"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/shards/transport"
+	"github.com/flotillakv/flotilla/shards/raft/transport"
 )
 
 // memberCallWait is how long a node listens for calls from a running cluster before it creates one. Nodes probe each member of

@@ -13,8 +13,8 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway"
 	"github.com/flotillakv/flotilla/ops/clock"
-	"github.com/flotillakv/flotilla/ops/internal/repair"
-	"github.com/flotillakv/flotilla/ops/internal/rollback"
+	"github.com/flotillakv/flotilla/ops/data/repair"
+	"github.com/flotillakv/flotilla/ops/data/rollback"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/store"

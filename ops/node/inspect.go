@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/flotillakv/flotilla/internal/pacing"
-	"github.com/flotillakv/flotilla/ops/redact"
+	"github.com/flotillakv/flotilla/ops/node/redact"
 	"github.com/flotillakv/flotilla/ops/version"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc"

@@ -10,14 +10,14 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/flotillakv/flotilla/gateway/peer"
+	"github.com/flotillakv/flotilla/gateway/pipeline/peer"
 	"github.com/flotillakv/flotilla/ops/clock"
-	"github.com/flotillakv/flotilla/ops/internal/links"
+	"github.com/flotillakv/flotilla/ops/node/links"
 	"github.com/flotillakv/flotilla/placement"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
-	"github.com/flotillakv/flotilla/shards/transport"
+	"github.com/flotillakv/flotilla/shards/raft/transport"
 )
 
 // healthInterval is short, so that a node has reported a slow disk before its neighbors find their own very slow.

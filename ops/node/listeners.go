@@ -1,8 +1,8 @@
 package node
 
 import (
-	"github.com/flotillakv/flotilla/gateway/sqs"
-	"github.com/flotillakv/flotilla/ops/tlsfiles"
+	"github.com/flotillakv/flotilla/gateway/protocols/sqs"
+	"github.com/flotillakv/flotilla/ops/tls/tlsfiles"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 

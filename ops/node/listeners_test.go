@@ -14,7 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/ops/tlsfiles"
+	"github.com/flotillakv/flotilla/ops/tls/tlsfiles"
 )
 
 // withEcho returns a configuration that has an extra listener named "echo". It also returns the flags of all listeners, by name.

@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/memory"
+	"github.com/flotillakv/flotilla/ops/node/memory"
 	"github.com/flotillakv/flotilla/placement"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc"

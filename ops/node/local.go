@@ -9,15 +9,15 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/internal/clustertime"
-	"github.com/flotillakv/flotilla/internal/revocation"
-	"github.com/flotillakv/flotilla/internal/secrets"
-	"github.com/flotillakv/flotilla/ops/datadir"
-	"github.com/flotillakv/flotilla/ops/internal/totals"
+	"github.com/flotillakv/flotilla/internal/network/revocation"
+	"github.com/flotillakv/flotilla/ops/data/datadir"
+	"github.com/flotillakv/flotilla/ops/node/totals"
 	"github.com/flotillakv/flotilla/placement"
+	"github.com/flotillakv/flotilla/placement/catalog"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/tenancy/secrets"
 )
 
 // localNode is what all components share: the configuration, the node's identity, and its view of the cluster.

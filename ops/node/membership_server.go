@@ -6,7 +6,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/flotillakv/flotilla/ops/internal/rollback"
+	"github.com/flotillakv/flotilla/ops/data/rollback"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc"
 	"github.com/flotillakv/flotilla/shards"

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/gateway/unread"
+	"github.com/flotillakv/flotilla/gateway/pipeline/unread"
 )
 
 func TestBuffersShrinkOnSmallNodes(t *testing.T) {

@@ -17,9 +17,9 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/flotillakv/flotilla/gateway/peer"
+	"github.com/flotillakv/flotilla/gateway/pipeline/peer"
 	"github.com/flotillakv/flotilla/internal/pacing"
-	"github.com/flotillakv/flotilla/ops/internal/links"
+	"github.com/flotillakv/flotilla/ops/node/links"
 	"github.com/flotillakv/flotilla/ops/version"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc"

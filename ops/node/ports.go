@@ -11,9 +11,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/flotillakv/flotilla/gateway/intercept"
-	"github.com/flotillakv/flotilla/ops/datadir"
-	"github.com/flotillakv/flotilla/ops/tlsfiles"
+	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
+	"github.com/flotillakv/flotilla/ops/data/datadir"
+	"github.com/flotillakv/flotilla/ops/tls/tlsfiles"
 )
 
 // A port is a row of the listener table at run time.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/flotillakv/flotilla/gateway/intercept"
-	"github.com/flotillakv/flotilla/internal/proxyprotocol"
+	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
+	"github.com/flotillakv/flotilla/ops/node/proxyprotocol"
 )
 
 func (c Config) checkProxyProtocol() error {

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 
 	"github.com/flotillakv/flotilla/gateway"
-	"github.com/flotillakv/flotilla/internal/webhook"
+	"github.com/flotillakv/flotilla/gateway/outbound/webhook"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/flotillakv/flotilla/ops/redact"
+	"github.com/flotillakv/flotilla/ops/node/redact"
 )
 
 const (

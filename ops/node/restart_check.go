@@ -5,10 +5,10 @@ import (
 	"log/slog"
 	"sync/atomic"
 
-	"github.com/flotillakv/flotilla/catalog"
-	"github.com/flotillakv/flotilla/internal/revocation"
-	"github.com/flotillakv/flotilla/ops/backup"
-	"github.com/flotillakv/flotilla/ops/datadir"
+	"github.com/flotillakv/flotilla/internal/network/revocation"
+	"github.com/flotillakv/flotilla/ops/data/backup"
+	"github.com/flotillakv/flotilla/ops/data/datadir"
+	"github.com/flotillakv/flotilla/placement/catalog"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 

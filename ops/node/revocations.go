@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/flotillakv/flotilla/catalog"
-	"github.com/flotillakv/flotilla/internal/revocation"
+	"github.com/flotillakv/flotilla/internal/network/revocation"
 	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/placement/catalog"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 

@@ -11,13 +11,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/flotillakv/flotilla/catalog"
-	"github.com/flotillakv/flotilla/gateway/admin"
-	"github.com/flotillakv/flotilla/internal/secrets"
-	"github.com/flotillakv/flotilla/ops/datadir"
-	"github.com/flotillakv/flotilla/ops/textfile"
+	"github.com/flotillakv/flotilla/gateway/services/admin"
+	"github.com/flotillakv/flotilla/internal/textfile"
+	"github.com/flotillakv/flotilla/ops/data/datadir"
+	"github.com/flotillakv/flotilla/placement/catalog"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/tenancy/secrets"
 )
 
 const (

@@ -5,14 +5,14 @@ import (
 	"errors"
 	"math"
 
-	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway"
-	"github.com/flotillakv/flotilla/gateway/inflight"
-	"github.com/flotillakv/flotilla/gateway/intercept"
-	"github.com/flotillakv/flotilla/gateway/meter"
-	"github.com/flotillakv/flotilla/gateway/oidc"
-	"github.com/flotillakv/flotilla/gateway/route"
-	"github.com/flotillakv/flotilla/gateway/unread"
+	"github.com/flotillakv/flotilla/gateway/outbound/oidc"
+	"github.com/flotillakv/flotilla/gateway/pipeline/inflight"
+	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
+	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
+	"github.com/flotillakv/flotilla/gateway/pipeline/route"
+	"github.com/flotillakv/flotilla/gateway/pipeline/unread"
+	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/flotillakv/flotilla/catalog"
-	"github.com/flotillakv/flotilla/gateway/meter"
+	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
+	"github.com/flotillakv/flotilla/placement/catalog"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/fair"
 	"github.com/flotillakv/flotilla/shards/machine"

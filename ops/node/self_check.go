@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/backup"
 	"github.com/flotillakv/flotilla/ops/clock"
-	"github.com/flotillakv/flotilla/ops/internal/setaside"
+	"github.com/flotillakv/flotilla/ops/data/backup"
+	"github.com/flotillakv/flotilla/ops/data/setaside"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"

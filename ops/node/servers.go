@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/gateway"
-	"github.com/flotillakv/flotilla/gateway/intercept"
-	"github.com/flotillakv/flotilla/gateway/peer"
-	"github.com/flotillakv/flotilla/gateway/sqs"
-	"github.com/flotillakv/flotilla/internal/webhook"
+	"github.com/flotillakv/flotilla/gateway/outbound/webhook"
+	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
+	"github.com/flotillakv/flotilla/gateway/pipeline/peer"
+	"github.com/flotillakv/flotilla/gateway/protocols/sqs"
 )
 
 // A server serves one protocol.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/clock"
-	"github.com/flotillakv/flotilla/ops/internal/setaside"
+	"github.com/flotillakv/flotilla/ops/data/setaside"
 	"github.com/flotillakv/flotilla/shards"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/flotillakv/flotilla/gateway"
-	"github.com/flotillakv/flotilla/gateway/oidc"
+	"github.com/flotillakv/flotilla/gateway/outbound/oidc"
 )
 
 func (m *middleware) startSSO(ctx context.Context, issuers *oidc.Keys) (stop func() error) {

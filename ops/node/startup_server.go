@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/flotillakv/flotilla/gateway/peer"
-	"github.com/flotillakv/flotilla/internal/nodetls"
+	"github.com/flotillakv/flotilla/gateway/pipeline/peer"
+	"github.com/flotillakv/flotilla/internal/network/nodetls"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc"
 )

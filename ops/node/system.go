@@ -5,7 +5,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/flotillakv/flotilla/internal/failstop"
+	"github.com/flotillakv/flotilla/internal/disk/failstop"
 	"github.com/flotillakv/flotilla/shards/fault"
 	"github.com/flotillakv/flotilla/shards/store"
 )

@@ -18,8 +18,8 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"golang.org/x/time/rate"
 
-	"github.com/flotillakv/flotilla/gateway/access"
-	"github.com/flotillakv/flotilla/gateway/traces"
+	"github.com/flotillakv/flotilla/gateway/pipeline/access"
+	"github.com/flotillakv/flotilla/gateway/pipeline/traces"
 	"github.com/flotillakv/flotilla/ops/version"
 	"github.com/flotillakv/flotilla/shards"
 )

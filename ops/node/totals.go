@@ -3,7 +3,7 @@ package node
 import (
 	"context"
 
-	"github.com/flotillakv/flotilla/ops/internal/totals"
+	"github.com/flotillakv/flotilla/ops/node/totals"
 	"github.com/flotillakv/flotilla/placement"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/ops/node"
+	"github.com/flotillakv/flotilla/placement/catalog"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 	"github.com/flotillakv/flotilla/shards/machine"

@@ -69,7 +69,7 @@ func (r *release) sbom(b build) ([]byte, error) {
 var noticeHead = regexp.MustCompile(`(?m)^(\S+) (\d+\.\d+\.\d+): `)
 
 func (r *release) consolePackages() (packages []cdx.Component, err error) {
-	notices, err := fs.ReadFile(r.tree, "gateway/console/page/licenses.txt")
+	notices, err := fs.ReadFile(r.tree, "gateway/services/console/page/licenses.txt")
 	for _, head := range noticeHead.FindAllStringSubmatch(string(notices), -1) {
 		ref := "pkg:npm/" + strings.ReplaceAll(head[1], "@", "%40") + "@" + head[2]
 		packages = append(packages, cdx.Component{BOMRef: ref, Type: cdx.ComponentTypeLibrary, Name: head[1], Version: head[2], PackageURL: ref})

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/flotillakv/flotilla/internal/shardload"
+	"github.com/flotillakv/flotilla/shards/shardload"
 )
 
 // NamespaceLoad is the load on a namespace, in rates per second. Nodes up to version 0.3.0 report only Writes.

@@ -49,7 +49,7 @@ func (n *lazyNode) another(ctx context.Context) (*flotillatest.Node, error) {
 
 func (n *lazyNode) findProgram() (err error) {
 	// Walk the server's source directories, so that `go test` invalidates its cached results when the server changes.
-	for _, dir := range []string{"go.mod", "catalog", "gateway", "internal", "ops", "placement", "proto", "shards", "tenancy"} {
+	for _, dir := range []string{"go.mod", "gateway", "internal", "ops", "placement", "proto", "shards", "tenancy"} {
 		if err := filepath.WalkDir("../../"+dir, func(_ string, _ os.DirEntry, err error) error { return err }); err != nil {
 			return err
 		}

@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/flotillakv/flotilla/internal/shardload"
 	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/shardload"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/lni/dragonboat/v4/config"
 
 	"github.com/flotillakv/flotilla/internal/clustertime"
-	"github.com/flotillakv/flotilla/internal/failstop"
+	"github.com/flotillakv/flotilla/internal/disk/failstop"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/fair"
 	"github.com/flotillakv/flotilla/shards/fault"

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/flotillakv/flotilla/internal/failstop"
+	"github.com/flotillakv/flotilla/internal/disk/failstop"
 	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/lifecycle"

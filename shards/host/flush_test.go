@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/internal/fakeclock"
+	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
 	"github.com/flotillakv/flotilla/shards/host"
 	"github.com/flotillakv/flotilla/shards/store"
 )

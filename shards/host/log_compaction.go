@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/flotillakv/flotilla/internal/waitlock"
+	"github.com/flotillakv/flotilla/internal/scheduling/waitlock"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
-	"github.com/flotillakv/flotilla/shards/raftlog"
+	"github.com/flotillakv/flotilla/shards/raft/raftlog"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/replica"
+	"github.com/flotillakv/flotilla/shards/raft/replica"
 	"github.com/flotillakv/flotilla/shards/turns"
 )
 

@@ -3,7 +3,7 @@ package host
 import (
 	"time"
 
-	"github.com/flotillakv/flotilla/internal/roundtrip"
+	"github.com/flotillakv/flotilla/internal/network/roundtrip"
 	"github.com/flotillakv/flotilla/shards"
 )
 

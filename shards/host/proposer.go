@@ -11,13 +11,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/flotillakv/flotilla/internal/cork"
-	"github.com/flotillakv/flotilla/internal/waitlock"
-	"github.com/flotillakv/flotilla/internal/work"
+	"github.com/flotillakv/flotilla/internal/scheduling/cork"
+	"github.com/flotillakv/flotilla/internal/scheduling/waitlock"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
 	"github.com/flotillakv/flotilla/shards/machine"
-	"github.com/flotillakv/flotilla/shards/replica"
+	"github.com/flotillakv/flotilla/shards/raft/replica"
+	"github.com/flotillakv/flotilla/shards/work"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 

@@ -1,9 +1,9 @@
 package host
 
 import (
-	"github.com/flotillakv/flotilla/shards/internal/trigger"
 	"github.com/flotillakv/flotilla/shards/machine"
-	"github.com/flotillakv/flotilla/shards/queue"
+	"github.com/flotillakv/flotilla/shards/procedures/queue"
+	"github.com/flotillakv/flotilla/shards/procedures/trigger"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 

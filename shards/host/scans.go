@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/flotillakv/flotilla/internal/yield"
+	"github.com/flotillakv/flotilla/internal/scheduling/yield"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/turns"
 	"github.com/flotillakv/flotilla/tenancy"

@@ -11,7 +11,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
-	"github.com/flotillakv/flotilla/shards/raftlog"
+	"github.com/flotillakv/flotilla/shards/raft/raftlog"
 	"github.com/flotillakv/flotilla/shards/store"
 )
 

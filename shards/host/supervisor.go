@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/flotillakv/flotilla/internal/pacing"
-	"github.com/flotillakv/flotilla/internal/waitlock"
+	"github.com/flotillakv/flotilla/internal/scheduling/waitlock"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
 	"github.com/flotillakv/flotilla/shards/host/internal/lifecycle"

@@ -8,7 +8,7 @@ import (
 
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
-	"github.com/flotillakv/flotilla/shards/raftlog"
+	"github.com/flotillakv/flotilla/shards/raft/raftlog"
 	"github.com/flotillakv/flotilla/shards/store"
 )
 

@@ -6,12 +6,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/flotillakv/flotilla/internal/work"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/fair"
 	"github.com/flotillakv/flotilla/shards/host/internal/share"
 	"github.com/flotillakv/flotilla/shards/machine"
-	"github.com/flotillakv/flotilla/shards/replica"
+	"github.com/flotillakv/flotilla/shards/raft/replica"
+	"github.com/flotillakv/flotilla/shards/work"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 

@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/internal/ratelimit"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
+	"github.com/flotillakv/flotilla/shards/procedures/ratelimit"
 )
 
 // levelConditions is the feature level from which a transaction's conditions can compare numbers and check rate limits.

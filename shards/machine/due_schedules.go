@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/shards/schedule"
+	"github.com/flotillakv/flotilla/shards/procedures/schedule"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 

@@ -4,11 +4,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/flotillakv/flotilla/internal/work"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/queue"
-	"github.com/flotillakv/flotilla/shards/workgroup"
+	"github.com/flotillakv/flotilla/shards/procedures/queue"
+	"github.com/flotillakv/flotilla/shards/procedures/workgroup"
+	"github.com/flotillakv/flotilla/shards/work"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 

@@ -3,7 +3,7 @@ package machine
 import (
 	"fmt"
 
-	"github.com/flotillakv/flotilla/internal/work"
+	"github.com/flotillakv/flotilla/shards/work"
 )
 
 const (

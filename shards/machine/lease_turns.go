@@ -3,8 +3,8 @@ package machine
 import (
 	"container/heap"
 
-	"github.com/flotillakv/flotilla/internal/work"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards/work"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 

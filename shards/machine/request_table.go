@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"math/bits"
 
-	"github.com/flotillakv/flotilla/internal/prefetch"
+	"github.com/flotillakv/flotilla/shards/internal/prefetch"
 )
 
 // digestTable maps a request's digest to the number of its stored response. On a busy shard, every write looks up one digest,

@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"math"
 
-	"github.com/flotillakv/flotilla/shards/schedule"
+	"github.com/flotillakv/flotilla/shards/procedures/schedule"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 

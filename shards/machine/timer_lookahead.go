@@ -1,7 +1,7 @@
 package machine
 
 import (
-	"github.com/flotillakv/flotilla/internal/work"
+	"github.com/flotillakv/flotilla/shards/work"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 

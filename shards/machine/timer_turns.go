@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/flotillakv/flotilla/internal/work"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/shards/schedule"
+	"github.com/flotillakv/flotilla/shards/procedures/schedule"
+	"github.com/flotillakv/flotilla/shards/work"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 

@@ -3,7 +3,7 @@ package machine
 import (
 	"bytes"
 
-	"github.com/flotillakv/flotilla/internal/work"
+	"github.com/flotillakv/flotilla/shards/work"
 )
 
 // These limit the rows that are read ahead at once.

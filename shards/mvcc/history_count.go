@@ -1,6 +1,6 @@
 package mvcc
 
-import "github.com/flotillakv/flotilla/internal/work"
+import "github.com/flotillakv/flotilla/shards/work"
 
 // RowOverheadBytes is the approximate space that a stored row uses in addition to its key and value.
 const RowOverheadBytes = 32

@@ -7,7 +7,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/flotillakv/flotilla/internal/work"
+	"github.com/flotillakv/flotilla/shards/work"
 )
 
 // PurgeResult describes the work of one call of Purge.

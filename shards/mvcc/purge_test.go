@@ -9,9 +9,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
 
-	"github.com/flotillakv/flotilla/internal/work"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/shards/work"
 )
 
 // A purge deletes the data that compaction has made obsolete. Purging in small steps must remove the same data as purging all at once,

@@ -1,6 +1,6 @@
 package mvcc
 
-import "github.com/flotillakv/flotilla/internal/work"
+import "github.com/flotillakv/flotilla/shards/work"
 
 // These are the names of the limits on a request's work.
 const (

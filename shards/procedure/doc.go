@@ -10,7 +10,7 @@
 //
 // A procedure is a pure package that declares its operations (Op). Each declaration gives the required
 // permissions, the validation, the feature level, the implementation, and whether the operation is read-only or
-// accepted on a full disk. gateway/route, gateway/meter, gateway/peer and shards read these declarations. All
+// accepted on a full disk. gateway/pipeline/route, gateway/pipeline/meter, gateway/pipeline/peer and shards read these declarations. All
 // procedures share the messages Call and CallAnswer.
 //
 // An operation runs in a transaction (Tx). Its writes are buffered until it succeeds, so a refusal needs no rollback. The writes

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/flotillakv/flotilla/internal/wire"
+	"github.com/flotillakv/flotilla/proto/wire"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 

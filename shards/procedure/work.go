@@ -1,6 +1,6 @@
 package procedure
 
-import "github.com/flotillakv/flotilla/internal/work"
+import "github.com/flotillakv/flotilla/shards/work"
 
 // Metered is an optional interface of a Tx that counts its work. Each access to a row, timer or lease attachment counts.
 type Metered interface {

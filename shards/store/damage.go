@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/flotillakv/flotilla/internal/fsync"
+	"github.com/flotillakv/flotilla/internal/disk/fsync"
 )
 
 // Damage returns the first damage that was found since the store was opened, or nil. A damaged store remains usable: a read

@@ -36,7 +36,7 @@
 // A snapshot is a consistent view of one shard, streamed in checksummed frames. The receiver builds sorted tables from it, and
 // replaces the shard's old data with those tables atomically and durably, using Pebble's IngestAndExcise.
 //
-// ops/datadir locks the directory, and stores the node's identity, the log layout and a marker for each started
+// ops/data/datadir locks the directory, and stores the node's identity, the log layout and a marker for each started
 // replica. A replica that has lost its log has forgotten its votes, and is not restarted. The node becomes
 // read-only before its disk is full.
 //

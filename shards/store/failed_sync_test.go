@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/internal/fsync"
+	"github.com/flotillakv/flotilla/internal/disk/fsync"
 )
 
 // pageCache simulates a disk on which one sync fails, with the same effects as on Linux. The data of the failed sync stays readable, but

@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/flotillakv/flotilla/internal/prefetch"
+	"github.com/flotillakv/flotilla/shards/internal/prefetch"
 )
 
 // recents tracks the keys that may have rows in the memtables. A lookup in a full memtable costs several times as much as a

@@ -5,9 +5,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/flotillakv/flotilla/internal/work"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/shards/work"
 )
 
 // A version's metadata is stored in front of its value, so Pebble moves both to a blob file. This file finds the metadata that a

@@ -33,7 +33,7 @@
 //     it, it fails only if it missed something: purging keeps an approximate record of which keys were deleted
 //     and when (shards/mvcc/deletions.go).
 //  5. Remote watches. A node without a replica relays responses from another node, at the client's pace. If that
-//     node fails, the watch resumes elsewhere without the client noticing (see gateway/watching). A follower
+//     node fails, the watch resumes elsewhere without the client noticing (see gateway/pipeline/watching). A follower
 //     catches up before a watch starts, so a client that switches nodes never sees older state.
 //
 // An unwatched namespace costs nothing, and an idle watch a few hundred bytes. The catalog uses this package to watch its own
@@ -72,7 +72,7 @@
 //     a *mvcc.CompactedError (readPage).
 //
 // This argument covers one replica. If the replica closes or the namespace moves, the watch's last response carries the revision
-// to resume from (Answer.Resume and Answer.Lost), and gateway/watching recreates the watch at that position on another replica.
-// That replica has the same history, because it applies the same log. gateway/watching also tracks the position of each remote
+// to resume from (Answer.Resume and Answer.Lost), and gateway/pipeline/watching recreates the watch at that position on another replica.
+// That replica has the same history, because it applies the same log. gateway/pipeline/watching also tracks the position of each remote
 // watch, so that it can do the same if the watch's node fails.
 package watch

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/flotillakv/flotilla/internal/secrets"
+	"github.com/flotillakv/flotilla/tenancy/secrets"
 )
 
 // An API key can also be used as an AWS access key, which consists of an access key ID and a secret. The names in this file

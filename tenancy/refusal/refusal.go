@@ -3,7 +3,7 @@
 // package does not decide whether a request is retried.
 //
 // The state machine stores the errors of individual queue messages, so their text must never change.
-// TestStoredErrorsNeverChange in shards/queue lists them. To improve such a text for clients, add a replacement
+// TestStoredErrorsNeverChange in shards/procedures/queue lists them. To improve such a text for clients, add a replacement
 // to Reword instead.
 package refusal
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/internal/simdisk"
+	"github.com/flotillakv/flotilla/internal/testkit/simdisk"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tests/faultnet"
 	"github.com/flotillakv/flotilla/tests/process"

@@ -10,13 +10,13 @@ var plantedOutages = []plantedBug{
 		{"shards/host/config.go", "c.LogStores = cmp.Or(", "if PLANTED { c.ElectionTimeout = 300 * time.Millisecond }; c.LogStores = cmp.Or("},
 	}},
 	{"nodes do not route around broken links", 2, outageSymptom, [][3]string{
-		{"ops/internal/links/monitor.go", "!probed &&", "!probed && !PLANTED &&"},
+		{"ops/node/links/monitor.go", "!probed &&", "!probed && !PLANTED &&"},
 	}},
 	{"the SDK stays with a node that hangs", 1, outageSymptom, [][3]string{
 		{"sdk/go/hedge.go", "c.cfg.AttemptsMax == 1 {", "c.cfg.AttemptsMax == 1 || PLANTED {"},
 	}},
 	{"watches stay on a node that is cut off", 1, outageSymptom, [][3]string{
-		{"gateway/route/watch.go", "!w.AllowStale,", "!w.AllowStale && !PLANTED,"},
+		{"gateway/pipeline/route/watch.go", "!w.AllowStale,", "!w.AllowStale && !PLANTED,"},
 	}},
 }
 

@@ -124,7 +124,7 @@ func TestNodeWithATruncatedLogCannotFormAQuorum(t *testing.T) {
 	t.Parallel()
 	for name, cut := range cuts {
 		if name != "at a batch boundary" && !process.Slow() {
-			continue // the tests of shards/raftlog cover every kind of cut
+			continue // the tests of shards/raft/raftlog cover every kind of cut
 		}
 		t.Run(name, func(t *testing.T) {
 			inprocess.Test(t, func(t *testing.T) {

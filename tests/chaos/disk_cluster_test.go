@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/internal/simdisk"
+	"github.com/flotillakv/flotilla/internal/testkit/simdisk"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/shards/store/storetest"
 	"github.com/flotillakv/flotilla/tests/faultnet"

@@ -41,10 +41,10 @@ var plantedBugs = []plantedBug{
 		{"shards/host/internal/engine/gate.go", "if m.Type == raftpb.Replicate &&", "if m.Type == raftpb.Replicate && !PLANTED &&"},
 	}},
 	{"a truncated log is taken for a torn write", 2, lostWrites, [][3]string{
-		{"shards/raftlog/open.go", "case !end.before(found.length):", "case !end.before(found.length) || PLANTED:"},
+		{"shards/raft/raftlog/open.go", "case !end.before(found.length):", "case !end.before(found.length) || PLANTED:"},
 	}},
 	{"a write is trusted after its sync has failed", 0, lostLog, [][3]string{
-		{"shards/raftlog/open.go", "if found.length.before(s.end()) {", "if found.length.before(s.end()) && !PLANTED {"},
+		{"shards/raft/raftlog/open.go", "if found.length.before(s.end()) {", "if found.length.before(s.end()) && !PLANTED {"},
 	}},
 	{"the state and the log are not compared", 0, `accepts no write|panic:`, [][3]string{
 		{"shards/host/verify.go", "last < applied {", "last < applied && !PLANTED {"},
@@ -52,10 +52,10 @@ var plantedBugs = []plantedBug{
 		{"shards/host/supervisor.go", "last < applied {", "last < applied && !PLANTED {"},
 	}},
 	{"the log is not synced", 0, lostLog, [][3]string{
-		{"shards/raftlog/store.go", "if err := s.synced(s.active.sync());", "if PLANTED {} else if err := s.synced(s.active.sync());"},
+		{"shards/raft/raftlog/store.go", "if err := s.synced(s.active.sync());", "if PLANTED {} else if err := s.synced(s.active.sync());"},
 	}},
 	{"the directory of the log is not synced for a new segment", 0, lostLog, [][3]string{
-		{"shards/raftlog/tidy.go", "err = s.dir.sync()", "if !PLANTED { err = s.dir.sync() }"},
+		{"shards/raft/raftlog/tidy.go", "err = s.dir.sync()", "if !PLANTED { err = s.dir.sync() }"},
 	}},
 	{"the directory of the store is not synced", 0, `flotilla: .*the store is damaged`, [][3]string{
 		{"shards/store/durable.go", "if err := d.File.Sync();", "if PLANTED {} else if err := d.File.Sync();"},

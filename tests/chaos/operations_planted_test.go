@@ -5,45 +5,45 @@ import "testing"
 var plantedOperationBugs = []plantedBug{
 	{"a write overtakes the end of a backup", 1, `(left over|violated): .*`, [][3]string{
 		{"shards/machine/move_stage.go", "return newerEpoch(s) &&", "return !PLANTED && newerEpoch(s) &&"},
-		{"catalog/move.go", "c.stopTracking(ctx, m, backup)", "if !PLANTED { c.stopTracking(ctx, m, backup) }"},
-		{"catalog/move.go", "if cleanup != nil {", "if cleanup != nil && !PLANTED {"},
+		{"placement/catalog/move.go", "c.stopTracking(ctx, m, backup)", "if !PLANTED { c.stopTracking(ctx, m, backup) }"},
+		{"placement/catalog/move.go", "if cleanup != nil {", "if cleanup != nil && !PLANTED {"},
 		{"shards/machine/move_export.go", "if !req.GetWhole() &&", "if !PLANTED && !req.GetWhole() &&"},
 	}},
 }
 
 var plantedBackupBugs = []plantedBug{
 	{"a stale member counts as backed up", 0, `violated: .*`, [][3]string{
-		{"ops/backup/set_save.go", "b.Stale...); rejected[i] != nil {", "b.Stale...); rejected[i] != nil && !PLANTED {"},
+		{"ops/data/backup/set_save.go", "b.Stale...); rejected[i] != nil {", "b.Stale...); rejected[i] != nil && !PLANTED {"},
 	}},
 	{"the backup age ignores failed members", 0, `violated: .*`, [][3]string{
-		{"ops/backup/incomplete.go", "&& since.Before(until) {", "&& since.Before(until) && !PLANTED {"},
+		{"ops/data/backup/incomplete.go", "&& since.Before(until) {", "&& since.Before(until) && !PLANTED {"},
 	}},
 	{"two clusters claim the same folder", 0, `violated: .*`, [][3]string{
-		{"ops/backup/bucket.go", "len(files) <= 1 {", "(len(files) <= 1 || PLANTED) {"},
+		{"ops/data/backup/bucket.go", "len(files) <= 1 {", "(len(files) <= 1 || PLANTED) {"},
 	}},
 	{"a prune ignores running backups", 0, `violated: .*`, [][3]string{
-		{"ops/backup/prune_running.go", "if !superseded.Before(r.began) {", "if !superseded.Before(r.began) && !PLANTED {"},
+		{"ops/data/backup/prune_running.go", "if !superseded.Before(r.began) {", "if !superseded.Before(r.began) && !PLANTED {"},
 	}},
 	{"a prune trusts its own clock", 0, `violated: .*`, [][3]string{
-		{"ops/backup/prune.go", "if !abandoned {", "if !abandoned && !(PLANTED && now.After(deadline)) {"},
+		{"ops/data/backup/prune.go", "if !abandoned {", "if !abandoned && !(PLANTED && now.After(deadline)) {"},
 	}},
 	{"a prune deletes a base before its increment", 126, `violated: .*`, [][3]string{
-		{"ops/backup/prune.go", "depth[folder] = len(chainIn(at, b))", "if !PLANTED { depth[folder] = len(chainIn(at, b)) }"},
+		{"ops/data/backup/prune.go", "depth[folder] = len(chainIn(at, b))", "if !PLANTED { depth[folder] = len(chainIn(at, b)) }"},
 	}},
 	{"a deleted folder stays listed", 0, `violated: .*`, [][3]string{
-		{"ops/backup/bucket.go", "mayBeBackup(folder) {", "mayBeBackup(folder) && !PLANTED {"},
+		{"ops/data/backup/bucket.go", "mayBeBackup(folder) {", "mayBeBackup(folder) && !PLANTED {"},
 	}},
 	{"an archived backup is a base", 0, `violated: .*`, [][3]string{
-		{"ops/backup/intact.go", "if file.Archived {", "if file.Archived && !PLANTED {"},
+		{"ops/data/backup/intact.go", "if file.Archived {", "if file.Archived && !PLANTED {"},
 	}},
 	{"a superseded backup is reused", 46, `violated: .*`, [][3]string{
-		{"ops/backup/reuse.go", "if len(later) == 0 &&", "if PLANTED || len(later) == 0 &&"},
+		{"ops/data/backup/reuse.go", "if len(later) == 0 &&", "if PLANTED || len(later) == 0 &&"},
 	}},
 }
 
 var plantedWatchBugs = []plantedBug{
 	{"an etcd header is ahead of its events", 1, `an event of revision \d+ follows a header.*`, [][3]string{
-		{"gateway/etcd/watch_response.go", "func position(a *watch.Answer) uint64 {", `func position(a *watch.Answer) uint64 {
+		{"gateway/protocols/etcd/watch_response.go", "func position(a *watch.Answer) uint64 {", `func position(a *watch.Answer) uint64 {
 			if PLANTED && (a.Created || len(a.Events) > 0) { return uint64(max(a.Revision, a.Latest)) }`},
 	}},
 }
@@ -59,7 +59,7 @@ func TestPlantedBugsInAdminOperationsAreDetected(t *testing.T) {
 }
 
 func TestPlantedBackupBugsAreDetected(t *testing.T) {
-	findPlanted(t, plantedBackupBugs, randomTest{dir: "../../ops/backup", name: "TestBackupsRestoreWhatTheModelHeld", seedVariable: "FLOTILLA_SEED"})
+	findPlanted(t, plantedBackupBugs, randomTest{dir: "../../ops/data/backup", name: "TestBackupsRestoreWhatTheModelHeld", seedVariable: "FLOTILLA_SEED"})
 }
 
 func TestPlantedWatchBugsAreDetected(t *testing.T) {

@@ -14,9 +14,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/internal/fakeclock"
+	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
+	"github.com/flotillakv/flotilla/ops/clients/verify"
 	"github.com/flotillakv/flotilla/ops/clock"
-	"github.com/flotillakv/flotilla/ops/verify"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tests/faultnet"

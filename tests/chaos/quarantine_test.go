@@ -24,10 +24,10 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/flotillakv/flotilla/gateway/peer"
-	"github.com/flotillakv/flotilla/internal/nodetls"
-	"github.com/flotillakv/flotilla/ops/joinsecret"
+	"github.com/flotillakv/flotilla/gateway/pipeline/peer"
+	"github.com/flotillakv/flotilla/internal/network/nodetls"
 	"github.com/flotillakv/flotilla/ops/node"
+	"github.com/flotillakv/flotilla/ops/tls/joinsecret"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"

@@ -14,9 +14,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/internal/fakeclock"
-	"github.com/flotillakv/flotilla/internal/revocation"
-	"github.com/flotillakv/flotilla/ops/cert"
+	"github.com/flotillakv/flotilla/internal/network/revocation"
+	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
+	"github.com/flotillakv/flotilla/ops/tls/cert"
 	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )

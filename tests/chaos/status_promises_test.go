@@ -12,8 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/internal/fakeclock"
-	"github.com/flotillakv/flotilla/ops/cert"
+	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
+	"github.com/flotillakv/flotilla/ops/tls/cert"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/tests/faultnet"
 	"github.com/flotillakv/flotilla/tests/inprocess"

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/flotillakv/flotilla/internal/fakeclock"
+	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
 	"github.com/flotillakv/flotilla/ops/clock"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/tests/faultnet"

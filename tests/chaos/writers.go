@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/flotillakv/flotilla/internal/fakeclock"
+	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 

@@ -11,8 +11,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/flotillakv/flotilla/gateway/route"
-	"github.com/flotillakv/flotilla/internal/fakeclock"
+	"github.com/flotillakv/flotilla/gateway/pipeline/route"
+	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"

@@ -12,11 +12,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/gateway/peer"
-	"github.com/flotillakv/flotilla/internal/fakeclock"
-	"github.com/flotillakv/flotilla/internal/nodetls"
-	"github.com/flotillakv/flotilla/internal/revocation"
-	"github.com/flotillakv/flotilla/shards/transport"
+	"github.com/flotillakv/flotilla/gateway/pipeline/peer"
+	"github.com/flotillakv/flotilla/internal/network/nodetls"
+	"github.com/flotillakv/flotilla/internal/network/revocation"
+	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
+	"github.com/flotillakv/flotilla/shards/raft/transport"
 )
 
 // A node whose certificate was revoked cannot be trusted to close its incoming connections. The nodes that opened those connections must

@@ -18,13 +18,13 @@ import (
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/lock"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/procedure"
-	"github.com/flotillakv/flotilla/shards/queue"
-	"github.com/flotillakv/flotilla/shards/registry"
-	"github.com/flotillakv/flotilla/shards/schedule"
-	"github.com/flotillakv/flotilla/shards/workgroup"
+	"github.com/flotillakv/flotilla/shards/procedures/lock"
+	"github.com/flotillakv/flotilla/shards/procedures/queue"
+	"github.com/flotillakv/flotilla/shards/procedures/registry"
+	"github.com/flotillakv/flotilla/shards/procedures/schedule"
+	"github.com/flotillakv/flotilla/shards/procedures/workgroup"
 )
 
 // requiredOperations lists the operations that the generated log must cover. Standalone reads are excluded, because a read is written to

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/ops/bench"
+	"github.com/flotillakv/flotilla/ops/clients/bench"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 

@@ -23,8 +23,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/flotillakv/flotilla/internal/fakeclock"
-	"github.com/flotillakv/flotilla/ops/backup"
+	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
+	"github.com/flotillakv/flotilla/ops/data/backup"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"

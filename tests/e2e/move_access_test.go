@@ -11,7 +11,7 @@ import (
 	"connectrpc.com/connect"
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/ops/backup"
+	"github.com/flotillakv/flotilla/ops/data/backup"
 	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )

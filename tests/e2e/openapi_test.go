@@ -22,7 +22,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	"github.com/flotillakv/flotilla/gateway/rest"
+	"github.com/flotillakv/flotilla/gateway/protocols/rest"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 

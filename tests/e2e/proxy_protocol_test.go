@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/internal/integration"
+	"github.com/flotillakv/flotilla/internal/testkit/integration"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/internal/webhook"
+	"github.com/flotillakv/flotilla/gateway/outbound/webhook"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"

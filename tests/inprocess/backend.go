@@ -17,10 +17,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/internal/fakeclock"
-	"github.com/flotillakv/flotilla/internal/memnet"
-	"github.com/flotillakv/flotilla/internal/simdisk"
-	"github.com/flotillakv/flotilla/internal/waitlock"
+	"github.com/flotillakv/flotilla/internal/scheduling/waitlock"
+	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
+	"github.com/flotillakv/flotilla/internal/testkit/memnet"
+	"github.com/flotillakv/flotilla/internal/testkit/simdisk"
 	"github.com/flotillakv/flotilla/ops/cli"
 	"github.com/flotillakv/flotilla/ops/node"
 	"github.com/flotillakv/flotilla/tests/process"

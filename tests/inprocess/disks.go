@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/flotillakv/flotilla/internal/simdisk"
+	"github.com/flotillakv/flotilla/internal/testkit/simdisk"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 

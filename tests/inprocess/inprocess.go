@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/flotillakv/flotilla/internal/fakeclock"
-	"github.com/flotillakv/flotilla/internal/fsync"
+	"github.com/flotillakv/flotilla/internal/disk/fsync"
+	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 

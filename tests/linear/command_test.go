@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/ops/verify"
+	"github.com/flotillakv/flotilla/ops/clients/verify"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 

@@ -1,4 +1,4 @@
-// Package linear checks that real nodes are linearizable. It uses the clients and models of ops/verify, and
+// Package linear checks that real nodes are linearizable. It uses the clients and models of ops/clients/verify, and
 // adds etcd v3 clients.
 //
 // A seed selects the faults (see allFaults): kills, pauses, one-way and two-way partitions, slowdowns, stops,

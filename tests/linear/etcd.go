@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/flotillakv/flotilla/ops/verify"
+	"github.com/flotillakv/flotilla/ops/clients/verify"
 )
 
 // etcd is an etcd v3 client that never retries. After a failure, it sends the next call to another node.

@@ -20,7 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/codes"
 
-	"github.com/flotillakv/flotilla/internal/integration"
+	"github.com/flotillakv/flotilla/internal/testkit/integration"
 	"github.com/flotillakv/flotilla/ops/clock"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/flotillakv/flotilla/internal/integration"
+	"github.com/flotillakv/flotilla/internal/testkit/integration"
 )
 
 // A scenario is an entry of testdata/alerts.yaml, which explains the fields.

@@ -9,7 +9,7 @@ import (
 	"github.com/pb33f/libopenapi-validator/schema_validation"
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/gateway/openapi"
+	"github.com/flotillakv/flotilla/gateway/protocols/openapi"
 )
 
 func TestLibopenapiCanLoadTheOpenAPIDescription(t *testing.T) {

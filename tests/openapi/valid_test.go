@@ -12,7 +12,7 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/gateway/openapi"
+	"github.com/flotillakv/flotilla/gateway/protocols/openapi"
 )
 
 // check parses an OpenAPI description with libopenapi, resolves its references, and validates it against the OpenAPI 3.1 schema.

@@ -112,7 +112,7 @@ func programPath(t *testing.T, tags string) string {
 // cache tracks only what the test process itself opens. It ignores files of other modules, so the Makefile runs nested modules with
 // -count=1.
 func readSources() error {
-	for _, dir := range []string{"go.mod", "catalog", "gateway", "internal", "ops", "placement", "proto", "sdk/go", "shards", "tenancy"} {
+	for _, dir := range []string{"go.mod", "gateway", "internal", "ops", "placement", "proto", "sdk/go", "shards", "tenancy"} {
 		err := filepath.WalkDir(filepath.Join(moduleRoot(), dir), func(_ string, entry fs.DirEntry, err error) error {
 			if err == nil && entry.Name() == "node_modules" {
 				return filepath.SkipDir

@@ -36,9 +36,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/flotillakv/flotilla/gateway/intercept"
-	"github.com/flotillakv/flotilla/gateway/route"
-	"github.com/flotillakv/flotilla/gateway/sqs"
+	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
+	"github.com/flotillakv/flotilla/gateway/pipeline/route"
+	"github.com/flotillakv/flotilla/gateway/protocols/sqs"
 	"github.com/flotillakv/flotilla/proto/gen/etcd/v3electionpb"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
@@ -50,13 +50,13 @@ var protocols = []struct {
 	name, family, pkg string
 	connect           func(*fixture) client
 }{
-	{"Connect", "native", "gateway/internal/connectapi", func(f *fixture) client { return unaryClient(f, false, connect.WithProtoJSON()) }},
-	{"gRPC", "native", "gateway/internal/connectapi", func(f *fixture) client { return unaryClient(f, true, connect.WithGRPC()) }},
-	{"pipeline", "native", "gateway/internal/connectapi", pipelineClient},
-	{"HTTP", "native", "gateway/rest", restClient},
-	{"etcd-gRPC", "etcd", "gateway/etcd", etcdGRPCClient},
-	{"etcd-JSON", "etcd", "gateway/etcd", etcdJSONClient},
-	{"SQS", "SQS", "gateway/sqs", sqsClient},
+	{"Connect", "native", "gateway/protocols/connectapi", func(f *fixture) client { return unaryClient(f, false, connect.WithProtoJSON()) }},
+	{"gRPC", "native", "gateway/protocols/connectapi", func(f *fixture) client { return unaryClient(f, true, connect.WithGRPC()) }},
+	{"pipeline", "native", "gateway/protocols/connectapi", pipelineClient},
+	{"HTTP", "native", "gateway/protocols/rest", restClient},
+	{"etcd-gRPC", "etcd", "gateway/protocols/etcd", etcdGRPCClient},
+	{"etcd-JSON", "etcd", "gateway/protocols/etcd", etcdJSONClient},
+	{"SQS", "SQS", "gateway/protocols/sqs", sqsClient},
 }
 
 // TestProtocolsTableListsEveryProtocol checks that the `protocols` table is complete. It assumes that each gateway package that imports
@@ -64,7 +64,7 @@ var protocols = []struct {
 func TestProtocolsTableListsEveryProtocol(t *testing.T) {
 	t.Parallel()
 	// These packages import the `route` package, but do not implement a client protocol.
-	known := []string{"gateway", "gateway/admin", "gateway/scrape", "gateway/internal/push"}
+	known := []string{"gateway", "gateway/services/admin", "gateway/services/scrape", "gateway/services/push"}
 	for _, p := range protocols {
 		known = append(known, p.pkg)
 	}

@@ -9,7 +9,7 @@ import (
 
 // layers returns the layers in dependency order. A layer may import only those before it.
 func layers() []string {
-	return []string{"internal", "proto/unary", "proto/gen", "internal/wire", "tenancy", "shards", "catalog", "placement", "gateway", "ops"}
+	return []string{"internal", "proto/unary", "proto/gen", "proto/wire", "tenancy", "shards", "placement/catalog", "placement", "gateway", "ops"}
 }
 
 const (
@@ -45,8 +45,8 @@ func libraries() []library {
 			name:    "dragonboat",
 			imports: func(path string) bool { return under(path, "github.com/lni/dragonboat") },
 			allowed: func(f *File) bool {
-				adapters := []string{"shards/host/internal/engine", "shards/replica", "shards/raftlog", "shards/transport", "shards/shardstest"}
-				releasedSignatures := []string{"shards/host/config.go", "shards/host/deprecated.go", "shards/host/standin.go"}
+				adapters := []string{"shards/host/internal/engine", "shards/raft/replica", "shards/raft/raftlog", "shards/raft/transport", "shards/shardstest"}
+				releasedSignatures := []string{"shards/host/config.go", "shards/host/standin.go"}
 				return slices.Contains(adapters, f.Dir()) || slices.Contains(releasedSignatures, f.Path) || f.Dir() == "shards/host" && f.IsTest()
 			},
 			why: "dragonboat has a single maintainer, so it is confined to the engine, replica, log and transport packages to keep it replaceable",
@@ -147,13 +147,13 @@ func layerViolation(dir, inner string) string {
 
 // layerOf returns the layer that a directory belongs to, or "".
 func layerOf(dir string) string {
-	// Search backward, so that internal/wire matches before its parent, internal.
-	for _, layer := range slices.Backward(append(layers(), sdkLayer, testsLayer, examplesLayer)) {
-		if under(dir, layer) {
-			return layer
+	found := ""
+	for _, layer := range append(layers(), sdkLayer, testsLayer, examplesLayer) {
+		if under(dir, layer) && len(layer) > len(found) { // one layer's folder can be inside another's
+			found = layer
 		}
 	}
-	return ""
+	return found
 }
 
 // isStandard reports whether an import path is in the standard library: its first element has no dot.

@@ -21,16 +21,16 @@ const whyPure = "this package must produce the same result on every replica (R4)
 func purePackages() []string {
 	return []string{
 		"shards/machine", "shards/mvcc", "shards/procedure",
-		"shards/lock", "shards/election", "shards/queue", "shards/schedule", "shards/registry", "shards/config", "shards/workgroup",
-		"shards/internal/ratelimit", "shards/internal/tokenbucket", "shards/internal/trigger",
-		"internal/pushrules", "internal/wire", "internal/prefetch", "internal/shardload", "internal/work", "shards/host/internal/lifecycle",
+		"shards/procedures/lock", "shards/election", "shards/procedures/queue", "shards/procedures/schedule", "shards/procedures/registry", "shards/procedures/config", "shards/procedures/workgroup",
+		"shards/procedures/ratelimit", "shards/procedures/internal/tokenbucket", "shards/procedures/trigger",
+		"shards/procedures/queue/pushrules", "proto/wire", "shards/internal/prefetch", "shards/shardload", "shards/work", "shards/host/internal/lifecycle",
 		"shards/host/internal/share", "shards/fair", "placement/plan", "placement/simulate", "tenancy/quota", "tenancy/refusal", "tests/model",
 	}
 }
 
 // impureAmongPure lists the test helpers and code generators that are exempt from the purity rules, although their parent package is pure.
 func impureAmongPure() []string {
-	return []string{"shards/mvcc/mvcctest", "shards/procedure/proceduretest", "internal/wire/generate"}
+	return []string{"shards/mvcc/mvcctest", "shards/procedure/proceduretest", "proto/wire/generate"}
 }
 
 // forbiddenImports lists the packages, including their subpackages, that pure code must not import.

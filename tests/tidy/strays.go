@@ -12,7 +12,7 @@ import (
 func topLevel() []string {
 	return []string{
 		".ci", "LICENSE", "Makefile", "buf.gen.yaml", "buf.yaml", "go.mod", "go.sum", "package.json",
-		"catalog", "docs", "examples", "gateway", "internal", "ops", "placement", "proto", "sdk", "shards", "tenancy", "tests",
+		"docs", "examples", "gateway", "internal", "ops", "placement", "proto", "sdk", "shards", "tenancy", "tests",
 	}
 }
 

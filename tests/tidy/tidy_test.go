@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/tools/txtar"
 
-	"github.com/flotillakv/flotilla/internal/integration"
+	"github.com/flotillakv/flotilla/internal/testkit/integration"
 )
 
 const repository = "../.."

@@ -52,13 +52,13 @@ func checkWords(t *Tree) ([]Finding, error) {
 
 // isSignIn reports whether word is "session" in sign-in code, where it is allowed because it does not mean a lease.
 func isSignIn(f *File, word string) bool {
-	return word == "session" && (strings.Contains(f.Path, "/sso") || f.Path == "tenancy/principal.go" || f.Path == "catalog/internal/store/keys.go" ||
-		slices.Contains([]string{"tenancy/auth", "gateway/intercept", "ops/cli/internal/target"}, f.Dir()))
+	return word == "session" && (strings.Contains(f.Path, "/sso") || f.Path == "tenancy/principal.go" || f.Path == "placement/catalog/internal/store/keys.go" ||
+		slices.Contains([]string{"tenancy/auth", "gateway/pipeline/intercept", "ops/cli/internal/target"}, f.Dir()))
 }
 
 // isOfAWS reports whether a word is used as an AWS term in the SQS code.
 func isOfAWS(f *File, name, word string) bool {
-	return word == "account" && (f.Dir() == "gateway/sqs" || strings.HasPrefix(name, "SQS"))
+	return word == "account" && (f.Dir() == "gateway/protocols/sqs" || strings.HasPrefix(name, "SQS"))
 }
 
 // exportedNames returns the exported names that a file declares: at the top

@@ -1,2 +1,2 @@
-// Package watch checks the guarantees in ops/verify/watches against a node that is killed repeatedly.
+// Package watch checks the guarantees in ops/clients/verify/watches against a node that is killed repeatedly.
 package watch

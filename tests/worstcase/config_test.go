@@ -1,8 +1,8 @@
 package worstcase_test
 
 import (
-	"github.com/flotillakv/flotilla/internal/work"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/work"
 )
 
 func configCases() []worstCase {

@@ -10,14 +10,14 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/flotillakv/flotilla/internal/work"
-	"github.com/flotillakv/flotilla/shards/lock"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/procedure"
-	"github.com/flotillakv/flotilla/shards/queue"
-	"github.com/flotillakv/flotilla/shards/registry"
-	"github.com/flotillakv/flotilla/shards/schedule"
-	"github.com/flotillakv/flotilla/shards/workgroup"
+	"github.com/flotillakv/flotilla/shards/procedures/lock"
+	"github.com/flotillakv/flotilla/shards/procedures/queue"
+	"github.com/flotillakv/flotilla/shards/procedures/registry"
+	"github.com/flotillakv/flotilla/shards/procedures/schedule"
+	"github.com/flotillakv/flotilla/shards/procedures/workgroup"
+	"github.com/flotillakv/flotilla/shards/work"
 )
 
 // usage records the work that a test case has done.

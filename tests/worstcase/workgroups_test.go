@@ -6,8 +6,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/flotillakv/flotilla/internal/work"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/work"
 )
 
 // The rebalance constant is the work limit for reassigning all partitions of the largest work group. That always happens in a single

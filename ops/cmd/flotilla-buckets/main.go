@@ -7,8 +7,8 @@ import (
 	"os/signal"
 	"syscall"
 
-	"github.com/flotillakv/flotilla/ops/buckets"
-	"github.com/flotillakv/flotilla/ops/buckets/clouds"
+	"github.com/flotillakv/flotilla/ops/data/buckets"
+	"github.com/flotillakv/flotilla/ops/data/buckets/clouds"
 )
 
 func main() {

@@ -10,7 +10,7 @@ import (
 	_ "time/tzdata" // schedules need time zones, which many container images lack
 
 	"github.com/flotillakv/flotilla/ops/cli"
-	"github.com/flotillakv/flotilla/ops/internal/workdir"
+	"github.com/flotillakv/flotilla/ops/cmd/flotilla/internal/workdir"
 )
 
 func main() {

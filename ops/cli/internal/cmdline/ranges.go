@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/flotillakv/flotilla/internal/allowlist"
+	"github.com/flotillakv/flotilla/tenancy/allowlist"
 )
 
 // ParseRanges splits text into IP addresses and CIDR ranges, which commas or white space separate. # starts a comment.

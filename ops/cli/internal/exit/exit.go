@@ -11,8 +11,8 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/flotillakv/flotilla/ops/cli/internal/lossy"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
-	"github.com/flotillakv/flotilla/ops/lossy"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 

@@ -13,8 +13,8 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/flotillakv/flotilla/gateway/outbound/webhook"
 	"github.com/flotillakv/flotilla/internal/pacing"
-	"github.com/flotillakv/flotilla/internal/webhook"
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"

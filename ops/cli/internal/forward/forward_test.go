@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/internal/webhook"
+	"github.com/flotillakv/flotilla/gateway/outbound/webhook"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 

@@ -3,9 +3,9 @@ package forward
 import (
 	"time"
 
-	"github.com/flotillakv/flotilla/internal/pushrules"
-	"github.com/flotillakv/flotilla/internal/webhook"
+	"github.com/flotillakv/flotilla/gateway/outbound/webhook"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/shards/procedures/queue/pushrules"
 )
 
 // historiesMax limits the failed messages that are remembered. A forgotten message starts a new retry period.

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/flotillakv/flotilla/internal/pushrules"
+	"github.com/flotillakv/flotilla/shards/procedures/queue/pushrules"
 )
 
 // probeMaxMS is shorter than in the cluster, because developers restart their servers often.

@@ -11,8 +11,8 @@ import (
 	"connectrpc.com/connect"
 	"github.com/spf13/pflag"
 
+	"github.com/flotillakv/flotilla/ops/cli/internal/config"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
-	"github.com/flotillakv/flotilla/ops/config"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 

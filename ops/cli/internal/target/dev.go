@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/datadir"
+	"github.com/flotillakv/flotilla/ops/data/datadir"
 )
 
 const (

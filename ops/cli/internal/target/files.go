@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/flotillakv/flotilla/internal/fsync"
+	"github.com/flotillakv/flotilla/internal/disk/fsync"
 )
 
 // Contexts is the content of contexts.json.

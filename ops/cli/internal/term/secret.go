@@ -4,7 +4,7 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/flotillakv/flotilla/ops/textfile"
+	"github.com/flotillakv/flotilla/internal/textfile"
 )
 
 // ReadSecret reads a file, or stdin for "-", without surrounding white space.

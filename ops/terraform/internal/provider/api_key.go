@@ -18,12 +18,12 @@ import (
 	"github.com/hashicorp/terraform-plugin-framework/types"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/flotillakv/flotilla/internal/allowlist"
 	"github.com/flotillakv/flotilla/ops/terraform/internal/api"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/procedure"
 	"github.com/flotillakv/flotilla/tenancy"
+	"github.com/flotillakv/flotilla/tenancy/allowlist"
 )
 
 // apiKey uses the operator API if it names a tenant, and the tenant's own API otherwise.

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/flotillakv/flotilla/internal/allowlist"
 	"github.com/flotillakv/flotilla/shards/procedure"
 	"github.com/flotillakv/flotilla/tenancy"
+	"github.com/flotillakv/flotilla/tenancy/allowlist"
 )
 
 // This file has the parts that the resources' check methods share.

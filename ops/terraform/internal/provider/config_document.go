@@ -10,8 +10,8 @@ import (
 
 	"github.com/flotillakv/flotilla/ops/terraform/internal/api"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/config"
-	"github.com/flotillakv/flotilla/shards/config/document"
+	"github.com/flotillakv/flotilla/shards/procedures/config"
+	"github.com/flotillakv/flotilla/shards/procedures/config/document"
 )
 
 type configDocument struct {

@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/terraform-plugin-go/tftypes"
 	"golang.org/x/text/unicode/norm"
 
-	"github.com/flotillakv/flotilla/internal/allowlist"
 	"github.com/flotillakv/flotilla/tenancy"
+	"github.com/flotillakv/flotilla/tenancy/allowlist"
 )
 
 // keepSpelling returns the state's list, set or map if the server's has the same effect, so that a refresh reports no drift.

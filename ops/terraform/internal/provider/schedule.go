@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/terraform/internal/api"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
-	schedules "github.com/flotillakv/flotilla/shards/schedule"
+	schedules "github.com/flotillakv/flotilla/shards/procedures/schedule"
 )
 
 type schedule struct {

@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/terraform/internal/api"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/procedure"
-	queues "github.com/flotillakv/flotilla/shards/queue"
+	queues "github.com/flotillakv/flotilla/shards/procedures/queue"
 )
 
 type trigger struct {

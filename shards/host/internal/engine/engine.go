@@ -17,7 +17,7 @@ import (
 	enginevfs "github.com/lni/vfs"
 
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/raftlog"
+	"github.com/flotillakv/flotilla/shards/raft/raftlog"
 	"github.com/flotillakv/flotilla/shards/store"
 )
 

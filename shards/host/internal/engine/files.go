@@ -13,9 +13,9 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/flotillakv/flotilla/internal/fsync"
+	"github.com/flotillakv/flotilla/internal/disk/fsync"
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/raftlog"
+	"github.com/flotillakv/flotilla/shards/raft/raftlog"
 )
 
 // The engine panics if its own files are damaged, so they are checked before it starts. Some files need no check, because the

@@ -12,7 +12,7 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/flotillakv/flotilla/internal/fsync"
+	"github.com/flotillakv/flotilla/internal/disk/fsync"
 )
 
 // dragonboat names its directory after the hostname, records the name in a status file, and fails to start under

@@ -11,7 +11,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/raftlog"
+	"github.com/flotillakv/flotilla/shards/raft/raftlog"
 )
 
 // HasLegacyLog reports whether the node's Raft logs are in dragonboat's built-in log store, which is the case if a version before

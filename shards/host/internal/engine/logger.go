@@ -43,7 +43,7 @@ func (l libraryLog) Warningf(format string, args ...any) {
 	l.log((*slog.Logger).Debug, format, args)
 }
 
-// Errorf implements logger.ILogger. It logs dragonboat's transport errors at debug level, because shards/transport already
+// Errorf implements logger.ILogger. It logs dragonboat's transport errors at debug level, because shards/raft/transport already
 // reports unreachable nodes, with advice and without repeating itself.
 func (l libraryLog) Errorf(format string, args ...any) {
 	if l.pkg == "transport" {

@@ -10,8 +10,8 @@ import (
 	"github.com/lni/dragonboat/v4/statemachine"
 
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/raftlog"
-	"github.com/flotillakv/flotilla/shards/replica"
+	"github.com/flotillakv/flotilla/shards/raft/raftlog"
+	"github.com/flotillakv/flotilla/shards/raft/replica"
 )
 
 // The methods in this file access a log directly, so the engine must not be running its replica.

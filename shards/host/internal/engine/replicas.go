@@ -15,7 +15,7 @@ import (
 	"github.com/lni/dragonboat/v4/statemachine"
 
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/replica"
+	"github.com/flotillakv/flotilla/shards/raft/replica"
 )
 
 // ErrStillLoaded means that a stopped replica cannot start again yet, because one of the engine's worker goroutines has not

@@ -7,7 +7,7 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/flotillakv/flotilla/internal/roundtrip"
+	"github.com/flotillakv/flotilla/internal/network/roundtrip"
 	"github.com/flotillakv/flotilla/shards"
 )
 

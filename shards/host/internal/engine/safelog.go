@@ -10,7 +10,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/raftlog"
+	"github.com/flotillakv/flotilla/shards/raft/raftlog"
 )
 
 // safeLog is the engine's view of the Raft logs. It hides damaged entries, on which the engine would panic, prevents log

@@ -14,7 +14,7 @@ import (
 	"github.com/lni/dragonboat/v4/statemachine"
 
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/replica"
+	"github.com/flotillakv/flotilla/shards/raft/replica"
 	"github.com/flotillakv/flotilla/shards/store"
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/shards/replica"
+	"github.com/flotillakv/flotilla/shards/raft/replica"
 	"github.com/flotillakv/flotilla/shards/store"
 )
 

@@ -12,7 +12,7 @@ package share
 import (
 	"time"
 
-	"github.com/flotillakv/flotilla/internal/work"
+	"github.com/flotillakv/flotilla/shards/work"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 

@@ -7,7 +7,7 @@ import (
 	"runtime"
 	"sync"
 
-	"github.com/flotillakv/flotilla/internal/prefetch"
+	"github.com/flotillakv/flotilla/shards/internal/prefetch"
 )
 
 // packed is a compact hash table for small values, designed to hold ten million keys per node. Entries are

@@ -6,7 +6,7 @@ import (
 	"math/bits"
 	"sync"
 
-	"github.com/flotillakv/flotilla/internal/prefetch"
+	"github.com/flotillakv/flotilla/shards/internal/prefetch"
 )
 
 // slots caches complete keys and values of up to slotBytesMax. Its memory is outside the Go heap, and grows and

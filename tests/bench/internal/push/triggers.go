@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/flotillakv/flotilla/internal/webhook"
+	"github.com/flotillakv/flotilla/gateway/outbound/webhook"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
 )

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/backup"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/data/backup"
 )
 
 // gapsShown limits the lost namespaces, and the backups that replace missing ones, in a message.

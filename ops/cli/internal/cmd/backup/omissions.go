@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/backup"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/data/backup"
 )
 
 // warnOfOmissions lists what a backup lacks, and says how to get a complete one.

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/backup"
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/data/backup"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 

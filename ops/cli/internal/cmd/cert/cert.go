@@ -9,11 +9,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/flotillakv/flotilla/gateway/intercept"
-	"github.com/flotillakv/flotilla/ops/cert"
+	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/tls/cert"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 

@@ -14,14 +14,14 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/flotillakv/flotilla/internal/textfile"
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/config"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
-	"github.com/flotillakv/flotilla/ops/config"
-	"github.com/flotillakv/flotilla/ops/textfile"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
-	"github.com/flotillakv/flotilla/shards/config/document"
+	"github.com/flotillakv/flotilla/shards/procedures/config/document"
 )
 
 type publishOptions struct {

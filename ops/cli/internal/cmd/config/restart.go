@@ -12,10 +12,10 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/flotillakv/flotilla/internal/pacing"
+	"github.com/flotillakv/flotilla/ops/cli/internal/config"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
-	"github.com/flotillakv/flotilla/ops/config"
-	"github.com/flotillakv/flotilla/ops/render"
+	"github.com/flotillakv/flotilla/ops/clients/render"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 

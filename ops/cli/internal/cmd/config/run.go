@@ -22,10 +22,10 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/child"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/template"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/config"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
-	"github.com/flotillakv/flotilla/ops/config"
-	"github.com/flotillakv/flotilla/ops/render"
+	"github.com/flotillakv/flotilla/ops/clients/render"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 

@@ -12,16 +12,16 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/flotillakv/flotilla/ops/backup"
+	"github.com/flotillakv/flotilla/internal/textfile"
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	backupcmd "github.com/flotillakv/flotilla/ops/cli/internal/cmd/backup"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/config"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/target"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
-	"github.com/flotillakv/flotilla/ops/config"
-	"github.com/flotillakv/flotilla/ops/textfile"
+	"github.com/flotillakv/flotilla/ops/data/backup"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )

@@ -7,9 +7,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/config"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
-	"github.com/flotillakv/flotilla/ops/config"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 

@@ -11,12 +11,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/backup"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
-	"github.com/flotillakv/flotilla/ops/datadir"
-	"github.com/flotillakv/flotilla/ops/internal/setaside"
+	"github.com/flotillakv/flotilla/ops/data/backup"
+	"github.com/flotillakv/flotilla/ops/data/datadir"
+	"github.com/flotillakv/flotilla/ops/data/setaside"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 

@@ -17,12 +17,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/flotillakv/flotilla/ops/cli/internal/config"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
-	"github.com/flotillakv/flotilla/ops/config"
-	"github.com/flotillakv/flotilla/ops/datadir"
-	"github.com/flotillakv/flotilla/ops/recovery"
+	"github.com/flotillakv/flotilla/ops/data/datadir"
+	"github.com/flotillakv/flotilla/ops/data/recovery"
 	"github.com/flotillakv/flotilla/shards"
 )
 

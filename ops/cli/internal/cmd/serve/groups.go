@@ -4,7 +4,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
-	"github.com/flotillakv/flotilla/ops/config"
+	"github.com/flotillakv/flotilla/ops/cli/internal/config"
 )
 
 // groupFlags sorts the flags of `serve` or `dev` by topic for the help. Add each new flag to one of the lists.

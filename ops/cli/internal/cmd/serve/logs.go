@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/grpclog"
 
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/lossy"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
-	"github.com/flotillakv/flotilla/ops/lossy"
 	"github.com/flotillakv/flotilla/ops/node"
 )
 

@@ -7,8 +7,8 @@ import (
 	"sync"
 
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
-	"github.com/flotillakv/flotilla/ops/memory"
 	"github.com/flotillakv/flotilla/ops/node"
+	"github.com/flotillakv/flotilla/ops/node/memory"
 	"github.com/flotillakv/flotilla/shards/store"
 )
 

@@ -12,10 +12,10 @@ import (
 	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/ops/cli/internal/config"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
-	"github.com/flotillakv/flotilla/ops/config"
-	"github.com/flotillakv/flotilla/ops/memory"
 	"github.com/flotillakv/flotilla/ops/node"
+	"github.com/flotillakv/flotilla/ops/node/memory"
 	"github.com/flotillakv/flotilla/shards/store"
 )
 

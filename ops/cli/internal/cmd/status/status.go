@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
-	"github.com/flotillakv/flotilla/ops/internal/diagnosis"
+	"github.com/flotillakv/flotilla/ops/node/diagnosis"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 

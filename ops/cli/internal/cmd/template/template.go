@@ -21,13 +21,13 @@ import (
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/flotillakv/flotilla/internal/textfile"
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/config"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
-	"github.com/flotillakv/flotilla/ops/config"
-	"github.com/flotillakv/flotilla/ops/render"
-	"github.com/flotillakv/flotilla/ops/textfile"
+	"github.com/flotillakv/flotilla/ops/clients/render"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 

@@ -1,0 +1,44 @@
+package route_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/flotillakv/flotilla/gateway/pipeline/route"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// A lease grant, lease revocation or compaction requires the feature level LevelFences only if it has a fencing token. A put with a
+// fencing token works at every level.
+func TestFencingALeaseCallOrCompactionRequiresANewEnoughFeatureLevel(t *testing.T) {
+	t.Parallel()
+	fence := &flotillav1.Fence{Lock: "a", Token: 1}
+	for name, c := range map[string]struct {
+		request route.Request
+		level   uint32
+	}{
+		"grant":             {&flotillav1.GrantLeaseRequest{Id: 7, Ttl: durationpb.New(1e9), Fence: fence}, machine.LevelFences},
+		"grant, unfenced":   {&flotillav1.GrantLeaseRequest{Id: 7, Ttl: durationpb.New(1e9)}, 1},
+		"revoke":            {&flotillav1.RevokeLeaseRequest{Id: 7, Fence: fence}, machine.LevelFences},
+		"revoke, unfenced":  {&flotillav1.RevokeLeaseRequest{Id: 7}, 1},
+		"compact":           {&flotillav1.CompactRequest{Revision: 7, Fence: fence}, machine.LevelFences},
+		"compact, unfenced": {&flotillav1.CompactRequest{Revision: 7}, 1},
+		"put":               {&flotillav1.PutRequest{Key: []byte("k"), Fence: fence}, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			host := &oneCommand{}
+			kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return 1 }}), fakeCatalog{}, nil)
+			_, err := route.Do[proto.Message](asTenant(t.Context(), tenancy.FullAccess()), kv, c.request)
+			require.Error(t, err)
+			encoded, err := proto.Marshal(&host.last)
+			require.NoError(t, err)
+			require.Equal(t, c.level, machine.LevelOf(encoded))
+		})
+	}
+}

@@ -1,0 +1,90 @@
+package connectapi
+
+import (
+	"context"
+	"math"
+	"sync"
+
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
+	"github.com/flotillakv/flotilla/gateway/pipeline/unread"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+const (
+	// waitsMessageMax is the most waits or results in one message.
+	waitsMessageMax = 1000
+	// waitMessageBytes is the size at which a message of results is full.
+	waitMessageBytes = 256 << 10
+	// unsentResultsMax is the number of unsent results at which the stream stops reading requests.
+	unsentResultsMax = 10_000
+)
+
+// waitHandler serves flotilla.v1.WaitService.
+type waitHandler struct{ *API }
+
+// Await implements WaitService. The call's goroutine starts waits, and a second one sends their results in batches.
+func (h *waitHandler) Await(ctx context.Context, stream *connect.BidiStream[flotillav1.AwaitRequest, flotillav1.AwaitResponse]) error {
+	end, err := h.openWaitStream(ctx)
+	if err != nil {
+		return err
+	}
+	defer end()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	stall := intercept.NewStall(ctx, h.StallMax)
+	defer stall.Close()
+	share := h.Unread.Open(principalOf(ctx).Tenant)
+	defer share.Close()
+	results := unread.NewQueue[*flotillav1.WaitResult](math.MaxInt, share)
+	emit := func(id uint64, response *anypb.Any, err error) {
+		if err != nil {
+			results.Offer(&flotillav1.WaitResult{Id: id, Result: &flotillav1.WaitResult_Error{Error: intercept.OperationError(ctx, err)}}, 0)
+		} else if response == nil || !results.Offer(&flotillav1.WaitResult{Id: id, Result: &flotillav1.WaitResult_Answer{Answer: response}}, len(response.GetValue())) {
+			results.Offer(&flotillav1.WaitResult{Id: id, Result: &flotillav1.WaitResult_Large{Large: true}}, 0) // the client fetches it
+		}
+	}
+	waits := h.Exec.NewWaits(share, emit)
+	var sending sync.WaitGroup
+	defer sending.Wait() // the final status must not be written during a send
+	defer results.Close()
+	defer waits.Close()
+	sending.Go(func() {
+		defer results.End(errOver)
+		cancel(results.Send(waitMessageBytes, func(batch []*flotillav1.WaitResult) error {
+			for { // an empty batch is a heartbeat
+				n := min(len(batch), waitsMessageMax)
+				err := stall.Send(func() error { return stream.Send(&flotillav1.AwaitResponse{Results: batch[:n]}) })
+				if batch = batch[n:]; err != nil || len(batch) == 0 {
+					return err
+				}
+			}
+		}))
+	})
+	return intercept.ReceiveEach(ctx, stream.Receive, func(message *flotillav1.AwaitRequest) error {
+		if n := len(message.GetWaits()); n > waitsMessageMax {
+			return &tenancy.TooLargeError{Limit: "waits of a message", Value: uint64(n), Max: waitsMessageMax}
+		}
+		if len(message.GetWaits()) == 0 && len(message.GetCancelIds()) == 0 {
+			results.Sign()
+		}
+		if results.Wait(ctx, func(l unread.Load) bool { return l.Unsent < unsentResultsMax }) != nil {
+			return context.Cause(ctx)
+		}
+		for _, wait := range message.GetWaits() {
+			if request, err := wait.GetRequest().UnmarshalNew(); err != nil {
+				emit(wait.GetId(), nil, &mvcc.InvalidError{Field: "request", Message: "is malformed, or is not supported by this server version"})
+			} else {
+				waits.Begin(ctx, wait.GetId(), request, wait.GetTraceParent())
+			}
+		}
+		for _, id := range message.GetCancelIds() {
+			waits.Cancel(id)
+		}
+		return nil
+	})
+}

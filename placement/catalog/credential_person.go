@@ -1,0 +1,99 @@
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// The prefixes of actors, as in tenancy.Principal.Actor.
+const (
+	// actorOperator is followed by a slash only for a person.
+	actorOperator = "operator:"
+	actorUser     = "user:"
+	actorKey      = "key:"
+)
+
+// nameIn returns the name in an actor of one kind, or "". It ignores the tenant, which a restore may have renamed.
+func nameIn(actor, kind string) string {
+	if !strings.HasPrefix(actor, kind) {
+		return ""
+	}
+	_, name, _ := strings.Cut(actor, "/")
+	return name
+}
+
+// personBehind returns the person to record for a credential that the caller creates, or "". It returns
+// tenancy.ErrUnauthenticated if the caller's own credential is gone, which the node's cache may not show yet.
+//
+// Call it after reading the tenant's record, and make the change conflict with that record. Offboard rewrites it, so
+// no credential can be created behind its back.
+func (c *credentialCatalog) personBehind(ctx context.Context) (string, error) {
+	p, ok := tenancy.FromContext(ctx)
+	if !ok {
+		return "", nil
+	}
+	person, exists, err := c.personOf(ctx, p)
+	switch {
+	case err != nil:
+		return "", err
+	case !exists:
+		return "", tenancy.ErrUnauthenticated
+	case person == "":
+		return "", nil
+	}
+	if err = c.RequireLevel(ctx, machine.LevelPeople); errors.As(err, new(*shards.LevelError)) {
+		return "", nil // an older node would not pass it on, and would leave it on an issuer that someone else sets
+	}
+	return person, err
+}
+
+func (c *credentialCatalog) personOf(ctx context.Context, p *tenancy.Principal) (person string, exists bool, err error) {
+	switch {
+	case p.Session != "":
+		r, err := store.Read(ctx, c.store, store.SessionKey(p.Tenant, p.Session), &internalv1.SSOSessionRecord{})
+		return p.Person, r.Exists(), err
+	case p.Issuer != "":
+		r, err := store.Read(ctx, c.store, store.IssuersKey(p.Tenant), &internalv1.IssuersRecord{})
+		return r.Message.GetPeople()[p.Issuer], hasIssuer(r.Message, p.Issuer), err
+	case p.KeyID != "":
+		r, err := c.store.ReadAPIKey(ctx, p.KeyID)
+		if creator := r.Message.GetCreatedBy(); err != nil || r.Message.GetPerson() != "" || nameIn(creator, actorKey) == "" {
+			return cmp.Or(r.Message.GetPerson(), nameIn(creator, actorUser)), r.Exists(), err
+		}
+		keys, err := c.ListAPIKeys(ctx, p.Tenant)
+		for _, key := range keys {
+			if key.ID == p.KeyID {
+				return key.Person, true, nil
+			}
+		}
+		return "", false, err
+	}
+	return "", true, nil
+}
+
+// inheritPeople finds the person behind keys that have none recorded, through the creators that are still in the list.
+func inheritPeople(keys []*APIKey) {
+	created := make(map[string][]*APIKey)
+	var known []*APIKey
+	for _, key := range keys {
+		if key.Person != "" {
+			known = append(known, key)
+		} else if creator := nameIn(key.CreatedBy, actorKey); creator != "" {
+			created[creator] = append(created[creator], key)
+		}
+	}
+	for i := 0; i < len(known); i++ { // the list grows
+		for _, key := range created[known[i].ID] {
+			key.Person = known[i].Person
+			known = append(known, key)
+		}
+	}
+}

@@ -1,0 +1,65 @@
+package catalog
+
+import (
+	"google.golang.org/grpc/codes"
+
+	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/tenancy"
+	"github.com/flotillakv/flotilla/tenancy/refusal"
+)
+
+var (
+	// ErrConflict means that a record changed between a read and the commit. Nothing was written.
+	ErrConflict = store.ErrConflict
+	// ErrOperatorNotFound means that there is no operator with this name.
+	ErrOperatorNotFound = &refusal.Error{
+		Reason: flotillav1.Reason_REASON_OPERATOR_NOT_FOUND, Code: codes.NotFound,
+		What:   "there is no operator with this name",
+		Advice: "`flotilla operator list` lists the operators",
+	}
+	// ErrNoOperator means that an operator credential is missing, malformed, unknown, expired or deleted.
+	ErrNoOperator = &refusal.Error{
+		Reason: flotillav1.Reason_REASON_UNAUTHENTICATED, Code: codes.Unauthenticated,
+		What: "the operator's credential is missing or not valid",
+		Advice: "send \"Authorization: Bearer <operator's credential>\" with a credential that has not expired or been deleted; " +
+			"the CLI reads it from FLOTILLA_OPERATOR_TOKEN",
+	}
+	// ErrLastOwner protects the last owner credential, which is needed to create others.
+	ErrLastOwner = &refusal.Error{
+		Reason: flotillav1.Reason_REASON_LAST_OWNER, Code: codes.FailedPrecondition,
+		What:   "cannot delete the last owner credential",
+		Advice: "create another owner first",
+	}
+	// ErrIssuerNotFound means that the tenant has no issuer with this name.
+	ErrIssuerNotFound = &refusal.Error{
+		Reason: flotillav1.Reason_REASON_ISSUER_NOT_FOUND, Code: codes.NotFound,
+		What:   "the tenant has no issuer with this name",
+		Advice: "list the tenant's issuers",
+	}
+)
+
+// RoleError means that the operator's role is insufficient. It wraps tenancy.ErrPermissionDenied.
+type RoleError struct {
+	// Least is the minimum required role.
+	Least Role
+}
+
+func (e *RoleError) Error() string {
+	return "this operation requires the operator role " + RoleName(e.Least)
+}
+
+// Told returns the error that clients see.
+func (*RoleError) Told() refusal.Error {
+	return refusal.Error{
+		Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,
+		Advice: "use a credential with that role; an owner can create one with `flotilla operator create`",
+	}
+}
+
+func (*RoleError) Unwrap() error { return tenancy.ErrPermissionDenied }
+
+// stateError rejects a request with the reason WRONG_STATE.
+func stateError(what, advice string) *refusal.Error {
+	return &refusal.Error{Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, What: what, Advice: advice}
+}

@@ -1,0 +1,396 @@
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/singleflight"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/shards/watch"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// namespaceCatalog creates, finds and wakes namespaces.
+type namespaceCatalog struct {
+	*common
+	allocator *allocator
+	client    *shardClient
+	moves     *moveCatalog
+	tenants   *tenantCatalog
+
+	// loads deduplicates concurrent route lookups, wake-ups and owner searches.
+	loads  singleflight.Group
+	wakes  wakeLimiter
+	owners owners
+}
+
+// NamespacesCreatedMax bounds the namespaces of one CreateNamespaces.
+const NamespacesCreatedMax = 100
+
+// Route is the location of a namespace.
+type Route struct {
+	Namespace tenancy.NamespaceID
+	Shard     shards.ShardID
+	// Epoch is the ownership epoch. A shard rejects commands with an older epoch.
+	Epoch uint64
+}
+
+// Namespace describes a namespace to its tenant.
+type Namespace struct {
+	Name       string
+	CreateTime time.Time
+	// Asleep is true if the namespace sleeps until its next request.
+	Asleep bool
+	// Elsewhere is the address of the other cluster that serves the namespace, if any.
+	Elsewhere string
+	// DeletionProtection prevents deleting or replacing the namespace, and deleting its tenant.
+	DeletionProtection bool
+	// Lost is true if a recovery found no complete copy of the namespace.
+	Lost bool
+}
+
+func namespaceOf(name string, r *internalv1.NamespaceRecord) Namespace {
+	return Namespace{
+		Name: name, CreateTime: time.UnixMilli(int64(r.GetCreateTimeMs())),
+		Asleep: r.GetAsleep(), Elsewhere: r.GetElsewhere().GetAddress(), DeletionProtection: r.GetDeletionProtection(), Lost: r.GetLost(),
+	}
+}
+
+// unserved is cached instead of a Route if the namespace is asleep, lost or served by another cluster.
+type unserved struct {
+	Route
+	elsewhere error // nil if it sleeps
+}
+
+// Route looks up a namespace for a request, using the cache, and wakes it if necessary. It returns
+// tenancy.ErrNamespaceNotFound or an *ElsewhereError.
+func (c *namespaceCatalog) Route(ctx context.Context, tenant tenancy.TenantID, name string) (Route, error) {
+	value, err := c.findRoute(ctx, tenant, name)
+	if route, ok := value.(Route); ok || err != nil {
+		return route, err
+	}
+	if found, _ := value.(unserved); found.elsewhere != nil {
+		return Route{}, found.elsewhere
+	}
+	return c.wake(ctx, tenant, name)
+}
+
+// Locate is like Route, but only finds the shard and does not wake the namespace.
+func (c *namespaceCatalog) Locate(ctx context.Context, tenant tenancy.TenantID, name string) (Route, error) {
+	value, err := c.findRoute(ctx, tenant, name)
+	if found, ok := value.(unserved); ok {
+		return found.Route, nil
+	}
+	route, _ := value.(Route)
+	return route, err
+}
+
+// Rests reports whether a namespace is asleep or served by another cluster, without waking it.
+func (c *namespaceCatalog) Rests(ctx context.Context, tenant tenancy.TenantID, name string) (bool, error) {
+	value, err := c.findRoute(ctx, tenant, name)
+	_, rests := value.(unserved)
+	return rests, err
+}
+
+// findRoute returns a Route or an unserved.
+func (c *namespaceCatalog) findRoute(ctx context.Context, tenant tenancy.TenantID, name string) (any, error) {
+	key := store.NamespaceKey(tenant, name)
+	load := func(ctx context.Context, as shards.Consistency) (any, error) {
+		r, err := store.ReadAs(ctx, c.store, as, key, &internalv1.NamespaceRecord{})
+		if err != nil || !r.Exists() {
+			return nil, err
+		}
+		return cachedRoute(r.Message), nil
+	}
+	value, err := c.store.Lookup(ctx, key, func(ctx context.Context, as shards.Consistency) (any, error) {
+		if as != shards.Linearizable {
+			return load(ctx, as)
+		}
+		return c.loadOnce(ctx, key, load)
+	})
+	if err == nil && value == nil {
+		err = tenancy.ErrNamespaceNotFound
+	}
+	return value, err
+}
+
+func cachedRoute(r *internalv1.NamespaceRecord) any {
+	if err := cmp.Or(checkHere(r), checkNotLost(r)); err != nil || r.GetAsleep() {
+		return unserved{routeOf(r), err}
+	}
+	return routeOf(r)
+}
+
+// loadTimeout limits work that several callers share.
+const loadTimeout = 10 * time.Second
+
+// shared runs work once for all concurrent callers with the same key. Canceling ctx does not stop the work.
+func (c *namespaceCatalog) shared(ctx context.Context, key string, work func(context.Context) (any, error)) <-chan singleflight.Result {
+	return c.loads.DoChan(key, func() (any, error) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), loadTimeout)
+		defer cancel()
+		return work(ctx)
+	})
+}
+
+// loadOnce coalesces concurrent cache misses, which are common when a busy namespace moves. The key includes the
+// cache generation, so a caller that arrives after a change never gets a route read before it.
+func (c *namespaceCatalog) loadOnce(ctx context.Context, key string, load func(context.Context, shards.Consistency) (any, error)) (any, error) {
+	generation := strconv.FormatUint(c.store.Cache.Get(key).Generation, 36)
+	loaded := c.shared(ctx, generation+" "+key, func(ctx context.Context) (any, error) { return load(ctx, shards.Linearizable) })
+	select {
+	case got := <-loaded:
+		return got.Val, got.Err
+	case <-ctx.Done():
+		return nil, fmt.Errorf("read %s from the catalog: %w", store.KindOf(key), context.Cause(ctx))
+	}
+}
+
+func routeOf(r *internalv1.NamespaceRecord) Route {
+	return Route{Namespace: tenancy.NamespaceID(r.GetId()), Shard: shards.ShardID(r.GetShardId()), Epoch: r.GetEpoch()}
+}
+
+// routeFromEvent returns the value to cache for a watch event, or nil if the namespace was deleted.
+func routeFromEvent(e *watch.Event) (any, error) {
+	if e.IsDelete() {
+		return nil, nil
+	}
+	var r internalv1.NamespaceRecord
+	if err := proto.Unmarshal(e.Version.Value, &r); err != nil {
+		return nil, fmt.Errorf("decode the record of a namespace: %w", err)
+	}
+	return cachedRoute(&r), nil
+}
+
+// rerouteWait is how long a rejected route stays cached. Usually the namespace is moving, and the watch is about
+// to deliver its new route.
+const rerouteWait = 100 * time.Millisecond
+
+// Forget invalidates a route that a shard has rejected. It waits briefly for the watch to deliver a new route, and
+// otherwise evicts the cached route.
+func (c *namespaceCatalog) Forget(tenant tenancy.TenantID, name string, rejected Route) {
+	key := store.NamespaceKey(tenant, name)
+	changed, leave := c.store.Cache.Await(key)
+	defer leave()
+	if known := c.store.Cache.Get(key); known.Value != rejected {
+		return
+	}
+	timer := time.NewTimer(rerouteWait)
+	defer timer.Stop()
+	select {
+	case <-changed:
+	case <-timer.C:
+		c.store.Cache.Forget(key)
+	}
+}
+
+// CreateNamespaces atomically creates namespaces, each on the shard with the fewest. It returns a
+// *tenancy.AlreadyExistsError, a *tenancy.QuotaError, tenancy.ErrTenantNotFound or ErrNoShard.
+func (c *namespaceCatalog) CreateNamespaces(ctx context.Context, tenant tenancy.TenantID, names []string, limits tenancy.Limits) ([]Namespace, error) {
+	return c.createNamespaces(ctx, tenant, names, limits, false)
+}
+
+// CreateProtectedNamespaces is CreateNamespaces for namespaces with deletion protection.
+func (c *namespaceCatalog) CreateProtectedNamespaces(ctx context.Context, tenant tenancy.TenantID, names []string, limits tenancy.Limits) ([]Namespace, error) {
+	if err := c.RequireLevel(ctx, machine.LevelTenantSettings); err != nil {
+		return nil, err
+	}
+	return c.createNamespaces(ctx, tenant, names, limits, true)
+}
+
+func (c *namespaceCatalog) createNamespaces(ctx context.Context, tenant tenancy.TenantID, names []string, limits tenancy.Limits, protected bool) ([]Namespace, error) {
+	if len(names) > NamespacesCreatedMax {
+		return nil, &tenancy.QuotaError{Limit: "namespaces in one request", Value: NamespacesCreatedMax}
+	}
+	for _, name := range names {
+		if err := tenancy.ValidateName("namespace", name); err != nil {
+			return nil, err
+		}
+	}
+	c.allocator.mu.Lock()
+	defer c.allocator.mu.Unlock()
+	now := c.now()
+	err := store.RetryConflicts(ctx, func() error { return c.placeNamespaces(ctx, tenant, names, limits, now, protected) })
+	if err != nil {
+		return nil, err
+	}
+	created := make([]Namespace, len(names))
+	for i, name := range names {
+		created[i] = Namespace{Name: name, CreateTime: now, DeletionProtection: protected}
+	}
+	return created, nil
+}
+
+// placeNamespaces makes one attempt, which can fail with ErrConflict.
+func (c *namespaceCatalog) placeNamespaces(ctx context.Context, tenant tenancy.TenantID, names []string, limits tenancy.Limits, now time.Time, protected bool) error {
+	owner, err := c.store.RequireTenant(ctx, tenant)
+	if err != nil {
+		return err
+	}
+	if owner.Message.GetState() == TenantDeleting {
+		return wrongState(tenant, owner.Message)
+	}
+	if err := limits.CheckNamespaces(owner.Message.GetNamespaces(), len(names)); err != nil {
+		return err
+	}
+	placer, err := c.allocator.newPlacer(ctx)
+	if err != nil {
+		return err
+	}
+	var t store.Txn
+	detail := "namespace created"
+	if protected {
+		detail += " with deletion protection"
+	}
+	seen := make(map[string]bool, len(names))
+	for _, name := range names {
+		existing, err := c.store.ReadNamespace(ctx, tenant, name)
+		if err != nil {
+			return err
+		}
+		if existing.Exists() || seen[name] {
+			return &tenancy.AlreadyExistsError{What: "namespace", Name: name}
+		}
+		seen[name] = true
+		r, err := placer.allocate(now)
+		if err != nil {
+			return err
+		}
+		setProtection(owner.Message, r, protected)
+		t.Replace(store.NamespaceKey(tenant, name), 0, r)
+		owner.Message.Namespaces++
+		c.audit(ctx, &t, refOf(tenant, owner.Message), name, detail)
+	}
+	t.Replace(store.TenantKey(tenant), owner.Revision, owner.Message)
+	placer.finish(&t)
+	return c.store.Commit(ctx, &t)
+}
+
+// ListNamespaces returns up to limit namespaces of a tenant whose names follow after, and whether there are more.
+func (c *namespaceCatalog) ListNamespaces(ctx context.Context, tenant tenancy.TenantID, after string, limit uint64) (list []Namespace, more bool, err error) {
+	part := store.Span{Prefix: store.NamespacePrefix(tenant), After: after, Limit: limit}
+	more, err = store.ListAs(ctx, c.store, part, func(name string, r store.Record[*internalv1.NamespaceRecord]) error {
+		list = append(list, namespaceOf(name, r.Message))
+		return nil
+	})
+	return list, more, err
+}
+
+// BeginAnew recreates the namespaces of a shard that has lost all its data, as empty namespaces. Call PassOver
+// first.
+func (c *namespaceCatalog) BeginAnew(ctx context.Context, shard shards.ShardID) error {
+	type lost struct {
+		name string // TENANT/NAMESPACE
+		store.Record[*internalv1.NamespaceRecord]
+	}
+	var all []lost
+	_, err := store.ListAs(ctx, c.store, store.Span{Prefix: store.NamespacesPrefix}, func(name string, r store.Record[*internalv1.NamespaceRecord]) error {
+		if r.Message.GetShardId() == uint64(shard) {
+			all = append(all, lost{name, r})
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	for part := range slices.Chunk(all, NamespacesCreatedMax) {
+		cluster, err := c.store.ReadCluster(ctx)
+		if err != nil {
+			return err
+		}
+		var t store.Txn
+		for _, l := range part {
+			id := tenancy.NamespaceID(l.Message.GetId())
+			purge := &internalv1.PurgeRecord{ShardId: uint64(shard)}
+			if err := c.moves.endMove(ctx, &t, id, purge); err != nil {
+				return err
+			}
+			if purge.GetCopyShardId() != 0 { // another shard has a partial copy
+				purge.Tenant, _, _ = strings.Cut(l.name, "/")
+				t.Put(store.PurgeKey(id), purge)
+			}
+			t.Remove(store.NumberKey(id))
+			if away := l.Message.GetElsewhere(); away != nil {
+				away.DepartureTicket = "" // nothing is left here to hand over
+			}
+			t.Replace(store.NamespacesPrefix+l.name, l.Revision, &internalv1.NamespaceRecord{
+				Id: nextNumber(cluster.Message, c.now()), ShardId: uint64(shard), Epoch: 1, CreateTimeMs: c.nowMS(),
+				Elsewhere: l.Message.GetElsewhere(), DeletionProtection: l.Message.GetDeletionProtection(),
+			})
+		}
+		t.Replace(store.ClusterKey, cluster.Revision, cluster.Message)
+		if err := c.store.Commit(ctx, &t); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// CountNamespaces returns the number of namespaces in the cluster.
+func (c *namespaceCatalog) CountNamespaces(ctx context.Context) (count uint64, err error) {
+	list, err := c.dataShards(ctx)
+	for _, s := range list {
+		count += s.Message.GetNamespaces()
+	}
+	return count, err
+}
+
+// NamespaceRecord returns a namespace's record or tenancy.ErrNamespaceNotFound.
+func (c *namespaceCatalog) NamespaceRecord(ctx context.Context, tenant tenancy.TenantID, name string) (*internalv1.NamespaceRecord, error) {
+	r, err := c.store.RequireNamespace(ctx, tenant, name)
+	return r.Message, err
+}
+
+// NamespacesByShard groups a page of a tenant's namespaces by shard. next is the after of the next page, or "" at
+// the end.
+func (c *namespaceCatalog) NamespacesByShard(
+	ctx context.Context, tenant tenancy.TenantID, after string, limit uint64,
+) (byShard map[shards.ShardID][]tenancy.NamespaceID, next string, err error) {
+	byShard = make(map[shards.ShardID][]tenancy.NamespaceID)
+	part := store.Span{Prefix: store.NamespacePrefix(tenant), After: after, Limit: limit}
+	more, err := store.ListAs(ctx, c.store, part, func(name string, r store.Record[*internalv1.NamespaceRecord]) error {
+		shard := shards.ShardID(r.Message.GetShardId())
+		byShard[shard] = append(byShard[shard], tenancy.NamespaceID(r.Message.GetId()))
+		next = name
+		return nil
+	})
+	if !more {
+		next = ""
+	}
+	return byShard, next, err
+}
+
+// hasKeys reports whether this cluster stores a key with a prefix in a namespace.
+func (c *namespaceCatalog) hasKeys(ctx context.Context, tenant tenancy.TenantID, namespace string, prefix []byte) (bool, error) {
+	r, err := c.store.ReadNamespace(ctx, tenant, namespace)
+	if err != nil || !r.Exists() {
+		return false, err
+	}
+	at, keys := routeOf(r.Message), tenancy.KeysWith(prefix)
+	page, err := store.ResponseAs[*flotillav1.RangeResponse](c.client.query(ctx, at.Shard, at.Namespace, &flotillav1.RangeRequest{
+		Keys: &flotillav1.KeyRange{Start: keys.Start, End: keys.End}, KeysOnly: true, Limit: 1,
+	}))
+	if err != nil {
+		return false, fmt.Errorf("look for keys in namespace %d: %w", at.Namespace, err)
+	}
+	return len(page.GetKvs()) > 0, nil
+}
+
+// checkUnused returns an error unless all namespaces of a tenant are empty.
+func (c *namespaceCatalog) checkUnused(ctx context.Context, id tenancy.TenantID) error {
+	_, err := store.ListAs(ctx, c.store, store.Span{Prefix: store.NamespacePrefix(id)}, func(name string, r store.Record[*internalv1.NamespaceRecord]) error {
+		return c.client.checkEmpty(ctx, id, name, r.Message)
+	})
+	return err
+}

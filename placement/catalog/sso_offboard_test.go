@@ -1,0 +1,73 @@
+package catalog_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+func TestOffboardingRevokesAPIKeysCreatedBeforeAndAfterTheUpgrade(t *testing.T) {
+	t.Parallel()
+	c, clock := newTimed(t)
+	ctx := t.Context()
+	upgrade := func(level uint32) {
+		require.NoError(t, c.UpgradeAlone(ctx, catalogtest.NodeID, &internalv1.NodeRecord{Level: level}))
+	}
+	as := func(p tenancy.Principal) context.Context {
+		p.Tenant = "acme"
+		return catalog.WithAct(tenancy.NewContext(ctx, &p), catalog.Act{Actor: p.Actor()})
+	}
+	create := func(ctx context.Context, id string) (person string, err error) {
+		clock.move(time.Millisecond)
+		key, err := c.CreateAPIKey(ctx, catalog.APIKey{ID: id, Tenant: "acme"})
+		return key.Person, err
+	}
+	upgrade(machine.LevelPeople - 1)
+	require.NoError(t, c.CreateTenants(ctx, []catalog.NewTenant{{ID: "acme"}})[0].Err)
+	session := &internalv1.SSOSessionRecord{Person: "ann", ExpireTimeMs: uint64(clock.Now().Add(time.Hour).UnixMilli())}
+	require.NoError(t, c.CreateSession(ctx, "acme", catalog.Session{ID: "s", SSOSessionRecord: session}, ""))
+
+	const chain = 140 // more keys than one transaction can revoke
+	ann := as(tenancy.Principal{Session: "s", Person: "ann"})
+	creator := ann
+	for i := range chain {
+		person, err := create(creator, fmt.Sprint("old", i))
+		require.NoError(t, err)
+		require.Empty(t, person, "nothing new is stored before the level")
+		creator = as(tenancy.Principal{KeyID: fmt.Sprint("old", i)}) //nolint:fatcontext // each is derived from ctx
+	}
+	upgrade(machine.LevelPeople)
+	require.NoError(t, c.SetIssuer(creator, "acme", &flotillav1.Issuer{Name: "ci"}, false))
+	byIssuer := as(tenancy.Principal{Issuer: "ci"})
+	person, err := create(byIssuer, "new")
+	require.NoError(t, err)
+	require.Equal(t, "ann", person)
+
+	_, err = c.Offboard(ctx, "acme", "ann", false)
+	require.ErrorContains(t, err, "last API key")
+	_, err = create(ctx, "other")
+	require.NoError(t, err)
+	revoked, err := c.Offboard(ctx, "acme", "ann", false)
+	require.NoError(t, err)
+	require.Len(t, revoked.GetApiKeyIds(), chain+1)
+	left, err := c.CurrentTenant(ctx, "acme")
+	require.NoError(t, err)
+	require.EqualValues(t, 1, left.APIKeys)
+
+	// These callers were authenticated before the revocation.
+	for _, caller := range []context.Context{ann, creator, byIssuer} {
+		_, err := create(caller, "late")
+		require.ErrorIs(t, err, tenancy.ErrUnauthenticated)
+		require.ErrorIs(t, c.SetIssuer(caller, "acme", &flotillav1.Issuer{Name: "late"}, false), tenancy.ErrUnauthenticated)
+	}
+}

@@ -1,0 +1,200 @@
+package queue
+
+import (
+	"math"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards/procedure"
+	"github.com/flotillakv/flotilla/shards/procedures/internal/tokenbucket"
+)
+
+// A group is an operation's view of a message group, in a queue that has per-group limits. A group has one lane for each
+// priority. A row is stored for the group only while the token bucket of its rate limit is not full.
+type group struct {
+	name string
+	*internalv1.QueueRoom
+	existed bool
+	allowed capacity
+}
+
+// limitsGroups reports whether the queue limits the deliveries of each message group.
+func (q *queue) limitsGroups() bool { return q.groupBounds() != (bounds{}) }
+
+const (
+	priorities = priorityMax + 1
+	// prioritiesKnown is a flag in QueueState.priorities. If it is set, the lower bits of that field, one per priority, include
+	// every priority that is in use. Otherwise, any priority may be in use.
+	prioritiesKnown = 1 << priorities
+)
+
+// lanesOf returns the lanes of a group.
+func (q *queue) lanesOf(name string) (lanes []*lane) {
+	for priority := range uint32(priorities) {
+		if q.GetPriorities()&prioritiesKnown == 0 || q.GetPriorities()&(1<<priority) != 0 {
+			lanes = append(lanes, q.lane(laneID{priority, name}))
+		}
+	}
+	return lanes
+}
+
+// group loads a group and records its current capacity. An operation must call it before it changes the group's lanes.
+func (q *queue) group(name string) *group {
+	if g := q.groups[name]; g != nil {
+		return g
+	}
+	g := &group{name: name, QueueRoom: &internalv1.QueueRoom{}}
+	b := q.groupBounds()
+	if b.perSecond > 0 {
+		if stored := procedure.ReadRow[internalv1.QueueRoom](q.rows, q.groupKey(name)); stored != nil {
+			g.QueueRoom, g.existed = stored, true
+		}
+	}
+
+	inFlight := uint64(0)
+	for _, l := range q.lanesOf(name) {
+		inFlight += l.GetInFlight()
+		g.allowed.waited += l.waiting()
+	}
+
+	if g.allowed.left = g.GetLeft(); !g.existed {
+		g.allowed.left = b.left(inFlight, nil, q.tx.ClockMS())
+	}
+	if q.groups == nil {
+		q.groups = make(map[string]*group)
+	}
+
+	q.groups[name] = g
+	q.grouped = append(q.grouped, g)
+	return g
+}
+
+// groupLeft returns how many deliveries a group's limits allow now.
+func (q *queue) groupLeft(g *group) uint64 {
+	inFlight := uint64(0)
+	for _, l := range q.lanesOf(g.name) {
+		inFlight += l.GetInFlight()
+	}
+	b := q.groupBounds()
+	if b.perSecond > 0 {
+		full := paceOf(b.perSecond).take(g.GetFullNs(), g.allowed.delivered, q.tx.ClockMS())
+		return b.left(inFlight, &internalv1.QueueRoom{FullNs: full}, q.tx.ClockMS())
+	}
+	return b.left(inFlight, nil, q.tx.ClockMS())
+}
+
+// laneToChange returns a lane that is about to gain or lose a message. It first loads the group if groups have limits.
+func (q *queue) laneToChange(id laneID) *lane {
+	if q.limitsGroups() {
+		q.Priorities |= 1 << id.priority
+		q.group(id.group)
+	}
+	return q.lane(id)
+}
+
+// leftFor returns how many more deliveries the limits of the lane's group allow now.
+func (q *queue) leftFor(l *lane) uint64 {
+	if !q.limitsGroups() {
+		return math.MaxUint64
+	}
+	return q.groupLeft(q.group(l.id.group))
+}
+
+// delivered counts one delivery toward the rate limits of the queue and of the lane's group.
+func (q *queue) delivered(l *lane) {
+	q.allowed.delivered++
+	if q.limitsGroups() {
+		q.group(l.id.group).allowed.delivered++
+	}
+}
+
+// saveGroups adds the lanes of each loaded group to the rings or removes them, as the group's limits require. It also stores
+// the group's token bucket.
+func (q *queue) saveGroups() {
+	for _, g := range q.grouped {
+		left := q.groupLeft(g)
+		for _, l := range q.lanesOf(g.name) {
+			q.settle(l)
+		}
+		q.arrived += int(g.allowed.opened(left))
+		if b := q.groupBounds(); b.perSecond > 0 {
+			g.Left = left
+			q.saveRate(g, paceOf(b.perSecond))
+		}
+	}
+	switch {
+	case !q.limitsGroups():
+		q.Priorities = 0
+	case q.messages() == 0:
+		q.Priorities = prioritiesKnown
+	}
+}
+
+// saveRate stores a group's token bucket and sets its timer, or deletes the row if the bucket is full.
+func (q *queue) saveRate(g *group, p pace) {
+	timer := q.laneTimer(timerGroup, laneID{group: g.name})
+	now := q.tx.ClockMS()
+	g.FullNs = min(p.take(g.GetFullNs(), g.allowed.delivered, now), now*msNS+p.timeFor(p.Burst))
+	if g.GetFullNs() <= now*msNS {
+		if g.GetWakeMs() != 0 {
+			q.tx.LetSleep(g.GetWakeMs(), timer)
+		}
+		if g.existed {
+			q.tx.DeleteRow(q.groupKey(g.name))
+		}
+		return
+	}
+	wake := tokenbucket.RoundUpMS(g.GetFullNs())
+	if p.left(g.GetFullNs(), now) == 0 {
+		wake = p.againMS(g.GetFullNs())
+	}
+	q.wakeForCapacity(g.QueueRoom, wake, timer)
+	procedure.WriteRow(q.tx, q.groupKey(g.name), g.QueueRoom)
+}
+
+// wakeGroup makes messages available that a group's rate limit was holding back.
+func (q *queue) wakeGroup(name string) {
+	q.change()
+	if !q.limitsGroups() || q.groupBounds().perSecond == 0 { // the per-group rate limit has been removed since the timer was set
+		q.tx.DeleteRow(q.groupKey(name))
+		return
+	}
+	if g := q.group(name); g.GetWakeMs() <= q.tx.ClockMS() {
+		g.WakeMs = 0
+	}
+}
+
+// relist must be called after the per-group limits have changed. It sets a timer that goes through all lanes, and adds each to
+// its ring or removes it, as the new limits require.
+func (q *queue) relist() {
+	q.tx.WakeAt(q.tx.ClockMS(), q.laneTimer(timerLanes, laneID{}))
+}
+
+// wakeLanes updates the ring membership of a slice of the lanes, starting with the lane that has the given ID. It sets a timer to
+// process the remaining lanes.
+func (q *queue) wakeLanes(from laneID) {
+	q.change()
+	for looked := 0; !q.sliceDone(looked, looked == legacyItemsMax); looked++ {
+		l := q.laneFrom(from)
+		if l == nil {
+			return
+		}
+		listed := l.GetListed()
+		if q.settle(l); !listed && l.GetListed() {
+			q.arrived += int(min(l.waiting(), q.leftFor(l)))
+		}
+		from = l.id.after()
+	}
+	q.tx.WakeAt(q.tx.ClockMS(), q.laneTimer(timerLanes, from))
+}
+
+func (q *queue) groupKey(name string) []byte {
+	return append(q.key(groupRows, len(name)), name...)
+}
+
+// rest cancels the rate limit timer of a message group. It is called when the group's row is deleted because its queue was
+// purged.
+func (q *queue) rest(name, row []byte) {
+	if at := procedure.DecodeRow[internalv1.QueueRoom](row).GetWakeMs(); at != 0 {
+		q.tx.LetSleep(at, q.laneTimer(timerGroup, laneID{group: string(name)}))
+	}
+}

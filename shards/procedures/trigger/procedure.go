@@ -1,0 +1,140 @@
+package trigger
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/shards/procedure"
+	"github.com/flotillakv/flotilla/shards/procedures/queue"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// ID identifies the procedure. See procedure.Procedure.
+const ID = 9
+
+// Level is the feature level that introduced triggers.
+const Level = 12
+
+// LevelBacklog is the feature level from which unsent changes survive a compaction and new settings, and from which setting a
+// trigger ends a pause that a revoked credential caused.
+const LevelBacklog = 13
+
+const (
+	nameBytesMax   = 128
+	prefixBytesMax = 512
+)
+
+// Tx is the transaction that the state machine passes to this procedure.
+type Tx interface {
+	procedure.Tx
+	Rows
+	// History returns the namespace's keys. Reading them is not counted as work.
+	History() mvcc.Reader
+	// StorageQuota returns the namespace's limits.
+	StorageQuota() mvcc.Quota
+	// SetTriggerCount stores the number of triggers in the namespace's state when the transaction commits.
+	SetTriggerCount(count int)
+}
+
+// Rows is the view that the state machine passes to this procedure's reads.
+type Rows interface {
+	procedure.Reader
+	// KeyState returns the namespace's counters, without the changes of the current transaction.
+	KeyState() mvcc.State
+	// StoredBytesMax returns the namespace's last known limit, even in an operation that is exempt from it.
+	StoredBytesMax() uint64
+}
+
+// Procedure returns the trigger procedure for the state machine. Its operations are internal, because the gateway vouches for the
+// credentials in them.
+func Procedure() *procedure.Procedure {
+	changing := procedure.Declaration[*internalv1.ChangeTriggerRequest]{
+		Number: 1, Level: Level, Check: checkChange, Access: changeAccess, Audit: audit, FreesSpace: true,
+	}
+	reading := procedure.Declaration[*internalv1.ReadTriggersRequest]{Number: 2, Level: Level, Check: checkRead, Access: readAccess, Inspects: true}
+	advancing := procedure.Declaration[*internalv1.AdvanceTriggersRequest]{
+		Number: 3, Level: Level, Check: checkAdvance, Action: tenancy.ActionWatch | tenancy.ActionQueueSend,
+	}
+	return &procedure.Procedure{
+		ID: ID,
+		Ops: []*procedure.Op{
+			procedure.Internal(procedure.Write(changing, change)),
+			procedure.Internal(procedure.Read(reading, read)),
+			procedure.Internal(procedure.Write(advancing, advance)),
+		},
+		IsMark: func([]byte) bool { return true },
+		Wake:   wake,
+		Timers: map[byte]string{timerReminder: "reminder", timerEarlier: "earlier settings", timerDiscard: "discard"},
+	}
+}
+
+// extended converts the state machine's argument to Tx or Rows.
+func extended[T Rows](rows procedure.Reader) T {
+	full, ok := rows.(T)
+	if !ok {
+		procedure.Fail(fmt.Errorf("triggers cannot read keys through a %T", rows))
+	}
+	return full
+}
+
+func changeAccess(req *internalv1.ChangeTriggerRequest) []procedure.Access {
+	access := []procedure.Access{procedure.On(tenancy.ActionQueueSend, req.GetName())}
+	if s := req.GetSettings(); s != nil {
+		watch := procedure.Access{Action: tenancy.ActionWatch, Names: tenancy.KeysWith(s.GetPrefix())}
+		access = append(access, procedure.On(tenancy.ActionQueueSend, s.GetQueue()), watch)
+	}
+	return access
+}
+
+func readAccess(req *internalv1.ReadTriggersRequest) []procedure.Access {
+	if req.GetExact() {
+		return []procedure.Access{procedure.On(tenancy.ActionQueueSend, req.GetPrefix())}
+	}
+	return []procedure.Access{{Action: tenancy.ActionQueueSend, Names: tenancy.KeysWith([]byte(req.GetPrefix()))}}
+}
+
+func checkChange(req *internalv1.ChangeTriggerRequest) error {
+	if err := procedure.CheckName("name", req.GetName(), nameBytesMax); err != nil || req.GetChange() != internalv1.TriggerChange_TRIGGER_CHANGE_SET {
+		return err
+	}
+	s := req.GetSettings()
+	for i, kind := range s.GetKinds() {
+		if kind < kindPut || kind > kindExpire || slices.Contains(s.GetKinds()[:i], kind) {
+			return mvcc.Invalid("kinds", "must contain only put, delete and expire, each at most once")
+		}
+	}
+	return cmp.Or(
+		procedure.CheckSize("trigger_prefix_bytes_max", len(s.GetPrefix()), prefixBytesMax, "use a shorter prefix"),
+		queue.CheckMessage(s.GetQueue(), &flotillav1.NewMessage{}),
+	)
+}
+
+func checkRead(req *internalv1.ReadTriggersRequest) error {
+	if req.GetExact() {
+		return procedure.CheckName("name", req.GetPrefix(), nameBytesMax)
+	}
+	return procedure.Require(len(req.GetPrefix()) <= nameBytesMax, "prefix", "must be at most %d bytes", nameBytesMax)
+}
+
+func checkAdvance(req *internalv1.AdvanceTriggersRequest) error {
+	count := len(req.GetValidVersions()) + len(req.GetRevokedVersions())
+	return procedure.Require(count <= tenancy.TriggersMax, "valid_versions", "must list at most %d triggers", tenancy.TriggersMax)
+}
+
+func audit(req *internalv1.ChangeTriggerRequest, _ proto.Message) (subject, detail string) {
+	if req.GetAcceptGap() {
+		return req.GetName(), "trigger resumed, accepting a gap"
+	}
+	return req.GetName(), map[internalv1.TriggerChange]string{
+		internalv1.TriggerChange_TRIGGER_CHANGE_SET:    fmt.Sprintf("trigger set from %.64q to queue %.64q", req.GetSettings().GetPrefix(), req.GetSettings().GetQueue()),
+		internalv1.TriggerChange_TRIGGER_CHANGE_DELETE: "trigger deleted",
+		internalv1.TriggerChange_TRIGGER_CHANGE_PAUSE:  "trigger paused",
+		internalv1.TriggerChange_TRIGGER_CHANGE_RESUME: "trigger resumed",
+	}[req.GetChange()]
+}
