@@ -42,7 +42,7 @@ func refused(what string, why error) error {
 		return catalog.ErrShardNotFound
 	}
 	return &refusal.Error{
-		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, What: what + ": " + why.Error(), Advice: "nothing was changed",
+		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, Message: what + ": " + why.Error(), Advice: "nothing was changed",
 	}
 }
 

@@ -23,12 +23,12 @@ func (e *LevelError) Error() string {
 	return fmt.Sprintf("the command needs feature level %d, and the cluster is at %d", e.Needs, e.Has)
 }
 
-// Told returns the client-facing error.
-func (*LevelError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (*LevelError) ClientError() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_UNIMPLEMENTED, Code: codes.Unimplemented,
-		What:   "this operation requires a higher feature level than the cluster uses",
-		Advice: "nothing was applied; it works once all nodes run the newer version and the upgrade is not held: an operator can check with `flotilla upgrade status`",
+		Message: "this operation requires a higher feature level than the cluster uses",
+		Advice:  "nothing was applied; it works once all nodes run the newer version and the upgrade is not held: an operator can check with `flotilla upgrade status`",
 	}
 }
 
@@ -36,7 +36,7 @@ var (
 	// ErrStopping means that the node is stopping. Nothing was applied.
 	ErrStopping = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_SHUTTING_DOWN, Code: codes.Unavailable,
-		What:       "the node is stopping",
+		Message:    "the node is stopping",
 		Advice:     "nothing was applied, try again",
 		RetryAfter: 100 * time.Millisecond,
 	}
@@ -44,7 +44,7 @@ var (
 	// applied.
 	ErrDiskFull = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_DISK_FULL, Code: codes.ResourceExhausted, HTTPStatus: 507,
-		What:       "the node's disk is nearly full",
+		Message:    "the node's disk is nearly full",
 		Advice:     "nothing was applied; reads still work, and writes resume once an operator frees disk space",
 		RetryAfter: 5 * time.Second,
 	}
@@ -56,7 +56,7 @@ var (
 	// ErrShardNotFound means that this node has no replica of the shard.
 	ErrShardNotFound = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_SHARD_MOVING, Code: codes.Unavailable,
-		What:       "no replica of the shard is on this node",
+		Message:    "no replica of the shard is on this node",
 		Advice:     "nothing was applied, try again",
 		RetryAfter: 50 * time.Millisecond,
 	}
@@ -78,15 +78,15 @@ func (e *NotLeaderError) Error() string {
 	return fmt.Sprintf("shard %d is led by replica %d", e.Shard, e.Leader)
 }
 
-// Told returns the client-facing error.
-func (e *NotLeaderError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (e *NotLeaderError) ClientError() refusal.Error {
 	described := refusal.Error{
 		Reason: flotillav1.Reason_REASON_NOT_LEADER, Code: codes.Unavailable,
-		What: "the namespace's shard has no leader here", Advice: "nothing was applied, try again",
+		Message: "the namespace's shard has no leader here", Advice: "nothing was applied, try again",
 		RetryAfter: 50 * time.Millisecond,
 	}
 	if e.Leader != 0 {
-		described.Facts = refusal.Facts{"leader": e.Leader}
+		described.Metadata = refusal.Metadata{"leader": e.Leader}
 	}
 	return described
 }
@@ -104,12 +104,12 @@ func (e *BusyError) Error() string {
 	return fmt.Sprintf("too many requests are waiting on shard %d (the %s queue is full)", e.Shard, e.Queue)
 }
 
-// Told returns the client-facing error.
-func (e *BusyError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (e *BusyError) ClientError() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_SHARD_BUSY, Code: codes.ResourceExhausted,
-		What: "too many requests are waiting", Advice: "nothing was applied, try again at a lower rate",
-		Facts: refusal.Facts{"queue": e.Queue}, RetryAfter: cmp.Or(e.RetryAfter, 50*time.Millisecond),
+		Message: "too many requests are waiting", Advice: "nothing was applied, try again at a lower rate",
+		Metadata: refusal.Metadata{"queue": e.Queue}, RetryAfter: cmp.Or(e.RetryAfter, 50*time.Millisecond),
 	}
 }
 
@@ -129,11 +129,11 @@ func (e *UnreachableError) Error() string {
 	return fmt.Sprintf("node %s cannot be reached: %v", e.Node, e.Cause)
 }
 
-// Told returns the client-facing error.
-func (*UnreachableError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (*UnreachableError) ClientError() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_NOT_LEADER, Code: codes.Unavailable,
-		What: "the namespace's shard cannot be reached from here", Advice: "nothing was applied, try again",
+		Message: "the namespace's shard cannot be reached from here", Advice: "nothing was applied, try again",
 		RetryAfter: 50 * time.Millisecond,
 	}
 }
@@ -162,11 +162,11 @@ func (e *DifferError) Error() string {
 	return fmt.Sprintf("the replicas of shard %d have different histories, and no quorum agrees: restore all data directories from copies taken while all nodes were stopped", e.Shard)
 }
 
-// Told returns the client-facing error.
-func (*DifferError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (*DifferError) ClientError() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_NOT_LEADER, Code: codes.Unavailable,
-		What:       "the replicas of the namespace's shard have diverged, and no quorum agrees",
+		Message:    "the replicas of the namespace's shard have diverged, and no quorum agrees",
 		Advice:     "nothing was applied, and serializable reads still work; an operator must repair the shard",
 		RetryAfter: 10 * time.Second,
 	}

@@ -37,13 +37,13 @@ func (e *ApplyError) Unwrap() error { return e.Cause }
 // promise that nothing was applied, because the call may be a retry of a write that was already committed.
 var ErrHalted = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_NOT_LEADER, Code: codes.Unavailable,
-	What:   "the namespace's shard is halted by an internal error",
-	Advice: "no data is lost; an operator must resume the shard",
-	Facts:  refusal.Facts{"halted": "true"}, RetryAfter: time.Second,
+	Message:  "the namespace's shard is halted by an internal error",
+	Advice:   "no data is lost; an operator must resume the shard",
+	Metadata: refusal.Metadata{"halted": "true"}, RetryAfter: time.Second,
 }
 
 // IsHalted reports whether an error is ErrHalted, from this node or another.
 func IsHalted(err error) bool {
 	described, ok := refusal.Of(err)
-	return ok && described.Facts["halted"] == "true"
+	return ok && described.Metadata["halted"] == "true"
 }

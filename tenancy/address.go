@@ -25,14 +25,14 @@ func (e *AddressError) Error() string {
 	return fmt.Sprintf("the address %s is not on the %s's allow-list", e.Address, owner)
 }
 
-// Told returns the error that clients see.
-func (e *AddressError) Told() refusal.Error {
+// ClientError returns the error that clients see.
+func (e *AddressError) ClientError() refusal.Error {
 	command := "flotilla allowlist add " + e.Address
 	if e.OfKey {
 		command += " --key ID" // otherwise, the command would restrict the whole tenant to this address
 	}
 	return refusal.Error{
-		Reason: flotillav1.Reason_REASON_ADDRESS_NOT_ALLOWED, Code: codes.PermissionDenied, Facts: refusal.Facts{"address": e.Address},
+		Reason: flotillav1.Reason_REASON_ADDRESS_NOT_ALLOWED, Code: codes.PermissionDenied, Metadata: refusal.Metadata{"address": e.Address},
 		Advice: "connect from an allowed network, or ask an administrator or the operator to run `" + command + "`",
 	}
 }

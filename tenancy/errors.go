@@ -17,8 +17,8 @@ var (
 	// not reveal which.
 	ErrUnauthenticated = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_UNAUTHENTICATED, Code: codes.Unauthenticated,
-		What:   "the credential is missing or not valid",
-		Advice: "send \"Authorization: Bearer <API key or token>\" with a credential that is not expired or revoked",
+		Message: "the credential is missing or not valid",
+		Advice:  "send \"Authorization: Bearer <API key or token>\" with a credential that is not expired or revoked",
 	}
 	// ErrIssuerUnreachable means that a token was not checked because its issuer's keys are unavailable. The
 	// client gets ErrUnauthenticated.
@@ -26,39 +26,39 @@ var (
 	// ErrPermissionDenied means that the credential lacks a permission.
 	ErrPermissionDenied = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,
-		What:   "the credential does not allow this",
-		Advice: "use another key, or ask an administrator of the tenant",
+		Message: "the credential does not allow this",
+		Advice:  "use another key, or ask an administrator of the tenant",
 	}
 	// ErrKeepsNamespaces means that the credential may not delete namespaces. A credential has this restriction if its creator
 	// was not allowed to delete namespaces.
 	ErrKeepsNamespaces = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,
-		What:   "the credential may not delete namespaces, because its creator may not",
-		Advice: "ask an operator with the owner role to delete them, or to create a key that can (`flotilla key create --tenant`)",
+		Message: "the credential may not delete namespaces, because its creator may not",
+		Advice:  "ask an operator with the owner role to delete them, or to create a key that can (`flotilla key create --tenant`)",
 	}
 	// ErrTenantNotFound means that the tenant does not exist.
 	ErrTenantNotFound = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_TENANT_NOT_FOUND, Code: codes.NotFound,
-		What:   "the tenant does not exist",
-		Advice: "check its name",
+		Message: "the tenant does not exist",
+		Advice:  "check its name",
 	}
 	// ErrTenantSuspended means that the tenant is suspended or being deleted, so its credentials are rejected.
 	ErrTenantSuspended = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_TENANT_SUSPENDED, Code: codes.PermissionDenied,
-		What:   "the tenant is suspended or being deleted",
-		Advice: "ask the operator",
+		Message: "the tenant is suspended or being deleted",
+		Advice:  "ask the operator",
 	}
 	// ErrNamespaceNotFound means that the tenant has no such namespace.
 	ErrNamespaceNotFound = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_NAMESPACE_NOT_FOUND, Code: codes.NotFound,
-		What:   "the namespace does not exist",
-		Advice: "check its name, or create it with `flotilla namespace create`",
+		Message: "the namespace does not exist",
+		Advice:  "check its name, or create it with `flotilla namespace create`",
 	}
 )
 
 // AlreadyExistsError means that a record with this name exists.
 type AlreadyExistsError struct {
-	// What is the kind of record, such as "namespace".
+	// Message is the kind of record, such as "namespace".
 	What string
 	// Name is its name.
 	Name string
@@ -68,15 +68,15 @@ func (e *AlreadyExistsError) Error() string {
 	return fmt.Sprintf("the %s %q already exists", e.What, e.Name)
 }
 
-// Told returns the client-facing error.
-func (e *AlreadyExistsError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (e *AlreadyExistsError) ClientError() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_ALREADY_EXISTS, Code: codes.AlreadyExists,
-		Advice: "use the existing one, or choose another name", Facts: refusal.Facts{"name": e.Name},
+		Advice: "use the existing one, or choose another name", Metadata: refusal.Metadata{"name": e.Name},
 	}
 }
 
-// DeniedError is an ErrPermissionDenied that identifies the missing permission. The details appear only in the error that Told
+// DeniedError is an ErrPermissionDenied that identifies the missing permission. The details appear only in the error that ClientError
 // returns for clients, and not in the text that Error returns.
 type DeniedError struct {
 	// Action is the missing permission. Namespace and Keys are the keys or names that it was needed for.
@@ -85,20 +85,20 @@ type DeniedError struct {
 	Keys      Span
 }
 
-func (*DeniedError) Error() string { return ErrPermissionDenied.What }
+func (*DeniedError) Error() string { return ErrPermissionDenied.Message }
 
 // Unwrap returns ErrPermissionDenied.
 func (*DeniedError) Unwrap() error { return ErrPermissionDenied }
 
-// Told returns the client-facing error.
-func (e *DeniedError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (e *DeniedError) ClientError() refusal.Error {
 	told := *ErrPermissionDenied
-	told.What = fmt.Sprintf("the credential lacks the permission %q on %s in the namespace %q", e.Action, e.Keys, e.Namespace)
+	told.Message = fmt.Sprintf("the credential lacks the permission %q on %s in the namespace %q", e.Action, e.Keys, e.Namespace)
 	if e.Action == ActionAdmin { // the admin permission applies to the whole tenant, so name no keys or namespace
-		told.What = fmt.Sprintf("the credential lacks the permission %q", e.Action)
+		told.Message = fmt.Sprintf("the credential lacks the permission %q", e.Action)
 		told.Advice = "use another credential, or ask an administrator of the tenant"
 	}
-	told.Facts = refusal.Facts{"permission": e.Action.String()}
+	told.Metadata = refusal.Metadata{"permission": e.Action.String()}
 	return told
 }
 
@@ -119,8 +119,8 @@ func (*LeaseKeysError) Unwrap() error { return ErrPermissionDenied }
 // Refusal marks the error as a deterministic rejection that changed nothing.
 func (*LeaseKeysError) Refusal() {}
 
-// Told returns the client-facing error.
-func (*LeaseKeysError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (*LeaseKeysError) ClientError() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,
 		Advice: "use another key, or a lease of your own",
@@ -150,8 +150,8 @@ func (e *QuotaError) Error() string {
 // Refusal marks the error as a deterministic rejection that changed nothing.
 func (*QuotaError) Refusal() {}
 
-// Told returns the client-facing error.
-func (e *QuotaError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (e *QuotaError) ClientError() refusal.Error {
 	advice := "use less, or ask the operator for a higher limit"
 	switch e.Limit {
 	case LimitRateLimitBuckets:
@@ -169,7 +169,7 @@ func (e *QuotaError) Told() refusal.Error {
 	}
 	told := refusal.Error{
 		Reason: flotillav1.Reason_REASON_QUOTA_EXCEEDED, Code: codes.ResourceExhausted,
-		Advice: advice, Facts: refusal.Facts{"limit": e.Limit, "value": e.Value}, RetryAfter: e.RetryAfter,
+		Advice: advice, Metadata: refusal.Metadata{"limit": e.Limit, "value": e.Value}, RetryAfter: e.RetryAfter,
 	}
 	if e.Limit == LimitDiskShare && e.RetryAfter == 0 {
 		told.Reason, told.HTTPStatus = flotillav1.Reason_REASON_DISK_FULL, 507
@@ -191,18 +191,18 @@ func (e *TooLargeError) Error() string {
 	return fmt.Sprintf("%d is more than the limit %s of %d", e.Value, e.Limit, e.Max)
 }
 
-// Told returns the client-facing error.
-func (e *TooLargeError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (e *TooLargeError) ClientError() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_TOO_LARGE, Code: codes.InvalidArgument, HTTPStatus: 413,
-		Advice: "split it, or have the operator raise the limit",
-		Facts:  refusal.Facts{"limit": e.Limit, "value": e.Value, "max": e.Max},
+		Advice:   "split it, or have the operator raise the limit",
+		Metadata: refusal.Metadata{"limit": e.Limit, "value": e.Value, "max": e.Max},
 	}
 }
 
 // InvalidNameError means that a name is not allowed. See ValidateName.
 type InvalidNameError struct {
-	// What is the kind of object, such as "namespace".
+	// Message is the kind of object, such as "namespace".
 	What string
 	// Name is the rejected name.
 	Name string
@@ -227,16 +227,16 @@ func (e *InvalidNameError) Error() string {
 		name, article, e.What, NameBytesMax)
 }
 
-// Told returns the client-facing error.
-func (e *InvalidNameError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (e *InvalidNameError) ClientError() refusal.Error {
 	return refusal.Error{
-		Reason: flotillav1.Reason_REASON_INVALID_FIELD, Code: codes.InvalidArgument, Facts: refusal.Facts{"field": e.What},
+		Reason: flotillav1.Reason_REASON_INVALID_FIELD, Code: codes.InvalidArgument, Metadata: refusal.Metadata{"field": e.What},
 	}
 }
 
 // WrongStateError means that a record's state does not allow the request.
 type WrongStateError struct {
-	// What is the kind of record and its name, such as `the tenant "acme"`.
+	// Message is the kind of record and its name, such as `the tenant "acme"`.
 	What string
 	// State is its state, such as "active".
 	State string
@@ -244,10 +244,10 @@ type WrongStateError struct {
 
 func (e *WrongStateError) Error() string { return fmt.Sprintf("%s is %s", e.What, e.State) }
 
-// Told returns the client-facing error.
-func (e *WrongStateError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (e *WrongStateError) ClientError() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
-		Advice: "nothing was changed", Facts: refusal.Facts{"state": e.State},
+		Advice: "nothing was changed", Metadata: refusal.Metadata{"state": e.State},
 	}
 }

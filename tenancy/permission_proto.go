@@ -28,10 +28,10 @@ type InvalidPermissionError struct {
 
 func (e *InvalidPermissionError) Error() string { return "the permissions are not valid: " + e.Message }
 
-// Told returns the client-facing error.
-func (*InvalidPermissionError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (*InvalidPermissionError) ClientError() refusal.Error {
 	return refusal.Error{
-		Reason: flotillav1.Reason_REASON_INVALID_FIELD, Code: codes.InvalidArgument, Facts: refusal.Facts{"field": "permissions"},
+		Reason: flotillav1.Reason_REASON_INVALID_FIELD, Code: codes.InvalidArgument, Metadata: refusal.Metadata{"field": "permissions"},
 	}
 }
 

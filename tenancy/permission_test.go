@@ -224,7 +224,7 @@ func TestPermissionDeniedErrorNamesTheMissingPermission(t *testing.T) {
 		require.ErrorIs(t, err, tenancy.ErrPermissionDenied)
 		told, ok := refusal.Of(err)
 		require.True(t, ok)
-		require.Equal(t, text, told.What)
+		require.Equal(t, text, told.Message)
 	}
 }
 

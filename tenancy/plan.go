@@ -56,7 +56,7 @@ func (e *PlanNotFoundError) Error() string {
 	return fmt.Sprintf("unknown plan %q: expected one of %s", plan, strings.Join([]string{PlanFree, PlanStandard, PlanUnlimited}, ", "))
 }
 
-// Told returns the client-facing error.
-func (*PlanNotFoundError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (*PlanNotFoundError) ClientError() refusal.Error {
 	return refusal.Error{Reason: flotillav1.Reason_REASON_PLAN_NOT_FOUND, Code: codes.InvalidArgument}
 }

@@ -150,7 +150,7 @@ func (i *inspector) inspectionOf(ctx context.Context, id string, profileSeconds 
 	if err != nil {
 		return nil, &refusal.Error{
 			Reason: flotillav1.Reason_REASON_NOT_LEADER, Code: codes.Unavailable,
-			What: fmt.Sprintf("the request from %s to %s failed: %s", i.cfg.Name, i.peers.peerAddress(id), status.Convert(err).Message()),
+			Message: fmt.Sprintf("the request from %s to %s failed: %s", i.cfg.Name, i.peers.peerAddress(id), status.Convert(err).Message()),
 		}
 	}
 	return response.GetFiles(), nil

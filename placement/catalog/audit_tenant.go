@@ -23,7 +23,7 @@ import (
 
 var errAuditNotIndexed = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_SHARD_BUSY, Code: codes.Unavailable,
-	What: "the cluster is still indexing the audit log after an upgrade", Advice: "try again", RetryAfter: time.Second,
+	Message: "the cluster is still indexing the audit log after an upgrade", Advice: "try again", RetryAfter: time.Second,
 }
 
 // backupSource matches the tenant's name in TenantRestore.source.

@@ -40,7 +40,7 @@ type backfillCatalog struct {
 // errNotIndexed rejects requests that need the tenant index before it is complete.
 var errNotIndexed = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_SHARD_BUSY, Code: codes.Unavailable,
-	What: "the cluster is still indexing tenants after an upgrade, which takes a few minutes per million tenants", Advice: "try again",
+	Message: "the cluster is still indexing tenants after an upgrade, which takes a few minutes per million tenants", Advice: "try again",
 }
 
 // Index backfills a batch of index entries, once every node maintains the index. After the indexes, it checks the stages

@@ -50,7 +50,7 @@ func (c *shardClient) TakeMoveStep(ctx context.Context, at Route, step *internal
 // errNotYet means that a shard has not yet raised its feature level, which it does shortly after the cluster.
 var errNotYet = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_SHARD_BUSY, Code: codes.Unavailable,
-	What: "the shard has not reached the cluster's feature level yet", Advice: "nothing was applied, try again", RetryAfter: 100 * time.Millisecond,
+	Message: "the shard has not reached the cluster's feature level yet", Advice: "nothing was applied, try again", RetryAfter: 100 * time.Millisecond,
 }
 
 func verbOf(step internalv1.MoveStep) string {

@@ -18,13 +18,13 @@ var (
 	// ErrNodeNotFound means that the cluster has no such node.
 	ErrNodeNotFound = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_NODE_NOT_FOUND, Code: codes.NotFound,
-		What:   "the cluster has no such node",
-		Advice: "list the nodes (`flotilla node list`)",
+		Message: "the cluster has no such node",
+		Advice:  "list the nodes (`flotilla node list`)",
 	}
 	// ErrNodeRemoved means that the node was permanently removed.
 	ErrNodeRemoved = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
-		What: "the node was removed from the cluster",
+		Message: "the node was removed from the cluster",
 	}
 )
 

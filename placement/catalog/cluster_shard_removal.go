@@ -24,7 +24,7 @@ import (
 // ErrShardNotFound means that the shard does not exist or is not a data shard.
 var ErrShardNotFound = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_SHARD_NOT_FOUND, Code: codes.NotFound,
-	What: "the cluster has no such shard", Advice: "list the shards (`flotilla shard list`)",
+	Message: "the cluster has no such shard", Advice: "list the shards (`flotilla shard list`)",
 }
 
 var errSystemShard = stateError("cannot remove the system shard", "choose a data shard from `flotilla shard list`")

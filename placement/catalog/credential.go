@@ -205,15 +205,15 @@ func (c *credentialCatalog) apiKeyIDs(ctx context.Context, tenant tenancy.Tenant
 // ErrLastAPIKey protects a tenant's last admin key that never expires.
 var ErrLastAPIKey = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_LAST_API_KEY, Code: codes.FailedPrecondition,
-	What:   "this is the tenant's last API key that has admin permission and no limits, and does not expire",
-	Advice: "create another key first",
+	Message: "this is the tenant's last API key that has admin permission and no limits, and does not expire",
+	Advice:  "create another key first",
 }
 
 // ErrAPIKeyNotFound means that the tenant has no key with this ID.
 var ErrAPIKeyNotFound = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_API_KEY_NOT_FOUND, Code: codes.NotFound,
-	What:   "the tenant has no API key with this ID",
-	Advice: "`flotilla key list` lists the keys of the tenant",
+	Message: "the tenant has no API key with this ID",
+	Advice:  "`flotilla key list` lists the keys of the tenant",
 }
 
 // RevokeAPIKey deletes a key. It returns ErrAPIKeyNotFound or ErrLastAPIKey.

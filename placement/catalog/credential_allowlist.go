@@ -17,8 +17,8 @@ import (
 // ErrWiderAccess means that an API key with an allow-list tried to grant access from other addresses.
 var ErrWiderAccess = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,
-	What:   "an API key with an allow-list cannot grant access from addresses outside that list",
-	Advice: "use an admin credential that has no allow-list of its own, or ask the operator",
+	Message: "an API key with an allow-list cannot grant access from addresses outside that list",
+	Advice:  "use an admin credential that has no allow-list of its own, or ask the operator",
 }
 
 // AllowList returns the allow-list of an API key, or of the tenant if keyID is empty. The read is linearizable.

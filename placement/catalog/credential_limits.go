@@ -19,8 +19,8 @@ import (
 // ErrLimitedKey means that an API key with limits tried to change limits, or to get a credential that would not share them.
 var ErrLimitedKey = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,
-	What:   "an API key with its own limits cannot change limits, or create credentials that would not share them",
-	Advice: "use an admin credential without limits, or create a token (`flotilla key token`)",
+	Message: "an API key with its own limits cannot change limits, or create credentials that would not share them",
+	Advice:  "use an admin credential without limits, or create a token (`flotilla key token`)",
 }
 
 // setKeyLimits edits the limits of a key and of the other keys in its chain of rotations, which share one allowance.

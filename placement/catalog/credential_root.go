@@ -119,7 +119,7 @@ func (r *keyring) replaceLost() {
 func explainRootKey(err error) error {
 	if errors.As(err, new(*secrets.MissingRootKeyError)) {
 		return &refusal.Error{
-			Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, What: err.Error(),
+			Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, Message: err.Error(),
 			Advice: "an operator must restore the key file, or restart every node with --lost-root-key",
 		}
 	}

@@ -15,27 +15,27 @@ var (
 	// ErrOperatorNotFound means that there is no operator with this name.
 	ErrOperatorNotFound = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_OPERATOR_NOT_FOUND, Code: codes.NotFound,
-		What:   "there is no operator with this name",
-		Advice: "`flotilla operator list` lists the operators",
+		Message: "there is no operator with this name",
+		Advice:  "`flotilla operator list` lists the operators",
 	}
 	// ErrNoOperator means that an operator credential is missing, malformed, unknown, expired or deleted.
 	ErrNoOperator = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_UNAUTHENTICATED, Code: codes.Unauthenticated,
-		What: "the operator's credential is missing or not valid",
+		Message: "the operator's credential is missing or not valid",
 		Advice: "send \"Authorization: Bearer <operator's credential>\" with a credential that has not expired or been deleted; " +
 			"the CLI reads it from FLOTILLA_OPERATOR_TOKEN",
 	}
 	// ErrLastOwner protects the last owner credential, which is needed to create others.
 	ErrLastOwner = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_LAST_OWNER, Code: codes.FailedPrecondition,
-		What:   "cannot delete the last owner credential",
-		Advice: "create another owner first",
+		Message: "cannot delete the last owner credential",
+		Advice:  "create another owner first",
 	}
 	// ErrIssuerNotFound means that the tenant has no issuer with this name.
 	ErrIssuerNotFound = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_ISSUER_NOT_FOUND, Code: codes.NotFound,
-		What:   "the tenant has no issuer with this name",
-		Advice: "list the tenant's issuers",
+		Message: "the tenant has no issuer with this name",
+		Advice:  "list the tenant's issuers",
 	}
 )
 
@@ -49,8 +49,8 @@ func (e *RoleError) Error() string {
 	return "this operation requires the operator role " + RoleName(e.Least)
 }
 
-// Told returns the error that clients see.
-func (*RoleError) Told() refusal.Error {
+// ClientError returns the error that clients see.
+func (*RoleError) ClientError() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,
 		Advice: "use a credential with that role; an owner can create one with `flotilla operator create`",
@@ -61,5 +61,5 @@ func (*RoleError) Unwrap() error { return tenancy.ErrPermissionDenied }
 
 // stateError rejects a request with the reason WRONG_STATE.
 func stateError(what, advice string) *refusal.Error {
-	return &refusal.Error{Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, What: what, Advice: advice}
+	return &refusal.Error{Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, Message: what, Advice: advice}
 }

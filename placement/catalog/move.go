@@ -457,6 +457,6 @@ func occupied(cannot string, present *internalv1.NamespaceMoveRecord) error {
 	}
 	return &refusal.Error{
 		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
-		What: cannot + ": " + why, Advice: "nothing was changed, " + advice, Facts: refusal.Facts{"occupied": why},
+		Message: cannot + ": " + why, Advice: "nothing was changed, " + advice, Metadata: refusal.Metadata{"occupied": why},
 	}
 }

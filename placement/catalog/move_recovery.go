@@ -52,7 +52,7 @@ func checkNotLost(r *internalv1.NamespaceRecord) error {
 		return nil
 	}
 	err := stateError("the namespace was lost when the cluster was recovered", "ask an operator to restore it from a backup, or delete it")
-	err.Facts = refusal.Facts{"lost": "true"}
+	err.Metadata = refusal.Metadata{"lost": "true"}
 	return err
 }
 

@@ -36,8 +36,8 @@ const (
 )
 
 var errTriggersBehind = &refusal.Error{
-	Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, Facts: refusal.Facts{"state": "triggers behind"},
-	What: "the namespace's triggers still have changes to send", Advice: "try again later, or ask the tenant to pause them",
+	Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, Metadata: refusal.Metadata{"state": "triggers behind"},
+	Message: "the namespace's triggers still have changes to send", Advice: "try again later, or ask the tenant to pause them",
 }
 
 // Sleep puts a namespace to sleep until its next request. It returns tenancy.ErrNamespaceNotFound or an *ElsewhereError.

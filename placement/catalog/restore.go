@@ -54,8 +54,8 @@ var ErrRestoring = errors.New("it is being restored")
 func inUse(tenant tenancy.TenantID, name string) error {
 	return &refusal.Error{
 		Reason: flotillav1.Reason_REASON_ALREADY_EXISTS, Code: codes.AlreadyExists,
-		What:   fmt.Sprintf("the namespace %s/%s already exists and is not empty", tenant, name),
-		Advice: "restore under another name, or delete it first",
+		Message: fmt.Sprintf("the namespace %s/%s already exists and is not empty", tenant, name),
+		Advice:  "restore under another name, or delete it first",
 	}
 }
 

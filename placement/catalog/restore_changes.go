@@ -23,9 +23,9 @@ const pausedKeysTime = 2 * time.Second
 // errRewindOvertaken ends an attempt that cannot compare all the keys that it must. Clients repeat the call for a limited time.
 var errRewindOvertaken = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
-	What:   "the rewind could not keep up with the namespace's writes and compactions",
-	Advice: "nothing was changed, try again while the namespace is less busy",
-	Facts:  refusal.Facts{"occupied": "it is being rewound"},
+	Message:  "the rewind could not keep up with the namespace's writes and compactions",
+	Advice:   "nothing was changed, try again while the namespace is less busy",
+	Metadata: refusal.Metadata{"occupied": "it is being rewound"},
 }
 
 // comparedUpTo is the position in a live namespace's history before which all changes have been compared with the rewound copy.

@@ -41,8 +41,8 @@ func errTenantIncomplete(id tenancy.TenantID) error {
 func errKeyTaken(id, tenant string) error {
 	return &refusal.Error{
 		Reason: flotillav1.Reason_REASON_ALREADY_EXISTS, Code: codes.AlreadyExists,
-		What:   fmt.Sprintf("the API key %s of the backup already exists and belongs to the tenant %s", id, tenant),
-		Advice: "restore with a new key in place of the old ones (`--api-keys new`)",
+		Message: fmt.Sprintf("the API key %s of the backup already exists and belongs to the tenant %s", id, tenant),
+		Advice:  "restore with a new key in place of the old ones (`--api-keys new`)",
 	}
 }
 

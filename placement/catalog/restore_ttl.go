@@ -31,8 +31,8 @@ const (
 // errRewindUnfinished asks the caller to repeat its call. Older clients do that for a limited time because of "occupied".
 var errRewindUnfinished = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
-	What: "the rewound copy is still being compared with the namespace", Advice: "nothing was changed, repeat the call to continue",
-	Facts: refusal.Facts{"occupied": "it is being rewound", "unfinished": "true"},
+	Message: "the rewound copy is still being compared with the namespace", Advice: "nothing was changed, repeat the call to continue",
+	Metadata: refusal.Metadata{"occupied": "it is being rewound", "unfinished": "true"},
 }
 
 func (c *restoreCatalog) supportsKeyLeases(ctx context.Context) (bool, error) {

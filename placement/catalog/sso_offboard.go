@@ -21,8 +21,8 @@ const offboardedMax = 128
 
 var errOffboardsCaller = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_LOCKOUT, Code: codes.FailedPrecondition,
-	What:   "the credential that you are using belongs to this person",
-	Advice: "sign in as another person, or use a key that does not belong to them",
+	Message: "the credential that you are using belongs to this person",
+	Advice:  "sign in as another person, or use a key that does not belong to them",
 }
 
 // Offboard revokes the sessions, API keys and issuers of a person, and lists them. With dryRun, it only lists them. It
@@ -111,7 +111,7 @@ func (c *ssoCatalog) keysOf(ctx context.Context, tenant tenancy.TenantID, person
 	}
 	if losesAdmin && !keepsAdmin {
 		last := *ErrLastAPIKey
-		last.What = "this person has the tenant's last API key that has admin permission and does not expire"
+		last.Message = "this person has the tenant's last API key that has admin permission and does not expire"
 		return nil, &last
 	}
 	return ids, nil

@@ -128,5 +128,5 @@ func checkUnprotected(name string, r *internalv1.NamespaceRecord) error {
 }
 
 func protectedError(what, advice string) error {
-	return &refusal.Error{Reason: flotillav1.Reason_REASON_DELETION_PROTECTED, Code: codes.FailedPrecondition, What: what, Advice: advice}
+	return &refusal.Error{Reason: flotillav1.Reason_REASON_DELETION_PROTECTED, Code: codes.FailedPrecondition, Message: what, Advice: advice}
 }

@@ -54,7 +54,7 @@ func (c *common) checkVersion(ctx context.Context, setting string, expected *uin
 		what = setting + " already exists"
 	}
 	return &refusal.Error{
-		Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.FailedPrecondition, What: what,
-		Advice: "nothing was changed, read it again and repeat your change", Facts: refusal.Facts{"version": current},
+		Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.FailedPrecondition, Message: what,
+		Advice: "nothing was changed, read it again and repeat your change", Metadata: refusal.Metadata{"version": current},
 	}
 }

@@ -62,11 +62,11 @@ type ElsewhereError struct {
 
 func (e *ElsewhereError) Error() string { return "the namespace is served by " + e.Address }
 
-// Told returns the error that clients see.
-func (e *ElsewhereError) Told() refusal.Error {
+// ClientError returns the error that clients see.
+func (e *ElsewhereError) ClientError() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
-		Advice: "nothing was applied, send the request there", Facts: refusal.Facts{"elsewhere": e.Address},
+		Advice: "nothing was applied, send the request there", Metadata: refusal.Metadata{"elsewhere": e.Address},
 	}
 }
 

@@ -31,8 +31,8 @@ type RemovedTenant struct {
 // ErrRemovedTenantNotFound means that no tenant with this number was removed, or that its usage has expired.
 var ErrRemovedTenantNotFound = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_TENANT_NOT_FOUND, Code: codes.NotFound,
-	What:   "no tenant with this number was removed within 400 days",
-	Advice: "`flotilla tenant list --removed` lists removed tenants; specify an existing tenant by name",
+	Message: "no tenant with this number was removed within 400 days",
+	Advice:  "`flotilla tenant list --removed` lists removed tenants; specify an existing tenant by name",
 }
 
 func removedTenantOf(number tenancy.TenantNumber, r *internalv1.RemovedTenantRecord) *RemovedTenant {

@@ -29,7 +29,7 @@ var (
 	errEnoughRows     = errors.New("row limit reached")
 	errMovedMeanwhile = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_SHARD_MOVING, Code: codes.Unavailable,
-		What: "a namespace was moved or deleted while usage was being calculated", Advice: "try again",
+		Message: "a namespace was moved or deleted while usage was being calculated", Advice: "try again",
 	}
 )
 

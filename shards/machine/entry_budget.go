@@ -33,8 +33,8 @@ func (deferredError) Error() string { return "the command did not fit into its l
 // Refusal marks the error as a rejection.
 func (deferredError) Refusal() {}
 
-// Told returns the client-facing error.
-func (deferredError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (deferredError) ClientError() refusal.Error {
 	return refusal.Error{Reason: flotillav1.Reason_REASON_SHARD_BUSY, Code: codes.ResourceExhausted, Advice: "nothing was applied, try again"}
 }
 

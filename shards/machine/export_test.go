@@ -34,7 +34,7 @@ var _ = func() bool {
 		return func(tx procedure.Tx, name []byte) {
 			next := append(bytes.Clone(name), why...)
 			next[0]++
-			if err := tx.Hang(int64(next[0]), next); err != nil && !errors.Is(err, mvcc.ErrLeaseNotFound) {
+			if err := tx.AttachToLease(int64(next[0]), next); err != nil && !errors.Is(err, mvcc.ErrLeaseNotFound) {
 				procedure.Fail(err)
 			}
 		}
@@ -45,7 +45,7 @@ var _ = func() bool {
 			Number: 1, Level: Level, Check: func(*internalv1.Call) error { return nil },
 		}, func(tx procedure.Tx, req *internalv1.Call) (*internalv1.CallAnswer, error) {
 			tx.WakeAt(tx.ClockMS()+1000, req.GetRequest())
-			return &internalv1.CallAnswer{}, tx.Hang(int64(req.GetRequest()[0]), req.GetRequest())
+			return &internalv1.CallAnswer{}, tx.AttachToLease(int64(req.GetRequest()[0]), req.GetRequest())
 		})},
 	})
 	operations = procedures.With(operations.Requests()...)

@@ -128,7 +128,7 @@ func (s *scope) invalidateHeld(row []byte) (skipTo []byte, err error) {
 	}
 	_, err = s.reconcileIn(name[0], func(of *procedure.Procedure, tx procedureTx) {
 		if of.RestoredHeld != nil {
-			tx.Unhang(id, name[1:])
+			tx.DetachFromLease(id, name[1:])
 			of.RestoredHeld(tx, name[1:], lease.TTLSeconds*1000+leaseGraceMS)
 		}
 	})

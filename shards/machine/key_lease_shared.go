@@ -228,7 +228,7 @@ func (s *scope) handOver(h handover) error {
 	}
 	tx := s.m.alone(s.batch, s.ns).begin()
 	for _, follower := range followers {
-		tx.hangs = append(tx.hangs, hanging{lease: h.from, held: follower, gone: true}, hanging{lease: h.to, held: follower})
+		tx.hangs = append(tx.hangs, attachmentChange{lease: h.from, held: follower, gone: true}, attachmentChange{lease: h.to, held: follower})
 		of := procedures.Procedure(follower.procedure)
 		if err := procedure.Try(func() { of.LeaseChanged(tx.of(of.ID), follower.name, h.to) }); err != nil {
 			return err

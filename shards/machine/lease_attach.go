@@ -146,7 +146,7 @@ func (s *scope) removeAttached(id int64, a attachment) (deleted int, err error) 
 	}
 	for _, held := range a.held {
 		part := tx.of(held.procedure)
-		part.Unhang(id, held.name)
+		part.DetachFromLease(id, held.name)
 		if err := procedure.Try(func() { procedures.Procedure(held.procedure).LeaseEnded(part, held.name) }); err != nil {
 			return 0, err
 		}

@@ -35,5 +35,5 @@ func (s *scope) detach(table Table, key []byte, held *heldLease) error {
 	return s.batch.DeleteRow(table, s.id, key)
 }
 
-// SetHungSize implements the optional interface of procedure.HangLarge.
-func (t *tx) SetHungSize(size int) { t.hangs[len(t.hangs)-1].size = size }
+// SetAttachmentSize implements the optional interface of procedure.HangLarge.
+func (t *tx) SetAttachmentSize(size int) { t.hangs[len(t.hangs)-1].size = size }

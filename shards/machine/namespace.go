@@ -36,11 +36,11 @@ func (e *WrongEpochError) Error() string {
 // Refusal marks the error as a rejection.
 func (e *WrongEpochError) Refusal() {}
 
-// Told returns the client-facing error.
-func (*WrongEpochError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (*WrongEpochError) ClientError() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_SHARD_MOVING, Code: codes.Unavailable,
-		What: "the namespace is moving", Advice: "nothing was applied, try again", RetryAfter: 50 * time.Millisecond,
+		Message: "the namespace is moving", Advice: "nothing was applied, try again", RetryAfter: 50 * time.Millisecond,
 	}
 }
 

@@ -21,15 +21,15 @@ import (
 // quarantine. This error therefore does not prove that an earlier attempt with an unknown outcome has failed.
 var ErrQuarantined = refusal.ByState(refusal.Error{
 	Reason: flotillav1.Reason_REASON_NOT_LEADER, Code: codes.Unavailable,
-	What:   "the namespace is quarantined after an internal error",
-	Advice: "its data is intact; an operator must release it",
-	Facts:  refusal.Facts{"quarantined": "true"}, RetryAfter: time.Second,
+	Message:  "the namespace is quarantined after an internal error",
+	Advice:   "its data is intact; an operator must release it",
+	Metadata: refusal.Metadata{"quarantined": "true"}, RetryAfter: time.Second,
 })
 
 // IsQuarantined reports whether an error is ErrQuarantined, from this node or another.
 func IsQuarantined(err error) bool {
 	described, ok := refusal.Of(err)
-	return ok && described.Facts["quarantined"] == "true"
+	return ok && described.Metadata["quarantined"] == "true"
 }
 
 // Quarantine quarantines the namespace in which a log entry has failed, and saves that namespace's commands from the entry. It

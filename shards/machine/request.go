@@ -58,11 +58,11 @@ func (e *AlreadyAppliedError) Error() string {
 // Refusal marks the error as a rejection, because the retry changed nothing.
 func (e *AlreadyAppliedError) Refusal() {}
 
-// Told returns the client-facing error.
-func (e *AlreadyAppliedError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (e *AlreadyAppliedError) ClientError() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_ALREADY_APPLIED, Code: codes.AlreadyExists,
-		Advice: "do not send it again; read the keys if their values are needed", Facts: refusal.Facts{"revision": e.Revision},
+		Advice: "do not send it again; read the keys if their values are needed", Metadata: refusal.Metadata{"revision": e.Revision},
 	}
 }
 
@@ -77,8 +77,8 @@ func (*RequestIDReusedError) Error() string {
 // Refusal marks the error as a rejection.
 func (*RequestIDReusedError) Refusal() {}
 
-// Told returns the client-facing error.
-func (*RequestIDReusedError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (*RequestIDReusedError) ClientError() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_REQUEST_ID_REUSED, Code: codes.FailedPrecondition, HTTPStatus: 422,
 		Advice: "nothing was applied; use a unique ID for each write, and reuse it only for retries",

@@ -30,9 +30,9 @@ const (
 
 // ErrForgotten rejects a request that may be the retry of a write that the shard no longer remembers.
 var ErrForgotten = refusal.ByState(refusal.Error{
-	Reason: flotillav1.Reason_REASON_OUTCOME_UNKNOWN, Code: codes.Unknown, HTTPStatus: 504, Facts: refusal.Facts{"forgotten": true},
-	What:   "the request is too old for this busy shard to know whether it was already applied",
-	Advice: "this attempt was not applied; check the result before you send the write again with a new request ID",
+	Reason: flotillav1.Reason_REASON_OUTCOME_UNKNOWN, Code: codes.Unknown, HTTPStatus: 504, Metadata: refusal.Metadata{"forgotten": true},
+	Message: "the request is too old for this busy shard to know whether it was already applied",
+	Advice:  "this attempt was not applied; check the result before you send the write again with a new request ID",
 })
 
 // groupOf returns a hash of a request ID's group, or 0 if the request must never be rejected with ErrForgotten.

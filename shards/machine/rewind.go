@@ -305,7 +305,7 @@ func (s *scope) endStaleHeld(row []byte) (cost int, err error) {
 	lease, held := int64(binary.BigEndian.Uint64(row)), AttachedKey(row)
 	return s.reconcileIn(held[0], func(of *procedure.Procedure, tx procedureTx) {
 		if of.Rewind == nil || !of.Rewind.CoversHeld {
-			tx.Unhang(lease, held[1:])
+			tx.DetachFromLease(lease, held[1:])
 			of.LeaseEnded(tx, held[1:])
 		}
 	})

@@ -20,9 +20,9 @@ func (m *Machine) takeTurn(id tenancy.NamespaceID) bool {
 	return true
 }
 
-// putOff reports whether a run of a schedule must be postponed, because its namespace has already started as many runs as the
+// postponedUntil reports whether a run of a schedule must be postponed, because its namespace has already started as many runs as the
 // current command allows. If so, it also returns the time at which to retry. Otherwise it counts the run against the limit.
-func (m *Machine) putOff(id tenancy.NamespaceID) (untilMS uint64, off bool) {
+func (m *Machine) postponedUntil(id tenancy.NamespaceID) (untilMS uint64, off bool) {
 	terms := m.terms[id]
 	if terms == nil {
 		return 0, false

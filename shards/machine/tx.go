@@ -20,7 +20,7 @@ type tx struct {
 	rows []*heldRow
 	// byKey is a map of the same rows, for fast lookups. It is built once the transaction has more than rowsFewMax rows.
 	byKey  map[string]*heldRow
-	hangs  []hanging
+	hangs  []attachmentChange
 	timers []timer
 	token  uint64
 	// signals wake the waiting calls that this transaction affects.
@@ -62,8 +62,8 @@ func (r *heldRow) change() (rows, bytes int) {
 	return rows, bytes
 }
 
-// hanging is a pending attachment of a procedure object to a lease, or a detachment if gone is set.
-type hanging struct {
+// attachmentChange is a pending attachment of a procedure object to a lease, or a detachment if gone is set.
+type attachmentChange struct {
 	lease int64
 	held  heldName
 	gone  bool
@@ -105,7 +105,7 @@ func (t *tx) commit() error {
 	}
 
 	for _, h := range t.hangs {
-		if err := t.s.hang(h); err != nil {
+		if err := t.s.applyAttachment(h); err != nil {
 			return err
 		}
 	}
@@ -143,8 +143,8 @@ func (t *tx) store(row *heldRow) (err error) {
 	return nil
 }
 
-// hang stores or removes a lease attachment.
-func (s *scope) hang(h hanging) (err error) {
+// applyAttachment stores or removes a lease attachment.
+func (s *scope) applyAttachment(h attachmentChange) (err error) {
 	key := append(appendAttachedKey(s.m.memory.buffer(8+1+len(h.held.name)), h.lease, []byte{h.held.procedure}), h.held.name...)
 	held := s.m.leases.find(leaseName{s.id, h.lease})
 	if h.gone {
@@ -179,8 +179,8 @@ type procedureTx struct {
 // Of implements procedure.Tx.
 func (t procedureTx) Of(id byte) procedure.Tx { return procedureTx{t.tx, id, t.whole} }
 
-// Whole implements procedure.Tx.
-func (t procedureTx) Whole() bool { return t.whole }
+// InTransaction implements procedure.Tx.
+func (t procedureTx) InTransaction() bool { return t.whole }
 
 // Level implements procedure.Tx.
 func (t procedureTx) Level() uint32 {
@@ -306,8 +306,8 @@ func (t procedureTx) DropRow(key []byte, size int) {
 	row.value, row.exists, row.wrote = nil, false, true
 }
 
-// Hang implements procedure.Tx.
-func (t procedureTx) Hang(lease int64, name []byte) error {
+// AttachToLease implements procedure.Tx.
+func (t procedureTx) AttachToLease(lease int64, name []byte) error {
 	if err := t.s.checkAttach(leaseName{t.s.id, lease}); mvcc.IsRefusal(err) {
 		return err
 	} else if err != nil {
@@ -319,14 +319,14 @@ func (t procedureTx) Hang(lease int64, name []byte) error {
 		procedure.Fail(err)
 	}
 	t.countWrite(len(name))
-	t.hangs = append(t.hangs, hanging{lease: lease, held: heldName{t.id, name}})
+	t.hangs = append(t.hangs, attachmentChange{lease: lease, held: heldName{t.id, name}})
 	return nil
 }
 
-// Unhang implements procedure.Tx.
-func (t procedureTx) Unhang(lease int64, name []byte) {
+// DetachFromLease implements procedure.Tx.
+func (t procedureTx) DetachFromLease(lease int64, name []byte) {
 	t.countWrite(len(name))
-	t.hangs = append(t.hangs, hanging{lease: lease, held: heldName{t.id, name}, gone: true})
+	t.hangs = append(t.hangs, attachmentChange{lease: lease, held: heldName{t.id, name}, gone: true})
 }
 
 // NextToken implements procedure.Tx.
@@ -351,8 +351,8 @@ func (t procedureTx) WakeAt(clockMS uint64, name []byte) {
 	t.timers = append(t.timers, timer{atMS: clockMS, procedure: t.id, name: name})
 }
 
-// LetSleep implements procedure.Tx.
-func (t procedureTx) LetSleep(clockMS uint64, name []byte) {
+// CancelWakeAt implements procedure.Tx.
+func (t procedureTx) CancelWakeAt(clockMS uint64, name []byte) {
 	t.countWrite(len(name))
 	t.timers = append(t.timers, timer{atMS: clockMS, procedure: t.id, name: name, gone: true})
 }
@@ -360,15 +360,15 @@ func (t procedureTx) LetSleep(clockMS uint64, name []byte) {
 // WakeOn implements procedure.Tx.
 func (t procedureTx) WakeOn(timeMS uint64, name []byte) { t.WakeAt(timeMS|calendar, name) }
 
-// LetSleepOn implements procedure.Tx.
-func (t procedureTx) LetSleepOn(timeMS uint64, name []byte) { t.LetSleep(timeMS|calendar, name) }
+// CancelWakeOn implements procedure.Tx.
+func (t procedureTx) CancelWakeOn(timeMS uint64, name []byte) { t.CancelWakeAt(timeMS|calendar, name) }
 
-// PutOff implements procedure.Tx.
-func (t procedureTx) PutOff() (untilMS uint64, off bool) {
+// PostponedUntil implements procedure.Tx.
+func (t procedureTx) PostponedUntil() (untilMS uint64, off bool) {
 	if !t.s.alone {
 		return 0, false
 	}
-	return t.s.m.putOff(t.s.id)
+	return t.s.m.postponedUntil(t.s.id)
 }
 
 // Sent implements procedure.Tx.

@@ -29,37 +29,37 @@ var (
 	// ErrKeyNotFound means that the request requires a key that does not exist.
 	ErrKeyNotFound = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_KEY_NOT_FOUND, Code: codes.NotFound,
-		What: "the key does not exist", Advice: "check the key and the namespace",
+		Message: "the key does not exist", Advice: "check the key and the namespace",
 	})
 	// ErrKeyExists means that the request requires a key to be absent, but it exists.
 	ErrKeyExists = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_KEY_EXISTS, Code: codes.AlreadyExists, HTTPStatus: 412,
-		What: "the key exists", Advice: "read the key before you retry",
+		Message: "the key exists", Advice: "read the key before you retry",
 	})
 	// ErrNotANumber means that Add or a numeric comparison found a value that is not a 64-bit decimal integer.
 	ErrNotANumber = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_NOT_A_NUMBER, Code: codes.FailedPrecondition,
-		What: "the key's value is not a 64-bit decimal integer", Advice: "check the key, or write a number to it first",
+		Message: "the key's value is not a 64-bit decimal integer", Advice: "check the key, or write a number to it first",
 	})
 	// ErrNumberOverflow means that the result of Add does not fit into 64 bits.
 	ErrNumberOverflow = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_NUMBER_OVERFLOW, Code: codes.OutOfRange,
-		What: "the sum does not fit into 64 bits", Advice: "nothing was changed; add less, or write another number to the key first",
+		Message: "the sum does not fit into 64 bits", Advice: "nothing was changed; add less, or write another number to the key first",
 	})
 	// ErrLeaseNotFound means that the lease does not exist or has expired.
 	ErrLeaseNotFound = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_LEASE_NOT_FOUND, Code: codes.NotFound,
-		What: "the lease does not exist or has expired", Advice: "grant a new lease",
+		Message: "the lease does not exist or has expired", Advice: "grant a new lease",
 	})
 	// ErrLeaseExists means that the ID of a new lease is already in use.
 	ErrLeaseExists = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_LEASE_EXISTS, Code: codes.AlreadyExists,
-		What: "a lease with this ID already exists", Advice: "use another ID, or let the server choose one",
+		Message: "a lease with this ID already exists", Advice: "use another ID, or let the server choose one",
 	})
 	// ErrFencingTokenStale means that the token does not currently hold the lock or leadership.
 	ErrFencingTokenStale = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_FENCING_TOKEN_STALE, Code: codes.FailedPrecondition, HTTPStatus: 412,
-		What: "the fencing token does not hold the lock", Advice: "stop acting as the holder",
+		Message: "the fencing token does not hold the lock", Advice: "stop acting as the holder",
 	})
 )
 
@@ -79,11 +79,11 @@ func (e *RevisionMismatchError) Error() string {
 // Refusal marks the error as a rejection.
 func (*RevisionMismatchError) Refusal() {}
 
-// Told returns the client-facing error.
-func (e *RevisionMismatchError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (e *RevisionMismatchError) ClientError() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_REVISION_MISMATCH, Code: codes.Aborted, HTTPStatus: 412,
-		Advice: "read the key again before you retry", Facts: refusal.Facts{"mod_revision": e.Actual},
+		Advice: "read the key again before you retry", Metadata: refusal.Metadata{"mod_revision": e.Actual},
 	}
 }
 
@@ -100,11 +100,11 @@ func (e *CompactedError) Error() string {
 // Refusal marks the error as a rejection.
 func (*CompactedError) Refusal() {}
 
-// Told returns the client-facing error.
-func (e *CompactedError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (e *CompactedError) ClientError() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_REVISION_COMPACTED, Code: codes.OutOfRange, HTTPStatus: 410,
-		Advice: "read at the compact revision or a newer one", Facts: refusal.Facts{"compact_revision": e.CompactRevision},
+		Advice: "read at the compact revision or a newer one", Metadata: refusal.Metadata{"compact_revision": e.CompactRevision},
 	}
 }
 
@@ -121,11 +121,11 @@ func (e *FutureRevisionError) Error() string {
 // Refusal marks the error as a rejection.
 func (*FutureRevisionError) Refusal() {}
 
-// Told returns the client-facing error.
-func (e *FutureRevisionError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (e *FutureRevisionError) ClientError() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_REVISION_IN_FUTURE, Code: codes.OutOfRange,
-		Advice: "use a revision that this namespace returned", Facts: refusal.Facts{"revision": e.Revision},
+		Advice: "use a revision that this namespace returned", Metadata: refusal.Metadata{"revision": e.Revision},
 	}
 }
 
@@ -148,10 +148,10 @@ func (e *InvalidError) Error() string { return e.Field + ": " + e.Message }
 // Refusal marks the error as a rejection.
 func (*InvalidError) Refusal() {}
 
-// Told returns the client-facing error.
-func (e *InvalidError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (e *InvalidError) ClientError() refusal.Error {
 	return refusal.Error{
-		Reason: flotillav1.Reason_REASON_INVALID_FIELD, Code: codes.InvalidArgument, Facts: refusal.Facts{"field": e.Field},
+		Reason: flotillav1.Reason_REASON_INVALID_FIELD, Code: codes.InvalidArgument, Metadata: refusal.Metadata{"field": e.Field},
 	}
 }
 
@@ -172,9 +172,9 @@ func (e *TooLargeError) Error() string {
 // Refusal marks the error as a rejection.
 func (*TooLargeError) Refusal() {}
 
-// Told returns the client-facing error.
-func (e *TooLargeError) Told() refusal.Error {
-	told := (*tenancy.TooLargeError)(e).Told()
+// ClientError returns the client-facing error.
+func (e *TooLargeError) ClientError() refusal.Error {
+	told := (*tenancy.TooLargeError)(e).ClientError()
 	switch e.Limit {
 	case limitWork:
 		told.Advice = "split the request into several, each with fewer operations, fewer messages or narrower key ranges"
@@ -194,8 +194,8 @@ func (*DuplicateKeyError) Error() string { return "the transaction writes a key 
 // Refusal marks the error as a rejection.
 func (*DuplicateKeyError) Refusal() {}
 
-// Told returns the client-facing error.
-func (*DuplicateKeyError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (*DuplicateKeyError) ClientError() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_DUPLICATE_KEY, Code: codes.InvalidArgument,
 		Advice: "write each key once, with its last value",

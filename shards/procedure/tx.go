@@ -61,12 +61,12 @@ type Tx interface {
 	Next(start, end []byte) (key, value []byte, ok bool)
 	// Of returns the same transaction, scoped to another procedure's rows.
 	Of(procedure byte) Tx
-	// Hang attaches a name to a lease, so that Procedure.LeaseEnded is called in the commit that ends the lease. It returns
+	// AttachToLease attaches a name to a lease, so that Procedure.LeaseEnded is called in the commit that ends the lease. It returns
 	// mvcc.ErrLeaseNotFound if the lease does not exist. Unless it is called from Wake or LeaseEnded, it also fails if the lease
 	// has too many attachments, or if the caller lacks permission for the lease's existing attachments.
-	Hang(lease int64, name []byte) error
-	// Unhang detaches a name from a lease.
-	Unhang(lease int64, name []byte)
+	AttachToLease(lease int64, name []byte) error
+	// DetachFromLease detaches a name from a lease.
+	DetachFromLease(lease int64, name []byte)
 	// NextToken returns a fencing token that is greater than all earlier tokens in the namespace.
 	NextToken() uint64
 	// Signal wakes the callers that wait for this name (see Wait), once the transaction is committed. A signal carries no data,
@@ -78,21 +78,21 @@ type Tx interface {
 	// WakeAt sets a timer that calls Procedure.Wake at or soon after a shard clock time. The time and name
 	// together identify the timer.
 	WakeAt(clockMS uint64, name []byte)
-	// LetSleep cancels a timer that was set with WakeAt. Procedure.Wake must cope with every timer that was not canceled, even if
+	// CancelWakeAt cancels a timer that was set with WakeAt. Procedure.Wake must cope with every timer that was not canceled, even if
 	// the timer is obsolete.
-	LetSleep(clockMS uint64, name []byte)
-	// WakeOn and LetSleepOn are like WakeAt and LetSleep, but use wall clock time in Unix milliseconds. An outage of the shard
+	CancelWakeAt(clockMS uint64, name []byte)
+	// WakeOn and CancelWakeOn are like WakeAt and CancelWakeAt, but use wall clock time in Unix milliseconds. An outage of the shard
 	// does not postpone these timers.
 	WakeOn(timeMS uint64, name []byte)
-	LetSleepOn(timeMS uint64, name []byte)
+	CancelWakeOn(timeMS uint64, name []byte)
 	// Applied reports whether a request with this ID was applied. It remembers a request only for as long as the state machine
 	// stores the request's response for retries, and returns false after that.
 	Applied(requestID string) bool
 	// SetApplied marks a request as applied, with an empty response.
 	SetApplied(requestID string)
-	// Whole reports whether the operation is part of a larger transaction. If it is, and the operation handles a batch of
+	// InTransaction reports whether the operation is part of a larger transaction. If it is, and the operation handles a batch of
 	// items, then rejecting one item must fail the whole batch.
-	Whole() bool
+	InTransaction() bool
 	// Level returns the feature level that the shard has reached, or the level that the command requires. A new version may
 	// change what an operation stores only from a new level on, so that replicas of different versions store the same data.
 	Level() uint32
@@ -104,9 +104,9 @@ type Tx interface {
 	// Full reports whether the namespace has reached its storage quota. If so, work that a timer starts should store nothing new.
 	// Operations that clients request need not check this, because they are rejected automatically.
 	Full() bool
-	// PutOff reports whether background work should be postponed because the tenant is suspended or throttled. If so, untilMS is
+	// PostponedUntil reports whether background work should be postponed because the tenant is suspended or throttled. If so, untilMS is
 	// the Unix time in milliseconds at which to try again. Call it once for each item of work that is about to start.
-	PutOff() (untilMS uint64, off bool)
+	PostponedUntil() (untilMS uint64, off bool)
 	// Sent bills the tenant for a message that a procedure sent from a timer. Messages from clients are
 	// counted by Declaration.Messages.
 	Sent(bytes int)
@@ -117,8 +117,8 @@ type Tx interface {
 	TimeMS() uint64
 }
 
-// levelRemarks is the feature level from which FitsRemark enforces the namespace's storage quota, stored_bytes_max.
-const levelRemarks = 10
+// levelOptionalText is the feature level from which FitsOptionalText enforces the namespace's storage quota, stored_bytes_max.
+const levelOptionalText = 10
 
 // Limited is an optional interface of a Tx whose namespace has a storage limit.
 type Limited interface {
@@ -126,12 +126,12 @@ type Limited interface {
 	Fits(bytes uint64) bool
 }
 
-// FitsRemark reports whether the namespace has space for the given number of bytes of optional text from the caller, such as the
+// FitsOptionalText reports whether the namespace has space for the given number of bytes of optional text from the caller, such as the
 // reason for a nack. It is meant for operations that are exempt from the storage limits (see Declaration.FreesSpace). If the text
 // does not fit, such an operation should succeed without storing the text.
-func FitsRemark(tx Tx, bytes int) bool {
+func FitsOptionalText(tx Tx, bytes int) bool {
 	limited, ok := tx.(Limited)
-	return !ok || bytes <= 0 || tx.Level() < levelRemarks || limited.Fits(uint64(bytes))
+	return !ok || bytes <= 0 || tx.Level() < levelOptionalText || limited.Fits(uint64(bytes))
 }
 
 // Actor returns the name of the caller, in the form that the audit log uses. It is available to operations that set

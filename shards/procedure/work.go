@@ -42,12 +42,12 @@ func Rewrote(tx Tx, bytes int) {
 	}
 }
 
-// HangLarge is like Tx.Hang, for an object whose removal reads and writes a number of bytes that the caller controls. The size
+// AttachSizedToLease is like Tx.AttachToLease, for an object whose removal reads and writes a number of bytes that the caller controls. The size
 // counts toward the lease's limit.
-func HangLarge(tx Tx, lease int64, name []byte, size int) error {
-	err := tx.Hang(lease, name)
-	if sized, ok := tx.(interface{ SetHungSize(size int) }); ok && err == nil {
-		sized.SetHungSize(size)
+func AttachSizedToLease(tx Tx, lease int64, name []byte, size int) error {
+	err := tx.AttachToLease(lease, name)
+	if sized, ok := tx.(interface{ SetAttachmentSize(size int) }); ok && err == nil {
+		sized.SetAttachmentSize(size)
 	}
 	return err
 }

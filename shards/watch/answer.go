@@ -88,22 +88,22 @@ var (
 	// ErrWatchNotFound means that the stream has no watch with this ID.
 	ErrWatchNotFound = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_WATCH_NOT_FOUND, Code: codes.NotFound,
-		What:   "the stream has no watch with this ID",
-		Advice: "it may already have ended; its last response gives the reason",
+		Message: "the stream has no watch with this ID",
+		Advice:  "it may already have ended; its last response gives the reason",
 	}
 	// ErrStalled means that a stream was closed because its client stopped reading. The client can recreate its watches from the
 	// last revision that it saw.
 	ErrStalled = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_STREAM_STALLED, Code: codes.Unavailable,
-		What:       "the client read no responses",
+		Message:    "the client read no responses",
 		Advice:     "create the watches again from the revision after the last one seen, and read faster",
 		RetryAfter: 100 * time.Millisecond,
 	}
 	// ErrWatchIDInUse means that the stream already has a watch with this ID.
 	ErrWatchIDInUse = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_ALREADY_EXISTS, Code: codes.AlreadyExists,
-		What:   "the stream already has a watch with this ID",
-		Advice: "use another ID, or let the server choose one",
+		Message: "the stream already has a watch with this ID",
+		Advice:  "use another ID, or let the server choose one",
 	}
 )
 

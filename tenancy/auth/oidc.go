@@ -289,10 +289,10 @@ type InvalidIssuerError struct {
 
 func (e *InvalidIssuerError) Error() string { return e.Field + " " + e.Message }
 
-// Told returns the client-facing error.
-func (e *InvalidIssuerError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (e *InvalidIssuerError) ClientError() refusal.Error {
 	return refusal.Error{
-		Reason: flotillav1.Reason_REASON_INVALID_FIELD, Code: codes.InvalidArgument, Facts: refusal.Facts{"field": e.Field},
+		Reason: flotillav1.Reason_REASON_INVALID_FIELD, Code: codes.InvalidArgument, Metadata: refusal.Metadata{"field": e.Field},
 	}
 }
 

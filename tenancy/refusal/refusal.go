@@ -22,7 +22,7 @@ import (
 // Error is the client-facing form of an error, and can be used as an error itself. If code needs to inspect an
 // error's fields, the error has its own type instead. Such a type provides its client-facing form with this method:
 //
-//	Told() refusal.Error
+//	ClientError() refusal.Error
 type Error struct {
 	// Reason identifies the kind of error for programs.
 	Reason flotillav1.Reason
@@ -30,38 +30,38 @@ type Error struct {
 	Code codes.Code
 	// HTTPStatus is the status for plain HTTP requests. If it is 0, the status is derived from Code.
 	HTTPStatus int
-	// What describes the problem. It defaults to the error's text.
-	What string
+	// Message describes the problem. It defaults to the error's text.
+	Message string
 	// Advice suggests a fix.
 	Advice string
-	// Facts holds machine-readable strings and numbers, by name.
-	Facts Facts
+	// Metadata holds machine-readable strings and numbers, by name.
+	Metadata Metadata
 	// RetryAfter is the minimum retry delay, or 0 if a retry is useless or unsafe.
 	RetryAfter time.Duration
 }
 
-// Facts is machine-readable metadata.
-type Facts map[string]any
+// Metadata is machine-readable metadata.
+type Metadata map[string]any
 
-func (e *Error) Error() string { return e.What }
+func (e *Error) Error() string { return e.Message }
 
-// Told returns the error itself.
-func (e *Error) Told() Error { return *e }
+// ClientError returns the error itself.
+func (e *Error) ClientError() Error { return *e }
 
 // domain is the ErrorInfo domain of all Flotilla errors. It marks a reason as one that Flotilla defines.
 const domain = "flotilla"
 
 // Proto returns the error's API form.
 func (e *Error) Proto() *flotillav1.Error {
-	message := e.What
+	message := e.Message
 	if e.Advice != "" {
 		message += ": " + e.Advice
 	}
 	info := &flotillav1.ErrorInfo{Reason: e.Reason, Domain: domain}
-	if len(e.Facts) > 0 {
-		info.Metadata = make(map[string]string, len(e.Facts))
+	if len(e.Metadata) > 0 {
+		info.Metadata = make(map[string]string, len(e.Metadata))
 	}
-	for name, value := range e.Facts { //tidy:order it fills a map
+	for name, value := range e.Metadata { //tidy:order it fills a map
 		info.Metadata[validText(name)] = validText(fmt.Sprint(value))
 	}
 	if e.RetryAfter > 0 {
@@ -79,14 +79,14 @@ func validText(text string) string { return strings.ToValidUTF8(text, "\uFFFD") 
 func Of(err error) (described Error, ok bool) {
 	found, ok := errors.AsType[interface {
 		error
-		Told() Error
+		ClientError() Error
 	}](err)
 	if !ok {
 		return Error{}, false
 	}
-	described = found.Told()
-	if described.What == "" {
-		described.What = found.Error()
+	described = found.ClientError()
+	if described.Message == "" {
+		described.Message = found.Error()
 	}
 	return described, true
 }
@@ -103,19 +103,19 @@ func ByState(described Error) *StateError { return &StateError{described: descri
 
 // With returns a copy of the error that carries the given metadata. errors.Is reports that the copy matches the original
 // error.
-func (e *StateError) With(facts Facts) *StateError {
+func (e *StateError) With(facts Metadata) *StateError {
 	described := e.described
-	described.Facts = facts
+	described.Metadata = facts
 	return &StateError{described: described, of: e}
 }
 
-func (e *StateError) Error() string { return e.described.What }
+func (e *StateError) Error() string { return e.described.Message }
 
 // Unwrap returns the original error.
 func (e *StateError) Unwrap() error { return e.of }
 
-// Told returns the client-facing error.
-func (e *StateError) Told() Error { return e.described }
+// ClientError returns the client-facing error.
+func (e *StateError) ClientError() Error { return e.described }
 
 // Refusal marks the error as a rejection.
 func (*StateError) Refusal() {}
@@ -124,7 +124,7 @@ func (*StateError) Refusal() {}
 func TooLarge(limit string, value, most int, advice string) error {
 	return ByState(Error{
 		Reason: flotillav1.Reason_REASON_TOO_LARGE, Code: codes.InvalidArgument, HTTPStatus: 413,
-		What: fmt.Sprintf("%d is more than the limit %s of %d", value, limit, most), Advice: advice,
-		Facts: Facts{"limit": limit, "value": uint64(value), "max": uint64(most)},
+		Message: fmt.Sprintf("%d is more than the limit %s of %d", value, limit, most), Advice: advice,
+		Metadata: Metadata{"limit": limit, "value": uint64(value), "max": uint64(most)},
 	})
 }

@@ -13,8 +13,8 @@ import (
 )
 
 var (
-	errPlain = &refusal.Error{Reason: flotillav1.Reason_REASON_DISK_FULL, Code: codes.ResourceExhausted, What: "it is full"}
-	errState = refusal.ByState(refusal.Error{Reason: flotillav1.Reason_REASON_KEY_EXISTS, What: "it exists", Advice: "read it"})
+	errPlain = &refusal.Error{Reason: flotillav1.Reason_REASON_DISK_FULL, Code: codes.ResourceExhausted, Message: "it is full"}
+	errState = refusal.ByState(refusal.Error{Reason: flotillav1.Reason_REASON_KEY_EXISTS, Message: "it exists", Advice: "read it"})
 )
 
 // typedError is a custom error type that leaves the field named What empty, so that the error text comes from its Error method.
@@ -22,8 +22,8 @@ type typedError struct{ n int }
 
 func (e *typedError) Error() string { return fmt.Sprintf("%d is too many", e.n) }
 
-func (e *typedError) Told() refusal.Error {
-	return refusal.Error{Reason: flotillav1.Reason_REASON_TOO_LARGE, Facts: refusal.Facts{"n": e.n}}
+func (e *typedError) ClientError() refusal.Error {
+	return refusal.Error{Reason: flotillav1.Reason_REASON_TOO_LARGE, Metadata: refusal.Metadata{"n": e.n}}
 }
 
 func TestAPIErrorIsExtractedFromAnErrorChain(t *testing.T) {
@@ -36,7 +36,7 @@ func TestAPIErrorIsExtractedFromAnErrorChain(t *testing.T) {
 	told, ok := refusal.Of(fmt.Errorf("for the log: %w", &typedError{n: 7}))
 	require.True(t, ok)
 	require.Equal(t, refusal.Error{
-		Reason: flotillav1.Reason_REASON_TOO_LARGE, What: "7 is too many", Facts: refusal.Facts{"n": 7},
+		Reason: flotillav1.Reason_REASON_TOO_LARGE, Message: "7 is too many", Metadata: refusal.Metadata{"n": 7},
 	}, told)
 
 	told, ok = refusal.Of(fmt.Errorf("%w: %w", errPlain, errState))
@@ -46,11 +46,11 @@ func TestAPIErrorIsExtractedFromAnErrorChain(t *testing.T) {
 
 func TestAddingMetadataDoesNotChangeTheOriginalError(t *testing.T) {
 	t.Parallel()
-	with := errState.With(refusal.Facts{"key": "a"})
+	with := errState.With(refusal.Metadata{"key": "a"})
 	require.ErrorIs(t, fmt.Errorf("log: %w", with), errState)
-	require.NotErrorIs(t, with, refusal.ByState(errState.Told()), "errors from different declarations do not match")
+	require.NotErrorIs(t, with, refusal.ByState(errState.ClientError()), "errors from different declarations do not match")
 	require.NotErrorIs(t, errState, with)
 	require.Equal(t, errState.Error(), with.Error())
-	require.Equal(t, refusal.Facts{"key": "a"}, with.Told().Facts)
-	require.Nil(t, errState.Told().Facts, "the declared error is not modified")
+	require.Equal(t, refusal.Metadata{"key": "a"}, with.ClientError().Metadata)
+	require.Nil(t, errState.ClientError().Metadata, "the declared error is not modified")
 }

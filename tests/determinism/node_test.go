@@ -188,7 +188,7 @@ func (n *node) keys(table machine.Table, start, end []byte) (keys [][]byte) {
 func summarize(result machine.Result) string {
 	if result.Err != nil {
 		rejected, _ := refusal.Of(result.Err)
-		return fmt.Sprint(rejected.Reason, rejected.Facts)
+		return fmt.Sprint(rejected.Reason, rejected.Metadata)
 	}
 	// Ignore the More field. It only makes the leader propose another expiry command, and is never stored. A replica may set it even
 	// though no timer is due, because it only caches a lower bound for the next due time.

@@ -94,7 +94,7 @@ func TestIntegrationSSOIsIsolatedBetweenTenantsAndOperators(t *testing.T) {
 		a := c.account(t, c.tenant(t).name, limited.GetSecret())
 		a.register(t, object{})
 		_, err = client(flotillav1connect.NewTenantServiceClient, a.url, a.signIn(t, "ann")).DeleteNamespaces(t.Context(), &flotillav1.DeleteNamespacesRequest{Names: []string{"default"}})
-		require.ErrorContains(t, err, tenancy.ErrKeepsNamespaces.What)
+		require.ErrorContains(t, err, tenancy.ErrKeepsNamespaces.Message)
 	})
 	t.Run("allow-lists apply", func(t *testing.T) {
 		a := c.tenant(t)

@@ -32,10 +32,10 @@ func find(err error, requestID string) response {
 	if !ok {
 		described = refusal.Error{
 			Reason: flotillav1.Reason_REASON_INTERNAL, Code: codes.Internal,
-			What: "internal server error",
+			Message: "internal server error",
 		}
 		if requestID != "" {
-			described.What += ". When you report it, include request ID " + requestID
+			described.Message += ". When you report it, include request ID " + requestID
 		}
 	}
 	converted := described.Proto()
@@ -59,7 +59,7 @@ func explain(err error) (refusal.Error, bool) {
 		if what, ok := r.match(err); ok {
 			return refusal.Error{
 				Reason: r.reason, Code: codes.Code(r.code), HTTPStatus: r.status,
-				What: what, Advice: r.advice, RetryAfter: r.retryAfter,
+				Message: what, Advice: r.advice, RetryAfter: r.retryAfter,
 			}, true
 		}
 	}
@@ -104,7 +104,7 @@ func ToProto(err error, requestID string) *flotillav1.Error {
 
 // FromProto converts the error of a batch element to a Go error.
 func FromProto(p *flotillav1.Error) error {
-	facts := make(refusal.Facts, len(p.GetInfo().GetMetadata()))
+	facts := make(refusal.Metadata, len(p.GetInfo().GetMetadata()))
 	for name, value := range p.GetInfo().GetMetadata() {
 		facts[name] = value
 	}
@@ -112,7 +112,7 @@ func FromProto(p *flotillav1.Error) error {
 		flotillav1.Reason_REASON_RECEIPT_STALE: http.StatusGone, flotillav1.Reason_REASON_TOO_LARGE: http.StatusRequestEntityTooLarge,
 	}
 	return &refusal.Error{
-		Reason: p.GetInfo().GetReason(), Code: codes.Code(p.GetCode()), HTTPStatus: finer[p.GetInfo().GetReason()], What: p.GetMessage(), Facts: facts, RetryAfter: p.GetInfo().GetRetryAfter().AsDuration(),
+		Reason: p.GetInfo().GetReason(), Code: codes.Code(p.GetCode()), HTTPStatus: finer[p.GetInfo().GetReason()], Message: p.GetMessage(), Metadata: facts, RetryAfter: p.GetInfo().GetRetryAfter().AsDuration(),
 	}
 }
 

@@ -18,7 +18,7 @@ const retryAfterHeader = "Retry-After"
 // ErrNoSuchPath means that the request's path is unknown.
 var ErrNoSuchPath = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_UNIMPLEMENTED, Code: codes.Unimplemented, HTTPStatus: http.StatusNotFound,
-	What: "path not found",
+	Message: "path not found",
 	Advice: "keys are at /v1/kv/{key} and /v1/ns/{namespace}/kv/{key}, queues at /v1/queues/{queue}/messages, locks at /v1/locks/{lock}, " +
 		"and RPCs at /flotilla.v1.{Service}/{Method}; write a slash in the name of a queue, lock or bucket as %2F; /openapi.json lists all paths",
 }
@@ -33,8 +33,8 @@ type MethodError struct {
 
 func (e *MethodError) Error() string { return "the method is not allowed here: use one of " + e.Allow }
 
-// Told returns the client-facing error.
-func (e *MethodError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (e *MethodError) ClientError() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_UNIMPLEMENTED, Code: codes.Unimplemented, HTTPStatus: http.StatusMethodNotAllowed, Advice: e.Hint,
 	}

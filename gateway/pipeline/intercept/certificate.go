@@ -31,7 +31,7 @@ const (
 // used to be valid. Released SDKs retry its reason.
 var errReconnect = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_SHUTTING_DOWN, Code: codes.Unavailable,
-	What:       "the connection is closing because its client certificate or the certificate's API key is no longer valid",
+	Message:    "the connection is closing because its client certificate or the certificate's API key is no longer valid",
 	Advice:     "reconnect with a valid certificate",
 	RetryAfter: 100 * time.Millisecond,
 }

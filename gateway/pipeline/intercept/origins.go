@@ -136,7 +136,7 @@ func (a *ofTenant) Unwrap() http.ResponseWriter { return a.ResponseWriter }
 // a credential with a preflight.
 var errOrigin = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,
-	What: "browser requests from this origin are not allowed", Advice: "add the origin to --allow-origins on the nodes",
+	Message: "browser requests from this origin are not allowed", Advice: "add the origin to --allow-origins on the nodes",
 }
 
 // Handler adds CORS headers for these origins and serves preflights. A preflight is anonymous, so if

@@ -53,12 +53,12 @@ func (e SessionError) Error() string { return string(e) }
 // Unwrap returns tenancy.ErrUnauthenticated.
 func (SessionError) Unwrap() error { return tenancy.ErrUnauthenticated }
 
-// Told returns the client-facing error.
-func (e SessionError) Told() refusal.Error {
+// ClientError returns the client-facing error.
+func (e SessionError) ClientError() refusal.Error {
 	told := *tenancy.ErrUnauthenticated
-	told.What, told.Advice = string(e), "sign in again with `flotilla login`, or as an operator with `flotilla operator login`"
+	told.Message, told.Advice = string(e), "sign in again with `flotilla login`, or as an operator with `flotilla operator login`"
 	if e == ErrUnconfirmed || e == ErrCannotConfirm {
-		told.Advice, told.Facts = "wait until the provider is available, or sign in again to see its error", refusal.Facts{"session": "unconfirmed"}
+		told.Advice, told.Metadata = "wait until the provider is available, or sign in again to see its error", refusal.Metadata{"session": "unconfirmed"}
 	}
 	return told
 }
@@ -91,7 +91,7 @@ func ConfirmSession(ctx context.Context) error {
 	}
 	if ok && !principal.Permissions.Within(person.Permissions) || person.Role < operator.Role {
 		denied := *tenancy.ErrPermissionDenied
-		denied.What, denied.Advice = "the session has just lost a role at the identity provider", "nothing was changed; retry if the remaining roles allow this call"
+		denied.Message, denied.Advice = "the session has just lost a role at the identity provider", "nothing was changed; retry if the remaining roles allow this call"
 		return &denied
 	}
 	return nil

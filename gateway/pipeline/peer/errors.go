@@ -178,11 +178,11 @@ func decodeRefusal(from *internalv1.PeerError) error {
 	info := from.GetRefusal().GetInfo()
 	declared := refusal.Error{
 		Reason: info.GetReason(), Code: code, HTTPStatus: status,
-		What: from.GetRefusal().GetMessage(), Facts: refusal.Facts{},
+		Message: from.GetRefusal().GetMessage(), Metadata: refusal.Metadata{},
 		RetryAfter: min(info.GetRetryAfter().AsDuration(), retryAfterMax),
 	}
 	for name, value := range info.GetMetadata() {
-		declared.Facts[name] = value
+		declared.Metadata[name] = value
 	}
 	if from.GetByState() {
 		return refusedError{refusal.ByState(declared)}
@@ -197,7 +197,7 @@ type refusedError struct{ *refusal.StateError }
 // Is reports whether target has the same reason.
 func (e refusedError) Is(target error) bool {
 	declared, ok := refusal.Of(target)
-	return ok && declared.Reason == e.Told().Reason
+	return ok && declared.Reason == e.ClientError().Reason
 }
 
 // textBytesMax limits the length of the text that is sent for an error without a row in the table.

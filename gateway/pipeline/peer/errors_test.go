@@ -100,9 +100,9 @@ func TestAnyRejectionErrorIsForwardedUnchanged(t *testing.T) {
 			Reason:     flotillav1.Reason(rapid.Int32Range(1, 1<<20).Draw(r, "reason")),
 			Code:       codes.Code(rapid.Uint32Range(1, 16).Draw(r, "code")),
 			HTTPStatus: rapid.OneOf(rapid.Just(0), rapid.IntRange(400, 599)).Draw(r, "status"),
-			What:       text.Draw(r, "what"),
+			Message:    text.Draw(r, "what"),
 			Advice:     text.Draw(r, "advice"),
-			Facts: refusal.Facts{
+			Metadata: refusal.Metadata{
 				"lock": text.Draw(r, "lock"), "token": rapid.Uint64().Draw(r, "token"), "held": rapid.Bool().Draw(r, "held"),
 			},
 			RetryAfter: time.Duration(rapid.Int64Range(0, int64(retryAfterMax)).Draw(r, "after")),

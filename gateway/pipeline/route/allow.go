@@ -13,8 +13,8 @@ import (
 // errLimitedSchedule keeps an API key from escaping its rates through a schedule, whose runs are charged only to the tenant.
 var errLimitedSchedule = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,
-	What:   "an API key with its own rate limits cannot create, change or resume schedules",
-	Advice: "use a credential without rate limits",
+	Message: "an API key with its own rate limits cannot create, change or resume schedules",
+	Advice:  "use a credential without rate limits",
 }
 
 // allow checks the principal's permissions for a validated request, including the operations in

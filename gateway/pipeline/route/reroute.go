@@ -66,7 +66,7 @@ func (e *Executor) routeAfter(ctx context.Context, tenant tenancy.TenantID, name
 // errReplaced ends waits and watches when a restore replaces their namespace. A retry reaches the new one.
 var errReplaced = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_SHARD_MOVING, Code: codes.Unavailable,
-	What: "the namespace was restored from a backup", Advice: "nothing was applied, try again",
+	Message: "the namespace was restored from a backup", Advice: "nothing was applied, try again",
 }
 
 // finder returns a function that finds the new shard of a namespace that has moved or is about to.

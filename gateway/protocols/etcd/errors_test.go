@@ -83,7 +83,7 @@ func TestErrorsWithoutAnEtcdEquivalent(t *testing.T) {
 func TestRejectionsWithoutAnEtcdEquivalent(t *testing.T) {
 	t.Parallel()
 	err := refusal.ByState(refusal.Error{
-		Reason: flotillav1.Reason(1 << 20), Code: codes.FailedPrecondition, What: "the lock is a semaphore", Advice: "name its count",
+		Reason: flotillav1.Reason(1 << 20), Code: codes.FailedPrecondition, Message: "the lock is a semaphore", Advice: "name its count",
 	})
 	told, fault := toStatus(fmt.Errorf("propose to shard 3: %w", err))
 	require.False(t, fault)

@@ -124,8 +124,8 @@ func (s *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest)
 		if c.answer.tooLarge(bytes) {
 			return nil, &refusal.Error{
 				Reason: flotillav1.Reason_REASON_TOO_LARGE, Code: codes.InvalidArgument,
-				What:   "the namespace has too many leases for one response, including those of keys with a TTL",
-				Advice: "list them with `flotilla lease list`",
+				Message: "the namespace has too many leases for one response, including those of keys with a TTL",
+				Advice:  "list them with `flotilla lease list`",
 			}
 		}
 		if err := c.answer.resize(bytes); err != nil {

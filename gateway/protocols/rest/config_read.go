@@ -22,7 +22,7 @@ const contentTypeHeader = "Flotilla-Content-Type"
 
 var errConfigChanged = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.Aborted, HTTPStatus: http.StatusPreconditionFailed,
-	What: "the document matches none of these ETags", Advice: "omit If-Match, or use the version parameter",
+	Message: "the document matches none of these ETags", Advice: "omit If-Match, or use the version parameter",
 }
 
 type configList struct {

@@ -21,7 +21,7 @@ import (
 // errListChanged means that the list's revision does not match If-Match.
 var errListChanged = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_REVISION_MISMATCH, Code: codes.Aborted, HTTPStatus: http.StatusPreconditionFailed,
-	What: "the list matches none of these ETags", Advice: "omit If-Match, or use the revision parameter",
+	Message: "the list matches none of these ETags", Advice: "omit If-Match, or use the revision parameter",
 }
 
 // keyList is the response to a list. Revisions are strings, because JSON numbers lose precision above 2^53.

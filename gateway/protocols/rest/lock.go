@@ -32,8 +32,8 @@ const lockTTLDefault = time.Minute
 // errRetryDiffers prevents a request for an exclusive lock from getting the token of a shared one.
 var errRetryDiffers = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_REQUEST_ID_REUSED, Code: codes.FailedPrecondition, HTTPStatus: http.StatusUnprocessableEntity,
-	What:   "this Idempotency-Key holds the lock with another value of shared or permits",
-	Advice: "repeat the original request unchanged, or use a new key",
+	Message: "this Idempotency-Key holds the lock with another value of shared or permits",
+	Advice:  "repeat the original request unchanged, or use a new key",
 }
 
 // heldLock is the response to acquiring or renewing a lock.

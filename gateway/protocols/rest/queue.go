@@ -102,7 +102,7 @@ func writeMessage(w http.ResponseWriter, m *flotillav1.Message) {
 }
 
 // errNoMessage means that the requested message does not exist.
-var errNoMessage = &refusal.Error{Reason: flotillav1.Reason_REASON_MESSAGE_NOT_FOUND, Code: codes.NotFound, What: "the queue has no message with this ID"}
+var errNoMessage = &refusal.Error{Reason: flotillav1.Reason_REASON_MESSAGE_NOT_FOUND, Code: codes.NotFound, Message: "the queue has no message with this ID"}
 
 // getMessage responds with one message without receiving it, and reports its state in a header.
 func (h *Handler) getMessage(w http.ResponseWriter, r *http.Request, t target) error {

@@ -94,9 +94,9 @@ func checkLockout(ctx context.Context, keyID string, list *allowlist.List) error
 		return nil
 	}
 	return &refusal.Error{
-		Reason: flotillav1.Reason_REASON_LOCKOUT, Code: codes.FailedPrecondition, Facts: refusal.Facts{"address": address},
-		What:   fmt.Sprintf("the allow-list would lock you out, because it does not contain your address %s", address),
-		Advice: "add that address, or force the change (`--force`)",
+		Reason: flotillav1.Reason_REASON_LOCKOUT, Code: codes.FailedPrecondition, Metadata: refusal.Metadata{"address": address},
+		Message: fmt.Sprintf("the allow-list would lock you out, because it does not contain your address %s", address),
+		Advice:  "add that address, or force the change (`--force`)",
 	}
 }
 

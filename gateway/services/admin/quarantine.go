@@ -164,5 +164,5 @@ func (h *quarantineHandler) ReleaseNamespace(ctx context.Context, req *adminv1.R
 }
 
 func haltError(what, advice string) error {
-	return &refusal.Error{Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, What: what, Advice: advice}
+	return &refusal.Error{Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, Message: what, Advice: advice}
 }

@@ -118,7 +118,7 @@ func checkProtectionChange(ctx context.Context, on *bool) error {
 	}
 	return &refusal.Error{
 		Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,
-		What:   "the credential may not turn deletion protection off, because it may not delete namespaces",
-		Advice: "ask an operator with the owner role, or use a key that an owner created",
+		Message: "the credential may not turn deletion protection off, because it may not delete namespaces",
+		Advice:  "ask an operator with the owner role, or use a key that an owner created",
 	}
 }

@@ -22,11 +22,11 @@ const (
 var (
 	errDisabled = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_UNIMPLEMENTED, Code: codes.Unimplemented,
-		What: "push delivery is turned off in this cluster", Advice: "ask the operator to enable it, or receive the messages with a consumer",
+		Message: "push delivery is turned off in this cluster", Advice: "ask the operator to enable it, or receive the messages with a consumer",
 	}
 	errNoSender = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_SHARD_BUSY, Code: codes.Unavailable, RetryAfter: time.Second,
-		What: "no node that sends push requests is available", Advice: "try again",
+		Message: "no node that sends push requests is available", Advice: "try again",
 	}
 )
 

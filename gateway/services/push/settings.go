@@ -58,6 +58,6 @@ func invalid(field string, err error) error {
 		return nil
 	}
 	return &refusal.Error{
-		Reason: flotillav1.Reason_REASON_INVALID_FIELD, Code: codes.InvalidArgument, What: field + ": " + err.Error(), Facts: refusal.Facts{"field": field},
+		Reason: flotillav1.Reason_REASON_INVALID_FIELD, Code: codes.InvalidArgument, Message: field + ": " + err.Error(), Metadata: refusal.Metadata{"field": field},
 	}
 }

@@ -23,7 +23,7 @@ const testTimeoutMax = 30 * time.Second
 
 var errTestLimited = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_QUOTA_EXCEEDED, Code: codes.ResourceExhausted, RetryAfter: time.Second,
-	What: "the tenant has reached its limit of push requests", Advice: "try again later",
+	Message: "the tenant has reached its limit of push requests", Advice: "try again later",
 }
 
 // TestPushTarget implements flotillav1connect.PushServiceHandler.

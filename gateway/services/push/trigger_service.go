@@ -30,12 +30,12 @@ var (
 	// errLimitedTrigger keeps an API key from escaping its rates through a trigger, whose messages are charged only to the tenant.
 	errLimitedTrigger = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,
-		What: "an API key with its own rate limits cannot create, change or resume triggers", Advice: "use a credential without rate limits",
+		Message: "an API key with its own rate limits cannot create, change or resume triggers", Advice: "use a credential without rate limits",
 	}
 	// errHiddenTrigger does not name the prefix or the queue, which the caller may not see.
 	errHiddenTrigger = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,
-		What: "the credential may not watch the trigger's prefix or send to its queue", Advice: "use a credential with both permissions",
+		Message: "the credential may not watch the trigger's prefix or send to its queue", Advice: "use a credential with both permissions",
 	}
 )
 

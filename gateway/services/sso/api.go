@@ -143,8 +143,8 @@ func (a *api) checkLockout(ctx context.Context, p *flotillav1.SSOProvider) error
 	}
 	return &refusal.Error{
 		Reason: flotillav1.Reason_REASON_LOCKOUT, Code: codes.FailedPrecondition,
-		What:   "the change would lock you out, because no role would let you manage single sign-on",
-		Advice: "first add such a role, or make the change with another credential",
+		Message: "the change would lock you out, because no role would let you manage single sign-on",
+		Advice:  "first add such a role, or make the change with another credential",
 	}
 }
 
@@ -206,8 +206,8 @@ func checkVersion(r *internalv1.SSORecord, expected *uint64) error {
 		return nil
 	}
 	return &refusal.Error{
-		Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.FailedPrecondition, Facts: refusal.Facts{"version": versionOf(r)},
-		What: "someone else has changed the single sign-on settings", Advice: "nothing was changed; read them again, and reapply your change",
+		Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.FailedPrecondition, Metadata: refusal.Metadata{"version": versionOf(r)},
+		Message: "someone else has changed the single sign-on settings", Advice: "nothing was changed; read them again, and reapply your change",
 	}
 }
 

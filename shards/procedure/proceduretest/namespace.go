@@ -47,10 +47,10 @@ type Namespace struct {
 	Timers map[Timer]bool
 	// Signals, Told and Reads record what the last call did. Signals lists the names that it signaled. Told is the total
 	// number of waiters that it asked to wake with SignalSome. Reads is the number of rows that it read.
-	Signals []string
-	Told    int
-	Reads   int
-	// Part makes each request behave as if it were part of a larger transaction. See procedure.Tx.Whole.
+	Signals     []string
+	ClientError int
+	Reads       int
+	// Part makes each request behave as if it were part of a larger transaction. See procedure.Tx.InTransaction.
 	Part bool
 	// Most is the maximum number of messages per queue. NoRoom simulates a namespace that has reached its storage quota.
 	Most   uint64
@@ -157,8 +157,8 @@ func (n *Namespace) of(id byte) *Namespace {
 	return all[slices.IndexFunc(all, func(other *Namespace) bool { return other.procedure.ID == id })]
 }
 
-// Whole implements procedure.Tx.
-func (n *Namespace) Whole() bool { return n.first.Part }
+// InTransaction implements procedure.Tx.
+func (n *Namespace) InTransaction() bool { return n.first.Part }
 
 // Level implements procedure.Tx.
 func (n *Namespace) Level() uint32 { return cmp.Or(n.first.OldLevel, math.MaxUint32) }
@@ -174,8 +174,8 @@ func (n *Namespace) MaySend(queue string) bool {
 	return n.first.Barred == "" || queue != n.first.Barred
 }
 
-// PutOff implements procedure.Tx.
-func (*Namespace) PutOff() (untilMS uint64, off bool) { return 0, false }
+// PostponedUntil implements procedure.Tx.
+func (*Namespace) PostponedUntil() (untilMS uint64, off bool) { return 0, false }
 
 // Sent implements procedure.Tx.
 func (*Namespace) Sent(int) {}
@@ -183,7 +183,7 @@ func (*Namespace) Sent(int) {}
 // SignalSome implements procedure.Tx.
 func (n *Namespace) SignalSome(name []byte, most int) {
 	n.Signal(name)
-	n.first.Told += most
+	n.first.ClientError += most
 }
 
 // begin resets the per-command state.
@@ -246,8 +246,8 @@ func keep[K comparable, V any](n *Namespace, in map[K]V, key K) {
 	})
 }
 
-// Hang implements procedure.Tx.
-func (n *Namespace) Hang(lease int64, name []byte) error {
+// AttachToLease implements procedure.Tx.
+func (n *Namespace) AttachToLease(lease int64, name []byte) error {
 	if lease > leasesMax {
 		return mvcc.ErrLeaseNotFound
 	}
@@ -256,8 +256,8 @@ func (n *Namespace) Hang(lease int64, name []byte) error {
 	return nil
 }
 
-// Unhang implements procedure.Tx.
-func (n *Namespace) Unhang(lease int64, name []byte) {
+// DetachFromLease implements procedure.Tx.
+func (n *Namespace) DetachFromLease(lease int64, name []byte) {
 	if n.Hung[string(name)] == lease {
 		keep(n, n.Hung, string(name))
 		delete(n.Hung, string(name))
@@ -283,13 +283,13 @@ func (n *Namespace) set(t Timer) {
 	n.Timers[t] = true
 }
 
-// LetSleep implements procedure.Tx.
-func (n *Namespace) LetSleep(clockMS uint64, name []byte) {
+// CancelWakeAt implements procedure.Tx.
+func (n *Namespace) CancelWakeAt(clockMS uint64, name []byte) {
 	n.unset(Timer{AtMS: clockMS, Name: string(name)})
 }
 
-// LetSleepOn implements procedure.Tx.
-func (n *Namespace) LetSleepOn(timeMS uint64, name []byte) {
+// CancelWakeOn implements procedure.Tx.
+func (n *Namespace) CancelWakeOn(timeMS uint64, name []byte) {
 	n.unset(Timer{AtMS: timeMS, Calendar: true, Name: string(name)})
 }
 
@@ -329,7 +329,7 @@ func (n *Namespace) Do(t T, req proto.Message) (proto.Message, error) {
 	op := cmp.Or(n.table.Op(req), n.table.InternalOp(req))
 	call, err := op.Call(req)
 	require.NoError(t, err)
-	n.Signals, n.Told = nil, 0
+	n.Signals, n.ClientError = nil, 0
 	n.begin()
 	var answer *internalv1.CallAnswer
 	begin := n.Of
@@ -391,11 +391,11 @@ func (n *Namespace) rows(id byte) procedure.Rows { return n.of(id) }
 // EndLease ends a lease in the same way as the state machine.
 func (n *Namespace) EndLease(t T, lease int64) {
 	t.Helper()
-	n.Signals, n.Told = nil, 0
+	n.Signals, n.ClientError = nil, 0
 	n.begin()
 	for _, name := range slices.Sorted(maps.Keys(n.Hung)) {
 		if n.Hung[name] == lease {
-			n.Unhang(lease, []byte(name))
+			n.DetachFromLease(lease, []byte(name))
 			n.procedure.LeaseEnded(n, []byte(name))
 		}
 	}
@@ -404,7 +404,7 @@ func (n *Namespace) EndLease(t T, lease int64) {
 // Pass advances both clocks by the given number of milliseconds, and fires the timers that become due.
 func (n *Namespace) Pass(t T, clockMS uint64) {
 	t.Helper()
-	n.Signals, n.Told = nil, 0
+	n.Signals, n.ClientError = nil, 0
 	n.Clock += clockMS
 	n.Time += clockMS
 	for n.FireTimer(t) {

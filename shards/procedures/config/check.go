@@ -30,25 +30,25 @@ var (
 	// ErrNotFound means that the document or version does not exist.
 	ErrNotFound = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_CONFIG_NOT_FOUND, Code: codes.NotFound,
-		What: "there is no configuration document with this name and version", Advice: "see `flotilla config list` and `flotilla config history`",
+		Message: "there is no configuration document with this name and version", Advice: "see `flotilla config list` and `flotilla config history`",
 	})
 	// ErrVersion rejects a new version if the document's newest version is not the version that the author expected.
 	ErrVersion = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.Aborted, HTTPStatus: 412,
-		What: "another version of the document was published concurrently", Advice: "nothing was published; read the latest version, reapply your change, and try again",
+		Message: "another version of the document was published concurrently", Advice: "nothing was published; read the latest version, reapply your change, and try again",
 	})
 	// errSchema rejects a body that the gateway validated against a schema that has since been replaced. For example, an earlier
 	// operation in the same transaction may have changed the schema.
 	errSchema = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.Aborted, HTTPStatus: 412,
-		What:   "the document's schema has changed since the body was checked",
-		Advice: "nothing was published; try again, and if the same transaction changes the schema, include the new schema in each operation on the document",
+		Message: "the document's schema has changed since the body was checked",
+		Advice:  "nothing was published; try again, and if the same transaction changes the schema, include the new schema in each operation on the document",
 	})
 	// ErrRollout rejects a request that expects a different rollout from the one that is in progress.
 	ErrRollout = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_ROLLOUT_DIFFERS, Code: codes.FailedPrecondition, HTTPStatus: 409,
-		What:   "the request does not match the document's current rollout",
-		Advice: "nothing was changed; promote, abort or specify the version being rolled out, which is in the error's metadata (0 means none)",
+		Message: "the request does not match the document's current rollout",
+		Advice:  "nothing was changed; promote, abort or specify the version being rolled out, which is in the error's metadata (0 means none)",
 	})
 )
 

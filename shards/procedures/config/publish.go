@@ -86,7 +86,7 @@ func (d *doc) keptRollout(req replacing) *flotillav1.Rollout {
 // expect returns an error if the newest version or the rollout that a request expects differs from the document's actual state.
 func (d *doc) expect(version *uint64, rollout uint64) error {
 	if version != nil && *version != d.GetNewest() {
-		return ErrVersion.With(refusal.Facts{"version": d.GetNewest()})
+		return ErrVersion.With(refusal.Metadata{"version": d.GetNewest()})
 	}
 	return d.requireRollout(rollout)
 }
@@ -94,7 +94,7 @@ func (d *doc) expect(version *uint64, rollout uint64) error {
 // requireRollout returns ErrRollout unless the given version is being rolled out. 0 requires that there is no rollout.
 func (d *doc) requireRollout(version uint64) error {
 	if is := d.GetRollout().GetRollout().GetVersion(); is != version {
-		return ErrRollout.With(refusal.Facts{"version": is})
+		return ErrRollout.With(refusal.Metadata{"version": is})
 	}
 	return nil
 }
@@ -102,7 +102,7 @@ func (d *doc) requireRollout(version uint64) error {
 // wasChecked rejects a body that was validated against a schema other than the current one (D3).
 func (d *doc) wasChecked(schema uint64) error {
 	if schema != d.GetSchemaSerial() {
-		return errSchema.With(refusal.Facts{"version": d.GetNewest()})
+		return errSchema.With(refusal.Metadata{"version": d.GetNewest()})
 	}
 	return nil
 }

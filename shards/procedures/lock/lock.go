@@ -58,7 +58,7 @@ type ofClaim interface {
 }
 
 // claimOf returns the name of the signal that is sent when the request's claim is granted or removed.
-func claimOf[R ofClaim](req R) []byte { return hungName(req.GetName(), req.GetToken()) }
+func claimOf[R ofClaim](req R) []byte { return attachmentName(req.GetName(), req.GetToken()) }
 
 // holds reports whether a claim holds the lock. It returns ErrNoClaim if the claim no longer exists. Callers that wait to be
 // notified when they lose the lock learn of the loss through this error.
@@ -91,7 +91,7 @@ func forceRelease(tx procedure.Tx, req *flotillav1.ForceReleaseLockRequest) (*fl
 		if c == nil { // the holders always exist, so this happens only if the request named an unknown token
 			return response, nil
 		}
-		tx.Unhang(c.GetLease(), hungName(req.GetName(), token))
+		tx.DetachFromLease(c.GetLease(), attachmentName(req.GetName(), token))
 		l.leave(token, c)
 		response.Released = append(response.Released, claimProto(l.LockLine, token, c))
 		token = c.GetBehind()

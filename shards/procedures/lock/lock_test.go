@@ -228,7 +228,7 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 			require.True(t, mvcc.IsRefusal(err), "%v", err)
 			told, ok := refusal.Of(err)
 			require.True(t, ok)
-			require.NotEmpty(t, told.What)
+			require.NotEmpty(t, told.Message)
 			require.Empty(t, n.Rows)
 		})
 	}
@@ -375,7 +375,7 @@ func TestSizeErrorsHaveUsefulAdvice(t *testing.T) {
 		_, err := newNamespace().Do(t, req)
 		told, _ := refusal.Of(err)
 		require.Equal(t, flotillav1.Reason_REASON_TOO_LARGE, told.Reason)
-		require.Equal(t, limit, told.Facts["limit"])
+		require.Equal(t, limit, told.Metadata["limit"])
 		require.NotEmpty(t, told.Advice)
 		require.NotContains(t, told.Advice, "GetLimits", "GetLimits does not report this limit")
 	}

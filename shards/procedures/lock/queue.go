@@ -149,20 +149,20 @@ func (l *claimQueue) attach(lease int64, token uint64, election bool) error {
 	if election {
 		size += valueBytesMax
 	}
-	return procedure.HangLarge(l.tx, lease, hungName(l.name, token), size)
+	return procedure.AttachSizedToLease(l.tx, lease, attachmentName(l.name, token), size)
 }
 
 // lapseAfter sets a timer that removes a waiting claim after the wait timeout plus lapseSpare. It replaces any earlier timer.
 func (l *claimQueue) lapseAfter(wait time.Duration, token uint64, c *internalv1.LockClaim) {
 	l.stay(token, c)
 	c.LapsesMs = l.tx.ClockMS() + uint64((wait + lapseSpare).Milliseconds())
-	l.tx.WakeAt(c.LapsesMs, hungName(l.name, token))
+	l.tx.WakeAt(c.LapsesMs, attachmentName(l.name, token))
 }
 
 // stay cancels the timer that would remove a waiting claim when its wait times out.
 func (l *claimQueue) stay(token uint64, c *internalv1.LockClaim) {
 	if c.GetLapsesMs() != 0 {
-		l.tx.LetSleep(c.GetLapsesMs(), hungName(l.name, token))
+		l.tx.CancelWakeAt(c.GetLapsesMs(), attachmentName(l.name, token))
 		c.LapsesMs = 0
 	}
 }
@@ -187,7 +187,7 @@ func (l *claimQueue) leave(token uint64, c *internalv1.LockClaim) {
 	} else {
 		l.Waiters--
 	}
-	l.tx.Signal(hungName(l.name, token)) // L3: notify callers that wait for the claim to be granted or lost
+	l.tx.Signal(attachmentName(l.name, token)) // L3: notify callers that wait for the claim to be granted or lost
 	l.tx.DeleteRow(claimKey(l.name, token))
 }
 
@@ -203,7 +203,7 @@ func (l *claimQueue) settle() {
 			break
 		}
 		if granted > 0 && procedure.HasSpent(l.tx, l.budget) {
-			l.tx.WakeAt(l.tx.ClockMS(), hungName(l.name, 0))
+			l.tx.WakeAt(l.tx.ClockMS(), attachmentName(l.name, 0))
 			break
 		}
 		l.Waiters--
@@ -213,7 +213,7 @@ func (l *claimQueue) settle() {
 		l.stay(token, c)
 		l.set(token, c)
 		l.turned = true
-		l.tx.Signal(hungName(l.name, token))
+		l.tx.Signal(attachmentName(l.name, token))
 	}
 
 	if l.turned && l.GetElection() {
@@ -254,19 +254,19 @@ func release(tx procedure.Tx, name string, token uint64, election bool) error {
 	}
 	l := openQueue(tx, name)
 	switch {
-	case l.GetElection() && !election && (!tx.Whole() || tx.Level() < levelResignInTxn):
+	case l.GetElection() && !election && (!tx.InTransaction() || tx.Level() < levelResignInTxn):
 		return ErrOfLeader
 	case !l.GetElection() && election:
 		return ErrOfLock
 	}
-	tx.Unhang(c.GetLease(), hungName(name, token))
+	tx.DetachFromLease(c.GetLease(), attachmentName(name, token))
 	l.remove(token, c)
 	return nil
 }
 
 // leaseEnded removes a claim whose lease has ended.
-func leaseEnded(tx procedure.Tx, hung []byte) {
-	name, token, _ := procedure.SplitNumbered(hung)
+func leaseEnded(tx procedure.Tx, attachment []byte) {
+	name, token, _ := procedure.SplitNumbered(attachment)
 	c := presentClaim(tx, name, token)
 	openQueue(tx, name).remove(token, c)
 }

@@ -9,15 +9,15 @@ import (
 // stays taken for one TTL, until every former holder has noticed that it cannot renew. Such a claim has no lease.
 
 // restored implements procedure.Procedure.RestoredHeld.
-func restored(tx procedure.Tx, hung []byte, ttlMS uint64) {
-	name, token, _ := procedure.SplitNumbered(hung)
+func restored(tx procedure.Tx, attachment []byte, ttlMS uint64) {
+	name, token, _ := procedure.SplitNumbered(attachment)
 	c, l := presentClaim(tx, name, token), openQueue(tx, name)
 	if !c.GetHolds() {
 		l.remove(token, c)
 		return
 	}
 	c.Lease, c.LapsesMs = 0, tx.ClockMS()+ttlMS
-	tx.WakeAt(c.GetLapsesMs(), hung)
+	tx.WakeAt(c.GetLapsesMs(), attachment)
 	l.set(token, c)
 }
 

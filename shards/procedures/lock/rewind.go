@@ -30,7 +30,7 @@ func keep(tx procedure.Tx, key, described []byte) {
 	l := openQueue(tx, name)
 	if old := readClaim(tx, name, token); old != nil {
 		if !isRestored(old) {
-			tx.Unhang(old.GetLease(), hungName(name, token))
+			tx.DetachFromLease(old.GetLease(), attachmentName(name, token))
 		}
 		l.leave(token, old)
 	}
@@ -46,7 +46,7 @@ func keep(tx procedure.Tx, key, described []byte) {
 func (l *claimQueue) addHolder(token uint64, c *internalv1.LockClaim) {
 	if isRestored(c) {
 		c.LapsesMs += l.tx.ClockMS()
-		l.tx.WakeAt(c.GetLapsesMs(), hungName(l.name, token))
+		l.tx.WakeAt(c.GetLapsesMs(), attachmentName(l.name, token))
 	} else if err := l.attach(c.GetLease(), token, l.GetElection()); err != nil {
 		procedure.Fail(err)
 	}

@@ -25,8 +25,8 @@ func claimKey(name string, token uint64) []byte {
 	return procedure.NumberedKey(claimRows, name, token, 0)
 }
 
-// hungName returns the name under which a claim is attached to its lease. The claim's signal and its timer use the same name.
-func hungName(name string, token uint64) []byte { return claimKey(name, token)[1:] }
+// attachmentName returns the name under which a claim is attached to its lease. The claim's signal and its timer use the same name.
+func attachmentName(name string, token uint64) []byte { return claimKey(name, token)[1:] }
 
 // readQueue returns a lock's wait queue, or nil if it is free.
 func readQueue(rows procedure.Reader, name string) *internalv1.LockLine {

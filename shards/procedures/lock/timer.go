@@ -34,7 +34,7 @@ func wake(tx procedure.Tx, timer []byte) {
 			procedure.Fail(fmt.Errorf("%w: claim %d timed out, but is not waiting", procedure.ErrBadRow, token))
 		}
 		tx.SetApplied(leaveID(token))
-		tx.Unhang(c.GetLease(), timer)
+		tx.DetachFromLease(c.GetLease(), timer)
 		l = openQueue(tx, name)
 		l.leave(token, c)
 	}

@@ -149,7 +149,7 @@ func redrive(tx procedure.Tx, req *flotillav1.RedriveMessagesRequest) (*flotilla
 
 // sendBack moves a dead-lettered message from q to another queue. The caller must already have removed the message from q.
 func (q *queue) sendBack(m *internalv1.QueueMessage, to *queue) {
-	q.letOthersIn(m)
+	q.releaseUniqueKey(m)
 	m.Message.DeadFrom, m.Message.Reason, m.Message.DeadDeliveries = "", "", 0
 	if !to.outdated(m, false) {
 		to.adopt(m)

@@ -25,8 +25,8 @@ func (q *queue) before(id string) uint64 {
 	return 0
 }
 
-// keepOut records a message's deduplication ID, and starts its deduplication window.
-func (q *queue) keepOut(id string, message uint64) {
+// reserveDedupID records a message's deduplication ID, and starts its deduplication window.
+func (q *queue) reserveDedupID(id string, message uint64) {
 	known := q.readDedup(id)
 	d := procedure.OrNew(known)
 	d.MessageId, d.UntilMs = message, q.tx.ClockMS()+q.dedupWindowMS()

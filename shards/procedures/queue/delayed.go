@@ -89,9 +89,9 @@ func (q *queue) delayedFrom(calendar bool) *uint64 {
 // wakeForDelayed schedules the next check for due messages. A time of 0 cancels the check.
 func (q *queue) wakeForDelayed(when moment) {
 	wake := q.delayedWake(when.calendar)
-	sleep, set, name := q.tx.LetSleep, q.tx.WakeAt, q.timer(timerDelayed, 0)
+	sleep, set, name := q.tx.CancelWakeAt, q.tx.WakeAt, q.timer(timerDelayed, 0)
 	if when.calendar {
-		sleep, set, name = q.tx.LetSleepOn, q.tx.WakeOn, q.timer(timerMoments, 0)
+		sleep, set, name = q.tx.CancelWakeOn, q.tx.WakeOn, q.timer(timerMoments, 0)
 	}
 	if *wake != 0 {
 		sleep(*wake, name)
@@ -117,7 +117,7 @@ func (q *queue) wakeDelayed(calendar bool) {
 		// Some messages are still delayed on the shard clock, because they were sent before the shard reached
 		// levelCalendarDelays. They are older than the messages on the wall clock, so release them first to preserve the FIFO
 		// order.
-		q.tx.LetSleep(q.GetDelayedWakeMs(), q.timer(timerDelayed, 0))
+		q.tx.CancelWakeAt(q.GetDelayedWakeMs(), q.timer(timerDelayed, 0))
 		q.release(false, before)
 		if q.delaysUntil(before) {
 			q.continueRelease(moment{ms: *wake, calendar: true}, q.GetMomentFromId())
@@ -180,7 +180,7 @@ func (q *queue) releaseOne(key []byte, dueMS uint64, m *internalv1.QueueMessage)
 	q.tx.DeleteRow(key)
 	q.Delayed--
 	if m.GetLatestMs() != 0 {
-		q.tx.LetSleep(m.GetLatestMs(), q.latestTimer(dueMS, m))
+		q.tx.CancelWakeAt(m.GetLatestMs(), q.latestTimer(dueMS, m))
 		m.LatestMs = 0
 	}
 	if m.GetKeptForMs() != 0 {

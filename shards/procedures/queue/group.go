@@ -136,7 +136,7 @@ func (q *queue) saveRate(g *group, p pace) {
 	g.FullNs = min(p.take(g.GetFullNs(), g.allowed.delivered, now), now*msNS+p.timeFor(p.Burst))
 	if g.GetFullNs() <= now*msNS {
 		if g.GetWakeMs() != 0 {
-			q.tx.LetSleep(g.GetWakeMs(), timer)
+			q.tx.CancelWakeAt(g.GetWakeMs(), timer)
 		}
 		if g.existed {
 			q.tx.DeleteRow(q.groupKey(g.name))
@@ -195,6 +195,6 @@ func (q *queue) groupKey(name string) []byte {
 // purged.
 func (q *queue) rest(name, row []byte) {
 	if at := procedure.DecodeRow[internalv1.QueueRoom](row).GetWakeMs(); at != 0 {
-		q.tx.LetSleep(at, q.laneTimer(timerGroup, laneID{group: string(name)}))
+		q.tx.CancelWakeAt(at, q.laneTimer(timerGroup, laneID{group: string(name)}))
 	}
 }

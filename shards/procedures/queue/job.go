@@ -154,7 +154,7 @@ func (q *queue) jobProgressed(id uint64, progress []byte) {
 }
 
 // jobReturned records why an attempt has failed.
-func (q *queue) jobReturned(id uint64, why comeback) {
+func (q *queue) jobReturned(id uint64, why redelivery) {
 	j := liveJob(q.rows, id)
 	if j == nil || j.GetState() != jobRunning {
 		return

@@ -139,7 +139,7 @@ func (f *finishedJobs) deleteBatch(number uint64) int {
 		procedure.DropRow(f.tx, finishedKey(b.GetQueue(), flotillav1.JobState(b.GetStates()[i]), id), int(b.GetBytes())/len(b.GetIds()))
 	}
 	f.tx.DeleteRow(batchKey(number))
-	f.tx.LetSleep(b.GetExpiresMs(), batchTimer(number))
+	f.tx.CancelWakeAt(b.GetExpiresMs(), batchTimer(number))
 	f.totals.Jobs -= uint64(len(b.GetIds()))
 	f.totals.Bytes -= b.GetBytes()
 	if f.isListed(number) {

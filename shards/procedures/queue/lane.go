@@ -158,7 +158,7 @@ func (q *queue) saveLane(l *lane) {
 	}
 	q.letGo(l)
 	if l.GetExpiresMs() != 0 {
-		q.tx.LetSleep(l.GetExpiresMs(), q.laneTimer(timerExpiry, l.id))
+		q.tx.CancelWakeAt(l.GetExpiresMs(), q.laneTimer(timerExpiry, l.id))
 	}
 	if l.existed {
 		q.tx.DeleteRow(q.laneKey(l.id))
@@ -301,7 +301,7 @@ func (q *queue) push(m *internalv1.QueueMessage, back bool) {
 // expireAt schedules the next check for expired messages at the front of a lane.
 func (q *queue) expireAt(l *lane, clockMS uint64) {
 	if l.GetExpiresMs() != 0 {
-		q.tx.LetSleep(l.GetExpiresMs(), q.laneTimer(timerExpiry, l.id))
+		q.tx.CancelWakeAt(l.GetExpiresMs(), q.laneTimer(timerExpiry, l.id))
 	}
 	l.ExpiresMs = clockMS
 	q.tx.WakeAt(clockMS, q.laneTimer(timerExpiry, l.id))

@@ -13,8 +13,8 @@ import (
 // delivery. Until then, the messages count as in flight, so nothing overtakes them in a FIFO group.
 
 // leaseEnded returns the messages of a delivery to the queue, because the lease under which they were received has ended.
-func leaseEnded(tx procedure.Tx, hung []byte) {
-	name, life, rest := procedure.SplitNumbered(hung)
+func leaseEnded(tx procedure.Tx, attachment []byte) {
+	name, life, rest := procedure.SplitNumbered(attachment)
 	number := binary.BigEndian.Uint64(rest)
 	if procedure.HasSpent(tx, procedure.InlineUnits) {
 		generation(tx, name, life).orphan(number)
@@ -45,16 +45,16 @@ func leaseEnded(tx procedure.Tx, hung []byte) {
 }
 
 // waitsForLease reports whether an attached delivery is that of an after_lease message.
-func waitsForLease(rows procedure.Reader, hung []byte) bool {
-	name, life, rest := procedure.SplitNumbered(hung)
+func waitsForLease(rows procedure.Reader, attachment []byte) bool {
+	name, life, rest := procedure.SplitNumbered(attachment)
 	q := &queue{rows: rows, name: name, QueueState: &internalv1.QueueState{Life: life}}
 	d := q.delivery(binary.BigEndian.Uint64(rest))
 	return d != nil && len(d.GetMessages()) > 0 && d.GetMessages()[0].GetPlace() >= leftPlaces
 }
 
 // leaseChanged records the lease that an after_lease message now waits for.
-func leaseChanged(tx procedure.Tx, hung []byte, lease int64) {
-	name, life, rest := procedure.SplitNumbered(hung)
+func leaseChanged(tx procedure.Tx, attachment []byte, lease int64) {
+	name, life, rest := procedure.SplitNumbered(attachment)
 	q := generation(tx, name, life)
 	d := q.delivery(binary.BigEndian.Uint64(rest))
 	d.Lease = lease
@@ -78,10 +78,10 @@ func (q *queue) returnDelivery(d *delivery, units int) bool {
 		case given.GetAcked():
 			q.ack(given)
 		default:
-			q.giveBack(given, comeback{reason: reasonLease})
+			q.redeliver(given, redelivery{reason: reasonLease})
 		}
 	}
-	q.tx.LetSleep(d.GetWakeMs(), q.timer(timerVisibility, d.number))
+	q.tx.CancelWakeAt(d.GetWakeMs(), q.timer(timerVisibility, d.number))
 	q.tx.DeleteRow(q.deliveryKey(d.number))
 	return true
 }

@@ -91,7 +91,9 @@ func (p pace) againMS(fullNS uint64) uint64 {
 }
 
 // timeFor returns the nanoseconds in which the bucket gains the tokens.
-func (p pace) timeFor(tokens uint64) uint64 { return p.TimeFor(tokenbucket.Tokens{Whole: tokens}) }
+func (p pace) timeFor(tokens uint64) uint64 {
+	return p.TimeFor(tokenbucket.Tokens{InTransaction: tokens})
+}
 
 // capacity tracks the delivery limits of a queue or a group during one operation. It records how many deliveries the limits
 // allowed when the operation began (left), how many messages were waiting at that time (waited), and how many deliveries the
@@ -150,7 +152,7 @@ func (q *queue) saveCapacity() int {
 // dropCapacity deletes the stored capacity and cancels the rate limit timer of a queue that no longer has delivery limits.
 func (q *queue) dropCapacity() {
 	if q.GetRoom().GetWakeMs() != 0 {
-		q.tx.LetSleep(q.GetRoom().GetWakeMs(), q.timer(timerRate, 0))
+		q.tx.CancelWakeAt(q.GetRoom().GetWakeMs(), q.timer(timerRate, 0))
 	}
 	q.Room = nil
 }
@@ -162,7 +164,7 @@ func (q *queue) wakeForCapacity(r *internalv1.QueueRoom, clockMS uint64, timer [
 		return
 	}
 	if r.GetWakeMs() != 0 {
-		q.tx.LetSleep(r.GetWakeMs(), timer)
+		q.tx.CancelWakeAt(r.GetWakeMs(), timer)
 	}
 	r.WakeMs = clockMS
 	q.tx.WakeAt(clockMS, timer)

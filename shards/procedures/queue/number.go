@@ -205,7 +205,7 @@ func (q *queue) takeOut(s *spot) {
 		q.tx.DeleteRow(s.key)
 		q.Delayed--
 		if s.GetLatestMs() != 0 {
-			q.tx.LetSleep(s.GetLatestMs(), q.latestTimer(s.due.ms, s.QueueMessage))
+			q.tx.CancelWakeAt(s.GetLatestMs(), q.latestTimer(s.due.ms, s.QueueMessage))
 			s.LatestMs = 0
 		}
 		return

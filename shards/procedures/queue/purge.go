@@ -37,7 +37,7 @@ func purge(tx procedure.Tx, req *flotillav1.PurgeQueueRequest) (*flotillav1.Purg
 	q.dropCapacity()
 	q.cancelPushTimer()
 	if q.GetIdleWakeMs() != 0 {
-		tx.LetSleep(q.GetIdleWakeMs(), q.timer(timerIdle, 0))
+		tx.CancelWakeAt(q.GetIdleWakeMs(), q.timer(timerIdle, 0))
 	}
 
 	// From the feature level levelLimits on, even an empty queue may have rows that must be deleted: the rows of groups, and the
@@ -98,15 +98,15 @@ func (q *queue) removed(kind byte, name, value []byte) {
 	case messageRows, delayedRows, momentRows:
 		m := q.decodeMessage(value)
 		if m.GetLatestMs() != 0 {
-			q.tx.LetSleep(m.GetLatestMs(), q.latestTimer(binary.BigEndian.Uint64(name), m))
+			q.tx.CancelWakeAt(m.GetLatestMs(), q.latestTimer(binary.BigEndian.Uint64(name), m))
 		}
 		q.notifyOwner(m)
 		q.endJob(jobID(m), jobEnd{state: jobCanceled, reason: reasonPurged})
 	case deliveryRows:
 		d := q.decodeDelivery(binary.BigEndian.Uint64(name), value)
-		q.tx.LetSleep(d.GetWakeMs(), q.timer(timerVisibility, d.number))
+		q.tx.CancelWakeAt(d.GetWakeMs(), q.timer(timerVisibility, d.number))
 		if d.GetLease() != 0 && !q.orphaned(d) {
-			q.tx.Unhang(d.GetLease(), q.timer(0, d.number)[1:])
+			q.tx.DetachFromLease(d.GetLease(), q.timer(0, d.number)[1:])
 		}
 	case groupRows:
 		q.rest(name, value)
@@ -114,7 +114,7 @@ func (q *queue) removed(kind byte, name, value []byte) {
 		l := &lane{id: laneID{uint32(name[0]), string(name[1:])}, QueueLane: procedure.DecodeRow[internalv1.QueueLane](value)}
 		q.letGo(l)
 		if l.GetExpiresMs() != 0 {
-			q.tx.LetSleep(l.GetExpiresMs(), q.laneTimer(timerExpiry, l.id))
+			q.tx.CancelWakeAt(l.GetExpiresMs(), q.laneTimer(timerExpiry, l.id))
 		}
 	}
 }

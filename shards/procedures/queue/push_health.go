@@ -188,7 +188,7 @@ func (q *queue) recordAttempts(kind byte, attempts []*flotillav1.PushAttempt) {
 		attempts = append(q.attempts(kind), attempts...)
 	}
 	row := &internalv1.PushAttempts{Attempts: attempts[max(0, len(attempts)-attemptsKept):]}
-	if old, _ := q.tx.Row(q.pushKey(kind)); procedure.FitsRemark(q.tx, proto.Size(row)-len(old)) {
+	if old, _ := q.tx.Row(q.pushKey(kind)); procedure.FitsOptionalText(q.tx, proto.Size(row)-len(old)) {
 		procedure.WriteRow(q.tx, q.pushKey(kind), row)
 	}
 }

@@ -6,12 +6,12 @@ import (
 )
 
 // afterFailure decides how the message of a failed or unsent request returns to the queue.
-func (q *queue) afterFailure(result *internalv1.PushResult, priority uint32) comeback {
+func (q *queue) afterFailure(result *internalv1.PushResult, priority uint32) redelivery {
 	if q.tx.Level() < levelPushRules {
 		return q.afterFailureLevel10(result, priority)
 	}
 	attempt := result.GetAttempt()
-	why := comeback{reason: attempt.GetError()}
+	why := redelivery{reason: attempt.GetError()}
 	switch outcome := attempt.GetOutcome(); {
 	case outcome == pushRejected:
 		why.dies = true
@@ -25,7 +25,7 @@ func (q *queue) afterFailure(result *internalv1.PushResult, priority uint32) com
 }
 
 // countFailure records a failed delivery, and reports whether the message has used up its deliveries or its retry period.
-func (q *queue) countFailure(m *internalv1.QueueMessage, pushed bool, why comeback) bool {
+func (q *queue) countFailure(m *internalv1.QueueMessage, pushed bool, why redelivery) bool {
 	m.Message.Deliveries++
 	if q.tx.Level() < levelPushRules {
 		q.excuseLevel10(m, why.throttled)

@@ -42,7 +42,7 @@ func (q *queue) signalPush() {
 
 func (q *queue) cancelPushTimer() {
 	if at := q.GetPush().GetWakeMs(); at != 0 {
-		q.tx.LetSleep(at, q.timer(timerPush, 0))
+		q.tx.CancelWakeAt(at, q.timer(timerPush, 0))
 		q.Push.WakeMs = 0
 	}
 }

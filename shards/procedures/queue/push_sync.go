@@ -87,10 +87,10 @@ func (q *queue) settlePushed(req *internalv1.SyncPushRequest) {
 			continue
 		}
 		why := q.afterFailure(result, given.GetPriority())
-		if reasonBytes += len(why.reason); !procedure.FitsRemark(q.tx, reasonBytes) {
+		if reasonBytes += len(why.reason); !procedure.FitsOptionalText(q.tx, reasonBytes) {
 			why.reason = ""
 		}
-		q.giveBack(given, why)
+		q.redeliver(given, why)
 	}
 
 	for _, receipt := range req.GetExtend() {

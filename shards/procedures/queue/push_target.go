@@ -27,20 +27,20 @@ var (
 	// ErrPushTargetNotFound means that a queue has no push target.
 	ErrPushTargetNotFound = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_PUSH_TARGET_NOT_FOUND, Code: codes.NotFound,
-		What: "the queue has no push target", Advice: "check the queue's name, or set a target",
+		Message: "the queue has no push target", Advice: "check the queue's name, or set a target",
 	})
 	errTargetVersion = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.FailedPrecondition, HTTPStatus: 412,
-		What: "the push target's version does not match the request", Advice: "nothing was changed; read the target again",
+		Message: "the push target's version does not match the request", Advice: "nothing was changed; read the target again",
 	})
 	errForeignSecrets = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, HTTPStatus: 409,
-		What: "the push target's secrets were encrypted for another tenant or cluster", Advice: "set the target again, with its secrets",
-		Facts: refusal.Facts{"state": "secrets unavailable"},
+		Message: "the push target's secrets were encrypted for another tenant or cluster", Advice: "set the target again, with its secrets",
+		Metadata: refusal.Metadata{"state": "secrets unavailable"},
 	})
 	errNoSpaceForTarget = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_QUOTA_EXCEEDED, Code: codes.ResourceExhausted,
-		What: "the namespace has reached stored_bytes_max or keys_max", Advice: "delete data, or ask for a higher limit",
+		Message: "the namespace has reached stored_bytes_max or keys_max", Advice: "delete data, or ask for a higher limit",
 	})
 )
 
@@ -122,7 +122,7 @@ func changePush(tx procedure.Tx, req *internalv1.ChangePushRequest) (*internalv1
 		return nil, errForeignSecrets
 	case change == internalv1.PushChange_PUSH_CHANGE_RESUME:
 		if tx.Level() >= levelPushRules && req.IfVersion != nil && req.GetIfVersion() != target.GetVersion() {
-			return nil, errTargetVersion.With(refusal.Facts{"version": target.GetVersion()})
+			return nil, errTargetVersion.With(refusal.Metadata{"version": target.GetVersion()})
 		}
 		target.Owner, q.Push.Paused, q.Push.Disabled = caller, 0, false
 		resetHealth(q.GetPush())
@@ -153,7 +153,7 @@ func (q *queue) reencryptTarget(req *internalv1.ChangePushRequest) (*internalv1.
 		return nil, ErrPushTargetNotFound
 	}
 	if req.GetIfVersion() != target.GetVersion() {
-		return nil, errTargetVersion.With(refusal.Facts{"version": target.GetVersion()})
+		return nil, errTargetVersion.With(refusal.Metadata{"version": target.GetVersion()})
 	}
 	target.Secret, target.PreviousSecret, target.SecretHeaders = from.GetSecret(), from.GetPreviousSecret(), from.GetSecretHeaders()
 	procedure.WriteRow(q.tx, q.pushKey(targetRows), target)
@@ -170,7 +170,7 @@ func (q *queue) setTarget(req *internalv1.ChangePushRequest) error {
 	old, target := q.pushTarget(), procedure.OrNew(proto.CloneOf(req.GetRecord()))
 	var mismatch error
 	if req.IfVersion != nil && req.GetIfVersion() != old.GetVersion() {
-		mismatch = errTargetVersion.With(refusal.Facts{"version": old.GetVersion()})
+		mismatch = errTargetVersion.With(refusal.Metadata{"version": old.GetVersion()})
 	}
 
 	if mismatch != nil && q.tx.Level() < levelPushRules {
@@ -198,7 +198,7 @@ func (q *queue) setTarget(req *internalv1.ChangePushRequest) error {
 	if (req.GetGenerated() || q.keepsSecret(req)) && readable {
 		target.Secret, target.PreviousSecret, target.PreviousUntilMs = old.GetSecret(), old.GetPreviousSecret(), old.GetPreviousUntilMs()
 	}
-	if old == nil && q.tx.Full() || !procedure.FitsRemark(q.tx, proto.Size(target)-proto.Size(old)) {
+	if old == nil && q.tx.Full() || !procedure.FitsOptionalText(q.tx, proto.Size(target)-proto.Size(old)) {
 		return errNoSpaceForTarget
 	}
 

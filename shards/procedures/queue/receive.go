@@ -156,7 +156,7 @@ func (q *queue) deliver(l *lane, d *delivery, how manner) *flotillav1.Message {
 	}
 
 	if m.GetUniqueUntil() == flotillav1.UniqueUntil_UNIQUE_UNTIL_BEGUN {
-		q.letOthersIn(m)
+		q.releaseUniqueKey(m)
 	}
 	if isReplacement(m) {
 		given.Owned = true // its acknowledgment must read the unique key
@@ -186,7 +186,7 @@ func date(m *flotillav1.Message, given *internalv1.QueueDelivered) {
 // begin stores a new delivery, sets its visibility timer and attaches it to its lease, if any.
 func (q *queue) begin(d *delivery) error {
 	if d.GetLease() != 0 {
-		if err := q.tx.Hang(d.GetLease(), q.timer(0, d.number)[1:]); err != nil {
+		if err := q.tx.AttachToLease(d.GetLease(), q.timer(0, d.number)[1:]); err != nil {
 			return err
 		}
 	}

@@ -10,10 +10,10 @@ import (
 )
 
 // requireReason checks the reason that the API reports for err, and returns its metadata.
-func requireReason(t *testing.T, err error, want flotillav1.Reason) refusal.Facts {
+func requireReason(t *testing.T, err error, want flotillav1.Reason) refusal.Metadata {
 	t.Helper()
 	got, ok := refusal.Of(err)
 	require.True(t, ok, "the error has no reason: %v", err)
 	require.Equal(t, want, got.Reason, "%v", err)
-	return got.Facts
+	return got.Metadata
 }

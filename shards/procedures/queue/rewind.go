@@ -68,7 +68,7 @@ func reconcile(tx procedure.Tx, key []byte, live []uint64) {
 		}
 	}
 	// settleEach cannot fail here, because the receipts are still valid in the rewound copy of the namespace.
-	_, _ = settleEach(tx, name, stale, true, func(q *queue, _ int, given *internalv1.QueueDelivered) { q.giveBack(given, comeback{untried: true}) })
+	_, _ = settleEach(tx, name, stale, true, func(q *queue, _ int, given *internalv1.QueueDelivered) { q.redeliver(given, redelivery{untried: true}) })
 }
 
 // restored implements procedure.Procedure.RestoredRow. It is a rewind in which every receipt has become stale.

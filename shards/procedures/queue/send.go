@@ -105,7 +105,7 @@ func (q *queue) send(m *flotillav1.NewMessage, owner []byte) (*flotillav1.SendRe
 	}
 
 	if m.GetDedupId() != "" {
-		q.keepOut(m.GetDedupId(), told.GetId())
+		q.reserveDedupID(m.GetDedupId(), told.GetId())
 	}
 	if replaces {
 		q.replace(replaced, message, m, when)
@@ -195,7 +195,7 @@ func (q *queue) put(m *internalv1.QueueMessage, when moment) {
 // leave cleans up after a message has left the queue. It releases the message's unique key, and notifies the procedure that
 // sent the message, if any.
 func (q *queue) leave(m *internalv1.QueueMessage) {
-	q.letOthersIn(m)
+	q.releaseUniqueKey(m)
 	q.notifyOwner(m)
 }
 

@@ -33,7 +33,7 @@ func valueAt(values [][]byte, i int) []byte {
 // of an expensive batch is only marked, and deleted by the delivery's timer. That is not done in a transaction, or for a message
 // with a unique key or an owner, because the caller's next operation may depend on the deletion.
 func (q *queue) ackOrDefer(given *internalv1.QueueDelivered) {
-	if procedure.HasSpent(q.tx, batchUnits) && !q.tx.Whole() && !given.GetOwned() {
+	if procedure.HasSpent(q.tx, batchUnits) && !q.tx.InTransaction() && !given.GetOwned() {
 		given.Acked, given.DueMs = true, q.tx.ClockMS()
 		return
 	}
@@ -58,20 +58,20 @@ func (q *queue) deleteDelivered(given *internalv1.QueueDelivered) {
 }
 
 func nack(tx procedure.Tx, req *flotillav1.NackMessagesRequest) (*flotillav1.NackMessagesResponse, error) {
-	why := comeback{delayMS: ms(req.GetDelay()), untried: req.GetUntried()}
+	why := redelivery{delayMS: ms(req.GetDelay()), untried: req.GetUntried()}
 	if tx.Level() >= levelReasons {
 		if err := checkReasons(req); err != nil {
 			return nil, err
 		}
 		why.reason, why.dies = req.GetReason(), req.GetDeadLetter()
-		if !procedure.FitsRemark(tx, len(why.reason)*len(req.GetReceipts())) {
+		if !procedure.FitsOptionalText(tx, len(why.reason)*len(req.GetReceipts())) {
 			why.reason = ""
 		}
 		if why.dies && len(req.GetQueue()+lettersSuffix) > nameBytesMax && openQueue(tx, req.GetQueue()).GetSettings().GetDeadLetterQueue() == "" {
 			return nil, errNoLetters
 		}
 	}
-	results, err := settleEach(tx, req.GetQueue(), req.GetReceipts(), true, func(q *queue, _ int, given *internalv1.QueueDelivered) { q.giveBack(given, why) })
+	results, err := settleEach(tx, req.GetQueue(), req.GetReceipts(), true, func(q *queue, _ int, given *internalv1.QueueDelivered) { q.redeliver(given, why) })
 	return &flotillav1.NackMessagesResponse{Results: results}, err
 }
 
@@ -82,7 +82,7 @@ func extend(tx procedure.Tx, req *flotillav1.ExtendMessagesRequest) (*flotillav1
 	progressBytes := 0
 	results, err := settleEach(tx, req.GetQueue(), req.GetReceipts(), false, func(q *queue, i int, given *internalv1.QueueDelivered) {
 		progress := valueAt(req.GetProgress(), i)
-		if progressBytes += len(progress); len(progress) > 0 && procedure.FitsRemark(tx, progressBytes) {
+		if progressBytes += len(progress); len(progress) > 0 && procedure.FitsOptionalText(tx, progressBytes) {
 			q.jobProgressed(given.GetJob(), progress)
 		}
 		if given.GetPlace() < leftPlaces { // an after_lease message has no visibility timeout
@@ -170,7 +170,7 @@ func (q *queue) receipted(number uint64) []*internalv1.QueueDelivered {
 // goOn stores a delivery after some of its messages were settled or extended. It deletes the delivery if no messages remain.
 func (q *queue) goOn(d *delivery) {
 	if len(d.GetMessages()) == 0 {
-		q.tx.LetSleep(d.GetWakeMs(), q.timer(timerVisibility, d.number))
+		q.tx.CancelWakeAt(d.GetWakeMs(), q.timer(timerVisibility, d.number))
 		q.end(d)
 		return
 	}
@@ -178,7 +178,7 @@ func (q *queue) goOn(d *delivery) {
 	// The timer is moved only if a message is now due earlier. If all messages are due later, the timer fires too early and is
 	// then set again.
 	if first < d.GetWakeMs() {
-		q.tx.LetSleep(d.GetWakeMs(), q.timer(timerVisibility, d.number))
+		q.tx.CancelWakeAt(d.GetWakeMs(), q.timer(timerVisibility, d.number))
 		d.WakeMs = first
 		q.tx.WakeAt(first, q.timer(timerVisibility, d.number))
 	}
@@ -190,7 +190,7 @@ func byDue(a, b *internalv1.QueueDelivered) int { return cmp.Compare(a.GetDueMs(
 // end deletes the row of a delivery that has no messages left, and detaches the delivery from its lease.
 func (q *queue) end(d *delivery) {
 	if d.GetLease() != 0 {
-		q.tx.Unhang(d.GetLease(), q.timer(0, d.number)[1:])
+		q.tx.DetachFromLease(d.GetLease(), q.timer(0, d.number)[1:])
 	}
 	q.tx.DeleteRow(q.deliveryKey(d.number))
 }
@@ -224,8 +224,8 @@ const (
 	reasonUnknown = "it was given back, and nobody said why"
 )
 
-// A comeback describes why and how a delivered message returns to the queue.
-type comeback struct {
+// A redelivery describes why and how a delivered message returns to the queue.
+type redelivery struct {
 	delayMS uint64
 	// untried is true if the consumer did not try to process the message. Such a delivery does not count toward deliveries_max.
 	untried bool
@@ -241,14 +241,14 @@ type comeback struct {
 	reason    string
 }
 
-// giveBack returns a message to the queue, optionally after a delay. A message that has used up its deliveries
+// redeliver returns a message to the queue, optionally after a delay. A message that has used up its deliveries
 // is dead-lettered instead.
-func (q *queue) giveBack(given *internalv1.QueueDelivered, why comeback) {
-	q.comeBack(given, why)
+func (q *queue) redeliver(given *internalv1.QueueDelivered, why redelivery) {
+	q.requeue(given, why)
 	q.endRun(given)
 }
 
-func (q *queue) comeBack(given *internalv1.QueueDelivered, why comeback) {
+func (q *queue) requeue(given *internalv1.QueueDelivered, why redelivery) {
 	key := q.takeBack(given)
 	m := q.readMessage(key)
 	q.tx.DeleteRow(key)
@@ -342,9 +342,9 @@ func (q *queue) wakeVisibility(number uint64) {
 		case given.GetAcked():
 			q.ack(given)
 		case given.GetAbandoned():
-			q.giveBack(given, comeback{untried: true})
+			q.redeliver(given, redelivery{untried: true})
 		default:
-			q.giveBack(given, comeback{reason: reasonLate})
+			q.redeliver(given, redelivery{reason: reasonLate})
 		}
 	}
 

@@ -181,12 +181,12 @@ func (q *queue) letGo(l *lane) {
 		return
 	}
 	if l.GetHeldByCalendar() {
-		q.tx.LetSleepOn(l.GetHeldUntilMs(), q.laneTimer(timerHeld, l.id))
+		q.tx.CancelWakeOn(l.GetHeldUntilMs(), q.laneTimer(timerHeld, l.id))
 	} else {
-		q.tx.LetSleep(l.GetHeldUntilMs(), q.laneTimer(timerHeld, l.id))
+		q.tx.CancelWakeAt(l.GetHeldUntilMs(), q.laneTimer(timerHeld, l.id))
 	}
 	if l.GetHeldLatestMs() != 0 {
-		q.tx.LetSleep(l.GetHeldLatestMs(), q.laneTimer(timerHeld, l.id))
+		q.tx.CancelWakeAt(l.GetHeldLatestMs(), q.laneTimer(timerHeld, l.id))
 	}
 	l.HeldUntilMs, l.HeldByCalendar, l.HeldLatestMs = 0, false, 0
 	q.arrived++

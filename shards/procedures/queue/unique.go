@@ -35,8 +35,8 @@ func (q *queue) claim(m *internalv1.QueueMessage) {
 	}
 }
 
-// letOthersIn releases a message's unique key, if the message holds it.
-func (q *queue) letOthersIn(m *internalv1.QueueMessage) {
+// releaseUniqueKey releases a message's unique key, if the message holds it.
+func (q *queue) releaseUniqueKey(m *internalv1.QueueMessage) {
 	q.deadReplacementLeft(m)
 	if m.GetUniqueKey() != "" && m.GetMessage().GetDeadFrom() == "" && q.holder(m.GetUniqueKey()) == m.GetMessage().GetId() {
 		q.tx.DeleteRow(q.uniqueKey(m.GetUniqueKey()))

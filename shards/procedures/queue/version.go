@@ -32,7 +32,7 @@ func (q *queue) checkAnyVersion(named uint64) error {
 }
 
 func (q *queue) otherVersion() error {
-	return ErrVersionMismatch.With(refusal.Facts{"version": q.version()})
+	return ErrVersionMismatch.With(refusal.Metadata{"version": q.version()})
 }
 
 // nextVersion assigns a new version to the queue. It also replaces the notes, unless notes is nil.

@@ -59,7 +59,7 @@ func (b *bucket) refill(now uint64) {
 	case now >= b.fullMS:
 		b.used, b.fullMS, b.keptPace = tokenbucket.Tokens{}, now, tokenbucket.Pace{}
 	case b.keepsPace():
-		b.used = b.pace.Sub(b.used, tokenbucket.Tokens{Whole: b.keptPace.Gained(elapsedNS).Whole})
+		b.used = b.pace.Sub(b.used, tokenbucket.Tokens{InTransaction: b.keptPace.Gained(elapsedNS).InTransaction})
 	default:
 		b.used = b.pace.Sub(b.used, b.pace.Gained(elapsedNS))
 	}
@@ -68,7 +68,7 @@ func (b *bucket) refill(now uint64) {
 
 // keepPace makes the used tokens return evenly until the bucket is full, regardless of the call's pace.
 func (b *bucket) keepPace() {
-	b.keptPace = tokenbucket.Pace{Rate: b.used.Whole, PeriodNS: (b.fullMS - b.atMS) * tokenbucket.MillisecondNS}
+	b.keptPace = tokenbucket.Pace{Rate: b.used.InTransaction, PeriodNS: (b.fullMS - b.atMS) * tokenbucket.MillisecondNS}
 }
 
 func (b *bucket) keepsPace() bool { return b.keptPace.PeriodNS != 0 }
@@ -97,7 +97,7 @@ func (b *bucket) take(tx procedure.Tx) error {
 	if len(b.others) >= periodsMax {
 		return mvcc.Invalid("period", "the name is already in use with %d other periods: use another name", periodsMax)
 	}
-	b.used.Whole += b.cost
+	b.used.InTransaction += b.cost
 	if fullMS := b.fullAtOwnPaceMS(); b.keepsPace() && fullMS < b.fullMS {
 		b.keepPace()
 	} else {
@@ -108,7 +108,7 @@ func (b *bucket) take(tx procedure.Tx) error {
 }
 
 func (b *bucket) refund(tx procedure.Tx) {
-	b.used = b.pace.Sub(b.used, tokenbucket.Tokens{Whole: b.cost})
+	b.used = b.pace.Sub(b.used, tokenbucket.Tokens{InTransaction: b.cost})
 	if b.fullMS = b.atMS + b.waitMS(b.pace.Burst); b.fullMS == b.atMS && len(b.others) == 0 {
 		b.remove(tx)
 	} else {
@@ -126,13 +126,13 @@ func (b *bucket) result(allowed bool) *flotillav1.RateLimitResult {
 
 // waitMS returns the time until the bucket has the given number of tokens.
 func (b *bucket) waitMS(tokens uint64) uint64 {
-	missing := b.pace.Sub(b.used, tokenbucket.Tokens{Whole: b.pace.Burst - tokens})
+	missing := b.pace.Sub(b.used, tokenbucket.Tokens{InTransaction: b.pace.Burst - tokens})
 	waitNS := b.pace.TimeFor(missing)
 	if b.keepsPace() && waitNS > 0 {
 		if tokens == b.pace.Burst || b.keptPace.Rate == 0 {
 			return b.fullMS - b.atMS
 		}
-		waitNS = b.keptPace.TimeFor(tokenbucket.Tokens{Whole: missing.Whole + min(missing.Part, 1)})
+		waitNS = b.keptPace.TimeFor(tokenbucket.Tokens{InTransaction: missing.InTransaction + min(missing.Part, 1)})
 	}
 	return min(tokenbucket.RoundUpMS(waitNS), b.fullMS-b.atMS)
 }

@@ -53,10 +53,10 @@ type record struct {
 func readRecord(rows procedure.Reader, id bucketID) record {
 	r := record{id: id}
 	if row, ok := rows.Row(id.key()); ok {
-		row = decode(row, &r.used.Whole, &r.used.Part, &r.atMS, &r.periodNS, &r.fullMS, &r.visitMS)
+		row = decode(row, &r.used.InTransaction, &r.used.Part, &r.atMS, &r.periodNS, &r.fullMS, &r.visitMS)
 		for len(row) > 0 {
 			var s state
-			row = decode(row, &s.used.Whole, &s.used.Part, &s.atMS, &s.periodNS, &s.fullMS)
+			row = decode(row, &s.used.InTransaction, &s.used.Part, &s.atMS, &s.periodNS, &s.fullMS)
 			r.others = append(r.others, s)
 		}
 	}
@@ -106,7 +106,7 @@ func (r *record) remove(tx procedure.Tx) {
 	r.deleteRows(tx)
 	s := readSummary(tx)
 	if s.buckets--; s.buckets == 0 {
-		tx.LetSleep(s.wakeMS, []byte{timerSweep})
+		tx.CancelWakeAt(s.wakeMS, []byte{timerSweep})
 	}
 	s.write(tx)
 }
@@ -122,9 +122,9 @@ func (r *record) planVisit(tx procedure.Tx) uint64 {
 }
 
 func (r *record) writeRow(tx procedure.Tx) {
-	row := encode(r.used.Whole, r.used.Part, r.atMS, r.periodNS, r.fullMS, r.visitMS)
+	row := encode(r.used.InTransaction, r.used.Part, r.atMS, r.periodNS, r.fullMS, r.visitMS)
 	for _, s := range r.others {
-		row = append(row, encode(s.used.Whole, s.used.Part, s.atMS, s.periodNS, s.fullMS)...)
+		row = append(row, encode(s.used.InTransaction, s.used.Part, s.atMS, s.periodNS, s.fullMS)...)
 	}
 	tx.SetRow(r.id.key(), row)
 }

@@ -61,7 +61,7 @@ func (s *summary) include(tx procedure.Tx, visitMS uint64) {
 		return
 	}
 	if s.wakeMS != 0 {
-		tx.LetSleep(s.wakeMS, []byte{timerSweep})
+		tx.CancelWakeAt(s.wakeMS, []byte{timerSweep})
 	}
 	// An unfinished sweep continues at the current time, behind the namespace's other due timers.
 	s.wakeMS = max(s.nextMS, tx.ClockMS())

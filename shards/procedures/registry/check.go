@@ -35,15 +35,15 @@ var (
 	// ErrNoInstance means that the instance no longer exists.
 	ErrNoInstance = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_INSTANCE_NOT_FOUND, Code: codes.NotFound,
-		What:   "the service has no such instance: its lease has ended, it was deregistered, or another process has registered under its id",
-		Advice: "register it again if it is still running",
+		Message: "the service has no such instance: its lease has ended, it was deregistered, or another process has registered under its id",
+		Advice:  "register it again if it is still running",
 	})
 	// ErrTaken rejects an instance that tries to register again under its old ID after another process has registered with that
 	// ID.
 	ErrTaken = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_NAME_TAKEN, Code: codes.AlreadyExists,
-		What:   "another process has registered with the same instance ID",
-		Advice: "nothing was changed; give each process a unique ID",
+		Message: "another process has registered with the same instance ID",
+		Advice:  "nothing was changed; give each process a unique ID",
 	})
 )
 

@@ -24,13 +24,13 @@ func (s *service) doubt() {
 
 // leaseEnded removes an instance whose lease has ended. If the service sets keep_percent, the instance is only marked as gone,
 // and a timer deletes it later (see wake).
-func leaseEnded(tx procedure.Tx, hung []byte) {
-	name, id, token := ofHung(hung)
+func leaseEnded(tx procedure.Tx, attachment []byte) {
+	name, id, token := ofAttachment(attachment)
 	s, i := openInstance(tx, name, id, token)
 	if i == nil {
 		return
 	}
-	tx.Signal(hung)
+	tx.Signal(attachment)
 	s.count(i, -1)
 	if s.GetSettings().GetKeepPercent() == 0 {
 		tx.DeleteRow(instanceKey(name, id))
@@ -39,7 +39,7 @@ func leaseEnded(tx procedure.Tx, hung []byte) {
 	}
 	i.Instance.Lease, i.GoneMs = 0, max(tx.ClockMS(), 1)
 	i.WakeMs = i.GetGoneMs() + togetherMS
-	tx.WakeAt(i.GetWakeMs(), hung)
+	tx.WakeAt(i.GetWakeMs(), attachment)
 	s.count(i, 1)
 	procedure.WriteRow(tx, instanceKey(name, id), i)
 	s.save()
@@ -47,8 +47,8 @@ func leaseEnded(tx procedure.Tx, hung []byte) {
 
 // wake handles the timer of an instance whose lease has ended, and deletes the instance. If the service suspects a network
 // failure (see doubt) and keep_for has not passed, wake keeps the instance and sets the timer again.
-func wake(tx procedure.Tx, hung []byte) {
-	name, id, token := ofHung(hung)
+func wake(tx procedure.Tx, attachment []byte) {
+	name, id, token := ofAttachment(attachment)
 	s, i := openInstance(tx, name, id, token)
 	if i.GetGoneMs() == 0 {
 		return
@@ -60,7 +60,7 @@ func wake(tx procedure.Tx, hung []byte) {
 	until := i.GetGoneMs() + uint64(keptFor.Milliseconds())
 	if s.GetDoubting() && tx.ClockMS() < until {
 		i.WakeMs = min(tx.ClockMS()+togetherMS, until)
-		tx.WakeAt(i.GetWakeMs(), hung)
+		tx.WakeAt(i.GetWakeMs(), attachment)
 		procedure.WriteRow(tx, instanceKey(name, id), i)
 		return
 	}

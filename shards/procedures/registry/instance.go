@@ -33,7 +33,7 @@ func register(tx procedure.Tx, req *flotillav1.RegisterInstanceRequest) (*flotil
 	if before != nil {
 		s.remove(id, before)
 	}
-	if err := tx.Hang(req.GetLease(), hungName(name, id, instance.GetToken())); err != nil {
+	if err := tx.AttachToLease(req.GetLease(), attachmentName(name, id, instance.GetToken())); err != nil {
 		return nil, err
 	}
 
@@ -52,7 +52,7 @@ func setHealth(tx procedure.Tx, req *flotillav1.SetHealthRequest) (*flotillav1.S
 	health, note := i.GetInstance().GetHealth(), i.GetInstance().GetHealthNote()
 	s.count(i, -1)
 	i.Instance.Health, i.Instance.HealthNote = stated(req.GetHealth()), req.GetNote()
-	if !procedure.FitsRemark(tx, len(req.GetNote())-len(note)) {
+	if !procedure.FitsOptionalText(tx, len(req.GetNote())-len(note)) {
 		i.Instance.HealthNote = ""
 	}
 	if err := s.add(req.GetId(), i); err != nil {
@@ -118,12 +118,12 @@ func (s *service) add(id string, i *internalv1.RegisteredInstance) error {
 // registration's waiters (V4), which then check whether the registration has ended or was only updated.
 func (s *service) remove(id string, i *internalv1.RegisteredInstance) {
 	s.count(i, -1)
-	hung := hungName(s.name, id, i.GetInstance().GetToken())
+	attachment := attachmentName(s.name, id, i.GetInstance().GetToken())
 	if i.GetGoneMs() == 0 {
-		s.tx.Signal(hung)
-		s.tx.Unhang(i.GetInstance().GetLease(), hung)
+		s.tx.Signal(attachment)
+		s.tx.DetachFromLease(i.GetInstance().GetLease(), attachment)
 	} else {
-		s.tx.LetSleep(i.GetWakeMs(), hung)
+		s.tx.CancelWakeAt(i.GetWakeMs(), attachment)
 	}
 }
 

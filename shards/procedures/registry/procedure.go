@@ -30,7 +30,7 @@ func Procedure() *procedure.Procedure {
 			procedure.Read(procedure.OfPage(5, level, tenancy.ActionServiceResolve, checkList), list),
 			procedure.Write(declare(6, tenancy.ActionServiceRegister, checkSet), set),
 			procedure.Wait(declare(7, tenancy.ActionServiceRegister, checkAwait), func(req *flotillav1.AwaitInstanceRequest) []byte {
-				return hungName(req.GetService(), req.GetId(), req.GetToken())
+				return attachmentName(req.GetService(), req.GetId(), req.GetToken())
 			}, await),
 		},
 		OnLease:    tenancy.ActionServiceRegister,

@@ -29,13 +29,13 @@ func instanceKey(service, id string) []byte {
 	return append(append(append(append(key, instanceRows), service...), procedure.NameEnd), id...)
 }
 
-func hungName(service, id string, token uint64) []byte {
+func attachmentName(service, id string, token uint64) []byte {
 	name := make([]byte, 0, len(service)+len(id)+10)
 	name = append(append(append(name, service...), procedure.NameEnd), id...)
 	return binary.BigEndian.AppendUint64(append(name, procedure.NameEnd), token)
 }
 
-func ofHung(name []byte) (service, id string, token uint64) {
+func ofAttachment(name []byte) (service, id string, token uint64) {
 	end := max(len(name)-9, 0)
 	before, after, ok := bytes.Cut(name[:end], []byte{procedure.NameEnd})
 	if !ok {

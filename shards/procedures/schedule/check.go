@@ -28,13 +28,13 @@ const (
 // ErrNotFound means that there is no schedule with this name.
 var ErrNotFound = refusal.ByState(refusal.Error{
 	Reason: flotillav1.Reason_REASON_SCHEDULE_NOT_FOUND, Code: codes.NotFound,
-	What: "there is no schedule with this name", Advice: "see `flotilla schedule list`",
+	Message: "there is no schedule with this name", Advice: "see `flotilla schedule list`",
 })
 
 // ErrQueueDenied means that viewing or running a schedule requires permission to send to its queue.
 var ErrQueueDenied = refusal.ByState(refusal.Error{
 	Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,
-	What: `the credential lacks the permission "queue-send" for the queue of the schedule`, Advice: "use another key",
+	Message: `the credential lacks the permission "queue-send" for the queue of the schedule`, Advice: "use another key",
 })
 
 // checkQueue returns ErrQueueDenied unless the caller may send to the schedule's queue.

@@ -165,7 +165,7 @@ func remove(tx procedure.Tx, req *flotillav1.DeleteScheduleRequest) (*flotillav1
 		return &flotillav1.DeleteScheduleResponse{}, nil
 	}
 	if s.GetWakeMs() != 0 {
-		tx.LetSleepOn(s.GetWakeMs(), s.timer(timerDue, 0))
+		tx.CancelWakeOn(s.GetWakeMs(), s.timer(timerDue, 0))
 	}
 	for number := range keptRuns(s.ScheduleState) {
 		tx.DeleteRow(runKey(s.name, number))

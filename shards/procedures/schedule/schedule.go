@@ -76,7 +76,7 @@ func storedTimes(state *internalv1.ScheduleState) *times {
 // save stores the schedule, and sets a timer for its next run.
 func (s *schedule) save() {
 	if s.GetWakeMs() != 0 {
-		s.tx.LetSleepOn(s.GetWakeMs(), s.timer(timerDue, 0))
+		s.tx.CancelWakeOn(s.GetWakeMs(), s.timer(timerDue, 0))
 		s.WakeMs = 0
 	}
 	switch {
@@ -123,8 +123,8 @@ func (s *schedule) timer(kind byte, run uint64) []byte {
 	return binary.BigEndian.AppendUint64(procedure.NumberedKey(kind, s.name, s.GetLife(), 8), run)
 }
 
-// putOff postpones all due runs until the given time. Runs that are missed meanwhile are handled as after an outage.
-func (s *schedule) putOff(untilMS uint64) {
+// postpone postpones all due runs until the given time. Runs that are missed meanwhile are handled as after an outage.
+func (s *schedule) postpone(untilMS uint64) {
 	s.WakeMs = untilMS
 	s.tx.WakeOn(s.GetWakeMs(), s.timer(timerDue, 0))
 	procedure.WriteRow(s.tx, stateKey(s.name), s.ScheduleState)
@@ -140,8 +140,8 @@ func wake(tx procedure.Tx, timer []byte) {
 		s.followClock(s.tx.TimeMS())
 	} else if timer[0] != timerDue {
 		s.ended(binary.BigEndian.Uint64(run))
-	} else if untilMS, off := tx.PutOff(); off {
-		s.putOff(untilMS)
+	} else if untilMS, off := tx.PostponedUntil(); off {
+		s.postpone(untilMS)
 		return
 	} else {
 		s.sliced = tx.Level() >= work.Level

@@ -22,12 +22,12 @@ const earlierMax = 4
 var (
 	errTooManyEarlier = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
-		What: "the trigger has unsent changes from too many earlier settings", Advice: "nothing was changed; let the trigger catch up first",
+		Message: "the trigger has unsent changes from too many earlier settings", Advice: "nothing was changed; let the trigger catch up first",
 	})
 	errUnsentHidden = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,
-		What:   "the trigger has unsent changes under a prefix that the credential may not watch",
-		Advice: "use a credential that may watch it, or delete the trigger to discard those changes",
+		Message: "the trigger has unsent changes under a prefix that the credential may not watch",
+		Advice:  "use a credential that may watch it, or delete the trigger to discard those changes",
 	})
 )
 

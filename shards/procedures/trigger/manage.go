@@ -19,16 +19,16 @@ import (
 var (
 	errNotFound = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_TRIGGER_NOT_FOUND, Code: codes.NotFound,
-		What: "the trigger does not exist", Advice: "check its name and namespace",
+		Message: "the trigger does not exist", Advice: "check its name and namespace",
 	})
 	errVersion = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.FailedPrecondition, HTTPStatus: 412,
-		What: "the trigger's version does not match the request", Advice: "nothing was changed; read the trigger again",
+		Message: "the trigger's version does not match the request", Advice: "nothing was changed; read the trigger again",
 	})
 	errOverflowed = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
-		What:   "the trigger's backlog has overflowed, so changes were lost",
-		Advice: "nothing was changed; to continue with a gap message, run `flotilla trigger resume --accept-gap`",
+		Message: "the trigger's backlog has overflowed, so changes were lost",
+		Advice:  "nothing was changed; to continue with a gap message, run `flotilla trigger resume --accept-gap`",
 	})
 )
 
@@ -53,7 +53,7 @@ func change(tx procedure.Tx, req *internalv1.ChangeTriggerRequest) (*internalv1.
 		pauseIfInvalid(t, req.GetOwner().GetLocation(), req.GetRevokedVersion() == t.GetVersion())
 	}
 	if req.IfVersion != nil && req.GetIfVersion() != t.GetVersion() {
-		return nil, errVersion.With(refusal.Facts{"version": t.GetVersion()})
+		return nil, errVersion.With(refusal.Metadata{"version": t.GetVersion()})
 	}
 
 	switch kind := req.GetChange(); {
@@ -84,7 +84,7 @@ func change(tx procedure.Tx, req *internalv1.ChangeTriggerRequest) (*internalv1.
 	case kind != internalv1.TriggerChange_TRIGGER_CHANGE_RESUME:
 		return nil, mvcc.Invalid("change", "must be set")
 	case !proto.Equal(req.GetSettings(), t.GetSettings()): // the caller was authorized for other settings
-		return nil, errVersion.With(refusal.Facts{"version": t.GetVersion()})
+		return nil, errVersion.With(refusal.Metadata{"version": t.GetVersion()})
 	case t.GetOverflowed() && !req.GetAcceptGap():
 		return nil, errOverflowed
 	default:

@@ -76,7 +76,7 @@ func (s set) save() {
 		s.WakeMs = s.tx.ClockMS() + reminderMS<<s.GetReminders()
 		s.tx.WakeAt(s.GetWakeMs(), []byte{timerReminder})
 	case !due && s.GetWakeMs() != 0:
-		s.tx.LetSleep(s.GetWakeMs(), []byte{timerReminder})
+		s.tx.CancelWakeAt(s.GetWakeMs(), []byte{timerReminder})
 		s.WakeMs, s.Reminders = 0, 0
 	}
 	if len(s.GetTriggers()) == 0 {

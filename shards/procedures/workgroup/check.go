@@ -26,25 +26,25 @@ var (
 	// ErrNotFound means that there is no work group with this name.
 	ErrNotFound = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_WORK_GROUP_NOT_FOUND, Code: codes.NotFound,
-		What: "there is no work group with this name", Advice: "set `partitions` to create it",
+		Message: "there is no work group with this name", Advice: "set `partitions` to create it",
 	})
 	// ErrDiffers rejects joining a group with a different partition count.
 	ErrDiffers = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_WORK_GROUP_DIFFERS, Code: codes.FailedPrecondition, HTTPStatus: 409,
-		What:   "the work group has a different number of partitions",
-		Advice: "nothing was changed; use the number in the error's metadata, or change the group with `flotilla workgroup set`",
+		Message: "the work group has a different number of partitions",
+		Advice:  "nothing was changed; use the number in the error's metadata, or change the group with `flotilla workgroup set`",
 	})
 	// ErrTaken rejects a worker that tries to rejoin under its old name after another process has joined under that name.
 	ErrTaken = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_NAME_TAKEN, Code: codes.AlreadyExists,
-		What:   "another process has joined the work group under the worker's name",
-		Advice: "nothing was changed; give each worker a unique name",
+		Message: "another process has joined the work group under the worker's name",
+		Advice:  "nothing was changed; give each worker a unique name",
 	})
 	// ErrNoWorker means that a token does not belong to a current worker.
 	ErrNoWorker = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_FENCING_TOKEN_STALE, Code: codes.FailedPrecondition, HTTPStatus: 412,
-		What:   "the token does not belong to a worker: its lease has ended, it has left or reported no progress, or another process has joined under its name",
-		Advice: "stop all work on its partitions, and join again",
+		Message: "the token does not belong to a worker: its lease has ended, it has left or reported no progress, or another process has joined under its name",
+		Advice:  "stop all work on its partitions, and join again",
 	})
 )
 

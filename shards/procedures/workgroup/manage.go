@@ -40,7 +40,7 @@ func (g *group) dismissAll() {
 	for _, w := range g.GetWorkers() {
 		g.takeAll(w, true)
 		if w.GetAwayUntilMs() != 0 {
-			g.tx.LetSleep(w.GetAwayUntilMs(), awayTimer(g.name, w.GetNumber()))
+			g.tx.CancelWakeAt(w.GetAwayUntilMs(), awayTimer(g.name, w.GetNumber()))
 		}
 		for _, one := range []struct {
 			token uint64
@@ -49,7 +49,7 @@ func (g *group) dismissAll() {
 			if one.token == 0 {
 				continue
 			}
-			g.tx.Unhang(one.lease, workerName(g.name, one.token))
+			g.tx.DetachFromLease(one.lease, workerName(g.name, one.token))
 			g.dismiss(one.token)
 		}
 	}

@@ -99,7 +99,7 @@ func (g *group) keepWorker(w *internalv1.WorkGroupWorker, progressWithin uint64)
 		if lease == 0 {
 			return
 		}
-		if err := g.tx.Hang(lease, workerName(g.name, token)); err != nil {
+		if err := g.tx.AttachToLease(lease, workerName(g.name, token)); err != nil {
 			procedure.Fail(err)
 		}
 		if progressWithin != 0 && g.progressWithin() != 0 {
@@ -120,8 +120,8 @@ func (g *group) keepWorker(w *internalv1.WorkGroupWorker, progressWithin uint64)
 }
 
 // restored implements procedure.Procedure.RestoredHeld. It treats the worker as absent, with a grace period of at least one TTL.
-func restored(tx procedure.Tx, hung []byte, ttlMS uint64) {
-	name, token, _ := procedure.SplitNumbered(hung)
+func restored(tx procedure.Tx, attachment []byte, ttlMS uint64) {
+	name, token, _ := procedure.SplitNumbered(attachment)
 	g := open(tx, name)
 	if g == nil {
 		return
@@ -132,9 +132,9 @@ func restored(tx procedure.Tx, hung []byte, ttlMS uint64) {
 	}
 	if w.GetNextToken() != 0 { // the worker and its successor go together, so that neither inherits partitions
 		if next {
-			tx.Unhang(w.GetLease(), workerName(name, w.GetToken()))
+			tx.DetachFromLease(w.GetLease(), workerName(name, w.GetToken()))
 		} else {
-			tx.Unhang(w.GetNextLease(), workerName(name, w.GetNextToken()))
+			tx.DetachFromLease(w.GetNextLease(), workerName(name, w.GetNextToken()))
 		}
 		g.dismiss(w.GetNextToken())
 		w.NextToken, w.NextLease = 0, 0

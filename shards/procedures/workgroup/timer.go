@@ -117,7 +117,7 @@ func (g *group) wakeProgress(token uint64) {
 		return
 	}
 	if w, _ := withToken(g.WorkGroupState, token); w != nil {
-		g.tx.Unhang(w.GetLease(), workerName(g.name, token))
+		g.tx.DetachFromLease(w.GetLease(), workerName(g.name, token))
 		g.end(w, false, true)
 	}
 }

@@ -18,7 +18,7 @@ func join(tx procedure.Tx, req *flotillav1.JoinWorkGroupRequest) (*flotillav1.Jo
 	case g == nil:
 		g = newGroup(tx, req.GetName(), &internalv1.WorkGroupState{Settings: &flotillav1.WorkGroupSettings{Partitions: req.GetPartitions()}})
 	case req.GetPartitions() != 0 && req.GetPartitions() != g.GetSettings().GetPartitions():
-		return nil, ErrDiffers.With(refusal.Facts{"partitions": g.GetSettings().GetPartitions()})
+		return nil, ErrDiffers.With(refusal.Metadata{"partitions": g.GetSettings().GetPartitions()})
 	}
 
 	at := slices.IndexFunc(g.GetWorkers(), func(w *internalv1.WorkGroupWorker) bool { return w.GetName() == req.GetWorker() })
@@ -29,7 +29,7 @@ func join(tx procedure.Tx, req *flotillav1.JoinWorkGroupRequest) (*flotillav1.Jo
 	}
 
 	token := tx.NextToken()
-	if err := tx.Hang(req.GetLease(), workerName(g.name, token)); err != nil {
+	if err := tx.AttachToLease(req.GetLease(), workerName(g.name, token)); err != nil {
 		return nil, err
 	}
 	g.recordSettings(token)
@@ -50,7 +50,7 @@ func join(tx procedure.Tx, req *flotillav1.JoinWorkGroupRequest) (*flotillav1.Jo
 	}
 
 	if w.GetAwayUntilMs() != 0 {
-		tx.LetSleep(w.GetAwayUntilMs(), awayTimer(g.name, w.GetNumber()))
+		tx.CancelWakeAt(w.GetAwayUntilMs(), awayTimer(g.name, w.GetNumber()))
 	}
 	g.begin(w, token, req.GetLease())
 	g.settle()
@@ -60,7 +60,7 @@ func join(tx procedure.Tx, req *flotillav1.JoinWorkGroupRequest) (*flotillav1.Jo
 // follow registers a process as a worker's successor, and asks the worker to release all of its partitions.
 func (g *group) follow(w *internalv1.WorkGroupWorker, token uint64, lease int64) {
 	if w.GetNextToken() != 0 { // replace the earlier successor
-		g.tx.Unhang(w.GetNextLease(), workerName(g.name, w.GetNextToken()))
+		g.tx.DetachFromLease(w.GetNextLease(), workerName(g.name, w.GetNextToken()))
 		g.dismiss(w.GetNextToken())
 	}
 	w.NextToken, w.NextLease = token, lease
@@ -93,7 +93,7 @@ func (g *group) pass(w *internalv1.WorkGroupWorker) {
 			return
 		}
 	}
-	g.tx.Unhang(w.GetLease(), workerName(g.name, w.GetToken()))
+	g.tx.DetachFromLease(w.GetLease(), workerName(g.name, w.GetToken()))
 	g.succeed(w)
 }
 
@@ -164,9 +164,9 @@ func leave(tx procedure.Tx, req *flotillav1.LeaveWorkGroupRequest) (*flotillav1.
 	case w == nil:
 		return &flotillav1.LeaveWorkGroupResponse{}, nil
 	case next:
-		tx.Unhang(w.GetNextLease(), workerName(g.name, req.GetToken()))
+		tx.DetachFromLease(w.GetNextLease(), workerName(g.name, req.GetToken()))
 	default:
-		tx.Unhang(w.GetLease(), workerName(g.name, req.GetToken()))
+		tx.DetachFromLease(w.GetLease(), workerName(g.name, req.GetToken()))
 	}
 	g.end(w, next, req.GetForGood())
 	return &flotillav1.LeaveWorkGroupResponse{}, nil

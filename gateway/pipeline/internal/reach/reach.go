@@ -26,7 +26,7 @@ const probeInterval = time.Second
 // another node.
 var ErrCutOff = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_NOT_LEADER, Code: codes.Unavailable,
-	What:       "this node cannot reach the namespace's leader, so its data may be stale",
+	Message:    "this node cannot reach the namespace's leader, so its data may be stale",
 	Advice:     "try again, on another node if possible",
 	RetryAfter: 50 * time.Millisecond,
 }

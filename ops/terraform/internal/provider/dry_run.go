@@ -41,25 +41,25 @@ func (emptyNamespace) Row([]byte) ([]byte, bool)                     { return ni
 func (emptyNamespace) Next(_, _ []byte) (key, value []byte, ok bool) { return nil, nil, false }
 func (emptyNamespace) MaySend(string) bool                           { return true }
 func (emptyNamespace) MayWrite(string) bool                          { return true }
-func (emptyNamespace) Hang(int64, []byte) error                      { return nil }
+func (emptyNamespace) AttachToLease(int64, []byte) error                      { return nil }
 func (emptyNamespace) NextToken() uint64                             { return 1 }
 func (emptyNamespace) Applied(string) bool                           { return false }
-func (emptyNamespace) Whole() bool                                   { return false }
+func (emptyNamespace) InTransaction() bool                                   { return false }
 func (emptyNamespace) Level() uint32                                 { return math.MaxUint32 }
 func (emptyNamespace) MessagesMax() uint64                           { return 0 }
 func (emptyNamespace) Full() bool                                    { return false }
-func (emptyNamespace) PutOff() (uint64, bool)                        { return 0, false }
+func (emptyNamespace) PostponedUntil() (uint64, bool)                        { return 0, false }
 func (emptyNamespace) ClockMS() uint64                               { return 0 }
 
 func (emptyNamespace) SetRow(_, _ []byte)        {}
 func (emptyNamespace) AddRow(_, _ []byte)        {}
 func (emptyNamespace) DeleteRow([]byte)          {}
-func (emptyNamespace) Unhang(int64, []byte)      {}
+func (emptyNamespace) DetachFromLease(int64, []byte)      {}
 func (emptyNamespace) Signal([]byte)             {}
 func (emptyNamespace) SignalSome([]byte, int)    {}
 func (emptyNamespace) WakeAt(uint64, []byte)     {}
-func (emptyNamespace) LetSleep(uint64, []byte)   {}
+func (emptyNamespace) CancelWakeAt(uint64, []byte)   {}
 func (emptyNamespace) WakeOn(uint64, []byte)     {}
-func (emptyNamespace) LetSleepOn(uint64, []byte) {}
+func (emptyNamespace) CancelWakeOn(uint64, []byte) {}
 func (emptyNamespace) SetApplied(string)         {}
 func (emptyNamespace) Sent(int)                  {}

@@ -24,7 +24,7 @@ import (
 // ErrConflict means that a record changed between a read and the commit. Nothing was written.
 var ErrConflict = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_SHARD_BUSY, Code: codes.ResourceExhausted,
-	What:       "the change conflicts with a concurrent catalog update",
+	Message:    "the change conflicts with a concurrent catalog update",
 	Advice:     "nothing was applied, retry with backoff",
 	RetryAfter: 100 * time.Millisecond,
 }

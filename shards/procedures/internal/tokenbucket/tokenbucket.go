@@ -16,7 +16,7 @@ const DurationMaxNS = 100 * 365 * 24 * 3600 * 1e9
 type Pace struct{ Rate, PeriodNS, Burst uint64 }
 
 // Tokens is an amount of Whole + Part/PeriodNS tokens. Part is less than the PeriodNS of its Pace.
-type Tokens struct{ Whole, Part uint64 }
+type Tokens struct{ InTransaction, Part uint64 }
 
 // Gained returns the tokens that accrue in the given time, regardless of the burst. It saturates instead of overflowing.
 func (p Pace) Gained(ns uint64) Tokens {
@@ -26,17 +26,19 @@ func (p Pace) Gained(ns uint64) Tokens {
 
 // TimeFor returns the nanoseconds in which the tokens accrue, rounded up, and at most DurationMaxNS.
 func (p Pace) TimeFor(t Tokens) uint64 {
-	ns, _ := mulAddDiv(t.Whole, p.PeriodNS, t.Part+p.Rate-1, p.Rate)
+	ns, _ := mulAddDiv(t.InTransaction, p.PeriodNS, t.Part+p.Rate-1, p.Rate)
 	return min(ns, DurationMaxNS)
 }
 
 // Left returns the whole tokens in a bucket that lacks the given amount to be full.
-func (p Pace) Left(used Tokens) uint64 { return p.Sub(Tokens{Whole: p.Burst}, used).Whole }
+func (p Pace) Left(used Tokens) uint64 {
+	return p.Sub(Tokens{InTransaction: p.Burst}, used).InTransaction
+}
 
 // Sub returns a - b, or zero if b is greater.
 func (p Pace) Sub(a, b Tokens) Tokens {
 	part, borrow := bits.Sub64(a.Part, b.Part, 0)
-	whole, negative := bits.Sub64(a.Whole, b.Whole, borrow)
+	whole, negative := bits.Sub64(a.InTransaction, b.InTransaction, borrow)
 	if negative != 0 {
 		return Tokens{}
 	}
@@ -47,9 +49,9 @@ func (p Pace) Sub(a, b Tokens) Tokens {
 func (p Pace) Convert(t Tokens, periodNS uint64) Tokens {
 	part, _ := mulAddDiv(t.Part, p.PeriodNS, periodNS-1, periodNS)
 	if part == p.PeriodNS {
-		return Tokens{Whole: t.Whole + 1}
+		return Tokens{InTransaction: t.InTransaction + 1}
 	}
-	return Tokens{t.Whole, part}
+	return Tokens{t.InTransaction, part}
 }
 
 // RoundUpMS converts nanoseconds to milliseconds, and rounds up.
