@@ -30,3 +30,18 @@ func SleepOrStop(stop <-chan struct{}, d time.Duration) bool {
 		return true
 	}
 }
+
+// Every yields immediately and then after each interval, until ctx is done.
+func Every(ctx context.Context, interval time.Duration) func(yield func() bool) {
+	return func(yield func() bool) {
+		ticker := time.NewTicker(interval)
+		defer ticker.Stop()
+		for yield() {
+			select {
+			case <-ctx.Done():
+				return
+			case <-ticker.C:
+			}
+		}
+	}
+}

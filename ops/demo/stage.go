@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 )
 
 const (
@@ -149,7 +149,7 @@ func (s *stage) pause(ctx context.Context, d time.Duration) {
 		d += d / 2
 	}
 	began := time.Now()
-	for range clock.Every(ctx, frameEvery) {
+	for range pacing.Every(ctx, frameEvery) {
 		s.redraw(ctx)
 		if len(s.enter) > 0 || time.Since(began) >= d {
 			return
@@ -160,7 +160,7 @@ func (s *stage) pause(ctx context.Context, d time.Duration) {
 // until redraws until done returns true. done must not block for long, or the picture freezes.
 func (s *stage) until(ctx context.Context, what string, done func() (bool, error)) error {
 	began := time.Now()
-	for range clock.Every(ctx, frameEvery) {
+	for range pacing.Every(ctx, frameEvery) {
 		is, err := done()
 		if err == nil && !is && time.Since(began) > patience {
 			err = fmt.Errorf("timed out after %s", patience)
@@ -191,7 +191,7 @@ func (s *stage) ask(ctx context.Context, next string, meanwhile func()) error {
 	if !s.screen.isTerminal() {
 		s.screen.add(ctx, margin+s.prompt)
 	}
-	for range clock.Every(ctx, frameEvery) {
+	for range pacing.Every(ctx, frameEvery) {
 		if meanwhile != nil {
 			meanwhile()
 		}
@@ -213,7 +213,7 @@ func follow[T any](ctx context.Context, running *sync.WaitGroup, ask func(contex
 	var last atomic.Pointer[T]
 	last.Store(new(T))
 	running.Go(func() {
-		for range clock.Every(ctx, frameEvery) {
+		for range pacing.Every(ctx, frameEvery) {
 			if answer, err := ask(ctx); err == nil {
 				last.Store(&answer)
 			}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/tls/tlsfiles"
 )
 
@@ -178,7 +178,7 @@ func (c *certificates) watchExpiry(ctx context.Context) error {
 		return nil
 	}
 	e.register(c.metrics)
-	for range clock.Every(ctx, expiryCheckInterval) {
+	for range pacing.Every(ctx, expiryCheckInterval) {
 		e.check(time.Now())
 	}
 	return nil

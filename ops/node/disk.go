@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/data/datadir"
 	"github.com/flotillakv/flotilla/shards"
 )
@@ -81,7 +81,7 @@ const (
 func (m *diskMonitor) yieldWhileFull(ctx context.Context) error {
 	reported := true // the catalog assumes that a joining node has free space
 	var retryAt time.Time
-	for range clock.Every(ctx, diskCheckInterval) {
+	for range pacing.Every(ctx, diskCheckInterval) {
 		hasSpace := !m.storage.host.ReadOnly()
 		if !hasSpace && time.Now().After(retryAt) && !m.storage.transferLeadership(ctx) {
 			retryAt = time.Now().Add(yieldBackoff)

@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/data/repair"
 	"github.com/flotillakv/flotilla/placement/catalog"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -47,7 +47,7 @@ func (m *haltMonitor) start(ctx context.Context) (func() error, error) {
 		return noStop, nil
 	}
 	return m.life.background(ctx, func(ctx context.Context) error {
-		for range clock.Every(ctx, haltsEvery) {
+		for range pacing.Every(ctx, haltsEvery) {
 			m.syncQuarantines(ctx)
 			m.findHalted(ctx)
 		}

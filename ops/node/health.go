@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/gateway"
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/data/repair"
 	"github.com/flotillakv/flotilla/ops/data/rollback"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -160,7 +160,7 @@ const (
 // settle waits until settled returns nil, which may depend on other nodes. It returns false if ctx is done first.
 func (h *health) settle(ctx context.Context) bool {
 	logged := time.Now()
-	for range clock.Every(ctx, settleInterval) {
+	for range pacing.Every(ctx, settleInterval) {
 		err := h.settled()
 		if err == nil {
 			return true

@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/peer"
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/node/links"
 	"github.com/flotillakv/flotilla/placement"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -71,7 +71,7 @@ func (c *peerClient) startLinks(ctx context.Context) (func() error, error) {
 
 // reportHealth passes the state of the local replicas to the link probes, which must never wait for the shards.
 func (c *peerClient) reportHealth(ctx context.Context, replicas *host.Host) error {
-	for range clock.Every(ctx, healthInterval) {
+	for range pacing.Every(ctx, healthInterval) {
 		health := links.Health{SlowDisk: replicas.HasSlowDisk(), SyncTime: replicas.SyncTime()}
 		for _, placed := range c.directory.Records().GetPlacements() {
 			if voters := votingNodes(placed); len(voters) > 2 && slices.Contains(voters, c.id()) {

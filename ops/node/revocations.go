@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/internal/network/revocation"
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/placement/catalog"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
@@ -41,7 +41,7 @@ func (c *certificates) fingerprints() (list []*internalv1.NodeCertificate) {
 // certificates can be revoked.
 func (r *registration) recordCertificates(ctx context.Context) error {
 	ctx = catalog.WithAct(ctx, catalog.Act{Actor: "node:" + r.cfg.Name, Procedure: "reload-certificate"})
-	for range clock.Every(ctx, certificatesEvery) {
+	for range pacing.Every(ctx, certificatesEvery) {
 		current := r.peers.ports.certs.fingerprints()
 		if !r.isRegistered() || !r.isMember() || catalog.SameCertificates(r.directory.Node(r.id()).GetCertificates(), current) {
 			continue

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/data/backup"
 	"github.com/flotillakv/flotilla/ops/data/setaside"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -121,7 +121,7 @@ func (c *selfCheck) checkReplicas(ctx context.Context, replicas *host.Host, repo
 
 // succeeds retries a test read until ctx is done.
 func succeeds(ctx context.Context, read func() error) bool {
-	for range clock.Every(ctx, testReadRetry) {
+	for range pacing.Every(ctx, testReadRetry) {
 		if read() == nil {
 			return true
 		}

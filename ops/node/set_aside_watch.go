@@ -7,7 +7,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/flotillakv/flotilla/internal/pacing"
-	"github.com/flotillakv/flotilla/ops/clock"
 	"github.com/flotillakv/flotilla/ops/data/setaside"
 	"github.com/flotillakv/flotilla/shards"
 )
@@ -34,7 +33,7 @@ func (w *setAsideWatcher) start(ctx context.Context) (func() error, error) {
 	return w.life.background(ctx, func(ctx context.Context) error {
 		var retry time.Time
 		backoff, failures := pacing.Backoff{First: setAsidePoll, Max: setAsideBackoffMax}, 0
-		for range clock.Every(ctx, setAsidePoll) {
+		for range pacing.Every(ctx, setAsidePoll) {
 			if !w.isRegistered() || time.Now().Before(retry) {
 				continue
 			}

@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/flotillakv/flotilla/internal/clustertime"
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
@@ -43,7 +43,7 @@ func (m *clockMonitor) run(ctx context.Context) error {
 		Name: "flotilla_node_clock_skew_seconds", Help: "Largest difference between this node's clock and that of another node.",
 	})
 	m.metrics.MustRegister(largest)
-	for range clock.Every(ctx, skewInterval) {
+	for range pacing.Every(ctx, skewInterval) {
 		var most time.Duration
 		observed := make(clockReadings)
 		for _, address := range m.peers.knownAddresses() {

@@ -14,9 +14,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
 	"github.com/flotillakv/flotilla/ops/clients/verify"
-	"github.com/flotillakv/flotilla/ops/clock"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tests/faultnet"
@@ -197,7 +197,7 @@ func (c *faultyCluster) startOperators(seed uint64, keys *keyring) (stop func())
 }
 
 func (o *operator) pause(most time.Duration) {
-	clock.Sleep(o.c.t.Context(), time.Duration(o.random.Int64N(int64(most))))
+	pacing.Sleep(o.c.t.Context(), time.Duration(o.random.Int64N(int64(most))))
 }
 
 func (o *operator) oneOf(namespaces []string) string {

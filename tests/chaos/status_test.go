@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
-	"github.com/flotillakv/flotilla/ops/clock"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/tests/faultnet"
 	"github.com/flotillakv/flotilla/tests/inprocess"
@@ -247,7 +247,7 @@ func (c *statusCluster) awaitProblem(want string) {
 func (c *statusCluster) write(clients int, every time.Duration) {
 	for _, kv := range clusterKVs(c.t, c.Cluster, clients) {
 		go func(ctx context.Context) {
-			for range clock.Every(ctx, every) {
+			for range pacing.Every(ctx, every) {
 				_, _ = kv.Put(ctx, "0-load", nil, nil) // errors are expected during the faults
 			}
 		}(c.t.Context())

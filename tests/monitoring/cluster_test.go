@@ -20,8 +20,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/codes"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/internal/testkit/integration"
-	"github.com/flotillakv/flotilla/ops/clock"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
@@ -40,7 +40,7 @@ func await(t *testing.T, checks ...check) {
 	ctx, cancel := context.WithTimeout(t.Context(), waitMax)
 	defer cancel()
 	var failures []error
-	for range clock.Every(ctx, 500*time.Millisecond) {
+	for range pacing.Every(ctx, 500*time.Millisecond) {
 		failures = nil
 		checks = slices.DeleteFunc(checks, func(c check) bool {
 			err := c()
@@ -182,7 +182,7 @@ func (c *watched) work(t *testing.T, client *flotilla.Client) (stop func()) {
 		}
 	})
 	working.Go(func() {
-		for range clock.Every(ctx, 200*time.Millisecond) {
+		for range pacing.Every(ctx, 200*time.Millisecond) {
 			_, _ = ns.KV.Put(ctx, "k", []byte("v"), nil)
 			_, _ = ns.Leases.Grant(ctx, time.Second, nil)
 			_, _ = ns.Queue("jobs").Send(ctx, nil, nil)

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -199,7 +199,7 @@ type run struct {
 // reach calls one node until it responds. This separate check is needed because most callers fail over to other nodes, and would
 // not notice that a node is down.
 func (r *run) reach(ctx context.Context, node int, kv *flotilla.KV) {
-	for range clock.Every(ctx, time.Second) {
+	for range pacing.Every(ctx, time.Second) {
 		if _, err := kv.Get(ctx, "no such key", nil); err == nil || errors.Is(err, flotilla.ErrKeyNotFound) {
 			r.reached[node].Store(true)
 			return
@@ -218,7 +218,7 @@ func (r *run) progress() Progress {
 // work reports progress and advances the epochs until the callers have run for long enough.
 func (r *run) work(ctx context.Context) {
 	seconds := 0
-	for range clock.Every(ctx, time.Second) {
+	for range pacing.Every(ctx, time.Second) {
 		now := r.progress()
 		over, failed := now.Elapsed >= r.cfg.Duration, 0
 		for _, p := range r.parts {
@@ -265,7 +265,7 @@ func (r *run) finish(ctx context.Context) []Finding {
 		all.Wait()
 	}()
 
-	for range clock.Every(telling, time.Second) {
+	for range pacing.Every(telling, time.Second) {
 		now := r.progress()
 		for i, p := range r.parts {
 			select {

@@ -13,7 +13,6 @@ import (
 
 	"github.com/flotillakv/flotilla/internal/clustertime"
 	"github.com/flotillakv/flotilla/internal/pacing"
-	"github.com/flotillakv/flotilla/ops/clock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
@@ -326,7 +325,7 @@ func (c *Copier) lastOfCluster(ctx context.Context) (*Found, error) {
 
 // watchLeadership calls end when this node stops leading.
 func (r *Runner) watchLeadership(ctx context.Context, end context.CancelFunc) {
-	for range clock.Every(ctx, pollInterval) {
+	for range pacing.Every(ctx, pollInterval) {
 		if !r.leads() {
 			end()
 			return

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards"
 )
 
@@ -97,7 +97,7 @@ type DiskWatch struct {
 func (w DiskWatch) AwaitStart(ctx context.Context) error {
 	needed := w.Watermark.WithDefaults().StartBytes()
 	logged := false
-	for range clock.Every(ctx, cmp.Or(w.Interval, time.Second)) {
+	for range pacing.Every(ctx, cmp.Or(w.Interval, time.Second)) {
 		free, err := w.Free()
 		if err != nil || free >= needed {
 			return err
@@ -117,7 +117,7 @@ func (w DiskWatch) Run(ctx context.Context) error {
 		return err
 	}
 	room, logged := shards.RoomForAll, false
-	for range clock.Every(ctx, cmp.Or(w.Interval, time.Second)) {
+	for range pacing.Every(ctx, cmp.Or(w.Interval, time.Second)) {
 		free, err := w.Free()
 		if err != nil {
 			w.Log.Warn("cannot read the free disk space", "err", err)

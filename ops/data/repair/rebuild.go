@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/placement"
 	"github.com/flotillakv/flotilla/placement/catalog"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -64,7 +64,7 @@ func (rp *Rebuilder) awaitRepairable(ctx context.Context) bool {
 	defer rp.blocked.Store(nil)
 	var yieldAt time.Time
 	quorums := quorumCheck{self: rp.id(), dir: rp.cfg.Dir(), catalog: rp.Catalog, host: rp.cfg.Host(), scrubOf: rp.ScrubOf}
-	for range clock.Every(ctx, repairEvery) {
+	for range pacing.Every(ctx, repairEvery) {
 		if !time.Now().Before(yieldAt) && !rp.TransferLeadership(ctx) {
 			yieldAt = time.Now().Add(repairYieldEvery)
 		}
@@ -128,7 +128,7 @@ func (rp *Rebuilder) replaceStore(ctx context.Context) error {
 
 // finishRebuild takes step 4, if a rebuild is under way. It gives up if the new store is damaged too.
 func (rp *Rebuilder) finishRebuild(ctx context.Context, st *store.Store) {
-	for range clock.Every(ctx, repairEvery) {
+	for range pacing.Every(ctx, repairEvery) {
 		if !rp.rebuilding.Load() || st.Damage() != nil {
 			return
 		}

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
@@ -113,7 +113,7 @@ func (m *Monitor) Run(ctx context.Context, ports ...string) {
 	var probers sync.WaitGroup
 	defer probers.Wait()
 	defer close(m.stopped)
-	for range clock.Every(ctx, probeInterval) {
+	for range pacing.Every(ctx, probeInterval) {
 		endpoints := m.network.Endpoints()
 		m.mu.Lock()
 		contacts := make(map[string]*contact)

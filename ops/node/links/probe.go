@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/internal/pacing"
-	"github.com/flotillakv/flotilla/ops/clock"
 )
 
 const (
@@ -69,7 +68,7 @@ func (c *probe) close() {
 
 // run probes until ctx is done or the endpoint leaves the cluster.
 func (p *prober) run(ctx context.Context) {
-	for range clock.Every(ctx, probeInterval) {
+	for range pacing.Every(ctx, probeInterval) {
 		p.mu.Lock()
 		member := slices.Contains(p.endpoints, p.to)
 		p.mu.Unlock()
@@ -130,7 +129,7 @@ func (p *prober) round(ctx context.Context) {
 // outpaces reports whether a route completes confirmProbes round trips while pending stays true.
 func (p *prober) outpaces(ctx context.Context, c *probe, pending func() bool) bool {
 	probes := 0
-	for range clock.Every(ctx, confirmInterval) {
+	for range pacing.Every(ctx, confirmInterval) {
 		if !pending() {
 			break
 		}

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/placement/catalog"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
@@ -127,7 +127,7 @@ func (k *Keeper) Report() *Report {
 
 // Run enforces the totals until ctx is done, and then returns nil.
 func (k *Keeper) Run(ctx context.Context) error {
-	for range clock.Every(ctx, roundEvery) {
+	for range pacing.Every(ctx, roundEvery) {
 		k.round(ctx)
 	}
 	return nil

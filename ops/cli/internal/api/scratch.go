@@ -11,9 +11,9 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
-	"github.com/flotillakv/flotilla/ops/clock"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -78,7 +78,7 @@ func deleteScratch(ctx context.Context, client *flotilla.Client, names []string)
 func retry(ctx context.Context, done error, call func(context.Context) error) (uncertain bool, err error) {
 	trying, cancel := context.WithTimeout(ctx, scratchTimeout)
 	defer cancel()
-	for range clock.Every(trying, 250*time.Millisecond) {
+	for range pacing.Every(trying, 250*time.Millisecond) {
 		attempt, cancel := context.WithTimeout(context.WithoutCancel(ctx), scratchTimeout/4)
 		err = call(attempt)
 		cancel()

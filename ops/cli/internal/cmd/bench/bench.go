@@ -16,13 +16,13 @@ import (
 	"github.com/guptarohit/asciigraph"
 	"github.com/spf13/cobra"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/config"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	"github.com/flotillakv/flotilla/ops/clients/bench"
-	"github.com/flotillakv/flotilla/ops/clock"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -151,7 +151,7 @@ func (o *benchOptions) load(ctx context.Context, env *term.Env, b *bench.Bench) 
 	}()
 	line := &output.ProgressLine{Env: env}
 	defer line.Clear()
-	for range clock.Every(loading, time.Second) {
+	for range pacing.Every(loading, time.Second) {
 		line.Update(fmt.Sprintf("writing the keys: %d of %d", loaded.Load(), o.Keys))
 	}
 	return err

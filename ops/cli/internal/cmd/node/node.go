@@ -22,7 +22,6 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
-	"github.com/flotillakv/flotilla/ops/clock"
 	"github.com/flotillakv/flotilla/ops/node"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
@@ -199,7 +198,7 @@ func awaitReady(env *term.Env, client *api.HTTPClient, request *http.Request, wa
 	if wait <= 0 || connect.CodeOf(err) != connect.CodeUnavailable {
 		return err
 	}
-	for range clock.Every(ctx, pause) {
+	for range pacing.Every(ctx, pause) {
 		if err.Error() != reported {
 			reported = err.Error()
 			term.Writeln(env.Err, "waiting:", strings.TrimPrefix(reported, connect.CodeUnavailable.String()+": "))

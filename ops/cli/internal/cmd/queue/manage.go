@@ -10,11 +10,11 @@ import (
 	"github.com/guptarohit/asciigraph"
 	"github.com/spf13/cobra"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
-	"github.com/flotillakv/flotilla/ops/clock"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -210,7 +210,7 @@ const statsEvery = time.Second
 func watchQueue(ctx context.Context, out *output.Printer, q *flotilla.Queue, outages *api.OutageLog) error {
 	var shown queuePlot
 	var policy *api.RetryPolicy // nil until the first success
-	for range clock.Every(ctx, statsEvery) {
+	for range pacing.Every(ctx, statsEvery) {
 		start := time.Now()
 		info, err := q.Info(ctx)
 		if err == nil {

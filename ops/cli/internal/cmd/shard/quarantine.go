@@ -12,13 +12,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
 	"github.com/flotillakv/flotilla/ops/cli/internal/config"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
-	"github.com/flotillakv/flotilla/ops/clock"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
@@ -126,7 +126,7 @@ namespace from that entry on, they are lost.`,
 func awaitResumed(ctx context.Context, client api.QuarantineClient, halt *adminv1.Halt) error {
 	ctx, cancel := context.WithTimeout(ctx, api.CallTimeout)
 	defer cancel()
-	for range clock.Every(ctx, resumePollEvery) {
+	for range pacing.Every(ctx, resumePollEvery) {
 		list, _ := client.ListHalts(ctx, &adminv1.ListHaltsRequest{Shard: halt.GetShard()}) // retried until the timeout
 		resumed := false
 		for _, h := range list.GetHalts() {
