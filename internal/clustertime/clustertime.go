@@ -13,7 +13,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/flotillakv/flotilla/internal/quorum"
 )
+
+// SkewMax is the tolerated difference between the clocks of two nodes. Skew affects creation times, compaction by age and logs, but
+// not leases or locks.
+const SkewMax = 500 * time.Millisecond
 
 const (
 	// Tolerance is the largest difference between clocks that agree, and the largest jump that is followed immediately.
@@ -108,7 +114,7 @@ func (c *Clock) Vote(voters int, readings []Reading, past time.Time) {
 		return
 	}
 	sorted := slices.SortedFunc(slices.Values(readings), func(a, b Reading) int { return a.origin.Compare(b.origin) })
-	for first, last := 0, voters/2; last < len(sorted); first, last = first+1, last+1 {
+	for first, last := 0, quorum.Size(voters)-1; last < len(sorted); first, last = first+1, last+1 {
 		if !sorted[first].agrees(sorted[last]) {
 			continue
 		}

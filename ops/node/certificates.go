@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/flotillakv/flotilla/internal/pacing"
+	"github.com/flotillakv/flotilla/ops/node/diagnosis"
 	"github.com/flotillakv/flotilla/ops/tls/tlsfiles"
 )
 
@@ -155,9 +156,7 @@ func (c *certificates) get(s certSpec) tlsConfigs {
 
 const (
 	expiryCheckInterval = time.Hour
-	// CertificatesWarn is how long before a certificate expires the node starts to log warnings.
-	CertificatesWarn   = 30 * 24 * time.Hour
-	expiryWarnInterval = 24 * time.Hour
+	expiryWarnInterval  = 24 * time.Hour
 )
 
 // expiryMonitor tracks when certificates expire. A cluster's certificates are usually issued on the same day, so
@@ -198,7 +197,7 @@ func (e *expiryMonitor) register(metrics prometheus.Registerer) {
 func (e *expiryMonitor) check(now time.Time) {
 	for port, ends := range e.byPort {
 		end := ends()
-		if end.Sub(now) > CertificatesWarn || now.Sub(e.warned[port]) < expiryWarnInterval {
+		if end.Sub(now) > diagnosis.CertificateNotice || now.Sub(e.warned[port]) < expiryWarnInterval {
 			continue
 		}
 		e.warned[port] = now

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Warnings start a month before expiry, and repeat daily until the certificate is replaced.
+// Warnings start three weeks before expiry, and repeat daily until the certificate is replaced.
 func TestExpiringCertificatesAreReported(t *testing.T) {
 	t.Parallel()
 	var logged bytes.Buffer
@@ -32,11 +32,11 @@ func TestExpiringCertificatesAreReported(t *testing.T) {
 		}
 		return strings.Count(logged.String(), "expires soon")
 	}
-	require.Zero(t, warnings(334))
+	require.Zero(t, warnings(343))
 	require.InDelta(t, float64(end.Unix()), testutil.ToFloat64(metrics), 0)
 	require.Equal(t, 10, warnings(11))
 	require.Contains(t, logged.String(), "port=cluster")
-	require.Contains(t, logged.String(), "days_left=21")
+	require.Contains(t, logged.String(), "days_left=12")
 	end = end.Add(365 * 24 * time.Hour)
 	require.InDelta(t, float64(end.Unix()), testutil.ToFloat64(metrics), 0, "the metric is updated without waiting for the next check")
 	require.Zero(t, warnings(30), "it was renewed")

@@ -13,11 +13,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-const (
-	skewInterval = 5 * time.Second
-	// skewMax is the tolerated clock skew. It affects creation times, compaction by age and logs, but not leases or locks.
-	skewMax = 500 * time.Millisecond
-)
+const skewInterval = 5 * time.Second
 
 // skews records how far each other node's clock is ahead of the local one.
 type skews struct {
@@ -37,7 +33,7 @@ type clockMonitor struct {
 // clockReadings has the clocks that one round of comparisons has observed, by node ID.
 type clockReadings map[string]clustertime.Reading
 
-// run compares clocks periodically, and warns once each time a node exceeds skewMax.
+// run compares clocks periodically, and warns once each time a node exceeds clustertime.SkewMax.
 func (m *clockMonitor) run(ctx context.Context) error {
 	largest := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "flotilla_node_clock_skew_seconds", Help: "Largest difference between this node's clock and that of another node.",
@@ -121,7 +117,7 @@ func (m *clockMonitor) observe(remote *internalv1.HelloResponse, sent time.Time,
 	skew -= max(-trip/2, min(trip/2, skew)) // subtract the uncertainty
 	if m.skews.record(remote.GetNodeId(), skew, m.directory.Nodes()) {
 		m.log.Warn("the clocks of two nodes are far apart: check that both are synchronized by NTP",
-			"node", cmp.Or(remote.GetNode().GetName(), m.directory.Node(remote.GetNodeId()).GetName()), "ahead", skew.Round(time.Millisecond), "allowed", skewMax,
+			"node", cmp.Or(remote.GetNode().GetName(), m.directory.Node(remote.GetNodeId()).GetName()), "ahead", skew.Round(time.Millisecond), "allowed", clustertime.SkewMax,
 			"affected", "schedules, message delays, token expiry and history retention")
 	}
 	return skew
@@ -141,7 +137,7 @@ func (s *skews) record(id string, skew time.Duration, known map[string]*internal
 		}
 	}
 	s.byNode[id] = skew
-	far := skew.Abs() > skewMax
+	far := skew.Abs() > clustertime.SkewMax
 	warn = far && !s.warned[id]
 	s.warned[id] = far
 	return warn

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/flotillakv/flotilla/internal/quorum"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
@@ -119,7 +120,7 @@ func (g *group) changing() bool {
 }
 
 // quorate reports whether the voters that are alive are a quorum.
-func (g *group) quorate() bool { return isQuorum(g.living(), g.voters()) }
+func (g *group) quorate() bool { return quorum.Reached(g.living(), g.voters()) }
 
 // voters returns the number of voters in the group, whether or not their nodes are alive.
 func (g *group) voters() int {
@@ -140,16 +141,13 @@ func (g *group) living() int {
 
 // quorateWith reports whether the live voters would be a quorum after promoting m.
 func (g *group) quorateWith(m member) bool {
-	return isQuorum(g.living()+one(m.node.Alive), g.voters()+1)
+	return quorum.Reached(g.living()+one(m.node.Alive), g.voters()+1)
 }
 
 // complete reports whether all voters are alive. The planner removes a live voter only if that is true, because otherwise the
 // remaining live voters might not form a quorum. A dead voter can always be removed, because that never costs a group its quorum.
 // board.finishWithinRegion is the one exception.
 func (g *group) complete() bool { return g.living() == g.voters() }
-
-// isQuorum reports whether some voters, out of a total of all voters, are a majority.
-func isQuorum(some, all int) bool { return all > 0 && some > all/2 }
 
 func one(b bool) int {
 	if b {

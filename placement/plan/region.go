@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+
+	"github.com/flotillakv/flotilla/internal/quorum"
 )
 
 // This file has the rules that spread a shard's replicas across regions (Q4).
@@ -63,7 +65,7 @@ func labeled(list []member) bool {
 func (b *board) spreads(replicas int) bool {
 	places := 0
 	for _, nodes := range b.regions { //tidy:order the sum is the same in any order
-		places += min(nodes, (replicas-1)/2)
+		places += min(nodes, quorum.Tolerated(replicas))
 	}
 	return places >= replicas
 }
@@ -76,7 +78,7 @@ func (b *board) protected(g *group) bool {
 
 // regionHasQuorum reports whether one region holds a quorum of the given voters.
 func regionHasQuorum(voters []member) bool {
-	return slices.ContainsFunc(voters, func(m member) bool { return isQuorum(sharingRegion(voters, m.node), len(voters)) })
+	return slices.ContainsFunc(voters, func(m member) bool { return quorum.Reached(sharingRegion(voters, m.node), len(voters)) })
 }
 
 // removable returns the candidates that can be removed from the given voters without leaving a quorum in one region.
@@ -119,7 +121,7 @@ func (b *board) finishWithinRegion(g *group) (Step, bool) {
 	} else if i := slices.IndexFunc(safe, lost); i >= 0 {
 		m = safe[i]
 	}
-	if !isQuorum(g.living()-one(m.node.Alive), len(voters)-1) {
+	if !quorum.Reached(g.living()-one(m.node.Alive), len(voters)-1) {
 		return Step{}, false
 	}
 	return b.remove(g, m, fmt.Sprintf("the shard has enough voters, and region %q must not hold a quorum", m.node.region)), true
@@ -158,7 +160,7 @@ func (b *board) dropEndangering(g *group) (Step, bool) {
 
 // needsReplicaNear reports whether a shard should have a replica in a node's region, so that it can be led from there. That is
 // true of the first preferred regions, up to the size of the shard's quorum.
-func (g *group) needsReplicaNear(n *node) bool { return n.preferred && n.rank <= g.wanted/2 }
+func (g *group) needsReplicaNear(n *node) bool { return n.preferred && n.rank < quorum.Size(g.wanted) }
 
 // A regionGain is the effect of a replica move on a shard's spread across regions. Positive numbers are improvements.
 type regionGain struct {
@@ -196,5 +198,5 @@ func (b *board) misplaced(g *group) bool {
 		}
 		preferred += one(g.needsReplicaNear(m.node) && sharingRegion(g.members[:i], m.node) == 0)
 	}
-	return preferred < min(len(b.view.PreferredRegions), g.wanted/2+1)
+	return preferred < min(len(b.view.PreferredRegions), quorum.Size(g.wanted))
 }

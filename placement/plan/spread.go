@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"math"
 	"slices"
+
+	"github.com/flotillakv/flotilla/internal/quorum"
 )
 
 // candidate returns the best node for a new replica of a shard, or nil.
@@ -62,7 +64,7 @@ func inZone(g *group, n *node) int {
 
 // spare returns the largest number of a shard's replicas that one zone or region may hold if the shard is to keep its quorum
 // when that zone or region fails.
-func (g *group) spare() int { return max(1, (g.wanted-1)/2) }
+func (g *group) spare() int { return max(1, quorum.Tolerated(g.wanted)) }
 
 // overflow returns a node's replica count if that count exceeds least, the lowest count among the nodes being compared, by more
 // than twice g.spare(). Otherwise it returns 0.

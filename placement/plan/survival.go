@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/flotillakv/flotilla/internal/quorum"
 )
 
 // A Region is a region of the cluster, with the effect of losing it.
@@ -52,9 +54,8 @@ func (b *board) riskOfLosing(region string) string {
 	failing := 0
 	for i := range b.groups {
 		g := &b.groups[i]
-		left := g.survivors(region)
-		if isQuorum(len(left), len(g.where(in(voter, first)))) {
-			if readOnly == nil && !slices.ContainsFunc(left, acceptsWrites) {
+		if left := g.without(region); left.Spare() >= 0 {
+			if readOnly == nil && !left.AcceptsWrites() {
 				readOnly = g
 			}
 			continue
@@ -68,7 +69,7 @@ func (b *board) riskOfLosing(region string) string {
 		return ""
 	case failing == 0:
 		var names []string
-		for _, m := range readOnly.survivors(region) {
+		for _, m := range readOnly.where(in(voter, first), outlives(region)) {
 			names = append(names, m.node.name())
 		}
 		return fmt.Sprintf("shard %d would reject writes: its other voters, on %s, are low on disk space or damaged",
@@ -80,13 +81,20 @@ func (b *board) riskOfLosing(region string) string {
 	}
 }
 
-// survivors returns the shard's live voters that are known to be outside a region.
-func (g *group) survivors(region string) []member {
-	return g.where(in(voter, first), alive, func(m member) bool { return m.node.region != "" && m.node.region != region })
+// without returns the shard's voters as they would be after the loss of a region.
+func (g *group) without(region string) (voters quorum.Group) {
+	for _, m := range g.where(in(voter, first, promoting, removing)) {
+		voters = append(voters, quorum.Voter{
+			Works: outlives(region)(m), ReadOnly: m.node.Record.GetState() == full || m.node.damaged(), Changing: in(promoting, removing)(m),
+		})
+	}
+	return voters
 }
 
-// acceptsWrites reports whether a replica would accept writes as the leader.
-func acceptsWrites(m member) bool { return m.node.Record.GetState() != full && !m.node.damaged() }
+// outlives matches the live members that are known to be outside a region.
+func outlives(region string) func(member) bool {
+	return func(m member) bool { return alive(m) && !quorum.FailsWith(region, m.node.region) }
+}
 
 // whyAtRisk explains why a shard depends on a region.
 func (b *board) whyAtRisk(g *group, region string) string {
@@ -108,6 +116,8 @@ func (b *board) whyAtRisk(g *group, region string) string {
 		return fmt.Sprintf("a region may hold at most %d of its %d replicas, and the other regions have too few nodes for the rest", g.spare(), g.wanted)
 	case len(down) > 0:
 		return fmt.Sprintf("it already lacks %s on %s", count(len(down), "voter"), strings.Join(down, ", "))
+	case len(g.where(in(promoting, removing))) > 0:
+		return "one of its replicas is being promoted or removed"
 	case b.view.Paused:
 		return "its replicas are not spread across the regions, and placement is paused"
 	default:

@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/quorum"
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
@@ -525,8 +526,7 @@ func (c *cluster) voters(record *internalv1.PlacementRecord) (living, all int) {
 
 // quorate reports whether a shard's running voters are a quorum.
 func (c *cluster) quorate(record *internalv1.PlacementRecord) bool {
-	living, all := c.voters(record)
-	return living > all/2
+	return quorum.Reached(c.voters(record))
 }
 
 // endOutage ends an outage of the system shard, if there was one, and adds a note about it to the result.

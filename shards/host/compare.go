@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/internal/pacing"
+	"github.com/flotillakv/flotilla/internal/quorum"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/lifecycle"
@@ -276,13 +277,13 @@ func tallyVotes(votes []vote) (verdict shards.Verdict, known bool) {
 	for _, v := range votes {
 		count[v]++
 	}
-	quorum, same, silent := len(votes)/2+1, vote{same: true}, vote{}
-	if count[same] >= quorum {
+	majority, same, silent := quorum.Size(len(votes)), vote{same: true}, vote{}
+	if count[same] >= majority {
 		return shards.VerdictAgrees, true
 	}
 	differ := len(votes) - count[same] - count[silent]
 	for v, n := range count {
-		if v != same && v != silent && n >= quorum {
+		if v != same && v != silent && n >= majority {
 			return shards.VerdictOutvoted, true
 		}
 	}

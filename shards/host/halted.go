@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/internal/pacing"
+	"github.com/flotillakv/flotilla/internal/quorum"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/lifecycle"
 )
@@ -141,7 +142,7 @@ func (su *supervisor) checkVoters(ctx context.Context, s *shard) {
 			running++
 		}
 	}
-	halted := len(voters) > 0 && running <= len(voters)/2
+	halted := len(voters) > 0 && !quorum.Reached(running, len(voters))
 	if !s.halt.quorumHalted.Swap(halted) && s.status().ShardHalted {
 		s.watches.EndAll(shards.ErrHalted)
 	}

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/internal/pacing"
+	"github.com/flotillakv/flotilla/internal/quorum"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -112,10 +113,10 @@ func (b rowBallot) tally() (verdict shards.Verdict, known bool) {
 	}
 }
 
-func outvotingQuorum(voters int) int { return max(voters/2+1, 2) }
+func outvotingQuorum(voters int) int { return max(quorum.Size(voters), 2) }
 
 // agrees reports whether a quorum has this replica's hash.
-func (b rowBallot) agrees() bool { return len(b.votersWith(b.own)) > len(b.voters)/2 }
+func (b rowBallot) agrees() bool { return quorum.Reached(len(b.votersWith(b.own)), len(b.voters)) }
 
 // largestGroup returns the voters that have the most common hash.
 func (b rowBallot) largestGroup() (largest []shards.Member) {

@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/flotillakv/flotilla/internal/quorum"
 	"github.com/flotillakv/flotilla/placement/plan"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -280,7 +281,7 @@ func (t *placementTeller) shard(s plan.Shard) *adminv1.PlacementShard {
 	if n := t.nodes[info.GetLeaderNodeId()]; n != nil {
 		n.Leads++
 	}
-	if voters > 0 && living <= voters/2 {
+	if voters > 0 && !quorum.Reached(living, voters) {
 		t.warn("shard %d has no quorum: %d of its %d voters are alive", s.ID, living, voters)
 	}
 	if move := s.Record.GetMove(); move != nil {

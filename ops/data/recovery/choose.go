@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/flotillakv/flotilla/internal/quorum"
 	"github.com/flotillakv/flotilla/shards"
 )
 
@@ -119,7 +120,7 @@ func (s *Shard) lacksQuorum(others []string) bool {
 			there++
 		}
 	}
-	return there < voters/2+1
+	return !quorum.Reached(there, voters)
 }
 
 // follow adopts the choices that an earlier recovery made on another node. This node then keeps those of its replicas that the

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/quorum"
 	"github.com/flotillakv/flotilla/ops/data/datadir"
 	"github.com/flotillakv/flotilla/placement/catalog"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -134,7 +135,7 @@ func checkQuorum(records *internalv1.Directory, shard shards.ShardID, self strin
 			verified++
 		}
 	}
-	if verified > voters/2 {
+	if quorum.Reached(verified, voters) {
 		return nil
 	}
 	return fmt.Errorf("shard %d has no verified quorum on other nodes (%s)", shard, cmp.Or(strings.Join(problems, "; "), "too few of them vote"))

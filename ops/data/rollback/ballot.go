@@ -3,6 +3,7 @@ package rollback
 import (
 	"slices"
 
+	"github.com/flotillakv/flotilla/internal/quorum"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
@@ -69,7 +70,7 @@ func (b *ballot) count() (older []string, participants int, unsure bool) {
 	return older, participants, unsure
 }
 
-func (b *ballot) quorum() int { return len(b.voters)/2 + 1 }
+func (b *ballot) quorum() int { return quorum.Size(len(b.voters)) }
 
 // hasIntactQuorum reports whether the voters that are not known to be copies could form a quorum.
 func (b *ballot) hasIntactQuorum() bool {

@@ -15,6 +15,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/clustertime"
 	"github.com/flotillakv/flotilla/ops/data/backup"
 	"github.com/flotillakv/flotilla/placement/catalog"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -38,8 +39,6 @@ const (
 	scratchName = ".flotilla-export"
 	// readBytes is roughly how much of a namespace is read at a time.
 	readBytes = 1 << 20
-	// clockSkewMax is the clock skew between nodes that the lookup of names tolerates.
-	clockSkewMax = 500 * time.Millisecond
 )
 
 // Exported is the result of exporting one replica.
@@ -234,7 +233,7 @@ func (e *exporter) collectNames(system Replica, s *state) error {
 func namesAt(at time.Time, candidates []catalog.NamespaceName) map[tenancy.NamespaceID]string {
 	names := make(map[tenancy.NamespaceID]string)
 	for _, c := range candidates {
-		if c.Created.After(at.Add(clockSkewMax)) {
+		if c.Created.After(at.Add(clustertime.SkewMax)) {
 			continue
 		}
 		if known, ok := names[c.ID]; ok && known != c.Name {

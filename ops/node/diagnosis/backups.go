@@ -34,8 +34,8 @@ func (c *cluster) checkBackups() {
 	})
 	add(&problem{Kind: "backup_overdue", Severity: Warning, Summary: "a backup is overdue on %s", Impact: impact, NextStep: next},
 		func(b *internalv1.BackupHealth) bool {
-			late := b.GetAgeMs() - 2*b.GetIntervalMs()
-			return !b.GetFailing() && (late > stuckAfter.Milliseconds() || late > 0 && b.GetStalledMs() > backupStallTime.Milliseconds())
+			late := b.GetAgeMs() - BackupIntervalsMax*b.GetIntervalMs()
+			return !b.GetFailing() && (late > BackupGrace.Milliseconds() || late > 0 && b.GetStalledMs() > backupStallTime.Milliseconds())
 		})
 	add(&problem{
 		Kind: "backup_prune_failing", Severity: Warning, Summary: "pruning old backups failed on %s", Impact: "the backup location keeps growing",

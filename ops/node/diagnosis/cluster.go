@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/flotillakv/flotilla/internal/quorum"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
@@ -123,20 +124,17 @@ func (s *shard) isAvailable() bool {
 	return s.has(func(r replica) bool { return r.health.GetCurrent() })
 }
 
-// spare returns by how many the working voters exceed a quorum. It is negative if they are too few. A replica that is being promoted
-// or removed may or may not be a voter, so it counts as one only if it does not work, which is the worse case.
-func (s *shard) spare(works func(replica) bool) int {
-	voters, working := 0, 0
+// spare returns by how many the working voters exceed a quorum. It is negative if they are too few.
+func (s *shard) spare(works func(replica) bool) int { return s.voters(works).Spare() }
+
+func (s *shard) voters(works func(replica) bool) (voters quorum.Group) {
 	for _, r := range s.replicas {
-		uncertain := r.state == internalv1.ReplicaState_REPLICA_STATE_PROMOTING || r.state == internalv1.ReplicaState_REPLICA_STATE_REMOVING
-		if r.votes() && works(r) {
-			working++
-		}
-		if r.votes() || uncertain && !works(r) {
-			voters++
+		changing := r.state == internalv1.ReplicaState_REPLICA_STATE_PROMOTING || r.state == internalv1.ReplicaState_REPLICA_STATE_REMOVING
+		if r.votes() || changing {
+			voters = append(voters, quorum.Voter{Works: works(r), ReadOnly: r.node.Health.GetReadOnly(), Changing: changing})
 		}
 	}
-	return working - (voters/2 + 1)
+	return voters
 }
 
 func (r replica) votes() bool { return r.state == internalv1.ReplicaState_REPLICA_STATE_VOTER }

@@ -11,8 +11,6 @@ import (
 const (
 	// NamespacesMax limits the namespaces that a problem names.
 	NamespacesMax = 5
-	// certificateNotice matches the alert FlotillaCertificateExpiresSoon.
-	certificateNotice = 21 * day
 	// stuckAfter is when an unfinished move or drain is reported.
 	stuckAfter = 15 * time.Minute
 )
@@ -33,7 +31,7 @@ func (c *cluster) checkCertificates() {
 	first, _ := c.certificateLife(c.nodes...)
 	p, within := &problem{
 		Kind: "certificate_expiring", Severity: Warning, Summary: "certificates expire soon on %s, the first in " + duration(first), Impact: nobodyYet, NextStep: renew,
-	}, certificateNotice
+	}, CertificateNotice
 	if first <= 0 {
 		p, within = &problem{
 			Kind: "certificate_expired", Severity: Critical, Summary: "a certificate has expired on %s", Impact: "new connections fail", NextStep: renew,

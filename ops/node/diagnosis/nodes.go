@@ -5,14 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/clustertime"
 	"github.com/flotillakv/flotilla/ops/node/links"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
-)
-
-// These thresholds match those of the alerts.
-const (
-	skewMax            = 500 * time.Millisecond
-	diskFreePercentMin = 10
 )
 
 // addForNodes adds p if any node matches. Its summary has a %s for their names. If p has no impact, the nodes' replicas count as lost.
@@ -77,7 +72,7 @@ func (c *cluster) checkDisks() {
 	}
 	c.addForNodes(full, func(n *node) bool { return n.Health.GetReadOnly() })
 	c.addForNodes(&problem{Kind: "disk_low", Severity: Warning, Summary: "the disk is nearly full on %s", Impact: nobodyYet, NextStep: expand},
-		func(n *node) bool { return !n.Health.GetReadOnly() && n.freePercent() < diskFreePercentMin })
+		func(n *node) bool { return !n.Health.GetReadOnly() && n.freePercent() < DiskFreePercentMin })
 	c.addForNodes(&problem{
 		Kind: "replica_set_aside", Severity: Warning, Summary: "replicas were set aside on %s", Impact: "they may hold writes that their shards have lost",
 		NextStep: "follow the runbook FlotillaReplicaSetAside",
@@ -169,5 +164,7 @@ func (c *cluster) checkClocks() {
 	c.addForNodes(&problem{
 		Kind: "clock_skew", Severity: Warning, Summary: "the clock on %s differs from other nodes by up to " + spread.Round(100*time.Millisecond).String(),
 		Impact: "valid credentials may be rejected there as expired", NextStep: "fix NTP; `flotilla node list` shows the offsets",
-	}, func(n *node) bool { return measured(n) && max((n.Skew-low).Abs(), (n.Skew-high).Abs()) > skewMax })
+	}, func(n *node) bool {
+		return measured(n) && max((n.Skew-low).Abs(), (n.Skew-high).Abs()) > clustertime.SkewMax
+	})
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/flotillakv/flotilla/internal/quorum"
 	"github.com/flotillakv/flotilla/shards"
 )
 
@@ -70,7 +71,7 @@ func (c *cluster) checkShards() {
 	}, func(s *shard, r replica) bool { return r.isHalted() && s.outage() == shardHalted })
 
 	next := "start those nodes; only if their disks are lost, see `flotilla recover --help`"
-	if 2*len(c.names((*node).responds)) <= len(c.nodes) {
+	if !quorum.Reached(len(c.names((*node).responds)), len(c.nodes)) {
 		next = "ask another node with --ops-url, in case " + c.node(c.Self).name + " is cut off. Otherwise, " + next
 	}
 	c.addForReplicas(&problem{Kind: noQuorum, Severity: Critical, Summary: "no quorum for %s: the voters on %s are missing", NextStep: next},

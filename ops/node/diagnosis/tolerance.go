@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/flotillakv/flotilla/internal/quorum"
 	"github.com/flotillakv/flotilla/ops/node/links"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -18,7 +19,7 @@ func (c *cluster) survives(s *shard, lost func(*node) bool) bool {
 			return r.node.id == max(l.From, l.To) && s.isOn(other) && !lost(other) && (l.Via == "" || lost(c.node(l.Via)) || !c.node(l.Via).responds())
 		})
 	}
-	return s.spare(remains) >= 0 && s.has(func(r replica) bool { return r.votes() && remains(r) && !r.node.Health.GetReadOnly() })
+	return s.voters(remains).AcceptsWrites()
 }
 
 // dependents returns the shards that would not survive without a node.
@@ -118,8 +119,7 @@ func (c *cluster) regions() (regions []*adminv1.StatusRegion) {
 	}
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		// A node without a region could be in any region.
-		lost := func(n *node) bool { return n.record.GetRegion() == name || n.record.GetRegion() == "" }
+		lost := func(n *node) bool { return quorum.FailsWith(name, n.record.GetRegion()) }
 		regions = append(regions, &adminv1.StatusRegion{
 			Name:         name,
 			Reachable:    slices.ContainsFunc(c.nodes, func(n *node) bool { return n.record.GetRegion() == name && n.record.GetHosts() && n.responds() }),

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/internal/pacing"
+	"github.com/flotillakv/flotilla/internal/quorum"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
@@ -87,7 +88,7 @@ func (m *Monitor) GivesUpLeaders() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.own.remaining() > keepWithin && time.Since(m.own.since) >= settleTime &&
-		(m.own.fault == FaultSlowDisk || m.hasReliablePeers(func(voters int) int { return voters/2 + 1 }))
+		(m.own.fault == FaultSlowDisk || m.hasReliablePeers(quorum.Size))
 }
 
 // SlowDisk reports whether another node has last reported a slow disk, or that it is unreliable in another way. If all peers have,
@@ -178,7 +179,7 @@ func (m *Monitor) hasQuorum(voters []string, excluded func(node string, c *conta
 			count++
 		}
 	}
-	return count > len(voters)/2
+	return quorum.Reached(count, len(voters))
 }
 
 func (m *Monitor) noteFault(fault Fault) {

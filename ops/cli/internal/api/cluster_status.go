@@ -15,6 +15,7 @@ import (
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/flotillakv/flotilla/internal/quorum"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
@@ -101,7 +102,7 @@ func (c *StatusClient) Get(ctx context.Context) (ClusterStatus, error) {
 			if failure == nil || connect.CodeOf(r.err) != connect.CodeUnavailable {
 				failure = r.err
 			}
-		case 2*r.status.reached() > len(r.status.GetNodes()):
+		case quorum.Reached(r.status.reached(), len(r.status.GetNodes())):
 			return r.status, nil
 		case r.status.reached() >= best.reached():
 			best = r.status

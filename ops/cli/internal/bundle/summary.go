@@ -8,12 +8,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/clustertime"
 	"github.com/flotillakv/flotilla/ops/node"
+	"github.com/flotillakv/flotilla/ops/node/diagnosis"
 	"github.com/flotillakv/flotilla/ops/version"
 	"github.com/flotillakv/flotilla/shards"
 )
-
-const skewSecondsMax = 2
 
 // diagnoseNode records the likely problems in a node's files.
 func (b *Bundle) diagnoseNode(name string, files map[string][]byte) {
@@ -26,7 +26,7 @@ func (b *Bundle) diagnoseNode(name string, files map[string][]byte) {
 	var certificates []node.Certificate
 	_ = json.Unmarshal(files["certificates.json"], &certificates) // it may be missing
 	for _, c := range certificates {
-		if c.Ends.Sub(b.made) < node.CertificatesWarn {
+		if c.Ends.Sub(b.made) < diagnosis.CertificateNotice {
 			b.finds("the certificate of %s (%s) expires at %s", name, c.Subject, c.Ends.UTC().Format(time.RFC3339))
 		}
 	}
@@ -53,8 +53,8 @@ func (b *Bundle) diagnoseNode(name string, files map[string][]byte) {
 		if first := status.Nodes[0]; other.Version != first.Version {
 			b.finds("%s runs version %s, and %s runs %s", first.Name, first.Version, other.Name, other.Version)
 		}
-		if other.ClockSkewSeconds != nil && math.Abs(*other.ClockSkewSeconds) > skewSecondsMax {
-			b.finds("the clock of %s is off by %+.0f s relative to %s", other.Name, *other.ClockSkewSeconds, name)
+		if other.ClockSkewSeconds != nil && math.Abs(*other.ClockSkewSeconds) > clustertime.SkewMax.Seconds() {
+			b.finds("the clock of %s is off by %+.1f s relative to %s", other.Name, *other.ClockSkewSeconds, name)
 		}
 	}
 }
