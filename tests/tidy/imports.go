@@ -7,20 +7,8 @@ import (
 	"strings"
 )
 
-// layers returns the layers in dependency order. A layer may import only those before it.
-func layers() []string {
-	return []string{"internal", "proto/unary", "proto/gen", "proto/wire", "tenancy", "shards", "placement/catalog", "placement", "gateway", "ops"}
-}
-
-const (
-	sdkLayer = "sdk/go"
-	// grpcDir may import grpc-go, because its users already depend on it.
-	grpcDir    = "sdk/go/flotillagrpc"
-	testsLayer = "tests"
-	opsLayer   = "ops"
-	// examplesLayer holds sample applications, which use only what is available to any application.
-	examplesLayer = "examples"
-)
+// grpcDir may import grpc-go, because its users already depend on it.
+const grpcDir = "sdk/go/flotillagrpc"
 
 // library is a third-party library that only certain packages may import.
 type library struct {
@@ -87,7 +75,7 @@ func importProblems(module string, f *File, imported string) []Finding {
 		return nil // tests may import anything
 	}
 	if inner, ok := strings.CutPrefix(imported, module+"/"); ok {
-		if why := layerViolation(f.Dir(), inner); why != "" {
+		if why := layerViolation(f, inner); why != "" {
 			return []Finding{{What: fmt.Sprintf("%s imports %s", f.Dir(), inner), Why: why}}
 		}
 		return nil
@@ -104,56 +92,10 @@ func importProblems(module string, f *File, imported string) []Finding {
 	if layerOf(f.Dir()) == sdkLayer && !f.IsTest() && !free {
 		findings = append(findings, Finding{
 			What: fmt.Sprintf("%s imports %s", f.Dir(), imported),
-			Why:  "sdk/go depends only on proto/gen, connect and the standard library, to keep its users' dependencies small",
+			Why:  whySDK,
 		})
 	}
 	return findings
-}
-
-// layerViolation returns why dir may not import inner, or "" if it may. Both are relative to the module.
-func layerViolation(dir, inner string) string {
-	from, to := layerOf(dir), layerOf(inner)
-	switch {
-	case from == to:
-		return ""
-	case to == "":
-		return "the import rules must cover every package; see ARCHITECTURE.md"
-	case from == examplesLayer:
-		if to == sdkLayer {
-			return ""
-		}
-		return "a sample application uses only the SDK, so that readers can copy it"
-	case to == examplesLayer:
-		return "product code must not depend on sample applications"
-	case to == testsLayer:
-		return "product code must not depend on tests"
-	case to == opsLayer:
-		return "no layer may import ops, which assembles all the other layers"
-	case to == sdkLayer:
-		if from == opsLayer {
-			return ""
-		}
-		return "sdk/go is for clients; within the platform, only ops may import it"
-	case from == sdkLayer:
-		if to == "proto/gen" {
-			return ""
-		}
-		return "sdk/go depends only on proto/gen, connect and the standard library, to keep its users' dependencies small"
-	case slices.Index(layers(), to) > slices.Index(layers(), from):
-		return "imports point one way: " + strings.Join(layers(), " <- ")
-	}
-	return ""
-}
-
-// layerOf returns the layer that a directory belongs to, or "".
-func layerOf(dir string) string {
-	found := ""
-	for _, layer := range append(layers(), sdkLayer, testsLayer, examplesLayer) {
-		if under(dir, layer) && len(layer) > len(found) { // one layer's folder can be inside another's
-			found = layer
-		}
-	}
-	return found
 }
 
 // isStandard reports whether an import path is in the standard library: its first element has no dot.

@@ -20,10 +20,8 @@ const whyPure = "this package must produce the same result on every replica (R4)
 // directory may be listed before it exists.
 func purePackages() []string {
 	return []string{
-		"shards/machine", "shards/mvcc", "shards/procedure",
-		"shards/procedures/lock", "shards/election", "shards/procedures/queue", "shards/procedures/schedule", "shards/procedures/registry", "shards/procedures/config", "shards/procedures/workgroup",
-		"shards/procedures/ratelimit", "shards/procedures/internal/tokenbucket", "shards/procedures/trigger",
-		"shards/procedures/queue/pushrules", "proto/wire", "shards/internal/prefetch", "shards/shardload", "shards/work", "shards/host/internal/lifecycle",
+		"shards/machine", "shards/mvcc", "shards/procedure", "shards/procedures",
+		"internal/quorum", "proto/wire", "shards/internal/prefetch", "shards/shardload", "shards/work", "shards/host/internal/lifecycle",
 		"shards/host/internal/share", "shards/fair", "placement/plan", "placement/simulate", "tenancy/quota", "tenancy/refusal", "tests/model",
 	}
 }

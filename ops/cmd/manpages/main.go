@@ -1,4 +1,4 @@
-// Command manual writes the man pages and shell completions to a directory, for `make release`:
+// Command manpages writes the man pages and shell completions to a directory, for `make release`:
 //
 //	go run ./ops/cmd/manpages DIR
 //

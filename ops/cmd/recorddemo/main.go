@@ -1,4 +1,4 @@
-// Command record runs `flotilla demo` and saves its terminal output as an animated SVG, for `make
+// Command recorddemo runs `flotilla demo` and saves its terminal output as an animated SVG, for `make
 // picture-demo`.
 package main
 
