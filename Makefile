@@ -537,7 +537,7 @@ bench-plots: ## Benchmark puts and gets against etcd for six minutes, and plot t
 .PHONY: picture-demo
 picture-demo: ## Record flotilla demo to docs/pictures/demo.svg; takes a minute
 	mkdir -p docs/pictures
-	$(GO) run ./ops/cmd/recorddemo docs/pictures/demo.svg
+	$(GO) run ./ops/generate/recorddemo docs/pictures/demo.svg
 
 .PHONY: bench-ts
 bench-ts: ## Benchmark the TypeScript SDK against the etcd3 npm package with etcd

@@ -40,7 +40,7 @@ type build struct {
 type release struct {
 	stamp
 	builds []build
-	// tree is the commit's files, and manual what ops/cmd/manpages has written.
+	// tree is the commit's files, and manual what ops/generate/manpages has written.
 	tree, manual fs.FS
 	// goSDK is the module that ops/gosdk has written.
 	goSDK fs.FS

@@ -179,7 +179,7 @@ func licenses(ctx context.Context, root, packages string, env []string) ([]byte,
 // manual has the directories man and completion.
 func (s *source) manual(ctx context.Context) (fs.FS, error) {
 	dir := filepath.Join(s.work, "manual")
-	_, err := output(ctx, s.root, goEnv("GOOS=", "GOARCH=", "TZ=UTC", "SOURCE_DATE_EPOCH="+strconv.FormatInt(s.time.Unix(), 10)), "go", "run", "./ops/cmd/manpages", dir)
+	_, err := output(ctx, s.root, goEnv("GOOS=", "GOARCH=", "TZ=UTC", "SOURCE_DATE_EPOCH="+strconv.FormatInt(s.time.Unix(), 10)), "go", "run", "./ops/generate/manpages", dir)
 	return os.DirFS(dir), err
 }
 

@@ -1,6 +1,6 @@
 // Command manpages writes the man pages and shell completions to a directory, for `make release`:
 //
-//	go run ./ops/cmd/manpages DIR
+//	go run ./ops/generate/manpages DIR
 //
 // SOURCE_DATE_EPOCH sets the date of the pages.
 package main
