@@ -10,16 +10,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
-	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/machine"
-	"github.com/flotillakv/flotilla/shards/shardstest"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -186,19 +182,6 @@ func TestListingOfTenantsToEraseResumesWhereThePreviousPageEnded(t *testing.T) {
 	require.NoError(t, err)
 	requireDue(2, "acme")
 	requireDue(2, "late", "acme")
-}
-
-func TestBatchRestoreSkipsAllTenantsIfFeatureLevelIsTooLow(t *testing.T) {
-	t.Parallel()
-	list := newMoverBench(t).smallTenants(1)
-	list[0].Backup.Level, list[0].Namespaces = machine.LevelBatchRestores-1, nil
-	c := catalogtest.New(t, catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2)), 2)
-	for want, level := range []uint32{machine.LevelBatchRestores - 1, machine.LevelBatchRestores} {
-		require.NoError(t, c.UpgradeAlone(t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: level, Version: fmt.Sprint(level)}))
-		_, pending, err := c.RestoreTenants(t.Context(), list, true)
-		require.NoError(t, err)
-		require.Len(t, pending, want)
-	}
 }
 
 func TestBatchRestoreRetriesOnlyTransientConflicts(t *testing.T) {

@@ -108,11 +108,11 @@ func TestNewNamespacesStartAboveTheRevisionsOfDeletedNamespaces(t *testing.T) {
 	}
 }
 
-// Below the feature level named LevelBeginnings, every namespace starts at revision 1, and the revisions of deleted namespaces are not
+// Below feature level 9, every namespace starts at revision 1, and the revisions of deleted namespaces are not
 // recorded. After an upgrade to that level, new namespaces must nevertheless start above the revisions of those deleted namespaces.
 func TestNewNamespacesStartAboveRevisionsOfNamespacesDeletedBeforeAnUpgrade(t *testing.T) {
 	t.Parallel()
-	b := newBeginningBench(t, machine.LevelBeginnings-1)
+	b := newBeginningBench(t, 8)
 	b.write("a")
 	b.remake("live")
 	require.EqualValues(t, 1, b.stateOf("live").GetRevision())
@@ -125,7 +125,7 @@ func TestNewNamespacesStartAboveRevisionsOfNamespacesDeletedBeforeAnUpgrade(t *t
 
 func TestRestoredNamespaceStartsAboveTheRevisionFloorSetByDisasterRecovery(t *testing.T) {
 	t.Parallel()
-	for _, level := range []uint32{machine.LevelBeginnings - 1, machine.Level} {
+	for _, level := range []uint32{8, machine.Level} {
 		b := newBeginningBench(t, level)
 		floor, _, err := b.SkipLost(t.Context())
 		require.NoError(t, err)

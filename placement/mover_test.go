@@ -46,7 +46,6 @@ func newMoverBenchOn(t *testing.T, h *host.Host) *moverBench {
 	var err error
 	b.Catalog, err = catalog.New(b.host, catalog.NewDirectory(), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
-	require.NoError(t, b.UpgradeAlone(t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.Level, Version: "new"}))
 	require.NoError(t, b.CreateTenant(t.Context(), "acme"))
 	_, err = b.CreateNamespaces(t.Context(), "acme", []string{"live"}, tenancy.Limits{}.WithDefaults())
 	require.NoError(t, err)

@@ -10,7 +10,6 @@ import (
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -120,10 +119,7 @@ func (s *Steering) tenancy(
 	}
 
 	t := plan.Tenancy{Shards: make(map[uint64]plan.DataShard, len(states))}
-	switch {
-	case view.Level < machine.LevelRelief:
-		t.Blocked = "namespaces move automatically only once the upgrade is complete (`flotilla upgrade status`)"
-	case view.Paused:
+	if view.Paused {
 		t.Blocked = "namespaces do not move automatically while placement is paused"
 	}
 	moving := make(map[uint64]bool)

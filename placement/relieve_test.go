@@ -13,7 +13,6 @@ import (
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -159,26 +158,6 @@ func TestHotShardsAreNotRebalancedWhilePlacementIsPaused(t *testing.T) {
 	require.Contains(t, b.advice(), "while placement is paused")
 	require.NoError(t, b.steering().Resume(t.Context()))
 	require.Len(t, b.lead(), 1)
-}
-
-// While nodes of an older version may be running, hot shards are only reported. No namespace is moved, and only fields that the older
-// version knows are stored.
-func TestHotShardsAreNotRebalancedDuringAnUpgrade(t *testing.T) {
-	t.Parallel()
-	b := newHotBench(t)
-	require.NoError(t, b.steering().changeCluster(t.Context(), func(cluster *internalv1.ClusterRecord) string {
-		cluster.Level = machine.LevelRelief - 1
-		return "lowered"
-	}))
-	require.Empty(t, b.lead())
-	require.Contains(t, b.advice(), "once the upgrade is complete")
-	require.ErrorAs(t, b.MarkHot(t.Context(), 2), new(*shards.LevelError))
-
-	require.NoError(t, b.BeginMove(t.Context(), "acme", "live", 5-b.route("live").Shard, ""))
-	b.turn(b.Catalog)
-	record, err := b.NamespaceRecord(t.Context(), "acme", "live")
-	require.NoError(t, err)
-	require.Zero(t, record.GetMoveTimeMs())
 }
 
 func TestNewNamespacesAvoidHotShards(t *testing.T) {

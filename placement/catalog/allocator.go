@@ -65,11 +65,6 @@ func (p *placer) allocate(now time.Time) (*internalv1.NamespaceRecord, error) {
 func (p *placer) number(r *internalv1.TenantRecord) {
 	p.cluster.Message.LastTenantNumber++
 	r.Number = p.cluster.Message.GetLastTenantNumber()
-	if p.cluster.Message.GetLevel() < machine.LevelTenantNumbers {
-		// Older nodes write usage under the tenant's name. The rows of the current hour may belong to a previous
-		// tenant with that name.
-		r.NamedUsageHour = r.GetCreateTimeMs()/hourMS + 1
-	}
 	p.changed = true
 }
 
@@ -110,14 +105,13 @@ const numbersSkipped = 1 << 20
 // PassOver makes future namespaces start above every revision that can have existed.
 func PassOver(cluster *internalv1.ClusterRecord, now time.Time) {
 	cluster.NextNamespaceId += numbersSkipped
-	if cluster.GetLevel() >= machine.LevelBeginnings { // older replicas start every namespace at 1
+	if numbersSetRevisions(cluster) {
 		cluster.NextNamespaceId = max(cluster.GetNextNamespaceId(), momentOf(now)+numbersSkipped)
 	}
 }
 
 // SkipLost is for a recovery that may have lost writes. It returns the namespaces of each shard, and a floor above all revisions and
-// fencing tokens that they can have issued. From LevelBeginnings on, namespaces that are created or restored later begin well above
-// the floor. Below that level, new namespaces begin at 1 and restores rely on the clock alone, so the floor has no margin for clock skew.
+// fencing tokens that they can have issued. Namespaces that are created or restored later begin well above the floor.
 func (a *allocator) SkipLost(ctx context.Context) (floor uint64, namespaces map[shards.ShardID][]tenancy.NamespaceID, err error) {
 	cluster, err := a.store.ReadCluster(ctx)
 	if err != nil {
@@ -160,15 +154,6 @@ func (a *allocator) NamespaceIDs(ctx context.Context) (map[shards.ShardID][]tena
 	return namespaces, err
 }
 
-// RaiseLevel raises a cluster's feature level. It skips numbers on reaching LevelBeginnings, because earlier
-// deletions were not tracked.
-func RaiseLevel(cluster *internalv1.ClusterRecord, level uint32, now time.Time) {
-	before := cluster.GetLevel()
-	if cluster.Level = level; before < machine.LevelBeginnings && level >= machine.LevelBeginnings {
-		PassOver(cluster, now)
-	}
-}
-
 // clockSlackMS is the tolerated clock skew when a namespace's highest possible revision is known.
 const clockSlackMS = 10_000
 
@@ -177,7 +162,7 @@ const aheadMaxMS = 10 * 365 * 24 * 60 * 60 * 1000
 
 // beginAbove makes future namespaces start above the revisions of a deleted namespace.
 func beginAbove(cluster *internalv1.ClusterRecord, gone *internalv1.NamespaceRecord, now time.Time) {
-	if cluster.GetLevel() < machine.LevelBeginnings {
+	if !numbersSetRevisions(cluster) {
 		return
 	}
 	cluster.NextNamespaceId = max(cluster.GetNextNamespaceId(), momentOf(now), reachedAtMost(gone, now)+clockSlackMS)

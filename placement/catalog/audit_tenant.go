@@ -13,7 +13,6 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
@@ -31,7 +30,7 @@ var backupSource = regexp.MustCompile(`^((?:being )?restored from a backup of )(
 
 // TenantAudit is ListAudit for the tenant itself. It omits what only operators may see.
 func (c *auditCatalog) TenantAudit(ctx context.Context, tenant tenancy.TenantRef, f AuditFilter) (list []*flotillav1.AuditEntry, next string, err error) {
-	cluster, err := c.clusterAtLevel(ctx, machine.LevelTenantSettings)
+	cluster, err := c.readCluster(ctx)
 	if err != nil {
 		return nil, "", err
 	}

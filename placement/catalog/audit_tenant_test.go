@@ -19,6 +19,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/shardstest"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -45,21 +46,12 @@ func (h *observedHost) Propose(ctx context.Context, shard shards.ShardID, tenant
 	return h.Host.Propose(ctx, shard, tenant, command)
 }
 
-// newObserved returns a catalog at feature level 1.
 func newObserved(t *testing.T) (*catalog.Catalog, *observedHost) {
 	t.Helper()
 	local := shardstest.Start(t, prometheus.NewRegistry(), 2)
 	shardstest.RaiseLevel(t, local, 2)
 	h := &observedHost{Host: catalogtest.NewHost(local)}
 	return catalogtest.New(t, h, 2), h
-}
-
-// upgrade raises the feature level and runs the backfills.
-func upgrade(t *testing.T, c *catalog.Catalog) {
-	t.Helper()
-	catalogtest.RaiseLevel(t, c)
-	finishSteps(t, c.NumberTenants)
-	finishSteps(t, c.Index)
 }
 
 func finishSteps(t *testing.T, step func(context.Context) (more bool, err error)) {
@@ -112,7 +104,6 @@ func subjects(t *testing.T, c *catalog.Catalog, tenant tenancy.TenantRef, f cata
 func TestReadingATenantsAuditLogScansNoOtherTenantsRows(t *testing.T) {
 	t.Parallel()
 	c, h := newObserved(t)
-	upgrade(t, c)
 	acme := addTenant(t, c, "acme")
 	_, err := c.CreateNamespaces(t.Context(), "acme", []string{"a", "b", "c"}, tenancy.Limits{}.WithDefaults())
 	require.NoError(t, err)
@@ -130,7 +121,6 @@ func TestReadingATenantsAuditLogScansNoOtherTenantsRows(t *testing.T) {
 func TestFilteringATenantsAuditLog(t *testing.T) {
 	t.Parallel()
 	c, h := newObserved(t)
-	upgrade(t, c)
 	acme, start := addTenant(t, c, "acme"), time.Now().Add(time.Hour)
 	now := start
 	c, err := catalog.New(h, catalog.NewDirectory(), catalog.Config{}, func() time.Time { return now }, slog.New(slog.DiscardHandler))
@@ -151,14 +141,13 @@ func TestFilteringATenantsAuditLog(t *testing.T) {
 func TestTenantAuditIndexIsBackfilled(t *testing.T) {
 	t.Parallel()
 	c, h := newObserved(t)
+	catalogtest.SetLevel(t, c, 3)
 	ctx, unnumbered := t.Context(), tenancy.TenantRef{ID: "acme"}
 	first := addTenant(t, c, "acme")
 	require.NoError(t, c.Note(ctx, unnumbered, "of the predecessor", ""))
 	erase(t, c, "acme")
 	acme := addTenant(t, c, "acme")
 	require.NoError(t, c.Note(ctx, unnumbered, "before numbers", ""))
-	_, _, err := c.TenantAudit(ctx, acme, catalog.AuditFilter{})
-	require.ErrorAs(t, err, new(*shards.LevelError))
 	for i := range 11 { // more entries than two backfill steps can process
 		id, names := addTenant(t, c, tenantID(fmt.Sprint("busy-", i))).ID, make([]string, 100)
 		for n := range names {
@@ -169,7 +158,7 @@ func TestTenantAuditIndexIsBackfilled(t *testing.T) {
 	}
 	require.NoError(t, c.Note(ctx, acme, "late", ""))
 	// Delete the per-tenant audit index, to simulate entries from a version that did not write it.
-	_, err = h.Propose(ctx, shards.SystemShard, tenancy.SystemTenant, &internalv1.Command{
+	_, err := h.Propose(ctx, shards.SystemShard, tenancy.SystemTenant, &internalv1.Command{
 		NamespaceId: uint64(tenancy.SystemNamespace), Epoch: 1,
 		Operation: &internalv1.Command_Delete{Delete: &flotillav1.DeleteRequest{
 			Target: &flotillav1.DeleteRequest_Range{Range: &flotillav1.KeyRange{Prefix: []byte("tenant-audit/")}},
@@ -177,7 +166,7 @@ func TestTenantAuditIndexIsBackfilled(t *testing.T) {
 	})
 	require.NoError(t, err)
 
-	catalogtest.RaiseLevel(t, c)
+	require.NoError(t, c.UpgradeAlone(ctx, catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.Level}))
 	finishSteps(t, c.NumberTenants)
 	finishSteps(t, func(ctx context.Context) (bool, error) {
 		records, err := c.Records(ctx)
@@ -203,7 +192,6 @@ func TestTenantAuditIndexIsBackfilled(t *testing.T) {
 func TestLargestBatchRequestsFitInOneTransaction(t *testing.T) {
 	t.Parallel()
 	c, _ := newObserved(t)
-	upgrade(t, c)
 	_, _, err := c.SetMark(t.Context(), nil)
 	require.NoError(t, err)
 	ids := addManyTenants(t, c, 200)

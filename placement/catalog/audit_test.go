@@ -9,10 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
-	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/allowlist"
 )
@@ -190,7 +188,6 @@ func TestAuditLogListsEveryGrantedAddressRangeAndRole(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
 	ctx := t.Context()
-	require.NoError(t, c.UpgradeAlone(ctx, catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.Level}))
 	newTimedTenant(t, c, "acme")
 	require.NoError(t, errorOf(c.CreateAPIKey(ctx, catalog.APIKey{ID: "key", Tenant: "acme"})))
 	for keyID, subject := range map[string]string{"": "acme", "key": "key"} {

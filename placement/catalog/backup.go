@@ -62,9 +62,6 @@ var (
 // include tenancy.ErrNamespaceNotFound.
 func (c *backupCatalog) BeginBackup(ctx context.Context, tenant tenancy.TenantID, name, requestID string) (b Backup, err error) {
 	err = store.RetryConflicts(ctx, func() error {
-		if err := c.RequireLevel(ctx, machine.LevelMoves); err != nil {
-			return err
-		}
 		r, err := c.requireServed(ctx, tenant, name)
 		if err != nil {
 			return cmp.Or(checkHandedOver(r.Message), err) // a set skips a namespace that has moved, but must wait for one that is moving
@@ -126,7 +123,7 @@ func (c *backupCatalog) ReadBackup(
 	}
 	export := &internalv1.ExportNamespace{From: from, BytesMax: bytesMax, Whole: true, Epoch: b.epoch}
 	if len(from) == 0 && since.GetNamespaceId() == uint64(b.namespace) {
-		cluster, err := c.clusterAtLevel(ctx, machine.LevelMoves)
+		cluster, err := c.readCluster(ctx)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -155,7 +152,7 @@ func (c *backupCatalog) ReadBackup(
 	if err != nil {
 		return nil, nil, err
 	}
-	cluster, err := c.clusterAtLevel(ctx, machine.LevelMoves)
+	cluster, err := c.readCluster(ctx)
 	return part, &internalv1.BackupState{
 		State: part.GetState(), TimeMs: now, Level: cluster.GetLevel(), ClusterId: cluster.GetClusterId(), NamespaceId: uint64(b.namespace),
 		Id: b.since, DeletionProtection: ns.Message.GetDeletionProtection(),

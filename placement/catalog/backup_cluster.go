@@ -6,7 +6,6 @@ import (
 
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/secrets"
 )
@@ -27,7 +26,7 @@ const levelBackupRecords = 13
 // state contains these keys in plaintext, and the caller must keep it encrypted. Otherwise, it contains them only if a root key wraps
 // them. The audit log records both cases.
 func (c *backupCatalog) ExportCluster(ctx context.Context, unwrapped bool) (*internalv1.ClusterBackupState, MasterKeys, error) {
-	cluster, err := c.clusterAtLevel(ctx, machine.LevelClusterRestores)
+	cluster, err := c.readCluster(ctx)
 	if err != nil {
 		return nil, MasterKeys{}, err
 	}

@@ -47,7 +47,7 @@ func hasMark(marks *internalv1.MarksRecord, mark *internalv1.Mark) bool {
 
 // SetMark starts a cluster backup. incremental is true if Changed can list all changes since the earlier mark.
 func (c *backupCatalog) SetMark(ctx context.Context, since *internalv1.ClusterMark) (mark *internalv1.ClusterMark, incremental bool, err error) {
-	cluster, err := c.clusterAtLevel(ctx, machine.LevelPacks)
+	cluster, err := c.readCluster(ctx)
 	if err != nil {
 		return nil, false, err
 	}
@@ -67,7 +67,7 @@ func (c *backupCatalog) SetMark(ctx context.Context, since *internalv1.ClusterMa
 	if err != nil {
 		return nil, false, err
 	}
-	if cluster, err = c.clusterAtLevel(ctx, 0); err != nil { // after the mark, so that skipped tenants are listed under it
+	if cluster, err = c.readCluster(ctx); err != nil { // after the mark, so that skipped tenants are listed under it
 		return nil, false, err
 	}
 	if mark.NextNamespaceId = cluster.GetNextNamespaceId(); cluster.GetTenantsNumbered() {

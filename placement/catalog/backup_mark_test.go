@@ -55,6 +55,7 @@ func newMarked(t *testing.T, tenants int) marked {
 	shardstest.RaiseLevel(t, running, 2, 3)
 	m := marked{t: t, host: &markedHost{Host: catalogtest.NewHost(running)}}
 	m.Catalog = catalogtest.New(t, m.host, 2, 3)
+	catalogtest.SetLevel(t, m.Catalog, 3) // the indexes are incomplete until a test builds them
 	require.NoError(t, m.UpgradeAlone(t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.Level}))
 	list := make([]catalog.NewTenant, tenants)
 	for i := range list {

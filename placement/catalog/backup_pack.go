@@ -64,7 +64,7 @@ type PackedTenant struct {
 
 // PackTenants reads as many tenants of a selection as fit in one response.
 func (c *backupCatalog) PackTenants(ctx context.Context, mark *internalv1.ClusterMark, s Selection) (list []PackedTenant, err error) {
-	cluster, err := c.clusterAtLevel(ctx, 0)
+	cluster, err := c.readCluster(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +103,7 @@ type PackedNamespace struct {
 
 // PackNamespaces reads as many namespaces of a selection as fit in one response. It queries each shard once.
 func (c *backupCatalog) PackNamespaces(ctx context.Context, mark *internalv1.ClusterMark, s Selection) ([]PackedNamespace, error) {
-	cluster, err := c.clusterAtLevel(ctx, 0)
+	cluster, err := c.readCluster(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -15,7 +15,6 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -72,11 +71,8 @@ func recordSections() []recordSection {
 }
 
 // BeginRecords starts a backup of the cluster's records, and returns its mark and first position. The backup is incremental if
-// that position has a Since. Both results are nil below machine.LevelClusterRestores.
+// that position has a Since.
 func (c *backupCatalog) BeginRecords(ctx context.Context, since *internalv1.RecordsMark) (*internalv1.RecordsMark, *internalv1.RecordsCursor, error) {
-	if cluster, err := c.clusterAtLevel(ctx, 0); err != nil || cluster.GetLevel() < machine.LevelClusterRestores {
-		return nil, nil, err
-	}
 	first := &internalv1.RecordsCursor{Prefix: recordSections()[0].prefix}
 	if strings.HasPrefix(since.GetAuditKey(), store.AuditPrefix) {
 		witness, err := c.store.Get(ctx, since.GetAuditKey())
@@ -273,7 +269,7 @@ func (r *recordsReader) dueTenant(ctx context.Context, id tenancy.TenantID, dele
 	of, page := refOf(id, owner.Message), store.Span{Prefix: store.NamespacePrefix(id), After: r.at.GetAfterNamespace(), Limit: largeRecordsMax}
 	more, err = store.ListAs(ctx, r.store, page, func(name string, ns store.Record[*internalv1.NamespaceRecord]) error {
 		r.at.AfterNamespace = name
-		*deleted = append(*deleted, pendingPurge(tenancy.NamespaceID(ns.Message.GetId()), purgeOf(of, ns.Message, machine.LevelStoredRuns)))
+		*deleted = append(*deleted, pendingPurge(tenancy.NamespaceID(ns.Message.GetId()), purgeOf(of, ns.Message)))
 		return nil
 	})
 	if err != nil || more {

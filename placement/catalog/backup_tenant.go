@@ -18,7 +18,7 @@ import (
 // tenancy.ErrTenantNotFound, or a *tenancy.WrongStateError if the tenant is being deleted. It rejects a tenant
 // that is being restored, because the backup would be silently incomplete.
 func (c *backupCatalog) ExportTenant(ctx context.Context, id tenancy.TenantID) (state *internalv1.TenantBackupState, namespaces []string, err error) {
-	cluster, err := c.clusterAtLevel(ctx, 0)
+	cluster, err := c.readCluster(ctx)
 	if err != nil {
 		return nil, nil, err
 	}

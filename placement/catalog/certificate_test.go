@@ -14,8 +14,6 @@ import (
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/machine"
 )
 
 func fingerprint(n int) string { return fmt.Sprintf("%064x", n) }
@@ -34,22 +32,9 @@ func useCertificate(t *testing.T, c *catalog.Catalog, user string, expire time.T
 	return c.UseEtcdCertificate(t.Context(), tenant, &x509.Certificate{RawTBSCertificate: fmt.Append(nil, expire.Unix()), NotAfter: expire})
 }
 
-func TestRevokingACertificateRequiresANewEnoughFeatureLevel(t *testing.T) {
-	t.Parallel()
-	c, clock := newTimed(t)
-	require.NoError(t, c.UpgradeAlone(t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.LevelRevocations - 1}))
-	require.ErrorAs(t, c.RevokeCertificate(t.Context(), fingerprint(1)), new(*shards.LevelError))
-	addEtcdUser(t, c, "ann")
-	require.NoError(t, useCertificate(t, c, "ann", clock.Now().Add(time.Hour)))
-	tenant, err := c.EtcdUser(t.Context(), "ann")
-	require.NoError(t, err)
-	require.Nil(t, tenant.EtcdUser.GetUsedCertificates())
-}
-
 func TestRecordsOfEtcdUserCertificatesAreLimitedInNumberAndExpire(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		c, clock := newTimed(t)
-		catalogtest.RaiseLevel(t, c)
 		const count = 70
 		expiry := func(i int) time.Time { return clock.Now().Add(time.Duration(i+1) * time.Minute) }
 		addEtcdUser(t, c, "ann")

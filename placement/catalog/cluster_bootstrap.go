@@ -8,7 +8,6 @@ import (
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/machine"
 )
 
 const (
@@ -54,14 +53,10 @@ func (c *clusterCatalog) ensureCluster(ctx context.Context, b Bootstrap) error {
 	var t store.Txn
 	if !cluster.Exists() {
 		cluster.Message.NextNamespaceId = firstNamespaceID
-		cluster.Message.TenantsNumbered = b.Node.GetLevel() >= machine.LevelTenantNumbers
-		cluster.Message.NamespacesIndexed = b.Node.GetLevel() >= machine.LevelPacks
-		cluster.Message.TenantsIndexed = cluster.Message.GetNamespacesIndexed()
-		cluster.Message.AuditIndexed = b.Node.GetLevel() >= machine.LevelTenantSettings
-		cluster.Message.StagesChecked = b.Node.GetLevel() >= machine.LevelStages
-		if b.Node.GetLevel() >= machine.LevelMasterKeys {
-			cluster.Message.RootKeyId = cmp.Or(b.Node.GetRootKeyIds()...)
-		}
+		// A new cluster has nothing to backfill.
+		cluster.Message.TenantsNumbered, cluster.Message.NamespacesIndexed, cluster.Message.TenantsIndexed = true, true, true
+		cluster.Message.AuditIndexed, cluster.Message.StagesChecked = true, true
+		cluster.Message.RootKeyId = cmp.Or(b.Node.GetRootKeyIds()...)
 		for _, id := range b.DataShards {
 			t.Replace(store.ShardKey(id), 0, &internalv1.ShardRecord{})
 			// The node's agent starts it.
@@ -91,6 +86,6 @@ func lonePlacement(node string, state internalv1.ReplicaState) *internalv1.Place
 
 // ClusterID returns the cluster's unique ID.
 func (c *clusterCatalog) ClusterID(ctx context.Context) (string, error) {
-	cluster, err := c.clusterAtLevel(ctx, 0)
+	cluster, err := c.readCluster(ctx)
 	return cluster.GetClusterId(), err
 }

@@ -15,6 +15,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/shardstest"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -29,7 +30,7 @@ func TestBootstrap(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, catalogtest.ClusterID, records.Directory.GetCluster().GetClusterId())
 	require.EqualValues(t, 3, records.Directory.GetCluster().GetReplication())
-	require.EqualValues(t, 1, records.Directory.GetCluster().GetLevel())
+	require.EqualValues(t, machine.Level, records.Directory.GetCluster().GetLevel())
 	require.Equal(t, active, records.Directory.GetNodes()[catalogtest.NodeID].GetState())
 	require.Empty(t, records.Live)
 	for id, state := range map[uint64]internalv1.ReplicaState{1: voter, 2: first, 3: first} {
@@ -73,6 +74,7 @@ func TestBootstrapOfAnOlderCluster(t *testing.T) {
 func TestStandaloneNodeRaisesTheFeatureLevel(t *testing.T) {
 	t.Parallel()
 	c := catalogtest.New(t, catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2)), 2)
+	catalogtest.SetLevel(t, c, 1)
 	upgrade := func(level uint32) *internalv1.Directory {
 		said := &internalv1.NodeRecord{Name: "not looked at", Level: level, Version: "v1.2.3"}
 		require.NoError(t, c.UpgradeAlone(t.Context(), catalogtest.NodeID, said))

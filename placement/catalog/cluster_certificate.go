@@ -11,7 +11,6 @@ import (
 	"github.com/flotillakv/flotilla/internal/network/revocation"
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
@@ -35,9 +34,6 @@ func (c *clusterCatalog) RevokeCertificate(ctx context.Context, fingerprint stri
 	fingerprint, ok := revocation.Parse(fingerprint)
 	if !ok {
 		return errFingerprint
-	}
-	if err := c.RequireLevel(ctx, machine.LevelRevocations); err != nil {
-		return err
 	}
 	return c.ChangeRecords(ctx, func(records *Records, t *Change) (subject, detail string, err error) {
 		subject = records.keyFingerprint(fingerprint)

@@ -13,7 +13,6 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
@@ -32,9 +31,6 @@ var errSystemShard = stateError("cannot remove the system shard", "choose a data
 // RemoveShard starts the removal of a shard, or cancels it if stays is true. It returns ErrShardNotFound or
 // ErrLastShard.
 func (c *clusterCatalog) RemoveShard(ctx context.Context, id shards.ShardID, stays bool) error {
-	if err := c.RequireLevel(ctx, machine.LevelMoves); err != nil {
-		return err
-	}
 	if id == shards.SystemShard {
 		return errSystemShard
 	}

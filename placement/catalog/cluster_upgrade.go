@@ -10,6 +10,7 @@ import (
 
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards/machine"
 )
 
 // An upgrade hold keeps the cluster's feature level from rising, so that every node can go back to the previous version.
@@ -28,11 +29,17 @@ func SupportedLevel(node *internalv1.NodeRecord) uint32 {
 }
 
 // SetSupportedLevel stores in a node's record the highest feature level that the node supports. It maintains U1, and in the same
-// way holds the level for a node that lacks the cluster's join secret.
+// way keeps the level below LevelJoinSecret for a node that lacks the cluster's join secret.
 func SetSupportedLevel(node *internalv1.NodeRecord, level uint32, cluster *internalv1.ClusterRecord) {
 	node.Level, node.SupportedLevel = level, 0
-	if (cluster.GetUpgradeHold() != nil || AwaitsJoinSecret(node, cluster)) && level > cluster.GetLevel() {
-		node.Level, node.SupportedLevel = cluster.GetLevel(), level
+	switch {
+	case cluster.GetUpgradeHold() != nil:
+		node.Level = min(level, cluster.GetLevel())
+	case AwaitsJoinSecret(node, cluster):
+		node.Level = min(level, machine.LevelJoinSecret-1)
+	}
+	if node.GetLevel() < level {
+		node.SupportedLevel = level
 	}
 }
 

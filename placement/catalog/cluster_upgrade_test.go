@@ -16,6 +16,7 @@ import (
 func TestHoldUpgradeFlagKeepsTheFeatureLevelOfAStandaloneNode(t *testing.T) {
 	t.Parallel()
 	c := catalogtest.New(t, catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2)), 2)
+	catalogtest.SetLevel(t, c, 1)
 	start := func(level uint32) (placed bool, cluster *internalv1.ClusterRecord) {
 		placed, err := c.HoldUpgradeBelow(catalog.WithAct(t.Context(), catalog.Act{Actor: "node:one"}), level, "the flag")
 		require.NoError(t, err)

@@ -40,18 +40,18 @@ func (c *common) mayDelete(deadlineMS uint64) bool {
 	return deadlineMS <= c.nowMS() && !c.clock.Defers(time.UnixMilli(int64(deadlineMS)))
 }
 
-// clusterAtLevel reads the cluster's record. It returns a *shards.LevelError if the feature level is below level.
-func (c *common) clusterAtLevel(ctx context.Context, level uint32) (*internalv1.ClusterRecord, error) {
+// readCluster reads the cluster's record.
+func (c *common) readCluster(ctx context.Context) (*internalv1.ClusterRecord, error) {
 	cluster, err := c.store.ReadCluster(ctx)
-	if err == nil && cluster.Message.GetLevel() < level {
-		err = &shards.LevelError{Needs: level, Has: cluster.Message.GetLevel()}
-	}
 	return cluster.Message, err
 }
 
 // RequireLevel returns a *shards.LevelError unless the cluster has reached a feature level.
 func (c *common) RequireLevel(ctx context.Context, level uint32) error {
-	_, err := c.clusterAtLevel(ctx, level)
+	cluster, err := c.readCluster(ctx)
+	if err == nil && cluster.GetLevel() < level {
+		return &shards.LevelError{Needs: level, Has: cluster.GetLevel()}
+	}
 	return err
 }
 

@@ -53,7 +53,7 @@ type APIKey struct {
 	// CreatedBy is the actor that created the key. It is empty for keys from older versions.
 	CreatedBy string
 	// Person names the signed-in person who created the key, directly or through other credentials. It is empty if none is
-	// known. For a key that predates machine.LevelPeople, only ListAPIKeys looks beyond CreatedBy.
+	// known. For a key that was created before feature level 11, only ListAPIKeys looks beyond CreatedBy.
 	Person string
 	// AWSMasterKey is the ID of the master key of a new key's AWS access key, if it has one. Lookups leave it empty.
 	AWSMasterKey string
@@ -115,9 +115,6 @@ func putAPIKey(ctx context.Context, t *store.Txn, key *APIKey) {
 // CreateAPIKey stores a new key. It returns tenancy.ErrTenantNotFound,
 // ErrLimitedKey, *tenancy.AlreadyExistsError or *tenancy.QuotaError.
 func (c *credentialCatalog) CreateAPIKey(ctx context.Context, key APIKey) (APIKey, error) {
-	if err := c.checkEnforced(ctx, key.AllowList); err != nil {
-		return key, err
-	}
 	if err := c.checkKeyLimits(ctx, key.Tenant, nil, key.Limits); err != nil {
 		return key, err
 	}

@@ -8,7 +8,6 @@ import (
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/allowlist"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
@@ -40,9 +39,6 @@ func (c *credentialCatalog) SetAllowList(ctx context.Context, tenant tenancy.Ten
 	if keyID != "" {
 		return c.setKeyAllowList(ctx, tenant, keyID, list, ifVersion, false)
 	}
-	if err := c.checkEnforced(ctx, list); err != nil {
-		return err
-	}
 	_, err := c.alterTenant(ctx, tenant, func(r *internalv1.TenantRecord, t *store.Txn) (string, error) {
 		before := r.GetAllowList()
 		r.AllowList = list.Ranges()
@@ -50,7 +46,7 @@ func (c *credentialCatalog) SetAllowList(ctx context.Context, tenant tenancy.Ten
 		for _, detail := range details[1:] {
 			c.audit(ctx, t, refOf(tenant, r), string(tenant), detail)
 		}
-		return details[0], c.checkVersion(ctx, "the allow-list", ifVersion, ListVersion(before))
+		return details[0], checkVersion("the allow-list", ifVersion, ListVersion(before))
 	})
 	return err
 }
@@ -62,9 +58,6 @@ func (c *credentialCatalog) NarrowAllowList(ctx context.Context, tenant tenancy.
 }
 
 func (c *credentialCatalog) setKeyAllowList(ctx context.Context, tenant tenancy.TenantID, keyID string, list *allowlist.List, ifVersion *uint64, narrowOnly bool) error {
-	if err := c.checkEnforced(ctx, list); err != nil {
-		return err
-	}
 	_, err := c.alterAPIKey(ctx, tenant, keyID, func(owned *ownedKey) ([]string, error) {
 		if narrowOnly && !list.Within(owned.key.AllowList) {
 			return nil, ErrWiderAccess
@@ -74,15 +67,7 @@ func (c *credentialCatalog) setKeyAllowList(ctx context.Context, tenant tenancy.
 		}
 		before := owned.message.GetAllowList()
 		owned.message.AllowList = list.Ranges()
-		return describeListChange("API key", before, list.Ranges()), c.checkVersion(ctx, "the allow-list", ifVersion, ListVersion(before))
+		return describeListChange("API key", before, list.Ranges()), checkVersion("the allow-list", ifVersion, ListVersion(before))
 	})
 	return err
-}
-
-// checkEnforced rejects an allow-list while the cluster can have nodes that would ignore it.
-func (c *common) checkEnforced(ctx context.Context, list *allowlist.List) error {
-	if list == nil {
-		return nil
-	}
-	return c.RequireLevel(ctx, machine.LevelTenantSettings)
 }

@@ -117,7 +117,7 @@ func (c *credentialCatalog) checkIssuerVersion(ctx context.Context, r *internalv
 			current = issuer
 		}
 	}
-	return c.checkVersion(ctx, "the issuer", expected, IssuerVersion(current))
+	return checkVersion("the issuer", expected, IssuerVersion(current))
 }
 
 func without(names []string, name string) []string {

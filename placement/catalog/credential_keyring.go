@@ -12,7 +12,6 @@ import (
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
 	"github.com/flotillakv/flotilla/tenancy/secrets"
@@ -145,9 +144,7 @@ func unwrapKeys(root *secrets.RootKeys, kind adminv1.MasterKeyKind, keys ...*mas
 // generate adds a key. A token key comes first, and any other key last.
 func (r *keyring) generate(kind adminv1.MasterKeyKind) *masterKey {
 	k, others := &masterKey{origin: r.cluster.GetClusterId(), createMS: r.nowMS}, r.keys[kind]
-	if r.cluster.GetLevel() >= machine.LevelMasterKeys {
-		k.info = &internalv1.MasterKeyInfo{CreateTimeMs: r.nowMS, AlwaysWrapped: r.cluster.GetRootKeyId() != ""}
-	}
+	k.info = &internalv1.MasterKeyInfo{CreateTimeMs: r.nowMS, AlwaysWrapped: r.cluster.GetRootKeyId() != ""}
 	if kind == kindTokens {
 		k.id, k.key, _ = auth.GenerateTokenKey(rand.Reader) // the reader never fails
 		if len(others) > 0 {

@@ -10,7 +10,6 @@ import (
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
@@ -106,7 +105,6 @@ func (c *credentialCatalog) checkKeyLimits(ctx context.Context, id tenancy.Tenan
 	}
 	before = cmp.Or(before, &tenancy.KeyLimits{})
 	return cmp.Or(
-		c.RequireLevel(ctx, machine.LevelKeyLimits),
 		check("requests_per_second", before.RequestsPerSecond, after.RequestsPerSecond, tenant.Limits.RequestsPerSecond),
 		check("bytes_per_second", before.BytesPerSecond, after.BytesPerSecond, tenant.Limits.BytesPerSecond),
 		check("connections_max", before.ConnectionsMax, after.ConnectionsMax, tenant.Limits.ConnectionsMax),

@@ -8,11 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
-	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -20,23 +17,10 @@ func limitKey(ctx context.Context, c *catalog.Catalog, tenant tenancy.TenantID, 
 	return errorOf(c.UpdateAPIKey(ctx, tenant, &flotillav1.UpdateAPIKeyRequest{Id: id, Limits: &flotillav1.APIKeyLimits{RequestsPerSecond: &requests}}))
 }
 
-func TestSettingAPIKeyLimitsRequiresANewEnoughFeatureLevel(t *testing.T) {
-	t.Parallel()
-	c, _ := newTimed(t)
-	ctx := t.Context()
-	require.NoError(t, errorOf(c.FinalizeUpgrade(ctx, func(*catalog.Records) (uint32, error) { return machine.LevelKeyLimits - 1, nil })))
-	newTimedTenant(t, c, "acme")
-	_, err := c.CreateAPIKey(ctx, catalog.APIKey{ID: "a", Tenant: "acme", Limits: &tenancy.KeyLimits{ConnectionsMax: 1}})
-	require.ErrorAs(t, err, new(*shards.LevelError))
-	require.ErrorAs(t, limitKey(ctx, c, "acme", "k1", 1), new(*shards.LevelError))
-	require.NoError(t, limitKey(ctx, c, "acme", "k1", 0))
-}
-
 func TestAPIKeyLimitsSurviveRotationsAndBackups(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	ctx := t.Context()
-	catalogtest.RaiseLevel(t, c)
 	newTimedTenant(t, c, "acme")
 	rotate := func(ctx context.Context, id, next string) error {
 		_, _, err := c.RotateAPIKey(ctx, id, catalog.APIKey{ID: next, Tenant: "acme"}, time.Hour)
@@ -57,7 +41,6 @@ func TestAPIKeyLimitsSurviveRotationsAndBackups(t *testing.T) {
 	backup, _, err := c.ExportTenant(ctx, "acme")
 	require.NoError(t, err)
 	restored, _ := newTimed(t)
-	catalogtest.RaiseLevel(t, restored)
 	restore := catalog.TenantRestore{ID: "acme", Backup: backup, Digest: []byte("digest"), Keys: backup.GetApiKeys()}
 	require.NoError(t, errorOf(restored.BeginTenantRestore(ctx, restore, false)))
 	require.NoError(t, restored.EndTenantRestore(ctx, restore))
@@ -72,7 +55,6 @@ func TestReplacementAPIKeyOfAnEtcdUserKeepsTheLimits(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	ctx := t.Context()
-	catalogtest.RaiseLevel(t, c)
 	require.NoError(t, c.AddEtcdUser(ctx, "app", catalog.EtcdPassword{}, []string{"default"}))
 	require.NoError(t, c.AddEtcdRole(ctx, "role"))
 	require.NoError(t, c.GrantEtcdPermission(ctx, "role", &internalv1.EtcdPermission{Prefix: []byte("/app/"), Read: true}))

@@ -3,13 +3,10 @@ package catalog
 import (
 	"cmp"
 	"context"
-	"errors"
 	"strings"
 
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -46,13 +43,8 @@ func (c *credentialCatalog) personBehind(ctx context.Context) (string, error) {
 		return "", err
 	case !exists:
 		return "", tenancy.ErrUnauthenticated
-	case person == "":
-		return "", nil
 	}
-	if err = c.RequireLevel(ctx, machine.LevelPeople); errors.As(err, new(*shards.LevelError)) {
-		return "", nil // an older node would not pass it on, and would leave it on an issuer that someone else sets
-	}
-	return person, err
+	return person, nil
 }
 
 func (c *credentialCatalog) personOf(ctx context.Context, p *tenancy.Principal) (person string, exists bool, err error) {

@@ -15,7 +15,6 @@ import (
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 	"github.com/flotillakv/flotilla/tenancy/secrets"
 )
@@ -63,8 +62,6 @@ func NextRootKey(d *internalv1.Directory) (id, pending string) {
 			groups = append(groups, cmp.Or(first, "none")+" on "+sorted(byFirst[first]))
 		}
 		return current, "the nodes' first root keys differ: " + strings.Join(groups, "; ")
-	case id != current && d.GetCluster().GetLevel() < machine.LevelMasterKeys:
-		return current, fmt.Sprintf("a root key requires feature level %d", machine.LevelMasterKeys)
 	}
 	return id, ""
 }

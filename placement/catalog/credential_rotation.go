@@ -11,7 +11,6 @@ import (
 	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
@@ -73,9 +72,6 @@ func (r *keyring) describe() (list []*adminv1.MasterKey) {
 // Any other key is first published, and becomes current once every node's cache has it (K2). No node therefore meets a
 // credential of a key that it does not know. After an interruption, the next call continues with the published key.
 func (c *credentialCatalog) RotateMasterKeys(ctx context.Context, kinds []adminv1.MasterKeyKind, signNow bool) error {
-	if err := c.RequireLevel(ctx, machine.LevelMasterKeys); err != nil {
-		return err
-	}
 	published, err := c.publishKeys(ctx, slices.Compact(slices.Sorted(slices.Values(kinds))), signNow)
 	if err != nil || len(published) == 0 {
 		return err
@@ -132,9 +128,6 @@ func (c *credentialCatalog) publishKeys(ctx context.Context, kinds []adminv1.Mas
 
 // RetirableMasterKey describes a key that no short-lived credential needs. Otherwise it fails like RetireMasterKey.
 func (c *credentialCatalog) RetirableMasterKey(ctx context.Context, id string) (*adminv1.MasterKey, error) {
-	if err := c.RequireLevel(ctx, machine.LevelMasterKeys); err != nil {
-		return nil, err
-	}
 	ring, err := c.readKeyring(ctx)
 	if err != nil {
 		return nil, err
@@ -145,9 +138,6 @@ func (c *credentialCatalog) RetirableMasterKey(ctx context.Context, id string) (
 // RetireMasterKey deletes a key. The caller must check the stored credentials that depend on it. It returns a
 // *tenancy.WrongStateError for an unknown or current key and, without force, for a key that short-lived credentials may still need.
 func (c *credentialCatalog) RetireMasterKey(ctx context.Context, id string, force bool) error {
-	if err := c.RequireLevel(ctx, machine.LevelMasterKeys); err != nil {
-		return err
-	}
 	_, err := c.changeKeyring(ctx, func(ring *keyring) (string, []string, error) {
 		key, err := ring.retirable(id, force)
 		if err != nil {

@@ -17,8 +17,8 @@ import (
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/shardstest"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/secrets"
@@ -43,7 +43,7 @@ func (h *steppedHost) Propose(ctx context.Context, shard shards.ShardID, tenant 
 	return response, errors.Join(err, h.step())
 }
 
-// keyRig is a one-node cluster whose feature level is too low to support root keys (the keys that encrypt its master keys).
+// keyRig is a one-node cluster whose node can restart with different root keys (the keys that encrypt its master keys).
 type keyRig struct {
 	*catalog.Catalog
 	t     *testing.T
@@ -68,7 +68,7 @@ func (r *keyRig) restart(digits string) {
 	r.host.step = func() error { return nil }
 	r.Catalog, err = catalog.New(r.host, catalog.NewDirectory(), catalog.Config{RootKeys: root, FreshFor: time.Nanosecond}, r.clock.Now, slog.New(slog.DiscardHandler))
 	require.NoError(r.t, err)
-	require.NoError(r.t, r.UpgradeAlone(r.t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: 1, RootKeyIds: root.IDs()}))
+	require.NoError(r.t, r.UpgradeAlone(r.t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.Level, RootKeyIds: root.IDs()}))
 }
 
 // issue creates a credential of each kind, and returns a function that reports which of them work.
@@ -111,7 +111,6 @@ func (r *keyRig) applyRootKey() error {
 func TestRootAndMasterKeyRotationsSurviveACrashAtEveryWrite(t *testing.T) {
 	t.Parallel()
 	r, ctx, errCrash := newKeyRig(t), t.Context(), errors.New("crashed")
-	catalogtest.RaiseLevel(t, r.Catalog)
 	issued := []func() [3]bool{r.issue()}
 	crashAt := func(point int, rootKeys string, change func() error) {
 		r.restart(rootKeys)
@@ -154,24 +153,17 @@ func TestRootAndMasterKeyRotationsSurviveACrashAtEveryWrite(t *testing.T) {
 	require.Equal(t, [3]bool{true, true, true}, latest())
 }
 
-func TestMasterKeysStayReadableByOlderVersionsUntilTheUpgrade(t *testing.T) {
+func TestOlderAPIKeysDependOnTheMasterKeyThatARootKeyWraps(t *testing.T) {
 	t.Parallel()
 	r, ctx := newKeyRig(t), t.Context()
 	r.restart("a")
-	require.NoError(t, r.applyRootKey())
+	putRecord(t, r.host, "pair-key", &internalv1.PairKeyRecord{Key: make([]byte, 32)})
 	r.issue()
-	require.ErrorAs(t, r.RotateMasterKeys(ctx, allKeyKinds, false), new(*shards.LevelError))
 	withoutKey := catalogtest.New(t, r.host, 2)
 	_, err := withoutKey.ListMasterKeys(ctx)
 	require.NoError(t, err)
-	record, err := proto.Marshal(&internalv1.APIKeyRecord{Tenant: "acme"})
-	require.NoError(t, err)
-	_, err = r.host.Propose(ctx, shards.SystemShard, tenancy.SystemTenant, &internalv1.Command{
-		NamespaceId: uint64(tenancy.SystemNamespace), Epoch: 1, Operation: &internalv1.Command_Put{Put: &flotillav1.PutRequest{Key: []byte("keys/old"), Value: record}},
-	})
-	require.NoError(t, err)
+	putRecord(t, r.host, "keys/old", &internalv1.APIKeyRecord{Tenant: "acme"})
 
-	catalogtest.RaiseLevel(t, r.Catalog)
 	require.NoError(t, r.applyRootKey())
 	_, err = withoutKey.ListMasterKeys(ctx)
 	require.ErrorContains(t, err, "does not have the root key")
@@ -193,7 +185,6 @@ func TestSigningKeyIsEncryptedEvenIfARootKeyIsAppliedConcurrently(t *testing.T) 
 	t.Parallel()
 	for first := range 2 {
 		r := newKeyRig(t)
-		catalogtest.RaiseLevel(t, r.Catalog)
 		r.restart("a")
 		changes := []func() error{r.applyRootKey, func() error {
 			_, err := r.SigningKey(t.Context())

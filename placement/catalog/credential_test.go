@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -148,7 +149,7 @@ func TestOperators(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
 	ctx := t.Context()
-	create := func(name string, role catalog.Role, expire time.Time) error {
+	create := func(name string, role adminv1.OperatorRole, expire time.Time) error {
 		_, err := c.CreateOperator(ctx, catalog.Operator{Name: name, Role: role, SecretHash: []byte(name), Expire: expire})
 		return err
 	}

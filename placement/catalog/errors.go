@@ -4,6 +4,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
@@ -42,7 +43,7 @@ var (
 // RoleError means that the operator's role is insufficient. It wraps tenancy.ErrPermissionDenied.
 type RoleError struct {
 	// Least is the minimum required role.
-	Least Role
+	Least adminv1.OperatorRole
 }
 
 func (e *RoleError) Error() string {

@@ -15,7 +15,6 @@ import (
 
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -51,9 +50,6 @@ func (c *etcdCatalog) UseEtcdCertificate(ctx context.Context, tenant *Tenant, le
 	}
 	ctx, cancel := context.WithTimeout(ctx, recordUseTimeout)
 	defer cancel()
-	if !c.HasLevel(ctx, machine.LevelRevocations) {
-		return nil
-	}
 	err := c.recordCertificate(ctx, tenant.EtcdUser.GetName(), &internalv1.UserCertificate{Digest: bytes.Clone(digest[:]), ExpireTimeMs: expireMS})
 	if errors.Is(err, ErrCertificateRevoked) || errors.Is(err, ErrEtcdUserNotFound) {
 		return err

@@ -14,7 +14,6 @@ import (
 
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/allowlist"
 	"github.com/flotillakv/flotilla/tenancy/auth"
@@ -216,9 +215,6 @@ func (c *etcdCatalog) changeEtcd(ctx context.Context, edit func(*etcdChange) err
 	return store.RetryConflicts(ctx, func() error {
 		e := &etcdChange{catalog: c}
 		if err := edit(e); err != nil || len(e.Keys) == 0 {
-			return err
-		}
-		if err := c.RequireLevel(ctx, machine.LevelEtcdUsers); err != nil {
 			return err
 		}
 		return c.store.Commit(ctx, &e.Txn)

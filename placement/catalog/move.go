@@ -15,7 +15,6 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
@@ -78,9 +77,6 @@ func (c *moveCatalog) BeginMove(ctx context.Context, tenant tenancy.TenantID, na
 // beginMove starts a move. If from is not nil, the namespace must still have that route.
 func (c *moveCatalog) beginMove(ctx context.Context, tenant tenancy.TenantID, name string, from *Route, to shards.ShardID, reason string) error {
 	return store.RetryConflicts(ctx, func() error {
-		if err := c.RequireLevel(ctx, machine.LevelMoves); err != nil {
-			return err
-		}
 		r, err := c.store.RequireNamespace(ctx, tenant, name)
 		if err != nil {
 			return err
@@ -280,13 +276,7 @@ func (c *moveCatalog) decideMove(
 	from := r.Message.GetShardId()
 	edit(r.Message)
 	if m.Record.GetFromShardId() != 0 && m.Record.GetToShardId() != 0 { // not a backup or a restore
-		cluster, err := c.store.ReadCluster(ctx)
-		if err != nil {
-			return nil, err
-		}
-		if cluster.Message.GetLevel() >= machine.LevelRelief {
-			r.Message.MoveTimeMs = c.nowMS()
-		}
+		r.Message.MoveTimeMs = c.nowMS()
 	}
 	t.Replace(key, r.Revision, r.Message)
 	if r.Message.GetShardId() == from { // otherwise every backup would mark its namespace as changed
@@ -332,9 +322,9 @@ func (c *moveCatalog) EndMove(ctx context.Context, m *Move, text string) error {
 	return c.removeMove(ctx, m, func(t *store.Txn) error { return c.logMoveStep(ctx, t, "move", m.Record.GetFromShardId(), text) })
 }
 
-// removeMove deletes the record of a finished move, and lets the given function add to the transaction. Below
-// machine.LevelStages, the source keeps tracking changes if a client's write has overtaken STAY. The record is then replaced with
-// one that repeats the cleanup.
+// removeMove deletes the record of a finished move, and lets the given function add to the transaction. If a move was aborted
+// before feature level 12, the source may still be tracking changes, because a client's write could overtake STAY. The record is then
+// replaced with one that repeats the cleanup.
 func (c *moveCatalog) removeMove(ctx context.Context, m *Move, also func(*store.Txn) error) error {
 	return store.RetryConflicts(ctx, func() error {
 		present, err := c.store.ReadMove(ctx, m.Namespace)
@@ -359,20 +349,6 @@ func (c *moveCatalog) removeMove(ctx context.Context, m *Move, also func(*store.
 		}
 		return c.store.Commit(ctx, &t)
 	})
-}
-
-// cleanupFor returns nil unless a shard is tracking a namespace's changes. Otherwise it returns the record of a backup that has timed
-// out, which the mover will end. Sending STAY without a record would be unsafe: the next move uses the same epoch, and a delayed
-// step would stop its tracking.
-func (c *moveCatalog) cleanupFor(ctx context.Context, tenant, name string, at Route) (*internalv1.NamespaceMoveRecord, error) {
-	state, err := c.client.stateOf(ctx, at.Shard, at.Namespace)
-	if err != nil || state.GetMove().GetStage() != internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_FOLLOWED {
-		return nil, err
-	}
-	return &internalv1.NamespaceMoveRecord{
-		Tenant: tenant, Namespace: name, FromShardId: uint64(at.Shard), Epoch: at.Epoch,
-		State: moveCopying, SinceMs: c.nowMS(), By: ActorOf(ctx), Reason: "an earlier backup or move is being cleaned up",
-	}, nil
 }
 
 // logMoveStep adds an entry to the placement history, in the slot after that of the newest move.
@@ -427,7 +403,7 @@ func (c *moveCatalog) checkAllHandedOver(ctx context.Context, tenants ...tenancy
 
 // purgeLater adds the purge of a namespace to t. The caller replaces the namespace's record.
 func (c *moveCatalog) purgeLater(ctx context.Context, t *store.Txn, tenant tenancy.TenantRef, r *internalv1.NamespaceRecord) error {
-	purge := purgeOf(tenant, r, machine.LevelDepartures)
+	purge := purgeOf(tenant, r)
 	err := c.endMove(ctx, t, tenancy.NamespaceID(r.GetId()), purge)
 	t.Put(store.PurgeKey(tenancy.NamespaceID(r.GetId())), purge)
 	return err

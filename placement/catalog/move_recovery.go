@@ -251,7 +251,7 @@ func (c *moveCatalog) markLost(ctx context.Context, p *routeRepair) error {
 		return err
 	}
 	ref := refOf(tenancy.TenantID(tenant), owner.Message)
-	purge := purgeOf(ref, r, cluster.Message.GetLevel())
+	purge := purgeOf(ref, r)
 	purge.Epoch, purge.CopyShardId = p.epoch+epochsSkipped, uint64(p.other)
 	beginAbove(cluster.Message, r, c.now())
 

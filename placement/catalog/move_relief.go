@@ -7,7 +7,6 @@ import (
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -35,11 +34,8 @@ func (c *clusterCatalog) ShardStates(ctx context.Context) ([]ShardState, error) 
 const hotFor = 10 * time.Minute
 
 // MarkHot makes new namespaces avoid a shard for the next five to ten minutes. Without that, a shard that a busy namespace has to
-// itself would get all new namespaces, because it has the fewest. It requires machine.LevelRelief.
+// itself would get all new namespaces, because it has the fewest.
 func (c *clusterCatalog) MarkHot(ctx context.Context, id shards.ShardID) error {
-	if err := c.RequireLevel(ctx, machine.LevelRelief); err != nil {
-		return err
-	}
 	return store.ChangeOne(ctx, c.store, store.ShardKey(id), func(r store.Record[*internalv1.ShardRecord]) (bool, error) {
 		if !r.Exists() || c.hotTimeLeft(r.Message) > hotFor/2 {
 			return false, nil

@@ -16,7 +16,6 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/watch"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -203,9 +202,6 @@ func (c *namespaceCatalog) CreateNamespaces(ctx context.Context, tenant tenancy.
 
 // CreateProtectedNamespaces is CreateNamespaces for namespaces with deletion protection.
 func (c *namespaceCatalog) CreateProtectedNamespaces(ctx context.Context, tenant tenancy.TenantID, names []string, limits tenancy.Limits) ([]Namespace, error) {
-	if err := c.RequireLevel(ctx, machine.LevelTenantSettings); err != nil {
-		return nil, err
-	}
 	return c.createNamespaces(ctx, tenant, names, limits, true)
 }
 

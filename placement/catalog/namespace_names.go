@@ -102,7 +102,7 @@ func appendIfOnShard(names []NamespaceName, shard shards.ShardID, name string, r
 // namesOf maps namespace numbers to TENANT/NAMESPACE, omitting unknown numbers. A deleted namespace keeps its name
 // until it is purged.
 func (c *namespaceCatalog) namesOf(ctx context.Context, ids []tenancy.NamespaceID) (map[tenancy.NamespaceID]string, error) {
-	cluster, err := c.clusterAtLevel(ctx, 0)
+	cluster, err := c.readCluster(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -120,21 +120,6 @@ func (c *namespaceCatalog) namesOf(ctx context.Context, ids []tenancy.NamespaceI
 		}
 	}
 	return names, nil
-}
-
-// searchNames is namesOf without the index.
-func (c *namespaceCatalog) searchNames(ctx context.Context, ids []tenancy.NamespaceID) (map[tenancy.NamespaceID]string, error) {
-	names, wanted := make(map[tenancy.NamespaceID]string, len(ids)), make(map[tenancy.NamespaceID]bool, len(ids))
-	for _, id := range ids {
-		wanted[id] = true
-	}
-	_, err := store.ListAs(ctx, c.store, store.Span{Prefix: store.NamespacesPrefix}, func(name string, r store.Record[*internalv1.NamespaceRecord]) error {
-		if id := tenancy.NamespaceID(r.Message.GetId()); wanted[id] {
-			names[id] = name
-		}
-		return nil
-	})
-	return names, err
 }
 
 // FindNamespace finds the name of a namespace by its number, or returns tenancy.ErrNamespaceNotFound.

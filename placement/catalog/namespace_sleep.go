@@ -44,9 +44,6 @@ var errTriggersBehind = &refusal.Error{
 // It first waits for the namespace's triggers, and fails with WRONG_STATE if they do not catch up.
 func (c *namespaceCatalog) Sleep(ctx context.Context, tenant tenancy.TenantID, name string) error {
 	err := store.RetryConflicts(ctx, func() error {
-		if err := c.RequireLevel(ctx, machine.LevelSleep); err != nil {
-			return err
-		}
 		r, err := c.requireServed(ctx, tenant, name)
 		if err != nil {
 			return err
@@ -128,7 +125,6 @@ func (c *namespaceCatalog) takeSleepStep(
 		}
 		at := routeOf(r.Message)
 		response, err := store.ResponseAs[*internalv1.MoveNamespaceResponse](c.client.proposeAt(ctx, at, &internalv1.Command{
-			Level:     machine.LevelSleep,
 			Operation: &internalv1.Command_MoveNamespace{MoveNamespace: &internalv1.MoveNamespace{Step: step, Sleep: r.Message.GetSleeps()}},
 		}))
 		if err == nil && !response.GetNotYet() {

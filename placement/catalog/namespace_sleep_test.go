@@ -12,8 +12,6 @@ import (
 	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
-	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/shardstest"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -27,7 +25,7 @@ func wakeManyAtOnce(t *testing.T) {
 	running, ctx := shardstest.Start(t, prometheus.NewRegistry(), 2, 3), t.Context()
 	shardstest.RaiseLevel(t, running, 2, 3)
 	host := catalogtest.NewHost(running)
-	require.NoError(t, catalogtest.New(t, host, 2, 3).UpgradeAlone(ctx, catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.Level}))
+	catalogtest.New(t, host, 2, 3)
 	catalogs := []*catalog.Catalog{follow(t, host, catalog.Config{}).Catalog, follow(t, host, catalog.Config{}).Catalog}
 	names := make([]string, catalog.NamespacesCreatedMax)
 	for i := range names {

@@ -21,10 +21,7 @@ type operatorCatalog struct {
 // operatorsMax bounds the operators.
 const operatorsMax = 1000
 
-// Role determines an operator's permissions. A greater value allows more.
-type Role = adminv1.OperatorRole
-
-// The roles of operators.
+// The roles of operators. A greater value allows more.
 const (
 	RoleViewer   = adminv1.OperatorRole_OPERATOR_ROLE_VIEWER
 	RoleOperator = adminv1.OperatorRole_OPERATOR_ROLE_OPERATOR
@@ -35,7 +32,7 @@ const (
 type Operator struct {
 	Name        string
 	SecretHash  []byte
-	Role        Role
+	Role        adminv1.OperatorRole
 	Description string
 	CreateTime  time.Time
 	// Expire is zero if the credential never expires.
@@ -144,7 +141,7 @@ func (c *operatorCatalog) DeleteOperator(ctx context.Context, name string) error
 }
 
 // RoleName returns a role's name, such as "viewer".
-func RoleName(role Role) string {
+func RoleName(role adminv1.OperatorRole) string {
 	switch role {
 	case RoleViewer:
 		return "viewer"
@@ -159,7 +156,7 @@ func RoleName(role Role) string {
 
 // ExportOperators reads the credentials of all operators for a backup.
 func (c *operatorCatalog) ExportOperators(ctx context.Context) (*internalv1.OperatorsBackupState, error) {
-	cluster, err := c.clusterAtLevel(ctx, 0)
+	cluster, err := c.readCluster(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -112,7 +111,7 @@ func (c *purgeCatalog) unlist(ctx context.Context, t *store.Txn, list []ownedNam
 	for i, n := range list {
 		beginAbove(cluster.Message, n.Message, c.now())
 		t.RemoveAt(store.NamespaceKey(n.tenant.ID, n.name), n.Revision)
-		purge := purgeOf(n.tenant, n.Message, cluster.Message.GetLevel())
+		purge := purgeOf(n.tenant, n.Message)
 		endKnownMove(t, n.id(), moves[i], purge)
 		t.Put(store.PurgeKey(n.id()), purge)
 		purges = append(purges, pendingPurge(n.id(), purge))
@@ -132,11 +131,11 @@ func (c *purgeCatalog) unlist(ctx context.Context, t *store.Txn, list []ownedNam
 	return purges, nil
 }
 
-// purgeOf returns the purge record for a namespace, in a cluster with at least the given feature level.
-func purgeOf(tenant tenancy.TenantRef, r *internalv1.NamespaceRecord, level uint32) *internalv1.PurgeRecord {
+// purgeOf returns the purge record for a namespace.
+func purgeOf(tenant tenancy.TenantRef, r *internalv1.NamespaceRecord) *internalv1.PurgeRecord {
 	return &internalv1.PurgeRecord{
 		ShardId: r.GetShardId(), Epoch: r.GetEpoch() + 1, Tenant: string(tenant.ID), TenantNumber: uint64(tenant.Number),
-		StoredByMonth: level >= machine.LevelStoredRuns && tenant.Number != 0, // rows under a name are attributed by hour
+		StoredByMonth: tenant.Number != 0, // rows under a name are attributed by hour
 	}
 }
 

@@ -68,9 +68,6 @@ func (c *restoreCatalog) BeginRestore(ctx context.Context, tenant tenancy.Tenant
 // BeginReplacement is BeginRestore for a restore that finishes with Replace or Arrive. The namespace must exist,
 // and can have data.
 func (c *restoreCatalog) BeginReplacement(ctx context.Context, tenant tenancy.TenantID, name string, limits tenancy.Limits, backup *internalv1.BackupState) (id tenancy.NamespaceID, err error) {
-	if err := c.RequireLevel(ctx, machine.LevelRewinds); err != nil {
-		return 0, err
-	}
 	return c.beginRestore(ctx, tenant, name, limits, backup, true)
 }
 
@@ -88,7 +85,7 @@ func (c *restoreCatalog) beginRestore(
 	c.allocator.mu.Lock()
 	defer c.allocator.mu.Unlock()
 	err = store.RetryConflicts(ctx, func() error {
-		if err := c.RequireLevel(ctx, max(backup.GetLevel(), machine.LevelMoves)); err != nil {
+		if err := c.RequireLevel(ctx, backup.GetLevel()); err != nil {
 			return err
 		}
 		owner, present, err := c.readTarget(ctx, tenant, name, limits)
@@ -337,11 +334,6 @@ func (c *restoreCatalog) EndRestore(
 // invalidate makes a complete restore reject the fencing tokens and receipts of its backup (shards/machine/invalidate.go). After an
 // error, the next call continues where this one stopped. With keepLeases, no lease expires until the namespace is woken.
 func (c *restoreCatalog) invalidate(ctx context.Context, at Route, keepLeases bool) error {
-	if err := c.RequireLevel(ctx, machine.LevelInvalidate); errors.As(err, new(*shards.LevelError)) {
-		return nil
-	} else if err != nil {
-		return err
-	}
 	for renewed := time.Now(); ; {
 		if !keepLeases && time.Since(renewed) > alignTime {
 			if err := c.renewLeases(ctx, at); err != nil {
@@ -422,7 +414,7 @@ func (c *restoreCatalog) assignName(ctx context.Context, at Route, tenant tenanc
 			return err
 		}
 		if how.protected {
-			if err := c.checkProtectable(ctx, tenant, owner.Message); err != nil {
+			if err := checkProtectable(tenant, owner.Message); err != nil {
 				return err
 			}
 			owner.Message.ProtectedNamespaces++
@@ -534,11 +526,7 @@ func (c *restoreCatalog) vacate(
 		return rejected
 	}
 	t.RemoveAt(store.MoveKey(id), m.Revision)
-	level := uint32(machine.LevelMoves)
-	if how.replaces {
-		level = machine.LevelRewinds
-	}
-	purge := purgeOf(refOf(tenant, owner), present.Message, level)
+	purge := purgeOf(refOf(tenant, owner), present.Message)
 	purge.Epoch = at.Epoch + abortEpochs
 	t.Put(store.PurgeKey(id), purge)
 	return nil

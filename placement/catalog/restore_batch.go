@@ -43,13 +43,8 @@ type SmallNamespace struct {
 // RestoreTenants atomically restores as many tenants as fit in one transaction, or none with dryRun. It skips a
 // tenant whose name, API key IDs or etcd names are in use. It is idempotent: restored includes the tenants that an
 // earlier call restored from the same backup. pending lists those that were neither skipped nor restored.
-//
-// Below machine.LevelBatchRestores, it skips all tenants, and the caller must restore them one at a time.
 func (c *restoreCatalog) RestoreTenants(ctx context.Context, list []SmallTenant, dryRun bool) (restored, pending []tenancy.TenantID, err error) {
 	if err := c.validateBatch(ctx, list); err != nil {
-		return nil, nil, err
-	}
-	if cluster, err := c.clusterAtLevel(ctx, 0); err != nil || cluster.GetLevel() < machine.LevelBatchRestores {
 		return nil, nil, err
 	}
 	restored, absent, err := c.findRestored(ctx, list, dryRun)
@@ -78,7 +73,7 @@ func (c *restoreCatalog) RestoreTenants(ctx context.Context, list []SmallTenant,
 
 // validateBatch checks names, plans and feature levels.
 func (c *restoreCatalog) validateBatch(ctx context.Context, list []SmallTenant) error {
-	level := uint32(machine.LevelMoves)
+	var level uint32
 	seen := make(map[string]bool)
 	for _, t := range list {
 		if err := tenancy.ValidateTenant(t.ID); err != nil {

@@ -13,7 +13,6 @@ import (
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
@@ -150,7 +149,7 @@ func (c *restoreCatalog) beginClusterRestore(ctx context.Context, r ClusterResto
 	if len(r.Digest) == 0 {
 		return found, nil
 	}
-	if err := c.RequireLevel(ctx, max(r.Backup.GetLevel(), machine.LevelClusterRestores)); err != nil {
+	if err := c.RequireLevel(ctx, r.Backup.GetLevel()); err != nil {
 		return found, err
 	}
 	if !resumes { // it rewrites the cluster's record, so the change below succeeds in the next attempt

@@ -30,7 +30,6 @@ func newNamedCluster(t *testing.T, id string, tenants ...string) *catalog.Catalo
 	bootstrap := catalogtest.Bootstrap(2)
 	bootstrap.ClusterID = id
 	require.NoError(t, c.EnsureCluster(t.Context(), bootstrap))
-	catalogtest.RaiseLevel(t, c)
 	for _, name := range tenants {
 		require.NoError(t, c.CreateTenants(t.Context(), []catalog.NewTenant{{ID: tenantID(name)}})[0].Err)
 	}

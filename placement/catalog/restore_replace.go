@@ -112,11 +112,6 @@ type comparison struct {
 //
 // It returns the next position if it stops early.
 func (c *restoreCatalog) reconcile(ctx context.Context, rewound, live Route, what comparison) (next []byte, err error) {
-	if err := c.RequireLevel(ctx, machine.LevelReconcile); errors.As(err, new(*shards.LevelError)) {
-		return nil, nil
-	} else if err != nil {
-		return nil, err
-	}
 	for from := what.from; ; {
 		var pages [2]*internalv1.ExportNamespaceResponse
 		for i, at := range []Route{rewound, live} {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"errors"
 	"math"
 	"time"
 
@@ -12,7 +11,6 @@ import (
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
@@ -35,14 +33,6 @@ var errRewindUnfinished = &refusal.Error{
 	Metadata: refusal.Metadata{"occupied": "it is being rewound", "unfinished": "true"},
 }
 
-func (c *restoreCatalog) supportsKeyLeases(ctx context.Context) (bool, error) {
-	err := c.RequireLevel(ctx, machine.LevelKeyLeases)
-	if errors.As(err, new(*shards.LevelError)) {
-		return false, nil
-	}
-	return err == nil, err
-}
-
 // expiriesOf returns the deadlines that keys with a TTL had at a revision, by key.
 func (c *restoreCatalog) expiriesOf(ctx context.Context, at Route, revision uint64, kvs []*flotillav1.KeyValue) (map[string]*internalv1.KeyExpiry, error) {
 	req, expiries := &internalv1.ExportNamespace{Issued: true, ExpiryRevision: revision}, make(map[string]*internalv1.KeyExpiry)
@@ -53,9 +43,6 @@ func (c *restoreCatalog) expiriesOf(ctx context.Context, at Route, revision uint
 	}
 	if len(req.GetExpiryKeys()) == 0 {
 		return expiries, nil
-	}
-	if ok, err := c.supportsKeyLeases(ctx); !ok {
-		return expiries, err
 	}
 	found, err := c.client.Export(ctx, at, req)
 	for _, e := range found.GetExpiries() {
@@ -71,29 +58,26 @@ func (c *restoreCatalog) keyLeaseCounters(ctx context.Context, at Route) (*inter
 
 // reconcilePaused is the run of reconcile during which callers wait.
 func (c *restoreCatalog) reconcilePaused(ctx context.Context, rewound, live Route, compared *comparedUpTo) error {
-	keyLeases, err := c.supportsKeyLeases(ctx)
+	keyLeases := true
 	for _, at := range []Route{rewound, live} {
-		if keyLeases && err == nil {
-			var counters *internalv1.ExportNamespaceResponse
-			counters, err = c.keyLeaseCounters(ctx, at)
-			keyLeases = counters.GetKeyLeases() <= pausedKeyLeasesMax
+		counters, err := c.keyLeaseCounters(ctx, at)
+		if err != nil {
+			return err
+		}
+		if keyLeases = counters.GetKeyLeases() <= pausedKeyLeasesMax; !keyLeases {
+			break
 		}
 	}
-	if err == nil {
-		_, err = c.reconcile(ctx, rewound, live, comparison{keyLeases: keyLeases})
-	}
+	_, err := c.reconcile(ctx, rewound, live, comparison{keyLeases: keyLeases})
 	if err == nil {
 		err = c.keepHoldersPaused(ctx, rewound, live, compared)
 	}
 	return err
 }
 
-// presentTTLClock returns the value that a backup's TTL clock has reached by now, or 0 below its feature level. That is normally
+// presentTTLClock returns the value that a backup's TTL clock has reached by now. That is normally
 // the live namespace's clock. The backup may come from another namespace, so its age on the wall clock is the upper limit.
 func (c *restoreCatalog) presentTTLClock(ctx context.Context, live Route, backup *internalv1.BackupState) (uint64, error) {
-	if ok, err := c.supportsKeyLeases(ctx); !ok {
-		return 0, err
-	}
 	counters, err := c.keyLeaseCounters(ctx, live)
 	if err != nil {
 		return 0, err

@@ -59,9 +59,6 @@ func (c *ssoCatalog) ReadSSO(ctx context.Context, tenant tenancy.TenantID) (*int
 // ChangeSSO edits the single sign-on settings, and returns their version. It maintains the version and the
 // registration, and deletes all sessions if the issuer or client ID changes.
 func (c *ssoCatalog) ChangeSSO(ctx context.Context, tenant tenancy.TenantID, edit func(*internalv1.SSORecord) error) (version uint64, err error) {
-	if err := c.RequireLevel(ctx, machine.LevelTenantSettings); err != nil {
-		return 0, err
-	}
 	err = store.RetryConflicts(ctx, func() error {
 		var t store.Txn
 		owner, err := c.expectOwner(ctx, &t, tenant)
@@ -78,11 +75,6 @@ func (c *ssoCatalog) ChangeSSO(ctx context.Context, tenant tenancy.TenantID, edi
 		version = before.GetVersion()
 		if err := edit(after); err != nil || proto.Equal(before, after) {
 			return err
-		}
-		if set := after.GetProvider().GetCompatibility(); set != nil && !proto.Equal(set, before.GetProvider().GetCompatibility()) {
-			if err := c.RequireLevel(ctx, machine.LevelSSOCompatibility); err != nil {
-				return err
-			}
 		}
 		for _, role := range after.GetProvider().GetRoles() {
 			permissions, _ := tenancy.ParsePermissions(role.GetPermissions()) // the caller has validated them

@@ -9,10 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
-	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -20,9 +18,6 @@ func TestOffboardingRevokesAPIKeysCreatedBeforeAndAfterTheUpgrade(t *testing.T) 
 	t.Parallel()
 	c, clock := newTimed(t)
 	ctx := t.Context()
-	upgrade := func(level uint32) {
-		require.NoError(t, c.UpgradeAlone(ctx, catalogtest.NodeID, &internalv1.NodeRecord{Level: level}))
-	}
 	as := func(p tenancy.Principal) context.Context {
 		p.Tenant = "acme"
 		return catalog.WithAct(tenancy.NewContext(ctx, &p), catalog.Act{Actor: p.Actor()})
@@ -32,7 +27,6 @@ func TestOffboardingRevokesAPIKeysCreatedBeforeAndAfterTheUpgrade(t *testing.T) 
 		key, err := c.CreateAPIKey(ctx, catalog.APIKey{ID: id, Tenant: "acme"})
 		return key.Person, err
 	}
-	upgrade(machine.LevelPeople - 1)
 	require.NoError(t, c.CreateTenants(ctx, []catalog.NewTenant{{ID: "acme"}})[0].Err)
 	session := &internalv1.SSOSessionRecord{Person: "ann", ExpireTimeMs: uint64(clock.Now().Add(time.Hour).UnixMilli())}
 	require.NoError(t, c.CreateSession(ctx, "acme", catalog.Session{ID: "s", SSOSessionRecord: session}, ""))
@@ -41,12 +35,12 @@ func TestOffboardingRevokesAPIKeysCreatedBeforeAndAfterTheUpgrade(t *testing.T) 
 	ann := as(tenancy.Principal{Session: "s", Person: "ann"})
 	creator := ann
 	for i := range chain {
-		person, err := create(creator, fmt.Sprint("old", i))
+		// Versions before feature level 11 stored only the actor, as a call without a principal does.
+		person, err := create(catalog.WithAct(ctx, catalog.Act{Actor: catalog.ActorOf(creator)}), fmt.Sprint("old", i))
 		require.NoError(t, err)
-		require.Empty(t, person, "nothing new is stored before the level")
+		require.Empty(t, person)
 		creator = as(tenancy.Principal{KeyID: fmt.Sprint("old", i)}) //nolint:fatcontext // each is derived from ctx
 	}
-	upgrade(machine.LevelPeople)
 	require.NoError(t, c.SetIssuer(creator, "acme", &flotillav1.Issuer{Name: "ci"}, false))
 	byIssuer := as(tenancy.Principal{Issuer: "ci"})
 	person, err := create(byIssuer, "new")

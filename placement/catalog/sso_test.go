@@ -22,16 +22,11 @@ func setProvider(r *internalv1.SSORecord) error {
 	return nil
 }
 
-func TestSSOSettingsAreGatedByFeatureLevelAndBackedUp(t *testing.T) {
+func TestSSOSettingsAreBackedUp(t *testing.T) {
 	t.Parallel()
 	from, _ := newTimed(t)
 	to, _ := newTimed(t)
 	_, err := from.ChangeSSO(t.Context(), "", setProvider)
-	require.ErrorAs(t, err, new(*shards.LevelError))
-	for _, c := range []*catalog.Catalog{from, to} {
-		require.NoError(t, c.UpgradeAlone(t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.Level}))
-	}
-	_, err = from.ChangeSSO(t.Context(), "", setProvider)
 	require.NoError(t, err)
 	backup, err := from.ExportOperators(t.Context())
 	require.NoError(t, err)
@@ -42,30 +37,11 @@ func TestSSOSettingsAreGatedByFeatureLevelAndBackedUp(t *testing.T) {
 	require.NotNil(t, restored.GetProvider())
 }
 
-func TestSSOCompatibilityOptionsRequireANewEnoughFeatureLevel(t *testing.T) {
-	t.Parallel()
-	c, _ := newTimed(t)
-	for _, level := range []uint32{machine.LevelTenantSettings, machine.LevelSSOCompatibility} {
-		require.NoError(t, c.UpgradeAlone(t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: level}))
-		_, err := c.ChangeSSO(t.Context(), "", setProvider)
-		require.NoError(t, err)
-		_, err = c.ChangeSSO(t.Context(), "", func(r *internalv1.SSORecord) error {
-			r.Provider.Compatibility = &flotillav1.SSOCompatibility{SkipUserinfo: true}
-			return nil
-		})
-		if level < machine.LevelSSOCompatibility {
-			require.ErrorAs(t, err, new(*shards.LevelError))
-		} else {
-			require.NoError(t, err)
-		}
-	}
-}
-
 func TestRoleWithANewActionRequiresItsFeatureLevel(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	setRole := func(level uint32) error {
-		require.NoError(t, c.UpgradeAlone(t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: level}))
+		catalogtest.SetLevel(t, c, level)
 		_, err := c.ChangeSSO(t.Context(), "", func(r *internalv1.SSORecord) error {
 			err := setProvider(r)
 			r.Provider.Roles = []*flotillav1.SSORole{{Name: "monitoring", Permissions: tenancy.Permissions{{Actions: tenancy.ActionMetrics}}.Proto()}}

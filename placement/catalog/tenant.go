@@ -25,9 +25,6 @@ type tenantCatalog struct {
 	moves     *moveCatalog
 }
 
-// TenantState is a tenant's lifecycle state.
-type TenantState = internalv1.TenantState
-
 // Tenant states. Only an active tenant's credentials are accepted.
 const (
 	TenantActive    = internalv1.TenantState_TENANT_STATE_ACTIVE
@@ -48,7 +45,7 @@ type Tenant struct {
 	Number      tenancy.TenantNumber
 	Description string
 	CreateTime  time.Time
-	State       TenantState
+	State       internalv1.TenantState
 	// Restoring is true while the tenant is suspended because its restore is incomplete.
 	Restoring bool
 	// PurgeTime is when the data is removed; zero unless it is being deleted.
@@ -164,7 +161,7 @@ func (c *tenantCatalog) PatchTenantLimits(ctx context.Context, id tenancy.Tenant
 			if err != nil {
 				return "", err
 			}
-			if err := c.checkVersion(ctx, "the set of limits", set.IfVersion, current.LimitsVersion()); err != nil {
+			if err := checkVersion("the set of limits", set.IfVersion, current.LimitsVersion()); err != nil {
 				return "", err
 			}
 		}
@@ -198,7 +195,7 @@ func (c *tenantCatalog) SetOrigins(ctx context.Context, id tenancy.TenantID, ori
 // SetOriginsIf is SetOrigins with a precondition: unless version is nil, it must be the current ListVersion.
 func (c *tenantCatalog) SetOriginsIf(ctx context.Context, id tenancy.TenantID, origins []string, version *uint64) error {
 	_, err := c.alterTenant(ctx, id, func(r *internalv1.TenantRecord, _ *store.Txn) (string, error) {
-		if err := c.checkVersion(ctx, "the list of origins", version, ListVersion(r.GetOrigins())); err != nil {
+		if err := checkVersion("the list of origins", version, ListVersion(r.GetOrigins())); err != nil {
 			return "", err
 		}
 		r.Origins = origins

@@ -5,12 +5,10 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/allowlist"
 )
@@ -52,13 +50,9 @@ func (c *tenantCatalog) CreateTenants(ctx context.Context, list []NewTenant) []C
 	results := make([]CreatedTenant, len(list))
 	var left []int
 	seen := make(map[tenancy.TenantID]bool, len(list))
-	enforced := sync.OnceValue(func() error { return c.RequireLevel(ctx, machine.LevelTenantSettings) })
 	for i, one := range list {
 		if results[i].Err = one.check(); results[i].Err == nil && seen[one.ID] {
 			results[i].Err = &tenancy.AlreadyExistsError{What: "tenant", Name: string(one.ID)}
-		}
-		if results[i].Err == nil && (one.AllowList != nil || one.DeletionProtection) {
-			results[i].Err = enforced()
 		}
 		if results[i].Err == nil {
 			left = append(left, i)

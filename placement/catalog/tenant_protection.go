@@ -10,7 +10,6 @@ import (
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
@@ -36,7 +35,7 @@ func (c *tenantCatalog) UpdateTenant(ctx context.Context, id tenancy.TenantID, u
 			r.Description, details = *text, append(details, "description changed")
 		}
 		if on := update.DeletionProtection; on != nil && *on != r.GetDeletionProtection() {
-			if err := c.checkProtectable(ctx, id, r); err != nil {
+			if err := checkProtectable(id, r); err != nil {
 				return "", err
 			}
 			r.DeletionProtection, details = *on, append(details, describeProtection("tenant", *on))
@@ -56,7 +55,7 @@ func (c *tenantCatalog) ProtectNamespace(ctx context.Context, tenant tenancy.Ten
 		if after = namespaceOf(name, r.Message); err != nil || on == nil || *on == after.DeletionProtection {
 			return err
 		}
-		if err := c.checkProtectable(ctx, tenant, owner.Message); err != nil {
+		if err := checkProtectable(tenant, owner.Message); err != nil {
 			return err
 		}
 		move, err := c.store.ReadMove(ctx, tenancy.NamespaceID(r.Message.GetId()))
@@ -77,11 +76,11 @@ func (c *tenantCatalog) ProtectNamespace(ctx context.Context, tenant tenancy.Ten
 }
 
 // checkProtectable returns an error if deletion protection would have no effect.
-func (c *common) checkProtectable(ctx context.Context, id tenancy.TenantID, r *internalv1.TenantRecord) error {
+func checkProtectable(id tenancy.TenantID, r *internalv1.TenantRecord) error {
 	if r.GetState() == TenantDeleting {
 		return wrongState(id, r)
 	}
-	return c.RequireLevel(ctx, machine.LevelTenantSettings)
+	return nil
 }
 
 // setProtection updates the records of a namespace and its tenant. The caller must write both.

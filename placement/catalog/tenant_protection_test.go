@@ -9,8 +9,6 @@ import (
 	"github.com/flotillakv/flotilla/placement/catalog"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/allowlist"
 )
@@ -24,7 +22,6 @@ func errorOf[T any](_ T, err error) error { return err }
 func TestDeletionProtectionBlocksEveryKindOfDeletion(t *testing.T) {
 	t.Parallel()
 	c, h := newObserved(t)
-	upgrade(t, c)
 	ctx, limits := t.Context(), tenancy.Limits{}.WithDefaults()
 	require.NoError(t, c.AddEtcdUser(ctx, "acme", catalog.EtcdPassword{}, []string{"default", "spare"}))
 	addTenant(t, c, "abc")
@@ -71,7 +68,6 @@ func TestDeletionProtectionBlocksEveryKindOfDeletion(t *testing.T) {
 func TestAllowListAndDeletionProtectionSurviveRecreatingAnEtcdUser(t *testing.T) {
 	t.Parallel()
 	c, _ := newObserved(t)
-	upgrade(t, c)
 	ctx := t.Context()
 	require.NoError(t, c.AddEtcdUser(ctx, "acme", catalog.EtcdPassword{}, []string{"default"}))
 	require.NoError(t, c.AddEtcdRole(ctx, "role"))
@@ -97,34 +93,11 @@ func TestAllowListAndDeletionProtectionSurviveRecreatingAnEtcdUser(t *testing.T)
 	require.Equal(t, list, key().AllowList)
 }
 
-func TestTenantSettingsRequireANewEnoughFeatureLevel(t *testing.T) {
-	t.Parallel()
-	c, _ := newObserved(t)
-	ctx := t.Context()
-	require.NoError(t, errorOf(c.FinalizeUpgrade(ctx, func(*catalog.Records) (uint32, error) { return machine.LevelTenantSettings - 1, nil })))
-	addTenant(t, c, "acme")
-	list, err := allowlist.Parse([]string{"::1"})
-	require.NoError(t, err)
-	for i, err := range []error{
-		c.SetAllowList(ctx, "acme", "", list, nil),
-		c.SetOriginsIf(ctx, "acme", nil, new(catalog.ListVersion(nil))),
-		errorOf(c.CreateAPIKey(ctx, catalog.APIKey{ID: "key", Tenant: "acme", AllowList: list})),
-		errorOf(c.ProtectNamespace(ctx, "acme", "default", new(true))),
-		errorOf(c.CreateProtectedNamespaces(ctx, "acme", []string{"new"}, tenancy.Limits{}.WithDefaults())),
-		errorOf(c.UpdateTenant(ctx, "acme", catalog.TenantUpdate{DeletionProtection: new(true)})),
-		c.CreateTenants(ctx, []catalog.NewTenant{{ID: "a", AllowList: list}})[0].Err,
-		c.CreateTenants(ctx, []catalog.NewTenant{{ID: "b", DeletionProtection: true}})[0].Err,
-	} {
-		require.ErrorAs(t, err, new(*shards.LevelError), "call %d", i)
-	}
-}
-
 // When a tenant's move to another cluster is retried, the tenant is exported again, and the new backup has a different digest. The new
 // backup must be able to replace the partly restored tenant, even if that tenant has deletion protection.
 func TestDeletionProtectionAllowsRetryingAnInterruptedRestore(t *testing.T) {
 	t.Parallel()
 	c, _ := newObserved(t)
-	upgrade(t, c)
 	ctx := t.Context()
 	addTenant(t, c, "source")
 	require.NoError(t, errorOf(c.UpdateTenant(ctx, "source", catalog.TenantUpdate{DeletionProtection: new(true)})))
@@ -146,7 +119,6 @@ func TestDeletionProtectionAllowsRetryingAnInterruptedRestore(t *testing.T) {
 func TestAPIKeyCannotWidenItsOwnAllowList(t *testing.T) {
 	t.Parallel()
 	c, h := newObserved(t)
-	upgrade(t, c)
 	ctx := t.Context()
 	addTenant(t, c, "acme")
 	require.NoError(t, errorOf(c.CreateAPIKey(ctx, catalog.APIKey{ID: "key", Tenant: "acme"})))

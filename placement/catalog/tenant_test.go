@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -64,7 +65,7 @@ func TestTransitionsBetweenTenantStates(t *testing.T) {
 	c, clock := newTimed(t)
 	ctx := t.Context()
 	newTimedTenant(t, c, "acme")
-	state := func(want catalog.TenantState) {
+	state := func(want internalv1.TenantState) {
 		t.Helper()
 		got, err := c.Tenant(ctx, "acme")
 		require.NoError(t, err)

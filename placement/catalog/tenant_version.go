@@ -2,7 +2,6 @@ package catalog
 
 import (
 	"cmp"
-	"context"
 	"crypto/sha256"
 	"encoding/binary"
 
@@ -11,7 +10,6 @@ import (
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
@@ -42,12 +40,9 @@ func versionOf(setting proto.Message) uint64 {
 }
 
 // checkVersion enforces a precondition, unless expected is nil.
-func (c *common) checkVersion(ctx context.Context, setting string, expected *uint64, current uint64) error {
-	if expected == nil {
+func checkVersion(setting string, expected *uint64, current uint64) error {
+	if expected == nil || *expected == current {
 		return nil
-	}
-	if err := c.RequireLevel(ctx, machine.LevelTenantSettings); err != nil || *expected == current {
-		return err
 	}
 	what := "someone else has changed " + setting + " since it was read"
 	if *expected == 0 {

@@ -156,7 +156,7 @@ func (c *transferCatalog) writeDeparture(ctx context.Context, d *departing, deta
 // BeginDeparture starts moving a namespace to another cluster, and returns the feature level that the target
 // needs. It resumes an earlier move that is committed, and aborts one that is not.
 func (c *transferCatalog) BeginDeparture(ctx context.Context, tenant tenancy.TenantID, name string) (b Backup, level uint32, err error) {
-	cluster, err := c.clusterAtLevel(ctx, machine.LevelDepartures)
+	cluster, err := c.readCluster(ctx)
 	if err != nil {
 		return b, 0, err
 	}

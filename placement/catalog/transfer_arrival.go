@@ -29,9 +29,6 @@ func (c *transferCatalog) Expect(ctx context.Context, tenant tenancy.TenantID, n
 	c.allocator.mu.Lock()
 	defer c.allocator.mu.Unlock()
 	err = store.RetryConflicts(ctx, func() error {
-		if err := c.RequireLevel(ctx, machine.LevelDepartures); err != nil {
-			return err
-		}
 		owner, present, err := c.restores.readTarget(ctx, tenant, name, limits)
 		if err != nil {
 			return err

@@ -37,14 +37,15 @@ type usageCatalog struct {
 }
 
 const (
-	// UsageRowsMax bounds the rows of one batch, and of one WriteUsage without batches.
+	// UsageRowsMax bounds the rows of one batch.
 	UsageRowsMax = 100
-	// UsageBatchedRowsMax bounds the rows of one WriteUsage with batches. Each row uses up to three operations.
+	// UsageBatchedRowsMax bounds the rows of one WriteUsage. Each row uses up to three operations.
 	UsageBatchedRowsMax = 300
 	// usageHours is the retention period of usage: 400 days.
 	usageHours = 400 * 24
-	// levelPackedUsage is the feature level from which batches and daily rows are written. Older nodes cannot read them.
-	levelPackedUsage = 11
+	// usageHourMax is an upper bound for the hours of usage rows.
+	usageHourMax = 1<<32 - 2
+	hourMS       = 3600 * 1000
 )
 
 // UsageRow is one process's running total for a tenant and an hour.
@@ -59,7 +60,7 @@ type UsageRow struct {
 	First bool
 	// Batch is an optional name, without a slash. Rows with the same Batch, Boot, Hour and UsageGroup are stored in one record,
 	// which each write replaces. A write may therefore omit one of the record's tenants only if another record has its total.
-	// Set Batch only if the tenant has a number, and BatchesUsage returns true.
+	// Set Batch only if the tenant has a number.
 	Batch string
 	// stored is a deleted namespace's storage usage in the month that ends with Hour.
 	stored []*internalv1.StoredRun
@@ -114,7 +115,7 @@ func (s UsageSource) spans(first, last uint64) []usageSpan {
 	return spans
 }
 
-// WriteUsage atomically overwrites up to UsageRowsMax rows, or UsageBatchedRowsMax if BatchesUsage returns true. A row's
+// WriteUsage atomically overwrites up to UsageBatchedRowsMax rows. A row's
 // usage must never decrease. It is idempotent, so retry it after an unknown outcome.
 func (c *usageCatalog) WriteUsage(ctx context.Context, rows []UsageRow) error {
 	var t store.Txn
@@ -122,7 +123,7 @@ func (c *usageCatalog) WriteUsage(ctx context.Context, rows []UsageRow) error {
 	for _, row := range rows {
 		if row.Batch == "" {
 			t.Put(usageHourKey(row.Tenant, row.Hour)+row.Boot, &internalv1.UsageRecord{Usage: row.Usage, Stored: row.stored})
-		} else if err := c.addToBatch(batches, row); err != nil {
+		} else if err := addToBatch(batches, row); err != nil {
 			return err
 		}
 		// The row's hour comes from the system clock. A later hour's row removes whatever this one leaves.

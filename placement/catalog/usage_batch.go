@@ -11,7 +11,6 @@ import (
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -33,19 +32,13 @@ func UsageGroup(tenant tenancy.TenantNumber) uint64 {
 	return uint64(tenant) / usageGroupRun % usageGroups
 }
 
-// BatchesUsage reports whether this node knows that the feature level allows batches. See UsageRow.Batch.
-func (c *usageCatalog) BatchesUsage() bool { return c.directory.Level() >= levelPackedUsage }
-
 // groupBatches returns the span of a group's batches.
 func groupBatches(group uint64) store.Span {
 	return store.Span{In: tenancy.LedgerNamespace, Prefix: fmt.Sprintf("%s%02x/", store.UsageBatchesPrefix, group)}
 }
 
 // addToBatch adds a row to its record in batches.
-func (c *usageCatalog) addToBatch(batches map[string]*internalv1.UsageBatchRecord, row UsageRow) error {
-	if !c.BatchesUsage() {
-		return &shards.LevelError{Needs: levelPackedUsage, Has: c.directory.Level()}
-	}
+func addToBatch(batches map[string]*internalv1.UsageBatchRecord, row UsageRow) error {
 	if row.Tenant.Number == 0 || row.Usage == nil || strings.Contains(row.Boot+row.Batch, "/") {
 		return errInvalidBatch
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -43,7 +42,7 @@ type Billed struct {
 // next is the after of the next page, or 0 at the end. Tenants are listed in creation order, which mostly matches
 // their order on disk. Listing by name would cost a disk read per tenant in a large cluster.
 func (c *usageCatalog) BillPresent(ctx context.Context, after tenancy.TenantNumber, limit, first, last uint64) (page []Billed, next tenancy.TenantNumber, err error) {
-	cluster, err := c.clusterAtLevel(ctx, machine.LevelPacks)
+	cluster, err := c.readCluster(ctx)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -74,9 +73,6 @@ func (c *usageCatalog) BillPresent(ctx context.Context, after tenancy.TenantNumb
 
 // BillRemoved is BillPresent for removed tenants.
 func (c *usageCatalog) BillRemoved(ctx context.Context, after tenancy.TenantNumber, limit, first, last uint64) (page []Billed, next tenancy.TenantNumber, err error) {
-	if err := c.RequireLevel(ctx, machine.LevelPacks); err != nil {
-		return nil, 0, err
-	}
 	removed, more, err := c.ListRemovedTenants(ctx, after, limit)
 	if err != nil {
 		return nil, 0, err

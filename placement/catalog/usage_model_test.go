@@ -38,10 +38,7 @@ func TestUsageMatchesTheModel(t *testing.T) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
 			m := newUsageModel(t, seed)
-			for step := range 240 {
-				if step == 30 {
-					m.raise(packedLevel)
-				}
+			for range 240 {
 				m.step()
 			}
 			m.requireRestored()
@@ -64,6 +61,8 @@ type usageModel struct {
 	totals  map[modelTotal]uint64
 	// lastHour is the hour of the last write.
 	lastHour uint64
+	// hourlyOnly is true while the model writes the rows of a version before feature level 11.
+	hourlyOnly bool
 
 	reader  *ledgerNode
 	packers [2]*ledgerNode
@@ -81,7 +80,7 @@ type usageModel struct {
 func newUsageModel(t *testing.T, seed uint64) *usageModel {
 	t.Helper()
 	m := &usageModel{
-		ledgerCluster: newLedgerCluster(t, "old", packedLevel-1, 33), rng: rand.New(rand.NewPCG(seed, 0)),
+		ledgerCluster: newLedgerCluster(t, "old", 33), rng: rand.New(rand.NewPCG(seed, 0)),
 		tenants: []int{1, 2, 31, 32, 33}, totals: make(map[modelTotal]uint64),
 	}
 	require.NotEqual(t, catalog.UsageGroup(31), catalog.UsageGroup(32))
@@ -94,9 +93,11 @@ func newUsageModel(t *testing.T, seed uint64) *usageModel {
 	for i := range m.packers {
 		m.restartPacker(i)
 	}
+	m.hourlyOnly = true
 	for range 200 { // more than one page of hourly rows
 		m.write(m.hour() - m.rng.Uint64N(100))
 	}
+	m.hourlyOnly = false
 	return m
 }
 
@@ -126,18 +127,18 @@ func (m *usageModel) step() {
 		m.restartPacker(m.rng.IntN(2))
 	case n < 75 && len(m.delayed) > 0:
 		require.NoError(m.t, m.delayed[m.rng.IntN(len(m.delayed))]())
-	case n < 80 && m.level >= packedLevel:
+	case n < 80:
 		m.backUp()
 	default:
 		m.read()
 	}
 }
 
-// write increases some of an hour's running totals, and stores them in any row format that the feature level allows.
+// write increases some of an hour's running totals, and stores them in any row format.
 func (m *usageModel) write(hour uint64) {
 	m.lastHour = hour
 	boot, form := fmt.Sprint("boot-", m.rng.IntN(3)), 0
-	if m.level >= packedLevel {
+	if !m.hourlyOnly {
 		form = m.rng.IntN(8)
 	}
 	var older, rows []catalog.UsageRow
@@ -270,7 +271,7 @@ func (m *usageModel) requireRestored() {
 	m.t.Helper()
 	m.backUp()
 	const taken = 2
-	to := newLedgerCluster(m.t, "new", packedLevel, taken)
+	to := newLedgerCluster(m.t, "new", taken)
 	write := beginRestore(m.t, m.Catalog, to.Catalog)
 	parts := slices.Concat(m.backup, m.backup[:1]) // older totals must not overwrite newer totals
 	for i, part := range parts {

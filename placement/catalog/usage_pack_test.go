@@ -24,16 +24,11 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// packedLevel is the first feature level at which usage is written in batches that cover many tenants, and is later packed (merged) into
-// daily rows per tenant.
-const packedLevel = 11
-
 var errInjected = errors.New("injected failure")
 
 // ledgerNode is a node whose access to the ledger a test can intercept.
 type ledgerNode struct {
 	*catalog.Catalog
-	directory *catalog.Directory
 	// skew is the offset of the node's clock from the true time.
 	skew time.Duration
 	// before is a hook that runs before each read or write of the ledger.
@@ -90,11 +85,10 @@ type ledgerCluster struct {
 	t     *testing.T
 	host  *catalogtest.Host
 	clock *clock
-	level uint32
 }
 
 // newLedgerCluster starts a cluster with the tenants t-1, t-2 and so on. Its clock starts half an hour after midnight.
-func newLedgerCluster(t *testing.T, id string, level uint32, tenants int) *ledgerCluster {
+func newLedgerCluster(t *testing.T, id string, tenants int) *ledgerCluster {
 	t.Helper()
 	c := &ledgerCluster{
 		t: t, host: catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2)),
@@ -104,7 +98,6 @@ func newLedgerCluster(t *testing.T, id string, level uint32, tenants int) *ledge
 	bootstrap := catalogtest.Bootstrap(2)
 	bootstrap.ClusterID = id
 	require.NoError(t, c.EnsureCluster(t.Context(), bootstrap))
-	c.raise(level)
 	for i := range tenants {
 		require.NoError(t, c.CreateTenants(t.Context(), []catalog.NewTenant{{ID: numbered(i + 1).ID}})[0].Err)
 	}
@@ -116,27 +109,14 @@ func numbered(number int) tenancy.TenantRef {
 	return tenancy.TenantRef{ID: tenantID(fmt.Sprint("t-", number)), Number: tenancy.TenantNumber(number)}
 }
 
-// startNode returns a new node with no in-memory state, apart from the current feature level.
+// startNode returns a new node with no in-memory state.
 func (c *ledgerCluster) startNode() *ledgerNode {
 	c.t.Helper()
-	n := &ledgerNode{directory: catalog.NewDirectory()}
+	n := &ledgerNode{}
 	var err error
-	n.Catalog, err = catalog.New(ledgerHost{c.host, n}, n.directory, catalog.Config{}, func() time.Time { return c.clock.Now().Add(n.skew) }, slog.New(slog.DiscardHandler))
+	n.Catalog, err = catalog.New(ledgerHost{c.host, n}, catalog.NewDirectory(), catalog.Config{}, func() time.Time { return c.clock.Now().Add(n.skew) }, slog.New(slog.DiscardHandler))
 	require.NoError(c.t, err)
-	n.learn(c.level)
 	return n
-}
-
-func (n *ledgerNode) learn(level uint32) {
-	n.directory.Seed(&internalv1.Directory{Revision: uint64(level), Cluster: &internalv1.ClusterRecord{Level: level}})
-}
-
-// raise raises the cluster's feature level. Nodes that the test has started with startNode still see the old level.
-func (c *ledgerCluster) raise(level uint32) {
-	c.t.Helper()
-	require.NoError(c.t, c.UpgradeAlone(c.t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: level}))
-	c.level = level
-	c.learn(level)
 }
 
 func (c *ledgerCluster) hour() uint64 { return uint64(c.clock.Now().Unix()) / 3600 }
@@ -181,8 +161,7 @@ func (c *ledgerCluster) requests(number int) map[uint64]uint64 {
 	return requests
 }
 
-// ledgerRows holds the number of ledger rows of each kind. Nodes whose feature level is below packedLevel cannot read batch rows or daily
-// rows.
+// ledgerRows holds the number of ledger rows of each kind.
 type ledgerRows struct{ batches, daily, others int }
 
 func (c *ledgerCluster) rows() (rows ledgerRows) {
@@ -205,9 +184,9 @@ func (c *ledgerCluster) rows() (rows ledgerRows) {
 	return rows
 }
 
-func TestHourlyUsageIsMergedIntoDailyRowsOnlyAfterTheUpgrade(t *testing.T) {
+func TestHourlyUsageIsMergedIntoDailyRows(t *testing.T) {
 	t.Parallel()
-	c, ctx := newLedgerCluster(t, "old", packedLevel-1, 0), t.Context()
+	c, ctx := newLedgerCluster(t, "old", 0), t.Context()
 	now, want := c.hour(), make(map[uint64]uint64)
 	for hour := now - 48; hour <= now; hour++ {
 		c.use(1, 10, hour, "a", "", hour)
@@ -217,16 +196,11 @@ func TestHourlyUsageIsMergedIntoDailyRowsOnlyAfterTheUpgrade(t *testing.T) {
 	require.NoError(t, c.WriteUsage(ctx, []catalog.UsageRow{{Tenant: named.Tenant, Hour: now - 1, Boot: "a", Usage: &flotillav1.Usage{Requests: 1}}}))
 	c.use(11, 11, now-1, "namespace-7", "", 1)
 
-	require.False(t, c.BatchesUsage())
-	err := c.WriteUsage(ctx, []catalog.UsageRow{{Tenant: numbered(1), Hour: now, Boot: "a", Batch: "b", Usage: &flotillav1.Usage{}}})
-	require.ErrorAs(t, err, new(*shards.LevelError))
-	c.maintain()
-	require.Equal(t, ledgerRows{others: 10*49 + 2}, c.rows(), "older nodes can still read every row")
+	require.Equal(t, ledgerRows{others: 10*49 + 2}, c.rows())
 
-	behind := c.startNode()
-	c.raise(packedLevel)
 	c.use(1, 10, now, "a", "b", now+5) // the same process now writes its running totals in batches
 	want[now] += 5
+	var err error
 	for steps, more := 0, true; more; steps++ {
 		require.Equal(t, want, c.requests(9))
 		require.Less(t, steps, 2, "each new leader continues the conversion")
@@ -240,14 +214,12 @@ func TestHourlyUsageIsMergedIntoDailyRowsOnlyAfterTheUpgrade(t *testing.T) {
 	require.Equal(t, want, c.requests(9))
 	require.Equal(t, map[uint64]uint64{now - 1: 1}, c.requests(11))
 
-	// A node that has not seen the new feature level must be able to read the merged daily rows. The hourly row that this node still
-	// writes must be counted too.
-	require.NoError(t, behind.WriteUsage(ctx, []catalog.UsageRow{{Tenant: numbered(9), Hour: now, Boot: "a", Usage: &flotillav1.Usage{Requests: now + 6}}}))
+	// An hourly row that is written after the conversion must be counted too.
+	require.NoError(t, c.WriteUsage(ctx, []catalog.UsageRow{{Tenant: numbered(9), Hour: now, Boot: "a", Usage: &flotillav1.Usage{Requests: now + 6}}}))
 	want[now]++
 	c.clock.move(time.Hour)
 	c.maintain()
 	require.Equal(t, ledgerRows{daily: 10 * 3, others: 3}, c.rows())
-	c.ledgerNode = behind
 	require.Equal(t, want, c.requests(9))
 	hours, err := c.Usage(ctx, named, 0, now)
 	require.NoError(t, err)
@@ -258,7 +230,7 @@ func TestHourlyUsageIsMergedIntoDailyRowsOnlyAfterTheUpgrade(t *testing.T) {
 // takes several transactions.
 func TestMergingUsageIntoDailyRowsSurvivesAFailureAtEachWrite(t *testing.T) {
 	t.Parallel()
-	c := newLedgerCluster(t, "old", packedLevel, 0)
+	c := newLedgerCluster(t, "old", 0)
 	const tenants = 900
 	c.use(1, tenants, c.hour(), "a", "b", 1)
 	c.use(1, tenants, c.hour(), "b", "b", 2)
@@ -288,7 +260,7 @@ func TestUsageWrittenDuringAMergeIntoDailyRowsIsKept(t *testing.T) {
 	for name, batch := range map[string]string{"batch": "b", "hourly row": ""} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := newLedgerCluster(t, "old", packedLevel, 0)
+			c := newLedgerCluster(t, "old", 0)
 			hour := c.hour() - 1
 			c.use(1, 1, hour, "a", batch, 1)
 			c.onWrite = func(apply func() error) error {
@@ -311,7 +283,7 @@ func TestReadsSeeAllUsageDuringAMergeIntoDailyRows(t *testing.T) {
 		"usage": func(c *ledgerCluster) map[uint64]uint64 { return c.requests(1) },
 		"backup": func(c *ledgerCluster) map[uint64]uint64 {
 			parts, _ := readRecords(c.t, c.Catalog, nil)
-			to := newLedgerCluster(c.t, "new", packedLevel, 0)
+			to := newLedgerCluster(c.t, "new", 0)
 			write := beginRestore(c.t, c.Catalog, to.Catalog)
 			write.End, write.Records = 1, slices.Concat(parts...)
 			require.NoError(c.t, to.WriteRecords(c.t.Context(), write))
@@ -321,7 +293,7 @@ func TestReadsSeeAllUsageDuringAMergeIntoDailyRows(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			for at, calls := 1, 1; at <= calls; at++ {
-				c, want := newLedgerCluster(t, "old", packedLevel, 1), make(map[uint64]uint64)
+				c, want := newLedgerCluster(t, "old", 1), make(map[uint64]uint64)
 				for hour := c.hour() - 20; hour < c.hour(); hour++ { // more rows than the first read returns
 					c.use(1, 1, hour, "a", "b", 1)
 					c.use(1, 1, hour, "b", "", 2)
@@ -342,7 +314,7 @@ func TestReadsSeeAllUsageDuringAMergeIntoDailyRows(t *testing.T) {
 
 func TestUsageReadsAndIdleMaintenanceStayCheapWithManyTenants(t *testing.T) {
 	t.Parallel()
-	c := newLedgerCluster(t, "old", packedLevel, 0)
+	c := newLedgerCluster(t, "old", 0)
 	c.use(1, 1000, c.hour(), "a", "b", 1)
 	c.clock.move(time.Hour)
 	c.maintain()
@@ -367,7 +339,7 @@ func TestUsageReadsAndIdleMaintenanceStayCheapWithManyTenants(t *testing.T) {
 
 func TestDailyUsageRowsExpire(t *testing.T) {
 	t.Parallel()
-	c := newLedgerCluster(t, "old", packedLevel, 0)
+	c := newLedgerCluster(t, "old", 0)
 	first := c.hour()
 	c.use(1, 2, first, "a", "b", 1)
 	c.use(1, 2, first+23, "a", "b", 1)
@@ -384,7 +356,7 @@ func TestDailyUsageRowsExpire(t *testing.T) {
 
 func TestUsageOfAnErasedTenantIsRemovedFromMultiTenantRows(t *testing.T) {
 	t.Parallel()
-	c := newLedgerCluster(t, "old", packedLevel, 2)
+	c := newLedgerCluster(t, "old", 2)
 	c.use(1, 1, c.hour(), "a", "b", 1)
 	erase(t, c.Catalog, "t-1")
 
@@ -411,7 +383,7 @@ func TestUsageOfAnErasedTenantIsRemovedFromMultiTenantRows(t *testing.T) {
 
 func TestRestoreRejectsInvalidDailyUsageRows(t *testing.T) {
 	t.Parallel()
-	from, to := newLedgerCluster(t, "old", packedLevel, 1), newLedgerCluster(t, "new", packedLevel, 0)
+	from, to := newLedgerCluster(t, "old", 1), newLedgerCluster(t, "new", 0)
 	write := beginRestore(t, from.Catalog, to.Catalog)
 	for _, total := range []*internalv1.HourUsage{{Hour: 24, Usage: &flotillav1.Usage{}}, {Hour: 1}} {
 		value, err := proto.Marshal(&internalv1.UsageRecord{Hours: []*internalv1.HourUsage{total}})

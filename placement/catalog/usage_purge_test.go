@@ -10,28 +10,28 @@ import (
 
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	catalogstore "github.com/flotillakv/flotilla/placement/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/shardstest"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
 // The bill for a deleted namespace's storage stays the same at every step of its removal. The usage is saved as one row per month, or as
-// one row per hour at older feature levels.
+// one row per hour if a version before feature level 9 deleted the namespace.
 func TestUsageOutlivesTheNamespace(t *testing.T) {
 	t.Parallel()
 	t.Run("by month", func(t *testing.T) {
 		t.Parallel()
-		testUsageOutlives(t, machine.LevelStoredRuns, 365*24*time.Hour, 13)
+		testUsageOutlives(t, false, 365*24*time.Hour, 13)
 	})
 	t.Run("by hour", func(t *testing.T) {
 		t.Parallel()
-		testUsageOutlives(t, machine.LevelStoredRuns-1, 50*time.Hour, 52)
+		testUsageOutlives(t, true, 50*time.Hour, 52)
 	})
 }
 
-func testUsageOutlives(t *testing.T, level uint32, rest time.Duration, rowsMax uint64) {
+func testUsageOutlives(t *testing.T, hourly bool, rest time.Duration, rowsMax uint64) {
 	t.Helper()
 	shards := shardstest.Start(t, prometheus.NewRegistry(), 2)
 	shardstest.RaiseLevel(t, shards, 2)
@@ -40,7 +40,6 @@ func testUsageOutlives(t *testing.T, level uint32, rest time.Duration, rowsMax u
 	catalogtest.New(t, host, 2)
 	c, err := catalog.New(host, catalog.NewDirectory(), catalog.Config{}, func() time.Time { return now }, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
-	require.NoError(t, c.UpgradeAlone(t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: level, Version: "new"}))
 	require.NoError(t, c.CreateTenant(t.Context(), "acme"))
 	_, err = c.CreateNamespaces(t.Context(), "acme", []string{"a"}, tenancy.Limits{}.WithDefaults())
 	require.NoError(t, err)
@@ -87,20 +86,19 @@ func testUsageOutlives(t *testing.T, level uint32, rest time.Duration, rowsMax u
 		}
 		return sums
 	}
-	if level < machine.LevelStoredRuns { // the namespace is deleted before the upgrade, and billed after the upgrade
-		require.NoError(t, c.DeleteNamespaces(t.Context(), "acme", []string{"a"}))
-		require.NoError(t, c.UpgradeAlone(t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.Level, Version: "newer"}))
-	}
 	marked{Catalog: c, t: t}.prepareBills()
 	want := billed()
 	require.Greater(t, want[0], want[1])
 	require.Zero(t, want[1]%(10*3600))
 	require.Positive(t, want[1])
 
-	if level >= machine.LevelStoredRuns {
-		require.NoError(t, c.DeleteNamespaces(t.Context(), "acme", []string{"a"}))
-		require.Equal(t, want, billed(), "before the purge starts")
+	require.NoError(t, c.DeleteNamespaces(t.Context(), "acme", []string{"a"}))
+	if hourly {
+		putRecord(t, host, catalogstore.PurgeKey(route.Namespace), &internalv1.PurgeRecord{
+			ShardId: uint64(route.Shard), Epoch: route.Epoch + 1, Tenant: "acme", TenantNumber: uint64(tenant.Number),
+		})
 	}
+	require.Equal(t, want, billed(), "before the purge starts")
 	purges, err := c.Purges(t.Context(), 10)
 	require.NoError(t, err)
 	require.Len(t, purges, 1)

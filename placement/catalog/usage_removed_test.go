@@ -32,7 +32,7 @@ type store struct {
 func newStore(t *testing.T) *store {
 	t.Helper()
 	s := &store{t: t, host: catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2)), clock: &clock{now: time.UnixMilli(1_800_000_000_000)}}
-	catalogtest.New(t, s.host, 2)
+	catalogtest.SetLevel(t, catalogtest.New(t, s.host, 2), 3)
 	s.restart()
 	return s
 }
@@ -56,13 +56,19 @@ func (s *store) upgrade() {
 // tenantOfBefore writes a tenant record in the old format, which has no numeric tenant ID.
 func (s *store) tenantOfBefore(name string) {
 	s.t.Helper()
-	value, err := proto.Marshal(&internalv1.TenantRecord{CreateTimeMs: uint64(s.clock.Now().UnixMilli()), Plan: "free"})
-	require.NoError(s.t, err)
-	_, err = s.host.Propose(s.t.Context(), shards.SystemShard, tenancy.SystemTenant, &internalv1.Command{
+	putRecord(s.t, s.host, "tenants/"+name, &internalv1.TenantRecord{CreateTimeMs: uint64(s.clock.Now().UnixMilli()), Plan: "free"})
+}
+
+// putRecord writes a catalog record directly, to simulate an older version.
+func putRecord(t *testing.T, host catalog.Host, key string, record proto.Message) {
+	t.Helper()
+	value, err := proto.Marshal(record)
+	require.NoError(t, err)
+	_, err = host.Propose(t.Context(), shards.SystemShard, tenancy.SystemTenant, &internalv1.Command{
 		NamespaceId: uint64(tenancy.SystemNamespace), Epoch: 1,
-		Operation: &internalv1.Command_Put{Put: &flotillav1.PutRequest{Key: []byte("tenants/" + name), Value: value}},
+		Operation: &internalv1.Command_Put{Put: &flotillav1.PutRequest{Key: []byte(key), Value: value}},
 	})
-	require.NoError(s.t, err)
+	require.NoError(t, err)
 }
 
 // use records a tenant's requests in the current hour.
@@ -158,9 +164,8 @@ func TestUsageIsKeyedByNumericTenantID(t *testing.T) {
 	require.Len(t, entries, 3, "only the second tenant's creation, deletion and removal are listed")
 
 	s.clock.move(400*24*time.Hour - time.Minute)
-	more, err = s.ForgetUsage(ctx)
-	require.NoError(t, err)
-	require.False(t, more)
+	finishSteps(t, s.ForgetUsage)
+	require.Equal(t, list, s.removed())
 	s.clock.move(time.Hour)
 	for more = true; more; {
 		more, err = s.ForgetUsage(ctx)
@@ -192,15 +197,11 @@ func TestLegacyTenantsGetNumericIDs(t *testing.T) {
 	s.use(named("acme-b"), 16)
 	require.EqualValues(t, 8, s.requests(s.tenant("acme").Usage), "before there are numbers")
 
-	// Older nodes still record usage by name, even for a new tenant.
 	s.clock.move(time.Hour)
-	require.NoError(t, s.CreateTenant(ctx, "gone"))
-	s.use(s.tenant("gone").Usage.Tenant, 32)
+	s.tenantOfBefore("gone")
+	s.use(named("gone"), 32)
 	s.clock.move(time.Hour)
 	s.use(named("gone"), 64)
-	more, err := s.NumberTenants(ctx)
-	require.NoError(t, err)
-	require.False(t, more, "the feature level does not support tenant numbers yet")
 	require.Zero(t, s.tenant("acme").Number)
 
 	s.upgrade()

@@ -14,9 +14,9 @@ import (
 )
 
 // walkAdmin returns the minimum role for each admin procedure.
-func walkAdmin() map[string]catalog.Role {
+func walkAdmin() map[string]adminv1.OperatorRole {
 	const viewer, operator, owner = catalog.RoleViewer, catalog.RoleOperator, catalog.RoleOwner
-	return map[string]catalog.Role{
+	return map[string]adminv1.OperatorRole{
 		"QuarantineService.ListHalts":           viewer,
 		"StatusService.GetStatus":               viewer,
 		"QuarantineService.QuarantineNamespace": owner,
@@ -119,7 +119,7 @@ func walkAdmin() map[string]catalog.Role {
 }
 
 // newOperator creates an operator credential that is deleted when the test ends.
-func newOperator(t *testing.T, name string, role catalog.Role) string {
+func newOperator(t *testing.T, name string, role adminv1.OperatorRole) string {
 	t.Helper()
 	made, err := admin(shared.owner).CreateOperator(t.Context(), &adminv1.CreateOperatorRequest{Operator: &adminv1.Operator{Name: name, Role: role}})
 	require.NoError(t, err)
@@ -137,7 +137,7 @@ func TestEveryAdminRPCRequiresItsRole(t *testing.T) {
 	table, methods := walkAdmin(), methodsOf("flotilla.admin.v1")
 	known(t, table, methods)
 	wrong := wrongOperators(t)
-	roles := map[catalog.Role]string{catalog.RoleOwner: shared.owner}
+	roles := map[adminv1.OperatorRole]string{catalog.RoleOwner: shared.owner}
 	roles[catalog.RoleViewer] = newOperator(t, "walk-viewer", catalog.RoleViewer)
 	roles[catalog.RoleOperator] = newOperator(t, "walk-operator", catalog.RoleOperator)
 	for _, method := range methods {

@@ -35,7 +35,6 @@ func BenchmarkAllowList(b *testing.B) {
 	reg, log := prometheus.NewRegistry(), slog.New(slog.DiscardHandler)
 	h := shardstest.Start(b, reg, 2)
 	cat := catalogtest.New(b, catalogtest.NewHost(h), 2)
-	catalogtest.RaiseLevel(b, cat)
 	authenticator := intercept.NewAuthenticator(intercept.AuthConfig{Records: cat, Guard: intercept.NewLoginLimiter(time.Now, reg), Now: time.Now})
 	server := gateway.New(gateway.Config{}, route.NewExecutor(route.NewRouter(route.RouterConfig{Local: h}), cat, nil), cat, authenticator, intercept.NewMetrics(reg), log)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")

@@ -267,7 +267,6 @@ func TestEveryProtocolReturnsTheExpectedOutcomes(t *testing.T) {
 				}
 				h := shardstest.Start(t, prometheus.NewRegistry(), 2)
 				cat := catalogtest.New(t, catalogtest.NewHost(h), 2)
-				catalogtest.RaiseLevel(t, cat)
 				for i, check := range checks {
 					t.Log(check.name) // subtests are not possible on the fake clock
 					f := newFixture(t, h, cat, tenancy.TenantID(fmt.Sprint("tenant-", i)))

@@ -42,7 +42,6 @@ func withFixture(t *testing.T, test func(*fixture)) {
 		}
 		h := shardstest.Start(t, prometheus.NewRegistry(), 2)
 		cat := catalogtest.New(t, catalogtest.NewHost(h), 2)
-		catalogtest.RaiseLevel(t, cat)
 		f := newFixture(t, h, cat, "tenant")
 		defer func() { close(f.closed); f.stop(); f.serving.Wait() }()
 		test(f)

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
@@ -131,7 +132,7 @@ func TestAPIKeyCredential(t *testing.T) {
 	require.ErrorIs(t, err, tenancy.ErrUnauthenticated, "a key is invalid at its exact expiration time")
 	f.key.Expire = time.Time{}
 
-	for state, want := range map[catalog.TenantState]error{
+	for state, want := range map[internalv1.TenantState]error{
 		catalog.TenantSuspended: tenancy.ErrTenantSuspended, catalog.TenantDeleting: tenancy.ErrTenantSuspended, catalog.TenantActive: nil,
 	} {
 		f.records.tenants["acme"].State = state

@@ -13,6 +13,7 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/access"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
@@ -33,7 +34,7 @@ type OperatorConfig struct {
 	// Sessions verifies single sign-on sessions. It may be nil.
 	Sessions Sessions
 	// Role returns the minimum role for a procedure, or 0 if the procedure is unknown.
-	Role func(procedure string) catalog.Role
+	Role func(procedure string) adminv1.OperatorRole
 	// Guard rate-limits failed logins.
 	Guard   *LoginLimiter
 	Metrics *Metrics
@@ -84,7 +85,7 @@ func OperatorFrom(ctx context.Context) Operator {
 }
 
 // RoleFrom returns the calling operator's role, or 0 if the caller is not an operator.
-func RoleFrom(ctx context.Context) catalog.Role { return OperatorFrom(ctx).Role }
+func RoleFrom(ctx context.Context) adminv1.OperatorRole { return OperatorFrom(ctx).Role }
 
 // callingOperator authenticates an operator by credential, token or session.
 func callingOperator(ctx context.Context, cfg OperatorConfig, c Caller) (Operator, error) {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
@@ -34,7 +35,7 @@ type Person struct {
 	Permissions     tenancy.Permissions
 	KeepsNamespaces bool
 	// Role applies to an operator.
-	Role   catalog.Role
+	Role   adminv1.OperatorRole
 	Expire time.Time
 }
 

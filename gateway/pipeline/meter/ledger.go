@@ -18,13 +18,6 @@ type Ledger interface {
 	WriteUsage(ctx context.Context, rows []catalog.UsageRow) error
 }
 
-// batchingLedger is a Ledger that may be able to store the rows of several tenants in one record.
-type batchingLedger interface {
-	BatchesUsage() bool
-}
-
-var _ batchingLedger = (*catalog.Catalog)(nil)
-
 const (
 	// flushEvery is the interval between usage writes.
 	flushEvery = 10 * time.Second
@@ -250,13 +243,9 @@ func (l *ledger) write(ctx context.Context, chosen func(*row) bool) error {
 	if len(l.unwritten) == 0 {
 		l.unwritten = make(map[rowKey]*row) // an emptied map keeps its memory, and stays slow to iterate
 	}
-	batched, limit := false, catalog.UsageRowsMax
-	if kept, ok := l.kept.(batchingLedger); ok && kept.BatchesUsage() {
-		batched, limit = true, catalog.UsageBatchedRowsMax
-	}
-	for left := l.records(chosen, batched); len(left) > 0; {
+	for left := l.records(chosen); len(left) > 0; {
 		fit := 0
-		for rows := 0; fit < len(left) && rows+len(left[fit].rows) <= limit; fit++ {
+		for rows := 0; fit < len(left) && rows+len(left[fit].rows) <= catalog.UsageBatchedRowsMax; fit++ {
 			rows += len(left[fit].rows)
 		}
 		if err := l.writeRecords(ctx, left[:fit]); err != nil {
@@ -268,12 +257,12 @@ func (l *ledger) write(ctx context.Context, chosen func(*row) bool) error {
 }
 
 // records returns the records that store the chosen unwritten rows. The caller must hold mu.
-func (l *ledger) records(chosen func(*row) bool, batched bool) (list []record) {
+func (l *ledger) records(chosen func(*row) bool) (list []record) {
 	changed := make(map[*batch][]*row)
 	for _, r := range l.unwritten {
 		switch {
 		case !chosen(r):
-		case batched && r.batch != nil:
+		case r.batch != nil:
 			changed[r.batch] = append(changed[r.batch], r)
 		default:
 			list = append(list, record{rows: []*row{r}})

@@ -25,9 +25,6 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// batchedLevel is the feature level from which usage is written in batches.
-const batchedLevel = 11
-
 // volume is a number of rows and their size.
 type volume struct{ rows, bytes float64 }
 
@@ -38,35 +35,29 @@ func (v *volume) add(more volume, times float64) {
 // storedLedger is a catalog on a real shard. The test sets the time and triggers each flush.
 type storedLedger struct {
 	*catalogtest.Host
-	t         *testing.T
-	catalog   *catalog.Catalog
-	directory *catalog.Directory
-	now       time.Time
+	t       *testing.T
+	catalog *catalog.Catalog
+	now     time.Time
 	// written counts the rows that were put or deleted, and the size of those write commands in bytes.
 	written volume
 	// onWrite is an optional hook that replaces each write. Its apply argument performs the write, and can also be called later.
 	onWrite func(apply func() error) error
 }
 
-func newStoredLedger(t *testing.T, level uint32) *storedLedger {
+func newStoredLedger(t *testing.T) *storedLedger {
 	t.Helper()
 	s := &storedLedger{
 		Host: catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2)),
-		t:    t, directory: catalog.NewDirectory(), now: time.Date(2027, time.March, 1, 0, 0, 0, 0, time.UTC),
+		t:    t, now: time.Date(2027, time.March, 1, 0, 0, 0, 0, time.UTC),
 	}
 	catalogtest.New(t, s.Host, 2)
 	var err error
-	s.catalog, err = catalog.New(s, s.directory, catalog.Config{}, s.clock, slog.New(slog.DiscardHandler))
+	s.catalog, err = catalog.New(s, catalog.NewDirectory(), catalog.Config{}, s.clock, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
-	s.setLevel(level)
 	return s
 }
 
 func (s *storedLedger) clock() time.Time { return s.now }
-
-func (s *storedLedger) setLevel(level uint32) {
-	s.directory.Seed(&internalv1.Directory{Revision: uint64(level), Cluster: &internalv1.ClusterRecord{Level: level}})
-}
 
 func (s *storedLedger) Propose(ctx context.Context, shard shards.ShardID, tenant tenancy.TenantID, command *internalv1.Command) (response proto.Message, err error) {
 	s.written.bytes += float64(proto.Size(command))
@@ -155,10 +146,10 @@ type ledgerLoad struct {
 // measure simulates a day of usage. It returns the ledger's writes per second, and the data stored per 30 days. The writes include those
 // that merge usage into daily rows. A real hour has 360 flushes. To save time, the simulation runs only load.period flushes at the start
 // of each hour, and as many in the middle. It extrapolates from the flushes in the middle.
-func (load ledgerLoad) measure(t *testing.T, level uint32) (perSecond, perMonth volume) {
+func (load ledgerLoad) measure(t *testing.T) (perSecond, perMonth volume) {
 	t.Helper()
 	const hours, flushes = 24, 360
-	s := newStoredLedger(t, level)
+	s := newStoredLedger(t)
 	meters := []*meter.Meter{s.startMeter(1), s.startMeter(2), s.startMeter(3)}
 	count := func(times float64, work func()) {
 		s.written = volume{}
@@ -194,8 +185,8 @@ func (load ledgerLoad) measure(t *testing.T, level uint32) (perSecond, perMonth 
 	return perSecond, perMonth
 }
 
-// TestLedgerCost measures the usage ledger's writes and storage, with and without batching usage and merging it into daily rows. If
-// FLOTILLA_SLOW_TESTS is set, it uses 10,000 tenants.
+// TestLedgerCost measures the usage ledger's writes and storage. Both must be far below one row per tenant, node and
+// flush or hour. If FLOTILLA_SLOW_TESTS is set, it uses 10,000 tenants.
 func TestLedgerCost(t *testing.T) {
 	t.Parallel()
 	loads := map[string]ledgerLoad{"busy": {tenants: 127, period: 1}}
@@ -208,16 +199,12 @@ func TestLedgerCost(t *testing.T) {
 	for name, load := range loads {
 		t.Run(name, func(t *testing.T) {
 			fakeclock.Test(t, func(t *testing.T) {
-				var written, kept [2]volume
-				for i, level := range []uint32{batchedLevel - 1, batchedLevel} {
-					written[i], kept[i] = load.measure(t, level)
-					t.Logf("%d tenants, level %d: %.1f rows/s, %.1f kB/s; per 30 days %.0f rows, %.1f MB",
-						load.tenants, level, written[i].rows, written[i].bytes/1e3, kept[i].rows, kept[i].bytes/1e6)
-				}
-				require.Less(t, written[1].rows, written[0].rows/10)
-				require.Less(t, written[1].bytes, written[0].bytes)
-				require.Less(t, kept[1].rows, kept[0].rows/10)
-				require.Less(t, kept[1].bytes, kept[0].bytes)
+				written, kept := load.measure(t)
+				t.Logf("%d tenants: %.1f rows/s, %.1f kB/s; per 30 days %.0f rows, %.1f MB",
+					load.tenants, written.rows, written.bytes/1e3, kept.rows, kept.bytes/1e6)
+				totals := float64(3 * load.tenants) // one per node and tenant
+				require.Less(t, written.rows, totals/float64(10*load.period)/10)
+				require.Less(t, kept.rows, totals*30*24/10)
 			})
 		})
 	}
@@ -225,7 +212,7 @@ func TestLedgerCost(t *testing.T) {
 
 func TestUsageIsBatchedEvenIfTheIDsOfActiveTenantsAreFarApart(t *testing.T) {
 	t.Parallel()
-	s := newStoredLedger(t, batchedLevel)
+	s := newStoredLedger(t)
 	m := s.startMeter(1)
 	for tenant := 100; tenant <= 1_000_000; tenant += 100 {
 		s.use(m, tenant, 1)
@@ -236,7 +223,7 @@ func TestUsageIsBatchedEvenIfTheIDsOfActiveTenantsAreFarApart(t *testing.T) {
 
 func TestUsageOfIdleTenantsIsRarelyRewritten(t *testing.T) {
 	t.Parallel()
-	s := newStoredLedger(t, batchedLevel)
+	s := newStoredLedger(t)
 	m := s.startMeter(1)
 	var group []int
 	for number := 1; len(group) < 2*catalog.UsageRowsMax+1; number++ {
@@ -277,7 +264,7 @@ func TestBatchedUsageIsCountedOnce(t *testing.T) {
 			t.Parallel()
 			const tenants = 40 // tenant 0 represents a legacy tenant, whose usage is keyed by name
 			rng := rand.New(rand.NewPCG(seed, 0))
-			s, ctx := newStoredLedger(t, batchedLevel-1), t.Context()
+			s, ctx := newStoredLedger(t), t.Context()
 			m, hour := s.startMeter(1), uint64(s.now.Unix())/3600
 			want := make([]map[uint64]uint64, tenants)
 			for i := range want {
@@ -294,9 +281,6 @@ func TestBatchedUsageIsCountedOnce(t *testing.T) {
 				return meter.FlushNow(ctx, m)
 			}
 			for step := range 120 {
-				if step == 10 {
-					s.setLevel(batchedLevel)
-				}
 				var late func() error
 				s.onWrite = func(apply func() error) error {
 					switch rng.IntN(3) {

@@ -12,7 +12,6 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
 	"github.com/flotillakv/flotilla/gateway/protocols/etcd"
 	"github.com/flotillakv/flotilla/placement/catalog"
-	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -20,7 +19,6 @@ import (
 func TestLeasesOfKeysWithATTLAreListedEvenAboveTheLeaseLimit(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
-	catalogtest.RaiseLevel(t, s.catalog)
 	key := s.newTenant("acme")
 	must(t)(s.catalog.SetTenantLimits(t.Context(), "acme", catalog.TenantLimits{Own: &flotillav1.Limits{LeasesMax: 10}}))
 

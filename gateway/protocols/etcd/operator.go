@@ -15,6 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/access"
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
@@ -30,7 +31,7 @@ type Operators struct {
 // operatorCalls maps the procedures that operators may call to their minimum roles.
 //
 //nolint:gochecknoglobals // a table that nothing changes
-var operatorCalls = map[string]catalog.Role{
+var operatorCalls = map[string]adminv1.OperatorRole{
 	"Cluster/MemberList":        catalog.RoleViewer,
 	"Auth/AuthStatus":           catalog.RoleViewer,
 	"Auth/AuthEnable":           catalog.RoleViewer, // authentication is always enabled

@@ -23,6 +23,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/protocols/etcd"
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/shardstest"
@@ -61,7 +62,7 @@ func newPlatform(t *testing.T) *platform {
 	bootstrap.Node.Level = machine.Level
 	require.NoError(t, p.catalog.EnsureCluster(t.Context(), bootstrap))
 	p.meter = meter.New(meter.Config{NodeID: catalogtest.NodeID, Ledger: p.catalog, BootID: catalogtest.BootID}, metrics)
-	for name, role := range map[string]catalog.Role{"kamaji": catalog.RoleOwner, "other": catalog.RoleOwner, "eve": catalog.RoleOperator, "dash": catalog.RoleViewer} {
+	for name, role := range map[string]adminv1.OperatorRole{"kamaji": catalog.RoleOwner, "other": catalog.RoleOwner, "eve": catalog.RoleOperator, "dash": catalog.RoleViewer} {
 		key, text, err := auth.GenerateOperatorKey(name, rand.Reader)
 		require.NoError(t, err)
 		hash := key.Hash()

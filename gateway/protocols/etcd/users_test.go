@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -21,7 +22,7 @@ func TestUserManagementRequiresTheRightOperatorRole(t *testing.T) {
 	p.root.setUp(t, "a", "a")
 	anybody := p.connect("")
 	// The requests are empty or name nothing that exists, so that no call affects a later call.
-	for least, calls := range map[catalog.Role][]string{
+	for least, calls := range map[adminv1.OperatorRole][]string{
 		catalog.RoleViewer: {"Auth/UserGet", "Auth/UserList", "Auth/RoleGet", "Auth/RoleList", "Auth/AuthEnable"},
 		catalog.RoleOperator: {
 			"Auth/UserAdd", "Auth/UserChangePassword", "Auth/UserGrantRole", "Auth/UserRevokeRole", "Auth/RoleAdd", "Auth/RoleDelete",
@@ -31,7 +32,7 @@ func TestUserManagementRequiresTheRightOperatorRole(t *testing.T) {
 	} {
 		for _, call := range calls {
 			method, empty := "/etcdserverpb."+call, &pb.AuthStatusRequest{}
-			for name, role := range map[string]catalog.Role{"dash": catalog.RoleViewer, "eve": catalog.RoleOperator, "kamaji": catalog.RoleOwner} {
+			for name, role := range map[string]adminv1.OperatorRole{"dash": catalog.RoleViewer, "eve": catalog.RoleOperator, "kamaji": catalog.RoleOwner} {
 				err := anybody.conn.Invoke(as(ctx, p.operators[name]), method, empty, &pb.AuthEnableResponse{})
 				require.Equal(t, role < least, status.Code(err) == codes.PermissionDenied, "%s by %s: %v", call, name, err)
 			}

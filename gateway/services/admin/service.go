@@ -105,7 +105,7 @@ func Handler(cfg Config) (path string, handler http.Handler) {
 // roles maps procedures to their minimum roles. Unlisted procedures are always rejected.
 //
 //nolint:gochecknoglobals // a table that nothing changes
-var roles = map[string]catalog.Role{
+var roles = map[string]adminv1.OperatorRole{
 	adminv1connect.AdminServiceCreateTenantsProcedure:       catalog.RoleOperator,
 	adminv1connect.AdminServiceListTenantsProcedure:         catalog.RoleViewer,
 	adminv1connect.AdminServiceGetTenantProcedure:           catalog.RoleViewer,
@@ -209,7 +209,7 @@ var roles = map[string]catalog.Role{
 	adminv1connect.ClusterBackupServiceResumePushTargetsProcedure:   catalog.RoleOperator,
 }
 
-func roleOf(procedure string) catalog.Role { return roles[procedure] }
+func roleOf(procedure string) adminv1.OperatorRole { return roles[procedure] }
 
 // operatorHandler serves flotilla.admin.v1.AdminService. This file covers operators and the cluster. See also
 // tenants.go and placement.go.

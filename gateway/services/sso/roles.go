@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -15,7 +16,7 @@ import (
 type grant struct {
 	roles        []string
 	permissions  tenancy.Permissions
-	operatorRole catalog.Role
+	operatorRole adminv1.OperatorRole
 }
 
 func grantOf(p *flotillav1.SSOProvider, c claims) (g grant) {
@@ -43,7 +44,7 @@ func unmet(role *flotillav1.SSORole, c claims) (names []string) {
 }
 
 // parseOperatorRole returns 0 for an unknown name.
-func parseOperatorRole(name string) catalog.Role {
+func parseOperatorRole(name string) adminv1.OperatorRole {
 	for role := catalog.RoleViewer; role <= catalog.RoleOwner; role++ {
 		if catalog.RoleName(role) == name {
 			return role

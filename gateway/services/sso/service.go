@@ -16,6 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	"github.com/flotillakv/flotilla/shards/turns"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -85,7 +86,7 @@ func (s *Service) MountOperators(mux *http.ServeMux, clusterID string, metrics *
 	mux.Handle(flotillav1connect.NewSSOServiceHandler(&api{Service: s}, intercept.OperatorChain(intercept.OperatorConfig{
 		Operators: s.cfg.Catalog, TokenKeys: s.cfg.Catalog, Sessions: s, ClusterID: clusterID,
 		Guard: s.cfg.Guard, Metrics: metrics, Log: s.cfg.Log, Now: s.cfg.Now,
-		Role: func(procedure string) catalog.Role {
+		Role: func(procedure string) adminv1.OperatorRole {
 			if procedure == flotillav1connect.SSOServiceGetSSOSessionProcedure {
 				return catalog.RoleViewer
 			}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -24,7 +25,7 @@ const (
 func Bootstrap(data ...shards.ShardID) catalog.Bootstrap {
 	return catalog.Bootstrap{
 		ClusterID: ClusterID, NodeID: NodeID, DataShards: data,
-		Node: &internalv1.NodeRecord{Name: "one", Hosts: true, Level: 1, BootId: BootID},
+		Node: &internalv1.NodeRecord{Name: "one", Hosts: true, Level: machine.Level, BootId: BootID},
 	}
 }
 
@@ -37,9 +38,20 @@ func New(tb testing.TB, host catalog.Host, data ...shards.ShardID) *catalog.Cata
 	return c
 }
 
-// RaiseLevel raises the catalog's feature level to that of this version.
-func RaiseLevel(tb testing.TB, c *catalog.Catalog) {
+// SetLevel rewrites the records of a new cluster as if a version with the given feature level had created it.
+func SetLevel(tb testing.TB, c *catalog.Catalog, level uint32) {
 	tb.Helper()
-	_, err := c.FinalizeUpgrade(tb.Context(), func(*catalog.Records) (uint32, error) { return machine.Level, nil })
+	records, err := c.Records(tb.Context())
 	require.NoError(tb, err)
+	change, cluster := records.Change(), proto.CloneOf(records.Directory.GetCluster())
+	cluster.Level = level
+	cluster.TenantsNumbered, cluster.NamespacesIndexed, cluster.TenantsIndexed = level >= 4, level >= 9, level >= 9
+	cluster.AuditIndexed, cluster.StagesChecked = level >= 10, level >= 12
+	change.PutCluster(cluster)
+	for id, node := range records.Directory.GetNodes() {
+		node = proto.CloneOf(node)
+		node.Level = level
+		change.PutNode(id, node)
+	}
+	require.NoError(tb, c.Commit(tb.Context(), change))
 }

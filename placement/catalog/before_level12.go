@@ -92,3 +92,17 @@ func (c *backfillCatalog) checkStage(ctx context.Context, fullName string, r sto
 	t.Replace(store.MoveKey(at.Namespace), 0, cleanup)
 	return c.store.Commit(ctx, &t)
 }
+
+// cleanupFor returns nil unless a shard is tracking a namespace's changes. Otherwise it returns the record of a backup that has timed
+// out, which the mover will end. Sending STAY without a record would be unsafe: the next move uses the same epoch, and a delayed
+// step would stop its tracking.
+func (c *moveCatalog) cleanupFor(ctx context.Context, tenant, name string, at Route) (*internalv1.NamespaceMoveRecord, error) {
+	state, err := c.client.stateOf(ctx, at.Shard, at.Namespace)
+	if err != nil || state.GetMove().GetStage() != internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_FOLLOWED {
+		return nil, err
+	}
+	return &internalv1.NamespaceMoveRecord{
+		Tenant: tenant, Namespace: name, FromShardId: uint64(at.Shard), Epoch: at.Epoch,
+		State: moveCopying, SinceMs: c.nowMS(), By: ActorOf(ctx), Reason: "an earlier backup or move is being cleaned up",
+	}, nil
+}

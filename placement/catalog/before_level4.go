@@ -8,17 +8,11 @@ import (
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-const (
-	hourMS = 3600 * 1000
-	// usageHourMax is an upper bound for the hours of usage rows.
-	usageHourMax = 1<<32 - 2
-	// numberedMax limits the tenants that one call of NumberTenants processes.
-	numberedMax = 100
-)
+// numberedMax limits the tenants that one call of NumberTenants processes.
+const numberedMax = 100
 
 // Older versions did not number tenants, and stored usage under the tenant's name. These rows stay until they
 // expire, and UsageSource records which hours belong to which tenant. Tenants that were already removed left only
@@ -43,7 +37,7 @@ func namedUsageHour(r *internalv1.TenantRecord) uint64 {
 	return r.GetNamedUsageHour()
 }
 
-// NumberTenants numbers a batch of tenants that older versions created, once every node supports numbers. It
+// NumberTenants numbers a batch of tenants that older versions created. It
 // reports whether more work may be ready.
 func (c *backfillCatalog) NumberTenants(ctx context.Context) (more bool, err error) {
 	c.allocator.mu.Lock()
@@ -53,7 +47,7 @@ func (c *backfillCatalog) NumberTenants(ctx context.Context) (more bool, err err
 	}
 	err = store.RetryConflicts(ctx, func() error {
 		cluster, err := c.store.ReadCluster(ctx)
-		if err != nil || cluster.Message.GetLevel() < machine.LevelTenantNumbers {
+		if err != nil {
 			return err
 		}
 		if cluster.Message.GetTenantsNumbered() {
