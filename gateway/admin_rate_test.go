@@ -11,7 +11,7 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway"
 	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
@@ -48,7 +48,7 @@ func TestAuditEntriesAreShort(t *testing.T) {
 		{Actions: []flotillav1.Action{flotillav1.Action_ACTION_READ}, Prefix: make([]byte, 4096)},
 	}})
 	require.NoError(t, err)
-	entries, _, err := s.catalog.ListAudit(t.Context(), catalog.AuditFilter{Limit: 1})
+	entries, _, err := s.catalog.ListAudit(t.Context(), audit.Filter{Limit: 1})
 	require.NoError(t, err)
 	require.LessOrEqual(t, len(entries[0].GetDetail()), 1024)
 }
@@ -70,7 +70,7 @@ func TestRetriedRequestWritesItsAuditEntry(t *testing.T) {
 		return err
 	}
 	told := func() (details []string) {
-		entries, _, err := s.catalog.ListAudit(t.Context(), catalog.AuditFilter{Limit: 10})
+		entries, _, err := s.catalog.ListAudit(t.Context(), audit.Filter{Limit: 10})
 		require.NoError(t, err)
 		for _, entry := range entries {
 			if entry.GetSubject() == "crowded" {

@@ -9,7 +9,7 @@
 //     token with its issuer's keys. A certificate names an API key. Each leads to a catalog record, which is
 //     usually cached. All gateways watch the catalog, so a revocation takes effect everywhere.
 //  2. The credential becomes a principal. For an API key, principalOf in gateway/pipeline/intercept/auth.go builds it from
-//     the key's record (placement/catalog/credential.go). It holds the permissions, the limits and the tenant, which never
+//     the key's record (placement/catalog/tenants/api_key.go). It holds the permissions, the limits and the tenant, which never
 //     comes from the request (T1). A tenant that is suspended or being deleted is rejected.
 //  3. gateway/pipeline/route authorizes each operation, including those in transactions and batches. Only the shard knows
 //     a lease's keys. A command that attaches keys to a lease or revokes it therefore lists the keys that the

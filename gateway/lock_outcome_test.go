@@ -15,7 +15,7 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway"
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	"github.com/flotillakv/flotilla/shards"
@@ -230,7 +230,7 @@ func TestHTTPLockWithAnIdempotencyKeyHasAnUnknownOutcomeIfItsRenewalFails(t *tes
 func TestWaiterLearnsTheAddressOfTheClusterThatItsNamespaceMovedTo(t *testing.T) {
 	t.Parallel()
 	c := newContended(t)
-	moved := &catalog.ElsewhereError{Address: "https://other.example"}
+	moved := &namespaces.ElsewhereError{Address: "https://other.example"}
 	c.shards.onAwait.Store(new(func() error {
 		c.shards.onSubmit.Store(new(func(*shards.Call) error { return moved }))
 		return moved

@@ -20,6 +20,7 @@ import (
 	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	"github.com/flotillakv/flotilla/shards"
@@ -99,7 +100,7 @@ func (s *served) newKey(allows ...*flotillav1.Permission) string {
 	hash := key.Hash()
 	permissions, err := tenancy.ParsePermissions(allows)
 	require.NoError(s.t, err)
-	_, err = s.catalog.CreateAPIKey(s.t.Context(), catalog.APIKey{ID: key.ID(), Tenant: "tenant", SecretHash: hash[:], Permissions: permissions})
+	_, err = s.catalog.CreateAPIKey(s.t.Context(), tenants.APIKey{ID: key.ID(), Tenant: "tenant", SecretHash: hash[:], Permissions: permissions})
 	require.NoError(s.t, err)
 	return text
 }
@@ -107,7 +108,7 @@ func (s *served) newKey(allows ...*flotillav1.Permission) string {
 // limit overrides the tenant's limits.
 func (s *served) limit(own *flotillav1.Limits) {
 	s.t.Helper()
-	_, err := s.catalog.SetTenantLimits(s.t.Context(), "tenant", catalog.TenantLimits{Own: own})
+	_, err := s.catalog.SetTenantLimits(s.t.Context(), "tenant", tenants.LimitsUpdate{Own: own})
 	require.NoError(s.t, err)
 }
 

@@ -19,7 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/flotillakv/flotilla/gateway"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -47,7 +47,7 @@ func (s *served) caller(t *testing.T, tenant tenancy.TenantID) *caller {
 	key, text, err := auth.GenerateAPIKey(rand.Reader)
 	require.NoError(t, err)
 	hash := key.Hash()
-	_, err = s.catalog.CreateAPIKey(t.Context(), catalog.APIKey{ID: key.ID(), Tenant: tenant, SecretHash: hash[:]})
+	_, err = s.catalog.CreateAPIKey(t.Context(), tenants.APIKey{ID: key.ID(), Tenant: tenant, SecretHash: hash[:]})
 	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), waitMax)
 	t.Cleanup(cancel)

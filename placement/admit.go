@@ -12,7 +12,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/masterkeys"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
@@ -62,19 +64,19 @@ func checkJoin(req *Joining) error {
 
 // admit decides whether a node may join, and returns the catalog change that registers it. The change is nil if the catalog is
 // already up to date.
-func (m *Membership) admit(ctx context.Context, records *catalog.Records, req *Joining, peers *prober) (*catalog.Change, error) {
-	cluster := records.Directory.GetCluster()
+func (m *Membership) admit(ctx context.Context, records *cluster.Records, req *Joining, peers *prober) (*cluster.Change, error) {
+	clusterRecord := records.Directory.GetCluster()
 	switch {
-	case cluster.GetClusterId() == "":
+	case clusterRecord.GetClusterId() == "":
 		return nil, errors.New("the cluster is being set up: try again")
-	case req.ClusterID != cluster.GetClusterId():
+	case req.ClusterID != clusterRecord.GetClusterId():
 		return nil, rejectJoin("this is cluster %s; the node's data directory belongs to cluster %s: use an empty directory, or join the other cluster",
-			cluster.GetClusterId(), req.ClusterID)
-	case req.Node.GetLevel() < cluster.GetLevel():
+			clusterRecord.GetClusterId(), req.ClusterID)
+	case req.Node.GetLevel() < clusterRecord.GetLevel():
 		return nil, rejectJoin("the cluster uses feature level %d, but node version %s supports only level %d: upgrade the node",
-			cluster.GetLevel(), cmp.Or(req.Node.GetVersion(), "?"), req.Node.GetLevel())
+			clusterRecord.GetLevel(), cmp.Or(req.Node.GetVersion(), "?"), req.Node.GetLevel())
 	}
-	if err := catalog.CheckRootKey(cluster, req.Node); err != nil {
+	if err := masterkeys.CheckRootKey(clusterRecord, req.Node); err != nil {
 		return nil, rejectJoin("%s", err)
 	}
 
@@ -98,7 +100,7 @@ func (m *Membership) admit(ctx context.Context, records *catalog.Records, req *J
 		return nil, rejectJoin("the cluster has reached the limit of %d node records", nodesMax)
 	}
 	node := joined(known, req.Node, m.now())
-	catalog.SetSupportedLevel(node, req.Node.GetLevel(), cluster)
+	cluster.SetSupportedLevel(node, req.Node.GetLevel(), clusterRecord)
 	if len(replaced) == 0 && proto.Equal(known, node) {
 		return nil, nil //nolint:nilnil // a nil change means that there is nothing to write
 	}
@@ -119,7 +121,7 @@ func (m *Membership) admit(ctx context.Context, records *catalog.Records, req *J
 	}
 	// Rewriting the cluster record makes this join conflict with concurrent joins, so that two nodes never get the same name. It
 	// also makes the join conflict with a concurrent increase of the feature level.
-	change.PutCluster(cluster)
+	change.PutCluster(clusterRecord)
 	m.auditJoin(ctx, change, req, known, replaced)
 	m.log.Info("node joins", "node", req.NodeID, "name", node.GetName(), "address", node.GetPeerAddress(), "new", known == nil)
 	return change, nil
@@ -127,19 +129,19 @@ func (m *Membership) admit(ctx context.Context, records *catalog.Records, req *J
 
 // auditJoin records a node that is new, or has another name or certificate. It ignores plain restarts, because a crash loop
 // would fill the audit log.
-func (m *Membership) auditJoin(ctx context.Context, change *catalog.Change, req *Joining, known *internalv1.NodeRecord, replaced []string) {
+func (m *Membership) auditJoin(ctx context.Context, change *cluster.Change, req *Joining, known *internalv1.NodeRecord, replaced []string) {
 	node, verb := req.Node, "joined"
 	if known != nil {
-		if known.GetName() == node.GetName() && catalog.SameCertificates(known.GetCertificates(), node.GetCertificates()) {
+		if known.GetName() == node.GetName() && cluster.SameCertificates(known.GetCertificates(), node.GetCertificates()) {
 			return
 		}
 		verb = "rejoined"
 	}
-	detail := fmt.Sprintf("node %s %s with %s", req.NodeID, verb, catalog.DescribeCertificates(node.GetCertificates()))
+	detail := fmt.Sprintf("node %s %s with %s", req.NodeID, verb, cluster.DescribeCertificates(node.GetCertificates()))
 	if len(replaced) > 0 {
 		detail += ", and replaced node " + strings.Join(replaced, ", ")
 	}
-	ctx = catalog.WithAct(ctx, catalog.Act{Actor: "node:" + node.GetName(), Address: node.GetPeerAddress(), Procedure: "join"})
+	ctx = audit.WithAct(ctx, audit.Act{Actor: "node:" + node.GetName(), Address: node.GetPeerAddress(), Procedure: "join"})
 	m.catalog.AuditChange(ctx, change, node.GetName(), detail)
 }
 
@@ -165,7 +167,7 @@ func gone(d *internalv1.Directory) []string {
 
 // joined returns the record that a node has after joining. It keeps the join time and drain state of an earlier record.
 func joined(known, said *internalv1.NodeRecord, now time.Time) *internalv1.NodeRecord {
-	node := catalog.NewNode(said, now)
+	node := cluster.NewNode(said, now)
 	if known != nil {
 		node.JoinTimeMs, node.Drain = known.GetJoinTimeMs(), known.GetDrain()
 	}
@@ -192,7 +194,7 @@ func (m *Membership) admitKnown(ctx context.Context, known *internalv1.NodeRecor
 
 // replaces returns the IDs of the existing nodes that a joining node replaces because they have the same name. An existing node
 // can be replaced only if it no longer responds, because it has died or has restarted with an empty data directory.
-func (m *Membership) replaces(ctx context.Context, records *catalog.Records, req *Joining, peers *prober) (list []string, err error) {
+func (m *Membership) replaces(ctx context.Context, records *cluster.Records, req *Joining, peers *prober) (list []string, err error) {
 	for _, id := range slices.Sorted(maps.Keys(records.Directory.GetNodes())) {
 		other := records.Directory.GetNodes()[id]
 		removed := other.GetState() == internalv1.NodeState_NODE_STATE_REMOVED

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/internal/pacing"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 )
@@ -74,7 +74,7 @@ type Agent struct {
 	self       string
 	host       Host
 	placements Placements
-	directory  *catalog.Directory
+	directory  *cluster.Directory
 	links      Links // nil unless WithLinks was called
 	log        *slog.Logger
 
@@ -107,7 +107,7 @@ type work struct {
 }
 
 // NewAgent returns the agent for the node with the given ID. The host may already be running replicas.
-func NewAgent(self string, host Host, placements Placements, directory *catalog.Directory, log *slog.Logger) *Agent {
+func NewAgent(self string, host Host, placements Placements, directory *cluster.Directory, log *slog.Logger) *Agent {
 	return &Agent{
 		self: self, host: host, placements: placements, directory: directory, log: log,
 		wake: make(chan struct{}, 1), transfers: make(chan struct{}, transfersMax), shards: make(map[shards.ShardID]*work),

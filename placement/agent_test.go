@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 )
@@ -143,7 +143,7 @@ type fakePlacements struct {
 	mu        sync.Mutex
 	records   map[uint64]*internalv1.PlacementRecord
 	revision  uint64
-	directory *catalog.Directory
+	directory *cluster.Directory
 }
 
 func (p *fakePlacements) Placement(_ context.Context, id shards.ShardID) (*internalv1.PlacementRecord, error) {
@@ -205,7 +205,7 @@ func startAgent(t *testing.T, left ...uint64) (*fakeHost, *fakePlacements) {
 		running: make(map[shards.ShardID]shards.ReplicaStatus), groups: make(map[shards.ShardID]map[uint64]bool),
 		noLog: make(map[uint64]bool), release: make(chan struct{}),
 	}
-	p := &fakePlacements{records: make(map[uint64]*internalv1.PlacementRecord), directory: catalog.NewDirectory()}
+	p := &fakePlacements{records: make(map[uint64]*internalv1.PlacementRecord), directory: cluster.NewDirectory()}
 	agent := NewAgent("me", h, p, p.directory, slog.New(slog.DiscardHandler))
 	for _, replica := range left {
 		agent.Lost(2, replica)

@@ -11,6 +11,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/backups"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
+	"github.com/flotillakv/flotilla/placement/catalog/purge"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -24,8 +28,8 @@ type savedParts struct {
 	state *internalv1.BackupState
 }
 
-func (s savedParts) whole() catalog.Restored {
-	return catalog.Restored{Backup: s.state, Base: s.state, Parts: uint64(len(s.parts))}
+func (s savedParts) whole() backups.Restored {
+	return backups.Restored{Backup: s.state, Base: s.state, Parts: uint64(len(s.parts))}
 }
 
 // save backs up a namespace in small parts.
@@ -69,7 +73,7 @@ func (b *moverBench) load(saved savedParts, name string) error {
 // countOf returns the number of keys in a namespace.
 func (b *moverBench) countOf(name string) uint64 {
 	b.t.Helper()
-	b.Forget("acme", name, catalog.Route{})
+	b.Forget("acme", name, namespaces.Route{})
 	route, err := b.Route(b.t.Context(), "acme", name)
 	require.NoError(b.t, err)
 	response, err := b.host.Query(b.t.Context(), route.Shard, route.Namespace, shards.Linearizable, &flotillav1.RangeRequest{CountOnly: true})
@@ -193,7 +197,7 @@ func TestAbandonedBackupsAndRestores(t *testing.T) {
 	purges, err := b.Purges(ctx, 10)
 	require.NoError(t, err)
 	_, err = b.DropSlice(ctx, purges[0], 100)
-	require.ErrorIs(t, err, catalog.ErrRestoring)
+	require.ErrorIs(t, err, purge.ErrRestoring)
 
 	b.now = b.now.Add(2 * time.Minute)
 	b.reap(1)
@@ -288,7 +292,7 @@ func TestRestoreResumesAfterCrash(t *testing.T) {
 				return err
 			}
 			host := &dyingHost{b.host, steps}
-			dying, err := catalog.New(host, catalog.NewDirectory(), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
+			dying, err := catalog.New(host, cluster.NewDirectory(), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
 			require.NoError(t, err)
 			_ = end(dying) // may succeed, because unfinished cleanup is left to the mover
 			died = host.left <= 0
@@ -332,11 +336,11 @@ func TestRestoreFailsIfTheNamespaceIsWrittenConcurrently(t *testing.T) {
 	saved := b.save("live")
 	limits := tenancy.Limits{}.WithDefaults()
 	host := &writingHost{b.host, func() { b.write("late") }}
-	c, err := catalog.New(host, catalog.NewDirectory(), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
+	c, err := catalog.New(host, cluster.NewDirectory(), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	id, err := c.BeginRestore(t.Context(), "acme", "live", limits, saved.state)
 	require.NoError(t, err)
-	_, err = c.EndRestore(t.Context(), id, "acme", "live", limits, catalog.Restored{Backup: saved.state, Base: saved.state})
+	_, err = c.EndRestore(t.Context(), id, "acme", "live", limits, backups.Restored{Backup: saved.state, Base: saved.state})
 	requireReason(t, err, flotillav1.Reason_REASON_ALREADY_EXISTS)
 	require.EqualValues(t, 1, b.countOf("live"))
 	b.write("another")

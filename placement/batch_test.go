@@ -14,6 +14,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/backups"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -35,25 +38,25 @@ func (h hookedHost) Propose(ctx context.Context, shard shards.ShardID, tenant te
 // catalogOn returns a new Catalog instance that uses the given host. It simulates another node's access to the same catalog data.
 func (b *moverBench) catalogOn(host catalog.Host) *catalog.Catalog {
 	b.t.Helper()
-	c, err := catalog.New(host, catalog.NewDirectory(), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
+	c, err := catalog.New(host, cluster.NewDirectory(), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
 	require.NoError(b.t, err)
 	return c
 }
 
 // smallTenants returns backups of tenants that each have one namespace, one key and one API key.
-func (b *moverBench) smallTenants(n int) []catalog.SmallTenant {
+func (b *moverBench) smallTenants(n int) []backups.SmallTenant {
 	b.t.Helper()
 	b.write("key")
 	saved := b.save("live")
 	backup, _, err := b.ExportTenant(b.t.Context(), "acme")
 	require.NoError(b.t, err)
-	list := make([]catalog.SmallTenant, n)
+	list := make([]backups.SmallTenant, n)
 	for i := range list {
-		list[i].TenantRestore = catalog.TenantRestore{
+		list[i].TenantRestore = backups.TenantRestore{
 			ID: tenancy.TenantID(fmt.Sprintf("t-%03d", i)), Backup: backup, Digest: []byte("one"),
 			Keys: []*internalv1.APIKeyBackup{{Id: fmt.Sprint("key", i), Record: &internalv1.APIKeyRecord{SecretHash: []byte(strings.Repeat("h", 32))}}},
 		}
-		list[i].Namespaces = []catalog.SmallNamespace{{Name: "live", Backup: saved.state, Rows: slices.Concat(saved.parts...)}}
+		list[i].Namespaces = []backups.SmallNamespace{{Name: "live", Backup: saved.state, Rows: slices.Concat(saved.parts...)}}
 	}
 	return list
 }
@@ -63,7 +66,7 @@ func (b *moverBench) requireRestored(id tenancy.TenantID) {
 	c := b.catalogOn(b.host)
 	tenant, err := c.Tenant(b.t.Context(), id)
 	require.NoError(b.t, err)
-	require.Equal(b.t, catalog.TenantActive, tenant.State)
+	require.Equal(b.t, tenants.Active, tenant.State)
 	route, err := c.Route(b.t.Context(), id, "live")
 	require.NoError(b.t, err)
 	response, err := b.host.Query(b.t.Context(), route.Shard, route.Namespace, shards.Linearizable, &internalv1.NamespaceStateRequest{})

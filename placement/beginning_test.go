@@ -10,6 +10,8 @@ import (
 
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -35,9 +37,9 @@ func newBeginningBench(t *testing.T, level uint32) *moverBench {
 	t.Helper()
 	b := &moverBench{t: t, host: catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2, 3)), now: time.Now()}
 	var err error
-	b.Catalog, err = catalog.New(b.host, catalog.NewDirectory(), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
+	b.Catalog, err = catalog.New(b.host, cluster.NewDirectory(), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
-	require.NoError(t, b.EnsureCluster(t.Context(), catalog.Bootstrap{
+	require.NoError(t, b.EnsureCluster(t.Context(), cluster.Bootstrap{
 		ClusterID: "c", NodeID: "n", Node: &internalv1.NodeRecord{Name: "n", Level: level}, DataShards: []shards.ShardID{2, 3},
 	}))
 	b.create("live")
@@ -47,7 +49,7 @@ func newBeginningBench(t *testing.T, level uint32) *moverBench {
 // create creates the tenant "acme" with one namespace.
 func (b *moverBench) create(namespace string) {
 	b.t.Helper()
-	for _, made := range b.CreateTenants(b.t.Context(), []catalog.NewTenant{{ID: "acme", Namespace: namespace}}) {
+	for _, made := range b.CreateTenants(b.t.Context(), []tenants.NewTenant{{ID: "acme", Namespace: namespace}}) {
 		require.NoError(b.t, made.Err)
 	}
 }
@@ -78,8 +80,8 @@ func TestNewNamespacesStartAboveTheRevisionsOfDeletedNamespaces(t *testing.T) {
 		},
 		"on a lost shard": func(t *testing.T, b *moverBench) {
 			t.Helper()
-			require.NoError(t, b.ChangeRecords(t.Context(), func(records *catalog.Records, change *catalog.Change) (string, string, error) {
-				catalog.PassOver(records.Directory.GetCluster(), b.now)
+			require.NoError(t, b.ChangeRecords(t.Context(), func(records *cluster.Records, change *cluster.Change) (string, string, error) {
+				cluster.PassOver(records.Directory.GetCluster(), b.now)
 				change.PutCluster(records.Directory.GetCluster())
 				return "", "recovered", nil
 			}))

@@ -18,6 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
 	"github.com/flotillakv/flotilla/placement"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
@@ -35,8 +36,8 @@ const (
 	clusterID = "5a0c4b3e-7f35-4f0f-8d2a-0c8b6a4f2d10"
 )
 
-// cluster runs several nodes in one process, with Raft over an in-memory network.
-type cluster struct {
+// testCluster runs several nodes in one process, with Raft over an in-memory network.
+type testCluster struct {
 	t       *testing.T
 	network shardstest.Network
 	log     *slog.Logger
@@ -47,21 +48,21 @@ type cluster struct {
 	boots int
 }
 
-func newCluster(t *testing.T) *cluster {
+func newCluster(t *testing.T) *testCluster {
 	t.Helper()
-	return &cluster{t: t, nodes: make(map[string]*testNode), log: slog.New(slog.NewTextHandler(t.Output(), nil))}
+	return &testCluster{t: t, nodes: make(map[string]*testNode), log: slog.New(slog.NewTextHandler(t.Output(), nil))}
 }
 
 // testNode is a node that runs only a shard host, a catalog and the components of this package.
 type testNode struct {
-	cluster    *cluster
+	cluster    *testCluster
 	id, name   string
 	boot       string
 	dir        string
 	markers    *markers
 	store      *store.Store
 	host       *host.Host
-	directory  *catalog.Directory
+	directory  *cluster.Directory
 	catalog    *catalog.Catalog
 	membership *placement.Membership
 	running    sync.WaitGroup
@@ -102,7 +103,7 @@ func nodeID(n int) string { return fmt.Sprintf("00000000-0000-4000-8000-%012d", 
 
 // open creates a node's components on a data directory. If the marks argument (the node's replica markers) is nil, it uses a new
 // directory.
-func (c *cluster) open(id, name, dir string, marks *markers) *testNode {
+func (c *testCluster) open(id, name, dir string, marks *markers) *testNode {
 	c.t.Helper()
 	if marks == nil {
 		dir, marks = c.t.TempDir(), &markers{known: make(map[shards.ReplicaSpec]bool)}
@@ -110,7 +111,7 @@ func (c *cluster) open(id, name, dir string, marks *markers) *testNode {
 	c.boots++
 	n := &testNode{
 		cluster: c, id: id, name: name, boot: fmt.Sprintf("boot-%d", c.boots), dir: dir, markers: marks,
-		directory: catalog.NewDirectory(), cloned: make(chan error, 1),
+		directory: cluster.NewDirectory(), cloned: make(chan error, 1),
 	}
 
 	var err error
@@ -132,7 +133,7 @@ func (c *cluster) open(id, name, dir string, marks *markers) *testNode {
 }
 
 // load implements placement.LoadFunc.
-func (c *cluster) load(_ context.Context, id string) (*internalv1.LoadResponse, error) {
+func (c *testCluster) load(_ context.Context, id string) (*internalv1.LoadResponse, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	n := c.nodes[id]
@@ -195,7 +196,7 @@ func (n *testNode) kill() {
 }
 
 // bootstrap starts the first node.
-func (c *cluster) bootstrap(data ...shards.ShardID) *testNode {
+func (c *testCluster) bootstrap(data ...shards.ShardID) *testNode {
 	c.t.Helper()
 	n := c.open(nodeID(1), "n1", "", nil)
 	require.NoError(c.t, startSystem(c, n, data...))
@@ -205,18 +206,18 @@ func (c *cluster) bootstrap(data ...shards.ShardID) *testNode {
 
 // startSystem starts the system shard on the first node, and writes the records of
 // a new cluster.
-func startSystem(c *cluster, n *testNode, data ...shards.ShardID) error {
+func startSystem(c *testCluster, n *testNode, data ...shards.ShardID) error {
 	if err := n.host.StartReplica(shards.ReplicaSpec{Shard: shards.SystemShard, Replica: 1, First: true}); err != nil {
 		return err
 	}
 	if err := n.host.WaitReady(c.ctx()); err != nil {
 		return err
 	}
-	return n.catalog.EnsureCluster(c.ctx(), catalog.Bootstrap{ClusterID: clusterID, NodeID: n.id, Node: n.record(), DataShards: data})
+	return n.catalog.EnsureCluster(c.ctx(), cluster.Bootstrap{ClusterID: clusterID, NodeID: n.id, Node: n.record(), DataShards: data})
 }
 
 // join adds a node to the cluster by sending its join request to an existing member, and then starts the node.
-func (c *cluster) join(n, by *testNode) *testNode {
+func (c *testCluster) join(n, by *testNode) *testNode {
 	c.t.Helper()
 	answer, err := by.membership.Join(c.ctx(), placement.Joining{ClusterID: clusterID, NodeID: n.id, Node: n.record()})
 	require.NoError(c.t, err)
@@ -225,14 +226,14 @@ func (c *cluster) join(n, by *testNode) *testNode {
 	return n
 }
 
-func (c *cluster) ctx() context.Context {
+func (c *testCluster) ctx() context.Context {
 	ctx, cancel := context.WithTimeout(c.t.Context(), waitMax)
 	c.t.Cleanup(cancel)
 	return ctx
 }
 
 // hello sends a Hello RPC to the node at the given peer address.
-func (c *cluster) hello(ctx context.Context, address string, req *internalv1.HelloRequest) (*internalv1.HelloResponse, error) {
+func (c *testCluster) hello(ctx context.Context, address string, req *internalv1.HelloRequest) (*internalv1.HelloResponse, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, n := range c.nodes {
@@ -244,7 +245,7 @@ func (c *cluster) hello(ctx context.Context, address string, req *internalv1.Hel
 }
 
 // hosts returns the shard hosts of the running nodes.
-func (c *cluster) hosts() []*host.Host {
+func (c *testCluster) hosts() []*host.Host {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var list []*host.Host
@@ -255,7 +256,7 @@ func (c *cluster) hosts() []*host.Host {
 }
 
 // try calls the given function on each host in turn, until one of the hosts can serve the request.
-func try[A any](ctx context.Context, c *cluster, ask func(*host.Host) (A, error)) (A, error) {
+func try[A any](ctx context.Context, c *testCluster, ask func(*host.Host) (A, error)) (A, error) {
 	for {
 		var last error = shards.ErrStopping
 		for _, h := range c.hosts() {
@@ -276,17 +277,17 @@ func try[A any](ctx context.Context, c *cluster, ask func(*host.Host) (A, error)
 }
 
 // Propose implements catalog.Host.
-func (c *cluster) Propose(ctx context.Context, shard shards.ShardID, tenant tenancy.TenantID, command *internalv1.Command) (proto.Message, error) {
+func (c *testCluster) Propose(ctx context.Context, shard shards.ShardID, tenant tenancy.TenantID, command *internalv1.Command) (proto.Message, error) {
 	return try(ctx, c, func(h *host.Host) (proto.Message, error) { return h.Propose(ctx, shard, tenant, command) })
 }
 
 // Query implements catalog.Host.
-func (c *cluster) Query(ctx context.Context, shard shards.ShardID, ns tenancy.NamespaceID, k shards.Consistency, request proto.Message) (proto.Message, error) {
+func (c *testCluster) Query(ctx context.Context, shard shards.ShardID, ns tenancy.NamespaceID, k shards.Consistency, request proto.Message) (proto.Message, error) {
 	return try(ctx, c, func(h *host.Host) (proto.Message, error) { return h.Query(ctx, shard, ns, k, request) })
 }
 
 // Watch implements catalog.Host.
-func (c *cluster) Watch(ctx context.Context, shard shards.ShardID, owner watch.Owner, spec watch.Spec) iter.Seq2[watch.Answer, error] {
+func (c *testCluster) Watch(ctx context.Context, shard shards.ShardID, owner watch.Owner, spec watch.Spec) iter.Seq2[watch.Answer, error] {
 	for _, h := range c.hosts() {
 		if h.HasReplica(shard) {
 			return h.Watch(ctx, shard, owner, spec)
@@ -296,7 +297,7 @@ func (c *cluster) Watch(ctx context.Context, shard shards.ShardID, owner watch.O
 }
 
 // settled waits until every shard has exactly one voter on each of the named nodes, and its Raft group has that many members.
-func (c *cluster) settled(on *testNode, names ...string) {
+func (c *testCluster) settled(on *testNode, names ...string) {
 	c.t.Helper()
 	state := ""
 	if !eventually(c.t, func() bool {
@@ -320,7 +321,7 @@ func eventually(t *testing.T, holds func() bool) bool {
 	return false
 }
 
-func (c *cluster) unsettled(on *testNode, names []string) string {
+func (c *testCluster) unsettled(on *testNode, names []string) string {
 	records := on.directory.Records()
 	for id, placed := range records.GetPlacements() {
 		var have []string

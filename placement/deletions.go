@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -11,9 +12,9 @@ import (
 type Deletions interface {
 	DueTenants(ctx context.Context, limit uint64) ([]tenancy.TenantID, error)
 	EraseTenant(ctx context.Context, tenant tenancy.TenantID) (done bool, err error)
-	Purges(ctx context.Context, limit uint64) ([]catalog.Purge, error)
-	DropSlice(ctx context.Context, p catalog.Purge, rowsMax uint32) (more bool, err error)
-	Purged(ctx context.Context, p catalog.Purge) error
+	Purges(ctx context.Context, limit uint64) ([]namespaces.Purge, error)
+	DropSlice(ctx context.Context, p namespaces.Purge, rowsMax uint32) (more bool, err error)
+	Purged(ctx context.Context, p namespaces.Purge) error
 	ForgetKeyUses(ctx context.Context) (more bool, err error)
 	ForgetUsage(ctx context.Context) (more bool, err error)
 	NumberTenants(ctx context.Context) (more bool, err error)
@@ -22,10 +23,10 @@ type Deletions interface {
 // bulkDeletions extends Deletions with batch operations, and with the index maintenance that a large cluster needs.
 type bulkDeletions interface {
 	Deletions
-	EraseBatch(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, purges []catalog.Purge, err error)
+	EraseBatch(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, purges []namespaces.Purge, err error)
 	ManyTenantsDue() <-chan struct{}
-	SaveStoredUsage(ctx context.Context, list []catalog.Purge) error
-	PurgedAll(ctx context.Context, list []catalog.Purge) error
+	SaveStoredUsage(ctx context.Context, list []namespaces.Purge) error
+	PurgedAll(ctx context.Context, list []namespaces.Purge) error
 	Index(ctx context.Context) (more bool, err error)
 	ForgetChanges(ctx context.Context) (more bool, err error)
 }
@@ -42,7 +43,7 @@ func inBulk(d Deletions) bulkDeletions {
 // oneByOne adapts a plain Deletions to bulkDeletions. It handles batches one element at a time, and maintains no indexes.
 type oneByOne struct{ Deletions }
 
-func (d oneByOne) EraseBatch(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, purges []catalog.Purge, err error) {
+func (d oneByOne) EraseBatch(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, purges []namespaces.Purge, err error) {
 	for _, tenant := range tenants {
 		done, err := d.EraseTenant(ctx, tenant)
 		if err != nil {
@@ -55,7 +56,7 @@ func (d oneByOne) EraseBatch(ctx context.Context, tenants []tenancy.TenantID) (g
 	return gone, nil, nil
 }
 
-func (d oneByOne) PurgedAll(ctx context.Context, list []catalog.Purge) error {
+func (d oneByOne) PurgedAll(ctx context.Context, list []namespaces.Purge) error {
 	for _, p := range list {
 		if err := d.Purged(ctx, p); err != nil {
 			return err
@@ -64,7 +65,7 @@ func (d oneByOne) PurgedAll(ctx context.Context, list []catalog.Purge) error {
 	return nil
 }
 
-func (oneByOne) SaveStoredUsage(context.Context, []catalog.Purge) error { return nil }
+func (oneByOne) SaveStoredUsage(context.Context, []namespaces.Purge) error { return nil }
 
 func (oneByOne) ManyTenantsDue() <-chan struct{} { return nil }
 

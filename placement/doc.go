@@ -17,13 +17,13 @@
 //
 // In this example, two nodes join a single-node cluster with a replication factor of three.
 //
-//  1. loop.go runs after each record change, and once per second. It reads the records (placement/catalog/cluster.go).
+//  1. loop.go runs after each record change, and once per second. It reads the records (placement/catalog/cluster/cluster.go).
 //     observe.go builds a view of live nodes and replicas, and load.go adds their load.
 //  2. plan/plan.go computes the next steps and their reasons. plan/replica.go finds that the shard has one of
 //     three replicas, and plan/spread.go chooses a node.
 //  3. loop.go adds a replica in the state ADDING to the shard's record (plan/step.go), in one transaction with an
 //     entry in the placement history. After a conflict, it plans again.
-//  4. On every node, the catalog watch (placement/catalog/follower.go) updates the directory (placement/catalog/directory.go), which
+//  4. On every node, the catalog watch (placement/catalog/follower.go) updates the directory (placement/catalog/cluster/directory.go), which
 //     wakes the agent (agent.go). action.go determines the agent's next action.
 //  5. On the shard's leader, act.go reads the record again, adds a non-voting member to the Raft group
 //     (shards/host/members.go), and sets the state to CATCHING_UP.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/internal/pacing"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 )
 
 const (
@@ -69,7 +69,7 @@ func (l *Life) Run(ctx context.Context) error {
 		began := time.Now()
 		lease, err = l.renew(ctx, lease)
 		joined = joined || err == nil
-		if joined && errors.As(err, new(*catalog.ClonedError)) {
+		if joined && errors.As(err, new(*cluster.ClonedError)) {
 			l.onClone(err)
 			return nil
 		}

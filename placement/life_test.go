@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/placement"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 )
 
 // signs is a fake of the catalog's liveness leases, including their expiry.
@@ -125,15 +125,15 @@ func TestLivenessSurvivesFailedRenewals(t *testing.T) {
 func TestLivenessLoopDetectsAClonedNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := &signs{cloned: &catalog.ClonedError{NodeID: "n", BootID: "the process before"}}
+		s := &signs{cloned: &cluster.ClonedError{NodeID: "n", BootID: "the process before"}}
 		cloned, stop := startLife(t, s)
 		sleep(t, time.Minute)
 		require.Empty(t, cloned, "no clone is reported before the node has joined")
 		s.set(nil, nil)
 		sleep(t, time.Minute)
 		require.True(t, s.alive())
-		s.set(nil, &catalog.ClonedError{NodeID: "n", BootID: "other"})
-		require.ErrorAs(t, <-cloned, new(*catalog.ClonedError))
+		s.set(nil, &cluster.ClonedError{NodeID: "n", BootID: "other"})
+		require.ErrorAs(t, <-cloned, new(*cluster.ClonedError))
 		stop()
 		s.set(errors.New("down"), nil)
 		_, stop = startLife(t, s)

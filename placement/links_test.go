@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
@@ -59,7 +59,7 @@ func TestLeadershipAvoidsBrokenLinksAndSlowDisks(t *testing.T) {
 		if test.old != "" {
 			nodes[test.old].Level--
 		}
-		directory := catalog.NewDirectory()
+		directory := cluster.NewDirectory()
 		directory.Seed(&internalv1.Directory{Revision: 1, Nodes: nodes})
 		agent := NewAgent("a", nil, nil, directory, nil).WithLinks(probed{test.cuts, test.slow})
 		require.Equal(t, test.want, agent.view().next(2, placed, local{replica: 1, leads: true, slowDisk: test.slowDisk, verySlowDisk: test.verySlowDisk}).node, name)
@@ -98,7 +98,7 @@ func TestLeadershipTransfersFollowThePreferredRegions(t *testing.T) {
 		if test.drained != "" {
 			nodes[test.drained].Drain = &internalv1.NodeDrain{}
 		}
-		directory := catalog.NewDirectory()
+		directory := cluster.NewDirectory()
 		directory.Seed(&internalv1.Directory{Revision: 1, Nodes: nodes, Cluster: &internalv1.ClusterRecord{PreferredRegions: []string{"d", "c", "a"}}})
 		links := probed{test.cuts, test.slow}
 		here := local{replica: 1, leads: true, slowDisk: test.verySlowDisk, verySlowDisk: test.verySlowDisk}

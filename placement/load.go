@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
@@ -38,7 +38,7 @@ type LoadFunc func(ctx context.Context, node string) (*internalv1.LoadResponse, 
 // queries all nodes concurrently. Nodes that do not respond or that run an older version have no report, so callers must tolerate
 // missing reports.
 type Loads struct {
-	directory *catalog.Directory
+	directory *cluster.Directory
 	ask       LoadFunc
 
 	// mu guards the fields below.
@@ -56,7 +56,7 @@ type reportedLoad struct {
 }
 
 // NewLoads returns a Loads that queries the nodes in the directory.
-func NewLoads(directory *catalog.Directory, ask LoadFunc) *Loads {
+func NewLoads(directory *cluster.Directory, ask LoadFunc) *Loads {
 	return &Loads{directory: directory, ask: ask, reported: make(map[string]reportedLoad)}
 }
 

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
@@ -22,7 +22,7 @@ func TestLoadReportsAreCachedAndSlowNodesTimeOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		t.Helper()
-		directory := catalog.NewDirectory()
+		directory := cluster.NewDirectory()
 		directory.Seed(&internalv1.Directory{Revision: 1, Nodes: map[string]*internalv1.NodeRecord{
 			"works": {}, "hangs": {}, "is older": {}, "is another": {},
 			"is dead": {DeadSinceMs: 1}, "was removed": {State: internalv1.NodeState_NODE_STATE_REMOVED},

@@ -11,6 +11,7 @@ import (
 
 	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
@@ -33,8 +34,8 @@ type Leaders interface {
 
 // Records reads and changes the records of nodes and shards. It is implemented by the catalog.
 type Records interface {
-	Records(ctx context.Context) (*catalog.Records, error)
-	Commit(ctx context.Context, change *catalog.Change) error
+	Records(ctx context.Context) (*cluster.Records, error)
+	Commit(ctx context.Context, change *cluster.Change) error
 	Steps(ctx context.Context) (steps []*internalv1.PlacementStepRecord, next int, err error)
 }
 
@@ -44,7 +45,7 @@ type Loop struct {
 	self      string
 	leaders   Leaders
 	records   Records
-	directory *catalog.Directory
+	directory *cluster.Directory
 	loads     *Loads
 	policy    plan.Policy
 	metrics   *metrics
@@ -55,7 +56,7 @@ type Loop struct {
 // NewLoop returns the placement loop for the node with the given ID. The now function provides the timestamps in records, and is
 // used to measure how long nodes have been alive or dead.
 func NewLoop(
-	self string, leaders Leaders, records Records, directory *catalog.Directory, loads *Loads, policy plan.Policy,
+	self string, leaders Leaders, records Records, directory *cluster.Directory, loads *Loads, policy plan.Policy,
 	reg prometheus.Registerer, now func() time.Time, log *slog.Logger,
 ) *Loop {
 	return &Loop{
@@ -141,7 +142,7 @@ func (l *Loop) runOnce(ctx context.Context, seen *sightings) {
 }
 
 // take commits a step, together with an entry in the placement history. place is the history slot in which that entry is stored.
-func (l *Loop) take(ctx context.Context, records *catalog.Records, step plan.Step, place int) error {
+func (l *Loop) take(ctx context.Context, records *cluster.Records, step plan.Step, place int) error {
 	change := records.Change()
 	change.PutStep(place, &internalv1.PlacementStepRecord{
 		TimeMs: uint64(l.now().UnixMilli()), Kind: string(step.Kind), Shard: step.Shard, NodeId: step.Node, Text: step.String(),
@@ -155,13 +156,13 @@ func (l *Loop) take(ctx context.Context, records *catalog.Records, step plan.Ste
 		}
 		change.PutNode(step.Node, node)
 	case plan.KindLevel, plan.KindPause:
-		cluster := proto.CloneOf(records.Directory.GetCluster())
+		clusterRecord := proto.CloneOf(records.Directory.GetCluster())
 		if step.Kind == plan.KindLevel {
-			catalog.RaiseLevel(cluster, step.Level, l.now())
+			cluster.RaiseLevel(clusterRecord, step.Level, l.now())
 		} else {
-			cluster.GetPause().Lifted = false
+			clusterRecord.GetPause().Lifted = false
 		}
-		change.PutCluster(cluster)
+		change.PutCluster(clusterRecord)
 	case plan.KindAdd, plan.KindPromote, plan.KindRemove, plan.KindLead, plan.KindSettle:
 		id := shards.ShardID(step.Shard)
 		change.PutPlacement(id, step.Placement(records.Directory.GetPlacements()[step.Shard]))

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc"
 )
@@ -21,14 +22,14 @@ type Membership struct {
 
 	self      Self
 	catalog   *catalog.Catalog
-	directory *catalog.Directory
+	directory *cluster.Directory
 	hello     HelloFunc
 	now       func() time.Time
 	log       *slog.Logger
 }
 
 // NewMembership returns a node's membership service.
-func NewMembership(self Self, cat *catalog.Catalog, directory *catalog.Directory, hello HelloFunc, now func() time.Time, log *slog.Logger) *Membership {
+func NewMembership(self Self, cat *catalog.Catalog, directory *cluster.Directory, hello HelloFunc, now func() time.Time, log *slog.Logger) *Membership {
 	return &Membership{self: self, catalog: cat, directory: directory, hello: hello, now: now, log: log}
 }
 

@@ -11,6 +11,8 @@ import (
 
 	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -46,21 +48,21 @@ const (
 
 // Moves manages the records of namespace moves, and sends their steps to the shards. It is implemented by the catalog.
 type Moves interface {
-	Moves(ctx context.Context) ([]catalog.Move, error)
-	KeepMove(ctx context.Context, m *catalog.Move) error
-	PrepareMove(ctx context.Context, m *catalog.Move) (finish func(context.Context) error, err error)
-	GiveMoveUp(ctx context.Context, m *catalog.Move, reason string) error
-	LetStay(ctx context.Context, m *catalog.Move, rowsMax uint32) error
-	EndMove(ctx context.Context, m *catalog.Move, text string) error
-	TakeMoveStep(ctx context.Context, at catalog.Route, step *internalv1.MoveNamespace) (*internalv1.MoveNamespaceResponse, error)
-	Export(ctx context.Context, at catalog.Route, req *internalv1.ExportNamespace) (*internalv1.ExportNamespaceResponse, error)
-	DropMoved(ctx context.Context, at catalog.Route, rowsMax uint32) (more bool, err error)
+	Moves(ctx context.Context) ([]namespaces.Move, error)
+	KeepMove(ctx context.Context, m *namespaces.Move) error
+	PrepareMove(ctx context.Context, m *namespaces.Move) (finish func(context.Context) error, err error)
+	GiveMoveUp(ctx context.Context, m *namespaces.Move, reason string) error
+	LetStay(ctx context.Context, m *namespaces.Move, rowsMax uint32) error
+	EndMove(ctx context.Context, m *namespaces.Move, text string) error
+	TakeMoveStep(ctx context.Context, at namespaces.Route, step *internalv1.MoveNamespace) (*internalv1.MoveNamespaceResponse, error)
+	Export(ctx context.Context, at namespaces.Route, req *internalv1.ExportNamespace) (*internalv1.ExportNamespaceResponse, error)
+	DropMoved(ctx context.Context, at namespaces.Route, rowsMax uint32) (more bool, err error)
 
-	Removals(ctx context.Context) ([]catalog.Removal, error)
+	Removals(ctx context.Context) ([]namespaces.Removal, error)
 	EmptyShard(ctx context.Context, id shards.ShardID, after string, most int) (next string, err error)
 	DropShard(ctx context.Context, id shards.ShardID) (done bool, err error)
 
-	Records(ctx context.Context) (*catalog.Records, error)
+	Records(ctx context.Context) (*cluster.Records, error)
 	FindNamespace(ctx context.Context, id tenancy.NamespaceID) (tenant tenancy.TenantID, name string, err error)
 	BeginMove(ctx context.Context, tenant tenancy.TenantID, name string, to shards.ShardID, reason string) error
 }
@@ -211,7 +213,7 @@ func (m *Mover) nudge() {
 
 // isBackup reports whether a move record belongs to a namespace backup that is still in progress. Backups use move records too,
 // but their client drives them, so the mover leaves them alone until they time out.
-func (m *Mover) isBackup(move catalog.Move) bool {
+func (m *Mover) isBackup(move namespaces.Move) bool {
 	copying := move.Record.GetState() == internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING
 	return copying && move.Record.GetToShardId() == 0 && !move.TimedOut(m.now())
 }
@@ -223,11 +225,11 @@ func (m *Mover) leads() bool {
 
 // next chooses the moves to work on now. It prefers the moves whose last attempt is the oldest, so that a move whose shard has no
 // quorum does not starve the others.
-func (m *Mover) next(moves []catalog.Move) []catalog.Move {
+func (m *Mover) next(moves []namespaces.Move) []namespaces.Move {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	known, going := make(map[tenancy.NamespaceID]*tries, len(moves)), 0
-	var ready []catalog.Move
+	var ready []namespaces.Move
 	for _, move := range moves {
 		t := m.tries[move.Namespace]
 		if t == nil {
@@ -251,7 +253,7 @@ func (m *Mover) next(moves []catalog.Move) []catalog.Move {
 	}
 
 	m.tries = known
-	slices.SortStableFunc(ready, func(a, b catalog.Move) int { return known[a.Namespace].last.Compare(known[b.Namespace].last) })
+	slices.SortStableFunc(ready, func(a, b namespaces.Move) int { return known[a.Namespace].last.Compare(known[b.Namespace].last) })
 	ready = ready[:min(len(ready), max(movesAtOnce-going, 0))]
 	for _, move := range ready {
 		known[move.Namespace].going, known[move.Namespace].last = true, time.Now()
@@ -277,7 +279,7 @@ func (m *Mover) tried(id tenancy.NamespaceID, err error) {
 }
 
 // work advances a move until it is finished or a step fails.
-func (m *Mover) work(ctx context.Context, move *catalog.Move) {
+func (m *Mover) work(ctx context.Context, move *namespaces.Move) {
 	w := &moving{Mover: m, Move: move}
 	var err error
 	defer func() {
@@ -286,7 +288,7 @@ func (m *Mover) work(ctx context.Context, move *catalog.Move) {
 		}
 	}()
 	if move.Record.GetState() == internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING {
-		if err = w.copy(ctx); err != nil && ctx.Err() == nil && m.leads() && !errors.Is(err, catalog.ErrMoveOver) {
+		if err = w.copy(ctx); err != nil && ctx.Err() == nil && m.leads() && !errors.Is(err, namespaces.ErrMoveOver) {
 			m.log.Info("namespace move is not making progress", "namespace_id", uint64(move.Namespace), "err", err)
 			err = w.handleFailure(ctx, err)
 		}
@@ -314,7 +316,7 @@ func (w *moving) tidy(ctx context.Context) error {
 // moving is the state of one attempt at a move.
 type moving struct {
 	*Mover
-	*catalog.Move
+	*namespaces.Move
 	// left is set once the source shard has stopped serving the namespace.
 	left   bool
 	keptAt time.Time
@@ -322,22 +324,22 @@ type moving struct {
 
 // from returns the route to the source shard, and moving.to returns the route to the target shard. The route's epoch is the
 // move's initial epoch plus the given offset.
-func (w *moving) from(more uint64) catalog.Route {
-	return catalog.Route{Namespace: w.Namespace, Shard: shards.ShardID(w.Record.GetFromShardId()), Epoch: w.Record.GetEpoch() + more}
+func (w *moving) from(more uint64) namespaces.Route {
+	return namespaces.Route{Namespace: w.Namespace, Shard: shards.ShardID(w.Record.GetFromShardId()), Epoch: w.Record.GetEpoch() + more}
 }
 
-func (w *moving) to(more uint64) catalog.Route {
-	return catalog.Route{Namespace: w.Namespace, Shard: shards.ShardID(w.Record.GetToShardId()), Epoch: w.Record.GetEpoch() + more}
+func (w *moving) to(more uint64) namespaces.Route {
+	return namespaces.Route{Namespace: w.Namespace, Shard: shards.ShardID(w.Record.GetToShardId()), Epoch: w.Record.GetEpoch() + more}
 }
 
-func (w *moving) step(ctx context.Context, at catalog.Route, step *internalv1.MoveNamespace) (*internalv1.MoveNamespaceResponse, error) {
+func (w *moving) step(ctx context.Context, at namespaces.Route, step *internalv1.MoveNamespace) (*internalv1.MoveNamespaceResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	return w.moves.TakeMoveStep(ctx, at, step)
 }
 
 // drop deletes the namespace's data from the shard in the given route. That shard must not be serving the namespace.
-func (w *moving) drop(ctx context.Context, at catalog.Route) error {
+func (w *moving) drop(ctx context.Context, at namespaces.Route) error {
 	for at.Shard != 0 { // a restore has no source shard, and a backup has no target shard
 		more, err := bounded(ctx, func(ctx context.Context) (bool, error) { return w.moves.DropMoved(ctx, at, sliceRows) })
 		if err != nil || !more {

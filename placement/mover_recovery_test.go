@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/encoding/protodelim"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -23,7 +23,7 @@ import (
 // arguments say how many of them each has applied.
 func (b *leaseBench) partlyMove(inCatalog, onSource, onTarget int) {
 	ctx, from := b.t.Context(), b.route()
-	left, to := from, catalog.Route{Namespace: from.Namespace, Shard: 5 - from.Shard, Epoch: from.Epoch + 1}
+	left, to := from, namespaces.Route{Namespace: from.Namespace, Shard: 5 - from.Shard, Epoch: from.Epoch + 1}
 	left.Epoch++
 	exported, err := b.host.Query(ctx, from.Shard, 0, shards.Linearizable, &internalv1.ExportSmall{NamespaceIds: []uint64{uint64(from.Namespace)}, Epochs: []uint64{from.Epoch}})
 	require.NoError(b.t, err)
@@ -36,13 +36,13 @@ func (b *leaseBench) partlyMove(inCatalog, onSource, onTarget int) {
 		require.NoError(b.t, protodelim.UnmarshalFrom(encoded, rows[len(rows)-1]))
 	}
 
-	step := func(at catalog.Route, req *internalv1.MoveNamespace) func() error {
+	step := func(at namespaces.Route, req *internalv1.MoveNamespace) func() error {
 		return func() error {
 			_, err := b.TakeMoveStep(ctx, at, req)
 			return err
 		}
 	}
-	move := &catalog.Move{Namespace: from.Namespace, Record: &internalv1.NamespaceMoveRecord{
+	move := &namespaces.Move{Namespace: from.Namespace, Record: &internalv1.NamespaceMoveRecord{
 		Tenant: "acme", Namespace: "live", FromShardId: uint64(from.Shard), ToShardId: uint64(to.Shard), Epoch: from.Epoch,
 	}}
 	for _, do := range slices.Concat([]func() error{
@@ -76,8 +76,8 @@ func TestRecoveryKeepsOrReportsAPartlyMovedNamespace(t *testing.T) {
 	ctx, host := t.Context(), shardstest.Start(t, prometheus.NewRegistry(), 2, 3)
 	shardstest.RaiseLevel(t, host, 2, 3)
 	b := &leaseBench{moverBench: newMoverBenchOn(t, host)}
-	copies := func(id tenancy.NamespaceID) catalog.NamespaceCopies {
-		held := catalog.NamespaceCopies{}
+	copies := func(id tenancy.NamespaceID) namespaces.Copies {
+		held := namespaces.Copies{}
 		for _, shard := range []shards.ShardID{2, 3} {
 			view := host.Store().Shard(uint64(shard)).NewView()
 			has, err := machine.NamespaceCopyOf(view, id)
@@ -115,14 +115,14 @@ func TestRecoveryKeepsOrReportsAPartlyMovedNamespace(t *testing.T) {
 		require.NoError(t, err)
 
 		if b.forget(); onSource == 3 && onTarget < 2 {
-			require.Equal(t, []catalog.MissedMove{{Namespace: "acme/live", Lost: true}}, missed, steps)
+			require.Equal(t, []namespaces.MissedMove{{Namespace: "acme/live", Lost: true}}, missed, steps)
 			_, err := b.Route(ctx, "acme", "live")
 			require.ErrorContains(t, err, "was lost", steps)
 			_, err = b.BeginBackup(ctx, "acme", "live", "")
 			require.ErrorContains(t, err, "was lost", steps)
 			require.NoError(t, b.load(saved, "live"), steps)
 		} else if now := b.route(); now.Shard != before.Shard {
-			require.Equal(t, []catalog.MissedMove{{Namespace: "acme/live", Shard: now.Shard}}, missed, steps)
+			require.Equal(t, []namespaces.MissedMove{{Namespace: "acme/live", Shard: now.Shard}}, missed, steps)
 		}
 		b.finish(b.Catalog)
 		at := b.route()
@@ -143,7 +143,7 @@ func TestRecoveryFindsAllLeftoverCopiesOfAMovedNamespace(t *testing.T) {
 	for _, lost := range []bool{false, true} {
 		ctx, b := t.Context(), newLeaseBench(t, machine.Level)
 		at := b.route()
-		held := catalog.NamespaceCopies{at.Shard: {at.Namespace: {Epoch: 9, Dropped: lost}}}
+		held := namespaces.Copies{at.Shard: {at.Namespace: {Epoch: 9, Dropped: lost}}}
 		for _, shard := range []shards.ShardID{4, 5, 6} {
 			held[shard] = map[tenancy.NamespaceID]machine.NamespaceCopy{at.Namespace: {Epoch: 2, Stage: internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_COMING}}
 		}
@@ -176,7 +176,7 @@ func TestRecoveryKeepsTheOriginalNamespaceIfItsRestoredCopyIsMissing(t *testing.
 	_, err = b.Rewind(ctx, id, "acme", "live", limits, saved.state, &internalv1.NamespaceRewind{})
 	require.NoError(t, err)
 
-	held := catalog.NamespaceCopies{2: {}, 3: {}}
+	held := namespaces.Copies{2: {}, 3: {}}
 	held[original.Shard][original.Namespace] = machine.NamespaceCopy{Epoch: original.Epoch + 1, Stage: internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_LEFT}
 	for _, dryRun := range []bool{true, false} {
 		missed, err := b.RepairRoutes(ctx, held, nil, dryRun)

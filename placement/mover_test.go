@@ -15,6 +15,8 @@ import (
 
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -44,7 +46,7 @@ func newMoverBenchOn(t *testing.T, h *host.Host) *moverBench {
 	b := &moverBench{t: t, host: catalogtest.NewHost(h), now: time.Now()}
 	catalogtest.New(t, b.host, 2, 3)
 	var err error
-	b.Catalog, err = catalog.New(b.host, catalog.NewDirectory(), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
+	b.Catalog, err = catalog.New(b.host, cluster.NewDirectory(), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	require.NoError(t, b.CreateTenant(t.Context(), "acme"))
 	_, err = b.CreateNamespaces(t.Context(), "acme", []string{"live"}, tenancy.Limits{}.WithDefaults())
@@ -65,7 +67,7 @@ func (b *moverBench) write(key string) {
 }
 
 // forget evicts the namespace's cached route.
-func (b *moverBench) forget() { b.Forget("acme", "live", catalog.Route{}) }
+func (b *moverBench) forget() { b.Forget("acme", "live", namespaces.Route{}) }
 
 func (b *moverBench) count() uint64 {
 	b.t.Helper()
@@ -116,7 +118,7 @@ func live[T any](d *dying, do func() (T, error)) (answer T, err error) {
 	return answer, errDied
 }
 
-func (d *dying) PrepareMove(ctx context.Context, m *catalog.Move) (func(context.Context) error, error) {
+func (d *dying) PrepareMove(ctx context.Context, m *namespaces.Move) (func(context.Context) error, error) {
 	finish, err := live(d, func() (func(context.Context) error, error) { return d.steps.PrepareMove(ctx, m) })
 	return func(ctx context.Context) error {
 		_, err := live(d, func() (struct{}, error) { return struct{}{}, finish(ctx) })
@@ -124,24 +126,24 @@ func (d *dying) PrepareMove(ctx context.Context, m *catalog.Move) (func(context.
 	}, err
 }
 
-func (*dying) LetStay(context.Context, *catalog.Move, uint32) error { return errDied }
+func (*dying) LetStay(context.Context, *namespaces.Move, uint32) error { return errDied }
 
-func (*dying) GiveMoveUp(context.Context, *catalog.Move, string) error { return errDied }
+func (*dying) GiveMoveUp(context.Context, *namespaces.Move, string) error { return errDied }
 
-func (d *dying) EndMove(ctx context.Context, m *catalog.Move, text string) error {
+func (d *dying) EndMove(ctx context.Context, m *namespaces.Move, text string) error {
 	_, err := live(d, func() (struct{}, error) { return struct{}{}, d.steps.EndMove(ctx, m, text) })
 	return err
 }
 
-func (d *dying) TakeMoveStep(ctx context.Context, at catalog.Route, step *internalv1.MoveNamespace) (*internalv1.MoveNamespaceResponse, error) {
+func (d *dying) TakeMoveStep(ctx context.Context, at namespaces.Route, step *internalv1.MoveNamespace) (*internalv1.MoveNamespaceResponse, error) {
 	return live(d, func() (*internalv1.MoveNamespaceResponse, error) { return d.steps.TakeMoveStep(ctx, at, step) })
 }
 
-func (d *dying) Export(ctx context.Context, at catalog.Route, req *internalv1.ExportNamespace) (*internalv1.ExportNamespaceResponse, error) {
+func (d *dying) Export(ctx context.Context, at namespaces.Route, req *internalv1.ExportNamespace) (*internalv1.ExportNamespaceResponse, error) {
 	return live(d, func() (*internalv1.ExportNamespaceResponse, error) { return d.steps.Export(ctx, at, req) })
 }
 
-func (d *dying) DropMoved(ctx context.Context, at catalog.Route, rowsMax uint32) (bool, error) {
+func (d *dying) DropMoved(ctx context.Context, at namespaces.Route, rowsMax uint32) (bool, error) {
 	return live(d, func() (bool, error) { return d.steps.DropMoved(ctx, at, rowsMax) })
 }
 
@@ -251,9 +253,9 @@ type stuck struct {
 	sound func()
 }
 
-func (*stuck) Moves(context.Context) (list []catalog.Move, err error) {
+func (*stuck) Moves(context.Context) (list []namespaces.Move, err error) {
 	for id, to := range []uint64{9, 9, 3} {
-		list = append(list, catalog.Move{Namespace: tenancy.NamespaceID(id + 1), Record: &internalv1.NamespaceMoveRecord{
+		list = append(list, namespaces.Move{Namespace: tenancy.NamespaceID(id + 1), Record: &internalv1.NamespaceMoveRecord{
 			ToShardId: to, Epoch: 1, State: internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING,
 			UntilMs: uint64(time.Now().Add(time.Hour).UnixMilli()),
 		}})
@@ -261,7 +263,7 @@ func (*stuck) Moves(context.Context) (list []catalog.Move, err error) {
 	return list, nil
 }
 
-func (s *stuck) TakeMoveStep(ctx context.Context, at catalog.Route, _ *internalv1.MoveNamespace) (*internalv1.MoveNamespaceResponse, error) {
+func (s *stuck) TakeMoveStep(ctx context.Context, at namespaces.Route, _ *internalv1.MoveNamespace) (*internalv1.MoveNamespaceResponse, error) {
 	if at.Namespace == 3 {
 		s.sound()
 		return nil, errDied
@@ -270,7 +272,7 @@ func (s *stuck) TakeMoveStep(ctx context.Context, at catalog.Route, _ *internalv
 	return nil, context.Cause(ctx)
 }
 
-func (*stuck) Removals(context.Context) ([]catalog.Removal, error) { return nil, nil }
+func (*stuck) Removals(context.Context) ([]namespaces.Removal, error) { return nil, nil }
 
 // Moves to an unresponsive shard do not starve other moves.
 func TestStuckMovesDoNotBlockOtherMoves(t *testing.T) {
@@ -308,32 +310,32 @@ type sparse struct {
 	going       map[tenancy.NamespaceID]bool
 }
 
-func (s *sparse) Moves(context.Context) (list []catalog.Move, err error) {
+func (s *sparse) Moves(context.Context) (list []namespaces.Move, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id := range s.going {
-		list = append(list, catalog.Move{Namespace: id, Record: &internalv1.NamespaceMoveRecord{State: internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_MOVED}})
+		list = append(list, namespaces.Move{Namespace: id, Record: &internalv1.NamespaceMoveRecord{State: internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_MOVED}})
 	}
 	return list, nil
 }
 
-func (*sparse) TakeMoveStep(context.Context, catalog.Route, *internalv1.MoveNamespace) (*internalv1.MoveNamespaceResponse, error) {
+func (*sparse) TakeMoveStep(context.Context, namespaces.Route, *internalv1.MoveNamespace) (*internalv1.MoveNamespaceResponse, error) {
 	return &internalv1.MoveNamespaceResponse{}, nil
 }
 
-func (s *sparse) EndMove(_ context.Context, m *catalog.Move, _ string) error {
+func (s *sparse) EndMove(_ context.Context, m *namespaces.Move, _ string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.going, m.Namespace)
 	return nil
 }
 
-func (*sparse) Records(context.Context) (*catalog.Records, error) { return &catalog.Records{}, nil }
+func (*sparse) Records(context.Context) (*cluster.Records, error) { return &cluster.Records{}, nil }
 
-func (s *sparse) Removals(context.Context) ([]catalog.Removal, error) {
+func (s *sparse) Removals(context.Context) ([]namespaces.Removal, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return []catalog.Removal{{Shard: 2, Record: &internalv1.ShardRecord{Namespaces: s.left + uint64(len(s.going))}}}, nil
+	return []namespaces.Removal{{Shard: 2, Record: &internalv1.ShardRecord{Namespaces: s.left + uint64(len(s.going))}}}, nil
 }
 
 func (s *sparse) EmptyShard(context.Context, shards.ShardID, string, int) (string, error) {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
@@ -27,7 +27,7 @@ type sighting struct {
 }
 
 // view builds the planner's view from the records and the earlier observations.
-func (s *sightings) view(records *catalog.Records, now time.Time) plan.View {
+func (s *sightings) view(records *cluster.Records, now time.Time) plan.View {
 	d := records.Directory
 	v := plan.View{Now: now, Replication: replicationOf(d.GetCluster()), Level: d.GetCluster().GetLevel()}
 	v.LevelHeld = d.GetCluster().GetUpgradeHold() != nil
@@ -60,7 +60,7 @@ func (s *sightings) view(records *catalog.Records, now time.Time) plan.View {
 }
 
 // ViewOf builds a view from the records alone, without the loop's observations.
-func ViewOf(records *catalog.Records, now time.Time) plan.View {
+func ViewOf(records *cluster.Records, now time.Time) plan.View {
 	return new(sightings).view(records, now)
 }
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
@@ -20,7 +20,7 @@ func TestViewTracksWhenNodesBecameAliveOrMissing(t *testing.T) {
 	nodes := map[string]*internalv1.NodeRecord{"old": {JoinTimeMs: 5}, "dead": {JoinTimeMs: 5, DeadSinceMs: 7}}
 	var seen sightings
 	look := func(seconds int, live ...string) map[string]plan.Node {
-		r := &catalog.Records{
+		r := &cluster.Records{
 			Directory: &internalv1.Directory{Nodes: nodes, Cluster: &internalv1.ClusterRecord{Replication: 3, Level: 2}},
 			Live:      map[string]string{},
 		}
@@ -77,7 +77,7 @@ func TestViewListsShardsByID(t *testing.T) {
 		placements[20-id] = &internalv1.PlacementRecord{NextReplicaId: id}
 	}
 	var seen sightings
-	view := seen.view(&catalog.Records{Directory: &internalv1.Directory{Placements: placements}}, time.Now())
+	view := seen.view(&cluster.Records{Directory: &internalv1.Directory{Placements: placements}}, time.Now())
 	require.Equal(t, 1, view.Replication, "the default for a cluster without a record")
 	for i, s := range view.Shards {
 		require.EqualValues(t, i+1, s.ID)

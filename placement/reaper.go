@@ -13,7 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/flotillakv/flotilla/internal/pacing"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
+	"github.com/flotillakv/flotilla/placement/catalog/purge"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -123,7 +124,7 @@ func backoff(listing time.Duration) time.Duration {
 // runOnce makes one pass over all kinds of deleted data. It reports whether there may be more work.
 func (r *Reaper) runOnce(ctx context.Context) (busy bool) {
 	began := time.Now()
-	purges, err := bounded(ctx, func(ctx context.Context) ([]catalog.Purge, error) { return r.deletions.Purges(ctx, listingMax) })
+	purges, err := bounded(ctx, func(ctx context.Context) ([]namespaces.Purge, error) { return r.deletions.Purges(ctx, listingMax) })
 	if err != nil {
 		r.log.Debug("cannot list deleted namespaces", "err", err)
 		return false
@@ -183,7 +184,7 @@ func (r *Reaper) erase(ctx context.Context, budget time.Duration) (busy bool, er
 
 // erasePage lists one page of the deleted tenants whose grace period has ended, and removes them from the catalog. It returns
 // their namespaces, whose data still has to be purged.
-func (r *Reaper) erasePage(ctx context.Context) (purges []catalog.Purge, erased bool, err error) {
+func (r *Reaper) erasePage(ctx context.Context) (purges []namespaces.Purge, erased bool, err error) {
 	due, err := bounded(ctx, func(ctx context.Context) ([]tenancy.TenantID, error) { return r.deletions.DueTenants(ctx, listingMax) })
 	if err != nil {
 		return nil, false, err
@@ -216,9 +217,9 @@ func (r *Reaper) erasePage(ctx context.Context) (purges []catalog.Purge, erased 
 
 // eraseBatch erases a batch of tenants, and returns their namespaces that still have to be purged. It starts at a random position
 // in the batch. Otherwise a large tenant at the front, which fills a whole transaction, would keep delaying the others.
-func (r *Reaper) eraseBatch(ctx context.Context, batch []tenancy.TenantID) ([]catalog.Purge, error) {
+func (r *Reaper) eraseBatch(ctx context.Context, batch []tenancy.TenantID) ([]namespaces.Purge, error) {
 	first := rand.IntN(len(batch)) //nolint:gosec // the random choice is not security-sensitive
-	return bounded(ctx, func(ctx context.Context) ([]catalog.Purge, error) {
+	return bounded(ctx, func(ctx context.Context) ([]namespaces.Purge, error) {
 		gone, purges, err := r.deletions.EraseBatch(ctx, slices.Concat(batch[first:], batch[:first]))
 		for _, tenant := range gone {
 			r.log.Info("tenant removed", "tenant", string(tenant))
@@ -235,11 +236,11 @@ func shuffled[T any](list []T) []T {
 // purge deletes the data of deleted namespaces. Every namespace first gets a few delete commands, which is enough for small
 // namespaces. Some of the remaining large namespaces then get more. purge returns the number of namespaces that the first phase
 // emptied, and whether it made any progress.
-func (r *Reaper) purge(ctx context.Context, list []catalog.Purge) (emptied int, busy bool) {
+func (r *Reaper) purge(ctx context.Context, list []namespaces.Purge) (emptied int, busy bool) {
 	emptied, large := r.purgeSmall(ctx, list)
 	busy, large = emptied > 0, shuffled(large)
 	for i := range min(len(large), largeAtOnce) {
-		var empty []catalog.Purge
+		var empty []namespaces.Purge
 		more := large[i : i+1]
 		for n := 1; n < slicesAtOnce && len(more) > 0; n++ {
 			empty, more, _ = r.drop(ctx, more, sliceRows)
@@ -251,8 +252,8 @@ func (r *Reaper) purge(ctx context.Context, list []catalog.Purge) (emptied int, 
 
 // purgeSmall purges namespaces in batches, with one batch at a time on each shard. It returns the number of namespaces that it
 // emptied, and the large namespaces that still have data.
-func (r *Reaper) purgeSmall(ctx context.Context, list []catalog.Purge) (emptied int, large []catalog.Purge) {
-	byShard := make(map[shards.ShardID][]catalog.Purge)
+func (r *Reaper) purgeSmall(ctx context.Context, list []namespaces.Purge) (emptied int, large []namespaces.Purge) {
+	byShard := make(map[shards.ShardID][]namespaces.Purge)
 	for _, p := range shuffled(list) {
 		byShard[p.Shard] = append(byShard[p.Shard], p)
 	}
@@ -282,7 +283,7 @@ func (r *Reaper) purgeSmall(ctx context.Context, list []catalog.Purge) (emptied 
 
 // purgeBatch purges one batch of namespaces. It returns how many it emptied, the large namespaces that still have data, and how
 // many it skipped because they are being restored.
-func (r *Reaper) purgeBatch(ctx context.Context, batch []catalog.Purge) (emptied int, large []catalog.Purge, restoring int) {
+func (r *Reaper) purgeBatch(ctx context.Context, batch []namespaces.Purge) (emptied int, large []namespaces.Purge, restoring int) {
 	if err := withTimeout(ctx, func(ctx context.Context) error { return r.deletions.SaveStoredUsage(ctx, batch) }); err != nil {
 		// This failure is harmless, because DropSlice then saves the usage of each namespace separately.
 		r.log.Debug("cannot save the usage of deleted namespaces in a batch", "err", err)
@@ -300,7 +301,7 @@ func (r *Reaper) purgeBatch(ctx context.Context, batch []catalog.Purge) (emptied
 // drop sends one delete command for each namespace, all concurrently, and then pauses briefly. It returns the namespaces that are
 // now empty, those that still have data, and the number that were skipped because they are being restored. Namespaces that were
 // skipped or whose command failed are in neither list.
-func (r *Reaper) drop(ctx context.Context, list []catalog.Purge, rows uint32) (empty, more []catalog.Purge, restoring int) {
+func (r *Reaper) drop(ctx context.Context, list []namespaces.Purge, rows uint32) (empty, more []namespaces.Purge, restoring int) {
 	var mu sync.Mutex
 	var dropping sync.WaitGroup
 	for _, p := range list {
@@ -309,7 +310,7 @@ func (r *Reaper) drop(ctx context.Context, list []catalog.Purge, rows uint32) (e
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
-			case errors.Is(err, catalog.ErrRestoring):
+			case errors.Is(err, purge.ErrRestoring):
 				restoring++
 			case err != nil:
 				r.log.Debug("cannot remove the data of a deleted namespace", "namespace_id", p.Namespace, "shard_id", p.Shard, "err", err)
@@ -327,7 +328,7 @@ func (r *Reaper) drop(ctx context.Context, list []catalog.Purge, rows uint32) (e
 
 // forget records in the catalog that the given namespaces have been purged. It returns false if the list is empty or the write
 // fails.
-func (r *Reaper) forget(ctx context.Context, list []catalog.Purge) bool {
+func (r *Reaper) forget(ctx context.Context, list []namespaces.Purge) bool {
 	if len(list) == 0 {
 		return false
 	}

@@ -15,7 +15,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
+	"github.com/flotillakv/flotilla/placement/catalog/purge"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -67,7 +68,7 @@ func (d *deletions) EraseTenant(_ context.Context, tenant tenancy.TenantID) (don
 	return false, nil
 }
 
-func (d *deletions) Purges(_ context.Context, limit uint64) (list []catalog.Purge, err error) {
+func (d *deletions) Purges(_ context.Context, limit uint64) (list []namespaces.Purge, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.failing {
@@ -79,7 +80,7 @@ func (d *deletions) Purges(_ context.Context, limit uint64) (list []catalog.Purg
 	}
 	slices.Sort(ids)
 	for _, id := range ids[:min(len(ids), int(limit))] {
-		list = append(list, catalog.Purge{Route: catalog.Route{Namespace: id, Shard: shardOf(id)}})
+		list = append(list, namespaces.Purge{Route: namespaces.Route{Namespace: id, Shard: shardOf(id)}})
 	}
 	return list, nil
 }
@@ -92,7 +93,7 @@ func shardOf(id tenancy.NamespaceID) shards.ShardID {
 	return 3
 }
 
-func (d *deletions) DropSlice(_ context.Context, p catalog.Purge, rows uint32) (bool, error) {
+func (d *deletions) DropSlice(_ context.Context, p namespaces.Purge, rows uint32) (bool, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.down[p.Shard] || d.failing {
@@ -103,7 +104,7 @@ func (d *deletions) DropSlice(_ context.Context, p catalog.Purge, rows uint32) (
 	return d.purges[p.Namespace] > 0, nil
 }
 
-func (d *deletions) Purged(_ context.Context, p catalog.Purge) error {
+func (d *deletions) Purged(_ context.Context, p namespaces.Purge) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	delete(d.purges, p.Namespace)
@@ -251,7 +252,7 @@ func TestPurgingSkipsUnreachableShards(t *testing.T) {
 // atomicErasing fails a whole batch if one of its tenants fails, as a transaction does.
 type atomicErasing struct{ oneByOne }
 
-func (d atomicErasing) EraseBatch(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, purges []catalog.Purge, err error) {
+func (d atomicErasing) EraseBatch(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, purges []namespaces.Purge, err error) {
 	if slices.Contains(tenants, stuckTenant) {
 		return nil, nil, errDown
 	}
@@ -308,7 +309,7 @@ type slowLooks struct {
 	at    []time.Time
 }
 
-func (d *slowLooks) Purges(context.Context, uint64) ([]catalog.Purge, error) {
+func (d *slowLooks) Purges(context.Context, uint64) ([]namespaces.Purge, error) {
 	d.at = append(d.at, time.Now())
 	if len(d.at) <= len(d.takes) {
 		<-time.After(d.takes[len(d.at)-1])
@@ -338,16 +339,16 @@ type failingDrops struct {
 	attempts atomic.Int64
 }
 
-func (d *failingDrops) DropSlice(context.Context, catalog.Purge, uint32) (bool, error) {
+func (d *failingDrops) DropSlice(context.Context, namespaces.Purge, uint32) (bool, error) {
 	d.attempts.Add(1)
 	return false, d.err
 }
 
 func TestPurgeDoesNotMistakeARestoreInProgressForAnOutage(t *testing.T) {
 	t.Parallel()
-	for err, batches := range map[error]int{catalog.ErrRestoring: 3, errDown: 1} {
+	for err, batches := range map[error]int{purge.ErrRestoring: 3, errDown: 1} {
 		d := &failingDrops{err: err}
-		_, busy := NewReaper("here", leads("here"), d, slog.New(slog.DiscardHandler)).purge(t.Context(), make([]catalog.Purge, 3*purgesAtOnce))
+		_, busy := NewReaper("here", leads("here"), d, slog.New(slog.DiscardHandler)).purge(t.Context(), make([]namespaces.Purge, 3*purgesAtOnce))
 		require.False(t, busy)
 		require.EqualValues(t, batches*purgesAtOnce, d.attempts.Load())
 	}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
@@ -67,7 +67,7 @@ func (m *Mover) checkHotShards(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	candidates := make(map[uint64]catalog.MoveCandidate)
+	candidates := make(map[uint64]namespaces.MoveCandidate)
 	if m.relief.after == nil {
 		m.relief.after = make(map[uint64]string)
 	}
@@ -97,7 +97,7 @@ func (s *Steering) HotShards(ctx context.Context, view plan.View, policy plan.Po
 	}
 	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
 	defer cancel()
-	t, err := s.tenancy(ctx, view, make(map[uint64]catalog.MoveCandidate), make(map[uint64]string))
+	t, err := s.tenancy(ctx, view, make(map[uint64]namespaces.MoveCandidate), make(map[uint64]string))
 	if err != nil {
 		return []string{fmt.Sprintf("cannot examine the hot shards: %v", err)}
 	}
@@ -107,7 +107,7 @@ func (s *Steering) HotShards(ctx context.Context, view plan.View, policy plan.Po
 // tenancy reads what the planner needs to know about namespaces. The namespaces that the planner looks up are added to candidates.
 // Listing a shard's namespaces advances that shard's position in after.
 func (s *Steering) tenancy(
-	ctx context.Context, view plan.View, candidates map[uint64]catalog.MoveCandidate, after map[uint64]string,
+	ctx context.Context, view plan.View, candidates map[uint64]namespaces.MoveCandidate, after map[uint64]string,
 ) (plan.Tenancy, error) {
 	states, err := s.catalog.ShardStates(ctx)
 	if err != nil {

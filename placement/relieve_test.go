@@ -8,8 +8,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
@@ -41,10 +42,10 @@ func newHotBench(t *testing.T) *hotBench {
 
 // lead simulates a new placement leader. It runs a new namespace mover for long enough to react to the hot shard, and returns the moves
 // in progress.
-func (b *hotBench) lead() []catalog.Move {
+func (b *hotBench) lead() []namespaces.Move {
 	b.t.Helper()
 	route := b.route("live")
-	directory := catalog.NewDirectory()
+	directory := cluster.NewDirectory()
 	directory.Seed(&internalv1.Directory{Revision: 1, Nodes: map[string]*internalv1.NodeRecord{catalogtest.NodeID: {}}})
 	b.loads = NewLoads(directory, func(_ context.Context, node string) (*internalv1.LoadResponse, error) {
 		hot := &internalv1.ReplicaLoad{Shard: uint64(route.Shard), Leads: true, Applying: 0.9, Writes: 9000, Busiest: []*internalv1.NamespaceLoad{
@@ -67,7 +68,7 @@ func (b *hotBench) lead() []catalog.Move {
 	return moves
 }
 
-func (b *hotBench) route(name string) catalog.Route {
+func (b *hotBench) route(name string) namespaces.Route {
 	b.t.Helper()
 	route, err := b.Locate(b.t.Context(), "acme", name)
 	require.NoError(b.t, err)

@@ -4,7 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	"github.com/flotillakv/flotilla/shards"
 )
 
@@ -28,7 +29,7 @@ type removals struct {
 }
 
 // empty starts moving the namespaces off the shards that are being removed, and drops those shards once they are empty.
-func (m *Mover) empty(ctx context.Context, moves []catalog.Move) {
+func (m *Mover) empty(ctx context.Context, moves []namespaces.Move) {
 	r := &m.removals
 	if time.Since(r.looked) < removalsEvery {
 		return
@@ -83,7 +84,7 @@ func (m *Mover) empty(ctx context.Context, moves []catalog.Move) {
 }
 
 // isPaused reports whether an operator has paused automatic placement.
-func isPaused(records *catalog.Records) bool {
+func isPaused(records *cluster.Records) bool {
 	pause := records.Directory.GetCluster().GetPause()
 	return pause != nil && !pause.GetLifted()
 }

@@ -13,6 +13,9 @@ import (
 
 	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/backups"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -66,7 +69,7 @@ func newSlowRewind(t *testing.T) *slowRewind {
 	return r
 }
 
-func (r *slowRewind) route() catalog.Route {
+func (r *slowRewind) route() namespaces.Route {
 	r.b.forget()
 	at, err := r.b.Route(r.b.t.Context(), "acme", "live")
 	require.NoError(r.b.t, err)
@@ -120,7 +123,7 @@ func (r *slowRewind) copy() {
 	require.NoError(t, err)
 	r.copied, err = b.BeginReplacement(ctx, "acme", "live", tenancy.Limits{}.WithDefaults(), nil)
 	require.NoError(t, err)
-	var what catalog.Restored
+	var what backups.Restored
 	for from := []byte(nil); what.Backup == nil; what.Parts++ {
 		part, state, err := b.ReadBackup(ctx, backup, from, nil, 1<<18)
 		require.NoError(t, err)
@@ -134,7 +137,7 @@ func (r *slowRewind) copy() {
 }
 
 func (r *slowRewind) swap() error {
-	slow, err := catalog.New(r, catalog.NewDirectory(), catalog.Config{}, func() time.Time { return r.b.now }, slog.New(slog.DiscardHandler))
+	slow, err := catalog.New(r, cluster.NewDirectory(), catalog.Config{}, func() time.Time { return r.b.now }, slog.New(slog.DiscardHandler))
 	require.NoError(r.b.t, err)
 	_, err = slow.Replace(r.b.t.Context(), r.copied, "acme", "live", tenancy.Limits{}.WithDefaults(), r.backup)
 	return err

@@ -9,7 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/backups"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -22,7 +23,7 @@ import (
 func TestRewindComparesTheBackupWithTheLiveNamespaceInPages(t *testing.T) {
 	t.Parallel()
 	b, ctx, limits := newMoverBench(t), t.Context(), tenancy.Limits{}.WithDefaults()
-	route := func() catalog.Route {
+	route := func() namespaces.Route {
 		b.forget()
 		at, err := b.Route(ctx, "acme", "live")
 		require.NoError(t, err)
@@ -60,7 +61,7 @@ func TestRewindComparesTheBackupWithTheLiveNamespaceInPages(t *testing.T) {
 	require.NoError(t, err)
 	id, err := b.BeginReplacement(ctx, "acme", "live", limits, nil)
 	require.NoError(t, err)
-	var what catalog.Restored
+	var what backups.Restored
 	for from := []byte(nil); what.Backup == nil; what.Parts++ {
 		part, state, err := b.ReadBackup(ctx, backup, from, nil, 1<<18)
 		require.NoError(t, err)

@@ -12,6 +12,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -39,7 +42,7 @@ func refused(what string, why error) error {
 	case why == nil:
 		return nil
 	case errors.Is(why, plan.ErrNoShard):
-		return catalog.ErrShardNotFound
+		return namespaces.ErrShardNotFound
 	}
 	return &refusal.Error{
 		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, Message: what + ": " + why.Error(), Advice: "nothing was changed",
@@ -56,7 +59,7 @@ func (s *Steering) View(ctx context.Context) (plan.View, *internalv1.PlacementPa
 	return s.viewOf(ctx, records), records.Directory.GetCluster().GetPause(), nil
 }
 
-func (s *Steering) viewOf(ctx context.Context, records *catalog.Records) plan.View {
+func (s *Steering) viewOf(ctx context.Context, records *cluster.Records) plan.View {
 	view := ViewOf(records, s.now())
 	// A standalone node holds no liveness lease, but it must be alive, because it is running this code. It also has no peer port,
 	// so no other node can join and one replica per shard is enough.
@@ -77,7 +80,7 @@ func (s *Steering) Steps(ctx context.Context) ([]*internalv1.PlacementStepRecord
 // no longer lead.
 func (s *Steering) Pause(ctx context.Context, reason string) error {
 	return s.changeCluster(ctx, func(cluster *internalv1.ClusterRecord) string {
-		cluster.Pause = &internalv1.PlacementPause{SinceMs: s.ms(), By: catalog.ActorOf(ctx), Reason: reason}
+		cluster.Pause = &internalv1.PlacementPause{SinceMs: s.ms(), By: audit.ActorOf(ctx), Reason: reason}
 		if reason == "" {
 			return "paused"
 		}
@@ -122,7 +125,7 @@ func (s *Steering) PreferRegions(ctx context.Context, regions []string) error {
 	for i, region := range regions {
 		regions[i] = strings.ToLower(region)
 	}
-	return s.catalog.ChangeRecords(ctx, func(records *catalog.Records, t *catalog.Change) (subject, detail string, err error) {
+	return s.catalog.ChangeRecords(ctx, func(records *cluster.Records, t *cluster.Change) (subject, detail string, err error) {
 		cluster := proto.CloneOf(records.Directory.GetCluster())
 		if slices.Equal(cluster.GetPreferredRegions(), regions) {
 			return "", "", nil
@@ -145,7 +148,7 @@ func (s *Steering) PreferRegions(ctx context.Context, regions []string) error {
 // changeCluster changes the cluster record by calling the edit function. That function returns the text for the audit log, or ""
 // if there is nothing to change.
 func (s *Steering) changeCluster(ctx context.Context, edit func(*internalv1.ClusterRecord) string) error {
-	return s.catalog.ChangeRecords(ctx, func(records *catalog.Records, t *catalog.Change) (subject, detail string, err error) {
+	return s.catalog.ChangeRecords(ctx, func(records *cluster.Records, t *cluster.Change) (subject, detail string, err error) {
 		cluster := proto.CloneOf(records.Directory.GetCluster())
 		detail = edit(cluster)
 		t.PutCluster(cluster)
@@ -164,7 +167,7 @@ func (s *Steering) Drain(ctx context.Context, name string, fewerZones bool) erro
 		if err := plan.MayDrain(view, id, fewerZones); err != nil {
 			return "", refused(fmt.Sprintf("the node %q cannot be drained", node.GetName()), err)
 		}
-		node.Drain = &internalv1.NodeDrain{SinceMs: s.ms(), By: catalog.ActorOf(ctx), Replicas: uint32(replicasOn(view, id))}
+		node.Drain = &internalv1.NodeDrain{SinceMs: s.ms(), By: audit.ActorOf(ctx), Replicas: uint32(replicasOn(view, id))}
 		return "drained", nil
 	})
 }
@@ -181,7 +184,7 @@ func (s *Steering) Undrain(ctx context.Context, name string) error {
 }
 
 func (s *Steering) changeNode(ctx context.Context, name string, edit func(id string, node *internalv1.NodeRecord, view plan.View) (string, error)) error {
-	return s.catalog.ChangeRecords(ctx, func(records *catalog.Records, t *catalog.Change) (subject, detail string, err error) {
+	return s.catalog.ChangeRecords(ctx, func(records *cluster.Records, t *cluster.Change) (subject, detail string, err error) {
 		id, node, err := records.FindNode(name)
 		if err != nil {
 			return "", "", err
@@ -212,7 +215,7 @@ func (s *Steering) Move(ctx context.Context, shard shards.ShardID, from, to stri
 			return "", refused(fmt.Sprintf("the replica of shard %d cannot be moved from %s to %s", shard, nodes[0].name, nodes[1].name), err)
 		}
 		placed.Move = &internalv1.ReplicaMove{
-			FromNodeId: nodes[0].id, ToNodeId: nodes[1].id, SinceMs: s.ms(), By: catalog.ActorOf(ctx),
+			FromNodeId: nodes[0].id, ToNodeId: nodes[1].id, SinceMs: s.ms(), By: audit.ActorOf(ctx),
 			UntilMs: uint64(s.now().Add(plan.MoveTime).UnixMilli()),
 		}
 		return fmt.Sprintf("replica moved from %s to %s", nodes[0].name, nodes[1].name), nil
@@ -258,10 +261,10 @@ type named struct{ id, name string }
 func (s *Steering) changeShard(
 	ctx context.Context, shard shards.ShardID, names []string, edit func(placed *internalv1.PlacementRecord, view plan.View, nodes []named) (string, error),
 ) error {
-	return s.catalog.ChangeRecords(ctx, func(records *catalog.Records, t *catalog.Change) (subject, detail string, err error) {
+	return s.catalog.ChangeRecords(ctx, func(records *cluster.Records, t *cluster.Change) (subject, detail string, err error) {
 		placed := proto.CloneOf(records.Directory.GetPlacements()[uint64(shard)])
 		if placed == nil || placed.GetRemoved() {
-			return "", "", catalog.ErrShardNotFound
+			return "", "", namespaces.ErrShardNotFound
 		}
 		nodes := make([]named, len(names))
 		for i, name := range names {

@@ -4,14 +4,14 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
 // Successors returns the IDs of the nodes that can take over leadership from the given node, best first. It is used when the node
 // gives up all of its shards at once, for example before a shutdown. links may be nil.
-func Successors(self string, directory *catalog.Directory, links Links) []string {
+func Successors(self string, directory *cluster.Directory, links Links) []string {
 	standings := make(map[string]standing)
 	var list []string
 	for id, record := range directory.Nodes() {
@@ -34,7 +34,7 @@ type standing struct {
 	rank int
 }
 
-func standingOf(node string, directory *catalog.Directory, links Links) standing {
+func standingOf(node string, directory *cluster.Directory, links Links) standing {
 	records := directory.Records()
 	record := records.GetNodes()[node]
 	s := standing{rank: plan.LeaderRank(records.GetCluster().GetPreferredRegions(), record)}

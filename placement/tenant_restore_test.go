@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/backups"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -20,7 +20,7 @@ func TestInterruptedTenantRestoreCanBeResumed(t *testing.T) {
 	saved := b.save("live")
 	backup, _, err := b.ExportTenant(ctx, "acme")
 	require.NoError(t, err)
-	restore := catalog.TenantRestore{ID: "acme", Backup: backup, Digest: []byte("one"), Keys: backup.GetApiKeys()}
+	restore := backups.TenantRestore{ID: "acme", Backup: backup, Digest: []byte("one"), Keys: backup.GetApiKeys()}
 	_, err = b.BeginTenantRestore(ctx, restore, false)
 	requireReason(t, err, flotillav1.Reason_REASON_ALREADY_EXISTS)
 	require.ErrorContains(t, err, "acme/live already exists and is not empty")
@@ -40,7 +40,7 @@ func TestInterruptedTenantRestoreCanBeResumed(t *testing.T) {
 	for _, dryRun := range []bool{true, false} {
 		found, err := b.BeginTenantRestore(ctx, restore, dryRun)
 		require.NoError(t, err)
-		require.Equal(t, catalog.TenantFound{Namespaces: []string{"live"}}, found)
+		require.Equal(t, backups.TenantFound{Namespaces: []string{"live"}}, found)
 	}
 
 	is, err := b.Tenant(ctx, "acme")
@@ -56,7 +56,7 @@ func TestInterruptedTenantRestoreCanBeResumed(t *testing.T) {
 	require.Positive(t, b.countOf("live"))
 	found, err := b.BeginTenantRestore(ctx, restore, false)
 	require.NoError(t, err)
-	require.Equal(t, catalog.TenantFound{Done: true}, found, "a completed restore is not repeated")
+	require.Equal(t, backups.TenantFound{Done: true}, found, "a completed restore is not repeated")
 
 	other := restore
 	other.Digest = []byte("two")

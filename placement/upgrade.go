@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/internal/pacing"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
@@ -58,7 +58,7 @@ const (
 // tryFinalize makes one attempt. awaited is set if it failed because a node lacks the join secret.
 func (s *Steering) tryFinalize(ctx context.Context, policy plan.Policy, own, expected uint32) (changed, awaited bool, err error) {
 	const what = "cannot finalize the upgrade"
-	changed, err = s.catalog.FinalizeUpgrade(ctx, func(records *catalog.Records) (uint32, error) {
+	changed, err = s.catalog.FinalizeUpgrade(ctx, func(records *cluster.Records) (uint32, error) {
 		u := s.upgradeOf(records, policy, own)
 		switch {
 		case len(u.Blocking) > 0:
@@ -68,7 +68,7 @@ func (s *Steering) tryFinalize(ctx context.Context, policy plan.Policy, own, exp
 			return 0, refused(what, fmt.Errorf("the target feature level is %d, not %d: check `flotilla upgrade status`", u.Target, expected))
 		}
 		for _, n := range u.Nodes {
-			if awaited = catalog.AwaitsJoinSecret(n.Record, records.Directory.GetCluster()); awaited {
+			if awaited = cluster.AwaitsJoinSecret(n.Record, records.Directory.GetCluster()); awaited {
 				return 0, refused(what, fmt.Errorf("%s does not have the cluster's join secret yet: start that node, or check its log", n.Record.GetName()))
 			}
 		}
@@ -77,18 +77,18 @@ func (s *Steering) tryFinalize(ctx context.Context, policy plan.Policy, own, exp
 	return changed, awaited, err
 }
 
-func (s *Steering) upgradeOf(records *catalog.Records, policy plan.Policy, own uint32) Upgrade {
-	cluster := records.Directory.GetCluster()
+func (s *Steering) upgradeOf(records *cluster.Records, policy plan.Policy, own uint32) Upgrade {
+	clusterRecord := records.Directory.GetCluster()
 	u := Upgrade{
-		Level: cluster.GetLevel(), Target: max(cluster.GetLevel(), own), Hold: cluster.GetUpgradeHold(),
+		Level: clusterRecord.GetLevel(), Target: max(clusterRecord.GetLevel(), own), Hold: clusterRecord.GetUpgradeHold(),
 		Nodes: plan.LevelNodes(ViewOf(records, s.now()), policy),
 	}
 	slices.SortStableFunc(u.Nodes, func(a, b plan.Node) int { return cmp.Compare(a.Record.GetName(), b.Record.GetName()) })
 	for _, n := range u.Nodes {
-		u.Target = max(u.Target, catalog.SupportedLevel(n.Record))
+		u.Target = max(u.Target, cluster.SupportedLevel(n.Record))
 	}
 	for _, n := range u.Nodes {
-		if u.Target > u.Level && catalog.SupportedLevel(n.Record) < u.Target {
+		if u.Target > u.Level && cluster.SupportedLevel(n.Record) < u.Target {
 			u.Blocking = append(u.Blocking, n.Record.GetName())
 		}
 	}

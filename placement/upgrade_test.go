@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/placement"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
@@ -139,7 +139,7 @@ func TestDeadNodeBlocksFinalizingUntilItIsReplaced(t *testing.T) {
 	u.hold()
 	u.restart("n1", 2)
 	deadFor := func(d time.Duration) {
-		require.NoError(t, u.catalog.ChangeRecords(t.Context(), func(records *catalog.Records, change *catalog.Change) (string, string, error) {
+		require.NoError(t, u.catalog.ChangeRecords(t.Context(), func(records *cluster.Records, change *cluster.Change) (string, string, error) {
 			change.PutNode("b", &internalv1.NodeRecord{Name: "n2", Level: 1, DeadSinceMs: uint64(time.Now().Add(-d).UnixMilli())})
 			return "n2", "dead", nil
 		}))

@@ -17,7 +17,8 @@ import (
 	"github.com/flotillakv/flotilla/gateway/services/admin"
 	"github.com/flotillakv/flotilla/internal/textfile"
 	"github.com/flotillakv/flotilla/ops/data/datadir"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
@@ -90,9 +91,9 @@ func (a *adminService) ensureOperator(ctx context.Context) error {
 		return permanent(err)
 	}
 	hash := key.Hash()
-	ctx = catalog.WithAct(ctx, catalog.Act{Actor: "node:" + a.cfg.Name, Procedure: "bootstrap"})
-	_, err = a.routing.catalog.CreateOperator(ctx, catalog.Operator{
-		Name: key.Name(), SecretHash: hash[:], Role: catalog.RoleOwner, Description: "made with the cluster",
+	ctx = audit.WithAct(ctx, audit.Act{Actor: "node:" + a.cfg.Name, Procedure: "bootstrap"})
+	_, err = a.routing.catalog.CreateOperator(ctx, signin.Operator{
+		Name: key.Name(), SecretHash: hash[:], Role: signin.RoleOwner, Description: "made with the cluster",
 	})
 	if errors.As(err, new(*tenancy.AlreadyExistsError)) {
 		return nil // an earlier attempt succeeded, but its response was lost
@@ -191,9 +192,9 @@ func (a *adminService) createRequestedOwner(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	ctx = catalog.WithAct(ctx, catalog.Act{Actor: "node:" + a.cfg.Name, Procedure: "operator recover"})
-	_, err = a.routing.catalog.CreateOperator(ctx, catalog.Operator{
-		Name: owner.Name, SecretHash: owner.SecretHash, Role: catalog.RoleOwner, Description: "recovered on the node " + a.cfg.Name,
+	ctx = audit.WithAct(ctx, audit.Act{Actor: "node:" + a.cfg.Name, Procedure: "operator recover"})
+	_, err = a.routing.catalog.CreateOperator(ctx, signin.Operator{
+		Name: owner.Name, SecretHash: owner.SecretHash, Role: signin.RoleOwner, Description: "recovered on the node " + a.cfg.Name,
 	})
 	if err != nil && !errors.As(err, new(*tenancy.AlreadyExistsError)) { // an earlier attempt may have succeeded
 		return err

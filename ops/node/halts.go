@@ -13,7 +13,7 @@ import (
 
 	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/data/repair"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 )
@@ -75,7 +75,7 @@ func (m *haltMonitor) syncQuarantines(ctx context.Context) {
 func (m *haltMonitor) abort(ctx context.Context, attempt quarantineAttempt) error {
 	ctx, cancel := context.WithTimeout(ctx, abortTimeout)
 	defer cancel()
-	ctx = catalog.WithAct(ctx, catalog.Act{Actor: "node:" + m.cfg.Name, Procedure: "QuarantineNamespace"})
+	ctx = audit.WithAct(ctx, audit.Act{Actor: "node:" + m.cfg.Name, Procedure: "QuarantineNamespace"})
 	return m.routing.catalog.AbortQuarantine(ctx, attempt.shard, attempt.number)
 }
 

@@ -10,21 +10,21 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/flotillakv/flotilla/gateway/services/admin"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
 // internalOperator is the node's own operator identity. Its credential stays in the process, and no port accepts it.
-type internalOperator catalog.Operator
+type internalOperator signin.Operator
 
 // Operator implements intercept.Operators.
-func (o *internalOperator) Operator(_ context.Context, name string) (*catalog.Operator, error) {
+func (o *internalOperator) Operator(_ context.Context, name string) (*signin.Operator, error) {
 	if name != o.Name {
 		return nil, tenancy.ErrUnauthenticated
 	}
-	return (*catalog.Operator)(o), nil
+	return (*signin.Operator)(o), nil
 }
 
 // operatorClient is a client of the services that the node itself uses.
@@ -41,7 +41,7 @@ func asOperator(cfg admin.Config, name string) (*operatorClient, error) {
 		return nil, err
 	}
 	hash := key.Hash()
-	cfg.Operators = &internalOperator{Name: name, SecretHash: hash[:], Role: catalog.RoleOwner}
+	cfg.Operators = &internalOperator{Name: name, SecretHash: hash[:], Role: signin.RoleOwner}
 	_, handler := admin.Handler(cfg)
 	bearer := connect.UnaryInterceptorFunc(func(next connect.UnaryFunc) connect.UnaryFunc {
 		return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {

@@ -8,7 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/internal/pacing"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/machine"
 )
@@ -31,7 +32,7 @@ func (r *registration) agreeOnJoinSecret(ctx context.Context) error {
 	case <-ctx.Done():
 		return nil
 	}
-	ctx = catalog.WithAct(ctx, catalog.Act{Actor: "node:" + r.cfg.Name, Procedure: "join-secret"})
+	ctx = audit.WithAct(ctx, audit.Act{Actor: "node:" + r.cfg.Name, Procedure: "join-secret"})
 	r.directory.OnChange(ctx, func(*internalv1.Directory) {
 		_ = retry(ctx, r.log, "agreeing on the join secret", r.settleJoinSecret) // it fails only if the node is stopping
 	})
@@ -46,14 +47,14 @@ func (r *registration) settleJoinSecret(ctx context.Context) error {
 		return d.GetCluster().GetLevel() < machine.LevelJoinSecret && !keys.Has(id)
 	}
 	recorded := proto.Equal(known.GetNodes()[r.id()].GetJoinSecret(), keys.Describe(id))
-	if !r.isMember() || recorded && catalog.NextJoinSecret(known) == id && !lacks(known, id) {
+	if !r.isMember() || recorded && cluster.NextJoinSecret(known) == id && !lacks(known, id) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, registerTimeoutMax)
 	defer cancel()
 	return r.routing.catalog.SetJoinSecret(ctx, r.id(), func(d *internalv1.Directory) (id string, has *internalv1.NodeJoinSecret, err error) {
-		id = catalog.NextJoinSecret(d)
-		switch sources := catalog.JoinSecretSources(d); {
+		id = cluster.NextJoinSecret(d)
+		switch sources := cluster.JoinSecretSources(d); {
 		case !lacks(d, id):
 		case len(sources) > 0:
 			err = r.peers.fetchJoinSecret(ctx, id, sources)
@@ -87,7 +88,7 @@ func (c *peerClient) fetchJoinSecret(ctx context.Context, id string, sources []s
 func (a *peerAuth) shareJoinSecret(nodeID string) []byte {
 	records := a.directory.Records()
 	node := records.GetNodes()[nodeID]
-	if a.keys == nil || node.GetState() == internalv1.NodeState_NODE_STATE_REMOVED || !catalog.AwaitsJoinSecret(node, records.GetCluster()) {
+	if a.keys == nil || node.GetState() == internalv1.NodeState_NODE_STATE_REMOVED || !cluster.AwaitsJoinSecret(node, records.GetCluster()) {
 		return nil
 	}
 	encrypted, _ := a.keys.Share(records.GetCluster().GetJoinSecretId(), node.GetJoinSecret().GetRecipient()) // the caller asks other nodes too

@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/data/datadir"
 	"github.com/flotillakv/flotilla/ops/node/totals"
 	"github.com/flotillakv/flotilla/placement"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy/secrets"
@@ -35,7 +35,7 @@ type localNode struct {
 	rootKeys    *secrets.RootKeys // nil without RootKeyFile
 
 	dir       *datadir.Dir // nil until discovery has opened it
-	directory *catalog.Directory
+	directory *cluster.Directory
 	// guard enforces the directory's certificate revocations.
 	guard *revocation.Guard
 	// bootstraps is set if this node creates a new cluster.

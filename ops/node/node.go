@@ -23,6 +23,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/node/links"
 	"github.com/flotillakv/flotilla/placement"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	"github.com/flotillakv/flotilla/shards"
 )
 
@@ -54,7 +55,7 @@ type Node struct {
 // newNode connects the components without starting them. Each depends only on those above it.
 func newNode(cfg Config) *Node {
 	local := &localNode{
-		cfg: cfg, bootID: rand.Text(), metrics: prometheus.NewRegistry(), directory: catalog.NewDirectoryIn(cfg.Region),
+		cfg: cfg, bootID: rand.Text(), metrics: prometheus.NewRegistry(), directory: cluster.NewDirectoryIn(cfg.Region),
 		started: time.Now(), clusterTime: clustertime.New(cfg.System.withDefaults().Now), registered: make(chan struct{}),
 	}
 	local.guard = revocation.NewGuard(local.directory.IsRevoked)

@@ -4,7 +4,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/flotillakv/flotilla/placement"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
@@ -32,7 +32,7 @@ func (c regionCollector) Describe(out chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c regionCollector) Collect(out chan<- prometheus.Metric) {
-	view := placement.ViewOf(&catalog.Records{Directory: c.peers.directory.Records()}, c.peers.cfg.System.Now())
+	view := placement.ViewOf(&cluster.Records{Directory: c.peers.directory.Records()}, c.peers.cfg.System.Now())
 	up := make(map[string]bool)
 	for i := range view.Nodes {
 		if n := &view.Nodes[i]; n.Record.GetHosts() && n.Record.GetState() != internalv1.NodeState_NODE_STATE_REMOVED {

@@ -11,7 +11,9 @@ import (
 	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/data/rollback"
 	"github.com/flotillakv/flotilla/placement"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/masterkeys"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -122,7 +124,7 @@ func (r *registration) register(ctx context.Context, timeout time.Duration) erro
 		if err != nil {
 			return err
 		}
-		if err := catalog.CheckRootKey(records.Directory.GetCluster(), r.peers.record()); err != nil {
+		if err := masterkeys.CheckRootKey(records.Directory.GetCluster(), r.peers.record()); err != nil {
 			return permanent(err)
 		}
 		if err := r.holdUpgrade(ctx); err != nil {
@@ -199,7 +201,7 @@ func (r *registration) holdUpgrade(ctx context.Context) error {
 	if !r.cfg.HoldUpgrade {
 		return nil
 	}
-	ctx = catalog.WithAct(ctx, catalog.Act{Actor: "node:" + r.cfg.Name, Procedure: "hold-upgrade"})
+	ctx = audit.WithAct(ctx, audit.Act{Actor: "node:" + r.cfg.Name, Procedure: "hold-upgrade"})
 	placed, err := r.routing.catalog.HoldUpgradeBelow(ctx, machine.Level, "started with --hold-upgrade")
 	if err != nil {
 		return fmt.Errorf("hold the upgrade: %w", err)
@@ -251,8 +253,8 @@ func (r *registration) dataShards() []shards.ShardID {
 }
 
 // bootstrap returns the initial records of a cluster that this node creates.
-func (r *registration) bootstrap() catalog.Bootstrap {
-	return catalog.Bootstrap{
+func (r *registration) bootstrap() cluster.Bootstrap {
+	return cluster.Bootstrap{
 		ClusterID: r.clusterID(), NodeID: r.id(),
 		Node: r.peers.record(), DataShards: r.dataShards(), Replication: r.cfg.Replication,
 	}

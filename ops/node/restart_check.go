@@ -8,7 +8,7 @@ import (
 	"github.com/flotillakv/flotilla/internal/network/revocation"
 	"github.com/flotillakv/flotilla/ops/data/backup"
 	"github.com/flotillakv/flotilla/ops/data/datadir"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/masterkeys"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
@@ -86,7 +86,7 @@ func (c *restartCheck) checkRootKeys() error {
 	if err != nil {
 		return err
 	}
-	return catalog.CheckRootKey(c.directory.Records().GetCluster(), &internalv1.NodeRecord{RootKeyIds: keys.IDs(), LostRootKeyId: c.cfg.LostRootKey})
+	return masterkeys.CheckRootKey(c.directory.Records().GetCluster(), &internalv1.NodeRecord{RootKeyIds: keys.IDs(), LostRootKeyId: c.cfg.LostRootKey})
 }
 
 func (c *restartCheck) checkJoinSecret() error {

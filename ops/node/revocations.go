@@ -7,7 +7,8 @@ import (
 
 	"github.com/flotillakv/flotilla/internal/network/revocation"
 	"github.com/flotillakv/flotilla/internal/pacing"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
@@ -40,10 +41,10 @@ func (c *certificates) fingerprints() (list []*internalv1.NodeCertificate) {
 // recordCertificates keeps the node's record up to date when it reloads a certificate, because that record decides which
 // certificates can be revoked.
 func (r *registration) recordCertificates(ctx context.Context) error {
-	ctx = catalog.WithAct(ctx, catalog.Act{Actor: "node:" + r.cfg.Name, Procedure: "reload-certificate"})
+	ctx = audit.WithAct(ctx, audit.Act{Actor: "node:" + r.cfg.Name, Procedure: "reload-certificate"})
 	for range pacing.Every(ctx, certificatesEvery) {
 		current := r.peers.ports.certs.fingerprints()
-		if !r.isRegistered() || !r.isMember() || catalog.SameCertificates(r.directory.Node(r.id()).GetCertificates(), current) {
+		if !r.isRegistered() || !r.isMember() || cluster.SameCertificates(r.directory.Node(r.id()).GetCertificates(), current) {
 			continue
 		}
 		writing, cancel := context.WithTimeout(ctx, registerTimeoutMax)

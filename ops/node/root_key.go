@@ -15,6 +15,8 @@ import (
 	"github.com/flotillakv/flotilla/internal/textfile"
 	"github.com/flotillakv/flotilla/ops/data/datadir"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
+	"github.com/flotillakv/flotilla/placement/catalog/masterkeys"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/tenancy/secrets"
@@ -98,10 +100,10 @@ func resolvePath(path string) string {
 // the next key is accepted too. Registration checks again, against the catalog.
 func (n *localNode) checkRootKey() error {
 	known, ids := n.directory.Records(), n.rootKeys.IDs()
-	if next, _ := catalog.NextRootKey(known); next == "" || slices.Contains(ids, next) {
+	if next, _ := masterkeys.NextRootKey(known); next == "" || slices.Contains(ids, next) {
 		return nil
 	}
-	return catalog.CheckRootKey(known.GetCluster(), &internalv1.NodeRecord{RootKeyIds: ids, LostRootKeyId: n.cfg.LostRootKey})
+	return masterkeys.CheckRootKey(known.GetCluster(), &internalv1.NodeRecord{RootKeyIds: ids, LostRootKeyId: n.cfg.LostRootKey})
 }
 
 // rootKeyWatcher changes the cluster's root key once the nodes agree on another. Every node runs it, and one of them wins.
@@ -120,11 +122,11 @@ func (w *rootKeyWatcher) run(ctx context.Context) error {
 	case <-ctx.Done():
 		return nil
 	}
-	ctx = catalog.WithAct(ctx, catalog.Act{Actor: "node:" + w.cfg.Name, Procedure: "root-key"})
+	ctx = audit.WithAct(ctx, audit.Act{Actor: "node:" + w.cfg.Name, Procedure: "root-key"})
 	logged, listLost := "", w.cfg.LostRootKey != ""
 	w.directory.OnChange(ctx, func(known *internalv1.Directory) {
 		current := known.GetCluster().GetRootKeyId()
-		next, pending := catalog.NextRootKey(known)
+		next, pending := masterkeys.NextRootKey(known)
 		if pending != "" && pending != logged {
 			w.log.Warn("the root key cannot be changed yet", "reason", pending)
 		}

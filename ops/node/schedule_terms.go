@@ -7,6 +7,8 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/fair"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -26,7 +28,7 @@ type scheduleAdmission struct {
 
 // dueTenant is a tenant with schedules that are due.
 type dueTenant struct {
-	terms        []catalog.Terms
+	terms        []namespaces.Terms
 	timers, runs []int // the number due in each namespace
 	all          int
 	meter        *meter.Tenant
@@ -59,7 +61,7 @@ func (a scheduleAdmission) ownersOf(ctx context.Context, namespaces []tenancy.Na
 }
 
 // dueTenants groups the due schedules by tenant, in namespace order. It also returns each namespace's meter.
-func (a scheduleAdmission) dueTenants(found []catalog.Terms, due map[uint64]machine.DueSchedules) (tenants []*dueTenant, metered map[uint64]*meter.Tenant) {
+func (a scheduleAdmission) dueTenants(found []namespaces.Terms, due map[uint64]machine.DueSchedules) (tenants []*dueTenant, metered map[uint64]*meter.Tenant) {
 	byNumber := make(map[tenancy.TenantNumber]*dueTenant)
 	metered = make(map[uint64]*meter.Tenant, len(found))
 	for _, terms := range found {
@@ -110,8 +112,8 @@ func (t *dueTenant) admit(slots int) []*internalv1.NamespaceTerms {
 }
 
 // admitOne admits one run, or returns the retry delay and the spacing between further retries.
-func (t *dueTenant) admitOne(tenant *catalog.Tenant) (later, apart time.Duration) {
-	if tenant.State != catalog.TenantActive || t.full {
+func (t *dueTenant) admitOne(tenant *tenants.Tenant) (later, apart time.Duration) {
+	if tenant.State != tenants.Active || t.full {
 		return suspendedBackoff, 0
 	}
 	err := t.meter.AdmitScheduled()

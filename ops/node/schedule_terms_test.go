@@ -8,7 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -22,10 +23,10 @@ func TestSchedulerSharesItsCapacityFairlyAmongTenants(t *testing.T) {
 	now := time.Now()
 	n := scheduleAdmission{meter: meter.New(meter.Config{NodeID: "n1", Now: func() time.Time { return now }}, prometheus.NewRegistry())}
 	n.isFull = func(tenancy.TenantID) bool { return false }
-	loud := &catalog.Tenant{ID: "loud", Number: 1, State: catalog.TenantActive, Limits: tenancy.Limits{RequestsPerSecond: 100, RequestsBurst: 150}}
-	quiet := &catalog.Tenant{ID: "quiet", Number: 2, State: catalog.TenantActive}
-	suspended := &catalog.Tenant{ID: "suspended", Number: 3, State: catalog.TenantSuspended}
-	found := []catalog.Terms{
+	loud := &tenants.Tenant{ID: "loud", Number: 1, State: tenants.Active, Limits: tenancy.Limits{RequestsPerSecond: 100, RequestsBurst: 150}}
+	quiet := &tenants.Tenant{ID: "quiet", Number: 2, State: tenants.Active}
+	suspended := &tenants.Tenant{ID: "suspended", Number: 3, State: tenants.Suspended}
+	found := []namespaces.Terms{
 		{NamespaceTerms: &internalv1.NamespaceTerms{NamespaceId: 10}, Tenant: loud},
 		{NamespaceTerms: &internalv1.NamespaceTerms{NamespaceId: 11}, Tenant: quiet},
 		{NamespaceTerms: &internalv1.NamespaceTerms{NamespaceId: 12}, Tenant: loud},

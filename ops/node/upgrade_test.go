@@ -13,6 +13,7 @@ import (
 
 	"github.com/flotillakv/flotilla/ops/node"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -42,7 +43,7 @@ func runOnce(t *testing.T, cfg node.Config, use func(*node.Node)) {
 // lowerLevel lowers the feature level in the catalog, so that the catalog looks as the previous version would have left it.
 func lowerLevel(t *testing.T, c *catalog.Catalog) {
 	t.Helper()
-	require.NoError(t, c.ChangeRecords(t.Context(), func(records *catalog.Records, change *catalog.Change) (subject, detail string, err error) {
+	require.NoError(t, c.ChangeRecords(t.Context(), func(records *cluster.Records, change *cluster.Change) (subject, detail string, err error) {
 		cluster := proto.CloneOf(records.Directory.GetCluster())
 		cluster.Level = machine.Level - 1
 		change.PutCluster(cluster)

@@ -15,7 +15,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -67,17 +71,17 @@ func finishSteps(t *testing.T, step func(context.Context) (more bool, err error)
 
 func addTenant(t *testing.T, c *catalog.Catalog, id tenancy.TenantID) tenancy.TenantRef {
 	t.Helper()
-	made := c.CreateTenants(t.Context(), []catalog.NewTenant{{ID: id, Namespace: "default"}})[0]
+	made := c.CreateTenants(t.Context(), []tenants.NewTenant{{ID: id, Namespace: "default"}})[0]
 	require.NoError(t, made.Err)
 	return tenancy.TenantRef{ID: id, Number: made.Tenant.Number}
 }
 
 func addManyTenants(t *testing.T, c *catalog.Catalog, count int) (ids []tenancy.TenantID) {
 	t.Helper()
-	var list []catalog.NewTenant
+	var list []tenants.NewTenant
 	for i := range count {
 		name := fmt.Sprint("other-", i)
-		ids, list = append(ids, tenantID(name)), append(list, catalog.NewTenant{ID: tenantID(name), Namespace: "default", Key: &catalog.APIKey{ID: name}})
+		ids, list = append(ids, tenantID(name)), append(list, tenants.NewTenant{ID: tenantID(name), Namespace: "default", Key: &tenants.APIKey{ID: name}})
 	}
 	for _, made := range c.CreateTenants(t.Context(), list) {
 		require.NoError(t, made.Err)
@@ -86,7 +90,7 @@ func addManyTenants(t *testing.T, c *catalog.Catalog, count int) (ids []tenancy.
 }
 
 // subjects reads a tenant's audit log in small pages, and returns the subject of each entry.
-func subjects(t *testing.T, c *catalog.Catalog, tenant tenancy.TenantRef, f catalog.AuditFilter) (all []string) {
+func subjects(t *testing.T, c *catalog.Catalog, tenant tenancy.TenantRef, f audit.Filter) (all []string) {
 	t.Helper()
 	for f.Limit = 2; ; {
 		page, next, err := c.TenantAudit(t.Context(), tenant, f)
@@ -109,7 +113,7 @@ func TestReadingATenantsAuditLogScansNoOtherTenantsRows(t *testing.T) {
 	require.NoError(t, err)
 	cost := func() int64 {
 		h.rows.Store(0)
-		require.ElementsMatch(t, []string{"acme", "a", "b", "c"}, subjects(t, c, acme, catalog.AuditFilter{}))
+		require.ElementsMatch(t, []string{"acme", "a", "b", "c"}, subjects(t, c, acme, audit.Filter{}))
 		return h.rows.Load()
 	}
 	alone := cost()
@@ -123,14 +127,14 @@ func TestFilteringATenantsAuditLog(t *testing.T) {
 	c, h := newObserved(t)
 	acme, start := addTenant(t, c, "acme"), time.Now().Add(time.Hour)
 	now := start
-	c, err := catalog.New(h, catalog.NewDirectory(), catalog.Config{}, func() time.Time { return now }, slog.New(slog.DiscardHandler))
+	c, err := catalog.New(h, cluster.NewDirectory(), catalog.Config{}, func() time.Time { return now }, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	for i := range 9 {
 		now = start.Add(time.Duration(i) * time.Millisecond)
-		act := catalog.Act{Actor: fmt.Sprint("key:acme/", i%3), Procedure: []string{"S.Create", "S.Delete"}[i%2]}
-		require.NoError(t, c.Note(catalog.WithAct(t.Context(), act), acme, strconv.Itoa(i), "detail"))
+		act := audit.Act{Actor: fmt.Sprint("key:acme/", i%3), Procedure: []string{"S.Create", "S.Delete"}[i%2]}
+		require.NoError(t, c.Note(audit.WithAct(t.Context(), act), acme, strconv.Itoa(i), "detail"))
 	}
-	for want, f := range map[string]catalog.AuditFilter{
+	for want, f := range map[string]audit.Filter{
 		"6 3 0": {Actor: "key:acme/0"}, "7 5 3 1": {Act: "dELE"}, "3": {Actor: "key:acme/0", Act: "Delete"}, "1": {Subject: "1"},
 		"4 3 2": {Since: start.Add(2 * time.Millisecond), Until: start.Add(5 * time.Millisecond)}, "": {Since: start, Until: start},
 	} {
@@ -176,13 +180,13 @@ func TestTenantAuditIndexIsBackfilled(t *testing.T) {
 		return c.Index(ctx)
 	})
 	for range 3 {
-		_, _, err = c.TenantAudit(ctx, acme, catalog.AuditFilter{})
+		_, _, err = c.TenantAudit(ctx, acme, audit.Filter{})
 		requireReason(t, err, flotillav1.Reason_REASON_SHARD_BUSY) // the read fails instead of returning a partial log
 		_, err = catalogtest.New(t, h, 2).Index(ctx)               // another node continues the backfill
 		require.NoError(t, err)
 	}
-	require.ElementsMatch(t, []string{"acme", "before numbers", "late"}, subjects(t, c, acme, catalog.AuditFilter{}))
-	removed, _, err := c.ListAudit(ctx, catalog.AuditFilter{Number: first.Number, Limit: 10})
+	require.ElementsMatch(t, []string{"acme", "before numbers", "late"}, subjects(t, c, acme, audit.Filter{}))
+	removed, _, err := c.ListAudit(ctx, audit.Filter{Number: first.Number, Limit: 10})
 	require.NoError(t, err)
 	require.Len(t, removed, 3, "operators still see that the predecessor was created, deleted and removed")
 }
@@ -195,7 +199,7 @@ func TestLargestBatchRequestsFitInOneTransaction(t *testing.T) {
 	_, _, err := c.SetMark(t.Context(), nil)
 	require.NoError(t, err)
 	ids := addManyTenants(t, c, 200)
-	names := make([]string, catalog.NamespacesCreatedMax)
+	names := make([]string, namespaces.CreatedMax)
 	for i := range names {
 		names[i] = fmt.Sprint("n", i)
 	}

@@ -9,6 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -19,54 +21,54 @@ func TestAudit(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
 	begin := clock.Now()
-	act := catalog.Act{Actor: "operator:eve", Address: "192.0.2.1:4000", Procedure: "AdminService.SuspendTenant", RequestID: "id-1"}
-	ctx := catalog.WithAct(t.Context(), act)
+	act := audit.Act{Actor: "operator:eve", Address: "192.0.2.1:4000", Procedure: "AdminService.SuspendTenant", RequestID: "id-1"}
+	ctx := audit.WithAct(t.Context(), act)
 	newTimedTenant(t, c, "acme")
-	refused := c.CreateTenants(ctx, []catalog.NewTenant{{ID: "acme"}})
+	refused := c.CreateTenants(ctx, []tenants.NewTenant{{ID: "acme"}})
 	require.Error(t, refused[0].Err)
-	made := c.CreateTenants(t.Context(), []catalog.NewTenant{{ID: "acme-b"}})
+	made := c.CreateTenants(t.Context(), []tenants.NewTenant{{ID: "acme-b"}})
 	require.NoError(t, made[0].Err)
 	clock.move(time.Hour)
 	_, err := c.SuspendTenant(ctx, "acme")
 	require.NoError(t, err)
-	list := func(f catalog.AuditFilter) ([]string, string) {
+	list := func(f audit.Filter) ([]string, string) {
 		t.Helper()
 		f.Limit = max(f.Limit, 1)
 		entries, next, err := c.ListAudit(t.Context(), f)
 		require.NoError(t, err)
 		var subjects []string
 		for _, e := range entries {
-			require.True(t, catalog.ValidAuditID(e.GetId()))
+			require.True(t, audit.ValidID(e.GetId()))
 			subjects = append(subjects, e.GetSubject()+": "+e.GetDetail())
 		}
 		return subjects, next
 	}
-	all, next := list(catalog.AuditFilter{Limit: 100})
+	all, next := list(audit.Filter{Limit: 100})
 	require.Len(t, all, 3)
 	require.Empty(t, next)
 	require.Equal(t, "acme: suspended", all[0], "the newest first")
-	first, next := list(catalog.AuditFilter{})
+	first, next := list(audit.Filter{})
 	require.Equal(t, all[:1], first)
-	rest, next := list(catalog.AuditFilter{Before: next, Limit: 100})
+	rest, next := list(audit.Filter{Before: next, Limit: 100})
 	require.Equal(t, all[1:], rest)
 	require.Empty(t, next)
-	ofTenant, _ := list(catalog.AuditFilter{Tenant: "acme-b", Limit: 100})
+	ofTenant, _ := list(audit.Filter{Tenant: "acme-b", Limit: 100})
 	require.Equal(t, []string{"acme-b: created with the plan standard"}, ofTenant)
-	ofEve, _ := list(catalog.AuditFilter{Actor: "operator:eve", Limit: 100})
+	ofEve, _ := list(audit.Filter{Actor: "operator:eve", Limit: 100})
 	require.Equal(t, all[:1], ofEve)
-	both, _ := list(catalog.AuditFilter{Actor: "operator:eve", Tenant: "acme-b", Limit: 100})
+	both, _ := list(audit.Filter{Actor: "operator:eve", Tenant: "acme-b", Limit: 100})
 	require.Empty(t, both)
-	since, _ := list(catalog.AuditFilter{Since: begin.Add(time.Hour), Limit: 100})
+	since, _ := list(audit.Filter{Since: begin.Add(time.Hour), Limit: 100})
 	require.Equal(t, all[:1], since)
-	since, _ = list(catalog.AuditFilter{Since: begin, Limit: 100})
+	since, _ = list(audit.Filter{Since: begin, Limit: 100})
 	require.Equal(t, all, since)
-	since, _ = list(catalog.AuditFilter{Since: begin.Add(time.Hour + time.Millisecond), Limit: 100})
+	since, _ = list(audit.Filter{Since: begin.Add(time.Hour + time.Millisecond), Limit: 100})
 	require.Empty(t, since)
 
-	entries, _, err := c.ListAudit(t.Context(), catalog.AuditFilter{Limit: 1})
+	entries, _, err := c.ListAudit(t.Context(), audit.Filter{Limit: 1})
 	require.NoError(t, err)
 	e := entries[0]
-	got := catalog.Act{Actor: e.GetActor(), Address: e.GetAddress(), Procedure: e.GetAct(), RequestID: e.GetRequestId()}
+	got := audit.Act{Actor: e.GetActor(), Address: e.GetAddress(), Procedure: e.GetAct(), RequestID: e.GetRequestId()}
 	require.Equal(t, act, got)
 	require.Equal(t, "acme", e.GetTenant())
 	require.Equal(t, clock.Now().UTC(), e.GetTime().AsTime())
@@ -75,7 +77,7 @@ func TestAudit(t *testing.T) {
 // lastDetail returns the detail text of the newest audit log entry.
 func lastDetail(t *testing.T, c *catalog.Catalog) string {
 	t.Helper()
-	entries, _, err := c.ListAudit(t.Context(), catalog.AuditFilter{Limit: 1})
+	entries, _, err := c.ListAudit(t.Context(), audit.Filter{Limit: 1})
 	require.NoError(t, err)
 	require.LessOrEqual(t, len(entries[0].GetDetail()), 1<<10)
 	return entries[0].GetDetail()
@@ -84,7 +86,7 @@ func lastDetail(t *testing.T, c *catalog.Catalog) string {
 // detailsSince concatenates the detail texts of a subject's audit log entries, starting at the given time.
 func detailsSince(t *testing.T, c *catalog.Catalog, since time.Time, subject string) (joined string) {
 	t.Helper()
-	entries, _, err := c.ListAudit(t.Context(), catalog.AuditFilter{Since: since, Subject: subject, Limit: 100})
+	entries, _, err := c.ListAudit(t.Context(), audit.Filter{Since: since, Subject: subject, Limit: 100})
 	require.NoError(t, err)
 	for _, entry := range entries {
 		require.False(t, len(entries) > 1 && !strings.HasSuffix(entry.GetDetail(), fmt.Sprintf(" of %d)", len(entries))), entry.GetDetail())
@@ -100,7 +102,7 @@ func TestAuditDetailsAreShort(t *testing.T) {
 	newTimedTenant(t, c, "acme")
 	clock.move(time.Millisecond)
 	long := tenancy.Permission{Actions: tenancy.ActionRead, Prefix: []byte(strings.Repeat("\u20ac", 1000))}
-	_, err := c.CreateAPIKey(t.Context(), catalog.APIKey{ID: "k2", Tenant: "acme", Permissions: tenancy.Permissions{long}})
+	_, err := c.CreateAPIKey(t.Context(), tenants.APIKey{ID: "k2", Tenant: "acme", Permissions: tenancy.Permissions{long}})
 	require.NoError(t, err)
 	require.True(t, strings.HasSuffix(lastDetail(t, c), "\u20ac..."))
 
@@ -109,7 +111,7 @@ func TestAuditDetailsAreShort(t *testing.T) {
 	for range 49 {
 		many = append(many, tenancy.Permission{Actions: tenancy.ActionRead, Namespace: strings.Repeat("n", 60)})
 	}
-	_, err = c.CreateAPIKey(t.Context(), catalog.APIKey{ID: "k3", Tenant: "acme", Permissions: many, Expire: clock.Now().Add(time.Hour)})
+	_, err = c.CreateAPIKey(t.Context(), tenants.APIKey{ID: "k3", Tenant: "acme", Permissions: many, Expire: clock.Now().Add(time.Hour)})
 	require.NoError(t, err)
 	require.Regexp(t, ", and 4[0-9] more, expires 2027-01-15T09:00:00Z$", lastDetail(t, c))
 }
@@ -135,7 +137,7 @@ func TestAuditLogDescribesAPIKeyPermissions(t *testing.T) {
 		},
 	} {
 		clock.move(time.Millisecond)
-		_, err := c.CreateAPIKey(t.Context(), catalog.APIKey{ID: id, Tenant: "acme", Permissions: test.permissions})
+		_, err := c.CreateAPIKey(t.Context(), tenants.APIKey{ID: id, Tenant: "acme", Permissions: test.permissions})
 		require.NoError(t, err)
 		require.Equal(t, "API key created: allows "+test.told, lastDetail(t, c), id)
 	}
@@ -189,7 +191,7 @@ func TestAuditLogListsEveryGrantedAddressRangeAndRole(t *testing.T) {
 	c, clock := newTimed(t)
 	ctx := t.Context()
 	newTimedTenant(t, c, "acme")
-	require.NoError(t, errorOf(c.CreateAPIKey(ctx, catalog.APIKey{ID: "key", Tenant: "acme"})))
+	require.NoError(t, errorOf(c.CreateAPIKey(ctx, tenants.APIKey{ID: "key", Tenant: "acme"})))
 	for keyID, subject := range map[string]string{"": "acme", "key": "key"} {
 		var previous []string
 		for round := range 2 {
@@ -233,7 +235,7 @@ func TestNoOpsAreNotAudited(t *testing.T) {
 	newTimedTenant(t, c, "acme")
 	issuer := &flotillav1.Issuer{Name: "ci", Issuer: "https://ci.example", Audience: "flotilla:acme"}
 	own := &flotillav1.Limits{KeysMax: 7}
-	tenant := func(_ *catalog.Tenant, err error) error { return err }
+	tenant := func(_ *tenants.Tenant, err error) error { return err }
 	for _, step := range []struct {
 		name    string
 		do      func() error
@@ -246,15 +248,15 @@ func TestNoOpsAreNotAudited(t *testing.T) {
 		{"resume again", func() error { return tenant(c.ResumeTenant(ctx, "acme")) }, false},
 		{"delete", func() error { return tenant(c.DeleteTenant(ctx, "acme", time.Hour)) }, true},
 		{"resume a deleted one", func() error { return tenant(c.ResumeTenant(ctx, "acme")) }, true},
-		{"limit", func() error { return tenant(c.SetTenantLimits(ctx, "acme", catalog.TenantLimits{Own: own})) }, true},
-		{"limit again", func() error { return tenant(c.SetTenantLimits(ctx, "acme", catalog.TenantLimits{Own: own})) }, false},
+		{"limit", func() error { return tenant(c.SetTenantLimits(ctx, "acme", tenants.LimitsUpdate{Own: own})) }, true},
+		{"limit again", func() error { return tenant(c.SetTenantLimits(ctx, "acme", tenants.LimitsUpdate{Own: own})) }, false},
 		{"set an issuer", func() error { return c.SetIssuer(ctx, "acme", issuer, false) }, true},
 		{"set it again", func() error { return c.SetIssuer(ctx, "acme", issuer, false) }, false},
 	} {
 		begin := clock.Now()
 		clock.move(time.Second)
 		require.NoError(t, step.do(), step.name)
-		entries, _, err := c.ListAudit(ctx, catalog.AuditFilter{Since: begin.Add(time.Millisecond), Limit: 10})
+		entries, _, err := c.ListAudit(ctx, audit.Filter{Since: begin.Add(time.Millisecond), Limit: 10})
 		require.NoError(t, err)
 		if !step.changes {
 			require.Empty(t, entries, step.name)
@@ -264,6 +266,6 @@ func TestNoOpsAreNotAudited(t *testing.T) {
 	}
 	after, err := c.ResumeTenant(ctx, "acme")
 	require.NoError(t, err)
-	require.Equal(t, catalog.TenantActive, after.State, "a no-op returns the tenant's current state")
+	require.Equal(t, tenants.Active, after.State, "a no-op returns the tenant's current state")
 	require.Equal(t, uint64(7), after.Own.GetKeysMax())
 }

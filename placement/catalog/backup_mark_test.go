@@ -14,7 +14,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/backups"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
+	"github.com/flotillakv/flotilla/placement/catalog/usage"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -49,7 +53,7 @@ type marked struct {
 	host *markedHost
 }
 
-func newMarked(t *testing.T, tenants int) marked {
+func newMarked(t *testing.T, tenantCount int) marked {
 	t.Helper()
 	running := shardstest.Start(t, prometheus.NewRegistry(), 2, 3)
 	shardstest.RaiseLevel(t, running, 2, 3)
@@ -57,10 +61,10 @@ func newMarked(t *testing.T, tenants int) marked {
 	m.Catalog = catalogtest.New(t, m.host, 2, 3)
 	catalogtest.SetLevel(t, m.Catalog, 3) // the indexes are incomplete until a test builds them
 	require.NoError(t, m.UpgradeAlone(t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.Level}))
-	list := make([]catalog.NewTenant, tenants)
+	list := make([]tenants.NewTenant, tenantCount)
 	for i := range list {
-		list[i] = catalog.NewTenant{
-			ID: tenancy.TenantID(fmt.Sprint("t-", i)), Namespace: "default", Key: &catalog.APIKey{ID: fmt.Sprint("key", i), SecretHash: []byte("hash")},
+		list[i] = tenants.NewTenant{
+			ID: tenancy.TenantID(fmt.Sprint("t-", i)), Namespace: "default", Key: &tenants.APIKey{ID: fmt.Sprint("key", i), SecretHash: []byte("hash")},
 		}
 	}
 	for _, made := range m.CreateTenants(t.Context(), list) {
@@ -78,7 +82,7 @@ func (m marked) index() {
 	}
 }
 
-func (m marked) write(tenant tenancy.TenantID) catalog.Route {
+func (m marked) write(tenant tenancy.TenantID) namespaces.Route {
 	m.t.Helper()
 	at, err := m.Route(m.t.Context(), tenant, "default")
 	require.NoError(m.t, err)
@@ -105,12 +109,12 @@ func (m marked) changed(since *internalv1.ClusterMark) (mark *internalv1.Cluster
 }
 
 // An incremental backup must list every change since the previous backup's checkpoint. That includes changes by a node that has not seen
-// the checkpoint (invariant K2 in backup_mark.go).
+// the checkpoint (invariant K2 in backups/backup_mark.go).
 func TestEveryChangeSinceABackupCheckpointIsListed(t *testing.T) {
 	t.Parallel()
 	m, ctx := newMarked(t, 10), t.Context()
 	other := catalogtest.New(t, m.host, 2, 3)
-	_, err := other.CreateAPIKey(ctx, catalog.APIKey{ID: "spare", Tenant: "t-2"})
+	_, err := other.CreateAPIKey(ctx, tenants.APIKey{ID: "spare", Tenant: "t-2"})
 	require.NoError(t, err)
 	m.index()
 	mark, _ := m.changed(nil)
@@ -134,7 +138,7 @@ func TestEveryChangeSinceABackupCheckpointIsListed(t *testing.T) {
 }
 
 // A backup omits a tenant that is created after the backup has started. That tenant might reuse the name of a deleted tenant, and the
-// backup would then mix their data (invariant K3 in backup_mark.go).
+// backup would then mix their data (invariant K3 in backups/backup_mark.go).
 func TestTenantCreatedDuringABackupIsLeftToTheNextBackup(t *testing.T) {
 	t.Parallel()
 	m, ctx := newMarked(t, 1), t.Context()
@@ -145,14 +149,14 @@ func TestTenantCreatedDuringABackupIsLeftToTheNextBackup(t *testing.T) {
 		require.NoError(t, err)
 	}
 	packed := func(mark *internalv1.ClusterMark) (names []string) {
-		tenants, err := m.PackTenants(ctx, mark, catalog.Selection{Limit: 10})
+		tenants, err := m.PackTenants(ctx, mark, backups.Selection{Limit: 10})
 		require.NoError(t, err)
 		for _, one := range tenants {
 			if one.State != nil {
 				names = append(names, one.Name)
 			}
 		}
-		namespaces, err := m.PackNamespaces(ctx, mark, catalog.Selection{Limit: 10})
+		namespaces, err := m.PackNamespaces(ctx, mark, backups.Selection{Limit: 10})
 		require.NoError(t, err)
 		for _, one := range namespaces {
 			if one.State != nil {
@@ -182,7 +186,7 @@ func TestChangesOnAnUnreachableShardAreListedForTheNextBackup(t *testing.T) {
 	m.host.down.Store(uint64(m.write("t-0").Shard))
 	second, names := m.changed(first)
 	require.Equal(t, []string{"t-1/default"}, names)
-	list, err := m.PackNamespaces(t.Context(), second, catalog.Selection{Limit: 10})
+	list, err := m.PackNamespaces(t.Context(), second, backups.Selection{Limit: 10})
 	require.NoError(t, err)
 	require.True(t, list[0].Unreached)
 	require.EqualValues(t, 1, list[1].State.GetState().GetKeys())
@@ -210,7 +214,7 @@ func TestUnknownCheckpointIsRejectedAsTheBaseOfAnIncrementalBackup(t *testing.T)
 	require.False(t, goesOn(func(since *internalv1.ClusterMark) { since.Mark.Token++ }))
 	require.False(t, goesOn(func(since *internalv1.ClusterMark) { since.Mark.Number += 100 }))
 	require.False(t, goesOn(func(since *internalv1.ClusterMark) { since.GetShards()[3].Token++ }))
-	_, err := m.PackTenants(t.Context(), &internalv1.ClusterMark{}, catalog.Selection{Limit: 1})
+	_, err := m.PackTenants(t.Context(), &internalv1.ClusterMark{}, backups.Selection{Limit: 1})
 	requireReason(t, err, flotillav1.Reason_REASON_WRONG_STATE)
 	require.ErrorContains(t, err, "backup mark is unknown")
 }
@@ -240,10 +244,10 @@ func TestNamespaceIDIndexIsBackfilled(t *testing.T) {
 	// Backing up all tenants and namespaces takes only a few reads.
 	mark, _ := m.changed(nil)
 	before := m.host.reads.Load()
-	tenants, err := m.PackTenants(ctx, mark, catalog.Selection{Limit: 1000})
+	tenants, err := m.PackTenants(ctx, mark, backups.Selection{Limit: 1000})
 	require.NoError(t, err)
 	require.Equal(t, "key99", tenants[500].State.GetApiKeys()[0].GetId())
-	namespaces, err := m.PackNamespaces(ctx, mark, catalog.Selection{Limit: 1000})
+	namespaces, err := m.PackNamespaces(ctx, mark, backups.Selection{Limit: 1000})
 	require.NoError(t, err)
 	require.Len(t, namespaces, 500)
 	require.Less(t, m.host.reads.Load()-before, uint64(20))
@@ -254,7 +258,7 @@ func TestTenantExportReadsManyLargeRecords(t *testing.T) {
 	t.Parallel()
 	m := newMarked(t, 1)
 	for i := range 40 {
-		_, err := m.CreateAPIKey(t.Context(), catalog.APIKey{ID: fmt.Sprint("more", i), Tenant: "t-0", SecretHash: make([]byte, 120<<10)})
+		_, err := m.CreateAPIKey(t.Context(), tenants.APIKey{ID: fmt.Sprint("more", i), Tenant: "t-0", SecretHash: make([]byte, 120<<10)})
 		require.NoError(t, err)
 	}
 	state, _, err := m.ExportTenant(t.Context(), "t-0")
@@ -284,7 +288,7 @@ func TestTenantsAreListedByNumericID(t *testing.T) {
 	require.NoError(t, m.CreateTenant(ctx, "t-1"))
 	var names []string
 	for after, more := tenancy.TenantNumber(0), true; more; more = after != 0 {
-		var page []catalog.Billed
+		var page []usage.Billed
 		page, after, err = m.BillPresent(ctx, after, 5, 0, 0)
 		require.NoError(t, err)
 		for _, b := range page {

@@ -10,6 +10,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -30,7 +33,7 @@ func recordMakers(tb testing.TB) map[string]recordMaker {
 		r.Tenant, r.SecretHash, r.CreateTimeMs, r.CreatedBy = string(tenant(0)), make([]byte, 32), 1, "operator admin"
 		return func(i int) (string, any) {
 			id := fmt.Sprintf("%016d", i)
-			return store.APIKeyKey(id), must(apiKeyOf(id, decoded(tb, r)))
+			return store.APIKeyKey(id), must(tenants.APIKeyOf(id, decoded(tb, r)))
 		}
 	}
 	restricted := &internalv1.APIKeyRecord{}
@@ -47,17 +50,19 @@ func recordMakers(tb testing.TB) map[string]recordMaker {
 	}
 	return map[string]recordMaker{
 		"missing": func(i int) (string, any) { return store.TenantKey(tenant(i)), nil },
-		"route":   func(i int) (string, any) { return store.NamespaceKey(tenant(i), "default"), Route{Epoch: uint64(i)} },
+		"route": func(i int) (string, any) {
+			return store.NamespaceKey(tenant(i), "default"), namespaces.Route{Epoch: uint64(i)}
+		},
 		"tenant": func(i int) (string, any) {
-			return store.TenantKey(tenant(i)), must(tenantOf(tenant(i), &internalv1.TenantRecord{CreateTimeMs: 1}))
+			return store.TenantKey(tenant(i)), must(tenants.TenantOf(tenant(i), &internalv1.TenantRecord{CreateTimeMs: 1}))
 		},
 		"API key":            apiKey(&internalv1.APIKeyRecord{}),
 		"restricted API key": apiKey(restricted),
 		"session": func(i int) (string, any) {
-			return store.SessionKey(tenant(i), "id"), Session{decoded(tb, session), "id"}
+			return store.SessionKey(tenant(i), "id"), signin.Session{decoded(tb, session), "id"}
 		},
 		"issuers": func(i int) (string, any) {
-			return store.IssuersKey(tenant(i)), &Issuers{List: []*flotillav1.Issuer{decoded(tb, issuer)}}
+			return store.IssuersKey(tenant(i)), &tenants.Issuers{List: []*flotillav1.Issuer{decoded(tb, issuer)}}
 		},
 	}
 }

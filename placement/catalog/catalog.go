@@ -10,7 +10,19 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/internal/clustertime"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
+	"github.com/flotillakv/flotilla/placement/catalog/backfill"
+	"github.com/flotillakv/flotilla/placement/catalog/backups"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/etcdusers"
+	"github.com/flotillakv/flotilla/placement/catalog/internal/clock"
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
+	"github.com/flotillakv/flotilla/placement/catalog/masterkeys"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
+	"github.com/flotillakv/flotilla/placement/catalog/purge"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
+	"github.com/flotillakv/flotilla/placement/catalog/usage"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/watch"
@@ -37,12 +49,15 @@ type Config struct {
 	// Time, if set, is the clock for stored timestamps and automatic deletions.
 	Time *clustertime.Clock
 	// Shards, if set, lets new namespaces avoid the shards that are unavailable.
-	Shards ShardMonitor
+	Shards cluster.ShardMonitor
 	// RootKeys, if set, wrap and unwrap the master keys.
 	RootKeys *secrets.RootKeys
 	// CacheBytes limits the memory of cached records. The default is CacheBytesDefault.
 	CacheBytes int
 }
+
+// ErrConflict means that a record changed between a read and the commit. Nothing was written.
+var ErrConflict = store.ErrConflict
 
 // CacheBytesDefault is the default of Config.CacheBytes.
 const CacheBytesDefault = store.CacheBytesMax
@@ -50,72 +65,60 @@ const CacheBytesDefault = store.CacheBytesMax
 // A Catalog reads and changes the records. Per-request lookups use a bounded cache, which Run keeps up to date. A
 // Catalog is safe for concurrent use.
 type Catalog struct {
-	*common
 	*follower
-	*shardClient
-	*allocator
 
-	*clusterCatalog
-	*tenantCatalog
-	*namespaceCatalog
-	*credentialCatalog
-	*operatorCatalog
-	*ssoCatalog
-	*etcdCatalog
-	*moveCatalog
-	*transferCatalog
-	*backupCatalog
-	*restoreCatalog
-	*purgeCatalog
-	*usageCatalog
-	*auditCatalog
-	*backfillCatalog
+	*namespaces.ShardClient
+	*audit.Log
+	*cluster.Topology
+	*tenants.Registry
+	*tenants.Credentials
+	*masterkeys.Manager
+	*signin.Operators
+	*signin.Providers
+	*namespaces.MoveTable
+	*namespaces.Table
+	*etcdusers.Users
+	*usage.Ledger
+	*purge.Purger
+	*backups.Exporter
+	*backups.Restorer
+	*backups.Transfers
+	*backfill.Migrator
 }
 
 // New creates a catalog. Run also updates directory, which host may need to find the system shard. now is the
 // clock for cache freshness, and the default for Config.Time.
-func New(host Host, directory *Directory, cfg Config, now func() time.Time, log *slog.Logger) (*Catalog, error) {
-	base := &common{
-		store: store.New(host, directory.known, cmp.Or(cfg.FreshFor, 5*time.Second), cmp.Or(cfg.CacheBytes, CacheBytesDefault), now),
-		host:  host, directory: directory, now: now, monitor: cfg.Shards, rootKeys: cfg.RootKeys, log: log, manyDue: make(chan struct{}, 1),
-	}
-	if cfg.Time != nil {
-		base.now, base.clock = cfg.Time.Now, cfg.Time
-	}
+func New(host Host, directory *cluster.Directory, cfg Config, now func() time.Time, log *slog.Logger) (*Catalog, error) {
+	st := store.New(host, directory.Known, cmp.Or(cfg.FreshFor, 5*time.Second), cmp.Or(cfg.CacheBytes, CacheBytesDefault), now)
+	clk := clock.New(cfg.Time, now)
 
-	// Each component depends only on components that are created before it.
-	c := &Catalog{common: base, shardClient: &shardClient{host}}
-	c.allocator = &allocator{common: base}
-	c.moveCatalog = &moveCatalog{common: base, client: c.shardClient}
-	c.tenantCatalog = &tenantCatalog{common: base, allocator: c.allocator, moves: c.moveCatalog}
-	c.namespaceCatalog = &namespaceCatalog{
-		common: base, allocator: c.allocator, client: c.shardClient, moves: c.moveCatalog,
-		tenants: c.tenantCatalog, owners: newOwners(),
-	}
-	c.clusterCatalog = &clusterCatalog{common: base, moves: c.moveCatalog}
-	c.backfillCatalog = &backfillCatalog{common: base, allocator: c.allocator, moves: c.moveCatalog}
-	c.usageCatalog = &usageCatalog{common: base, client: c.shardClient}
-	c.backupCatalog = &backupCatalog{common: base, client: c.shardClient, moves: c.moveCatalog, namespaces: c.namespaceCatalog, usage: c.usageCatalog}
-	c.purgeCatalog = &purgeCatalog{common: base, allocator: c.allocator, client: c.shardClient, usage: c.usageCatalog}
-	c.etcdCatalog = &etcdCatalog{
-		common: base, allocator: c.allocator, moves: c.moveCatalog, tenants: c.tenantCatalog,
-		namespaces: c.namespaceCatalog,
-	}
-	c.credentialCatalog = &credentialCatalog{common: base}
-	c.ssoCatalog = &ssoCatalog{common: base, credentials: c.credentialCatalog}
-	c.restoreCatalog = &restoreCatalog{
-		common: base, allocator: c.allocator, client: c.shardClient, moves: c.moveCatalog, cluster: c.clusterCatalog,
-		namespaces: c.namespaceCatalog, backups: c.backupCatalog, etcd: c.etcdCatalog, credentials: c.credentialCatalog, sso: c.ssoCatalog,
-	}
-	c.transferCatalog = &transferCatalog{
-		common: base, allocator: c.allocator, client: c.shardClient, moves: c.moveCatalog,
-		namespaces: c.namespaceCatalog, restores: c.restoreCatalog,
-	}
-	c.operatorCatalog = &operatorCatalog{common: base}
-	c.auditCatalog = &auditCatalog{common: base}
-	c.follower = &follower{common: base, cluster: c.clusterCatalog, stop: func(error) {}}
+	// Each part depends only on parts that are created before it.
+	c := &Catalog{}
+	auditor := audit.NewWriter(st, clk)
+	allocator := cluster.NewAllocator(st, clk, directory, cfg.Shards)
+	c.ShardClient = namespaces.NewShardClient(host)
+	c.Log = audit.NewLog(st, auditor)
+	c.Topology = cluster.NewTopology(st, clk, log, directory, auditor, allocator)
+	c.Registry = tenants.NewRegistry(st, clk, auditor, allocator)
+	c.Credentials = tenants.NewCredentials(st, clk, auditor, c.Registry)
+	c.Manager = masterkeys.NewManager(st, clk, cfg.RootKeys, auditor, c.Topology)
+	c.Operators = signin.NewOperators(st, clk, auditor)
+	c.Providers = signin.NewProviders(st, clk, auditor, c.Credentials)
+	c.MoveTable = namespaces.NewMoveTable(st, clk, log, auditor, allocator, c.Topology, c.ShardClient)
+	c.Table = namespaces.NewTable(st, host, clk, auditor, allocator, c.Registry, c.ShardClient, c.MoveTable)
+	c.Users = etcdusers.NewUsers(st, clk, log, auditor, allocator, c.Registry, c.ShardClient, c.Table)
+	c.Ledger = usage.NewLedger(st, clk, c.ShardClient)
+	c.Purger = purge.NewPurger(st, clk, auditor, allocator, c.ShardClient, c.Ledger)
+	c.Exporter = backups.NewExporter(st, clk, log, auditor, allocator, c.Manager, c.ShardClient, c.MoveTable, c.Table, c.Ledger, c.Topology)
+	c.Restorer = backups.NewRestorer(
+		st, clk, log, auditor, allocator, c.Topology, c.Credentials, c.Manager,
+		c.Providers, c.ShardClient, c.MoveTable, c.Table, c.Users, c.Ledger, c.Exporter,
+	)
+	c.Transfers = backups.NewTransfers(st, clk, auditor, allocator, c.ShardClient, c.MoveTable, c.Table, c.Restorer)
+	c.Migrator = backfill.NewMigrator(st, clk, allocator, c.MoveTable)
+	c.follower = &follower{store: st, host: host, log: log, directory: directory, cluster: c.Topology, purges: c.Purger, stop: func(error) {}}
 	return c, nil
 }
 
 // Unreachable reports whether the last probe of the system shard failed. The directory and cached records may then be stale.
-func (c *Catalog) Unreachable() bool { return c.store.Freshness.Unreachable.Load() }
+func (c *Catalog) Unreachable() bool { return c.follower.store.Freshness.Unreachable.Load() }

@@ -13,6 +13,8 @@ import (
 
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/shardstest"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -26,13 +28,13 @@ const (
 // follower is a catalog that watches the system shard for changes, as it does on a real node. It is unrelated to Raft followers.
 type follower struct {
 	*catalog.Catalog
-	directory *catalog.Directory
+	directory *cluster.Directory
 }
 
 // follow starts a catalog that watches the system shard on the given host.
 func follow(t *testing.T, host catalog.Host, cfg catalog.Config) follower {
 	t.Helper()
-	f := follower{directory: catalog.NewDirectory()}
+	f := follower{directory: cluster.NewDirectory()}
 	var err error
 	f.Catalog, err = catalog.New(host, f.directory, cfg, time.Now, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
@@ -77,7 +79,7 @@ func TestChangesReachOtherGateways(t *testing.T) {
 	_, err = here.CreateNamespaces(ctx, "t", []string{"late"}, tenancy.Limits{}.WithDefaults())
 	require.NoError(t, err)
 	for _, id := range []string{"key1", "key2"} {
-		_, err = here.CreateAPIKey(ctx, catalog.APIKey{ID: id, Tenant: "t", SecretHash: []byte(id)})
+		_, err = here.CreateAPIKey(ctx, tenants.APIKey{ID: id, Tenant: "t", SecretHash: []byte(id)})
 		require.NoError(t, err)
 	}
 	require.Eventually(t, func() bool {
@@ -180,23 +182,23 @@ func TestAPIKeysOfATenant(t *testing.T) {
 	t.Parallel()
 	c := startCatalogs(t, 1, 2)[0]
 	ctx := t.Context()
-	_, err := c.CreateAPIKey(ctx, catalog.APIKey{ID: "k1", Tenant: "t"})
+	_, err := c.CreateAPIKey(ctx, tenants.APIKey{ID: "k1", Tenant: "t"})
 	require.ErrorIs(t, err, tenancy.ErrTenantNotFound)
 	require.NoError(t, c.CreateTenant(ctx, "t"))
 	require.NoError(t, c.CreateTenant(ctx, "other"))
 	for id, tenant := range map[string]tenancy.TenantID{"k1": "t", "k2": "t", "k3": "other"} {
-		_, err = c.CreateAPIKey(ctx, catalog.APIKey{ID: id, Tenant: tenant, Description: "of " + string(tenant)})
+		_, err = c.CreateAPIKey(ctx, tenants.APIKey{ID: id, Tenant: tenant, Description: "of " + string(tenant)})
 		require.NoError(t, err)
 	}
-	_, err = c.CreateAPIKey(ctx, catalog.APIKey{ID: "k1", Tenant: "other"})
+	_, err = c.CreateAPIKey(ctx, tenants.APIKey{ID: "k1", Tenant: "other"})
 	require.ErrorAs(t, err, new(*tenancy.AlreadyExistsError))
 
 	keys, err := c.ListAPIKeys(ctx, "t")
 	require.NoError(t, err)
 	require.Len(t, keys, 2)
 	require.Equal(t, "of t", keys[0].Description)
-	require.ErrorIs(t, c.RevokeAPIKey(ctx, "t", "k3"), catalog.ErrAPIKeyNotFound)
-	require.ErrorIs(t, c.RevokeAPIKey(ctx, "t", "none"), catalog.ErrAPIKeyNotFound)
+	require.ErrorIs(t, c.RevokeAPIKey(ctx, "t", "k3"), tenants.ErrAPIKeyNotFound)
+	require.ErrorIs(t, c.RevokeAPIKey(ctx, "t", "none"), tenants.ErrAPIKeyNotFound)
 	require.NoError(t, c.RevokeAPIKey(ctx, "t", "k1"))
-	require.ErrorIs(t, c.RevokeAPIKey(ctx, "t", "k2"), catalog.ErrLastAPIKey)
+	require.ErrorIs(t, c.RevokeAPIKey(ctx, "t", "k2"), tenants.ErrLastAPIKey)
 }

@@ -12,7 +12,9 @@ import (
 
 	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/backups"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/etcdusers"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
@@ -20,7 +22,7 @@ func fingerprint(n int) string { return fmt.Sprintf("%064x", n) }
 
 func addEtcdUser(t *testing.T, c *catalog.Catalog, name string) {
 	t.Helper()
-	require.NoError(t, c.AddEtcdUser(t.Context(), name, catalog.EtcdPassword{}, []string{"default"}))
+	require.NoError(t, c.AddEtcdUser(t.Context(), name, etcdusers.Password{}, []string{"default"}))
 }
 
 // useCertificate records that an etcd user has presented a certificate. Calls with the same expiration time use the same
@@ -47,11 +49,11 @@ func TestRecordsOfEtcdUserCertificatesAreLimitedInNumberAndExpire(t *testing.T) 
 		require.Len(t, cached.EtcdUser.GetUsedCertificates().GetCertificates(), 64)
 		for range 2 {
 			require.NoError(t, c.DeleteEtcdUser(t.Context(), "ann"))
-			require.ErrorIs(t, c.UseEtcdCertificate(t.Context(), cached, &x509.Certificate{NotAfter: expiry(count)}), catalog.ErrEtcdUserNotFound)
+			require.ErrorIs(t, c.UseEtcdCertificate(t.Context(), cached, &x509.Certificate{NotAfter: expiry(count)}), etcdusers.ErrUserNotFound)
 			addEtcdUser(t, c, "ann")
 		}
 		for i := range count {
-			require.ErrorIs(t, useCertificate(t, c, "ann", expiry(i)), catalog.ErrCertificateRevoked)
+			require.ErrorIs(t, useCertificate(t, c, "ann", expiry(i)), etcdusers.ErrCertificateRevoked)
 		}
 		require.NoError(t, useCertificate(t, c, "ann", expiry(count)))
 		require.NoError(t, useCertificate(t, c, "bob", expiry(0)))
@@ -89,7 +91,7 @@ func TestRevokedCertificatesStayRevokedAfterARestore(t *testing.T) {
 		require.NoError(t, to.WriteRecords(ctx, write))
 		addEtcdUser(t, to, "ann")
 		for _, name := range []string{"ann", "bob"} {
-			require.ErrorIs(t, useCertificate(t, to, name, expire), catalog.ErrCertificateRevoked)
+			require.ErrorIs(t, useCertificate(t, to, name, expire), etcdusers.ErrCertificateRevoked)
 		}
 		require.NoError(t, to.UnrevokeCertificate(ctx, fingerprint(1)))
 		require.ErrorContains(t, to.UnrevokeCertificate(ctx, fingerprint(2)), "not revoked")
@@ -102,7 +104,7 @@ func TestNumberOfRevokedCertificatesIsLimited(t *testing.T) {
 	for i := range 1000 {
 		full.TimesMs[fingerprint(i)] = 1
 	}
-	_, err := c.BeginClusterRestore(ctx, catalog.ClusterRestore{Backup: &internalv1.ClusterBackupState{ClusterId: "old", Revocations: full}, Digest: []byte("d")}, false)
+	_, err := c.BeginClusterRestore(ctx, backups.ClusterRestore{Backup: &internalv1.ClusterBackupState{ClusterId: "old", Revocations: full}, Digest: []byte("d")}, false)
 	require.NoError(t, err)
 	require.ErrorContains(t, c.RevokeCertificate(ctx, "abcd"), "64 hexadecimal digits")
 	require.ErrorContains(t, c.RevokeCertificate(ctx, fingerprint(1000)), "at most 1000")

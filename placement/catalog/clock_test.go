@@ -11,6 +11,8 @@ import (
 
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	"github.com/flotillakv/flotilla/shards/shardstest"
 )
 
@@ -38,7 +40,7 @@ func newTimed(t *testing.T) (*catalog.Catalog, *clock) {
 	c := &clock{now: time.UnixMilli(1_800_000_000_000)}
 	host := catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2))
 	catalogtest.New(t, host, 2)
-	made, err := catalog.New(host, catalog.NewDirectory(), catalog.Config{}, c.Now, slog.New(slog.DiscardHandler))
+	made, err := catalog.New(host, cluster.NewDirectory(), catalog.Config{}, c.Now, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	return made, c
 }
@@ -46,6 +48,6 @@ func newTimed(t *testing.T) (*catalog.Catalog, *clock) {
 // newTimedTenant creates a tenant with a namespace and an API key whose ID is "k1".
 func newTimedTenant(t *testing.T, c *catalog.Catalog, name string) {
 	t.Helper()
-	made := c.CreateTenants(t.Context(), []catalog.NewTenant{{ID: tenantID(name), Namespace: "default", Key: &catalog.APIKey{ID: "k1", SecretHash: []byte("hash")}}})
+	made := c.CreateTenants(t.Context(), []tenants.NewTenant{{ID: tenantID(name), Namespace: "default", Key: &tenants.APIKey{ID: "k1", SecretHash: []byte("hash")}}})
 	require.NoError(t, made[0].Err)
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -103,7 +104,7 @@ func TestGrowShards(t *testing.T) {
 	ctx := t.Context()
 	require.NoError(t, c.CreateTenant(ctx, "t"))
 	_, err := c.CreateNamespaces(ctx, "t", []string{"a"}, limits)
-	require.ErrorIs(t, err, catalog.ErrNoShard)
+	require.ErrorIs(t, err, cluster.ErrNoShard)
 	require.NoError(t, c.GrowShards(ctx, 1), "the only node gets the shard, even without a liveness lease")
 
 	records, err := c.Records(ctx)
@@ -150,12 +151,12 @@ func TestGrowShards(t *testing.T) {
 		used[route.Shard]++
 	}
 	require.Equal(t, map[shards.ShardID]int{2: 2, 3: 1, 4: 1, 5: 1, 6: 1}, used)
-	require.ErrorIs(t, c.GrowShards(ctx, 1025), catalog.ErrTooManyShards)
+	require.ErrorIs(t, c.GrowShards(ctx, 1025), cluster.ErrTooManyShards)
 	require.NoError(t, c.EndLive(ctx, lease))
 	for _, id := range []string{catalogtest.NodeID, "n2", "n3"} {
 		require.NoError(t, c.Drain(ctx, id, ""))
 	}
-	require.ErrorIs(t, c.GrowShards(ctx, 6), catalog.ErrNoNode)
+	require.ErrorIs(t, c.GrowShards(ctx, 6), cluster.ErrNoNode)
 }
 
 // A commit has no effect if another writer has changed the same records concurrently.
@@ -192,7 +193,7 @@ func TestLivenessLeaseBelongsToTheLatestProcess(t *testing.T) {
 	ctx := t.Context()
 	lease, err := c.GrantLiveLease(ctx, 10*time.Second)
 	require.NoError(t, err)
-	require.ErrorIs(t, c.ShowLive(ctx, "nobody", catalogtest.BootID, lease), catalog.ErrNodeNotFound)
+	require.ErrorIs(t, c.ShowLive(ctx, "nobody", catalogtest.BootID, lease), cluster.ErrNodeNotFound)
 	require.NoError(t, c.ShowLive(ctx, catalogtest.NodeID, catalogtest.BootID, lease))
 	require.NoError(t, c.ShowLive(ctx, catalogtest.NodeID, catalogtest.BootID, lease))
 	kept, err := c.KeepLive(ctx, lease)
@@ -205,7 +206,7 @@ func TestLivenessLeaseBelongsToTheLatestProcess(t *testing.T) {
 	change := records.Change()
 	change.PutNode(catalogtest.NodeID, &internalv1.NodeRecord{BootId: "another"})
 	require.NoError(t, c.Commit(ctx, change))
-	var cloned *catalog.ClonedError
+	var cloned *cluster.ClonedError
 	require.ErrorAs(t, c.ShowLive(ctx, catalogtest.NodeID, catalogtest.BootID, lease), &cloned)
 	require.Equal(t, "another", cloned.BootID)
 	other, err := c.GrantLiveLease(ctx, 10*time.Second)

@@ -6,8 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -24,7 +25,7 @@ func TestRemoveNode(t *testing.T) {
 		change.PutNode(id, node)
 		require.NoError(t, c.Commit(ctx, change))
 	}
-	require.ErrorIs(t, c.RemoveNode(ctx, "none"), catalog.ErrNodeNotFound)
+	require.ErrorIs(t, c.RemoveNode(ctx, "none"), cluster.ErrNodeNotFound)
 	require.ErrorAs(t, c.RemoveNode(ctx, "one"), new(*tenancy.WrongStateError), "the only node cannot be removed, even if it is down")
 	add("gateway", &internalv1.NodeRecord{Name: "two"})
 	require.ErrorAs(t, c.RemoveNode(ctx, "one"), new(*tenancy.WrongStateError), "the only other node cannot host replicas")
@@ -35,10 +36,10 @@ func TestRemoveNode(t *testing.T) {
 	require.NoError(t, c.ShowLive(ctx, "running", "boot", lease))
 	require.ErrorContains(t, c.RemoveNode(ctx, "four"), "stop it first")
 	require.NoError(t, c.RemoveNode(ctx, "one"))
-	require.ErrorIs(t, c.RemoveNode(ctx, catalogtest.NodeID), catalog.ErrNodeRemoved)
-	require.ErrorIs(t, c.RemoveNode(ctx, "one"), catalog.ErrNodeNotFound, "its name is free")
+	require.ErrorIs(t, c.RemoveNode(ctx, catalogtest.NodeID), cluster.ErrNodeRemoved)
+	require.ErrorIs(t, c.RemoveNode(ctx, "one"), cluster.ErrNodeNotFound, "its name is free")
 	require.ErrorAs(t, c.RemoveNode(ctx, "three"), new(*tenancy.WrongStateError))
-	entries, _, err := c.ListAudit(ctx, catalog.AuditFilter{Limit: 100})
+	entries, _, err := c.ListAudit(ctx, audit.Filter{Limit: 100})
 	require.NoError(t, err)
 	require.Len(t, entries, 1)
 	require.Equal(t, "one", entries[0].GetSubject())
@@ -62,7 +63,7 @@ func TestOnlyOneNodeHoldsTheRepairLockAtATime(t *testing.T) {
 	require.NoError(t, c.BeginRepair(ctx, "a"))
 	require.NoError(t, c.BeginRepair(ctx, "a"))
 	require.NoError(t, c.EndRepair(ctx, "b"))
-	require.ErrorIs(t, c.BeginRepair(ctx, "b"), catalog.ErrRepairing)
+	require.ErrorIs(t, c.BeginRepair(ctx, "b"), cluster.ErrRepairing)
 	require.NoError(t, c.EndRepair(ctx, "a"))
 	require.NoError(t, c.BeginRepair(ctx, "b"))
 	require.NoError(t, c.EndLive(ctx, leases["b"]))

@@ -9,6 +9,7 @@ import (
 
 	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -30,12 +31,12 @@ func TestStaleCacheDoesNotAllowRevokingTheLastAdminKey(t *testing.T) {
 
 		there.SetBlind(true)
 		there.SetHang(true)
-		next := catalog.APIKey{ID: "key3", Tenant: "t", SecretHash: []byte("key3"), Expire: time.Now().Add(time.Hour)}
+		next := tenants.APIKey{ID: "key3", Tenant: "t", SecretHash: []byte("key3"), Expire: time.Now().Add(time.Hour)}
 		_, _, err = operator.RotateAPIKey(ctx, "key1", next, time.Hour)
 		require.NoError(t, err, "key2 is still a permanent admin key")
 		known, err := gateway.APIKey(ctx, "key1")
 		require.NoError(t, err)
 		require.Zero(t, known.Expire, "this gateway does not know yet")
-		require.ErrorIs(t, gateway.RevokeAPIKey(ctx, "t", "key2"), catalog.ErrLastAPIKey)
+		require.ErrorIs(t, gateway.RevokeAPIKey(ctx, "t", "key2"), tenants.ErrLastAPIKey)
 	})
 }

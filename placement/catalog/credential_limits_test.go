@@ -8,6 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/backups"
+	"github.com/flotillakv/flotilla/placement/catalog/etcdusers"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -23,25 +26,25 @@ func TestAPIKeyLimitsSurviveRotationsAndBackups(t *testing.T) {
 	ctx := t.Context()
 	newTimedTenant(t, c, "acme")
 	rotate := func(ctx context.Context, id, next string) error {
-		_, _, err := c.RotateAPIKey(ctx, id, catalog.APIKey{ID: next, Tenant: "acme"}, time.Hour)
+		_, _, err := c.RotateAPIKey(ctx, id, tenants.APIKey{ID: next, Tenant: "acme"}, time.Hour)
 		return err
 	}
 	require.NoError(t, rotate(ctx, "k1", "k2"))
-	require.ErrorIs(t, limitKey(ctx, c, "acme", "k1", 5), catalog.ErrLastAPIKey)
-	require.NoError(t, errorOf(c.CreateAPIKey(ctx, catalog.APIKey{ID: "admin", Tenant: "acme"})))
+	require.ErrorIs(t, limitKey(ctx, c, "acme", "k1", 5), tenants.ErrLastAPIKey)
+	require.NoError(t, errorOf(c.CreateAPIKey(ctx, tenants.APIKey{ID: "admin", Tenant: "acme"})))
 	require.NoError(t, limitKey(ctx, c, "acme", "k1", 5))
-	require.ErrorIs(t, c.RevokeAPIKey(ctx, "acme", "admin"), catalog.ErrLastAPIKey)
+	require.ErrorIs(t, c.RevokeAPIKey(ctx, "acme", "admin"), tenants.ErrLastAPIKey)
 
 	stale := tenancy.NewContext(ctx, &tenancy.Principal{Tenant: "acme", KeyID: "k2"}) // this caller was authenticated before its key had limits
-	require.ErrorIs(t, limitKey(stale, c, "acme", "k2", 0), catalog.ErrLimitedKey)
-	require.ErrorIs(t, errorOf(c.CreateAPIKey(stale, catalog.APIKey{ID: "child", Tenant: "acme"})), catalog.ErrLimitedKey)
-	require.ErrorIs(t, rotate(stale, "admin", "child"), catalog.ErrLimitedKey)
+	require.ErrorIs(t, limitKey(stale, c, "acme", "k2", 0), tenants.ErrLimitedKey)
+	require.ErrorIs(t, errorOf(c.CreateAPIKey(stale, tenants.APIKey{ID: "child", Tenant: "acme"})), tenants.ErrLimitedKey)
+	require.ErrorIs(t, rotate(stale, "admin", "child"), tenants.ErrLimitedKey)
 	require.NoError(t, rotate(stale, "k2", "k3"))
 
 	backup, _, err := c.ExportTenant(ctx, "acme")
 	require.NoError(t, err)
 	restored, _ := newTimed(t)
-	restore := catalog.TenantRestore{ID: "acme", Backup: backup, Digest: []byte("digest"), Keys: backup.GetApiKeys()}
+	restore := backups.TenantRestore{ID: "acme", Backup: backup, Digest: []byte("digest"), Keys: backup.GetApiKeys()}
 	require.NoError(t, errorOf(restored.BeginTenantRestore(ctx, restore, false)))
 	require.NoError(t, restored.EndTenantRestore(ctx, restore))
 	for _, id := range []string{"k1", "k2", "k3"} {
@@ -55,7 +58,7 @@ func TestReplacementAPIKeyOfAnEtcdUserKeepsTheLimits(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	ctx := t.Context()
-	require.NoError(t, c.AddEtcdUser(ctx, "app", catalog.EtcdPassword{}, []string{"default"}))
+	require.NoError(t, c.AddEtcdUser(ctx, "app", etcdusers.Password{}, []string{"default"}))
 	require.NoError(t, c.AddEtcdRole(ctx, "role"))
 	require.NoError(t, c.GrantEtcdPermission(ctx, "role", &internalv1.EtcdPermission{Prefix: []byte("/app/"), Read: true}))
 	require.NoError(t, c.GrantEtcdRole(ctx, "app", "role"))

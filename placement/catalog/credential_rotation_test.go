@@ -15,6 +15,7 @@ import (
 
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
@@ -66,7 +67,7 @@ func (r *keyRig) restart(digits string) {
 	root, err := secrets.ParseRootKeys(text.String())
 	require.NoError(r.t, err)
 	r.host.step = func() error { return nil }
-	r.Catalog, err = catalog.New(r.host, catalog.NewDirectory(), catalog.Config{RootKeys: root, FreshFor: time.Nanosecond}, r.clock.Now, slog.New(slog.DiscardHandler))
+	r.Catalog, err = catalog.New(r.host, cluster.NewDirectory(), catalog.Config{RootKeys: root, FreshFor: time.Nanosecond}, r.clock.Now, slog.New(slog.DiscardHandler))
 	require.NoError(r.t, err)
 	require.NoError(r.t, r.UpgradeAlone(r.t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.Level, RootKeyIds: root.IDs()}))
 }

@@ -8,7 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -19,15 +20,15 @@ func TestRotateAPIKey(t *testing.T) {
 	ctx := t.Context()
 	newTimedTenant(t, c, "acme")
 	require.NoError(t, c.CreateTenant(ctx, "other"))
-	next := func(id string) catalog.APIKey { return catalog.APIKey{ID: id, Tenant: "acme"} }
+	next := func(id string) tenants.APIKey { return tenants.APIKey{ID: id, Tenant: "acme"} }
 	_, _, err := c.RotateAPIKey(ctx, "none", next("k2"), 0)
-	require.ErrorIs(t, err, catalog.ErrAPIKeyNotFound)
-	_, _, err = c.RotateAPIKey(ctx, "k1", catalog.APIKey{ID: "k2", Tenant: "other"}, 0)
-	require.ErrorIs(t, err, catalog.ErrAPIKeyNotFound, "the key belongs to another tenant")
+	require.ErrorIs(t, err, tenants.ErrAPIKeyNotFound)
+	_, _, err = c.RotateAPIKey(ctx, "k1", tenants.APIKey{ID: "k2", Tenant: "other"}, 0)
+	require.ErrorIs(t, err, tenants.ErrAPIKeyNotFound, "the key belongs to another tenant")
 	ending := next("k2")
 	ending.Expire = clock.Now().Add(time.Hour)
 	_, _, err = c.RotateAPIKey(ctx, "k1", ending, 0)
-	require.ErrorIs(t, err, catalog.ErrLastAPIKey, "after an hour nobody could administrate the tenant")
+	require.ErrorIs(t, err, tenants.ErrLastAPIKey, "after an hour nobody could administrate the tenant")
 
 	made, replaced, err := c.RotateAPIKey(ctx, "k1", next("k2"), time.Hour)
 	require.NoError(t, err)
@@ -36,10 +37,10 @@ func TestRotateAPIKey(t *testing.T) {
 	require.True(t, made.Expire.IsZero())
 	_, _, err = c.RotateAPIKey(ctx, "k1", next("k3"), time.Hour)
 	require.ErrorAs(t, err, new(*tenancy.WrongStateError), "it was replaced already")
-	require.ErrorIs(t, c.RevokeAPIKey(ctx, "acme", "k2"), catalog.ErrLastAPIKey)
+	require.ErrorIs(t, c.RevokeAPIKey(ctx, "acme", "k2"), tenants.ErrLastAPIKey)
 	require.NoError(t, c.RevokeAPIKey(ctx, "acme", "k1"), "a key that will expire anyway can be revoked")
 
-	limited := catalog.APIKey{ID: "r1", Tenant: "acme", Description: "reads", Expire: clock.Now().Add(time.Minute), Permissions: tenancy.Permissions{{Actions: tenancy.ActionRead}}}
+	limited := tenants.APIKey{ID: "r1", Tenant: "acme", Description: "reads", Expire: clock.Now().Add(time.Minute), Permissions: tenancy.Permissions{{Actions: tenancy.ActionRead}}}
 	_, err = c.CreateAPIKey(ctx, limited)
 	require.NoError(t, err)
 	made, replaced, err = c.RotateAPIKey(ctx, "r1", next("r2"), time.Hour)
@@ -60,7 +61,7 @@ func TestRotatedKeysKeepTheirLifetime(t *testing.T) {
 	newTimedTenant(t, c, "acme")
 	begin := clock.Now()
 	reads := tenancy.Permissions{{Actions: tenancy.ActionRead, Namespace: "default"}}
-	for _, key := range []catalog.APIKey{{ID: "ending", Expire: begin.Add(lifetime)}, {ID: "lasting"}} {
+	for _, key := range []tenants.APIKey{{ID: "ending", Expire: begin.Add(lifetime)}, {ID: "lasting"}} {
 		key.Tenant, key.Permissions = "acme", reads
 		_, err := c.CreateAPIKey(t.Context(), key)
 		require.NoError(t, err)
@@ -84,7 +85,7 @@ func TestRotatedKeysKeepTheirLifetime(t *testing.T) {
 			}
 			return clock.Now().Add(after)
 		}
-		next := catalog.APIKey{ID: test.next, Tenant: "acme", Expire: at(test.given)}
+		next := tenants.APIKey{ID: test.next, Tenant: "acme", Expire: at(test.given)}
 		made, _, err := c.RotateAPIKey(t.Context(), test.id, next, time.Minute)
 		require.NoError(t, err)
 		require.Equal(t, at(test.wants), made.Expire, test.next)
@@ -110,10 +111,10 @@ func TestLastAdminKeyCannotBeRevoked(t *testing.T) {
 		require.NoError(t, catalogs[0].CreateTenant(ctx, tenant))
 		ids := []string{fmt.Sprintf("a-%d", round), fmt.Sprintf("b-%d", round)}
 		for _, id := range ids {
-			_, err := catalogs[0].CreateAPIKey(ctx, catalog.APIKey{ID: id, Tenant: tenant})
+			_, err := catalogs[0].CreateAPIKey(ctx, tenants.APIKey{ID: id, Tenant: tenant})
 			require.NoError(t, err)
 		}
-		_, err := catalogs[0].CreateAPIKey(ctx, catalog.APIKey{ID: fmt.Sprintf("r-%d", round), Tenant: tenant, Permissions: tenancy.Permissions{{Actions: tenancy.ActionRead}}})
+		_, err := catalogs[0].CreateAPIKey(ctx, tenants.APIKey{ID: fmt.Sprintf("r-%d", round), Tenant: tenant, Permissions: tenancy.Permissions{{Actions: tenancy.ActionRead}}})
 		require.NoError(t, err)
 		errs := make([]error, 2)
 		var revoking sync.WaitGroup
@@ -124,7 +125,7 @@ func TestLastAdminKeyCannotBeRevoked(t *testing.T) {
 		if errs[0] == nil {
 			errs[0], errs[1] = errs[1], errs[0]
 		}
-		require.ErrorIs(t, errs[0], catalog.ErrLastAPIKey)
+		require.ErrorIs(t, errs[0], tenants.ErrLastAPIKey)
 		require.NoError(t, errs[1])
 	}
 }
@@ -137,11 +138,11 @@ func TestNumberOfAPIKeysIsLimited(t *testing.T) {
 	var err error
 	made := 1
 	for ; err == nil && made < 1005; made++ {
-		_, err = c.CreateAPIKey(ctx, catalog.APIKey{ID: fmt.Sprintf("n-%04d", made), Tenant: "acme"})
+		_, err = c.CreateAPIKey(ctx, tenants.APIKey{ID: fmt.Sprintf("n-%04d", made), Tenant: "acme"})
 	}
 	require.ErrorAs(t, err, new(*tenancy.QuotaError))
 	require.Equal(t, 1001, made)
-	_, _, err = c.RotateAPIKey(ctx, "k1", catalog.APIKey{ID: "k2", Tenant: "acme"}, 0)
+	_, _, err = c.RotateAPIKey(ctx, "k1", tenants.APIKey{ID: "k2", Tenant: "acme"}, 0)
 	require.ErrorAs(t, err, new(*tenancy.QuotaError))
 }
 
@@ -150,19 +151,19 @@ func TestOperators(t *testing.T) {
 	c, clock := newTimed(t)
 	ctx := t.Context()
 	create := func(name string, role adminv1.OperatorRole, expire time.Time) error {
-		_, err := c.CreateOperator(ctx, catalog.Operator{Name: name, Role: role, SecretHash: []byte(name), Expire: expire})
+		_, err := c.CreateOperator(ctx, signin.Operator{Name: name, Role: role, SecretHash: []byte(name), Expire: expire})
 		return err
 	}
-	require.NoError(t, create("first", catalog.RoleOwner, time.Time{}))
-	require.NoError(t, create("ending", catalog.RoleOwner, clock.Now().Add(time.Hour)))
-	require.NoError(t, create("eve", catalog.RoleViewer, time.Time{}))
-	require.ErrorAs(t, create("eve", catalog.RoleOwner, time.Time{}), new(*tenancy.AlreadyExistsError))
-	require.ErrorAs(t, create("a/b", catalog.RoleOwner, time.Time{}), new(*tenancy.InvalidNameError))
-	require.ErrorIs(t, c.DeleteOperator(ctx, "nobody"), catalog.ErrOperatorNotFound)
-	require.ErrorIs(t, c.DeleteOperator(ctx, "first"), catalog.ErrLastOwner, "the only other owner will expire")
-	require.NoError(t, create("second", catalog.RoleOwner, time.Time{}))
+	require.NoError(t, create("first", signin.RoleOwner, time.Time{}))
+	require.NoError(t, create("ending", signin.RoleOwner, clock.Now().Add(time.Hour)))
+	require.NoError(t, create("eve", signin.RoleViewer, time.Time{}))
+	require.ErrorAs(t, create("eve", signin.RoleOwner, time.Time{}), new(*tenancy.AlreadyExistsError))
+	require.ErrorAs(t, create("a/b", signin.RoleOwner, time.Time{}), new(*tenancy.InvalidNameError))
+	require.ErrorIs(t, c.DeleteOperator(ctx, "nobody"), signin.ErrOperatorNotFound)
+	require.ErrorIs(t, c.DeleteOperator(ctx, "first"), signin.ErrLastOwner, "the only other owner will expire")
+	require.NoError(t, create("second", signin.RoleOwner, time.Time{}))
 	require.NoError(t, c.DeleteOperator(ctx, "first"))
-	require.ErrorIs(t, c.DeleteOperator(ctx, "second"), catalog.ErrLastOwner)
+	require.ErrorIs(t, c.DeleteOperator(ctx, "second"), signin.ErrLastOwner)
 	_, err := c.Operator(ctx, "first")
 	require.ErrorIs(t, err, tenancy.ErrUnauthenticated)
 	list, err := c.ListOperators(ctx)
@@ -177,7 +178,7 @@ func TestLastOwnerCannotBeDeleted(t *testing.T) {
 	catalogs := startCatalogs(t, 2, 2)
 	ctx := t.Context()
 	for _, name := range []string{"a", "b"} {
-		_, err := catalogs[0].CreateOperator(ctx, catalog.Operator{Name: name, Role: catalog.RoleOwner})
+		_, err := catalogs[0].CreateOperator(ctx, signin.Operator{Name: name, Role: signin.RoleOwner})
 		require.NoError(t, err)
 	}
 	errs := make([]error, 2)
@@ -189,6 +190,6 @@ func TestLastOwnerCannotBeDeleted(t *testing.T) {
 	if errs[0] == nil {
 		errs[0], errs[1] = errs[1], errs[0]
 	}
-	require.ErrorIs(t, errs[0], catalog.ErrLastOwner)
+	require.ErrorIs(t, errs[0], signin.ErrLastOwner)
 	require.NoError(t, errs[1])
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 )
 
 // usedKeys creates up to 500 API keys for a tenant.
@@ -15,7 +16,7 @@ func usedKeys(t *testing.T, c *catalog.Catalog, tenant string, n int) (ids []str
 	t.Helper()
 	for i := range n {
 		ids = append(ids, fmt.Sprintf("%s-%03d", tenant, i))
-		_, err := c.CreateAPIKey(t.Context(), catalog.APIKey{ID: ids[i], Tenant: tenantID(tenant)})
+		_, err := c.CreateAPIKey(t.Context(), tenants.APIKey{ID: ids[i], Tenant: tenantID(tenant)})
 		require.NoError(t, err)
 	}
 	return ids

@@ -10,6 +10,7 @@ import (
 
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/shardstest"
@@ -42,7 +43,7 @@ func TestReplicasInTheLocalRegionAreListedFirst(t *testing.T) {
 		records.Placements[7].Replicas = append(records.Placements[7].Replicas, &internalv1.ReplicaRecord{ReplicaId: uint64(i + 1), NodeId: node, State: voter})
 	}
 	for region, want := range map[string][]string{"east": {"leader", "near", "far", "dead"}, "": {"leader", "far", "near", "dead"}} {
-		d := catalog.NewDirectoryIn(region)
+		d := cluster.NewDirectoryIn(region)
 		d.Seed(records)
 		require.Equal(t, want, d.Hosts(7), region)
 	}
@@ -52,7 +53,7 @@ func TestReplicasInTheLocalRegionAreListedFirst(t *testing.T) {
 // replica that is still being added, because that replica is not running yet.
 func TestReplicasAreListedInOrderOfPreference(t *testing.T) {
 	t.Parallel()
-	d := catalog.NewDirectory()
+	d := cluster.NewDirectory()
 	require.Empty(t, d.Hosts(7))
 	require.Empty(t, d.Address("v1"))
 	replica := func(id uint64, node string, state internalv1.ReplicaState) *internalv1.ReplicaRecord {
@@ -160,7 +161,7 @@ func TestCachedTopologyIsUpdatedWhenANodeOrShardRecordChanges(t *testing.T) {
 		return true
 	}))
 	until(func(d *internalv1.Directory) bool { return d.GetPlacements()[2].GetReplicas()[0].GetState() == voter })
-	require.ErrorIs(t, operator.Drain(ctx, "nobody", ""), catalog.ErrNodeNotFound)
+	require.ErrorIs(t, operator.Drain(ctx, "nobody", ""), cluster.ErrNodeNotFound)
 	require.NoError(t, operator.NoteRoom(ctx, catalogtest.NodeID, "", false))
 	require.NoError(t, operator.NoteRoom(ctx, catalogtest.NodeID, "", true))
 	state := func() internalv1.NodeState {
@@ -183,5 +184,5 @@ func TestCachedTopologyIsUpdatedWhenANodeOrShardRecordChanges(t *testing.T) {
 	gone.State = internalv1.NodeState_NODE_STATE_REMOVED
 	change.PutNode(catalogtest.NodeID, gone)
 	require.NoError(t, operator.Commit(ctx, change))
-	require.ErrorIs(t, operator.Activate(ctx, catalogtest.NodeID), catalog.ErrNodeRemoved)
+	require.ErrorIs(t, operator.Activate(ctx, catalogtest.NodeID), cluster.ErrNodeRemoved)
 }

@@ -1,47 +1,43 @@
 // Package catalog manages the cluster's metadata: nodes, shards, tenants, namespaces, credentials and usage. The records are
 // stored on the system shard like any tenant's keys. Every node has a [Catalog], and any node can change the records.
 //
-// # Components
+// # Parts
 //
-// A Catalog consists of one component per concern. Each file name starts with the name of its component.
+// A Catalog combines the parts below. Each is a package, and imports only those above it in this list. [New] shows what each needs.
 //
-//	cluster     nodes, shards, placements and the feature level
-//	tenant      tenants and their limits
-//	namespace   creating, finding and waking namespaces
-//	credential  API keys, OIDC issuers and the master keys
-//	operator    operator credentials
-//	sso         single sign-on providers and sessions
-//	etcd        etcd users and roles, which map to tenants and API keys
-//	move        namespaces that move between shards
-//	transfer    namespaces that move between clusters
-//	backup      reading tenants and namespaces for backups
-//	restore     recreating them from backups
-//	purge       removing deleted tenants and namespaces
-//	usage       the usage ledger and bills
 //	audit       the audit log
-//	backfill    numbers and index entries that older versions did not write
+//	cluster     nodes, shards, placements and the feature level
+//	tenants     tenants, their limits, API keys and OIDC issuers
+//	masterkeys  the keys that sign tokens and encrypt secrets
+//	signin      operator credentials, and single sign-on providers and sessions
+//	namespaces  creating, finding and waking namespaces, and moving them between shards
+//	etcdusers   etcd users and roles, which map to tenants and API keys
+//	usage       the usage ledger and bills
+//	purge       removing deleted tenants and namespaces
+//	backups     backups, restores and moves between clusters
+//	backfill    migrating the records of older releases
 //
-// [New] shows which components depend on which. They all access records through internal/store, whose package comment lists
-// the keys. common.go holds that store and the other shared dependencies. allocator.go assigns numbers and shards to new
-// namespaces, and client.go sends commands to the data shards.
+// They all access records through internal/store, whose package comment lists the keys. A caller that needs only a few methods
+// declares an interface with those. The tests are in this package, because they run the parts together on real shards.
 //
 // # The life of a change
 //
 // An operator changes a tenant's limits.
 //
-//  1. gateway/services/admin checks the operator's role, and calls a method in tenant.go.
-//  2. alterTenant (common.go) reads the tenant's record and its revision, bypassing the cache.
-//  3. It builds a transaction that expects that revision and writes the new record. audit_write.go adds the audit log entry
+//  1. gateway/services/admin checks the operator's role, and calls a method in tenants/tenant.go.
+//  2. alterTenant reads the tenant's record and its revision, bypassing the cache.
+//  3. It builds a transaction that expects that revision and writes the new record. audit/write.go adds the audit log entry
 //     to the same transaction, so both are stored or neither is.
 //  4. internal/store/write.go proposes the transaction to the system shard, and evicts the record from this node's cache.
 //     If the record has changed meanwhile, nothing is written, and the change restarts at step 2. After too many attempts,
 //     the caller gets [ErrConflict].
 //  5. Each node runs one watch on the records (follower.go), which evicts the record from that node's cache. The same watch
-//     updates the [Directory], which holds all nodes and placements in memory.
+//     updates the [cluster.Directory], which holds all nodes and placements in memory.
 //
 // # The life of a lookup
 //
-// A request needs its API key (credential.go), its tenant (tenant.go) and the route of its namespace (namespace.go).
+// A request needs its API key (tenants/api_key.go), its tenant (tenants/tenant.go) and the route of its namespace
+// (namespaces/namespace.go).
 //
 //  1. A cached record is returned without a read, if the watch is known to be current. follower.go probes the system shard
 //     to detect a stalled watch.

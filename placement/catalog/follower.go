@@ -3,11 +3,15 @@ package catalog
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"sync"
 	"time"
 
 	"github.com/flotillakv/flotilla/internal/pacing"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	"github.com/flotillakv/flotilla/placement/catalog/internal/store"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
+	"github.com/flotillakv/flotilla/placement/catalog/purge"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/watch"
@@ -16,8 +20,12 @@ import (
 
 // follower watches the system namespace to keep the cache and the directory up to date.
 type follower struct {
-	*common
-	cluster *clusterCatalog
+	store     *store.Store
+	host      Host
+	log       *slog.Logger
+	directory *cluster.Directory
+	cluster   *cluster.Topology
+	purges    *purge.Purger
 
 	// mu protects stop, which cancels the current watch.
 	mu   sync.Mutex
@@ -91,12 +99,12 @@ func (f *follower) loadDirectory(ctx context.Context) error {
 	defer cancel()
 	f.store.Freshness.SetLoading(true)
 	defer f.store.Freshness.SetLoading(false)
-	known := f.directory.known()
+	known := f.directory.Known()
 	records, err := f.cluster.Records(ctx)
 	if err != nil {
 		return err
 	}
-	f.directory.settle(records.Directory, known)
+	f.directory.SettleMove(records.Directory, known)
 	return nil
 }
 
@@ -149,10 +157,10 @@ func (w *watchCursor) handle(ctx context.Context, a *watch.Answer) error {
 	}
 	if len(a.Events) > 0 {
 		for _, e := range a.Events {
-			f.store.Cache.Observe(string(e.Key), uint64(e.Revision), func() (any, error) { return routeFromEvent(e) })
+			f.store.Cache.Observe(string(e.Key), uint64(e.Revision), func() (any, error) { return namespaces.RouteFromEvent(e) })
 		}
-		f.signalDue(a)
-		if err := f.directory.apply(a.Events, uint64(a.Revision)); err != nil {
+		f.purges.SignalDue(a)
+		if err := f.directory.Apply(a.Events, uint64(a.Revision)); err != nil {
 			// Skip the record. Failing the watch would block all other updates.
 			f.log.Error("catalog record cannot be read", "err", err)
 		}
@@ -185,7 +193,7 @@ func (f *follower) probeLoop(ctx context.Context) {
 func (f *follower) probe(ctx context.Context) {
 	asking, cancel := context.WithTimeout(ctx, store.ProbeTimeout)
 	defer cancel()
-	started, known := f.store.Freshness.Elapsed(), f.directory.known()
+	started, known := f.store.Freshness.Elapsed(), f.directory.Known()
 	response, err := f.store.Get(asking, store.ClusterKey)
 	switch {
 	case err == nil:

@@ -13,6 +13,7 @@ import (
 
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -22,7 +23,7 @@ import (
 
 func createKey(t *testing.T, c *catalog.Catalog, id string) {
 	t.Helper()
-	_, err := c.CreateAPIKey(t.Context(), catalog.APIKey{ID: id, Tenant: "t", SecretHash: []byte(id)})
+	_, err := c.CreateAPIKey(t.Context(), tenants.APIKey{ID: id, Tenant: "t", SecretHash: []byte(id)})
 	require.NoError(t, err)
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	"github.com/flotillakv/flotilla/shards/shardstest"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -27,7 +28,7 @@ func wakeManyAtOnce(t *testing.T) {
 	host := catalogtest.NewHost(running)
 	catalogtest.New(t, host, 2, 3)
 	catalogs := []*catalog.Catalog{follow(t, host, catalog.Config{}).Catalog, follow(t, host, catalog.Config{}).Catalog}
-	names := make([]string, catalog.NamespacesCreatedMax)
+	names := make([]string, namespaces.CreatedMax)
 	for i := range names {
 		names[i] = fmt.Sprint("ns-", i)
 	}
@@ -54,7 +55,7 @@ func wakeManyAtOnce(t *testing.T) {
 		for _, tenant := range tenants {
 			list, _, err := catalogs[0].ListNamespaces(ctx, tenant, "", 1000)
 			require.NoError(t, err)
-			n += len(slices.DeleteFunc(list, func(ns catalog.Namespace) bool { return !ns.Asleep }))
+			n += len(slices.DeleteFunc(list, func(ns namespaces.Namespace) bool { return !ns.Asleep }))
 		}
 		return n
 	}

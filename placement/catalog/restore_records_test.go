@@ -13,7 +13,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/backups"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/etcdusers"
+	"github.com/flotillakv/flotilla/placement/catalog/masterkeys"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
+	"github.com/flotillakv/flotilla/placement/catalog/usage"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -22,16 +28,16 @@ import (
 )
 
 // newNamedCluster returns the catalog of a cluster with the given ID, at the current feature level.
-func newNamedCluster(t *testing.T, id string, tenants ...string) *catalog.Catalog {
+func newNamedCluster(t *testing.T, id string, names ...string) *catalog.Catalog {
 	t.Helper()
 	host := catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2))
-	c, err := catalog.New(host, catalog.NewDirectory(), catalog.Config{}, time.Now, slog.New(slog.DiscardHandler))
+	c, err := catalog.New(host, cluster.NewDirectory(), catalog.Config{}, time.Now, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	bootstrap := catalogtest.Bootstrap(2)
 	bootstrap.ClusterID = id
 	require.NoError(t, c.EnsureCluster(t.Context(), bootstrap))
-	for _, name := range tenants {
-		require.NoError(t, c.CreateTenants(t.Context(), []catalog.NewTenant{{ID: tenantID(name)}})[0].Err)
+	for _, name := range names {
+		require.NoError(t, c.CreateTenants(t.Context(), []tenants.NewTenant{{ID: tenantID(name)}})[0].Err)
 	}
 	return c
 }
@@ -52,23 +58,23 @@ func readRecords(t *testing.T, c *catalog.Catalog, since *internalv1.RecordsMark
 
 // beginRestore starts to restore one cluster's master keys and numeric tenant IDs into another cluster. It returns a RecordsWrite with
 // the fields that identify this restore.
-func beginRestore(t *testing.T, from, to *catalog.Catalog) catalog.RecordsWrite {
+func beginRestore(t *testing.T, from, to *catalog.Catalog) backups.RecordsWrite {
 	t.Helper()
 	state, _, err := from.ExportCluster(t.Context(), true)
 	require.NoError(t, err)
-	restore := catalog.ClusterRestore{Backup: state, Digest: fmt.Append(nil, state.GetLastTenantNumber())}
+	restore := backups.ClusterRestore{Backup: state, Digest: fmt.Append(nil, state.GetLastTenantNumber())}
 	for range 2 {
 		_, err = to.BeginClusterRestore(t.Context(), restore, false)
 		require.NoError(t, err)
 	}
-	return catalog.RecordsWrite{ClusterID: state.GetClusterId(), Digest: restore.Digest}
+	return backups.RecordsWrite{ClusterID: state.GetClusterId(), Digest: restore.Digest}
 }
 
-func restoreTenant(t *testing.T, from, to *catalog.Catalog, name, as string) *catalog.Tenant {
+func restoreTenant(t *testing.T, from, to *catalog.Catalog, name, as string) *tenants.Tenant {
 	t.Helper()
 	state, _, err := from.ExportTenant(t.Context(), tenantID(name))
 	require.NoError(t, err)
-	restore := catalog.TenantRestore{ID: tenantID(as), Backup: state, Digest: []byte(name)}
+	restore := backups.TenantRestore{ID: tenantID(as), Backup: state, Digest: []byte(name)}
 	_, err = to.BeginTenantRestore(t.Context(), restore, false)
 	require.NoError(t, err)
 	require.NoError(t, to.EndTenantRestore(t.Context(), restore))
@@ -82,13 +88,13 @@ func TestLargeUsageLedgerIsRestoredToTheRightTenants(t *testing.T) {
 	ctx, hour := t.Context(), uint64(time.Now().Unix()/3600)
 	from, to := newNamedCluster(t, "old", "acme", "shop"), newNamedCluster(t, "new", "local")
 	acme, local := tenancy.TenantRef{ID: "acme", Number: 1}, tenancy.TenantRef{ID: "local", Number: 1}
-	require.NoError(t, to.WriteUsage(ctx, []catalog.UsageRow{{Tenant: local, Hour: hour, Boot: "b", Usage: &flotillav1.Usage{Requests: 7}}}))
+	require.NoError(t, to.WriteUsage(ctx, []usage.Row{{Tenant: local, Hour: hour, Boot: "b", Usage: &flotillav1.Usage{Requests: 7}}}))
 	const count = 2500
-	var rows []catalog.UsageRow
+	var rows []usage.Row
 	for i := range uint64(count) {
-		rows = append(rows, catalog.UsageRow{Tenant: acme, Hour: hour - i, Boot: strings.Repeat("b", 600), Usage: &flotillav1.Usage{Requests: 1}})
+		rows = append(rows, usage.Row{Tenant: acme, Hour: hour - i, Boot: strings.Repeat("b", 600), Usage: &flotillav1.Usage{Requests: 1}})
 	}
-	for part := range slices.Chunk(rows, catalog.UsageRowsMax) {
+	for part := range slices.Chunk(rows, usage.RowsMax) {
 		require.NoError(t, from.WriteUsage(ctx, part))
 	}
 	require.NoError(t, from.AddEtcdRole(ctx, "spare"))
@@ -127,8 +133,8 @@ func TestLargeUsageLedgerIsRestoredToTheRightTenants(t *testing.T) {
 		}
 	}
 	_, err := to.EtcdRole(ctx, "spare")
-	require.ErrorIs(t, err, catalog.ErrEtcdRoleNotFound, "the second run does not undo a deletion")
-	requests := func(of catalog.UsageSource) (sum uint64) {
+	require.ErrorIs(t, err, etcdusers.ErrRoleNotFound, "the second run does not undo a deletion")
+	requests := func(of tenants.UsageSource) (sum uint64) {
 		byHour, err := to.Usage(ctx, of, hour-count, hour)
 		require.NoError(t, err)
 		for _, used := range byHour {
@@ -137,10 +143,10 @@ func TestLargeUsageLedgerIsRestoredToTheRightTenants(t *testing.T) {
 		return sum
 	}
 	require.EqualValues(t, count+1, requests(restored.Usage))
-	require.EqualValues(t, 7, requests(catalog.UsageSource{Tenant: local}))
+	require.EqualValues(t, 7, requests(tenants.UsageSource{Tenant: local}))
 
 	// A later backup contains a new tenant. The target cluster has meanwhile assigned that tenant's numeric ID to another tenant.
-	require.NoError(t, from.CreateTenants(ctx, []catalog.NewTenant{{ID: "late"}})[0].Err)
+	require.NoError(t, from.CreateTenants(ctx, []tenants.NewTenant{{ID: "late"}})[0].Err)
 	beginRestore(t, from, to)
 	require.EqualValues(t, 5, restoreTenant(t, from, to, "late", "late").Number)
 	erase(t, to, "shop")
@@ -175,9 +181,9 @@ func TestMasterKeysSurviveSeveralRestores(t *testing.T) {
 
 	state, has, err := clusters[2].ExportCluster(ctx, false)
 	require.NoError(t, err)
-	require.Equal(t, catalog.MasterKeys{Pair: true, Secrets: true}, has)
+	require.Equal(t, masterkeys.Kinds{Pair: true, Secrets: true}, has)
 	require.Empty(t, slices.Concat(state.GetPairKeys(), state.GetSecretsKeys()))
 	state.SecretsKeys = []*internalv1.InheritedKey{{ClusterId: "c", Key: bytes.Repeat([]byte{1}, 5)}}
-	_, err = clusters[0].BeginClusterRestore(ctx, catalog.ClusterRestore{Backup: state, Digest: []byte("d")}, false)
+	_, err = clusters[0].BeginClusterRestore(ctx, backups.ClusterRestore{Backup: state, Digest: []byte("d")}, false)
 	require.ErrorAs(t, err, new(*mvcc.InvalidError))
 }

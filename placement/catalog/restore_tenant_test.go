@@ -8,6 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/backups"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -18,10 +20,10 @@ func newExported(t *testing.T, c *catalog.Catalog, name string, keys int) *inter
 	t.Helper()
 	ctx := t.Context()
 	own := &flotillav1.Limits{KeysMax: 7}
-	made := c.CreateTenants(ctx, []catalog.NewTenant{{ID: tenantID(name), Namespace: "default", Plan: tenancy.PlanFree, Own: own, Weight: 3, Description: "customer"}})
+	made := c.CreateTenants(ctx, []tenants.NewTenant{{ID: tenantID(name), Namespace: "default", Plan: tenancy.PlanFree, Own: own, Weight: 3, Description: "customer"}})
 	require.NoError(t, made[0].Err)
 	for i := range keys {
-		_, err := c.CreateAPIKey(ctx, catalog.APIKey{ID: fmt.Sprintf("%s-%04d", name, i), Tenant: tenantID(name), SecretHash: []byte{byte(i)}, KeepsNamespaces: i == 0})
+		_, err := c.CreateAPIKey(ctx, tenants.APIKey{ID: fmt.Sprintf("%s-%04d", name, i), Tenant: tenantID(name), SecretHash: []byte{byte(i)}, KeepsNamespaces: i == 0})
 		require.NoError(t, err)
 	}
 	require.NoError(t, c.SetOrigins(ctx, tenantID(name), []string{"https://app.example.com"}))
@@ -51,7 +53,7 @@ func TestTenantRestoreStepsAreIdempotent(t *testing.T) {
 	const keys = 500 // more than fit in one transaction
 	backup := newExported(t, c, "acme", keys)
 	erase(t, c, "acme")
-	restore := catalog.TenantRestore{ID: "acme", Backup: backup, Digest: []byte("one"), Keys: backup.GetApiKeys()}
+	restore := backups.TenantRestore{ID: "acme", Backup: backup, Digest: []byte("one"), Keys: backup.GetApiKeys()}
 
 	_, err := c.BeginTenantRestore(ctx, restore, true)
 	require.NoError(t, err)
@@ -60,10 +62,10 @@ func TestTenantRestoreStepsAreIdempotent(t *testing.T) {
 	for range 2 {
 		found, err := c.BeginTenantRestore(ctx, restore, false)
 		require.NoError(t, err)
-		require.Equal(t, catalog.TenantFound{}, found)
+		require.Equal(t, backups.TenantFound{}, found)
 		is, err := c.Tenant(ctx, "acme")
 		require.NoError(t, err)
-		require.Equal(t, catalog.TenantSuspended, is.State, "a partly restored tenant is suspended")
+		require.Equal(t, tenants.Suspended, is.State, "a partly restored tenant is suspended")
 	}
 	_, _, err = c.ExportTenant(ctx, "acme")
 	requireReason(t, err, flotillav1.Reason_REASON_WRONG_STATE)
@@ -72,13 +74,13 @@ func TestTenantRestoreStepsAreIdempotent(t *testing.T) {
 	other.Digest = []byte("two")
 	found, err := c.BeginTenantRestore(ctx, other, true)
 	require.NoError(t, err)
-	require.Equal(t, catalog.TenantFound{Other: []byte("one"), Replaces: true}, found)
+	require.Equal(t, backups.TenantFound{Other: []byte("one"), Replaces: true}, found)
 	for range 2 {
 		require.NoError(t, c.EndTenantRestore(ctx, restore))
 	}
 	is, err := c.Tenant(ctx, "acme")
 	require.NoError(t, err)
-	require.Equal(t, catalog.TenantActive, is.State)
+	require.Equal(t, tenants.Active, is.State)
 	require.Equal(t, tenancy.PlanFree, is.Plan)
 	require.EqualValues(t, 7, is.Own.GetKeysMax())
 	require.Equal(t, 3, is.Weight)
@@ -103,8 +105,8 @@ func TestInvalidTenantRestoresAreRejected(t *testing.T) {
 	c, _ := newTimed(t)
 	ctx := t.Context()
 	backup := newExported(t, c, "acme", 1)
-	restore := catalog.TenantRestore{ID: "acme", Backup: backup, Digest: []byte("one"), Keys: backup.GetApiKeys()}
-	refused := func(want string, edit func(*catalog.TenantRestore)) {
+	restore := backups.TenantRestore{ID: "acme", Backup: backup, Digest: []byte("one"), Keys: backup.GetApiKeys()}
+	refused := func(want string, edit func(*backups.TenantRestore)) {
 		t.Helper()
 		one := restore
 		one.Backup = proto.CloneOf(backup)
@@ -112,10 +114,10 @@ func TestInvalidTenantRestoresAreRejected(t *testing.T) {
 		_, err := c.BeginTenantRestore(ctx, one, false)
 		require.ErrorContains(t, err, want)
 	}
-	refused("already exists and belongs to the tenant acme", func(r *catalog.TenantRestore) { r.ID = "copy" })
-	refused("flotilla-", func(r *catalog.TenantRestore) { r.ID = "flotilla-x" })
-	refused("gold", func(r *catalog.TenantRestore) { r.Backup.Record.Plan = "gold" })
-	refused("feature level", func(r *catalog.TenantRestore) { r.Backup.Level = 1000 })
+	refused("already exists and belongs to the tenant acme", func(r *backups.TenantRestore) { r.ID = "copy" })
+	refused("flotilla-", func(r *backups.TenantRestore) { r.ID = "flotilla-x" })
+	refused("gold", func(r *backups.TenantRestore) { r.Backup.Record.Plan = "gold" })
+	refused("feature level", func(r *backups.TenantRestore) { r.Backup.Level = 1000 })
 
 	// The tenant's namespaces are empty, so a restore may replace the tenant.
 	found, err := c.BeginTenantRestore(ctx, restore, false)

@@ -8,7 +8,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -20,23 +22,23 @@ func TestOffboardingRevokesAPIKeysCreatedBeforeAndAfterTheUpgrade(t *testing.T) 
 	ctx := t.Context()
 	as := func(p tenancy.Principal) context.Context {
 		p.Tenant = "acme"
-		return catalog.WithAct(tenancy.NewContext(ctx, &p), catalog.Act{Actor: p.Actor()})
+		return audit.WithAct(tenancy.NewContext(ctx, &p), audit.Act{Actor: p.Actor()})
 	}
 	create := func(ctx context.Context, id string) (person string, err error) {
 		clock.move(time.Millisecond)
-		key, err := c.CreateAPIKey(ctx, catalog.APIKey{ID: id, Tenant: "acme"})
+		key, err := c.CreateAPIKey(ctx, tenants.APIKey{ID: id, Tenant: "acme"})
 		return key.Person, err
 	}
-	require.NoError(t, c.CreateTenants(ctx, []catalog.NewTenant{{ID: "acme"}})[0].Err)
+	require.NoError(t, c.CreateTenants(ctx, []tenants.NewTenant{{ID: "acme"}})[0].Err)
 	session := &internalv1.SSOSessionRecord{Person: "ann", ExpireTimeMs: uint64(clock.Now().Add(time.Hour).UnixMilli())}
-	require.NoError(t, c.CreateSession(ctx, "acme", catalog.Session{ID: "s", SSOSessionRecord: session}, ""))
+	require.NoError(t, c.CreateSession(ctx, "acme", signin.Session{ID: "s", SSOSessionRecord: session}, ""))
 
 	const chain = 140 // more keys than one transaction can revoke
 	ann := as(tenancy.Principal{Session: "s", Person: "ann"})
 	creator := ann
 	for i := range chain {
 		// Versions before feature level 11 stored only the actor, as a call without a principal does.
-		person, err := create(catalog.WithAct(ctx, catalog.Act{Actor: catalog.ActorOf(creator)}), fmt.Sprint("old", i))
+		person, err := create(audit.WithAct(ctx, audit.Act{Actor: audit.ActorOf(creator)}), fmt.Sprint("old", i))
 		require.NoError(t, err)
 		require.Empty(t, person)
 		creator = as(tenancy.Principal{KeyID: fmt.Sprint("old", i)}) //nolint:fatcontext // each is derived from ctx

@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -61,7 +61,7 @@ func TestSessionLimitEvictsAnIdleSessionOfTheClientWithTheMostSessions(t *testin
 	now := uint64(clock.Now().UnixMilli())
 	signIn := func(id, client string, lifetimeMS uint64) {
 		now++
-		require.NoError(t, c.CreateSession(ctx, "acme", catalog.Session{ID: id, SSOSessionRecord: &internalv1.SSOSessionRecord{
+		require.NoError(t, c.CreateSession(ctx, "acme", signin.Session{ID: id, SSOSessionRecord: &internalv1.SSOSessionRecord{
 			Subject: "ann", Client: client, CreateTimeMs: now, RefreshTimeMs: now, ExpireTimeMs: now + lifetimeMS,
 		}}, ""))
 	}
@@ -71,7 +71,7 @@ func TestSessionLimitEvictsAnIdleSessionOfTheClientWithTheMostSessions(t *testin
 	signIn("next", "console", 1000)
 	signIn("expired", "device", 1)
 	for i := range 17 {
-		_, err := c.ChangeSession(ctx, "acme", "used", func(s catalog.Session) bool { s.RefreshTimeMs = now; return true })
+		_, err := c.ChangeSession(ctx, "acme", "used", func(s signin.Session) bool { s.RefreshTimeMs = now; return true })
 		require.NoError(t, err)
 		signIn(fmt.Sprint("tab-", i), "console", 1000)
 	}
@@ -91,7 +91,7 @@ func TestSessionsAreLimitedAndPurged(t *testing.T) {
 		for ; count > 0 && err == nil; count-- {
 			people++
 			record := &internalv1.SSOSessionRecord{Subject: fmt.Sprint(people), ExpireTimeMs: uint64(clock.Now().Add(time.Hour).UnixMilli())}
-			err = c.CreateSession(ctx, "acme", catalog.Session{ID: record.GetSubject(), SSOSessionRecord: record}, "")
+			err = c.CreateSession(ctx, "acme", signin.Session{ID: record.GetSubject(), SSOSessionRecord: record}, "")
 		}
 		return err
 	}
@@ -123,11 +123,11 @@ func TestListedSessionsOmitClaimsAndRefreshTokens(t *testing.T) {
 	whole := proto.CloneOf(small)
 	whole.Claims = map[string]*internalv1.SSOClaim{"groups": {Values: []string{"a", "b"}}, "email": {}}
 	whole.UserInfoClaims, whole.RefreshToken = []string{"groups", "email"}, []byte("token")
-	require.NoError(t, c.CreateSession(ctx, "acme", catalog.Session{ID: "id", SSOSessionRecord: whole}, ""))
+	require.NoError(t, c.CreateSession(ctx, "acme", signin.Session{ID: "id", SSOSessionRecord: whole}, ""))
 
 	list, err := c.Sessions(ctx, "acme")
 	require.NoError(t, err)
-	require.NoError(t, c.VisitSessions(ctx, "acme", func(s catalog.Session) { list = append(list, s) }))
+	require.NoError(t, c.VisitSessions(ctx, "acme", func(s signin.Session) { list = append(list, s) }))
 	require.Len(t, list, 2)
 	require.True(t, proto.Equal(small, list[0].SSOSessionRecord), list[0])
 	require.True(t, proto.Equal(whole, list[1].SSOSessionRecord), list[1])

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
@@ -13,8 +13,8 @@ func TestSettingSomeLimitsLeavesOthersUnchanged(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	newTimedTenant(t, c, "acme")
-	set := func(own *flotillav1.Limits, only string) (*catalog.Tenant, error) {
-		return c.PatchTenantLimits(t.Context(), "acme", catalog.TenantLimits{Own: own}, only)
+	set := func(own *flotillav1.Limits, only string) (*tenants.Tenant, error) {
+		return c.PatchTenantLimits(t.Context(), "acme", tenants.LimitsUpdate{Own: own}, only)
 	}
 	_, err := set(&flotillav1.Limits{KeysMax: 7}, "keys_max")
 	require.NoError(t, err)

@@ -6,7 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/backups"
+	"github.com/flotillakv/flotilla/placement/catalog/etcdusers"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -23,13 +25,13 @@ func TestDeletionProtectionBlocksEveryKindOfDeletion(t *testing.T) {
 	t.Parallel()
 	c, h := newObserved(t)
 	ctx, limits := t.Context(), tenancy.Limits{}.WithDefaults()
-	require.NoError(t, c.AddEtcdUser(ctx, "acme", catalog.EtcdPassword{}, []string{"default", "spare"}))
+	require.NoError(t, c.AddEtcdUser(ctx, "acme", etcdusers.Password{}, []string{"default", "spare"}))
 	addTenant(t, c, "abc")
 	exported, _, err := c.ExportTenant(ctx, "abc")
 	require.NoError(t, err)
 	namespace := func(on bool) error { return errorOf(c.ProtectNamespace(ctx, "acme", "default", &on)) }
 	tenant := func(on bool) error {
-		return errorOf(c.UpdateTenant(ctx, "acme", catalog.TenantUpdate{DeletionProtection: &on}))
+		return errorOf(c.UpdateTenant(ctx, "acme", tenants.Update{DeletionProtection: &on}))
 	}
 	race := func(protect func(bool) error, remove func() error) {
 		t.Helper()
@@ -44,14 +46,14 @@ func TestDeletionProtectionBlocksEveryKindOfDeletion(t *testing.T) {
 		race(protect, func() error { return errorOf(c.DeleteTenants(ctx, []tenancy.TenantID{"abc", "acme"}, 0)) })
 		race(protect, func() error { return c.DeleteEtcdUser(ctx, "acme") })
 		race(protect, func() error {
-			return errorOf(c.BeginTenantRestore(ctx, catalog.TenantRestore{ID: "acme", Backup: exported, Digest: []byte{1}}, false))
+			return errorOf(c.BeginTenantRestore(ctx, backups.TenantRestore{ID: "acme", Backup: exported, Digest: []byte{1}}, false))
 		})
 	}
 	empty := &internalv1.BackupState{State: &internalv1.NamespaceState{Revision: 1}, TimeMs: uint64(time.Now().UnixMilli())}
 	restore, err := c.BeginRestore(ctx, "acme", "default", limits, empty)
 	require.NoError(t, err)
 	race(namespace, func() error {
-		return errorOf(c.EndRestore(ctx, restore, "acme", "default", limits, catalog.Restored{Backup: empty, Base: empty}))
+		return errorOf(c.EndRestore(ctx, restore, "acme", "default", limits, backups.Restored{Backup: empty, Base: empty}))
 	})
 	race(namespace, func() error { return errorOf(c.Replace(ctx, restore, "acme", "default", limits, empty)) })
 
@@ -69,11 +71,11 @@ func TestAllowListAndDeletionProtectionSurviveRecreatingAnEtcdUser(t *testing.T)
 	t.Parallel()
 	c, _ := newObserved(t)
 	ctx := t.Context()
-	require.NoError(t, c.AddEtcdUser(ctx, "acme", catalog.EtcdPassword{}, []string{"default"}))
+	require.NoError(t, c.AddEtcdUser(ctx, "acme", etcdusers.Password{}, []string{"default"}))
 	require.NoError(t, c.AddEtcdRole(ctx, "role"))
 	require.NoError(t, c.GrantEtcdPermission(ctx, "role", &internalv1.EtcdPermission{Prefix: []byte("/acme/"), Read: true}))
 	require.NoError(t, c.GrantEtcdRole(ctx, "acme", "role"))
-	key := func() *catalog.APIKey {
+	key := func() *tenants.APIKey {
 		keys, err := c.ListAPIKeys(ctx, "acme")
 		require.NoError(t, err)
 		require.Len(t, keys, 1)
@@ -86,9 +88,9 @@ func TestAllowListAndDeletionProtectionSurviveRecreatingAnEtcdUser(t *testing.T)
 	require.NoError(t, errorOf(c.ProtectNamespace(ctx, "acme", "default", new(true))))
 
 	require.NoError(t, c.DeleteEtcdUser(ctx, "acme")) // without protection, the empty tenant would be removed
-	require.NoError(t, c.AddEtcdUser(ctx, "acme", catalog.EtcdPassword{}, []string{"default"}))
+	require.NoError(t, c.AddEtcdUser(ctx, "acme", etcdusers.Password{}, []string{"default"}))
 	require.NoError(t, c.GrantEtcdRole(ctx, "acme", "role"))
-	require.NoError(t, c.SetEtcdPassword(ctx, "acme", catalog.EtcdPassword{Salt: []byte{1}, SecretHash: []byte{2}}))
+	require.NoError(t, c.SetEtcdPassword(ctx, "acme", etcdusers.Password{Salt: []byte{1}, SecretHash: []byte{2}}))
 	require.NotEqual(t, first, key().ID)
 	require.Equal(t, list, key().AllowList)
 }
@@ -100,12 +102,12 @@ func TestDeletionProtectionAllowsRetryingAnInterruptedRestore(t *testing.T) {
 	c, _ := newObserved(t)
 	ctx := t.Context()
 	addTenant(t, c, "source")
-	require.NoError(t, errorOf(c.UpdateTenant(ctx, "source", catalog.TenantUpdate{DeletionProtection: new(true)})))
+	require.NoError(t, errorOf(c.UpdateTenant(ctx, "source", tenants.Update{DeletionProtection: new(true)})))
 	exported, _, err := c.ExportTenant(ctx, "source")
 	require.NoError(t, err)
-	require.NoError(t, errorOf(c.BeginTenantRestore(ctx, catalog.TenantRestore{ID: "copy", Backup: exported, Digest: []byte{1}}, false)))
+	require.NoError(t, errorOf(c.BeginTenantRestore(ctx, backups.TenantRestore{ID: "copy", Backup: exported, Digest: []byte{1}}, false)))
 
-	again := catalog.TenantRestore{ID: "copy", Backup: exported, Digest: []byte{2}}
+	again := backups.TenantRestore{ID: "copy", Backup: exported, Digest: []byte{2}}
 	found, err := c.BeginTenantRestore(ctx, again, true)
 	require.NoError(t, err)
 	require.True(t, found.Replaces)
@@ -121,13 +123,13 @@ func TestAPIKeyCannotWidenItsOwnAllowList(t *testing.T) {
 	c, h := newObserved(t)
 	ctx := t.Context()
 	addTenant(t, c, "acme")
-	require.NoError(t, errorOf(c.CreateAPIKey(ctx, catalog.APIKey{ID: "key", Tenant: "acme"})))
+	require.NoError(t, errorOf(c.CreateAPIKey(ctx, tenants.APIKey{ID: "key", Tenant: "acme"})))
 	wide, err := allowlist.Parse([]string{"192.0.0.0/8"})
 	require.NoError(t, err)
 	narrow, err := allowlist.Parse([]string{"192.0.2.1"})
 	require.NoError(t, err)
 	h.beforeWrite.Store(new(func() { require.NoError(t, c.SetAllowList(ctx, "acme", "key", narrow, nil)) }))
-	require.ErrorIs(t, c.NarrowAllowList(ctx, "acme", "key", wide, nil), catalog.ErrWiderAccess)
+	require.ErrorIs(t, c.NarrowAllowList(ctx, "acme", "key", wide, nil), tenants.ErrWiderAccess)
 	stored, err := c.AllowList(ctx, "acme", "key")
 	require.NoError(t, err)
 	require.Equal(t, narrow.Ranges(), stored)

@@ -9,7 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -23,9 +24,9 @@ func TestInvalidTenantsDoNotFailABulkCreation(t *testing.T) {
 	c, _ := newTimed(t)
 	ctx := t.Context()
 	require.NoError(t, c.CreateTenant(ctx, "taken"))
-	var list []catalog.NewTenant
+	var list []tenants.NewTenant
 	for i := range 230 {
-		list = append(list, catalog.NewTenant{ID: tenantID(fmt.Sprintf("t-%03d", i)), Namespace: "default", Key: &catalog.APIKey{ID: fmt.Sprintf("key-%03d", i)}})
+		list = append(list, tenants.NewTenant{ID: tenantID(fmt.Sprintf("t-%03d", i)), Namespace: "default", Key: &tenants.APIKey{ID: fmt.Sprintf("key-%03d", i)}})
 	}
 	list[0].ID, list[101].ID = "taken", "t-000"
 	list[5].ID, list[6].ID, list[7].Plan, list[8].Namespace = "Bad", "flotilla-x", "gold", "a/b"
@@ -42,7 +43,7 @@ func TestInvalidTenantsDoNotFailABulkCreation(t *testing.T) {
 			require.ErrorAs(t, r.Err, new(*tenancy.PlanNotFoundError))
 		default:
 			require.NoError(t, r.Err, i)
-			require.Equal(t, catalog.TenantActive, r.Tenant.State)
+			require.Equal(t, tenants.Active, r.Tenant.State)
 			require.Equal(t, tenancy.PlanStandard, r.Tenant.Plan)
 			require.Equal(t, uint64(1), r.Tenant.Namespaces)
 			key, err := c.APIKey(ctx, list[i].Key.ID)
@@ -55,7 +56,7 @@ func TestInvalidTenantsDoNotFailABulkCreation(t *testing.T) {
 			require.ErrorIs(t, err, tenancy.ErrUnauthenticated, "a rejected tenant has no API key")
 		}
 	}
-	entries, _, err := c.ListAudit(ctx, catalog.AuditFilter{Limit: 1000})
+	entries, _, err := c.ListAudit(ctx, audit.Filter{Limit: 1000})
 	require.NoError(t, err)
 	require.Len(t, entries, 1+230-6, "rejected tenants are not audited")
 }
@@ -71,12 +72,12 @@ func TestTransitionsBetweenTenantStates(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, want, got.State)
 	}
-	for _, change := range []func(tenancy.TenantID) (*catalog.Tenant, error){
-		func(id tenancy.TenantID) (*catalog.Tenant, error) { return c.SuspendTenant(ctx, id) },
-		func(id tenancy.TenantID) (*catalog.Tenant, error) { return c.ResumeTenant(ctx, id) },
-		func(id tenancy.TenantID) (*catalog.Tenant, error) { return c.DeleteTenant(ctx, id, 0) },
-		func(id tenancy.TenantID) (*catalog.Tenant, error) {
-			return c.SetTenantLimits(ctx, id, catalog.TenantLimits{})
+	for _, change := range []func(tenancy.TenantID) (*tenants.Tenant, error){
+		func(id tenancy.TenantID) (*tenants.Tenant, error) { return c.SuspendTenant(ctx, id) },
+		func(id tenancy.TenantID) (*tenants.Tenant, error) { return c.ResumeTenant(ctx, id) },
+		func(id tenancy.TenantID) (*tenants.Tenant, error) { return c.DeleteTenant(ctx, id, 0) },
+		func(id tenancy.TenantID) (*tenants.Tenant, error) {
+			return c.SetTenantLimits(ctx, id, tenants.LimitsUpdate{})
 		},
 	} {
 		_, err := change("nobody")
@@ -84,15 +85,15 @@ func TestTransitionsBetweenTenantStates(t *testing.T) {
 	}
 	_, err := c.SuspendTenant(ctx, "acme")
 	require.NoError(t, err)
-	state(catalog.TenantSuspended)
+	state(tenants.Suspended)
 	_, err = c.ResumeTenant(ctx, "acme")
 	require.NoError(t, err)
-	state(catalog.TenantActive)
+	state(tenants.Active)
 
 	deleted, err := c.DeleteTenant(ctx, "acme", time.Hour)
 	require.NoError(t, err)
 	require.Equal(t, clock.Now().Add(time.Hour), deleted.PurgeTime)
-	state(catalog.TenantDeleting)
+	state(tenants.Deleting)
 	_, err = c.SuspendTenant(ctx, "acme")
 	require.ErrorAs(t, err, new(*tenancy.WrongStateError))
 	_, err = c.DeleteTenant(ctx, "acme", 0)
@@ -110,7 +111,7 @@ func TestTransitionsBetweenTenantStates(t *testing.T) {
 	require.Error(t, err, "the grace period has not ended")
 	_, err = c.ResumeTenant(ctx, "acme")
 	require.NoError(t, err, "a tenant can be resumed until its grace period ends")
-	state(catalog.TenantActive)
+	state(tenants.Active)
 	clock.move(time.Hour)
 	require.Empty(t, due())
 
@@ -130,11 +131,11 @@ func TestTenantsAreErasedInBatches(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	ctx := t.Context()
-	var made []catalog.NewTenant
+	var made []tenants.NewTenant
 	var left []tenancy.TenantID
 	for i := range 70 {
 		name := tenantID(fmt.Sprintf("t-%02d", i))
-		made, left = append(made, catalog.NewTenant{ID: name, Namespace: "default", Key: &catalog.APIKey{ID: fmt.Sprint("key-", i)}}), append(left, name)
+		made, left = append(made, tenants.NewTenant{ID: name, Namespace: "default", Key: &tenants.APIKey{ID: fmt.Sprint("key-", i)}}), append(left, name)
 	}
 	c.CreateTenants(ctx, made)
 	for _, large := range left[67:] {
@@ -192,7 +193,7 @@ func TestLargeTenantIsErasedInSeveralSteps(t *testing.T) {
 			require.NoError(t, err)
 		}
 		for i := range 130 {
-			_, err := c.CreateAPIKey(ctx, catalog.APIKey{ID: fmt.Sprintf("%s-%03d", name, i), Tenant: name})
+			_, err := c.CreateAPIKey(ctx, tenants.APIKey{ID: fmt.Sprintf("%s-%03d", name, i), Tenant: name})
 			require.NoError(t, err)
 		}
 		require.NoError(t, c.SetIssuer(ctx, name, &flotillav1.Issuer{Name: "ci"}, false))
@@ -224,7 +225,7 @@ func TestLargeTenantIsErasedInSeveralSteps(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, purges, 225, "each of its namespaces, once")
 
-	made := c.CreateTenants(ctx, []catalog.NewTenant{{ID: "acme", Namespace: "ns-0-0"}})
+	made := c.CreateTenants(ctx, []tenants.NewTenant{{ID: "acme", Namespace: "ns-0-0"}})
 	require.NoError(t, made[0].Err)
 	issuers, err := c.Issuers(ctx, "acme")
 	require.NoError(t, err)
@@ -292,7 +293,7 @@ func TestIssuersAreBounded(t *testing.T) {
 	ctx := t.Context()
 	require.ErrorIs(t, c.SetIssuer(ctx, "nobody", &flotillav1.Issuer{Name: "a"}, false), tenancy.ErrTenantNotFound)
 	newTimedTenant(t, c, "acme")
-	require.ErrorIs(t, c.DeleteIssuer(ctx, "acme", "a"), catalog.ErrIssuerNotFound)
+	require.ErrorIs(t, c.DeleteIssuer(ctx, "acme", "a"), tenants.ErrIssuerNotFound)
 	for i := range 16 {
 		require.NoError(t, c.SetIssuer(ctx, "acme", &flotillav1.Issuer{Name: fmt.Sprintf("i-%02d", i)}, false))
 	}
@@ -322,7 +323,7 @@ func TestLegacyLimitsAreRaisedToTheCurrentMinimum(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	newTimedTenant(t, c, "acme")
-	_, err := c.SetTenantLimits(t.Context(), "acme", catalog.TenantLimits{Own: &flotillav1.Limits{RequestBytesMax: 1, KeysMax: 7}})
+	_, err := c.SetTenantLimits(t.Context(), "acme", tenants.LimitsUpdate{Own: &flotillav1.Limits{RequestBytesMax: 1, KeysMax: 7}})
 	require.NoError(t, err)
 	tenant, err := c.Tenant(t.Context(), "acme")
 	require.NoError(t, err)

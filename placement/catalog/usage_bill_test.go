@@ -10,6 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/usage"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -66,7 +68,7 @@ func TestBillIsTheSameForAnyPageSize(t *testing.T) {
 		}
 		tenant, err := m.Tenant(ctx, id)
 		require.NoError(t, err)
-		require.NoError(t, m.WriteUsage(ctx, []catalog.UsageRow{{Tenant: tenant.Usage.Tenant, Hour: hour, Boot: "b", Usage: &flotillav1.Usage{Requests: uint64(i)}}}))
+		require.NoError(t, m.WriteUsage(ctx, []usage.Row{{Tenant: tenant.Usage.Tenant, Hour: hour, Boot: "b", Usage: &flotillav1.Usage{Requests: uint64(i)}}}))
 		want[id] = [2]uint64{uint64(i), uint64(len(names) * (100*i + len("k")) * 3600)}
 	}
 
@@ -74,7 +76,7 @@ func TestBillIsTheSameForAnyPageSize(t *testing.T) {
 	for limit, pagesWanted := range map[uint64]int{1: 11, 2: 6, 3: 4, 5: 3, 100: 1} {
 		got, pages := make(map[tenancy.TenantID][2]uint64), 0
 		for after, more := tenancy.TenantNumber(0), true; more; more, pages = after != 0, pages+1 {
-			var page []catalog.Billed
+			var page []usage.Billed
 			var err error
 			page, after, err = later.BillPresent(ctx, after, limit, hour, hour)
 			require.NoError(t, err)
@@ -113,7 +115,7 @@ func TestBillIncludesDeletedNamespacesThatAreNotYetPurged(t *testing.T) {
 func TestPagesOfTheBillHoldFewerTenantsWhenTenantsAreBusy(t *testing.T) {
 	t.Parallel()
 	for entries, want := range map[uint64]uint64{1: 396_039, 720: 555, 1_000_000: 8} {
-		require.Equal(t, want, catalog.BillLimit(slices.Repeat([]catalog.Billed{{Entries: entries}}, 100)), entries)
+		require.Equal(t, want, usage.BillLimit(slices.Repeat([]usage.Billed{{Entries: entries}}, 100)), entries)
 	}
 }
 
@@ -121,7 +123,7 @@ func TestPagesOfTheBillHoldFewerTenantsWhenTenantsAreBusy(t *testing.T) {
 func (m marked) hoursLater(hours int) *catalog.Catalog {
 	m.t.Helper()
 	now := func() time.Time { return time.Now().Add(time.Duration(hours) * time.Hour) }
-	later, err := catalog.New(m.host, catalog.NewDirectory(), catalog.Config{}, now, slog.New(slog.DiscardHandler))
+	later, err := catalog.New(m.host, cluster.NewDirectory(), catalog.Config{}, now, slog.New(slog.DiscardHandler))
 	require.NoError(m.t, err)
 	return later
 }

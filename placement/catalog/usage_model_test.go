@@ -16,7 +16,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
+	"github.com/flotillakv/flotilla/placement/catalog/usage"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -83,7 +84,7 @@ func newUsageModel(t *testing.T, seed uint64) *usageModel {
 		ledgerCluster: newLedgerCluster(t, "old", 33), rng: rand.New(rand.NewPCG(seed, 0)),
 		tenants: []int{1, 2, 31, 32, 33}, totals: make(map[modelTotal]uint64),
 	}
-	require.NotEqual(t, catalog.UsageGroup(31), catalog.UsageGroup(32))
+	require.NotEqual(t, usage.GroupOf(31), usage.GroupOf(32))
 	m.reader = m.startNode()
 	m.reader.before = func() {
 		if m.rng.IntN(3) == 0 {
@@ -141,10 +142,10 @@ func (m *usageModel) write(hour uint64) {
 	if !m.hourlyOnly {
 		form = m.rng.IntN(8)
 	}
-	var older, rows []catalog.UsageRow
+	var older, rows []usage.Row
 	for _, tenant := range m.tenants {
 		key := modelTotal{tenant, hour, boot}
-		row := catalog.UsageRow{Tenant: numbered(tenant), Hour: hour, Boot: boot, Usage: usageOfCount(m.totals[key])}
+		row := usage.Row{Tenant: numbered(tenant), Hour: hour, Boot: boot, Usage: usageOfCount(m.totals[key])}
 		if form > 2 {
 			row.Batch = "all"
 		} else if form > 0 {
@@ -237,7 +238,7 @@ func (m *usageModel) expected(tenant int, first, last uint64) (byHour map[uint64
 
 func (m *usageModel) requireUsage(n *ledgerNode, tenant int, storedAs tenancy.TenantRef, first, last uint64) {
 	m.t.Helper()
-	hours, err := n.Usage(m.t.Context(), catalog.UsageSource{Tenant: storedAs}, first, last)
+	hours, err := n.Usage(m.t.Context(), tenants.UsageSource{Tenant: storedAs}, first, last)
 	require.NoError(m.t, err)
 	got := make(map[uint64]uint64)
 	for hour, used := range hours {
@@ -248,7 +249,7 @@ func (m *usageModel) requireUsage(n *ledgerNode, tenant int, storedAs tenancy.Te
 	require.Equal(m.t, want, got, "tenant %d", tenant)
 }
 
-func (m *usageModel) requireBill(b catalog.Billed, first, last uint64) {
+func (m *usageModel) requireBill(b usage.Billed, first, last uint64) {
 	m.t.Helper()
 	_, sum, entries := m.expected(int(b.Tenant.Number), first, last)
 	require.True(m.t, proto.Equal(usageOfCount(sum), b.Total), "tenant %d: expected %d requests, got %v", b.Tenant.Number, sum, b.Total)

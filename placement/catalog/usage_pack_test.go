@@ -16,6 +16,9 @@ import (
 
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
+	"github.com/flotillakv/flotilla/placement/catalog/usage"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -88,7 +91,7 @@ type ledgerCluster struct {
 }
 
 // newLedgerCluster starts a cluster with the tenants t-1, t-2 and so on. Its clock starts half an hour after midnight.
-func newLedgerCluster(t *testing.T, id string, tenants int) *ledgerCluster {
+func newLedgerCluster(t *testing.T, id string, tenantCount int) *ledgerCluster {
 	t.Helper()
 	c := &ledgerCluster{
 		t: t, host: catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2)),
@@ -98,8 +101,8 @@ func newLedgerCluster(t *testing.T, id string, tenants int) *ledgerCluster {
 	bootstrap := catalogtest.Bootstrap(2)
 	bootstrap.ClusterID = id
 	require.NoError(t, c.EnsureCluster(t.Context(), bootstrap))
-	for i := range tenants {
-		require.NoError(t, c.CreateTenants(t.Context(), []catalog.NewTenant{{ID: numbered(i + 1).ID}})[0].Err)
+	for i := range tenantCount {
+		require.NoError(t, c.CreateTenants(t.Context(), []tenants.NewTenant{{ID: numbered(i + 1).ID}})[0].Err)
 	}
 	marked{Catalog: c.Catalog, t: t}.prepareBills()
 	return c
@@ -114,7 +117,7 @@ func (c *ledgerCluster) startNode() *ledgerNode {
 	c.t.Helper()
 	n := &ledgerNode{}
 	var err error
-	n.Catalog, err = catalog.New(ledgerHost{c.host, n}, catalog.NewDirectory(), catalog.Config{}, func() time.Time { return c.clock.Now().Add(n.skew) }, slog.New(slog.DiscardHandler))
+	n.Catalog, err = catalog.New(ledgerHost{c.host, n}, cluster.NewDirectory(), catalog.Config{}, func() time.Time { return c.clock.Now().Add(n.skew) }, slog.New(slog.DiscardHandler))
 	require.NoError(c.t, err)
 	return n
 }
@@ -135,16 +138,16 @@ func (c *ledgerCluster) maintain() {
 // multi-tenant batch rows with that name. Otherwise it writes one hourly row per tenant.
 func (c *ledgerCluster) use(firstTenant, lastTenant int, hour uint64, boot, batch string, requests uint64) {
 	c.t.Helper()
-	var rows []catalog.UsageRow
+	var rows []usage.Row
 	for number := firstTenant; number <= lastTenant; number++ {
-		rows = append(rows, catalog.UsageRow{Tenant: numbered(number), Hour: hour, Boot: boot, Batch: batch, Usage: &flotillav1.Usage{Requests: requests}})
+		rows = append(rows, usage.Row{Tenant: numbered(number), Hour: hour, Boot: boot, Batch: batch, Usage: &flotillav1.Usage{Requests: requests}})
 	}
 	for i := range rows {
 		if batch != "" { // a batch must not span two writes
-			rows[i].Batch += fmt.Sprint(i / catalog.UsageRowsMax)
+			rows[i].Batch += fmt.Sprint(i / usage.RowsMax)
 		}
 	}
-	for part := range slices.Chunk(rows, catalog.UsageRowsMax) {
+	for part := range slices.Chunk(rows, usage.RowsMax) {
 		require.NoError(c.t, c.WriteUsage(c.t.Context(), part))
 	}
 }
@@ -152,7 +155,7 @@ func (c *ledgerCluster) use(firstTenant, lastTenant int, hour uint64, boot, batc
 // requests returns a tenant's requests by hour.
 func (c *ledgerCluster) requests(number int) map[uint64]uint64 {
 	c.t.Helper()
-	hours, err := c.Usage(c.t.Context(), catalog.UsageSource{Tenant: numbered(number)}, 0, 1<<31)
+	hours, err := c.Usage(c.t.Context(), tenants.UsageSource{Tenant: numbered(number)}, 0, 1<<31)
 	require.NoError(c.t, err)
 	requests := make(map[uint64]uint64)
 	for hour, used := range hours {
@@ -192,8 +195,8 @@ func TestHourlyUsageIsMergedIntoDailyRows(t *testing.T) {
 		c.use(1, 10, hour, "a", "", hour)
 		want[hour] = hour
 	}
-	named := catalog.UsageSource{Tenant: tenancy.TenantRef{ID: "unnumbered"}, NamedHour: 1}
-	require.NoError(t, c.WriteUsage(ctx, []catalog.UsageRow{{Tenant: named.Tenant, Hour: now - 1, Boot: "a", Usage: &flotillav1.Usage{Requests: 1}}}))
+	named := tenants.UsageSource{Tenant: tenancy.TenantRef{ID: "unnumbered"}, NamedHour: 1}
+	require.NoError(t, c.WriteUsage(ctx, []usage.Row{{Tenant: named.Tenant, Hour: now - 1, Boot: "a", Usage: &flotillav1.Usage{Requests: 1}}}))
 	c.use(11, 11, now-1, "namespace-7", "", 1)
 
 	require.Equal(t, ledgerRows{others: 10*49 + 2}, c.rows())
@@ -215,7 +218,7 @@ func TestHourlyUsageIsMergedIntoDailyRows(t *testing.T) {
 	require.Equal(t, map[uint64]uint64{now - 1: 1}, c.requests(11))
 
 	// An hourly row that is written after the conversion must be counted too.
-	require.NoError(t, c.WriteUsage(ctx, []catalog.UsageRow{{Tenant: numbered(9), Hour: now, Boot: "a", Usage: &flotillav1.Usage{Requests: now + 6}}}))
+	require.NoError(t, c.WriteUsage(ctx, []usage.Row{{Tenant: numbered(9), Hour: now, Boot: "a", Usage: &flotillav1.Usage{Requests: now + 6}}}))
 	want[now]++
 	c.clock.move(time.Hour)
 	c.maintain()
@@ -347,8 +350,8 @@ func TestDailyUsageRowsExpire(t *testing.T) {
 	c.maintain()
 	for _, kept := range []bool{true, false} {
 		c.clock.move(time.Hour)
-		row := catalog.UsageRow{Tenant: numbered(1), Hour: c.hour(), Boot: "a", Batch: "b", Usage: &flotillav1.Usage{Requests: 1}, First: true}
-		require.NoError(t, c.WriteUsage(t.Context(), []catalog.UsageRow{row}))
+		row := usage.Row{Tenant: numbered(1), Hour: c.hour(), Boot: "a", Batch: "b", Usage: &flotillav1.Usage{Requests: 1}, First: true}
+		require.NoError(t, c.WriteUsage(t.Context(), []usage.Row{row}))
 		require.Equal(t, kept, c.requests(1)[first+23] != 0)
 	}
 	require.Len(t, c.requests(2), 2)
@@ -378,7 +381,7 @@ func TestUsageOfAnErasedTenantIsRemovedFromMultiTenantRows(t *testing.T) {
 	require.Len(t, c.requests(2), 1)
 	require.Equal(t, ledgerRows{daily: 1}, c.rows())
 	_, err = c.RemovedTenant(t.Context(), 1)
-	require.ErrorIs(t, err, catalog.ErrRemovedTenantNotFound)
+	require.ErrorIs(t, err, usage.ErrRemovedTenantNotFound)
 }
 
 func TestRestoreRejectsInvalidDailyUsageRows(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	catalogstore "github.com/flotillakv/flotilla/placement/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -38,7 +39,7 @@ func testUsageOutlives(t *testing.T, hourly bool, rest time.Duration, rowsMax ui
 	host := catalogtest.NewHost(shards)
 	now := time.Now()
 	catalogtest.New(t, host, 2)
-	c, err := catalog.New(host, catalog.NewDirectory(), catalog.Config{}, func() time.Time { return now }, slog.New(slog.DiscardHandler))
+	c, err := catalog.New(host, cluster.NewDirectory(), catalog.Config{}, func() time.Time { return now }, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	require.NoError(t, c.CreateTenant(t.Context(), "acme"))
 	_, err = c.CreateNamespaces(t.Context(), "acme", []string{"a"}, tenancy.Limits{}.WithDefaults())

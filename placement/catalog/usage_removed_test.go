@@ -12,7 +12,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
+	"github.com/flotillakv/flotilla/placement/catalog/usage"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -41,7 +45,7 @@ func newStore(t *testing.T) *store {
 func (s *store) restart() {
 	s.t.Helper()
 	var err error
-	s.Catalog, err = catalog.New(s.host, catalog.NewDirectory(), catalog.Config{}, s.clock.Now, slog.New(slog.DiscardHandler))
+	s.Catalog, err = catalog.New(s.host, cluster.NewDirectory(), catalog.Config{}, s.clock.Now, slog.New(slog.DiscardHandler))
 	require.NoError(s.t, err)
 }
 
@@ -74,13 +78,13 @@ func putRecord(t *testing.T, host catalog.Host, key string, record proto.Message
 // use records a tenant's requests in the current hour.
 func (s *store) use(of tenancy.TenantRef, requests uint64) {
 	s.t.Helper()
-	require.NoError(s.t, s.WriteUsage(s.t.Context(), []catalog.UsageRow{
+	require.NoError(s.t, s.WriteUsage(s.t.Context(), []usage.Row{
 		{Tenant: of, Hour: s.hour(), Boot: "boot", Usage: &flotillav1.Usage{Requests: requests}, First: true},
 	}))
 }
 
 // requests returns a tenant's total request count.
-func (s *store) requests(of catalog.UsageSource) (sum uint64) {
+func (s *store) requests(of tenants.UsageSource) (sum uint64) {
 	s.t.Helper()
 	usage, err := s.Usage(s.t.Context(), of, 0, 1<<31)
 	require.NoError(s.t, err)
@@ -90,7 +94,7 @@ func (s *store) requests(of catalog.UsageSource) (sum uint64) {
 	return sum
 }
 
-func (s *store) tenant(name tenancy.TenantID) *catalog.Tenant {
+func (s *store) tenant(name tenancy.TenantID) *tenants.Tenant {
 	s.t.Helper()
 	found, err := s.Tenant(s.t.Context(), name)
 	require.NoError(s.t, err)
@@ -118,7 +122,7 @@ func (s *store) number() {
 	}
 }
 
-func (s *store) removed() []*catalog.RemovedTenant {
+func (s *store) removed() []*usage.RemovedTenant {
 	s.t.Helper()
 	list, _, err := s.ListRemovedTenants(s.t.Context(), 0, 1000)
 	require.NoError(s.t, err)
@@ -159,7 +163,7 @@ func TestUsageIsKeyedByNumericTenantID(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, more)
 	require.Equal(t, list[1:2], page)
-	entries, _, err := s.ListAudit(ctx, catalog.AuditFilter{Tenant: "acme", Number: numbers[1], Limit: 100})
+	entries, _, err := s.ListAudit(ctx, audit.Filter{Tenant: "acme", Number: numbers[1], Limit: 100})
 	require.NoError(t, err)
 	require.Len(t, entries, 3, "only the second tenant's creation, deletion and removal are listed")
 
@@ -176,7 +180,7 @@ func TestUsageIsKeyedByNumericTenantID(t *testing.T) {
 		require.Zero(t, s.requests(r.Usage))
 	}
 	_, err = s.RemovedTenant(ctx, numbers[1])
-	require.ErrorIs(t, err, catalog.ErrRemovedTenantNotFound)
+	require.ErrorIs(t, err, usage.ErrRemovedTenantNotFound)
 }
 
 // TestLegacyTenantsGetNumericIDs upgrades old data, in which usage is keyed by tenant name instead of numeric ID. Every tenant keeps its
@@ -223,7 +227,7 @@ func TestLegacyTenantsGetNumericIDs(t *testing.T) {
 	s.remove("acme")
 	require.NoError(t, s.CreateTenant(ctx, "acme"))
 	require.Zero(t, s.requests(s.tenant("acme").Usage))
-	last := slices.MaxFunc(s.removed(), func(a, b *catalog.RemovedTenant) int { return a.RemoveTime.Compare(b.RemoveTime) })
+	last := slices.MaxFunc(s.removed(), func(a, b *usage.RemovedTenant) int { return a.RemoveTime.Compare(b.RemoveTime) })
 	require.Equal(t, acme.Number, last.Tenant.Number)
 	require.EqualValues(t, 8+128, s.requests(last.Usage))
 }

@@ -9,8 +9,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
+	"github.com/flotillakv/flotilla/placement/catalog/usage"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/shardstest"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -19,11 +20,11 @@ import (
 func TestUsage(t *testing.T) {
 	t.Parallel()
 	c := catalogtest.New(t, catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2)), 2)
-	row := func(tenant tenancy.TenantID, hour uint64, boot string, requests uint64) catalog.UsageRow {
-		return catalog.UsageRow{Tenant: tenancy.TenantRef{ID: tenant}, Hour: hour, Boot: boot, Usage: &flotillav1.Usage{Requests: requests, BytesIn: 2 * requests}}
+	row := func(tenant tenancy.TenantID, hour uint64, boot string, requests uint64) usage.Row {
+		return usage.Row{Tenant: tenancy.TenantRef{ID: tenant}, Hour: hour, Boot: boot, Usage: &flotillav1.Usage{Requests: requests, BytesIn: 2 * requests}}
 	}
 	text := func(tenant tenancy.TenantID, first, last uint64) (text []string) {
-		hours, err := c.Usage(t.Context(), catalog.UsageSource{Tenant: tenancy.TenantRef{ID: tenant}, NamedHour: 1}, first, last)
+		hours, err := c.Usage(t.Context(), tenants.UsageSource{Tenant: tenancy.TenantRef{ID: tenant}, NamedHour: 1}, first, last)
 		require.NoError(t, err)
 		for _, hour := range slices.Sorted(maps.Keys(hours)) {
 			require.Equal(t, 2*hours[hour].GetRequests(), hours[hour].GetBytesIn())
@@ -32,7 +33,7 @@ func TestUsage(t *testing.T) {
 		return text
 	}
 	require.Empty(t, text("acme", 0, 1<<30))
-	require.NoError(t, c.WriteUsage(t.Context(), []catalog.UsageRow{
+	require.NoError(t, c.WriteUsage(t.Context(), []usage.Row{
 		row("acme", 500_000, "a", 1), row("acme", 500_000, "b", 10), row("acme", 500_002, "a", 100),
 		row("acme-2", 500_000, "a", 1000), row("acm", 500_000, "a", 1000),
 	}))
@@ -40,15 +41,15 @@ func TestUsage(t *testing.T) {
 	require.Equal(t, []string{"500000:11"}, text("acme", 500_000, 500_001))
 	require.Equal(t, []string{"500002:100"}, text("acme", 500_001, 500_002))
 
-	require.NoError(t, c.WriteUsage(t.Context(), []catalog.UsageRow{row("acme", 500_000, "a", 5)}))
+	require.NoError(t, c.WriteUsage(t.Context(), []usage.Row{row("acme", 500_000, "a", 5)}))
 	require.Equal(t, []string{"500000:15", "500002:100"}, text("acme", 0, 1<<30), "a row is written over")
 	require.Equal(t, []string{"500000:1000"}, text("acme-2", 0, 1<<30))
 
 	later := row("acme", 500_001+400*24, "c", 7)
-	require.NoError(t, c.WriteUsage(t.Context(), []catalog.UsageRow{later}))
+	require.NoError(t, c.WriteUsage(t.Context(), []usage.Row{later}))
 	require.Len(t, text("acme", 0, 1<<30), 3)
 	later.First = true
-	require.NoError(t, c.WriteUsage(t.Context(), []catalog.UsageRow{later}))
+	require.NoError(t, c.WriteUsage(t.Context(), []usage.Row{later}))
 	require.Equal(t, []string{"500002:100", "509601:7"}, text("acme", 0, 1<<30), "usage older than 400 days is deleted")
 	require.Equal(t, []string{"500000:1000"}, text("acme-2", 0, 1<<30), "other tenants' usage is kept")
 }
@@ -89,7 +90,7 @@ func TestOldUsageOfAnExistingTenantExpires(t *testing.T) {
 	created := uint64(acme.CreateTime.Unix()) / 3600
 	for later, kept := range []int{1, 2, 2} {
 		hour := []uint64{created, created + 400*24, created + 400*24 + 1}[later]
-		require.NoError(t, c.WriteUsage(ctx, []catalog.UsageRow{{Tenant: acme.Usage.Tenant, Hour: hour, Boot: "a", Usage: &flotillav1.Usage{Requests: 1}, First: true}}))
+		require.NoError(t, c.WriteUsage(ctx, []usage.Row{{Tenant: acme.Usage.Tenant, Hour: hour, Boot: "a", Usage: &flotillav1.Usage{Requests: 1}, First: true}}))
 		hours, err := c.Usage(ctx, acme.Usage, 0, 1<<30)
 		require.NoError(t, err)
 		require.Len(t, hours, kept)

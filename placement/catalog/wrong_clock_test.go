@@ -11,6 +11,9 @@ import (
 	"github.com/flotillakv/flotilla/internal/clustertime"
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
+	"github.com/flotillakv/flotilla/placement/catalog/usage"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/shardstest"
@@ -29,10 +32,10 @@ func TestExpiredDataIsDeletedOnlyAfterAMajorityConfirmsTheTime(t *testing.T) {
 
 	type counts struct{ hours, sessions, dueTenants int }
 	use := func(person string, now time.Time) counts {
-		row := catalog.UsageRow{Tenant: acme.Usage.Tenant, Hour: uint64(now.Unix()) / 3600, Boot: "a", Usage: &flotillav1.Usage{Requests: 1}, First: true}
-		require.NoError(t, c.WriteUsage(ctx, []catalog.UsageRow{row}))
+		row := usage.Row{Tenant: acme.Usage.Tenant, Hour: uint64(now.Unix()) / 3600, Boot: "a", Usage: &flotillav1.Usage{Requests: 1}, First: true}
+		require.NoError(t, c.WriteUsage(ctx, []usage.Row{row}))
 		record := &internalv1.SSOSessionRecord{Subject: person, ExpireTimeMs: uint64(now.Add(time.Hour).UnixMilli())}
-		require.NoError(t, c.CreateSession(ctx, "acme", catalog.Session{SSOSessionRecord: record, ID: person}, "signed in"))
+		require.NoError(t, c.CreateSession(ctx, "acme", signin.Session{SSOSessionRecord: record, ID: person}, "signed in"))
 		hours, err := c.Usage(ctx, acme.Usage, 0, 1<<30)
 		require.NoError(t, err)
 		sessions, err := c.Sessions(ctx, "acme")
@@ -44,7 +47,7 @@ func TestExpiredDataIsDeletedOnlyAfterAMajorityConfirmsTheTime(t *testing.T) {
 	use("ann", time.Now())
 
 	ahead := clustertime.New(func() time.Time { return time.Now().AddDate(2, 0, 0) })
-	c, err = catalog.New(host, catalog.NewDirectory(), catalog.Config{Time: ahead}, time.Now, slog.New(slog.DiscardHandler))
+	c, err = catalog.New(host, cluster.NewDirectory(), catalog.Config{Time: ahead}, time.Now, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	later := ahead.Now()
 	require.Equal(t, counts{hours: 2, sessions: 2}, use("bob", later))

@@ -5,8 +5,8 @@ import "testing"
 var plantedOperationBugs = []plantedBug{
 	{"a write overtakes the end of a backup", 1, `(left over|violated): .*`, [][3]string{
 		{"shards/machine/move_stage.go", "return newerEpoch(s) &&", "return !PLANTED && newerEpoch(s) &&"},
-		{"placement/catalog/move.go", "c.stopTracking(ctx, m, backup)", "if !PLANTED { c.stopTracking(ctx, m, backup) }"},
-		{"placement/catalog/move.go", "if cleanup != nil {", "if cleanup != nil && !PLANTED {"},
+		{"placement/catalog/namespaces/move.go", "c.stopTracking(ctx, m, backup)", "if !PLANTED { c.stopTracking(ctx, m, backup) }"},
+		{"placement/catalog/namespaces/move.go", "if cleanup != nil {", "if cleanup != nil && !PLANTED {"},
 		{"shards/machine/move_export.go", "if !req.GetWhole() &&", "if !PLANTED && !req.GetWhole() &&"},
 	}},
 }

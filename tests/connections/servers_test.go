@@ -29,6 +29,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/tls/cert"
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	"github.com/flotillakv/flotilla/shards/host"
 	"github.com/flotillakv/flotilla/shards/shardstest"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -105,12 +106,12 @@ func newFixture(t *testing.T, wrap func(*host.Host) route.Local) *fixture {
 }
 
 // nextKey generates an API key, and makes it the current key.
-func (f *fixture) nextKey() catalog.APIKey {
+func (f *fixture) nextKey() tenants.APIKey {
 	key, text, err := auth.GenerateAPIKey(rand.Reader)
 	require.NoError(f.t, err)
 	hash := key.Hash()
 	f.keyID, f.key = key.ID(), text
-	return catalog.APIKey{ID: key.ID(), Tenant: tenant, SecretHash: hash[:]}
+	return tenants.APIKey{ID: key.ID(), Tenant: tenant, SecretHash: hash[:]}
 }
 
 // rotate rotates the current key, and returns the old key's ID.

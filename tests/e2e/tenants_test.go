@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/ops/node"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
@@ -124,7 +124,7 @@ func createTenant(ctx context.Context, n *node.Node, tenant tenancy.TenantID) (*
 		return nil, err
 	}
 	hash := key.Hash()
-	if _, err := n.Catalog().CreateAPIKey(ctx, catalog.APIKey{ID: key.ID(), Tenant: tenant, SecretHash: hash[:]}); err != nil {
+	if _, err := n.Catalog().CreateAPIKey(ctx, tenants.APIKey{ID: key.ID(), Tenant: tenant, SecretHash: hash[:]}); err != nil {
 		return nil, err
 	}
 	return flotilla.New(flotilla.Config{URL: n.APIURL(), APIKey: secret})

@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -98,7 +98,7 @@ func TestIPAllowListOfAnAPIKeyCannotBeBypassed(t *testing.T) {
 
 func TestDisablingDeletionProtectionRequiresDeletePermission(t *testing.T) {
 	t.Parallel()
-	a, ctx, operator := newTenant(t), t.Context(), newOperator(t, "protects", catalog.RoleOperator)
+	a, ctx, operator := newTenant(t), t.Context(), newOperator(t, "protects", signin.RoleOperator)
 	key, err := admin(operator).CreateAPIKey(ctx, &adminv1.CreateAPIKeyRequest{Tenant: a.name})
 	require.NoError(t, err)
 	for on, want := range map[bool]verdict{true: served, false: denied} {

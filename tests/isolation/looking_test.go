@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -34,7 +34,7 @@ func TestOperatorTokenIsReadOnly(t *testing.T) {
 		name := string(method.Parent().Name()) + "." + string(method.Name())
 		got := protocol.call(t.Context(), method, token, &emptypb.Empty{}).verdict()
 		require.NotEqual(t, unauthenticated, got, name)
-		require.Equal(t, table[name] > catalog.RoleViewer || name == "AdminService.ExchangeToken", got == denied, name)
+		require.Equal(t, table[name] > signin.RoleViewer || name == "AdminService.ExchangeToken", got == denied, name)
 	}
 	_, err := as(token).auth.WhoAmI(t.Context(), &flotillav1.WhoAmIRequest{})
 	require.Equal(t, unauthenticated, answer{err: err}.verdict())
@@ -49,7 +49,7 @@ func TestOperatorTokenIsRejectedOnceItExpiresOrItsCredentialIsDeleted(t *testing
 		_, err := admin(token).GetPlacement(ctx, &adminv1.GetPlacementRequest{})
 		return answer{err: err}.verdict()
 	}
-	made, err := admin(shared.owner).CreateOperator(ctx, &adminv1.CreateOperatorRequest{Operator: &adminv1.Operator{Name: "looker", Role: catalog.RoleViewer}})
+	made, err := admin(shared.owner).CreateOperator(ctx, &adminv1.CreateOperatorRequest{Operator: &adminv1.Operator{Name: "looker", Role: signin.RoleViewer}})
 	require.NoError(t, err)
 	token := operatorToken(t, made.GetSecret())
 	require.Equal(t, served, verdictOf(token))
@@ -68,7 +68,7 @@ func TestOperatorTokenIsRejectedOnceItExpiresOrItsCredentialIsDeleted(t *testing
 	_, err = admin(shared.owner).DeleteOperator(ctx, &adminv1.DeleteOperatorRequest{Name: "looker"})
 	require.NoError(t, err)
 	require.Eventually(t, func() bool { return verdictOf(token) != served }, time.Minute, 10*time.Millisecond)
-	again := newOperator(t, "looker", catalog.RoleOwner)
+	again := newOperator(t, "looker", signin.RoleOwner)
 	require.Eventually(t, func() bool { return verdictOf(again) == served }, time.Minute, 10*time.Millisecond)
 	require.NotEqual(t, served, verdictOf(token))
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/ops/node"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -153,7 +153,7 @@ func (a *tenant) newKey(t *testing.T, expire time.Time, permissions ...tenancy.P
 	key, secret, err := auth.GenerateAPIKey(rand.Reader)
 	require.NoError(t, err)
 	hash := key.Hash()
-	_, err = shared.node.Catalog().CreateAPIKey(t.Context(), catalog.APIKey{
+	_, err = shared.node.Catalog().CreateAPIKey(t.Context(), tenants.APIKey{
 		ID: key.ID(), Tenant: tenancy.TenantID(a.name), SecretHash: hash[:], Expire: expire, Permissions: permissions,
 	})
 	require.NoError(t, err)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
@@ -17,7 +17,7 @@ import (
 // permission by creating credentials, directly or indirectly. An owner can create such credentials.
 func TestOperatorsCannotGainPermissionsByCreatingCredentials(t *testing.T) {
 	t.Parallel()
-	operators := map[verdict]string{denied: newOperator(t, "makes-keys", catalog.RoleOperator), served: shared.owner}
+	operators := map[verdict]string{denied: newOperator(t, "makes-keys", signin.RoleOperator), served: shared.owner}
 	for want, operator := range operators {
 		service := admin(operator)
 		made, err := service.CreateTenants(t.Context(), &adminv1.CreateTenantsRequest{Tenants: []*adminv1.NewTenant{

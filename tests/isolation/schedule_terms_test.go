@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -58,6 +58,6 @@ func TestSchedulesObeyTenantLimits(t *testing.T) {
 	require.NoError(t, err)
 	require.Eventually(t, func() bool {
 		terms := shared.node.Catalog().TermsOf(t.Context(), []tenancy.NamespaceID{route.Namespace})
-		return len(terms) == 1 && terms[0].Tenant.State == catalog.TenantSuspended
+		return len(terms) == 1 && terms[0].Tenant.State == tenants.Suspended
 	}, waitMax, 10*time.Millisecond)
 }

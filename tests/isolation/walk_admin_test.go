@@ -9,13 +9,13 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
 // walkAdmin returns the minimum role for each admin procedure.
 func walkAdmin() map[string]adminv1.OperatorRole {
-	const viewer, operator, owner = catalog.RoleViewer, catalog.RoleOperator, catalog.RoleOwner
+	const viewer, operator, owner = signin.RoleViewer, signin.RoleOperator, signin.RoleOwner
 	return map[string]adminv1.OperatorRole{
 		"QuarantineService.ListHalts":           viewer,
 		"StatusService.GetStatus":               viewer,
@@ -137,9 +137,9 @@ func TestEveryAdminRPCRequiresItsRole(t *testing.T) {
 	table, methods := walkAdmin(), methodsOf("flotilla.admin.v1")
 	known(t, table, methods)
 	wrong := wrongOperators(t)
-	roles := map[adminv1.OperatorRole]string{catalog.RoleOwner: shared.owner}
-	roles[catalog.RoleViewer] = newOperator(t, "walk-viewer", catalog.RoleViewer)
-	roles[catalog.RoleOperator] = newOperator(t, "walk-operator", catalog.RoleOperator)
+	roles := map[adminv1.OperatorRole]string{signin.RoleOwner: shared.owner}
+	roles[signin.RoleViewer] = newOperator(t, "walk-viewer", signin.RoleViewer)
+	roles[signin.RoleOperator] = newOperator(t, "walk-operator", signin.RoleOperator)
 	for _, method := range methods {
 		least := table[string(method.Parent().Name())+"."+string(method.Name())]
 		for _, protocol := range protocolsOf1(shared.node.OpsURL(), newPlace()) {

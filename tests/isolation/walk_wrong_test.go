@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -73,7 +73,7 @@ func wrongOperators(t *testing.T) map[string]string {
 	t.Helper()
 	a := newTenant(t)
 	made, err := admin(shared.owner).CreateOperator(t.Context(), &adminv1.CreateOperatorRequest{
-		Operator: &adminv1.Operator{Name: "to-be-deleted", Role: catalog.RoleOwner},
+		Operator: &adminv1.Operator{Name: "to-be-deleted", Role: signin.RoleOwner},
 	})
 	require.NoError(t, err)
 	_, err = admin(shared.owner).DeleteOperator(t.Context(), &adminv1.DeleteOperatorRequest{Name: "to-be-deleted"})
@@ -81,7 +81,7 @@ func wrongOperators(t *testing.T) map[string]string {
 	key, expired, err := auth.GenerateOperatorKey("expired", rand.Reader)
 	require.NoError(t, err)
 	hash := key.Hash()
-	_, err = shared.node.Catalog().CreateOperator(t.Context(), catalog.Operator{Name: "expired", SecretHash: hash[:], Role: catalog.RoleOwner, Expire: past()})
+	_, err = shared.node.Catalog().CreateOperator(t.Context(), signin.Operator{Name: "expired", SecretHash: hash[:], Role: signin.RoleOwner, Expire: past()})
 	require.NoError(t, err)
 	secret := strings.Split(shared.owner, "_")[2]
 	return map[string]string{

@@ -17,8 +17,8 @@ import (
 	"github.com/flotillakv/flotilla/gateway"
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
-	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
@@ -55,9 +55,9 @@ func BenchmarkAllowList(b *testing.B) {
 		key, text, err := auth.GenerateAPIKey(rand.Reader)
 		require.NoError(b, err)
 		hash := key.Hash()
-		require.NoError(b, cat.CreateTenants(b.Context(), []catalog.NewTenant{{
+		require.NoError(b, cat.CreateTenants(b.Context(), []tenants.NewTenant{{
 			ID: tenancy.TenantID(fmt.Sprint("tenant-", i)), Namespace: "default", AllowList: list,
-			Key: &catalog.APIKey{ID: key.ID(), SecretHash: hash[:], AllowList: list},
+			Key: &tenants.APIKey{ID: key.ID(), SecretHash: hash[:], AllowList: list},
 		}})[0].Err)
 		client := flotillav1connect.NewKVServiceClient(&http.Client{Transport: roundTripper(func(r *http.Request) (*http.Response, error) {
 			r.Header.Set("Authorization", "Bearer "+text)

@@ -31,6 +31,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/node/proxyprotocol"
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	"github.com/flotillakv/flotilla/shards"
@@ -122,7 +123,7 @@ func (f *fixture) newKey(permissions tenancy.Permissions) {
 	key, text, err := auth.GenerateAPIKey(rand.Reader)
 	require.NoError(f.t, err)
 	hash := key.Hash()
-	_, err = f.catalog.CreateAPIKey(f.t.Context(), catalog.APIKey{ID: key.ID(), Tenant: f.tenant, SecretHash: hash[:], Permissions: permissions})
+	_, err = f.catalog.CreateAPIKey(f.t.Context(), tenants.APIKey{ID: key.ID(), Tenant: f.tenant, SecretHash: hash[:], Permissions: permissions})
 	require.NoError(f.t, err)
 	pairKey, err := f.catalog.MakePairKey(f.t.Context())
 	require.NoError(f.t, err)
@@ -130,7 +131,7 @@ func (f *fixture) newKey(permissions tenancy.Permissions) {
 }
 
 func (f *fixture) limit(limits *flotillav1.Limits) {
-	_, err := f.catalog.SetTenantLimits(f.t.Context(), f.tenant, catalog.TenantLimits{Own: limits})
+	_, err := f.catalog.SetTenantLimits(f.t.Context(), f.tenant, tenants.LimitsUpdate{Own: limits})
 	require.NoError(f.t, err)
 }
 

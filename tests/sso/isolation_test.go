@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
@@ -89,7 +89,7 @@ func TestIntegrationSSOIsIsolatedBetweenTenantsAndOperators(t *testing.T) {
 		requireCode(t, connect.CodeUnauthenticated, a.check(t, session))
 	})
 	t.Run("sessions cannot delete namespaces if the provider's editor cannot", func(t *testing.T) {
-		limited, err := c.admin(c.owner).CreateOperator(t.Context(), &adminv1.CreateOperatorRequest{Operator: &adminv1.Operator{Name: "limited", Role: catalog.RoleOperator}})
+		limited, err := c.admin(c.owner).CreateOperator(t.Context(), &adminv1.CreateOperatorRequest{Operator: &adminv1.Operator{Name: "limited", Role: signin.RoleOperator}})
 		require.NoError(t, err)
 		a := c.account(t, c.tenant(t).name, limited.GetSecret())
 		a.register(t, object{})

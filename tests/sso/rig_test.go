@@ -20,7 +20,7 @@ import (
 
 	"github.com/flotillakv/flotilla/internal/testkit/integration"
 	"github.com/flotillakv/flotilla/ops/node"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -234,7 +234,7 @@ func (a *account) put(t *testing.T, credential string) error {
 }
 
 // The stored method returns the stored sessions, including expired sessions.
-func (a *account) stored(t *testing.T) []catalog.Session {
+func (a *account) stored(t *testing.T) []signin.Session {
 	t.Helper()
 	list, err := a.first.Catalog().Sessions(t.Context(), tenancy.TenantID(a.name))
 	require.NoError(t, err)

@@ -14,7 +14,10 @@ func layers() []string {
 		"shards/internal", "shards/work", "shards/fair", "shards/fault", "shards/shardload", "shards/mvcc", "shards/procedure",
 		"shards/procedures", "shards/machine", "shards/store", "shards/watch", "shards", "shards/raft", "shards/host", "shards/shardstest",
 
-		"placement/plan", "placement/catalog", "placement",
+		"placement/plan", "placement/catalog/internal", "placement/catalog/audit", "placement/catalog/cluster", "placement/catalog/tenants",
+		"placement/catalog/masterkeys", "placement/catalog/signin", "placement/catalog/namespaces", "placement/catalog/etcdusers",
+		"placement/catalog/usage", "placement/catalog/purge", "placement/catalog/backups", "placement/catalog/backfill", "placement/catalog",
+		"placement",
 
 		"gateway/outbound", "gateway/pipeline", "gateway/services", "gateway/protocols", "gateway",
 

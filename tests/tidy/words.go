@@ -52,7 +52,7 @@ func checkWords(t *Tree) ([]Finding, error) {
 
 // isSignIn reports whether word is "session" in sign-in code, where it is allowed because it does not mean a lease.
 func isSignIn(f *File, word string) bool {
-	return word == "session" && (strings.Contains(f.Path, "/sso") || f.Path == "tenancy/principal.go" || f.Path == "placement/catalog/internal/store/keys.go" ||
+	return word == "session" && (strings.Contains(f.Path, "/sso") || f.Dir() == "placement/catalog/signin" || f.Path == "tenancy/principal.go" || f.Path == "placement/catalog/internal/store/keys.go" ||
 		slices.Contains([]string{"tenancy/auth", "gateway/pipeline/intercept", "ops/cli/internal/target"}, f.Dir()))
 }
 

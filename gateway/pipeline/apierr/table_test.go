@@ -13,6 +13,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
+	"github.com/flotillakv/flotilla/placement/catalog/usage"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -251,7 +255,7 @@ func samples() []sample {
 			message: "because its creator may not: ask an operator with the owner role",
 		},
 		{
-			name: "removed tenant not found", err: catalog.ErrRemovedTenantNotFound,
+			name: "removed tenant not found", err: usage.ErrRemovedTenantNotFound,
 			code: connect.CodeNotFound, status: 404, reason: flotillav1.Reason_REASON_TENANT_NOT_FOUND,
 			message: "no tenant with this number was removed within 400 days",
 		},
@@ -281,7 +285,7 @@ func samples() []sample {
 			metadata: map[string]string{"field": "namespace"}, message: `"A\xff" cannot be the name of a namespace`,
 		},
 		{
-			name: "API key not found", err: catalog.ErrAPIKeyNotFound,
+			name: "API key not found", err: tenants.ErrAPIKeyNotFound,
 			code: connect.CodeNotFound, status: 404, reason: flotillav1.Reason_REASON_API_KEY_NOT_FOUND,
 			message: "no API key with this ID",
 		},
@@ -324,12 +328,12 @@ func samples() []sample {
 			metadata: map[string]string{"state": "active"},
 		},
 		{
-			name: "no operator", err: fmt.Errorf("%w: %w", catalog.ErrNoOperator, tenancy.ErrUnauthenticated),
+			name: "no operator", err: fmt.Errorf("%w: %w", signin.ErrNoOperator, tenancy.ErrUnauthenticated),
 			code: connect.CodeUnauthenticated, status: 401, reason: flotillav1.Reason_REASON_UNAUTHENTICATED,
 			message: "the operator's credential is missing or not valid: send \"Authorization: Bearer <op",
 		},
 		{
-			name: "role", err: &catalog.RoleError{Least: catalog.RoleOwner},
+			name: "role", err: &signin.RoleError{Least: signin.RoleOwner},
 			code: connect.CodePermissionDenied, status: 403, reason: flotillav1.Reason_REASON_PERMISSION_DENIED,
 			message: "requires the operator role owner: use a credential with that role",
 		},
@@ -340,27 +344,27 @@ func samples() []sample {
 			message:  "of 60 is reached: find the client that sends an expired or revoked credential",
 		},
 		{
-			name: "operator", err: catalog.ErrOperatorNotFound,
+			name: "operator", err: signin.ErrOperatorNotFound,
 			code: connect.CodeNotFound, status: 404, reason: flotillav1.Reason_REASON_OPERATOR_NOT_FOUND,
 		},
 		{
-			name: "last owner", err: catalog.ErrLastOwner,
+			name: "last owner", err: signin.ErrLastOwner,
 			code: connect.CodeFailedPrecondition, status: 409, reason: flotillav1.Reason_REASON_LAST_OWNER,
 		},
 		{
-			name: "node", err: catalog.ErrNodeNotFound,
+			name: "node", err: cluster.ErrNodeNotFound,
 			code: connect.CodeNotFound, status: 404, reason: flotillav1.Reason_REASON_NODE_NOT_FOUND,
 		},
 		{
-			name: "removed node", err: catalog.ErrNodeRemoved,
+			name: "removed node", err: cluster.ErrNodeRemoved,
 			code: connect.CodeFailedPrecondition, status: 409, reason: flotillav1.Reason_REASON_WRONG_STATE,
 		},
 		{
-			name: "issuer", err: catalog.ErrIssuerNotFound,
+			name: "issuer", err: tenants.ErrIssuerNotFound,
 			code: connect.CodeNotFound, status: 404, reason: flotillav1.Reason_REASON_ISSUER_NOT_FOUND,
 		},
 		{
-			name: "last API key", err: catalog.ErrLastAPIKey,
+			name: "last API key", err: tenants.ErrLastAPIKey,
 			code: connect.CodeFailedPrecondition, status: 409, reason: flotillav1.Reason_REASON_LAST_API_KEY,
 			message: "create another key first",
 		},

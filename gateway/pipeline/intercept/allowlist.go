@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/access"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/allowlist"
 )
@@ -27,7 +27,7 @@ func ClientAddress(ctx context.Context) netip.Addr {
 }
 
 // CheckAddress applies a tenant's allow-list to a request that does not pass through the middleware.
-func CheckAddress(tenant *catalog.Tenant, peer string) error {
+func CheckAddress(tenant *tenants.Tenant, peer string) error {
 	if address := parsePeer(peer); !tenant.AllowList.Allows(address) {
 		return &tenancy.AddressError{Address: address.String()}
 	}
@@ -51,11 +51,11 @@ func OwnAllowList(ctx context.Context, records Records) (*allowlist.List, error)
 // it has limits. It guards the creation of credentials that cannot inherit them.
 func (a *Authenticator) RequireUnrestricted(ctx context.Context) error {
 	if principal, ok := tenancy.FromContext(ctx); ok && principal.KeyLimits != nil {
-		return catalog.ErrLimitedKey
+		return tenants.ErrLimitedKey
 	}
 	own, err := OwnAllowList(ctx, a.records)
 	if own != nil {
-		return catalog.ErrWiderAccess
+		return tenants.ErrWiderAccess
 	}
 	return err
 }

@@ -7,7 +7,8 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/access"
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/masterkeys"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
@@ -15,10 +16,10 @@ import (
 
 // Records looks up credentials and tenants. The catalog implements it.
 type Records interface {
-	APIKey(ctx context.Context, id string) (*catalog.APIKey, error)
-	Tenant(ctx context.Context, id tenancy.TenantID) (*catalog.Tenant, error)
-	TokenKey(ctx context.Context, id string) (*catalog.TokenKey, error)
-	Issuers(ctx context.Context, tenant tenancy.TenantID) (*catalog.Issuers, error)
+	APIKey(ctx context.Context, id string) (*tenants.APIKey, error)
+	Tenant(ctx context.Context, id tenancy.TenantID) (*tenants.Tenant, error)
+	TokenKey(ctx context.Context, id string) (*masterkeys.TokenKey, error)
+	Issuers(ctx context.Context, tenant tenancy.TenantID) (*tenants.Issuers, error)
 }
 
 // IssuerKeys looks up the public keys of OpenID Connect issuers. oidc.Keys implements it.
@@ -163,7 +164,7 @@ func (a *Authenticator) Vouched(ctx context.Context, user User) (*tenancy.Princi
 	return a.principalOf(ctx, record)
 }
 
-func (a *Authenticator) principalOf(ctx context.Context, key *catalog.APIKey) (*tenancy.Principal, error) {
+func (a *Authenticator) principalOf(ctx context.Context, key *tenants.APIKey) (*tenancy.Principal, error) {
 	expire := expiryOf(ctx, key)
 	if !expire.IsZero() && !a.now().Before(expire) {
 		return nil, tenancy.ErrUnauthenticated
@@ -185,7 +186,7 @@ func (a *Authenticator) principalOf(ctx context.Context, key *catalog.APIKey) (*
 }
 
 // expiryOf returns when a key expires for the call of ctx. It is zero if the key never expires.
-func expiryOf(ctx context.Context, key *catalog.APIKey) time.Time {
+func expiryOf(ctx context.Context, key *tenants.APIKey) time.Time {
 	if key.ReplacedBy != "" {
 		if c := callFrom(ctx); c != nil {
 			return key.Expire.Add(c.RotationGrace)
@@ -195,7 +196,7 @@ func expiryOf(ctx context.Context, key *catalog.APIKey) time.Time {
 }
 
 // tenant returns a tenant if it is active and allows the client's address.
-func (a *Authenticator) tenant(ctx context.Context, id tenancy.TenantID) (*catalog.Tenant, error) {
+func (a *Authenticator) tenant(ctx context.Context, id tenancy.TenantID) (*tenants.Tenant, error) {
 	tenant, err := a.activeTenant(ctx, id)
 	if err != nil {
 		return nil, err
@@ -203,7 +204,7 @@ func (a *Authenticator) tenant(ctx context.Context, id tenancy.TenantID) (*catal
 	return tenant, checkAllowed(ctx, tenant.AllowList, id, "")
 }
 
-func (a *Authenticator) activeTenant(ctx context.Context, id tenancy.TenantID) (*catalog.Tenant, error) {
+func (a *Authenticator) activeTenant(ctx context.Context, id tenancy.TenantID) (*tenants.Tenant, error) {
 	tenant, err := a.records.Tenant(ctx, id)
 	if errors.Is(err, tenancy.ErrTenantNotFound) {
 		return nil, tenancy.ErrUnauthenticated // its keys are being removed
@@ -211,7 +212,7 @@ func (a *Authenticator) activeTenant(ctx context.Context, id tenancy.TenantID) (
 	if err != nil {
 		return nil, err
 	}
-	if tenant.State != catalog.TenantActive {
+	if tenant.State != tenants.Active {
 		return nil, tenancy.ErrTenantSuspended
 	}
 	return tenant, nil
@@ -236,7 +237,7 @@ func (a *Authenticator) ForOperator(ctx context.Context, id tenancy.TenantID, pe
 	return keyless(tenant, permissions), nil
 }
 
-func keyless(tenant *catalog.Tenant, permissions tenancy.Permissions) *tenancy.Principal {
+func keyless(tenant *tenants.Tenant, permissions tenancy.Permissions) *tenancy.Principal {
 	return &tenancy.Principal{Tenant: tenant.ID, Number: tenant.Number, Permissions: permissions, Limits: tenant.Limits, Weight: tenant.Weight}
 }
 

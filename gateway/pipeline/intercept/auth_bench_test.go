@@ -13,6 +13,8 @@ import (
 
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	"github.com/flotillakv/flotilla/shards/shardstest"
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
@@ -20,7 +22,7 @@ import (
 // follow returns a catalog that watches for changes, which enables its cache.
 func follow(b *testing.B, host catalog.Host) *catalog.Catalog {
 	b.Helper()
-	c, err := catalog.New(host, catalog.NewDirectory(), catalog.Config{}, time.Now, slog.New(slog.DiscardHandler))
+	c, err := catalog.New(host, cluster.NewDirectory(), catalog.Config{}, time.Now, slog.New(slog.DiscardHandler))
 	require.NoError(b, err)
 	ctx, stop := context.WithCancel(context.WithoutCancel(b.Context()))
 	var following sync.WaitGroup
@@ -38,7 +40,7 @@ func BenchmarkAuthenticate(b *testing.B) {
 	key, text, err := auth.GenerateAPIKey(rand.Reader)
 	require.NoError(b, err)
 	hash := key.Hash()
-	made := c.CreateTenants(b.Context(), []catalog.NewTenant{{ID: "acme", Key: &catalog.APIKey{ID: key.ID(), SecretHash: hash[:]}}})
+	made := c.CreateTenants(b.Context(), []tenants.NewTenant{{ID: "acme", Key: &tenants.APIKey{ID: key.ID(), SecretHash: hash[:]}}})
 	require.NoError(b, made[0].Err)
 	signing, err := c.SigningKey(b.Context())
 	require.NoError(b, err)

@@ -15,7 +15,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/masterkeys"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -24,10 +25,10 @@ import (
 
 // records is a fake catalog that records its lookups.
 type records struct {
-	keys    map[string]*catalog.APIKey
-	tenants map[tenancy.TenantID]*catalog.Tenant
-	signers map[string]*catalog.TokenKey
-	issuers map[tenancy.TenantID]*catalog.Issuers
+	keys    map[string]*tenants.APIKey
+	tenants map[tenancy.TenantID]*tenants.Tenant
+	signers map[string]*masterkeys.TokenKey
+	issuers map[tenancy.TenantID]*tenants.Issuers
 	down    error
 	looked  []string
 }
@@ -43,24 +44,24 @@ func find[K comparable, V any](r *records, what string, in map[K]*V, key K, abse
 	return nil, absent
 }
 
-func (r *records) APIKey(_ context.Context, id string) (*catalog.APIKey, error) {
+func (r *records) APIKey(_ context.Context, id string) (*tenants.APIKey, error) {
 	return find(r, "key", r.keys, id, tenancy.ErrUnauthenticated)
 }
 
-func (r *records) Tenant(_ context.Context, id tenancy.TenantID) (*catalog.Tenant, error) {
+func (r *records) Tenant(_ context.Context, id tenancy.TenantID) (*tenants.Tenant, error) {
 	return find(r, "tenant", r.tenants, id, tenancy.ErrTenantNotFound)
 }
 
-func (r *records) TokenKey(_ context.Context, id string) (*catalog.TokenKey, error) {
+func (r *records) TokenKey(_ context.Context, id string) (*masterkeys.TokenKey, error) {
 	return find(r, "token key", r.signers, id, tenancy.ErrUnauthenticated)
 }
 
-func (r *records) Issuers(_ context.Context, id tenancy.TenantID) (*catalog.Issuers, error) {
+func (r *records) Issuers(_ context.Context, id tenancy.TenantID) (*tenants.Issuers, error) {
 	r.looked = append(r.looked, "issuers")
 	if found, ok := r.issuers[id]; ok && r.down == nil {
 		return found, nil
 	}
-	return &catalog.Issuers{}, r.down
+	return &tenants.Issuers{}, r.down
 }
 
 // fixture is an Authenticator with a fake catalog that contains one tenant and one API key.
@@ -68,7 +69,7 @@ type fixture struct {
 	*Authenticator
 	records *records
 	now     time.Time
-	key     *catalog.APIKey
+	key     *tenants.APIKey
 	text    string
 	signer  auth.TokenKey
 }
@@ -86,13 +87,13 @@ func newFixture(t *testing.T) *fixture {
 	require.NoError(t, err)
 	f := &fixture{
 		now: time.Unix(1_800_000_000, 0), text: text, signer: signer,
-		key: &catalog.APIKey{ID: key.ID(), Tenant: "acme", SecretHash: hash[:], Permissions: tenancy.FullAccess()},
+		key: &tenants.APIKey{ID: key.ID(), Tenant: "acme", SecretHash: hash[:], Permissions: tenancy.FullAccess()},
 	}
 	f.records = &records{
-		keys:    map[string]*catalog.APIKey{key.ID(): f.key},
-		tenants: map[tenancy.TenantID]*catalog.Tenant{"acme": {ID: "acme", State: catalog.TenantActive, Weight: 3, Limits: tenancy.Limits{KeysMax: 7}}},
-		signers: map[string]*catalog.TokenKey{id: {TokenKey: signer}},
-		issuers: make(map[tenancy.TenantID]*catalog.Issuers),
+		keys:    map[string]*tenants.APIKey{key.ID(): f.key},
+		tenants: map[tenancy.TenantID]*tenants.Tenant{"acme": {ID: "acme", State: tenants.Active, Weight: 3, Limits: tenancy.Limits{KeysMax: 7}}},
+		signers: map[string]*masterkeys.TokenKey{id: {TokenKey: signer}},
+		issuers: make(map[tenancy.TenantID]*tenants.Issuers),
 	}
 	now := func() time.Time { return f.now }
 	f.Authenticator = NewAuthenticator(AuthConfig{
@@ -133,7 +134,7 @@ func TestAPIKeyCredential(t *testing.T) {
 	f.key.Expire = time.Time{}
 
 	for state, want := range map[internalv1.TenantState]error{
-		catalog.TenantSuspended: tenancy.ErrTenantSuspended, catalog.TenantDeleting: tenancy.ErrTenantSuspended, catalog.TenantActive: nil,
+		tenants.Suspended: tenancy.ErrTenantSuspended, tenants.Deleting: tenancy.ErrTenantSuspended, tenants.Active: nil,
 	} {
 		f.records.tenants["acme"].State = state
 		_, err = f.credential(t, f.text)
@@ -259,7 +260,7 @@ func TestIssuerCredential(t *testing.T) {
 	_, err := f.credential(t, text)
 	require.ErrorIs(t, err, tenancy.ErrUnauthenticated, "the tenant has no issuer")
 
-	f.records.issuers["acme"] = &catalog.Issuers{Revision: 5, List: []*flotillav1.Issuer{f.issuer(t, "other", f.signer.Public()), f.issuer(t, "ci", f.signer.Public())}}
+	f.records.issuers["acme"] = &tenants.Issuers{Revision: 5, List: []*flotillav1.Issuer{f.issuer(t, "other", f.signer.Public()), f.issuer(t, "ci", f.signer.Public())}}
 	p, err := f.credential(t, text)
 	require.NoError(t, err)
 	require.Equal(t, &tenancy.Principal{
@@ -270,15 +271,15 @@ func TestIssuerCredential(t *testing.T) {
 	ctx := tenancy.NewContext(t.Context(), p)
 	require.NoError(t, f.StillValid(ctx))
 
-	f.records.tenants["acme"].State = catalog.TenantSuspended
+	f.records.tenants["acme"].State = tenants.Suspended
 	_, err = f.credential(t, text)
 	require.ErrorIs(t, err, tenancy.ErrTenantSuspended)
 	require.ErrorIs(t, f.StillValid(ctx), tenancy.ErrTenantSuspended)
-	f.records.tenants["acme"].State = catalog.TenantActive
+	f.records.tenants["acme"].State = tenants.Active
 
 	stranger, _, err := ed25519.GenerateKey(rand.Reader)
 	require.NoError(t, err)
-	f.records.issuers["acme"] = &catalog.Issuers{Revision: 6, List: []*flotillav1.Issuer{f.issuer(t, "ci", stranger)}}
+	f.records.issuers["acme"] = &tenants.Issuers{Revision: 6, List: []*flotillav1.Issuer{f.issuer(t, "ci", stranger)}}
 	require.ErrorIs(t, f.StillValid(ctx), tenancy.ErrUnauthenticated, "the issuer was changed")
 	_, err = f.credential(t, text)
 	require.ErrorIs(t, err, tenancy.ErrUnauthenticated, "changing the issuer invalidates its cached tokens")
@@ -292,7 +293,7 @@ func TestRetiredIssuerKeys(t *testing.T) {
 	fetched := &fetchedKeys{text: issuer.GetJwks()}
 	issuer.Jwks = ""
 	f.tokens.keys = fetched
-	f.records.issuers["acme"] = &catalog.Issuers{Revision: 5, List: []*flotillav1.Issuer{issuer}}
+	f.records.issuers["acme"] = &tenants.Issuers{Revision: 5, List: []*flotillav1.Issuer{issuer}}
 	text := f.issuerToken(t, "https://ci.example")
 	_, err := f.credential(t, text)
 	require.NoError(t, err)
@@ -363,7 +364,7 @@ func TestRecheckingACredentialLoadsTheTenantsNewLimits(t *testing.T) {
 	p, err := f.credential(t, f.text)
 	require.NoError(t, err)
 	ctx := tenancy.NewContext(t.Context(), p)
-	f.records.tenants["acme"] = &catalog.Tenant{ID: "acme", State: catalog.TenantActive, Weight: 5, Limits: tenancy.Limits{KeysMax: 9}}
+	f.records.tenants["acme"] = &tenants.Tenant{ID: "acme", State: tenants.Active, Weight: 5, Limits: tenancy.Limits{KeysMax: 9}}
 	require.NoError(t, f.StillValid(ctx))
 	renewed, ok := tenancy.FromContext(ctx)
 	require.True(t, ok)

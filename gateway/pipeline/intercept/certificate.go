@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/etcdusers"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
@@ -108,7 +108,7 @@ func (a *Authenticator) UseCertificate(ctx context.Context, err error) error {
 	if call == nil || c == nil || c.connection == nil {
 		return err
 	}
-	if errors.Is(err, catalog.ErrCertificateRevoked) {
+	if errors.Is(err, etcdusers.ErrCertificateRevoked) {
 		c.revoked.Store(true)
 	}
 	c.startReviews(call.middleware)

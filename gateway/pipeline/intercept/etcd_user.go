@@ -5,14 +5,15 @@ import (
 	"crypto/sha256"
 	"errors"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/etcdusers"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
 // VouchedEtcdUser finds the principal of a tenant's etcd user, for whom a certificate authority has vouched.
 // The error is as that of Authenticate, or tenancy.ErrPermissionDenied if the user has no API key.
-func (a *Authenticator) VouchedEtcdUser(ctx context.Context, tenant *catalog.Tenant) (*tenancy.Principal, error) {
+func (a *Authenticator) VouchedEtcdUser(ctx context.Context, tenant *tenants.Tenant) (*tenancy.Principal, error) {
 	principal, err := a.Vouched(ctx, User{Tenant: tenant.ID, KeyID: tenant.EtcdUser.GetKeyId()})
 	if errors.Is(err, tenancy.ErrUnauthenticated) {
 		err = tenancy.ErrPermissionDenied
@@ -23,13 +24,13 @@ func (a *Authenticator) VouchedEtcdUser(ctx context.Context, tenant *catalog.Ten
 // EtcdPassword resolves an etcd user's password to its API key. find looks up the user's tenant. Errors are
 // as for VouchedEtcdUser.
 func (a *Authenticator) EtcdPassword(
-	ctx context.Context, name, password, address string, find func(context.Context, string) (*catalog.Tenant, error),
+	ctx context.Context, name, password, address string, find func(context.Context, string) (*tenants.Tenant, error),
 ) (key string, err error) {
 	hash := sha256.Sum256([]byte(name))
 	id := string(hash[:])
 	return limitLogins(a.limiter, address, id, func() (string, error) {
 		tenant, err := find(ctx, name)
-		if errors.Is(err, catalog.ErrEtcdUserNotFound) || err == nil && len(tenant.EtcdUser.GetSalt()) == 0 {
+		if errors.Is(err, etcdusers.ErrUserNotFound) || err == nil && len(tenant.EtcdUser.GetSalt()) == 0 {
 			err = tenancy.ErrUnauthenticated
 		}
 		if err != nil {

@@ -19,7 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/top"
 	"github.com/flotillakv/flotilla/gateway/pipeline/traces"
 	"github.com/flotillakv/flotilla/gateway/pipeline/unread"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -284,11 +284,11 @@ func OperationError(ctx context.Context, err error) *flotillav1.Error {
 
 // Audited returns a context whose audit log entries name an actor and an action, with the address and request ID of its call.
 func Audited(ctx context.Context, actor, action string) context.Context {
-	act := catalog.Act{Actor: actor, Procedure: action}
+	act := audit.Act{Actor: actor, Procedure: action}
 	if c := callFrom(ctx); c != nil {
 		act.Address, act.RequestID = c.Peer, c.ID()
 	}
-	return catalog.WithAct(ctx, act)
+	return audit.WithAct(ctx, act)
 }
 
 // WithRequestID returns the request ID of ctx, and adds one if there is none.

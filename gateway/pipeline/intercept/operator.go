@@ -12,7 +12,8 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/access"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/masterkeys"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
@@ -20,7 +21,7 @@ import (
 
 // Operators looks up operator credentials. The catalog implements it.
 type Operators interface {
-	Operator(ctx context.Context, name string) (*catalog.Operator, error)
+	Operator(ctx context.Context, name string) (*signin.Operator, error)
 }
 
 // OperatorConfig holds the dependencies of the middleware for operator calls.
@@ -28,7 +29,7 @@ type OperatorConfig struct {
 	Operators Operators
 	// TokenKeys looks up token signing keys. ClusterID is the cluster that tokens must name.
 	TokenKeys interface {
-		TokenKey(ctx context.Context, id string) (*catalog.TokenKey, error)
+		TokenKey(ctx context.Context, id string) (*masterkeys.TokenKey, error)
 	}
 	ClusterID string
 	// Sessions verifies single sign-on sessions. It may be nil.
@@ -54,21 +55,21 @@ func OperatorChain(cfg OperatorConfig) connect.Option {
 func authorizeOperator(ctx context.Context, cfg OperatorConfig, c Caller, procedure string) (*Operator, error) {
 	operator, err := callingOperator(ctx, cfg, c)
 	if errors.Is(err, tenancy.ErrUnauthenticated) && !errors.As(err, new(SessionError)) {
-		return nil, fmt.Errorf("%w: %w", catalog.ErrNoOperator, err)
+		return nil, fmt.Errorf("%w: %w", signin.ErrNoOperator, err)
 	}
 	if err != nil {
 		return nil, err
 	}
 	access.From(ctx).By("", "operator:"+operator.Name)
 	if least := cfg.Role(procedure); least == 0 || operator.Role < least {
-		return nil, &catalog.RoleError{Least: least}
+		return nil, &signin.RoleError{Least: least}
 	}
 	return &operator, nil
 }
 
 // Operator is the calling operator, with the role that applies to this call.
 type Operator struct {
-	catalog.Operator
+	signin.Operator
 
 	// FromToken is true if the credential is a token, which cannot be exchanged for another.
 	FromToken bool
@@ -129,11 +130,11 @@ func operatorOfToken(ctx context.Context, cfg OperatorConfig, text string) (Oper
 		return Operator{}, auth.ErrBadToken
 	}
 	viewer := Operator{Operator: *record, FromToken: true}
-	viewer.Role = catalog.RoleViewer
+	viewer.Role = signin.RoleViewer
 	return viewer, nil
 }
 
-func hasEnded(o *catalog.Operator, now time.Time) bool {
+func hasEnded(o *signin.Operator, now time.Time) bool {
 	return !o.Expire.IsZero() && !now.Before(o.Expire)
 }
 

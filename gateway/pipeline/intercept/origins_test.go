@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -84,8 +84,8 @@ func TestOriginsHandler(t *testing.T) {
 // theirs is a fake catalog in which no tenant allows any CORS origin.
 type theirs struct{ Records }
 
-func (theirs) Tenant(context.Context, tenancy.TenantID) (*catalog.Tenant, error) {
-	return &catalog.Tenant{}, nil
+func (theirs) Tenant(context.Context, tenancy.TenantID) (*tenants.Tenant, error) {
+	return &tenants.Tenant{}, nil
 }
 
 // The response to a disallowed origin must have no Access-Control-Allow-Origin header. This must hold for every way in which the handler

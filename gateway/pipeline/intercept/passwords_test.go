@@ -12,7 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
@@ -25,10 +25,10 @@ func TestOnlyCachedCorrectPasswordsSkipHashing(t *testing.T) {
 	a := NewAuthenticator(AuthConfig{Guard: limiter})
 	secret, err := auth.DeriveSecret("right", []byte("salt"))
 	require.NoError(t, err)
-	tenant := &catalog.Tenant{EtcdUser: &internalv1.EtcdUser{Salt: []byte("salt"), SecretHash: secret.Hash(), KeyId: "abcdefghijklmnop"}}
+	tenant := &tenants.Tenant{EtcdUser: &internalv1.EtcdUser{Salt: []byte("salt"), SecretHash: secret.Hash(), KeyId: "abcdefghijklmnop"}}
 	meanwhile := func() {}
 	login := func(ctx context.Context, password string) error {
-		key, err := a.EtcdPassword(ctx, "a", password, address, func(context.Context, string) (*catalog.Tenant, error) {
+		key, err := a.EtcdPassword(ctx, "a", password, address, func(context.Context, string) (*tenants.Tenant, error) {
 			meanwhile()
 			return tenant, nil
 		})

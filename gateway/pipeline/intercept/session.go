@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
@@ -180,10 +180,10 @@ func viewerOfSession(ctx context.Context, cfg OperatorConfig, session string) (O
 		return Operator{}, err
 	}
 	viewer := person.operator()
-	viewer.Role, viewer.FromToken = catalog.RoleViewer, true
+	viewer.Role, viewer.FromToken = signin.RoleViewer, true
 	return viewer, nil
 }
 
 func (p *Person) operator() Operator {
-	return Operator{Operator: catalog.Operator{Name: OperatorName(p.Name), Role: p.Role, Expire: p.Expire}, Session: p.Session}
+	return Operator{Operator: signin.Operator{Name: OperatorName(p.Name), Role: p.Role, Expire: p.Expire}, Session: p.Session}
 }

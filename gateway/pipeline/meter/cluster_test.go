@@ -17,8 +17,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// cluster is a set of meters that are connected by an in-memory network. It must be used in a synctest bubble.
-type cluster struct {
+// testCluster is a set of meters that are connected by an in-memory network. It must be used in a synctest bubble.
+type testCluster struct {
 	t *testing.T
 	// latency is the one-way delay of a message, and loss is the percentage of messages that are dropped.
 	latency time.Duration
@@ -37,9 +37,9 @@ type cluster struct {
 	asks    int // the number of quota requests that have been delivered
 }
 
-func newCluster(t *testing.T, names ...string) *cluster {
+func newCluster(t *testing.T, names ...string) *testCluster {
 	t.Helper()
-	c := &cluster{
+	c := &testCluster{
 		t: t, latency: time.Millisecond, meters: make(map[string]*meter.Meter), dead: make(map[string]bool),
 		random: rand.New(rand.NewPCG(1, 2)), names: names,
 	}
@@ -51,7 +51,7 @@ func newCluster(t *testing.T, names ...string) *cluster {
 }
 
 // start starts or restarts a node.
-func (c *cluster) start(name string) {
+func (c *testCluster) start(name string) {
 	m := meter.New(meter.Config{NodeID: name, Remote: network{c, name}, Directory: c}, prometheus.NewRegistry())
 	ctx, cancel := context.WithCancel(c.t.Context())
 	c.t.Cleanup(cancel)
@@ -62,7 +62,7 @@ func (c *cluster) start(name string) {
 }
 
 // tell publishes a cluster topology in which the given nodes are dead and all others are alive.
-func (c *cluster) tell(dead ...string) {
+func (c *testCluster) tell(dead ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	records := &internalv1.Directory{Nodes: make(map[string]*internalv1.NodeRecord)}
@@ -76,33 +76,33 @@ func (c *cluster) tell(dead ...string) {
 }
 
 // Records implements meter.Directory.
-func (c *cluster) Records() *internalv1.Directory {
+func (c *testCluster) Records() *internalv1.Directory {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.records
 }
 
 // messages returns the number of quota requests that have been delivered.
-func (c *cluster) messages() int {
+func (c *testCluster) messages() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.asks
 }
 
-func (c *cluster) kill(name string, dead bool) {
+func (c *testCluster) kill(name string, dead bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.dead[name] = dead
 }
 
 // home returns the node that holds the token buckets for a tenant's rate limits.
-func (c *cluster) home(tenant tenancy.TenantID) string {
+func (c *testCluster) home(tenant tenancy.TenantID) string {
 	return meter.HomeOf(c.meters[c.names[0]], tenant)
 }
 
 // network is one node's simulated connection to the other nodes.
 type network struct {
-	*cluster
+	*testCluster
 	from string
 }
 
@@ -151,7 +151,7 @@ func principal(tenant string, limits tenancy.Limits) *tenancy.Principal {
 }
 
 // send sends requests to a node, and returns how many were admitted.
-func (c *cluster) send(p *tenancy.Principal, node string, requests int) (admitted int) {
+func (c *testCluster) send(p *tenancy.Principal, node string, requests int) (admitted int) {
 	c.mu.Lock()
 	m := c.meters[node]
 	c.mu.Unlock()
@@ -178,7 +178,7 @@ const step = 5 * time.Millisecond
 
 // run sends traffic for the duration d, and returns the number of requests that each node admitted. The demand function returns
 // the requests per second to send to a node at a given time.
-func (c *cluster) run(p *tenancy.Principal, d time.Duration, demand func(at time.Duration, node int) float64) (admitted []int) {
+func (c *testCluster) run(p *tenancy.Principal, d time.Duration, demand func(at time.Duration, node int) float64) (admitted []int) {
 	c.t.Helper()
 	admitted = make([]int, len(c.names))
 	rest := make([]float64, len(c.names))
@@ -202,7 +202,7 @@ func sum(list []int) (n int) {
 }
 
 // tenantOf returns the name of a tenant whose token buckets are on the given node.
-func (c *cluster) tenantOf(home string) string {
+func (c *testCluster) tenantOf(home string) string {
 	c.t.Helper()
 	for i := range 1000 {
 		name := fmt.Sprintf("tenant-%d", i)

@@ -8,14 +8,14 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/internal/scheduling/waitlock"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/usage"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
 // Ledger stores usage. It is a *catalog.Catalog.
 type Ledger interface {
-	WriteUsage(ctx context.Context, rows []catalog.UsageRow) error
+	WriteUsage(ctx context.Context, rows []usage.Row) error
 }
 
 const (
@@ -192,7 +192,7 @@ func (l *ledger) take(t *Tenant) {
 		l.addToBatch(r)
 	}
 	l.rows[key], l.unwritten[key] = r, r
-	catalog.AddUsage(r.usage, used)
+	usage.Add(r.usage, used)
 	r.writes = max(r.writes, 1)
 }
 
@@ -201,8 +201,8 @@ func (l *ledger) addToBatch(r *row) {
 	if r.tenant.Number == 0 {
 		return
 	}
-	group := catalog.UsageGroup(r.tenant.Number)
-	if b := l.filling[group]; b == nil || len(b.rows) == catalog.UsageRowsMax {
+	group := usage.GroupOf(r.tenant.Number)
+	if b := l.filling[group]; b == nil || len(b.rows) == usage.RowsMax {
 		l.batches++
 		l.filling[group] = &batch{number: l.batches}
 	}
@@ -245,7 +245,7 @@ func (l *ledger) write(ctx context.Context, chosen func(*row) bool) error {
 	}
 	for left := l.records(chosen); len(left) > 0; {
 		fit := 0
-		for rows := 0; fit < len(left) && rows+len(left[fit].rows) <= catalog.UsageBatchedRowsMax; fit++ {
+		for rows := 0; fit < len(left) && rows+len(left[fit].rows) <= usage.BatchedRowsMax; fit++ {
 			rows += len(left[fit].rows)
 		}
 		if err := l.writeRecords(ctx, left[:fit]); err != nil {
@@ -276,10 +276,10 @@ func (l *ledger) records(chosen func(*row) bool) (list []record) {
 
 // writeRecords stores records in one transaction. The caller must hold mu.
 func (l *ledger) writeRecords(ctx context.Context, records []record) error {
-	var part []catalog.UsageRow
+	var part []usage.Row
 	for _, rec := range records {
 		for _, r := range rec.rows {
-			part = append(part, catalog.UsageRow{Tenant: r.tenant, Hour: r.hour, Boot: r.boot, Usage: r.usage, First: !r.begun, Batch: rec.name})
+			part = append(part, usage.Row{Tenant: r.tenant, Hour: r.hour, Boot: r.boot, Usage: r.usage, First: !r.begun, Batch: rec.name})
 		}
 	}
 	err := l.kept.WriteUsage(ctx, part)

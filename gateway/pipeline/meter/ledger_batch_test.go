@@ -18,6 +18,9 @@ import (
 	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
+	"github.com/flotillakv/flotilla/placement/catalog/usage"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -52,7 +55,7 @@ func newStoredLedger(t *testing.T) *storedLedger {
 	}
 	catalogtest.New(t, s.Host, 2)
 	var err error
-	s.catalog, err = catalog.New(s, catalog.NewDirectory(), catalog.Config{}, s.clock, slog.New(slog.DiscardHandler))
+	s.catalog, err = catalog.New(s, cluster.NewDirectory(), catalog.Config{}, s.clock, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	return s
 }
@@ -108,7 +111,7 @@ func (s *storedLedger) pack() {
 // requests returns a tenant's requests by hour.
 func (s *storedLedger) requests(tenant int) map[uint64]uint64 {
 	s.t.Helper()
-	hours, err := s.catalog.Usage(s.t.Context(), catalog.UsageSource{Tenant: numbered(tenant).Ref(), NamedHour: 1}, 0, 1<<31)
+	hours, err := s.catalog.Usage(s.t.Context(), tenants.UsageSource{Tenant: numbered(tenant).Ref(), NamedHour: 1}, 0, 1<<31)
 	require.NoError(s.t, err)
 	requests := make(map[uint64]uint64)
 	for hour, used := range hours {
@@ -226,8 +229,8 @@ func TestUsageOfIdleTenantsIsRarelyRewritten(t *testing.T) {
 	s := newStoredLedger(t)
 	m := s.startMeter(1)
 	var group []int
-	for number := 1; len(group) < 2*catalog.UsageRowsMax+1; number++ {
-		if catalog.UsageGroup(tenancy.TenantNumber(number)) == 0 {
+	for number := 1; len(group) < 2*usage.RowsMax+1; number++ {
+		if usage.GroupOf(tenancy.TenantNumber(number)) == 0 {
 			group = append(group, number)
 		}
 	}
@@ -243,13 +246,13 @@ func TestUsageOfIdleTenantsIsRarelyRewritten(t *testing.T) {
 	require.Zero(t, flush(nil))
 	require.Equal(t, 1, int(flush(group[:10]).rows))
 
-	const flushes = 3 * catalog.UsageRowsMax
+	const flushes = 3 * usage.RowsMax
 	var busy volume
 	for range flushes {
 		busy.add(flush(group[:1]), 1.0/flushes)
 	}
 	require.Less(t, busy.bytes, 200.0, "one busy tenant rarely rewrites its idle neighbors")
-	require.LessOrEqual(t, int(s.kept().rows), 3+catalog.UsageRowsMax)
+	require.LessOrEqual(t, int(s.kept().rows), 3+usage.RowsMax)
 	hour := uint64(s.now.Unix()) / 3600
 	require.Equal(t, map[uint64]uint64{hour: 2 + flushes}, s.requests(group[0]))
 	require.Equal(t, map[uint64]uint64{hour: 2}, s.requests(group[1]))

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/usage"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -31,7 +31,7 @@ type ledger struct {
 	lose bool
 }
 
-func (l *ledger) WriteUsage(_ context.Context, rows []catalog.UsageRow) error {
+func (l *ledger) WriteUsage(_ context.Context, rows []usage.Row) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.fail != nil && !l.lose {
@@ -66,9 +66,9 @@ func (l *ledger) sum(tenant string) (sum *flotillav1.Usage, rows int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	sum = &flotillav1.Usage{}
-	for key, usage := range l.rows {
+	for key, used := range l.rows {
 		if len(key) > len(tenant) && key[:len(tenant)+1] == tenant+"/" {
-			catalog.AddUsage(sum, usage)
+			usage.Add(sum, used)
 			rows++
 		}
 	}

@@ -34,7 +34,7 @@ type writers struct {
 }
 
 // write runs the load, and returns the admitted bytes as a fraction of what the tenant's byte rate limit allows.
-func (c *cluster) write(p *tenancy.Principal, w writers, d time.Duration) float64 {
+func (c *testCluster) write(p *tenancy.Principal, w writers, d time.Duration) float64 {
 	var admitted atomic.Int64
 	var all sync.WaitGroup
 	began := time.Now()

@@ -13,7 +13,7 @@ import (
 )
 
 // newRegionCluster returns three nodes in three regions, whose round trips vary by 20%.
-func newRegionCluster(t *testing.T, roundTrip time.Duration) *cluster {
+func newRegionCluster(t *testing.T, roundTrip time.Duration) *testCluster {
 	t.Helper()
 	c := newCluster(t, "a", "b", "c")
 	c.latency, c.jitter = roundTrip/2*80/100, roundTrip/2*40/100

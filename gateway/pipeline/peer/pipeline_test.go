@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/watch"
@@ -22,11 +22,11 @@ import (
 // oneNamespace is a catalog with one namespace.
 type oneNamespace struct{}
 
-func (oneNamespace) Route(context.Context, tenancy.TenantID, string) (catalog.Route, error) {
-	return catalog.Route{Namespace: 7, Shard: shard, Epoch: 1}, nil
+func (oneNamespace) Route(context.Context, tenancy.TenantID, string) (namespaces.Route, error) {
+	return namespaces.Route{Namespace: 7, Shard: shard, Epoch: 1}, nil
 }
 
-func (oneNamespace) Forget(tenancy.TenantID, string, catalog.Route) {}
+func (oneNamespace) Forget(tenancy.TenantID, string, namespaces.Route) {}
 
 func (oneNamespace) Note(context.Context, tenancy.TenantRef, string, string) error { return nil }
 

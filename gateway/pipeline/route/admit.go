@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
 	"github.com/flotillakv/flotilla/gateway/pipeline/internal/reach"
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/wire"
@@ -32,7 +32,7 @@ type admitted struct {
 	allowed   tenancy.Permissions
 	namespace string
 	limits    *tenancy.Limits
-	route     catalog.Route
+	route     namespaces.Route
 	request   Request
 	// command is set for writes. consistency applies to reads.
 	command     *internalv1.Command

@@ -10,7 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
 	"github.com/flotillakv/flotilla/gateway/pipeline/retry"
 	"github.com/flotillakv/flotilla/gateway/pipeline/top"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -20,9 +20,9 @@ import (
 
 // Catalog finds namespaces.
 type Catalog interface {
-	Route(ctx context.Context, tenant tenancy.TenantID, name string) (catalog.Route, error)
+	Route(ctx context.Context, tenant tenancy.TenantID, name string) (namespaces.Route, error)
 	// Forget invalidates a route that a shard rejected, so that Route looks it up again. It may block briefly.
-	Forget(tenant tenancy.TenantID, name string, refused catalog.Route)
+	Forget(tenant tenancy.TenantID, name string, refused namespaces.Route)
 	// Note writes an audit log entry.
 	Note(ctx context.Context, tenant tenancy.TenantRef, subject, detail string) error
 }

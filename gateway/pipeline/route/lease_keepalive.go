@@ -10,7 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
 	"github.com/flotillakv/flotilla/gateway/pipeline/retry"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -53,7 +53,7 @@ type renewalQueue struct {
 // renewal is one caller's request.
 type renewal struct {
 	ids   []int64
-	route catalog.Route
+	route namespaces.Route
 	// counted pays for the keys that are written again. rewriteRate is the shards.Call.RewriteRate.
 	counted     meter.Operation
 	rewriteRate uint64

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -387,7 +387,7 @@ func TestWritesToOneKeyAreSentToOneShardAtATime(t *testing.T) {
 		a.Start(ctx, []*flotillav1.Operation{valued(1, "a"), valued(2, "a")})
 		synctest.Wait()
 		moving.move()
-		moving.Forget("t", "default", catalog.Route{}) // as if another caller had invalidated the route
+		moving.Forget("t", "default", namespaces.Route{}) // as if another caller had invalidated the route
 		a.Start(ctx, []*flotillav1.Operation{valued(3, "a")})
 		synctest.Wait()
 		require.Equal(t, []string{"1", "2"}, a.wrote())
@@ -451,7 +451,7 @@ func (c *movingCatalog) move() {
 	c.epoch++
 }
 
-func (c *movingCatalog) Route(ctx context.Context, tenant tenancy.TenantID, name string) (catalog.Route, error) {
+func (c *movingCatalog) Route(ctx context.Context, tenant tenancy.TenantID, name string) (namespaces.Route, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	r, err := c.fakeCatalog.Route(ctx, tenant, name)
@@ -462,7 +462,7 @@ func (c *movingCatalog) Route(ctx context.Context, tenant tenancy.TenantID, name
 	return r, err
 }
 
-func (c *movingCatalog) Forget(tenancy.TenantID, string, catalog.Route) {
+func (c *movingCatalog) Forget(tenancy.TenantID, string, namespaces.Route) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.known = c.epoch
@@ -476,7 +476,7 @@ type forgetting struct {
 	forget func()
 }
 
-func (c *forgetting) Forget(tenancy.TenantID, string, catalog.Route) {
+func (c *forgetting) Forget(tenancy.TenantID, string, namespaces.Route) {
 	c.times++
 	c.forget()
 }

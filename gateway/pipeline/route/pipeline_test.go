@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -104,14 +104,14 @@ func (h *fakeHost) seen() []string {
 
 type fakeCatalog struct{}
 
-func (fakeCatalog) Route(_ context.Context, _ tenancy.TenantID, name string) (catalog.Route, error) {
+func (fakeCatalog) Route(_ context.Context, _ tenancy.TenantID, name string) (namespaces.Route, error) {
 	if name != "default" {
-		return catalog.Route{}, tenancy.ErrNamespaceNotFound
+		return namespaces.Route{}, tenancy.ErrNamespaceNotFound
 	}
-	return catalog.Route{Namespace: 1024, Shard: 2, Epoch: 1}, nil
+	return namespaces.Route{Namespace: 1024, Shard: 2, Epoch: 1}, nil
 }
 
-func (fakeCatalog) Forget(tenancy.TenantID, string, catalog.Route) {}
+func (fakeCatalog) Forget(tenancy.TenantID, string, namespaces.Route) {}
 
 func (fakeCatalog) Note(context.Context, tenancy.TenantRef, string, string) error { return nil }
 

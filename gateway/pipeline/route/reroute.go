@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/retry"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -37,7 +37,7 @@ func (a *admitted) readAfter(refused error) {
 
 // reroute refreshes a route that the shard rejected as stale. A changed route can be tried immediately.
 func (e *Executor) reroute(ctx context.Context, a *admitted) (retry.Next, error) {
-	found, err := e.routeAfter(ctx, a.tenant, a.namespace, func(r catalog.Route) bool { return r == a.route })
+	found, err := e.routeAfter(ctx, a.tenant, a.namespace, func(r namespaces.Route) bool { return r == a.route })
 	if err != nil {
 		return retry.Done, err
 	}
@@ -54,7 +54,7 @@ func (e *Executor) reroute(ctx context.Context, a *admitted) (retry.Next, error)
 }
 
 // routeAfter returns the replacement for a stale route. It reuses the result of a concurrent refresh.
-func (e *Executor) routeAfter(ctx context.Context, tenant tenancy.TenantID, namespace string, isOld func(catalog.Route) bool) (catalog.Route, error) {
+func (e *Executor) routeAfter(ctx context.Context, tenant tenancy.TenantID, namespace string, isOld func(namespaces.Route) bool) (namespaces.Route, error) {
 	route, err := e.catalog.Route(ctx, tenant, namespace)
 	if err == nil && isOld(route) {
 		e.catalog.Forget(tenant, namespace, route)
@@ -74,7 +74,7 @@ func (e *Executor) finder(tenant tenancy.TenantID, namespace string, id tenancy.
 	return func(ctx context.Context, left shards.ShardID) (shards.ShardID, error) {
 		ctx, cancel := retry.WithDeadline(ctx)
 		defer cancel()
-		route, err := e.routeAfter(ctx, tenant, namespace, func(r catalog.Route) bool { return r.Shard == left })
+		route, err := e.routeAfter(ctx, tenant, namespace, func(r namespaces.Route) bool { return r.Shard == left })
 		if err == nil && route.Namespace != id {
 			err = errReplaced
 		}

@@ -6,7 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -15,10 +15,10 @@ import (
 )
 
 // Place returns the route of a namespace of the caller's tenant.
-func (e *Executor) Place(ctx context.Context, namespace string) (catalog.Route, error) {
+func (e *Executor) Place(ctx context.Context, namespace string) (namespaces.Route, error) {
 	principal, ok := tenancy.FromContext(ctx)
 	if !ok {
-		return catalog.Route{}, tenancy.ErrUnauthenticated
+		return namespaces.Route{}, tenancy.ErrUnauthenticated
 	}
 	return e.catalog.Route(ctx, principal.Tenant, namespace)
 }
@@ -47,18 +47,18 @@ func (e *Executor) StateAndLeader(ctx context.Context, namespace string, c shard
 }
 
 // Counters is State with the number of leases, and also returns the namespace's route.
-func (e *Executor) Counters(ctx context.Context, namespace string, c shards.Consistency) (*internalv1.NamespaceState, catalog.Route, error) {
+func (e *Executor) Counters(ctx context.Context, namespace string, c shards.Consistency) (*internalv1.NamespaceState, namespaces.Route, error) {
 	principal, ok := tenancy.FromContext(ctx)
 	if !ok {
-		return nil, catalog.Route{}, tenancy.ErrUnauthenticated
+		return nil, namespaces.Route{}, tenancy.ErrUnauthenticated
 	}
 	counted, err := e.meter.Admit(ctx, principal, 1, 0)
 	if err != nil {
-		return nil, catalog.Route{}, err
+		return nil, namespaces.Route{}, err
 	}
 	place, err := e.catalog.Route(ctx, principal.Tenant, namespace)
 	if err != nil {
-		return nil, catalog.Route{}, err
+		return nil, namespaces.Route{}, err
 	}
 	a := &admitted{tenant: principal.Tenant, namespace: namespace, route: place, consistency: c}
 	record, err := as[*internalv1.NamespaceState](e.follow(ctx, a, func(ctx context.Context) (proto.Message, error) {
@@ -76,7 +76,7 @@ func (e *Executor) Counters(ctx context.Context, namespace string, c shards.Cons
 		return response, err
 	}))
 	if err != nil {
-		return nil, catalog.Route{}, err
+		return nil, namespaces.Route{}, err
 	}
 	counted.Answered(meter.Cost{ReadUnits: 1})
 	return record, a.route, nil

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/procedures/lock"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -49,7 +49,7 @@ func (e *Executor) waitInQueue(ctx context.Context, a *admitted, response proto.
 	switch {
 	case failed == nil || isClaimGone(failed):
 		return nil, err
-	case errors.As(failed, new(*catalog.ElsewhereError)): // the claim has moved with its namespace
+	case errors.As(failed, new(*namespaces.ElsewhereError)): // the claim has moved with its namespace
 		return nil, stillQueued(failed)
 	default: // the claim may still be granted before it times out
 		return nil, fmt.Errorf("%w: leave the wait queue: %w", shards.ErrOutcomeUnknown, failed)

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -28,8 +28,8 @@ const (
 
 // Catalog looks up the records that rows refer to.
 type Catalog interface {
-	Tenant(ctx context.Context, id tenancy.TenantID) (*catalog.Tenant, error)
-	APIKey(ctx context.Context, id string) (*catalog.APIKey, error)
+	Tenant(ctx context.Context, id tenancy.TenantID) (*tenants.Tenant, error)
+	APIKey(ctx context.Context, id string) (*tenants.APIKey, error)
 }
 
 // Service implements flotilla.v1.TopService.

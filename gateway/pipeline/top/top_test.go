@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -27,12 +27,12 @@ import (
 // numbered is a fake catalog in which every tenant has the same numeric ID.
 type numbered tenancy.TenantNumber
 
-func (n numbered) Tenant(context.Context, tenancy.TenantID) (*catalog.Tenant, error) {
-	return &catalog.Tenant{Number: tenancy.TenantNumber(n)}, nil
+func (n numbered) Tenant(context.Context, tenancy.TenantID) (*tenants.Tenant, error) {
+	return &tenants.Tenant{Number: tenancy.TenantNumber(n)}, nil
 }
 
-func (numbered) APIKey(context.Context, string) (*catalog.APIKey, error) {
-	return nil, catalog.ErrAPIKeyNotFound
+func (numbered) APIKey(context.Context, string) (*tenants.APIKey, error) {
+	return nil, tenants.ErrAPIKeyNotFound
 }
 
 // startCluster starts one traffic tracker per node, and connects the trackers. The absent argument names additional nodes that have no

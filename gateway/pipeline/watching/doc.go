@@ -23,7 +23,7 @@
 //     B's history, apart from a bounded buffer.
 //  6. Watches.Next returns and meters the change (counted.go), and the protocol handler sends it.
 //  7. If B fails, resume.go moves the watch. beginAway in remote.go tries nodes in the order of Hosts in
-//     placement/catalog/directory.go, but those in A's region first. The watch resumes at the recorded revision, and skips
+//     placement/catalog/cluster/directory.go, but those in A's region first. The watch resumes at the recorded revision, and skips
 //     events that were already delivered. The client notices only if no node is found in time, or if all keep
 //     failing at the same revision (interruptions.go). The watch then fails with the revision to resume from.
 //  8. If the namespace moves, the shard cancels the watch with an error. Place.Find finds the new shard

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/masterkeys"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -24,7 +24,7 @@ type authHandler struct {
 	*API
 
 	mu     sync.Mutex
-	key    *catalog.TokenKey
+	key    *masterkeys.TokenKey
 	keyHad time.Time
 }
 
@@ -93,7 +93,7 @@ func (h *authHandler) WhoAmI(ctx context.Context, _ *flotillav1.WhoAmIRequest) (
 }
 
 // signingKey returns the current token signing key.
-func (h *authHandler) signingKey(ctx context.Context) (*catalog.TokenKey, error) {
+func (h *authHandler) signingKey(ctx context.Context) (*masterkeys.TokenKey, error) {
 	h.mu.Lock()
 	key, had := h.key, h.keyHad
 	h.mu.Unlock()

@@ -20,7 +20,9 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
 	"github.com/flotillakv/flotilla/gateway/pipeline/traces"
 	"github.com/flotillakv/flotilla/gateway/protocols/etcd"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/masterkeys"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -30,7 +32,7 @@ import (
 )
 
 // stubEngine completes puts immediately, and supports nothing else.
-type stubEngine struct{ key catalog.APIKey }
+type stubEngine struct{ key tenants.APIKey }
 
 var errStub = errors.New("not in the stub")
 
@@ -55,26 +57,26 @@ func (*stubEngine) HasReplica(shards.ShardID) bool { return true }
 
 func (*stubEngine) Leader(shards.ShardID) (node string, term uint64) { return "", 1 }
 
-func (*stubEngine) Route(context.Context, tenancy.TenantID, string) (catalog.Route, error) {
-	return catalog.Route{Namespace: 1, Shard: 2, Epoch: 1}, nil
+func (*stubEngine) Route(context.Context, tenancy.TenantID, string) (namespaces.Route, error) {
+	return namespaces.Route{Namespace: 1, Shard: 2, Epoch: 1}, nil
 }
 
-func (*stubEngine) Forget(tenancy.TenantID, string, catalog.Route) {}
+func (*stubEngine) Forget(tenancy.TenantID, string, namespaces.Route) {}
 
 func (*stubEngine) Note(context.Context, tenancy.TenantRef, string, string) error { return nil }
 
-func (e *stubEngine) APIKey(context.Context, string) (*catalog.APIKey, error) { return &e.key, nil }
+func (e *stubEngine) APIKey(context.Context, string) (*tenants.APIKey, error) { return &e.key, nil }
 
-func (*stubEngine) Tenant(context.Context, tenancy.TenantID) (*catalog.Tenant, error) {
-	return &catalog.Tenant{ID: "tenant", State: catalog.TenantActive, Limits: tenancy.Limits{}.WithDefaults()}, nil
+func (*stubEngine) Tenant(context.Context, tenancy.TenantID) (*tenants.Tenant, error) {
+	return &tenants.Tenant{ID: "tenant", State: tenants.Active, Limits: tenancy.Limits{}.WithDefaults()}, nil
 }
 
-func (*stubEngine) TokenKey(context.Context, string) (*catalog.TokenKey, error) {
+func (*stubEngine) TokenKey(context.Context, string) (*masterkeys.TokenKey, error) {
 	return nil, tenancy.ErrUnauthenticated
 }
 
-func (*stubEngine) Issuers(context.Context, tenancy.TenantID) (*catalog.Issuers, error) {
-	return &catalog.Issuers{}, nil
+func (*stubEngine) Issuers(context.Context, tenancy.TenantID) (*tenants.Issuers, error) {
+	return &tenants.Issuers{}, nil
 }
 
 func (*stubEngine) Term(shards.ShardID) uint64 { return 1 }
@@ -104,7 +106,7 @@ func BenchmarkPut(b *testing.B) {
 	key, token, err := auth.GenerateAPIKey(rand.Reader)
 	require.NoError(b, err)
 	hash := key.Hash()
-	engine := &stubEngine{catalog.APIKey{ID: key.ID(), Tenant: "tenant", SecretHash: hash[:], Permissions: tenancy.FullAccess()}}
+	engine := &stubEngine{tenants.APIKey{ID: key.ID(), Tenant: "tenant", SecretHash: hash[:], Permissions: tenancy.FullAccess()}}
 	newPort := func(tracing *traces.Tracer) *etcd.Server {
 		port := etcd.New(etcd.Config{TempDir: b.TempDir(), Tracing: tracing},
 			route.NewExecutor(route.NewRouter(route.RouterConfig{Local: engine, Tracing: tracing}), engine, nil), engine,

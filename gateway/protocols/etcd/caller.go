@@ -18,6 +18,9 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
 	"github.com/flotillakv/flotilla/gateway/pipeline/unread"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/etcdusers"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -25,7 +28,7 @@ import (
 type caller struct {
 	principal *tenancy.Principal
 	namespace string
-	place     catalog.Route
+	place     namespaces.Route
 	// answer reserves memory for a unary response until the client reads it.
 	answer hold
 	// operator is true for an operator. The other fields are then unset.
@@ -85,9 +88,9 @@ func connectionOf(ctx context.Context) *meter.Connection {
 
 // placeOf returns the route of the caller's namespace. Some procedures describe a namespace without checking a
 // permission, so callers with no access to it are rejected here, whether or not it exists.
-func (d *resolver) placeOf(ctx context.Context, principal *tenancy.Principal, namespace string) (catalog.Route, error) {
+func (d *resolver) placeOf(ctx context.Context, principal *tenancy.Principal, namespace string) (namespaces.Route, error) {
 	if !principal.Permissions.Reach(namespace) {
-		return catalog.Route{}, tenancy.ErrPermissionDenied
+		return namespaces.Route{}, tenancy.ErrPermissionDenied
 	}
 	return d.exec.Place(ctx, namespace)
 }
@@ -149,9 +152,9 @@ func (d *resolver) byCertificate(ctx context.Context, leaf *x509.Certificate) (*
 }
 
 // user finds the tenant of a user that an operator has added, or returns catalog.ErrEtcdUserNotFound.
-func (d *resolver) user(ctx context.Context, name string) (*catalog.Tenant, error) {
-	if d.catalog == nil || name == "" || len(name) > catalog.EtcdNameBytesMax {
-		return nil, catalog.ErrEtcdUserNotFound
+func (d *resolver) user(ctx context.Context, name string) (*tenants.Tenant, error) {
+	if d.catalog == nil || name == "" || len(name) > etcdusers.NameBytesMax {
+		return nil, etcdusers.ErrUserNotFound
 	}
 	return d.catalog.EtcdUser(ctx, name)
 }

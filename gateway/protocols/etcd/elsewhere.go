@@ -4,7 +4,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 )
 
 // elsewhereStatus reports that another cluster serves the namespace, in a way that makes clientv3 fail over if it has the
@@ -12,7 +12,7 @@ import (
 //
 // clientv3 does not retry a write that fails with Unavailable. It does retry any call that fails with Canceled on the next
 // endpoint, as long as its own context is live. That code is safe here only because nothing was applied.
-type elsewhereStatus struct{ away *catalog.ElsewhereError } //nolint:errname // it is named for what grpc makes of it
+type elsewhereStatus struct{ away *namespaces.ElsewhereError } //nolint:errname // it is named for what grpc makes of it
 
 func (e elsewhereStatus) Error() string {
 	return "flotilla: " + e.away.Error() + ": nothing was applied, send the request there"

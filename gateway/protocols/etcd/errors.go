@@ -10,7 +10,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/apierr"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/etcdusers"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -58,12 +59,12 @@ var table = []row{
 	{tooLarge("txn_operations_max", "txn_operations_total_max"), rpctypes.ErrGRPCTooManyOps},
 	{tooLarge("value_bytes_max", "request_bytes_max"), rpctypes.ErrGRPCRequestTooLarge},
 	{storesTooMuch, rpctypes.ErrGRPCNoSpace},
-	{is(catalog.ErrEtcdUserExists), rpctypes.ErrGRPCUserAlreadyExist},
-	{is(catalog.ErrEtcdUserNotFound), rpctypes.ErrGRPCUserNotFound},
-	{is(catalog.ErrEtcdRoleExists), rpctypes.ErrGRPCRoleAlreadyExist},
-	{is(catalog.ErrEtcdRoleNotFound), rpctypes.ErrGRPCRoleNotFound},
-	{is(catalog.ErrEtcdRoleNotGranted), rpctypes.ErrGRPCRoleNotGranted},
-	{is(catalog.ErrEtcdPermissionNotGranted), rpctypes.ErrGRPCPermissionNotGranted},
+	{is(etcdusers.ErrUserExists), rpctypes.ErrGRPCUserAlreadyExist},
+	{is(etcdusers.ErrUserNotFound), rpctypes.ErrGRPCUserNotFound},
+	{is(etcdusers.ErrRoleExists), rpctypes.ErrGRPCRoleAlreadyExist},
+	{is(etcdusers.ErrRoleNotFound), rpctypes.ErrGRPCRoleNotFound},
+	{is(etcdusers.ErrRoleNotGranted), rpctypes.ErrGRPCRoleNotGranted},
+	{is(etcdusers.ErrPermissionNotGranted), rpctypes.ErrGRPCPermissionNotGranted},
 }
 
 // Errors that have no etcd equivalent.
@@ -127,7 +128,7 @@ func toStatus(err error) (told error, fault bool) {
 	}](err); ok {
 		return err, false
 	}
-	if away, ok := errors.AsType[*catalog.ElsewhereError](err); ok {
+	if away, ok := errors.AsType[*namespaces.ElsewhereError](err); ok {
 		return elsewhereStatus{away}, false
 	}
 	for i := range table {

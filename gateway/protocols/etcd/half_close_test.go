@@ -12,7 +12,7 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/protocols/etcd"
 	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
@@ -20,7 +20,7 @@ func TestAHalfClosedStreamEndsAfterItsLastWatch(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		s := serve(t, etcd.Config{StreamsMax: 1})
 		key := s.newTenant("acme")
-		_, err := s.catalog.SetTenantLimits(t.Context(), "acme", catalog.TenantLimits{Own: &flotillav1.Limits{WatchStreamsMax: 1}})
+		_, err := s.catalog.SetTenantLimits(t.Context(), "acme", tenants.LimitsUpdate{Own: &flotillav1.Limits{WatchStreamsMax: 1}})
 		require.NoError(t, err)
 		ctx, cancel := context.WithTimeout(as(t.Context(), key), waitMax)
 		defer cancel()

@@ -15,7 +15,8 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
 	"github.com/flotillakv/flotilla/internal/pacing"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/etcdusers"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
@@ -33,7 +34,7 @@ func (s *Server) handleInHome(ctx context.Context, req any, handler grpc.UnaryHa
 		return nil, err
 	}
 	tenant, err := s.cfg.Catalog.EtcdHome(ctx, home)
-	if errors.Is(err, catalog.ErrEtcdUserNotFound) {
+	if errors.Is(err, etcdusers.ErrUserNotFound) {
 		switch req.(type) {
 		case *pb.RangeRequest:
 			return &pb.RangeResponse{Header: s.header(&caller{}, 0)}, nil
@@ -87,7 +88,7 @@ func homeOf(req any) ([]byte, error) {
 	case *pb.PutRequest:
 		keys = tenancy.OneKey(r.GetKey())
 	}
-	home, ok := catalog.EtcdHomeOf(keys.Start)
+	home, ok := etcdusers.HomeOf(keys.Start)
 	if !ok || len(keys.End) == 0 || bytes.Compare(keys.End, tenancy.KeysWith(keys.Start[:len(home)+2]).End) > 0 {
 		return nil, errNoHome
 	}
@@ -100,7 +101,7 @@ func spanOf(key, end []byte) tenancy.Span {
 }
 
 // openHome assigns a tenant to a prefix that has no owner yet.
-func (s *Server) openHome(ctx context.Context, home []byte) (*catalog.Tenant, error) {
+func (s *Server) openHome(ctx context.Context, home []byte) (*tenants.Tenant, error) {
 	if err := checkName("prefix", string(home)); err != nil {
 		return nil, err
 	}

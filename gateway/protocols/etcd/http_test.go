@@ -25,7 +25,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/unread"
 	"github.com/flotillakv/flotilla/gateway/protocols/etcd"
 	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
@@ -197,7 +197,7 @@ func TestJSONCallsAreMetered(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		s := serve(t, etcd.Config{})
 		c := s.web(s.newTenant("tenant"))
-		_, err := s.catalog.SetTenantLimits(t.Context(), "tenant", catalog.TenantLimits{Own: &flotillav1.Limits{
+		_, err := s.catalog.SetTenantLimits(t.Context(), "tenant", tenants.LimitsUpdate{Own: &flotillav1.Limits{
 			RequestsPerSecond: 1, RequestsBurst: 2,
 		}})
 		require.NoError(t, err)

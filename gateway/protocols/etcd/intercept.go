@@ -16,7 +16,7 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
 	"github.com/flotillakv/flotilla/gateway/pipeline/traces"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -42,7 +42,7 @@ type call struct {
 	intercept.Call
 	server   *Server
 	caller   caller
-	operator *catalog.Operator // nil unless the caller is an operator
+	operator *signin.Operator // nil unless the caller is an operator
 
 	handler           grpc.UnaryHandler
 	request, response any

@@ -15,7 +15,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
+	"github.com/flotillakv/flotilla/placement/catalog/backups"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -41,7 +43,7 @@ func TestKamajiTeardownLeavesNoData(t *testing.T) {
 		}
 		return user, user
 	}
-	var routes []catalog.Route
+	var routes []namespaces.Route
 	for i := range planes {
 		user, schema := names(i)
 		p.root.setUp(t, user, schema)
@@ -105,7 +107,7 @@ type iterator interface {
 }
 
 // rows counts the namespaces' stored rows, except the tombstone that rejects late commands for a deleted namespace.
-func (p *platform) rows(routes []catalog.Route) (rows int) {
+func (p *platform) rows(routes []namespaces.Route) (rows int) {
 	p.t.Helper()
 	for _, route := range routes {
 		view := p.store.Shard(uint64(route.Shard)).NewView()
@@ -200,7 +202,7 @@ func TestKamajiDeletesManyKeys(t *testing.T) {
 	require.EqualValues(t, txns*puts, deleted.GetDeleted())
 	require.Greater(t, deleted.GetHeader().GetRevision(), last.GetHeader().GetRevision()+1, "it took several revisions")
 	require.Empty(t, p.root.keys(t, "/big/"))
-	entries, _, err := p.catalog.ListAudit(t.Context(), catalog.AuditFilter{Actor: "operator:kamaji", Limit: 10})
+	entries, _, err := p.catalog.ListAudit(t.Context(), audit.Filter{Actor: "operator:kamaji", Limit: 10})
 	require.NoError(t, err)
 	entries = slices.DeleteFunc(entries, func(e *adminv1.AuditEntry) bool { return e.GetAct() != "etcd.KV.DeleteRange" })
 	require.Len(t, entries, 1)
@@ -216,7 +218,7 @@ func TestUserIsRestoredWithItsTenant(t *testing.T) {
 	id := from.tenantOf("default_a").ID
 	state, _, err := from.catalog.ExportTenant(ctx, id)
 	require.NoError(t, err)
-	restore := catalog.TenantRestore{ID: id, Backup: state, Digest: []byte("one"), Keys: state.GetApiKeys()}
+	restore := backups.TenantRestore{ID: id, Backup: state, Digest: []byte("one"), Keys: state.GetApiKeys()}
 	before := to.records()
 	for _, addedAgain := range []bool{false, true} {
 		if addedAgain {

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
@@ -39,7 +39,7 @@ func (s *kvServer) RangeStream(r *pb.RangeRequest, stream grpc.ServerStreamingSe
 			sent = true
 			return g.send(stream, hold.attach(part))
 		})
-		if away, ok := errors.AsType[*catalog.ElsewhereError](err); ok && sent {
+		if away, ok := errors.AsType[*namespaces.ElsewhereError](err); ok && sent {
 			return elsewhereStatus{away}.ofStream() // with the error from ofList, kube-apiserver would append pages to the chunks it has already received
 		}
 		return err

@@ -11,7 +11,7 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
 	"github.com/flotillakv/flotilla/gateway/protocols/etcd"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -20,7 +20,7 @@ func TestLeasesOfKeysWithATTLAreListedEvenAboveTheLeaseLimit(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
 	key := s.newTenant("acme")
-	must(t)(s.catalog.SetTenantLimits(t.Context(), "acme", catalog.TenantLimits{Own: &flotillav1.Limits{LeasesMax: 10}}))
+	must(t)(s.catalog.SetTenantLimits(t.Context(), "acme", tenants.LimitsUpdate{Own: &flotillav1.Limits{LeasesMax: 10}}))
 
 	exec := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: s.host}), s.catalog, s.meter)
 	ctx := tenancy.NewContext(t.Context(), &tenancy.Principal{

@@ -15,7 +15,7 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/protocols/etcd"
 	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
@@ -25,7 +25,7 @@ func TestRequestsOverTheRateLimit(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		s := serve(t, etcd.Config{})
 		ctx := as(t.Context(), s.newTenant("tenant"))
-		_, err := s.catalog.SetTenantLimits(t.Context(), "tenant", catalog.TenantLimits{Own: &flotillav1.Limits{
+		_, err := s.catalog.SetTenantLimits(t.Context(), "tenant", tenants.LimitsUpdate{Own: &flotillav1.Limits{
 			RequestsPerSecond: 2, RequestsBurst: 3,
 		}})
 		require.NoError(t, err)
@@ -67,7 +67,7 @@ func TestTenantConnectionLimit(t *testing.T) {
 	s := serve(t, etcd.Config{})
 	key := s.newTenant("tenant")
 	ctx := as(t.Context(), key)
-	_, err := s.catalog.SetTenantLimits(t.Context(), "tenant", catalog.TenantLimits{Own: &flotillav1.Limits{ConnectionsMax: 2}})
+	_, err := s.catalog.SetTenantLimits(t.Context(), "tenant", tenants.LimitsUpdate{Own: &flotillav1.Limits{ConnectionsMax: 2}})
 	require.NoError(t, err)
 	put := func(conn *grpc.ClientConn) error {
 		_, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("a")})
@@ -157,7 +157,7 @@ func TestRaisedSizeLimitsApply(t *testing.T) {
 		return []error{rpctypes.Error(value), rpctypes.Error(txn)}
 	}
 	require.Equal(t, []error{rpctypes.ErrRequestTooLarge, rpctypes.ErrRequestTooLarge}, write())
-	_, err := s.catalog.SetTenantLimits(t.Context(), "tenant", catalog.TenantLimits{Own: &flotillav1.Limits{ValueBytesMax: 3 << 20}})
+	_, err := s.catalog.SetTenantLimits(t.Context(), "tenant", tenants.LimitsUpdate{Own: &flotillav1.Limits{ValueBytesMax: 3 << 20}})
 	require.NoError(t, err)
 	require.Equal(t, []error{nil, nil}, write())
 	_, err = kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{put("a", 3<<20), put("b", 1<<20)}})

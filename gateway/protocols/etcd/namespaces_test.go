@@ -12,7 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -63,7 +63,7 @@ func TestPortOrTLSServerNameGrantsNoExtraAccess(t *testing.T) {
 	key := p.newTenant("acme")
 	must(t)(p.catalog.CreateNamespaces(ctx, "acme", []string{"events", "prod", "prod-events"}, tenancy.Limits{}.WithDefaults()))
 	const narrow = "abcdefghijklmnop"
-	must(t)(p.catalog.CreateAPIKey(ctx, catalog.APIKey{ID: narrow, Tenant: "acme", Permissions: tenancy.Permissions{{Actions: tenancy.ActionWrite, Namespace: "default"}}}))
+	must(t)(p.catalog.CreateAPIKey(ctx, tenants.APIKey{ID: narrow, Tenant: "acme", Permissions: tenancy.Permissions{{Actions: tenancy.ActionWrite, Namespace: "default"}}}))
 	require.NoError(t, p.connect(narrow).put(t, "k"))
 	require.ErrorIs(t, p.connectTo(p.address, eventsHost, narrow).put(t, "k"), rpctypes.ErrGRPCPermissionDenied)
 

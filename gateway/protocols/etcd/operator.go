@@ -14,7 +14,9 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/access"
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
+	"github.com/flotillakv/flotilla/placement/catalog/etcdusers"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
@@ -32,30 +34,30 @@ type Operators struct {
 //
 //nolint:gochecknoglobals // a table that nothing changes
 var operatorCalls = map[string]adminv1.OperatorRole{
-	"Cluster/MemberList":        catalog.RoleViewer,
-	"Auth/AuthStatus":           catalog.RoleViewer,
-	"Auth/AuthEnable":           catalog.RoleViewer, // authentication is always enabled
-	"Auth/AuthDisable":          catalog.RoleViewer, // always rejected
-	"Auth/UserGet":              catalog.RoleViewer,
-	"Auth/UserList":             catalog.RoleViewer,
-	"Auth/RoleGet":              catalog.RoleViewer,
-	"Auth/RoleList":             catalog.RoleViewer,
-	"Auth/UserAdd":              catalog.RoleOperator,
-	"Auth/UserChangePassword":   catalog.RoleOperator,
-	"Auth/UserGrantRole":        catalog.RoleOperator,
-	"Auth/UserRevokeRole":       catalog.RoleOperator,
-	"Auth/RoleAdd":              catalog.RoleOperator,
-	"Auth/RoleDelete":           catalog.RoleOperator,
-	"Auth/RoleGrantPermission":  catalog.RoleOperator,
-	"Auth/RoleRevokePermission": catalog.RoleOperator,
-	"KV/Range":                  catalog.RoleOperator, // this role can create tenant API keys anyway
-	"KV/Put":                    catalog.RoleOperator,
-	"KV/DeleteRange":            catalog.RoleOperator,
-	"Auth/UserDelete":           catalog.RoleOwner, // it deletes a tenant
+	"Cluster/MemberList":        signin.RoleViewer,
+	"Auth/AuthStatus":           signin.RoleViewer,
+	"Auth/AuthEnable":           signin.RoleViewer, // authentication is always enabled
+	"Auth/AuthDisable":          signin.RoleViewer, // always rejected
+	"Auth/UserGet":              signin.RoleViewer,
+	"Auth/UserList":             signin.RoleViewer,
+	"Auth/RoleGet":              signin.RoleViewer,
+	"Auth/RoleList":             signin.RoleViewer,
+	"Auth/UserAdd":              signin.RoleOperator,
+	"Auth/UserChangePassword":   signin.RoleOperator,
+	"Auth/UserGrantRole":        signin.RoleOperator,
+	"Auth/UserRevokeRole":       signin.RoleOperator,
+	"Auth/RoleAdd":              signin.RoleOperator,
+	"Auth/RoleDelete":           signin.RoleOperator,
+	"Auth/RoleGrantPermission":  signin.RoleOperator,
+	"Auth/RoleRevokePermission": signin.RoleOperator,
+	"KV/Range":                  signin.RoleOperator, // this role can create tenant API keys anyway
+	"KV/Put":                    signin.RoleOperator,
+	"KV/DeleteRange":            signin.RoleOperator,
+	"Auth/UserDelete":           signin.RoleOwner, // it deletes a tenant
 }
 
 // operator returns the calling operator, or nil if the caller does not claim to be one.
-func (d *resolver) operator(ctx context.Context) (*catalog.Operator, error) {
+func (d *resolver) operator(ctx context.Context) (*signin.Operator, error) {
 	if len(d.operators.Names) == 0 {
 		return nil, nil //nolint:nilnil // the caller is a tenant
 	}
@@ -80,7 +82,7 @@ func (d *resolver) operator(ctx context.Context) (*catalog.Operator, error) {
 }
 
 // operatorByKey authenticates an operator. It returns nil if text is not a credential for one of this port's operators.
-func (d *resolver) operatorByKey(ctx context.Context, text string) (*catalog.Operator, error) {
+func (d *resolver) operatorByKey(ctx context.Context, text string) (*signin.Operator, error) {
 	key, malformed := auth.ParseOperatorKey(text)
 	if malformed != nil || !slices.Contains(d.operators.Names, key.Name()) {
 		return nil, nil //nolint:nilnil,nilerr // it is looked up as a tenant's
@@ -99,11 +101,11 @@ func (s *Server) handleOperator(ctx context.Context, c *call) (any, error) {
 	}
 	if o.Role < least {
 		return nil, status.Errorf(codes.PermissionDenied, "flotilla: %s requires the role %s, but the operator %s has the role %s",
-			procedure, catalog.RoleName(least), o.Name, catalog.RoleName(o.Role))
+			procedure, signin.RoleName(least), o.Name, signin.RoleName(o.Role))
 	}
 	ctx, cancel := context.WithTimeout(ctx, intercept.TimeoutMax)
 	defer cancel()
-	ctx = catalog.WithAct(ctx, catalog.Act{Actor: actor, Address: c.Peer, RequestID: c.ID(), Procedure: "etcd." + strings.ReplaceAll(procedure, "/", ".")})
+	ctx = audit.WithAct(ctx, audit.Act{Actor: actor, Address: c.Peer, RequestID: c.ID(), Procedure: "etcd." + strings.ReplaceAll(procedure, "/", ".")})
 	if strings.HasPrefix(procedure, "KV/") {
 		return s.handleInHome(ctx, c.request, c.handler)
 	}
@@ -119,7 +121,7 @@ func notForOperators(method string) error {
 
 // authFailed converts a failed login to etcd's generic authentication error.
 func authFailed(err error) error {
-	if errors.Is(err, tenancy.ErrUnauthenticated) || errors.Is(err, catalog.ErrEtcdUserNotFound) {
+	if errors.Is(err, tenancy.ErrUnauthenticated) || errors.Is(err, etcdusers.ErrUserNotFound) {
 		return rpctypes.ErrGRPCAuthFailed
 	}
 	return err

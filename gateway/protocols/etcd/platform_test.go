@@ -23,6 +23,9 @@ import (
 	"github.com/flotillakv/flotilla/gateway/protocols/etcd"
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -56,17 +59,17 @@ func newPlatform(t *testing.T) *platform {
 	p := &platform{served: &served{t: t, metrics: metrics}, operators: make(map[string]string)}
 	p.host, p.store = shardstest.StartWithStore(t, metrics, data...)
 	var err error
-	p.catalog, err = catalog.New(catalogtest.NewHost(p.host), catalog.NewDirectory(), catalog.Config{}, time.Now, log)
+	p.catalog, err = catalog.New(catalogtest.NewHost(p.host), cluster.NewDirectory(), catalog.Config{}, time.Now, log)
 	require.NoError(t, err)
 	bootstrap := catalogtest.Bootstrap(data...)
 	bootstrap.Node.Level = machine.Level
 	require.NoError(t, p.catalog.EnsureCluster(t.Context(), bootstrap))
 	p.meter = meter.New(meter.Config{NodeID: catalogtest.NodeID, Ledger: p.catalog, BootID: catalogtest.BootID}, metrics)
-	for name, role := range map[string]adminv1.OperatorRole{"kamaji": catalog.RoleOwner, "other": catalog.RoleOwner, "eve": catalog.RoleOperator, "dash": catalog.RoleViewer} {
+	for name, role := range map[string]adminv1.OperatorRole{"kamaji": signin.RoleOwner, "other": signin.RoleOwner, "eve": signin.RoleOperator, "dash": signin.RoleViewer} {
 		key, text, err := auth.GenerateOperatorKey(name, rand.Reader)
 		require.NoError(t, err)
 		hash := key.Hash()
-		_, err = p.catalog.CreateOperator(t.Context(), catalog.Operator{Name: name, SecretHash: hash[:], Role: role})
+		_, err = p.catalog.CreateOperator(t.Context(), signin.Operator{Name: name, SecretHash: hash[:], Role: role})
 		require.NoError(t, err)
 		p.operators[name] = text
 	}
@@ -230,7 +233,7 @@ func (c client) tearDown(t *testing.T, user, schema string, first int) {
 }
 
 // tenantOf returns the tenant of an etcd user.
-func (p *platform) tenantOf(user string) *catalog.Tenant {
+func (p *platform) tenantOf(user string) *tenants.Tenant {
 	p.t.Helper()
 	tenant, err := p.catalog.EtcdUser(p.t.Context(), user)
 	require.NoError(p.t, err)

@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/flotillakv/flotilla/gateway/protocols/etcd"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
@@ -26,7 +26,7 @@ func TestFullNamespace(t *testing.T) {
 			conn := dial(t, s.address)
 			kv, maintenance := pb.NewKVClient(conn), pb.NewMaintenanceClient(conn)
 			full, other := as(t.Context(), s.newTenant("full")), as(t.Context(), s.newTenant("other"))
-			_, err := s.catalog.SetTenantLimits(t.Context(), "full", catalog.TenantLimits{Own: limits})
+			_, err := s.catalog.SetTenantLimits(t.Context(), "full", tenants.LimitsUpdate{Own: limits})
 			require.NoError(t, err)
 			put := func(ctx context.Context, key string) error {
 				_, err := kv.Put(ctx, &pb.PutRequest{Key: []byte(key), Value: []byte("123")})

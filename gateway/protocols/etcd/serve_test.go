@@ -25,6 +25,7 @@ import (
 	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
 	"github.com/flotillakv/flotilla/shards/shardstest"
@@ -170,7 +171,7 @@ func (s *served) newKey(tenant tenancy.TenantID, begins string) string {
 			continue
 		}
 		hash := key.Hash()
-		_, err = s.catalog.CreateAPIKey(s.t.Context(), catalog.APIKey{ID: key.ID(), Tenant: tenant, SecretHash: hash[:]})
+		_, err = s.catalog.CreateAPIKey(s.t.Context(), tenants.APIKey{ID: key.ID(), Tenant: tenant, SecretHash: hash[:]})
 		require.NoError(s.t, err)
 		return text
 	}

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/gateway/protocols/etcd"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
@@ -29,7 +29,7 @@ func TestSnapshotHasTheLeasesOfItsKeys(t *testing.T) {
 	s := serve(t, etcd.Config{})
 	conn := dial(t, s.address)
 	ctx, stop := context.WithCancel(as(t.Context(), s.newTenant("tenant")))
-	_, err := s.catalog.SetTenantLimits(t.Context(), "tenant", catalog.TenantLimits{Own: &flotillav1.Limits{RangeKeysMax: 4}})
+	_, err := s.catalog.SetTenantLimits(t.Context(), "tenant", tenants.LimitsUpdate{Own: &flotillav1.Limits{RangeKeysMax: 4}})
 	require.NoError(t, err)
 	fill(ctx, t, conn, 200, 1)
 	var churning sync.WaitGroup

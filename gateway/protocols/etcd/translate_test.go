@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/testing/protocmp"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/watch"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -44,7 +44,7 @@ func TestKeyRange(t *testing.T) {
 
 func newTestServer() (*Server, *caller) {
 	s := &Server{cfg: Config{}.withDefaults(), identity: newIdentity("cluster", "node")}
-	return s, &caller{place: catalog.Route{Namespace: 1024, Shard: 2}}
+	return s, &caller{place: namespaces.Route{Namespace: 1024, Shard: 2}}
 }
 
 // The etcd cluster ID is derived from the Flotilla cluster and the namespace, so all nodes report the same ID. Each node has its own stable

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/gateway/protocols/etcd"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/usage"
 	"github.com/flotillakv/flotilla/proto/gen/etcd/v3electionpb"
 	"github.com/flotillakv/flotilla/proto/gen/etcd/v3lockpb"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -207,7 +207,7 @@ func (s *served) usage(tenant tenancy.TenantID) *flotillav1.Usage {
 	require.NoError(s.t, err)
 	sum := &flotillav1.Usage{}
 	for _, hour := range hours {
-		catalog.AddUsage(sum, hour)
+		usage.Add(sum, hour)
 	}
 	sum.BytesIn, sum.BytesOut, sum.WatchSeconds = 0, 0, 0
 	return sum

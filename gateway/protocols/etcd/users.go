@@ -15,12 +15,13 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/etcdusers"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// Operators manage users and roles. The catalog maps each user to a tenant. See placement/catalog/etcd_user.go.
+// Operators manage users and roles. The catalog maps each user to a tenant. See placement/catalog/etcdusers/user.go.
 
 const (
 	// rootName is the user and the role that may do everything in etcd.
@@ -197,7 +198,7 @@ func (s *authServer) RoleRevokePermission(ctx context.Context, r *pb.AuthRoleRev
 	header, err := s.manage(ctx, "RoleRevokePermission", func(c *catalog.Catalog) error {
 		prefix, ok := prefixOf(r.GetKey(), r.GetRangeEnd())
 		if !ok {
-			return catalog.ErrEtcdPermissionNotGranted
+			return etcdusers.ErrPermissionNotGranted
 		}
 		return c.RevokeEtcdPermission(ctx, cut(r.GetRole()), prefix)
 	})
@@ -212,12 +213,12 @@ func unmapped(what, advice string) error {
 var errRoot = unmapped("a user or role named root", "use an operator instead: see `flotilla operator create` and --etcd-operators")
 
 // cut truncates a name for lookup, so that an overlong name is simply not found.
-func cut(name string) string { return name[:min(len(name), catalog.EtcdNameBytesMax+1)] }
+func cut(name string) string { return name[:min(len(name), etcdusers.NameBytesMax+1)] }
 
 // checkName rejects a new name that cannot be displayed as is.
 func checkName(what, name string) error {
-	if len(name) > catalog.EtcdNameBytesMax || !utf8.ValidString(name) || strings.ContainsFunc(name, func(r rune) bool { return !unicode.IsPrint(r) }) {
-		return status.Errorf(codes.InvalidArgument, "flotilla: the name of a %s can have at most %d bytes of printable text", what, catalog.EtcdNameBytesMax)
+	if len(name) > etcdusers.NameBytesMax || !utf8.ValidString(name) || strings.ContainsFunc(name, func(r rune) bool { return !unicode.IsPrint(r) }) {
+		return status.Errorf(codes.InvalidArgument, "flotilla: the name of a %s can have at most %d bytes of printable text", what, etcdusers.NameBytesMax)
 	}
 	return nil
 }
@@ -240,16 +241,16 @@ func (s *authServer) checkUserName(name string) error {
 }
 
 // password returns a new password's stored form.
-func (s *authServer) password(ctx context.Context, text, hashed string) (catalog.EtcdPassword, error) {
+func (s *authServer) password(ctx context.Context, text, hashed string) (etcdusers.Password, error) {
 	if hashed != "" {
-		return catalog.EtcdPassword{}, unmapped("a pre-hashed password", "send the password itself")
+		return etcdusers.Password{}, unmapped("a pre-hashed password", "send the password itself")
 	}
 	if text == "" {
-		return catalog.EtcdPassword{}, nil
+		return etcdusers.Password{}, nil
 	}
 	salt := []byte(rand.Text())
 	secret, err := s.resolver.auth.DeriveSecret(ctx, text, salt)
-	return catalog.EtcdPassword{Salt: salt, SecretHash: secret.Hash()}, err
+	return etcdusers.Password{Salt: salt, SecretHash: secret.Hash()}, err
 }
 
 // prefixOf converts a range to a prefix, if possible.
@@ -257,7 +258,7 @@ func prefixOf(key, end []byte) (prefix []byte, ok bool) {
 	if isFromKey(end) && (len(key) == 0 || isFromKey(key)) {
 		return nil, true
 	}
-	if home, ok := catalog.EtcdHomeOf(key); ok && len(key) == len(home)+2 && string(end) == `\0` {
+	if home, ok := etcdusers.HomeOf(key); ok && len(key) == len(home)+2 && string(end) == `\0` {
 		return key, true // older versions of Kamaji end a prefix with these two characters
 	}
 	return key, len(key) > 0 && bytes.Equal(end, rangeEndOf(key))

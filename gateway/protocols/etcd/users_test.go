@@ -11,7 +11,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -23,16 +25,16 @@ func TestUserManagementRequiresTheRightOperatorRole(t *testing.T) {
 	anybody := p.connect("")
 	// The requests are empty or name nothing that exists, so that no call affects a later call.
 	for least, calls := range map[adminv1.OperatorRole][]string{
-		catalog.RoleViewer: {"Auth/UserGet", "Auth/UserList", "Auth/RoleGet", "Auth/RoleList", "Auth/AuthEnable"},
-		catalog.RoleOperator: {
+		signin.RoleViewer: {"Auth/UserGet", "Auth/UserList", "Auth/RoleGet", "Auth/RoleList", "Auth/AuthEnable"},
+		signin.RoleOperator: {
 			"Auth/UserAdd", "Auth/UserChangePassword", "Auth/UserGrantRole", "Auth/UserRevokeRole", "Auth/RoleAdd", "Auth/RoleDelete",
 			"Auth/RoleGrantPermission", "Auth/RoleRevokePermission", "KV/Range", "KV/Put", "KV/DeleteRange",
 		},
-		catalog.RoleOwner: {"Auth/UserDelete"},
+		signin.RoleOwner: {"Auth/UserDelete"},
 	} {
 		for _, call := range calls {
 			method, empty := "/etcdserverpb."+call, &pb.AuthStatusRequest{}
-			for name, role := range map[string]adminv1.OperatorRole{"dash": catalog.RoleViewer, "eve": catalog.RoleOperator, "kamaji": catalog.RoleOwner} {
+			for name, role := range map[string]adminv1.OperatorRole{"dash": signin.RoleViewer, "eve": signin.RoleOperator, "kamaji": signin.RoleOwner} {
 				err := anybody.conn.Invoke(as(ctx, p.operators[name]), method, empty, &pb.AuthEnableResponse{})
 				require.Equal(t, role < least, status.Code(err) == codes.PermissionDenied, "%s by %s: %v", call, name, err)
 			}
@@ -53,7 +55,7 @@ func TestUserManagementRequiresTheRightOperatorRole(t *testing.T) {
 	require.ErrorIs(t, login("kamaji", strings.Replace(p.operators["eve"], "eve", "kamaji", 1)), rpctypes.ErrGRPCAuthFailed)
 	require.ErrorIs(t, p.connect("eve").addUser(t, "b"), rpctypes.ErrGRPCAuthFailed, "no certificate name is mapped to the operator eve")
 
-	entries, _, err := p.catalog.ListAudit(ctx, catalog.AuditFilter{Actor: "operator:kamaji", Limit: 10})
+	entries, _, err := p.catalog.ListAudit(ctx, audit.Filter{Actor: "operator:kamaji", Limit: 10})
 	require.NoError(t, err)
 	var acts []string
 	for _, entry := range entries {
@@ -201,7 +203,7 @@ func TestRevokedSecretStaysRevoked(t *testing.T) {
 	p, ctx := newPlatform(t), t.Context()
 	p.root.setUp(t, "a", "a")
 	keyID := func() string { return p.tenantOf("a").EtcdUser.GetKeyId() }
-	_, _, err := p.catalog.RotateAPIKey(ctx, keyID(), catalog.APIKey{ID: "successor", Tenant: "a"}, 0)
+	_, _, err := p.catalog.RotateAPIKey(ctx, keyID(), tenants.APIKey{ID: "successor", Tenant: "a"}, 0)
 	require.ErrorContains(t, err, "cannot be rotated")
 
 	require.NoError(t, p.catalog.RevokeAPIKey(ctx, "a", keyID()))

@@ -11,6 +11,8 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -71,7 +73,7 @@ func (a *administration) deleteNamespaces(ctx context.Context, tenant tenancy.Te
 }
 
 func checkNames(names []string) error {
-	if n := len(names); n == 0 || n > catalog.NamespacesCreatedMax {
+	if n := len(names); n == 0 || n > namespaces.CreatedMax {
 		return &mvcc.InvalidError{Field: "names", Message: "must contain 1 to 100 names"}
 	}
 	return nil
@@ -107,7 +109,7 @@ func page(size uint32, token string) (limit uint64, err error) {
 	return min(uint64(size), pageSizeMax), nil
 }
 
-func namespacesOf(list []catalog.Namespace) []*flotillav1.Namespace {
+func namespacesOf(list []namespaces.Namespace) []*flotillav1.Namespace {
 	out := make([]*flotillav1.Namespace, len(list))
 	for i, ns := range list {
 		out[i] = &flotillav1.Namespace{
@@ -166,7 +168,7 @@ func (a *administration) createAPIKey(ctx context.Context, tenant tenancy.Tenant
 }
 
 // awsKeyOf returns the AWS access key for a new API key, or nil if none was requested. It records the master key in key.
-func (a *administration) awsKeyOf(ctx context.Context, key *catalog.APIKey, wanted bool) (*flotillav1.AWSPair, error) {
+func (a *administration) awsKeyOf(ctx context.Context, key *tenants.APIKey, wanted bool) (*flotillav1.AWSPair, error) {
 	if !wanted {
 		return nil, nil //nolint:nilnil // none
 	}
@@ -179,13 +181,13 @@ func (a *administration) awsKeyOf(ctx context.Context, key *catalog.APIKey, want
 }
 
 // newAPIKey generates a key without storing it, and also returns its secret form.
-func newAPIKey(ctx context.Context, tenant tenancy.TenantID) (*catalog.APIKey, string, error) {
+func newAPIKey(ctx context.Context, tenant tenancy.TenantID) (*tenants.APIKey, string, error) {
 	key, secret, err := auth.GenerateAPIKey(rand.Reader)
 	if err != nil {
 		return nil, "", err
 	}
 	hash := key.Hash()
-	return &catalog.APIKey{ID: key.ID(), Tenant: tenant, SecretHash: hash[:], KeepsNamespaces: keepsNamespaces(ctx)}, secret, nil
+	return &tenants.APIKey{ID: key.ID(), Tenant: tenant, SecretHash: hash[:], KeepsNamespaces: keepsNamespaces(ctx)}, secret, nil
 }
 
 func checkDescription(text string) error {
@@ -226,7 +228,7 @@ func (a *administration) listAPIKeys(ctx context.Context, tenant tenancy.TenantI
 	return out, nil
 }
 
-func apiKeyOf(key *catalog.APIKey, used time.Time) *flotillav1.APIKey {
+func apiKeyOf(key *tenants.APIKey, used time.Time) *flotillav1.APIKey {
 	return &flotillav1.APIKey{
 		Id: key.ID, Description: key.Description, CreateTime: timestamppb.New(key.CreateTime), ExpireTime: timestampOf(key.Expire),
 		Permissions: key.Permissions.Proto(), LastUseTime: timestampOf(used), ReplacedBy: key.ReplacedBy,

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -73,7 +73,7 @@ func (a *administration) setAllowList(ctx context.Context, tenant tenancy.Tenant
 			return nil, err
 		}
 		if !list.Within(own) {
-			return nil, catalog.ErrWiderAccess
+			return nil, tenants.ErrWiderAccess
 		}
 	}
 	if err := checkLockout(ctx, req.GetKeyId(), list); err != nil && !req.GetForce() {
@@ -108,7 +108,7 @@ func (a *administration) newKeyAllowList(ctx context.Context, ranges []string) (
 	}
 	own, err := intercept.OwnAllowList(ctx, a.catalog)
 	if list = cmp.Or(list, own); !list.Within(own) {
-		return nil, catalog.ErrWiderAccess
+		return nil, tenants.ErrWiderAccess
 	}
 	return list, err
 }
@@ -122,5 +122,5 @@ func parseAllowList(field string, ranges []string) (*allowlist.List, error) {
 }
 
 func allowListOf(ranges []string) *flotillav1.AllowList {
-	return &flotillav1.AllowList{Ranges: ranges, Version: catalog.ListVersion(ranges)}
+	return &flotillav1.AllowList{Ranges: ranges, Version: tenants.ListVersion(ranges)}
 }

@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -58,8 +58,8 @@ type auditRequest interface {
 	GetPageToken() string
 }
 
-func auditFilter(req auditRequest) (catalog.AuditFilter, error) {
-	f := catalog.AuditFilter{
+func auditFilter(req auditRequest) (audit.Filter, error) {
+	f := audit.Filter{
 		Actor: req.GetActor(), Act: req.GetAct(), Subject: req.GetSubject(),
 		Before: req.GetPageToken(), Limit: int(min(cmp.Or(req.GetPageSize(), auditPageDefault), pageSizeMax)),
 	}
@@ -70,7 +70,7 @@ func auditFilter(req auditRequest) (catalog.AuditFilter, error) {
 		f.Until = req.GetEndTime().AsTime()
 	}
 	switch {
-	case f.Before != "" && !catalog.ValidAuditID(f.Before):
+	case f.Before != "" && !audit.ValidID(f.Before):
 		return f, &mvcc.InvalidError{Field: "page_token", Message: "must come from the previous response"}
 	case !f.Until.IsZero() && f.Until.Before(f.Since):
 		return f, &mvcc.InvalidError{Field: "end_time", Message: "must not be before start_time"}
@@ -101,13 +101,13 @@ func checkActor(actor string) error {
 	if len(actor) > actorBytesMax {
 		return &mvcc.InvalidError{Field: "actor", Message: fmt.Sprintf("must be at most %d bytes", actorBytesMax)}
 	}
-	if actor == "" || actor == catalog.ActorPlatform {
+	if actor == "" || actor == audit.ActorPlatform {
 		return nil
 	}
 	kinds := []string{"operator:", "key:", "issuer:", "user:", "node:"}
 	if !slices.ContainsFunc(kinds, func(kind string) bool { return strings.HasPrefix(actor, kind) }) {
 		return &mvcc.InvalidError{Field: "actor", Message: fmt.Sprintf(
-			"must start with one of %s, or be %s, an email address or an IP address", strings.Join(kinds, ", "), catalog.ActorPlatform)}
+			"must start with one of %s, or be %s, an email address or an IP address", strings.Join(kinds, ", "), audit.ActorPlatform)}
 	}
 	return nil
 }

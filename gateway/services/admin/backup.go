@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/internal/scheduling/yield"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/backups"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/proto/wire"
@@ -39,7 +39,7 @@ func (h *operatorHandler) BeginBackup(ctx context.Context, req *adminv1.BeginBac
 
 // ReadBackup implements AdminService.
 func (h *operatorHandler) ReadBackup(ctx context.Context, req *adminv1.ReadBackupRequest) (*adminv1.ReadBackupResponse, error) {
-	backup, err := catalog.ParseBackup(req.GetBackup())
+	backup, err := backups.ParseBackup(req.GetBackup())
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +76,7 @@ func (h *operatorHandler) ReadBackup(ctx context.Context, req *adminv1.ReadBacku
 
 // EndBackup implements AdminService.
 func (h *operatorHandler) EndBackup(ctx context.Context, req *adminv1.EndBackupRequest) (*adminv1.EndBackupResponse, error) {
-	backup, err := catalog.ParseBackup(req.GetBackup())
+	backup, err := backups.ParseBackup(req.GetBackup())
 	if err != nil {
 		return nil, err
 	}
@@ -115,7 +115,7 @@ func backupState(field string, encoded []byte) (*internalv1.BackupState, error) 
 }
 
 // restoredParts parses the description of a fully uploaded restore.
-func restoredParts(state, base []byte, parts uint64) (what catalog.Restored, err error) {
+func restoredParts(state, base []byte, parts uint64) (what backups.Restored, err error) {
 	if what.Backup, err = backupState("state", state); err != nil {
 		return what, err
 	}

@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/usage"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -47,7 +47,7 @@ func (h *operatorHandler) ListUsage(ctx context.Context, req *adminv1.ListUsageR
 	}
 	response := &adminv1.ListUsageResponse{}
 	if next != 0 {
-		response.NextPageToken = fmt.Sprint(prefix, uint64(next), limitToken, catalog.BillLimit(page))
+		response.NextPageToken = fmt.Sprint(prefix, uint64(next), limitToken, usage.BillLimit(page))
 	} else if !removed {
 		response.NextPageToken = removedToken + "0"
 	}

@@ -11,6 +11,9 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
 	"github.com/flotillakv/flotilla/gateway/services/push"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/backups"
+	"github.com/flotillakv/flotilla/placement/catalog/masterkeys"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -27,8 +30,8 @@ type clusterBackupHandler struct {
 // requireOwner rejects a request for secrets, unless the caller is an owner. With the master keys and a backup, an operator could
 // act as any tenant.
 func requireOwner(ctx context.Context, secrets bool) error {
-	if secrets && intercept.RoleFrom(ctx) < catalog.RoleOwner {
-		return &catalog.RoleError{Least: catalog.RoleOwner}
+	if secrets && intercept.RoleFrom(ctx) < signin.RoleOwner {
+		return &signin.RoleError{Least: signin.RoleOwner}
 	}
 	return nil
 }
@@ -97,12 +100,12 @@ func (h *clusterBackupHandler) ExportCluster(ctx context.Context, req *adminv1.E
 		return nil, err
 	}
 	encoded, err := encodeState(state)
-	return &adminv1.ExportClusterResponse{State: encoded, HasAwsAccessKeys: has.Pair, HasSecrets: has.Secrets, RootKeyId: catalog.RootKeyOf(state)}, err
+	return &adminv1.ExportClusterResponse{State: encoded, HasAwsAccessKeys: has.Pair, HasSecrets: has.Secrets, RootKeyId: masterkeys.RootKeyOf(state)}, err
 }
 
 // BeginClusterRestore implements ClusterBackupService.
 func (h *clusterBackupHandler) BeginClusterRestore(ctx context.Context, req *adminv1.BeginClusterRestoreRequest) (*adminv1.BeginClusterRestoreResponse, error) {
-	restore := catalog.ClusterRestore{Backup: &internalv1.ClusterBackupState{ClusterId: req.GetClusterId()}}
+	restore := backups.ClusterRestore{Backup: &internalv1.ClusterBackupState{ClusterId: req.GetClusterId()}}
 	if len(req.GetState()) > 0 || !req.GetDryRun() {
 		if proto.Unmarshal(req.GetState(), restore.Backup) != nil || restore.Backup.GetClusterId() != req.GetClusterId() {
 			return nil, &mvcc.InvalidError{Field: "state", Message: "is not a value from an export of that cluster"}
@@ -136,7 +139,7 @@ func (h *clusterBackupHandler) WriteRecords(ctx context.Context, req *adminv1.Wr
 	if err != nil {
 		return nil, err
 	}
-	return &adminv1.WriteRecordsResponse{}, h.catalog.WriteRecords(ctx, catalog.RecordsWrite{
+	return &adminv1.WriteRecordsResponse{}, h.catalog.WriteRecords(ctx, backups.RecordsWrite{
 		ClusterID: req.GetClusterId(), Digest: req.GetRestore(), Offset: req.GetOffset(), End: req.GetOffset() + uint64(len(req.GetRows())),
 		Records: records, Last: req.GetLast(), WithoutSessions: req.GetNewApiKeys(),
 	})

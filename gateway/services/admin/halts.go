@@ -14,6 +14,8 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/retry"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
@@ -30,7 +32,7 @@ const (
 // quarantineHandler serves flotilla.admin.v1.QuarantineService. This file has the calls that read, and quarantine.go the others.
 type quarantineHandler struct {
 	catalog   *catalog.Catalog
-	directory *catalog.Directory
+	directory *cluster.Directory
 	ask       func(ctx context.Context, node string, shard shards.ShardID, req *internalv1.HaltRequest) (*internalv1.HaltResponse, error)
 }
 
@@ -49,7 +51,7 @@ func (h *quarantineHandler) ListHalts(ctx context.Context, req *adminv1.ListHalt
 	ids := slices.Sorted(maps.Keys(placements))
 	if id := req.GetShard(); id != 0 {
 		if placements[id] == nil {
-			return nil, catalog.ErrShardNotFound
+			return nil, namespaces.ErrShardNotFound
 		}
 		ids = []uint64{id}
 	}
@@ -138,7 +140,7 @@ func (h *quarantineHandler) placement(ctx context.Context, shard uint64) (*inter
 	}
 	placed := records.Directory.GetPlacements()[shard]
 	if placed == nil || placed.GetRemoved() {
-		return nil, catalog.ErrShardNotFound
+		return nil, namespaces.ErrShardNotFound
 	}
 	return placed, nil
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -36,7 +36,7 @@ func (h *tenantHandler) SetIssuer(ctx context.Context, req *flotillav1.SetIssuer
 		return nil, err
 	}
 	err := h.catalog.SetIssuerIf(ctx, principal.Tenant, issuer, principal.KeepsNamespaces, req.IfVersion)
-	return &flotillav1.SetIssuerResponse{Issuer: issuer, Version: catalog.IssuerVersion(issuer)}, err
+	return &flotillav1.SetIssuerResponse{Issuer: issuer, Version: tenants.IssuerVersion(issuer)}, err
 }
 
 // ListIssuers implements TenantService.
@@ -47,7 +47,7 @@ func (h *tenantHandler) ListIssuers(ctx context.Context, _ *flotillav1.ListIssue
 	}
 	response := &flotillav1.ListIssuersResponse{Issuers: issuers, Versions: make(map[string]uint64, len(issuers))}
 	for _, issuer := range issuers {
-		response.Versions[issuer.GetName()] = catalog.IssuerVersion(issuer)
+		response.Versions[issuer.GetName()] = tenants.IssuerVersion(issuer)
 		if h.auth.IssuerFailed(issuer) {
 			response.Unreachable = append(response.Unreachable, issuer.GetName())
 		}

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	"github.com/flotillakv/flotilla/placement/plan"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -98,7 +98,7 @@ func (h *operatorHandler) SnapshotShard(ctx context.Context, req *adminv1.Snapsh
 	}
 	i := slices.IndexFunc(view.Shards, func(s plan.Shard) bool { return s.ID == req.GetShard() })
 	if i < 0 {
-		return nil, catalog.ErrShardNotFound
+		return nil, namespaces.ErrShardNotFound
 	}
 	if err := h.steering.NoteSnapshot(ctx, shards.ShardID(req.GetShard())); err != nil {
 		return nil, err

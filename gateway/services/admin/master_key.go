@@ -13,6 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/gateway/services/push"
 	"github.com/flotillakv/flotilla/gateway/services/sso"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/masterkeys"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -46,7 +48,7 @@ func (h *masterKeyHandler) ListMasterKeys(ctx context.Context, _ *adminv1.ListMa
 		return nil, err
 	}
 	response := &adminv1.ListMasterKeysResponse{RootKeyId: records.Directory.GetCluster().GetRootKeyId()}
-	_, response.RootKeyPending = catalog.NextRootKey(records.Directory)
+	_, response.RootKeyPending = masterkeys.NextRootKey(records.Directory)
 	for _, node := range records.Directory.GetNodes() {
 		if node.GetState() != internalv1.NodeState_NODE_STATE_REMOVED {
 			response.Nodes = append(response.Nodes, &adminv1.NodeRootKeys{Node: node.GetName(), RootKeyIds: node.GetRootKeyIds()})
@@ -209,7 +211,7 @@ func (s *dependentScan) targets(ctx context.Context, position string) (string, e
 
 // namespace returns the queue to continue after. A namespace that rejects reads, for example in a quarantine, may depend on
 // any old key.
-func (s *dependentScan) namespace(ctx context.Context, ns catalog.StoredNamespace, after string) (string, error) {
+func (s *dependentScan) namespace(ctx context.Context, ns namespaces.Stored, after string) (string, error) {
 	found, next, unread := s.pusher.Dependents(ctx, ns, after, s.reencrypt, s.deadline)
 	s.found = append(s.found, found...)
 	switch {

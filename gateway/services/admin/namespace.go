@@ -7,7 +7,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/backups"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -77,10 +77,10 @@ func (h *operatorHandler) SendNamespace(ctx context.Context, req *adminv1.SendNa
 	if err != nil {
 		return nil, err
 	}
-	var move catalog.Backup
-	var only *catalog.Backup
+	var move backups.Backup
+	var only *backups.Backup
 	if req.GetMove() != "" {
-		if move, err = catalog.ParseBackup(req.GetMove()); err != nil {
+		if move, err = backups.ParseBackup(req.GetMove()); err != nil {
 			return nil, &mvcc.InvalidError{Field: "move", Message: "is not a valid move ID"}
 		}
 		only = &move
@@ -151,7 +151,7 @@ func checkLine(field, text string) error {
 }
 
 func (h *operatorHandler) readDeparture(
-	ctx context.Context, tenant tenancy.TenantID, name string, move catalog.Backup, from []byte,
+	ctx context.Context, tenant tenancy.TenantID, name string, move backups.Backup, from []byte,
 ) (*adminv1.SendNamespaceResponse, error) {
 	part, err := h.catalog.ReadDeparture(ctx, tenant, name, move, from, sentPartBytes)
 	if err != nil {
@@ -203,7 +203,7 @@ func (h *operatorHandler) ReceiveNamespace(ctx context.Context, req *adminv1.Rec
 		if err != nil {
 			return nil, err
 		}
-		done.Revision, err = h.catalog.Arrive(ctx, id, tenant, name, limits, req.GetTicket(), catalog.Restored{Backup: state, Parts: req.GetParts()})
+		done.Revision, err = h.catalog.Arrive(ctx, id, tenant, name, limits, req.GetTicket(), backups.Restored{Backup: state, Parts: req.GetParts()})
 		return done, err
 	case adminv1.ReceiveStep_RECEIVE_STEP_VOID:
 		if err := checkLine("ticket", req.GetTicket()); err != nil {

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
@@ -33,7 +33,7 @@ func (h *tenantHandler) SetOrigins(ctx context.Context, req *flotillav1.SetOrigi
 		}
 	}
 	err := h.catalog.SetOriginsIf(ctx, caller(ctx).Tenant, origins, req.IfVersion)
-	return &flotillav1.SetOriginsResponse{Origins: origins, Version: catalog.ListVersion(origins)}, err
+	return &flotillav1.SetOriginsResponse{Origins: origins, Version: tenants.ListVersion(origins)}, err
 }
 
 // ListOrigins implements TenantService.
@@ -42,5 +42,5 @@ func (h *tenantHandler) ListOrigins(ctx context.Context, _ *flotillav1.ListOrigi
 	if err != nil {
 		return nil, err
 	}
-	return &flotillav1.ListOriginsResponse{Origins: tenant.Origins, Version: catalog.ListVersion(tenant.Origins)}, nil
+	return &flotillav1.ListOriginsResponse{Origins: tenant.Origins, Version: tenants.ListVersion(tenant.Origins)}, nil
 }

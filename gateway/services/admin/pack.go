@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/backups"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
@@ -75,7 +75,7 @@ func (h *operatorHandler) ReadPacked(ctx context.Context, req *adminv1.ReadPacke
 	if err != nil {
 		return nil, err
 	}
-	s := catalog.Selection{Names: req.GetNames(), After: req.GetAfter(), Limit: uint64(min(cmp.Or(req.GetLimit(), packedMax), packedMax))}
+	s := backups.Selection{Names: req.GetNames(), After: req.GetAfter(), Limit: uint64(min(cmp.Or(req.GetLimit(), packedMax), packedMax))}
 	if len(s.Names) > packedMax {
 		return nil, &mvcc.TooLargeError{Limit: "names", Value: uint64(len(s.Names)), Max: packedMax}
 	}
@@ -93,7 +93,7 @@ func (h *operatorHandler) ReadPacked(ctx context.Context, req *adminv1.ReadPacke
 	return response, err
 }
 
-func (h *operatorHandler) packTenants(ctx context.Context, mark *internalv1.ClusterMark, s catalog.Selection) ([]*adminv1.Packed, error) {
+func (h *operatorHandler) packTenants(ctx context.Context, mark *internalv1.ClusterMark, s backups.Selection) ([]*adminv1.Packed, error) {
 	list, err := h.catalog.PackTenants(ctx, mark, s)
 	if err != nil {
 		return nil, err
@@ -108,7 +108,7 @@ func (h *operatorHandler) packTenants(ctx context.Context, mark *internalv1.Clus
 	return records, nil
 }
 
-func (h *operatorHandler) packNamespaces(ctx context.Context, mark *internalv1.ClusterMark, s catalog.Selection) ([]*adminv1.Packed, error) {
+func (h *operatorHandler) packNamespaces(ctx context.Context, mark *internalv1.ClusterMark, s backups.Selection) ([]*adminv1.Packed, error) {
 	list, err := h.catalog.PackNamespaces(ctx, mark, s)
 	if err != nil {
 		return nil, err

@@ -16,6 +16,8 @@ import (
 	"github.com/flotillakv/flotilla/gateway/services/push"
 	"github.com/flotillakv/flotilla/placement"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	"github.com/flotillakv/flotilla/placement/plan"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
@@ -56,7 +58,7 @@ type Config struct {
 	Scrub func(ctx context.Context, node string, pass uint64) (*internalv1.ScrubResponse, error)
 	// AskReplica sends a request to a shard's replica on a node. QuarantineService needs it and Directory.
 	AskReplica func(ctx context.Context, node string, shard shards.ShardID, req *internalv1.HaltRequest) (*internalv1.HaltResponse, error)
-	Directory  *catalog.Directory
+	Directory  *cluster.Directory
 	// Policy is the placement policy that PlanPlacement uses.
 	Policy plan.Policy
 	// Guard rate-limits failed logins.
@@ -106,107 +108,107 @@ func Handler(cfg Config) (path string, handler http.Handler) {
 //
 //nolint:gochecknoglobals // a table that nothing changes
 var roles = map[string]adminv1.OperatorRole{
-	adminv1connect.AdminServiceCreateTenantsProcedure:       catalog.RoleOperator,
-	adminv1connect.AdminServiceListTenantsProcedure:         catalog.RoleViewer,
-	adminv1connect.AdminServiceGetTenantProcedure:           catalog.RoleViewer,
-	adminv1connect.AdminServiceSetTenantLimitsProcedure:     catalog.RoleOperator,
-	adminv1connect.AdminServiceSuspendTenantProcedure:       catalog.RoleOperator,
-	adminv1connect.AdminServiceResumeTenantProcedure:        catalog.RoleOperator,
-	adminv1connect.AdminServiceDeleteTenantProcedure:        catalog.RoleOwner,
-	adminv1connect.AdminServiceDeleteTenantsProcedure:       catalog.RoleOwner,
-	adminv1connect.AdminServiceCreateNamespacesProcedure:    catalog.RoleOperator,
-	adminv1connect.AdminServiceListNamespacesProcedure:      catalog.RoleViewer,
-	adminv1connect.AdminServiceDeleteNamespacesProcedure:    catalog.RoleOwner,
-	adminv1connect.AdminServiceCreateAPIKeyProcedure:        catalog.RoleOperator,
-	adminv1connect.AdminServiceListAPIKeysProcedure:         catalog.RoleViewer,
-	adminv1connect.AdminServiceRotateAPIKeyProcedure:        catalog.RoleOperator,
-	adminv1connect.AdminServiceRevokeAPIKeyProcedure:        catalog.RoleOperator,
-	adminv1connect.AdminServiceGetUsageProcedure:            catalog.RoleViewer,
-	adminv1connect.AdminServiceListUsageProcedure:           catalog.RoleViewer,
-	adminv1connect.AdminServiceListRemovedTenantsProcedure:  catalog.RoleViewer,
-	adminv1connect.AdminServiceListAuditProcedure:           catalog.RoleViewer,
-	adminv1connect.AdminServiceCreateOperatorProcedure:      catalog.RoleOwner,
-	adminv1connect.AdminServiceListOperatorsProcedure:       catalog.RoleOwner,
-	adminv1connect.AdminServiceDeleteOperatorProcedure:      catalog.RoleOwner,
-	adminv1connect.AdminServiceExchangeTokenProcedure:       catalog.RoleViewer,
-	adminv1connect.AdminServiceRemoveNodeProcedure:          catalog.RoleOwner,
-	adminv1connect.StatusServiceGetStatusProcedure:          catalog.RoleViewer,
-	adminv1connect.AdminServiceGetUpgradeProcedure:          catalog.RoleViewer,
-	adminv1connect.AdminServiceHoldUpgradeProcedure:         catalog.RoleOperator,
-	adminv1connect.AdminServiceFinalizeUpgradeProcedure:     catalog.RoleOperator,
-	adminv1connect.AdminServiceGetPlacementProcedure:        catalog.RoleViewer,
-	adminv1connect.AdminServicePlanPlacementProcedure:       catalog.RoleViewer,
-	adminv1connect.AdminServiceListPlacementStepsProcedure:  catalog.RoleViewer,
-	adminv1connect.AdminServicePausePlacementProcedure:      catalog.RoleOperator,
-	adminv1connect.AdminServiceResumePlacementProcedure:     catalog.RoleOperator,
-	adminv1connect.AdminServiceApplyPlacementProcedure:      catalog.RoleOperator,
-	adminv1connect.AdminServiceDrainNodeProcedure:           catalog.RoleOperator,
-	adminv1connect.AdminServiceUndrainNodeProcedure:         catalog.RoleOperator,
-	adminv1connect.AdminServiceMoveReplicaProcedure:         catalog.RoleOperator,
-	adminv1connect.AdminServiceSetShardReplicasProcedure:    catalog.RoleOperator,
-	adminv1connect.AdminServiceTransferLeaderProcedure:      catalog.RoleOperator,
-	adminv1connect.AdminServicePreferRegionsProcedure:       catalog.RoleOperator,
-	adminv1connect.AdminServiceAddShardsProcedure:           catalog.RoleOperator,
-	adminv1connect.AdminServiceRemoveShardProcedure:         catalog.RoleOperator,
-	adminv1connect.AdminServiceKeepShardProcedure:           catalog.RoleOperator,
-	adminv1connect.AdminServiceMoveNamespaceProcedure:       catalog.RoleOperator,
-	adminv1connect.AdminServiceCancelNamespaceMoveProcedure: catalog.RoleOperator,
-	adminv1connect.AdminServiceSnapshotShardProcedure:       catalog.RoleOperator,
-	adminv1connect.AdminServiceCheckNodeProcedure:           catalog.RoleOperator,
-	adminv1connect.AdminServiceInspectNodeProcedure:         catalog.RoleOperator,
-	adminv1connect.AdminServiceBeginBackupProcedure:         catalog.RoleOperator,
-	adminv1connect.AdminServiceReadBackupProcedure:          catalog.RoleOperator,
-	adminv1connect.AdminServiceEndBackupProcedure:           catalog.RoleOperator,
-	adminv1connect.AdminServiceBeginRestoreProcedure:        catalog.RoleOperator,
-	adminv1connect.AdminServiceWriteRestoreProcedure:        catalog.RoleOperator,
-	adminv1connect.AdminServiceCompleteRestoreProcedure:     catalog.RoleOperator,
-	adminv1connect.AdminServiceAlignRestoreProcedure:        catalog.RoleOperator,
-	adminv1connect.AdminServiceEndRestoreProcedure:          catalog.RoleOperator,
-	adminv1connect.AdminServiceSleepNamespaceProcedure:      catalog.RoleOperator,
-	adminv1connect.AdminServiceWakeNamespaceProcedure:       catalog.RoleOperator,
+	adminv1connect.AdminServiceCreateTenantsProcedure:       signin.RoleOperator,
+	adminv1connect.AdminServiceListTenantsProcedure:         signin.RoleViewer,
+	adminv1connect.AdminServiceGetTenantProcedure:           signin.RoleViewer,
+	adminv1connect.AdminServiceSetTenantLimitsProcedure:     signin.RoleOperator,
+	adminv1connect.AdminServiceSuspendTenantProcedure:       signin.RoleOperator,
+	adminv1connect.AdminServiceResumeTenantProcedure:        signin.RoleOperator,
+	adminv1connect.AdminServiceDeleteTenantProcedure:        signin.RoleOwner,
+	adminv1connect.AdminServiceDeleteTenantsProcedure:       signin.RoleOwner,
+	adminv1connect.AdminServiceCreateNamespacesProcedure:    signin.RoleOperator,
+	adminv1connect.AdminServiceListNamespacesProcedure:      signin.RoleViewer,
+	adminv1connect.AdminServiceDeleteNamespacesProcedure:    signin.RoleOwner,
+	adminv1connect.AdminServiceCreateAPIKeyProcedure:        signin.RoleOperator,
+	adminv1connect.AdminServiceListAPIKeysProcedure:         signin.RoleViewer,
+	adminv1connect.AdminServiceRotateAPIKeyProcedure:        signin.RoleOperator,
+	adminv1connect.AdminServiceRevokeAPIKeyProcedure:        signin.RoleOperator,
+	adminv1connect.AdminServiceGetUsageProcedure:            signin.RoleViewer,
+	adminv1connect.AdminServiceListUsageProcedure:           signin.RoleViewer,
+	adminv1connect.AdminServiceListRemovedTenantsProcedure:  signin.RoleViewer,
+	adminv1connect.AdminServiceListAuditProcedure:           signin.RoleViewer,
+	adminv1connect.AdminServiceCreateOperatorProcedure:      signin.RoleOwner,
+	adminv1connect.AdminServiceListOperatorsProcedure:       signin.RoleOwner,
+	adminv1connect.AdminServiceDeleteOperatorProcedure:      signin.RoleOwner,
+	adminv1connect.AdminServiceExchangeTokenProcedure:       signin.RoleViewer,
+	adminv1connect.AdminServiceRemoveNodeProcedure:          signin.RoleOwner,
+	adminv1connect.StatusServiceGetStatusProcedure:          signin.RoleViewer,
+	adminv1connect.AdminServiceGetUpgradeProcedure:          signin.RoleViewer,
+	adminv1connect.AdminServiceHoldUpgradeProcedure:         signin.RoleOperator,
+	adminv1connect.AdminServiceFinalizeUpgradeProcedure:     signin.RoleOperator,
+	adminv1connect.AdminServiceGetPlacementProcedure:        signin.RoleViewer,
+	adminv1connect.AdminServicePlanPlacementProcedure:       signin.RoleViewer,
+	adminv1connect.AdminServiceListPlacementStepsProcedure:  signin.RoleViewer,
+	adminv1connect.AdminServicePausePlacementProcedure:      signin.RoleOperator,
+	adminv1connect.AdminServiceResumePlacementProcedure:     signin.RoleOperator,
+	adminv1connect.AdminServiceApplyPlacementProcedure:      signin.RoleOperator,
+	adminv1connect.AdminServiceDrainNodeProcedure:           signin.RoleOperator,
+	adminv1connect.AdminServiceUndrainNodeProcedure:         signin.RoleOperator,
+	adminv1connect.AdminServiceMoveReplicaProcedure:         signin.RoleOperator,
+	adminv1connect.AdminServiceSetShardReplicasProcedure:    signin.RoleOperator,
+	adminv1connect.AdminServiceTransferLeaderProcedure:      signin.RoleOperator,
+	adminv1connect.AdminServicePreferRegionsProcedure:       signin.RoleOperator,
+	adminv1connect.AdminServiceAddShardsProcedure:           signin.RoleOperator,
+	adminv1connect.AdminServiceRemoveShardProcedure:         signin.RoleOperator,
+	adminv1connect.AdminServiceKeepShardProcedure:           signin.RoleOperator,
+	adminv1connect.AdminServiceMoveNamespaceProcedure:       signin.RoleOperator,
+	adminv1connect.AdminServiceCancelNamespaceMoveProcedure: signin.RoleOperator,
+	adminv1connect.AdminServiceSnapshotShardProcedure:       signin.RoleOperator,
+	adminv1connect.AdminServiceCheckNodeProcedure:           signin.RoleOperator,
+	adminv1connect.AdminServiceInspectNodeProcedure:         signin.RoleOperator,
+	adminv1connect.AdminServiceBeginBackupProcedure:         signin.RoleOperator,
+	adminv1connect.AdminServiceReadBackupProcedure:          signin.RoleOperator,
+	adminv1connect.AdminServiceEndBackupProcedure:           signin.RoleOperator,
+	adminv1connect.AdminServiceBeginRestoreProcedure:        signin.RoleOperator,
+	adminv1connect.AdminServiceWriteRestoreProcedure:        signin.RoleOperator,
+	adminv1connect.AdminServiceCompleteRestoreProcedure:     signin.RoleOperator,
+	adminv1connect.AdminServiceAlignRestoreProcedure:        signin.RoleOperator,
+	adminv1connect.AdminServiceEndRestoreProcedure:          signin.RoleOperator,
+	adminv1connect.AdminServiceSleepNamespaceProcedure:      signin.RoleOperator,
+	adminv1connect.AdminServiceWakeNamespaceProcedure:       signin.RoleOperator,
 	// Turning deletion protection off requires an owner: see checkProtectionChange.
-	adminv1connect.SettingsAdminServiceUpdateTenantProcedure:    catalog.RoleOperator,
-	adminv1connect.SettingsAdminServiceUpdateNamespaceProcedure: catalog.RoleOperator,
-	adminv1connect.SettingsAdminServiceUpdateAPIKeyProcedure:    catalog.RoleOperator,
-	adminv1connect.SettingsAdminServiceGetAllowListProcedure:    catalog.RoleViewer,
-	adminv1connect.SettingsAdminServiceSetAllowListProcedure:    catalog.RoleOperator,
+	adminv1connect.SettingsAdminServiceUpdateTenantProcedure:    signin.RoleOperator,
+	adminv1connect.SettingsAdminServiceUpdateNamespaceProcedure: signin.RoleOperator,
+	adminv1connect.SettingsAdminServiceUpdateAPIKeyProcedure:    signin.RoleOperator,
+	adminv1connect.SettingsAdminServiceGetAllowListProcedure:    signin.RoleViewer,
+	adminv1connect.SettingsAdminServiceSetAllowListProcedure:    signin.RoleOperator,
 	// It names no keys or queues.
-	adminv1connect.TopAdminServiceGetTopProcedure: catalog.RoleViewer,
+	adminv1connect.TopAdminServiceGetTopProcedure: signin.RoleViewer,
 	// Retiring a master key can invalidate credentials of every tenant.
-	adminv1connect.MasterKeyServiceListMasterKeysProcedure:   catalog.RoleViewer,
-	adminv1connect.MasterKeyServiceScanDependentsProcedure:   catalog.RoleOperator,
-	adminv1connect.MasterKeyServiceRotateMasterKeysProcedure: catalog.RoleOwner,
-	adminv1connect.MasterKeyServiceRetireMasterKeyProcedure:  catalog.RoleOwner,
+	adminv1connect.MasterKeyServiceListMasterKeysProcedure:   signin.RoleViewer,
+	adminv1connect.MasterKeyServiceScanDependentsProcedure:   signin.RoleOperator,
+	adminv1connect.MasterKeyServiceRotateMasterKeysProcedure: signin.RoleOwner,
+	adminv1connect.MasterKeyServiceRetireMasterKeyProcedure:  signin.RoleOwner,
 	// A revocation can lock out any tenant's clients.
-	adminv1connect.CertificateServiceRevokeCertificateProcedure:   catalog.RoleOwner,
-	adminv1connect.CertificateServiceUnrevokeCertificateProcedure: catalog.RoleOwner,
-	adminv1connect.CertificateServiceListCertificatesProcedure:    catalog.RoleViewer,
+	adminv1connect.CertificateServiceRevokeCertificateProcedure:   signin.RoleOwner,
+	adminv1connect.CertificateServiceUnrevokeCertificateProcedure: signin.RoleOwner,
+	adminv1connect.CertificateServiceListCertificatesProcedure:    signin.RoleViewer,
 	// A quarantine skips committed writes.
-	adminv1connect.QuarantineServiceQuarantineNamespaceProcedure: catalog.RoleOwner,
-	adminv1connect.QuarantineServiceListHaltsProcedure:           catalog.RoleViewer,
-	adminv1connect.QuarantineServiceGetQuarantinedEntryProcedure: catalog.RoleOperator,
-	adminv1connect.QuarantineServiceReleaseNamespaceProcedure:    catalog.RoleOperator,
+	adminv1connect.QuarantineServiceQuarantineNamespaceProcedure: signin.RoleOwner,
+	adminv1connect.QuarantineServiceListHaltsProcedure:           signin.RoleViewer,
+	adminv1connect.QuarantineServiceGetQuarantinedEntryProcedure: signin.RoleOperator,
+	adminv1connect.QuarantineServiceReleaseNamespaceProcedure:    signin.RoleOperator,
 	// These delete a namespace's data.
-	adminv1connect.AdminServiceReplaceNamespaceProcedure: catalog.RoleOwner,
-	adminv1connect.AdminServiceSendNamespaceProcedure:    catalog.RoleOwner,
-	adminv1connect.AdminServiceReceiveNamespaceProcedure: catalog.RoleOwner,
+	adminv1connect.AdminServiceReplaceNamespaceProcedure: signin.RoleOwner,
+	adminv1connect.AdminServiceSendNamespaceProcedure:    signin.RoleOwner,
+	adminv1connect.AdminServiceReceiveNamespaceProcedure: signin.RoleOwner,
 	// A random 256-bit secret cannot be recovered from its hash, so backups do not require an owner. Restores do,
 	// because restored credentials may delete namespaces.
-	adminv1connect.AdminServiceMarkClusterProcedure:        catalog.RoleOperator,
-	adminv1connect.AdminServiceListChangedProcedure:        catalog.RoleOperator,
-	adminv1connect.AdminServiceReadPackedProcedure:         catalog.RoleOperator,
-	adminv1connect.AdminServiceExportTenantProcedure:       catalog.RoleOperator,
-	adminv1connect.AdminServiceBeginTenantRestoreProcedure: catalog.RoleOwner,
-	adminv1connect.AdminServiceEndTenantRestoreProcedure:   catalog.RoleOwner,
-	adminv1connect.AdminServiceRestoreTenantsProcedure:     catalog.RoleOwner,
-	adminv1connect.AdminServiceExportOperatorsProcedure:    catalog.RoleOwner,
-	adminv1connect.AdminServiceRestoreOperatorsProcedure:   catalog.RoleOwner,
+	adminv1connect.AdminServiceMarkClusterProcedure:        signin.RoleOperator,
+	adminv1connect.AdminServiceListChangedProcedure:        signin.RoleOperator,
+	adminv1connect.AdminServiceReadPackedProcedure:         signin.RoleOperator,
+	adminv1connect.AdminServiceExportTenantProcedure:       signin.RoleOperator,
+	adminv1connect.AdminServiceBeginTenantRestoreProcedure: signin.RoleOwner,
+	adminv1connect.AdminServiceEndTenantRestoreProcedure:   signin.RoleOwner,
+	adminv1connect.AdminServiceRestoreTenantsProcedure:     signin.RoleOwner,
+	adminv1connect.AdminServiceExportOperatorsProcedure:    signin.RoleOwner,
+	adminv1connect.AdminServiceRestoreOperatorsProcedure:   signin.RoleOwner,
 	// Sessions and master keys require an owner: see requireOwner.
-	adminv1connect.ClusterBackupServiceReadRecordsProcedure:         catalog.RoleOperator,
-	adminv1connect.ClusterBackupServiceExportClusterProcedure:       catalog.RoleOperator,
-	adminv1connect.ClusterBackupServiceBeginClusterRestoreProcedure: catalog.RoleOwner,
-	adminv1connect.ClusterBackupServiceWriteRecordsProcedure:        catalog.RoleOwner,
-	adminv1connect.ClusterBackupServiceResumePushTargetsProcedure:   catalog.RoleOperator,
+	adminv1connect.ClusterBackupServiceReadRecordsProcedure:         signin.RoleOperator,
+	adminv1connect.ClusterBackupServiceExportClusterProcedure:       signin.RoleOperator,
+	adminv1connect.ClusterBackupServiceBeginClusterRestoreProcedure: signin.RoleOwner,
+	adminv1connect.ClusterBackupServiceWriteRecordsProcedure:        signin.RoleOwner,
+	adminv1connect.ClusterBackupServiceResumePushTargetsProcedure:   signin.RoleOperator,
 }
 
 func roleOf(procedure string) adminv1.OperatorRole { return roles[procedure] }
@@ -234,7 +236,7 @@ func (h *operatorHandler) CreateOperator(ctx context.Context, req *adminv1.Creat
 	if err := checkDescription(asked.GetDescription()); err != nil {
 		return nil, err
 	}
-	if asked.GetRole() < catalog.RoleViewer || asked.GetRole() > catalog.RoleOwner {
+	if asked.GetRole() < signin.RoleViewer || asked.GetRole() > signin.RoleOwner {
 		return nil, &mvcc.InvalidError{Field: "role", Message: "must be viewer, operator or owner"}
 	}
 	expire, err := h.expiry(asked.GetExpireTime())
@@ -249,7 +251,7 @@ func (h *operatorHandler) CreateOperator(ctx context.Context, req *adminv1.Creat
 		return nil, err
 	}
 	hash := key.Hash()
-	created, err := h.catalog.CreateOperator(ctx, catalog.Operator{
+	created, err := h.catalog.CreateOperator(ctx, signin.Operator{
 		Name: asked.GetName(), SecretHash: hash[:], Role: asked.GetRole(), Description: asked.GetDescription(), Expire: expire,
 	})
 	if err != nil {
@@ -258,7 +260,7 @@ func (h *operatorHandler) CreateOperator(ctx context.Context, req *adminv1.Creat
 	return &adminv1.CreateOperatorResponse{Operator: operatorOf(&created), Secret: secret}, nil
 }
 
-func operatorOf(o *catalog.Operator) *adminv1.Operator {
+func operatorOf(o *signin.Operator) *adminv1.Operator {
 	return &adminv1.Operator{
 		Name: o.Name, Role: o.Role, Description: o.Description, CreateTime: timestamppb.New(o.CreateTime), ExpireTime: timestampOf(o.Expire),
 	}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
@@ -42,7 +44,7 @@ func (h *settingsHandler) UpdateTenant(ctx context.Context, req *flotillav1.Upda
 	if err := checkProtectionChange(ctx, req.DeletionProtection); err != nil {
 		return nil, err
 	}
-	_, err := h.catalog.UpdateTenant(ctx, caller(ctx).Tenant, catalog.TenantUpdate{DeletionProtection: req.DeletionProtection})
+	_, err := h.catalog.UpdateTenant(ctx, caller(ctx).Tenant, tenants.Update{DeletionProtection: req.DeletionProtection})
 	return &flotillav1.UpdateTenantResponse{}, err
 }
 
@@ -51,8 +53,8 @@ func (h *operatorHandler) UpdateTenant(ctx context.Context, req *adminv1.UpdateT
 	if err := cmp.Or(checkProtectionChange(ctx, req.DeletionProtection), checkDescription(req.GetDescription())); err != nil {
 		return nil, err
 	}
-	tenant, err := changeTenant(req.GetTenant(), func(id tenancy.TenantID) (*catalog.Tenant, error) {
-		return h.catalog.UpdateTenant(ctx, id, catalog.TenantUpdate{Description: req.Description, DeletionProtection: req.DeletionProtection})
+	tenant, err := changeTenant(req.GetTenant(), func(id tenancy.TenantID) (*tenants.Tenant, error) {
+		return h.catalog.UpdateTenant(ctx, id, tenants.Update{Description: req.Description, DeletionProtection: req.DeletionProtection})
 	})
 	return &adminv1.UpdateTenantResponse{Tenant: tenant}, err
 }
@@ -81,7 +83,7 @@ func (a *administration) updateNamespace(ctx context.Context, tenant tenancy.Ten
 		return nil, err
 	}
 	ns, err := a.catalog.ProtectNamespace(ctx, tenant, req.GetName(), req.DeletionProtection)
-	return namespacesOf([]catalog.Namespace{ns})[0], err
+	return namespacesOf([]namespaces.Namespace{ns})[0], err
 }
 
 // UpdateAPIKey implements SettingsService.

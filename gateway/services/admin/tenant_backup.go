@@ -9,7 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
+	"github.com/flotillakv/flotilla/placement/catalog/backups"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -56,7 +57,7 @@ func (h *operatorHandler) BeginTenantRestore(ctx context.Context, req *adminv1.B
 }
 
 // restoredTenant is a tenant as it was, with all of its API keys.
-func restoredTenant(name string, state []byte) (restore catalog.TenantRestore, err error) {
+func restoredTenant(name string, state []byte) (restore backups.TenantRestore, err error) {
 	if restore.ID, err = tenantID(name); err != nil {
 		return restore, err
 	}
@@ -87,7 +88,7 @@ func (h *operatorHandler) EndTenantRestore(ctx context.Context, req *adminv1.End
 }
 
 // restoredWithKey is restoredTenant, but replaces the tenant's credentials with key unless that is nil.
-func (h *operatorHandler) restoredWithKey(ctx context.Context, name string, state []byte, key *adminv1.NewAPIKey) (catalog.TenantRestore, error) {
+func (h *operatorHandler) restoredWithKey(ctx context.Context, name string, state []byte, key *adminv1.NewAPIKey) (backups.TenantRestore, error) {
 	restore, err := restoredTenant(name, state)
 	if err == nil && key != nil {
 		if !auth.ValidID(key.GetId()) || len(key.GetSecretHash()) != auth.HashBytes {
@@ -95,7 +96,7 @@ func (h *operatorHandler) restoredWithKey(ctx context.Context, name string, stat
 		}
 		restore.Backup.Record.EtcdUser = nil // its certificate is one of the old credentials
 		restore.Keys = []*internalv1.APIKeyBackup{{Id: key.GetId(), Record: &internalv1.APIKeyRecord{
-			SecretHash: key.GetSecretHash(), CreateTimeMs: uint64(h.now().UnixMilli()), CreatedBy: catalog.ActorOf(ctx),
+			SecretHash: key.GetSecretHash(), CreateTimeMs: uint64(h.now().UnixMilli()), CreatedBy: audit.ActorOf(ctx),
 		}}}
 	}
 	return restore, err

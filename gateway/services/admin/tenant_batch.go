@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/backups"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -31,7 +31,7 @@ func (h *operatorHandler) RestoreTenants(ctx context.Context, req *adminv1.Resto
 	if n := len(req.GetTenants()); n > packedMax {
 		return nil, &mvcc.TooLargeError{Limit: "tenants", Value: uint64(n), Max: packedMax}
 	}
-	list := make([]catalog.SmallTenant, len(req.GetTenants()))
+	list := make([]backups.SmallTenant, len(req.GetTenants()))
 	for i, tenant := range req.GetTenants() {
 		if list[i], err = h.smallTenant(ctx, tenant); err != nil {
 			return nil, err
@@ -44,7 +44,7 @@ func (h *operatorHandler) RestoreTenants(ctx context.Context, req *adminv1.Resto
 	return &adminv1.RestoreTenantsResponse{Restored: tenantNames(restored), Pending: tenantNames(pending)}, err
 }
 
-func (h *operatorHandler) smallTenant(ctx context.Context, from *adminv1.TenantBackup) (t catalog.SmallTenant, err error) {
+func (h *operatorHandler) smallTenant(ctx context.Context, from *adminv1.TenantBackup) (t backups.SmallTenant, err error) {
 	if t.TenantRestore, err = h.restoredWithKey(ctx, from.GetTenant(), from.GetState(), from.GetNewApiKey()); err != nil {
 		return t, err
 	}
@@ -57,7 +57,7 @@ func (h *operatorHandler) smallTenant(ctx context.Context, from *adminv1.TenantB
 		if err != nil {
 			return t, err
 		}
-		t.Namespaces = append(t.Namespaces, catalog.SmallNamespace{Name: ns.GetName(), Backup: state, Rows: rows})
+		t.Namespaces = append(t.Namespaces, backups.SmallNamespace{Name: ns.GetName(), Backup: state, Rows: rows})
 	}
 	return t, nil
 }

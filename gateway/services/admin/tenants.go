@@ -11,7 +11,8 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/apierr"
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
+	"github.com/flotillakv/flotilla/placement/catalog/usage"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -25,14 +26,14 @@ func tenantID(name string) (tenancy.TenantID, error) {
 
 // CreateTenants implements AdminService.
 func (h *operatorHandler) CreateTenants(ctx context.Context, req *adminv1.CreateTenantsRequest) (*adminv1.CreateTenantsResponse, error) {
-	if n := len(req.GetTenants()); n == 0 || n > catalog.TenantsCreatedMax {
-		return nil, &mvcc.InvalidError{Field: "tenants", Message: fmt.Sprintf("must contain 1 to %d tenants", catalog.TenantsCreatedMax)}
+	if n := len(req.GetTenants()); n == 0 || n > tenants.CreatedMax {
+		return nil, &mvcc.InvalidError{Field: "tenants", Message: fmt.Sprintf("must contain 1 to %d tenants", tenants.CreatedMax)}
 	}
 	if err := intercept.ConfirmSession(ctx); err != nil {
 		return nil, err
 	}
 	response := &adminv1.CreateTenantsResponse{Results: make([]*adminv1.CreatedTenant, len(req.GetTenants()))}
-	var list []catalog.NewTenant
+	var list []tenants.NewTenant
 	var places []int
 	for i, asked := range req.GetTenants() {
 		response.Results[i] = &adminv1.CreatedTenant{}
@@ -55,17 +56,17 @@ func (h *operatorHandler) CreateTenants(ctx context.Context, req *adminv1.Create
 	return response, nil
 }
 
-func newTenant(ctx context.Context, asked *adminv1.NewTenant) (one catalog.NewTenant, secret string, err error) {
+func newTenant(ctx context.Context, asked *adminv1.NewTenant) (one tenants.NewTenant, secret string, err error) {
 	if err := checkDescription(asked.GetDescription()); err != nil {
 		return one, "", err
 	}
-	if asked.GetWeight() > catalog.WeightMax {
+	if asked.GetWeight() > tenants.WeightMax {
 		return one, "", badWeight()
 	}
 	if err := checkLimits(asked.GetLimits()); err != nil {
 		return one, "", err
 	}
-	one = catalog.NewTenant{
+	one = tenants.NewTenant{
 		ID: tenancy.TenantID(asked.GetName()), Description: asked.GetDescription(), Plan: asked.GetPlan(),
 		Own: asked.GetLimits(), Weight: asked.GetWeight(), DeletionProtection: asked.GetDeletionProtection(),
 	}
@@ -114,10 +115,10 @@ func checkLimits(own *flotillav1.Limits) error {
 }
 
 func badWeight() error {
-	return &mvcc.InvalidError{Field: "weight", Message: fmt.Sprintf("must be 1 to %d", catalog.WeightMax)}
+	return &mvcc.InvalidError{Field: "weight", Message: fmt.Sprintf("must be 1 to %d", tenants.WeightMax)}
 }
 
-func tenantOf(t *catalog.Tenant) *adminv1.Tenant {
+func tenantOf(t *tenants.Tenant) *adminv1.Tenant {
 	return &adminv1.Tenant{
 		Name: string(t.ID), Description: t.Description, CreateTime: timestamppb.New(t.CreateTime),
 		State: adminv1.TenantState(t.State), PurgeTime: timestampOf(t.PurgeTime), Plan: t.Plan,
@@ -177,7 +178,7 @@ func (h *operatorHandler) ListRemovedTenants(ctx context.Context, req *adminv1.L
 	return response, nil
 }
 
-func removedTenantOf(t *catalog.RemovedTenant) *adminv1.RemovedTenant {
+func removedTenantOf(t *usage.RemovedTenant) *adminv1.RemovedTenant {
 	return &adminv1.RemovedTenant{
 		Number: uint64(t.Tenant.Number), Name: string(t.Tenant.ID), Description: t.Description, Plan: t.Plan,
 		CreateTime: timestampOf(t.CreateTime), RemoveTime: timestampOf(t.RemoveTime),
@@ -186,12 +187,12 @@ func removedTenantOf(t *catalog.RemovedTenant) *adminv1.RemovedTenant {
 
 // GetTenant implements AdminService.
 func (h *operatorHandler) GetTenant(ctx context.Context, req *adminv1.GetTenantRequest) (*adminv1.GetTenantResponse, error) {
-	tenant, err := changeTenant(req.GetTenant(), func(id tenancy.TenantID) (*catalog.Tenant, error) { return h.catalog.CurrentTenant(ctx, id) })
+	tenant, err := changeTenant(req.GetTenant(), func(id tenancy.TenantID) (*tenants.Tenant, error) { return h.catalog.CurrentTenant(ctx, id) })
 	return &adminv1.GetTenantResponse{Tenant: tenant}, err
 }
 
 // changeTenant changes a tenant and returns its new state.
-func changeTenant(name string, do func(tenancy.TenantID) (*catalog.Tenant, error)) (*adminv1.Tenant, error) {
+func changeTenant(name string, do func(tenancy.TenantID) (*tenants.Tenant, error)) (*adminv1.Tenant, error) {
 	id, err := tenantID(name)
 	if err != nil {
 		return nil, err
@@ -205,14 +206,14 @@ func changeTenant(name string, do func(tenancy.TenantID) (*catalog.Tenant, error
 
 // SetTenantLimits implements AdminService.
 func (h *operatorHandler) SetTenantLimits(ctx context.Context, req *adminv1.SetTenantLimitsRequest) (*adminv1.SetTenantLimitsResponse, error) {
-	if req.Weight != nil && (req.GetWeight() < 1 || req.GetWeight() > catalog.WeightMax) {
+	if req.Weight != nil && (req.GetWeight() < 1 || req.GetWeight() > tenants.WeightMax) {
 		return nil, badWeight()
 	}
 	if err := checkLimits(req.GetLimits()); err != nil {
 		return nil, err
 	}
-	tenant, err := changeTenant(req.GetTenant(), func(id tenancy.TenantID) (*catalog.Tenant, error) {
-		set := catalog.TenantLimits{Plan: req.Plan, Own: req.GetLimits(), Weight: req.Weight, IfVersion: req.IfVersion}
+	tenant, err := changeTenant(req.GetTenant(), func(id tenancy.TenantID) (*tenants.Tenant, error) {
+		set := tenants.LimitsUpdate{Plan: req.Plan, Own: req.GetLimits(), Weight: req.Weight, IfVersion: req.IfVersion}
 		return h.catalog.PatchTenantLimits(ctx, id, set, req.GetLimitNames()...)
 	})
 	return &adminv1.SetTenantLimitsResponse{Tenant: tenant}, err
@@ -220,13 +221,13 @@ func (h *operatorHandler) SetTenantLimits(ctx context.Context, req *adminv1.SetT
 
 // SuspendTenant implements AdminService.
 func (h *operatorHandler) SuspendTenant(ctx context.Context, req *adminv1.SuspendTenantRequest) (*adminv1.SuspendTenantResponse, error) {
-	tenant, err := changeTenant(req.GetTenant(), func(id tenancy.TenantID) (*catalog.Tenant, error) { return h.catalog.SuspendTenant(ctx, id) })
+	tenant, err := changeTenant(req.GetTenant(), func(id tenancy.TenantID) (*tenants.Tenant, error) { return h.catalog.SuspendTenant(ctx, id) })
 	return &adminv1.SuspendTenantResponse{Tenant: tenant}, err
 }
 
 // ResumeTenant implements AdminService.
 func (h *operatorHandler) ResumeTenant(ctx context.Context, req *adminv1.ResumeTenantRequest) (*adminv1.ResumeTenantResponse, error) {
-	tenant, err := changeTenant(req.GetTenant(), func(id tenancy.TenantID) (*catalog.Tenant, error) { return h.catalog.ResumeTenant(ctx, id) })
+	tenant, err := changeTenant(req.GetTenant(), func(id tenancy.TenantID) (*tenants.Tenant, error) { return h.catalog.ResumeTenant(ctx, id) })
 	return &adminv1.ResumeTenantResponse{Tenant: tenant}, err
 }
 
@@ -236,18 +237,18 @@ func (h *operatorHandler) DeleteTenant(ctx context.Context, req *adminv1.DeleteT
 	if err != nil {
 		return nil, err
 	}
-	tenant, err := changeTenant(req.GetTenant(), func(id tenancy.TenantID) (*catalog.Tenant, error) { return h.catalog.DeleteTenant(ctx, id, grace) })
+	tenant, err := changeTenant(req.GetTenant(), func(id tenancy.TenantID) (*tenants.Tenant, error) { return h.catalog.DeleteTenant(ctx, id, grace) })
 	return &adminv1.DeleteTenantResponse{Tenant: tenant}, err
 }
 
 // gracePeriod validates the grace period of a deletion, and applies the default.
 func gracePeriod(requested *durationpb.Duration) (time.Duration, error) {
-	grace := catalog.GraceDefault
+	grace := tenants.GraceDefault
 	if requested != nil {
 		grace = requested.AsDuration()
 	}
-	if grace < 0 || grace > catalog.GraceMax {
-		return 0, &mvcc.InvalidError{Field: "grace", Message: fmt.Sprintf("must be 0 to %d days", catalog.GraceMax/(24*time.Hour))}
+	if grace < 0 || grace > tenants.GraceMax {
+		return 0, &mvcc.InvalidError{Field: "grace", Message: fmt.Sprintf("must be 0 to %d days", tenants.GraceMax/(24*time.Hour))}
 	}
 	return grace, nil
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -50,7 +50,7 @@ func (h *operatorHandler) upgradeStatus(ctx context.Context) (*adminv1.UpgradeSt
 	}
 	for _, n := range u.Nodes {
 		status.Nodes = append(status.Nodes, &adminv1.UpgradeNode{
-			Id: n.ID, Name: n.Record.GetName(), Version: n.Record.GetVersion(), Level: catalog.SupportedLevel(n.Record), Dead: n.Record.GetDeadSinceMs() != 0,
+			Id: n.ID, Name: n.Record.GetName(), Version: n.Record.GetVersion(), Level: cluster.SupportedLevel(n.Record), Dead: n.Record.GetDeadSinceMs() != 0,
 		})
 	}
 	return status, nil

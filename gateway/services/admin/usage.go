@@ -10,7 +10,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
+	"github.com/flotillakv/flotilla/placement/catalog/usage"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -73,7 +74,7 @@ func (h *operatorHandler) usageOfRemoved(ctx context.Context, req *adminv1.GetUs
 }
 
 // usageOf returns a tenant's usage: the gateways' counts and its namespaces' storage.
-func (a *administration) usageOf(ctx context.Context, tenant *catalog.Tenant, req *flotillav1.GetUsageRequest) (*flotillav1.GetUsageResponse, error) {
+func (a *administration) usageOf(ctx context.Context, tenant *tenants.Tenant, req *flotillav1.GetUsageRequest) (*flotillav1.GetUsageResponse, error) {
 	now := a.now()
 	first, last, err := usageHours(req, now)
 	if err != nil {
@@ -100,7 +101,7 @@ func (a *administration) usageOf(ctx context.Context, tenant *catalog.Tenant, re
 func usageProto(byHour map[uint64]*flotillav1.Usage) *flotillav1.GetUsageResponse {
 	response := &flotillav1.GetUsageResponse{Total: &flotillav1.Usage{}}
 	for _, hour := range slices.Sorted(maps.Keys(byHour)) {
-		catalog.AddUsage(response.Total, byHour[hour])
+		usage.Add(response.Total, byHour[hour])
 		response.Hours = append(response.Hours, &flotillav1.UsageHour{
 			StartTime: timestamppb.New(time.Unix(int64(hour)*3600, 0)), Usage: byHour[hour],
 		})

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/backups"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -20,7 +21,7 @@ const manages = tenancy.ActionQueuePush | tenancy.ActionQueueReceive
 // scopePrefix starts the scope of a target's secrets. The cluster ID and the tenant follow.
 const scopePrefix = "push/"
 
-func (s *Sender) location(ns namespace) string { return catalog.Location(s.cfg.ClusterID, ns.id) }
+func (s *Sender) location(ns namespace) string { return backups.Location(s.cfg.ClusterID, ns.id) }
 
 func isScopeOf(scope string, tenant tenancy.TenantID) bool {
 	_, name, _ := strings.Cut(strings.TrimPrefix(scope, scopePrefix), "/")

@@ -8,7 +8,7 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/procedures/queue"
@@ -34,7 +34,7 @@ func surveySecrets(key *secrets.Key, tenant tenancy.TenantID, record *internalv1
 // after, or "" at the end. With reencrypt, it moves their secrets to the current key instead, where possible. The page ends
 // soon after the deadline. The caller must be an operator.
 func (s *Sender) Dependents(
-	ctx context.Context, ns catalog.StoredNamespace, after string, reencrypt bool, deadline time.Time,
+	ctx context.Context, ns namespaces.Stored, after string, reencrypt bool, deadline time.Time,
 ) (list []*adminv1.KeyDependent, next string, err error) {
 	tenant, err := s.cfg.Catalog.Tenant(ctx, ns.Tenant)
 	if err != nil {

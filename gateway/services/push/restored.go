@@ -11,7 +11,8 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/backups"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -76,9 +77,9 @@ func (r *resumption) isFull(began time.Time) bool {
 }
 
 // namespace resumes a page of a namespace's targets. It returns the queue to continue after, or "" at the end.
-func (r *resumption) namespace(ctx context.Context, restored catalog.RestoredNamespace, after string, began time.Time) (next string, err error) {
+func (r *resumption) namespace(ctx context.Context, restored backups.RestoredNamespace, after string, began time.Time) (next string, err error) {
 	tenant, err := r.cfg.Catalog.Tenant(ctx, restored.Tenant)
-	if errors.Is(err, tenancy.ErrTenantNotFound) || err == nil && tenant.State == catalog.TenantDeleting {
+	if errors.Is(err, tenancy.ErrTenantNotFound) || err == nil && tenant.State == tenants.Deleting {
 		return "", nil
 	}
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/retry"
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
 	"github.com/flotillakv/flotilla/internal/pacing"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -137,8 +137,8 @@ func (w *triggerWorker) advance(ctx context.Context) (*internalv1.AdvanceTrigger
 }
 
 // awaitTurn waits until the tenant's rates allow a batch. It gives up on a long wait, so that one tenant cannot hold all workers.
-func (w *triggerWorker) awaitTurn(ctx context.Context, tenant *catalog.Tenant, counted *meter.Tenant) error {
-	if tenant.State != catalog.TenantActive || w.pace(0, 0) > linger {
+func (w *triggerWorker) awaitTurn(ctx context.Context, tenant *tenants.Tenant, counted *meter.Tenant) error {
+	if tenant.State != tenants.Active || w.pace(0, 0) > linger {
 		return errTriggersWait
 	}
 	for wait := w.pace(requestShare, tenant.Limits.RequestsPerSecond); ; wait = batchInterval {

@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/retry"
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
 	"github.com/flotillakv/flotilla/internal/pacing"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/procedures/queue"
@@ -140,7 +140,7 @@ func (w *worker) step(life *lifetime) (wait time.Duration, err error) {
 	}
 	principal := principalOf(tenant)
 	principal.KeyLimits = w.keyLimits
-	granted := w.reserve(ctx, principal, tenant.State == catalog.TenantActive)
+	granted := w.reserve(ctx, principal, tenant.State == tenants.Active)
 	extends := len(w.requests) > 0 && !time.Now().Before(w.extendAt)
 	if granted.requests == 0 && len(w.unsettled) == 0 && !extends {
 		return cmp.Or(granted.retry, giveUpAfter), nil
@@ -168,7 +168,7 @@ func (w *worker) step(life *lifetime) (wait time.Duration, err error) {
 }
 
 // principalOf returns the identity under which a tenant's messages are received and billed.
-func principalOf(t *catalog.Tenant) *tenancy.Principal {
+func principalOf(t *tenants.Tenant) *tenancy.Principal {
 	p := &tenancy.Principal{Tenant: t.ID, Number: t.Number, Permissions: tenancy.FullAccess(), Limits: t.Limits, Weight: t.Weight}
 	p.Limits.RequestBytesMax = tenancy.RequestBytesRead
 	return p

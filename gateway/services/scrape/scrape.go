@@ -22,6 +22,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/top"
 	"github.com/flotillakv/flotilla/gateway/services/push"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/usage"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -273,8 +274,8 @@ func (s *Scraper) readCatalog(ctx context.Context, p *tenancy.Principal, r *repo
 	hour := uint64(s.now().Unix()) / 3600
 	byHour, err := s.catalog.Usage(ctx, tenant.Usage, hour-hour%24, hour)
 	r.usage = &flotillav1.Usage{}
-	for _, usage := range byHour {
-		catalog.AddUsage(r.usage, usage)
+	for _, used := range byHour {
+		usage.Add(r.usage, used)
 	}
 	return err
 }

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -138,7 +138,7 @@ func (a *api) checkLockout(ctx context.Context, p *flotillav1.SSOProvider) error
 	if err != nil {
 		return err
 	}
-	if g := grantOf(p, session.GetClaims()); g.operatorRole == catalog.RoleOwner || g.permissions.Allow(tenancy.ActionAdmin, "", tenancy.AllKeys()) {
+	if g := grantOf(p, session.GetClaims()); g.operatorRole == signin.RoleOwner || g.permissions.Allow(tenancy.ActionAdmin, "", tenancy.AllKeys()) {
 		return nil
 	}
 	return &refusal.Error{
@@ -215,7 +215,7 @@ func checkVersion(r *internalv1.SSORecord, expected *uint64) error {
 func (a *api) ListSSOSessions(ctx context.Context, _ *flotillav1.ListSSOSessionsRequest) (*flotillav1.ListSSOSessionsResponse, error) {
 	var list []*flotillav1.SSOSession
 	err := a.withSessions(ctx, func(tenant tenancy.TenantID, settings *internalv1.SSORecord) error {
-		return a.cfg.Catalog.VisitSessions(ctx, tenant, func(session catalog.Session) {
+		return a.cfg.Catalog.VisitSessions(ctx, tenant, func(session signin.Session) {
 			if a.unexpired(settings, session) {
 				list = append(list, describe(settings, session))
 			}
@@ -229,13 +229,13 @@ func (a *api) ListSSOSessions(ctx context.Context, _ *flotillav1.ListSSOSessions
 
 // RevokeSSOSessions implements SSOService.
 func (a *api) RevokeSSOSessions(ctx context.Context, req *flotillav1.RevokeSSOSessionsRequest) (*flotillav1.RevokeSSOSessionsResponse, error) {
-	var list []catalog.Session
+	var list []signin.Session
 	err := a.withSessions(ctx, func(tenant tenancy.TenantID, settings *internalv1.SSORecord) (err error) {
 		if req.GetId() == "" && req.GetPerson() == "" {
 			return invalid("id", "or person is required")
 		}
 		list, err = a.cfg.Catalog.Sessions(ctx, tenant)
-		list = slices.DeleteFunc(list, func(s catalog.Session) bool {
+		list = slices.DeleteFunc(list, func(s signin.Session) bool {
 			return !a.unexpired(settings, s) || s.ID != req.GetId() && !strings.EqualFold(s.GetPerson(), req.GetPerson())
 		})
 		if err != nil || len(list) == 0 {
@@ -294,12 +294,12 @@ func (a *api) GetSSOSession(ctx context.Context, _ *flotillav1.GetSSOSessionRequ
 	settings, err := a.cfg.Catalog.SSO(ctx, ref.tenant)
 	described := describe(settings, session)
 	if operator.FromToken {
-		described.OperatorRole = catalog.RoleName(operator.Role)
+		described.OperatorRole = signin.RoleName(operator.Role)
 	}
 	return &flotillav1.GetSSOSessionResponse{Session: described}, err
 }
 
-func describe(settings *internalv1.SSORecord, s catalog.Session) *flotillav1.SSOSession {
+func describe(settings *internalv1.SSORecord, s signin.Session) *flotillav1.SSOSession {
 	g := grantOf(settings.GetProvider(), s.GetClaims())
 	described := &flotillav1.SSOSession{
 		Id: s.ID, Person: s.GetPerson(), Subject: s.GetSubject(), Roles: g.roles, Client: s.GetClient(), Address: s.GetAddress(),
@@ -310,7 +310,7 @@ func describe(settings *internalv1.SSORecord, s catalog.Session) *flotillav1.SSO
 		described.RefreshError = s.GetRefreshError()
 	}
 	if g.operatorRole != 0 {
-		described.OperatorRole = catalog.RoleName(g.operatorRole)
+		described.OperatorRole = signin.RoleName(g.operatorRole)
 	}
 	return described
 }

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/gateway/services/console"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
@@ -79,7 +79,7 @@ func (s *Service) redeemDeviceCode(ctx context.Context, req *request, r realm) e
 		return err
 	}
 	if len(session.GetSecretHash()) == 0 {
-		session, err = s.cfg.Catalog.ChangeSession(ctx, r.tenant, key.ID, func(stored catalog.Session) bool {
+		session, err = s.cfg.Catalog.ChangeSession(ctx, r.tenant, key.ID, func(stored signin.Session) bool {
 			waiting := len(stored.GetSecretHash()) == 0 && s.active(r.SSORecord, stored)
 			if waiting {
 				stored.Address = req.Peer

@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/apierr"
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
 	"github.com/flotillakv/flotilla/gateway/services/console"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -154,5 +154,5 @@ func (r *request) by(ctx context.Context, person string) context.Context {
 	if r.tenant != "" {
 		actor = (&tenancy.Principal{Tenant: r.tenant, Person: person}).Actor()
 	}
-	return catalog.WithAct(ctx, catalog.Act{Actor: actor, Address: r.Peer, Procedure: r.Procedure, RequestID: r.ID()})
+	return audit.WithAct(ctx, audit.Act{Actor: actor, Address: r.Peer, Procedure: r.Procedure, RequestID: r.ID()})
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -52,8 +53,8 @@ func (s Scan) Tenant(ctx context.Context, tenant tenancy.TenantID, deadline time
 	report("single sign-on provider", "set its client secret again")
 
 	var outdated []string
-	renewSession := func(session catalog.Session) bool { return renew(r.scope("refresh"), &session.RefreshToken) }
-	err = s.Catalog.VisitSessions(ctx, tenant, func(session catalog.Session) {
+	renewSession := func(session signin.Session) bool { return renew(r.scope("refresh"), &session.RefreshToken) }
+	err = s.Catalog.VisitSessions(ctx, tenant, func(session signin.Session) {
 		if session.GetExpireTimeMs() <= milliseconds(s.Now) || session.GetRegistration() != r.GetRegistration() {
 			return
 		}

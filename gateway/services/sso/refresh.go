@@ -10,7 +10,8 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
 	"github.com/flotillakv/flotilla/internal/clustertime"
 	"github.com/flotillakv/flotilla/internal/pacing"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -32,12 +33,12 @@ type refresh struct {
 	// forced means that it calls the provider even if the claims are recent.
 	forced  bool
 	done    chan struct{}
-	session catalog.Session
+	session signin.Session
 	err     error
 }
 
 // fresh returns a session whose claims are younger than claimsAgeMax.
-func (s *Service) fresh(ctx context.Context, ref sessionRef, session catalog.Session) (catalog.Session, error) {
+func (s *Service) fresh(ctx context.Context, ref sessionRef, session signin.Session) (signin.Session, error) {
 	switch age := s.age(session); {
 	case age < refreshAfter:
 		return session, nil
@@ -65,18 +66,18 @@ func (s *Service) fresh(ctx context.Context, ref sessionRef, session catalog.Ses
 }
 
 // refreshNow returns the result of a refresh that starts after the call. An earlier one may have missed a change at the provider.
-func (s *Service) refreshNow(ctx context.Context, ref sessionRef) (catalog.Session, error) {
+func (s *Service) refreshNow(ctx context.Context, ref sessionRef) (signin.Session, error) {
 	s.mu.Lock()
 	earlier := s.refreshing[ref]
 	s.mu.Unlock()
 	for {
 		r, err := s.startRefresh(ctx, ref, true)
 		if err != nil {
-			return catalog.Session{}, err
+			return signin.Session{}, err
 		}
 		select {
 		case <-ctx.Done():
-			return catalog.Session{}, ctx.Err()
+			return signin.Session{}, ctx.Err()
 		case <-r.done:
 		}
 		switch {
@@ -90,7 +91,7 @@ func (s *Service) refreshNow(ctx context.Context, ref sessionRef) (catalog.Sessi
 }
 
 // age returns the age of a session's claims. If a clock that was ahead has dated them, their age is unknown, so they must be refreshed.
-func (s *Service) age(session catalog.Session) time.Duration {
+func (s *Service) age(session signin.Session) time.Duration {
 	now, refreshed := s.cfg.Now(), timeOf(session.GetRefreshTimeMs())
 	if clustertime.InFuture(refreshed, now) {
 		return claimsAgeMax
@@ -98,7 +99,7 @@ func (s *Service) age(session catalog.Session) time.Duration {
 	return now.Sub(refreshed)
 }
 
-func (s *Service) locked(session catalog.Session) bool {
+func (s *Service) locked(session signin.Session) bool {
 	return !clustertime.TimedOut(timeOf(session.GetLockedUntilMs()), refreshLock, s.cfg.Now())
 }
 
@@ -120,7 +121,7 @@ func (s *Service) startRefresh(ctx context.Context, ref sessionRef, forced bool)
 	r := &refresh{forced: forced, done: make(chan struct{})}
 	s.refreshing[ref] = r
 	s.running.Go(func() {
-		r.session, r.err = s.refresh(catalog.WithAct(context.WithoutCancel(ctx), catalog.Act{Procedure: "sso.Refresh"}), ref, forced)
+		r.session, r.err = s.refresh(audit.WithAct(context.WithoutCancel(ctx), audit.Act{Procedure: "sso.Refresh"}), ref, forced)
 		if errors.Is(r.err, tenancy.ErrUnauthenticated) && !errors.As(r.err, new(intercept.SessionError)) {
 			r.err = errSessionEnded // the session or its provider was deleted
 		}
@@ -135,13 +136,13 @@ func (s *Service) startRefresh(ctx context.Context, ref sessionRef, forced bool)
 
 // refresh refreshes a session, or waits for the node that does. Providers that rotate refresh tokens treat a second
 // use as theft, so a node first locks the session in the catalog.
-func (s *Service) refresh(ctx context.Context, ref sessionRef, forced bool) (session catalog.Session, err error) {
+func (s *Service) refresh(ctx context.Context, ref sessionRef, forced bool) (session signin.Session, err error) {
 	defer intercept.Recovered(&err)
 	waiting, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	for {
 		var mine bool
-		session, err = s.cfg.Catalog.ChangeSession(waiting, ref.tenant, ref.id, func(stored catalog.Session) bool {
+		session, err = s.cfg.Catalog.ChangeSession(waiting, ref.tenant, ref.id, func(stored signin.Session) bool {
 			if mine = (forced || s.age(stored) >= refreshAfter) && !s.locked(stored); mine {
 				stored.LockedUntilMs, stored.RefreshFailed = milliseconds(s.cfg.Now().Add(refreshLock)), false
 			}
@@ -162,7 +163,7 @@ func (s *Service) refresh(ctx context.Context, ref sessionRef, forced bool) (ses
 	}
 }
 
-func (s *Service) refreshLocked(ctx context.Context, tenant tenancy.TenantID, session catalog.Session) (catalog.Session, error) {
+func (s *Service) refreshLocked(ctx context.Context, tenant tenancy.TenantID, session signin.Session) (signin.Session, error) {
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	r, err := s.realm(ctx, tenant)
@@ -175,7 +176,7 @@ func (s *Service) refreshLocked(ctx context.Context, tenant tenancy.TenantID, se
 	if failure == nil {
 		who, failure = c.refresh(ctx, session.SSOSessionRecord)
 	}
-	end := func(why string) (catalog.Session, error) {
+	end := func(why string) (signin.Session, error) {
 		return session, errors.Join(intercept.SessionError("the session has ended: "+why), s.cfg.Catalog.DeleteSessions(ctx, tenant, "session ended: "+why, session))
 	}
 	switch {
@@ -186,7 +187,7 @@ func (s *Service) refreshLocked(ctx context.Context, tenant tenancy.TenantID, se
 	case len(grantOf(r.GetProvider(), who.claims).roles) == 0:
 		return end(explainNoRole(r.GetProvider(), who.claims))
 	}
-	return s.cfg.Catalog.ChangeSession(ctx, tenant, session.ID, func(stored catalog.Session) bool {
+	return s.cfg.Catalog.ChangeSession(ctx, tenant, session.ID, func(stored signin.Session) bool {
 		if who.refreshToken != nil {
 			stored.RefreshToken = who.refreshToken
 		}

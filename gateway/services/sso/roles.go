@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -45,8 +45,8 @@ func unmet(role *flotillav1.SSORole, c claims) (names []string) {
 
 // parseOperatorRole returns 0 for an unknown name.
 func parseOperatorRole(name string) adminv1.OperatorRole {
-	for role := catalog.RoleViewer; role <= catalog.RoleOwner; role++ {
-		if catalog.RoleName(role) == name {
+	for role := signin.RoleViewer; role <= signin.RoleOwner; role++ {
+		if signin.RoleName(role) == name {
 			return role
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	"github.com/flotillakv/flotilla/shards/turns"
@@ -88,9 +89,9 @@ func (s *Service) MountOperators(mux *http.ServeMux, clusterID string, metrics *
 		Guard: s.cfg.Guard, Metrics: metrics, Log: s.cfg.Log, Now: s.cfg.Now,
 		Role: func(procedure string) adminv1.OperatorRole {
 			if procedure == flotillav1connect.SSOServiceGetSSOSessionProcedure {
-				return catalog.RoleViewer
+				return signin.RoleViewer
 			}
-			return catalog.RoleOwner
+			return signin.RoleOwner
 		},
 	}), connect.WithReadMaxBytes(4*providerBytesMax), intercept.StrictJSON()))
 }

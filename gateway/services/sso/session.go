@@ -6,7 +6,7 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
 	"github.com/flotillakv/flotilla/internal/clustertime"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
@@ -65,10 +65,10 @@ func (s *Service) Confirm(ctx context.Context, tenant tenancy.TenantID, id strin
 	return s.personOf(ctx, tenant, session)
 }
 
-func (s *Service) lookUp(ctx context.Context, tenant tenancy.TenantID, id string) (catalog.Session, error) {
+func (s *Service) lookUp(ctx context.Context, tenant tenancy.TenantID, id string) (signin.Session, error) {
 	session, err := s.cfg.Catalog.Session(ctx, tenant, id)
 	if err == nil && len(session.GetSecretHash()) == 0 { // the device may just have collected it through another node
-		session, err = s.cfg.Catalog.ChangeSession(ctx, tenant, id, func(catalog.Session) bool { return false })
+		session, err = s.cfg.Catalog.ChangeSession(ctx, tenant, id, func(signin.Session) bool { return false })
 	}
 	if errors.Is(err, tenancy.ErrUnauthenticated) {
 		err = errSessionEnded
@@ -76,7 +76,7 @@ func (s *Service) lookUp(ctx context.Context, tenant tenancy.TenantID, id string
 	return session, err
 }
 
-func (s *Service) personOf(ctx context.Context, tenant tenancy.TenantID, session catalog.Session) (*intercept.Person, error) {
+func (s *Service) personOf(ctx context.Context, tenant tenancy.TenantID, session signin.Session) (*intercept.Person, error) {
 	settings, err := s.cfg.Catalog.SSO(ctx, tenant)
 	if err != nil {
 		return nil, err
@@ -105,13 +105,13 @@ func (s *Service) personOf(ctx context.Context, tenant tenancy.TenantID, session
 
 // unexpired reports whether a session has not ended and belongs to the current provider. The registration is random, so a
 // new tenant with an old name inherits no sessions.
-func (s *Service) unexpired(settings *internalv1.SSORecord, session catalog.Session) bool {
+func (s *Service) unexpired(settings *internalv1.SSORecord, session signin.Session) bool {
 	return session.GetRegistration() == settings.GetRegistration() && session.GetDenial() == "" &&
 		milliseconds(s.cfg.Now()) < session.GetExpireTimeMs()
 }
 
 // active reports whether a session can be used now. A session that is dated in the future would outlast its lifetime, so it
 // is rejected. It can still be listed and revoked, because it will be valid later, and other nodes' clocks may already accept it.
-func (s *Service) active(settings *internalv1.SSORecord, session catalog.Session) bool {
+func (s *Service) active(settings *internalv1.SSORecord, session signin.Session) bool {
 	return s.unexpired(settings, session) && !clustertime.InFuture(timeOf(session.GetCreateTimeMs()), s.cfg.Now())
 }

@@ -12,7 +12,8 @@ import (
 	"golang.org/x/oauth2"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
@@ -98,14 +99,14 @@ func (s *Service) admit(ctx context.Context, req *request) (tenancy.TenantRef, e
 	if err != nil {
 		return tenancy.TenantRef{}, err
 	}
-	if tenant.State != catalog.TenantActive {
+	if tenant.State != tenants.Active {
 		return tenancy.TenantRef{}, tenancy.ErrTenantSuspended
 	}
 	return tenancy.TenantRef{ID: req.tenant, Number: tenant.Number}, intercept.CheckAddress(tenant, req.Peer)
 }
 
 // newSession derives the session's ID from the flow, so that one flow cannot create two sessions.
-func (r realm) newSession(f *flow, who identity, address string, now time.Time) (session catalog.Session, credential string) {
+func (r realm) newSession(f *flow, who identity, address string, now time.Time) (session signin.Session, credential string) {
 	session.SSOSessionRecord = &internalv1.SSOSessionRecord{
 		Registration: r.GetRegistration(), Person: who.name(r.GetProvider()), Subject: who.subject, Claims: who.claims, RefreshToken: who.refreshToken,
 		UserInfoClaims: who.userInfoClaims, Client: "console", Address: address, CreateTimeMs: milliseconds(now), RefreshTimeMs: milliseconds(now),
@@ -124,7 +125,7 @@ func (r realm) newSession(f *flow, who identity, address string, now time.Time) 
 }
 
 // activate gives a session its secret and its full lifetime.
-func (r realm) activate(session catalog.Session, key auth.SessionKey) {
+func (r realm) activate(session signin.Session, key auth.SessionKey) {
 	lifetime := r.GetProvider().GetSessionLifetime().AsDuration()
 	if len(session.GetRefreshToken()) == 0 {
 		lifetime = claimsAgeMax // its claims cannot be checked again
@@ -134,7 +135,7 @@ func (r realm) activate(session catalog.Session, key auth.SessionKey) {
 
 // deny records that a person has no role, and returns the error to show. Anyone may have an account at the provider,
 // so only a limited number of denials are recorded.
-func (s *Service) deny(ctx context.Context, owner tenancy.TenantRef, session catalog.Session, why string) error {
+func (s *Service) deny(ctx context.Context, owner tenancy.TenantRef, session signin.Session, why string) error {
 	denial := &oauthError{codeAccessDenied, fmt.Sprintf("no role matches %s: %s. Ask an administrator for access", session.GetPerson(), why)}
 	if !s.denied.allow(owner.ID, s.cfg.Now()) {
 		return denial
@@ -152,7 +153,7 @@ func (s *Service) deny(ctx context.Context, owner tenancy.TenantRef, session cat
 	return denial
 }
 
-func (s *Service) writeSession(req *request, r realm, session catalog.Session, credential string) {
+func (s *Service) writeSession(req *request, r realm, session signin.Session, credential string) {
 	body := map[string]any{"person": session.GetPerson(), "roles": strings.Join(grantOf(r.GetProvider(), session.GetClaims()).roles, ", ")}
 	if credential != "" {
 		body["access_token"], body["token_type"], body["refreshable"] = credential, "Bearer", len(session.GetRefreshToken()) > 0

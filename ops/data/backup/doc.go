@@ -34,7 +34,7 @@
 //     backup (B1). What an incomplete set lacks comes from other backups (gaps.go).
 //  5. Point-in-time restore. Age rows map times to revisions (shards/machine/moment.go). Before the name is
 //     assigned, ordinary writes revert the keys to the requested time. They use the namespace's own history, or
-//     that of a later backup restored alongside it (placement/catalog/restore_align.go). A rewind also invalidates the
+//     that of a later backup restored alongside it (placement/catalog/backups/restore_align.go). A rewind also invalidates the
 //     tokens, receipts and versions that are stale in the namespace that it replaces
 //     (shards/machine/rewind.go).
 package backup

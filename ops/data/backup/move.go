@@ -21,7 +21,7 @@ type MovingCluster interface {
 	ReceiveNamespace(ctx context.Context, req *adminv1.ReceiveNamespaceRequest) (*adminv1.ReceiveNamespaceResponse, error)
 }
 
-// A Move transfers a live namespace to another cluster. It stores no state of its own. placement/catalog/transfer.go
+// A Move transfers a live namespace to another cluster. It stores no state of its own. placement/catalog/backups/transfer.go
 // describes the steps, and why it is safe to stop after any of them.
 type Move struct {
 	Tenant, Namespace string

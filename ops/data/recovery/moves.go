@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/store"
@@ -39,8 +40,8 @@ func copiesIn(shard *store.Shard) (map[tenancy.NamespaceID]machine.NamespaceCopy
 
 // keptNamespaceCopies returns the copies of the replicas from which the shards continue, or nil if some are unknown.
 // It also returns the shards that will still apply log entries when they are recovered on another node.
-func (r *Recovery) keptNamespaceCopies() (held catalog.NamespaceCopies, pending []shards.ShardID) {
-	held = make(catalog.NamespaceCopies)
+func (r *Recovery) keptNamespaceCopies() (held namespaces.Copies, pending []shards.ShardID) {
+	held = make(namespaces.Copies)
 	for _, s := range r.report.Shards {
 		if s.Empty {
 			continue
@@ -102,7 +103,7 @@ func (r *Recovery) dropSurplus(ctx context.Context) error {
 		for id, epoch := range s.Surplus {
 			for more := true; more; {
 				// The copy is never served, so it must not prevent the recovery.
-				if more, err = cat.DropMoved(ctx, catalog.Route{Namespace: id, Shard: shards.ShardID(s.Shard), Epoch: epoch}, dropRows); err != nil {
+				if more, err = cat.DropMoved(ctx, namespaces.Route{Namespace: id, Shard: shards.ShardID(s.Shard), Epoch: epoch}, dropRows); err != nil {
 					r.cfg.Log.Error("cannot delete an outdated copy of a namespace", "shard_id", s.Shard, "namespace_id", uint64(id), "err", err)
 				}
 			}

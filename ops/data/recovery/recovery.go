@@ -19,6 +19,7 @@ import (
 
 	"github.com/flotillakv/flotilla/ops/data/datadir"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
@@ -476,7 +477,7 @@ func (r *Recovery) lookAround(ctx context.Context, nodes map[string]*internalv1.
 
 // catalog opens the catalog stored in the local replica of the system shard.
 func (r *Recovery) catalog(host catalog.Host) (*catalog.Catalog, error) {
-	return catalog.New(host, catalog.NewDirectory(), catalog.Config{}, time.Now, r.cfg.Log)
+	return catalog.New(host, cluster.NewDirectory(), catalog.Config{}, time.Now, r.cfg.Log)
 }
 
 // present serves every query as a serializable read from the local replica, because there is no quorum for a linearizable read.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -28,8 +28,8 @@ type Report struct {
 	Others []Other `json:"other_nodes"`
 	// MissedMoves lists the namespaces that are lost, or that continue on another shard, because the surviving replicas have missed
 	// part of a move. MovesUnchecked is set instead if the namespaces of a shard are unknown.
-	MissedMoves    []catalog.MissedMove `json:"missed_moves,omitempty"`
-	MovesUnchecked bool                 `json:"moves_unchecked,omitempty"`
+	MissedMoves    []namespaces.MissedMove `json:"missed_moves,omitempty"`
+	MovesUnchecked bool                    `json:"moves_unchecked,omitempty"`
 	// Obstacles lists the reasons why the recovery cannot proceed, each with advice on what to do.
 	Obstacles []string `json:"obstacles,omitempty"`
 	// Recovered is the ID of the new cluster, and is set once the recovery has completed. Directory is the new cluster's

@@ -15,7 +15,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/ops/data/datadir"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 )
@@ -181,7 +182,7 @@ func (r *Recovery) givenUp() []datadir.Replica {
 
 // settle records the new cluster in the catalog, and returns the resulting cluster metadata. A recovery that follows another
 // node's recovery takes the metadata from that node's report instead.
-func (r *Recovery) settle(ctx context.Context, cluster string) (*internalv1.Directory, error) {
+func (r *Recovery) settle(ctx context.Context, clusterID string) (*internalv1.Directory, error) {
 	if r.cfg.After != nil {
 		directory := &internalv1.Directory{}
 		if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(r.cfg.After.Directory, directory); err != nil {
@@ -194,9 +195,9 @@ func (r *Recovery) settle(ctx context.Context, cluster string) (*internalv1.Dire
 	if err != nil {
 		return nil, err
 	}
-	ctx = catalog.WithAct(ctx, catalog.Act{Actor: catalog.ActorPlatform, Procedure: "recover"})
-	if err := cat.ChangeRecords(ctx, func(records *catalog.Records, change *catalog.Change) (subject, detail string, err error) {
-		return r.rewrite(records, change, cluster)
+	ctx = audit.WithAct(ctx, audit.Act{Actor: audit.ActorPlatform, Procedure: "recover"})
+	if err := cat.ChangeRecords(ctx, func(records *cluster.Records, change *cluster.Change) (subject, detail string, err error) {
+		return r.rewrite(records, change, clusterID)
 	}); err != nil {
 		return nil, fmt.Errorf("update the catalog: %w", err)
 	}
@@ -231,16 +232,16 @@ const replicasPassedOver = 1000
 
 // rewrite changes the catalog records to describe a cluster of only the surviving nodes. It returns the subject and detail of the
 // audit log entry. Both are empty if an interrupted recovery has already made the change.
-func (r *Recovery) rewrite(records *catalog.Records, change *catalog.Change, id string) (subject, detail string, err error) {
+func (r *Recovery) rewrite(records *cluster.Records, change *cluster.Change, id string) (subject, detail string, err error) {
 	before := records.Directory
 	if before.GetCluster().GetClusterId() == id {
 		return "", "", nil
 	}
 
-	cluster := proto.CloneOf(before.GetCluster())
-	cluster.ClusterId = id
-	catalog.PassOver(cluster, time.Now())
-	change.PutCluster(cluster)
+	clusterRecord := proto.CloneOf(before.GetCluster())
+	clusterRecord.ClusterId = id
+	cluster.PassOver(clusterRecord, time.Now())
+	change.PutCluster(clusterRecord)
 
 	self := proto.CloneOf(before.GetNodes()[r.report.NodeID])
 	if self.GetState() == internalv1.NodeState_NODE_STATE_REMOVED { // the node was removed, but still had its replicas

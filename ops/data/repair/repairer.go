@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/flotillakv/flotilla/ops/data/datadir"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	"github.com/flotillakv/flotilla/shards/host"
 	"github.com/flotillakv/flotilla/shards/store"
 )
@@ -24,7 +24,7 @@ type Config struct {
 	// IsOnlyNode reports whether no other node can have the data.
 	IsOnlyNode func() bool
 
-	Directory *catalog.Directory
+	Directory *cluster.Directory
 	Log       *slog.Logger
 	// AcceptOlderCopy is set if the operator trusts the node's outdated replicas again.
 	AcceptOlderCopy bool

@@ -19,6 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/data/datadir"
 	"github.com/flotillakv/flotilla/placement"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
@@ -30,7 +31,7 @@ type Config struct {
 	Dir  func() *datadir.Dir
 	Host func() *host.Host
 
-	Directory *catalog.Directory
+	Directory *cluster.Directory
 	Log       *slog.Logger
 	// BootID identifies this process.
 	BootID string
@@ -139,7 +140,7 @@ func (c *Check) recordStart() error {
 
 // isRolledBack reports whether the recorded process ran on a later state of the data directory.
 func (c *Check) isRolledBack(recorded *internalv1.NodeRecord) bool {
-	return !c.forced.Load() && catalog.SupportedLevel(recorded) >= levelStarts && recorded.GetBootId() != c.cfg.BootID && c.cfg.Dir().IsOlderCopy(recorded.GetBootId())
+	return !c.forced.Load() && cluster.SupportedLevel(recorded) >= levelStarts && recorded.GetBootId() != c.cfg.BootID && c.cfg.Dir().IsOlderCopy(recorded.GetBootId())
 }
 
 // IsWaiting reports whether any local replica is waiting for other nodes.
@@ -421,7 +422,7 @@ func (c *Check) ResolveFromCatalog(recorded *internalv1.NodeRecord, found []*int
 }
 
 // RecordExcluded writes the synthetic boot IDs of M4 to the catalog.
-func (c *Check) RecordExcluded(ctx context.Context, cat *catalog.Catalog, records *catalog.Records) error {
+func (c *Check) RecordExcluded(ctx context.Context, cat *catalog.Catalog, records *cluster.Records) error {
 	c.mu.Lock()
 	without := maps.Clone(c.excluded)
 	c.mu.Unlock()

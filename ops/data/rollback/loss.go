@@ -10,6 +10,7 @@ import (
 
 	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -72,7 +73,7 @@ func (c *Check) RecordLoss(ctx context.Context, cat *catalog.Catalog, ask func()
 		for id, response := range responses {
 			intact[id] = isIntact(response)
 		}
-		ctx = catalog.WithAct(ctx, catalog.Act{Actor: catalog.ActorPlatform, Procedure: "start-from-copies"})
+		ctx = audit.WithAct(ctx, audit.Act{Actor: audit.ActorPlatform, Procedure: "start-from-copies"})
 		if floor, err = cat.RecordLoss(ctx, c.id(), intact); err != nil {
 			return fmt.Errorf("record the loss of writes: %w", err)
 		}

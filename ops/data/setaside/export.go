@@ -17,7 +17,7 @@ import (
 
 	"github.com/flotillakv/flotilla/internal/clustertime"
 	"github.com/flotillakv/flotilla/ops/data/backup"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -72,7 +72,7 @@ type exporter struct {
 	finished   map[string][]*backup.Found
 	unfinished map[string]bool
 	// names are those from set-aside replicas of the system shard, by the path of the replica that needs them.
-	names map[string][]catalog.NamespaceName
+	names map[string][]namespaces.Name
 }
 
 // Export writes a backup of each namespace in the replicas that List returned. It only reads their
@@ -93,7 +93,7 @@ func Export(ctx context.Context, replicas []Replica, to backup.Address, progress
 	defer release()
 	e := &exporter{
 		place: place, scratch: scratch, progress: progress, replicas: replicas,
-		finished: make(map[string][]*backup.Found), unfinished: make(map[string]bool), names: make(map[string][]catalog.NamespaceName),
+		finished: make(map[string][]*backup.Found), unfinished: make(map[string]bool), names: make(map[string][]namespaces.Name),
 	}
 	if err := e.findEarlier(ctx, to); err != nil {
 		return nil, err
@@ -218,7 +218,7 @@ func (e *exporter) collectNames(system Replica, s *state) error {
 		if r.Err != nil || r.ClusterID != system.ClusterID {
 			continue
 		}
-		names, err := catalog.StoredNamesOnShard(s.view.Namespace(tenancy.SystemNamespace), shards.ShardID(r.Shard))
+		names, err := namespaces.StoredNamesOnShard(s.view.Namespace(tenancy.SystemNamespace), shards.ShardID(r.Shard))
 		if err != nil {
 			return err
 		}
@@ -230,7 +230,7 @@ func (e *exporter) collectNames(system Replica, s *state) error {
 // namesAt returns the names that are valid for a replica whose last entry has the given time. A catalog
 // that lost writes issues numbers again, so a namespace that was created later is a different one. If
 // two catalogs still disagree, the number has no name.
-func namesAt(at time.Time, candidates []catalog.NamespaceName) map[tenancy.NamespaceID]string {
+func namesAt(at time.Time, candidates []namespaces.Name) map[tenancy.NamespaceID]string {
 	names := make(map[tenancy.NamespaceID]string)
 	for _, c := range candidates {
 		if c.Created.After(at.Add(clustertime.SkewMax)) {

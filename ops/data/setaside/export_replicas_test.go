@@ -15,7 +15,7 @@ import (
 
 	"github.com/flotillakv/flotilla/ops/data/backup"
 	"github.com/flotillakv/flotilla/ops/data/setaside"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/store"
@@ -27,11 +27,11 @@ const (
 	pendingTimer = "a timer that came with a move"
 )
 
-type namespaces = map[tenancy.NamespaceID]*internalv1.NamespaceState
+type storedNamespaces = map[tenancy.NamespaceID]*internalv1.NamespaceState
 
 // saveShard saves a copy of a shard's replica, as a node does before it replaces the replica. The shard's namespaces have the given
 // counters, and one pending timer each.
-func saveShard(t *testing.T, dir string, shard uint64, all namespaces) setaside.Replica {
+func saveShard(t *testing.T, dir string, shard uint64, all storedNamespaces) setaside.Replica {
 	t.Helper()
 	st, err := store.Open(store.Config{Dir: t.TempDir(), CacheBytes: 1 << 20, HeadBytes: 1 << 20})
 	require.NoError(t, err)
@@ -88,7 +88,7 @@ func TestExportHandlesMovingAndDeletedNamespaces(t *testing.T) {
 	moving := func(stage internalv1.NamespaceMoveStage) *internalv1.NamespaceState {
 		return &internalv1.NamespaceState{Revision: 5, Move: &internalv1.NamespaceMove{Stage: stage}}
 	}
-	saveShard(t, dir, 2, namespaces{
+	saveShard(t, dir, 2, storedNamespaces{
 		10: moving(internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_SETTLING),
 		11: moving(internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_FOLLOWED),
 		12: moving(internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_LEFT),
@@ -112,9 +112,9 @@ func TestExportHandlesMovingAndDeletedNamespaces(t *testing.T) {
 
 func TestExportIgnoresAmbiguousInvalidOrDamagedNamespaceNames(t *testing.T) {
 	dir := t.TempDir()
-	r := saveShard(t, dir, 2, namespaces{10: {Revision: 5}, 11: {Revision: 5}, 12: {Revision: 5}, 13: {Revision: 5}})
+	r := saveShard(t, dir, 2, storedNamespaces{10: {Revision: 5}, 11: {Revision: 5}, 12: {Revision: 5}, 13: {Revision: 5}})
 	last := time.UnixMilli(lastEntryMS)
-	require.NoError(t, r.SaveNames([]catalog.NamespaceName{
+	require.NoError(t, r.SaveNames([]namespaces.Name{
 		{ID: 10, Name: "acme/live", Created: last},
 		{ID: 11, Name: "other/reused-number", Created: last.Add(time.Second)},
 		{ID: 12, Name: "acme/one"},
@@ -134,8 +134,8 @@ func TestExportIgnoresAmbiguousInvalidOrDamagedNamespaceNames(t *testing.T) {
 
 func TestExportReportsADamagedFileAndContinues(t *testing.T) {
 	dir := t.TempDir()
-	path := saveShard(t, dir, 2, namespaces{10: {Revision: 5}}).Path
-	saveShard(t, dir, 3, namespaces{11: {Revision: 5}})
+	path := saveShard(t, dir, 2, storedNamespaces{10: {Revision: 5}}).Path
+	saveShard(t, dir, 3, storedNamespaces{11: {Revision: 5}})
 	intact, err := os.ReadFile(path)
 	require.NoError(t, err)
 	flipped := append([]byte(nil), intact...)
@@ -151,7 +151,7 @@ func TestExportReportsADamagedFileAndContinues(t *testing.T) {
 
 func TestInterruptedExportCanBeRepeated(t *testing.T) {
 	dir, to := t.TempDir(), t.TempDir()
-	saveShard(t, dir, 2, namespaces{10: {Revision: 5}, 11: {Revision: 5}})
+	saveShard(t, dir, 2, storedNamespaces{10: {Revision: 5}, 11: {Revision: 5}})
 	var results []setaside.Exported
 	for steps := 1; results == nil; steps++ { // cancel at each report of progress in turn
 		ctx, cancel := context.WithCancel(t.Context())
@@ -177,16 +177,16 @@ func TestInterruptedExportCanBeRepeated(t *testing.T) {
 
 func TestExportWritesTwoCopiesOfANamespaceToSeparateFolders(t *testing.T) {
 	dir, to := t.TempDir(), t.TempDir()
-	saveShard(t, dir, 2, namespaces{10: {Revision: 5}})
+	saveShard(t, dir, 2, storedNamespaces{10: {Revision: 5}})
 	export(t, dir, to)
-	saveShard(t, dir, 2, namespaces{10: {Revision: 5, Keys: 1}})
+	saveShard(t, dir, 2, storedNamespaces{10: {Revision: 5, Keys: 1}})
 	export(t, dir, to)
 	require.Len(t, foldersIn(t, to), 2)
 }
 
 func TestExportRejectsADestinationInUse(t *testing.T) {
 	dir, to := t.TempDir(), t.TempDir()
-	saveShard(t, dir, 2, namespaces{10: {Revision: 5}})
+	saveShard(t, dir, 2, storedNamespaces{10: {Revision: 5}})
 	var concurrent error
 	_, err := tryExport(t.Context(), t, dir, to, func() { _, concurrent = tryExport(t.Context(), t, dir, to, func() {}) })
 	require.NoError(t, err)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/internal/disk/fsync"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -35,7 +35,7 @@ func (r Replica) HasNames() bool {
 }
 
 // SaveNames atomically stores the names of the namespaces of a replica that List returned.
-func (r Replica) SaveNames(names []catalog.NamespaceName) error {
+func (r Replica) SaveNames(names []namespaces.Name) error {
 	stored := make([]storedName, len(names))
 	for i, name := range names {
 		stored[i] = storedName(name)
@@ -54,7 +54,7 @@ func (r Replica) SaveNames(names []catalog.NamespaceName) error {
 }
 
 // loadNames returns what SaveNames stored, or nothing if it was not called.
-func (r Replica) loadNames() ([]catalog.NamespaceName, error) {
+func (r Replica) loadNames() ([]namespaces.Name, error) {
 	text, err := os.ReadFile(r.NamesPath())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -67,9 +67,9 @@ func (r Replica) loadNames() ([]catalog.NamespaceName, error) {
 	if json.Unmarshal(text, &file) != nil || file.Checksum != checksum(file.Names) || json.Unmarshal(file.Names, &stored) != nil {
 		return nil, fmt.Errorf("%s is damaged: delete it, and the running node writes it again", r.NamesPath())
 	}
-	names := make([]catalog.NamespaceName, len(stored))
+	names := make([]namespaces.Name, len(stored))
 	for i, name := range stored {
-		names[i] = catalog.NamespaceName(name)
+		names[i] = namespaces.Name(name)
 	}
 	return names, nil
 }

@@ -10,7 +10,8 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/internal/pacing"
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
@@ -50,7 +51,7 @@ type Config struct {
 	// Others returns the reports of the other nodes, by node ID. They are a few seconds old if fresh is set, and otherwise older.
 	Others func(ctx context.Context, fresh bool) map[string]*internalv1.LoadResponse
 	// Terms looks up the tenants of namespaces.
-	Terms func(ctx context.Context, namespaces []tenancy.NamespaceID) []catalog.Terms
+	Terms func(ctx context.Context, namespaces []tenancy.NamespaceID) []namespaces.Terms
 	// Now returns the cluster's time.
 	Now func() time.Time
 	Log *slog.Logger
@@ -92,7 +93,7 @@ type tenant struct {
 	purging        bool
 	shortages      []shortage
 
-	record      *catalog.Tenant // nil until it is needed
+	record      *tenants.Tenant // nil until it is needed
 	seenChanges uint64
 	activeUntil time.Time
 	restrained  bool

@@ -9,7 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
@@ -48,9 +49,9 @@ func newTestNode(t *testing.T) *testNode {
 			n.asked++
 			return map[string]*internalv1.LoadResponse{"other": n.other}
 		},
-		Terms: func(context.Context, []tenancy.NamespaceID) []catalog.Terms {
+		Terms: func(context.Context, []tenancy.NamespaceID) []namespaces.Terms {
 			n.asked++
-			return []catalog.Terms{{Tenant: &catalog.Tenant{ID: "big", Limits: limits}}, {Tenant: &catalog.Tenant{ID: "small", Limits: limits}}}
+			return []namespaces.Terms{{Tenant: &tenants.Tenant{ID: "big", Limits: limits}}, {Tenant: &tenants.Tenant{ID: "small", Limits: limits}}}
 		},
 	})
 	return n

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/cluster"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -22,8 +23,8 @@ const (
 )
 
 // Bootstrap describes a single-node cluster with the given data shards.
-func Bootstrap(data ...shards.ShardID) catalog.Bootstrap {
-	return catalog.Bootstrap{
+func Bootstrap(data ...shards.ShardID) cluster.Bootstrap {
+	return cluster.Bootstrap{
 		ClusterID: ClusterID, NodeID: NodeID, DataShards: data,
 		Node: &internalv1.NodeRecord{Name: "one", Hosts: true, Level: machine.Level, BootId: BootID},
 	}
@@ -32,7 +33,7 @@ func Bootstrap(data ...shards.ShardID) catalog.Bootstrap {
 // New creates a catalog and bootstraps its cluster. It does not call Run, so lookups bypass the cache.
 func New(tb testing.TB, host catalog.Host, data ...shards.ShardID) *catalog.Catalog {
 	tb.Helper()
-	c, err := catalog.New(host, catalog.NewDirectory(), catalog.Config{}, time.Now, slog.New(slog.DiscardHandler))
+	c, err := catalog.New(host, cluster.NewDirectory(), catalog.Config{}, time.Now, slog.New(slog.DiscardHandler))
 	require.NoError(tb, err)
 	require.NoError(tb, c.EnsureCluster(tb.Context(), Bootstrap(data...)), "also of a cluster that has its records")
 	return c

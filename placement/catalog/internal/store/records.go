@@ -4,6 +4,7 @@ import (
 	"context"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -12,6 +13,21 @@ import (
 // ReadCluster reads the cluster's record, which may not exist.
 func (st *Store) ReadCluster(ctx context.Context) (Record[*internalv1.ClusterRecord], error) {
 	return Read(ctx, st, ClusterKey, &internalv1.ClusterRecord{})
+}
+
+// Cluster is like ReadCluster, for a caller that will not write the record.
+func (st *Store) Cluster(ctx context.Context) (*internalv1.ClusterRecord, error) {
+	cluster, err := st.ReadCluster(ctx)
+	return cluster.Message, err
+}
+
+// RequireLevel returns a *shards.LevelError unless the cluster has reached a feature level.
+func (st *Store) RequireLevel(ctx context.Context, level uint32) error {
+	cluster, err := st.Cluster(ctx)
+	if err == nil && cluster.GetLevel() < level {
+		return &shards.LevelError{Needs: level, Has: cluster.GetLevel()}
+	}
+	return err
 }
 
 // ReadTenant reads a tenant's record, which may not exist.

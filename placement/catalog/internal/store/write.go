@@ -115,6 +115,14 @@ func DeleteOp(key []byte) *flotillav1.TxnOperation {
 	return &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Delete{Delete: request}}
 }
 
+// CommitIfAny is Commit, unless the transaction writes nothing.
+func (st *Store) CommitIfAny(ctx context.Context, t *Txn) error {
+	if len(t.Keys) == 0 {
+		return nil
+	}
+	return st.Commit(ctx, t)
+}
+
 // CommitOne writes a single record, or returns ErrConflict if it no longer has the given revision.
 func (st *Store) CommitOne(ctx context.Context, key string, revision uint64, message proto.Message) error {
 	var t Txn
@@ -226,7 +234,7 @@ func changedName(key string, message proto.Message) string {
 // knownMark is the newest mark that a node has read, and the revision of its record.
 type knownMark struct{ number, revision uint64 }
 
-// listed returns the transaction, extended to list its changes under a backup mark (K2 in placement/catalog/backup_mark.go).
+// listed returns the transaction, extended to list its changes under a backup mark (K2 in placement/catalog/backups/backup_mark.go).
 func (t *Txn) listed(mark knownMark) *flotillav1.TxnRequest {
 	all := Txn{Request: flotillav1.TxnRequest{Compare: slices.Clip(t.Request.GetCompare()), Success: slices.Clip(t.Request.GetSuccess())}}
 	if len(t.Changed) > 0 {

@@ -10,6 +10,8 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/target"
 	"github.com/flotillakv/flotilla/ops/node"
 	"github.com/flotillakv/flotilla/placement/catalog"
+	"github.com/flotillakv/flotilla/placement/catalog/audit"
+	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
@@ -21,7 +23,7 @@ const tenantTimeout = time.Minute
 func prepareTenant(ctx context.Context, n *node.Node, tenant tenancy.TenantID, path string) (target.TenantFile, error) {
 	ctx, cancel := context.WithTimeout(ctx, tenantTimeout)
 	defer cancel()
-	ctx = catalog.WithAct(ctx, catalog.Act{Actor: "node:" + n.Name(), Procedure: "start"})
+	ctx = audit.WithAct(ctx, audit.Act{Actor: "node:" + n.Name(), Procedure: "start"})
 	info := target.TenantFile{
 		APIURL: n.APIURL(), OpsURL: n.OpsURL(), EtcdURL: n.EtcdURL(), Tenant: string(tenant), Namespace: tenancy.DefaultNamespace,
 	}
@@ -71,13 +73,13 @@ func applyPlan(ctx context.Context, n *node.Node, id tenancy.TenantID, plan stri
 	if plan == "" || plan == tenant.Plan {
 		return tenant.Plan, nil
 	}
-	ctx = catalog.WithAct(ctx, catalog.Act{Actor: "node:" + n.Name(), Procedure: "start"})
-	_, err = n.Catalog().SetTenantLimits(ctx, id, catalog.TenantLimits{Plan: &plan})
+	ctx = audit.WithAct(ctx, audit.Act{Actor: "node:" + n.Name(), Procedure: "start"})
+	_, err = n.Catalog().SetTenantLimits(ctx, id, tenants.LimitsUpdate{Plan: &plan})
 	return plan, err
 }
 
 // describeTenant names a tenant's current plan for the banner, because 'tenant create' has a different default.
-func describeTenant(t *catalog.Tenant) string {
+func describeTenant(t *tenants.Tenant) string {
 	if t.Plan != "" && t.Plan != tenancy.PlanUnlimited {
 		return fmt.Sprintf("%s, on the %s plan", t.ID, t.Plan)
 	}
@@ -125,7 +127,7 @@ func createKey(ctx context.Context, cat *catalog.Catalog, tenant tenancy.TenantI
 		return "", err
 	}
 	hash := key.Hash()
-	_, err = cat.CreateAPIKey(ctx, catalog.APIKey{
+	_, err = cat.CreateAPIKey(ctx, tenants.APIKey{
 		ID: key.ID(), Tenant: tenant, SecretHash: hash[:], Description: "first key",
 	})
 	return secret, err

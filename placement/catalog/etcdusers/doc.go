@@ -1,0 +1,2 @@
+// Package etcdusers maps the users and roles of the etcd Auth API to tenants and API keys.
+package etcdusers
