@@ -205,7 +205,7 @@ func (v *View) serve(q *shards.Query, interrupted func() error) (proto.Message, 
 	case *flotillav1.ListLeasesRequest:
 		return machine.ListLeases(v.rows, q.Namespace, &state, req)
 	case *internalv1.Call:
-		return machine.ReadCallAt(v.rows, q.Namespace, v.clockMS, interrupted, req)
+		return machine.ReadCall(v.rows, q.Namespace, v.clockMS, interrupted, req)
 	case *internalv1.NamespaceStateRequest:
 		return machine.Counters(v.rows, q.Namespace, state)
 	case *internalv1.LeaseTTLsRequest:

@@ -44,8 +44,8 @@ type slicedSpace struct {
 }
 
 // Events implements mvcc.Reader.
-func (s slicedSpace) Events(from mvcc.Revision) mvcc.EventIterator {
-	return &slicedEvents{s.Reader.Events(from), s.rows}
+func (s slicedSpace) Events(from mvcc.Revision, sub uint32) mvcc.EventIterator {
+	return &slicedEvents{s.Reader.Events(from, sub), s.rows}
 }
 
 type slicedPlain struct {

@@ -35,7 +35,7 @@ func TestExportScanPausesPeriodicallyInEveryKindOfTable(t *testing.T) {
 	for _, it := range []interface {
 		Next() bool
 		Close() error
-	}{sliced.AllVersions(1, nil, 0), sliced.Namespace(1).Events(0), sliced.Rows(machine.TableProcedures, 1, nil, nil)} {
+	}{sliced.AllVersions(1, nil, 0), sliced.Namespace(1).Events(0, 0), sliced.Rows(machine.TableProcedures, 1, nil, nil)} {
 		pauses = 0
 		read := 0
 		for it.Next() {

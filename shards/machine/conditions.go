@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
 	"github.com/flotillakv/flotilla/shards/procedures/ratelimit"
 )
@@ -26,24 +25,10 @@ func conditionsLevel(txn *flotillav1.TxnRequest) uint32 {
 	return 0
 }
 
-var _ mvcc.RateLimiter = (*scope)(nil)
-
-// CheckRateLimits implements mvcc.RateLimiter.
+// CheckRateLimits implements mvcc.Hooks.
 func (s *scope) CheckRateLimits(limits []*flotillav1.RateLimit, othersHold bool) (results []*flotillav1.RateLimitResult, err error) {
 	failure := procedure.Try(func() { results, err = ratelimit.Guard(s.tx.of(ratelimit.ID), limits, othersHold) })
 	return results, cmp.Or(failure, err)
-}
-
-// restrainedBucketsMax is the number of rate limiter buckets that a namespace may have while its tenant may not add data. It is not 0,
-// because a bucket is deleted whenever it has refilled.
-const restrainedBucketsMax = 1000
-
-// KeysMax serves procedure.KeysMax, which limits the buckets of the rate limiter.
-func (t procedureTx) KeysMax() uint64 {
-	if t.s.quota.NoGrowth != nil {
-		return min(cmp.Or(t.s.quota.KeysMax, restrainedBucketsMax), restrainedBucketsMax)
-	}
-	return t.s.quota.KeysMax
 }
 
 // onlyDenied reports whether a rate limit denied a transaction that has changed nothing. Its response is not stored, so that a

@@ -60,9 +60,6 @@ func (s *scope) keySpace() mvcc.Writer {
 	return s.withTriggers(&s.writer)
 }
 
-// UnwrapReader implements mvcc.ReaderWrapper.
-func (w *headWriter) UnwrapReader() mvcc.Reader { return w.Writer }
-
 // PutVersion implements mvcc.Writer.
 func (w *headWriter) PutVersion(key []byte, rev mvcc.Revision, stored []byte) error {
 	if err := storeHead(w.batch, w.ns, key, rev, stored); err != nil {

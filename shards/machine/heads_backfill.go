@@ -8,7 +8,6 @@ import (
 	"math"
 	"slices"
 
-	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/work"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -26,20 +25,9 @@ const (
 	namespaceUnits          = 16
 )
 
-// NamespaceLister is an optional interface of the key spaces that a Batch returns, where it is found through all wrappers. Without
-// it, the rows of TableHeads are not backfilled.
-type NamespaceLister interface {
-	// NamespacesFrom returns the first namespaces that have rows, in ascending order and starting at the given ID.
-	NamespacesFrom(first tenancy.NamespaceID, most int) ([]tenancy.NamespaceID, error)
-}
-
-// namespacesFrom is like NamespacesFrom, but its result does not depend on when the namespaces' counters were last flushed (R4).
+// namespacesFrom is like Batch.NamespacesFrom, but its result does not depend on when the namespaces' counters were last flushed (R4).
 func (m *Machine) namespacesFrom(b Batch, first tenancy.NamespaceID, most int) ([]tenancy.NamespaceID, error) {
-	lister, ok := mvcc.Optional[NamespaceLister](b.Namespace(shardRows))
-	if !ok {
-		return nil, nil
-	}
-	ids, err := lister.NamespacesFrom(first, most)
+	ids, err := b.NamespacesFrom(first, most)
 	if err != nil {
 		return nil, fmt.Errorf("list the namespaces: %w", err)
 	}
@@ -114,16 +102,14 @@ func (m *Machine) backfillNamespace(b Batch, id tenancy.NamespaceID, from []byte
 			break
 		}
 		m.meter.Read(len(it.Key()))
-		if sized, ok := it.(mvcc.HeadIterator); ok && sized.StoredBytes() < LargeVersionBytes {
+		if it.StoredBytes() < LargeVersionBytes {
 			continue
 		}
 		stored, err := it.Value()
 		if err != nil {
 			return nil, errors.Join(err, it.Close())
 		}
-		if len(stored) >= LargeVersionBytes {
-			m.meter.Read(len(stored))
-		}
+		m.meter.Read(len(stored))
 		if head := headRow(stored); head != nil {
 			m.meter.Write(len(it.Key()) + len(head))
 			rows = append(rows, row{AppendHeadKey(nil, it.Key(), it.Revision()), bytes.Clone(head)})

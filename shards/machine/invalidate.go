@@ -190,5 +190,5 @@ func (s *scope) endEtcdSession(row []byte) (skipTo []byte, err error) {
 	return nil, err
 }
 
-// LostUpTo serves procedure.LostUpTo.
+// LostUpTo implements procedure.Tx.
 func (t procedureTx) LostUpTo() uint64 { return t.s.ns.lostUpTo }

@@ -191,7 +191,7 @@ func (s *scope) splitFollowers(id int64) (followers, others []heldName, err erro
 	s.m.meter.Rows += followerUnits * len(attached.held)
 	err = procedure.Try(func() {
 		for _, h := range attached.held {
-			if follows := procedures.Procedure(h.procedure).Follows; follows != nil && follows(procedureRows{s.batch, s.id, h.procedure}, h.name) {
+			if follows := s.m.procedures.Procedure(h.procedure).Follows; follows != nil && follows(procedureRows{s.batch, s.id, h.procedure}, h.name) {
 				followers = append(followers, h)
 			} else {
 				others = append(others, h)

@@ -37,7 +37,7 @@ func (s *shard) readAt(atMS uint64, req, response proto.Message) {
 	s.t.Helper()
 	view := s.rows.NewView()
 	defer func() { require.NoError(s.t, view.Close()) }()
-	answer, err := machine.ReadCallAt(view, 1, atMS, nil, callOf(s.t, 1, req).GetCall())
+	answer, err := machine.ReadCall(view, 1, atMS, nil, callOf(s.t, 1, req).GetCall())
 	require.NoError(s.t, err)
 	require.NoError(s.t, proto.Unmarshal(answer.GetAnswer(), response))
 }

@@ -63,14 +63,12 @@ func CheckTTL(req proto.Message) error {
 	return cmp.Or(err, procedure.Require(put.GetLease() == 0 && !put.GetIgnoreLease(), "ttl", "cannot be combined with lease or ignore_lease"))
 }
 
-var _ mvcc.ExpiryHooks = (*scope)(nil)
-
 // usesKeyLeases reports whether TTLs get key leases. A new shard can be briefly below the level of its commands and namespaces.
 func (s *scope) usesKeyLeases() bool {
 	return s.ns.keyLeases != nil || max(s.m.ShardLevel(), s.m.command.GetLevel()) >= LevelKeyLeases
 }
 
-// PlanExpiry implements mvcc.ExpiryHooks.
+// PlanExpiry implements mvcc.Hooks.
 func (s *scope) PlanExpiry(key []byte, current, wanted int64, ttl *durationpb.Duration) (_ mvcc.Expiry, err error) {
 	if restored := s.ttls.restored[string(key)]; restored != nil {
 		return s.planRestored(current, restored)

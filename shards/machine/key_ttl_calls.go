@@ -2,7 +2,6 @@ package machine
 
 import (
 	"cmp"
-	"errors"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -10,7 +9,6 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
-	"github.com/flotillakv/flotilla/tenancy"
 )
 
 func checkKey(key []byte) error {
@@ -24,17 +22,10 @@ func checkExtendTTL(req *flotillav1.ExtendTTLRequest) (err error) {
 	return cmp.Or(checkKey(req.GetKey()), err)
 }
 
-var errNoKeySpace = errors.New("the rows of a read have no key space")
-
 // getWithTTL reads a key and the remaining time of its lease.
 func getWithTTL(rows procedure.Rows, req *flotillav1.GetWithTTLRequest) (*flotillav1.GetWithTTLResponse, error) {
 	call, _ := rows.(callRows)
-	keys, ok := call.rows.(interface {
-		Namespace(ns tenancy.NamespaceID) mvcc.Reader
-	})
-	if !ok {
-		return nil, errNoKeySpace
-	}
+	keys := call.stored.Namespace(call.ns)
 	var rec internalv1.NamespaceState
 	if err := readState(call.rows, call.ns, &rec); err != nil {
 		return nil, err
@@ -43,13 +34,13 @@ func getWithTTL(rows procedure.Rows, req *flotillav1.GetWithTTLRequest) (*flotil
 	if state.Revision == 0 { // nothing was ever written to the namespace
 		state = NewState(call.ns)
 	}
-	found, err := mvcc.Get(keys.Namespace(call.ns), &state, &flotillav1.GetRequest{Key: req.GetKey()})
+	found, err := mvcc.Get(keys, &state, &flotillav1.GetRequest{Key: req.GetKey()})
 	if err != nil {
 		return nil, err
 	}
 	response := &flotillav1.GetWithTTLResponse{Revision: found.GetRevision(), Kv: found.GetKv()}
 	if found.GetKv() == nil {
-		response.HadLease, err = mvcc.HadLease(keys.Namespace(call.ns), &state, req.GetKey())
+		response.HadLease, err = mvcc.HadLease(keys, &state, req.GetKey())
 		return response, err
 	}
 	if id := found.GetKv().GetLease(); id != 0 {
@@ -72,15 +63,8 @@ func remainingOfKey(ttlSeconds, deadlineMS, clockMS uint64) *durationpb.Duration
 
 // extendTTL reads a key and restarts its TTL.
 func extendTTL(tx procedure.Tx, req *flotillav1.ExtendTTLRequest) (*flotillav1.ExtendTTLResponse, error) {
-	// The interface breaks the initialization cycle of the operation table, which extending a TTL needs in order to find followers.
-	extender, _ := tx.(interface {
-		extendKey(req *flotillav1.ExtendTTLRequest) (*flotillav1.ExtendTTLResponse, error)
-	})
-	procedure.Forget(tx) // running it again is harmless, and stored values would evict the responses of other requests
-	return extender.extendKey(req)
-}
-
-func (t *tx) extendKey(req *flotillav1.ExtendTTLRequest) (*flotillav1.ExtendTTLResponse, error) {
+	t, _ := tx.(procedureTx)
+	t.Forget() // running it again is harmless, and stored values would evict the responses of other requests
 	get := &flotillav1.GetRequest{Key: req.GetKey()}
 	found, err := t.kv.Get(get)
 	if err != nil {

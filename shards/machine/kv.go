@@ -98,7 +98,7 @@ func mutate[R mutation, A proto.Message](
 		digest := digestOf(id, req.GetRequestId())
 		m.requests.numbers.prefetch(digest)
 		if put := c.GetPut(); put != nil { // wait for both lookups at the same time
-			mvcc.Prefetch(b.Namespace(id), put.GetKey())
+			b.Namespace(id).Prefetch(put.GetKey())
 		}
 		if asked, err = m.askedOf(c, kind, digest, allowed); err != nil {
 			return nil, err

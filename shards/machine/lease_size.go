@@ -34,6 +34,3 @@ func (s *scope) detach(table Table, key []byte, held *heldLease) error {
 	}
 	return s.batch.DeleteRow(table, s.id, key)
 }
-
-// SetAttachmentSize implements the optional interface of procedure.HangLarge.
-func (t *tx) SetAttachmentSize(size int) { t.hangs[len(t.hangs)-1].size = size }

@@ -61,7 +61,7 @@ func (s *shard) ask(ns tenancy.NamespaceID, req proto.Message) proto.Message {
 	op := machine.OpOf(req)
 	call, err := op.Call(req)
 	require.NoError(s.t, err)
-	encoded, err := machine.ReadCall(view, ns, nil, call)
+	encoded, err := machine.ReadCall(view, ns, 0, nil, call)
 	require.NoError(s.t, err)
 	answer, err := op.Answer(encoded)
 	require.NoError(s.t, err)

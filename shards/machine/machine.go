@@ -9,6 +9,7 @@ import (
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/shards/procedure"
 	"github.com/flotillakv/flotilla/shards/work"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -42,6 +43,9 @@ type Change struct {
 //
 // A Machine is not safe for concurrent use, because entries are applied one after another.
 type Machine struct {
+	// procedures is the package's table. Code that the table's own operations call must use this field, which avoids an
+	// initialization cycle.
+	procedures *procedure.Table
 	shard      internalv1.ShardState
 	namespaces *namespaceCache
 	requests   *requestIndex
@@ -67,6 +71,7 @@ type Machine struct {
 	entryCost   work.Cost  // the work of the entry's finished commands
 	budget      entryBudget
 	monitor     Monitor
+	overhead    int  // see SetOverhead
 	inCommand   bool // set while a command is being applied; see Interrupted
 	// maintained is the namespace that a shard-wide command, such as a purge, is currently working on. Interrupted reports it if
 	// the command fails.
@@ -75,7 +80,7 @@ type Machine struct {
 
 // New creates a machine. Call Load before using it.
 func New() *Machine {
-	m := &Machine{namespaces: newNamespaceCache(namespacesCachedMax), requests: newRequestIndex(answersKeptMax), leases: newLeaseTable()}
+	m := &Machine{procedures: procedures, namespaces: newNamespaceCache(namespacesCachedMax), requests: newRequestIndex(answersKeptMax), leases: newLeaseTable()}
 	m.forgetTimers(noTimer)
 	return m
 }

@@ -226,7 +226,7 @@ func (e *export) history() (done bool, err error) {
 func (e *export) eachEvent(from, before mvcc.Revision, versions bool) (last mvcc.Revision, done bool, err error) {
 	last = from - 1
 	space := e.from.Namespace(e.id)
-	it := space.Events(from)
+	it := space.Events(from, 0)
 	for it.Next() && it.Revision() < before {
 		if e.full() && it.Revision() != last {
 			return last, false, closeExport(it)

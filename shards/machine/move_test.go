@@ -132,7 +132,7 @@ func contentOf(t *testing.T, s *shard) map[string]string {
 	}
 	require.NoError(t, versions.Close())
 
-	events := view.Namespace(moving).Events(0)
+	events := view.Namespace(moving).Events(0, 0)
 	for events.Next() {
 		content[fmt.Sprintf("event %d %d", events.Revision(), events.Sub())] = string(events.Key())
 	}

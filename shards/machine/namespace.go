@@ -70,7 +70,7 @@ type namespace struct {
 	byteMS, accountedMS uint64
 	// token is the last fencing token issued.
 	token uint64
-	// lostUpTo is the result of procedure.LostUpTo.
+	// lostUpTo is the result of procedure.Tx.LostUpTo.
 	lostUpTo uint64
 	// shortenedMS is the time before which history was last compacted ahead of its retention, and exemptBytes is the size of the
 	// procedure rows that stored_bytes_max leaves out. reported is the last Size that a flush has returned. See size.go.

@@ -69,14 +69,9 @@ func CheckCall(call *internalv1.Call, reads bool) error {
 	return nil
 }
 
-// ReadCall runs a read-only call. If it is given a callback, ReadCall calls that periodically, and stops if the callback
-// returns an error.
-func ReadCall(rows Rows, ns tenancy.NamespaceID, interrupted func() error, call *internalv1.Call) (*internalv1.CallAnswer, error) {
-	return ReadCallAt(rows, ns, 0, interrupted, call)
-}
-
-// ReadCallAt is like ReadCall, and takes the current shard clock for calls that report remaining times.
-func ReadCallAt(rows Rows, ns tenancy.NamespaceID, clockMS uint64, interrupted func() error, call *internalv1.Call) (*internalv1.CallAnswer, error) {
+// ReadCall runs a read-only call. clockMS is the current shard clock, for calls that report remaining times. If it is given a
+// callback, ReadCall calls that periodically, and stops if the callback returns an error.
+func ReadCall(rows Stored, ns tenancy.NamespaceID, clockMS uint64, interrupted func() error, call *internalv1.Call) (*internalv1.CallAnswer, error) {
 	work := &readWork{interrupted: interrupted, clockMS: clockMS}
 	answer, err := procedures.Read(call, work.over(rows, ns, call))
 	if err != nil {
@@ -86,14 +81,9 @@ func ReadCallAt(rows Rows, ns tenancy.NamespaceID, clockMS uint64, interrupted f
 	return answer, nil
 }
 
-// LookCall is like PollCall, but cannot be interrupted.
-func LookCall(rows Rows, ns tenancy.NamespaceID, call *internalv1.Call) (*internalv1.CallAnswer, error) {
-	return PollCall(rows, ns, func() error { return nil }, call)
-}
-
 // PollCall checks whether a waiting call, such as a wait for a lock, can complete. It returns the call's response, or nil if
 // the call must keep waiting. It can be interrupted in the same way as ReadCall.
-func PollCall(rows Rows, ns tenancy.NamespaceID, interrupted func() error, call *internalv1.Call) (*internalv1.CallAnswer, error) {
+func PollCall(rows Stored, ns tenancy.NamespaceID, interrupted func() error, call *internalv1.Call) (*internalv1.CallAnswer, error) {
 	work := &readWork{interrupted: interrupted}
 	answer, err := procedures.Look(call, work.over(rows, ns, call))
 	if answer != nil {
@@ -129,7 +119,7 @@ func callAgain(s *scope, call *internalv1.Call, kept *internalv1.CallAnswer) (*i
 	return answer, tx.commit()
 }
 
-// Call implements mvcc.Caller. It runs a procedure's operation within the current transaction.
+// Call implements mvcc.Hooks. It runs a procedure's operation within the current transaction.
 func (s *scope) Call(req proto.Message) (proto.Message, error) {
 	if fenced, ok := req.(interface{ GetFence() *flotillav1.Fence }); ok && fenced.GetFence() != nil {
 		if err := s.CheckFence(fenced.GetFence()); err != nil {
@@ -151,6 +141,7 @@ func orBadEntry(err error) error {
 // callRows wraps procedureRows for a read-only call, and counts the call's work. It implements procedure.Rows.
 type callRows struct {
 	procedureRows
+	stored   Stored
 	sendable *internalv1.KeyPrefixes
 	work     *readWork
 }
@@ -160,6 +151,12 @@ func (r callRows) Row(key []byte) ([]byte, bool) {
 	value, ok := r.procedureRows.Row(key)
 	r.work.count(lookupSteps, value, ok)
 	return value, ok
+}
+
+// HasRow implements procedure.Reader.
+func (r callRows) HasRow(key []byte) bool {
+	_, ok := r.Row(key)
+	return ok
 }
 
 // Visit implements procedure.Rows.
@@ -173,7 +170,7 @@ func (r callRows) Visit(start, end []byte) iter.Seq2[[]byte, []byte] {
 	}
 }
 
-// ClockMS serves procedure.ClockMS.
+// ClockMS implements procedure.Env.
 func (r callRows) ClockMS() uint64 {
 	clock, err := clockOf(r.rows, r.ns, r.work.clockMS)
 	if err != nil {
@@ -182,9 +179,7 @@ func (r callRows) ClockMS() uint64 {
 	return clock
 }
 
-var _ procedure.Spender = callRows{}
-
-// Spend implements procedure.Spender.
+// Spend implements procedure.Rows.
 func (r callRows) Spend(steps int) { r.work.count(min(steps, spentStepsMax), nil, false) }
 
 // The work of a read is measured in steps. One step takes about as long as visiting one key in a range read.
@@ -212,8 +207,10 @@ type readWork struct {
 }
 
 // over returns a function that gives a call read access to a procedure's rows. All reads through it are counted in w.
-func (w *readWork) over(rows Rows, ns tenancy.NamespaceID, call *internalv1.Call) func(id byte) procedure.Rows {
-	return func(id byte) procedure.Rows { return callRows{procedureRows{rows, ns, id}, call.GetSendable(), w} }
+func (w *readWork) over(rows Stored, ns tenancy.NamespaceID, call *internalv1.Call) func(id byte) procedure.Rows {
+	return func(id byte) procedure.Rows {
+		return callRows{procedureRows{rows, ns, id}, rows, call.GetSendable(), w}
+	}
 }
 
 func (w *readWork) count(steps int, value []byte, exists bool) {
@@ -230,7 +227,7 @@ func (w *readWork) count(steps int, value []byte, exists bool) {
 	}
 }
 
-// MaySend implements procedure.Caller.
+// MaySend implements procedure.Env.
 func (r callRows) MaySend(queue string) bool { return isAmong(r.sendable, queue) }
 
 // isAmong reports whether a name starts with one of the given prefixes. A nil list of prefixes matches every name.
@@ -240,6 +237,11 @@ func isAmong(names *internalv1.KeyPrefixes, name string) bool {
 	}
 	_, ok := tenancy.Prefixes(names.GetPrefixes()).Has([]byte(name))
 	return ok
+}
+
+// RowsOf returns a read-only view of one procedure's rows in a namespace, for callers that need no limit on their work.
+func RowsOf(stored Stored, ns tenancy.NamespaceID, id byte) procedure.Rows {
+	return callRows{procedureRows{stored, ns, id}, stored, nil, &readWork{}}
 }
 
 // procedureRows reads the rows of one procedure in one namespace.
@@ -261,6 +263,15 @@ func (r procedureRows) Row(key []byte) ([]byte, bool) {
 	}
 	return value, ok
 }
+
+// HasRow implements procedure.Reader.
+func (r procedureRows) HasRow(key []byte) bool {
+	_, ok := r.Row(key)
+	return ok
+}
+
+// Charge implements procedure.Reader. Work is counted only in a transaction.
+func (procedureRows) Charge(int) {}
 
 // Visit implements procedure.Rows.
 func (r procedureRows) Visit(start, end []byte) iter.Seq2[[]byte, []byte] {

@@ -45,7 +45,7 @@ func TestMalformedLockRowHaltsTheReplica(t *testing.T) {
 	call, err := machine.OpOf(&flotillav1.ListLocksRequest{}).Call(&flotillav1.ListLocksRequest{})
 	require.NoError(t, err)
 	view = s.rows.NewView()
-	_, err = machine.ReadCall(view, 1, nil, call)
+	_, err = machine.ReadCall(view, 1, 0, nil, call)
 	require.ErrorIs(t, err, procedure.ErrBadRow)
 	require.NoError(t, view.Close())
 }

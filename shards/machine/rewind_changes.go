@@ -41,11 +41,8 @@ func listChanges(history mvcc.Reader, state mvcc.State, from []byte) (*internalv
 	if revision <= state.CompactRevision {
 		return &internalv1.ExportNamespaceResponse{}, nil
 	}
-	it := mvcc.EventsNear(history, revision, sub)
+	it := history.Events(revision, sub)
 	for left := changesPageCost; it.Next(); {
-		if it.Revision() == revision && it.Sub() < sub {
-			continue
-		}
 		if left <= 0 {
 			response.To, response.More = historyPosition(it.Revision(), it.Sub()), true
 			break

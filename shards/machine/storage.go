@@ -101,6 +101,8 @@ type Batch interface {
 	Rows
 	// Namespace is the key space of one namespace.
 	Namespace(ns tenancy.NamespaceID) mvcc.Writer
+	// NamespacesFrom returns the first namespaces that have rows, in ascending order and starting at the given ID.
+	NamespacesFrom(first tenancy.NamespaceID, most int) ([]tenancy.NamespaceID, error)
 	// SetRow writes a plain row.
 	SetRow(table Table, ns tenancy.NamespaceID, key, value []byte) error
 	// DeleteRow deletes a plain row. It is not an error if the row does not exist.

@@ -15,11 +15,6 @@ import (
 // LevelTriggers is the feature level that introduced triggers.
 const LevelTriggers = trigger.Level
 
-var (
-	_ trigger.Tx   = procedureTx{}
-	_ trigger.Rows = callRows{}
-)
-
 // TriggersKey returns the key of the row in TableProcedures that exists while a namespace has triggers.
 func TriggersKey() []byte { return trigger.SetKey() }
 
@@ -41,9 +36,6 @@ func (s *scope) withTriggers(w mvcc.Writer) mvcc.Writer {
 	}
 	return &triggerWriter{Writer: w, s: s}
 }
-
-// UnwrapReader implements mvcc.ReaderWrapper.
-func (w *triggerWriter) UnwrapReader() mvcc.Reader { return w.Writer }
 
 // PutVersion implements mvcc.Writer.
 func (w *triggerWriter) PutVersion(key []byte, rev mvcc.Revision, stored []byte) error {
@@ -95,25 +87,25 @@ func (m *Machine) saveUnsent(b Batch, ns *namespace, units int) (used int, done 
 	return m.meter.Units() - tx.unitsBefore, done, err
 }
 
-// History implements trigger.Tx.
+// History implements procedure.Tx.
 func (t procedureTx) History() mvcc.Reader { return t.s.batch.Namespace(t.s.id) }
 
-// StorageQuota implements trigger.Tx.
+// StorageQuota implements procedure.Tx.
 func (t procedureTx) StorageQuota() mvcc.Quota { return t.s.quota }
 
-// SetTriggerCount implements trigger.Tx.
+// SetTriggerCount implements procedure.Tx.
 func (t procedureTx) SetTriggerCount(count int) { t.triggers = new(uint32(count)) }
 
-// KeyState implements trigger.Rows.
+// KeyState implements procedure.Env.
 func (t procedureTx) KeyState() mvcc.State { return t.s.ns.state }
 
-// StoredBytesMax implements trigger.Rows.
+// StoredBytesMax implements procedure.Env.
 func (t procedureTx) StoredBytesMax() uint64 { return t.s.ns.limits.StoredBytesMax }
 
-// KeyState implements trigger.Rows.
+// KeyState implements procedure.Env.
 func (r callRows) KeyState() mvcc.State { return StateOf(r.namespaceState()) }
 
-// StoredBytesMax implements trigger.Rows.
+// StoredBytesMax implements procedure.Env.
 func (r callRows) StoredBytesMax() uint64 { return r.namespaceState().GetStoredBytesMax() }
 
 func (r callRows) namespaceState() *internalv1.NamespaceState {

@@ -72,6 +72,7 @@ type attachmentChange struct {
 
 func (s *scope) begin() *tx {
 	s.tx = &tx{s: s, kv: mvcc.Begin(s.keySpace(), &s.ns.state, s), token: s.ns.token, unitsBefore: s.m.meter.Units()}
+	s.m.meter.Rows += s.m.overhead
 	return s.tx
 }
 
@@ -134,7 +135,7 @@ func (t *tx) store(row *heldRow) (err error) {
 		err = t.s.batch.SetRow(TableProcedures, t.s.id, row.key, row.value)
 	default:
 		err = t.s.batch.DeleteRow(TableProcedures, t.s.id, row.key)
-		mvcc.NoteGarbage(t.s.batch.Namespace(t.s.id), len(row.key)+row.stored)
+		t.s.batch.Namespace(t.s.id).NoteGarbage(len(row.key) + row.stored)
 	}
 	if err != nil {
 		return fmt.Errorf("store a row of a procedure: %w", err)
@@ -189,7 +190,7 @@ func (t procedureTx) Level() uint32 {
 	return max(t.s.m.shard.GetLevel(), t.s.m.command.GetLevel())
 }
 
-// MaySend implements procedure.Caller.
+// MaySend implements procedure.Env.
 func (t procedureTx) MaySend(queue string) bool { return isAmong(t.s.sendable, queue) }
 
 // MayWrite implements procedure.Tx.
@@ -212,7 +213,7 @@ func (t procedureTx) row(key []byte, replace bool) *heldRow {
 		procedure.Fail(fmt.Errorf("read a row of a procedure: %w", err))
 	}
 	if replace {
-		t.Meter().ReadBytes += len(value)
+		t.s.m.meter.ReadBytes += len(value)
 		return t.hold(heldRow{key: full, existed: ok, stored: len(value)})
 	}
 	return t.hold(heldRow{key: full, value: bytes.Clone(value), existed: ok, exists: ok, stored: len(value)})
@@ -260,14 +261,13 @@ func (t procedureTx) Row(key []byte) ([]byte, bool) {
 	return row.value, row.exists
 }
 
-// HasRow serves procedure.HasRow.
+// HasRow implements procedure.Tx.
 func (t procedureTx) HasRow(key []byte) bool {
 	t.countRead(len(key))
 	if row := t.find(t.s.m.memory.key(t.id, key)); row != nil {
 		return row.exists
 	}
-	_, ok := procedureRows{t.s.batch, t.s.id, t.id}.Row(key)
-	return ok
+	return procedureRows{t.s.batch, t.s.id, t.id}.HasRow(key)
 }
 
 // SetRow implements procedure.Tx.
@@ -295,7 +295,7 @@ func (t procedureTx) DeleteRow(key []byte) {
 	row.value, row.exists, row.wrote = nil, false, true
 }
 
-// DropRow implements procedure.DropRow.
+// DropRow implements procedure.Tx.
 func (t procedureTx) DropRow(key []byte, size int) {
 	t.countWrite(len(key))
 	full := t.s.m.memory.key(t.id, key)
@@ -308,6 +308,11 @@ func (t procedureTx) DropRow(key []byte, size int) {
 
 // AttachToLease implements procedure.Tx.
 func (t procedureTx) AttachToLease(lease int64, name []byte) error {
+	return t.AttachSizedToLease(lease, name, 0)
+}
+
+// AttachSizedToLease implements procedure.Tx.
+func (t procedureTx) AttachSizedToLease(lease int64, name []byte, size int) error {
 	if err := t.s.checkAttach(leaseName{t.s.id, lease}); mvcc.IsRefusal(err) {
 		return err
 	} else if err != nil {
@@ -319,7 +324,7 @@ func (t procedureTx) AttachToLease(lease int64, name []byte) error {
 		procedure.Fail(err)
 	}
 	t.countWrite(len(name))
-	t.hangs = append(t.hangs, attachmentChange{lease: lease, held: heldName{t.id, name}})
+	t.hangs = append(t.hangs, attachmentChange{lease: lease, held: heldName{t.id, name}, size: size})
 	return nil
 }
 
@@ -388,12 +393,10 @@ func (t procedureTx) Sent(bytes int) {
 // Full implements procedure.Tx.
 func (t procedureTx) Full() bool { return t.s.ns.limits.Reached(&t.s.ns.state) }
 
-var _ procedure.Limited = procedureTx{}
-
-// Actor returns the caller's name as it appears in the audit log. Procedures read it through procedure.Actor.
+// Actor implements procedure.Tx.
 func (t procedureTx) Actor() string { return t.s.actor }
 
-// Fits implements procedure.Limited.
+// Fits implements procedure.Tx.
 func (t procedureTx) Fits(bytes uint64) bool {
 	most := t.s.ns.limits.StoredBytesMax
 	return most == 0 || t.s.ns.state.LiveBytes+bytes <= most
@@ -415,5 +418,5 @@ func (t procedureTx) ClockMS() uint64 { return t.s.ns.clock(t.s.m) }
 // TimeMS implements procedure.Tx.
 func (t procedureTx) TimeMS() uint64 { return t.s.m.Now() }
 
-// Forget serves procedure.Forget.
+// Forget implements procedure.Tx.
 func (t procedureTx) Forget() { t.s.forgets = true }

@@ -11,11 +11,6 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-var (
-	_ mvcc.MeterHooks   = (*scope)(nil)
-	_ procedure.Metered = procedureTx{}
-)
-
 // limitsWork reports whether the shard has reached the feature level from which results depend on counted work.
 func (m *Machine) limitsWork() bool { return m.shard.GetLevel() >= work.Level }
 
@@ -33,6 +28,9 @@ type Monitor struct {
 
 // SetMonitor sets the machine's monitor.
 func (m *Machine) SetMonitor(o Monitor) { m.monitor = o }
+
+// SetOverhead makes each transaction start with the given units of work. Tests use it to reach the work limits with little data.
+func (m *Machine) SetOverhead(units int) { m.overhead = units }
 
 // countCommand adds the work of a finished command to its entry and its result.
 func (m *Machine) countCommand(r Result) Result {
@@ -62,29 +60,32 @@ func (m *Machine) backgroundDone() bool {
 	return m.limitsWork() && m.meter.Units() >= work.BackgroundUnits
 }
 
-// Meter implements mvcc.MeterHooks.
+// Meter implements mvcc.Hooks.
 func (s *scope) Meter() *work.Meter { return &s.m.meter }
 
-// Meter implements procedure.Metered.
-func (t *tx) Meter() *work.Meter { return &t.s.m.meter }
+// Spent implements procedure.Tx.
+func (t *tx) Spent() int { return t.s.m.meter.Units() - t.unitsBefore }
 
-// Spent implements procedure.Metered.
-func (t *tx) Spent() int { return t.Meter().Units() - t.unitsBefore }
+// Charge implements procedure.Reader.
+func (t *tx) Charge(units int) { t.s.m.meter.Rows += units }
+
+// Rewrote implements procedure.Tx.
+func (t *tx) Rewrote(bytes int) { t.s.m.meter.RewrittenBytes += bytes }
 
 // countRead counts a row that a procedure reads, and aborts a request that exceeds its limits.
 func (t *tx) countRead(bytes int) {
-	t.Meter().Read(bytes)
+	t.s.m.meter.Read(bytes)
 	t.checkWork()
 }
 
 // countWrite is like countRead, for a row that the transaction will write when it commits.
 func (t *tx) countWrite(bytes int) {
-	t.Meter().Write(bytes)
+	t.s.m.meter.Write(bytes)
 	t.checkWork()
 }
 
 func (t *tx) checkWork() {
-	if err := mvcc.CheckWork(t.Meter()); err != nil {
+	if err := mvcc.CheckWork(&t.s.m.meter); err != nil {
 		procedure.Fail(err)
 	}
 }

@@ -13,9 +13,9 @@ import (
 )
 
 // ZoneUpdates returns the result of schedule.ZoneUpdates for a namespace.
-func ZoneUpdates(rows Rows, id tenancy.NamespaceID, now time.Time, load func(zone string) *time.Location) (updates []*internalv1.UpdateZone, err error) {
+func ZoneUpdates(rows Stored, id tenancy.NamespaceID, now time.Time, load func(zone string) *time.Location) (updates []*internalv1.UpdateZone, err error) {
 	err = procedure.Try(func() {
-		updates = slices.Collect(schedule.ZoneUpdates(callRows{procedureRows{rows, id, schedule.ID}, nil, &readWork{}}, now, load))
+		updates = slices.Collect(schedule.ZoneUpdates(RowsOf(rows, id, schedule.ID), now, load))
 	})
 	return updates, err
 }

@@ -9,13 +9,6 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// Caller is an optional interface for Hooks. It lets a transaction run operations that are not key operations, such as those
-// of queues.
-type Caller interface {
-	// Call runs a request within the current transaction, and returns the operation's response or error.
-	Call(req proto.Message) (proto.Message, error)
-}
-
 // Chosen returns the message that is set in the first oneof of m, or nil if none is set.
 func Chosen(m proto.Message) proto.Message {
 	if answer, ok := m.(*flotillav1.TxnOperationResponse); ok { // avoid reflection, because a transaction can have hundreds of puts
@@ -82,15 +75,14 @@ func VisitInside(txn *flotillav1.TxnRequest, visit func(proto.Message) bool) boo
 	return true
 }
 
-// call runs an operation that this package does not implement through the Caller hook, and wraps its response.
+// call runs an operation that this package does not implement through Hooks.Call, and wraps its response.
 func (t *Transaction) call(op *flotillav1.TxnOperation) (*flotillav1.TxnOperationResponse, error) {
-	caller, ok := t.hooks.(Caller)
 	req := RequestOf(op)
 	// CheckTxn has accepted the operation, so this is an internal error and not a rejection of the request.
-	if !ok || req == nil {
+	if t.hooks == nil || req == nil {
 		return nil, fmt.Errorf("operation %T is not known to this build", op.GetOperation())
 	}
-	answer, err := caller.Call(req)
+	answer, err := t.hooks.Call(req)
 	if err != nil {
 		return nil, err
 	}

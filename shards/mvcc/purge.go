@@ -146,12 +146,9 @@ func (p *purger) pause(st *State) {
 
 // gather collects the events to visit. done is true if no further events need purging.
 func (p *purger) gather(from EventPosition, eventsMax int) (done bool, err error) {
-	it := EventsNear(p.w, from.Revision, from.Sub)
+	it := p.w.Events(from.Revision, from.Sub)
 	done = true
 	for it.Next() && it.Revision() <= p.compact {
-		if it.Revision() == from.Revision && it.Sub() < from.Sub {
-			continue
-		}
 		if len(p.events) >= eventsMax && (p.usesCursor || it.Revision() < p.compact) {
 			done = false
 			break
@@ -214,7 +211,7 @@ func (p *purger) drop(v foundVersion) {
 // versionAt finds the newest version of a key that is not newer than the given revision. It returns the zero value if there is
 // none.
 func (p *purger) versionAt(key []byte, at Revision) (foundVersion, error) {
-	revision, size, ok, err := versionSize(p.w, key, at)
+	revision, size, ok, err := p.w.VersionSize(key, at)
 	p.cost.Read(len(key) + size/unusedValueDiscount)
 	if err != nil || !ok {
 		return foundVersion{}, err

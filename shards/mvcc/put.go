@@ -27,7 +27,7 @@ func PutCreatedAt(w Writer, st *State, h Hooks, req *flotillav1.PutRequest, crea
 	if err != nil {
 		return nil, err
 	}
-	cost := meterOf(h)
+	cost := meter{h.Meter()}
 	cost.lookup(key, prev)
 
 	memory := takeScratch()

@@ -1,19 +1,8 @@
 package mvcc
 
 import (
-	"errors"
-
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
-
-// RateLimiter is an optional interface for Hooks. It lets the conditions of a transaction include rate limits.
-type RateLimiter interface {
-	// CheckRateLimits validates the limits, and returns a result for each. If othersHold is true and all limits allow their cost,
-	// it takes the tokens within the current transaction.
-	CheckRateLimits(limits []*flotillav1.RateLimit, othersHold bool) ([]*flotillav1.RateLimitResult, error)
-}
-
-var errNoRateLimiter = errors.New("a transaction without access to rate limits attempted to check one")
 
 // Denied reports whether a rate limit among the evaluated conditions had too few tokens.
 func (t *Transaction) Denied() bool { return t.denied }
@@ -29,11 +18,10 @@ func (t *Transaction) checkRateLimits(compares []*flotillav1.Compare, keysHold b
 	if d.succeeded = keysHold; len(limits) == 0 {
 		return d, nil
 	}
-	limiter, ok := t.hooks.(RateLimiter)
-	if !ok {
-		return d, errNoRateLimiter
+	if t.hooks == nil {
+		return d, errReadOnly
 	}
-	d.rateLimits, err = limiter.CheckRateLimits(limits, keysHold)
+	d.rateLimits, err = t.hooks.CheckRateLimits(limits, keysHold)
 	for _, result := range d.rateLimits {
 		if !result.GetAllowed() {
 			d.succeeded, t.denied = false, true

@@ -10,14 +10,24 @@ type Reader interface {
 	// tombstone. ok is false if there is none.
 	Version(key []byte, at Revision) (rev Revision, value []byte, ok bool, err error)
 
+	// VersionSize is like Version, but returns only the size of the stored version, which it may find without loading it.
+	VersionSize(key []byte, at Revision) (rev Revision, storedBytes int, ok bool, err error)
+
 	// Versions visits the keys in [start, end), in byte order or in reverse. For each key, it yields the newest stored version
 	// that is not newer than the given revision, even if that version is a tombstone. It skips keys without such a version. An
 	// empty end means no upper bound. The iterator must be closed before the next write to the same batch.
 	Versions(start, end []byte, at Revision, descending bool) VersionIterator
 
-	// Events visits the history in order, beginning with the given revision. The iterator must be closed before the next write to
-	// the same batch.
-	Events(from Revision) EventIterator
+	// LiveVersions is like Versions, but may omit tombstones. It requires that a tombstone is never removed without the older
+	// versions of its key.
+	LiveVersions(start, end []byte, at Revision, descending bool) VersionIterator
+
+	// KeyHistory visits a key's stored versions from the given revision on, oldest first.
+	KeyHistory(key []byte, from Revision) VersionIterator
+
+	// Events visits the history in order, beginning at position sub of the given revision. The iterator must be closed before the
+	// next write to the same batch.
+	Events(from Revision, sub uint32) EventIterator
 
 	// Deletions returns the record that was last passed to SetDeletions, or nil if SetDeletions was never called.
 	Deletions() ([]byte, error)
@@ -33,9 +43,27 @@ type VersionIterator interface {
 	Revision() Revision
 	// Value returns the stored value, which is read only on demand.
 	Value() ([]byte, error)
+	// Head returns the version's metadata, often without loading the version. Fields beyond the requested detail are unspecified.
+	Head(need Detail) (Head, error)
+	// StoredBytes returns the size of the stored version.
+	StoredBytes() int
 	// Close releases the iterator, and returns any error that ended the iteration early.
 	Close() error
 }
+
+// Detail says how much of a version a scan needs. Each level includes the earlier ones.
+type Detail int
+
+const (
+	// DetailRevision is Head.Exists and Head.ModRevision.
+	DetailRevision Detail = iota
+	// DetailSize adds Head.ValueBytes and Head.Lease.
+	DetailSize
+	// DetailHead is the whole Head.
+	DetailHead
+	// detailValue adds the value.
+	detailValue
+)
 
 // EventIterator iterates over history events, each of which records that a key changed at a revision. Call Next before reading
 // the first event.
@@ -71,11 +99,15 @@ type Writer interface {
 	DeleteEvent(rev Revision, sub uint32) error
 	// SetDeletions stores the namespace's record of purged deletions, which is at most 20 KiB.
 	SetDeletions(record []byte) error
-}
 
-// Prefetch tells a Writer that a key is about to be written, if the Writer has a Prefetch method. It affects only performance.
-func Prefetch(w Writer, key []byte) {
-	if p, ok := w.(interface{ Prefetch(key []byte) }); ok {
-		p.Prefetch(key)
-	}
+	// The remaining methods affect only performance.
+
+	// Cached returns a key's newest version if it is available without a disk read.
+	Cached(key []byte) (rev Revision, stored []byte, ok bool)
+	// Prefetch announces that a key is about to be written.
+	Prefetch(key []byte)
+	// Reserve announces a large transaction: the number of its keys, and the total sizes of the keys and of their versions.
+	Reserve(keys, keyBytes, storedBytes int) error
+	// NoteGarbage reports that rows of the given size were deleted from the namespace outside its key space.
+	NoteGarbage(bytes int)
 }

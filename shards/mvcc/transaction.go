@@ -7,7 +7,7 @@ import flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 type Transaction struct {
 	w        Writer
 	st       *State
-	hooks    Hooks
+	hooks    Hooks    // nil in a read-only transaction
 	revision Revision // the revision of its writes
 
 	// decisions holds the results of comparisons, which are all evaluated before any operation runs. It has one result for each
@@ -27,9 +27,16 @@ type Transaction struct {
 
 // Begin starts a transaction. Nothing else may change st until the transaction is committed.
 func Begin(w Writer, st *State, h Hooks) *Transaction {
+	t := begin(w, st)
+	t.hooks, t.meter = h, meter{h.Meter()}
+	return t
+}
+
+// begin starts a transaction without hooks, which can only read.
+func begin(w Writer, st *State) *Transaction {
 	revision := st.Revision + 1
 	return &Transaction{
-		w: w, st: st, hooks: h, revision: revision, meter: meterOf(h),
+		w: w, st: st, revision: revision,
 		set:       writeSet{base: w, revision: revision},
 		tombstone: appendVersion(nil, Version{Tombstone: true}),
 	}
@@ -159,13 +166,13 @@ func (t *Transaction) Commit() error {
 		t.change.apply(t.st, t.st.Revision)
 		return nil
 	}
-	bulk, err := t.reserve()
+	large, err := t.reserve()
 	if err != nil {
 		return err
 	}
 	for sub, write := range t.set.writes {
-		if next := sub + prefetchAhead; bulk != nil && next < len(t.set.writes) {
-			bulk.Prefetch(t.set.writes[next].key)
+		if next := sub + prefetchAhead; large && next < len(t.set.writes) {
+			t.w.Prefetch(t.set.writes[next].key)
 		}
 		if err := t.w.PutVersion(write.key, t.revision, write.stored); err != nil {
 			return err
@@ -185,21 +192,17 @@ func (t *Transaction) Commit() error {
 	return nil
 }
 
-// reserve announces a large transaction to the writer. It returns nil if the transaction is small, or the writer takes no hints.
-func (t *Transaction) reserve() (BulkWriter, error) {
+// reserve announces a large transaction to the writer. It reports whether the transaction is large.
+func (t *Transaction) reserve() (large bool, err error) {
 	const writesMin, bytesMin = 256, 4 << 20
 	keyBytes, storedBytes := 0, 0
 	for i := range t.set.writes {
 		keyBytes, storedBytes = keyBytes+len(t.set.writes[i].key), storedBytes+len(t.set.writes[i].stored)
 	}
 	if len(t.set.writes) < writesMin && storedBytes < bytesMin {
-		return nil, nil
+		return false, nil
 	}
-	bulk, ok := Optional[BulkWriter](t.w)
-	if !ok {
-		return nil, nil
-	}
-	return bulk, bulk.Reserve(len(t.set.writes), keyBytes, storedBytes)
+	return true, t.w.Reserve(len(t.set.writes), keyBytes, storedBytes)
 }
 
 // committed runs one request as a transaction of its own.

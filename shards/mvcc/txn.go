@@ -78,7 +78,7 @@ func (t *Transaction) run(req *flotillav1.TxnRequest) (*flotillav1.TxnResponse, 
 	}
 	for i, op := range operations {
 		if i+1 < len(operations) && operations[i+1].GetPut() != nil {
-			Prefetch(t.w, operations[i+1].GetPut().GetKey())
+			t.w.Prefetch(operations[i+1].GetPut().GetKey())
 		}
 		var err error
 		if response.Responses[i], err = t.operation(op); err != nil {

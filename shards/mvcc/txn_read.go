@@ -11,7 +11,7 @@ import (
 // function interrupted works like ReadLimits.Interrupted. The keys between two of its calls are counted across all of the
 // transaction's ranges.
 func ReadTxn(r Reader, st *State, interrupted func() error, req *flotillav1.TxnRequest) (*flotillav1.TxnResponse, error) {
-	t := Begin(readOnly{r}, st, nil)
+	t := begin(readOnly{r}, st)
 	t.interrupt = newInterruptCheck(interrupted)
 	return committed(t, req, (*Transaction).Run)
 }
@@ -20,9 +20,6 @@ func ReadTxn(r Reader, st *State, interrupted func() error, req *flotillav1.TxnR
 type readOnly struct{ Reader }
 
 var errReadOnly = errors.New("a read-only transaction attempted a write")
-
-// UnwrapReader implements ReaderWrapper.
-func (r readOnly) UnwrapReader() Reader { return r.Reader }
 
 // Head implements Writer.
 func (r readOnly) Head(key []byte) (Head, error) {
@@ -38,3 +35,7 @@ func (readOnly) DeleteVersion([]byte, Revision, int) error { return errReadOnly 
 func (readOnly) PutEvent(Revision, uint32, []byte) error   { return errReadOnly }
 func (readOnly) DeleteEvent(Revision, uint32) error        { return errReadOnly }
 func (readOnly) SetDeletions([]byte) error                 { return errReadOnly }
+func (readOnly) Reserve(_, _, _ int) error                 { return errReadOnly }
+func (readOnly) Cached([]byte) (Revision, []byte, bool)    { return 0, nil, false }
+func (readOnly) Prefetch([]byte)                           {}
+func (readOnly) NoteGarbage(int)                           {}

@@ -39,7 +39,7 @@ func (w *walker) walk(start, end []byte, visit visitFunc) error {
 		case inTxn:
 			w.it = set.versions(part.start, part.end, w.at, w.descending)
 		default:
-			w.it = liveVersions(w.base, part.start, part.end, w.at, w.descending)
+			w.it = w.base.LiveVersions(part.start, part.end, w.at, w.descending)
 		}
 		more, err := w.each(visit)
 		if closeErr := w.it.Close(); closeErr != nil {
@@ -105,7 +105,7 @@ func (w *walker) read(cur *current) (err error) {
 	}
 
 	w.loaded = false
-	head, storedBytes, err := headAt(w.it, w.need)
+	head, err := w.it.Head(w.need)
 	if err != nil || !head.Exists {
 		return err
 	}
@@ -115,7 +115,7 @@ func (w *walker) read(cur *current) (err error) {
 		cur.Lease, cur.valueBytes = head.Lease, head.ValueBytes
 	}
 	if w.need < DetailHead {
-		w.meter.load(w.budget.pass(storedBytes, w.st))
+		w.meter.load(w.budget.pass(w.it.StoredBytes(), w.st))
 		return nil
 	}
 	cur.CreateRevision, cur.Version.Version = head.CreateRevision, head.Version
@@ -142,21 +142,4 @@ func (w *walker) decode(cur *current) error {
 		*cur = current{Version: version, exists: true, mod: w.it.Revision(), valueBytes: len(version.Value)}
 	}
 	return err
-}
-
-// headAt returns the metadata and the stored size of an iterator's current version.
-func headAt(it VersionIterator, need Detail) (head Head, storedBytes int, err error) {
-	if overlaid, ok := it.(*overlaidIterator); ok && !overlaid.onWrite {
-		it = overlaid.stored
-	}
-	if heads, ok := it.(HeadIterator); ok {
-		head, err = heads.Head(need)
-		return head, heads.StoredBytes(), err
-	}
-	stored, err := it.Value()
-	if err != nil {
-		return Head{}, 0, err
-	}
-	head, err = HeadOf(it.Revision(), stored)
-	return head, len(stored), err
 }

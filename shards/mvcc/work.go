@@ -9,12 +9,6 @@ const (
 	limitRewrittenBytes = "request_rewritten_bytes_max"
 )
 
-// MeterHooks is an optional interface for Hooks. It makes writes count their work.
-type MeterHooks interface {
-	// Meter returns the meter of the running command.
-	Meter() *work.Meter
-}
-
 // CheckWork returns a *TooLargeError if a request has exceeded the limits on its work.
 func CheckWork(m *work.Meter) error {
 	switch {
@@ -32,13 +26,6 @@ func CheckWork(m *work.Meter) error {
 
 // meter counts a request's work. The zero value counts nothing, and is used outside the state machine.
 type meter struct{ work *work.Meter }
-
-func meterOf(h Hooks) meter {
-	if metered, ok := h.(MeterHooks); ok {
-		return meter{metered.Meter()}
-	}
-	return meter{}
-}
 
 // read counts a lookup, or a key that a scan visits. value is nil if the request does not need it.
 func (m meter) read(key, value []byte) {

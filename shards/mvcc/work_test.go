@@ -9,23 +9,16 @@ import (
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
-	"github.com/flotillakv/flotilla/shards/mvcc/mvcctest"
 	"github.com/flotillakv/flotilla/shards/work"
 )
-
-type meteredHooks struct {
-	*mvcctest.Hooks
-	meter work.Meter
-}
-
-func (h *meteredHooks) Meter() *work.Meter { return &h.meter }
 
 // cost runs requests as one transaction with the per-request work limit enabled, and returns the measured cost. To simulate earlier
 // work in the same request, the row count starts at rowsBefore.
 func (s *space) cost(rowsBefore int, requests ...proto.Message) (work.Cost, error) {
-	h := &meteredHooks{s.hooks, work.Meter{Cost: work.Cost{Rows: rowsBefore}, Limited: true}}
-	_, err := mvcc.Txn(s.store, &s.state, h, &flotillav1.TxnRequest{Success: operations(requests...)})
-	return h.meter.Cost, err
+	h := *s.hooks
+	h.Work = &work.Meter{Cost: work.Cost{Rows: rowsBefore}, Limited: true}
+	_, err := mvcc.Txn(s.store, &s.state, &h, &flotillav1.TxnRequest{Success: operations(requests...)})
+	return h.Work.Cost, err
 }
 
 var numberedKeys = &flotillav1.KeyRange{Prefix: b("k")}

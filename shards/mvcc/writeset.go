@@ -88,9 +88,9 @@ func (s *writeSet) Head(key []byte) (Head, error) {
 	return s.base.Head(key)
 }
 
-// versions is like LiveReader.LiveVersions.
+// versions is like Reader.LiveVersions.
 func (s *writeSet) versions(start, end []byte, at Revision, descending bool) VersionIterator {
-	stored := liveVersions(s.base, start, end, at, descending)
+	stored := s.base.LiveVersions(start, end, at, descending)
 	if at < s.revision || len(s.writes) == 0 {
 		return stored
 	}
@@ -212,6 +212,22 @@ func (it *overlaidIterator) Value() ([]byte, error) {
 		return it.write().stored, nil
 	}
 	return it.stored.Value()
+}
+
+// Head implements VersionIterator.
+func (it *overlaidIterator) Head(need Detail) (Head, error) {
+	if it.onWrite {
+		return HeadOf(it.set.revision, it.write().stored)
+	}
+	return it.stored.Head(need)
+}
+
+// StoredBytes implements VersionIterator.
+func (it *overlaidIterator) StoredBytes() int {
+	if it.onWrite {
+		return len(it.write().stored)
+	}
+	return it.stored.StoredBytes()
 }
 
 // Close implements VersionIterator.

@@ -53,12 +53,3 @@ func (g Gaps) From(n uint64) Gaps {
 	}
 	return g
 }
-
-// LostUpTo returns an upper bound for the version and run numbers that the namespace issued before it was last restored, including
-// those that the backup does not have. It returns 0 if the namespace was never restored.
-func LostUpTo(tx Tx) uint64 {
-	if restored, ok := tx.(interface{ LostUpTo() uint64 }); ok {
-		return restored.LostUpTo()
-	}
-	return 0
-}

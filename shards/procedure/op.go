@@ -65,9 +65,9 @@ type Declaration[R proto.Message] struct {
 	// tenancy.ActionInspect on the same names.
 	Inspects bool
 	// Sends is true if the operation sends to a queue that the request does not name, or shows messages that are meant for such a
-	// queue. The operation checks the permission for that queue itself, with Caller.MaySend.
+	// queue. The operation checks the permission for that queue itself, with Env.MaySend.
 	Sends bool
-	// RecordsActor is true if the operation stores the identity of its caller. See Actor.
+	// RecordsActor is true if the operation stores the identity of its caller. See Tx.Actor.
 	RecordsActor bool
 	// Audit, if set, returns the subject and the detail of the audit log entry for a completed operation. It returns an empty
 	// subject if nothing changed. The response that it is given is nil if the request is a retry whose original response was
@@ -101,13 +101,6 @@ type Declaration[R proto.Message] struct {
 	FenceLevel uint32
 	// EndsLease is true if the operation revokes a lease, which removes everything that is attached to the lease.
 	EndsLease bool
-
-	// Deprecated: Use Preflight.
-	Judge func(req R, answer proto.Message) error
-	// Deprecated: Use Reveals.
-	Shows func(req R, answer proto.Message) []Access
-	// Deprecated: Use Limits.
-	Tells Limits
 }
 
 // Limits is a set of flags, each of which names a tenant limit. Shards do not know a tenant's limits, so each command carries the
@@ -202,13 +195,6 @@ type Op struct {
 	StoresNothing bool
 	Limits        Limits
 	FenceLevel    uint32
-
-	// Deprecated: Use Preflight.
-	Judge func(req, answer proto.Message) error
-	// Deprecated: Use Reveals.
-	Shows func(req, answer proto.Message) []Access
-	// Deprecated: Use Limits.
-	Tells Limits
 
 	reads, endsLease, internal bool
 
@@ -398,13 +384,7 @@ func declared[R, A proto.Message](d Declaration[R]) *Op {
 		op.Fill = func(req proto.Message, with Filling) error { return d.Fill(typed[R](req), with) }
 		op.fills = func(req proto.Message) bool { return d.Fills == nil || d.Fills(typed[R](req)) }
 	}
-	if d.Preflight == nil {
-		d.Preflight = d.Judge
-	}
 
-	if d.Reveals == nil {
-		d.Reveals = d.Shows
-	}
 	if d.Preflight != nil {
 		op.Ask = func(req proto.Message) proto.Message {
 			if question := d.Ask(typed[R](req)); !isNil(question) {
@@ -421,7 +401,6 @@ func declared[R, A proto.Message](d Declaration[R]) *Op {
 		}
 	}
 
-	op.Judge, op.Shows, op.Tells = op.Preflight, op.Reveals, op.Limits
 	if d.Audit != nil {
 		op.Audit = func(req, answer proto.Message) (string, string) { return d.Audit(typed[R](req), answer) }
 	}

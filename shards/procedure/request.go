@@ -9,8 +9,8 @@ const numberBytes = 8
 // callback computes the billable usage of a response, and is nil if the response contains no stored data.
 func Request[R, A proto.Message](d Declaration[R], use func(R, A) Use) *Op {
 	op := declared[R, A](d)
-	op.IsCall, op.StoresNothing, op.Limits, op.FenceLevel = false, d.StoresNothing, d.Limits|d.Tells, d.FenceLevel
-	op.reads, op.endsLease, op.Tells = d.Reads, d.EndsLease, op.Limits
+	op.IsCall, op.StoresNothing, op.Limits, op.FenceLevel = false, d.StoresNothing, d.Limits, d.FenceLevel
+	op.reads, op.endsLease = d.Reads, d.EndsLease
 	op.Use = func(req, answer proto.Message) Use {
 		if use == nil {
 			return Use{Returned: -1}

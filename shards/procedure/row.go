@@ -70,17 +70,6 @@ func ReadRow[T any, M record[T]](rows Reader, key []byte) M {
 	return DecodeRow[T, M](row)
 }
 
-// HasRow reports whether a row exists. Unlike Reader.Row, it does not add the row to a transaction's access order, so an operation
-// may look for a new kind of row at every feature level. That matters because a namespace can move to a shard whose level is
-// about to be raised.
-func HasRow(rows Reader, key []byte) bool {
-	if tx, ok := rows.(interface{ HasRow(key []byte) bool }); ok {
-		return tx.HasRow(key)
-	}
-	_, ok := rows.Row(key)
-	return ok
-}
-
 // OrNew returns message, or an empty message if it is nil.
 func OrNew[T any](message *T) *T {
 	if message == nil {
@@ -94,16 +83,6 @@ func WriteRow(tx Tx, key []byte, message proto.Message) { tx.SetRow(key, EncodeR
 
 // AddRow is like WriteRow, for a row that cannot exist. See Tx.AddRow.
 func AddRow(tx Tx, key []byte, message proto.Message) { tx.AddRow(key, EncodeRow(message)) }
-
-// DropRow is like Tx.DeleteRow, but does not read the row first. Use it only for a row that exists and is exempt from quotas. The
-// size of its value can be an estimate.
-func DropRow(tx Tx, key []byte, size int) {
-	if dropper, ok := tx.(interface{ DropRow(key []byte, size int) }); ok {
-		dropper.DropRow(key, size)
-	} else {
-		tx.DeleteRow(key)
-	}
-}
 
 // EncodeRow is the inverse of DecodeRow.
 func EncodeRow(message proto.Message) []byte {
@@ -168,7 +147,7 @@ func ReadPage[T any, M record[T]](rows Rows, kind byte, req paged, most int) (pa
 			return page, true
 		}
 		size += len(row)
-		Spend(rows, len(row)/DecodeStepBytes)
+		rows.Spend(len(row) / DecodeStepBytes)
 		page = append(page, Named[M]{string(key[1:]), DecodeRow[T, M](row)})
 	}
 	return page, false

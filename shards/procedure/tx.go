@@ -1,16 +1,34 @@
 package procedure
 
-import "iter"
+import (
+	"iter"
+
+	"github.com/flotillakv/flotilla/shards/mvcc"
+)
 
 // Reader reads one procedure's rows in one namespace. The byte slices that it returns are valid only until the next call. Its
 // methods do not return storage errors, but abort the operation by calling Fail.
 type Reader interface {
 	// Row returns the value of one row. It returns false if the row does not exist.
 	Row(key []byte) (value []byte, ok bool)
+	// HasRow reports whether a row exists. Unlike Row, it does not add the row to a transaction's access order, so an operation may
+	// look for a new kind of row at every feature level. That matters because a namespace can move to a shard whose level is about
+	// to be raised.
+	HasRow(key []byte) bool
+	// Charge counts CPU work that the number and size of the rows do not reflect, such as decoding a row with many small fields. It
+	// does nothing outside a transaction. Results depend on the amounts, so changing them requires a new feature level.
+	Charge(units int)
 }
 
-// Caller exposes the permissions of an operation's caller.
-type Caller interface {
+// Env is what both reads and writes know about their namespace and their caller.
+type Env interface {
+	Reader
+	// ClockMS is the namespace's clock in milliseconds, which measures durations. It pauses while the shard is unavailable.
+	ClockMS() uint64
+	// KeyState returns the namespace's counters, without the changes of the current transaction.
+	KeyState() mvcc.State
+	// StoredBytesMax returns the namespace's last known storage limit, even in an operation that is exempt from it.
+	StoredBytesMax() uint64
 	// MaySend reports whether the caller may send to a queue whose name comes from stored data rather than from the request (see
 	// Declaration.Sends). It always returns true while a timer is being handled.
 	MaySend(queue string) bool
@@ -18,25 +36,16 @@ type Caller interface {
 
 // Rows is a read-only view of a procedure's rows that also supports range scans.
 type Rows interface {
-	Reader
-	Caller
+	Env
 	// Visit iterates over the rows with keys in [start, end), in byte order. An empty end means no upper bound.
 	Visit(start, end []byte) iter.Seq2[[]byte, []byte]
+	// Spend reports extra CPU work that is not reflected in the number of rows read. Reporting the work makes an expensive read
+	// acquire one of the node's slots for long reads (see package turns). The work is measured in steps, and one step costs about
+	// as much as reading one key of a range. Steps are not billed.
+	Spend(steps int)
 }
 
-// Spender is an optional interface that an implementation of Rows provides in order to count extra CPU work. See Spend.
-type Spender interface{ Spend(steps int) }
-
-// Spend reports extra CPU work that is not reflected in the number of rows read. Reporting the work makes an expensive read
-// acquire one of the node's slots for long reads (see package turns). The work is measured in steps, and one step costs about as
-// much as reading one key of a range. Steps are not billed.
-func Spend(rows Rows, steps int) {
-	if spender, ok := rows.(Spender); ok {
-		spender.Spend(steps)
-	}
-}
-
-// DecodeStepBytes is how many bytes of a row can be decoded in one step of Spend, if the row has many small fields.
+// DecodeStepBytes is how many bytes of a row can be decoded in one step of Rows.Spend, if the row has many small fields.
 const DecodeStepBytes = 128
 
 // Tx is a command's transaction. Its writes are stored only if the operation succeeds, so a rejected operation has nothing to
@@ -46,8 +55,7 @@ const DecodeStepBytes = 128
 // state, because the shard's history hash and the change log of a namespace move both depend on it. A change to an operation must
 // therefore keep the access order of released versions. Otherwise, replicas that run different versions would diverge.
 type Tx interface {
-	Reader
-	Caller
+	Env
 	// SetRow writes a row. It retains the value, so the caller must not modify it afterwards.
 	SetRow(key, value []byte)
 	// AddRow is like SetRow, but does not read the old row first. Use it only for a row that cannot exist, such as a row
@@ -55,6 +63,9 @@ type Tx interface {
 	AddRow(key, value []byte)
 	// DeleteRow removes a row if it exists.
 	DeleteRow(key []byte)
+	// DropRow is like DeleteRow, but does not read the row first. Use it only for a row that exists and is exempt from quotas. The
+	// size of its value can be an estimate.
+	DropRow(key []byte, size int)
 	// Next returns the first row in [start, end), or false if there is none. It does not see the writes of the current
 	// transaction. It takes constant time, unless many rows just after start were deleted. The caller owns the key, but must not
 	// modify the value.
@@ -65,10 +76,16 @@ type Tx interface {
 	// mvcc.ErrLeaseNotFound if the lease does not exist. Unless it is called from Wake or LeaseEnded, it also fails if the lease
 	// has too many attachments, or if the caller lacks permission for the lease's existing attachments.
 	AttachToLease(lease int64, name []byte) error
+	// AttachSizedToLease is like AttachToLease, for an object whose removal reads and writes a number of bytes that the caller
+	// controls. The size counts toward the lease's limit.
+	AttachSizedToLease(lease int64, name []byte, size int) error
 	// DetachFromLease detaches a name from a lease.
 	DetachFromLease(lease int64, name []byte)
 	// NextToken returns a fencing token that is greater than all earlier tokens in the namespace.
 	NextToken() uint64
+	// LostUpTo returns an upper bound for the version and run numbers that the namespace issued before it was last restored,
+	// including those that the backup does not have. It returns 0 if the namespace was never restored.
+	LostUpTo() uint64
 	// Signal wakes the callers that wait for this name (see Wait), once the transaction is committed. A signal carries no data,
 	// and may be delivered twice.
 	Signal(name []byte)
@@ -90,6 +107,8 @@ type Tx interface {
 	Applied(requestID string) bool
 	// SetApplied marks a request as applied, with an empty response.
 	SetApplied(requestID string)
+	// Forget keeps the response of the running request from being stored, so that a retry with the same request ID runs again.
+	Forget()
 	// InTransaction reports whether the operation is part of a larger transaction. If it is, and the operation handles a batch of
 	// items, then rejecting one item must fail the whole batch.
 	InTransaction() bool
@@ -99,6 +118,13 @@ type Tx interface {
 	// MayWrite reports whether the caller has the write permission on a name. It returns true unless the gateway has attached the
 	// caller's permissions to the command: see internal.v1.Command.writable.
 	MayWrite(name string) bool
+	// Actor returns the name of the caller, in the form that the audit log uses. It is available to operations that set
+	// Declaration.RecordsActor. The result is empty if the command does not name its caller.
+	Actor() string
+	// StorageQuota returns the limits that apply to the operation. It is empty if the operation is exempt from quotas.
+	StorageQuota() mvcc.Quota
+	// Fits reports whether the namespace, as it was before the transaction, can store this many more bytes.
+	Fits(bytes uint64) bool
 	// MessagesMax is the tenant's limit on messages per queue, or 0 for none.
 	MessagesMax() uint64
 	// Full reports whether the namespace has reached its storage quota. If so, work that a timer starts should store nothing new.
@@ -110,9 +136,15 @@ type Tx interface {
 	// Sent bills the tenant for a message that a procedure sent from a timer. Messages from clients are
 	// counted by Declaration.Messages.
 	Sent(bytes int)
-	// ClockMS is the shard clock in milliseconds, which measures durations. It pauses while the shard is
-	// unavailable.
-	ClockMS() uint64
+	// Spent returns the units of work that the transaction has used so far. Each access to a row, timer or lease attachment counts.
+	Spent() int
+	// Rewrote reports that the transaction has written a stored value of the given size again, such as the body of a returned
+	// message. If a request caused this, the bytes count toward its tenant's byte rate.
+	Rewrote(bytes int)
+	// History returns the namespace's keys. Reading them is not counted as work.
+	History() mvcc.Reader
+	// SetTriggerCount stores the number of triggers in the namespace's state when the transaction commits.
+	SetTriggerCount(count int)
 	// TimeMS is the command's time, in milliseconds since 1970.
 	TimeMS() uint64
 }
@@ -120,48 +152,9 @@ type Tx interface {
 // levelOptionalText is the feature level from which FitsOptionalText enforces the namespace's storage quota, stored_bytes_max.
 const levelOptionalText = 10
 
-// Limited is an optional interface of a Tx whose namespace has a storage limit.
-type Limited interface {
-	// Fits reports whether the namespace, as it was before the transaction, can store this many more bytes.
-	Fits(bytes uint64) bool
-}
-
 // FitsOptionalText reports whether the namespace has space for the given number of bytes of optional text from the caller, such as the
 // reason for a nack. It is meant for operations that are exempt from the storage limits (see Declaration.FreesSpace). If the text
 // does not fit, such an operation should succeed without storing the text.
 func FitsOptionalText(tx Tx, bytes int) bool {
-	limited, ok := tx.(Limited)
-	return !ok || bytes <= 0 || tx.Level() < levelOptionalText || limited.Fits(uint64(bytes))
-}
-
-// Actor returns the name of the caller, in the form that the audit log uses. It is available to operations that set
-// Declaration.RecordsActor. The result is empty if the command does not name its caller.
-func Actor(tx Tx) string {
-	if named, ok := tx.(interface{ Actor() string }); ok {
-		return named.Actor()
-	}
-	return ""
-}
-
-// KeysMax returns the namespace's limit on keys. It is 0 if there is none, or if the operation is exempt from quotas.
-func KeysMax(tx Tx) uint64 {
-	if limited, ok := tx.(interface{ KeysMax() uint64 }); ok {
-		return limited.KeysMax()
-	}
-	return 0
-}
-
-// Forget keeps the response of the running request from being stored, so that a retry with the same request ID runs again.
-func Forget(tx Tx) {
-	if forgetful, ok := tx.(interface{ Forget() }); ok {
-		forgetful.Forget()
-	}
-}
-
-// ClockMS returns the namespace's clock for a read or a transaction, or 0 if the rows have no clock.
-func ClockMS(rows Reader) uint64 {
-	if timed, ok := rows.(interface{ ClockMS() uint64 }); ok {
-		return timed.ClockMS()
-	}
-	return 0
+	return bytes <= 0 || tx.Level() < levelOptionalText || tx.Fits(uint64(bytes))
 }

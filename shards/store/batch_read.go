@@ -96,14 +96,7 @@ type namespaceBatch struct {
 	ns tenancy.NamespaceID
 }
 
-var _ interface {
-	mvcc.Writer
-	mvcc.LiveReader
-	mvcc.SizeReader
-	mvcc.EventSeeker
-} = (*namespaceBatch)(nil)
-
-// Reserve implements mvcc.BulkWriter.
+// Reserve implements mvcc.Writer.
 func (n *namespaceBatch) Reserve(keys, keyBytes, storedBytes int) error {
 	const recordBytes = 8 // the kind and the lengths of a record in a Pebble batch
 	b := n.b
@@ -126,7 +119,7 @@ func reserveBytes(batch *pebble.Batch, bytes int) error {
 	return batch.SetRepr(slices.Grow(data, bytes))
 }
 
-// Prefetch starts loading the cache entries that a write of the key needs. See mvcc.Prefetch.
+// Prefetch starts loading the cache entries that a write of the key needs.
 func (n *namespaceBatch) Prefetch(key []byte) {
 	b := n.b
 	if b.err != nil {
@@ -180,7 +173,7 @@ func (n *namespaceBatch) Version(key []byte, at mvcc.Revision) (mvcc.Revision, [
 	return found.rev, found.stored, found.ok && err == nil, err
 }
 
-// VersionSize implements mvcc.SizeReader.
+// VersionSize implements mvcc.Reader.
 func (n *namespaceBatch) VersionSize(key []byte, at mvcc.Revision) (rev mvcc.Revision, storedBytes int, ok bool, err error) {
 	found, err := n.find(key, at, false) // the cache would copy the value
 	if found.it != nil {
@@ -239,8 +232,8 @@ func (n *namespaceBatch) find(key []byte, at mvcc.Revision, useCache bool) (vers
 	return versionLocation{ok: true, rev: rev, it: it}, nil
 }
 
-// Remembered returns a key's newest version if it is in memory. The bytes are only valid until the next call.
-func (n *namespaceBatch) Remembered(key []byte) (rev mvcc.Revision, stored []byte, ok bool) {
+// Cached returns a key's newest version if it is in memory. The bytes are only valid until the next call.
+func (n *namespaceBatch) Cached(key []byte) (rev mvcc.Revision, stored []byte, ok bool) {
 	b := n.b
 	if b.err != nil {
 		return 0, nil, false
@@ -269,18 +262,18 @@ func (n *namespaceBatch) Versions(start, end []byte, at mvcc.Revision, descendin
 	return newVersionIterator(n.b, n.b.shard.number, n.ns, noRows, start, end, at, descending)
 }
 
-// LiveVersions implements mvcc.LiveReader.
+// LiveVersions implements mvcc.Reader.
 func (n *namespaceBatch) LiveVersions(start, end []byte, at mvcc.Revision, descending bool) mvcc.VersionIterator {
 	return newVersionIterator(n.b, n.b.shard.number, n.ns, noKeys, start, end, at, descending)
 }
 
-// Events implements mvcc.Reader.
-func (n *namespaceBatch) Events(from mvcc.Revision) mvcc.EventIterator {
-	return n.EventsFrom(from, 0)
+// KeyHistory implements mvcc.Reader.
+func (n *namespaceBatch) KeyHistory(key []byte, from mvcc.Revision) mvcc.VersionIterator {
+	return newKeyHistory(n.b, n.b.shard.number, n.ns, key, from)
 }
 
-// EventsFrom implements mvcc.EventSeeker.
-func (n *namespaceBatch) EventsFrom(from mvcc.Revision, sub uint32) mvcc.EventIterator {
+// Events implements mvcc.Reader.
+func (n *namespaceBatch) Events(from mvcc.Revision, sub uint32) mvcc.EventIterator {
 	return newEventIterator(n.b, n.b.shard.number, n.ns, from, sub)
 }
 

@@ -28,7 +28,7 @@ func (p *pendingRows) reset() {
 
 // Row returns the value of a plain row, which is a row outside the tables of versions and events (see checkPlain). It returns
 // false if the row does not exist.
-func (b *Batch) Row(table Table, ns tenancy.NamespaceID, key []byte) (value []byte, ok bool, err error) {
+func (b *Batch) Row(table machine.Table, ns tenancy.NamespaceID, key []byte) (value []byte, ok bool, err error) {
 	if err := b.usable(table); err != nil {
 		return nil, false, err
 	}
@@ -41,16 +41,16 @@ func (b *Batch) Row(table Table, ns tenancy.NamespaceID, key []byte) (value []by
 }
 
 // SetRow writes a plain row. Its error may be a *TooLargeError.
-func (b *Batch) SetRow(table Table, ns tenancy.NamespaceID, key, value []byte) error {
+func (b *Batch) SetRow(table machine.Table, ns tenancy.NamespaceID, key, value []byte) error {
 	return b.writeRow(table, ns, key, value, false)
 }
 
 // DeleteRow deletes a plain row. Deleting a row that does not exist is not an error.
-func (b *Batch) DeleteRow(table Table, ns tenancy.NamespaceID, key []byte) error {
+func (b *Batch) DeleteRow(table machine.Table, ns tenancy.NamespaceID, key []byte) error {
 	return b.writeRow(table, ns, key, nil, true)
 }
 
-func (b *Batch) writeRow(table Table, ns tenancy.NamespaceID, key, value []byte, deleted bool) error {
+func (b *Batch) writeRow(table machine.Table, ns tenancy.NamespaceID, key, value []byte, deleted bool) error {
 	keyBytes := keyBytesMin + len(key)
 	size := keyBytes + len(value)
 	if err := b.usable(table); err != nil {
@@ -115,7 +115,7 @@ func (b *Batch) joinRows() error {
 // responses that are kept for retries, are rarely read again.
 func (b *Batch) cacheRow(e *overlayEntry) {
 	fresh := b.shard.store.fresh
-	k, anySize := fresh.Key(e.prefix, e.hash), Table(e.prefix[namespaceBytes]) == machine.TableProcedures
+	k, anySize := fresh.Key(e.prefix, e.hash), machine.Table(e.prefix[namespaceBytes]) == machine.TableProcedures
 	switch {
 	case e.deleted:
 		if fresh.PutAbsent(k); anySize {
@@ -130,11 +130,11 @@ func (b *Batch) cacheRow(e *overlayEntry) {
 
 // Rows iterates over the plain rows with keys in [start, end), in byte order. An empty end means no upper bound. The iterator
 // must be closed before the next write.
-func (b *Batch) Rows(table Table, ns tenancy.NamespaceID, start, end []byte) RowIterator {
+func (b *Batch) Rows(table machine.Table, ns tenancy.NamespaceID, start, end []byte) machine.RowIterator {
 	return newRowIterator(b, b.shard.number, ns, table, start, end)
 }
 
-func (b *Batch) usable(table Table) error {
+func (b *Batch) usable(table machine.Table) error {
 	if b.err != nil {
 		return b.err
 	}

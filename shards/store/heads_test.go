@@ -178,7 +178,7 @@ func TestReservingSpaceKeepsABatchsEarlierWrites(t *testing.T) {
 	require.NoError(t, b.Commit())
 	require.NoError(t, b.Close())
 	view := sh.NewView()
-	events := view.Namespace(1).Events(2)
+	events := view.Namespace(1).Events(2, 0)
 	for _, key := range keys {
 		_, stored, _, err := view.Namespace(1).Version([]byte(key), 2)
 		require.NoError(t, err)

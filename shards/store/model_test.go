@@ -38,7 +38,7 @@ type (
 		sub uint32
 	}
 	rowID struct {
-		table Table
+		table machine.Table
 		ns    tenancy.NamespaceID
 		key   string
 	}
@@ -98,7 +98,7 @@ func (m *model) eventsFrom(ns tenancy.NamespaceID, from mvcc.Revision) []eventID
 	return found
 }
 
-func (m *model) rowsIn(table Table, ns tenancy.NamespaceID, start, end string) [][2]string {
+func (m *model) rowsIn(table machine.Table, ns tenancy.NamespaceID, start, end string) [][2]string {
 	found := [][2]string{}
 	for id, value := range m.rows {
 		if id.table == table && id.ns == ns && id.key >= start && (end == "" || id.key < end) {
@@ -122,7 +122,7 @@ func (b *Batch) reads() reads {
 
 var (
 	modelNamespaces = []tenancy.NamespaceID{1, 2, 3}
-	modelTables     = []Table{machine.TableState, machine.TableAges, tableMax}
+	modelTables     = []machine.Table{machine.TableState, machine.TableAges, tableMax}
 )
 
 // modelKey generates keys from a small set. There are only a few keys and revisions, so that operations often hit the same
@@ -163,7 +163,7 @@ func (m *model) compare(t *rapid.T, r reads) {
 		require.NoError(t, it.Close())
 		require.Equal(t, m.versionsIn(ns, start, end, at, descending), found)
 	case 3:
-		it := r.namespace(ns).Events(at)
+		it := r.namespace(ns).Events(at, 0)
 		found := []eventID{}
 		for it.Next() {
 			id := eventID{ns, it.Revision(), it.Sub()}

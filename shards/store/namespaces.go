@@ -5,11 +5,8 @@ import (
 	"errors"
 	"math"
 
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
-
-var _ machine.NamespaceLister = (*namespaceBatch)(nil)
 
 // Namespaces lists the namespaces that have rows in the shard, in ascending order. It costs one seek per namespace.
 func (sh *Shard) Namespaces() (ids []tenancy.NamespaceID, err error) {
@@ -18,12 +15,12 @@ func (sh *Shard) Namespaces() (ids []tenancy.NamespaceID, err error) {
 	return listNamespaces(v, sh.number, 1, math.MaxInt)
 }
 
-// NamespacesFrom implements machine.NamespaceLister.
-func (n *namespaceBatch) NamespacesFrom(first tenancy.NamespaceID, most int) ([]tenancy.NamespaceID, error) {
-	if _, err := n.b.prepareScan(); err != nil {
+// NamespacesFrom implements machine.Batch.
+func (b *Batch) NamespacesFrom(first tenancy.NamespaceID, most int) ([]tenancy.NamespaceID, error) {
+	if _, err := b.prepareScan(); err != nil {
 		return nil, err
 	}
-	return listNamespaces(n.b, n.b.shard.number, first, most)
+	return listNamespaces(b, b.shard.number, first, most)
 }
 
 // NamespacesFrom returns the first namespaces that have rows, in ascending order and starting at the given ID.

@@ -81,7 +81,7 @@ func TestVersionCacheDoesNotChangeReadResults(t *testing.T) {
 			for range rapid.IntRange(1, 8).Draw(t, "operations") {
 				ns, key := rapid.SampledFrom(namespaces).Draw(t, "namespace"), rapid.SampledFrom(keys).Draw(t, "key")
 				if w, ok := b.Namespace(ns).(*namespaceBatch); ok {
-					if at, value, ok := w.Remembered([]byte(key)); ok {
+					if at, value, ok := w.Cached([]byte(key)); ok {
 						want := after.version(ns, key, rev)
 						require.NotNil(t, want)
 						require.Equal(t, []string{fmt.Sprint(want.Rev), want.Value}, []string{fmt.Sprint(at), string(value)})

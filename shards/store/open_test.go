@@ -99,7 +99,7 @@ func TestClosedStoreReturnsErrClosed(t *testing.T) {
 	require.ErrorIs(t, b.Namespace(1).DeleteEvent(1, 1), ErrClosed)
 	_, _, _, err = b.Namespace(1).Version(nil, 1)
 	require.ErrorIs(t, err, ErrClosed)
-	events := b.Namespace(1).Events(1)
+	events := b.Namespace(1).Events(1, 0)
 	require.False(t, events.Next())
 	require.ErrorIs(t, events.Close(), ErrClosed)
 	require.ErrorIs(t, b.Commit(), ErrClosed)

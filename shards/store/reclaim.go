@@ -63,7 +63,7 @@ func (b *Batch) noteGarbage(ns tenancy.NamespaceID, bytes int) {
 	b.garbage[len(b.garbage)-1].bytes += int64(bytes)
 }
 
-// NoteGarbage records the size of deleted plain rows, which DeleteRow does not know. See mvcc.NoteGarbage.
+// NoteGarbage records the size of deleted plain rows, which DeleteRow does not know.
 func (n *namespaceBatch) NoteGarbage(bytes int) { n.b.noteGarbage(n.ns, bytes) }
 
 // garbageRange is a namespace on a shard, or the whole shard.

@@ -199,7 +199,7 @@ func TestDiskSpaceOfDeletedUnversionedRowsIsReclaimed(t *testing.T) {
 	commit(t, s.Shard(1), func(b *Batch) {
 		for i := range rows {
 			require.NoError(t, b.DeleteRow(machine.TableProcedures, 1, job(i)))
-			mvcc.NoteGarbage(b.Namespace(1), len(value))
+			b.Namespace(1).NoteGarbage(len(value))
 		}
 	})
 	later(s)

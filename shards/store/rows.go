@@ -9,17 +9,11 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Table identifies a kind of row. Package machine assigns the numbers.
-type Table = machine.Table
-
-// RowIterator visits plain rows; see Batch.Rows.
-type RowIterator = machine.RowIterator
-
 const tableMax = 0xfe // 0xff is reserved as the upper bound of the last table
 
 // checkPlain returns an error unless a table holds plain rows, which are rows other than key versions and events. Passing any
 // other table to the row methods is a programming error.
-func checkPlain(table Table) error {
+func checkPlain(table machine.Table) error {
 	if table == 0 || table > tableMax || table == machine.TableVersions || table == machine.TableEvents {
 		return fmt.Errorf("table %d has no plain rows", table)
 	}
@@ -29,7 +23,7 @@ func checkPlain(table Table) error {
 // rowIterator implements RowIterator.
 type rowIterator struct{ scan }
 
-func newRowIterator(from scanner, shard uint32, ns tenancy.NamespaceID, table Table, start, end []byte) *rowIterator {
+func newRowIterator(from scanner, shard uint32, ns tenancy.NamespaceID, table machine.Table, start, end []byte) *rowIterator {
 	if err := checkPlain(table); err != nil {
 		return &rowIterator{scan{err: err}}
 	}

@@ -174,7 +174,7 @@ func printVersions(t *testing.T, r mvcc.Reader, d *datadriven.TestData) string {
 
 func printEvents(t *testing.T, r mvcc.Reader, from mvcc.Revision) string {
 	t.Helper()
-	it := r.Events(from)
+	it := r.Events(from, 0)
 	var out strings.Builder
 	for it.Next() {
 		fmt.Fprintf(&out, "%d.%d %s\n", it.Revision(), it.Sub(), it.Key())

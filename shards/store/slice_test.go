@@ -26,7 +26,7 @@ func sliceHashes(t *testing.T, sh *Shard) (hashes []Hash) {
 func TestRowHashesCoverAllTablesExceptStoredResponses(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
-	set := func(shard uint64, table Table, value string) {
+	set := func(shard uint64, table machine.Table, value string) {
 		commit(t, s.Shard(shard), func(b *Batch) { require.NoError(t, b.SetRow(table, 0, []byte("row"), []byte(value))) })
 	}
 	for table := machine.TableRequests; table <= machine.TableProposers; table++ {

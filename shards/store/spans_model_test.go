@@ -33,7 +33,7 @@ type spanVersion struct {
 }
 
 type spanReader interface {
-	Rows(table Table, ns tenancy.NamespaceID, start, end []byte) RowIterator
+	Rows(table machine.Table, ns tenancy.NamespaceID, start, end []byte) machine.RowIterator
 }
 
 func newSpanModel() *spanModel {
@@ -100,15 +100,13 @@ func (m *spanModel) check(t *testing.T, rng *rand.Rand, plain spanReader, r mvcc
 	require.False(t, rows.Next())
 	require.NoError(t, rows.Close())
 
-	if histories, ok := r.(mvcc.KeyHistoryReader); ok {
-		from := mvcc.Revision(rng.Uint64N(uint64(m.revision) + 2))
-		it := histories.KeyHistory([]byte(start), from)
-		for _, v := range m.versions[start] {
-			require.True(t, v.rev < from || it.Next() && it.Revision() == v.rev)
-		}
-		require.False(t, it.Next())
-		require.NoError(t, it.Close())
+	from := mvcc.Revision(rng.Uint64N(uint64(m.revision) + 2))
+	history := r.KeyHistory([]byte(start), from)
+	for _, v := range m.versions[start] {
+		require.True(t, v.rev < from || history.Next() && history.Revision() == v.rev)
 	}
+	require.False(t, history.Next())
+	require.NoError(t, history.Close())
 
 	at, descending, onlyLive := mvcc.Revision(math.MaxUint64), rng.IntN(2) == 0, rng.IntN(4) > 0
 	if rng.IntN(2) == 0 {
@@ -118,8 +116,8 @@ func (m *spanModel) check(t *testing.T, rng *rand.Rand, plain spanReader, r mvcc
 	if descending {
 		slices.Reverse(keys)
 	}
-	if live, ok := r.(mvcc.LiveReader); ok && onlyLive {
-		open = live.LiveVersions
+	if onlyLive {
+		open = r.LiveVersions
 	}
 	it := open([]byte(start), []byte(end), at, descending)
 	valid := it.Next()
@@ -143,12 +141,10 @@ func (m *spanModel) check(t *testing.T, rng *rand.Rand, plain spanReader, r mvcc
 func (v spanVersion) check(t *testing.T, rng *rand.Rand, it mvcc.VersionIterator) {
 	t.Helper()
 	require.Equal(t, v.rev, it.Revision())
-	heads, ok := it.(mvcc.HeadIterator)
-	require.True(t, ok)
 	need := mvcc.Detail(rng.IntN(3))
 	want, err := mvcc.HeadOf(v.rev, v.stored)
 	require.NoError(t, err)
-	got, err := heads.Head(need)
+	got, err := it.Head(need)
 	require.NoError(t, err)
 	if need < mvcc.DetailHead {
 		got.CreateRevision, got.Version = want.CreateRevision, want.Version
@@ -157,7 +153,7 @@ func (v spanVersion) check(t *testing.T, rng *rand.Rand, it mvcc.VersionIterator
 		got.Lease, got.ValueBytes = want.Lease, want.ValueBytes
 	}
 	require.Equal(t, want, got)
-	require.Len(t, v.stored, heads.StoredBytes())
+	require.Len(t, v.stored, it.StoredBytes())
 	if rng.IntN(2) == 0 {
 		stored, err := it.Value()
 		require.NoError(t, err)

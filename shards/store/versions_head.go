@@ -46,13 +46,13 @@ func infoOf(it *pebble.Iterator) valueInfo {
 	return valueInfo{bytes: lazy.Len(), separated: separated, attribute: attribute}
 }
 
-// Head implements mvcc.HeadIterator.
+// Head implements mvcc.VersionIterator.
 func (v *versionIterator) Head(need mvcc.Detail) (mvcc.Head, error) { return v.head(need, v.Value) }
 
-// Head implements mvcc.HeadIterator.
+// Head implements mvcc.VersionIterator.
 func (d *versionsDown) Head(need mvcc.Detail) (mvcc.Head, error) { return d.head(need, d.Value) }
 
-// StoredBytes implements mvcc.HeadIterator.
+// StoredBytes implements mvcc.VersionIterator.
 func (v *versionIterator) StoredBytes() int { return v.info.bytes }
 
 func (v *versionIterator) head(need mvcc.Detail, load func() ([]byte, error)) (mvcc.Head, error) {

@@ -91,7 +91,7 @@ func (v *View) AllVersions(ns tenancy.NamespaceID, key []byte, at mvcc.Revision)
 }
 
 // Row returns the value of a plain row (see checkPlain). It returns false if the row does not exist.
-func (v *View) Row(table Table, ns tenancy.NamespaceID, key []byte) (value []byte, ok bool, err error) {
+func (v *View) Row(table machine.Table, ns tenancy.NamespaceID, key []byte) (value []byte, ok bool, err error) {
 	if err := errors.Join(v.err, checkPlain(table)); err != nil {
 		return nil, false, err
 	}
@@ -104,7 +104,7 @@ func (v *View) Row(table Table, ns tenancy.NamespaceID, key []byte) (value []byt
 }
 
 // Rows iterates over the plain rows with keys in [start, end), in byte order. An empty end means no upper bound.
-func (v *View) Rows(table Table, ns tenancy.NamespaceID, start, end []byte) RowIterator {
+func (v *View) Rows(table machine.Table, ns tenancy.NamespaceID, start, end []byte) machine.RowIterator {
 	return newRowIterator(v, v.shard.number, ns, table, start, end)
 }
 
@@ -130,12 +130,6 @@ type namespaceView struct {
 	// present is the namespace's revision; 0 if it is not known.
 	present mvcc.Revision
 }
-
-var _ interface {
-	mvcc.LiveReader
-	mvcc.EventSeeker
-	mvcc.KeyHistoryReader
-} = (*namespaceView)(nil)
 
 // Version implements mvcc.Reader.
 func (n *namespaceView) Version(key []byte, at mvcc.Revision) (rev mvcc.Revision, value []byte, ok bool, err error) {
@@ -170,6 +164,12 @@ func (n *namespaceView) Version(key []byte, at mvcc.Revision) (rev mvcc.Revision
 	return rev, value, true, nil
 }
 
+// VersionSize implements mvcc.Reader.
+func (n *namespaceView) VersionSize(key []byte, at mvcc.Revision) (rev mvcc.Revision, storedBytes int, ok bool, err error) {
+	rev, stored, ok, err := n.Version(key, at)
+	return rev, len(stored), ok, err
+}
+
 // remembered returns the value of a version in this view, if the version cache has exactly that version. The value is stored in
 // buffer.
 func (v *View) remembered(buffer *[]byte, key []byte, rev mvcc.Revision) (value []byte, ok bool) {
@@ -183,23 +183,18 @@ func (n *namespaceView) Versions(start, end []byte, at mvcc.Revision, descending
 	return newVersionIterator(n.v, n.v.shard.number, n.ns, noRows, start, end, at, descending)
 }
 
-// LiveVersions implements mvcc.LiveReader.
+// LiveVersions implements mvcc.Reader.
 func (n *namespaceView) LiveVersions(start, end []byte, at mvcc.Revision, descending bool) mvcc.VersionIterator {
 	return newVersionIterator(n.v, n.v.shard.number, n.ns, noKeys, start, end, at, descending)
 }
 
-// KeyHistory implements mvcc.KeyHistoryReader.
+// KeyHistory implements mvcc.Reader.
 func (n *namespaceView) KeyHistory(key []byte, from mvcc.Revision) mvcc.VersionIterator {
 	return newKeyHistory(n.v, n.v.shard.number, n.ns, key, from)
 }
 
 // Events implements mvcc.Reader.
-func (n *namespaceView) Events(from mvcc.Revision) mvcc.EventIterator {
-	return n.EventsFrom(from, 0)
-}
-
-// EventsFrom implements mvcc.EventSeeker.
-func (n *namespaceView) EventsFrom(from mvcc.Revision, sub uint32) mvcc.EventIterator {
+func (n *namespaceView) Events(from mvcc.Revision, sub uint32) mvcc.EventIterator {
 	return newEventIterator(n.v, n.v.shard.number, n.ns, from, sub)
 }
 

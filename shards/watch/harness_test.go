@@ -89,7 +89,7 @@ type remembering struct {
 	remembers func() bool
 }
 
-func (r remembering) Remembered(key []byte) (mvcc.Revision, []byte, bool) {
+func (r remembering) Cached(key []byte) (mvcc.Revision, []byte, bool) {
 	rev, stored, ok, err := r.Version(key, math.MaxUint64)
 	return rev, stored, ok && err == nil && r.remembers()
 }

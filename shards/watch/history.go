@@ -96,10 +96,10 @@ func (w *watcher) readPage(from position, to mvcc.Revision) (p page, err error) 
 
 // scan fills the page with events, without their previous values.
 func (w *watcher) scan(r mvcc.Reader, p *page, from position, to mvcc.Revision) (err error) {
-	if keys, ok := r.(mvcc.KeyHistoryReader); ok && from.sub == 0 && isKey(w.start, w.end) {
-		return w.scanKey(keys, p, from.revision, to)
+	if from.sub == 0 && isKey(w.start, w.end) {
+		return w.scanKey(r, p, from.revision, to)
 	}
-	it := mvcc.EventsNear(r, from.revision, from.sub)
+	it := r.Events(from.revision, from.sub)
 	defer func() {
 		if closeErr := it.Close(); err == nil {
 			err = closeErr
@@ -114,9 +114,6 @@ func (w *watcher) scan(r mvcc.Reader, p *page, from position, to mvcc.Revision) 
 	last := from.revision
 	for it.Next() && it.Revision() <= to {
 		at := position{it.Revision(), it.Sub()}
-		if at.before(from) {
-			continue
-		}
 		full := p.bytes >= answerBytesMax || p.scanned >= pageEventsMax
 		if full && at.revision != last {
 			p.next, p.done = at, false

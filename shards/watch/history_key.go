@@ -10,7 +10,7 @@ import (
 // scanKey is like scan, for a watch of one key. It reads the key's versions instead of the namespace's events, which is
 // equivalent from the compact revision on. Versions do not record their position within a revision, so the events get position 0.
 // That is enough to resume, because the watch has at most one event per revision and shares none of these with other watches.
-func (w *watcher) scanKey(r mvcc.KeyHistoryReader, p *page, from, to mvcc.Revision) (err error) {
+func (w *watcher) scanKey(r mvcc.Reader, p *page, from, to mvcc.Revision) (err error) {
 	it := r.KeyHistory(w.start, from)
 	defer func() { err = errors.Join(err, it.Close()) }()
 

@@ -167,7 +167,7 @@ func (w *randomWriter) note(r mvcc.Reader, revision mvcc.Revision) error {
 	if w.live == nil {
 		w.live = map[string]string{}
 	}
-	it := r.Events(revision)
+	it := r.Events(revision, 0)
 	var keys []string
 	for it.Next() {
 		keys = append(keys, string(it.Key()))

@@ -66,13 +66,6 @@ func (r *Recorder) Namespace(ns tenancy.NamespaceID) mvcc.Writer {
 	return one
 }
 
-// A rememberer is a Writer that caches versions in memory.
-type rememberer interface {
-	// Remembered returns a key's newest version if it is available without a disk read. The bytes are only valid until the next
-	// call.
-	Remembered(key []byte) (rev mvcc.Revision, stored []byte, ok bool)
-}
-
 // Publish passes the recorded events to the feeds of the namespaces that changed. It does not block, and is cheap for unwatched
 // namespaces.
 func (r *Recorder) Publish(changes []machine.Change) {
@@ -132,12 +125,6 @@ type unpaired struct {
 	beforeBytes int
 }
 
-// UnwrapReader implements mvcc.ReaderWrapper.
-func (r *recording) UnwrapReader() mvcc.Reader { return r.Writer }
-
-// Prefetch passes on the hint of mvcc.Prefetch.
-func (r *recording) Prefetch(key []byte) { mvcc.Prefetch(r.Writer, key) }
-
 // PutVersion implements mvcc.Writer.
 func (r *recording) PutVersion(key []byte, rev mvcc.Revision, value []byte) error {
 	before, beforeBytes := r.versionBefore(key)
@@ -164,11 +151,7 @@ func (r *recording) versionBefore(key []byte) (before *previous, size int) {
 	if !r.withPrevious || r.broken {
 		return nil, 0
 	}
-	w, ok := r.Writer.(rememberer)
-	if !ok {
-		return nil, 0
-	}
-	rev, stored, ok := w.Remembered(key)
+	rev, stored, ok := r.Cached(key)
 	if !ok {
 		return nil, 0
 	}

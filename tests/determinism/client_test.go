@@ -126,7 +126,7 @@ func (c client) read(req proto.Message) proto.Message {
 	}
 	op, view := opOf(req), c.node.shard.NewView()
 	defer func() { require.NoError(c.t, view.Close()) }()
-	response, err := machine.ReadCall(view, tenancy.NamespaceID(c.ns.id), nil, must(op.Call(req)))
+	response, err := machine.ReadCall(view, tenancy.NamespaceID(c.ns.id), 0, nil, must(op.Call(req)))
 	if mvcc.IsRefusal(err) {
 		return nil
 	}

@@ -391,7 +391,7 @@ func (p *leasedPair) checkReads(t *rapid.T, view *store.View) {
 		req := &flotillav1.GetWithTTLRequest{Key: kv.GetKey()}
 		call, err := machine.OpOf(req).Call(req)
 		require.NoError(t, err)
-		answer, err := machine.ReadCallAt(view, leasedNamespace, p.nowMS, nil, call)
+		answer, err := machine.ReadCall(view, leasedNamespace, p.nowMS, nil, call)
 		require.NoError(t, err)
 		got, err := machine.OpOf(req).Answer(answer)
 		require.NoError(t, err)

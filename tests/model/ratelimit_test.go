@@ -87,7 +87,7 @@ func compareBucketCall[Req, Res proto.Message](t *rapid.T, p *leasedPair, req Re
 	var response proto.Message
 	if op.Reads() {
 		view := p.rows.NewView()
-		response, err = machine.ReadCallAt(view, leasedNamespace, p.nowMS, nil, call)
+		response, err = machine.ReadCall(view, leasedNamespace, p.nowMS, nil, call)
 		require.NoError(t, view.Close())
 	} else {
 		response, err = p.apply(t, p.bounded(machine.CommandOf(call, nil)))

@@ -200,7 +200,7 @@ func (s *shard) read(op *procedure.Op, req proto.Message) (response proto.Messag
 	default:
 		encoded, failed := op.Call(req)
 		require.NoError(s.tb, failed)
-		answer, failed := machine.ReadCall(view, s.namespace, check, encoded)
+		answer, failed := machine.ReadCall(view, s.namespace, 0, check, encoded)
 		require.NoError(s.tb, failed)
 		response, err = op.Answer(answer)
 	}

@@ -64,10 +64,9 @@ func (u *usage) recordEntry(step string, cost work.Cost, skipped, batchBytes int
 func (s *shard) observeProcedures() (stop func()) {
 	observed := func(run func(procedure.Tx, []byte), step func(name []byte) string) func(procedure.Tx, []byte) {
 		return func(tx procedure.Tx, name []byte) {
-			metered, _ := tx.(procedure.Metered)
-			before := metered.Spent()
+			before := tx.Spent()
 			run(tx, name)
-			s.usage.record(step(name), metered.Spent()-before)
+			s.usage.record(step(name), tx.Spent()-before)
 		}
 	}
 	var originals []procedure.Procedure

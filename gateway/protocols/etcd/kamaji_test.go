@@ -118,7 +118,7 @@ func (p *platform) rows(routes []namespaces.Route) (rows int) {
 			return it.Close()
 		}
 		keys := view.Namespace(route.Namespace)
-		err := errors.Join(count(keys.Versions(nil, nil, math.MaxInt64, false)), count(keys.Events(1)))
+		err := errors.Join(count(keys.Versions(nil, nil, math.MaxInt64, false)), count(keys.Events(1, 0)))
 		for table := machine.TableEvents + 1; table <= machine.TableChanges; table++ {
 			err = errors.Join(err, count(view.Rows(table, route.Namespace, nil, nil)))
 		}

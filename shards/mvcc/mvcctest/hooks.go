@@ -1,10 +1,15 @@
 package mvcctest
 
 import (
+	"errors"
 	"fmt"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/shards/work"
 )
 
 // Hooks implements mvcc.Hooks with maps of leases and locks. It records which lease each key is attached to.
@@ -19,6 +24,8 @@ type Hooks struct {
 	Bounds mvcc.Quota
 	// Err, when set, is what MoveLease returns.
 	Err error
+	// Work is the meter that Meter returns. It may be nil.
+	Work *work.Meter
 }
 
 // NewHooks returns hooks with the given leases and no locks.
@@ -65,3 +72,25 @@ func (h *Hooks) MoveLease(key []byte, from, to int64) error {
 	h.Attached[string(key)] = to
 	return nil
 }
+
+// Meter implements mvcc.Hooks.
+func (h *Hooks) Meter() *work.Meter { return h.Work }
+
+// errNeedsMachine is returned for the features that only the state machine implements. Test them there.
+var errNeedsMachine = errors.New("TTLs, rate limits and procedures require the state machine")
+
+// PlanExpiry implements mvcc.Hooks for leases, but not for TTLs.
+func (*Hooks) PlanExpiry(_ []byte, _, wanted int64, ttl *durationpb.Duration) (mvcc.Expiry, error) {
+	if ttl != nil {
+		return mvcc.Expiry{}, errNeedsMachine
+	}
+	return mvcc.Expiry{Lease: wanted}, nil
+}
+
+// CheckRateLimits implements mvcc.Hooks. It always fails.
+func (*Hooks) CheckRateLimits([]*flotillav1.RateLimit, bool) ([]*flotillav1.RateLimitResult, error) {
+	return nil, errNeedsMachine
+}
+
+// Call implements mvcc.Hooks. It always fails.
+func (*Hooks) Call(proto.Message) (proto.Message, error) { return nil, errNeedsMachine }

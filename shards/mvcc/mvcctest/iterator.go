@@ -51,6 +51,18 @@ func (it *versionIterator) Value() ([]byte, error) {
 	return lend(&it.value, it.current.Value), nil
 }
 
+// Head implements mvcc.VersionIterator.
+func (it *versionIterator) Head(mvcc.Detail) (mvcc.Head, error) {
+	stored, err := it.Value()
+	if err != nil {
+		return mvcc.Head{}, err
+	}
+	return mvcc.HeadOf(it.Revision(), stored)
+}
+
+// StoredBytes implements mvcc.VersionIterator.
+func (it *versionIterator) StoredBytes() int { return len(it.current.Value) }
+
 // Close implements mvcc.VersionIterator.
 func (it *versionIterator) Close() error {
 	spoil(it.key)

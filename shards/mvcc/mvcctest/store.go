@@ -73,6 +73,12 @@ func (s *Store) Version(key []byte, at mvcc.Revision) (mvcc.Revision, []byte, bo
 	return v.Revision, lend(&s.lent, v.Value), true, nil
 }
 
+// VersionSize implements mvcc.Reader.
+func (s *Store) VersionSize(key []byte, at mvcc.Revision) (mvcc.Revision, int, bool, error) {
+	rev, stored, ok, err := s.Version(key, at)
+	return rev, len(stored), ok, err
+}
+
 // Head implements mvcc.Writer.
 func (s *Store) Head(key []byte) (mvcc.Head, error) {
 	if err := s.call(); err != nil {
@@ -98,7 +104,12 @@ func (s *Store) Versions(start, end []byte, at mvcc.Revision, descending bool) m
 	return it
 }
 
-// KeyHistory implements mvcc.KeyHistoryReader.
+// LiveVersions implements mvcc.Reader.
+func (s *Store) LiveVersions(start, end []byte, at mvcc.Revision, descending bool) mvcc.VersionIterator {
+	return s.Versions(start, end, at, descending)
+}
+
+// KeyHistory implements mvcc.Reader.
 func (s *Store) KeyHistory(key []byte, from mvcc.Revision) mvcc.VersionIterator {
 	versions := s.versions[string(key)]
 	first, _ := findVersion(versions, from)
@@ -107,8 +118,8 @@ func (s *Store) KeyHistory(key []byte, from mvcc.Revision) mvcc.VersionIterator 
 }
 
 // Events implements mvcc.Reader.
-func (s *Store) Events(from mvcc.Revision) mvcc.EventIterator {
-	i, _ := s.findEvent(from, 0)
+func (s *Store) Events(from mvcc.Revision, sub uint32) mvcc.EventIterator {
+	i, _ := s.findEvent(from, sub)
 	s.open++
 	return &eventIterator{store: s, events: s.events[i:], err: s.call()}
 }
@@ -193,6 +204,18 @@ func (s *Store) DeleteEvent(rev mvcc.Revision, sub uint32) error {
 	s.events = slices.Delete(s.events, i, i+1)
 	return nil
 }
+
+// Cached implements mvcc.Writer. The store has no cache.
+func (*Store) Cached([]byte) (mvcc.Revision, []byte, bool) { return 0, nil, false }
+
+// Prefetch implements mvcc.Writer.
+func (*Store) Prefetch([]byte) {}
+
+// Reserve implements mvcc.Writer.
+func (*Store) Reserve(_, _, _ int) error { return nil }
+
+// NoteGarbage implements mvcc.Writer.
+func (*Store) NoteGarbage(int) {}
 
 // call counts a call and injects the selected failure. It also overwrites the slice that the previous call returned.
 func (s *Store) call() error {

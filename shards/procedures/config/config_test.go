@@ -17,8 +17,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
-	"github.com/flotillakv/flotilla/shards/procedure/proceduretest"
 	"github.com/flotillakv/flotilla/shards/procedures/config"
+	"github.com/flotillakv/flotilla/shards/procedures/proceduretest"
 )
 
 // do runs a request, including the steps that the gateway performs before the request enters the log.
@@ -80,7 +80,7 @@ func get(t proceduretest.T, n *proceduretest.Namespace, version uint64) *flotill
 
 func TestVersions(t *testing.T) {
 	t.Parallel()
-	n := proceduretest.New(config.Procedure())
+	n := proceduretest.New(config.ID)
 	one := publish(t, n, &flotillav1.PublishConfigRequest{Body: []byte(`{"max": 1}`), Comment: "first", ExpectedVersion: new(uint64(0))})
 	require.EqualValues(t, 1, one)
 	require.EqualValues(t, 2, publish(t, n, &flotillav1.PublishConfigRequest{Body: []byte("max: 2\r\n"), ContentType: "yaml", ExpectedVersion: &one}))
@@ -118,7 +118,7 @@ func TestVersions(t *testing.T) {
 // overwrite the new document.
 func TestNewDocumentVersionsStartAboveThoseOfDeletedDocuments(t *testing.T) {
 	t.Parallel()
-	n := proceduretest.New(config.Procedure())
+	n := proceduretest.New(config.ID)
 	for range 3 {
 		publish(t, n, &flotillav1.PublishConfigRequest{Body: []byte("1")})
 	}
@@ -132,7 +132,7 @@ func TestNewDocumentVersionsStartAboveThoseOfDeletedDocuments(t *testing.T) {
 	proceduretest.Must[*flotillav1.DeleteConfigResponse](t, n, &flotillav1.DeleteConfigRequest{Name: "limits"})
 	require.EqualValues(t, 5, publish(t, n, &flotillav1.PublishConfigRequest{Body: []byte("4")}))
 
-	old := proceduretest.New(config.Procedure()) // this namespace simulates a cluster in the middle of an upgrade
+	old := proceduretest.New(config.ID) // this namespace simulates a cluster in the middle of an upgrade
 	old.OldLevel = 8
 	publish(t, old, &flotillav1.PublishConfigRequest{Body: []byte("1")})
 	proceduretest.Must[*flotillav1.DeleteConfigResponse](t, old, &flotillav1.DeleteConfigRequest{Name: "limits"})
@@ -142,7 +142,7 @@ func TestNewDocumentVersionsStartAboveThoseOfDeletedDocuments(t *testing.T) {
 
 func TestSchemas(t *testing.T) {
 	t.Parallel()
-	n := proceduretest.New(config.Procedure())
+	n := proceduretest.New(config.ID)
 	schema := `{"properties": {"max": {"maximum": 10}}}`
 	publish(t, n, &flotillav1.PublishConfigRequest{Body: []byte(`{"max": 100}`)})
 	_, err := do(t, n, &flotillav1.PublishConfigRequest{Name: "limits", Body: []byte(`{"max": 100}`), Schema: &schema})
@@ -173,7 +173,7 @@ func TestSchemas(t *testing.T) {
 // A 10% rollout always reaches the same 10% of clients. Those clients stay in the rollout when the percentage is raised.
 func TestRollouts(t *testing.T) {
 	t.Parallel()
-	n := proceduretest.New(config.Procedure())
+	n := proceduretest.New(config.ID)
 	publish(t, n, &flotillav1.PublishConfigRequest{Body: []byte("1")})
 	publish(t, n, &flotillav1.PublishConfigRequest{Body: []byte("2"), Rollout: &flotillav1.Rollout{Percent: new(10.0)}})
 	served := func() (subjects map[string]bool) {
@@ -219,7 +219,7 @@ func TestRollouts(t *testing.T) {
 // A fetch of several documents waits for a change to any of them, and returns only the changed documents.
 func TestFetchReturnsOnlyChangedDocuments(t *testing.T) {
 	t.Parallel()
-	n := proceduretest.New(config.Procedure())
+	n := proceduretest.New(config.ID)
 	publish(t, n, &flotillav1.PublishConfigRequest{Name: "a", Body: []byte("1")})
 	ask := &flotillav1.FetchConfigsRequest{Names: []string{"a", "b"}}
 	first := proceduretest.Must[*flotillav1.FetchConfigsResponse](t, n, ask).GetDocuments()
@@ -252,7 +252,7 @@ func TestReplacingARolloutKeepsItsTargetClients(t *testing.T) {
 		},
 	} {
 		replace := func(level uint32, promote bool) *proceduretest.Namespace {
-			n := proceduretest.New(config.Procedure())
+			n := proceduretest.New(config.ID)
 			n.OldLevel = level
 			publish(t, n, &flotillav1.PublishConfigRequest{Body: []byte("1")})
 			publish(t, n, &flotillav1.PublishConfigRequest{Body: []byte("2"), Rollout: &flotillav1.Rollout{Percent: new(50.0), Labels: canary}})
@@ -275,7 +275,7 @@ func TestReplacingARolloutKeepsItsTargetClients(t *testing.T) {
 func TestPublishingReturnsWarnings(t *testing.T) {
 	t.Parallel()
 	for level, want := range map[uint32]int{9: 0, 10: 1} {
-		n := proceduretest.New(config.Procedure())
+		n := proceduretest.New(config.ID)
 		n.OldLevel = level
 		response, err := do(t, n, &flotillav1.PublishConfigRequest{Name: "a", Body: []byte("size: 1e3"), ContentType: "yaml", Warnings: []string{"a", "b"}})
 		require.NoError(t, err)
@@ -286,7 +286,7 @@ func TestPublishingReturnsWarnings(t *testing.T) {
 
 func TestLeadingZerosAreRejectedOnlyInNewText(t *testing.T) {
 	t.Parallel()
-	n := proceduretest.New(config.Procedure())
+	n := proceduretest.New(config.ID)
 	yaml := func(body string) *flotillav1.PublishConfigRequest {
 		return &flotillav1.PublishConfigRequest{Name: "a", Body: []byte(body), ContentType: "application/yaml"}
 	}
@@ -312,7 +312,7 @@ func TestLeadingZerosAreRejectedOnlyInNewText(t *testing.T) {
 // Old versions are deleted, except for the version that is being served.
 func TestOldVersionsAreDeleted(t *testing.T) {
 	t.Parallel()
-	n := proceduretest.New(config.Procedure())
+	n := proceduretest.New(config.ID)
 	publish(t, n, &flotillav1.PublishConfigRequest{Body: []byte("0")})
 	replaces := uint64(0)
 	for range 1100 {
@@ -360,7 +360,7 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 		"wait: must be":                      &flotillav1.FetchConfigsRequest{Names: []string{"a"}, Wait: durationpb.New(2 * time.Hour)},
 		"limit: must be":                     &flotillav1.ListConfigVersionsRequest{Name: "a", Limit: 1001},
 	} {
-		n := proceduretest.New(config.Procedure())
+		n := proceduretest.New(config.ID)
 		_, err := do(t, n, req)
 		require.ErrorContains(t, err, want)
 		require.True(t, mvcc.IsRefusal(err), "%v", err)
@@ -372,7 +372,7 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 func TestModel(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		n := proceduretest.New(config.Procedure())
+		n := proceduretest.New(config.ID)
 		var bodies []string
 		deleted := 0 // the number of versions that belong to deleted documents
 		current, rollout, former, aborted := 0, 0, 0, map[int]bool{}
@@ -456,7 +456,7 @@ func TestModel(t *testing.T) {
 // version is rejected.
 func TestRollbackToAnEmptyVersionIsRejected(t *testing.T) {
 	t.Parallel()
-	n := proceduretest.New(config.Procedure())
+	n := proceduretest.New(config.ID)
 	proceduretest.Must[*flotillav1.PublishConfigResponse](t, n, &flotillav1.PublishConfigRequest{Name: "limits", ContentType: "application/yaml", Json: []byte("null")})
 	publish(t, n, &flotillav1.PublishConfigRequest{Body: []byte("max: 1"), ContentType: "yaml"})
 	_, err := do(t, n, &flotillav1.RollbackConfigRequest{Name: "limits", Version: 1})

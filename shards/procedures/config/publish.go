@@ -68,7 +68,7 @@ func rollback(tx procedure.Tx, req *flotillav1.RollbackConfigRequest) (*flotilla
 	if back == nil {
 		return nil, ErrNotFound
 	}
-	procedure.Rewrote(tx, len(back.GetBody()))
+	tx.Rewrote(len(back.GetBody()))
 	back.Aborted = false
 	back.Name, back.Comment, back.Author, back.RollbackTo = "", req.GetComment(), req.GetAuthor(), req.GetVersion()
 	return &flotillav1.RollbackConfigResponse{Version: d.add(back, d.keptRollout(req))}, nil
@@ -121,13 +121,13 @@ func (d *doc) setSchema(schema string) {
 // clients if rollout is nil.
 func (d *doc) add(version *flotillav1.ConfigDocument, rollout *flotillav1.Rollout) uint64 {
 	if d.GetNewest() == 0 {
-		deleted := max(deletedUpTo(d.tx), procedure.LostUpTo(d.tx))
-		if procedure.LostUpTo(d.tx) != 0 {
+		deleted := max(deletedUpTo(d.tx), d.tx.LostUpTo())
+		if d.tx.LostUpTo() != 0 {
 			d.skipTo(deleted) // the gap shows that this is the first version
 		}
 		d.Newest, d.Oldest = deleted, deleted+1
 	}
-	d.skipTo(procedure.LostUpTo(d.tx))
+	d.skipTo(d.tx.LostUpTo())
 	d.Newest++
 	version.Serial, version.PublishTime = d.tx.NextToken(), procedure.Time(d.tx.TimeMS())
 	former := d.GetCurrent()
@@ -223,4 +223,16 @@ func remove(tx procedure.Tx, req *flotillav1.DeleteConfigRequest) (*flotillav1.D
 	d.signal()
 	tx.DeleteRow(stateKey(d.name))
 	return &flotillav1.DeleteConfigResponse{Deleted: true}, nil
+}
+
+// CheckNewDocument returns the error that a request's contents would get if its document did not exist. It lets a client validate a
+// document offline. It fills in the request as a gateway does.
+func CheckNewDocument(req *flotillav1.PublishConfigRequest) error {
+	if err := fill(req, procedure.Filling{Caller: func() string { return "" }}); err != nil {
+		return err
+	}
+	if err := checkPublish(req); err != nil {
+		return err
+	}
+	return preflightPublish(req, nil)
 }

@@ -91,7 +91,7 @@ func history(rows procedure.Rows, req *flotillav1.ListConfigVersionsRequest) (*f
 	return response, nil
 }
 
-// diffStepBytes determines the CPU cost that a diff reports to procedure.Spend. The cost is one step per line, plus one step for
+// diffStepBytes determines the CPU cost that a diff reports to Rows.Spend. The cost is one step per line, plus one step for
 // every diffStepBytes bytes.
 const diffStepBytes = 1 << 10
 
@@ -115,7 +115,7 @@ func compare(rows procedure.Rows, req *flotillav1.DiffConfigRequest) (*flotillav
 			return nil, ErrNotFound
 		}
 		bodies[i] = found.GetBody()
-		procedure.Spend(rows, bytes.Count(bodies[i], []byte("\n"))+len(bodies[i])/diffStepBytes)
+		rows.Spend(bytes.Count(bodies[i], []byte("\n")) + len(bodies[i])/diffStepBytes)
 	}
 	answer.Diff = document.Diff(fmt.Sprintf("%s version %d", req.GetName(), answer.GetFrom()), bodies[0], fmt.Sprintf("%s version %d", req.GetName(), answer.GetTo()), bodies[1])
 	if !utf8.ValidString(answer.GetDiff()) {

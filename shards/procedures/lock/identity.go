@@ -29,7 +29,7 @@ func identify(tx procedure.Tx, c *internalv1.LockClaim, p *flotillav1.ClientProc
 	if tx.Level() < levelIdentity {
 		return nil
 	}
-	c.Credential = procedure.Actor(tx)
+	c.Credential = tx.Actor()
 	// Copy only the known fields, because the size of unknown protobuf fields is not limited.
 	if p != nil {
 		c.Process = &flotillav1.ClientProcess{Host: p.GetHost(), Pid: p.GetPid(), Name: p.GetName()}

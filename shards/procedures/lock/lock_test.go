@@ -34,7 +34,7 @@ func TestOnlyAHoldersFencingTokenIsAccepted(t *testing.T) {
 	second := n.acquire(t, &flotillav1.AcquireLockRequest{Name: "a", Lease: 1, LineUp: true})
 	leads := must[*flotillav1.CampaignResponse](t, n, &flotillav1.CampaignRequest{Name: "b", Lease: 1}).GetToken()
 	passes := func(name string, token uint64) bool {
-		err := lock.CheckFence(n, &flotillav1.Fence{Lock: name, Token: token})
+		err := n.CheckFence(t, &flotillav1.Fence{Lock: name, Token: token})
 		if err != nil {
 			require.ErrorIs(t, err, mvcc.ErrFencingTokenStale)
 		}
@@ -120,7 +120,7 @@ func TestCostIsIndependentOfQueueLength(t *testing.T) {
 		holder := n.acquire(t, &flotillav1.AcquireLockRequest{Name: "a", Lease: 1})
 		var line []uint64
 		for range waiters {
-			line = append(line, n.acquire(t, &flotillav1.AcquireLockRequest{Name: "a", Lease: 1, LineUp: true}))
+			line = append(line, n.acquire(t, &flotillav1.AcquireLockRequest{Name: "a", Lease: 2, LineUp: true}))
 		}
 		counts = append(counts, n.Reads)
 		for _, token := range []uint64{line[waiters/2], line[waiters-1], holder, line[0]} {
@@ -145,8 +145,7 @@ func TestHoldersAndWaitersAreLimited(t *testing.T) {
 	line := &internalv1.LockLine{}
 	require.NoError(t, proto.Unmarshal(n.Rows["\x01a"], line))
 	line.Waiters = 99_999 // simulate an almost full wait queue
-	n.Rows["\x01a"], err = proto.Marshal(line)
-	require.NoError(t, err)
+	n.SetRow(t, "\x01a", procedure.EncodeRow(line))
 	n.acquire(t, &flotillav1.AcquireLockRequest{Name: "a", Lease: 1, LineUp: true})
 	_, err = n.Do(t, &flotillav1.AcquireLockRequest{Name: "a", Lease: 1, LineUp: true})
 	var full *tenancy.QuotaError
@@ -254,10 +253,10 @@ func TestLockWaitersTimeOut(t *testing.T) {
 	_, err := n.Do(t, &flotillav1.AwaitLockRequest{Name: "a", Token: gone})
 	require.ErrorIs(t, err, lock.ErrNoClaim)
 	must[*flotillav1.ReleaseLockResponse](t, n, &flotillav1.ReleaseLockRequest{Name: "a", Token: held})
-	require.NoError(t, lock.CheckFence(n, &flotillav1.Fence{Lock: "a", Token: patient}))
+	require.NoError(t, n.CheckFence(t, &flotillav1.Fence{Lock: "a", Token: patient}))
 	n.EndLease(t, 3)
 	require.Empty(t, n.Rows)
-	require.Equal(t, map[string]int64{}, n.Hung)
+	require.Equal(t, map[string]int64{}, n.Attached)
 }
 
 // A caller that was disconnected while waiting retries with the same request ID, and keeps its position in the wait queue.
@@ -356,7 +355,7 @@ func TestResigningInATransactionRequiresFeatureLevel12(t *testing.T) {
 	for level, want := range map[uint32]error{11: lock.ErrOfLeader, 12: nil} {
 		n := newNamespace()
 		token := must[*flotillav1.CampaignResponse](t, n, &flotillav1.CampaignRequest{Name: "a", Lease: 1}).GetToken()
-		n.OldLevel, n.Part = level, true
+		n.OldLevel, n.InTxn = level, true
 		_, err := n.Do(t, &flotillav1.ReleaseLockRequest{Name: "a", Token: token})
 		require.ErrorIs(t, err, want)
 		require.Equal(t, want == nil, len(n.Rows) == 0)
@@ -389,7 +388,7 @@ func TestTokenErrorsAreAccurate(t *testing.T) {
 	n.acquire(t, &flotillav1.AcquireLockRequest{Name: "a", Lease: 1})
 	waits := n.acquire(t, &flotillav1.AcquireLockRequest{Name: "a", Lease: 1, LineUp: true})
 	for _, token := range []uint64{waits, 99} {
-		require.NotContains(t, lock.CheckFence(n, &flotillav1.Fence{Lock: "a", Token: token}).Error(), "no longer")
+		require.NotContains(t, n.CheckFence(t, &flotillav1.Fence{Lock: "a", Token: token}).Error(), "no longer")
 	}
 	_, err := n.Do(t, &flotillav1.ReleaseLockRequest{Name: "a", Token: 99})
 	require.ErrorContains(t, err, "never issued")

@@ -149,7 +149,7 @@ func (l *claimQueue) attach(lease int64, token uint64, election bool) error {
 	if election {
 		size += valueBytesMax
 	}
-	return procedure.AttachSizedToLease(l.tx, lease, attachmentName(l.name, token), size)
+	return l.tx.AttachSizedToLease(lease, attachmentName(l.name, token), size)
 }
 
 // lapseAfter sets a timer that removes a waiting claim after the wait timeout plus lapseSpare. It replaces any earlier timer.

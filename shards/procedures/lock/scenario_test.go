@@ -139,7 +139,7 @@ func (n *namespace) state(t *testing.T, signals []string) string {
 		text = fmt.Sprintf("%v | %v\n", tokens(l.GetHolders()), tokens(l.GetWaiters()))
 	} else {
 		require.Empty(t, n.Rows, "a free lock has no rows")
-		require.Empty(t, n.Hung)
+		require.Empty(t, n.Attached)
 	}
 
 	var who []string

@@ -243,7 +243,7 @@ func TestMessageWaitingForALeaseToEndStaysInvisible(t *testing.T) {
 	do[*flotillav1.PurgeQueueResponse](n, &flotillav1.PurgeQueueRequest{Queue: "q", Remove: true})
 	n.pass(0)
 	require.Empty(t, n.Timers)
-	require.Empty(t, n.Hung)
+	require.Empty(t, n.Attached)
 	require.Empty(t, n.Rows)
 }
 

@@ -62,7 +62,7 @@ func liveJob(rows procedure.Reader, id uint64) *job {
 	if record == nil {
 		return nil
 	}
-	procedure.Charge(rows, jobUnits+len(record.GetFailures()))
+	rows.Charge(jobUnits + len(record.GetFailures()))
 	return &job{id: id, JobRecord: record}
 }
 
@@ -84,7 +84,7 @@ func (q *queue) newJob(sent *flotillav1.NewMessage, m *flotillav1.Message) *job 
 	if len(q.GetHandleKey()) == 0 {
 		return nil
 	}
-	procedure.Charge(q.rows, 2*jobUnits)
+	q.rows.Charge(2 * jobUnits)
 	m.Tracked = true
 	j := &job{id: m.GetId(), JobRecord: &internalv1.JobRecord{
 		Queue: q.name, Secret: q.secretFor(m.GetId()), SentMs: q.tx.TimeMS(), RetentionMs: ms(q.GetSettings().GetJobRetention()),

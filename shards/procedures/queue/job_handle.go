@@ -90,13 +90,13 @@ func (q *queue) comparedBody(m *flotillav1.NewMessage, level uint32) []byte {
 	if level < levelCanonicalBodies {
 		return m.GetBody()
 	}
-	procedure.Charge(q.rows, len(m.GetBody())/canonicalBytesPerUnit)
+	q.rows.Charge(len(m.GetBody()) / canonicalBytesPerUnit)
 	return canonicalJSON(m.GetBody())
 }
 
 // contentHash hashes a body with a message's group and attributes. It omits the trace context, which differs for every send.
 func (q *queue) contentHash(m *flotillav1.NewMessage, body []byte) []byte {
-	procedure.Charge(q.rows, jobUnits+len(m.GetAttributes())/attributesPerUnit)
+	q.rows.Charge(jobUnits + len(m.GetAttributes())/attributesPerUnit)
 	hash := sha256.New()
 	add := func(part []byte) { // writing to a hash cannot fail
 		_, _ = hash.Write(binary.AppendUvarint(nil, uint64(len(part))))

@@ -57,7 +57,7 @@ func (q *queue) storeFinished(j *job) {
 
 	j.Queue, j.RetentionMs = "", 0
 	procedure.AddRow(q.tx, key, j.JobRecord)
-	procedure.Charge(q.tx, evictionUnits)
+	q.tx.Charge(evictionUnits)
 	size := uint64(len(key) + wire.Size(j.JobRecord))
 	f.batch.Ids, f.batch.States = append(f.batch.Ids, j.id), append(f.batch.States, byte(j.GetState()))
 	f.batch.Bytes += size
@@ -136,7 +136,7 @@ func (f *finishedJobs) deleteBatch(number uint64) int {
 		return 0
 	}
 	for i, id := range b.GetIds() {
-		procedure.DropRow(f.tx, finishedKey(b.GetQueue(), flotillav1.JobState(b.GetStates()[i]), id), int(b.GetBytes())/len(b.GetIds()))
+		f.tx.DropRow(finishedKey(b.GetQueue(), flotillav1.JobState(b.GetStates()[i]), id), int(b.GetBytes())/len(b.GetIds()))
 	}
 	f.tx.DeleteRow(batchKey(number))
 	f.tx.CancelWakeAt(b.GetExpiresMs(), batchTimer(number))

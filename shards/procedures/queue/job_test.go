@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/procedure/proceduretest"
+	"github.com/flotillakv/flotilla/shards/procedures/proceduretest"
 	"github.com/flotillakv/flotilla/shards/procedures/queue"
 )
 
@@ -240,7 +240,7 @@ func TestReplacementJobIsNotDroppedWhileTheOriginalRuns(t *testing.T) {
 func TestRepeatedJobReplacementsDoNotAccumulateRows(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true})
-	n.Most = 5
+	n.MessagesMax = 5
 	n.send(text("first")...)
 	for key := range strings.FieldsSeq(strings.Repeat("a b ", 50)) {
 		n.send(&flotillav1.NewMessage{UniqueKey: key, UniqueUntil: flotillav1.UniqueUntil_UNIQUE_UNTIL_BEGUN, Replace: true})

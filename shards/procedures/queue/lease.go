@@ -110,7 +110,7 @@ func (q *queue) returnOrphansFrom(number uint64) {
 // orphaned reports whether a delivery's lease has ended.
 func (q *queue) orphaned(d *delivery) bool {
 	// The first lookup is the same for every delivery, so it is usually cached.
-	return d.GetLease() != 0 && procedure.HasRow(q.rows, q.firstOrphanKey()) && procedure.HasRow(q.rows, q.orphanKey(d.number))
+	return d.GetLease() != 0 && q.rows.HasRow(q.firstOrphanKey()) && q.rows.HasRow(q.orphanKey(d.number))
 }
 
 // wakeOrphans returns the next slice of the messages of orphaned deliveries.

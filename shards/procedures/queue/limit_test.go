@@ -23,7 +23,7 @@ func TestQueueInFlightLimit(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{InFlightMax: 2})
 	n.send(text("a", "b", "c", "d", "e")...)
-	require.Equal(t, 2, n.ClientError, "only as many receivers are signaled as the limit allows")
+	require.Equal(t, 2, n.Woken, "only as many receivers are signaled as the limit allows")
 	require.True(t, n.awaits())
 
 	got := n.receive("q", 9)
@@ -33,28 +33,28 @@ func TestQueueInFlightLimit(t *testing.T) {
 	require.Empty(t, n.receive("q", 1))
 
 	n.send(text("f")...)
-	require.Zero(t, n.ClientError)
+	require.Zero(t, n.Woken)
 	require.Zero(t, n.ack(got[0]))
-	require.Equal(t, 1, n.ClientError)
+	require.Equal(t, 1, n.Woken)
 	require.True(t, n.awaits())
 	require.Equal(t, "c", bodies(n.receive("q", 9)))
 
 	n.nack(0, false, got[1])
-	require.Equal(t, 1, n.ClientError)
+	require.Equal(t, 1, n.Woken)
 	require.Equal(t, "b", bodies(n.receive("q", 9)))
 	n.pass(30 * time.Second)
-	require.Equal(t, 2, n.ClientError, "both visibility timeouts have expired")
+	require.Equal(t, 2, n.Woken, "both visibility timeouts have expired")
 
 	n.receive("q", 9)
 	n.set(&flotillav1.QueueSettings{InFlightMax: 1})
 	require.Equal(t, "3 ready, 2 in flight, 0 delayed, 0 dead, 0 stopped", n.is("q"), "lowering the limit cancels no delivery")
 	require.False(t, n.awaits())
 	n.set(&flotillav1.QueueSettings{InFlightMax: 5})
-	require.Equal(t, 3, n.ClientError)
+	require.Equal(t, 3, n.Woken)
 
 	n.set(&flotillav1.QueueSettings{InFlightMax: 2})
 	n.set(nil)
-	require.Equal(t, 3, n.ClientError, "there is no limit any more")
+	require.Equal(t, 3, n.Woken, "there is no limit any more")
 	require.Len(t, n.receive("q", 9), 3)
 }
 
@@ -62,7 +62,7 @@ func TestQueueRateLimit(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{DeliveriesPerSecond: 3})
 	n.send(text("a", "b", "c", "d", "e", "f", "g", "h", "i")...)
-	require.Equal(t, 3, n.ClientError)
+	require.Equal(t, 3, n.Woken)
 	n.ack(n.receive("q", 9)...)
 	require.False(t, n.awaits())
 
@@ -70,12 +70,12 @@ func TestQueueRateLimit(t *testing.T) {
 	require.Empty(t, n.receive("q", 9))
 	require.False(t, n.awaits())
 	n.pass(time.Millisecond)
-	require.Equal(t, 1, n.ClientError)
+	require.Equal(t, 1, n.Woken)
 	require.True(t, n.awaits())
 
 	n.ack(n.receive("q", 9)...)
 	n.pass(10 * time.Second)
-	require.Equal(t, 3, n.ClientError, "the burst is one second of deliveries")
+	require.Equal(t, 3, n.Woken, "the burst is one second of deliveries")
 	got := n.receive("q", 9)
 	require.Len(t, got, 3)
 	require.Zero(t, n.ack(got...))
@@ -109,14 +109,14 @@ func TestEachMessageGroupHasItsOwnLimit(t *testing.T) {
 	n.send(of("a", "a4")...)
 	require.False(t, n.awaits())
 	require.Zero(t, n.ack(got[2]))
-	require.Zero(t, n.ClientError)
+	require.Zero(t, n.Woken)
 	require.Zero(t, n.ack(got[0]))
-	require.Equal(t, 1, n.ClientError)
+	require.Equal(t, 1, n.Woken)
 	require.Equal(t, "a2", bodies(n.receive("q", 9)))
 
 	n.set(&flotillav1.QueueSettings{GroupInFlightMax: 3})
 	n.pass(0)
-	require.Equal(t, 1, n.ClientError)
+	require.Equal(t, 1, n.Woken)
 	require.Equal(t, "a3", bodies(n.receive("q", 9)))
 	n.set(&flotillav1.QueueSettings{GroupInFlightMax: 1})
 	n.pass(0)
@@ -124,7 +124,7 @@ func TestEachMessageGroupHasItsOwnLimit(t *testing.T) {
 
 	n.set(&flotillav1.QueueSettings{})
 	n.pass(0)
-	require.Equal(t, 1, n.ClientError)
+	require.Equal(t, 1, n.Woken)
 	require.Equal(t, "a4", bodies(n.receive("q", 9)))
 }
 
@@ -142,7 +142,7 @@ func TestGroupRateLimit(t *testing.T) {
 	n.pass(499 * time.Millisecond)
 	require.False(t, n.awaits())
 	n.pass(time.Millisecond)
-	require.Equal(t, 1, n.ClientError)
+	require.Equal(t, 1, n.Woken)
 	require.Zero(t, n.ack(n.receive("q", 9)...))
 	n.pass(time.Minute)
 	require.Len(t, n.Rows, 1, "an idle group has no row")
@@ -174,7 +174,7 @@ func TestPurgeDoesNotResetTheRateLimit(t *testing.T) {
 	n.send(text("c")...)
 	require.Empty(t, n.receive("q", 9))
 	n.pass(time.Second)
-	require.Equal(t, 1, n.ClientError)
+	require.Equal(t, 1, n.Woken)
 	require.Len(t, n.receive("q", 9), 1)
 }
 

@@ -135,7 +135,7 @@ func TestRescheduleAndCancelPreserveFIFOOrder(t *testing.T) {
 	require.Equal(t, "3 ready, 0 in flight, 0 delayed, 0 dead, 1 stopped", n.is("q"))
 	require.NoError(t, n.cancel(first))
 	n.pass(0)
-	require.Equal(t, 1, n.ClientError, "a waiting receiver is signaled for the next message")
+	require.Equal(t, 1, n.Woken, "a waiting receiver is signaled for the next message")
 	require.Equal(t, "2 ready, 0 in flight, 0 delayed, 0 dead, 0 stopped", n.is("q"), "the group resumes")
 	require.Equal(t, "b", bodies(n.receive("q", 9)))
 }

@@ -71,7 +71,7 @@ func (s *session) open(name string) *queue {
 		}
 	}
 	q := openQueue(s.tx, name)
-	procedure.Charge(s.tx, len(q.GetRings())/ringsPerUnit)
+	s.tx.Charge(len(q.GetRings()) / ringsPerUnit)
 	q.tx, q.others, q.allowed = s.tx, s, q.capacityBefore()
 	s.queues = append(s.queues, q)
 	return q

@@ -13,7 +13,7 @@ import (
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
-	"github.com/flotillakv/flotilla/shards/procedure/proceduretest"
+	"github.com/flotillakv/flotilla/shards/procedures/proceduretest"
 	"github.com/flotillakv/flotilla/shards/procedures/queue"
 )
 
@@ -25,7 +25,7 @@ type namespace struct {
 
 func newNamespace(t proceduretest.T, settings *flotillav1.QueueSettings) *namespace {
 	t.Helper()
-	n := &namespace{proceduretest.New(queue.Procedure()), t}
+	n := &namespace{proceduretest.New(queue.ID), t}
 	n.Clock = 1000
 	if settings != nil {
 		do[*flotillav1.SetQueueResponse](n, &flotillav1.SetQueueRequest{Queue: "q", Settings: settings})
@@ -329,14 +329,14 @@ func TestMessagesAreRedeliveredWhenTheirLeaseEnds(t *testing.T) {
 	got := do[*flotillav1.ReceiveMessagesResponse](n, &flotillav1.ReceiveMessagesRequest{
 		Queue: "q", Limit: 2, Lease: 7, Visibility: durationpb.New(12 * time.Hour),
 	}).GetMessages()
-	require.Len(t, n.Hung, 1)
+	require.Len(t, n.Attached, 1)
 	require.Zero(t, n.ack(got[0]))
 	n.EndLease(t, 7)
 	require.Equal(t, 1, n.ack(got[1]))
 	got = n.receive("q", 9)
 	require.Equal(t, "b c", bodies(got))
 	require.Zero(t, n.ack(got...))
-	require.Empty(t, n.Hung)
+	require.Empty(t, n.Attached)
 	_, err := n.Do(t, &flotillav1.ReceiveMessagesRequest{Queue: "q", Lease: 99})
 	require.NoError(t, err, "an empty receive attaches nothing to the lease")
 	n.send(text("d")...)
@@ -366,7 +366,7 @@ func TestMessageCanBeDeferredUntilALeaseEnds(t *testing.T) {
 	require.Equal(t, "a", bodies(got), "its retention period starts now, and no delivery was counted")
 	require.Zero(t, n.ack(got...))
 	require.Equal(t, "0 ready, 0 in flight, 0 delayed, 0 dead, 0 stopped", n.is("q"))
-	require.Empty(t, n.Hung)
+	require.Empty(t, n.Attached)
 }
 
 // A retried receive returns the same messages and receipts, even if the messages are large.
@@ -433,7 +433,7 @@ func TestInvalidMessagesDoNotFailTheBatch(t *testing.T) {
 	require.Nil(t, results[len(bad)].GetError())
 	require.Equal(t, "good", bodies(n.receive("q", 9)))
 
-	n.Part = true
+	n.InTxn = true
 	for i, m := range bad {
 		_, err := n.Do(t, &flotillav1.SendMessagesRequest{Queue: "q", Messages: append(text("good"), m)})
 		require.True(t, mvcc.IsRefusal(err), "%d: %v", i, err)
@@ -465,7 +465,7 @@ func TestFullQueueRejectsNewMessages(t *testing.T) {
 	require.Equal(t, flotillav1.Reason_REASON_QUOTA_EXCEEDED, results[3].GetError().GetInfo().GetReason())
 	require.NotNil(t, results[3].GetError().GetInfo().GetRetryAfter())
 	n.ack(n.receive("q", 2)...)
-	n.Most = 2
+	n.MessagesMax = 2
 	results = n.send(text("e", "f")...)
 	require.Nil(t, results[0].GetError())
 	require.NotNil(t, results[1].GetError())

@@ -46,7 +46,7 @@ func TestInFlightMessagesAreRecounted(t *testing.T) {
 	n.set(&flotillav1.QueueSettings{InFlightMax: 2, GroupInFlightMax: 2})
 	require.False(t, n.awaits())
 	n.pass(0)
-	require.Equal(t, 1, n.ClientError, "a waiting receiver is signaled")
+	require.Equal(t, 1, n.Woken, "a waiting receiver is signaled")
 	require.Equal(t, "1 ready, 1 in flight, 0 delayed, 0 dead, 0 stopped", n.is("q"))
 	require.Equal(t, "waits", bodies(n.receive("q", 9)))
 	require.Zero(t, n.ack(real...))
@@ -64,7 +64,7 @@ func TestRecountingInFlightMessagesUnblocksFIFOGroups(t *testing.T) {
 	n.send(of("a", "next")...)
 	require.Empty(t, n.receive("q", 9))
 	n.pass(0)
-	require.Equal(t, 1, n.ClientError)
+	require.Equal(t, 1, n.Woken)
 	require.Equal(t, "next", bodies(n.receive("q", 9)))
 }
 
@@ -81,7 +81,7 @@ func TestReceiveTriggersARecountOfInFlightMessages(t *testing.T) {
 			n.OldLevel = 0
 			require.Empty(t, n.receive("q", 9))
 			n.pass(0)
-			require.Equal(t, 1, n.ClientError)
+			require.Equal(t, 1, n.Woken)
 			require.Equal(t, "next", bodies(n.receive("q", 9)))
 		})
 	}

@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/procedures/queue"
 )
 
 // This test simulates rewinding a namespace, which restores it to an earlier time, after its queue was deleted by mistake. The deletion
@@ -20,14 +19,9 @@ func TestRestoringANamespaceKeepsMessagesWhoseReceiptsAreStale(t *testing.T) {
 	received := n.receive("q", 1)[0]
 	left := n.send(&flotillav1.NewMessage{Body: []byte("left"), AfterLease: 1})[0]
 
-	rewind := queue.Procedure().Rewind
 	// A real rewind (a restore to an earlier time) also calls Reconcile twice: before and during the switch to the restored data.
 	for range 2 {
-		for _, key := range slices.Sorted(maps.Keys(n.Rows)) {
-			if numbers, _ := rewind.Issued(n.Namespace, []byte(key)); len(numbers) > 0 {
-				rewind.Reconcile(n.Namespace, []byte(key), nil)
-			}
-		}
+		n.Reconcile(t, slices.DeleteFunc(slices.Sorted(maps.Keys(n.Rows)), func(key string) bool { return len(n.Issued(t, key)) == 0 })...)
 	}
 	require.Equal(t, 2, n.ack(received, &flotillav1.Message{Receipt: left.GetReceipt()}), "both receipts are rejected")
 	require.Equal(t, "received", bodies(n.receive("q", 10)))

@@ -94,6 +94,18 @@ func checkLimits(s *flotillav1.QueueSettings) error {
 	)
 }
 
+// CheckNewQueue returns the error that a request would get if its queue did not exist. It lets a client validate settings offline.
+func CheckNewQueue(req *flotillav1.SetQueueRequest) error {
+	return cmp.Or(checkSet(req), checkLimits(req.GetSettings()), checkTracking(req), checkNotes(req.GetNotes().GetNotes()))
+}
+
+func checkTracking(req *flotillav1.SetQueueRequest) error {
+	if !setsTracking(req) {
+		return nil
+	}
+	return procedure.CheckDuration("settings.job_retention", req.GetSettings().GetJobRetention(), retentionMin, jobRetentionMax)
+}
+
 func set(tx procedure.Tx, req *flotillav1.SetQueueRequest) (*flotillav1.SetQueueResponse, error) {
 	s := &session{tx: tx}
 	q := s.open(req.GetQueue())
@@ -117,7 +129,7 @@ func set(tx procedure.Tx, req *flotillav1.SetQueueRequest) (*flotillav1.SetQueue
 	}
 
 	if q.HandleKey = nil; setsTracking(req) && tx.Level() >= levelJobs {
-		if err := procedure.CheckDuration("settings.job_retention", wanted.GetJobRetention(), retentionMin, jobRetentionMax); err != nil {
+		if err := checkTracking(req); err != nil {
 			return nil, err
 		}
 		q.HandleKey = req.GetHandleKey()

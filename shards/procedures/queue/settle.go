@@ -127,7 +127,7 @@ func settleEach(
 // find returns the delivery that a receipt belongs to, and the index of the message within it. It uses the given slice as a
 // cache of the deliveries that were already read. If the message is no longer in flight, find returns ErrReceiptStale.
 func (q *queue) find(deliveries *[]*delivery, receipt string) (d *delivery, at int, err error) {
-	procedure.Charge(q.rows, receiptUnits)
+	q.rows.Charge(receiptUnits)
 	number, named, ok := ofReceipt(receipt)
 	if !ok {
 		return nil, 0, errNoReceipt

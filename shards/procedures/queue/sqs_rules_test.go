@@ -144,7 +144,11 @@ func TestQueueStatisticsAreComputedWithoutReadingMessages(t *testing.T) {
 	n.send(of("b", "payload")...)
 	n.receive("q", 1)
 	want := n.described()
-	maps.DeleteFunc(n.Rows, func(_ string, row []byte) bool { return bytes.Contains(row, []byte("payload")) })
+	for key, row := range n.Rows {
+		if bytes.Contains(row, []byte("payload")) {
+			n.SetRow(t, key, nil)
+		}
+	}
 	require.True(t, proto.Equal(want, n.described()))
 	require.NotNil(t, want.GetQueue().GetOldestAt())
 }

@@ -14,7 +14,7 @@ const (
 	legacyBuriedBytesMax = 8 << 20
 )
 
-// These amounts take about one unit of work to decode or encode. See procedure.Charge.
+// These amounts take about one unit of work to decode or encode. See procedure.Reader.Charge.
 const (
 	attributesPerUnit = 3
 	ringsPerUnit      = 4
@@ -61,7 +61,7 @@ func (q *queue) notBeforeNow(clockMS uint64) uint64 {
 
 func (q *queue) decodeMessage(row []byte) *internalv1.QueueMessage {
 	m := procedure.DecodeRow[internalv1.QueueMessage](row)
-	procedure.Charge(q.rows, len(m.GetMessage().GetAttributes())/attributesPerUnit)
+	q.rows.Charge(len(m.GetMessage().GetAttributes()) / attributesPerUnit)
 	return m
 }
 
@@ -72,15 +72,15 @@ func (q *queue) chargeSend(m *flotillav1.NewMessage) {
 			units += labelUnits
 		}
 	}
-	procedure.Charge(q.rows, units)
+	q.rows.Charge(units)
 }
 
 // writeMessage stores a message. If vacant is true, no row has that key, which saves a lookup. Unless the request has just sent the
 // message, it counts as rewritten.
 func (q *queue) writeMessage(key []byte, m *internalv1.QueueMessage, vacant bool) {
-	procedure.Charge(q.rows, len(m.GetMessage().GetAttributes())/attributesPerUnit)
+	q.rows.Charge(len(m.GetMessage().GetAttributes()) / attributesPerUnit)
 	if !q.sending {
-		procedure.Rewrote(q.tx, contentBytes(m.GetMessage()))
+		q.tx.Rewrote(contentBytes(m.GetMessage()))
 	}
 	if vacant && q.limitsWork() {
 		procedure.AddRow(q.tx, key, m)
@@ -94,6 +94,6 @@ func (q *queue) writeMessage(key []byte, m *internalv1.QueueMessage, vacant bool
 
 func (q *queue) decodeDelivery(number uint64, row []byte) *delivery {
 	d := &delivery{number, procedure.DecodeRow[internalv1.QueueDelivery](row)}
-	procedure.Charge(q.rows, len(d.GetMessages()))
+	q.rows.Charge(len(d.GetMessages()))
 	return d
 }

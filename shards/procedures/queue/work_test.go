@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/procedures/queue"
 	"github.com/flotillakv/flotilla/shards/work"
 )
 
@@ -37,8 +36,8 @@ func TestEndingALeaseInvalidatesReceiptsBeforeItsMessagesAreRequeued(t *testing.
 		require.Equal(t, 5, n.ack(append(held, &flotillav1.Message{Receipt: left.GetReceipt()})...))
 		require.Empty(t, n.receiveOnLease(2, "first"), "a retry does not get the stale receipts")
 		for key := range n.Rows {
-			if numbers, _ := queue.Procedure().Rewind.Issued(n.Namespace, []byte(key)); key != "\x01q" {
-				require.Empty(t, numbers, "a rewind sees no valid receipts")
+			if key != "\x01q" {
+				require.Empty(t, n.Issued(t, key), "a rewind sees no valid receipts")
 			}
 		}
 		n.pass(time.Minute) // the visibility timeouts expire too
@@ -55,16 +54,16 @@ func TestEndingALeaseInvalidatesReceiptsBeforeItsMessagesAreRequeued(t *testing.
 func TestFIFOGroupIsBlockedWhileABatchIsOnlyPartlyRequeued(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true})
-	n.send(text("a", "b", "c", "d")...)
-	n.receiveOnLease(3, "")
+	n.send(text("a", "b", "c", "d", "e", "f", "g")...)
+	n.receiveOnLease(6, "")
 	n.Overhead = work.EntryUnits
 	n.EndLease(t, 1)
-	for range 3 {
+	for range 3 { // each command returns two messages
 		require.Empty(t, n.receive("q", 1))
 		require.True(t, n.FireTimer(t))
 	}
 	n.finish()
-	require.Equal(t, "a b c d", bodies(n.receiveOnLease(10, "")))
+	require.Equal(t, "a b c d e f g", bodies(n.receiveOnLease(10, "")))
 }
 
 func TestDeletingAQueueRemovesMessagesStillAttachedToAnEndedLease(t *testing.T) {
@@ -122,14 +121,14 @@ func TestDelayedMessagesBecomeReadyAfterTheClockIsSetBack(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.send(text("a", "b", "c")...)
-	n.nack(time.Second, false, n.receive("q", 3)...)
+	n.nack(time.Minute, false, n.receive("q", 3)...)
 	n.Overhead = work.SliceUnits
-	n.Time += 1000
+	n.Time += 60_000
 	require.True(t, n.FireTimer(t))
-	n.Time -= 1000
+	n.Time -= 60_000
 	n.pass(0)
-	n.nack(time.Second, false, n.receive("q", 3)...) // "a" gets its old due time again, at a position that the timer has already passed
-	n.pass(time.Second)
+	n.nack(time.Minute, false, n.receive("q", 3)...) // "a" gets its old due time again, at a position that the timer has already passed
+	n.pass(time.Minute)
 	require.Equal(t, "a b c", bodies(n.receive("q", 10)))
 }
 
@@ -152,7 +151,7 @@ func TestMessageBodyCountsAsRewrittenBytesOnNackButNotOnSend(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	n.send(text("body")...)
-	require.Zero(t, n.Meter().RewrittenBytes)
+	require.Zero(t, n.Cost.RewrittenBytes)
 	n.nack(0, false, n.receive("q", 1)...)
-	require.Equal(t, 4, n.Meter().RewrittenBytes)
+	require.Equal(t, 4, n.Cost.RewrittenBytes)
 }

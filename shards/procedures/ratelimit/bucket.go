@@ -24,9 +24,9 @@ type bucket struct {
 }
 
 // open reads the bucket of a valid limit.
-func open(rows procedure.Reader, limit *flotillav1.RateLimit) bucket {
+func open(rows procedure.Env, limit *flotillav1.RateLimit) bucket {
 	b := readBucket(rows, limit)
-	b.refill(procedure.ClockMS(rows))
+	b.refill(rows.ClockMS())
 	return b
 }
 
@@ -36,16 +36,16 @@ func openToTake(tx procedure.Tx, limit *flotillav1.RateLimit) bucket {
 	if tx.Level() >= levelCheckOnly && !tx.MayWrite(limit.GetName()) && b.fullAtOwnPaceMS() < b.fullMS {
 		b.keepPace()
 	}
-	b.refill(procedure.ClockMS(tx))
+	b.refill(tx.ClockMS())
 	return b
 }
 
 // readBucket returns the bucket as of its last write, in the fractions of the call's pace.
-func readBucket(rows procedure.Reader, limit *flotillav1.RateLimit) bucket {
+func readBucket(rows procedure.Env, limit *flotillav1.RateLimit) bucket {
 	b := bucket{record: readRecord(rows, idOf(limit.GetName())), pace: paceOf(limit), cost: uint64(max(limit.GetCost(), 1))}
 	// Reads do not know the level, so they always separate the periods.
 	if tx, writes := rows.(procedure.Tx); b.exists() && (!writes || tx.Level() >= levelPeriods) {
-		b.choose(b.pace.PeriodNS, procedure.ClockMS(rows))
+		b.choose(b.pace.PeriodNS, rows.ClockMS())
 	} else if b.exists() {
 		b.used = b.pace.Convert(b.used, b.periodNS)
 	}
@@ -89,9 +89,22 @@ func paceOf(limit *flotillav1.RateLimit) tokenbucket.Pace {
 
 func (b *bucket) allows() bool { return b.pace.Left(b.used) >= b.cost }
 
+// restrainedBucketsMax is the number of rate limiter buckets that a namespace may have while its tenant may not add data. It is not 0,
+// because a bucket is deleted whenever it has refilled.
+const restrainedBucketsMax = 1000
+
+// bucketsMax returns the namespace's limit on buckets, or 0 if there is none.
+func bucketsMax(tx procedure.Tx) uint64 {
+	quota := tx.StorageQuota()
+	if quota.NoGrowth != nil {
+		return min(cmp.Or(quota.KeysMax, restrainedBucketsMax), restrainedBucketsMax)
+	}
+	return quota.KeysMax
+}
+
 // take uses the call's tokens, which the bucket must have.
 func (b *bucket) take(tx procedure.Tx) error {
-	if most := procedure.KeysMax(tx); !b.exists() && most > 0 && readSummary(tx).buckets >= most {
+	if most := bucketsMax(tx); !b.exists() && most > 0 && readSummary(tx).buckets >= most {
 		return &tenancy.QuotaError{Limit: tenancy.LimitRateLimitBuckets, Value: most}
 	}
 	if len(b.others) >= periodsMax {

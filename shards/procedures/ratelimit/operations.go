@@ -33,7 +33,7 @@ func check(tx procedure.Tx, req *flotillav1.CheckRateLimitRequest) (*flotillav1.
 	b := openToTake(tx, req.GetLimit())
 	allowed := b.allows()
 	if !allowed {
-		procedure.Forget(tx)
+		tx.Forget()
 	} else if err := b.take(tx); err != nil {
 		return nil, err
 	}

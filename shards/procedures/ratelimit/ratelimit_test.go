@@ -15,7 +15,7 @@ import (
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
-	"github.com/flotillakv/flotilla/shards/procedure/proceduretest"
+	"github.com/flotillakv/flotilla/shards/procedures/proceduretest"
 	"github.com/flotillakv/flotilla/shards/procedures/ratelimit"
 	"github.com/flotillakv/flotilla/shards/work"
 )
@@ -28,7 +28,7 @@ type namespace struct {
 }
 
 func newNamespace(t proceduretest.T) namespace {
-	return namespace{proceduretest.New(ratelimit.Procedure()), t}
+	return namespace{proceduretest.New(ratelimit.ID), t}
 }
 
 func (n namespace) check(l *flotillav1.RateLimit) *flotillav1.RateLimitResult {
@@ -67,7 +67,7 @@ func TestRateOfOneAllowsOneCheckPerSecond(t *testing.T) {
 	require.Equal(t, "true, 0 left, retry 0s, reset 1s", show(n.check(l)))
 	n.Pass(t, 999)
 	require.Equal(t, "false, 0 left, retry 1ms, reset 1ms", show(n.check(l)))
-	require.Zero(t, n.Meter().WrittenBytes)
+	require.Zero(t, n.Cost.WrittenBytes)
 	n.Pass(t, 1)
 	n.requireEmpty()
 	require.True(t, n.check(l).GetAllowed())
@@ -238,7 +238,7 @@ func TestCheckOfAnExistingBucketWritesOneRow(t *testing.T) {
 	n, l := newNamespace(t), limit(1, time.Minute, 10, 1)
 	n.check(l)
 	n.check(l)
-	require.Equal(t, 1, n.Meter().Rows-n.Reads)
+	require.Equal(t, 1, n.Writes)
 }
 
 func TestUnfinishedCleanupOfBucketsLetsOtherTimersRun(t *testing.T) {

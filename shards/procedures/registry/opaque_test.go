@@ -6,13 +6,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/procedure/proceduretest"
+	"github.com/flotillakv/flotilla/shards/procedures/proceduretest"
 	"github.com/flotillakv/flotilla/shards/procedures/registry"
 )
 
 func TestInstanceMetadataSurvivesHealthChangesAndLeaseExpiry(t *testing.T) {
 	t.Parallel()
-	n := proceduretest.New(registry.Procedure())
+	n := proceduretest.New(registry.ID)
 	instance := &flotillav1.Instance{Service: "s", Id: "i", Address: "host", Metadata: map[string]string{"a": "1", "b": ""}}
 	proceduretest.Must[*flotillav1.SetServiceResponse](t, n, &flotillav1.SetServiceRequest{Service: "s", Settings: &flotillav1.ServiceSettings{KeepPercent: 50}})
 	proceduretest.Must[*flotillav1.RegisterInstanceResponse](t, n, &flotillav1.RegisterInstanceRequest{Instance: instance, Lease: 1})

@@ -16,7 +16,7 @@ import (
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
-	"github.com/flotillakv/flotilla/shards/procedure/proceduretest"
+	"github.com/flotillakv/flotilla/shards/procedures/proceduretest"
 	"github.com/flotillakv/flotilla/shards/procedures/registry"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -52,7 +52,7 @@ func listed(t proceduretest.T, n *proceduretest.Namespace) string {
 
 func TestInstancesAreRemovedWhenTheirLeasesEnd(t *testing.T) {
 	t.Parallel()
-	n := proceduretest.New(registry.Procedure())
+	n := proceduretest.New(registry.ID)
 	register(t, n, "a", 1)
 	register(t, n, "b", 2)
 	got := resolve(t, n).GetInstances()[0]
@@ -73,12 +73,12 @@ func TestInstancesAreRemovedWhenTheirLeasesEnd(t *testing.T) {
 	n.EndLease(t, 3)
 	require.Zero(t, resolve(t, n).GetVersion())
 	require.Empty(t, n.Rows)
-	require.Empty(t, n.Hung)
+	require.Empty(t, n.Attached)
 }
 
 func TestLateRequestsDoNotRestoreDeregisteredInstances(t *testing.T) {
 	t.Parallel()
-	n := proceduretest.New(registry.Procedure())
+	n := proceduretest.New(registry.ID)
 	token := register(t, n, "a", 1)
 	moved := instance("a")
 	moved.Address = "10.0.0.8"
@@ -111,7 +111,7 @@ func TestLateRequestsDoNotRestoreDeregisteredInstances(t *testing.T) {
 // When a registration ends for any reason, blocked AwaitInstance calls wake up and report whether it was replaced.
 func TestEndOfARegistrationWakesWaiters(t *testing.T) {
 	t.Parallel()
-	n := proceduretest.New(registry.Procedure())
+	n := proceduretest.New(registry.ID)
 	ended := func(token uint64) string {
 		t.Helper()
 		req := &flotillav1.AwaitInstanceRequest{Service: "orders", Id: "a", Token: token}
@@ -149,7 +149,7 @@ func TestEndOfARegistrationWakesWaiters(t *testing.T) {
 
 func TestResolvingAServiceFiltersItsInstances(t *testing.T) {
 	t.Parallel()
-	n := proceduretest.New(registry.Procedure())
+	n := proceduretest.New(registry.ID)
 	for i, zone := range []string{"eu", "eu", "us"} {
 		one := instance(string(rune('a' + i)))
 		one.Zone, one.Metadata = zone, map[string]string{"shard": fmt.Sprint(i % 2)}
@@ -183,7 +183,7 @@ func TestResolvingAServiceFiltersItsInstances(t *testing.T) {
 // with their Doubtful flag set.
 func TestInstancesStayListedAfterAMassExpiry(t *testing.T) {
 	t.Parallel()
-	n := proceduretest.New(registry.Procedure())
+	n := proceduretest.New(registry.ID)
 	proceduretest.Must[*flotillav1.SetServiceResponse](t, n, &flotillav1.SetServiceRequest{
 		Service: "orders", Settings: &flotillav1.ServiceSettings{KeepPercent: 50, KeepFor: durationpb.New(5 * time.Minute)},
 	})
@@ -256,19 +256,19 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 		mvcc.ErrLeaseNotFound.Error():                      &flotillav1.RegisterInstanceRequest{Instance: instance("a"), Lease: 11},
 		"former_token: cannot be combined with token":      &flotillav1.RegisterInstanceRequest{Instance: instance("a"), Lease: 1, Token: 1, FormerToken: 1},
 	} {
-		n := proceduretest.New(registry.Procedure())
+		n := proceduretest.New(registry.ID)
 		_, err := n.Do(t, req)
 		require.ErrorContains(t, err, want)
 		require.True(t, mvcc.IsRefusal(err), "%v", err)
 		require.Empty(t, n.Rows)
-		require.Empty(t, n.Hung)
+		require.Empty(t, n.Attached)
 	}
 }
 
 // Any address that a resolver can look up can be registered.
 func TestAllKindsOfAddressCanBeRegistered(t *testing.T) {
 	t.Parallel()
-	n := proceduretest.New(registry.Procedure())
+	n := proceduretest.New(registry.ID)
 	for _, address := range []string{
 		"10.0.0.7", "2001:db8::1", "::ffff:10.0.0.7", "localhost", "DB1.Example.com", "db1.example.com.", "my_db-1", "xn--bcher-kva.example", "3f2a9c", "482913746501",
 		strings.Repeat("x.", 126) + "x", strings.Repeat("x.", 126) + "x.",
@@ -283,7 +283,7 @@ func TestAllKindsOfAddressCanBeRegistered(t *testing.T) {
 // An instance that is at the size limit can still register again with its health note, if SetHealth has accepted that note.
 func TestHealthNoteDoesNotCountTowardTheInstanceSizeLimit(t *testing.T) {
 	t.Parallel()
-	n := proceduretest.New(registry.Procedure())
+	n := proceduretest.New(registry.ID)
 	one := instance("a")
 	one.Metadata = map[string]string{"a": ""}
 	one.Metadata["a"] = strings.Repeat("x", 4<<10-proto.Size(one)-2) // the length prefixes grow by two bytes
@@ -299,7 +299,7 @@ func TestHealthNoteDoesNotCountTowardTheInstanceSizeLimit(t *testing.T) {
 // A service's size is limited, so that all of its instances fit in one response.
 func TestAllInstancesOfAServiceFitInOneResponse(t *testing.T) {
 	t.Parallel()
-	n := proceduretest.New(registry.Procedure())
+	n := proceduretest.New(registry.ID)
 	one := instance("")
 	one.Metadata = map[string]string{"a": strings.Repeat("x", 3900)}
 	var err error
@@ -336,7 +336,7 @@ func TestAllInstancesOfAServiceFitInOneResponse(t *testing.T) {
 func TestModel(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		n := proceduretest.New(registry.Procedure())
+		n := proceduretest.New(registry.ID)
 		type known struct {
 			lease  int64
 			token  uint64
@@ -395,7 +395,7 @@ func TestModel(t *testing.T) {
 					got = append(got, fmt.Sprint(i.GetId(), " ", known{i.GetLease(), i.GetToken(), i.GetHealth()}))
 				}
 				require.Equal(t, want, got)
-				require.Len(t, n.Hung, len(model))
+				require.Len(t, n.Attached, len(model))
 				services := proceduretest.Must[*flotillav1.ListServicesResponse](t, n, &flotillav1.ListServicesRequest{}).GetServices()
 				require.Len(t, services, min(1, len(model)))
 				if len(services) > 0 {

@@ -27,7 +27,7 @@ func resolve(rows procedure.Rows, req *flotillav1.ResolveServiceRequest) (answer
 			answer.Instances = append(answer.Instances, i)
 		} else {
 			// Rate limits count only the bytes that are returned, so the cost of decoding a skipped row is reported separately.
-			procedure.Spend(rows, len(row)/procedure.DecodeStepBytes)
+			rows.Spend(len(row) / procedure.DecodeStepBytes)
 		}
 	}
 	return answer, true, nil

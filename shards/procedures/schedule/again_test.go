@@ -8,10 +8,6 @@ import (
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/procedure"
-	"github.com/flotillakv/flotilla/shards/procedure/proceduretest"
-	"github.com/flotillakv/flotilla/shards/procedures/queue"
-	"github.com/flotillakv/flotilla/shards/procedures/schedule"
 )
 
 func TestPuttingAPausedScheduleKeepsThePauseAndItsMissedRun(t *testing.T) {
@@ -42,20 +38,14 @@ func TestNewTimeZoneRulesNeitherRepeatNorLoseARun(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			p := schedule.Procedure()
-			p.Ops = append(p.Ops, procedure.Write(procedure.Declaration[*internalv1.UpdateZone]{Number: 100, Check: func(*internalv1.UpdateZone) error { return nil }},
-				func(tx procedure.Tx, req *internalv1.UpdateZone) (*internalv1.UpdateZone, error) {
-					schedule.UpdateZone(tx, req)
-					return req, nil
-				}))
-			n := &namespace{proceduretest.New(p, queue.Procedure()), t}
-			n.Clock, n.Time = 1000, uint64(moment(t, "2026-06-01T10:00:00Z").UnixMilli())
+			n := newNamespace(t, "2026-06-01T10:00:00Z")
 			s := cron(test.line, "UTC")
 			s.Overlap = flotillav1.Overlap_OVERLAP_ALLOW
 			n.mustPut(s)
 			n.pass(test.after)
 			n.settle()
-			do[*internalv1.UpdateZone](n, &internalv1.UpdateZone{Name: "s", Zone: "UTC", Offsets: []*flotillav1.ZoneOffset{{Offset: test.hours * 3600}}})
+			update := &internalv1.UpdateZone{Name: "s", Zone: "UTC", Offsets: []*flotillav1.ZoneOffset{{Offset: test.hours * 3600}}}
+			require.NoError(t, n.Apply(t, &internalv1.Command{Operation: &internalv1.Command_UpdateZone{UpdateZone: update}}).Err)
 			for range 26 {
 				n.pass(time.Hour)
 			}

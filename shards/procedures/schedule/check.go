@@ -38,7 +38,7 @@ var ErrQueueDenied = refusal.ByState(refusal.Error{
 })
 
 // checkQueue returns ErrQueueDenied unless the caller may send to the schedule's queue.
-func checkQueue(caller procedure.Caller, s *flotillav1.Schedule) error {
+func checkQueue(caller procedure.Env, s *flotillav1.Schedule) error {
 	if !caller.MaySend(s.GetQueue()) {
 		return ErrQueueDenied
 	}

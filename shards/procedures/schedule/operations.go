@@ -3,6 +3,7 @@ package schedule
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -16,6 +17,28 @@ import (
 
 // originalSettings is the number of the last field of Schedule that every client knows. See procedure.MergeSettings.
 const originalSettings = 16
+
+var errNeverDue = &mvcc.InvalidError{Field: "schedule", Message: "is never due: its time has passed, or no date matches"}
+
+// CheckNewSchedule returns the error that a request would get at the given time if its schedule did not exist. It lets a client
+// validate a schedule offline. It fills in the request as a gateway does.
+func CheckNewSchedule(req *flotillav1.PutScheduleRequest, now time.Time) error {
+	if err := fill(req, procedure.Filling{Now: now}); err != nil {
+		return err
+	}
+	if err := checkPut(req); err != nil {
+		return err
+	}
+	state := &internalv1.ScheduleState{Schedule: req.GetSchedule(), MadeMs: uint64(now.UnixMilli()), StepsAreStars: true}
+	due, err := timesOf(state)
+	if err != nil {
+		return err
+	}
+	if state.NextMs = due.after(state.GetMadeMs()); state.GetNextMs() == 0 {
+		return errNeverDue
+	}
+	return (&schedule{ScheduleState: state, times: due}).checkJitter()
+}
 
 func put(tx procedure.Tx, req *flotillav1.PutScheduleRequest) (*flotillav1.PutScheduleResponse, error) {
 	wanted := req.GetSchedule()
@@ -57,7 +80,7 @@ func put(tx procedure.Tx, req *flotillav1.PutScheduleRequest) (*flotillav1.PutSc
 		s.NextMs = s.times.after(max(tx.TimeMS(), s.GetCoveredMs()))
 	}
 	if s.GetNextMs() == 0 && (!again || tx.Level() < levelPutAgain) {
-		return nil, &mvcc.InvalidError{Field: "schedule", Message: "is never due: its time has passed, or no date matches"}
+		return nil, errNeverDue
 	}
 	if err := s.checkJitter(); err != nil {
 		return nil, err
@@ -135,7 +158,7 @@ func pause(tx procedure.Tx, req *flotillav1.PauseScheduleRequest) (*flotillav1.P
 	s.sendQueued()
 	s.run()
 	s.Schedule.Paused = !req.GetResume()
-	procedure.Rewrote(tx, len(s.GetSchedule().GetBody()))
+	tx.Rewrote(len(s.GetSchedule().GetBody()))
 	s.save()
 	return &flotillav1.PauseScheduleResponse{}, nil
 }

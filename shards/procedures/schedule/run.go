@@ -248,7 +248,7 @@ func (s *schedule) skipAll() {
 
 // note appends an entry to the run history, and deletes the oldest entry if the history is full.
 func (s *schedule) note(entry *flotillav1.ScheduleRun) {
-	s.Gaps, s.Runs = procedure.Gaps(s.GetGaps()).Skip(s.GetRuns(), procedure.LostUpTo(s.tx)), s.nextRun()
+	s.Gaps, s.Runs = procedure.Gaps(s.GetGaps()).Skip(s.GetRuns(), s.tx.LostUpTo()), s.nextRun()
 	entry.Number = s.GetRuns()
 	s.newest = entry
 	if number := lastDeletedRun(s.ScheduleState); number > 0 {
@@ -259,7 +259,7 @@ func (s *schedule) note(entry *flotillav1.ScheduleRun) {
 }
 
 // nextRun returns the number of the next entry in the run history.
-func (s *schedule) nextRun() uint64 { return max(s.GetRuns(), procedure.LostUpTo(s.tx)) + 1 }
+func (s *schedule) nextRun() uint64 { return max(s.GetRuns(), s.tx.LostUpTo()) + 1 }
 
 // lastDeletedRun returns the highest number that no longer fits in the run history, or 0.
 func lastDeletedRun(state *internalv1.ScheduleState) uint64 {

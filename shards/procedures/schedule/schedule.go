@@ -53,8 +53,8 @@ func open(tx procedure.Tx, name string) *schedule {
 func (s *schedule) parseTimes() {
 	const cronBytesPerUnit, offsetsPerUnit, attributesPerUnit, runsPerUnit = 16, 8, 2, 128
 	settings := s.GetSchedule()
-	procedure.Charge(s.tx, len(settings.GetCron())/cronBytesPerUnit+len(settings.GetOffsets())/offsetsPerUnit+
-		len(settings.GetAttributes())/attributesPerUnit+len(s.GetGoing())/runsPerUnit)
+	s.tx.Charge(len(settings.GetCron())/cronBytesPerUnit + len(settings.GetOffsets())/offsetsPerUnit +
+		len(settings.GetAttributes())/attributesPerUnit + len(s.GetGoing())/runsPerUnit)
 	s.times = storedTimes(s.ScheduleState)
 	s.times.tx = s.tx
 }

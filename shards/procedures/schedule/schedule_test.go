@@ -14,8 +14,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
-	"github.com/flotillakv/flotilla/shards/procedure/proceduretest"
-	"github.com/flotillakv/flotilla/shards/procedures/queue"
+	"github.com/flotillakv/flotilla/shards/procedures/proceduretest"
 	"github.com/flotillakv/flotilla/shards/procedures/schedule"
 )
 
@@ -27,7 +26,7 @@ type namespace struct {
 
 func newNamespace(t *testing.T, start string) *namespace {
 	t.Helper()
-	n := &namespace{proceduretest.New(schedule.Procedure(), queue.Procedure()), t}
+	n := &namespace{proceduretest.New(schedule.ID), t}
 	n.Clock, n.Time = 1000, uint64(moment(t, start).UnixMilli())
 	return n
 }
@@ -354,11 +353,11 @@ func TestScheduledRunIsSkippedIfTheNamespaceIsAtItsQuota(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, "2026-01-01T00:00:00Z")
 	n.mustPut(every(time.Minute))
-	n.NoRoom = true
+	n.KeysMax = 1
 	n.pass(time.Minute)
 	n.pass(time.Minute)
 	require.Equal(t, "00:01:00-00:02:00 2x namespace full", n.ledger())
-	n.NoRoom = false
+	n.KeysMax = 0
 	n.pass(time.Minute)
 	require.Equal(t, "2026-01-01T00:03:00Z", n.settle())
 }

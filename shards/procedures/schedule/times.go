@@ -221,7 +221,9 @@ func (t *times) nextOnWall(wall int64) int64 {
 // charge counts the work of a search that has covered the given number of seconds.
 func (t *times) charge(seconds int64) {
 	const searchUnits, secondsPerUnit = 2, 32 * 24 * 3600
-	procedure.Charge(t.tx, searchUnits+int(seconds/secondsPerUnit))
+	if t.tx != nil {
+		t.tx.Charge(searchUnits + int(seconds/secondsPerUnit))
+	}
 }
 
 const (

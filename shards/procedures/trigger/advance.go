@@ -22,7 +22,7 @@ const (
 
 // A batch is one AdvanceTriggers operation.
 type batch struct {
-	tx       Tx
+	tx       procedure.Tx
 	state    mvcc.State
 	bytesMax uint64
 	bytes    uint64

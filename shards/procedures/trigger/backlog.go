@@ -82,9 +82,7 @@ func (s set) saveEarlier() {
 
 // afterUnits returns a function that reports whether the transaction has done that much more work.
 func afterUnits(tx procedure.Tx, units int) func() bool {
-	if metered, ok := tx.(procedure.Metered); ok {
-		units += metered.Spent()
-	}
+	units += tx.Spent()
 	return func() bool { return procedure.HasSpent(tx, units) }
 }
 
@@ -125,7 +123,7 @@ func consumeBacklog(tx procedure.Tx, t *record, spent func() bool, accept func(*
 		if !accept(procedure.DecodeRow[flotillav1.NewMessage](row)) {
 			return
 		}
-		procedure.DropRow(tx, key, len(row))
+		tx.DropRow(key, len(row))
 		b.First++
 		b.Count--
 		b.Bytes -= uint64(backlogKeyBytes + len(row))
@@ -143,7 +141,7 @@ func (s set) discard(b *internalv1.TriggerBacklog) {
 			return
 		}
 		size := b.GetBytes() / b.GetCount() // an estimate, which saves reading the row
-		procedure.DropRow(s.tx, backlogKey(b.GetId(), b.GetFirst()), int(size))
+		s.tx.DropRow(backlogKey(b.GetId(), b.GetFirst()), int(size))
 		b.First++
 		b.Count--
 		b.Bytes -= size

@@ -27,7 +27,7 @@ type history struct {
 	state mvcc.State
 }
 
-func historyOf(tx Tx) history { return history{tx, tx.History(), tx.KeyState()} }
+func historyOf(tx procedure.Tx) history { return history{tx, tx.History(), tx.KeyState()} }
 
 type event struct {
 	mvcc.EventPosition
@@ -106,13 +106,10 @@ func (h history) gap(t *record) (lost mvcc.Revision, next mvcc.EventPosition) {
 
 func (h history) events(from mvcc.EventPosition) iter.Seq[event] {
 	return func(yield func(event) bool) {
-		it := mvcc.EventsNear(h.keys, from.Revision, from.Sub)
+		it := h.keys.Events(from.Revision, from.Sub)
 		defer func() { check(it.Close()) }()
 		for it.Next() {
-			if it.Revision() == from.Revision && it.Sub() < from.Sub {
-				continue
-			}
-			procedure.Charge(h.tx, 1+len(it.Key())/work.UnitBytes)
+			h.tx.Charge(1 + len(it.Key())/work.UnitBytes)
 			if !yield(event{mvcc.EventPosition{Revision: it.Revision(), Sub: it.Sub()}, it.Key()}) {
 				return
 			}
@@ -146,22 +143,18 @@ func (h history) changeFor(s *flotillav1.TriggerSettings, e event) (keyChange, b
 
 // smallVersion returns a key's stored version at a revision, or nil if it exceeds versionBytesMax.
 func (h history) smallVersion(key []byte, at mvcc.Revision) (stored []byte) {
-	var size int
-	var err error
-	if sizes, ok := mvcc.Optional[mvcc.SizeReader](h.keys); ok {
-		_, size, _, err = sizes.VersionSize(key, at)
-		check(err)
-	}
+	_, size, _, err := h.keys.VersionSize(key, at)
+	check(err)
 	if size <= versionBytesMax {
 		_, stored, _, err = h.keys.Version(key, at)
 		check(err)
 		size = len(stored)
 	}
 	if size == 0 || size > versionBytesMax {
-		procedure.Charge(h.tx, 2+size/skippedBytesPerUnit)
+		h.tx.Charge(2 + size/skippedBytesPerUnit)
 		return nil
 	}
-	procedure.Charge(h.tx, 2+size/work.UnitBytes)
+	h.tx.Charge(2 + size/work.UnitBytes)
 	return stored
 }
 

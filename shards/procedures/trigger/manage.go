@@ -128,8 +128,8 @@ func pauseIfInvalid(t *record, location string, revoked bool) {
 }
 
 func read(rows procedure.Rows, req *internalv1.ReadTriggersRequest) (*internalv1.ReadTriggersResponse, error) {
-	response, state := &internalv1.ReadTriggersResponse{}, extended[Rows](rows).KeyState()
-	all, limit := readSet(rows), extended[Rows](rows).StoredBytesMax()
+	response, state := &internalv1.ReadTriggersResponse{}, rows.KeyState()
+	all, limit := readSet(rows), rows.StoredBytesMax()
 	for _, t := range all.GetTriggers() {
 		if rest, ok := strings.CutPrefix(t.GetName(), req.GetPrefix()); ok && (rest == "" || !req.GetExact()) {
 			t.BacklogBytesMax = backlogBytesMax(all, t, limit)

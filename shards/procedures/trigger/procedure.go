@@ -30,27 +30,6 @@ const (
 	prefixBytesMax = 512
 )
 
-// Tx is the transaction that the state machine passes to this procedure.
-type Tx interface {
-	procedure.Tx
-	Rows
-	// History returns the namespace's keys. Reading them is not counted as work.
-	History() mvcc.Reader
-	// StorageQuota returns the namespace's limits.
-	StorageQuota() mvcc.Quota
-	// SetTriggerCount stores the number of triggers in the namespace's state when the transaction commits.
-	SetTriggerCount(count int)
-}
-
-// Rows is the view that the state machine passes to this procedure's reads.
-type Rows interface {
-	procedure.Reader
-	// KeyState returns the namespace's counters, without the changes of the current transaction.
-	KeyState() mvcc.State
-	// StoredBytesMax returns the namespace's last known limit, even in an operation that is exempt from it.
-	StoredBytesMax() uint64
-}
-
 // Procedure returns the trigger procedure for the state machine. Its operations are internal, because the gateway vouches for the
 // credentials in them.
 func Procedure() *procedure.Procedure {
@@ -72,15 +51,6 @@ func Procedure() *procedure.Procedure {
 		Wake:   wake,
 		Timers: map[byte]string{timerReminder: "reminder", timerEarlier: "earlier settings", timerDiscard: "discard"},
 	}
-}
-
-// extended converts the state machine's argument to Tx or Rows.
-func extended[T Rows](rows procedure.Reader) T {
-	full, ok := rows.(T)
-	if !ok {
-		procedure.Fail(fmt.Errorf("triggers cannot read keys through a %T", rows))
-	}
-	return full
 }
 
 func changeAccess(req *internalv1.ChangeTriggerRequest) []procedure.Access {

@@ -40,16 +40,16 @@ type record = internalv1.TriggerRecord
 // set is one transaction's view of a namespace's triggers.
 type set struct {
 	*internalv1.TriggerSet
-	tx Tx
+	tx procedure.Tx
 }
 
 func readSet(rows procedure.Reader) *internalv1.TriggerSet {
 	stored := procedure.OrNew(procedure.ReadRow[internalv1.TriggerSet](rows, []byte{setRow}))
-	procedure.Charge(rows, len(stored.GetTriggers()))
+	rows.Charge(len(stored.GetTriggers()))
 	return stored
 }
 
-func open(tx procedure.Tx) set { return set{readSet(tx), extended[Tx](tx)} }
+func open(tx procedure.Tx) set { return set{readSet(tx), tx} }
 
 // Unsent returns the oldest revision that any trigger still has to read, or 0. It also reports whether a trigger has changes that
 // it may send.

@@ -35,7 +35,7 @@ func leaseEnded(tx procedure.Tx, name []byte) {
 }
 
 func expired(rows procedure.Reader, group string, token uint64) bool {
-	return procedure.HasRow(rows, expiredKey(group, token))
+	return rows.HasRow(expiredKey(group, token))
 }
 
 // ownerExpired reports whether the owner of an assigned partition is marked as expired.

@@ -18,7 +18,7 @@ func TestEndingALeaseInvalidatesFencingTokensBeforeRebalancing(t *testing.T) {
 	g.join(t, "a", 1) // a replacement for worker "a" joins on the same lease
 	valid := func(lock string, worker uint64) func() error {
 		fence := &flotillav1.Fence{Lock: lock, Token: g.assigned(t, worker).GetPartitions()[0].GetToken()}
-		return func() error { return workgroup.Procedure().Fence(g.Namespace, fence) }
+		return func() error { return g.CheckFence(t, fence) }
 	}
 	first, second := valid("g/0", a), valid("g/1", b)
 	require.NoError(t, first())

@@ -58,7 +58,7 @@ func readState(rows procedure.Reader, name string) *internalv1.WorkGroupState {
 // charge counts the work of decoding a group, or of rebalancing and encoding it.
 func charge(rows procedure.Reader, state *internalv1.WorkGroupState) {
 	const workersPerUnit, partitionsPerUnit = 4, 64
-	procedure.Charge(rows, len(state.GetWorkers())/workersPerUnit+len(state.GetOwners())/partitionsPerUnit)
+	rows.Charge(len(state.GetWorkers())/workersPerUnit + len(state.GetOwners())/partitionsPerUnit)
 }
 
 // checkFence returns mvcc.ErrFencingTokenStale unless the token belongs to a partition's current owner. The fence names the

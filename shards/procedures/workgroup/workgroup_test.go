@@ -14,7 +14,7 @@ import (
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
-	"github.com/flotillakv/flotilla/shards/procedure/proceduretest"
+	"github.com/flotillakv/flotilla/shards/procedures/proceduretest"
 	"github.com/flotillakv/flotilla/shards/procedures/workgroup"
 )
 
@@ -23,7 +23,7 @@ type group struct{ *proceduretest.Namespace }
 
 func newGroup(t proceduretest.T, settings *flotillav1.WorkGroupSettings) group {
 	t.Helper()
-	g := group{proceduretest.New(workgroup.Procedure())}
+	g := group{proceduretest.New(workgroup.ID)}
 	proceduretest.Must[*flotillav1.SetWorkGroupResponse](t, g.Namespace, &flotillav1.SetWorkGroupRequest{Name: "g", Settings: settings})
 	return g
 }
@@ -82,8 +82,8 @@ func partitions(n uint32) *flotillav1.WorkGroupSettings {
 	return &flotillav1.WorkGroupSettings{Partitions: n}
 }
 
-func (g group) fenced(lock string, token uint64) bool {
-	return workgroup.Procedure().Fence(g.Namespace, &flotillav1.Fence{Lock: lock, Token: token}) == nil
+func (g group) fenced(t proceduretest.T, lock string, token uint64) bool {
+	return g.CheckFence(t, &flotillav1.Fence{Lock: lock, Token: token}) == nil
 }
 
 func TestPartitionsAreReassignedAfterTheirOwnersReleaseThem(t *testing.T) {
@@ -93,19 +93,19 @@ func TestPartitionsAreReassignedAfterTheirOwnersReleaseThem(t *testing.T) {
 	a := g.join(t, "a", 1)
 	require.Equal(t, "a:0,1,2,3,4", g.text(t))
 	last := g.assigned(t, a).GetPartitions()[4]
-	require.True(t, g.fenced("g/4", last.GetToken()))
+	require.True(t, g.fenced(t, "g/4", last.GetToken()))
 	for _, wrong := range []string{"g", "g/", "g/3", "g/5", "g/x", "h/4", "g/4/", "/4"} {
-		require.False(t, g.fenced(wrong, last.GetToken()), wrong)
+		require.False(t, g.fenced(t, wrong, last.GetToken()), wrong)
 	}
-	require.False(t, g.fenced("g/5", 0))
+	require.False(t, g.fenced(t, "g/5", 0))
 
 	b := g.join(t, "b", 2)
 	require.Equal(t, "a:0,1,2,3!,4! b", g.text(t))
-	require.True(t, g.fenced("g/4", last.GetToken()), "the token stays valid until the owner releases the partition")
+	require.True(t, g.fenced(t, "g/4", last.GetToken()), "the token stays valid until the owner releases the partition")
 	require.Empty(t, g.assigned(t, b).GetPartitions())
 	require.Equal(t, 2, g.stop(t, a))
 	require.Equal(t, "a:0,1,2 b:3,4", g.text(t))
-	require.False(t, g.fenced("g/4", last.GetToken()))
+	require.False(t, g.fenced(t, "g/4", last.GetToken()))
 	require.Greater(t, g.assigned(t, b).GetPartitions()[1].GetToken(), last.GetToken())
 
 	proceduretest.Must[*flotillav1.LeaveWorkGroupResponse](t, g.Namespace, &flotillav1.LeaveWorkGroupRequest{Name: "g", Token: a})
@@ -114,7 +114,7 @@ func TestPartitionsAreReassignedAfterTheirOwnersReleaseThem(t *testing.T) {
 	require.ErrorIs(t, err, workgroup.ErrNoWorker)
 	g.EndLease(t, 2)
 	require.Equal(t, "free[0 1 2 3 4]", g.text(t))
-	require.Empty(t, g.Hung)
+	require.Empty(t, g.Attached)
 	require.Len(t, g.Rows, 1)
 }
 
@@ -129,7 +129,7 @@ func TestRestartedWorkerKeepsItsPartitions(t *testing.T) {
 	before := g.assigned(t, a).GetPartitions()[0].GetToken()
 	g.EndLease(t, 1)
 	require.Equal(t, "(a):0,1 b:2,3", g.text(t))
-	require.False(t, g.fenced("g/0", before))
+	require.False(t, g.fenced(t, "g/0", before))
 	g.Pass(t, 59_000)
 	a = g.join(t, "a", 3)
 	require.Equal(t, "a:0,1 b:2,3", g.text(t))
@@ -214,7 +214,7 @@ func TestWorkersWithoutProgressAreEvicted(t *testing.T) {
 	require.Equal(t, "a:0,1", g.text(t), "an evicted worker has no grace period")
 	_, err := g.Do(t, &flotillav1.ReportProgressRequest{Name: "g", Token: b})
 	require.ErrorIs(t, err, workgroup.ErrNoWorker)
-	require.Len(t, g.Hung, 1)
+	require.Len(t, g.Attached, 1)
 	g.Must(t, &flotillav1.SetWorkGroupRequest{Name: "g", Settings: partitions(2)})
 	g.Pass(t, 3_600_000)
 	require.Equal(t, "a:0,1", g.text(t), "the progress timeout was removed")
@@ -279,7 +279,7 @@ func TestWorkGroupsCanGrowAndShrink(t *testing.T) {
 	require.Equal(t, "g 1 2", fmt.Sprint(groups[0].GetName(), " ", groups[0].GetSettings().GetPartitions(), " ", groups[0].GetWorkers()))
 	g.Must(t, &flotillav1.DeleteWorkGroupRequest{Name: "g"})
 	require.Empty(t, g.Rows)
-	require.Empty(t, g.Hung)
+	require.Empty(t, g.Attached)
 }
 
 func TestBadRequestsChangeNothing(t *testing.T) {
@@ -302,7 +302,7 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 		"wait: must be":                              &flotillav1.AwaitAssignmentRequest{Name: "g", Wait: durationpb.New(-1)},
 		"limit: must be":                             &flotillav1.ListWorkGroupsRequest{Limit: 101},
 	} {
-		n := proceduretest.New(workgroup.Procedure())
+		n := proceduretest.New(workgroup.ID)
 		_, err := n.Do(t, req)
 		require.ErrorContains(t, err, strings.TrimSpace(want))
 		require.True(t, mvcc.IsRefusal(err), "%v", err)
@@ -330,7 +330,7 @@ func TestPartitionsAreAssignedEvenlyWithMinimalMoves(t *testing.T) {
 				all[name] = []uint32{}
 				for _, p := range g.assigned(t, token).GetPartitions() {
 					require.False(t, seen[p.GetNumber()], "partition %d has two owners", p.GetNumber())
-					require.True(t, g.fenced(fmt.Sprint("g/", p.GetNumber()), p.GetToken()))
+					require.True(t, g.fenced(t, fmt.Sprint("g/", p.GetNumber()), p.GetToken()))
 					seen[p.GetNumber()] = true
 					all[name] = append(all[name], p.GetNumber())
 				}

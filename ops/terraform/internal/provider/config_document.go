@@ -56,7 +56,7 @@ func (d *configDocument) check(context.Context, *api.Client, *configDocument) er
 		}
 		req.ContentType, req.Schema = "text", new("") // accepts any body
 	}
-	return cmp.Or(checkName("namespace", d.Namespace), dryRun(config.Procedure(), req))
+	return cmp.Or(checkName("namespace", d.Namespace), config.CheckNewDocument(req))
 }
 
 // read returns the version that clients outside a rollout receive.

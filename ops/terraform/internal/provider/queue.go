@@ -84,7 +84,7 @@ func (q *queue) check(context.Context, *api.Client, *queue) error {
 	if q.DeliveriesMax.IsUnknown() && q.Stops {
 		req.Settings.DeliveriesMax = 1
 	}
-	return cmp.Or(checkName("namespace", q.Namespace), dryRun(queues.Procedure(), req))
+	return cmp.Or(checkName("namespace", q.Namespace), queues.CheckNewQueue(req))
 }
 
 func (q *queue) read(ctx context.Context, c *api.Client) error {

@@ -81,7 +81,7 @@ func (s *schedule) check(_ context.Context, _ *api.Client, prior *schedule) erro
 	if s.Zone.IsUnknown() {
 		known.EndsAt = types.StringNull()
 	}
-	err := dryRun(schedules.Procedure(), &flotillav1.PutScheduleRequest{Schedule: known.message()})
+	err := schedules.CheckNewSchedule(&flotillav1.PutScheduleRequest{Schedule: known.message()}, time.Now())
 	// This error means that the schedule is never due, which an existing schedule can be allowed to be.
 	if invalid, ok := errors.AsType[*mvcc.InvalidError](err); ok && invalid.Field == "schedule" && prior != nil && s.continues(prior) {
 		err = nil
