@@ -115,7 +115,7 @@ var timerKinds = sync.OnceValue(func() map[timerKind]string {
 	}
 	isKind := regexp.MustCompile(`^timer[A-Z]`)
 	for id, name := range map[byte]string{lock.ID: "lock", queue.ID: "queue", schedule.ID: "schedule", workgroup.ID: "workgroup"} {
-		dir, fset := "../../shards/"+name, token.NewFileSet()
+		dir, fset := "../../shards/procedures/"+name, token.NewFileSet()
 		var files []*ast.File
 		for _, file := range must(build.ImportDir(dir, 0)).GoFiles {
 			files = append(files, must(parser.ParseFile(fset, dir+"/"+file, nil, 0)))
