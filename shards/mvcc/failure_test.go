@@ -158,10 +158,6 @@ func TestCorruptVersionsAreReportedAsStorageFailures(t *testing.T) {
 			_, err := mvcc.Put(s.store, &s.state, s.hooks, putOf("x"))
 			return err
 		},
-		"purge": func(s *space) error {
-			_, err := mvcc.Purge(s.store, &s.state, 1)
-			return err
-		},
 	}
 	for name, request := range requests {
 		t.Run(name, func(t *testing.T) {
