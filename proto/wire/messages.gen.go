@@ -2111,6 +2111,9 @@ func sizeMessage(m *v1.Message) int {
 		return 0
 	}
 	n := len(unknownOfMessage.get(m))
+	if m.Cause != 0 {
+		n += 2 + protowire.SizeVarint(uint64(m.Cause))
+	}
 	if m.Tracked {
 		n += 1 + 1
 	}
@@ -2164,6 +2167,9 @@ func encodeMessage(e *encoder, m *v1.Message) {
 		return
 	}
 	e.raw(unknownOfMessage.get(m))
+	if m.Cause != 0 {
+		e.varintField(128, uint64(m.Cause))
+	}
 	if m.Tracked {
 		e.varintField(120, protowire.EncodeBool(m.Tracked))
 	}
@@ -2283,6 +2289,8 @@ func decodeMessage(b []byte, m *v1.Message, depth int, borrow bool) bool {
 			m.ScheduleUnverified = number != 0
 		case 120:
 			m.Tracked = number != 0
+		case 128:
+			m.Cause = v1.QueueCause(number)
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false
@@ -6821,6 +6829,9 @@ func sizeJobRecord(m *internalv1.JobRecord) int {
 		return 0
 	}
 	n := len(unknownOfJobRecord.get(m))
+	if m.Cause != 0 {
+		n += 2 + protowire.SizeVarint(uint64(m.Cause))
+	}
 	if len(m.ContentHash) > 0 {
 		n += 2 + protowire.SizeBytes(len(m.ContentHash))
 	}
@@ -6883,6 +6894,9 @@ func encodeJobRecord(e *encoder, m *internalv1.JobRecord) {
 		return
 	}
 	e.raw(unknownOfJobRecord.get(m))
+	if m.Cause != 0 {
+		e.varintField(152, uint64(m.Cause))
+	}
 	if len(m.ContentHash) > 0 {
 		e.bytesField(146, m.ContentHash)
 	}
@@ -6991,6 +7005,8 @@ func decodeJobRecord(b []byte, m *internalv1.JobRecord, depth int, borrow bool) 
 			m.ReplacedBy = number
 		case 146:
 			m.ContentHash = clone(body)
+		case 152:
+			m.Cause = v1.QueueCause(number)
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false

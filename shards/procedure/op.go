@@ -80,8 +80,6 @@ type Declaration[R proto.Message] struct {
 	// Attributes calls visit with the attributes of each message that a request sends, whether immediately or later. See
 	// Op.SetSender.
 	Attributes func(req R, visit func(map[string]string))
-	// Redact edits a response at the gateway, to hide data from the caller or to reword stored errors.
-	Redact func(answer proto.Message, permissions tenancy.Permissions, namespace string)
 
 	// Bytes returns the size of a request's keys and values. If Bytes is nil, the size of the whole request is used, or
 	// numberBytes for a key or lease request.
@@ -182,8 +180,8 @@ type Op struct {
 	// Audit returns the subject and detail of the audit log entry for a completed operation. It is nil for operations that are
 	// not audited.
 	Audit func(req, answer proto.Message) (subject, detail string)
-	// Redact edits a response at the gateway, as described at Declaration.Redact. It may be nil.
-	Redact func(answer proto.Message, permissions tenancy.Permissions, namespace string)
+	// Present is that of the operation's procedure. It may be nil.
+	Present func(response proto.Message, permissions tenancy.Permissions, namespace string)
 	// Bytes returns the size of a request's keys and values. Use returns the rest of the request's billable usage.
 	Bytes func(proto.Message) int
 	Use   func(req, answer proto.Message) Use
@@ -329,7 +327,7 @@ func declared[R, A proto.Message](d Declaration[R]) *Op {
 	var request R
 	var answer A
 	op := &Op{
-		Level: d.Level, FreesSpace: d.FreesSpace, Inspects: d.Inspects, Sends: d.Sends, Redact: d.Redact, number: uint32(d.Number),
+		Level: d.Level, FreesSpace: d.FreesSpace, Inspects: d.Inspects, Sends: d.Sends, number: uint32(d.Number),
 		RecordsActor: d.RecordsActor, Frequent: d.Frequent,
 		IsCall: true, Limits: MaxStored | MaxMessages | History,
 		Key:     func(proto.Message) []byte { return nil },

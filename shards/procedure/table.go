@@ -22,6 +22,8 @@ type Procedure struct {
 	ID byte
 	// Ops lists the procedure's operations.
 	Ops []*Op
+	// Present edits each response at the gateway, to hide data from the caller or to turn stored codes into text. It may be nil.
+	Present func(response proto.Message, permissions tenancy.Permissions, namespace string)
 	// IsMark reports whether a row is exempt from the namespace's usage and quota, such as a row that only records a deletion. The
 	// procedure must limit such rows itself. IsMark is nil if it has none.
 	IsMark func(key []byte) bool
@@ -119,6 +121,7 @@ func NewTable(procedures ...*Procedure) *Table {
 		}
 		for _, op := range p.Ops {
 			op.number |= uint32(p.ID) << 8
+			op.Present = p.Present
 			t.byNumber[op.number] = op
 			if op.internal {
 				t.internal[op.request.Descriptor().FullName()] = op

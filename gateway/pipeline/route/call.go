@@ -200,8 +200,8 @@ func (a *admitted) opened(response proto.Message, err error) (proto.Message, err
 		return nil, err
 	}
 	a.rowsVisited += result.GetRowsVisited()
-	if response, err = a.op.Answer(result); err == nil && a.op.Redact != nil {
-		a.op.Redact(response, a.allowed, a.namespace)
+	if response, err = a.op.Answer(result); err == nil && a.op.Present != nil {
+		a.op.Present(response, a.allowed, a.namespace)
 	}
 	return response, err
 }

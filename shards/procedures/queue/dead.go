@@ -36,7 +36,9 @@ func (q *queue) bury(m *internalv1.QueueMessage) {
 	}
 	if q.tx.Level() >= levelReasons {
 		m.Message.DeadDeliveries = m.GetMessage().GetDeliveries()
-		m.Message.Reason = cmp.Or(m.GetMessage().GetReason(), reasonUnknown)
+		if m.GetMessage().GetReason() == "" && m.GetMessage().GetCause() == noCause {
+			q.setReason(m.GetMessage(), reason{cause: causeNacked})
+		}
 	}
 	q.leave(m)
 	m.Message.DeadFrom = q.name
@@ -150,7 +152,7 @@ func redrive(tx procedure.Tx, req *flotillav1.RedriveMessagesRequest) (*flotilla
 // sendBack moves a dead-lettered message from q to another queue. The caller must already have removed the message from q.
 func (q *queue) sendBack(m *internalv1.QueueMessage, to *queue) {
 	q.releaseUniqueKey(m)
-	m.Message.DeadFrom, m.Message.Reason, m.Message.DeadDeliveries = "", "", 0
+	m.Message.DeadFrom, m.Message.Reason, m.Message.Cause, m.Message.DeadDeliveries = "", "", noCause, 0
 	if !to.outdated(m, false) {
 		to.adopt(m)
 	}

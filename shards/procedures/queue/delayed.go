@@ -60,7 +60,7 @@ func (q *queue) delay(m *internalv1.QueueMessage, when moment) {
 	if m.LatestMs = when.latestMS; when.latestMS != 0 {
 		q.tx.WakeAt(when.latestMS, q.latestTimer(when.ms, m))
 	}
-	q.writeMessage(q.delayedKey(when, m.GetMessage().GetId()), m, true)
+	q.writeMessage(q.delayedKey(when, m.GetMessage().GetId()), m, eventPostponed, true)
 	q.Delayed++
 	if first := q.delayedWake(when.calendar); *first == 0 || when.ms < *first {
 		q.wakeForDelayed(when)

@@ -29,6 +29,8 @@
 // # Jobs
 //
 // A tracked message has a record (job.go), which is found by its ID or its handle (job_read.go, job_handle.go).
+// job_state.go has its states and transitions. The reasons that the server gives are stored as codes (reason.go), and the gateway
+// turns them into text (present.go).
 //
 //	Q7: while the message exists, its record has its location. writeMessage maintains this, and also the location in the
 //	    row of a unique key, through which a send finds the message to replace (replace.go).

@@ -2,7 +2,6 @@ package queue
 
 import (
 	"cmp"
-	"encoding/binary"
 	"slices"
 	"strings"
 
@@ -24,26 +23,6 @@ const (
 	// jobUnits is the work of decoding and encoding a record, or of computing a handle.
 	jobUnits = 4
 )
-
-const (
-	jobDelayed  = flotillav1.JobState_JOB_STATE_DELAYED
-	jobReady    = flotillav1.JobState_JOB_STATE_READY
-	jobRunning  = flotillav1.JobState_JOB_STATE_RUNNING
-	jobDone     = flotillav1.JobState_JOB_STATE_DONE
-	jobDead     = flotillav1.JobState_JOB_STATE_DEAD
-	jobCanceled = flotillav1.JobState_JOB_STATE_CANCELED
-	jobExpired  = flotillav1.JobState_JOB_STATE_EXPIRED
-)
-
-// Replicas store these texts, so rewording them requires a new feature level.
-const (
-	reasonPurged   = "the queue was purged"
-	reasonReplaced = "a newer message replaced it"
-	failureLease   = "the consumer's lease ended"
-	failureLate    = "the visibility timeout expired"
-)
-
-func isFinished(state flotillav1.JobState) bool { return state >= jobDone }
 
 // A job is the record of a tracked message.
 type job struct {
@@ -96,7 +75,7 @@ func (q *queue) newJob(sent *flotillav1.NewMessage, m *flotillav1.Message) *job 
 }
 
 // jobStored updates the record of a tracked message that was just written to a row (Q7).
-func (q *queue) jobStored(key []byte, m *internalv1.QueueMessage) {
+func (q *queue) jobStored(key []byte, m *internalv1.QueueMessage, event jobEvent) {
 	j, write := q.unsavedJob, procedure.AddRow
 	if j != nil && j.id == jobID(m) {
 		q.unsavedJob = nil
@@ -113,14 +92,10 @@ func (q *queue) jobStored(key []byte, m *internalv1.QueueMessage) {
 	}
 
 	wasDead := j.GetState() == jobDead
-	switch {
-	case m.GetMessage().GetDeadFrom() != "":
-		j.State = jobDead
-	case j.GetLocation()[0] != messageRows, binary.BigEndian.Uint64(key[len(key)-8:]) >= leftPlaces:
-		j.State = jobDelayed
-	default:
-		j.State = jobReady
+	if m.GetMessage().GetDeadFrom() != "" {
+		event = eventDeadLettered
 	}
+	j.advance(event)
 	switch isDead := j.GetState() == jobDead; {
 	case isDead && !wasDead:
 		j.FinishedMs = q.tx.TimeMS()
@@ -139,8 +114,9 @@ func (q *queue) jobDelivered(id, delivery uint64) {
 	if j == nil {
 		return
 	}
-	if j.Delivery = delivery; j.GetState() != jobDead {
-		j.State, j.StartedMs, j.Progress = jobRunning, q.tx.TimeMS(), nil
+	j.Delivery = delivery
+	if j.advance(eventDelivered); j.GetState() == jobRunning {
+		j.StartedMs, j.Progress = q.tx.TimeMS(), nil
 		j.Attempts++
 	}
 	q.saveJob(j)
@@ -159,39 +135,33 @@ func (q *queue) jobReturned(id uint64, why redelivery) {
 	if j == nil || j.GetState() != jobRunning {
 		return
 	}
-	if why.untried && why.reason == "" {
+	if why.untried && why.reason == (reason{}) {
 		j.Attempts--
 		j.StartedMs = 0
 	} else {
+		failure := jobReasonBeforeLevel13(q.tx, why.reason)
 		j.Failures = append(j.GetFailures()[max(0, len(j.GetFailures())+1-failuresMax):], &flotillav1.JobFailure{
-			Attempt: j.GetAttempts(), StartedAt: procedure.Time(j.GetStartedMs()), FailedAt: procedure.Time(q.tx.TimeMS()), Error: failureText(why.reason),
+			Attempt: j.GetAttempts(), StartedAt: procedure.Time(j.GetStartedMs()), FailedAt: procedure.Time(q.tx.TimeMS()),
+			Error: strings.ToValidUTF8(failure.text[:min(len(failure.text), failureBytesMax)], ""), // half a character could not be encoded
+			Cause: failure.cause,
 		})
 	}
 	q.saveJob(j)
 }
 
-func failureText(reason string) string {
-	switch reason {
-	case reasonLease:
-		return failureLease
-	case reasonLate:
-		return failureLate
-	}
-	return strings.ToValidUTF8(reason[:min(len(reason), failureBytesMax)], "") // a row with half a character could not be encoded
-}
-
 // A jobEnd describes why a job's message was deleted.
 type jobEnd struct {
-	state      flotillav1.JobState
-	result     []byte
-	reason     string
-	replacedBy uint64
+	event  jobEvent
+	result []byte
+	// resultError says why the result of a push request was not stored.
+	resultError string
+	replacedBy  uint64
 }
 
-// end changes a record whose message is gone. A dead job stays dead, unless it is canceled by its ID.
+// end changes a record whose message is gone.
 func (j *job) end(how jobEnd, timeMS uint64) {
-	if j.GetState() != jobDead || how.state == jobCanceled && how.reason != reasonPurged {
-		j.State, j.Result, j.Reason, j.ReplacedBy, j.FinishedMs = how.state, how.result, how.reason, how.replacedBy, timeMS
+	if why := j.advance(how.event); j.GetState() != jobDead {
+		j.Result, j.Reason, j.Cause, j.ReplacedBy, j.FinishedMs = how.result, how.resultError, why.cause, how.replacedBy, timeMS
 	}
 	j.MovedTo, j.Life, j.Location, j.Delivery = "", 0, nil, 0
 }
@@ -206,16 +176,20 @@ func (q *queue) endJob(id uint64, how jobEnd) {
 		q.tx.DeleteRow(finishedKey(j.GetQueue(), jobDead, id))
 	}
 	j.end(how, q.tx.TimeMS())
+	if j.GetCause() != noCause {
+		why := jobReasonBeforeLevel13(q.tx, reason{cause: j.GetCause()})
+		j.Reason, j.Cause = why.text, why.cause
+	}
 	q.tx.DeleteRow(jobKey(id))
 	q.tx.Signal(jobKey(id))
 	q.storeFinished(j)
 }
 
 // completeJob stores the result of an acknowledged message. Acknowledging an after_lease message withdraws it.
-func (q *queue) completeJob(given *internalv1.QueueDelivered, result []byte, reason string) {
-	how := jobEnd{state: jobDone, result: result, reason: reason}
+func (q *queue) completeJob(given *internalv1.QueueDelivered, result []byte, resultError string) {
+	how := jobEnd{event: eventAcked, result: result, resultError: resultError}
 	if given.GetPlace() >= leftPlaces {
-		how = jobEnd{state: jobCanceled}
+		how = jobEnd{event: eventCanceled}
 	}
 	q.endJob(given.GetJob(), how)
 }

@@ -68,7 +68,8 @@ func (q *queue) findJob(id uint64) *job {
 			holder = openQueue(q.rows, j.currentQueue())
 		}
 		if holder.GetLife() != j.GetLife() { // the purge has not reached the message yet (Q4)
-			j.end(jobEnd{state: jobCanceled, reason: reasonPurged}, 0)
+			j.end(jobEnd{event: eventPurged}, 0)
+			j.Reason, j.Cause = reason{j.GetReason(), j.GetCause()}.sentence(), noCause // a gateway at level 12 knows no codes
 		} else if j.GetState() == jobReady && holder.GetSettings().GetFifo() {
 			holder.addGroupState(j)
 		}
@@ -101,7 +102,8 @@ func (j *job) describe() *flotillav1.Job {
 	described := &flotillav1.Job{
 		Id: j.id, Queue: j.GetQueue(), State: j.GetState(), Attempts: j.GetAttempts(), Failures: j.GetFailures(),
 		SentAt: timeIfSet(j.GetSentMs()), StartedAt: timeIfSet(j.GetStartedMs()), FinishedAt: timeIfSet(j.GetFinishedMs()),
-		Progress: j.GetProgress(), Result: j.GetResult(), Reason: j.GetReason(), ReplacedBy: j.GetReplacedBy(), DueAt: timeIfSet(j.retryMS),
+		Progress: j.GetProgress(), Result: j.GetResult(), Reason: j.GetReason(), Cause: j.GetCause(), ReplacedBy: j.GetReplacedBy(),
+		DueAt: timeIfSet(j.retryMS),
 	}
 	if j.GetLife() != 0 {
 		described.CurrentQueue = j.currentQueue()

@@ -39,7 +39,7 @@ func (n *namespace) track(settings *flotillav1.QueueSettings) {
 
 func (n *namespace) job(id uint64) *flotillav1.Job {
 	n.t.Helper()
-	return do[*flotillav1.GetJobResponse](n, &flotillav1.GetJobRequest{Queue: "q", Id: id}).GetJob()
+	return shown[*flotillav1.GetJobResponse](n, &flotillav1.GetJobRequest{Queue: "q", Id: id}).GetJob()
 }
 
 func (n *namespace) requireNoJob(req *flotillav1.GetJobRequest) {

@@ -284,7 +284,7 @@ func (q *queue) push(m *internalv1.QueueMessage, back bool) {
 	if place == l.next() && q.tx.Level() >= levelHeadSent {
 		l.HeadSentMs = new(cmp.Or(m.GetReadyMs(), sentMS(m)))
 	}
-	q.writeMessage(q.messageKey(l.id, place), m, !back || !q.GetSettings().GetFifo())
+	q.writeMessage(q.messageKey(l.id, place), m, eventEnqueued, !back || !q.GetSettings().GetFifo())
 	q.Ready++
 	q.arrived++
 	kept := m.GetKeptUntilMs()
@@ -336,7 +336,7 @@ func (q *queue) expire(m *internalv1.QueueMessage) {
 	if !m.GetTakenOut() {
 		q.Counts.Expired++
 		q.leave(m)
-		q.endJob(jobID(m), jobEnd{state: jobExpired})
+		q.endJob(jobID(m), jobEnd{event: eventExpired})
 	}
 }
 

@@ -253,9 +253,9 @@ func cancel(tx procedure.Tx, req *flotillav1.CancelMessageRequest) (*flotillav1.
 	switch {
 	case j == nil:
 	case req.GetCameBack() != nil && j.GetAttempts() > 0: // an SQS consumer deletes the message after its visibility timeout
-		q.endJob(j.id, jobEnd{state: jobDone})
+		q.endJob(j.id, jobEnd{event: eventAcked})
 	default:
-		q.endJob(j.id, jobEnd{state: jobCanceled})
+		q.endJob(j.id, jobEnd{event: eventCanceled})
 	}
 	q.Counts.Canceled++
 	s.save()

@@ -101,7 +101,7 @@ func (q *queue) removed(kind byte, name, value []byte) {
 			q.tx.CancelWakeAt(m.GetLatestMs(), q.latestTimer(binary.BigEndian.Uint64(name), m))
 		}
 		q.notifyOwner(m)
-		q.endJob(jobID(m), jobEnd{state: jobCanceled, reason: reasonPurged})
+		q.endJob(jobID(m), jobEnd{event: eventPurged})
 	case deliveryRows:
 		d := q.decodeDelivery(binary.BigEndian.Uint64(name), value)
 		q.tx.CancelWakeAt(d.GetWakeMs(), q.timer(timerVisibility, d.number))

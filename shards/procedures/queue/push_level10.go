@@ -76,7 +76,7 @@ func (q *queue) scheduleProbeLevel10() {
 // afterFailureLevel10 decides how the message of a failed or canceled request returns to the queue.
 func (q *queue) afterFailureLevel10(result *internalv1.PushResult, priority uint32) redelivery {
 	attempt, p := result.GetAttempt(), q.GetPush()
-	why := redelivery{reason: attempt.GetError(), delayMS: result.GetDelayMs()}
+	why := redelivery{reason: reason{text: attempt.GetError()}, delayMS: result.GetDelayMs()}
 	backoffMS := q.retryPolicy().DelayMS(pushrules.Result{MessageID: attempt.GetMessageId(), Attempt: attempt.GetAttempt()})
 	switch outcome := attempt.GetOutcome(); {
 	case outcome == pushRejected:

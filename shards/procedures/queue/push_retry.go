@@ -11,7 +11,7 @@ func (q *queue) afterFailure(result *internalv1.PushResult, priority uint32) red
 		return q.afterFailureLevel10(result, priority)
 	}
 	attempt := result.GetAttempt()
-	why := redelivery{reason: attempt.GetError()}
+	why := redelivery{reason: reason{text: attempt.GetError()}}
 	switch outcome := attempt.GetOutcome(); {
 	case outcome == pushRejected:
 		why.dies = true

@@ -87,8 +87,8 @@ func (q *queue) settlePushed(req *internalv1.SyncPushRequest) {
 			continue
 		}
 		why := q.afterFailure(result, given.GetPriority())
-		if reasonBytes += len(why.reason); !procedure.FitsOptionalText(q.tx, reasonBytes) {
-			why.reason = ""
+		if reasonBytes += len(why.reason.text); !procedure.FitsOptionalText(q.tx, reasonBytes) {
+			why.reason = reason{}
 		}
 		q.redeliver(given, why)
 	}

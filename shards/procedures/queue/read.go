@@ -3,8 +3,6 @@ package queue
 import (
 	"iter"
 
-	"google.golang.org/protobuf/proto"
-
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/procedure"
@@ -45,27 +43,6 @@ func ShowsDead(permissions tenancy.Permissions, namespace string, q *flotillav1.
 	name := q.GetSettings().GetDeadLetterQueue()
 	letters := tenancy.OneKey([]byte(name))
 	return name == "" || permissions.Allow(receives, namespace, letters) || permissions.Allow(tenancy.ActionInspect, namespace, letters)
-}
-
-// redacted makes the gateway hide the size of a dead-letter queue from a caller who may not see that queue. Without this, a
-// caller could learn the size of any queue that it may send to, by configuring that queue as the dead-letter queue of one of its
-// own queues.
-func redacted[R proto.Message](d procedure.Declaration[R]) procedure.Declaration[R] {
-	d.Redact = func(answer proto.Message, permissions tenancy.Permissions, namespace string) {
-		var queues []*flotillav1.Queue
-		switch a := answer.(type) {
-		case *flotillav1.GetQueueResponse:
-			queues = append(queues, a.GetQueue())
-		case *flotillav1.ListQueuesResponse:
-			queues = a.GetQueues()
-		}
-		for _, q := range queues {
-			if !ShowsDead(permissions, namespace, q) {
-				q.Dead = 0
-			}
-		}
-	}
-	return d
 }
 
 // servableLanes iterates over the lanes that have messages to deliver, roughly in delivery order. It yields at most the given

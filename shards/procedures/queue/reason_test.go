@@ -6,14 +6,24 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/procedures/queue"
 )
+
+// shown is like do, but returns the response as the gateway passes it on.
+func shown[A proto.Message](n *namespace, req proto.Message) A {
+	n.t.Helper()
+	response := do[A](n, req)
+	queue.Procedure().Present(response, nil, "default")
+	return response
+}
 
 func (n *namespace) peek(name string) []*flotillav1.Message {
 	n.t.Helper()
-	return do[*flotillav1.PeekMessagesResponse](n, &flotillav1.PeekMessagesRequest{Queue: name}).GetMessages()
+	return shown[*flotillav1.PeekMessagesResponse](n, &flotillav1.PeekMessagesRequest{Queue: name}).GetMessages()
 }
 
 // A nack with dead_letter moves the message immediately, even if no dead-letter queue is configured.
@@ -55,21 +65,63 @@ func TestFailureReasonsAreStored(t *testing.T) {
 
 	n.receive("q", 1)
 	n.pass(time.Minute)
-	require.Equal(t, "nobody acknowledged it in time", n.peek("q")[0].GetReason())
+	require.Equal(t, "the visibility timeout expired", n.peek("q")[0].GetReason())
 	do[*flotillav1.ReceiveMessagesResponse](n, &flotillav1.ReceiveMessagesRequest{Queue: "q", Lease: 1})
 	n.EndLease(t, 1)
-	require.Equal(t, "the lease ended of who had received it", n.peek("dead")[0].GetReason())
+	require.Equal(t, "the consumer's lease ended", n.peek("dead")[0].GetReason())
 
 	n.send(text("b")...)
 	nack("")
 	nack("")
 	nack("")
-	require.Equal(t, "it was given back, and nobody said why", n.peek("dead")[1].GetReason())
+	require.Equal(t, "it was nacked without a reason", n.peek("dead")[1].GetReason())
 
 	n.OldLevel = 8
 	n.send(text("c")...)
 	nack("as replicas of a former version do")
 	require.Empty(t, n.peek("q")[0].GetReason())
+}
+
+// Rows store the server's own reasons as codes, and every response that has a message or a job turns them into text.
+func TestStoredReasonsAreCodes(t *testing.T) {
+	t.Parallel()
+	const timedOut = "the visibility timeout expired"
+	n := newTracked(t, &flotillav1.QueueSettings{})
+	id := n.send(text("a")...)[0].GetId()
+	n.receive("q", 1)
+	n.pass(time.Minute)
+	for _, row := range n.Rows {
+		require.NotContains(t, string(row), "timeout")
+	}
+	failure := shown[*flotillav1.ListJobsResponse](n, &flotillav1.ListJobsRequest{Queue: "q", State: flotillav1.JobState_JOB_STATE_READY}).GetJobs()[0].GetFailures()[0]
+	require.Equal(t, timedOut, failure.GetError())
+	require.Zero(t, failure.GetCause())
+	for _, m := range []*flotillav1.Message{
+		n.peek("q")[0],
+		shown[*flotillav1.GetMessageResponse](n, &flotillav1.GetMessageRequest{Queue: "q", Id: id}).GetMessage(),
+		shown[*flotillav1.ReceiveMessagesResponse](n, &flotillav1.ReceiveMessagesRequest{Queue: "q"}).GetMessages()[0],
+	} {
+		require.Equal(t, timedOut, m.GetReason())
+		require.Zero(t, m.GetCause())
+	}
+
+	do[*flotillav1.PurgeQueueResponse](n, &flotillav1.PurgeQueueRequest{Queue: "q"})
+	require.Equal(t, "the queue was purged", n.job(id).GetReason())
+	n.pass(time.Second)
+	require.Equal(t, "the queue was purged", n.job(id).GetReason())
+	for _, row := range n.Rows {
+		require.NotContains(t, string(row), "purged")
+	}
+}
+
+// A caller's reason is never mistaken for one of the server's.
+func TestCallersReasonIsKeptAsItIs(t *testing.T) {
+	t.Parallel()
+	const reason = "nobody acknowledged it in time"
+	n := newTracked(t, &flotillav1.QueueSettings{})
+	id := n.send(text("a")...)[0].GetId()
+	do[*flotillav1.NackMessagesResponse](n, &flotillav1.NackMessagesRequest{Queue: "q", Receipts: receipts(n.receive("q", 1)...), Reason: reason})
+	require.Equal(t, reason, n.job(id).GetFailures()[0].GetError())
 }
 
 func TestInvalidFailureReasonsAreRejected(t *testing.T) {

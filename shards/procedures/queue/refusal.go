@@ -5,12 +5,10 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
-	"google.golang.org/protobuf/proto"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
-	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
@@ -85,28 +83,4 @@ func elementError(tx procedure.Tx, field string, i int, err error) (*flotillav1.
 		return nil, mvcc.InField(fmt.Sprintf("%s[%d]", field, i), err)
 	}
 	return described.Proto(), nil
-}
-
-// reworded makes the gateway pass the per-element errors in an operation's response through refusal.Reword. The stored texts must
-// never change (see elementError), so clearer texts are substituted just before the response is returned to the client.
-func reworded[R proto.Message](d procedure.Declaration[R]) procedure.Declaration[R] {
-	d.Redact = func(response proto.Message, _ tenancy.Permissions, _ string) {
-		switch r := response.(type) {
-		case *flotillav1.SendMessagesResponse:
-			rewordEach(r.GetResults())
-		case interface {
-			GetResults() []*flotillav1.ReceiptResult
-		}:
-			rewordEach(r.GetResults())
-		}
-	}
-	return d
-}
-
-func rewordEach[R interface{ GetError() *flotillav1.Error }](results []R) {
-	for _, result := range results {
-		if e := result.GetError(); e != nil {
-			e.Message = refusal.Reword(e.GetMessage())
-		}
-	}
 }

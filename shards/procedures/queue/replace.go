@@ -73,7 +73,7 @@ func (q *queue) replace(old *spot, m *internalv1.QueueMessage, sent *flotillav1.
 func (q *queue) replaced(old *internalv1.QueueMessage, by uint64) {
 	q.Counts.Canceled++
 	q.notifyOwner(old)
-	q.endJob(jobID(old), jobEnd{state: jobCanceled, reason: reasonReplaced, replacedBy: by})
+	q.endJob(jobID(old), jobEnd{event: eventReplaced, replacedBy: by})
 }
 
 // isReplacement reports whether a message was sent with replace, and is not a dead letter.
@@ -137,5 +137,5 @@ func (q *queue) overwrite(old *spot, m *internalv1.QueueMessage) {
 	if old.place == l.next() {
 		l.HeadSentMs = nil
 	}
-	q.writeMessage(old.key, m, false)
+	q.writeMessage(old.key, m, eventEnqueued, false)
 }

@@ -62,7 +62,7 @@ func (q *queue) placeBack(l *lane, m *internalv1.QueueMessage) uint64 {
 		if !before.GetTakenOut() && before.GetTurn() <= m.GetTurn() {
 			break
 		}
-		q.writeMessage(q.messageKey(l.id, backPlaces|place), before, false)
+		q.writeMessage(q.messageKey(l.id, backPlaces|place), before, eventEnqueued, false)
 	}
 	return backPlaces | place
 }

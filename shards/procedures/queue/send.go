@@ -165,7 +165,7 @@ func (q *queue) leaveBehind(m *internalv1.QueueMessage, lease int64) (receipt st
 	if q.unsavedJob != nil {
 		q.unsavedJob.Delivery = d.number
 	}
-	q.writeMessage(q.messageKey(id, d.GetMessages()[0].GetPlace()), m, true)
+	q.writeMessage(q.messageKey(id, d.GetMessages()[0].GetPlace()), m, eventPostponed, true)
 	return receiptOf(d.number, d.GetMessages()[0]), nil
 }
 

@@ -63,9 +63,9 @@ func nack(tx procedure.Tx, req *flotillav1.NackMessagesRequest) (*flotillav1.Nac
 		if err := checkReasons(req); err != nil {
 			return nil, err
 		}
-		why.reason, why.dies = req.GetReason(), req.GetDeadLetter()
-		if !procedure.FitsOptionalText(tx, len(why.reason)*len(req.GetReceipts())) {
-			why.reason = ""
+		why.reason.text, why.dies = req.GetReason(), req.GetDeadLetter()
+		if !procedure.FitsOptionalText(tx, len(why.reason.text)*len(req.GetReceipts())) {
+			why.reason = reason{}
 		}
 		if why.dies && len(req.GetQueue()+lettersSuffix) > nameBytesMax && openQueue(tx, req.GetQueue()).GetSettings().GetDeadLetterQueue() == "" {
 			return nil, errNoLetters
@@ -217,13 +217,6 @@ func (q *queue) takeBack(given *internalv1.QueueDelivered) []byte {
 // levelReasons is the feature level that introduced failure reasons.
 const levelReasons = 9
 
-// These are the built-in failure reasons. Replicas store these texts, so rewording them requires a new feature level.
-const (
-	reasonLease   = "the lease ended of who had received it"
-	reasonLate    = "nobody acknowledged it in time"
-	reasonUnknown = "it was given back, and nobody said why"
-)
-
 // A redelivery describes why and how a delivered message returns to the queue.
 type redelivery struct {
 	delayMS uint64
@@ -238,7 +231,7 @@ type redelivery struct {
 	yields bool
 	// throttled is true if a push request got the HTTP status 429, 502, 503 or 504. Only push_level10.go sets it.
 	throttled bool
-	reason    string
+	reason    reason
 }
 
 // redeliver returns a message to the queue, optionally after a delay. A message that has used up its deliveries
@@ -271,8 +264,8 @@ func (q *queue) requeue(given *internalv1.QueueDelivered, why redelivery) {
 	if !left {
 		q.Counts.Returned++
 	}
-	if q.tx.Level() >= levelReasons && (!why.untried || why.reason != "") {
-		m.Message.Reason = why.reason
+	if q.tx.Level() >= levelReasons && (!why.untried || why.reason != (reason{})) {
+		q.setReason(m.GetMessage(), why.reason)
 	}
 
 	if why.dies {
@@ -344,7 +337,7 @@ func (q *queue) wakeVisibility(number uint64) {
 		case given.GetAbandoned():
 			q.redeliver(given, redelivery{untried: true})
 		default:
-			q.redeliver(given, redelivery{reason: reasonLate})
+			q.redeliver(given, redelivery{reason: reason{cause: causeTimedOut}})
 		}
 	}
 

@@ -76,8 +76,8 @@ func (q *queue) chargeSend(m *flotillav1.NewMessage) {
 }
 
 // writeMessage stores a message. If vacant is true, no row has that key, which saves a lookup. Unless the request has just sent the
-// message, it counts as rewritten.
-func (q *queue) writeMessage(key []byte, m *internalv1.QueueMessage, vacant bool) {
+// message, it counts as rewritten. event says whether consumers can receive it there.
+func (q *queue) writeMessage(key []byte, m *internalv1.QueueMessage, event jobEvent, vacant bool) {
 	q.rows.Charge(len(m.GetMessage().GetAttributes()) / attributesPerUnit)
 	if !q.sending {
 		q.tx.Rewrote(contentBytes(m.GetMessage()))
@@ -87,7 +87,7 @@ func (q *queue) writeMessage(key []byte, m *internalv1.QueueMessage, vacant bool
 	} else {
 		procedure.WriteRow(q.tx, key, m)
 	}
-	q.jobStored(key, m)
+	q.jobStored(key, m, event)
 	q.holderStored(key, m)
 	q.deadReplacementStored(key, m)
 }

@@ -1191,12 +1191,14 @@ type JobRecord struct {
 	Progress []byte `protobuf:"bytes,14,opt,name=progress,proto3" json:"progress,omitempty"`
 	// The result.
 	Result []byte `protobuf:"bytes,15,opt,name=result,proto3" json:"result,omitempty"`
-	// Why the job was canceled or has no result.
+	// Why the job has no result. Below feature level 13, also why it was canceled.
 	Reason string `protobuf:"bytes,16,opt,name=reason,proto3" json:"reason,omitempty"`
 	// The message that replaced the job.
 	ReplacedBy uint64 `protobuf:"varint,17,opt,name=replaced_by,json=replacedBy,proto3" json:"replaced_by,omitempty"`
 	// A hash of the message's content, if later messages can be duplicates of it.
-	ContentHash   []byte `protobuf:"bytes,18,opt,name=content_hash,json=contentHash,proto3" json:"content_hash,omitempty"`
+	ContentHash []byte `protobuf:"bytes,18,opt,name=content_hash,json=contentHash,proto3" json:"content_hash,omitempty"`
+	// Why the job was canceled, unless a caller canceled it.
+	Cause         v1.QueueCause `protobuf:"varint,19,opt,name=cause,proto3,enum=flotilla.v1.QueueCause" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1355,6 +1357,13 @@ func (x *JobRecord) GetContentHash() []byte {
 		return x.ContentHash
 	}
 	return nil
+}
+
+func (x *JobRecord) GetCause() v1.QueueCause {
+	if x != nil {
+		return x.Cause
+	}
+	return v1.QueueCause(0)
 }
 
 // JobBatch is the row that lists jobs which finished at about the same time, and are deleted together.
@@ -1525,7 +1534,7 @@ var File_flotilla_internal_v1_queue_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\n" +
-	" flotilla/internal/v1/queue.proto\x12\x14flotilla.internal.v1\x1a\x1fflotilla/internal/v1/push.proto\x1a\x15flotilla/v1/job.proto\x1a\x17flotilla/v1/queue.proto\"\xaf\a\n" +
+	" flotilla/internal/v1/queue.proto\x12\x14flotilla.internal.v1\x1a\x1fflotilla/internal/v1/push.proto\x1a\x17flotilla/v1/cause.proto\x1a\x15flotilla/v1/job.proto\x1a\x17flotilla/v1/queue.proto\"\xaf\a\n" +
 	"\n" +
 	"QueueState\x126\n" +
 	"\bsettings\x18\x01 \x01(\v2\x1a.flotilla.v1.QueueSettingsR\bsettings\x12\x12\n" +
@@ -1644,7 +1653,7 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\buntil_ms\x18\x02 \x01(\x04R\auntilMs\x12\x16\n" +
 	"\x06behind\x18\x03 \x01(\tR\x06behind\x12\x16\n" +
 	"\x06reused\x18\x04 \x01(\bR\x06reused\x12\x1a\n" +
-	"\blocation\x18\x05 \x01(\fR\blocation\"\xaa\x04\n" +
+	"\blocation\x18\x05 \x01(\fR\blocation\"\xd9\x04\n" +
 	"\tJobRecord\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12+\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x15.flotilla.v1.JobStateR\x05state\x12\x16\n" +
@@ -1667,7 +1676,8 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\x06reason\x18\x10 \x01(\tR\x06reason\x12\x1f\n" +
 	"\vreplaced_by\x18\x11 \x01(\x04R\n" +
 	"replacedBy\x12!\n" +
-	"\fcontent_hash\x18\x12 \x01(\fR\vcontentHash\"\x7f\n" +
+	"\fcontent_hash\x18\x12 \x01(\fR\vcontentHash\x12-\n" +
+	"\x05cause\x18\x13 \x01(\x0e2\x17.flotilla.v1.QueueCauseR\x05cause\"\x7f\n" +
 	"\bJobBatch\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x1d\n" +
 	"\n" +
@@ -1719,6 +1729,7 @@ var file_flotilla_internal_v1_queue_proto_goTypes = []any{
 	(*PushRetries)(nil),      // 16: flotilla.internal.v1.PushRetries
 	(v1.JobState)(0),         // 17: flotilla.v1.JobState
 	(*v1.JobFailure)(nil),    // 18: flotilla.v1.JobFailure
+	(v1.QueueCause)(0),       // 19: flotilla.v1.QueueCause
 }
 var file_flotilla_internal_v1_queue_proto_depIdxs = []int32{
 	11, // 0: flotilla.internal.v1.QueueState.settings:type_name -> flotilla.v1.QueueSettings
@@ -1732,11 +1743,12 @@ var file_flotilla_internal_v1_queue_proto_depIdxs = []int32{
 	6,  // 8: flotilla.internal.v1.QueueDelivery.messages:type_name -> flotilla.internal.v1.QueueDelivered
 	17, // 9: flotilla.internal.v1.JobRecord.state:type_name -> flotilla.v1.JobState
 	18, // 10: flotilla.internal.v1.JobRecord.failures:type_name -> flotilla.v1.JobFailure
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	19, // 11: flotilla.internal.v1.JobRecord.cause:type_name -> flotilla.v1.QueueCause
+	12, // [12:12] is the sub-list for method output_type
+	12, // [12:12] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_queue_proto_init() }

@@ -127,7 +127,9 @@ type Job struct {
 	// Why the job was canceled, or why the result of a push request was not stored.
 	Reason string `protobuf:"bytes,13,opt,name=reason,proto3" json:"reason,omitempty"`
 	// The ID of the message that replaced the job, or 0. See NewMessage.replace.
-	ReplacedBy    uint64 `protobuf:"varint,14,opt,name=replaced_by,json=replacedBy,proto3" json:"replaced_by,omitempty"`
+	ReplacedBy uint64 `protobuf:"varint,14,opt,name=replaced_by,json=replacedBy,proto3" json:"replaced_by,omitempty"`
+	// For use by the server. Never set in a response, which has `reason` instead.
+	Cause         QueueCause `protobuf:"varint,15,opt,name=cause,proto3,enum=flotilla.v1.QueueCause" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -260,6 +262,13 @@ func (x *Job) GetReplacedBy() uint64 {
 	return 0
 }
 
+func (x *Job) GetCause() QueueCause {
+	if x != nil {
+		return x.Cause
+	}
+	return QueueCause_QUEUE_CAUSE_UNSPECIFIED
+}
+
 // JobFailure describes a failed attempt.
 type JobFailure struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -270,7 +279,9 @@ type JobFailure struct {
 	// When the attempt failed.
 	FailedAt *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=failed_at,json=failedAt,proto3" json:"failed_at,omitempty"`
 	// The first 512 bytes of the reason that was passed to NackMessages, or a description of a timeout.
-	Error         string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	// For use by the server. Never set in a response, which has `error` instead.
+	Cause         QueueCause `protobuf:"varint,5,opt,name=cause,proto3,enum=flotilla.v1.QueueCause" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -331,6 +342,13 @@ func (x *JobFailure) GetError() string {
 		return x.Error
 	}
 	return ""
+}
+
+func (x *JobFailure) GetCause() QueueCause {
+	if x != nil {
+		return x.Cause
+	}
+	return QueueCause_QUEUE_CAUSE_UNSPECIFIED
 }
 
 // GetJobRequest identifies a job by either its ID or its handle.
@@ -604,7 +622,7 @@ var File_flotilla_v1_job_proto protoreflect.FileDescriptor
 
 const file_flotilla_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x15flotilla/v1/job.proto\x12\vflotilla.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9b\x04\n" +
+	"\x15flotilla/v1/job.proto\x12\vflotilla.v1\x1a\x17flotilla/v1/cause.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xca\x04\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12+\n" +
@@ -623,14 +641,16 @@ const file_flotilla_v1_job_proto_rawDesc = "" +
 	"\x06result\x18\f \x01(\fR\x06result\x12\x16\n" +
 	"\x06reason\x18\r \x01(\tR\x06reason\x12\x1f\n" +
 	"\vreplaced_by\x18\x0e \x01(\x04R\n" +
-	"replacedBy\"\xb0\x01\n" +
+	"replacedBy\x12-\n" +
+	"\x05cause\x18\x0f \x01(\x0e2\x17.flotilla.v1.QueueCauseR\x05cause\"\xdf\x01\n" +
 	"\n" +
 	"JobFailure\x12\x18\n" +
 	"\aattempt\x18\x01 \x01(\rR\aattempt\x129\n" +
 	"\n" +
 	"started_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\tstartedAt\x127\n" +
 	"\tfailed_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bfailedAt\x12\x14\n" +
-	"\x05error\x18\x04 \x01(\tR\x05error\"\x9a\x01\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\x12-\n" +
+	"\x05cause\x18\x05 \x01(\x0e2\x17.flotilla.v1.QueueCauseR\x05cause\"\x9a\x01\n" +
 	"\rGetJobRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x0e\n" +
@@ -687,7 +707,8 @@ var file_flotilla_v1_job_proto_goTypes = []any{
 	(*ListJobsRequest)(nil),       // 5: flotilla.v1.ListJobsRequest
 	(*ListJobsResponse)(nil),      // 6: flotilla.v1.ListJobsResponse
 	(*timestamppb.Timestamp)(nil), // 7: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 8: google.protobuf.Duration
+	(QueueCause)(0),               // 8: flotilla.v1.QueueCause
+	(*durationpb.Duration)(nil),   // 9: google.protobuf.Duration
 }
 var file_flotilla_v1_job_proto_depIdxs = []int32{
 	0,  // 0: flotilla.v1.Job.state:type_name -> flotilla.v1.JobState
@@ -696,21 +717,23 @@ var file_flotilla_v1_job_proto_depIdxs = []int32{
 	7,  // 3: flotilla.v1.Job.started_at:type_name -> google.protobuf.Timestamp
 	7,  // 4: flotilla.v1.Job.finished_at:type_name -> google.protobuf.Timestamp
 	2,  // 5: flotilla.v1.Job.failures:type_name -> flotilla.v1.JobFailure
-	7,  // 6: flotilla.v1.JobFailure.started_at:type_name -> google.protobuf.Timestamp
-	7,  // 7: flotilla.v1.JobFailure.failed_at:type_name -> google.protobuf.Timestamp
-	8,  // 8: flotilla.v1.GetJobRequest.wait:type_name -> google.protobuf.Duration
-	1,  // 9: flotilla.v1.GetJobResponse.job:type_name -> flotilla.v1.Job
-	0,  // 10: flotilla.v1.ListJobsRequest.state:type_name -> flotilla.v1.JobState
-	1,  // 11: flotilla.v1.ListJobsResponse.jobs:type_name -> flotilla.v1.Job
-	3,  // 12: flotilla.v1.JobService.GetJob:input_type -> flotilla.v1.GetJobRequest
-	5,  // 13: flotilla.v1.JobService.ListJobs:input_type -> flotilla.v1.ListJobsRequest
-	4,  // 14: flotilla.v1.JobService.GetJob:output_type -> flotilla.v1.GetJobResponse
-	6,  // 15: flotilla.v1.JobService.ListJobs:output_type -> flotilla.v1.ListJobsResponse
-	14, // [14:16] is the sub-list for method output_type
-	12, // [12:14] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	8,  // 6: flotilla.v1.Job.cause:type_name -> flotilla.v1.QueueCause
+	7,  // 7: flotilla.v1.JobFailure.started_at:type_name -> google.protobuf.Timestamp
+	7,  // 8: flotilla.v1.JobFailure.failed_at:type_name -> google.protobuf.Timestamp
+	8,  // 9: flotilla.v1.JobFailure.cause:type_name -> flotilla.v1.QueueCause
+	9,  // 10: flotilla.v1.GetJobRequest.wait:type_name -> google.protobuf.Duration
+	1,  // 11: flotilla.v1.GetJobResponse.job:type_name -> flotilla.v1.Job
+	0,  // 12: flotilla.v1.ListJobsRequest.state:type_name -> flotilla.v1.JobState
+	1,  // 13: flotilla.v1.ListJobsResponse.jobs:type_name -> flotilla.v1.Job
+	3,  // 14: flotilla.v1.JobService.GetJob:input_type -> flotilla.v1.GetJobRequest
+	5,  // 15: flotilla.v1.JobService.ListJobs:input_type -> flotilla.v1.ListJobsRequest
+	4,  // 16: flotilla.v1.JobService.GetJob:output_type -> flotilla.v1.GetJobResponse
+	6,  // 17: flotilla.v1.JobService.ListJobs:output_type -> flotilla.v1.ListJobsResponse
+	16, // [16:18] is the sub-list for method output_type
+	14, // [14:16] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_v1_job_proto_init() }
@@ -718,6 +741,7 @@ func file_flotilla_v1_job_proto_init() {
 	if File_flotilla_v1_job_proto != nil {
 		return
 	}
+	file_flotilla_v1_cause_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -744,7 +744,9 @@ type Message struct {
 	// True if the `flotilla-schedule` attribute was set by the message's sender, not by a schedule.
 	ScheduleUnverified bool `protobuf:"varint,14,opt,name=schedule_unverified,json=scheduleUnverified,proto3" json:"schedule_unverified,omitempty"`
 	// True if the message is tracked as a job, so that it can have progress and a result.
-	Tracked       bool `protobuf:"varint,15,opt,name=tracked,proto3" json:"tracked,omitempty"`
+	Tracked bool `protobuf:"varint,15,opt,name=tracked,proto3" json:"tracked,omitempty"`
+	// For use by the server. Never set in a response, which has `reason` instead.
+	Cause         QueueCause `protobuf:"varint,16,opt,name=cause,proto3,enum=flotilla.v1.QueueCause" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -882,6 +884,13 @@ func (x *Message) GetTracked() bool {
 		return x.Tracked
 	}
 	return false
+}
+
+func (x *Message) GetCause() QueueCause {
+	if x != nil {
+		return x.Cause
+	}
+	return QueueCause_QUEUE_CAUSE_UNSPECIFIED
 }
 
 // ReceiveMessagesRequest is the request for ReceiveMessages.
@@ -3626,7 +3635,7 @@ var File_flotilla_v1_queue_proto protoreflect.FileDescriptor
 
 const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\n" +
-	"\x17flotilla/v1/queue.proto\x12\vflotilla.v1\x1a\x17flotilla/v1/error.proto\x1a\x17flotilla/v1/fence.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x98\x05\n" +
+	"\x17flotilla/v1/queue.proto\x12\vflotilla.v1\x1a\x17flotilla/v1/cause.proto\x1a\x17flotilla/v1/error.proto\x1a\x17flotilla/v1/fence.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x98\x05\n" +
 	"\rQueueSettings\x129\n" +
 	"\n" +
 	"visibility\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\n" +
@@ -3686,7 +3695,7 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\tduplicate\x18\x02 \x01(\bR\tduplicate\x12(\n" +
 	"\x05error\x18\x03 \x01(\v2\x12.flotilla.v1.ErrorR\x05error\x12\x18\n" +
 	"\areceipt\x18\x04 \x01(\tR\areceipt\x12\x16\n" +
-	"\x06handle\x18\x05 \x01(\tR\x06handle\"\xf9\x04\n" +
+	"\x06handle\x18\x05 \x01(\tR\x06handle\"\xa8\x05\n" +
 	"\aMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04body\x18\x02 \x01(\fR\x04body\x12D\n" +
@@ -3707,7 +3716,8 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x12first_delivered_at\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x10firstDeliveredAt\x121\n" +
 	"\x06due_at\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\x05dueAt\x12/\n" +
 	"\x13schedule_unverified\x18\x0e \x01(\bR\x12scheduleUnverified\x12\x18\n" +
-	"\atracked\x18\x0f \x01(\bR\atracked\x1a=\n" +
+	"\atracked\x18\x0f \x01(\bR\atracked\x12-\n" +
+	"\x05cause\x18\x10 \x01(\x0e2\x17.flotilla.v1.QueueCauseR\x05cause\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x91\x03\n" +
@@ -4024,6 +4034,7 @@ var file_flotilla_v1_queue_proto_goTypes = []any{
 	(*timestamppb.Timestamp)(nil),     // 49: google.protobuf.Timestamp
 	(*Fence)(nil),                     // 50: flotilla.v1.Fence
 	(*Error)(nil),                     // 51: flotilla.v1.Error
+	(QueueCause)(0),                   // 52: flotilla.v1.QueueCause
 }
 var file_flotilla_v1_queue_proto_depIdxs = []int32{
 	48, // 0: flotilla.v1.QueueSettings.visibility:type_name -> google.protobuf.Duration
@@ -4044,84 +4055,85 @@ var file_flotilla_v1_queue_proto_depIdxs = []int32{
 	49, // 15: flotilla.v1.Message.sent_at:type_name -> google.protobuf.Timestamp
 	49, // 16: flotilla.v1.Message.first_delivered_at:type_name -> google.protobuf.Timestamp
 	49, // 17: flotilla.v1.Message.due_at:type_name -> google.protobuf.Timestamp
-	48, // 18: flotilla.v1.ReceiveMessagesRequest.wait:type_name -> google.protobuf.Duration
-	48, // 19: flotilla.v1.ReceiveMessagesRequest.visibility:type_name -> google.protobuf.Duration
-	50, // 20: flotilla.v1.ReceiveMessagesRequest.fence:type_name -> flotilla.v1.Fence
-	7,  // 21: flotilla.v1.ReceiveMessagesResponse.messages:type_name -> flotilla.v1.Message
-	48, // 22: flotilla.v1.AwaitMessagesRequest.wait:type_name -> google.protobuf.Duration
-	50, // 23: flotilla.v1.AckMessagesRequest.fence:type_name -> flotilla.v1.Fence
-	14, // 24: flotilla.v1.AckMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
-	51, // 25: flotilla.v1.ReceiptResult.error:type_name -> flotilla.v1.Error
-	48, // 26: flotilla.v1.NackMessagesRequest.delay:type_name -> google.protobuf.Duration
-	50, // 27: flotilla.v1.NackMessagesRequest.fence:type_name -> flotilla.v1.Fence
-	14, // 28: flotilla.v1.NackMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
-	48, // 29: flotilla.v1.ExtendMessagesRequest.visibility:type_name -> google.protobuf.Duration
-	50, // 30: flotilla.v1.ExtendMessagesRequest.fence:type_name -> flotilla.v1.Fence
-	14, // 31: flotilla.v1.ExtendMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
-	2,  // 32: flotilla.v1.SetQueueRequest.settings:type_name -> flotilla.v1.QueueSettings
-	50, // 33: flotilla.v1.SetQueueRequest.fence:type_name -> flotilla.v1.Fence
-	20, // 34: flotilla.v1.SetQueueRequest.notes:type_name -> flotilla.v1.QueueNotes
-	47, // 35: flotilla.v1.QueueNotes.notes:type_name -> flotilla.v1.QueueNotes.NotesEntry
-	2,  // 36: flotilla.v1.Queue.settings:type_name -> flotilla.v1.QueueSettings
-	49, // 37: flotilla.v1.Queue.oldest_at:type_name -> google.protobuf.Timestamp
-	23, // 38: flotilla.v1.Queue.counts:type_name -> flotilla.v1.QueueCounts
-	22, // 39: flotilla.v1.GetQueueResponse.queue:type_name -> flotilla.v1.Queue
-	20, // 40: flotilla.v1.GetQueueResponse.notes:type_name -> flotilla.v1.QueueNotes
-	22, // 41: flotilla.v1.ListQueuesResponse.queues:type_name -> flotilla.v1.Queue
-	7,  // 42: flotilla.v1.PeekMessagesResponse.messages:type_name -> flotilla.v1.Message
-	50, // 43: flotilla.v1.PurgeQueueRequest.fence:type_name -> flotilla.v1.Fence
-	50, // 44: flotilla.v1.RedriveMessagesRequest.fence:type_name -> flotilla.v1.Fence
-	50, // 45: flotilla.v1.ResumeGroupRequest.fence:type_name -> flotilla.v1.Fence
-	37, // 46: flotilla.v1.GetMessageRequest.came_back:type_name -> flotilla.v1.CameBack
-	7,  // 47: flotilla.v1.GetMessageResponse.message:type_name -> flotilla.v1.Message
-	1,  // 48: flotilla.v1.GetMessageResponse.state:type_name -> flotilla.v1.MessageState
-	49, // 49: flotilla.v1.GetMessageResponse.due_at:type_name -> google.protobuf.Timestamp
-	50, // 50: flotilla.v1.CancelMessageRequest.fence:type_name -> flotilla.v1.Fence
-	37, // 51: flotilla.v1.CancelMessageRequest.came_back:type_name -> flotilla.v1.CameBack
-	48, // 52: flotilla.v1.RescheduleMessageRequest.delay:type_name -> google.protobuf.Duration
-	49, // 53: flotilla.v1.RescheduleMessageRequest.at:type_name -> google.protobuf.Timestamp
-	50, // 54: flotilla.v1.RescheduleMessageRequest.fence:type_name -> flotilla.v1.Fence
-	37, // 55: flotilla.v1.RescheduleMessageRequest.came_back:type_name -> flotilla.v1.CameBack
-	50, // 56: flotilla.v1.RedriveMessageRequest.fence:type_name -> flotilla.v1.Fence
-	4,  // 57: flotilla.v1.QueueService.SendMessages:input_type -> flotilla.v1.SendMessagesRequest
-	8,  // 58: flotilla.v1.QueueService.ReceiveMessages:input_type -> flotilla.v1.ReceiveMessagesRequest
-	10, // 59: flotilla.v1.QueueService.AwaitMessages:input_type -> flotilla.v1.AwaitMessagesRequest
-	12, // 60: flotilla.v1.QueueService.AckMessages:input_type -> flotilla.v1.AckMessagesRequest
-	15, // 61: flotilla.v1.QueueService.NackMessages:input_type -> flotilla.v1.NackMessagesRequest
-	17, // 62: flotilla.v1.QueueService.ExtendMessages:input_type -> flotilla.v1.ExtendMessagesRequest
-	19, // 63: flotilla.v1.QueueService.SetQueue:input_type -> flotilla.v1.SetQueueRequest
-	24, // 64: flotilla.v1.QueueService.GetQueue:input_type -> flotilla.v1.GetQueueRequest
-	26, // 65: flotilla.v1.QueueService.ListQueues:input_type -> flotilla.v1.ListQueuesRequest
-	28, // 66: flotilla.v1.QueueService.PeekMessages:input_type -> flotilla.v1.PeekMessagesRequest
-	30, // 67: flotilla.v1.QueueService.PurgeQueue:input_type -> flotilla.v1.PurgeQueueRequest
-	32, // 68: flotilla.v1.QueueService.RedriveMessages:input_type -> flotilla.v1.RedriveMessagesRequest
-	34, // 69: flotilla.v1.QueueService.ResumeGroup:input_type -> flotilla.v1.ResumeGroupRequest
-	36, // 70: flotilla.v1.QueueService.GetMessage:input_type -> flotilla.v1.GetMessageRequest
-	39, // 71: flotilla.v1.QueueService.CancelMessage:input_type -> flotilla.v1.CancelMessageRequest
-	41, // 72: flotilla.v1.QueueService.RescheduleMessage:input_type -> flotilla.v1.RescheduleMessageRequest
-	43, // 73: flotilla.v1.QueueService.RedriveMessage:input_type -> flotilla.v1.RedriveMessageRequest
-	5,  // 74: flotilla.v1.QueueService.SendMessages:output_type -> flotilla.v1.SendMessagesResponse
-	9,  // 75: flotilla.v1.QueueService.ReceiveMessages:output_type -> flotilla.v1.ReceiveMessagesResponse
-	11, // 76: flotilla.v1.QueueService.AwaitMessages:output_type -> flotilla.v1.AwaitMessagesResponse
-	13, // 77: flotilla.v1.QueueService.AckMessages:output_type -> flotilla.v1.AckMessagesResponse
-	16, // 78: flotilla.v1.QueueService.NackMessages:output_type -> flotilla.v1.NackMessagesResponse
-	18, // 79: flotilla.v1.QueueService.ExtendMessages:output_type -> flotilla.v1.ExtendMessagesResponse
-	21, // 80: flotilla.v1.QueueService.SetQueue:output_type -> flotilla.v1.SetQueueResponse
-	25, // 81: flotilla.v1.QueueService.GetQueue:output_type -> flotilla.v1.GetQueueResponse
-	27, // 82: flotilla.v1.QueueService.ListQueues:output_type -> flotilla.v1.ListQueuesResponse
-	29, // 83: flotilla.v1.QueueService.PeekMessages:output_type -> flotilla.v1.PeekMessagesResponse
-	31, // 84: flotilla.v1.QueueService.PurgeQueue:output_type -> flotilla.v1.PurgeQueueResponse
-	33, // 85: flotilla.v1.QueueService.RedriveMessages:output_type -> flotilla.v1.RedriveMessagesResponse
-	35, // 86: flotilla.v1.QueueService.ResumeGroup:output_type -> flotilla.v1.ResumeGroupResponse
-	38, // 87: flotilla.v1.QueueService.GetMessage:output_type -> flotilla.v1.GetMessageResponse
-	40, // 88: flotilla.v1.QueueService.CancelMessage:output_type -> flotilla.v1.CancelMessageResponse
-	42, // 89: flotilla.v1.QueueService.RescheduleMessage:output_type -> flotilla.v1.RescheduleMessageResponse
-	44, // 90: flotilla.v1.QueueService.RedriveMessage:output_type -> flotilla.v1.RedriveMessageResponse
-	74, // [74:91] is the sub-list for method output_type
-	57, // [57:74] is the sub-list for method input_type
-	57, // [57:57] is the sub-list for extension type_name
-	57, // [57:57] is the sub-list for extension extendee
-	0,  // [0:57] is the sub-list for field type_name
+	52, // 18: flotilla.v1.Message.cause:type_name -> flotilla.v1.QueueCause
+	48, // 19: flotilla.v1.ReceiveMessagesRequest.wait:type_name -> google.protobuf.Duration
+	48, // 20: flotilla.v1.ReceiveMessagesRequest.visibility:type_name -> google.protobuf.Duration
+	50, // 21: flotilla.v1.ReceiveMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	7,  // 22: flotilla.v1.ReceiveMessagesResponse.messages:type_name -> flotilla.v1.Message
+	48, // 23: flotilla.v1.AwaitMessagesRequest.wait:type_name -> google.protobuf.Duration
+	50, // 24: flotilla.v1.AckMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	14, // 25: flotilla.v1.AckMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
+	51, // 26: flotilla.v1.ReceiptResult.error:type_name -> flotilla.v1.Error
+	48, // 27: flotilla.v1.NackMessagesRequest.delay:type_name -> google.protobuf.Duration
+	50, // 28: flotilla.v1.NackMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	14, // 29: flotilla.v1.NackMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
+	48, // 30: flotilla.v1.ExtendMessagesRequest.visibility:type_name -> google.protobuf.Duration
+	50, // 31: flotilla.v1.ExtendMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	14, // 32: flotilla.v1.ExtendMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
+	2,  // 33: flotilla.v1.SetQueueRequest.settings:type_name -> flotilla.v1.QueueSettings
+	50, // 34: flotilla.v1.SetQueueRequest.fence:type_name -> flotilla.v1.Fence
+	20, // 35: flotilla.v1.SetQueueRequest.notes:type_name -> flotilla.v1.QueueNotes
+	47, // 36: flotilla.v1.QueueNotes.notes:type_name -> flotilla.v1.QueueNotes.NotesEntry
+	2,  // 37: flotilla.v1.Queue.settings:type_name -> flotilla.v1.QueueSettings
+	49, // 38: flotilla.v1.Queue.oldest_at:type_name -> google.protobuf.Timestamp
+	23, // 39: flotilla.v1.Queue.counts:type_name -> flotilla.v1.QueueCounts
+	22, // 40: flotilla.v1.GetQueueResponse.queue:type_name -> flotilla.v1.Queue
+	20, // 41: flotilla.v1.GetQueueResponse.notes:type_name -> flotilla.v1.QueueNotes
+	22, // 42: flotilla.v1.ListQueuesResponse.queues:type_name -> flotilla.v1.Queue
+	7,  // 43: flotilla.v1.PeekMessagesResponse.messages:type_name -> flotilla.v1.Message
+	50, // 44: flotilla.v1.PurgeQueueRequest.fence:type_name -> flotilla.v1.Fence
+	50, // 45: flotilla.v1.RedriveMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	50, // 46: flotilla.v1.ResumeGroupRequest.fence:type_name -> flotilla.v1.Fence
+	37, // 47: flotilla.v1.GetMessageRequest.came_back:type_name -> flotilla.v1.CameBack
+	7,  // 48: flotilla.v1.GetMessageResponse.message:type_name -> flotilla.v1.Message
+	1,  // 49: flotilla.v1.GetMessageResponse.state:type_name -> flotilla.v1.MessageState
+	49, // 50: flotilla.v1.GetMessageResponse.due_at:type_name -> google.protobuf.Timestamp
+	50, // 51: flotilla.v1.CancelMessageRequest.fence:type_name -> flotilla.v1.Fence
+	37, // 52: flotilla.v1.CancelMessageRequest.came_back:type_name -> flotilla.v1.CameBack
+	48, // 53: flotilla.v1.RescheduleMessageRequest.delay:type_name -> google.protobuf.Duration
+	49, // 54: flotilla.v1.RescheduleMessageRequest.at:type_name -> google.protobuf.Timestamp
+	50, // 55: flotilla.v1.RescheduleMessageRequest.fence:type_name -> flotilla.v1.Fence
+	37, // 56: flotilla.v1.RescheduleMessageRequest.came_back:type_name -> flotilla.v1.CameBack
+	50, // 57: flotilla.v1.RedriveMessageRequest.fence:type_name -> flotilla.v1.Fence
+	4,  // 58: flotilla.v1.QueueService.SendMessages:input_type -> flotilla.v1.SendMessagesRequest
+	8,  // 59: flotilla.v1.QueueService.ReceiveMessages:input_type -> flotilla.v1.ReceiveMessagesRequest
+	10, // 60: flotilla.v1.QueueService.AwaitMessages:input_type -> flotilla.v1.AwaitMessagesRequest
+	12, // 61: flotilla.v1.QueueService.AckMessages:input_type -> flotilla.v1.AckMessagesRequest
+	15, // 62: flotilla.v1.QueueService.NackMessages:input_type -> flotilla.v1.NackMessagesRequest
+	17, // 63: flotilla.v1.QueueService.ExtendMessages:input_type -> flotilla.v1.ExtendMessagesRequest
+	19, // 64: flotilla.v1.QueueService.SetQueue:input_type -> flotilla.v1.SetQueueRequest
+	24, // 65: flotilla.v1.QueueService.GetQueue:input_type -> flotilla.v1.GetQueueRequest
+	26, // 66: flotilla.v1.QueueService.ListQueues:input_type -> flotilla.v1.ListQueuesRequest
+	28, // 67: flotilla.v1.QueueService.PeekMessages:input_type -> flotilla.v1.PeekMessagesRequest
+	30, // 68: flotilla.v1.QueueService.PurgeQueue:input_type -> flotilla.v1.PurgeQueueRequest
+	32, // 69: flotilla.v1.QueueService.RedriveMessages:input_type -> flotilla.v1.RedriveMessagesRequest
+	34, // 70: flotilla.v1.QueueService.ResumeGroup:input_type -> flotilla.v1.ResumeGroupRequest
+	36, // 71: flotilla.v1.QueueService.GetMessage:input_type -> flotilla.v1.GetMessageRequest
+	39, // 72: flotilla.v1.QueueService.CancelMessage:input_type -> flotilla.v1.CancelMessageRequest
+	41, // 73: flotilla.v1.QueueService.RescheduleMessage:input_type -> flotilla.v1.RescheduleMessageRequest
+	43, // 74: flotilla.v1.QueueService.RedriveMessage:input_type -> flotilla.v1.RedriveMessageRequest
+	5,  // 75: flotilla.v1.QueueService.SendMessages:output_type -> flotilla.v1.SendMessagesResponse
+	9,  // 76: flotilla.v1.QueueService.ReceiveMessages:output_type -> flotilla.v1.ReceiveMessagesResponse
+	11, // 77: flotilla.v1.QueueService.AwaitMessages:output_type -> flotilla.v1.AwaitMessagesResponse
+	13, // 78: flotilla.v1.QueueService.AckMessages:output_type -> flotilla.v1.AckMessagesResponse
+	16, // 79: flotilla.v1.QueueService.NackMessages:output_type -> flotilla.v1.NackMessagesResponse
+	18, // 80: flotilla.v1.QueueService.ExtendMessages:output_type -> flotilla.v1.ExtendMessagesResponse
+	21, // 81: flotilla.v1.QueueService.SetQueue:output_type -> flotilla.v1.SetQueueResponse
+	25, // 82: flotilla.v1.QueueService.GetQueue:output_type -> flotilla.v1.GetQueueResponse
+	27, // 83: flotilla.v1.QueueService.ListQueues:output_type -> flotilla.v1.ListQueuesResponse
+	29, // 84: flotilla.v1.QueueService.PeekMessages:output_type -> flotilla.v1.PeekMessagesResponse
+	31, // 85: flotilla.v1.QueueService.PurgeQueue:output_type -> flotilla.v1.PurgeQueueResponse
+	33, // 86: flotilla.v1.QueueService.RedriveMessages:output_type -> flotilla.v1.RedriveMessagesResponse
+	35, // 87: flotilla.v1.QueueService.ResumeGroup:output_type -> flotilla.v1.ResumeGroupResponse
+	38, // 88: flotilla.v1.QueueService.GetMessage:output_type -> flotilla.v1.GetMessageResponse
+	40, // 89: flotilla.v1.QueueService.CancelMessage:output_type -> flotilla.v1.CancelMessageResponse
+	42, // 90: flotilla.v1.QueueService.RescheduleMessage:output_type -> flotilla.v1.RescheduleMessageResponse
+	44, // 91: flotilla.v1.QueueService.RedriveMessage:output_type -> flotilla.v1.RedriveMessageResponse
+	75, // [75:92] is the sub-list for method output_type
+	58, // [58:75] is the sub-list for method input_type
+	58, // [58:58] is the sub-list for extension type_name
+	58, // [58:58] is the sub-list for extension extendee
+	0,  // [0:58] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_v1_queue_proto_init() }
@@ -4129,6 +4141,7 @@ func file_flotilla_v1_queue_proto_init() {
 	if File_flotilla_v1_queue_proto != nil {
 		return
 	}
+	file_flotilla_v1_cause_proto_init()
 	file_flotilla_v1_error_proto_init()
 	file_flotilla_v1_fence_proto_init()
 	file_flotilla_v1_queue_proto_msgTypes[17].OneofWrappers = []any{}

@@ -316,7 +316,7 @@ export class Queue {
       const receipt = `${delivery}-${messages.length.toString(36)}`;
       this.#given.set(receipt, { message, dueAt });
       if (lease !== 0n) {
-        this.#leases.hang(lease, receipt, () => this.giveBack(receipt, { reason: "the lease ended of who had received it" }));
+        this.#leases.hang(lease, receipt, () => this.giveBack(receipt, { reason: "the consumer's lease ended" }));
       }
       this.#space.at(dueAt, () => this.#look(receipt));
       messages.push({ ...told(message), receipt });
@@ -334,7 +334,7 @@ export class Queue {
   #look(receipt: string): void {
     const { dueAt = Number.POSITIVE_INFINITY } = this.#given.get(receipt) ?? {};
     if (dueAt <= this.#space.clock.now) {
-      this.giveBack(receipt, { reason: "nobody acknowledged it in time" });
+      this.giveBack(receipt, { reason: "the visibility timeout expired" });
     }
   }
 
@@ -413,7 +413,7 @@ export class Queue {
 
   #bury(message: Stored): void {
     this.#leave(message);
-    const reason = message.reason || "it was given back, and nobody said why";
+    const reason = message.reason || "it was nacked without a reason";
     const dead = { deadFrom: this.name, reason, deadDeliveries: message.deliveries };
     this.#queueOf(this.#letters).adopt({ ...message, ...dead, gone: undefined });
   }

@@ -4,6 +4,8 @@
 
 import type { GenEnum, GenFile, GenMessage, GenService } from "@bufbuild/protobuf/codegenv2";
 import { enumDesc, fileDesc, messageDesc, serviceDesc } from "@bufbuild/protobuf/codegenv2";
+import type { QueueCause } from "./cause_pb.js";
+import { file_flotilla_v1_cause } from "./cause_pb.js";
 import type { Duration, Timestamp } from "@bufbuild/protobuf/wkt";
 import { file_google_protobuf_duration, file_google_protobuf_timestamp } from "@bufbuild/protobuf/wkt";
 import type { Message } from "@bufbuild/protobuf";
@@ -12,7 +14,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file flotilla/v1/job.proto.
  */
 export const file_flotilla_v1_job: GenFile = /*@__PURE__*/
-  fileDesc("ChVmbG90aWxsYS92MS9qb2IucHJvdG8SC2Zsb3RpbGxhLnYxIpsDCgNKb2ISCgoCaWQYASABKAQSDQoFcXVldWUYAiABKAkSJAoFc3RhdGUYAyABKA4yFS5mbG90aWxsYS52MS5Kb2JTdGF0ZRIVCg1jdXJyZW50X3F1ZXVlGAQgASgJEisKB3NlbnRfYXQYBSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEioKBmR1ZV9hdBgGIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLgoKc3RhcnRlZF9hdBgHIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLwoLZmluaXNoZWRfYXQYCCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhAKCGF0dGVtcHRzGAkgASgNEikKCGZhaWx1cmVzGAogAygLMhcuZmxvdGlsbGEudjEuSm9iRmFpbHVyZRIQCghwcm9ncmVzcxgLIAEoDBIOCgZyZXN1bHQYDCABKAwSDgoGcmVhc29uGA0gASgJEhMKC3JlcGxhY2VkX2J5GA4gASgEIosBCgpKb2JGYWlsdXJlEg8KB2F0dGVtcHQYASABKA0SLgoKc3RhcnRlZF9hdBgCIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLQoJZmFpbGVkX2F0GAMgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBINCgVlcnJvchgEIAEoCSJ2Cg1HZXRKb2JSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRINCgVxdWV1ZRgCIAEoCRIKCgJpZBgDIAEoBBIOCgZoYW5kbGUYBCABKAkSJwoEd2FpdBgFIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbiIvCg5HZXRKb2JSZXNwb25zZRIdCgNqb2IYASABKAsyEC5mbG90aWxsYS52MS5Kb2IifAoPTGlzdEpvYnNSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRINCgVxdWV1ZRgCIAEoCRIkCgVzdGF0ZRgDIAEoDjIVLmZsb3RpbGxhLnYxLkpvYlN0YXRlEg0KBWxpbWl0GAQgASgNEhIKCnBhZ2VfdG9rZW4YBSABKAkiSwoQTGlzdEpvYnNSZXNwb25zZRIeCgRqb2JzGAEgAygLMhAuZmxvdGlsbGEudjEuSm9iEhcKD25leHRfcGFnZV90b2tlbhgCIAEoCSq/AQoISm9iU3RhdGUSGQoVSk9CX1NUQVRFX1VOU1BFQ0lGSUVEEAASFQoRSk9CX1NUQVRFX0RFTEFZRUQQARITCg9KT0JfU1RBVEVfUkVBRFkQAhIVChFKT0JfU1RBVEVfUlVOTklORxADEhIKDkpPQl9TVEFURV9ET05FEAQSEgoOSk9CX1NUQVRFX0RFQUQQBRIWChJKT0JfU1RBVEVfQ0FOQ0VMRUQQBhIVChFKT0JfU1RBVEVfRVhQSVJFRBAHMqIBCgpKb2JTZXJ2aWNlEkYKBkdldEpvYhIaLmZsb3RpbGxhLnYxLkdldEpvYlJlcXVlc3QaGy5mbG90aWxsYS52MS5HZXRKb2JSZXNwb25zZSIDkAIBEkwKCExpc3RKb2JzEhwuZmxvdGlsbGEudjEuTGlzdEpvYnNSZXF1ZXN0Gh0uZmxvdGlsbGEudjEuTGlzdEpvYnNSZXNwb25zZSIDkAIBYgZwcm90bzM", [file_google_protobuf_duration, file_google_protobuf_timestamp]);
+  fileDesc("ChVmbG90aWxsYS92MS9qb2IucHJvdG8SC2Zsb3RpbGxhLnYxIsMDCgNKb2ISCgoCaWQYASABKAQSDQoFcXVldWUYAiABKAkSJAoFc3RhdGUYAyABKA4yFS5mbG90aWxsYS52MS5Kb2JTdGF0ZRIVCg1jdXJyZW50X3F1ZXVlGAQgASgJEisKB3NlbnRfYXQYBSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEioKBmR1ZV9hdBgGIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLgoKc3RhcnRlZF9hdBgHIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLwoLZmluaXNoZWRfYXQYCCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhAKCGF0dGVtcHRzGAkgASgNEikKCGZhaWx1cmVzGAogAygLMhcuZmxvdGlsbGEudjEuSm9iRmFpbHVyZRIQCghwcm9ncmVzcxgLIAEoDBIOCgZyZXN1bHQYDCABKAwSDgoGcmVhc29uGA0gASgJEhMKC3JlcGxhY2VkX2J5GA4gASgEEiYKBWNhdXNlGA8gASgOMhcuZmxvdGlsbGEudjEuUXVldWVDYXVzZSKzAQoKSm9iRmFpbHVyZRIPCgdhdHRlbXB0GAEgASgNEi4KCnN0YXJ0ZWRfYXQYAiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi0KCWZhaWxlZF9hdBgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDQoFZXJyb3IYBCABKAkSJgoFY2F1c2UYBSABKA4yFy5mbG90aWxsYS52MS5RdWV1ZUNhdXNlInYKDUdldEpvYlJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEg0KBXF1ZXVlGAIgASgJEgoKAmlkGAMgASgEEg4KBmhhbmRsZRgEIAEoCRInCgR3YWl0GAUgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uIi8KDkdldEpvYlJlc3BvbnNlEh0KA2pvYhgBIAEoCzIQLmZsb3RpbGxhLnYxLkpvYiJ8Cg9MaXN0Sm9ic1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEg0KBXF1ZXVlGAIgASgJEiQKBXN0YXRlGAMgASgOMhUuZmxvdGlsbGEudjEuSm9iU3RhdGUSDQoFbGltaXQYBCABKA0SEgoKcGFnZV90b2tlbhgFIAEoCSJLChBMaXN0Sm9ic1Jlc3BvbnNlEh4KBGpvYnMYASADKAsyEC5mbG90aWxsYS52MS5Kb2ISFwoPbmV4dF9wYWdlX3Rva2VuGAIgASgJKr8BCghKb2JTdGF0ZRIZChVKT0JfU1RBVEVfVU5TUEVDSUZJRUQQABIVChFKT0JfU1RBVEVfREVMQVlFRBABEhMKD0pPQl9TVEFURV9SRUFEWRACEhUKEUpPQl9TVEFURV9SVU5OSU5HEAMSEgoOSk9CX1NUQVRFX0RPTkUQBBISCg5KT0JfU1RBVEVfREVBRBAFEhYKEkpPQl9TVEFURV9DQU5DRUxFRBAGEhUKEUpPQl9TVEFURV9FWFBJUkVEEAcyogEKCkpvYlNlcnZpY2USRgoGR2V0Sm9iEhouZmxvdGlsbGEudjEuR2V0Sm9iUmVxdWVzdBobLmZsb3RpbGxhLnYxLkdldEpvYlJlc3BvbnNlIgOQAgESTAoITGlzdEpvYnMSHC5mbG90aWxsYS52MS5MaXN0Sm9ic1JlcXVlc3QaHS5mbG90aWxsYS52MS5MaXN0Sm9ic1Jlc3BvbnNlIgOQAgFiBnByb3RvMw", [file_flotilla_v1_cause, file_google_protobuf_duration, file_google_protobuf_timestamp]);
 
 /**
  * Job is the status of a tracked message.
@@ -118,6 +120,13 @@ export type Job = Message<"flotilla.v1.Job"> & {
    * @generated from field: uint64 replaced_by = 14;
    */
   replacedBy: bigint;
+
+  /**
+   * For use by the server. Never set in a response, which has `reason` instead.
+   *
+   * @generated from field: flotilla.v1.QueueCause cause = 15;
+   */
+  cause: QueueCause;
 };
 
 /**
@@ -160,6 +169,13 @@ export type JobFailure = Message<"flotilla.v1.JobFailure"> & {
    * @generated from field: string error = 4;
    */
   error: string;
+
+  /**
+   * For use by the server. Never set in a response, which has `error` instead.
+   *
+   * @generated from field: flotilla.v1.QueueCause cause = 5;
+   */
+  cause: QueueCause;
 };
 
 /**
