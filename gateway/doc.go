@@ -1,6 +1,6 @@
-// Package gateway is the API server. It serves Connect, gRPC and gRPC-Web (internal/connectapi) and plain HTTP
-// (rest) on one port, and provides the handler of the operator port. Every call passes through the middleware in
-// intercept. The gateway is stateless, so any node can serve any tenant.
+// Package gateway is the API server. It serves Connect, gRPC and gRPC-Web (protocols/connectapi) and plain HTTP
+// (protocols/rest) on one port, and provides the handler of the operator port. Every call passes through the middleware in
+// pipeline/intercept. The gateway is stateless, so any node can serve any tenant.
 //
 // # The life of a credential
 //
