@@ -398,7 +398,7 @@ chaos-operations: ## Run SCHEDULES (100) random schedules of backups, moves and 
 	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_PLANTED_BUGS=1 $(GO) test -timeout 60m -count 1 -v -run '^TestPlanted(BugsInAdminOperations|BackupBugs|WatchBugs|ReplicaDivergences)AreDetected$$' ./tests/chaos
 
 .PHONY: test-upgrade
-test-upgrade: $(RELEASED:%=bin/released/%/flotilla) ## Test a rolling upgrade from each release, under load
+test-upgrade: $(RELEASED:%=bin/released/%/flotilla) ## Test an upgrade from each release, under load
 	@status=0; for before in $(abspath $^); do \
 		echo "upgrade from $$before"; \
 		$(TEST_BUILD) FLOTILLA_BEFORE="$$before" $(GO) test -count 1 -v -run TestUpgrade ./tests/chaos || status=1; \

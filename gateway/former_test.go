@@ -10,9 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/gateway"
-	"github.com/flotillakv/flotilla/placement/catalog/catalogtest"
-	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/shardstest"
 )
 
@@ -60,7 +57,6 @@ func TestRecreatedNamespace(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	shardstest.RaiseLevel(t, s.host, 2)
-	require.NoError(t, s.catalog.UpgradeAlone(t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.Level, Version: "new"}))
 	call := func(method, body string) map[string]any {
 		t.Helper()
 		status, answer := s.send(http.MethodPost, "/flotilla.v1."+method, body)

@@ -28,6 +28,11 @@ type Health interface {
 	Ready() error
 	// Status returns a value that is served as JSON.
 	Status() any
+	// CutOff returns an error if the node has lost contact with all shards. That fails /readyz?exclude=quorum, because the node then
+	// has no other shards to serve.
+	CutOff() error
+	// Inspect profiles the node for profileSeconds, and returns its diagnostic files by name. Only local callers can use it.
+	Inspect(ctx context.Context, profileSeconds uint32) map[string][]byte
 }
 
 // DiskError means that a node is not ready, but still serves the requests that its disk allows. /readyz?exclude=disk
@@ -37,9 +42,10 @@ type DiskError string
 func (e DiskError) Error() string { return string(e) }
 
 // QuorumError means that a node has caught up, and is now unready because some shard has no leader.
-// /readyz?exclude=quorum ignores it, because the node still serves the other shards.
+// /readyz?exclude=quorum ignores it, because the node still serves the other shards. It also covers a wait for other nodes to be
+// upgraded, which must not block their rollout.
 type QuorumError struct {
-	// Cause names the shard.
+	// Cause names the shard or the upgrade.
 	Cause error
 	// Otherwise is the node's readiness apart from that.
 	Otherwise error
@@ -52,16 +58,6 @@ func (e *QuorumError) Unwrap() error { return e.Cause }
 
 // ErrReadOnly means that the node serves everything except writes.
 var ErrReadOnly error = DiskError("read-only: the disk is nearly full")
-
-// partitionAware is a Health that knows whether its node is cut off from all shards. That fails /readyz?exclude=quorum, because the
-// node then has no other shards to serve.
-type partitionAware interface{ CutOff() error }
-
-// Inspected is a Health that also serves diagnostics to local callers, at /debug/inspect.
-type Inspected interface {
-	// Inspect profiles the node for profileSeconds, and returns its diagnostic files by name.
-	Inspect(ctx context.Context, profileSeconds uint32) map[string][]byte
-}
 
 // OpsHandler serves the operator port: /healthz (liveness), /readyz (readiness), /status, /metrics, /debug/pprof,
 // /console, and gRPC health checks and reflection. These are unauthenticated, so bind the port to loopback or a
@@ -79,8 +75,8 @@ func OpsHandler(health Health, metrics prometheus.Gatherer, admin http.Handler, 
 		if errors.As(err, new(DiskError)) && slices.Contains(excluded, "disk") {
 			err = nil
 		}
-		if node, ok := health.(partitionAware); ok && err == nil && slices.Contains(excluded, "quorum") {
-			err = node.CutOff()
+		if err == nil && slices.Contains(excluded, "quorum") {
+			err = health.CutOff()
 		}
 		if err != nil {
 			writeText(w, http.StatusServiceUnavailable, err.Error())
@@ -94,13 +90,11 @@ func OpsHandler(health Health, metrics prometheus.Gatherer, admin http.Handler, 
 	})
 	mux.Handle("GET /status/cluster", intercept.NotStored(admin))
 	mux.Handle("GET /metrics", checkTextQuery(promhttp.HandlerFor(metrics, promhttp.HandlerOpts{})))
-	if node, ok := health.(Inspected); ok {
-		mux.Handle("GET /debug/inspect", fromHere(func(w http.ResponseWriter, r *http.Request) {
-			seconds, _ := strconv.ParseUint(r.URL.Query().Get("seconds"), 10, 32) // defaults to 0
-			w.Header().Set("Content-Type", "application/json")
-			_ = json.NewEncoder(w).Encode(node.Inspect(r.Context(), uint32(seconds)))
-		}))
-	}
+	mux.Handle("GET /debug/inspect", fromHere(func(w http.ResponseWriter, r *http.Request) {
+		seconds, _ := strconv.ParseUint(r.URL.Query().Get("seconds"), 10, 32) // defaults to 0
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(health.Inspect(r.Context(), uint32(seconds)))
+	}))
 	mux.Handle("GET /debug/pprof/", fromHere(pprof.Index))
 	mux.Handle("GET /debug/pprof/cmdline", fromHere(pprof.Cmdline))
 	mux.Handle("GET /debug/pprof/profile", fromHere(pprof.Profile))

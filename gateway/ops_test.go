@@ -20,8 +20,11 @@ import (
 // wellNode is a healthy fake node.
 type wellNode struct{}
 
-func (wellNode) Ready() error { return nil }
-func (wellNode) Status() any  { return nil }
+func (wellNode) Ready() error  { return nil }
+func (wellNode) Status() any   { return nil }
+func (wellNode) CutOff() error { return nil }
+
+func (wellNode) Inspect(context.Context, uint32) map[string][]byte { return nil }
 
 func TestOperatorPortValidatesQueryParameters(t *testing.T) {
 	t.Parallel()
@@ -126,13 +129,9 @@ type node struct {
 
 func (n node) Ready() error { return n.ready() }
 
-type inspectedNode struct{ wellNode }
-
-func (inspectedNode) Inspect(context.Context, uint32) map[string][]byte { return nil }
-
 func TestNodeInspectionEndpointAcceptsOnlyLoopbackClients(t *testing.T) {
 	t.Parallel()
-	ops := gateway.OpsHandler(inspectedNode{}, prometheus.NewRegistry(), http.NotFoundHandler(), intercept.Proxies{})
+	ops := gateway.OpsHandler(wellNode{}, prometheus.NewRegistry(), http.NotFoundHandler(), intercept.Proxies{})
 	for peer, want := range map[string]int{"127.0.0.1:4000": http.StatusOK, "192.0.2.1:4000": http.StatusForbidden} {
 		request, answer := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/debug/inspect", http.NoBody), httptest.NewRecorder()
 		request.RemoteAddr = peer

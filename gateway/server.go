@@ -24,6 +24,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/services/console"
 	"github.com/flotillakv/flotilla/gateway/services/push"
 	"github.com/flotillakv/flotilla/gateway/services/scrape"
+	"github.com/flotillakv/flotilla/gateway/services/sso"
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/watch"
@@ -69,9 +70,9 @@ type Config struct {
 	// InFlight limits the memory of calls in progress. It may be nil.
 	InFlight *inflight.Limiter
 	// Pusher serves push targets. By default, targets can be managed and tested, but no messages are delivered.
-	Pusher *Pusher
+	Pusher *push.Sender
 	// SSO serves single sign-on. It may be nil.
-	SSO *SSO
+	SSO *sso.Service
 }
 
 // A Server serves the API.
@@ -96,7 +97,7 @@ func New(
 		cfg.Ready = func() error { return nil }
 	}
 	if cfg.Pusher == nil {
-		cfg.Pusher = NewPusher(PushConfig{ClusterID: cfg.ClusterID, Exec: kv, Catalog: cat, Log: log})
+		cfg.Pusher = push.NewSender(push.Config{ClusterID: cfg.ClusterID, Exec: kv, Catalog: cat, Log: log})
 	}
 	s := &Server{middleware: intercept.NewMiddleware(intercept.Config{
 		Authenticator: authenticator, Meter: kv.Meter(), Top: kv.Top(), Metrics: metrics, Log: log, Tracing: cfg.Tracing, InFlight: cfg.InFlight,
@@ -143,12 +144,6 @@ func New(
 // Serve serves on a listener until Stop.
 func (s *Server) Serve(listener net.Listener) error {
 	return intercept.Serve(s.http, meter.Listener(listener))
-}
-
-// ServeHTTP serves on a listener, with TLS if the server is configured for it. It always returns an error, which
-// is http.ErrServerClosed after a shutdown.
-func ServeHTTP(server *http.Server, listener net.Listener) error {
-	return cmp.Or(intercept.Serve(server, listener), http.ErrServerClosed)
 }
 
 // Stop waits for running requests until ctx is done. Pipelines finish the operations that they have accepted, and

@@ -5,10 +5,6 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// LinksLevel is the feature level of the first version that monitors its network links to other nodes. The feature stores no
-// data, so it depends only on the level that each node supports, and not on the cluster's feature level.
-const LinksLevel = 11
-
 // Links reports the state of the network between nodes.
 type Links interface {
 	// Reachable reports whether this node has a route to another.
@@ -17,10 +13,6 @@ type Links interface {
 	CutFrom(node string) int
 	// SlowDisk reports whether another node's Raft log is slow, or the node is unreliable in another way.
 	SlowDisk(node string) bool
-}
-
-// selfAssessing is an optional interface of Links.
-type selfAssessing interface {
 	// GivesUpLeaders reports whether this node has recently been cut off, lossy or much slower than its peers.
 	GivesUpLeaders() bool
 }
@@ -50,8 +42,7 @@ func (o agentView) avoidBrokenLinks(shard shards.ShardID, placed *internalv1.Pla
 // leaveUnreliableNode transfers leadership to a reliable voter, if this node is unreliable or its disk is very slow. Like
 // avoidBrokenLinks, it does not change the placement record.
 func (o agentView) leaveUnreliableNode(shard shards.ShardID, placed *internalv1.PlacementRecord, here local) action {
-	self, ok := o.links.(selfAssessing)
-	if unreliable := here.verySlowDisk || ok && self.GivesUpLeaders(); o.links == nil || !unreliable {
+	if o.links == nil || !here.verySlowDisk && !o.links.GivesUpLeaders() {
 		return action{}
 	}
 	return o.substitute(shard, placed, here, func(standing) bool { return true })
@@ -84,9 +75,8 @@ func (o agentView) keepsLeading(placed *internalv1.PlacementRecord) bool {
 }
 
 // maySubstitute reports whether a node may lead in place of the assigned leader. The node must not be drained, stopping or low on
-// disk space. It must also support LinksLevel, because an older version would transfer leadership straight back to the assigned
-// leader.
+// disk space.
 func (a *Agent) maySubstitute(node string) bool {
 	record := a.directory.Node(node)
-	return record.GetState() == internalv1.NodeState_NODE_STATE_ACTIVE && record.GetDrain() == nil && record.GetLevel() >= LinksLevel
+	return record.GetState() == internalv1.NodeState_NODE_STATE_ACTIVE && record.GetDrain() == nil
 }

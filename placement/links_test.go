@@ -23,16 +23,17 @@ type probed struct {
 	slow string
 }
 
+func (probed) GivesUpLeaders() bool        { return false }
 func (p probed) SlowDisk(node string) bool { return strings.Contains(p.slow, node) }
 
 func TestLeadershipAvoidsBrokenLinksAndSlowDisks(t *testing.T) {
 	t.Parallel()
 	// In each case, node "a" is the leader. The want field names the node to which it should transfer leadership.
 	for name, test := range map[string]struct {
-		cuts                         cuts
-		assigned, drained, old, want string
-		slow                         string
-		slowDisk, verySlowDisk       bool
+		cuts                    cuts
+		assigned, drained, want string
+		slow                    string
+		slowDisk, verySlowDisk  bool
 	}{
 		"leaves a very slow disk":           {assigned: "a", slowDisk: true, verySlowDisk: true, slow: "b", want: "c"},
 		"stays if all disks are slow":       {assigned: "a", slowDisk: true, verySlowDisk: true, slow: "bc"},
@@ -45,19 +46,15 @@ func TestLeadershipAvoidsBrokenLinksAndSlowDisks(t *testing.T) {
 		"avoids an unreachable node":        {cuts: cuts{"b": -1}, assigned: "b"},
 		"avoids a drained node":             {cuts: cuts{"a": 1, "b": 1}, assigned: "a", drained: "c"},
 		"leaves a drained node":             {cuts: cuts{"b": 1, "c": 1}, assigned: "b", drained: "a", want: "b"},
-		"avoids a node of an older version": {cuts: cuts{"a": 1, "b": 1}, assigned: "a", old: "c"},
 	} {
 		placed := &internalv1.PlacementRecord{LeaderNodeId: test.assigned}
 		nodes := make(map[string]*internalv1.NodeRecord)
 		for i, id := range []string{"a", "b", "c"} {
 			placed.Replicas = append(placed.Replicas, &internalv1.ReplicaRecord{ReplicaId: uint64(i + 1), NodeId: id, State: internalv1.ReplicaState_REPLICA_STATE_VOTER})
-			nodes[id] = &internalv1.NodeRecord{State: internalv1.NodeState_NODE_STATE_ACTIVE, Level: LinksLevel}
+			nodes[id] = &internalv1.NodeRecord{State: internalv1.NodeState_NODE_STATE_ACTIVE}
 		}
 		if test.drained != "" {
 			nodes[test.drained].Drain = &internalv1.NodeDrain{}
-		}
-		if test.old != "" {
-			nodes[test.old].Level--
 		}
 		directory := cluster.NewDirectory()
 		directory.Seed(&internalv1.Directory{Revision: 1, Nodes: nodes})
@@ -93,7 +90,7 @@ func TestLeadershipTransfersFollowThePreferredRegions(t *testing.T) {
 		}
 		nodes := make(map[string]*internalv1.NodeRecord)
 		for _, id := range []string{"a", "b", "c", "d"} {
-			nodes[id] = &internalv1.NodeRecord{State: internalv1.NodeState_NODE_STATE_ACTIVE, Level: LinksLevel, Region: id}
+			nodes[id] = &internalv1.NodeRecord{State: internalv1.NodeState_NODE_STATE_ACTIVE, Region: id}
 		}
 		if test.drained != "" {
 			nodes[test.drained].Drain = &internalv1.NodeDrain{}

@@ -66,7 +66,7 @@ const (
 type Reaper struct {
 	self      string
 	leaders   Leaders
-	deletions bulkDeletions
+	deletions Deletions
 	log       *slog.Logger
 	purged    prometheus.Counter
 	failures  *cleanupFailures
@@ -75,7 +75,7 @@ type Reaper struct {
 // NewReaper returns the reaper for the node with the given ID.
 func NewReaper(self string, leaders Leaders, deletions Deletions, log *slog.Logger) *Reaper {
 	return &Reaper{
-		self: self, leaders: leaders, deletions: inBulk(deletions), log: log, failures: newCleanupFailures(log),
+		self: self, leaders: leaders, deletions: deletions, log: log, failures: newCleanupFailures(log),
 		purged: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "flotilla_placement_purged_namespaces_total",
 			Help: "Deleted namespaces whose data was removed while this node led the system shard.",

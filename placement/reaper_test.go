@@ -55,18 +55,34 @@ func (d *deletions) DueTenants(_ context.Context, limit uint64) (list []tenancy.
 	return list[:min(len(list), int(limit))], nil
 }
 
-func (d *deletions) EraseTenant(_ context.Context, tenant tenancy.TenantID) (done bool, err error) {
+func (d *deletions) EraseBatch(_ context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, _ []namespaces.Purge, _ error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if tenant == stuckTenant {
-		return false, errDown
+	for _, tenant := range tenants {
+		if tenant == stuckTenant {
+			return gone, nil, errDown
+		}
+		if d.tenants[tenant]--; d.tenants[tenant] <= 0 {
+			delete(d.tenants, tenant)
+			gone = append(gone, tenant)
+		}
 	}
-	if d.tenants[tenant]--; d.tenants[tenant] <= 0 {
-		delete(d.tenants, tenant)
-		return true, nil
-	}
-	return false, nil
+	return gone, nil, nil
 }
+
+func (d *deletions) PurgedAll(_ context.Context, list []namespaces.Purge) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, p := range list {
+		delete(d.purges, p.Namespace)
+	}
+	return nil
+}
+
+func (*deletions) SaveStoredUsage(context.Context, []namespaces.Purge) error { return nil }
+func (*deletions) ManyTenantsDue() <-chan struct{}                           { return nil }
+func (*deletions) Index(context.Context) (bool, error)                       { return false, nil }
+func (*deletions) ForgetChanges(context.Context) (bool, error)               { return false, nil }
 
 func (d *deletions) Purges(_ context.Context, limit uint64) (list []namespaces.Purge, err error) {
 	d.mu.Lock()
@@ -102,13 +118,6 @@ func (d *deletions) DropSlice(_ context.Context, p namespaces.Purge, rows uint32
 	d.slices[p.Namespace]++
 	d.purges[p.Namespace] = max(d.purges[p.Namespace], 1) - 1
 	return d.purges[p.Namespace] > 0, nil
-}
-
-func (d *deletions) Purged(_ context.Context, p namespaces.Purge) error {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	delete(d.purges, p.Namespace)
-	return nil
 }
 
 func (d *deletions) ForgetKeyUses(context.Context) (bool, error) {
@@ -250,13 +259,13 @@ func TestPurgingSkipsUnreachableShards(t *testing.T) {
 }
 
 // atomicErasing fails a whole batch if one of its tenants fails, as a transaction does.
-type atomicErasing struct{ oneByOne }
+type atomicErasing struct{ *deletions }
 
 func (d atomicErasing) EraseBatch(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, purges []namespaces.Purge, err error) {
 	if slices.Contains(tenants, stuckTenant) {
 		return nil, nil, errDown
 	}
-	return d.oneByOne.EraseBatch(ctx, tenants)
+	return d.deletions.EraseBatch(ctx, tenants)
 }
 
 func TestTenantThatCannotBeErasedDoesNotBlockOthers(t *testing.T) {
@@ -267,7 +276,7 @@ func TestTenantThatCannotBeErasedDoesNotBlockOthers(t *testing.T) {
 		for i := range 20 {
 			d.tenants[tenancy.TenantID(fmt.Sprint("tenant-", i))] = 1
 		}
-		stop := reap(t, &leading{node: "a"}, atomicErasing{oneByOne{d}}, "a")
+		stop := reap(t, &leading{node: "a"}, atomicErasing{d}, "a")
 		<-time.After(10 * time.Minute)
 		stop()
 		require.Equal(t, map[tenancy.TenantID]int{stuckTenant: 1}, d.tenants)
@@ -334,7 +343,7 @@ func TestPurgingBacksOffAfterTwoSlowCatalogListings(t *testing.T) {
 
 // failingDrops is a fake catalog that fails every delete command, and counts the attempts.
 type failingDrops struct {
-	Deletions
+	*deletions
 	err      error
 	attempts atomic.Int64
 }
@@ -347,7 +356,7 @@ func (d *failingDrops) DropSlice(context.Context, namespaces.Purge, uint32) (boo
 func TestPurgeDoesNotMistakeARestoreInProgressForAnOutage(t *testing.T) {
 	t.Parallel()
 	for err, batches := range map[error]int{purge.ErrRestoring: 3, errDown: 1} {
-		d := &failingDrops{err: err}
+		d := &failingDrops{deletions: newDeletions(), err: err}
 		_, busy := NewReaper("here", leads("here"), d, slog.New(slog.DiscardHandler)).purge(t.Context(), make([]namespaces.Purge, 3*purgesAtOnce))
 		require.False(t, busy)
 		require.EqualValues(t, batches*purgesAtOnce, d.attempts.Load())

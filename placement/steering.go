@@ -115,9 +115,6 @@ func (s *Steering) Resume(ctx context.Context) error {
 	})
 }
 
-// regionsLevel is the feature level from which all nodes follow the preferred regions when they choose a leader.
-const regionsLevel = 11
-
 // PreferRegions sets the regions that should lead the shards, best first. An empty list clears the preference. The names are
 // not case-sensitive.
 func (s *Steering) PreferRegions(ctx context.Context, regions []string) error {
@@ -129,9 +126,6 @@ func (s *Steering) PreferRegions(ctx context.Context, regions []string) error {
 		cluster := proto.CloneOf(records.Directory.GetCluster())
 		if slices.Equal(cluster.GetPreferredRegions(), regions) {
 			return "", "", nil
-		}
-		if cluster.GetLevel() < regionsLevel {
-			return "", "", &shards.LevelError{Needs: regionsLevel, Has: cluster.GetLevel()}
 		}
 		if err := plan.MayPrefer(ViewOf(records, s.now()), regions); err != nil {
 			return "", "", refused("cannot set the preferred regions", err)

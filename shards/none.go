@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/shards/watch"
+	"github.com/flotillakv/flotilla/tenancy"
 )
 
 // None stands in for host.Host on a node that has no replicas. It rejects every request with ErrShardNotFound.
@@ -36,3 +37,15 @@ func (None) Leader(ShardID) (node string, term uint64) { return "", 0 }
 func (None) Presentable(ShardID) bool { return false }
 
 func notFound(id ShardID) error { return fmt.Errorf("shard %d: %w", id, ErrShardNotFound) }
+
+// LeadsQuorum always returns false.
+func (None) LeadsQuorum(ShardID) bool { return false }
+
+// RoundTrip always reports that the time is unknown.
+func (None) RoundTrip(ShardID) time.Duration { return 0 }
+
+// OverlapInterval always returns 0.
+func (None) OverlapInterval(ShardID) time.Duration { return 0 }
+
+// WatchUsage reports no watches.
+func (None) WatchUsage(tenancy.TenantID) (watches, streams int) { return 0, 0 }

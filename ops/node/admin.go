@@ -62,7 +62,7 @@ func (a *adminService) start(ctx context.Context) (func() error, error) {
 	_, handler := admin.Handler(a.config())
 	mux := http.NewServeMux()
 	mux.Handle("/", handler)
-	a.middleware.sso.MountOperators(mux, a.clusterID(), a.middleware.requests)
+	a.middleware.sso.MountOperators(mux, a.clusterID(), a.checkServing, a.middleware.requests)
 	a.handler.Store(mux)
 	return func() error {
 		a.handler.Store(nil)

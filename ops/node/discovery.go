@@ -57,6 +57,9 @@ func (d *discovery) openDataDir(ctx context.Context) (func() error, error) {
 	if err == nil && !known {
 		err = cmp.Or(d.checkRootKey(), d.peers.auth.check(true))
 	}
+	if err == nil {
+		err = d.checkHoldBeforeOpening(ctx, cluster)
+	}
 	if err == nil && !known && !d.bootstraps {
 		err = datadir.EndFounding(d.cfg.DataDir) // an earlier start may have stopped before it wrote an identity
 	}

@@ -25,7 +25,8 @@
 //  6. Upgrades. The oldest version determines the cluster's feature level. Commands that require a higher level are
 //     rejected before they are proposed, because a replica halts on an unknown command. Changes to existing commands
 //     or to the state machine's own behavior take effect with RaiseLevel, which the shard's leader proposes once the
-//     level is reached. Otherwise, replicas on older nodes would diverge (R4).
+//     level is reached. Otherwise, replicas on older nodes would diverge (R4). Below
+//     machine.LevelServing, the node serves no clients and starts little background work (serving_level.go).
 //  7. Losing leadership. A deposed leader reports unknown outcomes to its callers as soon as it has caught up with
 //     the new leader. A node that is shutting down transfers its leadership first.
 package node

@@ -21,9 +21,10 @@ func newEtcdServer(n *Node, p *port) (server, error) {
 	cfg.TLS, cfg.Proxies, cfg.Origins = p.tls, n.middleware.proxies, n.local.cfg.Gateway.Origins
 	cfg.ClusterID, cfg.NodeID = n.local.clusterID(), n.local.id()
 	cfg.Members, cfg.TempDir, cfg.Unread, cfg.InFlight = n.etcdMembers, n.local.dir.Path(), n.middleware.unread, n.middleware.inFlight
-	cfg.Ready, cfg.Tracing, cfg.Access = n.health.settled, n.telemetry.tracing, n.telemetry.access
+	cfg.Tracing, cfg.Access = n.telemetry.tracing, n.telemetry.access
 	cfg.Catalog, cfg.Operators = n.routing.catalog, etcdOperators(n.local.cfg.EtcdOperators)
-	cfg.HandshakeFailed, cfg.Level = p.handshakes.failed, n.local.directory.Level
+	cfg.HandshakeFailed = p.handshakes.failed
+	cfg.Ready = func() error { return cmp.Or(n.health.settled(), n.local.checkServing()) }
 	var err error
 	if cfg.Namespaces, err = etcdNamespaces(n.local.cfg.EtcdServerNames, p); err != nil {
 		return nil, err
@@ -123,9 +124,6 @@ func (n *Node) etcdMembers() []etcd.Member {
 
 // noReplicas is the etcd.Node of a gateway-only node.
 type noReplicas struct{}
-
-// Term implements etcd.Node.
-func (noReplicas) Term(shards.ShardID) uint64 { return 0 }
 
 // ShardStatus implements etcd.Node.
 func (noReplicas) ShardStatus(shards.ShardID) (shards.ReplicaStatus, bool) {

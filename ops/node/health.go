@@ -74,7 +74,8 @@ func (h *health) ready() error {
 		}
 		h.filled.Store(len(records.GetNodes()) >= h.cfg.BootstrapExpect) // shards get their replicas once there are enough nodes
 	}
-	if err := h.halted(); err != nil {
+	// Neither ends before a rollout has reached the other nodes, so the probe of the Helm chart must ignore them.
+	if err := cmp.Or(h.halted(), h.checkServing()); err != nil {
 		return &gateway.QuorumError{Cause: err, Otherwise: h.writable()}
 	}
 	return h.writable() // last, because a probe can exclude this check

@@ -149,9 +149,12 @@ type linkNetwork struct{ *peerClient }
 func (n linkNetwork) Self() string { return n.id() }
 
 func (n linkNetwork) Endpoints() (list []links.Endpoint) {
+	if n.checkServing() != nil { // older nodes do not respond to probes
+		return nil
+	}
 	for id, recorded := range n.directory.Nodes() {
 		record := n.announced.current(id, recorded)
-		if id == n.id() || recorded.GetState() == internalv1.NodeState_NODE_STATE_REMOVED || record.GetLevel() < placement.LinksLevel {
+		if id == n.id() || recorded.GetState() == internalv1.NodeState_NODE_STATE_REMOVED {
 			continue
 		}
 		list = append(list,

@@ -216,13 +216,13 @@ func (n *Node) OperatorFile() string { return n.admin.operatorFile() }
 // disk, or a catalog that has not been read yet.
 func (n *Node) Ready() error { return n.health.ready() }
 
-// CutOff returns an error if the node has lost contact with the quorums of all shards.
+// CutOff implements gateway.Health. It returns an error if the node has lost contact with the quorums of all shards.
 func (n *Node) CutOff() error { return n.peers.cutOff() }
 
 // Status implements gateway.Health.
 func (n *Node) Status() any { return n.health.status() }
 
-// Inspect implements gateway.Inspected. It works during startup and without other nodes. Profiles contain
+// Inspect implements gateway.Health. It works during startup and without other nodes. Profiles contain
 // function names and counts, but no memory contents.
 func (n *Node) Inspect(ctx context.Context, profileSeconds uint32) map[string][]byte {
 	return n.inspector.inspect(ctx, profileSeconds)
@@ -233,7 +233,7 @@ func (n *Node) adminConfig() admin.Config {
 		Loads: n.load.cluster, ShortenLog: n.storage.shortenLogOf, Inspect: n.inspector.inspectionOf, Scrub: n.scrubs.checkOf, Policy: n.local.cfg.policy(),
 		Catalog: n.routing.catalog, ClusterID: n.local.clusterID(), KV: n.routing.exec, Guard: n.middleware.loginLimiter, Metrics: n.middleware.requests, Now: n.local.cfg.System.Now, Log: n.local.log,
 		Sessions: n.middleware.sso, Warnings: n.peers.linkWarnings, Status: n.surveyor.status,
-		AskReplica: n.halts.ask, Directory: n.local.directory,
+		AskReplica: n.halts.ask, Directory: n.local.directory, Serving: n.local.checkServing,
 	}
 	if n.storage.host != nil {
 		cfg.Leader = n.storage.leaderOf
@@ -267,8 +267,8 @@ func (n *Node) startPlacement(ctx context.Context) (func() error, error) {
 	id, cfg, log := local.id(), local.cfg, local.log
 	n.load.cluster = placement.NewLoads(local.directory, n.load.of)
 	tasks := []func(context.Context) error{cat.Run, local.saveDirectory, n.middleware.keyUses.Run, n.load.run, n.certs.watchExpiry}
-	tasks = append(tasks, (&rootKeyWatcher{local, cat, n.adminConfig}).run)
-	tasks = append(tasks, n.certs.closeRevoked, n.registration.recordCertificates, n.surveyor.run)
+	tasks = append(tasks, n.certs.closeRevoked, n.registration.recordCertificates, n.surveyor.run, local.logUpgrade)
+	tasks = append(tasks, local.whenServing((&rootKeyWatcher{local, cat, n.adminConfig}).run)...)
 	if host != nil {
 		agent := placement.NewAgent(id, n.storage.repair.GuardedHost(ctx, n.rollback.GuardedHost()), cat, local.directory, log).WithLinks(n.peers.links)
 		for _, r := range append(local.dir.Replicas(), local.dir.Outdated()...) {
@@ -282,17 +282,18 @@ func (n *Node) startPlacement(ctx context.Context) (func() error, error) {
 		}
 		reportHealth := func(ctx context.Context) error { return n.peers.reportHealth(ctx, host) }
 		skipLost := func(ctx context.Context) error { return n.rollback.SkipLost(ctx, cat) }
-		tasks = append(tasks, agent.Run, reportHealth, skipLost, n.scrubs.files.Run, n.scrubs.rows.Run, rebuilder.Run,
+		tasks = append(tasks, agent.Run, reportHealth, skipLost, n.scrubs.files.Run, rebuilder.Run)
+		tasks = append(tasks, local.whenServing(n.scrubs.rows.Run,
 			placement.NewReaper(id, host, cat, log).WithMetrics(local.metrics).Run,
-			placement.NewMover(id, host, cat, n.load.cluster, local.clusterTime.Now, log).WithPolicy(cfg.policy()).Run)
-		tasks = append(tasks, n.load.totalsTasks()...)
+			placement.NewMover(id, host, cat, n.load.cluster, local.clusterTime.Now, log).WithPolicy(cfg.policy()).Run)...)
+		tasks = append(tasks, local.whenServing(n.load.totalsTasks()...)...)
 	}
 	if host != nil && cfg.Backups.To != "" {
 		backUp, err := newBackupTask(local, host, cat, n.adminConfig(), n.check)
 		if err != nil {
 			return nil, err
 		}
-		tasks = append(tasks, backUp)
+		tasks = append(tasks, local.whenServing(backUp)...)
 	}
 	if host != nil && !cfg.standalone() {
 		loop := placement.NewLoop(id, host, cat, local.directory, n.load.cluster, cfg.policy(), local.metrics, local.clusterTime.Now, log)

@@ -5,9 +5,10 @@ import (
 	"fmt"
 	"net/netip"
 
-	"github.com/flotillakv/flotilla/gateway"
 	"github.com/flotillakv/flotilla/gateway/outbound/webhook"
+	"github.com/flotillakv/flotilla/gateway/services/push"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/tenancy"
 )
 
 // pushConcurrencyMin leaves each of the sender's pools a useful size.
@@ -21,7 +22,7 @@ type Push struct {
 	Allow []string
 	// Proxy is the URL of an egress proxy.
 	Proxy string
-	// Concurrency limits the node's concurrent requests. Default gateway.PushConcurrencyDefault.
+	// Concurrency limits the node's concurrent requests. Default push.ConcurrencyDefault.
 	Concurrency int
 }
 
@@ -46,27 +47,35 @@ func (p Push) policy() (policy webhook.Policy, err error) {
 	return policy, nil
 }
 
-func (r *routing) newPusher() (*gateway.Pusher, error) {
+func (r *routing) newPusher() (*push.Sender, error) {
 	policy, err := r.cfg.Push.policy()
 	if err != nil {
 		return nil, err
 	}
-	cfg := gateway.PushConfig{
+	cfg := push.Config{
 		Off: r.cfg.Push.Off, Concurrency: r.cfg.Push.Concurrency, HTTP: webhook.Config{Policy: policy, Dial: r.cfg.System.DialTarget},
 		ClusterID: r.clusterID(), NodeID: r.id(), Exec: r.exec, Catalog: r.catalog, Metrics: r.metrics, Log: r.log,
 	}
 	if !r.cfg.standalone() {
 		cfg.Nodes, cfg.Peer = r.directory.Nodes, r.peers.pool.Membership
 	}
-	return gateway.NewPusher(cfg), nil
+	return push.NewSender(cfg), nil
 }
 
 // startPush starts delivering to push targets. In a shutdown, their requests get as much time as client calls.
 func (r *routing) startPush(ctx context.Context) (func() error, error) {
 	r.pusher.Start(ctx)
-	if r.storage.host != nil {
-		r.storage.host.OnPushReady(r.pusher.Notify)
-		r.storage.host.OnTriggersReady(r.pusher.NotifyTriggers)
+	if host := r.storage.host; host != nil { // shards repeat the signals that are dropped during an upgrade
+		host.OnPushReady(func(namespace tenancy.NamespaceID, queue string) {
+			if r.checkServing() == nil {
+				r.pusher.Notify(namespace, queue)
+			}
+		})
+		host.OnTriggersReady(func(namespace tenancy.NamespaceID) {
+			if r.checkServing() == nil {
+				r.pusher.NotifyTriggers(namespace)
+			}
+		})
 	}
 	return func() error {
 		ctx, cancel := r.life.stopContext(ctx, clientsDeadline)
@@ -78,10 +87,16 @@ func (r *routing) startPush(ctx context.Context) (func() error, error) {
 
 // NotifyPush implements internalv1grpc.MembershipServiceServer.
 func (m *membershipServer) NotifyPush(_ context.Context, req *internalv1.NotifyPushRequest) (*internalv1.NotifyPushResponse, error) {
+	if err := m.routing.checkServing(); err != nil {
+		return nil, err
+	}
 	return &internalv1.NotifyPushResponse{}, m.routing.pusher.NotifyPush(req)
 }
 
 // TestPush implements internalv1grpc.MembershipServiceServer.
 func (m *membershipServer) TestPush(ctx context.Context, req *internalv1.TestPushRequest) (*internalv1.TestPushResponse, error) {
+	if err := m.routing.checkServing(); err != nil {
+		return nil, err
+	}
 	return m.routing.pusher.TestPush(ctx, req)
 }

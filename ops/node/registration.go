@@ -127,7 +127,7 @@ func (r *registration) register(ctx context.Context, timeout time.Duration) erro
 		if err := masterkeys.CheckRootKey(records.Directory.GetCluster(), r.peers.record()); err != nil {
 			return permanent(err)
 		}
-		if err := r.holdUpgrade(ctx); err != nil {
+		if err := r.holdUpgrade(ctx, records.Directory.GetCluster()); err != nil {
 			return err
 		}
 		if err := r.rollback.RecordLoss(ctx, r.routing.catalog, func() []*internalv1.HelloResponse { return nil }); err != nil {
@@ -136,6 +136,10 @@ func (r *registration) register(ctx context.Context, timeout time.Duration) erro
 		if err := r.routing.catalog.UpgradeAlone(ctx, r.id(), r.peers.record()); err != nil {
 			return fmt.Errorf("record the version in the catalog: %w", err)
 		}
+		if records, err = r.routing.catalog.Records(ctx); err != nil {
+			return err
+		}
+		r.directory.Seed(records.Directory) // the first client must find the new feature level
 		if err := r.rollback.Finish(); err != nil {
 			return err
 		}
@@ -165,7 +169,7 @@ func (r *registration) register(ctx context.Context, timeout time.Duration) erro
 	if err := r.rollback.RecordExcluded(ctx, r.routing.catalog, records); err != nil {
 		return err
 	}
-	if err := r.holdUpgrade(ctx); err != nil {
+	if err := r.holdUpgrade(ctx, records.Directory.GetCluster()); err != nil {
 		return err
 	}
 	if err := r.rollback.RecordLoss(ctx, r.routing.catalog, func() []*internalv1.HelloResponse { return r.helloShardPeers(ctx) }); err != nil {
@@ -197,7 +201,10 @@ func (r *registration) helloShardPeers(ctx context.Context) (found []*internalv1
 
 // holdUpgrade places the hold that --hold-upgrade asks for. It must run before the node records its feature level,
 // because the cluster's level can rise from then on.
-func (r *registration) holdUpgrade(ctx context.Context) error {
+func (r *registration) holdUpgrade(ctx context.Context, record *internalv1.ClusterRecord) error {
+	if err := r.checkHold(record); err != nil {
+		return permanent(err)
+	}
 	if !r.cfg.HoldUpgrade {
 		return nil
 	}

@@ -5,13 +5,15 @@ import (
 	"errors"
 	"math"
 
-	"github.com/flotillakv/flotilla/gateway"
 	"github.com/flotillakv/flotilla/gateway/outbound/oidc"
 	"github.com/flotillakv/flotilla/gateway/pipeline/inflight"
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
+	"github.com/flotillakv/flotilla/gateway/pipeline/top"
 	"github.com/flotillakv/flotilla/gateway/pipeline/unread"
+	"github.com/flotillakv/flotilla/gateway/services/push"
+	"github.com/flotillakv/flotilla/gateway/services/sso"
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -27,12 +29,12 @@ type routing struct {
 	catalog *catalog.Catalog
 	meter   *meter.Meter
 	exec    *route.Executor
-	pusher  *gateway.Pusher
+	pusher  *push.Sender
 }
 
 func (r *routing) start(ctx context.Context) (func() error, error) {
 	stop := noStop
-	top := gateway.TopConfig{NodeID: r.id()}
+	traffic := top.Config{NodeID: r.id()}
 	metering := meter.Config{NodeID: r.id(), Now: r.cfg.System.Now, Log: r.log}
 	cfg := route.RouterConfig{NodeID: r.id(), Level: r.directory.Level, Tracing: r.telemetry.tracing, Slow: r.telemetry.slow, Metrics: route.NewMetrics(r.metrics), Logged: r.telemetry.access != nil}
 	if r.storage.host != nil {
@@ -43,14 +45,14 @@ func (r *routing) start(ctx context.Context) (func() error, error) {
 		r.peers.pool = pool
 		cfg.Remote, cfg.Directory = pool, r.directory
 		metering.Remote, metering.Directory = pool, r.directory
-		top.Nodes, top.Summarize = r.directory.Nodes, pool.Summarize
+		traffic.Nodes, traffic.Summarize = r.directory.Nodes, pool.Summarize
 		stop = func() error {
 			r.router.Close()
 			pool.Close()
 			return nil
 		}
 	}
-	cfg.Top = gateway.NewTop(top)
+	cfg.Top = top.New(traffic)
 	r.router = route.NewRouter(cfg)
 	var err error
 	records := catalog.Config{Time: r.clusterTime, Shards: r.peers.links, RootKeys: r.rootKeys, CacheBytes: r.cfg.buffer(catalog.CacheBytesDefault)}
@@ -71,7 +73,7 @@ func (r *routing) start(ctx context.Context) (func() error, error) {
 
 // startMeter starts sharing tenant rates with other nodes, and recording usage.
 func (r *routing) startMeter(ctx context.Context) (func() error, error) {
-	stopRun, stopCount := r.life.background(ctx, r.meter.Run), r.life.background(ctx, r.meter.Count)
+	stopRun, stopCount := r.life.background(ctx, r.meter.Run), r.life.background(ctx, r.whenServing(r.meter.Count)...)
 	stopTop := r.life.background(ctx, r.exec.Top().Run)
 	return func() error { return errors.Join(stopTop(), stopCount(), stopRun()) }, nil
 }
@@ -82,7 +84,7 @@ type middleware struct {
 	routing *routing
 	ports   *ports
 
-	sso           *gateway.SSO
+	sso           *sso.Service
 	proxies       intercept.Proxies
 	authenticator *intercept.Authenticator
 	keyUses       *intercept.KeyUses
@@ -100,7 +102,7 @@ func (m *middleware) start(ctx context.Context) (func() error, error) {
 	stop := m.startSSO(ctx, issuers)
 	m.authenticator = intercept.NewAuthenticator(intercept.AuthConfig{
 		Records: m.routing.catalog, ClusterID: m.clusterID(), Uses: m.keyUses, Guard: m.loginLimiter, Now: m.cfg.System.Now,
-		Issuers: issuers, Sessions: m.sso,
+		Issuers: issuers, Sessions: m.sso, Serving: m.checkServing,
 	})
 	return stop, nil
 }

@@ -6,9 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
 	"github.com/flotillakv/flotilla/ops/data/scrub"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -64,14 +61,10 @@ func (s *scrubService) send(ctx context.Context, req *internalv1.ScrubRequest) (
 	response, err := callPeer(s.peers, id, func(remote internalv1grpc.MembershipServiceClient) (*internalv1.ScrubResponse, error) {
 		return remote.Scrub(ctx, req)
 	})
-	switch status.Code(err) {
-	case codes.OK:
-		return response, nil
-	case codes.Unimplemented:
-		return &internalv1.ScrubResponse{Done: true, Error: "the node runs a version that cannot verify its files"}, nil
-	default:
+	if err != nil {
 		return &internalv1.ScrubResponse{Done: true, Error: "the node does not respond at " + s.peers.peerAddress(id)}, nil
 	}
+	return response, nil
 }
 
 func (s *scrubService) scrub(ctx context.Context, req *internalv1.ScrubRequest) *internalv1.ScrubResponse {

@@ -7,12 +7,12 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/flotillakv/flotilla/gateway"
 	"github.com/flotillakv/flotilla/gateway/outbound/oidc"
+	"github.com/flotillakv/flotilla/gateway/services/sso"
 )
 
 func (m *middleware) startSSO(ctx context.Context, issuers *oidc.Keys) (stop func() error) {
-	m.sso = gateway.NewSSO(gateway.SSOConfig{
+	m.sso = sso.New(sso.Config{
 		APIURL:  browserURL(cmp.Or(m.cfg.PublicAPIURL, m.ports.get(apiListener).endpoint())),
 		OpsURL:  browserURL(cmp.Or(m.cfg.PublicOpsURL, m.ports.get(opsListener).endpoint())),
 		Catalog: m.routing.catalog, Issuers: issuers, Dial: m.cfg.System.DialTarget, Guard: m.loginLimiter, Meter: m.routing.meter, Now: m.cfg.System.Now, Log: m.log,

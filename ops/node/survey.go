@@ -15,9 +15,6 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc"
-	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/tenancy"
 )
 
 const (
@@ -133,34 +130,6 @@ func (s *surveyor) ask(ctx context.Context, id string) diagnosis.Report {
 	// The network delays are unknown, so this is the smallest skew that explains the timestamps.
 	least, most := time.UnixMilli(health.GetRespondedMs()).Sub(s.cfg.System.Now()), time.UnixMilli(health.GetReceivedMs()).Sub(sent)
 	return diagnosis.Report{Health: health, Skew: max(least, min(most, 0))}
-}
-
-// checkOlderNode sends the test reads to a node whose version does not check itself.
-func (s *surveyor) checkOlderNode(ctx context.Context, load *internalv1.LoadResponse) *internalv1.NodeHealth {
-	health := &internalv1.NodeHealth{Damage: load.GetDamage()}
-	switch s.directory.Node(load.GetNodeId()).GetState() {
-	case internalv1.NodeState_NODE_STATE_FULL:
-		health.ReadOnly = true
-	case internalv1.NodeState_NODE_STATE_DRAINING:
-		health.Activity = "stopping"
-	default:
-	}
-	var reads sync.WaitGroup
-	for _, r := range load.GetReplicas() {
-		replica := &internalv1.ReplicaHealth{Shard: r.GetShard(), Replica: r.GetReplica(), Leads: r.GetLeads()}
-		health.Replicas = append(health.Replicas, replica)
-		reads.Go(func() {
-			replica.Current = succeeds(ctx, func() error {
-				// The query's own result does not matter: the batch fails unless the replica has caught up.
-				return s.peers.pool.QueryBatch(ctx, load.GetNodeId(), shards.ShardID(r.GetShard()), &shards.QueryBatch{
-					Tenant: tenancy.SystemTenant, Consistency: shards.Linearizable, Emit: func(int, proto.Message, error) {},
-					Queries: []shards.Query{{Namespace: tenancy.SystemNamespace, Request: &flotillav1.GetRequest{Key: []byte("status")}}},
-				})
-			})
-		})
-	}
-	reads.Wait()
-	return health
 }
 
 // describeFailure omits addresses, so that nodes with the same failure are reported together. gRPC keeps only the text of a dial error.

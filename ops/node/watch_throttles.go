@@ -15,16 +15,11 @@ import (
 // limitsLookupMax is how long a forwarded watch waits for its tenant's limits. It must start even if the system shard is down.
 const limitsLookupMax = 200 * time.Millisecond
 
-// watchThrottles implements peer.Throttles and peer.KeyThrottles.
+// watchThrottles implements peer.Throttles.
 type watchThrottles struct{ routing *routing }
 
-// Of returns a throttle that follows changes of the tenant's limits. It looks them up only while there are events.
-func (w watchThrottles) Of(ctx context.Context, id tenancy.TenantID) watch.Throttle {
-	return w.OfKey(ctx, id, "")
-}
-
-// OfKey is like Of, and also follows the limits of an API key.
-func (w watchThrottles) OfKey(ctx context.Context, id tenancy.TenantID, keyID string) watch.Throttle {
+// Of returns a throttle that follows changes of the limits of a tenant and an API key. It looks them up only while there are events.
+func (w watchThrottles) Of(ctx context.Context, id tenancy.TenantID, keyID string) watch.Throttle {
 	if id == tenancy.SystemTenant {
 		return nil
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/shardload"
 )
 
-// NamespaceLoad is the load on a namespace, in rates per second. Nodes up to version 0.3.0 report only Writes.
+// NamespaceLoad is the load on a namespace, in rates per second.
 type NamespaceLoad struct {
 	// ID is the namespace's number.
 	ID uint64

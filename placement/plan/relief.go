@@ -153,32 +153,6 @@ func (r *Reliever) Check(v View, p Policy, t Tenancy) (moves []Relief, hot []uin
 	return moves, hot
 }
 
-// Relieve proposes one move off a hot shard, based on the shards' current load alone. It ignores shards that apply no commands.
-//
-// Deprecated: Use Reliever, which also considers the health of the target, and earlier moves.
-func Relieve(list []Shard) (Relief, bool) {
-	homes := make(map[uint64]uint64)
-	t := Tenancy{
-		Shards:    make(map[uint64]DataShard),
-		Namespace: func(id uint64) (NamespaceInfo, bool) { return NamespaceInfo{Shard: homes[id]}, true },
-	}
-	for _, shard := range list {
-		if shard.Load.Applying > 0 {
-			t.Shards[shard.ID] = DataShard{}
-		}
-		for _, ns := range shard.Load.Busiest {
-			homes[ns.ID] = shard.ID
-		}
-	}
-	s := newSurvey(View{Shards: list}, Policy{}, t)
-	s.obstacle = noObstacle
-	sources, targets := s.split()
-	if moves := s.relieve(sources, targets, 1); len(moves) > 0 {
-		return moves[0], true
-	}
-	return Relief{}, false
-}
-
 // survey is the working state of one search for moves.
 type survey struct {
 	*board

@@ -11,35 +11,6 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-func busyShard(id uint64, applying float64, busiest ...float64) plan.Shard {
-	s := plan.Shard{ID: id, Load: plan.ShardLoad{Applying: applying}}
-	for i, writes := range busiest {
-		s.Load.Writes += writes
-		s.Load.Busiest = append(s.Load.Busiest, plan.NamespaceLoad{ID: id*100 + uint64(i), Writes: writes})
-	}
-	return s
-}
-
-func TestDeprecatedRelieveFunctionChoosesANamespaceToMove(t *testing.T) {
-	t.Parallel()
-	for name, tt := range map[string]struct {
-		shards []plan.Shard
-		moves  uint64
-	}{
-		"one of two busy namespaces moves":         {[]plan.Shard{busyShard(2, 0.8, 4000, 3900), busyShard(3, 0.01, 10)}, 201},
-		"nothing moves off a lightly loaded shard": {[]plan.Shard{busyShard(2, 0.3, 4000, 3900), busyShard(3, 0.01, 10)}, 0},
-		"the only busy namespace does not move":    {[]plan.Shard{busyShard(2, 0.8, 8000, 10), busyShard(3, 0.01, 10)}, 0},
-		"the smaller of two namespaces moves":      {[]plan.Shard{busyShard(2, 0.9, 6000, 2000), busyShard(3, 0.01, 10)}, 201},
-		"all shards are about equally busy":        {[]plan.Shard{busyShard(2, 0.8, 4000, 3900), busyShard(3, 0.75, 10)}, 0},
-		"the other shard reports no load":          {[]plan.Shard{busyShard(2, 0.8, 4000, 3900), busyShard(3, 0)}, 0},
-		"there is no other shard":                  {[]plan.Shard{busyShard(2, 0.8, 4000, 3900)}, 0},
-	} {
-		relief, ok := plan.Relieve(tt.shards)
-		require.Equal(t, tt.moves != 0, ok, name)
-		require.Equal(t, tt.moves, relief.Namespace, name)
-	}
-}
-
 func TestUtilization(t *testing.T) {
 	t.Parallel()
 	for name, load := range map[string]plan.ShardLoad{

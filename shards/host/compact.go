@@ -166,7 +166,7 @@ func (c *compactor) next(backlog machine.Backlog, agedBefore uint64, events, lev
 	}
 	slice := &internalv1.PurgeSlice{EventsMax: events}
 	command := &internalv1.Command{Operation: &internalv1.Command_PurgeSlice{PurgeSlice: slice}}
-	if level >= machine.LevelPurgeTurns {
+	if hasPurgeCursor(level) {
 		command.Level, slice.AfterNamespaceId = machine.LevelPurgeTurns, c.last
 	}
 	return command

@@ -139,7 +139,7 @@ func (sm *stateMaintenance) expireWithQuorum(ctx context.Context, s *shard, more
 
 	var terms []*internalv1.NamespaceTerms
 	var count func([]*internalv1.NamespaceSent)
-	if ask := sm.terms.Load(); ask != nil && s.replica.Level() >= machine.LevelTerms {
+	if ask := sm.terms.Load(); ask != nil && hasTerms(s.replica.Level()) {
 		terms, count = sm.termsOfDue(ctx, s, *ask)
 	}
 	if ctx.Err() == nil {

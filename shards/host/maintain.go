@@ -48,7 +48,7 @@ func (sm *stateMaintenance) maintain(ctx context.Context) {
 		case <-sm.levelChanged:
 		}
 
-		if sm.agreedLevel.Load() >= machine.LevelValuesApart && sm.Store().Damage() == nil {
+		if sm.agreedLevel.Load() >= machine.LevelServing && sm.Store().Damage() == nil {
 			if err := sm.Store().KeepValuesApart(); err != nil && ctx.Err() == nil {
 				sm.log.Warn("cannot enable value separation, will retry", "err", err)
 			}

@@ -17,7 +17,6 @@ import (
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/raft/replica"
-	"github.com/flotillakv/flotilla/shards/work"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -301,7 +300,7 @@ func (p *proposer) next(buf []queuedCall) ([]queuedCall, sentEntry) {
 		if len(taken) == 0 {
 			return nil, sentEntry{}
 		}
-		if p.level() < work.Level { // older replicas cannot decode an entry that has a round
+		if !hasRounds(p.level()) {
 			round = 0
 		}
 		times := &shards.EntryTimes{Taken: shards.Now()}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/store"
 )
 
@@ -24,9 +23,6 @@ import (
 
 // confirmAfter is how long a replica waits before it compares a differing slice again (step 2 above).
 const confirmAfter = 5 * time.Second
-
-// ErrRowsNotComparable means that the cluster may still have nodes that cannot hash their rows.
-var ErrRowsNotComparable = fmt.Errorf("replicas are compared only from feature level %d on: finish the upgrade", machine.LevelRowHashes)
 
 // RowsDifferError reports a confirmed mismatch between this node's replica and others.
 type RowsDifferError struct {
@@ -79,7 +75,7 @@ func (in *integrity) CompareRows(ctx context.Context, leaders Proposer, pace fun
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case errors.Is(err, ErrRowsNotComparable):
+		case errors.Is(err, shards.ErrUpgrading):
 			return err
 		case err != nil && in.isRunning(s):
 			errs = append(errs, fmt.Errorf("compare the rows of shard %d: %w", s.id, err))
@@ -119,8 +115,8 @@ func (c rowComparison) run(ctx context.Context, pace func(bytes int)) error {
 	if voters := in.membership.voters(ctx, s.id); len(voters) == 1 && voters[0].Replica == s.replicaID {
 		return in.recordMismatch(s, nil)
 	}
-	if max(in.agreedLevel.Load(), s.replica.Level()) < machine.LevelRowHashes {
-		return ErrRowsNotComparable
+	if err := shards.CheckServing(max(in.agreedLevel.Load(), s.replica.Level())); err != nil {
+		return err
 	}
 	if known := s.mismatch.Load(); known != nil {
 		if _, agrees, err := c.checkSlice(ctx, known.Position); !agrees {

@@ -42,7 +42,7 @@ func withTwoSlices(t *testing.T) (g *group, hosts []*host.Host) {
 	for key, value := range map[string]string{"first": "0", "g": large, "h": large, "last": "0"} {
 		g.put(hosts, key, value)
 	}
-	require.ErrorIs(t, g.compareRows(n1), host.ErrRowsNotComparable)
+	require.ErrorIs(t, g.compareRows(n1), shards.ErrUpgrading)
 	g.keepHistory(n1)
 	return g, hosts
 }

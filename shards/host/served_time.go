@@ -8,7 +8,6 @@ import (
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/raft/replica"
 )
 
@@ -110,7 +109,7 @@ func (s *shard) confirmFollowing(m engine.Message) {
 	}
 }
 
-func (t *servedTime) enabled() bool { return t.replica.Level() >= machine.LevelOutageGrace }
+func (t *servedTime) enabled() bool { return hasOutageGrace(t.replica.Level()) }
 
 // confirm records evidence that the shard has a quorum, and lets the clock run for the given duration. If the clock had stopped,
 // it also begins a grace period.

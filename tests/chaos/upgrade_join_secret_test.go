@@ -26,6 +26,7 @@ func TestUpgradeSecuresThePortsBetweenNodes(t *testing.T) {
 	if before == "" {
 		before = releasedProgram(t)
 	}
+	skipIfItNeedsOutage(t, before)
 	for name, certificates := range map[string]bool{"on separate machines": false, "with certificates": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

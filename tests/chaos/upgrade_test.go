@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
 	"github.com/stretchr/testify/require"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
@@ -17,15 +16,16 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestUpgrade upgrades the nodes from a released version one by one, under load. New features are rejected while versions are mixed. No
-// replica may stop or diverge, no call may fail, and existing data must stay usable. Each node but the last is rolled back once.
+// TestUpgrade upgrades the nodes from a released version one by one, under load. No replica may stop or diverge, no acknowledged write may
+// be lost, and existing data must stay usable. Each node but the last is rolled back once. From 0.5.0, no call may fail. From an older
+// release, upgraded nodes reject clients until the last node is upgraded.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
 	before := os.Getenv("FLOTILLA_LAST_RELEASE") // set by `make test-system`, which runs no other upgrade test
 	if before == "" {
 		before = releasedProgram(t)
 	}
-	seed := process.Seed(t)
+	seed, outage := process.Seed(t), needsOutage(t, before)
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: 3, Flags: []string{"--data-shards", "3"}, Program: before})
 	c.WaitReplicated(t, 0, 3, replicatedMax)
 	l := newLedger()
@@ -44,10 +44,8 @@ func TestUpgrade(t *testing.T) {
 	}
 	// The first release supported only keys and leases.
 	var stored *storedBefore
-	var hasUniqueKeys bool
 	if err := acquire(); err == nil {
 		stored = storeBefore(t, c.Client(t, 0).Namespace(c.Info.Namespace))
-		hasUniqueKeys = strings.Contains(c.Home.Run(t, "queue", "send", "--help").Stdout, "--unique")
 	} else {
 		require.ErrorContains(t, err, "one of get, range, put, delete and txn must be set", "the first release does not support locks")
 	}
@@ -70,7 +68,7 @@ func TestUpgrade(t *testing.T) {
 		c.Nodes[i].Home.Program, versions[i] = program, program
 		c.Nodes[i].Start(t)
 		c.WaitReplicated(t, i, 3, replicatedMax)
-		if billed != nil {
+		if !outage {
 			billed.use(t)
 		}
 	}
@@ -80,21 +78,14 @@ func TestUpgrade(t *testing.T) {
 			replace(i, before)
 			replace(i, "")
 		}
-		if i == 0 && os.Getenv("FLOTILLA_LAST_RELEASE") != "" { // the result depends on n3, which still runs that release
+		if i == 0 && stored != nil { // the result depends on n3, which still runs the release; the first release reports no load
 			checked := c.Nodes[0].Home.Run(t, "node", "ok-to-stop", "n2", "--wait", "1m", "--ops-url", c.OpsURL(0))
 			require.Zero(t, checked.Code, checked.Stdout+checked.Stderr)
 		}
-		if stored != nil {
+		if !outage {
 			require.NoError(t, acquire())
-			if i < len(c.Nodes)-1 && !hasUniqueKeys { // replicas of the old version would enqueue a duplicate
-				_, err := first.Namespace(c.Info.Namespace).Queue("later").Send(t.Context(), nil, &flotilla.SendOptions{UniqueKey: "a", UniqueUntil: flotilla.UntilDone})
-				require.ErrorContains(t, err, "once all nodes run the newer version")
-			}
 		} else if i < len(c.Nodes)-1 {
-			var refused *flotilla.Error
-			require.ErrorAs(t, acquire(), &refused)
-			require.Equal(t, connect.CodeUnimplemented, refused.Code, "%v", refused)
-			require.ErrorContains(t, refused, "once all nodes run the newer version")
+			requireWaiting(t, c, i)
 		}
 	}
 	require.Eventually(t, func() bool { return acquire() == nil }, replicatedMax, 100*time.Millisecond, "locks are still unavailable after all nodes were upgraded")
@@ -108,7 +99,9 @@ func TestUpgrade(t *testing.T) {
 		billed.use(t)
 	}
 	calls, failed := p.end()
-	require.Empty(t, failed)
+	if !outage {
+		require.Empty(t, failed)
+	}
 	require.Positive(t, calls)
 	require.NoError(t, w.finish())
 	for i, node := range c.Nodes {
@@ -181,6 +174,7 @@ func requireIntact(t *testing.T, c *process.Cluster) {
 func TestUpgradeOnHoldCanBeRolledBackOrFinalized(t *testing.T) {
 	t.Parallel()
 	before := releasedProgram(t)
+	skipIfItNeedsOutage(t, before)
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: 3, Flags: []string{"--data-shards", "1"}, Program: before})
 	c.WaitReplicated(t, 0, 3, replicatedMax)
 	c.Home.Program = "" // CLI commands now use this tree's binary; nodes are unaffected, because each has its own Home
@@ -221,11 +215,7 @@ func TestUpgradeOnHoldCanBeRolledBackOrFinalized(t *testing.T) {
 		node.WaitReady(t)
 	}
 	u.whileWriting(t, func() {})
-	if held.Level < 10 { // 0.2.0 or earlier
-		require.Contains(t, u.operate("upgrade", "status").Stderr, "this node does not support `flotilla upgrade`")
-	} else {
-		require.True(t, u.status(t).Held)
-	}
+	require.True(t, u.status(t).Held)
 	u.shortenLogs(t)
 
 	u.whileWriting(t, func() {
@@ -254,6 +244,7 @@ func TestUpgradeOnHoldCanBeRolledBackOrFinalized(t *testing.T) {
 func TestUpgradeOnHoldCanBeRolledBackOrFinalizedOnASingleNode(t *testing.T) {
 	t.Parallel()
 	before := releasedProgram(t)
+	skipIfItNeedsOutage(t, before)
 	home, commands := process.NewHome(t), process.NewHome(t)
 	home.Program = before
 	node := home.Dev(t, filepath.Join(t.TempDir(), "data"), "--data-shards", "1")
@@ -367,9 +358,7 @@ func (u *heldUpgrade) whileWriting(t *testing.T, do func()) {
 func (u *heldUpgrade) shortenLogs(t *testing.T) {
 	t.Helper()
 	for _, shard := range []string{"1", "2"} {
-		if result := u.operate("placement", "snapshot", shard); result.Code != 0 {
-			require.Regexp(t, `(?i)404|unimplemented`, result.Stderr, "only the first release lacks this call")
-		}
+		u.must(t, "placement", "snapshot", shard)
 	}
 }
 

@@ -101,7 +101,7 @@ func (a *archive) restore(t *testing.T, location backupLocation) {
 	result := n.Operate(t, 0, args...)
 	require.Zero(t, result.Code, "%s%s", result.Stdout, result.Stderr)
 
-	hasRecords := a.Level >= machine.LevelClusterRestores
+	hasRecords := a.Level >= 11
 	a.compare(t, n, a.Reads[:location.Reads], restored(hasRecords, hasRecords && location.Encrypted))
 	a.requireEtcdUsers(t, n)
 	if hasRecords && location.Encrypted {
@@ -114,7 +114,7 @@ func (a *archive) start(t *testing.T, create func(dataDir string)) node {
 	t.Helper()
 	n := node{sqsAddress: process.FreeAddress(t)}
 	flags := nodeFlags(a.Level, n.sqsAddress)
-	if a.Level >= machine.LevelMasterKeys {
+	if a.Level >= 12 {
 		flags = append(flags, "--root-key-file", a.extract(t, rootKeyFile, filepath.Join(t.TempDir(), rootKeyFile)), "--credentials-dir", t.TempDir())
 	}
 	n.Cluster = process.StartOnData(t, create, flags...)

@@ -41,6 +41,8 @@ type AuthConfig struct {
 	Uses *KeyUses
 	// Guard rate-limits failed logins.
 	Guard *LoginLimiter
+	// Serving returns an error while the cluster's feature level is too low to serve clients. It may be nil.
+	Serving func() error
 	// Now is the clock.
 	Now func() time.Time
 }
@@ -54,11 +56,15 @@ type Authenticator struct {
 	now       func() time.Time
 	tokens    *tokens
 	passwords *passwords
+	serving   func() error
 }
 
 // NewAuthenticator returns an Authenticator.
 func NewAuthenticator(cfg AuthConfig) *Authenticator {
-	return &Authenticator{records: cfg.Records, sessions: cfg.Sessions, uses: cfg.Uses, limiter: cfg.Guard, now: cfg.Now, tokens: newTokens(cfg), passwords: newPasswords()}
+	return &Authenticator{
+		records: cfg.Records, sessions: cfg.Sessions, uses: cfg.Uses, limiter: cfg.Guard, now: cfg.Now, tokens: newTokens(cfg), passwords: newPasswords(),
+		serving: cfg.Serving,
+	}
 }
 
 // Caller holds the credentials and origin of a request.

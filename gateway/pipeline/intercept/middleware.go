@@ -207,6 +207,9 @@ func (m *Middleware) handle(ctx context.Context, c *Call, p Protocol) (err error
 		ctx, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 	}
+	if err := m.checkServing(ctx); err != nil {
+		return err
+	}
 	principal, err := p.Authenticate(ctx)
 	if err != nil {
 		return err
@@ -241,6 +244,29 @@ func (m *Middleware) handle(ctx context.Context, c *Call, p Protocol) (err error
 		return Block(ctx, c.RequestBytes, p.Handle)
 	}
 	return p.Handle(ctx)
+}
+
+// upgradeDisconnectDelay gives a rejected call time to deliver its error.
+const upgradeDisconnectDelay = time.Second
+
+// checkServing rejects all calls on the ports of tenants while the node waits for an upgrade. It also closes their connections,
+// because a client behind a load balancer would otherwise never reach another node.
+func (m *Middleware) checkServing(ctx context.Context) error {
+	if m.Authenticator == nil || m.Authenticator.serving == nil {
+		return nil
+	}
+	err := m.Authenticator.serving()
+	if err == nil {
+		return nil
+	}
+	if connection := ConnectionOf(ctx); connection != nil {
+		time.AfterFunc(upgradeDisconnectDelay, func() {
+			if m.Authenticator.serving() != nil {
+				connection.Disconnect()
+			}
+		})
+	}
+	return err
 }
 
 // ID returns the request ID. It is generated on first use, because most etcd calls never need one.

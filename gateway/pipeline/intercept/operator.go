@@ -36,6 +36,10 @@ type OperatorConfig struct {
 	Sessions Sessions
 	// Role returns the minimum role for a procedure, or 0 if the procedure is unknown.
 	Role func(procedure string) adminv1.OperatorRole
+	// Serving returns an error while the cluster's feature level is too low to serve clients. Only the procedures for which
+	// WorksDuringUpgrade returns true are available then. Both may be nil.
+	Serving            func() error
+	WorksDuringUpgrade func(procedure string) bool
 	// Guard rate-limits failed logins.
 	Guard   *LoginLimiter
 	Metrics *Metrics
@@ -63,6 +67,11 @@ func authorizeOperator(ctx context.Context, cfg OperatorConfig, c Caller, proced
 	access.From(ctx).By("", "operator:"+operator.Name)
 	if least := cfg.Role(procedure); least == 0 || operator.Role < least {
 		return nil, &signin.RoleError{Least: least}
+	}
+	if cfg.Serving != nil && !cfg.WorksDuringUpgrade(procedure) {
+		if err := cfg.Serving(); err != nil {
+			return nil, err
+		}
 	}
 	return &operator, nil
 }

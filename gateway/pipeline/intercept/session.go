@@ -17,10 +17,6 @@ type Sessions interface {
 	Verify(ctx context.Context, key auth.SessionKey) (*Person, error)
 	// Person returns a session's current access. The error wraps tenancy.ErrUnauthenticated if it has none.
 	Person(ctx context.Context, tenant tenancy.TenantID, id string) (*Person, error)
-}
-
-// A SessionConfirmer is a Sessions that can ask the provider on demand.
-type SessionConfirmer interface {
 	// Confirm is like Person, but first refreshes a session that has a refresh token.
 	Confirm(ctx context.Context, tenant tenancy.TenantID, id string) (*Person, error)
 }
@@ -82,11 +78,7 @@ func ConfirmSession(ctx context.Context) error {
 	if ok {
 		sessions = c.middleware.Authenticator.sessions
 	}
-	confirmer, confirms := sessions.(SessionConfirmer)
-	if !confirms {
-		return nil
-	}
-	person, err := confirmer.Confirm(ctx, tenant, id)
+	person, err := sessions.Confirm(ctx, tenant, id)
 	if err != nil {
 		return err
 	}

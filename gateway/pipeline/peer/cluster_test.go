@@ -85,6 +85,8 @@ func (c *cluster) Hosts(shards.ShardID) []string {
 	return ids
 }
 
+func (*cluster) IsNearby(string) bool { return false }
+
 func newCluster(t *testing.T) *cluster {
 	t.Helper()
 	return newTracedCluster(t, nil)

@@ -32,6 +32,8 @@ const (
 // fakeHost fakes the shards of the remote node, and records the commands that it receives. If its answer field holds a function, it
 // completes each command immediately with that function's result. Otherwise the test completes commands by calling the done method.
 type fakeHost struct {
+	shards.None
+
 	mu     sync.Mutex
 	begun  []string // the commands received, as "tenant/key"
 	calls  []*shards.Call

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
+	"github.com/flotillakv/flotilla/gateway/pipeline/internal/catchup"
 	"github.com/flotillakv/flotilla/gateway/pipeline/traces"
 	"github.com/flotillakv/flotilla/internal/network/nodetls"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc"
@@ -27,6 +28,7 @@ import (
 
 // Local provides access to the shards on this node. *host.Host implements it.
 type Local interface {
+	catchup.Host
 	Submit(shard shards.ShardID, call *shards.Call) error
 	QueryBatch(ctx context.Context, shard shards.ShardID, batch *shards.QueryBatch) error
 	Watches(ctx context.Context, shard shards.ShardID, within time.Duration) (*watch.Hub, error)

@@ -23,14 +23,9 @@ type watchStream = grpc.BidiStreamingServer[internalv1.WatchRequest, internalv1.
 // watches. If the forwarding node applied them, the delayed events would fill the buffers that all of the tenant's watches
 // share on this node.
 type Throttles interface {
-	// Of returns the throttle for one stream, which ends with ctx. It returns nil for no limit.
-	Of(ctx context.Context, tenant tenancy.TenantID) watch.Throttle
-}
-
-// KeyThrottles is an optional interface of Throttles.
-type KeyThrottles interface {
-	// OfKey is like Of, but also applies the byte rate of an API key, unless keyID is empty.
-	OfKey(ctx context.Context, tenant tenancy.TenantID, keyID string) watch.Throttle
+	// Of returns the throttle for one stream, which ends with ctx. It also applies the byte rate of an API key, unless keyID
+	// is empty. It returns nil for no limit.
+	Of(ctx context.Context, tenant tenancy.TenantID, keyID string) watch.Throttle
 }
 
 // watches is the server side of a stream of forwarded watches. The forwarding node assigns the watch IDs. It starts at 0 or 1,
@@ -67,10 +62,8 @@ func (s *Server) Watch(stream watchStream) error {
 	cfg := watch.StreamConfig{
 		ProgressInterval: time.Duration(min(open.GetProgressIntervalMs(), uint64(time.Hour.Milliseconds()))) * time.Millisecond,
 	}
-	if throttles, ok := s.cfg.Throttles.(KeyThrottles); ok {
-		cfg.Throttle = throttles.OfKey(ctx, tenancy.TenantID(open.GetTenant()), open.GetKeyId())
-	} else if s.cfg.Throttles != nil {
-		cfg.Throttle = s.cfg.Throttles.Of(ctx, tenancy.TenantID(open.GetTenant()))
+	if s.cfg.Throttles != nil {
+		cfg.Throttle = s.cfg.Throttles.Of(ctx, tenancy.TenantID(open.GetTenant()), open.GetKeyId())
 	}
 	w := &watches{Server: s, stream: watch.NewStream(cfg), owner: watch.Owner{
 		Tenant:     tenancy.TenantID(open.GetTenant()),

@@ -20,7 +20,7 @@ import (
 // requestsMax limits the unsent requests of a watchSource. At the limit, callers block.
 const requestsMax = 64
 
-// requiresLeaderKey is the metadata key for watch.Owner.RequiresLeader. Older versions ignore it.
+// requiresLeaderKey is the metadata key for watch.Owner.RequiresLeader.
 const requiresLeaderKey = "flotilla-requires-leader"
 
 var errSourceClosed = errors.New("the watches are closed")

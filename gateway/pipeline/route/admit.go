@@ -111,7 +111,7 @@ func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, met
 	if err := a.allow(); err != nil {
 		return admitted{}, err
 	}
-	if err := a.admitTTLs(e.router.cfg.Level()); err != nil {
+	if err := a.admitTTLs(); err != nil {
 		return admitted{}, err
 	}
 	if a.route, err = e.catalog.Route(ctx, principal.Tenant, namespace); err != nil {
@@ -138,20 +138,13 @@ func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, met
 		a.timing.rewriteRate = uint64(a.limits.BytesPerSecond)
 	}
 	a.attachLimits(level)
-	if level >= machine.LevelCallers {
-		a.restrict()
-	}
-	a.restrictSending(level)
-	a.nameActor(level)
-	if level >= machine.LevelCompared {
-		a.compare()
-	}
-	if level >= machine.LevelServices && a.command.GetCompared() {
-		a.command.Asked = a.requestHash
-	}
+	a.restrict()
+	a.restrictSending()
+	a.nameActor()
+	a.compare()
 	a.chooseLease()
 	a.fence()
-	if err := a.dropUnknownFields(level); err != nil {
+	if err := a.dropUnknownFields(); err != nil {
 		return admitted{}, err
 	}
 	if err := e.admitPerson(&a); err != nil {
@@ -173,8 +166,8 @@ func (e *Executor) logAsked(ctx context.Context, namespace string) {
 // compare makes the shard detect a different request with the same ID. The caller's fields must not change
 // afterward.
 func (a *admitted) compare() {
-	if a.command != nil {
-		a.command.Compared = a.requestID() != ""
+	if a.command != nil && a.requestID() != "" {
+		a.command.Compared, a.command.Asked = true, a.requestHash
 	}
 }
 
@@ -186,7 +179,7 @@ func (a *admitted) requestID() string {
 	return ""
 }
 
-// attachLimits adds the tenant limits that the shard enforces to the command, if all replicas support them.
+// attachLimits adds the tenant limits that the shard enforces to the command.
 func (a *admitted) attachLimits(level uint32) {
 	if a.command == nil {
 		return
@@ -194,13 +187,13 @@ func (a *admitted) attachLimits(level uint32) {
 	if level >= machine.LevelTenants {
 		a.command.Tenant = uint64(machine.TenantKeyOf(a.tenant))
 	}
-	if a.op.Limits&procedure.MaxStored != 0 && level >= machine.LevelQuotas {
+	if a.op.Limits&procedure.MaxStored != 0 {
 		a.command.KeysMax, a.command.StoredBytesMax = uint64(a.limits.KeysMax), uint64(a.limits.StoredBytesMax)
 	}
-	if a.op.Limits&procedure.MaxMessages != 0 && level >= machine.LevelQueues {
+	if a.op.Limits&procedure.MaxMessages != 0 {
 		a.command.MessagesMax = uint64(a.limits.MessagesMax)
 	}
-	if a.op.Limits&procedure.History != 0 && level >= machine.LevelHistorySeconds && a.limits.HistorySeconds > tenancy.HistorySecondsMin {
+	if a.op.Limits&procedure.History != 0 && a.limits.HistorySeconds > tenancy.HistorySecondsMin {
 		a.command.HistorySeconds = uint64(a.limits.HistorySeconds)
 	}
 }
@@ -238,9 +231,9 @@ func (a *admitted) mayOnlyCheck(part proto.Message) bool {
 	return ok && !a.allowed.Allow(tenancy.ActionWrite, a.namespace, tenancy.OneKey([]byte(check.GetLimit().GetName())))
 }
 
-// nameActor adds the caller's name to a command that records it, if all replicas support that.
-func (a *admitted) nameActor(level uint32) {
-	if a.command == nil || level < machine.LevelActors {
+// nameActor adds the caller's name to a command that records it.
+func (a *admitted) nameActor() {
+	if a.command == nil {
 		return
 	}
 	for op := range machine.Parts(a.op, a.request) {
@@ -253,7 +246,7 @@ func (a *admitted) nameActor(level uint32) {
 
 // restrictSending adds the queues that the caller may send to, unless it may send to all. Operations that trigger
 // or show a schedule need them, because only the shard knows the schedule's queue.
-func (a *admitted) restrictSending(level uint32) {
+func (a *admitted) restrictSending() {
 	if !a.op.Sends { // never set for the parts of a transaction
 		return
 	}
@@ -266,7 +259,7 @@ func (a *admitted) restrictSending(level uint32) {
 	case names.All():
 	case a.call != nil:
 		a.call.Sendable = &internalv1.KeyPrefixes{Prefixes: names}
-	case level >= machine.LevelSendable:
+	default:
 		a.command.Sendable = &internalv1.KeyPrefixes{Prefixes: names}
 	}
 }
@@ -348,14 +341,13 @@ func (a *admitted) checkCalled(txn *flotillav1.TxnRequest) error {
 		if err := op.Check(part); err != nil {
 			return err
 		}
-		// Transactions could not contain procedure operations before LevelQueues.
-		a.command.Level = max(a.command.GetLevel(), op.LevelFor(part), machine.LevelQueues)
+		a.command.Level = max(a.command.GetLevel(), op.LevelFor(part))
 	}
 	return nil
 }
 
-// fence ensures that either all replicas check a fence or none do, even during an upgrade from a version that
-// ignores it. See machine.LevelFences.
+// fence makes the replicas check the fence of a compaction, grant or revocation. They ignore it in a command without this level,
+// because old log entries must keep their meaning.
 func (a *admitted) fence() {
 	if a.op.FenceLevel == 0 {
 		return

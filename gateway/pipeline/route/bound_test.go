@@ -41,24 +41,20 @@ func TestCommandsCarryTheStorageLimit(t *testing.T) {
 	t.Parallel()
 	limited := tenancy.Limits{KeysMax: 3, StoredBytesMax: 40}.WithDefaults()
 	for name, c := range map[string]struct {
-		level   uint32
 		limits  tenancy.Limits
 		request route.Request
 		bounded bool
 	}{
-		"put":                            {machine.LevelQuotas, limited, &flotillav1.PutRequest{Key: []byte("k")}, true},
-		"transaction":                    {machine.LevelQuotas, limited, &flotillav1.TxnRequest{RequestId: "r"}, true},
-		"delete":                         {machine.LevelQuotas, limited, deleteOf("k"), false},
-		"compact":                        {machine.LevelQuotas, limited, &flotillav1.CompactRequest{Revision: 1}, false},
-		"without a limit":                {machine.LevelQuotas, tenancy.Limits{}.WithDefaults(), &flotillav1.PutRequest{Key: []byte("k")}, false},
-		"older nodes are in the cluster": {1, limited, &flotillav1.PutRequest{Key: []byte("k")}, false},
-		"the level is not known yet":     {0, limited, &flotillav1.PutRequest{Key: []byte("k")}, false},
-		"a later feature level":          {machine.LevelQuotas + 1, limited, &flotillav1.PutRequest{Key: []byte("k")}, true},
+		"put":             {limited, &flotillav1.PutRequest{Key: []byte("k")}, true},
+		"transaction":     {limited, &flotillav1.TxnRequest{RequestId: "r"}, true},
+		"delete":          {limited, deleteOf("k"), false},
+		"compact":         {limited, &flotillav1.CompactRequest{Revision: 1}, false},
+		"without a limit": {tenancy.Limits{}.WithDefaults(), &flotillav1.PutRequest{Key: []byte("k")}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			host := &oneCommand{}
-			kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return c.level }}), fakeCatalog{}, nil)
+			kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return machine.LevelServing }}), fakeCatalog{}, nil)
 			ctx := tenancy.NewContext(t.Context(), &tenancy.Principal{Tenant: "t", Permissions: tenancy.FullAccess(), Limits: c.limits})
 			_, err := route.Do[proto.Message](ctx, kv, c.request)
 			require.ErrorIs(t, err, tenancy.ErrPermissionDenied)
@@ -69,9 +65,6 @@ func TestCommandsCarryTheStorageLimit(t *testing.T) {
 			}
 			require.Equal(t, keys, host.last.GetKeysMax())
 			require.Equal(t, bytes, host.last.GetStoredBytesMax())
-			encoded, err := proto.Marshal(&host.last)
-			require.NoError(t, err)
-			require.Equal(t, c.bounded, machine.LevelOf(encoded) > 1)
 		})
 	}
 }
@@ -83,30 +76,25 @@ func TestWriteCommandsCarryTheHistoryRetentionSetting(t *testing.T) {
 	day := tenancy.Limits{HistorySeconds: 86_400}.WithDefaults()
 	put := func() *flotillav1.PutRequest { return &flotillav1.PutRequest{Key: []byte("k")} }
 	for name, c := range map[string]struct {
-		level   uint32
 		limits  tenancy.Limits
 		request route.Request
 		seconds uint64
 	}{
-		"put":              {machine.LevelHistorySeconds, day, put(), 86_400},
-		"delete":           {machine.LevelHistorySeconds, day, deleteOf("k"), 86_400},
-		"transaction":      {machine.LevelHistorySeconds, day, &flotillav1.TxnRequest{RequestId: "r"}, 86_400},
-		"revocation":       {machine.LevelHistorySeconds, day, &flotillav1.RevokeLeaseRequest{Id: 7}, 86_400},
-		"compaction":       {machine.LevelHistorySeconds, day, &flotillav1.CompactRequest{Revision: 1}, 0},
-		"an hour":          {machine.LevelHistorySeconds, tenancy.Limits{}.WithDefaults(), put(), 0},
-		"with older nodes": {machine.LevelHistorySeconds - 1, day, put(), 0},
+		"put":         {day, put(), 86_400},
+		"delete":      {day, deleteOf("k"), 86_400},
+		"transaction": {day, &flotillav1.TxnRequest{RequestId: "r"}, 86_400},
+		"revocation":  {day, &flotillav1.RevokeLeaseRequest{Id: 7}, 86_400},
+		"compaction":  {day, &flotillav1.CompactRequest{Revision: 1}, 0},
+		"an hour":     {tenancy.Limits{}.WithDefaults(), put(), 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			host := &oneCommand{}
-			kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return c.level }}), fakeCatalog{}, nil)
+			kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return machine.LevelServing }}), fakeCatalog{}, nil)
 			ctx := tenancy.NewContext(t.Context(), &tenancy.Principal{Tenant: "t", Permissions: tenancy.FullAccess(), Limits: c.limits})
 			_, err := route.Do[proto.Message](ctx, kv, c.request)
 			require.ErrorIs(t, err, tenancy.ErrPermissionDenied)
 			require.Equal(t, c.seconds, host.last.GetHistorySeconds())
-			encoded, err := proto.Marshal(&host.last)
-			require.NoError(t, err)
-			require.Equal(t, c.seconds > 0, machine.LevelOf(encoded) == machine.LevelHistorySeconds)
 		})
 	}
 }

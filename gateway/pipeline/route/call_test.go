@@ -13,47 +13,6 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A lock request, whether it reads or writes, is rejected until the cluster's feature level shows that every node supports it.
-func TestLockRequestsRequireANewEnoughFeatureLevel(t *testing.T) {
-	t.Parallel()
-	for _, request := range []route.Request{
-		&flotillav1.AcquireLockRequest{Name: "a", Lease: 7, RequestId: "r"}, &flotillav1.GetLockRequest{Name: "a"},
-	} {
-		host := &oneCommand{}
-		level := machine.OpOf(request).Level - 1
-		kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return level }}), fakeCatalog{}, nil)
-		ctx := tenancy.NewContext(t.Context(), &tenancy.Principal{Tenant: "t", Permissions: tenancy.FullAccess(), Limits: tenancy.Limits{}.WithDefaults()})
-		_, err := route.Do[proto.Message](ctx, kv, request)
-		var older *shards.LevelError
-		require.ErrorAs(t, err, &older)
-		require.Nil(t, host.last.GetOperation())
-	}
-}
-
-// Requests with new fields are rejected below their feature level, because an older node would ignore those fields.
-func TestNewRequestFieldsRequireANewEnoughFeatureLevel(t *testing.T) {
-	t.Parallel()
-	kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: &oneCommand{}, Level: func() uint32 { return 8 }}), fakeCatalog{}, nil)
-	ctx := tenancy.NewContext(t.Context(), &tenancy.Principal{Tenant: "t", Permissions: tenancy.FullAccess(), Limits: tenancy.Limits{}.WithDefaults()})
-	one := []*flotillav1.NewMessage{{}}
-	for _, request := range []route.Request{
-		&flotillav1.SendMessagesRequest{Queue: "q", Messages: one, IfVersion: 1},
-		&flotillav1.SendMessagesRequest{Queue: "q", Messages: one, Large: true},
-		&flotillav1.ReceiveMessagesRequest{Queue: "q", IfVersion: 1},
-		&flotillav1.ReceiveMessagesRequest{Queue: "q", Runs: true},
-		&flotillav1.ReceiveMessagesRequest{Queue: "q", Dated: true},
-		&flotillav1.SetQueueRequest{Queue: "q", IfVersion: new(uint64(0))},
-		&flotillav1.SetQueueRequest{Queue: "q", Notes: &flotillav1.QueueNotes{}},
-		&flotillav1.RedriveMessagesRequest{Queue: "q", Existing: true},
-		&flotillav1.PeekMessagesRequest{Queue: "q", Skip: 1},
-		&flotillav1.PeekMessagesRequest{Queue: "q", BodyBytesMax: 1},
-	} {
-		_, err := route.Do[proto.Message](ctx, kv, request)
-		require.ErrorAs(t, err, new(*shards.LevelError), "%T %v", request, request)
-	}
-	require.ErrorAs(t, kv.CheckActions(tenancy.Permissions{{Actions: tenancy.ActionInspect}}), new(*shards.LevelError))
-}
-
 func TestNarrowActionsRequireFeatureLevel13(t *testing.T) {
 	t.Parallel()
 	level := uint32(0)

@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Once the feature level allows it, the gateway sets the Compared flag on each command that has a request ID. The shard then checks that
+// The gateway sets the Compared flag on each command that has a request ID. The shard then checks that
 // a retry equals the original request. The gateway must therefore leave the request as the client sent it, even when the gateway chooses
 // a lease ID.
 func TestRetriesAreComparedWithTheOriginalRequest(t *testing.T) {
@@ -27,24 +27,21 @@ func TestRetriesAreComparedWithTheOriginalRequest(t *testing.T) {
 	named := &flotillav1.GrantLeaseRequest{Ttl: durationpb.New(time.Minute), RequestId: "r", Id: 7}
 	without := &flotillav1.GrantLeaseRequest{Ttl: durationpb.New(time.Minute)}
 	for name, c := range map[string]struct {
-		level    uint32
 		request  route.Request
 		compared bool
 	}{
-		"put":                         {machine.LevelCompared, put, true},
-		"put, older nodes":            {machine.LevelCompared - 1, put, false},
-		"put without an id":           {machine.LevelCompared, &flotillav1.PutRequest{Key: []byte("k")}, false},
-		"transaction that reads":      {machine.LevelCompared, &flotillav1.TxnRequest{RequestId: "r"}, true},
-		"lease":                       {machine.LevelCompared, grant, true},
-		"lease, older nodes":          {machine.LevelCompared - 1, grant, false},
-		"lease with an id of its own": {machine.LevelCompared, named, true},
-		"lease without a request id":  {machine.LevelCompared, without, false},
-		"renewal":                     {machine.LevelCompared, &flotillav1.KeepAliveRequest{Ids: []int64{7}}, false},
+		"put":                         {put, true},
+		"put without an id":           {&flotillav1.PutRequest{Key: []byte("k")}, false},
+		"transaction that reads":      {&flotillav1.TxnRequest{RequestId: "r"}, true},
+		"lease":                       {grant, true},
+		"lease with an id of its own": {named, true},
+		"lease without a request id":  {without, false},
+		"renewal":                     {&flotillav1.KeepAliveRequest{Ids: []int64{7}}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			host := &oneCommand{}
-			kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return c.level }}), fakeCatalog{}, nil)
+			kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return machine.LevelServing }}), fakeCatalog{}, nil)
 			ctx := tenancy.NewContext(t.Context(), &tenancy.Principal{Tenant: "t", Permissions: tenancy.FullAccess(), Limits: tenancy.Limits{}.WithDefaults()})
 			sent, ok := proto.Clone(c.request).(route.Request)
 			require.True(t, ok)
@@ -53,7 +50,7 @@ func TestRetriesAreComparedWithTheOriginalRequest(t *testing.T) {
 			require.Equal(t, c.compared, host.last.GetCompared())
 			chosen := host.last.GetGrantLease()
 			if !c.compared {
-				require.Zero(t, chosen.GetId(), "older nodes do not support this field")
+				require.Zero(t, chosen.GetId())
 				require.Equal(t, chosen != nil, chosen.GetRequest().GetId() != 0)
 				return
 			}
@@ -61,9 +58,6 @@ func TestRetriesAreComparedWithTheOriginalRequest(t *testing.T) {
 				require.True(t, proto.Equal(c.request, chosen.GetRequest()), "%v", chosen)
 				require.NotEqual(t, chosen.GetId() != 0, chosen.GetRequest().GetId() != 0, "either the gateway or the client chooses the lease ID")
 			}
-			encoded, err := proto.Marshal(&host.last)
-			require.NoError(t, err)
-			require.EqualValues(t, machine.LevelCompared, machine.LevelOf(encoded))
 		})
 	}
 }

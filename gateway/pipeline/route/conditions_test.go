@@ -9,19 +9,19 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-func TestNumberAndRateLimitConditionsAreValidatedAndGatedByFeatureLevel(t *testing.T) {
+func TestNumberAndRateLimitConditionsAreValidated(t *testing.T) {
 	t.Parallel()
 	const number, limit = `compare {key: "k" number: 0}`, `compare {rate_limit {name: "a" rate: 1}}`
 	nested := func(text string) string { return "failure {txn {" + text + "}}" }
-	send := func(level uint32, text string) (commandLevel uint32, err error) {
+	send := func(text string) (commandLevel uint32, err error) {
 		host, txn := &oneCommand{}, &flotillav1.TxnRequest{}
 		require.NoError(t, prototext.Unmarshal([]byte(text), txn))
-		exec := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return level }}), fakeCatalog{}, nil)
+		exec := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return machine.LevelServing }}), fakeCatalog{}, nil)
 		ctx := tenancy.NewContext(t.Context(), &tenancy.Principal{Tenant: "t", Permissions: tenancy.FullAccess(), Limits: tenancy.Limits{}.WithDefaults()})
 		_, err = route.Do[proto.Message](ctx, exec, txn)
 		return host.last.GetLevel(), err
@@ -29,12 +29,8 @@ func TestNumberAndRateLimitConditionsAreValidatedAndGatedByFeatureLevel(t *testi
 
 	writes := []string{limit, nested(limit), nested(number) + `success {put {key: "k"}}`, number + `request_id: "r" fence {lock: "l" token: 1}`}
 	for _, text := range writes {
-		level, _ := send(12, text)
+		level, _ := send(text)
 		require.EqualValues(t, 12, level, text)
-	}
-	for _, text := range append(writes, number, nested(number)) {
-		_, err := send(11, text)
-		require.ErrorAs(t, err, new(*shards.LevelError), text)
 	}
 	for _, text := range []string{
 		limit + limit,
@@ -42,7 +38,7 @@ func TestNumberAndRateLimitConditionsAreValidatedAndGatedByFeatureLevel(t *testi
 		`compare {rate_limit {name: "a" rate: 1} number: 0}`,
 		`compare {rate_limit {name: "a" rate: 1} relation: RELATION_LESS}`,
 	} {
-		_, err := send(12, text)
+		_, err := send(text)
 		require.ErrorAs(t, err, new(*mvcc.InvalidError), text)
 	}
 }

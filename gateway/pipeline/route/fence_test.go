@@ -13,9 +13,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A lease grant, lease revocation or compaction requires the feature level LevelFences only if it has a fencing token. A put with a
-// fencing token works at every level.
-func TestFencingALeaseCallOrCompactionRequiresANewEnoughFeatureLevel(t *testing.T) {
+// Replicas check the fencing token of a lease grant, lease revocation or compaction only if the command names LevelFences. They always
+// check that of a put.
+func TestFencedLeaseCallsAndCompactionsNameTheirFeatureLevel(t *testing.T) {
 	t.Parallel()
 	fence := &flotillav1.Fence{Lock: "a", Token: 1}
 	for name, c := range map[string]struct {
@@ -23,22 +23,20 @@ func TestFencingALeaseCallOrCompactionRequiresANewEnoughFeatureLevel(t *testing.
 		level   uint32
 	}{
 		"grant":             {&flotillav1.GrantLeaseRequest{Id: 7, Ttl: durationpb.New(1e9), Fence: fence}, machine.LevelFences},
-		"grant, unfenced":   {&flotillav1.GrantLeaseRequest{Id: 7, Ttl: durationpb.New(1e9)}, 1},
+		"grant, unfenced":   {&flotillav1.GrantLeaseRequest{Id: 7, Ttl: durationpb.New(1e9)}, 0},
 		"revoke":            {&flotillav1.RevokeLeaseRequest{Id: 7, Fence: fence}, machine.LevelFences},
-		"revoke, unfenced":  {&flotillav1.RevokeLeaseRequest{Id: 7}, 1},
+		"revoke, unfenced":  {&flotillav1.RevokeLeaseRequest{Id: 7}, 0},
 		"compact":           {&flotillav1.CompactRequest{Revision: 7, Fence: fence}, machine.LevelFences},
-		"compact, unfenced": {&flotillav1.CompactRequest{Revision: 7}, 1},
-		"put":               {&flotillav1.PutRequest{Key: []byte("k"), Fence: fence}, 1},
+		"compact, unfenced": {&flotillav1.CompactRequest{Revision: 7}, 0},
+		"put":               {&flotillav1.PutRequest{Key: []byte("k"), Fence: fence}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			host := &oneCommand{}
-			kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return 1 }}), fakeCatalog{}, nil)
+			kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return machine.LevelServing }}), fakeCatalog{}, nil)
 			_, err := route.Do[proto.Message](asTenant(t.Context(), tenancy.FullAccess()), kv, c.request)
 			require.Error(t, err)
-			encoded, err := proto.Marshal(&host.last)
-			require.NoError(t, err)
-			require.Equal(t, c.level, machine.LevelOf(encoded))
+			require.Equal(t, c.level, host.last.GetLevel())
 		})
 	}
 }

@@ -22,7 +22,7 @@ import (
 )
 
 func newMetered(local route.Local) *route.Executor {
-	router := route.NewRouter(route.RouterConfig{Local: local, Level: func() uint32 { return machine.LevelKeyLimits }})
+	router := route.NewRouter(route.RouterConfig{Local: local, Level: func() uint32 { return machine.LevelServing }})
 	return route.NewExecutor(router, fakeCatalog{}, meter.New(meter.Config{NodeID: "a"}, prometheus.NewRegistry()))
 }
 

@@ -52,9 +52,6 @@ func (e *Executor) Leases(ctx context.Context, namespace string) (*internalv1.Le
 
 // KeyLeases returns the page of the leases of keys with a TTL that follows an ID. The page after the last is empty.
 func (e *Executor) KeyLeases(ctx context.Context, namespace string, after int64) (*internalv1.LeaseTTLsResponse, error) {
-	if e.router.cfg.Level() < machine.LevelKeyLeases {
-		return &internalv1.LeaseTTLsResponse{}, nil
-	}
 	return e.leaseTTLs(ctx, namespace, &internalv1.LeaseTTLsRequest{KeyLeases: true, AfterId: after})
 }
 

@@ -24,6 +24,8 @@ import (
 
 // fakeHost records the requests that reach the shards, and completes them under the test's control.
 type fakeHost struct {
+	shards.None
+
 	mu     sync.Mutex
 	begun  []string // for example, "put a" or "get"
 	calls  []*shards.Call

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/flotillakv/flotilla/gateway/pipeline/internal/catchup"
 	"github.com/flotillakv/flotilla/gateway/pipeline/internal/reach"
 	"github.com/flotillakv/flotilla/gateway/pipeline/retry"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -35,7 +34,7 @@ func (r *Router) isCutOff(shard shards.ShardID) bool {
 
 // probe implements reach.Probe.
 func (r *Router) probe(ctx context.Context, shard shards.ShardID) bool {
-	if catchup.LeadsQuorum(r.cfg.Local, shard) || r.readsWithin(ctx, shard, probeTimeout) {
+	if r.cfg.Local.LeadsQuorum(shard) || r.readsWithin(ctx, shard, probeTimeout) {
 		return true
 	}
 	// The read may have spent its time on failed nodes while a new leader was elected.

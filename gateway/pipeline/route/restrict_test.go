@@ -34,26 +34,24 @@ func TestLeaseCommandsCarryWritePermissions(t *testing.T) {
 		return txn(&flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Put{Put: put(lease)}})
 	}
 	for name, c := range map[string]struct {
-		level       uint32
 		permissions tenancy.Permissions
 		request     route.Request
 		writable    []string // nil if the command omits the permissions
 	}{
-		"put on a lease":                  {machine.LevelCallers, some, put(7), []string{"a", "b"}},
-		"put":                             {machine.LevelCallers, some, put(0), nil},
-		"transaction":                     {machine.LevelCallers, some, putIn(7), []string{"a", "b"}},
-		"nested transaction":              {machine.LevelCallers, some, txn(&flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Txn{Txn: putIn(7)}}), []string{"a", "b"}},
-		"without a lease":                 {machine.LevelCallers, some, putIn(0), nil},
-		"revoke":                          {machine.LevelCallers, some, &flotillav1.RevokeLeaseRequest{Id: 7}, []string{"a", "b"}},
-		"revoke without write permission": {machine.LevelCallers, some[:1], &flotillav1.RevokeLeaseRequest{Id: 7}, []string{}},
-		"delete":                          {machine.LevelCallers, some, deleteOf("a"), nil},
-		"with full access":                {machine.LevelCallers, tenancy.FullAccess(), &flotillav1.RevokeLeaseRequest{Id: 7}, nil},
-		"older nodes":                     {machine.LevelCallers - 1, some, &flotillav1.RevokeLeaseRequest{Id: 7}, nil},
+		"put on a lease":                  {some, put(7), []string{"a", "b"}},
+		"put":                             {some, put(0), nil},
+		"transaction":                     {some, putIn(7), []string{"a", "b"}},
+		"nested transaction":              {some, txn(&flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Txn{Txn: putIn(7)}}), []string{"a", "b"}},
+		"without a lease":                 {some, putIn(0), nil},
+		"revoke":                          {some, &flotillav1.RevokeLeaseRequest{Id: 7}, []string{"a", "b"}},
+		"revoke without write permission": {some[:1], &flotillav1.RevokeLeaseRequest{Id: 7}, []string{}},
+		"delete":                          {some, deleteOf("a"), nil},
+		"with full access":                {tenancy.FullAccess(), &flotillav1.RevokeLeaseRequest{Id: 7}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			host := &oneCommand{}
-			kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return c.level }}), fakeCatalog{}, nil)
+			kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return machine.LevelServing }}), fakeCatalog{}, nil)
 			ctx := tenancy.NewContext(t.Context(), &tenancy.Principal{Tenant: "t", Permissions: c.permissions, Limits: tenancy.Limits{}.WithDefaults()})
 			_, err := route.Do[proto.Message](ctx, kv, c.request)
 			require.Error(t, err)

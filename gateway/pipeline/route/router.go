@@ -24,6 +24,8 @@ import (
 
 // Local provides this node's shards. *host.Host implements it.
 type Local interface {
+	catchup.Host
+	WatchUsage(tenant tenancy.TenantID) (watches, streams int)
 	Submit(shard shards.ShardID, call *shards.Call) error
 	QueryBatch(ctx context.Context, shard shards.ShardID, batch *shards.QueryBatch) error
 	Watches(ctx context.Context, shard shards.ShardID, within time.Duration) (*watch.Hub, error)
@@ -46,6 +48,8 @@ type Remote interface {
 type Directory interface {
 	// Hosts returns the available nodes that have a replica of the shard, in order of preference.
 	Hosts(shard shards.ShardID) []string
+	// IsNearby reports whether a node is available in this node's region.
+	IsNearby(node string) bool
 }
 
 // RouterConfig holds the dependencies of a Router.
@@ -205,7 +209,7 @@ func (r *Router) asksLocal(shard shards.ShardID, c shards.Consistency) bool {
 	case !r.cfg.Local.HasReplica(shard):
 		return false
 	default:
-		return c == shards.Serializable && r.cfg.Local.Presentable(shard) || !r.leaders.lagging(shard) || catchup.LeadsQuorum(r.cfg.Local, shard)
+		return c == shards.Serializable && r.cfg.Local.Presentable(shard) || !r.leaders.lagging(shard) || r.cfg.Local.LeadsQuorum(shard)
 	}
 }
 

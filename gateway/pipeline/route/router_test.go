@@ -20,6 +20,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/watch"
+	"github.com/flotillakv/flotilla/tenancy"
 )
 
 // fleet fakes the nodes n1, n2 and so on, as seen by the router on n1. By default, every node has a replica of every shard.
@@ -57,6 +58,8 @@ func newFleet() *fleet {
 func (f *fleet) router() *route.Router {
 	return route.NewRouter(route.RouterConfig{NodeID: "n1", Local: localNode{f}, Remote: otherNodes{f}, Directory: f})
 }
+
+func (*fleet) IsNearby(string) bool { return false }
 
 func (f *fleet) Hosts(shards.ShardID) []string {
 	f.mu.Lock()
@@ -141,6 +144,10 @@ func (f *fleet) query(ctx context.Context, node string, b *shards.QueryBatch) er
 
 // localNode fakes the local node, n1.
 type localNode struct{ *fleet }
+
+func (localNode) LeadsQuorum(shards.ShardID) bool                    { return false }
+func (localNode) OverlapInterval(shards.ShardID) time.Duration       { return 0 }
+func (localNode) WatchUsage(tenancy.TenantID) (watches, streams int) { return 0, 0 }
 
 func (l localNode) Submit(_ shards.ShardID, call *shards.Call) error {
 	l.mu.Lock()

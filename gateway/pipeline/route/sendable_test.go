@@ -20,21 +20,19 @@ func TestCommandsForSchedulesCarryTheCallersQueuePermissions(t *testing.T) {
 	some := tenancy.Permissions{{Actions: tenancy.ActionQueueSend, Prefix: []byte("a")}}
 	run := &flotillav1.RunScheduleRequest{Name: "a"}
 	for name, c := range map[string]struct {
-		level       uint32
 		permissions tenancy.Permissions
 		request     route.Request
 		says        bool
 	}{
-		"run":              {machine.LevelSendable, some, run, true},
-		"resume":           {machine.LevelSendable, some, &flotillav1.PauseScheduleRequest{Name: "a", Resume: true}, true},
-		"delete":           {machine.LevelSendable, some, &flotillav1.DeleteScheduleRequest{Name: "a"}, false},
-		"with full access": {machine.LevelSendable, tenancy.FullAccess(), run, false},
-		"older nodes":      {machine.LevelSendable - 1, some, run, false},
+		"run":              {some, run, true},
+		"resume":           {some, &flotillav1.PauseScheduleRequest{Name: "a", Resume: true}, true},
+		"delete":           {some, &flotillav1.DeleteScheduleRequest{Name: "a"}, false},
+		"with full access": {tenancy.FullAccess(), run, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			host := &oneCommand{}
-			kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return c.level }}), fakeCatalog{}, nil)
+			kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return machine.LevelServing }}), fakeCatalog{}, nil)
 			ctx := tenancy.NewContext(t.Context(), &tenancy.Principal{Tenant: "t", Permissions: c.permissions, Limits: tenancy.Limits{}.WithDefaults()})
 			_, err := route.Do[proto.Message](ctx, kv, proto.CloneOf(c.request))
 			require.Error(t, err)

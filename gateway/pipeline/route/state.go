@@ -38,11 +38,7 @@ func (e *Executor) StateAndLeader(ctx context.Context, namespace string, c shard
 	if record.Leader != nil {
 		return machine.StateOf(record), record.GetLeader(), nil
 	}
-	if e.router.cfg.Local.HasReplica(place.Shard) {
-		leader, _ = e.router.cfg.Local.Leader(place.Shard)
-	} else {
-		leader = e.router.target(place.Shard) // a guess, because older versions do not report it
-	}
+	leader, _ = e.router.cfg.Local.Leader(place.Shard) // only another node puts its leader into the record
 	return machine.StateOf(record), leader, nil
 }
 

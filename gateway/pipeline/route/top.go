@@ -81,7 +81,7 @@ func (e *Executor) trackEvents(ctx context.Context, namespace string, cost meter
 	}
 }
 
-// work returns the units that the state machine counted. For reads, renewals and older leaders, it estimates them.
+// work returns the units that the state machine counted. For reads and renewals, it estimates them.
 func (a *admitted) work(response proto.Message, cost meter.Cost) int {
 	if call := a.timing.call; call != nil && call.Units() > 0 {
 		return call.Units()

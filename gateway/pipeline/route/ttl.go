@@ -5,11 +5,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
-	"github.com/flotillakv/flotilla/tenancy"
 )
-
-// SupportsTTLs reports whether the cluster's feature level allows a TTL in a write.
-func (e *Executor) SupportsTTLs() bool { return e.router.cfg.Level() >= machine.LevelKeyTTLs }
 
 // moveTTLKeys moves each ttl_key of a request to its key field, which is the only one that later steps read. A
 // misused ttl_key stays, and fails validation.
@@ -28,14 +24,14 @@ func moveTTLKeys(op *procedure.Op, req Request) {
 	}
 }
 
-// admitTTLs validates and authorizes the TTLs in a write, and adds their feature level and quota to the command.
-func (a *admitted) admitTTLs(level uint32) error {
+// admitTTLs validates the TTLs in a write, and adds their feature level and quota to the command.
+func (a *admitted) admitTTLs() error {
 	if a.command == nil {
 		return nil
 	}
 	found := false
 	for op, part := range machine.Parts(a.op, a.request) {
-		if level >= machine.LevelKeyLeases && op.TouchesLease(part) { // a key's lease counts toward the quota once something else is attached
+		if op.TouchesLease(part) { // a key's lease counts toward the quota once something else is attached
 			a.command.LeasesMax = uint64(a.limits.LeasesMax)
 		}
 		if write, ok := part.(interface{ GetTtlKey() []byte }); ok && len(write.GetTtlKey()) > 0 {
@@ -49,14 +45,8 @@ func (a *admitted) admitTTLs(level uint32) error {
 		}
 		found = true
 	}
-	if !found {
-		return nil
+	if found {
+		a.command.Level, a.command.LeasesMax = max(a.command.GetLevel(), machine.LevelKeyLeases), uint64(a.limits.LeasesMax)
 	}
-	a.command.Level = max(a.command.GetLevel(), machine.LevelKeyTTLs)
-	a.command.LeasesMax = uint64(a.limits.LeasesMax)
-	if level >= machine.LevelKeyLeases {
-		a.command.Level = max(a.command.GetLevel(), machine.LevelKeyLeases)
-		return nil
-	}
-	return a.principal.Check(tenancy.ActionLease, a.namespace, tenancy.AllKeys())
+	return nil
 }

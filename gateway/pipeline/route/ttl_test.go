@@ -11,6 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/apierr"
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -33,15 +34,12 @@ func TestKeyTTLsAreValidatedAndAuthorized(t *testing.T) {
 	allowed := tenancy.Permissions{{Actions: tenancy.ActionRead | tenancy.ActionWrite, Prefix: key}, {Actions: tenancy.ActionLease}}
 	for name, c := range map[string]struct {
 		requests    []route.Request
-		level       uint32
 		permissions tenancy.Permissions
 		reason      flotillav1.Reason
 	}{
-		"admitted":            {valid, 11, allowed, 0},
-		"older level":         {valid, 10, allowed, flotillav1.Reason_REASON_UNIMPLEMENTED},
-		"no lease permission": {valid, 11, allowed[:1], denied},
-		"write permission":    {valid, 12, allowed[:1], 0},
-		"another prefix":      {[]route.Request{&flotillav1.PutRequest{TtlKey: []byte("b"), Ttl: ttl}}, 11, allowed, denied},
+		"admitted":         {valid, allowed, 0},
+		"write permission": {valid, allowed[:1], 0},
+		"another prefix":   {[]route.Request{&flotillav1.PutRequest{TtlKey: []byte("b"), Ttl: ttl}}, allowed, denied},
 		"malformed": {[]route.Request{
 			&flotillav1.PutRequest{Ttl: ttl},
 			&flotillav1.PutRequest{TtlKey: key},
@@ -51,21 +49,21 @@ func TestKeyTTLsAreValidatedAndAuthorized(t *testing.T) {
 			&flotillav1.PutRequest{Key: key, Ttl: durationpb.New(0)},
 			&flotillav1.AddRequest{Key: key, Ttl: durationpb.New(-time.Second)},
 			&flotillav1.AddRequest{Key: key, TtlKey: key},
-		}, 11, allowed, invalid},
+		}, allowed, invalid},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			for _, write := range c.requests {
 				for _, req := range []route.Request{proto.CloneOf(write), inElse(inElse(write))} {
 					host := &oneCommand{}
-					exec := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return c.level }}), fakeCatalog{}, nil)
+					exec := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return machine.LevelServing }}), fakeCatalog{}, nil)
 					_, err := route.Do[proto.Message](asTenant(t.Context(), c.permissions), exec, req)
 					if c.reason != 0 {
 						require.Equal(t, c.reason, apierr.ReasonOf(err), "%v: %v", req, err)
 						require.Nil(t, host.last.GetOperation())
 						continue
 					}
-					require.Equal(t, c.level, host.last.GetLevel(), "%v: %v", req, err)
+					require.EqualValues(t, machine.LevelServing, host.last.GetLevel(), "%v: %v", req, err)
 					require.EqualValues(t, tenancy.Limits{}.WithDefaults().LeasesMax, host.last.GetLeasesMax())
 				}
 			}

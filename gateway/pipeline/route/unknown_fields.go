@@ -7,7 +7,6 @@ import (
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/proto/wire"
-	"github.com/flotillakv/flotilla/shards/machine"
 )
 
 // originalBytesMax bounds the copy that keepOriginal adds to a command.
@@ -15,7 +14,7 @@ const originalBytesMax = 16 << 10
 
 // dropUnknownFields removes unknown fields from a write. A later version may define them, and would then apply the
 // log entry differently, or fail to decode it (R4).
-func (a *admitted) dropUnknownFields(level uint32) error {
+func (a *admitted) dropUnknownFields() error {
 	if a.command == nil {
 		return nil
 	}
@@ -23,7 +22,7 @@ func (a *admitted) dropUnknownFields(level uint32) error {
 	if len(found) == 0 {
 		return nil
 	}
-	if level >= machine.LevelServices && a.command.GetCompared() && len(a.command.GetAsked()) == 0 {
+	if a.command.GetCompared() && len(a.command.GetAsked()) == 0 {
 		if err := a.keepOriginal(); err != nil {
 			return err
 		}

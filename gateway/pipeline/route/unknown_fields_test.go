@@ -35,7 +35,7 @@ func TestUnknownFieldsAreKeptOnlyForComparingARetryWithTheOriginal(t *testing.T)
 	nested := &flotillav1.PutRequest{Key: key, Precondition: withUnknownField(&flotillav1.Precondition{MustExist: true})}
 	for req, compared := range map[route.Request]string{put: encode(put), add: encode(call), nested: "", inElse(inElse(nested)): ""} {
 		host := &oneCommand{}
-		exec := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return 10 }}), fakeCatalog{}, nil)
+		exec := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return machine.LevelServing }}), fakeCatalog{}, nil)
 		_, err := route.Do[proto.Message](asTenant(t.Context(), tenancy.Permissions{{Actions: tenancy.ActionRead | tenancy.ActionWrite}}), exec, req)
 		require.NotNil(t, host.last.GetOperation(), "%v", err)
 		require.NotContains(t, encode(host.last.GetPut())+encode(host.last.GetTxn())+encode(host.last.GetCall()), unknownValue)

@@ -134,16 +134,8 @@ func UsableWatches(p *tenancy.Principal, limit int) int {
 // local and relayed watches, so it returns the higher numbers.
 func (e *Executor) WatchUsage(tenant tenancy.TenantID) (watches, streams int) {
 	watches, streams = e.router.watching.Usage(tenant)
-	if local, ok := e.router.cfg.Local.(watchCounter); ok {
-		localWatches, localStreams := local.WatchUsage(tenant)
-		return max(watches, localWatches), max(streams, localStreams)
-	}
-	return watches, streams
-}
-
-// watchCounter is an optional interface of Local.
-type watchCounter interface {
-	WatchUsage(tenant tenancy.TenantID) (watches, streams int)
+	localWatches, localStreams := e.router.cfg.Local.WatchUsage(tenant)
+	return max(watches, localWatches), max(streams, localStreams)
 }
 
 // specOf converts a request to the shard's form.
@@ -199,8 +191,7 @@ func (r watchRouter) Hosts(shard shards.ShardID) []string { return r.cfg.Directo
 
 // IsNearby reports whether another node is available in this node's region.
 func (r watchRouter) IsNearby(node string) bool {
-	regions, ok := r.cfg.Directory.(interface{ IsNearby(node string) bool })
-	return ok && node != r.cfg.NodeID && regions.IsNearby(node)
+	return node != r.cfg.NodeID && r.cfg.Directory.IsNearby(node)
 }
 
 // TriesAgain implements watching.Router.

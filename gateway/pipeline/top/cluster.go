@@ -8,9 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -82,13 +79,10 @@ func (t *Tracker) gather(ctx context.Context, req *internalv1.SummarizeRequest) 
 			response, err := t.cfg.Summarize(ctx, id, req)
 			mu.Lock()
 			defer mu.Unlock()
-			switch name := cmp.Or(node.GetName(), id); {
-			case err == nil:
+			if err == nil {
 				m.add(response)
-			case status.Code(err) == codes.Unimplemented:
-				m.missing[name] = "runs an older version"
-			default:
-				m.missing[name] = "did not respond"
+			} else {
+				m.missing[cmp.Or(node.GetName(), id)] = "did not respond"
 			}
 		})
 	}

@@ -12,8 +12,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
@@ -36,7 +34,7 @@ func (numbered) APIKey(context.Context, string) (*tenants.APIKey, error) {
 }
 
 // startCluster starts one traffic tracker per node, and connects the trackers. The absent argument names additional nodes that have no
-// tracker: "older" simulates an older version, and any other node is unresponsive.
+// tracker, and do not respond.
 func startCluster(t *testing.T, size int, absent ...string) (trackers []*Tracker) {
 	t.Helper()
 	nodes := map[string]*internalv1.NodeRecord{"removed": {State: internalv1.NodeState_NODE_STATE_REMOVED}}
@@ -46,9 +44,6 @@ func startCluster(t *testing.T, size int, absent ...string) (trackers []*Tracker
 	summarize := func(ctx context.Context, node string, req *internalv1.SummarizeRequest) (*internalv1.SummarizeResponse, error) {
 		if i, err := strconv.Atoi(node); err == nil {
 			return trackers[i].Server().Summarize(ctx, req)
-		}
-		if node == "older" {
-			return nil, status.Error(codes.Unimplemented, "unknown service")
 		}
 		<-ctx.Done()
 		return nil, ctx.Err()
@@ -218,12 +213,12 @@ func TestRatesCoverTheLastMinute(t *testing.T) {
 func TestStatisticsListTheNodesThatDidNotReport(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		nodes, e, start := startCluster(t, 2, "older", "dead", "frozen"), getBy("acme"), time.Now()
+		nodes, e, start := startCluster(t, 2, "dead", "frozen"), getBy("acme"), time.Now()
 		nodes[1].send(1, e)
 		all := viewAll(t, nodes[0], nil)
 		require.Equal(t, nodeTimeout, time.Since(start))
-		require.Equal(t, map[string]string{"older": "runs an older version", "dead": "did not respond", "frozen": "did not respond"}, all.GetMissingNodes())
-		require.Equal(t, []uint32{2, 5}, []uint32{all.GetTraffic().GetNodesReporting(), all.GetTraffic().GetNodes()})
+		require.Equal(t, map[string]string{"dead": "did not respond", "frozen": "did not respond"}, all.GetMissingNodes())
+		require.Equal(t, []uint32{2, 4}, []uint32{all.GetTraffic().GetNodesReporting(), all.GetTraffic().GetNodes()})
 		require.Len(t, all.GetTenants(), 1)
 		require.True(t, nodes[0].Rates(t.Context(), e.Principal.Ref()).Partial)
 	})

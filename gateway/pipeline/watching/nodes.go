@@ -24,6 +24,8 @@ type Router interface {
 	// Hosts are the nodes that have a replica of a shard and can serve, the best to ask
 	// first. It is not asked on a node that is alone.
 	Hosts(shard shards.ShardID) []string
+	// IsNearby reports whether another node is available in this node's region.
+	IsNearby(node string) bool
 	// TriesAgain reports whether another attempt may do better after an error.
 	TriesAgain(err error) bool
 }
@@ -54,9 +56,8 @@ func NewNodes(router Router, remote Remote) *Nodes {
 // region. Those come first, because a forwarded watch receives only one small flow control window per round trip.
 func (n *Nodes) hosts(shard shards.ShardID) (hosts []string, nearby int) {
 	hosts = slices.Clone(n.router.Hosts(shard))
-	regions, ok := n.router.(interface{ IsNearby(node string) bool })
 	for i, node := range hosts {
-		if ok && regions.IsNearby(node) {
+		if n.router.IsNearby(node) {
 			copy(hosts[nearby+1:], hosts[nearby:i])
 			hosts[nearby] = node
 			nearby++

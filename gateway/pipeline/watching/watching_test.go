@@ -49,6 +49,8 @@ func (f *fleet) Hosts(shards.ShardID) []string {
 	return f.hosts
 }
 
+func (*fleet) IsNearby(string) bool { return false }
+
 func (*fleet) AsksLocal(shards.ShardID) bool { return false }
 
 func (*fleet) WatchesHere(context.Context, shards.ShardID) (*watch.Hub, error) {

@@ -32,7 +32,10 @@ import (
 )
 
 // stubEngine completes puts immediately, and supports nothing else.
-type stubEngine struct{ key tenants.APIKey }
+type stubEngine struct {
+	shards.None
+	key tenants.APIKey
+}
 
 var errStub = errors.New("not in the stub")
 
@@ -79,8 +82,6 @@ func (*stubEngine) Issuers(context.Context, tenancy.TenantID) (*tenants.Issuers,
 	return &tenants.Issuers{}, nil
 }
 
-func (*stubEngine) Term(shards.ShardID) uint64 { return 1 }
-
 func (*stubEngine) ShardStatus(shards.ShardID) (shards.ReplicaStatus, bool) {
 	return shards.ReplicaStatus{}, true
 }
@@ -106,7 +107,7 @@ func BenchmarkPut(b *testing.B) {
 	key, token, err := auth.GenerateAPIKey(rand.Reader)
 	require.NoError(b, err)
 	hash := key.Hash()
-	engine := &stubEngine{tenants.APIKey{ID: key.ID(), Tenant: "tenant", SecretHash: hash[:], Permissions: tenancy.FullAccess()}}
+	engine := &stubEngine{key: tenants.APIKey{ID: key.ID(), Tenant: "tenant", SecretHash: hash[:], Permissions: tenancy.FullAccess()}}
 	newPort := func(tracing *traces.Tracer) *etcd.Server {
 		port := etcd.New(etcd.Config{TempDir: b.TempDir(), Tracing: tracing},
 			route.NewExecutor(route.NewRouter(route.RouterConfig{Local: engine, Tracing: tracing}), engine, nil), engine,

@@ -54,6 +54,7 @@ type row struct {
 //
 //nolint:gochecknoglobals // a table that nothing changes
 var table = []row{
+	{is(shards.ErrUpgrading), status.Error(codes.Unavailable, "flotilla: "+shards.ErrUpgrading.Message)},
 	{is(shards.ErrOutcomeUnknown), rpctypes.ErrGRPCTimeout},
 	{as[*shards.DifferError], rpctypes.ErrGRPCCorrupt},
 	{tooLarge("txn_operations_max", "txn_operations_total_max"), rpctypes.ErrGRPCTooManyOps},

@@ -6,16 +6,11 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
 // Node reports the state of this node's replicas.
 type Node interface {
-	// Term is the Raft term of a shard.
-	//
-	// Deprecated: The server reports a constant term, and does not call this method.
-	Term(shard shards.ShardID) uint64
 	// ShardStatus returns the status of this node's replica of a shard, if it has one.
 	ShardStatus(shard shards.ShardID) (shards.ReplicaStatus, bool)
 	// ReadOnly reports whether writes are rejected because disk space is low.
@@ -59,22 +54,11 @@ func (id identity) clusterOf(namespace tenancy.NamespaceID) uint64 {
 func (s *Server) header(c *caller, revision uint64) *pb.ResponseHeader {
 	return &pb.ResponseHeader{
 		ClusterId: s.identity.clusterOf(c.place.Namespace), MemberId: s.identity.member,
-		Revision: int64(revision), RaftTerm: s.term(),
+		Revision: int64(revision), RaftTerm: constantTerm,
 	}
 }
 
-// constantTerm is above every real term that earlier versions reported, and is exact as a JSON number.
+// constantTerm is the Raft term in all responses. Clients such as Patroni reject a node whose term is below the highest one that they
+// have seen for the cluster ID, and a shard's term would fall when a namespace moves to another shard. The constant is above every
+// real term that earlier versions reported, and is exact as a JSON number.
 const constantTerm = 1 << 52
-
-// term returns the Raft term to report. Clients such as Patroni reject a node whose term is below the highest one that
-// they have seen for the cluster ID. The shard's term would fall when a namespace moves to another shard.
-//
-// The constant is safe only once no node can run a version that reports real terms. Until this node knows that, it
-// omits the term, and clients skip their check. A real term would be wrong here too, because other nodes may already
-// know the new level.
-func (s *Server) term() uint64 {
-	if s.cfg.Level() < machine.LevelConstantTerm {
-		return 0
-	}
-	return constantTerm
-}

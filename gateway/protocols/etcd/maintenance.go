@@ -49,7 +49,7 @@ func (s *Server) statusOf(c *caller, state mvcc.State, leader string) *pb.Status
 		Header: s.header(c, uint64(state.Revision)), Version: version.Version, StorageVersion: storageVersion,
 		DbSize: int64(max(state.LiveBytes, dbSizeMin)), DbSizeInUse: int64(state.LiveBytes),
 		DbSizeQuota: int64(cmp.Or(c.principal.Limits.StoredBytesMax, quotaBytesDefault)),
-		RaftIndex:   uint64(state.Revision), RaftAppliedIndex: uint64(state.Revision), RaftTerm: s.term(),
+		RaftIndex:   uint64(state.Revision), RaftAppliedIndex: uint64(state.Revision), RaftTerm: constantTerm,
 		DowngradeInfo: &pb.DowngradeInfo{},
 	}
 	if here { // prefer the local view, even if another node served the read

@@ -28,7 +28,6 @@ import (
 	"github.com/flotillakv/flotilla/placement/catalog/tenants"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/shardstest"
 	"github.com/flotillakv/flotilla/shards/store"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -62,7 +61,6 @@ func newPlatform(t *testing.T) *platform {
 	p.catalog, err = catalog.New(catalogtest.NewHost(p.host), cluster.NewDirectory(), catalog.Config{}, time.Now, log)
 	require.NoError(t, err)
 	bootstrap := catalogtest.Bootstrap(data...)
-	bootstrap.Node.Level = machine.Level
 	require.NoError(t, p.catalog.EnsureCluster(t.Context(), bootstrap))
 	p.meter = meter.New(meter.Config{NodeID: catalogtest.NodeID, Ledger: p.catalog, BootID: catalogtest.BootID}, metrics)
 	for name, role := range map[string]adminv1.OperatorRole{"kamaji": signin.RoleOwner, "other": signin.RoleOwner, "eve": signin.RoleOperator, "dash": signin.RoleViewer} {

@@ -33,7 +33,6 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/unread"
 	"github.com/flotillakv/flotilla/gateway/protocols/etcd/split"
 	"github.com/flotillakv/flotilla/placement/catalog"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
@@ -43,8 +42,6 @@ type Config struct {
 	ClusterID, NodeID string
 	// Members lists the nodes that serve the API, this one included.
 	Members func() []Member
-	// Level returns the cluster's feature level as this node knows it. The default is this version's level.
-	Level func() uint32
 	// HandshakeFailed, if set, is called for each failed TLS handshake.
 	HandshakeFailed func(client, reason string)
 	// TempDir holds snapshots while they are built and sent.
@@ -92,9 +89,6 @@ type Config struct {
 func (c Config) withDefaults() Config {
 	if c.Members == nil {
 		c.Members = func() []Member { return nil }
-	}
-	if c.Level == nil {
-		c.Level = func() uint32 { return machine.Level }
 	}
 	if c.Ready == nil {
 		c.Ready = func() error { return nil }

@@ -72,11 +72,7 @@ func (h *Handler) put(w http.ResponseWriter, r *http.Request, t target) error {
 	if err != nil {
 		return err
 	}
-	request := &flotillav1.PutRequest{Key: t.key, Value: value}
-	if err := h.setTTL(r.Context(), t.namespace, request, ttl, fence); err != nil {
-		return err
-	}
-	return h.putIf(w, r, t, condition, fence, request)
+	return h.putIf(w, r, t, condition, fence, &flotillav1.PutRequest{Key: t.key, Value: value, Ttl: ttl})
 }
 
 // putIf runs a put with its condition and fence, and responds with the revision.

@@ -13,8 +13,10 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/flotillakv/flotilla/gateway/pipeline/apierr"
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -278,4 +280,20 @@ func leaseOfLock(name, idempotencyKey string) int64 {
 	}
 	ofName, own := sha256.Sum256([]byte("lock\x00"+name)), sha256.Sum256([]byte(idempotencyKey))
 	return int64(binary.BigEndian.Uint32(ofName[:])>>1|1)<<leaseOwnBits | int64(binary.BigEndian.Uint32(own[:]))
+}
+
+// leaseAttemptsMax limits the attempts when a lease expires between a failed grant and its renewal.
+const leaseAttemptsMax = 3
+
+// grantOrRenew grants a lease with the given ID, or renews it if it exists.
+func (h *Handler) grantOrRenew(ctx context.Context, grant *flotillav1.GrantLeaseRequest) error {
+	for n := 1; ; n++ {
+		_, err := route.Do[*flotillav1.GrantLeaseResponse](ctx, h.exec, proto.CloneOf(grant)) // Do modifies the request
+		if apierr.ReasonOf(err) != flotillav1.Reason_REASON_LEASE_EXISTS {
+			return err
+		}
+		if left, err := h.keepAlive(ctx, grant.GetNamespace(), grant.GetId()); err != nil || left > 0 || n == leaseAttemptsMax {
+			return err // the next use reports an expired lease
+		}
+	}
 }

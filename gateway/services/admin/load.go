@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
@@ -118,9 +117,6 @@ func (h *operatorHandler) SnapshotShard(ctx context.Context, req *adminv1.Snapsh
 			done, err := h.shortenLog(ctx, r.GetNodeId(), shards.ShardID(req.GetShard()))
 			if err != nil {
 				info.Error = status.Convert(err).Message()
-				if status.Code(err) == codes.Unimplemented {
-					info.Error = "the node runs an older version, which only takes snapshots automatically"
-				}
 				return
 			}
 			info.DurableIndex, info.Dropped = done.GetDurableIndex(), done.GetDropped()

@@ -17,7 +17,6 @@ import (
 	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -37,8 +36,9 @@ const (
 type masterKeyHandler struct {
 	catalog *catalog.Catalog
 	// pusher changes push targets. It is never started.
-	pusher *push.Sender
-	now    func() time.Time
+	pusher  *push.Sender
+	now     func() time.Time
+	serving func() error
 }
 
 // ListMasterKeys implements MasterKeyService.
@@ -116,7 +116,7 @@ func (h *masterKeyHandler) checkUnused(ctx context.Context, id string) error {
 // ScanDependents implements MasterKeyService.
 func (h *masterKeyHandler) ScanDependents(ctx context.Context, req *adminv1.ScanDependentsRequest) (_ *adminv1.ScanDependentsResponse, err error) {
 	if req.GetReencrypt() {
-		if err := h.catalog.RequireLevel(ctx, machine.LevelMasterKeys); err != nil {
+		if err := h.serving(); err != nil {
 			return nil, err
 		}
 	}

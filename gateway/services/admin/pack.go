@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 
 	"google.golang.org/protobuf/proto"
@@ -11,7 +10,6 @@ import (
 	"github.com/flotillakv/flotilla/placement/catalog/backups"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
@@ -42,9 +40,6 @@ func (h *operatorHandler) MarkCluster(ctx context.Context, req *adminv1.MarkClus
 		return response, err
 	}
 	mark, goesOn, err := h.catalog.SetMark(ctx, since)
-	if _, early := errors.AsType[*shards.LevelError](err); early {
-		return response, nil
-	}
 	if err != nil {
 		return nil, err
 	}

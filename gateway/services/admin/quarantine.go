@@ -13,7 +13,6 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
@@ -34,13 +33,6 @@ const (
 func (h *quarantineHandler) QuarantineNamespace(ctx context.Context, req *adminv1.QuarantineNamespaceRequest) (*adminv1.QuarantineNamespaceResponse, error) {
 	if shards.ShardID(req.GetShard()) == shards.SystemShard {
 		return nil, haltError("the system shard cannot be quarantined", installFix)
-	}
-	level := uint32(machine.LevelQuarantine)
-	if len(req.GetLostNodes()) > 0 {
-		level = machine.LevelRevocations
-	}
-	if err := h.catalog.RequireLevel(ctx, level); err != nil {
-		return nil, err
 	}
 	placed, err := h.placement(ctx, req.GetShard())
 	if err != nil {
@@ -152,9 +144,6 @@ func checkReplicas(reports []replicaReport, failed *internalv1.FailedEntry, hold
 func (h *quarantineHandler) ReleaseNamespace(ctx context.Context, req *adminv1.ReleaseNamespaceRequest) (*adminv1.ReleaseNamespaceResponse, error) {
 	if req.GetNamespaceId() == 0 {
 		return nil, &mvcc.InvalidError{Field: "namespace_id", Message: "must be set"}
-	}
-	if err := h.catalog.RequireLevel(ctx, machine.LevelQuarantine); err != nil {
-		return nil, err
 	}
 	if _, err := h.placement(ctx, req.GetShard()); err != nil {
 		return nil, err

@@ -61,6 +61,8 @@ type Config struct {
 	Directory  *cluster.Directory
 	// Policy is the placement policy that PlanPlacement uses.
 	Policy plan.Policy
+	// Serving returns an error while the cluster's feature level is too low for most commands. It may be nil.
+	Serving func() error
 	// Guard rate-limits failed logins.
 	Guard   *intercept.LoginLimiter
 	Metrics *intercept.Metrics
@@ -74,6 +76,9 @@ func Handler(cfg Config) (path string, handler http.Handler) {
 	if cfg.Operators == nil {
 		cfg.Operators = cfg.Catalog
 	}
+	if cfg.Serving == nil {
+		cfg.Serving = func() error { return nil }
+	}
 	operators := &operatorHandler{
 		administration: newAdministration(cfg.Catalog, cfg.KV, cfg.Now),
 		steering:       placement.NewSteering(cfg.Catalog, cfg.Loads, cfg.Now), leader: cfg.Leader, policy: cfg.Policy,
@@ -81,7 +86,8 @@ func Handler(cfg Config) (path string, handler http.Handler) {
 	}
 	options := connect.WithHandlerOptions(intercept.OperatorChain(intercept.OperatorConfig{
 		Operators: cfg.Operators, Sessions: cfg.Sessions, TokenKeys: cfg.Catalog, ClusterID: cfg.ClusterID,
-		Role: roleOf, Guard: cfg.Guard, Metrics: cfg.Metrics, Log: cfg.Log, Now: cfg.Now,
+		Role: roleOf, Serving: cfg.Serving, WorksDuringUpgrade: worksDuringUpgrade,
+		Guard: cfg.Guard, Metrics: cfg.Metrics, Log: cfg.Log, Now: cfg.Now,
 	}), connect.WithReadMaxBytes(adminBytesMax), intercept.StrictJSON())
 	mux := http.NewServeMux()
 	mux.Handle(adminv1connect.NewAdminServiceHandler(operators, options))
@@ -91,7 +97,7 @@ func Handler(cfg Config) (path string, handler http.Handler) {
 	}
 	pusher := push.NewSender(push.Config{Off: true, ClusterID: cfg.ClusterID, Exec: cfg.KV, Catalog: cfg.Catalog, Log: cfg.Log})
 	mux.Handle(adminv1connect.NewClusterBackupServiceHandler(&clusterBackupHandler{cfg.Catalog, pusher}, options))
-	mux.Handle(adminv1connect.NewMasterKeyServiceHandler(&masterKeyHandler{cfg.Catalog, pusher, cfg.Now}, options))
+	mux.Handle(adminv1connect.NewMasterKeyServiceHandler(&masterKeyHandler{cfg.Catalog, pusher, cfg.Now, cfg.Serving}, options))
 	mux.Handle(adminv1connect.NewCertificateServiceHandler(certificateHandler{cfg.Catalog}, options))
 	if cfg.Status != nil {
 		status := statusHandler{cfg.Catalog, cfg.Status}

@@ -5,7 +5,9 @@ import (
 	"fmt"
 
 	"github.com/flotillakv/flotilla/placement/catalog/cluster"
+	"github.com/flotillakv/flotilla/placement/catalog/signin"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
@@ -54,4 +56,35 @@ func (h *operatorHandler) upgradeStatus(ctx context.Context) (*adminv1.UpgradeSt
 		})
 	}
 	return status, nil
+}
+
+// worksDuringUpgrade reports whether a procedure is available below machine.LevelServing. That includes those that only read, those
+// that an upgrade or a repair needs, and those that revoke access. All released versions understand what they store.
+func worksDuringUpgrade(procedure string) bool {
+	switch procedure {
+	case adminv1connect.AdminServiceFinalizeUpgradeProcedure,
+		adminv1connect.AdminServiceDrainNodeProcedure,
+		adminv1connect.AdminServiceUndrainNodeProcedure,
+		adminv1connect.AdminServiceRemoveNodeProcedure,
+		adminv1connect.AdminServicePausePlacementProcedure,
+		adminv1connect.AdminServiceResumePlacementProcedure,
+		adminv1connect.AdminServiceApplyPlacementProcedure,
+		adminv1connect.AdminServiceMoveReplicaProcedure,
+		adminv1connect.AdminServiceSetShardReplicasProcedure,
+		adminv1connect.AdminServiceTransferLeaderProcedure,
+		adminv1connect.AdminServiceSnapshotShardProcedure,
+		adminv1connect.AdminServiceCheckNodeProcedure,
+		adminv1connect.AdminServiceInspectNodeProcedure,
+		adminv1connect.AdminServiceCreateOperatorProcedure,
+		adminv1connect.AdminServiceListOperatorsProcedure,
+		adminv1connect.AdminServiceDeleteOperatorProcedure,
+		adminv1connect.AdminServiceSuspendTenantProcedure,
+		adminv1connect.AdminServiceResumeTenantProcedure,
+		adminv1connect.AdminServiceRevokeAPIKeyProcedure,
+		adminv1connect.MasterKeyServiceScanDependentsProcedure,
+		adminv1connect.QuarantineServiceGetQuarantinedEntryProcedure:
+		return true
+	default:
+		return roleOf(procedure) == signin.RoleViewer
+	}
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/flotillakv/flotilla/placement/catalog"
 	"github.com/flotillakv/flotilla/placement/catalog/backups"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/secrets"
 )
@@ -73,7 +72,7 @@ func (s *Sender) ownerOf(ctx context.Context, ns namespace, scope string) (*inte
 	if err != nil {
 		return nil, err
 	}
-	if own.Person != "" && s.cfg.Catalog.HasLevel(ctx, machine.LevelRevocations) {
+	if own.Person != "" {
 		owner.Person = own.Person // the target outlives the key if someone else rotates it
 	}
 	key, err := s.cfg.Catalog.LatestAPIKey(ctx, p.KeyID) // earlier versions rotated keys without recording the origin

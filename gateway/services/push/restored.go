@@ -16,7 +16,6 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
@@ -34,9 +33,6 @@ const (
 // A target keeps its credential, so revoking that still pauses it. The page token is the last finished TENANT/NAMESPACE. If the
 // page ends within a namespace, a space and the last TENANT/NAMESPACE/QUEUE follow.
 func (s *Sender) ResumeRestored(ctx context.Context, tenant tenancy.TenantID, token string, dryRun bool) (*adminv1.ResumePushTargetsResponse, error) {
-	if err := s.cfg.Catalog.RequireLevel(ctx, machine.LevelClusterRestores); err != nil {
-		return nil, err
-	}
 	finished, unfinished, _ := strings.Cut(token, " ")
 	list, next, err := s.cfg.Catalog.RestoredNamespaces(ctx, tenant, finished)
 	if err != nil {

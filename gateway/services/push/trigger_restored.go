@@ -8,15 +8,11 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
 // triggers resumes a namespace's triggers by the same rules as its targets. There are few, so they need no pages.
 func (r *resumption) triggers(ctx context.Context, ns namespace, original string) error {
-	if !r.cfg.Catalog.HasLevel(ctx, machine.LevelTriggers) {
-		return nil
-	}
 	all, err := r.readTriggers(ctx, ns, &internalv1.ReadTriggersRequest{})
 	if err != nil {
 		return err

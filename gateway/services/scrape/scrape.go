@@ -355,8 +355,8 @@ func (s *Scraper) readNamespace(ctx context.Context, ns *namespace, remaining in
 	}
 	for _, prefix := range ns.prefixes {
 		err := s.listQueues(ctx, ns, prefix, remaining)
-		// There are no queues in a cluster of an old version, or under a prefix that is longer than any name.
-		if err != nil && !errors.As(err, new(*shards.LevelError)) && apierr.ReasonOf(err) != flotillav1.Reason_REASON_TOO_LARGE {
+		// There are no queues under a prefix that is longer than any name.
+		if err != nil && apierr.ReasonOf(err) != flotillav1.Reason_REASON_TOO_LARGE {
 			return err
 		}
 	}

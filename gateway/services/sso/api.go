@@ -16,7 +16,6 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
@@ -159,8 +158,8 @@ func callerSession(ctx context.Context) sessionRef {
 // prepareSecret checks that the issuer responds, and encrypts the secret. Without a secret it does neither, so that
 // roles can be edited while the provider is down.
 func (a *api) prepareSecret(ctx context.Context, tenant tenancy.TenantID, p *flotillav1.SSOProvider, secret string) ([]byte, error) {
-	if err := a.cfg.Catalog.RequireLevel(ctx, machine.LevelTenantSettings); err != nil || secret == "" {
-		return nil, err
+	if secret == "" {
+		return nil, nil
 	}
 	if len(secret) > secretBytesMax || strings.ContainsFunc(secret, func(c rune) bool { return !unicode.IsPrint(c) }) {
 		return nil, invalid("client_secret", "must be one line of at most 1 KiB")

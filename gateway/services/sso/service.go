@@ -81,12 +81,17 @@ func (s *Service) MountTenants(mux *http.ServeMux, m *intercept.Middleware, opti
 	mux.Handle(flotillav1connect.NewSSOServiceHandler(&api{s, m.Authenticator}, options))
 }
 
-// MountOperators adds the sign-in endpoints and SSOService to the ops port.
-func (s *Service) MountOperators(mux *http.ServeMux, clusterID string, metrics *intercept.Metrics) {
+// MountOperators adds the sign-in endpoints and SSOService to the ops port. Operators can sign in even while serving returns
+// an error, because they may have to finish an upgrade. They cannot change the provider then.
+func (s *Service) MountOperators(mux *http.ServeMux, clusterID string, serving func() error, metrics *intercept.Metrics) {
 	s.mountEndpoints(mux, intercept.NewMiddleware(intercept.Config{Metrics: metrics, Log: s.cfg.Log}), Path+"operators/")
 	mux.Handle(flotillav1connect.NewSSOServiceHandler(&api{Service: s}, intercept.OperatorChain(intercept.OperatorConfig{
 		Operators: s.cfg.Catalog, TokenKeys: s.cfg.Catalog, Sessions: s, ClusterID: clusterID,
 		Guard: s.cfg.Guard, Metrics: metrics, Log: s.cfg.Log, Now: s.cfg.Now,
+		Serving: serving,
+		WorksDuringUpgrade: func(procedure string) bool {
+			return procedure != flotillav1connect.SSOServiceSetSSOProviderProcedure
+		},
 		Role: func(procedure string) adminv1.OperatorRole {
 			if procedure == flotillav1connect.SSOServiceGetSSOSessionProcedure {
 				return signin.RoleViewer

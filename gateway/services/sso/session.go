@@ -49,9 +49,7 @@ func (s *Service) Person(ctx context.Context, tenant tenancy.TenantID, id string
 	return s.personOf(ctx, tenant, session)
 }
 
-var _ intercept.SessionConfirmer = (*Service)(nil)
-
-// Confirm implements intercept.SessionConfirmer.
+// Confirm implements intercept.Sessions.
 func (s *Service) Confirm(ctx context.Context, tenant tenancy.TenantID, id string) (*intercept.Person, error) {
 	session, err := s.lookUp(ctx, tenant, id)
 	if err == nil && len(session.GetRefreshToken()) > 0 {

@@ -39,9 +39,12 @@ func (d *Dir) SaveDirectory(directory *internalv1.Directory) error {
 
 // LoadDirectory returns the saved node directory. It is empty if the file is missing or unreadable. Other nodes
 // then supply it again.
-func (d *Dir) LoadDirectory() (*internalv1.Directory, error) {
+func (d *Dir) LoadDirectory() (*internalv1.Directory, error) { return SavedDirectory(d.path) }
+
+// SavedDirectory is like LoadDirectory for a data directory that is not open. It changes nothing.
+func SavedDirectory(path string) (*internalv1.Directory, error) {
 	directory := &internalv1.Directory{}
-	data, err := readOrCopy(d.path, directoryName)
+	data, err := readOrCopy(path, directoryName)
 	if errors.Is(err, fs.ErrNotExist) {
 		return directory, nil
 	}

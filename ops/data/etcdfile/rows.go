@@ -57,7 +57,7 @@ func (f *File) Rows(now time.Time, add func(rows []byte) error) (found Found, st
 		return found, nil, err
 	}
 	state, err = proto.Marshal(&internalv1.BackupState{
-		TimeMs: uint64(max(f.taken.UnixMilli(), 1)), Level: machine.LevelMoves,
+		TimeMs: uint64(max(f.taken.UnixMilli(), 1)), Level: rowsLevel,
 		State: &internalv1.NamespaceState{
 			Revision: r.Revision, CompactRevision: r.CompactRevision, PurgedRevision: r.CompactRevision,
 			Keys: r.Keys, LiveBytes: r.LiveBytes, Leases: r.Leases, AgeBucket: bucket,
@@ -263,3 +263,6 @@ func (r *reader) leases(tx *bolt.Tx) error {
 		return r.row(machine.LeaseRow(id, uint64(ttl), r.leaseKeys[id]))
 	})
 }
+
+// rowsLevel is the feature level whose format the rows have.
+const rowsLevel = 8

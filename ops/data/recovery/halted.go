@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/machine"
 )
 
 // haltObstacles reports the halted replicas from which a shard cannot continue.
@@ -21,11 +20,15 @@ func (r *Recovery) haltObstacles() (obstacles []string) {
 	return obstacles
 }
 
+// levelQuarantine is the feature level that introduced quarantines. The recovered data directory keeps its level, at which an older
+// version may join.
+const levelQuarantine = 11
+
 // checkQuarantine returns nil if the recovery is allowed to quarantine the namespace whose log entry has halted a replica.
 // Otherwise, it returns the reason why it is not.
 func (r *Recovery) checkQuarantine(id shards.ShardID, at *shards.ApplyError) error {
 	switch {
-	case id == shards.SystemShard || at.Hash == 0 || r.level < machine.LevelQuarantine:
+	case id == shards.SystemShard || at.Hash == 0 || r.level < levelQuarantine:
 		return fmt.Errorf("shard %d: %w", id, at)
 	case !r.cfg.Quarantine:
 		return fmt.Errorf("shard %d: %w, or add --quarantine to recover everything else and quarantine that namespace", id, at)

@@ -136,6 +136,7 @@ var diagnosisCases = []struct {
 	}},
 	{"long backup", 3, "", "abc", 1, func(s *survey) { s.Moves = []*internalv1.NamespaceMoveRecord{{FromShardId: 2, SinceMs: 1}} }},
 	{"upgrade", 3, "versions_differ[]", "abc", 1, func(s *survey) { s.Directory.Nodes["c"].Version = "2" }},
+	{"direct upgrade", 3, "upgrade_incomplete[]", "abc", 1, func(s *survey) { s.Directory.Cluster.Level = 11 }},
 	{"hold", 3, "upgrade_held[]", "abc", 1, func(s *survey) { s.Directory.Cluster.UpgradeHold = &internalv1.UpgradeHold{Reason: "acme"} }},
 	{"three of five disks are full", 5, "disk_full[c d e]", "abcde", 1, func(s *survey) {
 		s.health("c").ReadOnly, s.health("d").ReadOnly, s.health("e").ReadOnly = true, true, true

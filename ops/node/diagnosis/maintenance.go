@@ -6,6 +6,8 @@ import (
 	"time"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/machine"
 )
 
 const (
@@ -94,11 +96,23 @@ func (c *cluster) checkMoves() {
 
 func (c *cluster) checkUpgrade() {
 	p := &problem{Severity: Warning, Impact: "features of a newer version stay unavailable", NextStep: "run `flotilla upgrade status`"}
-	switch versions := c.versions(); {
+	switch versions, cluster := c.versions(), c.Directory.GetCluster(); {
+	case cluster.GetLevel() != 0 && shards.CheckServing(cluster.GetLevel()) != nil:
+		p.Kind, p.Severity, p.Impact = "upgrade_incomplete", Degraded, "upgraded nodes reject all clients, and background work waits"
+		p.Summary = fmt.Sprintf("the cluster is at feature level %d, and upgraded nodes serve clients only from level %d", cluster.GetLevel(), machine.LevelServing)
+		older := c.names(func(n *node) bool {
+			return max(n.record.GetLevel(), n.record.GetSupportedLevel()) < machine.LevelServing
+		})
+		switch {
+		case cluster.GetUpgradeHold() != nil:
+			p.NextStep = "roll back the upgraded nodes, run `flotilla upgrade finalize` to release the hold, and upgrade again"
+		case len(older) > 0:
+			p.NextStep = "upgrade or remove " + list(older)
+		}
 	case len(versions) > 1:
 		p.Kind, p.Summary = "versions_differ", "nodes run different versions: "+list(versions)
-	case c.Directory.GetCluster().GetUpgradeHold() != nil:
-		p.Kind, p.Summary = "upgrade_held", fmt.Sprint("the feature level is held at ", c.Directory.GetCluster().GetLevel())
+	case cluster.GetUpgradeHold() != nil:
+		p.Kind, p.Summary = "upgrade_held", fmt.Sprint("the feature level is held at ", cluster.GetLevel())
 	default:
 		return
 	}

@@ -14,25 +14,21 @@ import (
 // recheckInterval is how often a slow leader is checked for its quorum.
 const recheckInterval = 100 * time.Millisecond
 
-// LeadsQuorum reports whether local is a host that leads the shard and hears from its followers. Every other replica would
-// have to ask it, so trying them cannot save time.
-func LeadsQuorum(local any, shard shards.ShardID) bool {
-	host, ok := local.(interface {
-		LeadsQuorum(shard shards.ShardID) bool
-	})
-	return ok && host.LeadsQuorum(shard)
+// Host reports on the replicas of this node.
+type Host interface {
+	// LeadsQuorum reports whether the node leads the shard and hears from its followers. Every other replica would have to ask it,
+	// so trying them cannot save time.
+	LeadsQuorum(shard shards.ShardID) bool
+	// RoundTrip returns the round-trip time between the shard's replicas, or 0 if it is unknown.
+	RoundTrip(shard shards.ShardID) time.Duration
+	// OverlapInterval returns the time between the starts of overlapping ReadIndex rounds, or 0 if they do not overlap.
+	OverlapInterval(shard shards.ShardID) time.Duration
 }
 
 // NetworkTime returns the longest time that a healthy replica on local waits for the network to catch up. That is one round trip to
 // the leader, and one from there to a quorum. It returns 0 if the time is unknown.
-func NetworkTime(local any, shard shards.ShardID) time.Duration {
-	host, ok := local.(interface {
-		RoundTrip(shard shards.ShardID) time.Duration
-	})
-	if !ok {
-		return 0
-	}
-	return 2 * host.RoundTrip(shard)
+func NetworkTime(local Host, shard shards.ShardID) time.Duration {
+	return 2 * local.RoundTrip(shard)
 }
 
 // The states of a Limit.
@@ -52,11 +48,11 @@ type Limit struct {
 
 // Within returns the context for a read on local. The limit is extended for as long as LeadsQuorum is true. The caller must
 // call Release.
-func Within(ctx context.Context, limit time.Duration, local any, shard shards.ShardID) (context.Context, *Limit) {
+func Within(ctx context.Context, limit time.Duration, local Host, shard shards.ShardID) (context.Context, *Limit) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	l := &Limit{shard: shard, cancel: cancel}
 	l.timer = time.AfterFunc(limit, func() {
-		for LeadsQuorum(local, shard) {
+		for local.LeadsQuorum(shard) {
 			if !pacing.Sleep(ctx, recheckInterval) {
 				return
 			}

@@ -12,12 +12,9 @@ const overlappingBatchesMax = 128
 
 // Overlap returns how batches of reads on local should overlap, for gather.Gatherer.WithOverlap. They start twice as often as the
 // replica's ReadIndex rounds, so that a read rarely misses a round because it is still waiting for its batch.
-func Overlap(local any, shard shards.ShardID, c shards.Consistency) (interval time.Duration, batchesMax int) {
-	host, ok := local.(interface {
-		OverlapInterval(shard shards.ShardID) time.Duration
-	})
-	if !ok || c != shards.Linearizable {
+func Overlap(local Host, shard shards.ShardID, c shards.Consistency) (interval time.Duration, batchesMax int) {
+	if c != shards.Linearizable {
 		return 0, 0
 	}
-	return host.OverlapInterval(shard) / 2, overlappingBatchesMax
+	return local.OverlapInterval(shard) / 2, overlappingBatchesMax
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/flotillakv/flotilla/gateway"
+	"github.com/flotillakv/flotilla/gateway/services/push"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
 	"github.com/flotillakv/flotilla/ops/cli/internal/config"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
@@ -116,7 +116,7 @@ file given by --config (listen_api), except --accept-older-copy, which applies t
 	f.BoolVar(&opts.push, "push", true, "send requests to push targets from this node; with --push=false, other nodes send them")
 	f.StringSliceVar(&c.Push.Allow, "push-allow", nil, pushAllowUsage+" (default none)")
 	f.StringVar(&c.Push.Proxy, "push-proxy", "", "`URL` of an egress proxy for push targets, which must block private addresses (default none)")
-	f.IntVar(&c.Push.Concurrency, "push-concurrency", gateway.PushConcurrencyDefault, "limit for this node's concurrent requests to push targets")
+	f.IntVar(&c.Push.Concurrency, "push-concurrency", push.ConcurrencyDefault, "limit for this node's concurrent requests to push targets")
 	f.StringSliceVar(&c.TrustedProxies, "trusted-proxies", nil, "comma-separated addresses and ranges (10.0.0.0/8) of HTTP proxies whose X-Forwarded-For header is trusted (default none)")
 	f.StringSliceVar(&c.ProxyProtocolFrom, "proxy-protocol-from", nil, "comma-separated addresses and ranges of TCP load balancers, which must send a PROXY protocol header (default none)")
 	f.StringSliceVar(&c.ProxyProtocolPorts, "proxy-protocol-ports", nil, "comma-separated ports that --proxy-protocol-from applies to: api, etcd, sqs and ops (default: all but ops)")
