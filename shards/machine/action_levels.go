@@ -2,9 +2,6 @@ package machine
 
 import "github.com/flotillakv/flotilla/tenancy"
 
-// LevelNarrowActions is the feature level that introduced the actions `metrics` and `rate-limit-check`.
-const LevelNarrowActions = 13
-
 // LevelOfActions returns the feature level from which all nodes know the actions of the permissions. An older node would reject a
 // credential that has them.
 func LevelOfActions(permissions tenancy.Permissions) (level uint32) {

@@ -24,7 +24,7 @@ type answersModel struct {
 }
 
 type modelAnswers struct {
-	owner     tenancy.NamespaceID // the namespace, or 0 below levelFairAnswers
+	owner     tenancy.NamespaceID // the namespace, or 0 below feature level 3
 	entry, at uint64
 	ids       []modelID
 }
@@ -153,7 +153,7 @@ func TestStoredResponsesMatchTheModel(t *testing.T) {
 			var want []uint64
 			kept := false
 			if i == levelAt {
-				commands, model.fairly = append(commands, raise(machine.LevelEvicted-1)), true // the model has no evicted responses
+				commands, model.fairly = append(commands, raise(12)), true // the model has no evicted responses
 			}
 
 			entry := straight.index + 1

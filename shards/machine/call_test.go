@@ -74,6 +74,6 @@ func TestTenantsCannotSendInternalOperations(t *testing.T) {
 	t.Parallel()
 	for _, req := range []proto.Message{&internalv1.ChangePushRequest{}, &internalv1.ReadPushRequest{}, &internalv1.ListPushRequest{}, &internalv1.SyncPushRequest{}} {
 		require.Nil(t, machine.OpOf(req))
-		require.EqualValues(t, machine.LevelPush, machine.InternalOp(req).Level)
+		require.EqualValues(t, 12, machine.InternalOp(req).Level)
 	}
 }

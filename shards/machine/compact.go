@@ -53,7 +53,7 @@ func (m *Machine) unlistPurge(b Batch, id tenancy.NamespaceID) error {
 // purgeSlice deletes a limited amount of compacted history. The tenants on the purge list take turns, and pass each turn to their
 // next namespace, until the command has visited the requested number of events. The leader starts each PurgeSlice command after the
 // namespace at which the previous command ended. A tenant therefore waits for at most one command per other tenant, however much
-// history the others have. From work.Level on, the command also stops when it has done the work that purgeUnits allows.
+// history the others have. The command also stops when it has done the work that purgeUnits allows.
 func (m *Machine) purgeSlice(b Batch, req *internalv1.PurgeSlice) (proto.Message, error) {
 	response := &internalv1.PurgeSliceResponse{}
 	id := tenancy.NamespaceID(req.GetAfterNamespaceId())
@@ -63,7 +63,7 @@ func (m *Machine) purgeSlice(b Batch, req *internalv1.PurgeSlice) (proto.Message
 		if err != nil {
 			return nil, err
 		}
-		if response.More = ns != nil; ns == nil || budget <= 0 || m.limitsWork() && units <= 0 {
+		if response.More = ns != nil; ns == nil || budget <= 0 || !m.replaysUnlimitedWork() && units <= 0 {
 			return response, nil
 		}
 
@@ -91,15 +91,14 @@ func (m *Machine) purgeSlice(b Batch, req *internalv1.PurgeSlice) (proto.Message
 			m.maintained, response.LastNamespaceId = 0, uint64(id)
 			return response, nil
 		}
-		if m.shard.GetLevel() >= levelDeletions {
+		if !m.replaysWithoutDeletions() {
 			ns.state.RememberDeletions()
 		}
 		var result mvcc.PurgeResult
-		if m.limitsWork() {
-			result, err = mvcc.PurgeWithin(&headWriter{b.Namespace(id), b, id}, &ns.state, budget, max(units, 1))
+		if m.replaysUnlimitedWork() {
+			result, err = oldPurge(b, ns, budget)
 		} else {
-			result, err = mvcc.Purge(b.Namespace(id), &ns.state, budget)
-			result.Cost.Rows = 3*result.Events + result.Versions // an estimate, which only schedules work at these levels
+			result, err = mvcc.PurgeWithin(&headWriter{b.Namespace(id), b, id}, &ns.state, budget, max(units, 1))
 		}
 		if err != nil {
 			return nil, fmt.Errorf("purge: %w", err)
@@ -198,7 +197,7 @@ func AppendAgeKey(dst []byte, bucket uint64, id tenancy.NamespaceID) []byte {
 // been written since, it gets one more age row in the next bucket. That row makes sure that the history of its last writes is
 // eventually compacted too.
 func (m *Machine) compactAged(b Batch, req *internalv1.CompactAged) (proto.Message, error) {
-	if len(req.GetNamespaces()) > 0 && m.ShardLevel() >= LevelTotals {
+	if len(req.GetNamespaces()) > 0 && !m.replaysWithoutTotals() {
 		return m.shortenHistory(b, req)
 	}
 	response := &internalv1.CompactAgedResponse{}
@@ -209,7 +208,7 @@ func (m *Machine) compactAged(b Batch, req *internalv1.CompactAged) (proto.Messa
 		}
 		oldest := m.backlog.oldest
 		response.More = oldest.bucket < req.GetBeforeMs()/AgeBucketMS
-		spent := m.limitsWork() && m.meter.Units() >= work.BackgroundUnits
+		spent := !m.replaysUnlimitedWork() && m.meter.Units() >= work.BackgroundUnits
 		if !response.GetMore() || spent || response.GetCompacted() == uint64(req.GetNamespacesMax()) {
 			return response, nil
 		}

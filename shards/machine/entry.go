@@ -42,7 +42,7 @@ type Header struct {
 	// ClockMS is the proposing leader's estimate of the shard's clock in
 	// milliseconds.
 	ClockMS uint64
-	// Round identifies a series of entries that are deferred together, or is 0. It requires work.Level.
+	// Round identifies a series of entries that are deferred together, or is 0. It requires feature level 12.
 	Round uint64
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// From work.Level on, an entry starts no more commands once it has done work.EntryUnits. The remaining commands are deferred:
+// An entry starts no more commands once it has done work.EntryUnits. The remaining commands are deferred:
 // they change nothing, and the proposer submits them again.
 //
 // By then, the proposer may have sent further entries. Their commands must not overtake the deferred commands, and must not add

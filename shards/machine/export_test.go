@@ -46,11 +46,26 @@ var _ = func() bool {
 		}, func(tx procedure.Tx, req *internalv1.Call) (*internalv1.CallAnswer, error) {
 			tx.WakeAt(tx.ClockMS()+1000, req.GetRequest())
 			return &internalv1.CallAnswer{}, tx.AttachToLease(int64(req.GetRequest()[0]), req.GetRequest())
-		})},
+		}), procedure.Internal(procedure.Write(procedure.Declaration[*internalv1.CallAnswer]{
+			Number: 2, Check: func(*internalv1.CallAnswer) error { return nil },
+		}, writeInAnyOrder))},
 	})
 	operations = procedures.With(operations.Requests()...)
 	return true
 }()
+
+// writeInAnyOrder is operation 2 of the test-only procedure. It always writes the same rows, but accesses them in reverse order on a
+// machine that has an overhead.
+func writeInAnyOrder(tx procedure.Tx, _ *internalv1.CallAnswer) (*internalv1.CallAnswer, error) {
+	keys := [][]byte{{1}, {2}, {3}}
+	if tx.Spent() > 0 {
+		slices.Reverse(keys)
+	}
+	for _, key := range keys {
+		tx.SetRow(key, key)
+	}
+	return &internalv1.CallAnswer{}, nil
+}
 
 // These are the limits on stored responses, exported for tests.
 const (

@@ -14,12 +14,10 @@ type fencedMutation interface {
 }
 
 // fenced wraps the handler of a write, so that the write is rejected if its fencing token is stale. Key operations do not need
-// the wrapper, because package mvcc checks their tokens. The token is checked only if the command declares LevelFences or higher.
-// An older gateway logs the token as an unknown field, and older replicas apply that command without a check, so this replica
-// must do the same (R4).
+// the wrapper, because package mvcc checks their tokens.
 func fenced[R fencedMutation, A proto.Message](c *internalv1.Command, apply func(*scope, R) (A, error)) func(*scope, R) (A, error) {
 	return func(s *scope, req R) (A, error) {
-		if f := req.GetFence(); f != nil && c.GetLevel() >= LevelFences {
+		if f := req.GetFence(); f != nil && !replaysWithoutFence(c) {
 			if err := s.CheckFence(f); err != nil {
 				var none A
 				return none, err

@@ -8,12 +8,12 @@ import (
 )
 
 // Replacing or deleting a key needs its metadata, which is stored in front of its value. With cold caches, the end of one lease
-// could therefore read gigabytes. From work.Level on, each large version has a second row with only its metadata:
+// could therefore read gigabytes. Each large version has a second row with only its metadata:
 //
 //	TableHeads  namespace  key | revision (8 B) -> the stored version without its value
 //
 // The row is written and purged together with its version. It is not exported, because an import writes it again. No result
-// depends on it: the store loads the value of a version that has no such row. See also heads_backfill.go.
+// depends on it: the store loads the value of a version that has no such row. See also before_level12_heads.go.
 
 // LargeVersionBytes is the stored size from which a version has a row in TableHeads.
 const LargeVersionBytes = 4 << 10
@@ -53,7 +53,7 @@ type headWriter struct {
 
 // keySpace returns the writer for the scope's keys.
 func (s *scope) keySpace() mvcc.Writer {
-	if !s.m.limitsWork() {
+	if s.m.replaysUnlimitedWork() {
 		return s.withTriggers(s.batch.Namespace(s.id))
 	}
 	s.writer = headWriter{s.batch.Namespace(s.id), s.batch, s.id}

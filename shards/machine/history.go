@@ -8,9 +8,6 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// levelHistory is the feature level from which a shard maintains its history hash.
-const levelHistory = 4
-
 // History returns a running hash of the log entries that the machine has applied, and of each command's effect on its namespace.
 // If two replicas have different hashes at the same log index, they have diverged. The hash does not depend on how the data is
 // laid out on disk. It is 0 until the shard reaches the feature level at which hashing begins.
@@ -18,7 +15,7 @@ func (m *Machine) History() uint64 { return m.shard.GetHistory() }
 
 // hashEntry adds an entry to the history hash, after its commands have been applied.
 func (m *Machine) hashEntry(index uint64, entry []byte) {
-	if m.shard.GetLevel() < levelHistory {
+	if m.replaysWithoutHistoryHash() {
 		return
 	}
 	m.extendHistory(index, xxhash.Sum64(entry))
@@ -27,7 +24,7 @@ func (m *Machine) hashEntry(index uint64, entry []byte) {
 // hashCommandEffect adds the counters of the current command's namespace to the history hash.
 func (m *Machine) hashCommandEffect(b Batch) error {
 	id := tenancy.NamespaceID(m.command.GetNamespaceId())
-	if m.shard.GetLevel() < levelHistory || id == 0 {
+	if m.replaysWithoutHistoryHash() || id == 0 {
 		return nil
 	}
 	ns, err := m.namespaces.get(b, id)
@@ -40,7 +37,7 @@ func (m *Machine) hashCommandEffect(b Batch) error {
 
 // hashRow adds a row that a procedure has written to the history hash. The value is nil if the procedure deleted the row.
 func (m *Machine) hashRow(ns tenancy.NamespaceID, key, value []byte) {
-	if m.shard.GetLevel() >= levelHistory {
+	if !m.replaysWithoutHistoryHash() {
 		m.extendHistory(uint64(ns), xxhash.Sum64(key), xxhash.Sum64(value))
 	}
 }

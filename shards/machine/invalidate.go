@@ -24,7 +24,7 @@ const (
 	invalidatingRows
 	invalidatingHeld
 	invalidated
-	// From LevelHolders on, these two come before invalidated.
+	// These two come before invalidated.
 	reservingEtcdLocks
 	endingEtcdSessions
 )
@@ -32,7 +32,7 @@ const (
 // phaseAfter returns the first byte of the cursor for the next phase.
 func (m *Machine) phaseAfter(phase byte) byte {
 	switch {
-	case phase == invalidatingHeld && m.ShardLevel() >= LevelHolders:
+	case phase == invalidatingHeld && !m.replaysWithoutHolders():
 		return reservingEtcdLocks
 	case phase == endingEtcdSessions:
 		return invalidated
@@ -43,7 +43,7 @@ func (m *Machine) phaseAfter(phase byte) byte {
 
 // invalidate applies one slice of the INVALIDATE step.
 func (s *moveStep) invalidate() error {
-	if s.m.ShardLevel() < LevelInvalidate {
+	if s.m.replaysWithoutInvalidation() {
 		s.response.NotYet = true
 		return nil
 	}

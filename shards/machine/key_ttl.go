@@ -56,33 +56,23 @@ func TTLOf(req proto.Message) *durationpb.Duration {
 }
 
 // CheckTTL validates the TTL of a put or add that has one. The check cannot be part of mvcc.CheckPut, because that function also
-// runs on commands below LevelKeyTTLs, whose TTLs must be ignored.
+// runs on old commands whose TTLs must be ignored (see replaysWithoutTTLs).
 func CheckTTL(req proto.Message) error {
 	_, err := ttlSeconds(TTLOf(req))
 	put, _ := req.(*flotillav1.PutRequest)
 	return cmp.Or(err, procedure.Require(put.GetLease() == 0 && !put.GetIgnoreLease(), "ttl", "cannot be combined with lease or ignore_lease"))
 }
 
-// usesKeyLeases reports whether TTLs get key leases. A new shard can be briefly below the level of its commands and namespaces.
-func (s *scope) usesKeyLeases() bool {
-	return s.ns.keyLeases != nil || max(s.m.ShardLevel(), s.m.command.GetLevel()) >= LevelKeyLeases
-}
-
 // PlanExpiry implements mvcc.Hooks.
-func (s *scope) PlanExpiry(key []byte, current, wanted int64, ttl *durationpb.Duration) (_ mvcc.Expiry, err error) {
+func (s *scope) PlanExpiry(key []byte, current, wanted int64, ttl *durationpb.Duration) (mvcc.Expiry, error) {
 	if restored := s.ttls.restored[string(key)]; restored != nil {
 		return s.planRestored(current, restored)
 	}
-	// Ignore the TTL in a command below LevelKeyTTLs. Such a command comes from an older gateway, which logs the TTL as an
-	// unknown field. Older replicas ignore that field, so this replica must do the same (R4).
-	if s.m.command.GetLevel() < LevelKeyTTLs {
+	if replaysWithoutTTLs(&s.m.command) {
 		ttl = nil
 	}
-	if !s.usesKeyLeases() {
-		if ttl != nil {
-			wanted, err = s.planDedicated(key, current, ttl)
-		}
-		return mvcc.Expiry{Lease: wanted}, err
+	if s.replaysDedicatedLeases() {
+		return s.planOldExpiry(key, current, wanted, ttl)
 	}
 
 	own, err := s.ownLease(key, current)

@@ -35,19 +35,16 @@ func (m *Machine) expireLeases(b Batch, req *internalv1.ExpireLeases) (proto.Mes
 		if err := m.expireAndCount(b, d, response, spent); err != nil {
 			return nil, err
 		}
-		if m.limitsWork() {
+		if !m.replaysUnlimitedWork() {
 			m.storeLeaseTurn(d.tenant, d.name.ns)
 		}
 	}
 
-	if m.limitsWork() {
-		if err := m.expireSmallLeases(b, req, response, spent); err != nil {
-			return nil, err
-		}
+	if m.replaysUnlimitedWork() {
+		err = m.wakeDue(b, int(req.GetLeasesMax())-len(due))
+	} else if err = m.expireSmallLeases(b, req, response, spent); err == nil {
 		err = m.fireTimers(b, req, spent)
 		response.Work, response.UnusedTerms = spent.list(), unusedTerms(req.GetTerms())
-	} else {
-		err = m.wakeDue(b, int(req.GetLeasesMax())-len(due))
 	}
 	if err != nil {
 		return nil, err
@@ -91,13 +88,7 @@ func (m *Machine) dueLeases(b Batch, req *internalv1.ExpireLeases) ([]dueLease, 
 	}()
 
 	for uint64(len(due)+len(spared)) < uint64(req.GetLeasesMax()) {
-		var held *heldLease
-		var err error
-		if m.limitsWork() {
-			held, err = m.takeInTurn(b, turns)
-		} else {
-			held = m.leases.takeDue(m.Clock())
-		}
+		held, err := m.takeInTurn(b, turns)
 		if held == nil {
 			return due, err
 		}
@@ -150,7 +141,7 @@ func (m *Machine) expire(b Batch, d dueLease) (deleted int, err error) {
 		return 0, m.dropLease(b, d.name)
 	}
 	// Holders cannot renew their leases in a restored copy before it is served, however long the restore takes.
-	if ns.keepsLeases || ns.isRestoredCopy() && m.ShardLevel() >= LevelHolders {
+	if ns.keepsLeases || ns.isRestoredCopy() && !m.replaysWithoutHolders() {
 		_, err := m.renew(b, ns, d.name.id)
 		m.leases.putBack(m.leases.find(d.name))
 		return 0, err

@@ -3,7 +3,7 @@ package machine
 import "encoding/binary"
 
 // A lease's attachments are removed in one commit, which cannot be rejected or split. LeaseKeysMax alone would let that commit
-// rewrite hundreds of megabytes, so their total size is limited too, from work.Level on. A large attachment stores its size as the
+// rewrite hundreds of megabytes, so their total size is limited too. A large attachment stores its size as the
 // value of its row, so that detaching it subtracts exactly what was added.
 const (
 	// leaseBytesMax limits the total size of a lease's large attachments, in the same way as LeaseKeysMax limits their number.
@@ -15,7 +15,7 @@ const (
 // attach stores the row of an attachment, and adds its size to the lease, which may be nil. The caller stores the lease.
 func (s *scope) attach(table Table, key []byte, held *heldLease, size int) error {
 	var value []byte
-	if size >= largeAttachmentBytes && held != nil && s.m.limitsWork() {
+	if size >= largeAttachmentBytes && held != nil && !s.m.replaysUnlimitedWork() {
 		value = binary.AppendUvarint(nil, uint64(size))
 		held.Bytes += uint64(size)
 	}

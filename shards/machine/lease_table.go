@@ -163,19 +163,7 @@ func (t *leaseTable) settle(clockMS uint64) (atMS uint64, ok bool) {
 	return 0, false
 }
 
-// takeDue dequeues and returns the lease that expires first, or nil if no deadline is at or before clockMS. Ties are broken by
-// name.
-func (t *leaseTable) takeDue(clockMS uint64) *heldLease {
-	if atMS, ok := t.settle(clockMS); !ok || atMS > clockMS {
-		return nil
-	}
-	held := &t.held[t.queue[0].slot]
-	held.queuedMS = 0
-	heap.Pop(&t.queue)
-	return held
-}
-
-// putBack requeues a lease that takeDue returned.
+// putBack requeues a lease that takeInTurn returned.
 func (t *leaseTable) putBack(held *heldLease) {
 	held.queuedMS = held.DeadlineMS
 	heap.Push(&t.queue, leasePlace{held.DeadlineMS, held.name, t.byName[held.name]})

@@ -8,7 +8,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// overdueLeases holds the leases whose deadlines have passed, in one queue per namespace. From work.Level on, tenants and their
+// overdueLeases holds the leases whose deadlines have passed, in one queue per namespace. Tenants and their
 // namespaces take turns, so that millions of expiring keys do not delay the release of a lock elsewhere.
 //
 // Like the main expiry queue, these queues can contain obsolete items, which never affect the order of expiry (R4).
@@ -43,9 +43,12 @@ func (m *Machine) storeLeaseTurn(tenant TenantKey, id tenancy.NamespaceID) {
 	}
 }
 
-// takeInTurn is like leaseTable.takeDue, but takes the first lease of the namespace whose turn is next, and advances the turns.
+// takeInTurn dequeues the first due lease of the namespace whose turn is next, and advances the turns. It returns nil if none is due.
 func (m *Machine) takeInTurn(rows Rows, turns *leaseTurns) (*heldLease, error) {
 	t, clockMS := m.leases, m.Clock()
+	if m.replaysUnlimitedWork() {
+		return t.takeDue(clockMS), nil
+	}
 	for atMS, ok := t.settle(clockMS); ok && atMS <= clockMS; atMS, ok = t.settle(clockMS) {
 		ns := t.queue[0].name.ns
 		if t.overdue.queues[ns] == nil {

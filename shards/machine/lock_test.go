@@ -279,3 +279,14 @@ func TestRetryingWaiterKeepsItsQueuePosition(t *testing.T) {
 		require.ErrorIs(t, s.entry(50_000, waiting)[0].Err, lock.ErrHeld)
 	}
 }
+
+// A new shard, or one whose level is about to be raised, must not apply a new call by the rules of an older level.
+func TestNewCallGetsCurrentBehaviorOnAShardThatLagsBehind(t *testing.T) {
+	t.Parallel()
+	s := newShard(t)
+	acquire := &flotillav1.AcquireLockRequest{Name: "a", Lease: 1, Process: &flotillav1.ClientProcess{Host: "host"}}
+	require.NoError(t, s.entry(1, grant(1, 1, time.Minute), callOf(t, 1, acquire))[1].Err)
+	held, _ := s.ask(1, &flotillav1.GetLockRequest{Name: "a"}).(*flotillav1.GetLockResponse)
+	require.Equal(t, "host", held.GetLock().GetHolders()[0].GetProcess().GetHost(), "claims have recorded the process since level 10")
+	require.EqualValues(t, machine.LevelServing, machine.OpOf(acquire).Level)
+}

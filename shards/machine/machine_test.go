@@ -87,6 +87,12 @@ func put(ns, epoch uint64, key, value, requestID string) *internalv1.Command {
 	}}
 }
 
+// declaring sets the feature level of a command, as the gateway of an older release would.
+func declaring(level uint32, c *internalv1.Command) *internalv1.Command {
+	c.Level = level
+	return c
+}
+
 func revision(t *testing.T, r machine.Result) uint64 {
 	t.Helper()
 	require.NoError(t, r.Err)

@@ -72,19 +72,19 @@ var (
 			CheckWithin: hard(mvcc.CheckWatch), Bytes: targetBytes[*flotillav1.WatchCreate], Reads: true,
 		}, nil),
 		procedure.Request[*flotillav1.CompactRequest, *flotillav1.CompactResponse](procedure.Declaration[*flotillav1.CompactRequest]{
-			Action: tenancy.ActionWrite, CheckWithin: mvcc.CheckCompact, FreesSpace: true, FenceLevel: LevelFences,
+			Action: tenancy.ActionWrite, CheckWithin: mvcc.CheckCompact, FreesSpace: true, FenceLevel: fenceLevel,
 		}, nil),
 		// The lease operations below declare no keys. Any key of the namespace can be attached to a lease, so only the shard can
 		// check the caller's permissions on those keys (see checkWritable).
 		procedure.Request[*flotillav1.GrantLeaseRequest, *flotillav1.GrantLeaseResponse](procedure.Declaration[*flotillav1.GrantLeaseRequest]{
-			Action: tenancy.ActionLease, Check: CheckGrantLease, FenceLevel: LevelFences,
+			Action: tenancy.ActionLease, Check: CheckGrantLease, FenceLevel: fenceLevel,
 		}, nil),
 		procedure.Request[*flotillav1.KeepAliveRequest, *flotillav1.KeepAliveResponse](procedure.Declaration[*flotillav1.KeepAliveRequest]{
 			Action: tenancy.ActionLease, Check: CheckKeepAlive, FreesSpace: true,
 			Bytes: func(req *flotillav1.KeepAliveRequest) int { return leaseIDBytes * len(req.GetIds()) },
 		}, nil),
 		procedure.Request[*flotillav1.RevokeLeaseRequest, *flotillav1.RevokeLeaseResponse](procedure.Declaration[*flotillav1.RevokeLeaseRequest]{
-			Action: tenancy.ActionLease, Check: CheckRevokeLease, FreesSpace: true, Limits: procedure.History, FenceLevel: LevelFences, EndsLease: true,
+			Action: tenancy.ActionLease, Check: CheckRevokeLease, FreesSpace: true, Limits: procedure.History, FenceLevel: fenceLevel, EndsLease: true,
 		}, nil),
 		procedure.Request(procedure.Declaration[*flotillav1.GetLeaseRequest]{
 			Action: tenancy.ActionLease, Check: func(req *flotillav1.GetLeaseRequest) error { return CheckLeaseID(req.GetId()) }, Reads: true,
@@ -111,16 +111,16 @@ const keysID = 7
 func keysProcedure() *procedure.Procedure {
 	return &procedure.Procedure{ID: keysID, Ops: []*procedure.Op{
 		procedure.Write(procedure.Declaration[*flotillav1.AddRequest]{
-			Number: 1, Level: LevelAdd, Key: (*flotillav1.AddRequest).GetKey, Action: tenancy.ActionRead | tenancy.ActionWrite, CheckWithin: mvcc.CheckAdd,
+			Number: 1, Key: (*flotillav1.AddRequest).GetKey, Action: tenancy.ActionRead | tenancy.ActionWrite, CheckWithin: mvcc.CheckAdd,
 			Bytes: func(req *flotillav1.AddRequest) int { return len(req.GetKey()) + leaseIDBytes }, Frequent: true,
 		}, onKeys((*mvcc.Transaction).Add)),
 		procedure.Read(procedure.Declaration[*flotillav1.GetWithTTLRequest]{
-			Number: 2, Level: LevelKeyLeases, Key: (*flotillav1.GetWithTTLRequest).GetKey, Action: tenancy.ActionRead,
+			Number: 2, Key: (*flotillav1.GetWithTTLRequest).GetKey, Action: tenancy.ActionRead,
 			Check: func(req *flotillav1.GetWithTTLRequest) error { return checkKey(req.GetKey()) },
 			Bytes: func(req *flotillav1.GetWithTTLRequest) int { return len(req.GetKey()) },
 		}, getWithTTL),
 		procedure.Write(procedure.Declaration[*flotillav1.ExtendTTLRequest]{
-			Number: 3, Level: LevelKeyLeases, Key: (*flotillav1.ExtendTTLRequest).GetKey, Action: tenancy.ActionRead | tenancy.ActionWrite,
+			Number: 3, Key: (*flotillav1.ExtendTTLRequest).GetKey, Action: tenancy.ActionRead | tenancy.ActionWrite,
 			ReturnsValue: true,
 			Check:        checkExtendTTL, FreesSpace: true, // like a lease renewal, so that a nearly full disk ends no session
 			Bytes: func(req *flotillav1.ExtendTTLRequest) int { return len(req.GetKey()) },

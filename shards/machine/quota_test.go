@@ -158,7 +158,7 @@ func TestNackReasonAndHealthNoteAreDroppedIfTheyExceedTheQuota(t *testing.T) {
 		s := newShard(t)
 		s.entry(1, raise(c.level), grant(1, 5, time.Minute))
 		do := func(req proto.Message) proto.Message {
-			result := s.entry(2, within(0, c.bytesMax, callOf(t, 1, req)))[0]
+			result := s.entry(2, within(0, c.bytesMax, declaring(c.level, callOf(t, 1, req))))[0]
 			require.NoError(t, result.Err)
 			called, _ := result.Response.(*internalv1.CallAnswer)
 			response, err := machine.OpOf(req).Answer(called)

@@ -9,7 +9,7 @@ import (
 type keptEntry struct {
 	index uint64
 	// atMS is when the responses were stored, in milliseconds. It is a reading of the shard clock if byClock is set. Otherwise
-	// it is wall clock time, which is used below levelTime.
+	// it is wall clock time, which is used below feature level 4.
 	atMS    uint64
 	byClock bool
 	// stored is the size in bytes of all responses in the row, and kept is the size of those that have not been evicted. Both are

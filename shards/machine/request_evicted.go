@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A busy shard evicts responses from its memory long before they expire. From LevelEvicted on, each eviction leaves a row in the
+// A busy shard evicts responses from its memory long before they expire. Each eviction leaves a row in the
 // response's namespace, so that a retry is still not applied again:
 //
 //	TableEvicted  namespace  digest (16 B)            -> expiry (8 B) | RequestAnswer

@@ -103,14 +103,14 @@ func (r *requestIndex) adopt(ns tenancy.NamespaceID, answer *internalv1.RequestA
 	}
 }
 
-// storeAnswers stores the responses of the current log entry, and evicts old responses. From levelFairAnswers on, it evicts from the
-// namespace that has the most. Below that level, it evicts the shard's oldest responses.
+// storeAnswers stores the responses of the current log entry, and evicts old responses. It evicts from the
+// namespace that has the most.
 func (m *Machine) storeAnswers(b Batch, index uint64) error {
 	r, now := m.requests, m.moment()
 	if len(r.pending.list) == 0 {
 		return nil
 	}
-	row, outlivedMax := r.pendingRow(now), math.MaxInt
+	row, outlivedMax := m.pendingRow(now), math.MaxInt
 	for _, group := range row.GetNamespaces() {
 		tenant, err := m.tenantOf(b, tenancy.NamespaceID(group.GetNamespaceId()))
 		if err != nil {
@@ -118,7 +118,7 @@ func (m *Machine) storeAnswers(b Batch, index uint64) error {
 		}
 		group.Tenant = uint64(tenant)
 	}
-	if now.level >= levelFairAnswers {
+	if !m.replaysSharedAnswers() {
 		outlivedMax = answersOutlivedMax
 	}
 
@@ -139,7 +139,7 @@ func (m *Machine) storeAnswers(b Batch, index uint64) error {
 	for e := (eviction{m: m, b: b}); r.count > r.max; {
 		one, most := r.most()
 		most = min(most, r.count-r.max)
-		if now.level >= LevelEvicted && one.ns != shardRows {
+		if !m.replaysForgottenRequests() && one.ns != shardRows {
 			if err := e.record(one, most); err != nil {
 				return err
 			}
@@ -152,22 +152,17 @@ func (m *Machine) storeAnswers(b Batch, index uint64) error {
 }
 
 // pendingRow builds the row of the current entry's responses.
-func (r *requestIndex) pendingRow(now moment) *internalv1.RequestAnswers {
-	row := &internalv1.RequestAnswers{}
-	if now.level >= levelTime {
-		row.ClockMs = max(now.clockMS, 1)
-	} else {
-		row.TimeMs = now.timeMS
+func (m *Machine) pendingRow(now moment) *internalv1.RequestAnswers {
+	r, row := m.requests, &internalv1.RequestAnswers{ClockMs: max(now.clockMS, 1)}
+	if m.replaysForwardOnlyTime() {
+		row.ClockMs, row.TimeMs = 0, now.timeMS
 	}
 	if slices.ContainsFunc(r.pending.list, func(p pendingAnswer) bool { return p.answer.GetRequest() != 0 }) {
 		row.Key = r.key
 	}
 
-	if now.level < levelFairAnswers {
-		row.Answers = make([]*internalv1.RequestAnswer, len(r.pending.list))
-		for i, p := range r.pending.list {
-			row.Answers[i] = p.answer
-		}
+	if m.replaysSharedAnswers() {
+		row.Answers = r.ungroupedAnswers()
 		return row
 	}
 
@@ -245,7 +240,7 @@ func (r *requestIndex) forgetOutlived(b Batch, now moment, most int) error {
 
 // evict evicts at most the given number of a namespace's oldest responses, all from one log entry.
 func (r *requestIndex) evict(b Batch, namespaces *namespaceCache, one *responseList, most int) error {
-	// A partial eviction is recorded in the namespace's state. Responses that were stored below levelFairAnswers have no
+	// A partial eviction is recorded in the namespace's state. Responses that were stored below feature level 3 have no
 	// namespace, so their whole row is evicted instead.
 	if one.ns == shardRows {
 		most = math.MaxInt

@@ -48,7 +48,7 @@ const noAnswer = 0
 // responseList holds a namespace's stored responses, oldest first. An empty list is discarded and never
 // reused.
 type responseList struct {
-	// ns is the namespace that the responses belong to. It is shardRows for responses that were stored below levelFairAnswers,
+	// ns is the namespace that the responses belong to. It is shardRows for responses that were stored below feature level 3,
 	// because their namespace was not recorded.
 	ns tenancy.NamespaceID
 	portion

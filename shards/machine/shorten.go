@@ -19,7 +19,7 @@ const (
 )
 
 // shortenHistory compacts the namespaces that a command names to their revision at req.BeforeMs, ahead of their retention. It also
-// completes what their sizes lack, which is the tenant and the history from before LevelTotals.
+// completes what their sizes lack, which is the tenant and the history from before feature level 13.
 func (m *Machine) shortenHistory(b Batch, req *internalv1.CompactAged) (proto.Message, error) {
 	if n := len(req.GetNamespaces()); n > ShortenedNamespacesMax {
 		return nil, &mvcc.TooLargeError{Limit: "namespaces", Value: uint64(n), Max: ShortenedNamespacesMax}

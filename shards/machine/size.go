@@ -9,9 +9,6 @@ import (
 // A tenant's totals span shards, so the machine cannot check them. It reports the size of each namespace instead. The leader adds
 // them up outside the log, and marks the commands of a tenant that has reached a total, so that all replicas decide alike (R4).
 
-// LevelTotals is the feature level from which namespaces count their history, and the totals of tenants are enforced.
-const LevelTotals = 13
-
 // sizeStepBytes is the change in bytes from which a namespace's size is reported again.
 const sizeStepBytes = 4 << 10
 
@@ -67,7 +64,7 @@ func (m *Machine) Sizes() []Size { return m.namespaces.sizes }
 // countHistory makes a namespace count its history, unless it already does. The history up to the given revision is counted by
 // later PurgeSlice commands. A new namespace has none, and its first write has replaced nothing.
 func (m *Machine) countHistory(b Batch, ns *namespace, upTo mvcc.Revision) error {
-	if ns.state.History.Enabled || m.ShardLevel() < LevelTotals {
+	if ns.state.History.Enabled || m.replaysWithoutTotals() {
 		return nil
 	}
 	m.namespaces.touch(ns)
@@ -79,9 +76,9 @@ func (m *Machine) countHistory(b Batch, ns *namespace, upTo mvcc.Revision) error
 	return m.listPurge(b, ns.id)
 }
 
-// countExempt adds to the size of the rows that stored_bytes_max leaves out. Rows from before LevelTotals were never added.
+// countExempt adds to the size of the rows that stored_bytes_max leaves out. Rows from before feature level 13 were never added.
 func (m *Machine) countExempt(ns *namespace, bytes int) {
-	if bytes != 0 && m.ShardLevel() >= LevelTotals {
+	if bytes != 0 && !m.replaysWithoutTotals() {
 		ns.exemptBytes = uint64(max(int64(ns.exemptBytes)+int64(bytes), 0))
 		m.namespaces.touch(ns)
 	}

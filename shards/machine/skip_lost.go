@@ -13,7 +13,7 @@ import (
 // restore, it pauses nothing.
 //
 // A recovery uses the command at every feature level. It has the shard's only replica, and compacts the log afterwards, so that no
-// other replica applies the command. Below LevelSkipLost, a finished command therefore leaves no field that older versions lack.
+// other replica applies the command. Below feature level 13, a finished command therefore leaves no field that older versions lack.
 
 // LostUpTo returns the floor of the last SkipLost that has covered all of the shard's namespaces, or 0.
 func (m *Machine) LostUpTo() uint64 { return m.shard.GetLostUpTo() }
@@ -35,7 +35,7 @@ func (m *Machine) skipLost(b Batch, req *internalv1.SkipLost) (proto.Message, er
 		m.maintained = 0
 		response.Finished++
 	}
-	if req.GetLast() && m.ShardLevel() >= LevelSkipLost {
+	if req.GetLast() && !m.replaysUnrecordedSkip() {
 		m.shard.LostUpTo = req.GetFloor()
 	}
 	return response, nil
@@ -56,7 +56,7 @@ func (m *Machine) skipLostIn(b Batch, id tenancy.NamespaceID, floor uint64) (fin
 		}
 	}
 	if ns.quarantined || ns.clockStopped() { // its leases are not loaded, so finishInvalidation does the rest
-		if m.ShardLevel() < LevelSkipLost {
+		if m.replaysUnrecordedSkip() {
 			ns.invalidation = nil
 		}
 		return true, nil
@@ -81,7 +81,7 @@ func (m *Machine) raiseCounters(b Batch, ns *namespace, floor uint64) error {
 	if ids := ns.keyLeases; ids != nil { // K1: a restore has left them ahead of the clock
 		ids.LastId = max(ids.GetLastId()+restoreRaise, keyLeaseFloor(floor/RevisionsPerMS))
 	}
-	if m.ShardLevel() >= LevelInvalidate {
+	if !m.replaysWithoutInvalidation() {
 		ns.lostUpTo, ns.invalidation = ns.token, []byte{invalidatingRows}
 	}
 	ns.backups = nil     // the next backup is a full one

@@ -12,9 +12,6 @@ import (
 // and then among each tenant's namespaces. It learns a namespace's tenant from the first write that carries it. Until then, the
 // namespace counts as a tenant of its own.
 
-// LevelTenants is the feature level from which commands identify their tenant.
-const LevelTenants = 13
-
 // A TenantKey identifies a tenant in the log. Its highest bit is set, so it never equals a namespace ID.
 type TenantKey uint64
 
@@ -28,7 +25,7 @@ func (t TenantKey) orNamespace(id tenancy.NamespaceID) TenantKey { return cmp.Or
 
 // tenantOf returns a namespace's tenant, or 0 if it is unknown.
 func (m *Machine) tenantOf(rows Rows, id tenancy.NamespaceID) (TenantKey, error) {
-	if id == shardRows || m.ShardLevel() < LevelTenants {
+	if id == shardRows || m.replaysWithoutTenants() {
 		return 0, nil
 	}
 	ns, err := m.namespaces.get(rows, id)
@@ -41,7 +38,7 @@ func (m *Machine) tenantOf(rows Rows, id tenancy.NamespaceID) (TenantKey, error)
 // learnTenant records a namespace's tenant, which never changes afterwards. It waits for a later command if the namespace has overdue
 // timers, because their rows are listed without the tenant.
 func (m *Machine) learnTenant(rows Rows, ns *namespace, tenant TenantKey) error {
-	if ns.tenant != 0 || tenant>>63 == 0 || m.ShardLevel() < LevelTenants {
+	if ns.tenant != 0 || tenant>>63 == 0 || m.replaysWithoutTenants() {
 		return nil
 	}
 	if m.shard.GetOverdueGroups() > 0 {

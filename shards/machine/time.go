@@ -3,10 +3,6 @@ package machine
 // The machine has two clocks. The shard clock (see Clock) measures durations, and cannot be set. The machine's time (see Now)
 // follows the leader's wall clock. It is used for timestamps, calendar schedules and the age of revisions.
 
-// levelTime is the feature level from which the machine's time can go backwards. Below it, a leader whose clock is a year ahead
-// freezes the shard's time for a year, even if it leads for only a second.
-const levelTime = 4
-
 // timeSlackMS is the tolerance for an entry whose wall clock is behind the machine's time. If the entry is behind by no more than
 // this, the machine's time stays unchanged instead of going backwards. That covers the usual skew between nodes whose clocks are
 // synchronized over the network.
@@ -15,7 +11,7 @@ const timeSlackMS = 10_000
 // timeAfter returns the machine's time after an entry with the wall clock proposedMS.
 func (m *Machine) timeAfter(proposedMS uint64) uint64 {
 	now := m.shard.GetTimeMs()
-	if proposedMS < now && (m.shard.GetLevel() < levelTime || now-proposedMS <= timeSlackMS) {
+	if proposedMS < now && (m.replaysForwardOnlyTime() || now-proposedMS <= timeSlackMS) {
 		return now
 	}
 	return proposedMS
@@ -24,10 +20,9 @@ func (m *Machine) timeAfter(proposedMS uint64) uint64 {
 // A moment holds the values of the shard clock and of the machine's time when a log entry is applied.
 type moment struct {
 	timeMS, clockMS uint64
-	level           uint32 // the shard's feature level
 }
 
-func (m *Machine) moment() moment { return moment{m.Now(), m.Clock(), m.shard.GetLevel()} }
+func (m *Machine) moment() moment { return moment{m.Now(), m.Clock()} }
 
 // Now returns the machine's time in milliseconds since 1970. It goes backwards only in steps larger than timeSlackMS.
 func (m *Machine) Now() uint64 { return m.shard.GetTimeMs() }

@@ -3,14 +3,12 @@ package machine
 import (
 	"container/heap"
 	"encoding/binary"
-	"fmt"
 	"slices"
 
-	"github.com/flotillakv/flotilla/shards/work"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// From LevelTenants on, the timers of namespaces are also indexed by namespace, so that a tenant's due timers can be found without
+// The timers of namespaces are also indexed by namespace, so that a tenant's due timers can be found without
 // passing those of other tenants:
 //
 //	TableTimerIndex  shard  namespace id (8 B) | time (8 B) | procedure id (1 B) | name -> nothing
@@ -18,13 +16,6 @@ import (
 //	W3: unless ShardState.indexing_timers is set, the index has exactly one row for each timer of a namespace.
 //
 // A request or a timer counts a timer's two rows as one. Only a move, which writes little else, counts the index row too.
-
-const (
-	// indexTimer takes the place of the procedure ID in the key of the timer that indexes the timers from before LevelTenants.
-	indexTimer = 0x81
-	// indexedTimersMax limits the timers that one firing of that timer indexes.
-	indexedTimersMax = work.SliceUnits / 2
-)
 
 // swapTimerKey converts a key of TableTimers to the key of the same timer in TableTimerIndex, and back.
 func swapTimerKey(key []byte) []byte {
@@ -51,12 +42,12 @@ func (m *Machine) deleteTimer(b Batch, timer []byte) error {
 }
 
 func (m *Machine) belongsInIndex(timer []byte) bool {
-	return m.ShardLevel() >= LevelTenants && !isSweep(timer)
+	return !m.replaysWithoutTimerIndex() && !isSweep(timer)
 }
 
 // countIndexRow counts the index row of a timer that a move pauses or activates.
 func (m *Machine) countIndexRow(timer []byte) {
-	if m.ShardLevel() >= LevelTenants {
+	if !m.replaysWithoutTimerIndex() {
 		m.meter.Write(len(timer))
 	}
 }
@@ -67,28 +58,6 @@ func (m *Machine) addToIndex(b Batch, timer []byte) error {
 	}
 	m.firstTimers.add(timer)
 	return b.SetRow(TableTimerIndex, shardRows, swapTimerKey(timer), nil)
-}
-
-// indexOldTimers adds some timers to the index, starting at a key of TableTimers. It sets a timer for the rest.
-func (m *Machine) indexOldTimers(b Batch, from []byte) error {
-	timers, err := timersIn(b, from, nil, indexedTimersMax+1)
-	if err != nil {
-		return err
-	}
-	m.shard.IndexingTimers = len(timers) > indexedTimersMax
-	for i, timer := range timers {
-		m.meter.Read(len(timer))
-		m.meter.Write(len(timer))
-		if i == indexedTimersMax {
-			err = m.storeTimer(b, timerKey(m.Clock(), shardRows, indexTimer, timer))
-		} else {
-			err = m.addToIndex(b, timer)
-		}
-		if err != nil {
-			return fmt.Errorf("index a timer: %w", err)
-		}
-	}
-	return nil
 }
 
 // firstTimers remembers when each namespace's first timer on each clock is due. The times are lower bounds, which may differ between

@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// From work.Level on, a command fires timers until it has done work.BackgroundUnits, and tenants take turns.
+// A command fires timers until it has done work.BackgroundUnits, and tenants take turns.
 //
 // A stored cursor moves through each clock's timers in time order. It fires a tenant's due timers until they have used
 // work.SliceUnits. It then passes over the tenant's further timers, so that they do not delay those of other tenants, and
@@ -261,12 +261,11 @@ func (r *timerRun) fireOrList(timer []byte) (fired bool, err error) {
 }
 
 // nextTurns gives turns until they have used one slice of work, so that small turns do not each wait for a slice of the cursors.
-// Below LevelTenants, it gives one turn.
 func (r *timerRun) nextTurns() error {
 	m := r.m
 	for limit := m.meter.Units() + work.SliceUnits; m.meter.Units() < limit; {
 		before := m.meter.Rows
-		if err := r.nextTurn(); err != nil || m.meter.Rows == before || m.ShardLevel() < LevelTenants {
+		if err := r.nextTurn(); err != nil || m.meter.Rows == before || m.replaysWithoutTenants() {
 			return err
 		}
 	}

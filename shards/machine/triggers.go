@@ -12,9 +12,6 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// LevelTriggers is the feature level that introduced triggers.
-const LevelTriggers = trigger.Level
-
 // TriggersKey returns the key of the row in TableProcedures that exists while a namespace has triggers.
 func TriggersKey() []byte { return trigger.SetKey() }
 
@@ -73,7 +70,7 @@ func unsentChanges(rows Rows, id tenancy.NamespaceID, triggers uint32) (oldest m
 // saveUnsent saves the compacted changes that a namespace's triggers have not sent yet, with about the given units of work. It
 // returns the units that it has used, and whether the compacted history may now be purged.
 func (m *Machine) saveUnsent(b Batch, ns *namespace, units int) (used int, done bool, err error) {
-	if ns.triggers == 0 || m.shard.GetLevel() < trigger.LevelBacklog {
+	if ns.triggers == 0 || m.replaysWithoutBacklogs() {
 		return 0, true, nil
 	}
 	before, tx := ns.state, m.alone(b, ns).begin()

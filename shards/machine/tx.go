@@ -3,6 +3,7 @@ package machine
 import (
 	"bytes"
 	"fmt"
+	"slices"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -15,8 +16,8 @@ import (
 type tx struct {
 	s  *scope
 	kv *mvcc.Transaction
-	// rows holds the rows that were read or written, in the order of their first access. It is a slice so that all replicas store
-	// and hash the rows in the same order (R4).
+	// rows holds the rows that were read or written. commit sorts them, so that the history hash and the change log of a move do not
+	// depend on the order of the accesses (R4).
 	rows []*heldRow
 	// byKey is a map of the same rows, for fast lookups. It is built once the transaction has more than rowsFewMax rows.
 	byKey  map[string]*heldRow
@@ -98,6 +99,9 @@ func (t *tx) commit() error {
 	t.s.ns.token = t.token
 	if t.triggers != nil {
 		t.s.ns.triggers = *t.triggers
+	}
+	if !t.s.m.replaysAccessOrder() {
+		slices.SortFunc(t.rows, func(a, b *heldRow) int { return bytes.Compare(a.key, b.key) })
 	}
 	for _, row := range t.rows {
 		if err := t.store(row); err != nil {

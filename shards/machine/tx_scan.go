@@ -3,7 +3,7 @@ package machine
 import (
 	"bytes"
 
-	"github.com/flotillakv/flotilla/shards/work"
+	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
 // These limit the rows that are read ahead at once.
@@ -36,8 +36,8 @@ func (t procedureTx) Next(start, end []byte) (key, value []byte, ok bool) {
 		return nil, nil, false
 	}
 	t.countRead(len(row.key) + len(row.value))
-	// The caller usually deletes the row next. Holding it saves a lookup, but changes the order in which rows are stored.
-	if full := t.s.m.memory.key(t.id, row.key); t.Level() >= work.Level && t.find(full) == nil {
+	// The caller usually deletes the row next. Holding it saves a lookup.
+	if full := t.s.m.memory.key(t.id, row.key); !procedure.ReplaysUnlimitedWork(t) && t.find(full) == nil {
 		t.hold(heldRow{key: full, value: row.value, existed: true, exists: true, stored: len(row.value)})
 	}
 	return row.key, row.value, true

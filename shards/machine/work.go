@@ -11,9 +11,6 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// limitsWork reports whether the shard has reached the feature level from which results depend on counted work.
-func (m *Machine) limitsWork() bool { return m.shard.GetLevel() >= work.Level }
-
 // EntryCost returns the work of the last entry that was applied.
 func (m *Machine) EntryCost() work.Cost { return m.entryCost }
 
@@ -57,7 +54,7 @@ func (w backgroundWork) list() (list []*internalv1.NamespaceWork) {
 
 // backgroundDone reports whether a maintenance command has used its budget.
 func (m *Machine) backgroundDone() bool {
-	return m.limitsWork() && m.meter.Units() >= work.BackgroundUnits
+	return !m.replaysUnlimitedWork() && m.meter.Units() >= work.BackgroundUnits
 }
 
 // Meter implements mvcc.Hooks.

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
-	"math"
 	"slices"
 
 	"github.com/flotillakv/flotilla/shards/work"
@@ -27,7 +26,7 @@ const (
 	purgeEventRowsMax = 6
 )
 
-// Purge reclaims part of the space of compacted revisions. It resumes its scan of the history where it stopped, and visits up to
+// PurgeWithin reclaims part of the space of compacted revisions. It resumes its scan of the history where it stopped, and visits up to
 // eventsMax events, but at least one. Call it repeatedly until it is done. It never affects reads or history at or above the
 // compact revision C.
 //
@@ -43,17 +42,8 @@ const (
 // P1: the events below PurgedRevision are removed, together with the versions that they superseded. Once purging is done, the
 // versions that the events of C superseded are removed too.
 //
-// The events below C are deleted once they are visited, so the next call resumes at the first event that remains. The events of C
-// are kept, and Purge visits them all in one call, which may exceed eventsMax. PurgeWithin has no such exception.
-func Purge(w Writer, st *State, eventsMax int) (PurgeResult, error) {
-	p := purger{w: w, compact: st.CompactRevision, unitsMax: math.MaxInt}
-	result, err := p.run(st, EventPosition{Revision: st.PurgedRevision}, eventsMax)
-	result.Cost = work.Cost{}
-	return result, err
-}
-
-// PurgeWithin is like Purge, but can stop at any event, and stores its position in st.PurgeCursor. Its work exceeds unitsMax only
-// if that of its first event does.
+// It can stop at any event, and stores its position in st.PurgeCursor. Its work exceeds unitsMax only if that of its first
+// event does.
 func PurgeWithin(w Writer, st *State, eventsMax, unitsMax int) (PurgeResult, error) {
 	from := EventPosition{Revision: st.PurgedRevision}
 	// A cursor in an earlier compact revision equals neither of these. That revision must be visited again, to remove its events.

@@ -22,8 +22,8 @@ func On(action tenancy.Action, name string) Access {
 }
 
 // OfOne declares an operation on a single named object. It requires permission for that name.
-func OfOne[R proto.Message](number uint8, level uint32, action tenancy.Action, name func(R) string, check func(R) error) Declaration[R] {
-	return Declaration[R]{Number: number, Level: level, Check: check, Access: func(req R) []Access {
+func OfOne[R proto.Message](number uint8, action tenancy.Action, name func(R) string, check func(R) error) Declaration[R] {
+	return Declaration[R]{Number: number, Check: check, Access: func(req R) []Access {
 		return []Access{On(action, name(req))}
 	}}
 }
@@ -32,9 +32,9 @@ func OfOne[R proto.Message](number uint8, level uint32, action tenancy.Action, n
 func OfPage[R interface {
 	proto.Message
 	paged
-}](number uint8, level uint32, action tenancy.Action, check func(R) error,
+}](number uint8, action tenancy.Action, check func(R) error,
 ) Declaration[R] {
-	return Declaration[R]{Number: number, Level: level, Check: check, Access: func(req R) []Access {
+	return Declaration[R]{Number: number, Check: check, Access: func(req R) []Access {
 		return []Access{{Action: action, Names: tenancy.KeysWith([]byte(req.GetPrefix()))}}
 	}}
 }

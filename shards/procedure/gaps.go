@@ -1,8 +1,5 @@
 package procedure
 
-// LevelGaps is the feature level from which Gaps are stored.
-const LevelGaps = 12
-
 // Gaps lists the numbers that a sequence, such as a document's versions, has skipped after a restore or a rewind. Skipped numbers
 // do not count toward the length of a history, so a jump discards nothing. Each gap is stored as its first and its last number.
 // The gaps are in ascending order, and are not adjacent.

@@ -18,11 +18,16 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
+// callLevel is the lowest feature level that the command of a call declares. Nodes serve clients from this level on, but a shard can
+// briefly lag behind the cluster. The declared level keeps such a shard from applying a new call by older rules (see Tx.Level).
+const callLevel = 12
+
 // Declaration describes an operation with request type R.
 type Declaration[R proto.Message] struct {
 	// Number identifies the operation within its procedure. The number is stored in the log, so its meaning must never change.
 	Number uint8
-	// Level is the feature level that introduced the operation.
+	// Level is the feature level that introduced the operation, if the last release does not have it. A gateway rejects the
+	// operation until the cluster has reached that level.
 	Level uint32
 	// LevelOf returns the feature level that the fields of a particular request require. It is nil if no request needs a
 	// higher level than the operation itself.
@@ -327,7 +332,7 @@ func declared[R, A proto.Message](d Declaration[R]) *Op {
 	var request R
 	var answer A
 	op := &Op{
-		Level: d.Level, FreesSpace: d.FreesSpace, Inspects: d.Inspects, Sends: d.Sends, number: uint32(d.Number),
+		Level: max(d.Level, callLevel), FreesSpace: d.FreesSpace, Inspects: d.Inspects, Sends: d.Sends, number: uint32(d.Number),
 		RecordsActor: d.RecordsActor, Frequent: d.Frequent,
 		IsCall: true, Limits: MaxStored | MaxMessages | History,
 		Key:     func(proto.Message) []byte { return nil },

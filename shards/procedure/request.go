@@ -10,6 +10,7 @@ const numberBytes = 8
 func Request[R, A proto.Message](d Declaration[R], use func(R, A) Use) *Op {
 	op := declared[R, A](d)
 	op.IsCall, op.StoresNothing, op.Limits, op.FenceLevel = false, d.StoresNothing, d.Limits, d.FenceLevel
+	op.Level = d.Level
 	op.reads, op.endsLease = d.Reads, d.EndsLease
 	op.Use = func(req, answer proto.Message) Use {
 		if use == nil {

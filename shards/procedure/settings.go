@@ -7,9 +7,6 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// LevelMerge is the feature level from which a request changes only the settings that its sender knows or names.
-const LevelMerge = 13
-
 // MergeSettings returns the settings to store for a request, so that a client cannot clear a setting that it does not know.
 //
 // If the request lists field names (update_fields), only those fields are taken from given. Otherwise, the request replaces the
@@ -17,7 +14,7 @@ const LevelMerge = 13
 // clears a later field by listing it. The result may share data with both arguments, and may need to be validated again.
 func MergeSettings[M proto.Message](tx Tx, stored, given M, names []string, original protoreflect.FieldNumber) M {
 	from, wanted := stored.ProtoReflect(), given.ProtoReflect()
-	if tx.Level() < LevelMerge || !from.IsValid() {
+	if ReplaysReplacedSettings(tx) || !from.IsValid() {
 		return given
 	}
 	merged, fields := wanted.New(), wanted.Descriptor().Fields()

@@ -11,9 +11,7 @@ import (
 type Reader interface {
 	// Row returns the value of one row. It returns false if the row does not exist.
 	Row(key []byte) (value []byte, ok bool)
-	// HasRow reports whether a row exists. Unlike Row, it does not add the row to a transaction's access order, so an operation may
-	// look for a new kind of row at every feature level. That matters because a namespace can move to a shard whose level is about
-	// to be raised.
+	// HasRow reports whether a row exists. Unlike Row, it does not add the row to a transaction's access order (see Tx).
 	HasRow(key []byte) bool
 	// Charge counts CPU work that the number and size of the rows do not reflect, such as decoding a row with many small fields. It
 	// does nothing outside a transaction. Results depend on the amounts, so changing them requires a new feature level.
@@ -51,9 +49,9 @@ const DecodeStepBytes = 128
 // Tx is a command's transaction. Its writes are stored only if the operation succeeds, so a rejected operation has nothing to
 // undo. Its reads see the earlier writes of the same transaction.
 //
-// The rows are written to storage in the order in which the operation first accessed them. That order is part of the replicated
-// state, because the shard's history hash and the change log of a namespace move both depend on it. A change to an operation must
-// therefore keep the access order of released versions. Otherwise, replicas that run different versions would diverge.
+// The rows are stored in the order of their keys, so the order in which an operation accesses them affects nothing. The number of
+// accesses does, because it counts as work. Below feature level 13, the rows are stored in the order of their first access, and
+// the shard's history hash depends on it. An operation must keep that order wherever it replays those levels.
 type Tx interface {
 	Env
 	// SetRow writes a row. It retains the value, so the caller must not modify it afterwards.
@@ -114,6 +112,7 @@ type Tx interface {
 	InTransaction() bool
 	// Level returns the feature level that the shard has reached, or the level that the command requires. A new version may
 	// change what an operation stores only from a new level on, so that replicas of different versions store the same data.
+	// Call it only in the files named before_levelN.go.
 	Level() uint32
 	// MayWrite reports whether the caller has the write permission on a name. It returns true unless the gateway has attached the
 	// caller's permissions to the command: see internal.v1.Command.writable.
@@ -149,12 +148,9 @@ type Tx interface {
 	TimeMS() uint64
 }
 
-// levelOptionalText is the feature level from which FitsOptionalText enforces the namespace's storage quota, stored_bytes_max.
-const levelOptionalText = 10
-
 // FitsOptionalText reports whether the namespace has space for the given number of bytes of optional text from the caller, such as the
 // reason for a nack. It is meant for operations that are exempt from the storage limits (see Declaration.FreesSpace). If the text
 // does not fit, such an operation should succeed without storing the text.
 func FitsOptionalText(tx Tx, bytes int) bool {
-	return bytes <= 0 || tx.Level() < levelOptionalText || tx.Fits(uint64(bytes))
+	return bytes <= 0 || replaysUnlimitedText(tx) || tx.Fits(uint64(bytes))
 }

@@ -18,7 +18,6 @@ import (
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
@@ -68,12 +67,10 @@ func (c client) admit(req proto.Message) (command, error) {
 			return command{}, err
 		}
 		if level = max(level, op.LevelFor(part)); machine.TTLOf(part) != nil {
-			level = max(level, machine.LevelKeyTTLs)
+			level = max(level, releasedLevel)
 		}
 	}
-	if level > c.node.replica.Level() {
-		return command{}, &shards.LevelError{Needs: level, Has: c.node.replica.Level()}
-	}
+	level = min(level, max(c.node.replica.Level(), c.clusterLevel)) // the gateways of older releases declared lower levels
 
 	limits, operation := &tenancy.Limits{LeasesMax: 10_000}, req
 	if c.ns.limited {

@@ -61,7 +61,9 @@ func atReleasedLevel(g *generator) {
 // acrossUpgrade starts below the level that backfills existing data, and reaches the current level by way of the last release.
 func acrossUpgrade(g *generator) {
 	g.raise(work.Level - 1)
-	g.run(12)
+	g.run(8)
+	g.clusterLevel = releasedLevel // the shard lags behind the cluster
+	g.run(4)
 	// Write values so large that the backfill after the upgrade needs several log entries to process them.
 	c := client{generator: g, ns: g.newNamespace()}
 	g.steady = true

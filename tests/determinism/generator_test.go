@@ -18,6 +18,8 @@ import (
 
 // generator writes a random log. It applies each entry at once, so that later requests can use real tokens, receipts and leases.
 type generator struct {
+	// clusterLevel is the feature level that commands may declare while the shard is still below it.
+	clusterLevel uint32
 	*rand.Rand
 	t       *testing.T
 	node    *node

@@ -266,9 +266,6 @@ func TestReplacingARolloutKeepsItsTargetClients(t *testing.T) {
 		require.EqualValues(t, 3, servedTo(t, replace(10, true), "", nil), name)
 		require.EqualValues(t, 3, servedTo(t, replace(9, false), "", nil), "%s: below level 10, the new version goes to all clients", name)
 
-		op := procedure.NewTable(config.Procedure()).Op(replacing(false))
-		require.EqualValues(t, 10, op.LevelFor(replacing(false)), name)
-		require.EqualValues(t, 6, op.LevelFor(replacing(true)), name)
 	}
 }
 

@@ -11,17 +11,6 @@ import (
 // ID identifies the procedure. See procedure.Procedure.
 const ID = 5
 
-// level is the feature level that introduced configuration documents.
-const level = 6
-
-const (
-	// levelKeptAudience is the feature level from which a version that replaces a rollout is served only to the clients that the
-	// replaced rollout reached (its audience).
-	levelKeptAudience = 10
-	// levelWarnings is the feature level from which publishing returns warnings.
-	levelWarnings = 10
-)
-
 const (
 	publishes = tenancy.ActionConfigPublish
 	reads     = tenancy.ActionConfigRead
@@ -33,7 +22,6 @@ func Procedure() *procedure.Procedure {
 	publishing.Fill, publishing.Ask, publishing.Preflight = fill, askSchema, preflightPublish
 	rollingBack := declare(2, publishes, checkRollback)
 	rollingBack.Fill, rollingBack.Ask, rollingBack.Preflight, rollingBack.Reveals = fillRollback, askVersion, preflightRollback, revealedVersion
-	publishing.LevelOf, rollingBack.LevelOf = levelOf, levelOf
 	return &procedure.Procedure{
 		ID:     ID,
 		IsMark: func(key []byte) bool { return len(key) == 1 && key[0] == deletedRow },
@@ -46,9 +34,9 @@ func Procedure() *procedure.Procedure {
 			procedure.Write(declare(5, publishes, checkNamed[*flotillav1.DeleteConfigRequest]).FreeingSpace(), remove),
 			procedure.Read(declare(6, reads, checkNamed[*flotillav1.GetConfigRequest]), get),
 			procedure.Wait(procedure.Declaration[*flotillav1.FetchConfigsRequest]{
-				Number: 7, Level: level, Check: checkFetch, Access: fetched,
+				Number: 7, Check: checkFetch, Access: fetched,
 			}, awaited, fetch),
-			procedure.Read(procedure.OfPage(8, level, reads, checkList), list),
+			procedure.Read(procedure.OfPage(8, reads, checkList), list),
 			procedure.Read(declare(9, reads, checkHistory), history),
 			procedure.Read(declare(10, reads, checkNamed[*flotillav1.DiffConfigRequest]), compare),
 		},
@@ -68,16 +56,6 @@ func keepsAudience(req replacing) bool {
 	return req.GetReplacesRollout() != 0 && !req.GetPromote() && publishing.GetRollout() == nil
 }
 
-// levelOf returns the feature level that a request requires. A request that keeps a rollout's audience requires
-// levelKeptAudience, so it is rejected until all nodes support that level. A replica that does not support it would serve the new
-// version to all clients.
-func levelOf[R replacing](req R) uint32 {
-	if keepsAudience(req) {
-		return levelKeptAudience
-	}
-	return 0
-}
-
 // awaited returns the name of the signal that wakes a blocked fetch. This is the document's state key if the fetch is for one
 // document, and otherwise the signal for a change to any document.
 func awaited(req *flotillav1.FetchConfigsRequest) []byte {
@@ -94,7 +72,7 @@ type named interface {
 }
 
 func declare[R named](number uint8, action tenancy.Action, check func(R) error) procedure.Declaration[R] {
-	return procedure.OfOne(number, level, action, R.GetName, check)
+	return procedure.OfOne(number, action, R.GetName, check)
 }
 
 func fetched(req *flotillav1.FetchConfigsRequest) []procedure.Access {

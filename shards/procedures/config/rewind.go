@@ -40,16 +40,10 @@ func reconcile(tx procedure.Tx, key []byte, live []uint64) {
 func (d *doc) republishAbove(newest uint64) {
 	former, rollout := d.GetFormer(), d.GetRollout()
 	current, staged := d.copyOf(d.GetCurrent()), d.copyOf(rollout.GetRollout().GetVersion())
-	if d.tx.Level() >= procedure.LevelGaps {
-		d.skipTo(newest)
+	if procedure.ReplaysWithoutGaps(d.tx) {
+		d.skipWithoutGap(newest)
 	} else {
-		// The version numbers that are skipped count toward versionsMax, as if they were stored versions. This keeps every loop over
-		// the range of versions bounded.
-		oldest := max(d.GetOldest(), newest+2-min(newest+2, versionsMax))
-		for version := d.GetOldest(); version < min(oldest, d.GetNewest()+1); version = d.gaps().After(version) {
-			d.forget(version)
-		}
-		d.Oldest, d.Newest = oldest, newest
+		d.skipTo(newest)
 	}
 	d.Rollout = nil
 	if current != nil {

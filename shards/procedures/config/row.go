@@ -38,9 +38,6 @@ func readState(rows procedure.Reader, name string) *internalv1.ConfigState {
 	return procedure.OrNew(procedure.ReadRow[internalv1.ConfigState](rows, stateKey(name)))
 }
 
-// levelDeleted is the feature level from which the highest version of deleted documents is stored.
-const levelDeleted = 9
-
 // deletedUpTo returns the highest version of any deleted document.
 func deletedUpTo(rows procedure.Reader) uint64 {
 	return procedure.ReadRow[internalv1.ConfigState](rows, []byte{deletedRow}).GetNewest()
@@ -48,7 +45,7 @@ func deletedUpTo(rows procedure.Reader) uint64 {
 
 // noteDeleted records the newest version of a deleted document, so that new documents start above it (D5).
 func noteDeleted(tx procedure.Tx, newest uint64) {
-	if newest > deletedUpTo(tx) && tx.Level() >= levelDeleted {
+	if newest > deletedUpTo(tx) && !replaysReusedVersions(tx) {
 		procedure.WriteRow(tx, []byte{deletedRow}, &internalv1.ConfigState{Newest: newest})
 	}
 }

@@ -10,10 +10,6 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// levelIdentity is the feature level from which a claim records the credential and the client process that made it. Below this
-// level, a request's process field is ignored rather than rejected, because the SDKs always send it.
-const levelIdentity = 10
-
 // processBytesMax limits the length of the host name and of the process name that a client reports.
 const processBytesMax = 255
 
@@ -23,10 +19,10 @@ func recordingActor[R proto.Message](d procedure.Declaration[R]) procedure.Decla
 }
 
 // identify records in a claim which credential and client process made it. It also validates the process. The operation's Check
-// function cannot do that, because Check does not know the feature level, and below levelIdentity every replica must accept a
-// request with any process field.
+// function cannot do that, because Check does not know the feature level, and older log entries
+// may have any process field.
 func identify(tx procedure.Tx, c *internalv1.LockClaim, p *flotillav1.ClientProcess) error {
-	if tx.Level() < levelIdentity {
+	if replaysWithoutIdentity(tx) {
 		return nil
 	}
 	c.Credential = tx.Actor()

@@ -13,13 +13,6 @@ import (
 // ID identifies the procedure. See procedure.Procedure.
 const ID = 1
 
-// level is the feature level that introduced locks.
-const level = 4
-
-// levelResignInTxn is the feature level from which ReleaseLock also releases a leadership if it is part of a transaction.
-// Transactions have no Resign operation, and a fence does not show which kind of claim it belongs to.
-const levelResignInTxn = 12
-
 // Procedure returns the lock and election procedure for the state machine.
 func Procedure() *procedure.Procedure {
 	return &procedure.Procedure{
@@ -30,9 +23,9 @@ func Procedure() *procedure.Procedure {
 			}, acquire),
 			procedure.Write(declare(2, checkNamed[*flotillav1.ReleaseLockRequest]).FreeingSpace(), releaseLock),
 			procedure.Read(declare(3, checkNamed[*flotillav1.GetLockRequest]).Inspecting(), get),
-			procedure.Read(procedure.OfPage(4, level, tenancy.ActionLock, checkList).Inspecting(), list),
+			procedure.Read(procedure.OfPage(4, tenancy.ActionLock, checkList).Inspecting(), list),
 			procedure.Write(procedure.Declaration[*flotillav1.ForceReleaseLockRequest]{
-				Number: 5, Level: level, Access: administered, Check: checkNamed[*flotillav1.ForceReleaseLockRequest], FreesSpace: true, Audit: forced,
+				Number: 5, Access: administered, Check: checkNamed[*flotillav1.ForceReleaseLockRequest], FreesSpace: true, Audit: forced,
 			}, forceRelease),
 			procedure.Wait(declare(6, checkAwait[*flotillav1.AwaitLockRequest]), claimOf[*flotillav1.AwaitLockRequest], await),
 			procedure.WriteInLine(recordingActor(declare(7, checkCampaign)), procedure.Line[*flotillav1.CampaignRequest, *flotillav1.CampaignResponse]{
@@ -62,7 +55,7 @@ type named interface {
 
 // declare declares an operation on one lock, which requires permission for the lock's name.
 func declare[R named](number uint8, check func(R) error) procedure.Declaration[R] {
-	return procedure.OfOne(number, level, tenancy.ActionLock, R.GetName, check)
+	return procedure.OfOne(number, tenancy.ActionLock, R.GetName, check)
 }
 
 func administered(*flotillav1.ForceReleaseLockRequest) []procedure.Access {

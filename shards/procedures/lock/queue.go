@@ -253,8 +253,10 @@ func release(tx procedure.Tx, name string, token uint64, election bool) error {
 		return ErrNoClaim
 	}
 	l := openQueue(tx, name)
+	// Transactions have no Resign operation, and a fence does not show which kind of claim it belongs to. In a transaction, ReleaseLock
+	// therefore also releases a leadership.
 	switch {
-	case l.GetElection() && !election && (!tx.InTransaction() || tx.Level() < levelResignInTxn):
+	case l.GetElection() && !election && (!tx.InTransaction() || replaysWithoutResignInTxn(tx)):
 		return ErrOfLeader
 	case !l.GetElection() && election:
 		return ErrOfLock

@@ -122,7 +122,7 @@ func (q *queue) on(at *timestamppb.Timestamp) (moment, error) {
 	return moment{ms: q.tx.TimeMS() + uint64(wait.Milliseconds()), calendar: true}, nil
 }
 
-// checkUnique validates the message fields that were added in levelUnique.
+// checkUnique validates a message's unique key.
 func checkUnique(m *flotillav1.NewMessage) error {
 	key, until := m.GetUniqueKey(), m.GetUniqueUntil()
 	return cmp.Or(
@@ -157,9 +157,9 @@ func checkReceipts[R receipted](req R) error {
 	return cmp.Or(checkNamed(req), checkCount("receipts", len(req.GetReceipts())))
 }
 
-// checkPerReceipt validates the results or the progress in a request, which were added in levelJobs.
+// checkPerReceipt validates the results or the progress in a request.
 func checkPerReceipt(tx procedure.Tx, req receipted, field string, values [][]byte, limit string, bytesMax int) error {
-	if len(values) == 0 || tx.Level() < levelJobs {
+	if len(values) == 0 || replaysWithoutJobs(tx) {
 		return nil
 	}
 	largest := 0
@@ -176,7 +176,7 @@ func checkNack(req *flotillav1.NackMessagesRequest) error {
 	return cmp.Or(checkReceipts(req), procedure.CheckDuration("delay", req.GetDelay(), 0, visibilityMax))
 }
 
-// checkReasons validates the nack fields that were added in levelReasons.
+// checkReasons validates the reason and the dead_letter field of a nack.
 func checkReasons(req *flotillav1.NackMessagesRequest) error {
 	dies := req.GetDeadLetter()
 	return cmp.Or(
@@ -190,7 +190,7 @@ func checkExtend(req *flotillav1.ExtendMessagesRequest) error {
 	return cmp.Or(checkReceipts(req), procedure.CheckDuration("visibility", req.GetVisibility(), 0, visibilityMax))
 }
 
-// checkNotes validates a queue's notes, which were added in levelVersions.
+// checkNotes validates a queue's notes.
 func checkNotes(notes map[string]string) error {
 	bytes := 0
 	for name, value := range notes { //tidy:order because only the sum counts

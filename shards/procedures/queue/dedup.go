@@ -30,7 +30,7 @@ func (q *queue) reserveDedupID(id string, message uint64) {
 	known := q.readDedup(id)
 	d := procedure.OrNew(known)
 	d.MessageId, d.UntilMs = message, q.tx.ClockMS()+q.dedupWindowMS()
-	d.Reused = known != nil && q.limitsWork()
+	d.Reused = known != nil && !procedure.ReplaysUnlimitedWork(q.tx)
 	procedure.WriteRow(q.tx, q.dedupKey(id), d)
 	if known != nil {
 		return
@@ -68,7 +68,7 @@ func (q *queue) wakeDedup() {
 				q.tx.WakeAt(q.tx.ClockMS(), q.timer(timerDedup, 0))
 				return
 			}
-		case live, q.sliceDone(looked, looked == legacyItemsMax):
+		case live, q.sliceDone(looked):
 			q.tx.WakeAt(q.notBeforeNow(d.GetUntilMs()), q.timer(timerDedup, 0))
 			return
 		default:

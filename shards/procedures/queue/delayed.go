@@ -8,10 +8,6 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// levelCalendarDelays is the feature level from which delays use the wall clock. At earlier levels, delays use the shard clock,
-// so an outage makes them longer.
-const levelCalendarDelays = 9
-
 // moment is the time at which a message becomes available. It is on the wall clock if calendar is set, and otherwise on the
 // shard clock, which pauses during outages. The zero value means immediately.
 type moment struct {
@@ -31,7 +27,7 @@ func (q *queue) after(delayMS uint64) moment {
 	switch {
 	case delayMS == 0:
 		return moment{}
-	case q.tx.Level() < levelCalendarDelays:
+	case replaysShardClockDelays(q.tx):
 		return moment{ms: q.tx.ClockMS() + delayMS}
 	}
 	return moment{ms: q.tx.TimeMS() + delayMS, calendar: true, latestMS: q.tx.ClockMS() + delayMS + latestSlackMS}
@@ -108,28 +104,16 @@ func (q *queue) wakeForDelayed(when moment) {
 func (q *queue) wakeDelayed(calendar bool) {
 	wake := q.delayedWake(calendar)
 	if *wake == 0 || *wake > q.now(calendar) { // the timer is obsolete, because the check was rescheduled
-		if *wake != 0 && q.limitsWork() { // or it continues a release, and the wall clock was set back
+		if *wake != 0 && !procedure.ReplaysUnlimitedWork(q.tx) { // or it continues a release, and the wall clock was set back
 			q.wakeForDelayed(moment{ms: *wake, calendar: calendar})
 		}
 		return
 	}
-	if before := q.tx.ClockMS() + q.orderedDelayMS(); calendar && q.GetSettings().GetFifo() && q.delaysUntil(before) {
-		// Some messages are still delayed on the shard clock, because they were sent before the shard reached
-		// levelCalendarDelays. They are older than the messages on the wall clock, so release them first to preserve the FIFO
-		// order.
-		q.tx.CancelWakeAt(q.GetDelayedWakeMs(), q.timer(timerDelayed, 0))
-		q.release(false, before)
-		if q.delaysUntil(before) {
-			q.continueRelease(moment{ms: *wake, calendar: true}, q.GetMomentFromId())
-			return
-		}
+	if calendar && !q.releaseShardClockDelays() {
+		q.continueRelease(moment{ms: *wake, calendar: true}, q.GetMomentFromId())
+		return
 	}
 	q.release(calendar, q.now(calendar))
-}
-
-// delaysUntil reports whether any message that is delayed on the shard clock may be due by the given time on that clock.
-func (q *queue) delaysUntil(clockMS uint64) bool {
-	return q.GetDelayedWakeMs() != 0 && q.GetDelayedWakeMs() <= clockMS
 }
 
 // release moves a slice of the messages that are due by untilMS into their lanes.
@@ -151,7 +135,7 @@ func (q *queue) release(calendar bool, untilMS uint64) {
 			q.wakeForDelayed(moment{ms: due, calendar: calendar})
 			return
 		}
-		if q.sliceDone(looked, looked == legacyItemsMax) {
+		if q.sliceDone(looked) {
 			q.continueRelease(moment{ms: due, calendar: calendar}, binary.BigEndian.Uint64(key[len(key)-8:]))
 			return
 		}
@@ -163,7 +147,7 @@ func (q *queue) release(calendar bool, untilMS uint64) {
 // continueRelease sets a timer that continues a release at the message with the given due time and ID. The timer uses the shard
 // clock, so that it fires at once even if the wall clock is set back.
 func (q *queue) continueRelease(due moment, id uint64) {
-	if !q.limitsWork() {
+	if procedure.ReplaysUnlimitedWork(q.tx) {
 		q.wakeForDelayed(due)
 		return
 	}
@@ -206,7 +190,7 @@ func (q *queue) wakeLatest(about []byte) {
 	key := q.delayedKey(moment{ms: due, calendar: true}, binary.BigEndian.Uint64(about[8:]))
 	// If the message is also due by the wall clock, the release is merely behind. Continuing it keeps the order, and is much
 	// cheaper than one timer per message.
-	behind := q.limitsWork() && due <= q.tx.TimeMS() && q.GetMomentWakeMs() != 0 && q.GetMomentWakeMs() <= due
+	behind := !procedure.ReplaysUnlimitedWork(q.tx) && due <= q.tx.TimeMS() && q.GetMomentWakeMs() != 0 && q.GetMomentWakeMs() <= due
 	if behind {
 		q.wakeDelayed(true)
 	}

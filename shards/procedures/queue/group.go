@@ -173,7 +173,7 @@ func (q *queue) relist() {
 // process the remaining lanes.
 func (q *queue) wakeLanes(from laneID) {
 	q.change()
-	for looked := 0; !q.sliceDone(looked, looked == legacyItemsMax); looked++ {
+	for looked := 0; !q.sliceDone(looked); looked++ {
 		l := q.laneFrom(from)
 		if l == nil {
 			return

@@ -10,9 +10,6 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// levelJobs is the feature level that introduced tracked messages and replacement.
-const levelJobs = 12
-
 // ResultBytesMax is the maximum size of a job's result.
 const ResultBytesMax = 16 << 10
 
@@ -69,7 +66,7 @@ func (q *queue) newJob(sent *flotillav1.NewMessage, m *flotillav1.Message) *job 
 		Queue: q.name, Secret: q.secretFor(m.GetId()), SentMs: q.tx.TimeMS(), RetentionMs: ms(q.GetSettings().GetJobRetention()),
 	}}
 	if sent.GetDedupId() != "" || sent.GetUniqueKey() != "" {
-		j.ContentHash = q.contentHash(sent, q.comparedBody(sent, q.tx.Level()))
+		j.ContentHash = q.contentHash(sent, q.comparedBody(sent, q.tx))
 	}
 	return j
 }

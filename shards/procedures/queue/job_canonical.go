@@ -9,9 +9,7 @@ import (
 	"unicode/utf8"
 )
 
-// levelCanonicalBodies is the feature level from which a duplicate's body is compared as a JSON value. The hash of the canonical
-// form is stored, so changing that form requires a new level.
-const levelCanonicalBodies = 13
+// The hash of the canonical form is stored, so changing that form requires a new feature level.
 
 const (
 	// canonicalBytesPerUnit is the amount of JSON whose conversion counts as one unit of work.

@@ -69,7 +69,7 @@ func idOfHandle(handle string) uint64 {
 
 // duplicateOf returns the result of sending a duplicate. Deduplication IDs and unique keys can be guessed, so the result has the
 // original's handle only if the sender has asked for the same work.
-func (q *queue) duplicateOf(original uint64, m *flotillav1.NewMessage, level uint32) *flotillav1.SendResult {
+func (q *queue) duplicateOf(original uint64, m *flotillav1.NewMessage, tx procedure.Tx) *flotillav1.SendResult {
 	result := &flotillav1.SendResult{Id: original, Duplicate: true}
 	if !q.GetHasJobs() {
 		return result
@@ -78,16 +78,16 @@ func (q *queue) duplicateOf(original uint64, m *flotillav1.NewMessage, level uin
 	matches := func(body []byte) bool {
 		return subtle.ConstantTimeCompare(j.GetContentHash(), q.contentHash(m, body)) == 1
 	}
-	// A job that was sent below levelCanonicalBodies has the hash of its exact body.
-	if j != nil && (matches(m.GetBody()) || level >= levelCanonicalBodies && matches(q.comparedBody(m, level))) {
+	// A job that was sent below feature level 13 has the hash of its exact body.
+	if j != nil && (matches(m.GetBody()) || !replaysExactBodies(tx) && matches(q.comparedBody(m, tx))) {
 		result.Handle = j.handle()
 	}
 	return result
 }
 
 // comparedBody returns the form of a body in which duplicates are compared. Each language writes the same JSON value differently.
-func (q *queue) comparedBody(m *flotillav1.NewMessage, level uint32) []byte {
-	if level < levelCanonicalBodies {
+func (q *queue) comparedBody(m *flotillav1.NewMessage, tx procedure.Tx) []byte {
+	if replaysExactBodies(tx) {
 		return m.GetBody()
 	}
 	q.rows.Charge(len(m.GetBody()) / canonicalBytesPerUnit)
@@ -143,7 +143,7 @@ func sendRetries() procedure.Poll[*flotillav1.SendMessagesRequest, *flotillav1.S
 			q := openQueue(tx, req.GetQueue())
 			for i := from; i < end; i++ {
 				if r := stored.GetResults()[i]; r.GetDuplicate() {
-					r.Handle = q.duplicateOf(r.GetId(), req.GetMessages()[i], tx.Level()).GetHandle()
+					r.Handle = q.duplicateOf(r.GetId(), req.GetMessages()[i], tx).GetHandle()
 				} else {
 					r.Handle = q.findJob(r.GetId()).handle()
 				}

@@ -24,7 +24,7 @@ const pageTokenBytesMax = 256
 
 func declareGetJob(number uint8) procedure.Declaration[*flotillav1.GetJobRequest] {
 	return procedure.Declaration[*flotillav1.GetJobRequest]{
-		Number: number, Level: levelJobs, Inspects: true,
+		Number: number, Inspects: true,
 		Access: func(req *flotillav1.GetJobRequest) []procedure.Access {
 			if req.GetHandle() != "" {
 				return []procedure.Access{procedure.On(sends, req.GetQueue())}

@@ -95,12 +95,10 @@ func (f *finishedJobs) saveBatch() {
 // save evicts jobs beyond the limits, and stores the totals.
 func (f *finishedJobs) save() {
 	f.saveBatch()
-	if most := max(1, evictionsPerJob*f.added); f.tx.Level() >= levelJobShares {
-		f.evictFromLargest(most)
+	if most := max(1, evictionsPerJob*f.added); replaysEvictionByAge(f.tx) {
+		f.evictOldest(most)
 	} else {
-		for evicted := 0; f.overLimit() && evicted < most && f.seekFirst(); f.totals.FirstBatch++ {
-			evicted += f.deleteBatch(f.totals.GetFirstBatch())
-		}
+		f.evictFromLargest(most)
 	}
 	if f.overLimit() {
 		f.tx.WakeAt(f.tx.ClockMS(), batchTimer(0))

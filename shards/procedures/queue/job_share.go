@@ -15,10 +15,7 @@ import (
 // evict the results of a quiet queue.
 //
 // That needs each queue's totals and a list of its batches. Batches are listed only while the namespace is over its limits, so
-// most namespaces never pay for these rows, and batches from before levelJobShares need no migration.
-
-// levelJobShares is the feature level from which evictions start with the largest queue, and not with the oldest job.
-const levelJobShares = 13
+// most namespaces never pay for these rows, and batches from before feature level 13 need no migration.
 
 // A share is one queue's part of the listed batches.
 type share struct {

@@ -87,21 +87,14 @@ func (q *queue) lane(id laneID) *lane {
 	return l
 }
 
-// levelHeadSent is the feature level from which a lane records when its first message was sent. A queue's statistics can then
-// report the oldest message without reading any message rows.
-const levelHeadSent = 10
-
 // headBytesMax limits the total size of the messages that one command reads only to record when they were sent. The limit is
 // needed because other commands wait meanwhile. If a lane is skipped because of the limit, the next command that uses the lane
 // records the time.
 const headBytesMax = 4 << 20
 
-// levelReadyTime is the feature level from which a message's age starts when it becomes available, and so excludes its delay.
-const levelReadyTime = 13
-
 // becomesReady starts the age of a message.
 func (q *queue) becomesReady(m *internalv1.QueueMessage) {
-	if now := q.tx.TimeMS(); q.tx.Level() >= levelReadyTime && now != sentMS(m) {
+	if now := q.tx.TimeMS(); !replaysAgeFromSend(q.tx) && now != sentMS(m) {
 		m.ReadyMs = now
 	}
 }
@@ -149,7 +142,7 @@ func fieldOf(encoded []byte, wanted protowire.Number) []byte {
 
 // saveLane stores a lane, or deletes its row if the lane has no waiting or in-flight messages.
 func (q *queue) saveLane(l *lane) {
-	if l.ready() > 0 && q.tx.Level() >= levelHeadSent && q.headBytes < headBytesMax {
+	if l.ready() > 0 && !replaysWithoutHeadTimes(q.tx) && q.headBytes < headBytesMax {
 		l.HeadSentMs = new(q.headSentMS(l))
 	}
 	if l.ready() > 0 || l.GetInFlight() > 0 {
@@ -281,7 +274,7 @@ func (q *queue) push(m *internalv1.QueueMessage, back bool) {
 		l.End++
 		q.becomesReady(m)
 	}
-	if place == l.next() && q.tx.Level() >= levelHeadSent {
+	if place == l.next() && !replaysWithoutHeadTimes(q.tx) {
 		l.HeadSentMs = new(cmp.Or(m.GetReadyMs(), sentMS(m)))
 	}
 	q.writeMessage(q.messageKey(l.id, place), m, eventEnqueued, !back || !q.GetSettings().GetFifo())

@@ -15,13 +15,9 @@ import (
 // When a whole queue reaches its limit, its lanes stay in their rings, but the queue does not report that messages are ready.
 // When a group reaches its limit, its lanes are removed from their rings, so a receive never has to scan them.
 
-// levelLimits is the feature level from which limits are enforced. At earlier levels, a queue's settings may contain limits, but
-// the limits have no effect.
-const levelLimits = 9
-
 // limits returns the queue's settings if their delivery limits are enforced, and otherwise nil.
 func (q *queue) limits() *flotillav1.QueueSettings {
-	if q.GetSettings() == nil || q.tx.Level() < levelLimits {
+	if q.GetSettings() == nil || replaysWithoutLimits(q.tx) {
 		return nil
 	}
 	return q.GetSettings()
@@ -67,7 +63,7 @@ const (
 )
 
 func paceOf(perSecond float64) pace {
-	perSecond = min(max(perSecond, rateMin), rateMax) // rates stored before levelLimits were not validated
+	perSecond = min(max(perSecond, rateMin), rateMax) // rates stored before feature level 9 were not validated
 	return pace{tokenbucket.Pace{Rate: 1, PeriodNS: uint64(math.Ceil(secondNS / perSecond)), Burst: uint64(max(1, perSecond))}}
 }
 

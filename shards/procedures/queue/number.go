@@ -18,9 +18,6 @@ import (
 // stores the message's location in the request's found_at field. If the message has moved by the time the request is applied, the
 // request fails with a retryable error.
 
-// levelNumbers is the feature level that introduced operations on a single message by ID.
-const levelNumbers = 9
-
 // cameBackMax limits how many rows of each kind a search reads if the request narrows the search with flotillav1.CameBack.
 const cameBackMax = 10_000
 
@@ -159,7 +156,6 @@ func getMessage(rows procedure.Rows, req *flotillav1.GetMessageRequest) (*flotil
 // proposes the request. The given function must store the message's location in the request. It is first called with nil, to
 // clear any location that the client supplied.
 func searching[R numbered](d procedure.Declaration[R], setLocation func(req R, found []byte)) procedure.Declaration[R] {
-	d.Level = levelNumbers
 	d.Fill = func(req R, _ procedure.Filling) error {
 		setLocation(req, nil)
 		return nil

@@ -10,20 +10,6 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// levelPeekDelayed is the feature level from which delayed messages can be listed. A node of an older version would ignore the
-// request's delayed field, and list the ready messages instead.
-const levelPeekDelayed = 10
-
-func peekLevel(req *flotillav1.PeekMessagesRequest) uint32 {
-	switch {
-	case req.GetDelayed():
-		return levelPeekDelayed
-	case req.GetSkip() > 0, req.GetBodyBytesMax() > 0:
-		return levelLimits
-	}
-	return 0
-}
-
 func peek(rows procedure.Rows, req *flotillav1.PeekMessagesRequest) (*flotillav1.PeekMessagesResponse, error) {
 	q := openQueue(rows, req.GetQueue())
 	limit, skip := cmp.Or(int(req.GetLimit()), 10), int(req.GetSkip())
@@ -74,7 +60,7 @@ func (q *queue) readyMessages(skip, limit int) iter.Seq[*flotillav1.Message] {
 }
 
 // delayedMessages yields the delayed messages that have a due time on the wall clock, earliest first. It omits messages that were
-// delayed before levelCalendarDelays, because they have no such time.
+// delayed before feature level 9, because they have no such time.
 func (q *queue) delayedMessages(rows procedure.Rows, skip int) iter.Seq[*flotillav1.Message] {
 	return func(yield func(*flotillav1.Message) bool) {
 		// Start reading at the earliest due time instead of at the start of the key range. This skips the tombstones that

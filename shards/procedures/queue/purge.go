@@ -8,16 +8,6 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// levelIfEmpty is the feature level that introduced PurgeQueueRequest.if_empty.
-const levelIfEmpty = 10
-
-func purgeLevel(req *flotillav1.PurgeQueueRequest) uint32 {
-	if req.GetIfEmpty() {
-		return levelIfEmpty
-	}
-	return 0
-}
-
 // purge removes all messages by giving the queue a new generation number (Life), or by deleting the queue if the request asks for
 // that. The rows of the old generation become unreachable at once, and a timer deletes them later (Q4).
 func purge(tx procedure.Tx, req *flotillav1.PurgeQueueRequest) (*flotillav1.PurgeQueueResponse, error) {
@@ -27,7 +17,7 @@ func purge(tx procedure.Tx, req *flotillav1.PurgeQueueRequest) (*flotillav1.Purg
 		return &flotillav1.PurgeQueueResponse{}, nil
 	}
 
-	if req.GetIfEmpty() && q.messages() > 0 && tx.Level() >= levelIfEmpty {
+	if req.GetIfEmpty() && q.messages() > 0 && !replaysWithoutIfEmpty(tx) {
 		return nil, errHasMessages
 	}
 	response := &flotillav1.PurgeQueueResponse{Messages: q.messages()}
@@ -40,9 +30,8 @@ func purge(tx procedure.Tx, req *flotillav1.PurgeQueueRequest) (*flotillav1.Purg
 		tx.CancelWakeAt(q.GetIdleWakeMs(), q.timer(timerIdle, 0))
 	}
 
-	// From the feature level levelLimits on, even an empty queue may have rows that must be deleted: the rows of groups, and the
-	// placeholders of canceled messages.
-	if response.GetMessages() > 0 || len(q.GetRings()) > 0 || q.GetDedupFirst() != "" || tx.Level() >= levelLimits {
+	// Even an empty queue may have rows that must be deleted: the rows of groups, and the placeholders of canceled messages.
+	if !q.replaysPurgeOfNothing() {
 		tx.SetRow(procedure.NumberedKey(removalRows, q.name, q.GetLife(), 0), nil)
 		tx.WakeAt(tx.ClockMS(), q.timer(timerRemoval, 0))
 	}
@@ -77,7 +66,7 @@ func remove(s *session, name string, life uint64) {
 		from = procedure.NumberedKey(contentRows, name, life, 0)
 	}
 	contents, end := procedure.NumberedKey(contentRows, name, life, 0), procedure.NumberedKey(contentRows, name, life+1, 0)
-	for looked := 0; !q.sliceDone(looked, looked == legacyRemovalsMax); looked++ {
+	for looked := 0; !q.removalDone(looked); looked++ {
 		key, value, ok := tx.Next(from, end)
 		if !ok {
 			tx.DeleteRow(progress)

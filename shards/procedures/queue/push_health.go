@@ -13,13 +13,6 @@ import (
 )
 
 const (
-	// levelPushRules is the feature level that introduced four changes to push targets.
-	//
-	// First, retries and target health follow the rules in shards/procedures/queue/pushrules instead of those in push_level10.go. Second, the
-	// message of a canceled request stays in flight until the request would have timed out. Third, supplying the current signing
-	// secret again does not end the period in which the previous secret is also used. Fourth, a message is marked as unverified
-	// if a client, rather than a schedule, has set its flotilla-schedule attribute.
-	levelPushRules = 11
 	// attemptsKept is how many recent successful attempts, and how many recent failed attempts, are stored for a push target.
 	attemptsKept = 10
 
@@ -66,7 +59,7 @@ func (q *queue) pushClockMS() uint64 {
 // the target has been resumed.
 func (q *queue) trackPause() {
 	switch p := q.GetPush(); {
-	case p == nil || q.tx.Level() < levelPushRules:
+	case p == nil || replaysOldPushRules(q.tx):
 	case !q.pushes():
 		p.PausedSinceMs = cmp.Or(p.GetPausedSinceMs(), q.tx.ClockMS())
 	case p.GetPausedSinceMs() != 0:
@@ -78,7 +71,7 @@ func (q *queue) trackPause() {
 // freeRequests returns how many more requests a sender may start now.
 func (q *queue) freeRequests(running uint32) uint32 {
 	switch {
-	case q.tx.Level() < levelPushRules:
+	case replaysOldPushRules(q.tx):
 		return q.freeRequestsLevel10(running)
 	case !q.pushes():
 		return 0
@@ -90,7 +83,7 @@ func (q *queue) freeRequests(running uint32) uint32 {
 // merely because time passes, for example because the target is paused or at its concurrency limit.
 func (q *queue) nextRequestMS(running uint32) (uint64, bool) {
 	p := q.GetPush()
-	if q.tx.Level() < levelPushRules {
+	if replaysOldPushRules(q.tx) {
 		return heldUntilLevel10(p), running < pushLimitLevel10(p)
 	}
 	return healthOf(p).NextMS(q.pushClockMS(), running) + p.GetPausedMs(), q.pushes() && running < p.GetConcurrency()
@@ -105,7 +98,7 @@ func (q *queue) showNextAttempt() {
 
 // startRequests updates the push target's health after a sender has received messages that it is about to push.
 func (q *queue) startRequests() {
-	if q.Push.Reminders = 0; q.tx.Level() < levelPushRules {
+	if q.Push.Reminders = 0; replaysOldPushRules(q.tx) {
 		return
 	}
 	h := healthOf(q.GetPush())
@@ -146,7 +139,7 @@ func (q *queue) observe(results []*internalv1.PushResult) {
 
 func (q *queue) updateHealth(result *internalv1.PushResult) {
 	switch {
-	case q.tx.Level() < levelPushRules:
+	case replaysOldPushRules(q.tx):
 		q.updateHealthLevel10(result)
 	case result.GetAttempt().GetOutcome() == pushGone:
 		q.Push.Disabled = true

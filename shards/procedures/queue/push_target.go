@@ -17,12 +17,6 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// levelPush is the feature level that introduced push targets.
-const levelPush = 10
-
-// levelReencrypt is the feature level that introduced PUSH_CHANGE_REENCRYPT.
-const levelReencrypt = 12
-
 var (
 	// ErrPushTargetNotFound means that a queue has no push target.
 	ErrPushTargetNotFound = refusal.ByState(refusal.Error{
@@ -44,20 +38,10 @@ var (
 	})
 )
 
-func declarePush[R named](number uint8, action tenancy.Action, check func(R) error) procedure.Declaration[R] {
-	return procedure.OfOne(number, levelPush, action, R.GetQueue, check)
-}
-
 // declareChangePush declares the operation that changes a push target. The operation is exempt from the storage quota, so that a
 // target can always be paused. Setting a target must still respect the quota, so setTarget has its own check.
 func declareChangePush(number uint8) procedure.Declaration[*internalv1.ChangePushRequest] {
-	d := declarePush(number, tenancy.ActionQueuePush|receives, checkNamed[*internalv1.ChangePushRequest]).FreeingSpace()
-	d.LevelOf = func(req *internalv1.ChangePushRequest) uint32 {
-		if req.GetChange() == internalv1.PushChange_PUSH_CHANGE_REENCRYPT {
-			return levelReencrypt
-		}
-		return levelPush
-	}
+	d := declare(number, tenancy.ActionQueuePush|receives, checkNamed[*internalv1.ChangePushRequest]).FreeingSpace()
 	d.Audit = func(req *internalv1.ChangePushRequest, _ proto.Message) (subject, detail string) {
 		_, host, _ := strings.Cut(req.GetRecord().GetSettings().GetUrl(), "//")
 		host = host[:strings.IndexAny(host+"/", "/?")] // only the host is logged, because the rest of the URL may contain a token
@@ -100,7 +84,7 @@ func changePushRetries() procedure.Poll[*internalv1.ChangePushRequest, *internal
 func changePush(tx procedure.Tx, req *internalv1.ChangePushRequest) (*internalv1.ChangePushResponse, error) {
 	s := &session{tx: tx}
 	q := s.open(req.GetQueue())
-	if req.GetChange() == internalv1.PushChange_PUSH_CHANGE_REENCRYPT && tx.Level() >= levelReencrypt {
+	if req.GetChange() == internalv1.PushChange_PUSH_CHANGE_REENCRYPT && !replaysWithoutReencryption(tx) {
 		return q.reencryptTarget(req)
 	}
 	target, caller := q.pushTarget(), req.GetRecord().GetOwner()
@@ -121,7 +105,7 @@ func changePush(tx procedure.Tx, req *internalv1.ChangePushRequest) (*internalv1
 	case target.GetOwner().GetSecretScope() != caller.GetSecretScope():
 		return nil, errForeignSecrets
 	case change == internalv1.PushChange_PUSH_CHANGE_RESUME:
-		if tx.Level() >= levelPushRules && req.IfVersion != nil && req.GetIfVersion() != target.GetVersion() {
+		if !replaysOldPushRules(tx) && req.IfVersion != nil && req.GetIfVersion() != target.GetVersion() {
 			return nil, errTargetVersion.With(refusal.Metadata{"version": target.GetVersion()})
 		}
 		target.Owner, q.Push.Paused, q.Push.Disabled = caller, 0, false
@@ -163,9 +147,6 @@ func (q *queue) reencryptTarget(req *internalv1.ChangePushRequest) (*internalv1.
 // originalPushSettings is the number of the last field of PushSettings that every client knows. See procedure.MergeSettings.
 const originalPushSettings = 7
 
-// levelNewOwner is the feature level from which setting a target ends a pause that a revoked credential caused.
-const levelNewOwner = 13
-
 func (q *queue) setTarget(req *internalv1.ChangePushRequest) error {
 	old, target := q.pushTarget(), procedure.OrNew(proto.CloneOf(req.GetRecord()))
 	var mismatch error
@@ -173,7 +154,7 @@ func (q *queue) setTarget(req *internalv1.ChangePushRequest) error {
 		mismatch = errTargetVersion.With(refusal.Metadata{"version": old.GetVersion()})
 	}
 
-	if mismatch != nil && q.tx.Level() < levelPushRules {
+	if mismatch != nil && replaysOldPushRules(q.tx) {
 		return mismatch
 	}
 	if most := nameBytesMax - len(lettersSuffix); len(q.name) > most {
@@ -225,7 +206,7 @@ func (q *queue) setTarget(req *internalv1.ChangePushRequest) error {
 // keepsSecret reports whether a change supplies the signing secret that the target already has. Comparing the encrypted secrets
 // is enough, because the gateway reuses the stored ciphertext for an unchanged secret.
 func (q *queue) keepsSecret(req *internalv1.ChangePushRequest) bool {
-	return q.tx.Level() >= levelPushRules && bytes.Equal(req.GetRecord().GetSecret(), q.pushTarget().GetSecret())
+	return !replaysOldPushRules(q.tx) && bytes.Equal(req.GetRecord().GetSecret(), q.pushTarget().GetSecret())
 }
 
 // pauseIfInvalid pauses a target that was copied from another namespace, or whose credential has been revoked. This is checked
@@ -242,7 +223,7 @@ func (q *queue) pauseIfInvalid(location string, revoked bool) {
 
 // pausedOnlyForOwner reports whether a valid credential is all that the target needs to continue.
 func (q *queue) pausedOnlyForOwner() bool {
-	return q.GetPush().GetPaused() == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_CREDENTIAL_REVOKED && q.tx.Level() >= levelNewOwner
+	return q.GetPush().GetPaused() == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_CREDENTIAL_REVOKED && !replaysPauseAfterNewOwner(q.tx)
 }
 
 // pause keeps the first reason, with two exceptions. A request replaces a restore, so that resuming all restored targets skips this
@@ -253,7 +234,7 @@ func (q *queue) pause(reason flotillav1.PushPauseReason) {
 		q.Push.Paused = reason
 	}
 	restored := q.GetPush().GetPaused() == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_RESTORED
-	if restored && reason == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_REQUESTED && q.tx.Level() >= levelPushRules {
+	if restored && reason == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_REQUESTED && !replaysOldPushRules(q.tx) {
 		q.Push.Paused = reason
 	}
 	q.Push.Paused = cmp.Or(q.GetPush().GetPaused(), reason)

@@ -6,8 +6,6 @@ import (
 	"strconv"
 	"strings"
 
-	"google.golang.org/protobuf/proto"
-
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/wire"
@@ -60,7 +58,7 @@ func receive(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest) (*flotilla
 	left := q.left()
 	if len(q.GetRings()) == 0 || left == 0 {
 		if q.GetInFlight() > 0 && q.needsRecount() {
-			// Marking the queue as changed starts the recount (see recount.go). A receive must do so because a wrong in-flight
+			// Marking the queue as changed starts the recount (see before_level9_recount.go). A receive must do so because a wrong in-flight
 			// count can block all messages, and the queue may get no other requests.
 			q.change()
 			s.save()
@@ -71,9 +69,9 @@ func receive(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest) (*flotilla
 	d := &delivery{tx.NextToken(), &internalv1.QueueDelivery{Lease: req.GetLease(), WakeMs: tx.ClockMS() + q.visibilityMS(req.GetVisibility())}}
 	limit, bytes := int(min(uint64(max(req.GetLimit(), 1)), left)), 0
 	var how manner
-	if tx.Level() >= levelVersions {
+	if !replaysWithoutVersions(tx) {
 		how = manner{runs: req.GetRuns() && q.GetSettings().GetFifo() && !q.GetSettings().GetStops(), dated: req.GetDated()}
-		how.sqs = req.GetSqsRules() && tx.Level() >= levelSQSRules
+		how.sqs = req.GetSqsRules() && !replaysWithoutSQSRules(tx)
 	}
 
 	var l *lane
@@ -124,10 +122,8 @@ func (q *queue) deliver(l *lane, d *delivery, how manner) *flotillav1.Message {
 
 	// A message that has used up its deliveries can stay in its lane for a long time. Check the limit again, because
 	// deliveries_max may have been raised or removed in the meantime.
-	if lazy := q.tx.Level() >= levelSQSRules; m.GetSpent() && (!lazy || q.exhausted(m)) {
-		if lazy {
-			q.buried += proto.Size(m)
-		}
+	if m.GetSpent() && (replaysWithoutSQSRules(q.tx) || q.exhausted(m)) {
+		q.countBuried(m)
 		q.bury(q.shift(l))
 		q.settle(l)
 		return nil
@@ -191,11 +187,7 @@ func (q *queue) begin(d *delivery) error {
 		}
 	}
 	q.tx.WakeAt(d.GetWakeMs(), q.timer(timerVisibility, d.number))
-	if q.limitsWork() { // the number is new, so no row needs to be looked up
-		procedure.AddRow(q.tx, q.deliveryKey(d.number), d.QueueDelivery)
-	} else {
-		procedure.WriteRow(q.tx, q.deliveryKey(d.number), d.QueueDelivery)
-	}
+	q.addRow(q.deliveryKey(d.number), d.QueueDelivery) // the number is new, so no row needs to be looked up
 	return nil
 }
 

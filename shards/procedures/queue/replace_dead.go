@@ -8,12 +8,9 @@ import (
 // A message that was sent with replace must not stay in a dead-letter queue once a newer message has its unique key, because a
 // redrive would then process the outdated body last.
 
-// levelOutdated is the feature level from which such a message is canceled.
-const levelOutdated = 13
-
 // outdated is like superseded, for a message that is about to be dead-lettered or redriven.
 func (q *queue) outdated(m *internalv1.QueueMessage, overtaken bool) bool {
-	if q.tx.Level() < levelOutdated || !isReplacement(m) {
+	if replaysOutdatedDeadLetters(q.tx) || !isReplacement(m) {
 		return false
 	}
 	q.change()
@@ -22,7 +19,7 @@ func (q *queue) outdated(m *internalv1.QueueMessage, overtaken bool) bool {
 
 // isDeadReplacement reports whether a message was sent with replace, and is a dead letter whose location is recorded.
 func (q *queue) isDeadReplacement(m *internalv1.QueueMessage) bool {
-	return m.GetFirstSentMs() != 0 && m.GetMessage().GetDeadFrom() != "" && q.tx.Level() >= levelOutdated
+	return m.GetFirstSentMs() != 0 && m.GetMessage().GetDeadFrom() != "" && !replaysOutdatedDeadLetters(q.tx)
 }
 
 // deadReplacementStored records the location of a dead letter, so that a later send can cancel it. The row belongs to the
@@ -47,7 +44,7 @@ func (q *queue) deadReplacementLeft(m *internalv1.QueueMessage) {
 
 // cancelDeadReplacement cancels the dead letter that a new message supersedes, unless a consumer of the dead-letter queue holds it.
 func (q *queue) cancelDeadReplacement(newer *internalv1.QueueMessage) {
-	if q.tx.Level() < levelOutdated {
+	if replaysOutdatedDeadLetters(q.tx) {
 		return
 	}
 	dead := q.others.open(q.deadLetterQueue())

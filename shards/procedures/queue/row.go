@@ -28,7 +28,7 @@ import (
 //	    1 | priority (1 B) | group                       -> internal.v1.QueueLane
 //	    2 | priority (1 B) | group | 0xff | place (8 B)  -> internal.v1.QueueMessage
 //	    6 | due time in Unix ms (8 B) | id (8 B)         -> internal.v1.QueueMessage
-//	    3 | due time on the shard clock (8 B) | id (8 B) -> internal.v1.QueueMessage, see levelCalendarDelays
+//	    3 | due time on the shard clock (8 B) | id (8 B) -> internal.v1.QueueMessage, see before_level9.go
 //	    4 | delivery (8 B)                               -> internal.v1.QueueDelivery
 //	    5 | deduplication ID                             -> internal.v1.QueueDedup
 //	    8 | unique key                                   -> internal.v1.QueueDedup

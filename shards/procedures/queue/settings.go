@@ -28,19 +28,6 @@ const (
 // originalSettings is the number of the last field of QueueSettings that every client knows. See procedure.MergeSettings.
 const originalSettings = 14
 
-// setLevel returns the feature level that the request's fields require, or 0 if it uses only the original fields.
-func setLevel(req *flotillav1.SetQueueRequest) uint32 {
-	switch s := req.GetSettings(); { // the cases are ordered from the highest feature level to the lowest
-	case setsTracking(req):
-		return levelJobs
-	case req.IfVersion != nil, req.GetNotes() != nil:
-		return levelVersions
-	case s.GetInFlightMax() > 0, s.GetGroupInFlightMax() > 0, s.GetDeliveriesPerSecond() > 0, s.GetGroupDeliveriesPerSecond() > 0:
-		return levelLimits
-	}
-	return 0
-}
-
 // setAccess returns the extra permission that changing the settings needs: the caller must be allowed to send to the dead-letter
 // queue that the settings name.
 func setAccess(req *flotillav1.SetQueueRequest) []procedure.Access {
@@ -70,7 +57,7 @@ func checkSet(req *flotillav1.SetQueueRequest) error {
 	)
 }
 
-// checkLimits validates the settings that were added in levelLimits.
+// checkLimits validates the delivery limits.
 func checkLimits(s *flotillav1.QueueSettings) error {
 	within := func(field string, most uint32) error {
 		return procedure.Require(most <= inFlightMax, field, "must be 1 to %d, or 0 for no limit", inFlightMax)
@@ -109,7 +96,7 @@ func checkTracking(req *flotillav1.SetQueueRequest) error {
 func set(tx procedure.Tx, req *flotillav1.SetQueueRequest) (*flotillav1.SetQueueResponse, error) {
 	s := &session{tx: tx}
 	q := s.open(req.GetQueue())
-	versioned := tx.Level() >= levelVersions
+	versioned := !replaysWithoutVersions(tx)
 	if versioned && req.IfVersion != nil && req.GetIfVersion() != q.version() {
 		return nil, q.otherVersion()
 	}
@@ -122,13 +109,13 @@ func set(tx procedure.Tx, req *flotillav1.SetQueueRequest) (*flotillav1.SetQueue
 	if q.messages() > 0 && (before.GetFifo() != wanted.GetFifo() || wanted.GetFifo() && ms(before.GetDelay()) != ms(wanted.GetDelay())) {
 		return nil, ErrNotEmpty
 	}
-	if tx.Level() >= levelLimits {
+	if !replaysWithoutLimits(tx) {
 		if err := checkLimits(wanted); err != nil {
 			return nil, err
 		}
 	}
 
-	if q.HandleKey = nil; setsTracking(req) && tx.Level() >= levelJobs {
+	if q.HandleKey = nil; setsTracking(req) && !replaysWithoutJobs(tx) {
 		if err := checkTracking(req); err != nil {
 			return nil, err
 		}
@@ -152,7 +139,7 @@ func set(tx procedure.Tx, req *flotillav1.SetQueueRequest) (*flotillav1.SetQueue
 
 // withKeptSettings returns a request that also has the stored settings which the given request does not change.
 func (q *queue) withKeptSettings(req *flotillav1.SetQueueRequest) (*flotillav1.SetQueueRequest, error) {
-	if q.tx.Level() < procedure.LevelMerge || q.GetSettings() == nil {
+	if procedure.ReplaysReplacedSettings(q.tx) || q.GetSettings() == nil {
 		return req, nil
 	}
 	merged := proto.CloneOf(req)

@@ -59,7 +59,7 @@ func (q *queue) deleteDelivered(given *internalv1.QueueDelivered) {
 
 func nack(tx procedure.Tx, req *flotillav1.NackMessagesRequest) (*flotillav1.NackMessagesResponse, error) {
 	why := redelivery{delayMS: ms(req.GetDelay()), untried: req.GetUntried()}
-	if tx.Level() >= levelReasons {
+	if !replaysWithoutReasons(tx) {
 		if err := checkReasons(req); err != nil {
 			return nil, err
 		}
@@ -214,8 +214,6 @@ func (q *queue) takeBack(given *internalv1.QueueDelivered) []byte {
 	return q.messageKey(l.id, given.GetPlace())
 }
 
-// levelReasons is the feature level that introduced failure reasons.
-const levelReasons = 9
 
 // A redelivery describes why and how a delivered message returns to the queue.
 type redelivery struct {
@@ -227,9 +225,9 @@ type redelivery struct {
 	// request is the push request that failed, if any.
 	request *pushrules.Result
 	// yields is true if the message goes behind the other messages in its lane. It has no effect in a FIFO queue. Only
-	// push_level10.go sets it.
+	// before_level11.go sets it.
 	yields bool
-	// throttled is true if a push request got the HTTP status 429, 502, 503 or 504. Only push_level10.go sets it.
+	// throttled is true if a push request got the HTTP status 429, 502, 503 or 504. Only before_level11.go sets it.
 	throttled bool
 	reason    reason
 }
@@ -245,7 +243,7 @@ func (q *queue) requeue(given *internalv1.QueueDelivered, why redelivery) {
 	key := q.takeBack(given)
 	m := q.readMessage(key)
 	q.tx.DeleteRow(key)
-	if q.tx.Level() >= levelSQSRules {
+	if !replaysWithoutSQSRules(q.tx) {
 		m.Spent = false // a message that had used up its deliveries can be delivered again if deliveries_max was changed
 	}
 
@@ -264,7 +262,7 @@ func (q *queue) requeue(given *internalv1.QueueDelivered, why redelivery) {
 	if !left {
 		q.Counts.Returned++
 	}
-	if q.tx.Level() >= levelReasons && (!why.untried || why.reason != (reason{})) {
+	if !replaysWithoutReasons(q.tx) && (!why.untried || why.reason != (reason{})) {
 		q.setReason(m.GetMessage(), why.reason)
 	}
 
@@ -330,7 +328,7 @@ func (q *queue) wakeVisibility(number uint64) {
 	d.Messages = nil
 	for i, given := range all {
 		switch {
-		case given.GetDueMs() > q.tx.ClockMS(), q.sliceDone(i-len(d.GetMessages()), false):
+		case given.GetDueMs() > q.tx.ClockMS(), i > len(d.GetMessages()) && procedure.SliceDone(q.tx):
 			d.Messages = append(d.Messages, given)
 		case given.GetAcked():
 			q.ack(given)

@@ -128,7 +128,7 @@ func (q *queue) wakeExpiry(id laneID) {
 	waited := l.GetStopped() || l.GetHeldUntilMs() != 0
 	for looked := 0; l.ready() > 0; looked++ {
 		m := q.readMessage(q.messageKey(l.id, l.next()))
-		if !expired(m, q.tx.ClockMS()) || q.sliceDone(looked, looked == legacyItemsMax) {
+		if !expired(m, q.tx.ClockMS()) || q.sliceDone(looked) {
 			if l.ExpiresMs = m.GetKeptUntilMs(); l.GetExpiresMs() != 0 {
 				l.ExpiresMs = q.notBeforeNow(l.GetExpiresMs())
 				q.tx.WakeAt(l.GetExpiresMs(), q.laneTimer(timerExpiry, id))

@@ -1,23 +1,13 @@
 package queue
 
 import (
-	"slices"
-
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
 // While a message holds a unique key, other messages with that key are treated as duplicates. The key's row stores the ID of the
 // message that holds it. A dead letter releases its key, but the key stays recorded in the message. When a dead letter is
 // redriven, or a message returns to the queue after releasing its key, the message takes the key again if the key is free.
-
-// levelUnique is the feature level that introduced unique keys.
-const levelUnique = 9
-
-func keepingOut(req *flotillav1.SendMessagesRequest) bool {
-	return slices.ContainsFunc(req.GetMessages(), func(m *flotillav1.NewMessage) bool { return m.GetUniqueKey() != "" || m.GetUniqueUntil() != 0 })
-}
 
 // holder returns the ID of the message that holds a unique key, or 0 if the key is free.
 func (q *queue) holder(key string) uint64 {
@@ -45,7 +35,7 @@ func (q *queue) releaseUniqueKey(m *internalv1.QueueMessage) {
 
 // holderStored records the location of a message that holds a unique key, so that a later send can replace it.
 func (q *queue) holderStored(key []byte, m *internalv1.QueueMessage) {
-	if id := m.GetMessage().GetId(); m.GetUniqueKey() != "" && q.tx.Level() >= levelJobs && q.holder(m.GetUniqueKey()) == id {
+	if id := m.GetMessage().GetId(); m.GetUniqueKey() != "" && !replaysWithoutJobs(q.tx) && q.holder(m.GetUniqueKey()) == id {
 		procedure.WriteRow(q.tx, q.uniqueKey(m.GetUniqueKey()), &internalv1.QueueDedup{MessageId: id, Location: q.locationOf(key)})
 	}
 }

@@ -11,13 +11,6 @@ import (
 // A queue's version changes whenever its settings or notes are set, which lets a caller cache them. The caller sends the cached
 // version with its requests, and the state machine rejects a request whose version is out of date.
 
-// levelVersions is the feature level that introduced queue versions, notes, large messages, runs and first delivery times.
-const levelVersions = 9
-
-// levelSQSRules is the feature level from which sqs_rules and former_dedup_id take effect. Below that level, these fields are
-// ignored instead of rejected, so that the SQS API keeps working during an upgrade.
-const levelSQSRules = 10
-
 // version returns the queue's version, or 0 if the queue does not exist. Versions and generation numbers (Life) come from the
 // namespace's token counter, so they never repeat.
 func (q *queue) version() uint64 { return cmp.Or(q.GetVersion(), q.GetLife()) }
@@ -25,7 +18,7 @@ func (q *queue) version() uint64 { return cmp.Or(q.GetVersion(), q.GetLife()) }
 // checkAnyVersion returns an error if the version that a request expects differs from the queue's current version. An expected
 // version of 0 matches any version.
 func (q *queue) checkAnyVersion(named uint64) error {
-	if named != 0 && named != q.version() && q.tx.Level() >= levelVersions {
+	if named != 0 && named != q.version() && !replaysWithoutVersions(q.tx) {
 		return q.otherVersion()
 	}
 	return nil

@@ -7,13 +7,6 @@ import (
 	"github.com/flotillakv/flotilla/shards/work"
 )
 
-// Below work.Level, these limits apply in place of counted work.
-const (
-	legacyItemsMax       = 256
-	legacyRemovalsMax    = 512
-	legacyBuriedBytesMax = 8 << 20
-)
-
 // These amounts take about one unit of work to decode or encode. See procedure.Reader.Charge.
 const (
 	attributesPerUnit = 3
@@ -31,21 +24,19 @@ const (
 // batchUnits is the work after which an acknowledgment or a redrive stops reading messages.
 const batchUnits = work.EntryUnits
 
-func (q *queue) limitsWork() bool { return q.tx.Level() >= work.Level }
-
 // sliceDone reports whether a timer that has processed the given number of items must leave the rest to another timer. The first
-// item is always processed. Below work.Level, the result is legacy.
-func (q *queue) sliceDone(items int, legacy bool) bool {
-	if !q.limitsWork() {
-		return legacy
+// item is always processed.
+func (q *queue) sliceDone(items int) bool {
+	if procedure.ReplaysUnlimitedWork(q.tx) {
+		return items == oldItemsMax
 	}
 	return items > 0 && procedure.SliceDone(q.tx)
 }
 
 // receiveDone is like sliceDone, for a receive of up to limit messages. It bounds the expired and dead messages that are skipped.
 func (q *queue) receiveDone(items, limit int) bool {
-	if !q.limitsWork() {
-		return q.buried >= legacyBuriedBytesMax || items >= limit+legacyItemsMax
+	if procedure.ReplaysUnlimitedWork(q.tx) {
+		return q.oldReceiveDone(items, limit)
 	}
 	return items > 0 && procedure.HasSpent(q.tx, procedure.InlineUnits)
 }
@@ -53,7 +44,7 @@ func (q *queue) receiveDone(items, limit int) bool {
 // notBeforeNow returns the time for a timer that may already be due. Timers fire in time order, so unfinished work that kept its
 // original time would hold up the namespace's other timers.
 func (q *queue) notBeforeNow(clockMS uint64) uint64 {
-	if !q.limitsWork() {
+	if procedure.ReplaysUnlimitedWork(q.tx) {
 		return clockMS
 	}
 	return max(clockMS, q.tx.ClockMS())
@@ -82,8 +73,8 @@ func (q *queue) writeMessage(key []byte, m *internalv1.QueueMessage, event jobEv
 	if !q.sending {
 		q.tx.Rewrote(contentBytes(m.GetMessage()))
 	}
-	if vacant && q.limitsWork() {
-		procedure.AddRow(q.tx, key, m)
+	if vacant {
+		q.addRow(key, m)
 	} else {
 		procedure.WriteRow(q.tx, key, m)
 	}

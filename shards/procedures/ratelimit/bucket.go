@@ -33,7 +33,7 @@ func open(rows procedure.Env, limit *flotillav1.RateLimit) bucket {
 // openToTake is like open, but keeps a caller who may not reset the bucket from speeding up its refill.
 func openToTake(tx procedure.Tx, limit *flotillav1.RateLimit) bucket {
 	b := readBucket(tx, limit)
-	if tx.Level() >= levelCheckOnly && !tx.MayWrite(limit.GetName()) && b.fullAtOwnPaceMS() < b.fullMS {
+	if !replaysAnyPace(tx) && !tx.MayWrite(limit.GetName()) && b.fullAtOwnPaceMS() < b.fullMS {
 		b.keepPace()
 	}
 	b.refill(tx.ClockMS())
@@ -43,11 +43,10 @@ func openToTake(tx procedure.Tx, limit *flotillav1.RateLimit) bucket {
 // readBucket returns the bucket as of its last write, in the fractions of the call's pace.
 func readBucket(rows procedure.Env, limit *flotillav1.RateLimit) bucket {
 	b := bucket{record: readRecord(rows, idOf(limit.GetName())), pace: paceOf(limit), cost: uint64(max(limit.GetCost(), 1))}
-	// Reads do not know the level, so they always separate the periods.
-	if tx, writes := rows.(procedure.Tx); b.exists() && (!writes || tx.Level() >= levelPeriods) {
-		b.choose(b.pace.PeriodNS, rows.ClockMS())
-	} else if b.exists() {
+	if b.exists() && replaysSharedPeriods(rows) {
 		b.used = b.pace.Convert(b.used, b.periodNS)
+	} else if b.exists() {
+		b.choose(b.pace.PeriodNS, rows.ClockMS())
 	}
 	b.periodNS = b.pace.PeriodNS
 	return b

@@ -15,15 +15,6 @@ import (
 // ID identifies the procedure's rows and operations.
 const ID = 8
 
-// Level is the feature level that introduced rate limits.
-const Level = 12
-
-// levelCheckOnly is the feature level from which a caller can check a bucket without having the write permission.
-const levelCheckOnly = 13
-
-// levelPeriods is the feature level from which limits with one name and different periods have separate buckets.
-const levelPeriods = 13
-
 const (
 	nameBytesMax = 512
 	periodsMax   = 8
@@ -43,7 +34,7 @@ func Procedure() *procedure.Procedure {
 			procedure.Read(declare[*flotillav1.GetRateLimitRequest](2, tenancy.ActionRead), get),
 			procedure.Write(declare[*flotillav1.RefundRateLimitRequest](3, tenancy.ActionWrite).FreeingSpace(), refund),
 			procedure.Write(procedure.Declaration[*flotillav1.ResetRateLimitRequest]{
-				Number: 4, Level: Level, Action: tenancy.ActionWrite, FreesSpace: true,
+				Number: 4, Action: tenancy.ActionWrite, FreesSpace: true,
 				Key:   func(req *flotillav1.ResetRateLimitRequest) []byte { return []byte(req.GetName()) },
 				Bytes: func(req *flotillav1.ResetRateLimitRequest) int { return len(req.GetName()) },
 				Check: func(req *flotillav1.ResetRateLimitRequest) error { return checkName(req.GetName()) },
@@ -61,7 +52,7 @@ type limitRequest interface {
 // declare uses the bucket's name as the request's key. Permissions apply to it, and a pipeline keeps a bucket's calls in order.
 func declare[R limitRequest](number uint8, action tenancy.Action) procedure.Declaration[R] {
 	return procedure.Declaration[R]{
-		Number: number, Level: Level, Action: action,
+		Number: number, Action: action,
 		Key:   func(req R) []byte { return []byte(req.GetLimit().GetName()) },
 		Bytes: func(req R) int { return len(req.GetLimit().GetName()) },
 		Check: func(req R) error { return checkLimit(req.GetLimit()) },

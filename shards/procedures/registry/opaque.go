@@ -5,14 +5,13 @@ import (
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/procedure"
-	"github.com/flotillakv/flotilla/shards/work"
 )
 
 // readOpaque is like readInstance, but keeps the metadata encoded, as unknown fields that are stored again unchanged. Decoding,
 // measuring and sorting that map would be most of the cost of ending a lease with many instances. The fields are then stored in
-// another order, so this requires work.Level.
+// another order, so older log entries cannot use it.
 func readOpaque(tx procedure.Tx, service, id string) *internalv1.RegisteredInstance {
-	if tx.Level() < work.Level {
+	if procedure.ReplaysUnlimitedWork(tx) {
 		return readInstance(tx, service, id)
 	}
 	row, ok := tx.Row(instanceKey(service, id))

@@ -11,15 +11,12 @@ import (
 // ID identifies the procedure. See procedure.Procedure.
 const ID = 4
 
-// level is the feature level that introduced the registry.
-const level = 6
-
 // Procedure returns the service registry procedure for the state machine.
 func Procedure() *procedure.Procedure {
 	return &procedure.Procedure{
 		ID: ID,
 		Ops: []*procedure.Op{
-			procedure.Write(procedure.OfOne(1, level, tenancy.ActionServiceRegister, func(req *flotillav1.RegisterInstanceRequest) string {
+			procedure.Write(procedure.OfOne(1, tenancy.ActionServiceRegister, func(req *flotillav1.RegisterInstanceRequest) string {
 				return req.GetInstance().GetService()
 			}, checkRegister), register),
 			procedure.Write(declare(2, tenancy.ActionServiceRegister, checkSetHealth).FreeingSpace(), setHealth),
@@ -27,7 +24,7 @@ func Procedure() *procedure.Procedure {
 			procedure.Wait(declare(4, tenancy.ActionServiceResolve, checkResolve), func(req *flotillav1.ResolveServiceRequest) []byte {
 				return serviceKey(req.GetService())
 			}, resolve),
-			procedure.Read(procedure.OfPage(5, level, tenancy.ActionServiceResolve, checkList), list),
+			procedure.Read(procedure.OfPage(5, tenancy.ActionServiceResolve, checkList), list),
 			procedure.Write(declare(6, tenancy.ActionServiceRegister, checkSet), set),
 			procedure.Wait(declare(7, tenancy.ActionServiceRegister, checkAwait), func(req *flotillav1.AwaitInstanceRequest) []byte {
 				return attachmentName(req.GetService(), req.GetId(), req.GetToken())
@@ -48,5 +45,5 @@ type request interface {
 }
 
 func declare[R request](number uint8, action tenancy.Action, check func(R) error) procedure.Declaration[R] {
-	return procedure.OfOne(number, level, action, R.GetService, check)
+	return procedure.OfOne(number, action, R.GetService, check)
 }

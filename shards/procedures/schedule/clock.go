@@ -7,12 +7,6 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// LevelSetBack is the feature level from which a schedule recomputes its next due time when the wall clock is set back.
-const LevelSetBack = 11
-
-// levelReopen is the feature level from which that also applies to a schedule that has reached its end.
-const levelReopen = 12
-
 // parkedMS is the delay of the timer that an ended schedule keeps: a century. The timer exists only because the state machine finds
 // schedules by their timers when the wall clock is set back.
 const parkedMS = 100 * 365 * 24 * 3600 * 1000
@@ -37,7 +31,7 @@ func spansKey(name string) []byte { return runKey(name, 0) }
 func (s *schedule) readSpans() (spans []span) {
 	row, ok := s.tx.Row(spansKey(s.name))
 	if !ok && s.GetCoveredMs() != 0 {
-		// The schedule last ran before the shard reached LevelSetBack, so it has no stored spans.
+		// The schedule last ran before the shard reached feature level 11, so it has no stored spans.
 		last := s.GetCoveredMs()
 		if s.GetNextMs() != 0 {
 			last = min(last, s.GetNextMs()-1)
@@ -90,7 +84,7 @@ func (s *schedule) addRun(spans []span, dueMS uint64) (_ []span, added bool) {
 // ran while the wall clock was ahead. The spans are kept if the new schedule has the same due times, unless the schedule has no
 // stored spans and readSpans had to estimate them.
 func (s *schedule) forgetEarlyRuns(sameTimes bool) {
-	if s.tx.Level() < LevelSetBack || s.GetCoveredMs() == 0 {
+	if replaysWithoutSetBack(s.tx) || s.GetCoveredMs() == 0 {
 		return
 	}
 	if _, exact := s.tx.Row(spansKey(s.name)); exact && sameTimes {
@@ -124,7 +118,7 @@ func IsAhead(tx procedure.Tx, timer []byte, nowMS uint64) bool {
 // followClock adjusts the schedule after the wall clock was set back. If the schedule's next due time was computed while the
 // clock was ahead, followClock computes it again from the current time.
 func (s *schedule) followClock(now uint64) {
-	if s.tx.Level() < LevelSetBack {
+	if replaysWithoutSetBack(s.tx) {
 		return
 	}
 	if every := s.times.everyMS; every != 0 && s.GetMadeMs() > now+lateMS {
@@ -143,7 +137,7 @@ func (s *schedule) followClock(now uint64) {
 // canReopen reports whether the schedule has ended, but could run again if the wall clock were set back. A one-off schedule that
 // has run cannot.
 func (s *schedule) canReopen() bool {
-	if s.GetNextMs() != 0 || s.tx.Level() < levelReopen {
+	if s.GetNextMs() != 0 || replaysWithoutReopening(s.tx) {
 		return false
 	}
 	at := s.times.atMS

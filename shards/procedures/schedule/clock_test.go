@@ -7,7 +7,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/procedures/schedule"
 )
 
 // setClockBack pauses the schedule, sets the wall clock back, and resumes the schedule.
@@ -33,7 +32,7 @@ func TestScheduleCreatedWhileTheClockWasAheadStillRuns(t *testing.T) {
 func TestScheduledRunIsNotRepeatedAfterTheClockIsSetBack(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, "2026-01-01T00:00:00Z")
-	n.OldLevel = schedule.LevelSetBack - 1
+	n.OldLevel = 10
 	n.mustPut(every(time.Hour))
 	ran := make(map[string]bool)
 	run := func(steps int, step time.Duration) {

@@ -11,7 +11,6 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
-	"github.com/flotillakv/flotilla/shards/work"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -47,7 +46,7 @@ func put(tx procedure.Tx, req *flotillav1.PutScheduleRequest) (*flotillav1.PutSc
 	if s == nil {
 		s = &schedule{tx: tx, name: wanted.GetName(), ScheduleState: &internalv1.ScheduleState{Life: tx.NextToken(), MadeMs: tx.TimeMS()}}
 	} else {
-		if tx.Level() >= procedure.LevelMerge {
+		if !procedure.ReplaysReplacedSettings(tx) {
 			wanted = procedure.MergeSettings(tx, s.GetSchedule(), wanted, nil, originalSettings)
 			wanted.Paused = wanted.GetPaused() || s.GetSchedule().GetPaused()
 		}
@@ -58,7 +57,7 @@ func put(tx procedure.Tx, req *flotillav1.PutScheduleRequest) (*flotillav1.PutSc
 			s.run()
 		}
 		// A paused schedule keeps its missed runs for the resume, unless they belong to other times.
-		if held = again && s.GetSchedule().GetPaused() && s.GetNextMs() != 0 && s.GetNextMs() <= tx.TimeMS() && tx.Level() >= procedure.LevelMerge; held {
+		if held = again && s.GetSchedule().GetPaused() && s.GetNextMs() != 0 && s.GetNextMs() <= tx.TimeMS() && !procedure.ReplaysReplacedSettings(tx); held {
 			wanted.Offsets = s.GetSchedule().GetOffsets() // the new offsets begin only now
 		} else {
 			s.skipAll()
@@ -69,7 +68,7 @@ func put(tx procedure.Tx, req *flotillav1.PutScheduleRequest) (*flotillav1.PutSc
 		}
 	}
 
-	s.Schedule, s.StepsAreStars = wanted, tx.Level() >= levelSteppedStars
+	s.Schedule, s.StepsAreStars = wanted, !replaysStepsAsLists(tx)
 	s.parseTimes()
 	if s.GetCoveredMs() > tx.TimeMS()+clockSlackMS {
 		// The last processed due time is far in the future, so it was recorded while the wall clock was wrong.
@@ -79,7 +78,7 @@ func put(tx procedure.Tx, req *flotillav1.PutScheduleRequest) (*flotillav1.PutSc
 	if !held {
 		s.NextMs = s.times.after(max(tx.TimeMS(), s.GetCoveredMs()))
 	}
-	if s.GetNextMs() == 0 && (!again || tx.Level() < levelPutAgain) {
+	if s.GetNextMs() == 0 && (!again || replaysWithoutPutAgain(tx)) {
 		return nil, errNeverDue
 	}
 	if err := s.checkJitter(); err != nil {
@@ -98,10 +97,6 @@ func put(tx procedure.Tx, req *flotillav1.PutScheduleRequest) (*flotillav1.PutSc
 	}
 	return response, nil
 }
-
-// levelPutAgain is the feature level from which a schedule that has no due times left can be stored again with the same timing
-// settings. Below that level, such a request is rejected because the schedule would never be due.
-const levelPutAgain = 9
 
 // sameTimes reports whether two schedules are due at the same times.
 func sameTimes(a, b *flotillav1.Schedule) bool {
@@ -171,7 +166,7 @@ func runNow(tx procedure.Tx, req *flotillav1.RunScheduleRequest) (*flotillav1.Ru
 	if err := checkQueue(tx, s.GetSchedule()); err != nil {
 		return nil, err
 	}
-	if len(s.GetGoing()) >= goingMax && s.GetSchedule().GetOverlap() != flotillav1.Overlap_OVERLAP_ALLOW && tx.Level() >= work.Level {
+	if len(s.GetGoing()) >= goingMax && s.GetSchedule().GetOverlap() != flotillav1.Overlap_OVERLAP_ALLOW && !procedure.ReplaysUnlimitedWork(tx) {
 		return nil, &tenancy.QuotaError{Limit: "schedule_unfinished_runs_max", Value: goingMax}
 	}
 	id, err := s.send(tx.TimeMS(), s.nextRun(), true)

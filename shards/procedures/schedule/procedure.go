@@ -12,16 +12,13 @@ import (
 // ID identifies the procedure. See procedure.Procedure.
 const ID = 3
 
-// level is the feature level that introduced schedules.
-const level = 5
-
 // sends is the permission that all schedule operations require, because a schedule sends messages.
 const sends = tenancy.ActionQueueSend
 
 // Procedure returns the schedule procedure for the state machine.
 func Procedure() *procedure.Procedure {
 	putting := procedure.Declaration[*flotillav1.PutScheduleRequest]{
-		Number: 1, Level: level, Check: checkPut, Fill: fill, Access: func(req *flotillav1.PutScheduleRequest) []procedure.Access {
+		Number: 1, Check: checkPut, Fill: fill, Access: func(req *flotillav1.PutScheduleRequest) []procedure.Access {
 			return []procedure.Access{procedure.On(sends, req.GetSchedule().GetName()), procedure.On(sends, req.GetSchedule().GetQueue())}
 		},
 	}
@@ -40,7 +37,7 @@ func Procedure() *procedure.Procedure {
 			procedure.Write(declare(4, checkNamed[*flotillav1.DeleteScheduleRequest]).FreeingSpace(), remove),
 			procedure.Read(sending(declare(5, checkGet)).Inspecting(), get),
 			procedure.Read(sending(declare(6, checkNamed[*flotillav1.ListRunsRequest])).Inspecting(), runs),
-			procedure.Read(sending(procedure.OfPage(7, level, sends, checkList)).Inspecting(), list),
+			procedure.Read(sending(procedure.OfPage(7, sends, checkList)).Inspecting(), list),
 		},
 		Wake:   wake,
 		Timers: map[byte]string{timerDue: "due", timerEnded: "run ended", timerSetBack: "clock set back"},
@@ -55,7 +52,7 @@ type named interface {
 }
 
 func declare[R named](number uint8, check func(R) error) procedure.Declaration[R] {
-	return procedure.OfOne(number, level, sends, R.GetName, check)
+	return procedure.OfOne(number, sends, R.GetName, check)
 }
 
 // sending extends a declaration so that the operation can check which queues its caller may send to. See checkQueue.

@@ -19,14 +19,10 @@ func reconcile(tx procedure.Tx, key []byte, live []uint64) {
 	if state == nil || len(live) == 0 || live[0] <= state.GetRuns() {
 		return
 	}
-	if tx.Level() >= procedure.LevelGaps {
-		state.Gaps = procedure.Gaps(state.GetGaps()).Skip(state.GetRuns(), live[0])
+	if procedure.ReplaysWithoutGaps(tx) {
+		dropSkippedRuns(tx, name, state, live[0])
 	} else {
-		for number := range keptRuns(state) {
-			if number+runsKept <= live[0] {
-				tx.DeleteRow(runKey(name, number))
-			}
-		}
+		state.Gaps = procedure.Gaps(state.GetGaps()).Skip(state.GetRuns(), live[0])
 	}
 	state.Runs = live[0]
 	procedure.WriteRow(tx, key, state)

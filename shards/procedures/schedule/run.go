@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// timesMax limits how many due times a request processes (S3). Below work.Level, it also applies to timers.
+	// timesMax limits how many due times a request processes (S3). Below feature level 12, it also applies to timers.
 	timesMax = 1000
 	// goingMax limits the unfinished runs that a schedule tracks in its row. Only manual runs can reach it.
 	goingMax = 10_000
@@ -58,7 +58,7 @@ func (s *schedule) cover(most int, lateMS uint64) {
 		return
 	}
 	var spans []span
-	tracked := s.tx.Level() >= LevelSetBack
+	tracked := !replaysWithoutSetBack(s.tx)
 	if tracked {
 		spans = s.readSpans()
 	}

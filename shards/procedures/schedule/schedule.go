@@ -7,7 +7,6 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/procedure"
-	"github.com/flotillakv/flotilla/shards/work"
 )
 
 // A schedule has these rows:
@@ -144,7 +143,7 @@ func wake(tx procedure.Tx, timer []byte) {
 		s.postpone(untilMS)
 		return
 	} else {
-		s.sliced = tx.Level() >= work.Level
+		s.sliced = !procedure.ReplaysUnlimitedWork(tx)
 		s.run()
 	}
 	s.save()

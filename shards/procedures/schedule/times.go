@@ -34,11 +34,6 @@ type times struct {
 // allHours is the hour bitmask of a cron expression that matches every hour.
 const allHours = 1<<24 - 1
 
-// levelSteppedStars is the feature level from which a cron day field such as */2 is treated like a plain * when the two day
-// fields are combined (see the constant star). All replicas must compute the same times, so each schedule records which rule
-// applied when it was stored.
-const levelSteppedStars = 9
-
 // star is the bit with which the cron library marks a day field that was written as *. If the day of month or the day of week has
 // this bit, a date must match both fields. Otherwise, it only has to match one of them.
 const star = 1 << 63

@@ -79,7 +79,7 @@ func (h history) gap(t *record) (lost mvcc.Revision, next mvcc.EventPosition) {
 	switch {
 	case at.Revision >= compact:
 		return 0, at
-	case h.tx.Level() < LevelBacklog:
+	case replaysWithoutBacklog(h.tx):
 		return compact - 1, mvcc.EventPosition{Revision: compact}
 	case at.Revision > purged:
 		return 0, at
@@ -128,7 +128,7 @@ func (h history) changeFor(s *flotillav1.TriggerSettings, e event) (keyChange, b
 		return c, wants(s, c.kind)
 	}
 	if c.kind != kindPut {
-		if e.Revision <= h.state.CompactRevision && h.tx.Level() < LevelBacklog { // the previous version may have been purged
+		if e.Revision <= h.state.CompactRevision && replaysWithoutBacklog(h.tx) { // the previous version may have been purged
 			return c, true
 		}
 		stored = h.smallVersion(e.key, e.Revision-1)

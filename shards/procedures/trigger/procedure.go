@@ -18,13 +18,6 @@ import (
 // ID identifies the procedure. See procedure.Procedure.
 const ID = 9
 
-// Level is the feature level that introduced triggers.
-const Level = 12
-
-// LevelBacklog is the feature level from which unsent changes survive a compaction and new settings, and from which setting a
-// trigger ends a pause that a revoked credential caused.
-const LevelBacklog = 13
-
 const (
 	nameBytesMax   = 128
 	prefixBytesMax = 512
@@ -34,11 +27,11 @@ const (
 // credentials in them.
 func Procedure() *procedure.Procedure {
 	changing := procedure.Declaration[*internalv1.ChangeTriggerRequest]{
-		Number: 1, Level: Level, Check: checkChange, Access: changeAccess, Audit: audit, FreesSpace: true,
+		Number: 1, Check: checkChange, Access: changeAccess, Audit: audit, FreesSpace: true,
 	}
-	reading := procedure.Declaration[*internalv1.ReadTriggersRequest]{Number: 2, Level: Level, Check: checkRead, Access: readAccess, Inspects: true}
+	reading := procedure.Declaration[*internalv1.ReadTriggersRequest]{Number: 2, Check: checkRead, Access: readAccess, Inspects: true}
 	advancing := procedure.Declaration[*internalv1.AdvanceTriggersRequest]{
-		Number: 3, Level: Level, Check: checkAdvance, Action: tenancy.ActionWatch | tenancy.ActionQueueSend,
+		Number: 3, Check: checkAdvance, Action: tenancy.ActionWatch | tenancy.ActionQueueSend,
 	}
 	return &procedure.Procedure{
 		ID: ID,

@@ -11,9 +11,6 @@ import (
 // ID identifies the procedure. See procedure.Procedure.
 const ID = 6
 
-// level is the feature level that introduced work groups.
-const level = 6
-
 // Procedure returns the work group procedure for the state machine.
 func Procedure() *procedure.Procedure {
 	return &procedure.Procedure{
@@ -29,7 +26,7 @@ func Procedure() *procedure.Procedure {
 				return workerName(req.GetName(), req.GetToken())
 			}, assignment),
 			procedure.Read(declare(8, checkNamed[*flotillav1.GetWorkGroupRequest]).Inspecting(), get),
-			procedure.Read(procedure.OfPage(9, level, tenancy.ActionWorkGroup, checkList).Inspecting(), list),
+			procedure.Read(procedure.OfPage(9, tenancy.ActionWorkGroup, checkList).Inspecting(), list),
 		},
 		OnLease:      tenancy.ActionWorkGroup,
 		Fence:        checkFence,
@@ -48,5 +45,5 @@ type named interface {
 }
 
 func declare[R named](number uint8, check func(R) error) procedure.Declaration[R] {
-	return procedure.OfOne(number, level, tenancy.ActionWorkGroup, R.GetName, check)
+	return procedure.OfOne(number, tenancy.ActionWorkGroup, R.GetName, check)
 }

@@ -14,8 +14,22 @@ import (
 	"github.com/flotillakv/flotilla/proto/wire"
 )
 
-// LegacyTTLLease returns the ID of the lease with which a client emulates a key's TTL, if the client or the cluster predates
-// LevelKeyTTLs. Such a client grants or renews this lease, and then sends the put. The ID differs from that of the key's
+// replaysWithoutSetBack reports whether schedules are not notified when the time is set back.
+func (m *Machine) replaysWithoutSetBack() bool { return m.ShardLevel() < 11 }
+
+// replaysWithoutEarlyAbort reports whether the SETTLE step of a move that was aborted before its first step does not store the
+// namespace's new epoch.
+func (m *Machine) replaysWithoutEarlyAbort() bool { return m.ShardLevel() < 11 }
+
+// replaysWithoutTTLs reports whether the TTLs in a command are ignored. An older gateway logged a TTL as an unknown field, which older
+// replicas ignored (R4).
+func replaysWithoutTTLs(c *internalv1.Command) bool { return c.GetLevel() < ttlLevel }
+
+// ttlLevel is the level that a command must declare for its TTLs to apply.
+const ttlLevel = 11
+
+// LegacyTTLLease returns the ID of the lease with which a client emulates a key's TTL, if the client predates feature
+// level 11. Such a client grants or renews this lease, and then sends the put. The ID differs from that of the key's
 // dedicated lease, because otherwise the client would renew the dedicated lease even when its put is rejected.
 func LegacyTTLLease(key []byte, ttl *durationpb.Duration) int64 {
 	prefix := append(make([]byte, 0, 128), "ttl\x00"...) // on the stack, unless the key is long

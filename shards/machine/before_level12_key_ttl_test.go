@@ -130,7 +130,7 @@ func TestTTLIsIgnoredInCommandsOfOlderFeatureLevels(t *testing.T) {
 		older := putWithTTL("a", seconds)
 		older.Level, older.LeasesMax = 0, 0
 		s := newShard(t)
-		s.entry(0, raise(10), older, callOf(t, 1, &flotillav1.AddRequest{Key: []byte("b"), Ttl: older.GetPut().GetTtl()}))
+		s.entry(0, raise(10), older, declaring(9, callOf(t, 1, &flotillav1.AddRequest{Key: []byte("b"), Ttl: older.GetPut().GetTtl()})))
 		require.Equal(t, "revision 3: a@0 b@0", s.keys(1))
 	}
 }
@@ -146,7 +146,7 @@ func TestMalformedTTLIsIgnoredInCommandsOfOlderFeatureLevels(t *testing.T) {
 				add.ProtoReflect().SetUnknown(protowire.AppendBytes(protowire.AppendTag(nil, 7, protowire.BytesType), ttl))
 				switch kind {
 				case "add":
-					c = callOf(t, 1, add)
+					c = declaring(9, callOf(t, 1, add))
 				case "txn":
 					c.GetPut().RequestId, add.RequestId = "", ""
 					inTxn(c).GetTxn().RequestId = "id"

@@ -7,7 +7,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// Below the feature level levelLimits, a message stays counted as in flight forever if it has expired by the time its consumer's
+// Below feature level 9, a message stays counted as in flight forever if it has expired by the time its consumer's
 // lease ends. Such a message uses up part of an in-flight limit, and blocks its FIFO group. The in-flight messages of each queue
 // are therefore recounted once after the shard reaches that level. The recount goes lane by lane in small steps, because other
 // commands wait while a step runs.
@@ -20,9 +20,9 @@ import (
 const recountPauseMS = 10
 
 // needsRecount reports whether the queue's recount is pending or in progress.
-func (q *queue) needsRecount() bool { return !q.GetRecounted() && q.tx.Level() >= levelLimits }
+func (q *queue) needsRecount() bool { return !q.GetRecounted() && !replaysLostInFlight(q.tx) }
 
-// recountOnce starts the recount when a queue is first changed at or above levelLimits. A queue with no messages in flight needs
+// recountOnce starts the recount when a queue is first changed at level 9 or above. A queue with no messages in flight needs
 // no recount.
 func (q *queue) recountOnce() {
 	if !q.needsRecount() {
@@ -57,7 +57,7 @@ func (q *queue) wakeRecount() {
 	c := procedure.OrNew(procedure.ReadRow[internalv1.QueueDelivered](q.tx, q.recountKey()))
 	l := q.lane(laneID{c.GetPriority(), c.GetGroup()})
 	for looked, bytes := 0, 0; !q.GetRecounted(); looked++ {
-		if q.sliceDone(looked, looked == legacyItemsMax || bytes >= answerBytesMax) {
+		if q.sliceDone(looked) || procedure.ReplaysUnlimitedWork(q.tx) && bytes >= answerBytesMax {
 			procedure.WriteRow(q.tx, q.recountKey(), c)
 			q.tx.WakeAt(q.tx.ClockMS()+recountPauseMS, q.timer(timerRecount, 0))
 			return

@@ -9,8 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Below work.Level, a command fires a fixed number of timers in time order, whatever they cost. This file keeps that behavior
-// for old log entries and for clusters that are being upgraded.
+// Below feature level 12, a command fires a fixed number of timers in time order, whatever they cost.
 
 // takeTimers returns the keys of the due timers in a queue, up to the given number. It skips the timers of paused namespaces,
 // and the schedule timers of namespaces that have reached their limit for this command (see takeTurn). It sets the queue's
@@ -89,7 +88,7 @@ func (m *Machine) wakeAll(b Batch, line *timerQueue, due [][]byte) (postponed bo
 	}
 	for _, key := range due {
 		exhausted := turns[timerOwner(key)] <= 0 || m.sentCount >= scheduledMessagesMax
-		if exhausted && key[timerNameAt-1] == schedule.ID && m.ShardLevel() >= levelBoundedCatchUp {
+		if exhausted && key[timerNameAt-1] == schedule.ID && !m.replaysUnboundedCatchUp() {
 			line.from, postponed = min(line.from, binary.BigEndian.Uint64(key)&^calendar), true
 			continue
 		}

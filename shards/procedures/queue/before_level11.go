@@ -5,11 +5,14 @@ import (
 	"slices"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards/procedure"
 	"github.com/flotillakv/flotilla/shards/procedures/queue/pushrules"
 )
 
-// This file holds the push rules that apply below the feature level levelPushRules. Older log entries must replay with the same
-// results, so do not change these rules.
+// replaysOldPushRules reports whether push targets follow the rules in this file instead of those in package pushrules. In
+// addition, the message of a canceled request returns at once, supplying the current signing secret again ends the use of the
+// previous secret, resuming ignores if_version, and no message is marked as having an unverified schedule attribute.
+func replaysOldPushRules(tx procedure.Tx) bool { return tx.Level() < 11 }
 
 const (
 	// suspectsMax is the number of different messages that must be throttled or get no response before the target is considered

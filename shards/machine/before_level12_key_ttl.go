@@ -7,7 +7,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Below LevelKeyLeases, a key with a TTL has a dedicated lease: an ordinary lease that each write of the key grants or renews. If the
+// Below feature level 12, a key with a TTL has a dedicated lease: an ordinary lease that each write of the key grants or renews. If the
 // key is created again, it reuses the lease. After the upgrade, the next change of the key's deadline turns it into a key lease.
 //
 // A dedicated lease is recognized by its ID alone. Moves, backups and etcd snapshots can therefore treat it like any other lease.
@@ -38,6 +38,20 @@ type dedicatedLeases struct {
 type startedTTL struct {
 	lease   int64
 	seconds uint64
+}
+
+// replaysDedicatedLeases reports whether TTLs get dedicated leases. A new shard can be briefly below the level of its commands and
+// namespaces.
+func (s *scope) replaysDedicatedLeases() bool {
+	return s.ns.keyLeases == nil && max(s.m.ShardLevel(), s.m.command.GetLevel()) < 12
+}
+
+// planOldExpiry is PlanExpiry with dedicated leases.
+func (s *scope) planOldExpiry(key []byte, current, wanted int64, ttl *durationpb.Duration) (_ mvcc.Expiry, err error) {
+	if ttl != nil {
+		wanted, err = s.planDedicated(key, current, ttl)
+	}
+	return mvcc.Expiry{Lease: wanted}, err
 }
 
 // planDedicated returns the dedicated lease for a key that is written with a TTL, given its current lease.

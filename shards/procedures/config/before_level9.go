@@ -1,0 +1,9 @@
+package config
+
+import (
+	"github.com/flotillakv/flotilla/shards/procedure"
+)
+
+// replaysReusedVersions reports whether the highest version of deleted documents is not stored, so that a new document starts at
+// version 1.
+func replaysReusedVersions(tx procedure.Tx) bool { return tx.Level() < 9 }
