@@ -5,6 +5,8 @@ import (
 	"net"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/flotillakv/flotilla/internal/disk/failstop"
 	"github.com/flotillakv/flotilla/shards/fault"
 	"github.com/flotillakv/flotilla/shards/store"
@@ -24,7 +26,7 @@ type System struct {
 	DialTarget func(ctx context.Context, network, address string) (net.Conn, error)
 	// FS writes the store, the Raft logs and the snapshots. It must wrap the real file system, because some reads do
 	// not go through it. Nor do the small files of the data directory, which are synced through package fsync.
-	FS store.FS
+	FS vfs.FS
 	// Exit ends the process after a failure that allows no orderly stop: see package failstop. Run returns all other failures.
 	Exit func(error)
 	// Now reads the wall clock.

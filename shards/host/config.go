@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/lni/dragonboat/v4/config"
 
 	"github.com/flotillakv/flotilla/internal/clustertime"
@@ -34,7 +35,7 @@ type Config struct {
 	// Dir is the directory of the Raft logs.
 	Dir string
 	// FS accesses the Raft logs in Dir. Default: the real file system.
-	FS store.FS
+	FS vfs.FS
 	// FreeBytes returns the free space on the disk, of which the copy of a replica leaves ReserveBytes unused. By default, copies
 	// are not limited.
 	FreeBytes    func() (uint64, error)

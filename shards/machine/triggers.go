@@ -12,9 +12,6 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TriggersKey returns the key of the row in TableProcedures that exists while a namespace has triggers.
-func TriggersKey() []byte { return trigger.SetKey() }
-
 // triggerWriter is the key space of a namespace that has triggers. It starts the cursor of each idle trigger that a write matches.
 // Versions are stored only once a command can no longer be rejected.
 type triggerWriter struct {

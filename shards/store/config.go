@@ -10,9 +10,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// FS is a file system, as Pebble defines it.
-type FS = vfs.FS
-
 // Config sets up a Store.
 type Config struct {
 	// Dir is the data directory; it is created when it is missing.

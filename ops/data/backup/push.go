@@ -9,6 +9,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/procedures/queue"
+	"github.com/flotillakv/flotilla/shards/procedures/trigger"
 )
 
 // notePushTargets sets PushTargets if rows contain a push target, and Triggers if they contain a trigger.
@@ -16,7 +17,7 @@ func (c *Copier) notePushTargets(rows []byte) {
 	if c.PushTargets != nil && !c.PushTargets.Load() && hasPushTarget(rows) {
 		c.PushTargets.Store(true)
 	}
-	if c.Triggers != nil && !c.Triggers.Load() && hasProcedureRow(rows, machine.TriggersKey()) {
+	if c.Triggers != nil && !c.Triggers.Load() && hasProcedureRow(rows, trigger.SetKey()) {
 		c.Triggers.Store(true)
 	}
 }

@@ -133,8 +133,8 @@ func (q *queue) saveGroups() {
 func (q *queue) saveRate(g *group, p pace) {
 	timer := q.laneTimer(timerGroup, laneID{group: g.name})
 	now := q.tx.ClockMS()
-	g.FullNs = min(p.take(g.GetFullNs(), g.allowed.delivered, now), now*msNS+p.timeFor(p.Burst))
-	if g.GetFullNs() <= now*msNS {
+	g.FullNs = min(p.take(g.GetFullNs(), g.allowed.delivered, now), now*tokenbucket.MillisecondNS+p.timeFor(p.Burst))
+	if g.GetFullNs() <= now*tokenbucket.MillisecondNS {
 		if g.GetWakeMs() != 0 {
 			q.tx.CancelWakeAt(g.GetWakeMs(), timer)
 		}

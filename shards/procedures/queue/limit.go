@@ -56,7 +56,6 @@ func (b bounds) left(inFlight uint64, r *internalv1.QueueRoom, clockMS uint64) u
 type pace struct{ tokenbucket.Pace }
 
 const (
-	msNS     = tokenbucket.MillisecondNS
 	secondNS = 1e9
 	// wakesPerSecond limits how often a rate limit's timer fires. At high rates, each firing allows several deliveries.
 	wakesPerSecond = 20
@@ -68,7 +67,7 @@ func paceOf(perSecond float64) pace {
 }
 
 func (p pace) left(fullNS, clockMS uint64) uint64 {
-	now := clockMS * msNS
+	now := clockMS * tokenbucket.MillisecondNS
 	return p.Left(p.Gained(max(fullNS, now) - now))
 }
 
@@ -77,7 +76,7 @@ func (p pace) take(fullNS, deliveries, clockMS uint64) uint64 {
 	if deliveries == 0 {
 		return fullNS
 	}
-	return max(fullNS, clockMS*msNS) + p.timeFor(deliveries)
+	return max(fullNS, clockMS*tokenbucket.MillisecondNS) + p.timeFor(deliveries)
 }
 
 // againMS returns the shard clock time at which deliveries resume after the bucket has become empty.
@@ -130,7 +129,7 @@ func (q *queue) saveCapacity() int {
 	q.Room = procedure.OrNew(q.GetRoom())
 	if b.perSecond > 0 {
 		p := paceOf(b.perSecond)
-		q.Room.FullNs = min(p.take(q.GetRoom().GetFullNs(), q.allowed.delivered, q.tx.ClockMS()), q.tx.ClockMS()*msNS+p.timeFor(p.Burst))
+		q.Room.FullNs = min(p.take(q.GetRoom().GetFullNs(), q.allowed.delivered, q.tx.ClockMS()), q.tx.ClockMS()*tokenbucket.MillisecondNS+p.timeFor(p.Burst))
 		if len(q.GetRings()) > 0 && p.left(q.GetRoom().GetFullNs(), q.tx.ClockMS()) == 0 {
 			q.wakeForCapacity(q.Room, p.againMS(q.GetRoom().GetFullNs()), q.timer(timerRate, 0))
 		}

@@ -62,7 +62,7 @@ func (b *batch) isDone() bool {
 }
 
 // run sends a trigger's changes until it is idle or blocked, or the batch is done.
-func (b *batch) run(t *record) {
+func (b *batch) run(t *internalv1.TriggerRecord) {
 	out := queue.NewBatch(b.tx.Of(queue.ID), t.GetSettings().GetQueue())
 	defer out.Save()
 	t.Blocked = 0
@@ -73,7 +73,7 @@ func (b *batch) run(t *record) {
 }
 
 // send sends a message, or records in the trigger why it cannot.
-func (b *batch) send(t *record, out *queue.Batch, m *flotillav1.NewMessage) bool {
+func (b *batch) send(t *internalv1.TriggerRecord, out *queue.Batch, m *flotillav1.NewMessage) bool {
 	percent := uint64(backlogPercent)
 	if out.Messages() < shortQueue {
 		percent = fullPercent

@@ -33,7 +33,7 @@ func backlogKey(id, number uint64) []byte {
 }
 
 // backlogBytesMax returns the size to which a trigger's backlog can grow.
-func backlogBytesMax(all *internalv1.TriggerSet, t *record, storedBytesMax uint64) uint64 {
+func backlogBytesMax(all *internalv1.TriggerSet, t *internalv1.TriggerRecord, storedBytesMax uint64) uint64 {
 	others := all.GetDiscardedBytes()
 	for _, other := range all.GetTriggers() {
 		if other != t {
@@ -50,7 +50,7 @@ func backlogBytesMax(all *internalv1.TriggerSet, t *record, storedBytesMax uint6
 func SaveCompacted(tx procedure.Tx, units int) (changed, done bool) {
 	s := open(tx)
 	compact, spent := s.tx.KeyState().CompactRevision, afterUnits(tx, units)
-	needsSaving := func(t *record) bool {
+	needsSaving := func(t *internalv1.TriggerRecord) bool {
 		return t.GetCursorRevision() != 0 && t.GetCursorRevision() <= uint64(compact) && !t.GetOverflowed()
 	}
 	for _, t := range s.GetTriggers() {
@@ -88,7 +88,7 @@ func afterUnits(tx procedure.Tx, units int) func() bool {
 
 // saveUntil moves a trigger's changes up to a revision into its backlog, until spent returns true. It returns false if a change
 // did not fit.
-func (s set) saveUntil(t *record, last mvcc.Revision, spent func() bool) (fits bool) {
+func (s set) saveUntil(t *internalv1.TriggerRecord, last mvcc.Revision, spent func() bool) (fits bool) {
 	fits = true
 	most := backlogBytesMax(s.TriggerSet, t, s.tx.StoredBytesMax())
 	historyOf(s.tx).consume(t, last, spent, func(m *flotillav1.NewMessage) bool {
@@ -110,7 +110,7 @@ func (s set) saveUntil(t *record, last mvcc.Revision, spent func() bool) (fits b
 }
 
 // consumeBacklog passes a trigger's saved messages to accept, and removes those that it accepts, until spent returns true.
-func consumeBacklog(tx procedure.Tx, t *record, spent func() bool, accept func(*flotillav1.NewMessage) bool) {
+func consumeBacklog(tx procedure.Tx, t *internalv1.TriggerRecord, spent func() bool, accept func(*flotillav1.NewMessage) bool) {
 	for b := t.GetBacklog(); b.GetCount() > 0; {
 		if spent() {
 			return

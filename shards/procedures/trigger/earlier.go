@@ -32,7 +32,7 @@ var (
 )
 
 // cursorSettings returns the settings that select the change at a trigger's cursor.
-func cursorSettings(t *record) *flotillav1.TriggerSettings {
+func cursorSettings(t *internalv1.TriggerRecord) *flotillav1.TriggerSettings {
 	if earlier := t.GetEarlier(); len(earlier) > 0 {
 		return earlier[0].GetSettings()
 	}
@@ -40,7 +40,7 @@ func cursorSettings(t *record) *flotillav1.TriggerSettings {
 }
 
 // keepSettings is called before a trigger's settings are replaced. It makes the current settings apply up to the given revision.
-func keepSettings(t *record, next *flotillav1.TriggerSettings, last mvcc.Revision) error {
+func keepSettings(t *internalv1.TriggerRecord, next *flotillav1.TriggerSettings, last mvcc.Revision) error {
 	old := t.GetSettings()
 	samePrefix := bytes.Equal(old.GetPrefix(), next.GetPrefix())
 	if !hasUnsent(t) || samePrefix && kindBits(old) == kindBits(next) && old.GetIncludeValues() == next.GetIncludeValues() {
@@ -62,7 +62,7 @@ func keepSettings(t *record, next *flotillav1.TriggerSettings, last mvcc.Revisio
 }
 
 // checkWatchable keeps a caller from taking over unsent changes that it may not see.
-func checkWatchable(t *record, watchable *internalv1.KeyPrefixes) error {
+func checkWatchable(t *internalv1.TriggerRecord, watchable *internalv1.KeyPrefixes) error {
 	if watchable == nil || !hasUnsent(t) {
 		return nil
 	}
@@ -75,7 +75,7 @@ func checkWatchable(t *record, watchable *internalv1.KeyPrefixes) error {
 }
 
 // dropUnneeded removes the parts of a record that only described changes which the trigger has now passed.
-func dropUnneeded(t *record) {
+func dropUnneeded(t *internalv1.TriggerRecord) {
 	for len(t.GetEarlier()) > 0 && (t.GetCursorRevision() == 0 || t.GetEarlier()[0].GetLastRevision() < t.GetCursorRevision()) {
 		t.Earlier = t.Earlier[1:]
 	}

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/binary"
 
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
@@ -26,7 +27,7 @@ const filterHeaderBytes = 3
 // FilterKey returns the key of the Filter in machine.TableProcedures. The row does not exist if no trigger is idle.
 func FilterKey() []byte { return []byte{ID, filterRow} }
 
-func filterOf(triggers []*record) (f Filter) {
+func filterOf(triggers []*internalv1.TriggerRecord) (f Filter) {
 	for _, t := range triggers {
 		if s := t.GetSettings(); t.GetCursorRevision() == 0 {
 			f = binary.BigEndian.AppendUint16(append(f, kindBits(s)), uint16(len(s.GetPrefix())))

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"iter"
 
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
@@ -44,7 +45,7 @@ type keyChange struct {
 
 // consume passes the messages for a trigger's changes up to a revision to accept, and moves the cursor past those that it accepts.
 // It stops early once spent returns true.
-func (h history) consume(t *record, last mvcc.Revision, spent func() bool, accept func(*flotillav1.NewMessage) bool) {
+func (h history) consume(t *internalv1.TriggerRecord, last mvcc.Revision, spent func() bool, accept func(*flotillav1.NewMessage) bool) {
 	for lost, next := h.gap(t); lost != 0; lost, next = h.gap(t) {
 		if !accept(gapMessage(t, uint64(lost))) {
 			return
@@ -63,18 +64,18 @@ func (h history) consume(t *record, last mvcc.Revision, spent func() bool, accep
 	moveCursor(t, mvcc.EventPosition{})
 }
 
-func cursorOf(t *record) mvcc.EventPosition {
+func cursorOf(t *internalv1.TriggerRecord) mvcc.EventPosition {
 	return mvcc.EventPosition{Revision: mvcc.Revision(t.GetCursorRevision()), Sub: t.GetCursorSub()}
 }
 
-func moveCursor(t *record, to mvcc.EventPosition) {
+func moveCursor(t *internalv1.TriggerRecord, to mvcc.EventPosition) {
 	t.CursorRevision, t.CursorSub = uint64(to.Revision), to.Sub
 	dropUnneeded(t)
 }
 
 // gap returns the last revision of the lost changes at a trigger's cursor, and the position after them. It returns 0 if the cursor's
 // event can be read. A gap names one prefix, so it ends where the settings change.
-func (h history) gap(t *record) (lost mvcc.Revision, next mvcc.EventPosition) {
+func (h history) gap(t *internalv1.TriggerRecord) (lost mvcc.Revision, next mvcc.EventPosition) {
 	at, compact, purged := cursorOf(t), h.state.CompactRevision, h.state.PurgedRevision
 	switch {
 	case at.Revision >= compact:

@@ -43,8 +43,8 @@ const originalSettings = 4
 
 func change(tx procedure.Tx, req *internalv1.ChangeTriggerRequest) (*internalv1.ChangeTriggerResponse, error) {
 	s := open(tx)
-	at, found := slices.BinarySearchFunc(s.GetTriggers(), req.GetName(), func(t *record, name string) int { return cmp.Compare(t.GetName(), name) })
-	t := &record{Name: req.GetName()}
+	at, found := slices.BinarySearchFunc(s.GetTriggers(), req.GetName(), func(t *internalv1.TriggerRecord, name string) int { return cmp.Compare(t.GetName(), name) })
+	t := &internalv1.TriggerRecord{Name: req.GetName()}
 	if found {
 		t = s.GetTriggers()[at]
 		if t.GetPaused() == pausedRevoked && !replaysWithoutBacklog(tx) && t.GetOwner().GetLocation() != req.GetOwner().GetLocation() {
@@ -97,7 +97,7 @@ func change(tx procedure.Tx, req *internalv1.ChangeTriggerRequest) (*internalv1.
 }
 
 // replace gives a trigger new settings and a new owner.
-func (s set) replace(t *record, req *internalv1.ChangeTriggerRequest) error {
+func (s set) replace(t *internalv1.TriggerRecord, req *internalv1.ChangeTriggerRequest) error {
 	next := procedure.MergeSettings(s.tx, t.GetSettings(), req.GetSettings(), nil, originalSettings)
 	if !replaysWithoutBacklog(s.tx) {
 		if err := cmp.Or(checkWatchable(t, req.GetWatchable()), keepSettings(t, next, s.tx.KeyState().Revision)); err != nil {
@@ -117,7 +117,7 @@ func (s set) replace(t *record, req *internalv1.ChangeTriggerRequest) error {
 
 // pauseIfInvalid pauses a trigger that was copied from another namespace, or whose credential is revoked. As for push targets, this
 // is checked on use, so that a restore or a revocation does not have to search for triggers.
-func pauseIfInvalid(t *record, location string, revoked bool) {
+func pauseIfInvalid(t *internalv1.TriggerRecord, location string, revoked bool) {
 	switch {
 	case t.GetPaused() != 0:
 	case t.GetOwner().GetLocation() != location:
@@ -143,7 +143,7 @@ func read(rows procedure.Rows, req *internalv1.ReadTriggersRequest) (*internalv1
 }
 
 // withLag completes a record for a response. The revisions that a restore has skipped do not count.
-func withLag(t *record, state mvcc.State) *record {
+func withLag(t *internalv1.TriggerRecord, state mvcc.State) *internalv1.TriggerRecord {
 	if at := mvcc.Revision(t.GetCursorRevision()); at != 0 && at <= state.Revision {
 		t.LagRevisions = uint64(state.Revision - at + 1)
 		if at <= state.RestoredRevision {

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"unicode/utf8"
 
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
@@ -16,7 +17,7 @@ import (
 // groupBytesMax is the longest group name that a queue accepts.
 const groupBytesMax = 128
 
-func changeMessage(t *record, c keyChange) *flotillav1.NewMessage {
+func changeMessage(t *internalv1.TriggerRecord, c keyChange) *flotillav1.NewMessage {
 	kind := [...]string{kindPut: "put", kindDelete: "delete", kindExpire: "expire"}[c.kind]
 	body := beginBody(t, kind, c.key, uint64(c.Revision))
 	if c.hasValue {
@@ -28,7 +29,7 @@ func changeMessage(t *record, c keyChange) *flotillav1.NewMessage {
 }
 
 // gapMessage reports that the changes from the cursor to the given revision were lost. Its key is the trigger's prefix.
-func gapMessage(t *record, last uint64) *flotillav1.NewMessage {
+func gapMessage(t *internalv1.TriggerRecord, last uint64) *flotillav1.NewMessage {
 	prefix := cursorSettings(t).GetPrefix()
 	body := beginBody(t, "gap", prefix, t.GetCursorRevision())
 	return &flotillav1.NewMessage{Body: fmt.Appendf(body, `,"last_revision":"%d"}`, last), Group: groupOf(prefix)}
@@ -42,7 +43,7 @@ func groupOf(key []byte) string {
 	return fmt.Sprintf("sha256:%x", sha256.Sum256(key))
 }
 
-func beginBody(t *record, kind string, key []byte, revision uint64) []byte {
+func beginBody(t *internalv1.TriggerRecord, kind string, key []byte, revision uint64) []byte {
 	body := append(make([]byte, 0, 96+len(t.GetName())+len(key)), '{')
 	body = appendField(body, "trigger", []byte(t.GetName()))
 	body = appendField(append(body, ','), "kind", []byte(kind))

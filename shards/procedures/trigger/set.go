@@ -35,8 +35,6 @@ const Signal = string(rune(ID)) + string(rune(setRow))
 // SetKey returns the key of the triggers' row in machine.TableProcedures.
 func SetKey() []byte { return []byte{ID, setRow} }
 
-type record = internalv1.TriggerRecord
-
 // set is one transaction's view of a namespace's triggers.
 type set struct {
 	*internalv1.TriggerSet
@@ -63,9 +61,11 @@ func Unsent(rows procedure.Reader) (oldest mvcc.Revision, sending bool) {
 	return oldest, sending
 }
 
-func hasUnsent(t *record) bool { return t.GetCursorRevision() != 0 || t.GetBacklog() != nil }
+func hasUnsent(t *internalv1.TriggerRecord) bool {
+	return t.GetCursorRevision() != 0 || t.GetBacklog() != nil
+}
 
-func isDue(t *record) bool {
+func isDue(t *internalv1.TriggerRecord) bool {
 	return t.GetPaused() == 0 && (t.GetBacklog() != nil || t.GetCursorRevision() != 0 && !t.GetOverflowed())
 }
 

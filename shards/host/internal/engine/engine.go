@@ -11,6 +11,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
@@ -18,14 +19,13 @@ import (
 
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/raft/raftlog"
-	"github.com/flotillakv/flotilla/shards/store"
 )
 
 // Config configures the engine. All fields are required. See host.Config for those without a comment.
 type Config struct {
 	NodeID    string
 	Dir       string
-	FS        store.FS
+	FS        vfs.FS
 	Transport config.TransportFactory
 	LogStores uint64
 	// Tick is the interval of the Raft clock, in whole milliseconds.
@@ -124,7 +124,7 @@ func (e *Engine) IsClosed() bool {
 
 // FindLogs returns the factory for the Raft logs in dir, even if they were written under another hostname. It returns nil if the
 // logs belong to dragonboat's built-in log store (see HasLegacyLog).
-func FindLogs(files store.FS, dir string, log *slog.Logger) (config.LogDBFactory, error) {
+func FindLogs(files vfs.FS, dir string, log *slog.Logger) (config.LogDBFactory, error) {
 	name, err := os.Hostname()
 	if err != nil {
 		return nil, err
