@@ -151,7 +151,7 @@ func TestRewindFollowsLeasedKeysThatChangeWhileItRuns(t *testing.T) {
 		r.put("fence", "before", 2)
 		r.put("untouched", "", 2)
 		r.apply(&internalv1.Command{
-			Level: machine.LevelKeyLeases, Operation: &internalv1.Command_Put{Put: &flotillav1.PutRequest{Key: []byte("ttl"), Ttl: durationpb.New(time.Hour)}},
+			Level: machine.LevelServing, Operation: &internalv1.Command_Put{Put: &flotillav1.PutRequest{Key: []byte("ttl"), Ttl: durationpb.New(time.Hour)}},
 		})
 		r.copy()
 		fence, untouched, ttl := r.get("fence"), r.get("untouched"), r.get("ttl")

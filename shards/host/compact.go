@@ -167,7 +167,7 @@ func (c *compactor) next(backlog machine.Backlog, agedBefore uint64, events, lev
 	slice := &internalv1.PurgeSlice{EventsMax: events}
 	command := &internalv1.Command{Operation: &internalv1.Command_PurgeSlice{PurgeSlice: slice}}
 	if hasPurgeCursor(level) {
-		command.Level, slice.AfterNamespaceId = machine.LevelPurgeTurns, c.last
+		command.Level, slice.AfterNamespaceId = levelPurgeTurns, c.last
 	}
 	return command
 }

@@ -55,11 +55,11 @@ func TestCompactorAlternatesBetweenCompactingAndPurging(t *testing.T) {
 		require.NotNil(t, c.next(busy, aged, 128, machine.Level).GetCompactAged())
 		require.True(t, c.handleResponse(&internalv1.CompactAgedResponse{}, aged))
 		purge := c.next(busy, aged, 128, machine.Level)
-		require.EqualValues(t, machine.LevelPurgeTurns, purge.GetLevel())
+		require.EqualValues(t, 9, purge.GetLevel())
 		require.Equal(t, last, purge.GetPurgeSlice().GetAfterNamespaceId())
 		require.True(t, c.handleResponse(&internalv1.PurgeSliceResponse{LastNamespaceId: last + 1}, aged))
 	}
-	old := c.next(busy, 0, 128, machine.LevelPurgeTurns-1)
+	old := c.next(busy, 0, 128, 8)
 	require.Zero(t, old.GetLevel())
 	require.Zero(t, old.GetPurgeSlice().GetAfterNamespaceId(), "replicas of the previous version would ignore this field")
 	require.False(t, c.handleResponse(&internalv1.PurgeSliceResponse{}, 0), "the remaining backlog belongs to namespaces that are being moved")

@@ -484,7 +484,7 @@ func TestUnknownCommandsAreRejectedBeforeTheyAreProposed(t *testing.T) {
 	}
 	bounded := putCommand(10, "a", "0")
 	bounded.KeysMax = 1
-	n.host.SetLevel(machine.LevelQuotas - 1)
+	n.host.SetLevel(1)
 	_, err := n.host.Propose(t.Context(), dataShard, "tenant", bounded)
 	require.ErrorAs(t, err, new(*shards.LevelError), "older nodes would ignore the limit")
 	n.put(10, "a", "0")

@@ -183,9 +183,9 @@ func (sm *stateMaintenance) proposeExpiry(
 		ExpireLeases: &internalv1.ExpireLeases{LeasesMax: leasesMax, KeysMax: expireKeysMax, Terms: terms, Grace: grace},
 	}}
 	if grace != nil {
-		expire.Level = machine.LevelOutageGrace
+		expire.Level = levelOutageGrace
 	} else if len(terms) > 0 {
-		expire.Level = machine.LevelTerms
+		expire.Level = levelTerms
 	}
 	command, err := proto.Marshal(expire)
 	if err == nil {

@@ -37,7 +37,7 @@ func TestWritesAreAcceptedOrRejectedBasedOnFreeDiskSpace(t *testing.T) {
 	call := func(req proto.Message) *internalv1.Command {
 		called, err := machine.OpOf(req).Call(req)
 		require.NoError(t, err)
-		return &internalv1.Command{NamespaceId: 10, Epoch: 1, Level: machine.LevelQueues, Operation: &internalv1.Command_Call{Call: called}}
+		return &internalv1.Command{NamespaceId: 10, Epoch: 1, Level: machine.LevelServing, Operation: &internalv1.Command_Call{Call: called}}
 	}
 	messages := &flotillav1.SendMessagesRequest{Queue: "q", Messages: []*flotillav1.NewMessage{{}}}
 	send := &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_SendMessages{SendMessages: messages}}

@@ -19,7 +19,7 @@ const (
 	// healthy. It spans several checks, because a busy node may miss some.
 	leaderRunMin = 5 * leaseInterval
 	// indefinitely is how long the shard clock keeps running after each piece of evidence of a quorum if the shard's feature
-	// level is below machine.LevelOutageGrace. At those levels, the shard clock does not stop during an outage.
+	// level is below levelOutageGrace. At those levels, the shard clock does not stop during an outage.
 	indefinitely = 100 * 365 * 24 * time.Hour
 
 	// The grace period after an outage is graceMin plus the outage's length, up to graceMax. It is longer after a longer outage,

@@ -110,7 +110,7 @@ func TestLeaderWithADivergedHistoryDoesNotReportALockAsHeld(t *testing.T) {
 // call applies a write request, such as SendMessagesRequest, in namespace 10.
 func (n *node) call(req proto.Message) {
 	n.t.Helper()
-	n.propose(10, &internalv1.Command{Level: machine.LevelQueues, Operation: &internalv1.Command_Call{Call: callOf(n.t, req)}})
+	n.propose(10, &internalv1.Command{Level: machine.LevelServing, Operation: &internalv1.Command_Call{Call: callOf(n.t, req)}})
 }
 
 // Consumers that wait for messages are woken in order, and a new consumer does not overtake them.

@@ -1,19 +1,19 @@
 package machine
 
-// replaysWithoutProposers reports whether the shard does not record who proposed its entries.
-func (m *Machine) replaysWithoutProposers() bool { return m.ShardLevel() < 10 }
+// predatesProposers reports whether the shard does not record who proposed its entries.
+func (m *Machine) predatesProposers() bool { return m.ShardLevel() < 10 }
 
-// replaysUnboundedCatchUp reports whether schedules may send any number of messages in one command.
-func (m *Machine) replaysUnboundedCatchUp() bool { return m.ShardLevel() < 10 }
+// predatesBoundedCatchUp reports whether schedules may send any number of messages in one command.
+func (m *Machine) predatesBoundedCatchUp() bool { return m.ShardLevel() < 10 }
 
-// replaysDropWithoutTimerSearch reports whether dropping a paused namespace does not restart the search for due timers.
-func (m *Machine) replaysDropWithoutTimerSearch() bool { return m.ShardLevel() < 10 }
+// predatesTimerSearchOnDrop reports whether dropping a paused namespace does not restart the search for due timers.
+func (m *Machine) predatesTimerSearchOnDrop() bool { return m.ShardLevel() < 10 }
 
-// replaysWithoutReconcile reports whether a rewind cannot compare the restored copy with the namespace that it replaces.
-func (m *Machine) replaysWithoutReconcile() bool { return m.ShardLevel() < 10 }
+// predatesReconcile reports whether a rewind cannot compare the restored copy with the namespace that it replaces.
+func (m *Machine) predatesReconcile() bool { return m.ShardLevel() < 10 }
 
 // findSkippedTimers is the migration to level 10. It finds the timers that earlier drops have left behind: see
-// replaysDropWithoutTimerSearch.
+// predatesTimerSearchOnDrop.
 func (m *Machine) findSkippedTimers(b Batch, from uint32) error {
 	if from == 0 { // the shard is new
 		return nil

@@ -14,16 +14,16 @@ import (
 	"github.com/flotillakv/flotilla/proto/wire"
 )
 
-// replaysWithoutSetBack reports whether schedules are not notified when the time is set back.
-func (m *Machine) replaysWithoutSetBack() bool { return m.ShardLevel() < 11 }
+// predatesSetBack reports whether schedules are not notified when the time is set back.
+func (m *Machine) predatesSetBack() bool { return m.ShardLevel() < 11 }
 
-// replaysWithoutEarlyAbort reports whether the SETTLE step of a move that was aborted before its first step does not store the
+// predatesEarlyAbort reports whether the SETTLE step of a move that was aborted before its first step does not store the
 // namespace's new epoch.
-func (m *Machine) replaysWithoutEarlyAbort() bool { return m.ShardLevel() < 11 }
+func (m *Machine) predatesEarlyAbort() bool { return m.ShardLevel() < 11 }
 
-// replaysWithoutTTLs reports whether the TTLs in a command are ignored. An older gateway logged a TTL as an unknown field, which older
+// predatesTTLs reports whether the TTLs in a command are ignored. An older gateway logged a TTL as an unknown field, which older
 // replicas ignored (R4).
-func replaysWithoutTTLs(c *internalv1.Command) bool { return c.GetLevel() < ttlLevel }
+func predatesTTLs(c *internalv1.Command) bool { return c.GetLevel() < ttlLevel }
 
 // ttlLevel is the level that a command must declare for its TTLs to apply.
 const ttlLevel = 11

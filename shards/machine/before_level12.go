@@ -7,19 +7,19 @@ import (
 	"github.com/flotillakv/flotilla/shards/work"
 )
 
-// replaysWithoutStages reports whether only a step of a move, and no client's command, advances the move's stage.
-func (m *Machine) replaysWithoutStages() bool { return m.ShardLevel() < 12 }
+// predatesStages reports whether only a step of a move, and no client's command, advances the move's stage.
+func (m *Machine) predatesStages() bool { return m.ShardLevel() < 12 }
 
-// replaysPartialSetBack reports whether a time that was set back notifies every schedule, except those whose namespace was paused
+// predatesCompleteSetBack reports whether a time that was set back notifies every schedule, except those whose namespace was paused
 // at that moment.
-func (m *Machine) replaysPartialSetBack() bool { return m.ShardLevel() < 12 }
+func (m *Machine) predatesCompleteSetBack() bool { return m.ShardLevel() < 12 }
 
-// replaysWithoutInvalidation reports whether a restore or a skip of lost writes leaves fencing tokens and receipts valid.
-func (m *Machine) replaysWithoutInvalidation() bool { return m.ShardLevel() < 12 }
+// predatesInvalidation reports whether a restore or a skip of lost writes leaves fencing tokens and receipts valid.
+func (m *Machine) predatesInvalidation() bool { return m.ShardLevel() < 12 }
 
-// replaysUnlimitedWork reports whether counted work affects no result. No command is rejected or deferred because of its work,
+// predatesWorkLimits reports whether counted work affects no result. No command is rejected or deferred because of its work,
 // leases and timers expire in time order without turns, and neither TableHeads nor the sizes of attachments are stored.
-func (m *Machine) replaysUnlimitedWork() bool { return m.ShardLevel() < work.Level }
+func (m *Machine) predatesWorkLimits() bool { return m.ShardLevel() < work.Level }
 
 // startLimitingWork is the migration to level 12.
 func (m *Machine) startLimitingWork(b Batch, _ uint32) error {

@@ -28,7 +28,7 @@ func decodeCommand(raw []byte, c *internalv1.Command) error {
 		err = wire.Unmarshal(raw, c)
 	}
 	// The request of an add is still encoded at this point. Hide its TTL now, so that decoding it later cannot fail.
-	if c.GetCall().GetOperation() == addOperation && replaysWithoutTTLs(c) {
+	if c.GetCall().GetOperation() == addOperation && predatesTTLs(c) {
 		hideNewFields(c.GetCall().GetRequest(), (*flotillav1.AddRequest)(nil).ProtoReflect().Descriptor(), c.GetLevel())
 	}
 	return err //nolint:wrapcheck // the caller wraps it in ErrBadEntry

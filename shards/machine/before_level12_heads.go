@@ -12,9 +12,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// When a shard reaches feature level 12, it visits each existing key once, and adds the missing rows to TableHeads. Older versions need
-// no row, because only the newest version is ever replaced. Each slice is triggered by a timer that belongs to no namespace. The
-// name of that timer is the namespace ID and the key at which the backfill continues.
+// When a shard reaches feature level 12, it visits each existing key once, and adds the missing rows to TableHeads. Older versions
+// need no row, because only the newest version is ever replaced. Each slice is triggered by a timer that belongs to no namespace.
+// The name of that timer is the namespace ID and the key at which the backfill continues.
 //
 // Sleeping, moving and quarantined namespaces are included, because the rows change neither their data nor their counters.
 const (

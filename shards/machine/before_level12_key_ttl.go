@@ -7,8 +7,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Below feature level 12, a key with a TTL has a dedicated lease: an ordinary lease that each write of the key grants or renews. If the
-// key is created again, it reuses the lease. After the upgrade, the next change of the key's deadline turns it into a key lease.
+// Below feature level 12, a key with a TTL has a dedicated lease: an ordinary lease that each write of the key grants or renews.
+// If the key is created again, it reuses the lease. After the upgrade, the next change of the key's deadline turns it into a key
+// lease.
 //
 // A dedicated lease is recognized by its ID alone. Moves, backups and etcd snapshots can therefore treat it like any other lease.
 // The ID consists of these bits:
@@ -40,9 +41,9 @@ type startedTTL struct {
 	seconds uint64
 }
 
-// replaysDedicatedLeases reports whether TTLs get dedicated leases. A new shard can be briefly below the level of its commands and
+// predatesKeyLeases reports whether TTLs get dedicated leases. A new shard can be briefly below the level of its commands and
 // namespaces.
-func (s *scope) replaysDedicatedLeases() bool {
+func (s *scope) predatesKeyLeases() bool {
 	return s.ns.keyLeases == nil && max(s.m.ShardLevel(), s.m.command.GetLevel()) < 12
 }
 

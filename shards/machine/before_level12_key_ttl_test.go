@@ -19,14 +19,14 @@ import (
 func newTTLShard(t *testing.T) *shard {
 	t.Helper()
 	s := newShard(t)
-	s.entry(0, raise(machine.LevelKeyTTLs))
+	s.entry(0, raise(11))
 	return s
 }
 
 // putWithTTL returns a put with a TTL, for a namespace that is limited to two leases.
 func putWithTTL(key string, seconds int64) *internalv1.Command {
 	c := put(1, 1, key, "v", "")
-	c.Level, c.LeasesMax, c.GetPut().Ttl = machine.LevelKeyTTLs, 2, &durationpb.Duration{Seconds: seconds}
+	c.Level, c.LeasesMax, c.GetPut().Ttl = 11, 2, &durationpb.Duration{Seconds: seconds}
 	return c
 }
 
@@ -162,7 +162,7 @@ func TestMalformedTTLIsIgnoredInCommandsOfOlderFeatureLevels(t *testing.T) {
 			require.Equal(t, "revision 2: a@0", s.keys(1))
 
 			current := command(0xff)
-			current.Level = machine.LevelKeyTTLs
+			current.Level = 11
 			_, err := newShard(t).try(encodeEntry(t, 0, current))
 			require.ErrorIs(t, err, machine.ErrBadEntry)
 		})
@@ -180,7 +180,7 @@ func TestRecreatedKeyReusesItsLease(t *testing.T) {
 	}
 	s.load()
 	add := callOf(t, 1, &flotillav1.AddRequest{Key: []byte("a"), Ttl: durationpb.New(5 * time.Second)})
-	add.Level, add.LeasesMax = machine.LevelKeyTTLs, 1
+	add.Level, add.LeasesMax = 11, 1
 	require.NoError(t, s.entry(4000, add)[0].Err)
 	s.requireExpiry(endMS(4000, 5))
 	require.Zero(t, s.machine.Leases())

@@ -88,7 +88,7 @@ func (m *Machine) wakeAll(b Batch, line *timerQueue, due [][]byte) (postponed bo
 	}
 	for _, key := range due {
 		exhausted := turns[timerOwner(key)] <= 0 || m.sentCount >= scheduledMessagesMax
-		if exhausted && key[timerNameAt-1] == schedule.ID && !m.replaysUnboundedCatchUp() {
+		if exhausted && key[timerNameAt-1] == schedule.ID && !m.predatesBoundedCatchUp() {
 			line.from, postponed = min(line.from, binary.BigEndian.Uint64(key)&^calendar), true
 			continue
 		}

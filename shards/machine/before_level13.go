@@ -6,30 +6,30 @@ import (
 	"github.com/flotillakv/flotilla/shards/work"
 )
 
-// replaysWithoutTenants reports whether each namespace takes turns like a tenant of its own, and a slice of timers gives only one
+// predatesTenants reports whether each namespace takes turns like a tenant of its own, and a slice of timers gives only one
 // turn.
-func (m *Machine) replaysWithoutTenants() bool { return m.ShardLevel() < 13 }
+func (m *Machine) predatesTenants() bool { return m.ShardLevel() < 13 }
 
-// replaysWithoutTimerIndex reports whether TableTimerIndex is not maintained.
-func (m *Machine) replaysWithoutTimerIndex() bool { return m.ShardLevel() < 13 }
+// predatesTimerIndex reports whether TableTimerIndex is not maintained.
+func (m *Machine) predatesTimerIndex() bool { return m.ShardLevel() < 13 }
 
-// replaysWithoutTotals reports whether a namespace counts neither its history, its exempt rows, nor the keys that renewals write
+// predatesTotals reports whether a namespace counts neither its history, its exempt rows, nor the keys that renewals write
 // again.
-func (m *Machine) replaysWithoutTotals() bool { return m.ShardLevel() < 13 }
+func (m *Machine) predatesTotals() bool { return m.ShardLevel() < 13 }
 
-// replaysWithoutHolders reports whether a rewind or restore takes locks, leaderships and partitions from their holders, and leases
+// predatesHolders reports whether a rewind or restore takes locks, leaderships and partitions from their holders, and leases
 // expire in a restored copy.
-func (m *Machine) replaysWithoutHolders() bool { return m.ShardLevel() < 13 }
+func (m *Machine) predatesHolders() bool { return m.ShardLevel() < 13 }
 
-// replaysUnrecordedSkip reports whether skipping lost writes leaves no trace in the state of the shard or of a paused namespace.
-func (m *Machine) replaysUnrecordedSkip() bool { return m.ShardLevel() < 13 }
+// predatesRecordedSkips reports whether skipping lost writes leaves no trace in the state of the shard or of a paused namespace.
+func (m *Machine) predatesRecordedSkips() bool { return m.ShardLevel() < 13 }
 
-// replaysForgottenRequests reports whether a retry is applied again once its response was evicted from memory.
-func (m *Machine) replaysForgottenRequests() bool { return m.ShardLevel() < 13 }
+// predatesEvictedRequests reports whether a retry is applied again once its response was evicted from memory.
+func (m *Machine) predatesEvictedRequests() bool { return m.ShardLevel() < 13 }
 
-// replaysAccessOrder reports whether a transaction stores its rows in the order in which it first accessed them. The history hash
+// predatesSortedRows reports whether a transaction stores its rows in the order in which it first accessed them. The history hash
 // and the change log of a move then depend on that order.
-func (m *Machine) replaysAccessOrder() bool { return m.ShardLevel() < 13 }
+func (m *Machine) predatesSortedRows() bool { return m.ShardLevel() < 13 }
 
 const (
 	// indexTimer takes the place of the procedure ID in the key of the timer that indexes the timers from before level 13.
@@ -63,5 +63,5 @@ func (m *Machine) indexOldTimers(b Batch, from []byte) error {
 	return nil
 }
 
-// replaysWithoutBacklogs reports whether a purge discards the changes that triggers have not sent yet.
-func (m *Machine) replaysWithoutBacklogs() bool { return m.ShardLevel() < 13 }
+// predatesBacklogs reports whether a purge discards the changes that triggers have not sent yet.
+func (m *Machine) predatesBacklogs() bool { return m.ShardLevel() < 13 }

@@ -1,4 +1,4 @@
 package machine
 
-// replaysWithoutStoredLimits reports whether a namespace does not store the limits that its commands carry.
-func (m *Machine) replaysWithoutStoredLimits() bool { return m.ShardLevel() < 5 }
+// predatesStoredLimits reports whether a namespace does not store the limits that its commands carry.
+func (m *Machine) predatesStoredLimits() bool { return m.ShardLevel() < 5 }

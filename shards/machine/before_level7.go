@@ -1,4 +1,4 @@
 package machine
 
-// replaysWithoutDeletions reports whether a purge does not record the key ranges in which it has removed tombstones.
-func (m *Machine) replaysWithoutDeletions() bool { return m.ShardLevel() < 7 }
+// predatesDeletions reports whether a purge does not record the key ranges in which it has removed tombstones.
+func (m *Machine) predatesDeletions() bool { return m.ShardLevel() < 7 }

@@ -1,4 +1,4 @@
 package machine
 
-// replaysWithoutMoves reports whether namespaces cannot move between shards, and the times of their revisions are not recorded.
-func (m *Machine) replaysWithoutMoves() bool { return m.ShardLevel() < 8 }
+// predatesMoves reports whether namespaces cannot move between shards, and the times of their revisions are not recorded.
+func (m *Machine) predatesMoves() bool { return m.ShardLevel() < 8 }

@@ -63,7 +63,7 @@ func (m *Machine) purgeSlice(b Batch, req *internalv1.PurgeSlice) (proto.Message
 		if err != nil {
 			return nil, err
 		}
-		if response.More = ns != nil; ns == nil || budget <= 0 || !m.replaysUnlimitedWork() && units <= 0 {
+		if response.More = ns != nil; ns == nil || budget <= 0 || !m.predatesWorkLimits() && units <= 0 {
 			return response, nil
 		}
 
@@ -91,11 +91,11 @@ func (m *Machine) purgeSlice(b Batch, req *internalv1.PurgeSlice) (proto.Message
 			m.maintained, response.LastNamespaceId = 0, uint64(id)
 			return response, nil
 		}
-		if !m.replaysWithoutDeletions() {
+		if !m.predatesDeletions() {
 			ns.state.RememberDeletions()
 		}
 		var result mvcc.PurgeResult
-		if m.replaysUnlimitedWork() {
+		if m.predatesWorkLimits() {
 			result, err = oldPurge(b, ns, budget)
 		} else {
 			result, err = mvcc.PurgeWithin(&headWriter{b.Namespace(id), b, id}, &ns.state, budget, max(units, 1))
@@ -197,7 +197,7 @@ func AppendAgeKey(dst []byte, bucket uint64, id tenancy.NamespaceID) []byte {
 // been written since, it gets one more age row in the next bucket. That row makes sure that the history of its last writes is
 // eventually compacted too.
 func (m *Machine) compactAged(b Batch, req *internalv1.CompactAged) (proto.Message, error) {
-	if len(req.GetNamespaces()) > 0 && !m.replaysWithoutTotals() {
+	if len(req.GetNamespaces()) > 0 && !m.predatesTotals() {
 		return m.shortenHistory(b, req)
 	}
 	response := &internalv1.CompactAgedResponse{}
@@ -208,7 +208,7 @@ func (m *Machine) compactAged(b Batch, req *internalv1.CompactAged) (proto.Messa
 		}
 		oldest := m.backlog.oldest
 		response.More = oldest.bucket < req.GetBeforeMs()/AgeBucketMS
-		spent := !m.replaysUnlimitedWork() && m.meter.Units() >= work.BackgroundUnits
+		spent := !m.predatesWorkLimits() && m.meter.Units() >= work.BackgroundUnits
 		if !response.GetMore() || spent || response.GetCompacted() == uint64(req.GetNamespacesMax()) {
 			return response, nil
 		}

@@ -34,7 +34,7 @@ func (m *Machine) dropNamespaceSlice(b Batch, c *internalv1.Command, req *intern
 	}
 	if ns.drop == nil {
 		rest := ns.clockStopped() || ns.asleep || ns.quarantined
-		if rest && !m.replaysDropWithoutTimerSearch() {
+		if rest && !m.predatesTimerSearchOnDrop() {
 			// While the namespace was moving, asleep or quarantined, the search for due timers skipped its timers and went past
 			// them. Restart that search from the beginning, so that this replica finds and deletes them. Otherwise only a
 			// restarted replica would find them, and the replicas would diverge (R4).

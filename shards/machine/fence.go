@@ -17,7 +17,7 @@ type fencedMutation interface {
 // the wrapper, because package mvcc checks their tokens.
 func fenced[R fencedMutation, A proto.Message](c *internalv1.Command, apply func(*scope, R) (A, error)) func(*scope, R) (A, error) {
 	return func(s *scope, req R) (A, error) {
-		if f := req.GetFence(); f != nil && !replaysWithoutFence(c) {
+		if f := req.GetFence(); f != nil && !predatesFenceCheck(c) {
 			if err := s.CheckFence(f); err != nil {
 				var none A
 				return none, err

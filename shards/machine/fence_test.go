@@ -51,8 +51,8 @@ func TestStaleFenceRejectsLeaseOperationsAndCompactions(t *testing.T) {
 				}
 				return err
 			}
-			require.NoError(t, run(false, machine.LevelFences))
-			require.ErrorIs(t, run(true, machine.LevelFences), mvcc.ErrFencingTokenStale)
+			require.NoError(t, run(false, 4))
+			require.ErrorIs(t, run(true, 4), mvcc.ErrFencingTokenStale)
 			require.NoError(t, run(true, 0), "the fence is ignored if an older node forwarded it without setting the level")
 		})
 	}

@@ -53,7 +53,7 @@ type headWriter struct {
 
 // keySpace returns the writer for the scope's keys.
 func (s *scope) keySpace() mvcc.Writer {
-	if s.m.replaysUnlimitedWork() {
+	if s.m.predatesWorkLimits() {
 		return s.withTriggers(s.batch.Namespace(s.id))
 	}
 	s.writer = headWriter{s.batch.Namespace(s.id), s.batch, s.id}

@@ -15,7 +15,7 @@ func (m *Machine) History() uint64 { return m.shard.GetHistory() }
 
 // hashEntry adds an entry to the history hash, after its commands have been applied.
 func (m *Machine) hashEntry(index uint64, entry []byte) {
-	if m.replaysWithoutHistoryHash() {
+	if m.predatesHistoryHash() {
 		return
 	}
 	m.extendHistory(index, xxhash.Sum64(entry))
@@ -24,7 +24,7 @@ func (m *Machine) hashEntry(index uint64, entry []byte) {
 // hashCommandEffect adds the counters of the current command's namespace to the history hash.
 func (m *Machine) hashCommandEffect(b Batch) error {
 	id := tenancy.NamespaceID(m.command.GetNamespaceId())
-	if m.replaysWithoutHistoryHash() || id == 0 {
+	if m.predatesHistoryHash() || id == 0 {
 		return nil
 	}
 	ns, err := m.namespaces.get(b, id)
@@ -37,7 +37,7 @@ func (m *Machine) hashCommandEffect(b Batch) error {
 
 // hashRow adds a row that a procedure has written to the history hash. The value is nil if the procedure deleted the row.
 func (m *Machine) hashRow(ns tenancy.NamespaceID, key, value []byte) {
-	if !m.replaysWithoutHistoryHash() {
+	if !m.predatesHistoryHash() {
 		m.extendHistory(uint64(ns), xxhash.Sum64(key), xxhash.Sum64(value))
 	}
 }

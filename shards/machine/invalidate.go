@@ -32,7 +32,7 @@ const (
 // phaseAfter returns the first byte of the cursor for the next phase.
 func (m *Machine) phaseAfter(phase byte) byte {
 	switch {
-	case phase == invalidatingHeld && !m.replaysWithoutHolders():
+	case phase == invalidatingHeld && !m.predatesHolders():
 		return reservingEtcdLocks
 	case phase == endingEtcdSessions:
 		return invalidated
@@ -43,7 +43,7 @@ func (m *Machine) phaseAfter(phase byte) byte {
 
 // invalidate applies one slice of the INVALIDATE step.
 func (s *moveStep) invalidate() error {
-	if s.m.replaysWithoutInvalidation() {
+	if s.m.predatesInvalidation() {
 		s.response.NotYet = true
 		return nil
 	}

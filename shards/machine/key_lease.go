@@ -237,7 +237,7 @@ func (s *scope) renewKeyLease(id int64) (ttlSeconds int64, err error) {
 	}
 	l.Expiry = s.expiryFromNow(id, l.TTLSeconds)
 	l.noteExtension(s.ns.state.Revision)
-	if !s.m.replaysWithoutTotals() { // the row contains the key, which the request did not send
+	if !s.m.predatesTotals() { // the row contains the key, which the request did not send
 		s.m.meter.RewrittenBytes += len(l.key)
 	}
 	if err := s.saveKeyLease(&l); err != nil {

@@ -164,7 +164,7 @@ func (p *issuedPage) ofKeyLease(state *internalv1.NamespaceState, id int64) []ui
 // keeps its key and followers for reconcileKeyLease.
 func (s *scope) reconcileLease(id int64) (cost int, err error) {
 	held := s.m.leases.find(leaseName{s.id, id})
-	if held == nil || s.replaysDedicatedLeases() {
+	if held == nil || s.predatesKeyLeases() {
 		return s.endStaleLease(id)
 	}
 	stale, err := attachedTo(s.batch, held.name, Lease{Keys: held.Keys})

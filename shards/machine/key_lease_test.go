@@ -20,7 +20,7 @@ import (
 func newKeyLeaseShard(t *testing.T) *shard {
 	t.Helper()
 	s := newShard(t)
-	s.entry(0, raise(machine.LevelKeyLeases))
+	s.entry(0, raise(machine.LevelServing))
 	return s
 }
 
@@ -208,7 +208,7 @@ func TestMessageWaitingForAKeyToExpireSeesATTLChangeInTheSameTransaction(t *test
 		s.accept(0, putWithTTL("a", 10))
 		send := &flotillav1.SendMessagesRequest{Queue: "q", Messages: []*flotillav1.NewMessage{{AfterLease: s.leaseOfKey("a")}}}
 		c := txnOf(put(1, 1, "a", "v", ""))
-		c.Level = machine.LevelKeyLeases
+		c.Level = machine.LevelServing
 		c.GetTxn().Success = slices.Insert(c.GetTxn().GetSuccess(), position,
 			&flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_SendMessages{SendMessages: send}})
 		s.accept(0, c)
@@ -247,7 +247,7 @@ func TestTTLsSetAtOlderFeatureLevelsKeepTheirDeadlines(t *testing.T) {
 		s.accept(0, grant(1, legacy, ttl), putOn(1, legacy, key))
 	}
 	lease := s.leaseOfKey("extended")
-	s.accept(1000, raise(machine.LevelKeyLeases), s.extendKey("extended", 30*time.Second), s.extendKey("emulated and extended", 40*time.Second))
+	s.accept(1000, raise(machine.LevelServing), s.extendKey("extended", 30*time.Second), s.extendKey("emulated and extended", 40*time.Second))
 	require.Equal(t, lease, s.leaseOfKey("extended"))
 	require.Equal(t, 3, s.machine.Leases())
 	require.Equal(t, 9*time.Second, s.getWithTTL(1000, "untouched").GetRemainingTtl().AsDuration())

@@ -56,7 +56,7 @@ func TTLOf(req proto.Message) *durationpb.Duration {
 }
 
 // CheckTTL validates the TTL of a put or add that has one. The check cannot be part of mvcc.CheckPut, because that function also
-// runs on old commands whose TTLs must be ignored (see replaysWithoutTTLs).
+// runs on old commands whose TTLs must be ignored (see predatesTTLs).
 func CheckTTL(req proto.Message) error {
 	_, err := ttlSeconds(TTLOf(req))
 	put, _ := req.(*flotillav1.PutRequest)
@@ -68,10 +68,10 @@ func (s *scope) PlanExpiry(key []byte, current, wanted int64, ttl *durationpb.Du
 	if restored := s.ttls.restored[string(key)]; restored != nil {
 		return s.planRestored(current, restored)
 	}
-	if replaysWithoutTTLs(&s.m.command) {
+	if predatesTTLs(&s.m.command) {
 		ttl = nil
 	}
-	if s.replaysDedicatedLeases() {
+	if s.predatesKeyLeases() {
 		return s.planOldExpiry(key, current, wanted, ttl)
 	}
 

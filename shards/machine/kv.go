@@ -86,13 +86,13 @@ func mutate[R mutation, A proto.Message](
 		writable: allowed, sendable: c.GetSendable(), actor: c.GetActor(),
 	}
 
-	if (c.GetCall() != nil || c.GetTxn() != nil) && !m.replaysWithoutStoredLimits() && (s.quota != ns.limits || s.messagesMax != ns.messagesMax) {
+	if (c.GetCall() != nil || c.GetTxn() != nil) && !m.predatesStoredLimits() && (s.quota != ns.limits || s.messagesMax != ns.messagesMax) {
 		ns.limits, ns.messagesMax = s.quota, s.messagesMax
 		m.namespaces.touch(ns)
 	}
 
 	s.quota.NoGrowth = reached(c.GetNoGrowth())
-	m.meter.Limited, m.meter.ExemptUnits = !m.replaysUnlimitedWork(), m.meter.Units()
+	m.meter.Limited, m.meter.ExemptUnits = !m.predatesWorkLimits(), m.meter.Units()
 	var asked asked
 	if req.GetRequestId() != "" {
 		digest := digestOf(id, req.GetRequestId())
@@ -103,7 +103,7 @@ func mutate[R mutation, A proto.Message](
 		if asked, err = m.askedOf(c, kind, digest, allowed); err != nil {
 			return nil, err
 		}
-		if !m.replaysForgottenRequests() {
+		if !m.predatesEvictedRequests() {
 			asked.group = groupOf(id, req.GetRequestId(), c)
 		}
 		answer, err := m.requests.find(b, &asked)
@@ -174,7 +174,7 @@ func (m *Machine) changed(b Batch, ns *namespace, before mvcc.State, historySeco
 // owned returns the counters of a command's namespace if this shard serves the namespace. It returns a *WrongEpochError if the
 // command was routed with outdated information.
 func (m *Machine) owned(b Batch, id tenancy.NamespaceID, epoch uint64) (*namespace, error) {
-	if id == shardRows && !m.replaysSharedAnswers() {
+	if id == shardRows && !m.predatesFairAnswers() {
 		return nil, &mvcc.InvalidError{Field: "namespace_id", Message: "must be set"}
 	}
 	ns, err := m.namespaces.get(b, id)
@@ -183,7 +183,7 @@ func (m *Machine) owned(b Batch, id tenancy.NamespaceID, epoch uint64) (*namespa
 		return nil, err
 	case !ns.here(), epoch < ns.epoch:
 		return nil, &WrongEpochError{Epoch: ns.epoch}
-	case ns.epoch == 0 && epoch > 1 && !m.replaysWithoutMoves(): // the namespace has moved, but this shard has not received it
+	case ns.epoch == 0 && epoch > 1 && !m.predatesMoves(): // the namespace has moved, but this shard has not received it
 		return nil, &WrongEpochError{}
 	case epoch == ns.epoch:
 		ns.commands++

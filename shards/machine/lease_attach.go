@@ -138,7 +138,7 @@ func (s *scope) removeAttached(id int64, a attachment) (deleted int, err error) 
 	inner := s.m.alone(s.batch, s.ns)
 	inner.endsKeyLeases = s.endsKeyLeases
 	tx := inner.begin()
-	if s.expires && !s.replaysDedicatedLeases() {
+	if s.expires && !s.predatesKeyLeases() {
 		tx.kv.MarkExpired()
 	}
 	if deleted, err = tx.kv.DeleteKeys(a.keys); err != nil {

@@ -35,12 +35,12 @@ func (m *Machine) expireLeases(b Batch, req *internalv1.ExpireLeases) (proto.Mes
 		if err := m.expireAndCount(b, d, response, spent); err != nil {
 			return nil, err
 		}
-		if !m.replaysUnlimitedWork() {
+		if !m.predatesWorkLimits() {
 			m.storeLeaseTurn(d.tenant, d.name.ns)
 		}
 	}
 
-	if m.replaysUnlimitedWork() {
+	if m.predatesWorkLimits() {
 		err = m.wakeDue(b, int(req.GetLeasesMax())-len(due))
 	} else if err = m.expireSmallLeases(b, req, response, spent); err == nil {
 		err = m.fireTimers(b, req, spent)
@@ -141,7 +141,7 @@ func (m *Machine) expire(b Batch, d dueLease) (deleted int, err error) {
 		return 0, m.dropLease(b, d.name)
 	}
 	// Holders cannot renew their leases in a restored copy before it is served, however long the restore takes.
-	if ns.keepsLeases || ns.isRestoredCopy() && !m.replaysWithoutHolders() {
+	if ns.keepsLeases || ns.isRestoredCopy() && !m.predatesHolders() {
 		_, err := m.renew(b, ns, d.name.id)
 		m.leases.putBack(m.leases.find(d.name))
 		return 0, err

@@ -15,7 +15,7 @@ const (
 // attach stores the row of an attachment, and adds its size to the lease, which may be nil. The caller stores the lease.
 func (s *scope) attach(table Table, key []byte, held *heldLease, size int) error {
 	var value []byte
-	if size >= largeAttachmentBytes && held != nil && !s.m.replaysUnlimitedWork() {
+	if size >= largeAttachmentBytes && held != nil && !s.m.predatesWorkLimits() {
 		value = binary.AppendUvarint(nil, uint64(size))
 		held.Bytes += uint64(size)
 	}

@@ -46,7 +46,7 @@ func (m *Machine) storeLeaseTurn(tenant TenantKey, id tenancy.NamespaceID) {
 // takeInTurn dequeues the first due lease of the namespace whose turn is next, and advances the turns. It returns nil if none is due.
 func (m *Machine) takeInTurn(rows Rows, turns *leaseTurns) (*heldLease, error) {
 	t, clockMS := m.leases, m.Clock()
-	if m.replaysUnlimitedWork() {
+	if m.predatesWorkLimits() {
 		return t.takeDue(clockMS), nil
 	}
 	for atMS, ok := t.settle(clockMS); ok && atMS <= clockMS; atMS, ok = t.settle(clockMS) {

@@ -17,9 +17,10 @@ const Level = 13
 
 // levels lists all feature levels, with the release that first had each of them.
 //
-// A log entry must always have the effect that it had at its level. The code for the behavior that level N replaced is in the files
-// named before_levelN*.go, here and in each procedure. The other files describe only the current level. They reach the old code through
-// guards whose names start with "replays", which are also true while an upgrade is held and briefly on a new shard.
+// A log entry must always have the effect that it had at its level. The code for the behavior that level N replaced is in the
+// files named before_levelN*.go, here and in each procedure. The other files describe only the current level. They reach the old
+// code through guards whose names start with "predates". Those are true for old log entries, while an upgrade is held, and briefly
+// on a new shard.
 //
 //nolint:gochecknoglobals // a constant table
 var levels = [Level + 1]struct {
@@ -61,6 +62,10 @@ var levels = [Level + 1]struct {
 	// of triggers, merged settings, time zone updates, the join secret, and rows that are stored in the order of their keys.
 	13: {lastField: 38, migrate: (*Machine).startIndexingTimers},
 }
+
+// LevelServing is the feature level from which a node serves clients and runs background work. Below it, a node only replicates,
+// serves operator commands and raises the level. Code outside the state machine can therefore assume this level.
+const LevelServing = 12
 
 // Other packages wait for these levels, because a node of the last release does not have the features.
 const (

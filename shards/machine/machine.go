@@ -191,7 +191,7 @@ func (m *Machine) Apply(b Batch, index uint64, entry []byte, dst []Result) ([]Re
 		m.inCommand = false
 		dst = append(dst, m.countCommand(result))
 	}
-	if !m.replaysUnlimitedWork() && m.budget.full() {
+	if !m.predatesWorkLimits() && m.budget.full() {
 		m.shard.EndedRound = header.Round
 	}
 
@@ -259,7 +259,7 @@ func (m *Machine) applyCommand(b Batch, raw []byte) (Result, error) {
 	if m.blockedByQuarantine(&m.command) {
 		return Result{Err: ErrQuarantined}, nil
 	}
-	if !m.replaysUnlimitedWork() && !m.budget.admits(&m.command) {
+	if !m.predatesWorkLimits() && !m.budget.admits(&m.command) {
 		return Result{Err: ErrDeferred}, nil
 	}
 	m.encoded, m.sent, m.sentCount, m.expiredKeys = raw, nil, 0, 0

@@ -27,7 +27,7 @@ type Moment struct {
 // noteMoment is called on each write. It records the time and revision of the previous write, unless a moment was recorded within
 // the last momentEveryMS.
 func (m *Machine) noteMoment(b Batch, ns *namespace, before mvcc.Revision) error {
-	if m.replaysWithoutMoves() {
+	if m.predatesMoves() {
 		return nil
 	}
 	now, wrote := m.Now(), ns.wroteMS

@@ -91,7 +91,7 @@ func (m *Machine) moveNamespace(b Batch, c *internalv1.Command, req *internalv1.
 	if id == shardRows {
 		return nil, &mvcc.InvalidError{Field: "namespace_id", Message: "must be set"}
 	}
-	if m.replaysWithoutMoves() { // a new shard is briefly below this level
+	if m.predatesMoves() { // a new shard is briefly below this level
 		return &internalv1.MoveNamespaceResponse{NotYet: true}, nil
 	}
 	if err := checkRows(req); err != nil {
@@ -327,7 +327,7 @@ func (s *moveStep) activateTimer(key []byte) error {
 		return fmt.Errorf("activate a timer: %w", err)
 	}
 	t := timerOf(key)
-	if err := s.m.alone(s.b, s.ns).setTimer(t); err != nil || s.m.replaysPartialSetBack() {
+	if err := s.m.alone(s.b, s.ns).setTimer(t); err != nil || s.m.predatesCompleteSetBack() {
 		return err
 	}
 	// No sweep sees a paused timer. The slack allows for the usual skew between the source and the target.

@@ -68,7 +68,7 @@ func (s *moveStep) takeRow(row *internalv1.MovedRow) error {
 	id, key, revision := s.ns.id, row.GetKey(), mvcc.Revision(row.GetRevision())
 	switch table := Table(row.GetTable()); table {
 	case TableVersions:
-		if !s.m.replaysUnlimitedWork() {
+		if !s.m.predatesWorkLimits() {
 			if err := storeHead(s.b, id, key, revision, row.GetValue()); err != nil {
 				return err
 			}

@@ -96,15 +96,15 @@ func sameEpoch(s *moveStep) bool { return s.epoch == s.ns.epoch }
 func newerEpoch(s *moveStep) bool { return s.epoch > s.ns.epoch }
 
 // wasAborted relies on the catalog: it raises the epoch on the source only when it aborts a move or ends a backup.
-func wasAborted(s *moveStep) bool { return newerEpoch(s) && !s.m.replaysWithoutStages() }
+func wasAborted(s *moveStep) bool { return newerEpoch(s) && !s.m.predatesStages() }
 
 // awaitsRoute is false for a restore, whose leases get their full TTLs and must be loaded for RECONCILE.
 func awaitsRoute(s *moveStep) bool {
-	return sameEpoch(s) && s.req.GetState().GetMove().GetStage() == stageLeft && !s.m.replaysWithoutStages()
+	return sameEpoch(s) && s.req.GetState().GetMove().GetStage() == stageLeft && !s.m.predatesStages()
 }
 
 // storesEarlyAbort is for a move that was aborted before FOLLOW. Reads fail until the shard has the catalog's epoch.
-func storesEarlyAbort(s *moveStep) bool { return !s.m.replaysWithoutEarlyAbort() }
+func storesEarlyAbort(s *moveStep) bool { return !s.m.predatesEarlyAbort() }
 
 func (n *namespace) stage() stage {
 	switch {

@@ -22,7 +22,7 @@ const formerProposersMax = 4096
 func (m *Machine) recordProposer(b Batch, previous, proposer uint64) error {
 	former := m.shard.GetProposer()
 	switch {
-	case m.replaysWithoutProposers():
+	case m.predatesProposers():
 		return nil
 	case m.shard.GetProposersAfter() == 0:
 		m.shard.Proposer, m.shard.ProposersAfter = proposer, previous

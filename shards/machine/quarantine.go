@@ -122,7 +122,7 @@ func (m *Machine) release(b Batch, id tenancy.NamespaceID) error {
 			return err
 		}
 	}
-	if !m.replaysPartialSetBack() { // sweeps have skipped the namespace's schedules
+	if !m.predatesCompleteSetBack() { // sweeps have skipped the namespace's schedules
 		if err := m.startSweep(b); err != nil {
 			return err
 		}

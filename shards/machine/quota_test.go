@@ -125,17 +125,17 @@ func TestCommandsReportTheirRequiredFeatureLevel(t *testing.T) {
 	}
 	require.EqualValues(t, 1, level(put(1, 1, "k", "v", "id")))
 	require.EqualValues(t, 1, level(grant(1, 7, 1)))
-	require.EqualValues(t, machine.LevelQuotas, level(within(1, 0, put(1, 1, "k", "v", ""))))
-	require.EqualValues(t, machine.LevelQuotas, level(within(0, 1, put(1, 1, "k", "v", ""))))
+	require.EqualValues(t, 2, level(within(1, 0, put(1, 1, "k", "v", ""))))
+	require.EqualValues(t, 2, level(within(0, 1, put(1, 1, "k", "v", ""))))
 	require.EqualValues(t, 2, level(&internalv1.Command{Operation: &internalv1.Command_DropNamespaceSlice{
 		DropNamespaceSlice: &internalv1.DropNamespaceSlice{},
 	}}))
-	require.EqualValues(t, machine.LevelCallers, level(writing(revoke(1, 7))))
-	require.EqualValues(t, machine.LevelCallers, level(writing(within(1, 1, put(1, 1, "k", "v", "")), "a")))
+	require.EqualValues(t, 4, level(writing(revoke(1, 7))))
+	require.EqualValues(t, 4, level(writing(within(1, 1, put(1, 1, "k", "v", "")), "a")))
 
 	sending := put(1, 1, "k", "v", "")
 	sending.Sendable = &internalv1.KeyPrefixes{}
-	require.EqualValues(t, machine.LevelSendable, level(sending))
+	require.EqualValues(t, 9, level(sending))
 	said := put(1, 1, "k", "v", "")
 	said.Level = 2
 	require.EqualValues(t, 4, level(said), "the level field itself requires level 4")

@@ -51,7 +51,7 @@ func (m *Machine) askedOf(c *internalv1.Command, kind requestKind, digest reques
 		return a, nil
 	}
 	var err error
-	if !replaysWithoutTTLs(c) && (kind == kindPut || kind == kindTxn) {
+	if !predatesTTLs(c) && (kind == kindPut || kind == kindTxn) {
 		a.request, err = encodeWithLegacyTTLs(c)
 		return a, err
 	}

@@ -103,8 +103,8 @@ func (r *requestIndex) adopt(ns tenancy.NamespaceID, answer *internalv1.RequestA
 	}
 }
 
-// storeAnswers stores the responses of the current log entry, and evicts old responses. It evicts from the
-// namespace that has the most.
+// storeAnswers stores the responses of the current log entry, and evicts old responses. It evicts from the namespace that has the
+// most.
 func (m *Machine) storeAnswers(b Batch, index uint64) error {
 	r, now := m.requests, m.moment()
 	if len(r.pending.list) == 0 {
@@ -118,7 +118,7 @@ func (m *Machine) storeAnswers(b Batch, index uint64) error {
 		}
 		group.Tenant = uint64(tenant)
 	}
-	if !m.replaysSharedAnswers() {
+	if !m.predatesFairAnswers() {
 		outlivedMax = answersOutlivedMax
 	}
 
@@ -139,7 +139,7 @@ func (m *Machine) storeAnswers(b Batch, index uint64) error {
 	for e := (eviction{m: m, b: b}); r.count > r.max; {
 		one, most := r.most()
 		most = min(most, r.count-r.max)
-		if !m.replaysForgottenRequests() && one.ns != shardRows {
+		if !m.predatesEvictedRequests() && one.ns != shardRows {
 			if err := e.record(one, most); err != nil {
 				return err
 			}
@@ -154,14 +154,14 @@ func (m *Machine) storeAnswers(b Batch, index uint64) error {
 // pendingRow builds the row of the current entry's responses.
 func (m *Machine) pendingRow(now moment) *internalv1.RequestAnswers {
 	r, row := m.requests, &internalv1.RequestAnswers{ClockMs: max(now.clockMS, 1)}
-	if m.replaysForwardOnlyTime() {
+	if m.predatesReversibleTime() {
 		row.ClockMs, row.TimeMs = 0, now.timeMS
 	}
 	if slices.ContainsFunc(r.pending.list, func(p pendingAnswer) bool { return p.answer.GetRequest() != 0 }) {
 		row.Key = r.key
 	}
 
-	if m.replaysSharedAnswers() {
+	if m.predatesFairAnswers() {
 		row.Answers = r.ungroupedAnswers()
 		return row
 	}

@@ -204,7 +204,7 @@ func DifferingRows(rewound, live []*internalv1.IssuedRow, end []byte) (rows []*i
 // reconcile applies a RECONCILE step to a restored copy that has arrived on this shard. It applies as many of the step's rows as
 // reconcileCost allows, and reports their number in the response.
 func (s *moveStep) reconcile() error {
-	if rows := s.req.GetIssued(); s.m.replaysWithoutReconcile() || s.m.replaysWithoutHolders() && slices.ContainsFunc(rows, isHolderRow) {
+	if rows := s.req.GetIssued(); s.m.predatesReconcile() || s.m.predatesHolders() && slices.ContainsFunc(rows, isHolderRow) {
 		s.response.NotYet = true
 		return nil
 	}

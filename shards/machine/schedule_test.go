@@ -34,7 +34,7 @@ func TestScheduledMessagesRespectNamespaceQuotas(t *testing.T) {
 	few, small, free := put(1), put(2), put(3)
 	few.MessagesMax, small.StoredBytesMax = 3, 4000
 	together := &internalv1.Command{
-		NamespaceId: 4, Epoch: 1, Level: machine.LevelQueues, MessagesMax: 2,
+		NamespaceId: 4, Epoch: 1, Level: 5, MessagesMax: 2,
 		Operation: &internalv1.Command_Txn{Txn: &flotillav1.TxnRequest{Success: []*flotillav1.TxnOperation{{
 			Operation: &flotillav1.TxnOperation_PutSchedule{PutSchedule: everySecond()},
 		}}}},

@@ -64,7 +64,7 @@ func (m *Machine) Sizes() []Size { return m.namespaces.sizes }
 // countHistory makes a namespace count its history, unless it already does. The history up to the given revision is counted by
 // later PurgeSlice commands. A new namespace has none, and its first write has replaced nothing.
 func (m *Machine) countHistory(b Batch, ns *namespace, upTo mvcc.Revision) error {
-	if ns.state.History.Enabled || m.replaysWithoutTotals() {
+	if ns.state.History.Enabled || m.predatesTotals() {
 		return nil
 	}
 	m.namespaces.touch(ns)
@@ -78,7 +78,7 @@ func (m *Machine) countHistory(b Batch, ns *namespace, upTo mvcc.Revision) error
 
 // countExempt adds to the size of the rows that stored_bytes_max leaves out. Rows from before feature level 13 were never added.
 func (m *Machine) countExempt(ns *namespace, bytes int) {
-	if bytes != 0 && !m.replaysWithoutTotals() {
+	if bytes != 0 && !m.predatesTotals() {
 		ns.exemptBytes = uint64(max(int64(ns.exemptBytes)+int64(bytes), 0))
 		m.namespaces.touch(ns)
 	}

@@ -140,7 +140,7 @@ func TestRenewingAKeyLeaseCountsTheKeyAsRewritten(t *testing.T) {
 	s, key := newShard(t), strings.Repeat("k", 4000)
 	s.raiseTo(machine.LevelTotals)
 	write := put(1, 1, key, "", "")
-	write.GetPut().Ttl, write.Level, write.LeasesMax = durationpb.New(time.Minute), machine.LevelKeyLeases, 10
+	write.GetPut().Ttl, write.Level, write.LeasesMax = durationpb.New(time.Minute), machine.LevelServing, 10
 	s.accept(1, write)
 	require.Equal(t, len(key), s.entry(1000, keepAlive(1, s.leaseOfKey(key)))[0].RewrittenBytes)
 }
@@ -151,7 +151,7 @@ func TestExpiryOfALongKeyCountsEveryCopyOfTheKey(t *testing.T) {
 	s.raiseTo(machine.LevelTotals)
 	s.accept(1, put(1, 1, "first", "", ""))
 	write := put(1, 1, key, "", "")
-	write.GetPut().Ttl, write.Level, write.LeasesMax = durationpb.New(time.Second), machine.LevelKeyLeases, 10
+	write.GetPut().Ttl, write.Level, write.LeasesMax = durationpb.New(time.Second), machine.LevelServing, 10
 	require.Greater(t, s.entry(1, write)[0].WrittenBytes, 3*len(key))
 	require.EqualValues(t, len(key), machine.SizeOf(1, s.firstRecord()).KeyBytes)
 

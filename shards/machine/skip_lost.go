@@ -35,7 +35,7 @@ func (m *Machine) skipLost(b Batch, req *internalv1.SkipLost) (proto.Message, er
 		m.maintained = 0
 		response.Finished++
 	}
-	if req.GetLast() && !m.replaysUnrecordedSkip() {
+	if req.GetLast() && !m.predatesRecordedSkips() {
 		m.shard.LostUpTo = req.GetFloor()
 	}
 	return response, nil
@@ -56,7 +56,7 @@ func (m *Machine) skipLostIn(b Batch, id tenancy.NamespaceID, floor uint64) (fin
 		}
 	}
 	if ns.quarantined || ns.clockStopped() { // its leases are not loaded, so finishInvalidation does the rest
-		if m.replaysUnrecordedSkip() {
+		if m.predatesRecordedSkips() {
 			ns.invalidation = nil
 		}
 		return true, nil
@@ -81,7 +81,7 @@ func (m *Machine) raiseCounters(b Batch, ns *namespace, floor uint64) error {
 	if ids := ns.keyLeases; ids != nil { // K1: a restore has left them ahead of the clock
 		ids.LastId = max(ids.GetLastId()+restoreRaise, keyLeaseFloor(floor/RevisionsPerMS))
 	}
-	if !m.replaysWithoutInvalidation() {
+	if !m.predatesInvalidation() {
 		ns.lostUpTo, ns.invalidation = ns.token, []byte{invalidatingRows}
 	}
 	ns.backups = nil     // the next backup is a full one

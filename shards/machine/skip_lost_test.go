@@ -106,7 +106,7 @@ func TestSkipLostCanBeRepeatedAndKeepsTheHistory(t *testing.T) {
 func TestSkipLostAtLevel12InvalidatesTokensAndStoresNoNewField(t *testing.T) {
 	t.Parallel()
 	s := newShard(t)
-	s.entry(1000, &internalv1.Command{Operation: &internalv1.Command_RaiseLevel{RaiseLevel: &internalv1.RaiseLevel{Level: machine.LevelInvalidate}}})
+	s.entry(1000, &internalv1.Command{Operation: &internalv1.Command_RaiseLevel{RaiseLevel: &internalv1.RaiseLevel{Level: machine.LevelServing}}})
 	old := tokenOf(t, s.entry(1000, grant(10, 5, time.Hour), lockOn(t, 10, 5, "m", ""))[1])
 	s.quarantine(1000, "Put", put(moving, 1, "poison", "", ""))
 	s.entry(1000, skipLost(lostFloor, 10, moving))

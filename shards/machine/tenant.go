@@ -25,7 +25,7 @@ func (t TenantKey) orNamespace(id tenancy.NamespaceID) TenantKey { return cmp.Or
 
 // tenantOf returns a namespace's tenant, or 0 if it is unknown.
 func (m *Machine) tenantOf(rows Rows, id tenancy.NamespaceID) (TenantKey, error) {
-	if id == shardRows || m.replaysWithoutTenants() {
+	if id == shardRows || m.predatesTenants() {
 		return 0, nil
 	}
 	ns, err := m.namespaces.get(rows, id)
@@ -38,7 +38,7 @@ func (m *Machine) tenantOf(rows Rows, id tenancy.NamespaceID) (TenantKey, error)
 // learnTenant records a namespace's tenant, which never changes afterwards. It waits for a later command if the namespace has overdue
 // timers, because their rows are listed without the tenant.
 func (m *Machine) learnTenant(rows Rows, ns *namespace, tenant TenantKey) error {
-	if ns.tenant != 0 || tenant>>63 == 0 || m.replaysWithoutTenants() {
+	if ns.tenant != 0 || tenant>>63 == 0 || m.predatesTenants() {
 		return nil
 	}
 	if m.shard.GetOverdueGroups() > 0 {

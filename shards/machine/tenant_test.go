@@ -151,7 +151,7 @@ func scheduledAt(t *testing.T, ns uint64, name string, atMS uint64) *internalv1.
 }
 
 func expiringAfter(ns, ttlMS uint64) *internalv1.Command {
-	return &internalv1.Command{NamespaceId: ns, Epoch: 1, Level: machine.LevelKeyLeases, Operation: &internalv1.Command_Put{Put: &flotillav1.PutRequest{
+	return &internalv1.Command{NamespaceId: ns, Epoch: 1, Level: machine.LevelServing, Operation: &internalv1.Command_Put{Put: &flotillav1.PutRequest{
 		Key: []byte("ttl"), Ttl: durationpb.New(time.Duration(ttlMS) * time.Millisecond),
 	}}}
 }

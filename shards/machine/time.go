@@ -11,7 +11,7 @@ const timeSlackMS = 10_000
 // timeAfter returns the machine's time after an entry with the wall clock proposedMS.
 func (m *Machine) timeAfter(proposedMS uint64) uint64 {
 	now := m.shard.GetTimeMs()
-	if proposedMS < now && (m.replaysForwardOnlyTime() || now-proposedMS <= timeSlackMS) {
+	if proposedMS < now && (m.predatesReversibleTime() || now-proposedMS <= timeSlackMS) {
 		return now
 	}
 	return proposedMS

@@ -23,7 +23,8 @@ const (
 	sweptTimersMax = 256
 )
 
-// isSweep reports whether a timer belongs to the shard itself. That includes the timers of before_level12_heads.go and before_level13.go.
+// isSweep reports whether a timer belongs to the shard itself. That includes the timers of before_level12_heads.go and
+// before_level13.go.
 func isSweep(timer []byte) bool { return timerOwner(timer) == shardRows }
 
 // setTime updates the machine's time from the timestamp of a log entry. If the time has gone back far enough, it starts a
@@ -31,7 +32,7 @@ func isSweep(timer []byte) bool { return timerOwner(timer) == shardRows }
 func (m *Machine) setTime(b Batch, proposedMS uint64) error {
 	before := m.Now()
 	m.shard.TimeMs = m.timeAfter(proposedMS)
-	if m.Now()+setBackMinMS > before || m.replaysWithoutSetBack() {
+	if m.Now()+setBackMinMS > before || m.predatesSetBack() {
 		return nil
 	}
 	return m.startSweep(b)
@@ -59,7 +60,7 @@ func (m *Machine) sweep(b Batch, from []byte) error {
 	for i, key := range keys {
 		m.meter.Read(len(key))
 		switch {
-		case i == sweptTimersMax, !m.replaysUnlimitedWork() && m.meter.Units() >= limit:
+		case i == sweptTimersMax, !m.predatesWorkLimits() && m.meter.Units() >= limit:
 			return m.sweepLater(b, key)
 		case len(key) > timerNameAt:
 			if err := m.correctSchedule(b, timerOwner(key), key[timerNameAt-1], key[timerNameAt:], 0); err != nil {
@@ -70,13 +71,13 @@ func (m *Machine) sweep(b Batch, from []byte) error {
 	return nil
 }
 
-// correctSchedule notifies the schedule that a timer starts, if any, that the time may have been set back. It does so
-// only if the schedule is more than slackMS ahead, because the notification wakes a sleeping namespace.
+// correctSchedule notifies the schedule that a timer starts, if any, that the time may have been set back. It does so only if the
+// schedule is more than slackMS ahead, because the notification wakes a sleeping namespace.
 func (m *Machine) correctSchedule(b Batch, id tenancy.NamespaceID, whose byte, name []byte, slackMS uint64) error {
 	if whose != schedule.ID || len(name) == 0 || !schedule.IsRun(name) {
 		return nil
 	}
-	if m.replaysPartialSetBack() {
+	if m.predatesCompleteSetBack() {
 		return m.wake(b, id, whose, schedule.SetBackTimer(name))
 	}
 	ns, err := m.namespaces.get(b, id)

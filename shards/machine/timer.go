@@ -88,7 +88,7 @@ func (m *Machine) findTimers(rows Rows) error {
 func (m *Machine) loadTimers(rows Rows) (err error) {
 	m.forgetTimers(0)
 	for i := 0; i < len(m.timers) && err == nil; i++ {
-		if m.replaysUnlimitedWork() {
+		if m.predatesWorkLimits() {
 			_, err = m.takeTimers(rows, &m.timers[i], 0)
 		} else {
 			err = m.findNextTimer(rows, &m.timers[i])

@@ -42,12 +42,12 @@ func (m *Machine) deleteTimer(b Batch, timer []byte) error {
 }
 
 func (m *Machine) belongsInIndex(timer []byte) bool {
-	return !m.replaysWithoutTimerIndex() && !isSweep(timer)
+	return !m.predatesTimerIndex() && !isSweep(timer)
 }
 
 // countIndexRow counts the index row of a timer that a move pauses or activates.
 func (m *Machine) countIndexRow(timer []byte) {
-	if !m.replaysWithoutTimerIndex() {
+	if !m.predatesTimerIndex() {
 		m.meter.Write(len(timer))
 	}
 }

@@ -19,7 +19,7 @@ const (
 // lookAhead spends up to one slice of work on the tenants that have due timers, which take turns.
 func (r *timerRun) lookAhead() error {
 	m, due := r.m, &r.m.firstTimers.due
-	if m.replaysWithoutTimerIndex() || m.shard.GetIndexingTimers() {
+	if m.predatesTimerIndex() || m.shard.GetIndexingTimers() {
 		return nil
 	}
 	if err := m.collectDueNamespaces(r.b); err != nil {

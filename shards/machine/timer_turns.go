@@ -265,7 +265,7 @@ func (r *timerRun) nextTurns() error {
 	m := r.m
 	for limit := m.meter.Units() + work.SliceUnits; m.meter.Units() < limit; {
 		before := m.meter.Rows
-		if err := r.nextTurn(); err != nil || m.meter.Rows == before || m.replaysWithoutTenants() {
+		if err := r.nextTurn(); err != nil || m.meter.Rows == before || m.predatesTenants() {
 			return err
 		}
 	}

@@ -67,7 +67,7 @@ func unsentChanges(rows Rows, id tenancy.NamespaceID, triggers uint32) (oldest m
 // saveUnsent saves the compacted changes that a namespace's triggers have not sent yet, with about the given units of work. It
 // returns the units that it has used, and whether the compacted history may now be purged.
 func (m *Machine) saveUnsent(b Batch, ns *namespace, units int) (used int, done bool, err error) {
-	if ns.triggers == 0 || m.replaysWithoutBacklogs() {
+	if ns.triggers == 0 || m.predatesBacklogs() {
 		return 0, true, nil
 	}
 	before, tx := ns.state, m.alone(b, ns).begin()

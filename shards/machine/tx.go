@@ -100,7 +100,7 @@ func (t *tx) commit() error {
 	if t.triggers != nil {
 		t.s.ns.triggers = *t.triggers
 	}
-	if !t.s.m.replaysAccessOrder() {
+	if !t.s.m.predatesSortedRows() {
 		slices.SortFunc(t.rows, func(a, b *heldRow) int { return bytes.Compare(a.key, b.key) })
 	}
 	for _, row := range t.rows {

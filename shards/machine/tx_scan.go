@@ -37,7 +37,7 @@ func (t procedureTx) Next(start, end []byte) (key, value []byte, ok bool) {
 	}
 	t.countRead(len(row.key) + len(row.value))
 	// The caller usually deletes the row next. Holding it saves a lookup.
-	if full := t.s.m.memory.key(t.id, row.key); !procedure.ReplaysUnlimitedWork(t) && t.find(full) == nil {
+	if full := t.s.m.memory.key(t.id, row.key); !procedure.PredatesWorkLimits(t) && t.find(full) == nil {
 		t.hold(heldRow{key: full, value: row.value, existed: true, exists: true, stored: len(row.value)})
 	}
 	return row.key, row.value, true

@@ -54,7 +54,7 @@ func (w backgroundWork) list() (list []*internalv1.NamespaceWork) {
 
 // backgroundDone reports whether a maintenance command has used its budget.
 func (m *Machine) backgroundDone() bool {
-	return !m.replaysUnlimitedWork() && m.meter.Units() >= work.BackgroundUnits
+	return !m.predatesWorkLimits() && m.meter.Units() >= work.BackgroundUnits
 }
 
 // Meter implements mvcc.Hooks.

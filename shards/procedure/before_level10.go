@@ -1,4 +1,4 @@
 package procedure
 
-// replaysUnlimitedText reports whether optional text is stored even if it exceeds the storage quota.
-func replaysUnlimitedText(tx Tx) bool { return tx.Level() < 10 }
+// predatesTextQuota reports whether optional text is stored even if it exceeds the storage quota.
+func predatesTextQuota(tx Tx) bool { return tx.Level() < 10 }

@@ -4,8 +4,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/work"
 )
 
-// ReplaysUnlimitedWork reports whether counted work affects no result, so that SliceDone and HasSpent return false.
-func ReplaysUnlimitedWork(tx Tx) bool { return tx.Level() < work.Level }
+// PredatesWorkLimits reports whether counted work affects no result, so that SliceDone and HasSpent return false.
+func PredatesWorkLimits(tx Tx) bool { return tx.Level() < work.Level }
 
-// ReplaysWithoutGaps reports whether skipped numbers count toward the length of a history, because no Gaps are stored.
-func ReplaysWithoutGaps(tx Tx) bool { return tx.Level() < 12 }
+// PredatesGaps reports whether skipped numbers count toward the length of a history, because no Gaps are stored.
+func PredatesGaps(tx Tx) bool { return tx.Level() < 12 }

@@ -14,7 +14,7 @@ import (
 // clears a later field by listing it. The result may share data with both arguments, and may need to be validated again.
 func MergeSettings[M proto.Message](tx Tx, stored, given M, names []string, original protoreflect.FieldNumber) M {
 	from, wanted := stored.ProtoReflect(), given.ProtoReflect()
-	if ReplaysReplacedSettings(tx) || !from.IsValid() {
+	if PredatesMergedSettings(tx) || !from.IsValid() {
 		return given
 	}
 	merged, fields := wanted.New(), wanted.Descriptor().Fields()

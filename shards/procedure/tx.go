@@ -152,5 +152,5 @@ type Tx interface {
 // reason for a nack. It is meant for operations that are exempt from the storage limits (see Declaration.FreesSpace). If the text
 // does not fit, such an operation should succeed without storing the text.
 func FitsOptionalText(tx Tx, bytes int) bool {
-	return bytes <= 0 || replaysUnlimitedText(tx) || tx.Fits(uint64(bytes))
+	return bytes <= 0 || predatesTextQuota(tx) || tx.Fits(uint64(bytes))
 }

@@ -11,5 +11,5 @@ const InlineUnits = 4 * work.SliceUnits
 
 // HasSpent is like SliceDone, for a budget of the given number of units.
 func HasSpent(tx Tx, units int) bool {
-	return !ReplaysUnlimitedWork(tx) && tx.Spent() >= units
+	return !PredatesWorkLimits(tx) && tx.Spent() >= units
 }

@@ -245,7 +245,7 @@ func (p *leasedPair) quota(t *rapid.T) { p.model.KeysMax, p.model.BytesMax = any
 // The bounded method adds the current quota to a command.
 func (p *leasedPair) bounded(c *internalv1.Command) *internalv1.Command {
 	c.KeysMax, c.StoredBytesMax = uint64(p.model.KeysMax), uint64(p.model.BytesMax)
-	c.Level, c.LeasesMax = machine.LevelKeyTTLs, leasesMax
+	c.Level, c.LeasesMax = 11, leasesMax
 	return p.restricted(c)
 }
 

@@ -22,11 +22,11 @@ func TestFencedLeaseCallsAndCompactionsNameTheirFeatureLevel(t *testing.T) {
 		request route.Request
 		level   uint32
 	}{
-		"grant":             {&flotillav1.GrantLeaseRequest{Id: 7, Ttl: durationpb.New(1e9), Fence: fence}, machine.LevelFences},
+		"grant":             {&flotillav1.GrantLeaseRequest{Id: 7, Ttl: durationpb.New(1e9), Fence: fence}, 4},
 		"grant, unfenced":   {&flotillav1.GrantLeaseRequest{Id: 7, Ttl: durationpb.New(1e9)}, 0},
-		"revoke":            {&flotillav1.RevokeLeaseRequest{Id: 7, Fence: fence}, machine.LevelFences},
+		"revoke":            {&flotillav1.RevokeLeaseRequest{Id: 7, Fence: fence}, 4},
 		"revoke, unfenced":  {&flotillav1.RevokeLeaseRequest{Id: 7}, 0},
-		"compact":           {&flotillav1.CompactRequest{Revision: 7, Fence: fence}, machine.LevelFences},
+		"compact":           {&flotillav1.CompactRequest{Revision: 7, Fence: fence}, 4},
 		"compact, unfenced": {&flotillav1.CompactRequest{Revision: 7}, 0},
 		"put":               {&flotillav1.PutRequest{Key: []byte("k"), Fence: fence}, 0},
 	} {

@@ -46,7 +46,7 @@ func (a *admitted) admitTTLs() error {
 		found = true
 	}
 	if found {
-		a.command.Level, a.command.LeasesMax = max(a.command.GetLevel(), machine.LevelKeyLeases), uint64(a.limits.LeasesMax)
+		a.command.Level, a.command.LeasesMax = max(a.command.GetLevel(), machine.LevelServing), uint64(a.limits.LeasesMax)
 	}
 	return nil
 }

@@ -4,8 +4,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// replaysWithoutKeptAudience reports whether a version that replaces a rollout is served to all clients.
-func replaysWithoutKeptAudience(tx procedure.Tx) bool { return tx.Level() < 10 }
+// predatesKeptAudience reports whether a version that replaces a rollout is served to all clients.
+func predatesKeptAudience(tx procedure.Tx) bool { return tx.Level() < 10 }
 
-// replaysWithoutWarnings reports whether publishing returns no warnings.
-func replaysWithoutWarnings(tx procedure.Tx) bool { return tx.Level() < 10 }
+// predatesWarnings reports whether publishing returns no warnings.
+func predatesWarnings(tx procedure.Tx) bool { return tx.Level() < 10 }

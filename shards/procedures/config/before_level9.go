@@ -4,6 +4,6 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// replaysReusedVersions reports whether the highest version of deleted documents is not stored, so that a new document starts at
+// predatesDeletedVersions reports whether the highest version of deleted documents is not stored, so that a new document starts at
 // version 1.
-func replaysReusedVersions(tx procedure.Tx) bool { return tx.Level() < 9 }
+func predatesDeletedVersions(tx procedure.Tx) bool { return tx.Level() < 9 }

@@ -50,7 +50,7 @@ func publish(tx procedure.Tx, req *flotillav1.PublishConfigRequest) (*flotillav1
 		Body: req.GetBody(), Json: req.GetJson(), ContentType: req.GetContentType(), Comment: req.GetComment(), Author: req.GetAuthor(),
 	}, cmp.Or(req.GetRollout(), d.keptRollout(req)))
 	response := &flotillav1.PublishConfigResponse{Version: version}
-	if !replaysWithoutWarnings(tx) {
+	if !predatesWarnings(tx) {
 		response.Warnings = req.GetWarnings()
 	}
 	return response, nil
@@ -77,7 +77,7 @@ func rollback(tx procedure.Tx, req *flotillav1.RollbackConfigRequest) (*flotilla
 // keptRollout returns the audience (the set of clients) of the rollout that a request replaces, if the new version is to be
 // served to that same audience. It returns nil if the new version is for all clients.
 func (d *doc) keptRollout(req replacing) *flotillav1.Rollout {
-	if !keepsAudience(req) || replaysWithoutKeptAudience(d.tx) {
+	if !keepsAudience(req) || predatesKeptAudience(d.tx) {
 		return nil
 	}
 	return d.GetRollout().GetRollout()

@@ -40,7 +40,7 @@ func reconcile(tx procedure.Tx, key []byte, live []uint64) {
 func (d *doc) republishAbove(newest uint64) {
 	former, rollout := d.GetFormer(), d.GetRollout()
 	current, staged := d.copyOf(d.GetCurrent()), d.copyOf(rollout.GetRollout().GetVersion())
-	if procedure.ReplaysWithoutGaps(d.tx) {
+	if procedure.PredatesGaps(d.tx) {
 		d.skipWithoutGap(newest)
 	} else {
 		d.skipTo(newest)

@@ -45,7 +45,7 @@ func deletedUpTo(rows procedure.Reader) uint64 {
 
 // noteDeleted records the newest version of a deleted document, so that new documents start above it (D5).
 func noteDeleted(tx procedure.Tx, newest uint64) {
-	if newest > deletedUpTo(tx) && !replaysReusedVersions(tx) {
+	if newest > deletedUpTo(tx) && !predatesDeletedVersions(tx) {
 		procedure.WriteRow(tx, []byte{deletedRow}, &internalv1.ConfigState{Newest: newest})
 	}
 }

@@ -4,6 +4,6 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// replaysWithoutIdentity reports whether a claim records neither the credential nor the client process that made it. Any process
+// predatesIdentity reports whether a claim records neither the credential nor the client process that made it. Any process
 // field is accepted.
-func replaysWithoutIdentity(tx procedure.Tx) bool { return tx.Level() < 10 }
+func predatesIdentity(tx procedure.Tx) bool { return tx.Level() < 10 }

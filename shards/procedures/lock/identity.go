@@ -22,7 +22,7 @@ func recordingActor[R proto.Message](d procedure.Declaration[R]) procedure.Decla
 // function cannot do that, because Check does not know the feature level, and older log entries
 // may have any process field.
 func identify(tx procedure.Tx, c *internalv1.LockClaim, p *flotillav1.ClientProcess) error {
-	if replaysWithoutIdentity(tx) {
+	if predatesIdentity(tx) {
 		return nil
 	}
 	c.Credential = tx.Actor()

@@ -256,7 +256,7 @@ func release(tx procedure.Tx, name string, token uint64, election bool) error {
 	// Transactions have no Resign operation, and a fence does not show which kind of claim it belongs to. In a transaction, ReleaseLock
 	// therefore also releases a leadership.
 	switch {
-	case l.GetElection() && !election && (!tx.InTransaction() || replaysWithoutResignInTxn(tx)):
+	case l.GetElection() && !election && (!tx.InTransaction() || predatesResignInTxn(tx)):
 		return ErrOfLeader
 	case !l.GetElection() && election:
 		return ErrOfLock

@@ -9,10 +9,10 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedures/queue/pushrules"
 )
 
-// replaysOldPushRules reports whether push targets follow the rules in this file instead of those in package pushrules. In
+// predatesPushRules reports whether push targets follow the rules in this file instead of those in package pushrules. In
 // addition, the message of a canceled request returns at once, supplying the current signing secret again ends the use of the
 // previous secret, resuming ignores if_version, and no message is marked as having an unverified schedule attribute.
-func replaysOldPushRules(tx procedure.Tx) bool { return tx.Level() < 11 }
+func predatesPushRules(tx procedure.Tx) bool { return tx.Level() < 11 }
 
 const (
 	// suspectsMax is the number of different messages that must be throttled or get no response before the target is considered

@@ -7,13 +7,13 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// replaysWithoutJobs reports whether messages are neither tracked nor replaced, and results and progress are ignored.
-func replaysWithoutJobs(tx procedure.Tx) bool { return tx.Level() < 12 }
+// predatesJobs reports whether messages are neither tracked nor replaced, and results and progress are ignored.
+func predatesJobs(tx procedure.Tx) bool { return tx.Level() < 12 }
 
-// replaysWithoutReencryption reports whether PUSH_CHANGE_REENCRYPT is unknown.
-func replaysWithoutReencryption(tx procedure.Tx) bool { return tx.Level() < 12 }
+// predatesReencryption reports whether PUSH_CHANGE_REENCRYPT is unknown.
+func predatesReencryption(tx procedure.Tx) bool { return tx.Level() < 12 }
 
-// These limits take the place of counted work. See procedure.ReplaysUnlimitedWork.
+// These limits take the place of counted work. See procedure.PredatesWorkLimits.
 const (
 	oldItemsMax       = 256
 	oldRemovalsMax    = 512
@@ -26,14 +26,14 @@ func (q *queue) oldReceiveDone(items, limit int) bool {
 
 // countBuried counts a message that a receive dead-letters, for oldReceiveDone.
 func (q *queue) countBuried(m *internalv1.QueueMessage) {
-	if procedure.ReplaysUnlimitedWork(q.tx) && !replaysWithoutSQSRules(q.tx) {
+	if procedure.PredatesWorkLimits(q.tx) && !predatesSQSRules(q.tx) {
 		q.buried += proto.Size(m)
 	}
 }
 
 // removalDone is sliceDone for the rows of a purged generation, which had a limit of their own.
 func (q *queue) removalDone(items int) bool {
-	if procedure.ReplaysUnlimitedWork(q.tx) {
+	if procedure.PredatesWorkLimits(q.tx) {
 		return items == oldRemovalsMax
 	}
 	return q.sliceDone(items)
@@ -41,7 +41,7 @@ func (q *queue) removalDone(items int) bool {
 
 // addRow is procedure.AddRow, except that older levels look the row up first.
 func (q *queue) addRow(key []byte, m proto.Message) {
-	if procedure.ReplaysUnlimitedWork(q.tx) {
+	if procedure.PredatesWorkLimits(q.tx) {
 		procedure.WriteRow(q.tx, key, m)
 	} else {
 		procedure.AddRow(q.tx, key, m)

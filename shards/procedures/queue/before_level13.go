@@ -4,18 +4,18 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// replaysOutdatedDeadLetters reports whether a message that was sent with replace stays in a dead-letter queue even if a newer
+// predatesCanceledDeadLetters reports whether a message that was sent with replace stays in a dead-letter queue even if a newer
 // message has its unique key.
-func replaysOutdatedDeadLetters(tx procedure.Tx) bool { return tx.Level() < 13 }
+func predatesCanceledDeadLetters(tx procedure.Tx) bool { return tx.Level() < 13 }
 
-// replaysPauseAfterNewOwner reports whether setting a push target keeps a pause that a revoked credential caused.
-func replaysPauseAfterNewOwner(tx procedure.Tx) bool { return tx.Level() < 13 }
+// predatesResumeByNewOwner reports whether setting a push target keeps a pause that a revoked credential caused.
+func predatesResumeByNewOwner(tx procedure.Tx) bool { return tx.Level() < 13 }
 
-// replaysAgeFromSend reports whether a message's age starts when it is sent, and so includes its delay.
-func replaysAgeFromSend(tx procedure.Tx) bool { return tx.Level() < 13 }
+// predatesReadyTimes reports whether a message's age starts when it is sent, and so includes its delay.
+func predatesReadyTimes(tx procedure.Tx) bool { return tx.Level() < 13 }
 
-// replaysEvictionByAge reports whether a namespace with too many finished jobs evicts the oldest, whichever queue they belong to.
-func replaysEvictionByAge(tx procedure.Tx) bool { return tx.Level() < 13 }
+// predatesJobShares reports whether a namespace with too many finished jobs evicts the oldest, whichever queue they belong to.
+func predatesJobShares(tx procedure.Tx) bool { return tx.Level() < 13 }
 
 func (f *finishedJobs) evictOldest(most int) {
 	for evicted := 0; f.overLimit() && evicted < most && f.seekFirst(); f.totals.FirstBatch++ {
@@ -23,11 +23,11 @@ func (f *finishedJobs) evictOldest(most int) {
 	}
 }
 
-// replaysExactBodies reports whether a duplicate's body is compared byte by byte instead of as a JSON value.
-func replaysExactBodies(tx procedure.Tx) bool { return tx.Level() < 13 }
+// predatesCanonicalBodies reports whether a duplicate's body is compared byte by byte instead of as a JSON value.
+func predatesCanonicalBodies(tx procedure.Tx) bool { return tx.Level() < 13 }
 
-// replaysReasonsAsText reports whether rows store the server's own reasons as the following sentences instead of as codes.
-func replaysReasonsAsText(tx procedure.Tx) bool { return tx.Level() < 13 }
+// predatesCauses reports whether rows store the server's own reasons as the following sentences instead of as codes.
+func predatesCauses(tx procedure.Tx) bool { return tx.Level() < 13 }
 
 const (
 	oldLeaseEnded = "the lease ended of who had received it"
@@ -36,7 +36,7 @@ const (
 
 // messageReasonBeforeLevel13 returns a reason as a message stores it at the transaction's level.
 func messageReasonBeforeLevel13(tx procedure.Tx, why reason) reason {
-	if !replaysReasonsAsText(tx) {
+	if !predatesCauses(tx) {
 		return why
 	}
 	switch why.cause {
@@ -54,7 +54,7 @@ func messageReasonBeforeLevel13(tx procedure.Tx, why reason) reason {
 // jobReasonBeforeLevel13 returns a reason as a job's record stores it at the transaction's level.
 func jobReasonBeforeLevel13(tx procedure.Tx, why reason) reason {
 	switch {
-	case !replaysReasonsAsText(tx):
+	case !predatesCauses(tx):
 		return why
 	case why.cause == causeLeaseEnded, why.text == oldLeaseEnded: // a caller's text was compared too
 		return reason{text: "the consumer's lease ended"}

@@ -4,30 +4,30 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// replaysWithoutReasons reports whether failure reasons are not stored, and a nack cannot dead-letter a message.
-func replaysWithoutReasons(tx procedure.Tx) bool { return tx.Level() < 9 }
+// predatesReasons reports whether failure reasons are not stored, and a nack cannot dead-letter a message.
+func predatesReasons(tx procedure.Tx) bool { return tx.Level() < 9 }
 
-// replaysWithoutUniqueKeys reports whether unique keys are ignored.
-func replaysWithoutUniqueKeys(tx procedure.Tx) bool { return tx.Level() < 9 }
+// predatesUniqueKeys reports whether unique keys are ignored.
+func predatesUniqueKeys(tx procedure.Tx) bool { return tx.Level() < 9 }
 
-// replaysWithoutVersions reports whether queue versions, notes, large messages, runs and first delivery times are ignored.
-func replaysWithoutVersions(tx procedure.Tx) bool { return tx.Level() < 9 }
+// predatesVersions reports whether queue versions, notes, large messages, runs and first delivery times are ignored.
+func predatesVersions(tx procedure.Tx) bool { return tx.Level() < 9 }
 
-// replaysLostInFlight reports whether a message that has expired when its consumer's lease ends stays counted as in flight. See
+// predatesInFlightFix reports whether a message that has expired when its consumer's lease ends stays counted as in flight. See
 // before_level9_recount.go.
-func replaysLostInFlight(tx procedure.Tx) bool { return tx.Level() < 9 }
+func predatesInFlightFix(tx procedure.Tx) bool { return tx.Level() < 9 }
 
-// replaysWithoutLimits reports whether the delivery limits in a queue's settings are neither validated nor enforced.
-func replaysWithoutLimits(tx procedure.Tx) bool { return tx.Level() < 9 }
+// predatesLimits reports whether the delivery limits in a queue's settings are neither validated nor enforced.
+func predatesLimits(tx procedure.Tx) bool { return tx.Level() < 9 }
 
-// replaysPurgeOfNothing reports whether a purge sets no timer to delete rows, because the queue is empty.
-func (q *queue) replaysPurgeOfNothing() bool {
+// predatesEmptyRemoval reports whether a purge sets no timer to delete rows, because the queue is empty.
+func (q *queue) predatesEmptyRemoval() bool {
 	return q.tx.Level() < 9 && q.messages() == 0 && len(q.GetRings()) == 0 && q.GetDedupFirst() == ""
 }
 
-// replaysShardClockDelays reports whether delays use the shard clock instead of the wall clock, so that an outage makes them
+// predatesWallClockDelays reports whether delays use the shard clock instead of the wall clock, so that an outage makes them
 // longer.
-func replaysShardClockDelays(tx procedure.Tx) bool { return tx.Level() < 9 }
+func predatesWallClockDelays(tx procedure.Tx) bool { return tx.Level() < 9 }
 
 // releaseShardClockDelays releases the messages of a FIFO queue that were delayed on the shard clock. They are older than the
 // messages on the wall clock, so they must go first. It reports whether none is left.

@@ -20,7 +20,7 @@ import (
 const recountPauseMS = 10
 
 // needsRecount reports whether the queue's recount is pending or in progress.
-func (q *queue) needsRecount() bool { return !q.GetRecounted() && !replaysLostInFlight(q.tx) }
+func (q *queue) needsRecount() bool { return !q.GetRecounted() && !predatesInFlightFix(q.tx) }
 
 // recountOnce starts the recount when a queue is first changed at level 9 or above. A queue with no messages in flight needs
 // no recount.
@@ -57,7 +57,7 @@ func (q *queue) wakeRecount() {
 	c := procedure.OrNew(procedure.ReadRow[internalv1.QueueDelivered](q.tx, q.recountKey()))
 	l := q.lane(laneID{c.GetPriority(), c.GetGroup()})
 	for looked, bytes := 0, 0; !q.GetRecounted(); looked++ {
-		if q.sliceDone(looked) || procedure.ReplaysUnlimitedWork(q.tx) && bytes >= answerBytesMax {
+		if q.sliceDone(looked) || procedure.PredatesWorkLimits(q.tx) && bytes >= answerBytesMax {
 			procedure.WriteRow(q.tx, q.recountKey(), c)
 			q.tx.WakeAt(q.tx.ClockMS()+recountPauseMS, q.timer(timerRecount, 0))
 			return

@@ -159,7 +159,7 @@ func checkReceipts[R receipted](req R) error {
 
 // checkPerReceipt validates the results or the progress in a request.
 func checkPerReceipt(tx procedure.Tx, req receipted, field string, values [][]byte, limit string, bytesMax int) error {
-	if len(values) == 0 || replaysWithoutJobs(tx) {
+	if len(values) == 0 || predatesJobs(tx) {
 		return nil
 	}
 	largest := 0

@@ -34,7 +34,7 @@ func (q *queue) bury(m *internalv1.QueueMessage) {
 		// source.
 		to.Settings = &flotillav1.QueueSettings{Fifo: true}
 	}
-	if !replaysWithoutReasons(q.tx) {
+	if !predatesReasons(q.tx) {
 		m.Message.DeadDeliveries = m.GetMessage().GetDeliveries()
 		if m.GetMessage().GetReason() == "" && m.GetMessage().GetCause() == noCause {
 			q.setReason(m.GetMessage(), reason{cause: causeNacked})
@@ -125,7 +125,7 @@ func redrive(tx procedure.Tx, req *flotillav1.RedriveMessagesRequest) (*flotilla
 		}
 		to := s.open(name)
 		err := to.checkNotFull()
-		if req.GetExisting() && to.version() == 0 && !replaysWithoutVersions(tx) {
+		if req.GetExisting() && to.version() == 0 && !predatesVersions(tx) {
 			err = errNoTarget
 		}
 		if err != nil {

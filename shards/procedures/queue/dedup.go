@@ -30,7 +30,7 @@ func (q *queue) reserveDedupID(id string, message uint64) {
 	known := q.readDedup(id)
 	d := procedure.OrNew(known)
 	d.MessageId, d.UntilMs = message, q.tx.ClockMS()+q.dedupWindowMS()
-	d.Reused = known != nil && !procedure.ReplaysUnlimitedWork(q.tx)
+	d.Reused = known != nil && !procedure.PredatesWorkLimits(q.tx)
 	procedure.WriteRow(q.tx, q.dedupKey(id), d)
 	if known != nil {
 		return

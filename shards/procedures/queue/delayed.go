@@ -27,7 +27,7 @@ func (q *queue) after(delayMS uint64) moment {
 	switch {
 	case delayMS == 0:
 		return moment{}
-	case replaysShardClockDelays(q.tx):
+	case predatesWallClockDelays(q.tx):
 		return moment{ms: q.tx.ClockMS() + delayMS}
 	}
 	return moment{ms: q.tx.TimeMS() + delayMS, calendar: true, latestMS: q.tx.ClockMS() + delayMS + latestSlackMS}
@@ -104,7 +104,7 @@ func (q *queue) wakeForDelayed(when moment) {
 func (q *queue) wakeDelayed(calendar bool) {
 	wake := q.delayedWake(calendar)
 	if *wake == 0 || *wake > q.now(calendar) { // the timer is obsolete, because the check was rescheduled
-		if *wake != 0 && !procedure.ReplaysUnlimitedWork(q.tx) { // or it continues a release, and the wall clock was set back
+		if *wake != 0 && !procedure.PredatesWorkLimits(q.tx) { // or it continues a release, and the wall clock was set back
 			q.wakeForDelayed(moment{ms: *wake, calendar: calendar})
 		}
 		return
@@ -147,7 +147,7 @@ func (q *queue) release(calendar bool, untilMS uint64) {
 // continueRelease sets a timer that continues a release at the message with the given due time and ID. The timer uses the shard
 // clock, so that it fires at once even if the wall clock is set back.
 func (q *queue) continueRelease(due moment, id uint64) {
-	if procedure.ReplaysUnlimitedWork(q.tx) {
+	if procedure.PredatesWorkLimits(q.tx) {
 		q.wakeForDelayed(due)
 		return
 	}
@@ -190,7 +190,7 @@ func (q *queue) wakeLatest(about []byte) {
 	key := q.delayedKey(moment{ms: due, calendar: true}, binary.BigEndian.Uint64(about[8:]))
 	// If the message is also due by the wall clock, the release is merely behind. Continuing it keeps the order, and is much
 	// cheaper than one timer per message.
-	behind := !procedure.ReplaysUnlimitedWork(q.tx) && due <= q.tx.TimeMS() && q.GetMomentWakeMs() != 0 && q.GetMomentWakeMs() <= due
+	behind := !procedure.PredatesWorkLimits(q.tx) && due <= q.tx.TimeMS() && q.GetMomentWakeMs() != 0 && q.GetMomentWakeMs() <= due
 	if behind {
 		q.wakeDelayed(true)
 	}

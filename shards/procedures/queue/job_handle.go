@@ -79,7 +79,7 @@ func (q *queue) duplicateOf(original uint64, m *flotillav1.NewMessage, tx proced
 		return subtle.ConstantTimeCompare(j.GetContentHash(), q.contentHash(m, body)) == 1
 	}
 	// A job that was sent below feature level 13 has the hash of its exact body.
-	if j != nil && (matches(m.GetBody()) || !replaysExactBodies(tx) && matches(q.comparedBody(m, tx))) {
+	if j != nil && (matches(m.GetBody()) || !predatesCanonicalBodies(tx) && matches(q.comparedBody(m, tx))) {
 		result.Handle = j.handle()
 	}
 	return result
@@ -87,7 +87,7 @@ func (q *queue) duplicateOf(original uint64, m *flotillav1.NewMessage, tx proced
 
 // comparedBody returns the form of a body in which duplicates are compared. Each language writes the same JSON value differently.
 func (q *queue) comparedBody(m *flotillav1.NewMessage, tx procedure.Tx) []byte {
-	if replaysExactBodies(tx) {
+	if predatesCanonicalBodies(tx) {
 		return m.GetBody()
 	}
 	q.rows.Charge(len(m.GetBody()) / canonicalBytesPerUnit)

@@ -95,7 +95,7 @@ func (f *finishedJobs) saveBatch() {
 // save evicts jobs beyond the limits, and stores the totals.
 func (f *finishedJobs) save() {
 	f.saveBatch()
-	if most := max(1, evictionsPerJob*f.added); replaysEvictionByAge(f.tx) {
+	if most := max(1, evictionsPerJob*f.added); predatesJobShares(f.tx) {
 		f.evictOldest(most)
 	} else {
 		f.evictFromLargest(most)

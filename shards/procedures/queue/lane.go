@@ -94,7 +94,7 @@ const headBytesMax = 4 << 20
 
 // becomesReady starts the age of a message.
 func (q *queue) becomesReady(m *internalv1.QueueMessage) {
-	if now := q.tx.TimeMS(); !replaysAgeFromSend(q.tx) && now != sentMS(m) {
+	if now := q.tx.TimeMS(); !predatesReadyTimes(q.tx) && now != sentMS(m) {
 		m.ReadyMs = now
 	}
 }
@@ -142,7 +142,7 @@ func fieldOf(encoded []byte, wanted protowire.Number) []byte {
 
 // saveLane stores a lane, or deletes its row if the lane has no waiting or in-flight messages.
 func (q *queue) saveLane(l *lane) {
-	if l.ready() > 0 && !replaysWithoutHeadTimes(q.tx) && q.headBytes < headBytesMax {
+	if l.ready() > 0 && !predatesHeadTimes(q.tx) && q.headBytes < headBytesMax {
 		l.HeadSentMs = new(q.headSentMS(l))
 	}
 	if l.ready() > 0 || l.GetInFlight() > 0 {
@@ -274,7 +274,7 @@ func (q *queue) push(m *internalv1.QueueMessage, back bool) {
 		l.End++
 		q.becomesReady(m)
 	}
-	if place == l.next() && !replaysWithoutHeadTimes(q.tx) {
+	if place == l.next() && !predatesHeadTimes(q.tx) {
 		l.HeadSentMs = new(cmp.Or(m.GetReadyMs(), sentMS(m)))
 	}
 	q.writeMessage(q.messageKey(l.id, place), m, eventEnqueued, !back || !q.GetSettings().GetFifo())

@@ -24,7 +24,7 @@ func leaseEnded(tx procedure.Tx, attachment []byte) {
 	s := &session{tx: tx}
 	q := s.open(name)
 	if q.GetLife() != life {
-		if !procedure.ReplaysUnlimitedWork(q.tx) { // keep the purge from detaching the delivery from a new lease with the same ID
+		if !procedure.PredatesWorkLimits(q.tx) { // keep the purge from detaching the delivery from a new lease with the same ID
 			generation(tx, name, life).orphan(number)
 		}
 		return
@@ -33,7 +33,7 @@ func leaseEnded(tx procedure.Tx, attachment []byte) {
 	if d == nil {
 		return
 	}
-	if !replaysLostInFlight(tx) {
+	if !predatesInFlightFix(tx) {
 		// Mark the queue as changed here, because returning a message that has expired does not do so. The queue would then not
 		// be saved, and the message would count as in flight forever.
 		q.change()

@@ -17,7 +17,7 @@ import (
 
 // limits returns the queue's settings if their delivery limits are enforced, and otherwise nil.
 func (q *queue) limits() *flotillav1.QueueSettings {
-	if q.GetSettings() == nil || replaysWithoutLimits(q.tx) {
+	if q.GetSettings() == nil || predatesLimits(q.tx) {
 		return nil
 	}
 	return q.GetSettings()

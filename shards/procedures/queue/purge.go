@@ -17,7 +17,7 @@ func purge(tx procedure.Tx, req *flotillav1.PurgeQueueRequest) (*flotillav1.Purg
 		return &flotillav1.PurgeQueueResponse{}, nil
 	}
 
-	if req.GetIfEmpty() && q.messages() > 0 && !replaysWithoutIfEmpty(tx) {
+	if req.GetIfEmpty() && q.messages() > 0 && !predatesIfEmpty(tx) {
 		return nil, errHasMessages
 	}
 	response := &flotillav1.PurgeQueueResponse{Messages: q.messages()}
@@ -31,7 +31,7 @@ func purge(tx procedure.Tx, req *flotillav1.PurgeQueueRequest) (*flotillav1.Purg
 	}
 
 	// Even an empty queue may have rows that must be deleted: the rows of groups, and the placeholders of canceled messages.
-	if !q.replaysPurgeOfNothing() {
+	if !q.predatesEmptyRemoval() {
 		tx.SetRow(procedure.NumberedKey(removalRows, q.name, q.GetLife(), 0), nil)
 		tx.WakeAt(tx.ClockMS(), q.timer(timerRemoval, 0))
 	}

@@ -59,7 +59,7 @@ func (q *queue) pushClockMS() uint64 {
 // the target has been resumed.
 func (q *queue) trackPause() {
 	switch p := q.GetPush(); {
-	case p == nil || replaysOldPushRules(q.tx):
+	case p == nil || predatesPushRules(q.tx):
 	case !q.pushes():
 		p.PausedSinceMs = cmp.Or(p.GetPausedSinceMs(), q.tx.ClockMS())
 	case p.GetPausedSinceMs() != 0:
@@ -71,7 +71,7 @@ func (q *queue) trackPause() {
 // freeRequests returns how many more requests a sender may start now.
 func (q *queue) freeRequests(running uint32) uint32 {
 	switch {
-	case replaysOldPushRules(q.tx):
+	case predatesPushRules(q.tx):
 		return q.freeRequestsLevel10(running)
 	case !q.pushes():
 		return 0
@@ -83,7 +83,7 @@ func (q *queue) freeRequests(running uint32) uint32 {
 // merely because time passes, for example because the target is paused or at its concurrency limit.
 func (q *queue) nextRequestMS(running uint32) (uint64, bool) {
 	p := q.GetPush()
-	if replaysOldPushRules(q.tx) {
+	if predatesPushRules(q.tx) {
 		return heldUntilLevel10(p), running < pushLimitLevel10(p)
 	}
 	return healthOf(p).NextMS(q.pushClockMS(), running) + p.GetPausedMs(), q.pushes() && running < p.GetConcurrency()
@@ -98,7 +98,7 @@ func (q *queue) showNextAttempt() {
 
 // startRequests updates the push target's health after a sender has received messages that it is about to push.
 func (q *queue) startRequests() {
-	if q.Push.Reminders = 0; replaysOldPushRules(q.tx) {
+	if q.Push.Reminders = 0; predatesPushRules(q.tx) {
 		return
 	}
 	h := healthOf(q.GetPush())
@@ -139,7 +139,7 @@ func (q *queue) observe(results []*internalv1.PushResult) {
 
 func (q *queue) updateHealth(result *internalv1.PushResult) {
 	switch {
-	case replaysOldPushRules(q.tx):
+	case predatesPushRules(q.tx):
 		q.updateHealthLevel10(result)
 	case result.GetAttempt().GetOutcome() == pushGone:
 		q.Push.Disabled = true

@@ -7,7 +7,7 @@ import (
 
 // afterFailure decides how the message of a failed or unsent request returns to the queue.
 func (q *queue) afterFailure(result *internalv1.PushResult, priority uint32) redelivery {
-	if replaysOldPushRules(q.tx) {
+	if predatesPushRules(q.tx) {
 		return q.afterFailureLevel10(result, priority)
 	}
 	attempt := result.GetAttempt()
@@ -27,7 +27,7 @@ func (q *queue) afterFailure(result *internalv1.PushResult, priority uint32) red
 // countFailure records a failed delivery, and reports whether the message has used up its deliveries or its retry period.
 func (q *queue) countFailure(m *internalv1.QueueMessage, pushed bool, why redelivery) bool {
 	m.Message.Deliveries++
-	if replaysOldPushRules(q.tx) {
+	if predatesPushRules(q.tx) {
 		q.excuseLevel10(m, why.throttled)
 		return q.exhausted(m) || pushed && q.retryPeriodOverLevel10(m)
 	}

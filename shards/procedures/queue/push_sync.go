@@ -67,7 +67,7 @@ func (q *queue) settlePushed(req *internalv1.SyncPushRequest) {
 		given, outcome := d.GetMessages()[at], result.GetAttempt().GetOutcome()
 		// The target may still be working on a canceled request. Until the request would have timed out, its message therefore
 		// stays in flight and counts toward the concurrency limit.
-		given.Abandoned = result.GetAttempt() == nil && result.GetDelayMs() > 0 && !replaysOldPushRules(q.tx)
+		given.Abandoned = result.GetAttempt() == nil && result.GetDelayMs() > 0 && !predatesPushRules(q.tx)
 		if outcome == pushDeferred {
 			q.endRequest(given)
 		}

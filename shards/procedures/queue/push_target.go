@@ -84,7 +84,7 @@ func changePushRetries() procedure.Poll[*internalv1.ChangePushRequest, *internal
 func changePush(tx procedure.Tx, req *internalv1.ChangePushRequest) (*internalv1.ChangePushResponse, error) {
 	s := &session{tx: tx}
 	q := s.open(req.GetQueue())
-	if req.GetChange() == internalv1.PushChange_PUSH_CHANGE_REENCRYPT && !replaysWithoutReencryption(tx) {
+	if req.GetChange() == internalv1.PushChange_PUSH_CHANGE_REENCRYPT && !predatesReencryption(tx) {
 		return q.reencryptTarget(req)
 	}
 	target, caller := q.pushTarget(), req.GetRecord().GetOwner()
@@ -105,7 +105,7 @@ func changePush(tx procedure.Tx, req *internalv1.ChangePushRequest) (*internalv1
 	case target.GetOwner().GetSecretScope() != caller.GetSecretScope():
 		return nil, errForeignSecrets
 	case change == internalv1.PushChange_PUSH_CHANGE_RESUME:
-		if !replaysOldPushRules(tx) && req.IfVersion != nil && req.GetIfVersion() != target.GetVersion() {
+		if !predatesPushRules(tx) && req.IfVersion != nil && req.GetIfVersion() != target.GetVersion() {
 			return nil, errTargetVersion.With(refusal.Metadata{"version": target.GetVersion()})
 		}
 		target.Owner, q.Push.Paused, q.Push.Disabled = caller, 0, false
@@ -154,7 +154,7 @@ func (q *queue) setTarget(req *internalv1.ChangePushRequest) error {
 		mismatch = errTargetVersion.With(refusal.Metadata{"version": old.GetVersion()})
 	}
 
-	if mismatch != nil && replaysOldPushRules(q.tx) {
+	if mismatch != nil && predatesPushRules(q.tx) {
 		return mismatch
 	}
 	if most := nameBytesMax - len(lettersSuffix); len(q.name) > most {
@@ -206,7 +206,7 @@ func (q *queue) setTarget(req *internalv1.ChangePushRequest) error {
 // keepsSecret reports whether a change supplies the signing secret that the target already has. Comparing the encrypted secrets
 // is enough, because the gateway reuses the stored ciphertext for an unchanged secret.
 func (q *queue) keepsSecret(req *internalv1.ChangePushRequest) bool {
-	return !replaysOldPushRules(q.tx) && bytes.Equal(req.GetRecord().GetSecret(), q.pushTarget().GetSecret())
+	return !predatesPushRules(q.tx) && bytes.Equal(req.GetRecord().GetSecret(), q.pushTarget().GetSecret())
 }
 
 // pauseIfInvalid pauses a target that was copied from another namespace, or whose credential has been revoked. This is checked
@@ -223,7 +223,7 @@ func (q *queue) pauseIfInvalid(location string, revoked bool) {
 
 // pausedOnlyForOwner reports whether a valid credential is all that the target needs to continue.
 func (q *queue) pausedOnlyForOwner() bool {
-	return q.GetPush().GetPaused() == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_CREDENTIAL_REVOKED && !replaysPauseAfterNewOwner(q.tx)
+	return q.GetPush().GetPaused() == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_CREDENTIAL_REVOKED && !predatesResumeByNewOwner(q.tx)
 }
 
 // pause keeps the first reason, with two exceptions. A request replaces a restore, so that resuming all restored targets skips this
@@ -234,7 +234,7 @@ func (q *queue) pause(reason flotillav1.PushPauseReason) {
 		q.Push.Paused = reason
 	}
 	restored := q.GetPush().GetPaused() == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_RESTORED
-	if restored && reason == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_REQUESTED && !replaysOldPushRules(q.tx) {
+	if restored && reason == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_REQUESTED && !predatesPushRules(q.tx) {
 		q.Push.Paused = reason
 	}
 	q.Push.Paused = cmp.Or(q.GetPush().GetPaused(), reason)

@@ -69,9 +69,9 @@ func receive(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest) (*flotilla
 	d := &delivery{tx.NextToken(), &internalv1.QueueDelivery{Lease: req.GetLease(), WakeMs: tx.ClockMS() + q.visibilityMS(req.GetVisibility())}}
 	limit, bytes := int(min(uint64(max(req.GetLimit(), 1)), left)), 0
 	var how manner
-	if !replaysWithoutVersions(tx) {
+	if !predatesVersions(tx) {
 		how = manner{runs: req.GetRuns() && q.GetSettings().GetFifo() && !q.GetSettings().GetStops(), dated: req.GetDated()}
-		how.sqs = req.GetSqsRules() && !replaysWithoutSQSRules(tx)
+		how.sqs = req.GetSqsRules() && !predatesSQSRules(tx)
 	}
 
 	var l *lane
@@ -122,7 +122,7 @@ func (q *queue) deliver(l *lane, d *delivery, how manner) *flotillav1.Message {
 
 	// A message that has used up its deliveries can stay in its lane for a long time. Check the limit again, because
 	// deliveries_max may have been raised or removed in the meantime.
-	if m.GetSpent() && (replaysWithoutSQSRules(q.tx) || q.exhausted(m)) {
+	if m.GetSpent() && (predatesSQSRules(q.tx) || q.exhausted(m)) {
 		q.countBuried(m)
 		q.bury(q.shift(l))
 		q.settle(l)

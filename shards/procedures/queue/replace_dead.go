@@ -10,7 +10,7 @@ import (
 
 // outdated is like superseded, for a message that is about to be dead-lettered or redriven.
 func (q *queue) outdated(m *internalv1.QueueMessage, overtaken bool) bool {
-	if replaysOutdatedDeadLetters(q.tx) || !isReplacement(m) {
+	if predatesCanceledDeadLetters(q.tx) || !isReplacement(m) {
 		return false
 	}
 	q.change()
@@ -19,7 +19,7 @@ func (q *queue) outdated(m *internalv1.QueueMessage, overtaken bool) bool {
 
 // isDeadReplacement reports whether a message was sent with replace, and is a dead letter whose location is recorded.
 func (q *queue) isDeadReplacement(m *internalv1.QueueMessage) bool {
-	return m.GetFirstSentMs() != 0 && m.GetMessage().GetDeadFrom() != "" && !replaysOutdatedDeadLetters(q.tx)
+	return m.GetFirstSentMs() != 0 && m.GetMessage().GetDeadFrom() != "" && !predatesCanceledDeadLetters(q.tx)
 }
 
 // deadReplacementStored records the location of a dead letter, so that a later send can cancel it. The row belongs to the
@@ -44,7 +44,7 @@ func (q *queue) deadReplacementLeft(m *internalv1.QueueMessage) {
 
 // cancelDeadReplacement cancels the dead letter that a new message supersedes, unless a consumer of the dead-letter queue holds it.
 func (q *queue) cancelDeadReplacement(newer *internalv1.QueueMessage) {
-	if replaysOutdatedDeadLetters(q.tx) {
+	if predatesCanceledDeadLetters(q.tx) {
 		return
 	}
 	dead := q.others.open(q.deadLetterQueue())

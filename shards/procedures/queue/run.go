@@ -54,7 +54,7 @@ func (l *lane) dropTurn(given *internalv1.QueueDelivered) {
 func (q *queue) placeBack(l *lane, m *internalv1.QueueMessage) uint64 {
 	place := l.GetBackEnd()
 	l.BackEnd++
-	if !q.GetSettings().GetFifo() || replaysWithoutVersions(q.tx) {
+	if !q.GetSettings().GetFifo() || predatesVersions(q.tx) {
 		return backPlaces | place
 	}
 	for moved := 0; place > l.GetBackFirst() && moved < 2*runMax; place, moved = place-1, moved+1 {

@@ -16,7 +16,7 @@ func send(tx procedure.Tx, req *flotillav1.SendMessagesRequest) (*flotillav1.Sen
 		return nil, err
 	}
 	q.sending = true
-	q.large = req.GetLarge() && !replaysWithoutVersions(tx)
+	q.large = req.GetLarge() && !predatesVersions(tx)
 	response := &flotillav1.SendMessagesResponse{Results: make([]*flotillav1.SendResult, len(req.GetMessages()))}
 	for i, m := range req.GetMessages() {
 		result, err := q.send(m, nil)
@@ -63,7 +63,7 @@ func (q *queue) send(m *flotillav1.NewMessage, owner []byte) (*flotillav1.SendRe
 	if err != nil {
 		return nil, err
 	}
-	replaces := !replaysWithoutJobs(q.tx) && asksToReplace(m)
+	replaces := !predatesJobs(q.tx) && asksToReplace(m)
 	if replaces {
 		if err := q.checkReplace(m); err != nil {
 			return nil, err
@@ -90,9 +90,9 @@ func (q *queue) send(m *flotillav1.NewMessage, owner []byte) (*flotillav1.SendRe
 		SentAt: &timestamppb.Timestamp{Seconds: int64(q.tx.TimeMS() / 1000), Nanos: int32(q.tx.TimeMS() % 1000 * 1e6)},
 	}
 
-	told.ScheduleUnverified = !q.trusted && m.GetAttributes()["flotilla-schedule"] != "" && !replaysOldPushRules(q.tx)
+	told.ScheduleUnverified = !q.trusted && m.GetAttributes()["flotilla-schedule"] != "" && !predatesPushRules(q.tx)
 	message := &internalv1.QueueMessage{Message: told, Owner: owner}
-	if !replaysWithoutUniqueKeys(q.tx) {
+	if !predatesUniqueKeys(q.tx) {
 		message.UniqueKey, message.UniqueUntil = m.GetUniqueKey(), m.GetUniqueUntil()
 	}
 
@@ -125,7 +125,7 @@ func (q *queue) originalOf(m *flotillav1.NewMessage, replaces bool) (uint64, err
 			return first, nil
 		}
 	}
-	if id := m.GetFormerDedupId(); id != "" && !replaysWithoutSQSRules(q.tx) {
+	if id := m.GetFormerDedupId(); id != "" && !predatesSQSRules(q.tx) {
 		if err := checkDedupID(id); err != nil {
 			return 0, err
 		}
@@ -133,7 +133,7 @@ func (q *queue) originalOf(m *flotillav1.NewMessage, replaces bool) (uint64, err
 			return first, nil
 		}
 	}
-	if replaysWithoutUniqueKeys(q.tx) || m.GetUniqueKey() == "" && m.GetUniqueUntil() == 0 {
+	if predatesUniqueKeys(q.tx) || m.GetUniqueKey() == "" && m.GetUniqueUntil() == 0 {
 		return 0, nil
 	}
 	if err := checkUnique(m); err != nil || replaces {
@@ -181,7 +181,7 @@ func (q *queue) put(m *internalv1.QueueMessage, when moment) {
 	m.KeptUntilMs, m.KeptForMs = 0, 0
 	if kept := ms(q.GetSettings().GetRetention()); kept > 0 {
 		m.KeptUntilMs = q.tx.ClockMS() + q.until(when) + kept
-		if when.calendar && !replaysShardClockDelays(q.tx) {
+		if when.calendar && !predatesWallClockDelays(q.tx) {
 			m.KeptForMs = kept
 		}
 	}

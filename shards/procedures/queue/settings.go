@@ -96,7 +96,7 @@ func checkTracking(req *flotillav1.SetQueueRequest) error {
 func set(tx procedure.Tx, req *flotillav1.SetQueueRequest) (*flotillav1.SetQueueResponse, error) {
 	s := &session{tx: tx}
 	q := s.open(req.GetQueue())
-	versioned := !replaysWithoutVersions(tx)
+	versioned := !predatesVersions(tx)
 	if versioned && req.IfVersion != nil && req.GetIfVersion() != q.version() {
 		return nil, q.otherVersion()
 	}
@@ -109,13 +109,13 @@ func set(tx procedure.Tx, req *flotillav1.SetQueueRequest) (*flotillav1.SetQueue
 	if q.messages() > 0 && (before.GetFifo() != wanted.GetFifo() || wanted.GetFifo() && ms(before.GetDelay()) != ms(wanted.GetDelay())) {
 		return nil, ErrNotEmpty
 	}
-	if !replaysWithoutLimits(tx) {
+	if !predatesLimits(tx) {
 		if err := checkLimits(wanted); err != nil {
 			return nil, err
 		}
 	}
 
-	if q.HandleKey = nil; setsTracking(req) && !replaysWithoutJobs(tx) {
+	if q.HandleKey = nil; setsTracking(req) && !predatesJobs(tx) {
 		if err := checkTracking(req); err != nil {
 			return nil, err
 		}
@@ -139,7 +139,7 @@ func set(tx procedure.Tx, req *flotillav1.SetQueueRequest) (*flotillav1.SetQueue
 
 // withKeptSettings returns a request that also has the stored settings which the given request does not change.
 func (q *queue) withKeptSettings(req *flotillav1.SetQueueRequest) (*flotillav1.SetQueueRequest, error) {
-	if procedure.ReplaysReplacedSettings(q.tx) || q.GetSettings() == nil {
+	if procedure.PredatesMergedSettings(q.tx) || q.GetSettings() == nil {
 		return req, nil
 	}
 	merged := proto.CloneOf(req)

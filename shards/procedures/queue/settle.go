@@ -59,7 +59,7 @@ func (q *queue) deleteDelivered(given *internalv1.QueueDelivered) {
 
 func nack(tx procedure.Tx, req *flotillav1.NackMessagesRequest) (*flotillav1.NackMessagesResponse, error) {
 	why := redelivery{delayMS: ms(req.GetDelay()), untried: req.GetUntried()}
-	if !replaysWithoutReasons(tx) {
+	if !predatesReasons(tx) {
 		if err := checkReasons(req); err != nil {
 			return nil, err
 		}
@@ -214,7 +214,6 @@ func (q *queue) takeBack(given *internalv1.QueueDelivered) []byte {
 	return q.messageKey(l.id, given.GetPlace())
 }
 
-
 // A redelivery describes why and how a delivered message returns to the queue.
 type redelivery struct {
 	delayMS uint64
@@ -243,7 +242,7 @@ func (q *queue) requeue(given *internalv1.QueueDelivered, why redelivery) {
 	key := q.takeBack(given)
 	m := q.readMessage(key)
 	q.tx.DeleteRow(key)
-	if !replaysWithoutSQSRules(q.tx) {
+	if !predatesSQSRules(q.tx) {
 		m.Spent = false // a message that had used up its deliveries can be delivered again if deliveries_max was changed
 	}
 
@@ -262,7 +261,7 @@ func (q *queue) requeue(given *internalv1.QueueDelivered, why redelivery) {
 	if !left {
 		q.Counts.Returned++
 	}
-	if !replaysWithoutReasons(q.tx) && (!why.untried || why.reason != (reason{})) {
+	if !predatesReasons(q.tx) && (!why.untried || why.reason != (reason{})) {
 		q.setReason(m.GetMessage(), why.reason)
 	}
 

@@ -35,7 +35,7 @@ func (q *queue) releaseUniqueKey(m *internalv1.QueueMessage) {
 
 // holderStored records the location of a message that holds a unique key, so that a later send can replace it.
 func (q *queue) holderStored(key []byte, m *internalv1.QueueMessage) {
-	if id := m.GetMessage().GetId(); m.GetUniqueKey() != "" && !replaysWithoutJobs(q.tx) && q.holder(m.GetUniqueKey()) == id {
+	if id := m.GetMessage().GetId(); m.GetUniqueKey() != "" && !predatesJobs(q.tx) && q.holder(m.GetUniqueKey()) == id {
 		procedure.WriteRow(q.tx, q.uniqueKey(m.GetUniqueKey()), &internalv1.QueueDedup{MessageId: id, Location: q.locationOf(key)})
 	}
 }

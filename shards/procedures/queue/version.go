@@ -18,7 +18,7 @@ func (q *queue) version() uint64 { return cmp.Or(q.GetVersion(), q.GetLife()) }
 // checkAnyVersion returns an error if the version that a request expects differs from the queue's current version. An expected
 // version of 0 matches any version.
 func (q *queue) checkAnyVersion(named uint64) error {
-	if named != 0 && named != q.version() && !replaysWithoutVersions(q.tx) {
+	if named != 0 && named != q.version() && !predatesVersions(q.tx) {
 		return q.otherVersion()
 	}
 	return nil

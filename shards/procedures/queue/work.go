@@ -27,7 +27,7 @@ const batchUnits = work.EntryUnits
 // sliceDone reports whether a timer that has processed the given number of items must leave the rest to another timer. The first
 // item is always processed.
 func (q *queue) sliceDone(items int) bool {
-	if procedure.ReplaysUnlimitedWork(q.tx) {
+	if procedure.PredatesWorkLimits(q.tx) {
 		return items == oldItemsMax
 	}
 	return items > 0 && procedure.SliceDone(q.tx)
@@ -35,7 +35,7 @@ func (q *queue) sliceDone(items int) bool {
 
 // receiveDone is like sliceDone, for a receive of up to limit messages. It bounds the expired and dead messages that are skipped.
 func (q *queue) receiveDone(items, limit int) bool {
-	if procedure.ReplaysUnlimitedWork(q.tx) {
+	if procedure.PredatesWorkLimits(q.tx) {
 		return q.oldReceiveDone(items, limit)
 	}
 	return items > 0 && procedure.HasSpent(q.tx, procedure.InlineUnits)
@@ -44,7 +44,7 @@ func (q *queue) receiveDone(items, limit int) bool {
 // notBeforeNow returns the time for a timer that may already be due. Timers fire in time order, so unfinished work that kept its
 // original time would hold up the namespace's other timers.
 func (q *queue) notBeforeNow(clockMS uint64) uint64 {
-	if procedure.ReplaysUnlimitedWork(q.tx) {
+	if procedure.PredatesWorkLimits(q.tx) {
 		return clockMS
 	}
 	return max(clockMS, q.tx.ClockMS())

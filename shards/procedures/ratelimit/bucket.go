@@ -33,7 +33,7 @@ func open(rows procedure.Env, limit *flotillav1.RateLimit) bucket {
 // openToTake is like open, but keeps a caller who may not reset the bucket from speeding up its refill.
 func openToTake(tx procedure.Tx, limit *flotillav1.RateLimit) bucket {
 	b := readBucket(tx, limit)
-	if !replaysAnyPace(tx) && !tx.MayWrite(limit.GetName()) && b.fullAtOwnPaceMS() < b.fullMS {
+	if !predatesCheckOnly(tx) && !tx.MayWrite(limit.GetName()) && b.fullAtOwnPaceMS() < b.fullMS {
 		b.keepPace()
 	}
 	b.refill(tx.ClockMS())
@@ -43,7 +43,7 @@ func openToTake(tx procedure.Tx, limit *flotillav1.RateLimit) bucket {
 // readBucket returns the bucket as of its last write, in the fractions of the call's pace.
 func readBucket(rows procedure.Env, limit *flotillav1.RateLimit) bucket {
 	b := bucket{record: readRecord(rows, idOf(limit.GetName())), pace: paceOf(limit), cost: uint64(max(limit.GetCost(), 1))}
-	if b.exists() && replaysSharedPeriods(rows) {
+	if b.exists() && predatesSeparatePeriods(rows) {
 		b.used = b.pace.Convert(b.used, b.periodNS)
 	} else if b.exists() {
 		b.choose(b.pace.PeriodNS, rows.ClockMS())

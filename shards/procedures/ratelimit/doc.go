@@ -1,7 +1,7 @@
 // Package ratelimit implements RateLimitService, and the rate limits that guard transactions.
 //
-// A name has a separate bucket for each period, so that a limit per second does not refill a limit per hour. Below feature level 13, all
-// periods share one bucket. The buckets of a name are stored in one row, which counts once toward the quota.
+// A name has a separate bucket for each period, so that a limit per second does not refill a limit per hour. Below feature level
+// 13, all periods share one bucket. The buckets of a name are stored in one row, which counts once toward the quota.
 //
 // A bucket stores only how many of its tokens are used. Each call brings its own rate and burst, which may differ from those of
 // the previous call. Used tokens then stay used, and are refilled at the new rate. A bucket is always full by the time that its last

@@ -11,7 +11,7 @@ import (
 // measuring and sorting that map would be most of the cost of ending a lease with many instances. The fields are then stored in
 // another order, so older log entries cannot use it.
 func readOpaque(tx procedure.Tx, service, id string) *internalv1.RegisteredInstance {
-	if procedure.ReplaysUnlimitedWork(tx) {
+	if procedure.PredatesWorkLimits(tx) {
 		return readInstance(tx, service, id)
 	}
 	row, ok := tx.Row(instanceKey(service, id))

@@ -67,7 +67,7 @@ func set(tx procedure.Tx, req *flotillav1.SetServiceRequest) (*flotillav1.SetSer
 	s := openService(tx, req.GetService())
 	s.Settings = procedure.MergeSettings(tx, s.GetSettings(), req.GetSettings(), req.GetUpdateFields(), originalSettings)
 	// Default settings are not stored. keep_for has no effect by itself, but a later partial update may rely on it.
-	partial := !procedure.ReplaysReplacedSettings(tx) && len(req.GetUpdateFields()) > 0
+	partial := !procedure.PredatesMergedSettings(tx) && len(req.GetUpdateFields()) > 0
 	if s.Settings.GetKeepPercent() == 0 && (!partial || s.Settings.GetKeepFor() == nil) {
 		s.Settings = nil
 	}

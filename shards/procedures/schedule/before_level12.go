@@ -5,8 +5,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// replaysWithoutReopening reports whether a schedule that has reached its end stays ended when the wall clock is set back.
-func replaysWithoutReopening(tx procedure.Tx) bool { return tx.Level() < 12 }
+// predatesReopening reports whether a schedule that has reached its end stays ended when the wall clock is set back.
+func predatesReopening(tx procedure.Tx) bool { return tx.Level() < 12 }
 
 // dropSkippedRuns deletes the entries that leave the run history when its counter jumps to newest without a gap.
 func dropSkippedRuns(tx procedure.Tx, name string, state *internalv1.ScheduleState, newest uint64) {

@@ -84,7 +84,7 @@ func (s *schedule) addRun(spans []span, dueMS uint64) (_ []span, added bool) {
 // ran while the wall clock was ahead. The spans are kept if the new schedule has the same due times, unless the schedule has no
 // stored spans and readSpans had to estimate them.
 func (s *schedule) forgetEarlyRuns(sameTimes bool) {
-	if replaysWithoutSetBack(s.tx) || s.GetCoveredMs() == 0 {
+	if predatesSetBack(s.tx) || s.GetCoveredMs() == 0 {
 		return
 	}
 	if _, exact := s.tx.Row(spansKey(s.name)); exact && sameTimes {
@@ -118,7 +118,7 @@ func IsAhead(tx procedure.Tx, timer []byte, nowMS uint64) bool {
 // followClock adjusts the schedule after the wall clock was set back. If the schedule's next due time was computed while the
 // clock was ahead, followClock computes it again from the current time.
 func (s *schedule) followClock(now uint64) {
-	if replaysWithoutSetBack(s.tx) {
+	if predatesSetBack(s.tx) {
 		return
 	}
 	if every := s.times.everyMS; every != 0 && s.GetMadeMs() > now+lateMS {
@@ -137,7 +137,7 @@ func (s *schedule) followClock(now uint64) {
 // canReopen reports whether the schedule has ended, but could run again if the wall clock were set back. A one-off schedule that
 // has run cannot.
 func (s *schedule) canReopen() bool {
-	if s.GetNextMs() != 0 || replaysWithoutReopening(s.tx) {
+	if s.GetNextMs() != 0 || predatesReopening(s.tx) {
 		return false
 	}
 	at := s.times.atMS

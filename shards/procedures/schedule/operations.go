@@ -46,7 +46,7 @@ func put(tx procedure.Tx, req *flotillav1.PutScheduleRequest) (*flotillav1.PutSc
 	if s == nil {
 		s = &schedule{tx: tx, name: wanted.GetName(), ScheduleState: &internalv1.ScheduleState{Life: tx.NextToken(), MadeMs: tx.TimeMS()}}
 	} else {
-		if !procedure.ReplaysReplacedSettings(tx) {
+		if !procedure.PredatesMergedSettings(tx) {
 			wanted = procedure.MergeSettings(tx, s.GetSchedule(), wanted, nil, originalSettings)
 			wanted.Paused = wanted.GetPaused() || s.GetSchedule().GetPaused()
 		}
@@ -57,7 +57,7 @@ func put(tx procedure.Tx, req *flotillav1.PutScheduleRequest) (*flotillav1.PutSc
 			s.run()
 		}
 		// A paused schedule keeps its missed runs for the resume, unless they belong to other times.
-		if held = again && s.GetSchedule().GetPaused() && s.GetNextMs() != 0 && s.GetNextMs() <= tx.TimeMS() && !procedure.ReplaysReplacedSettings(tx); held {
+		if held = again && s.GetSchedule().GetPaused() && s.GetNextMs() != 0 && s.GetNextMs() <= tx.TimeMS() && !procedure.PredatesMergedSettings(tx); held {
 			wanted.Offsets = s.GetSchedule().GetOffsets() // the new offsets begin only now
 		} else {
 			s.skipAll()
@@ -68,7 +68,7 @@ func put(tx procedure.Tx, req *flotillav1.PutScheduleRequest) (*flotillav1.PutSc
 		}
 	}
 
-	s.Schedule, s.StepsAreStars = wanted, !replaysStepsAsLists(tx)
+	s.Schedule, s.StepsAreStars = wanted, !predatesSteppedStars(tx)
 	s.parseTimes()
 	if s.GetCoveredMs() > tx.TimeMS()+clockSlackMS {
 		// The last processed due time is far in the future, so it was recorded while the wall clock was wrong.
@@ -78,7 +78,7 @@ func put(tx procedure.Tx, req *flotillav1.PutScheduleRequest) (*flotillav1.PutSc
 	if !held {
 		s.NextMs = s.times.after(max(tx.TimeMS(), s.GetCoveredMs()))
 	}
-	if s.GetNextMs() == 0 && (!again || replaysWithoutPutAgain(tx)) {
+	if s.GetNextMs() == 0 && (!again || predatesPutAgain(tx)) {
 		return nil, errNeverDue
 	}
 	if err := s.checkJitter(); err != nil {
@@ -166,7 +166,7 @@ func runNow(tx procedure.Tx, req *flotillav1.RunScheduleRequest) (*flotillav1.Ru
 	if err := checkQueue(tx, s.GetSchedule()); err != nil {
 		return nil, err
 	}
-	if len(s.GetGoing()) >= goingMax && s.GetSchedule().GetOverlap() != flotillav1.Overlap_OVERLAP_ALLOW && !procedure.ReplaysUnlimitedWork(tx) {
+	if len(s.GetGoing()) >= goingMax && s.GetSchedule().GetOverlap() != flotillav1.Overlap_OVERLAP_ALLOW && !procedure.PredatesWorkLimits(tx) {
 		return nil, &tenancy.QuotaError{Limit: "schedule_unfinished_runs_max", Value: goingMax}
 	}
 	id, err := s.send(tx.TimeMS(), s.nextRun(), true)

@@ -19,7 +19,7 @@ func reconcile(tx procedure.Tx, key []byte, live []uint64) {
 	if state == nil || len(live) == 0 || live[0] <= state.GetRuns() {
 		return
 	}
-	if procedure.ReplaysWithoutGaps(tx) {
+	if procedure.PredatesGaps(tx) {
 		dropSkippedRuns(tx, name, state, live[0])
 	} else {
 		state.Gaps = procedure.Gaps(state.GetGaps()).Skip(state.GetRuns(), live[0])

@@ -58,7 +58,7 @@ func (s *schedule) cover(most int, lateMS uint64) {
 		return
 	}
 	var spans []span
-	tracked := !replaysWithoutSetBack(s.tx)
+	tracked := !predatesSetBack(s.tx)
 	if tracked {
 		spans = s.readSpans()
 	}

@@ -143,7 +143,7 @@ func wake(tx procedure.Tx, timer []byte) {
 		s.postpone(untilMS)
 		return
 	} else {
-		s.sliced = !procedure.ReplaysUnlimitedWork(tx)
+		s.sliced = !procedure.PredatesWorkLimits(tx)
 		s.run()
 	}
 	s.save()

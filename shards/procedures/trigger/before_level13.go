@@ -4,6 +4,6 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// replaysWithoutBacklog reports whether a compaction loses unsent changes, and new settings also apply to them. Setting a trigger
+// predatesBacklog reports whether a compaction loses unsent changes, and new settings also apply to them. Setting a trigger
 // then keeps a pause that a revoked credential caused.
-func replaysWithoutBacklog(tx procedure.Tx) bool { return tx.Level() < 13 }
+func predatesBacklog(tx procedure.Tx) bool { return tx.Level() < 13 }

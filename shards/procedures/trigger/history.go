@@ -80,7 +80,7 @@ func (h history) gap(t *internalv1.TriggerRecord) (lost mvcc.Revision, next mvcc
 	switch {
 	case at.Revision >= compact:
 		return 0, at
-	case replaysWithoutBacklog(h.tx):
+	case predatesBacklog(h.tx):
 		return compact - 1, mvcc.EventPosition{Revision: compact}
 	case at.Revision > purged:
 		return 0, at
@@ -129,7 +129,7 @@ func (h history) changeFor(s *flotillav1.TriggerSettings, e event) (keyChange, b
 		return c, wants(s, c.kind)
 	}
 	if c.kind != kindPut {
-		if e.Revision <= h.state.CompactRevision && replaysWithoutBacklog(h.tx) { // the previous version may have been purged
+		if e.Revision <= h.state.CompactRevision && predatesBacklog(h.tx) { // the previous version may have been purged
 			return c, true
 		}
 		stored = h.smallVersion(e.key, e.Revision-1)

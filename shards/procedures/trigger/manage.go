@@ -47,7 +47,7 @@ func change(tx procedure.Tx, req *internalv1.ChangeTriggerRequest) (*internalv1.
 	t := &internalv1.TriggerRecord{Name: req.GetName()}
 	if found {
 		t = s.GetTriggers()[at]
-		if t.GetPaused() == pausedRevoked && !replaysWithoutBacklog(tx) && t.GetOwner().GetLocation() != req.GetOwner().GetLocation() {
+		if t.GetPaused() == pausedRevoked && !predatesBacklog(tx) && t.GetOwner().GetLocation() != req.GetOwner().GetLocation() {
 			t.Paused = pausedRestored // a new credential alone must not start a copy
 		}
 		pauseIfInvalid(t, req.GetOwner().GetLocation(), req.GetRevokedVersion() == t.GetVersion())
@@ -99,7 +99,7 @@ func change(tx procedure.Tx, req *internalv1.ChangeTriggerRequest) (*internalv1.
 // replace gives a trigger new settings and a new owner.
 func (s set) replace(t *internalv1.TriggerRecord, req *internalv1.ChangeTriggerRequest) error {
 	next := procedure.MergeSettings(s.tx, t.GetSettings(), req.GetSettings(), nil, originalSettings)
-	if !replaysWithoutBacklog(s.tx) {
+	if !predatesBacklog(s.tx) {
 		if err := cmp.Or(checkWatchable(t, req.GetWatchable()), keepSettings(t, next, s.tx.KeyState().Revision)); err != nil {
 			return err
 		}

@@ -29,7 +29,7 @@ import (
 //  5. A follower's estimate can be ahead of the leader's, whose clock may have stopped for longer. A follower therefore adopts
 //     the clock of each entry that it applies, even if that sets it back. If it is elected before it has applied all entries
 //     that it received, it falls back to the machine's clock before its first proposal (servedTime.elected, from
-//     machine.LevelOutageGrace on).
+//     feature level 11 on).
 //  6. After a restart or a snapshot, the estimate starts from the stored clock (Replica.load). That only loses time.
 //  7. The leadership check of step 4 is not atomic with the proposal. The entry of a leader that is deposed in between is dropped.
 //     It is not forwarded (engine.Gate), and the replica cannot become a candidate until Raft has the entry (shard.mayCampaign).

@@ -144,7 +144,7 @@ func rewindRisk(ctx context.Context, client api.AdminClient) string {
 	switch level := response.GetStatus().GetLevel(); {
 	case err != nil && connect.CodeOf(err) != connect.CodeUnimplemented, level >= machine.LevelHolders:
 		return ""
-	case level >= machine.LevelReconcile:
+	case level >= 10:
 		return freesLocks
 	default:
 		return freesLocks + ", and make stale fencing tokens, receipts and versions valid again"
