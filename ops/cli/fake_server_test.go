@@ -14,12 +14,16 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
 // serveFake serves one service over HTTP/1.1 and cleartext HTTP/2, and returns its URL.
 func serveFake(t *testing.T, handler http.Handler) string {
 	t.Helper()
-	server := httptest.NewUnstartedServer(handler)
+	mux := http.NewServeMux()
+	mux.Handle("/", handler)
+	mux.Handle(flotillav1connect.NewRateLimitServiceHandler(flotillav1connect.UnimplementedRateLimitServiceHandler{})) // for the version check
+	server := httptest.NewUnstartedServer(mux)
 	server.Config.Protocols = new(http.Protocols)
 	server.Config.Protocols.SetHTTP1(true)
 	server.Config.Protocols.SetUnencryptedHTTP2(true)

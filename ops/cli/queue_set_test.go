@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"net/http"
 	"strings"
 	"testing"
 
@@ -19,8 +18,6 @@ type racedQueue struct {
 	flotillav1connect.UnimplementedQueueServiceHandler
 	settings *flotillav1.QueueSettings
 	version  uint64
-	// unversioned, if set, makes the fake reject requests with if_version, as a cluster below feature level 9 does.
-	unversioned bool
 }
 
 func (q *racedQueue) GetQueue(context.Context, *flotillav1.GetQueueRequest) (*flotillav1.GetQueueResponse, error) {
@@ -32,9 +29,6 @@ func (q *racedQueue) GetQueue(context.Context, *flotillav1.GetQueueRequest) (*fl
 }
 
 func (q *racedQueue) SetQueue(_ context.Context, req *flotillav1.SetQueueRequest) (*flotillav1.SetQueueResponse, error) {
-	if req.IfVersion != nil && q.unversioned {
-		return nil, rejection(connect.CodeUnimplemented, flotillav1.Reason_REASON_UNIMPLEMENTED)
-	}
 	if req.IfVersion != nil && req.GetIfVersion() != q.version {
 		return nil, rejection(connect.CodeFailedPrecondition, flotillav1.Reason_REASON_VERSION_MISMATCH)
 	}
@@ -60,28 +54,12 @@ func TestQueueSetCommandKeepsAConcurrentChange(t *testing.T) {
 	require.EqualValues(t, 9, queue.settings.GetInFlightMax())
 }
 
-func TestQueueSetCommandWorksOnClustersWithoutConditionalUpdates(t *testing.T) {
-	t.Parallel()
-	(&racedQueue{unversioned: true}).setDeliveriesMax(t)
-}
-
-// noJobs is a server that supports tracked jobs, but has none.
-type noJobs struct {
-	flotillav1connect.UnimplementedJobServiceHandler
-}
-
-func (noJobs) ListJobs(context.Context, *flotillav1.ListJobsRequest) (*flotillav1.ListJobsResponse, error) {
-	return &flotillav1.ListJobsResponse{}, nil
-}
-
 func TestEveryQueueSettingCanBeSetAndShown(t *testing.T) {
 	t.Parallel()
 	fields := new(flotillav1.QueueSettings).ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
 		name, queue := string(fields.Get(i).Name()), &racedQueue{version: 1}
-		handler := http.NewServeMux()
-		handler.Handle(flotillav1connect.NewQueueServiceHandler(queue))
-		handler.Handle(flotillav1connect.NewJobServiceHandler(noJobs{}))
+		_, handler := flotillav1connect.NewQueueServiceHandler(queue)
 		server := " --api-key k --api-url " + serveFake(t, handler)
 		mustRunLine(t, "queue set mails --"+strings.ReplaceAll(name, "_", "-")+"=1"+server) // 1 is valid for every type
 		require.True(t, queue.settings.ProtoReflect().Has(fields.Get(i)), name)

@@ -74,7 +74,7 @@ func TestUpgradeStatusGivesAHintIfTheNodeIsTooOld(t *testing.T) {
 	t.Parallel()
 	code, _, stderr := runAdmin(t, adminv1connect.UnimplementedAdminServiceHandler{}, "upgrade status")
 	require.Equal(t, exit.Failed, code)
-	require.Contains(t, stderr, "--ops-url")
+	require.Contains(t, stderr, "0.5.0 or later")
 	code, _, stderr = runAdmin(t, &upgradingCluster{err: connect.NewError(connect.CodePermissionDenied, errors.New("denied"))}, "upgrade status")
 	require.Equal(t, exit.NotAllowed, code)
 	require.Equal(t, "flotilla: denied\n", stderr)

@@ -17,7 +17,7 @@ type AddOptions struct {
 	Fence              *Fence
 	RequestID          string
 	// TTL makes a key that this call creates expire after this time, rounded up to whole seconds. An existing key
-	// keeps its expiry time. Below feature level 11, the call fails with ErrUnimplemented.
+	// keeps its expiry time.
 	TTL time.Duration
 }
 
@@ -38,7 +38,7 @@ func (k *KV) Add(ctx context.Context, key string, delta int64, opts *AddOptions)
 	req.Namespace, req.RequestId = k.namespace, k.client.ids.or(opts.RequestID)
 	response := &flotillav1.AddResponse{}
 	if err := k.client.operate(ctx, k.namespace, req, response); err != nil {
-		return nil, explainUnsupported(req, err)
+		return nil, err
 	}
 	return addResult(response), nil
 }

@@ -2,8 +2,6 @@ package flotilla
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -99,18 +97,16 @@ type APIKeyInfo struct {
 func (c *Client) CreateAPIKey(ctx context.Context, spec APIKeySpec) (info APIKeyInfo, secret string, err error) {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
-	response, err := c.tenants.CreateAPIKey(ctx, &flotillav1.CreateAPIKeyRequest{
+	req := &flotillav1.CreateAPIKeyRequest{
 		Description: spec.Description, ExpireTime: timestampOf(spec.Expire), Permissions: spec.Permissions, AllowList: spec.AllowList,
 		Limits: spec.Limits.proto(),
-	})
+	}
+	if err := c.checkServerFor(ctx, req); err != nil {
+		return APIKeyInfo{}, "", err
+	}
+	response, err := c.tenants.CreateAPIKey(ctx, req)
 	if err != nil {
 		return APIKeyInfo{}, "", fromConnect(err)
-	}
-	if key := response.GetApiKey(); len(key.GetAllowList()) < len(spec.AllowList) {
-		return APIKeyInfo{}, "", fmt.Errorf("flotilla: the server's version ignored the allow-list: revoke the key %s", key.GetId())
-	}
-	if key := response.GetApiKey(); apiKeyLimits(key) != spec.Limits {
-		return APIKeyInfo{}, "", fmt.Errorf("flotilla: the server's version ignored the limits: revoke the key %s", key.GetId())
 	}
 	return apiKeyInfo(response.GetApiKey()), response.GetSecret(), nil
 }
@@ -119,12 +115,11 @@ func (c *Client) CreateAPIKey(ctx context.Context, spec APIKeySpec) (info APIKey
 func (c *Client) SetAPIKeyLimits(ctx context.Context, id string, limits APIKeyLimits) error {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
-	response, err := c.settings.UpdateAPIKey(ctx, &flotillav1.UpdateAPIKeyRequest{Id: id, Limits: limits.proto()})
-	if err != nil {
-		return fromConnect(err)
+	if err := c.checkServer(ctx, ""); err != nil {
+		return err
 	}
-	if apiKeyLimits(response.GetApiKey()) != limits {
-		return errors.New("flotilla: the server's version ignored the limits: upgrade the cluster")
+	if _, err := c.settings.UpdateAPIKey(ctx, &flotillav1.UpdateAPIKeyRequest{Id: id, Limits: limits.proto()}); err != nil {
+		return fromConnect(err)
 	}
 	return nil
 }

@@ -141,6 +141,9 @@ func (c *Client) operate(ctx context.Context, namespace string, request, respons
 }
 
 func (k *KV) operate(ctx context.Context, request, response proto.Message) error {
+	if err := k.client.checkServerFor(ctx, request); err != nil {
+		return err
+	}
 	packed, err := anypb.New(request)
 	if err != nil {
 		return err

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"connectrpc.com/connect"
 
@@ -15,6 +16,8 @@ import (
 
 // A Client accesses Flotilla on behalf of one tenant. It is safe for concurrent use.
 type Client struct {
+	serverChecked atomic.Bool // see checkServer
+
 	cfg          Config
 	endpoints    *endpoints
 	health       *health

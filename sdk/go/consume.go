@@ -13,8 +13,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"connectrpc.com/connect"
-
 	"github.com/flotillakv/flotilla/sdk/go/internal/pacing"
 )
 
@@ -64,7 +62,7 @@ func handlerBackoff(n int) time.Duration {
 }
 
 // Permanent wraps a handler's error so that the message is dead-lettered immediately, with the error as its
-// reason. See NackOptions.DeadLetter. If any node is too old to support this, the message is retried instead.
+// reason. See NackOptions.DeadLetter.
 func Permanent(err error) error {
 	if err == nil {
 		return nil
@@ -291,16 +289,14 @@ func (c *consumer) begin(ctx context.Context, m *Message) {
 			c.settle(ctx, context.WithoutCancel(working), m, m.Ack)
 			return
 		}
-		back := NackOptions{Delay: c.opts.Backoff(m.Deliveries)}
-		if retry, ok := errors.AsType[*retryAfterError](err); ok {
-			back.Delay = retry.delay
+		nack := NackOptions{Reason: err.Error(), DeadLetter: permanent}
+		if !permanent {
+			nack.Delay = c.opts.Backoff(m.Deliveries)
+			if retry, ok := errors.AsType[*retryAfterError](err); ok {
+				nack.Delay = retry.delay
+			}
 		}
-		explained := back
-		if permanent {
-			explained = NackOptions{DeadLetter: true}
-		}
-		explained.Reason = err.Error()
-		c.nack(ctx, context.WithoutCancel(working), m, explained, back)
+		c.settle(ctx, context.WithoutCancel(working), m, func(ctx context.Context) error { return m.NackWith(ctx, &nack) })
 	})
 }
 
@@ -308,18 +304,6 @@ func (c *consumer) begin(ctx context.Context, m *Message) {
 const settleSlack = 10 * time.Second
 
 var errNotSettled = errors.New("flotilla: the consumer stopped before it could settle the message, which may be redelivered")
-
-// nack nacks a message. It falls back to the plain options if the cluster's feature level does not support
-// opts.
-func (c *consumer) nack(receiving, ctx context.Context, m *Message, opts, plain NackOptions) {
-	c.settle(receiving, ctx, m, func(ctx context.Context) error {
-		err := m.NackWith(ctx, &opts)
-		if apiErr, ok := errors.AsType[*Error](err); ok && apiErr.Code == connect.CodeUnimplemented {
-			err = m.NackWith(ctx, &plain)
-		}
-		return err
-	})
-}
 
 // settle sends an ack or nack, retrying through outages. Visibility timers pause while the cluster is down, so
 // only the server knows whether the receipt is still valid. Retries end sooner during shutdown.

@@ -26,8 +26,6 @@ type oneJob struct {
 	flotillav1connect.UnimplementedQueueServiceHandler
 	flotillav1connect.UnimplementedWaitServiceHandler
 	visibility time.Duration
-	// older, if set, simulates an older server, which rejects nacks that have a reason.
-	older bool
 
 	mu              sync.Mutex
 	given           bool
@@ -51,9 +49,6 @@ func (j *oneJob) answer(request proto.Message) proto.Message {
 	defer j.mu.Unlock()
 	switch request := request.(type) {
 	case *flotillav1.NackMessagesRequest:
-		if j.older && (request.GetReason() != "" || request.GetDeadLetter()) {
-			return &flotillav1.NackMessagesResponse{Results: []*flotillav1.ReceiptResult{{Error: &flotillav1.Error{Code: uint32(connect.CodeUnimplemented)}}}}
-		}
 		j.returned++
 		return &flotillav1.NackMessagesResponse{Results: []*flotillav1.ReceiptResult{{}}}
 	case *flotillav1.ReceiveMessagesRequest:
@@ -154,12 +149,11 @@ func TestAcksAndNacksAreSentAfterAnOutage(t *testing.T) {
 		visibility, away, works time.Duration
 		refusing                http.Handler
 		fails                   error
-		lost, older             bool
+		lost                    bool
 	}{
 		"done while the server is away":           {away: 28 * time.Second, works: 4 * time.Second},
 		"done while the tenant is suspended":      {away: 28 * time.Second, works: 4 * time.Second, refusing: suspended},
 		"failed while the server is away":         {away: 28 * time.Second, works: 4 * time.Second, fails: context.Canceled},
-		"failed, and the server is older":         {works: time.Second, fails: flotilla.Permanent(context.Canceled), older: true},
 		"runs within a long visibility timeout":   {visibility: 10 * time.Minute, away: 9 * time.Minute, works: 9*time.Minute + time.Second},
 		"keeps running after a short outage":      {away: 25 * time.Second, works: time.Minute},
 		"ends when the queue's time is over":      {away: time.Hour, works: time.Minute, lost: true},
@@ -169,7 +163,7 @@ func TestAcksAndNacksAreSentAfterAnOutage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				server, mux := &oneJob{visibility: it.visibility, older: it.older}, http.NewServeMux()
+				server, mux := &oneJob{visibility: it.visibility}, http.NewServeMux()
 				mux.Handle(flotillav1connect.NewKVServiceHandler(server))
 				mux.Handle(flotillav1connect.NewQueueServiceHandler(server))
 				mux.Handle(flotillav1connect.NewWaitServiceHandler(server))

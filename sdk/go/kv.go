@@ -96,8 +96,7 @@ type PutOptions struct {
 	// Lease attaches the key to a lease.
 	Lease int64
 	// TTL makes the key expire after this time, rounded up to whole seconds. Each successful write
-	// resets the timer. It cannot be combined with Lease or KeepLease. Below feature level 11, a
-	// rejected put also resets the timer, and a transaction fails with ErrUnimplemented.
+	// resets the timer. It cannot be combined with Lease or KeepLease.
 	TTL time.Duration
 	// KeepValue changes only the TTL or lease; the value must be nil.
 	KeepValue bool
@@ -129,13 +128,6 @@ func (k *KV) Put(ctx context.Context, key string, value []byte, opts *PutOptions
 	req := putRequest(key, value, opts)
 	req.Namespace, req.RequestId = k.namespace, k.client.ids.or(opts.RequestID)
 	result, err := k.do(ctx, &flotillav1.Operation{Operation: &flotillav1.Operation_Put{Put: req}}, len(key)+len(value))
-	if opts.TTL != 0 && errors.Is(explainUnsupported(req, err), ErrUnimplemented) {
-		put, legacyErr := k.putOnLegacyLease(ctx, key, value, *opts, req.GetRequestId())
-		if e, ok := errors.AsType[*Error](legacyErr); ok && OutcomeUnknown(err) {
-			e.unknown = true // an earlier attempt may have reached a node at a higher level
-		}
-		return put, legacyErr
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -306,7 +298,7 @@ func (k *KV) do(ctx context.Context, op *flotillav1.Operation, bytes int) (*flot
 		return err
 	})
 	if err != nil {
-		return nil, clearUnknownIfRead(op, err)
+		return nil, k.explainRejection(ctx, op, clearUnknownIfRead(op, err))
 	}
 	if result.GetResult() == nil {
 		return nil, &Error{Message: fmt.Sprintf("the server returned no result for operation %d", result.GetId())}

@@ -11,6 +11,7 @@ import (
 
 	"connectrpc.com/connect"
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/types/known/anypb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
@@ -162,8 +163,9 @@ func TestTypedUpdateGivesUpAfterRepeatedConflicts(t *testing.T) {
 			if op.GetPut() != nil {
 				return refusal(connect.CodeFailedPrecondition, flotillav1.Reason_REASON_KEY_EXISTS, nil)
 			}
-			if op.GetCall() != nil { // an older server cannot tell whether the key had a lease
-				return refusal(connect.CodeInvalidArgument, flotillav1.Reason_REASON_INVALID_FIELD, map[string]string{"field": "call"})
+			if op.GetCall() != nil {
+				call, _ := anypb.New(&flotillav1.GetWithTTLResponse{})
+				return &flotillav1.OperationResult{Result: &flotillav1.OperationResult_Call{Call: call}}
 			}
 			return &flotillav1.OperationResult{Result: &flotillav1.OperationResult_Get{Get: &flotillav1.GetResponse{}}}
 		})

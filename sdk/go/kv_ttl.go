@@ -2,7 +2,6 @@ package flotilla
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -20,28 +19,23 @@ type TTLResult struct {
 	RemainingTTL time.Duration
 }
 
-// GetWithTTL reads a key and its remaining time. It returns ErrKeyNotFound if the key does not exist, and
-// ErrUnimplemented below feature level 12.
+// GetWithTTL reads a key and its remaining time. It returns ErrKeyNotFound if the key does not exist.
 func (k *KV) GetWithTTL(ctx context.Context, key string) (*TTLResult, error) {
 	response := &flotillav1.GetWithTTLResponse{}
-	if err := k.operateIfSupported(ctx, &flotillav1.GetWithTTLRequest{Namespace: k.namespace, Key: []byte(key)}, response); err != nil {
+	if err := k.operate(ctx, &flotillav1.GetWithTTLRequest{Namespace: k.namespace, Key: []byte(key)}, response); err != nil {
 		return nil, err
 	}
 	return ttlResult(key, response.GetKv(), response.GetRemainingTtl())
 }
 
-// checkHadNoLease returns ErrKeyNotFound if a missing key had a TTL or a lease. Older servers cannot tell.
+// checkHadNoLease returns ErrKeyNotFound if a missing key had a TTL or a lease. A 0.5.0 server cannot tell.
 func (k *KV) checkHadNoLease(ctx context.Context, key string) error {
 	response := &flotillav1.GetWithTTLResponse{}
-	err := k.operateIfSupported(ctx, &flotillav1.GetWithTTLRequest{Namespace: k.namespace, Key: []byte(key)}, response)
-	switch {
-	case response.GetHadLease():
+	err := k.operate(ctx, &flotillav1.GetWithTTLRequest{Namespace: k.namespace, Key: []byte(key)}, response)
+	if response.GetHadLease() {
 		return fmt.Errorf("%w: it had a TTL or a lease, so set a TTL or use Put to create it again", notFound(key))
-	case errors.Is(err, ErrUnimplemented):
-		return nil
-	default:
-		return err
 	}
+	return err
 }
 
 // ExtendTTLOptions configures KV.ExtendTTL.
@@ -61,7 +55,7 @@ func (k *KV) ExtendTTL(ctx context.Context, key string, opts *ExtendTTLOptions) 
 		req.Ttl = durationpb.New(opts.TTL)
 	}
 	response := &flotillav1.ExtendTTLResponse{}
-	if err := k.operateIfSupported(ctx, req, response); err != nil {
+	if err := k.operate(ctx, req, response); err != nil {
 		return nil, err
 	}
 	return ttlResult(key, response.GetKv(), response.GetRemainingTtl())
@@ -75,8 +69,7 @@ type TTLOptions struct {
 }
 
 // SetTTL makes a key expire after ttl, rounded up to whole seconds, in place of its current TTL or lease. It is a
-// write that keeps the value. It returns ErrKeyNotFound if the key does not exist, and ErrUnimplemented below
-// feature level 11.
+// write that keeps the value. It returns ErrKeyNotFound if the key does not exist.
 func (k *KV) SetTTL(ctx context.Context, key string, ttl time.Duration, opts *TTLOptions) (*PutResult, error) {
 	if ttl <= 0 {
 		return nil, invalid("ttl", "must be positive")
@@ -90,15 +83,8 @@ func (k *KV) RemoveTTL(ctx context.Context, key string, opts *TTLOptions) (*PutR
 	return k.replaceTTL(ctx, key, 0, orZero(opts))
 }
 
-// replaceTTL avoids Put, whose fallback for older servers renews the TTL even if the write is rejected.
 func (k *KV) replaceTTL(ctx context.Context, key string, ttl time.Duration, opts *TTLOptions) (*PutResult, error) {
-	req := putRequest(key, nil, &PutOptions{KeepValue: true, TTL: ttl, IfRevision: opts.IfRevision, Fence: opts.Fence})
-	req.Namespace, req.RequestId = k.namespace, k.client.ids.or(opts.RequestID)
-	result, err := k.do(ctx, &flotillav1.Operation{Operation: &flotillav1.Operation_Put{Put: req}}, len(key))
-	if err != nil {
-		return nil, explainUnsupported(req, err)
-	}
-	return putResult(result.GetPut()), nil
+	return k.Put(ctx, key, nil, &PutOptions{KeepValue: true, TTL: ttl, IfRevision: opts.IfRevision, Fence: opts.Fence, RequestID: opts.RequestID})
 }
 
 func ttlResult(key string, kv *flotillav1.KeyValue, remaining *durationpb.Duration) (*TTLResult, error) {

@@ -111,10 +111,7 @@ func responseConfigError(u *url.URL, response *http.Response) *configError {
 	case strings.HasPrefix(kind, "application/grpc") && status < http.StatusInternalServerError, status == http.StatusUnsupportedMediaType:
 		return &configError{message: fmt.Sprintf("the server at %s supports only gRPC and is not the Flotilla API (%s): this may be the etcd or peer port; the default API port is 7700", u.Host, response.Status)}
 	case (status == http.StatusNotFound || status == http.StatusMethodNotAllowed) && !isRPCError(response):
-		if feature := newerServiceAt(u.Path); feature != "" {
-			return &configError{code: connect.CodeUnimplemented, message: fmt.Sprintf("the server at %s does not support %s (%s); upgrade the cluster, or check the URL", u.Host, feature, response.Status)}
-		}
-		return &configError{code: connect.CodeUnimplemented, message: fmt.Sprintf("the server at %s has no Flotilla API at this path (%s); is the URL correct?%s", u.Host, response.Status, pathAdvice(u))}
+		return &configError{code: connect.CodeUnimplemented, message: fmt.Sprintf("the server at %s has no Flotilla API at this path (%s), and %s; is the URL correct?%s", u.Host, response.Status, serverRequirement, pathAdvice(u))}
 	case kind == "application/json" || strings.HasPrefix(kind, "application/connect+"):
 		return nil // Connect can handle this response
 	case status < http.StatusMultipleChoices:

@@ -40,6 +40,7 @@ func TestQueueUpdateKeepsUnknownSettings(t *testing.T) {
 	}
 	mux := http.NewServeMux()
 	mux.Handle(flotillav1connect.NewQueueServiceHandler(newer))
+	mux.Handle(flotillav1connect.NewKVServiceHandler(flotillav1connect.UnimplementedKVServiceHandler{})) // for the version check
 	server := httptest.NewServer(mux)
 	defer server.Close()
 	client, err := flotilla.New(flotilla.Config{URL: server.URL, APIKey: "flk_test", HTTPClient: server.Client()})

@@ -139,9 +139,6 @@ func (q *Queue) Send(ctx context.Context, body []byte, opts *SendOptions) (*Send
 		if err != nil {
 			return nil, err
 		}
-		if opts.Replace && opts.DedupID == "" && results[0].GetDuplicate() { // the server ignored the field
-			return nil, unsupported(&Error{}, "replacing messages")
-		}
 		return sendResult(results[0])
 	}
 	one := &sending{message: message, done: make(chan struct{})}

@@ -7,7 +7,6 @@ import (
 	"math"
 	"time"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -129,11 +128,6 @@ func (q *Queue) set(ctx context.Context, settings QueueSettings, current *flotil
 	if err := settings.check(); err != nil {
 		return err
 	}
-	if settings.JobRetention != 0 {
-		if err := q.requireJobs(ctx); err != nil {
-			return err
-		}
-	}
 	req := &flotillav1.SetQueueRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Settings: settings.proto()}
 	if current != nil {
 		req.IfVersion = new(current.GetVersion())
@@ -147,8 +141,7 @@ func (q *Queue) set(ctx context.Context, settings QueueSettings, current *flotil
 const updateAttemptsMax = 100
 
 // Update changes some settings of the queue, and never undoes a concurrent change. It calls change with the current settings, and again
-// if they have changed meanwhile. It returns ErrVersionMismatch after 100 attempts. Below feature level 9 queues have no versions,
-// so the last write wins.
+// if they have changed meanwhile. It returns ErrVersionMismatch after 100 attempts.
 func (q *Queue) Update(ctx context.Context, change func(*QueueSettings)) error {
 	for attempt := 1; ; attempt++ {
 		current, err := readWithRetry(ctx, q.client, &flotillav1.GetQueueRequest{Namespace: q.namespace, Queue: q.name}, q.client.queues.GetQueue)
@@ -158,9 +151,6 @@ func (q *Queue) Update(ctx context.Context, change func(*QueueSettings)) error {
 		settings := queueInfo(current.GetQueue()).Settings
 		change(&settings)
 		err = q.set(ctx, settings, current)
-		if rejected, ok := errors.AsType[*Error](err); ok && rejected.Code == connect.CodeUnimplemented {
-			return q.Set(ctx, settings)
-		}
 		if !errors.Is(err, ErrVersionMismatch) || attempt == updateAttemptsMax {
 			return err
 		}
@@ -196,9 +186,6 @@ func (q *Queue) PeekDelayed(ctx context.Context, limit int) ([]*MessageInfo, err
 	}
 	messages := make([]*MessageInfo, len(response.GetMessages()))
 	for i, m := range response.GetMessages() {
-		if m.GetDueAt() == nil { // the server ignored the field, and returned ready messages
-			return nil, &Error{Code: connect.CodeUnimplemented, Message: "this server version cannot list delayed messages"}
-		}
 		messages[i] = &MessageInfo{Message: *q.message(m, time.Time{}), State: MessageDelayed, DueAt: m.GetDueAt().AsTime()}
 	}
 	return messages, nil

@@ -43,7 +43,7 @@ func (l RateLimit) proto(name string, cost uint32) *flotillav1.RateLimit {
 
 // A RateLimiter applies one limit to any number of named buckets, which all clients of the namespace share. A bucket
 // starts full, and does not have to be created. From feature level 13, a name has a separate bucket for each period.
-// A RateLimiter is safe for concurrent use. Below feature level 12, its calls fail with ErrUnimplemented.
+// A RateLimiter is safe for concurrent use.
 type RateLimiter struct {
 	kv    *KV
 	limit RateLimit
@@ -119,7 +119,7 @@ func (l *RateLimiter) Check(ctx context.Context, name string, opts *BucketOption
 		Namespace: l.kv.namespace, RequestId: l.kv.client.ids.or(opts.RequestID), Limit: l.limit.proto(name, opts.Cost), Fence: opts.Fence.proto(),
 	}
 	response := &flotillav1.CheckRateLimitResponse{}
-	if err := l.kv.operateIfSupported(ctx, req, response); err != nil {
+	if err := l.kv.operate(ctx, req, response); err != nil {
 		if failOpen && l.limit.isValid(name, opts.Cost) {
 			return l.decideLocally(check, err)
 		}
@@ -160,7 +160,7 @@ func (l *RateLimiter) decideLocally(check bucketCheck, err error) (*RateLimitRes
 func (l *RateLimiter) Get(ctx context.Context, name string, opts *BucketOptions) (*RateLimitResult, error) {
 	req := &flotillav1.GetRateLimitRequest{Namespace: l.kv.namespace, Limit: l.limit.proto(name, orZero(opts).Cost)}
 	response := &flotillav1.GetRateLimitResponse{}
-	if err := l.kv.operateIfSupported(ctx, req, response); err != nil {
+	if err := l.kv.operate(ctx, req, response); err != nil {
 		return nil, err
 	}
 	return rateLimitResult(response.GetResult()), nil
@@ -174,7 +174,7 @@ func (l *RateLimiter) Refund(ctx context.Context, name string, opts *BucketOptio
 		Namespace: l.kv.namespace, RequestId: l.kv.client.ids.or(opts.RequestID), Limit: l.limit.proto(name, opts.Cost), Fence: opts.Fence.proto(),
 	}
 	response := &flotillav1.RefundRateLimitResponse{}
-	if err := l.kv.operateIfSupported(ctx, req, response); err != nil {
+	if err := l.kv.operate(ctx, req, response); err != nil {
 		return nil, err
 	}
 	return rateLimitResult(response.GetResult()), nil
@@ -185,11 +185,11 @@ func (l *RateLimiter) Reset(ctx context.Context, name string, opts *BucketOption
 	opts = orZero(opts)
 	defer l.kv.client.denials.forget(l.bucket(name))
 	req := &flotillav1.ResetRateLimitRequest{Namespace: l.kv.namespace, RequestId: l.kv.client.ids.or(opts.RequestID), Name: name, Fence: opts.Fence.proto()}
-	return l.kv.operateIfSupported(ctx, req, nil)
+	return l.kv.operate(ctx, req, nil)
 }
 
 // IfRateLimit is true if a bucket has enough tokens for the cost, which defaults to 1. The tokens are taken only if
-// all conditions are true and the transaction commits. See TxnResult.RateLimits. It requires feature level 12.
+// all conditions are true and the transaction commits. See TxnResult.RateLimits.
 func IfRateLimit(name string, limit RateLimit, cost uint32) Condition {
 	return Condition{&flotillav1.Compare{Subject: &flotillav1.Compare_RateLimit{RateLimit: limit.proto(name, cost)}}}
 }

@@ -130,6 +130,9 @@ func callWithRetry[Req, Res any](ctx context.Context, c *Client, req Req, call f
 func try[Req, Res any](ctx context.Context, c *Client, req Req, call func(context.Context, Req) (Res, error), reads bool) (response Res, err error) {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
+	if err := c.checkServerFor(ctx, req); err != nil {
+		return response, err
+	}
 	tracker := attemptTracker{all: c.endpoints}
 	namespace, deadline := namespaceOf(req), c.deadline(ctx)
 	send := func(ctx context.Context, index int) (Res, error) {

@@ -55,7 +55,7 @@ func IfValue(key string, relation Relation, value []byte) Condition {
 }
 
 // IfNumber compares a counter's value as a number, which is 0 for a missing key. The transaction fails with
-// ErrNotANumber if the value is not an integer. It requires feature level 12.
+// ErrNotANumber if the value is not an integer.
 func IfNumber(key string, relation Relation, number int64) Condition {
 	c := condition(key, relation)
 	c.Target = &flotillav1.Compare_Number{Number: number}
@@ -174,7 +174,7 @@ func OpReleaseLock(lock *Lock) Op {
 	return op
 }
 
-// OpResign is like OpReleaseLock for a leadership. It requires feature level 12.
+// OpResign is like OpReleaseLock for a leadership.
 func OpResign(leadership *Leadership) Op { return OpReleaseLock(&Lock{claim: leadership.claim}) }
 
 // OpReleaseFence is like OpReleaseLock for a lock or leadership that another process holds.
@@ -299,10 +299,13 @@ func (k *KV) Txn(ctx context.Context, txn Txn) (*TxnResult, error) {
 	if writes(req) {
 		req.RequestId = k.client.ids.or(txn.RequestID)
 	}
+	if err := k.client.checkServerFor(ctx, req); err != nil {
+		return nil, err
+	}
 	defer txn.leaving()()
 	result, err := k.do(ctx, &flotillav1.Operation{Operation: &flotillav1.Operation_Txn{Txn: req}}, bytes)
 	if err != nil {
-		return nil, explainUnsupported(req, err)
+		return nil, err
 	}
 	txn.complete(ctx, result.GetTxn())
 	return txnResult(result.GetTxn()), nil

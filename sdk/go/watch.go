@@ -18,7 +18,7 @@ type Event struct {
 	// Deleted is true if the key was deleted, by a client or because its lease ended.
 	Deleted bool
 	// Expired is true if the key was deleted because its TTL or lease expired. It is false if a client deleted the key
-	// or revoked its lease, and below feature level 12.
+	// or revoked its lease.
 	Expired bool
 	// KV is the new version. For a deletion, only Key and ModRevision are set.
 	KV *KeyValue

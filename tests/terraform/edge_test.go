@@ -1,20 +1,13 @@
 package terraform
 
 import (
-	"bytes"
-	"io"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
-	"path"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"google.golang.org/protobuf/proto"
-
-	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
-	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
 func TestNewAPIKeyInheritsTheIPAllowListOfTheKeyThatTerraformUses(t *testing.T) {
@@ -128,22 +121,16 @@ func TestDestroyKeepsANamespaceIfTheAPIKeyCannotReadItsContents(t *testing.T) {
 	}
 }
 
-func TestProviderReportsWhenAnOlderServerIgnoresASecuritySetting(t *testing.T) {
+func TestProviderSendsNoSecuritySettingToAnOldServer(t *testing.T) {
 	w := newWorkspace(t)
-	// A proxy simulates an older server by replacing the provider's requests with these. They lack the allow-list and deletion protection
-	// fields.
-	decoded := map[string]proto.Message{
-		"CreateAPIKey":     &flotillav1.CreateAPIKeyRequest{Description: "unrestricted"},
-		"CreateNamespaces": &flotillav1.CreateNamespacesRequest{Names: []string{"a"}},
-		"CreateTenants":    &adminv1.CreateTenantsRequest{Tenants: []*adminv1.NewTenant{{Name: "a"}}},
-	}
+	// A proxy simulates an older server, which lacks the services that were added in 0.5.0.
 	for variable, node := range map[string]string{"FLOTILLA_API_URL=": w.node.Info.APIURL, "FLOTILLA_OPS_URL=": w.node.Info.OpsURL} {
 		target, err := url.Parse(node)
 		require.NoError(t, err)
 		proxy := httptest.NewServer(&httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
 			r.SetURL(target)
-			if body, _ := proto.Marshal(decoded[path.Base(r.In.URL.Path)]); len(body) > 0 {
-				r.Out.Body, r.Out.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
+			if strings.Contains(r.In.URL.Path, "RateLimitService") || strings.Contains(r.In.URL.Path, "MasterKeyService") {
+				r.Out.URL.Path = "/unknown"
 			}
 		}})
 		t.Cleanup(proxy.Close)
@@ -159,12 +146,8 @@ func TestProviderReportsWhenAnOlderServerIgnoresASecuritySetting(t *testing.T) {
 			name                = "a"
 			deletion_protection = true
 		}`)
-	warnings, problems, err := w.tofu("apply", "-auto-approve")
+	_, problems, err := w.tofu("apply", "-auto-approve")
 	require.Error(t, err)
-	require.Contains(t, problems, "does not support allow_list")
-	require.NotContains(t, w.cli("key list"), "unrestricted")
-	require.Equal(t, 2, strings.Count(warnings, "without deletion protection"))
-	require.Equal(t, map[string]string{
-		"flotilla_api_key.a": "create", "flotilla_tenant.a": "deletion_protection", "flotilla_namespace.a": "deletion_protection",
-	}, w.plan())
+	require.Equal(t, 3, strings.Count(problems, "0.5.0"), problems)
+	require.Equal(t, map[string]string{"flotilla_api_key.a": "create", "flotilla_tenant.a": "create", "flotilla_namespace.a": "create"}, w.plan())
 }

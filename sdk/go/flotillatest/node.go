@@ -123,7 +123,7 @@ func (n *Node) command(cfg Config) *exec.Cmd {
 	// The node must neither use the developer's settings nor become the default target of their CLI.
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(variable string) bool { return strings.HasPrefix(variable, "FLOTILLA_") })
 	cmd.Env = append(cmd.Env, "HOME="+n.dir, "XDG_CONFIG_HOME="+n.dir, "APPDATA="+n.dir)
-	cmd.Env = append(cmd.Env, "FLOTILLA_STOP_ON_EOF=true") // an older binary would reject the flag
+	cmd.Env = append(cmd.Env, "FLOTILLA_STOP_ON_EOF=true")
 	cmd.SysProcAttr = processAttributes()
 	cmd.WaitDelay = time.Second // a wrapper script may leave a child that keeps the output open
 	return cmd

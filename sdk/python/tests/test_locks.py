@@ -4,10 +4,8 @@ import os
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from unittest import mock
 
 import flotilla
-from flotilla._http import Http
 
 from .rig import PATIENCE, SHORT_TTL, Case, eventually
 
@@ -35,19 +33,6 @@ class Locks(Case):
         self.assertTrue(named.process)
         self.assertEqual((hidden.host, hidden.pid, hidden.process), ("", 0, ""))
         self.assertRegex(hidden.credential, "^key:")
-
-    def test_process_info_is_omitted_for_an_older_server(self):
-        call = Http.call
-
-        async def older(http, rpc, body, *rest, **options):
-            # GetLock has no "process" field, so the server returns the same unknown-field error as an older server
-            # would.
-            if '"process"' in body:
-                rpc, body = "LockService/GetLock", '{"process":{}}'
-            return await call(http, rpc, body, *rest, **options)
-
-        with mock.patch.object(Http, "call", older), self.client.locks.acquire("reports"):
-            self.assertEqual(self.client.locks.get("reports").holders[0].pid, 0)
 
     def test_renewals_keep_a_lock_held_beyond_its_ttl(self):
         with self.client.locks.acquire("reports", ttl=SHORT_TTL) as lock:

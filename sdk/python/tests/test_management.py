@@ -7,7 +7,6 @@ from unittest import mock
 
 import flotilla
 from flotilla import Permission, QueueSettings, Rollout, txn
-from flotilla._http import Http
 
 from .rig import Case, eventually
 
@@ -52,23 +51,6 @@ class Queues(Case):
         self.connect(line.url).queue("mails").update(lambda now: replace(now, in_flight_max=now.in_flight_max + 1))
         self.assertIsNone(line.lose_answer_to)
         self.assertEqual(self.client.queue("mails").info().settings.in_flight_max, 1)
-
-    def test_a_queue_can_be_updated_on_a_cluster_that_does_not_version_queue_settings(self):
-        send, mails = Http.call, self.client.queue("mails")
-        rejections = (
-            flotilla.FlotillaError("requires feature level 9", "UNIMPLEMENTED"),
-            flotilla.InvalidError('(line 1:9): unknown field "ifVersion"', "INVALID_FIELD"),
-        )
-        for rejection in rejections:
-
-            async def older(http, rpc, body, *rest):
-                if '"ifVersion"' in body:
-                    raise rejection
-                return await send(http, rpc, body, *rest)
-
-            with mock.patch.object(Http, "call", older):
-                mails.update(lambda now: replace(now, in_flight_max=now.in_flight_max + 1))
-        self.assertEqual(mails.info().settings.in_flight_max, 2)
 
     def test_deleting_a_queue_removes_its_messages_and_settings(self):
         mails = self.client.queue("mails")

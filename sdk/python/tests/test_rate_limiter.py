@@ -1,12 +1,11 @@
-"""Rate limiters: cached denials, failing open and older servers. The shared scenarios test the token buckets."""
+"""Rate limiters: cached denials and failing open. The shared scenarios test the token buckets."""
 
 import asyncio
-from collections.abc import Callable
 from datetime import timedelta
 from unittest import mock
 
 import flotilla
-from flotilla import AccessError, Fence, FlotillaError, InvalidError, QuotaError, UnavailableError, txn
+from flotilla import AccessError, Fence, FlotillaError, InvalidError, QuotaError, UnavailableError
 from flotilla._http import Http
 from flotilla._wire import Json, error_of_call
 
@@ -112,19 +111,6 @@ class Failures(Case):
         for error in quota("rate_limit_buckets_max"), quota("failed_logins_per_minute"), denied, older:
             with mock.patch.object(Http, "call", side_effect=error):
                 self.assertRaises(FlotillaError, limiter.check, "a")
-
-    def test_an_older_server_causes_an_unimplemented_error(self) -> None:
-        def check(error: FlotillaError, call: Callable[[], object]) -> None:
-            with mock.patch.object(Http, "call", side_effect=error), self.refused(FlotillaError, "UNIMPLEMENTED"):
-                call()
-
-        kv, limiter = self.client.kv, self.client.rate_limiter(1)
-        for call in kv.get_with_ttl, kv.extend_ttl, limiter.check, limiter.get, limiter.refund, limiter.reset:
-            for body in None, UNKNOWN_SERVICE:
-                check(error_of_call(404, body), lambda: call("a"))
-        for field, condition in ("number", txn.Key("a").number < 1), ("rateLimit", limiter.condition("a")):
-            error = error_of_call(400, {"code": "invalid_argument", "message": f'unknown field "{field}"'})
-            check(error, lambda: self.client.transaction(when=[condition]))
 
     def test_a_retried_transaction_with_only_a_rate_limit_condition_takes_tokens_once(self) -> None:
         relay, limiter = self.relay(), self.client.rate_limiter(1, HOUR, burst=3)

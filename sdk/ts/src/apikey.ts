@@ -92,10 +92,3 @@ export function limitsMessage(limits: ApiKeyLimits): Record<keyof ApiKeyLimits, 
   const { requestsPerSecond = 0, bytesPerSecond = 0, connectionsMax = 0 } = limits;
   return { requestsPerSecond: BigInt(requestsPerSecond), bytesPerSecond: BigInt(bytesPerSecond), connectionsMax: BigInt(connectionsMax) };
 }
-
-/** Throws if an older server has stored the key without the requested limits. */
-export function checkLimitsStored(limits: ApiKeyLimits | undefined, key: APIKey | undefined): void {
-  if (key?.limits === undefined && Object.values(limits ?? {}).some(Boolean)) {
-    throw new Error(`the server's version ignored the limits: upgrade the cluster, or revoke the key ${key?.id}`);
-  }
-}

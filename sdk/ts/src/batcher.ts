@@ -2,7 +2,6 @@ import { create } from "@bufbuild/protobuf";
 import type { Transport } from "@connectrpc/connect";
 import { invalid } from "./errors.js";
 import { BatchRequestSchema, KVService, type OperationResult, OperationSchema } from "./gen/flotilla/v1/kv_pb.js";
-import { rejectsJsonTtl, ttlUnsupported } from "./kv-ttl.js";
 import { type Call, PendingOperation } from "./pending-operation.js";
 
 /** The server's request limits, with a margin for overhead. */
@@ -98,10 +97,10 @@ export class Batcher implements Backlog {
       });
     } catch (error) {
       for (const one of sent) {
-        if (!rejectsJsonTtl(error) && !cannotEncodeCall(error)) {
+        if (!cannotEncodeCall(error)) {
           one.fail(error);
         } else if (sent.length === 1) {
-          one.fail(rejectsJsonTtl(error) ? ttlUnsupported() : invalid(String(error)));
+          one.fail(invalid(String(error)));
         } else if (!one.over) {
           await this.#send([one]); // the error does not say which operations caused it
         }

@@ -21,7 +21,7 @@ export type Change =
       /** The key as text. */
       readonly key: string;
       readonly entry?: never;
-      /** True if the key's TTL or lease expired. Unset if a client deleted the key or revoked its lease, and below feature level 12. */
+      /** True if the key's TTL or lease expired. Unset if a client deleted the key or revoked its lease. */
       readonly expired?: boolean;
       /** The previous entry, if the `previous` option was set. */
       readonly previous: Entry | undefined;

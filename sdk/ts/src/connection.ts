@@ -9,13 +9,14 @@ import type { Caller, CallOptions } from "./call.js";
 import type { ClientProcess } from "./client-process.js";
 import type { Denials } from "./denials.js";
 import { Endpoints, type Routed } from "./endpoints.js";
-import { closed, FlotillaError, fromCall, invalid, unsupported } from "./errors.js";
+import { closed, type FlotillaError, fromCall, invalid } from "./errors.js";
 import { BatchRequestSchema, KVService, type Operation, type OperationResult, OperationSchema } from "./gen/flotilla/v1/kv_pb.js";
 import { type ClientState, Health } from "./health.js";
 import type { LeaseRenewer } from "./lease-renewer.js";
 import { requestIds } from "./request-id.js";
 import { Retries } from "./retry.js";
 import { RetryLoop } from "./retry-loop.js";
+import { needsServerCheck, ServerCheck } from "./server-version.js";
 import { msOf } from "./time.js";
 import type { WaitChannel } from "./waits.js";
 import { WatchMux } from "./watch-mux.js";
@@ -79,6 +80,7 @@ export class Connection implements Caller {
   readonly #retries: Retries;
   /** False once the transport has failed to encode a call in a batch. */
   #batchesCalls = true;
+  readonly #serverCheck = new ServerCheck((namespace, options) => this.call(KVService.method.getWithTTL, { namespace }, options));
 
   constructor(transports: readonly Transport[], timeoutMs: number, extras: Extras = {}) {
     const { openStreams, openWaits, traceparent = () => undefined, onStateChange } = extras;
@@ -164,6 +166,9 @@ export class Connection implements Caller {
     };
     const changes = method.idempotency !== noSideEffects;
     const { namespace = "", requestId, wait } = request as Routing;
+    if (!this.#serverCheck.passed && needsServerCheck(request)) {
+      await this.#serverCheck.run(namespace, options);
+    }
     const repeatable = !changes || Boolean(requestId) || method.name === "KeepAlive";
     const call: Routed<MessageShape<O>> = { namespace, changes, repeatable, waitMs: msOf(wait), send };
     const once = !repeatable && !harmlessToRepeat.test(method.name);
@@ -183,7 +188,14 @@ export class Connection implements Caller {
     const send = (node: number, signal: AbortSignal, leftMs: number) =>
       (this.#batchers[node] as Batcher).add({ operation, traceParent }, bytes, signal, leftMs);
     const encode = () => toBinary(OperationSchema, create(OperationSchema, { operation }));
-    return this.#retry(options, { namespace, changes, repeatable: !changes || Boolean(requestId), isEmpty, send }, encode);
+    if (!this.#serverCheck.passed && needsServerCheck(operation.value)) {
+      await this.#serverCheck.run(namespace, options);
+    }
+    try {
+      return await this.#retry(options, { namespace, changes, repeatable: !changes || Boolean(requestId), isEmpty, send }, encode);
+    } catch (error) {
+      throw await this.#serverCheck.explain(error, !changes && operation.case !== "txn", namespace, options);
+    }
   }
 
   /** Like `unary`, but batched like `operate`. Use it only for calls that do not wait. For `isEmpty`, see `Routed`. */
@@ -196,7 +208,11 @@ export class Connection implements Caller {
     if (!this.#batchesCalls) {
       return this.unary(method, input, options);
     }
-    const value = encoded(() => anyPack(method.input, create(method.input, input)));
+    const request = encoded(() => create(method.input, input));
+    const value = encoded(() => anyPack(method.input, request));
+    if (!this.#serverCheck.passed && needsServerCheck(request)) {
+      await this.#serverCheck.run((request as Routing).namespace ?? "", options);
+    }
     const changes = method.idempotency !== noSideEffects;
     const unpack = (result: OperationResult["result"]) => {
       const response = result.case === "call" ? anyUnpack(result.value, method.output) : undefined;
@@ -209,9 +225,6 @@ export class Connection implements Caller {
     try {
       return unpack(await this.operate({ case: "call", value }, value.value.length, options, changes, input as Routing, empty));
     } catch (error) {
-      if (error instanceof FlotillaError && error.metadata["field"] === "call") {
-        throw unsupported(method.name, error.outcomeUnknown);
-      }
       if (!cannotEncodeCall(error)) {
         throw error;
       }

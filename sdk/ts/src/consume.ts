@@ -262,15 +262,8 @@ class Consumer {
   #nackAfter(message: Message, error: unknown): (options: SettleOptions) => Promise<void> {
     const reason = reasonOf(error);
     const delayMs = delaysOf(error).retryMs ?? (this.#options.backoffMs ?? handlerBackoffMs)(message.deliveries);
-    const back = { delayMs };
-    const nackOptions = isPermanent(error) ? { reason, deadLetter: true } : { reason, ...back };
-    return (options) =>
-      message.nack({ ...options, ...nackOptions }).catch((failure: unknown) => {
-        if (fromCall(failure).reason !== "UNIMPLEMENTED") {
-          throw failure;
-        }
-        return message.nack({ ...options, ...back }); // older servers do not accept a reason
-      });
+    const nackOptions = isPermanent(error) ? { reason, deadLetter: true } : { reason, delayMs };
+    return (options) => message.nack({ ...options, ...nackOptions });
   }
 
   /** Retries an ack or nack across outages until the server accepts it or rejects the receipt. */

@@ -196,6 +196,9 @@ export function fromCall(error: unknown): FlotillaError {
   if (connectError.cause instanceof FlotillaError) {
     return connectError.cause; // raised by the client, for example for a missing credential
   }
+  if (/^unmarshal message.*unknown field/.test(connectError.rawMessage)) {
+    return serverTooOld(false); // a custom transport uses JSON, in which all versions reject the fields that they lack
+  }
   const info = connectError.findDetails(ErrorInfoSchema)[0];
   if (info) {
     return ofInfo(connectError.rawMessage, info, error);
@@ -221,9 +224,11 @@ export function invalid(message: string, field?: string, cause?: unknown): Floti
   });
 }
 
-/** @internal Creates the error for a feature that the server is too old to support. */
-export function unsupported(feature: string, outcomeUnknown: boolean): FlotillaError {
-  return make(`this server version does not support ${feature}: upgrade the cluster`, { reason: "UNIMPLEMENTED", outcomeUnknown });
+const serverRequirement = "this client needs a server of 0.5.0 or later";
+
+/** @internal Creates the error for a call that the server is too old to serve. */
+export function serverTooOld(outcomeUnknown: boolean): FlotillaError {
+  return make(`the server is too old: ${serverRequirement}`, { reason: "UNIMPLEMENTED", outcomeUnknown });
 }
 
 /** @internal */
@@ -261,7 +266,7 @@ function misconfigurationAdvice(error: ConnectError): string | undefined {
   switch (error.code) {
     case Code.Unimplemented:
     case Code.NotFound:
-      return wrongUrlAdvice;
+      return `${wrongUrlAdvice} (if the URL is correct, ${serverRequirement})`;
     case Code.Unauthenticated:
     case Code.PermissionDenied:
       return "a proxy or another intermediary rejected the call";

@@ -1,8 +1,7 @@
-import { Code, ConnectError } from "@connectrpc/connect";
 import { anySignal } from "./abort.js";
 import type { CallOptions } from "./call.js";
 import type { Connection } from "./connection.js";
-import { FlotillaError, invalid, unsupported } from "./errors.js";
+import { FlotillaError, invalid } from "./errors.js";
 import { JobService } from "./gen/flotilla/v1/job_pb.js";
 import { isFinished, JobError, type JobInfo, type JobState, jobInfo, stateNumber } from "./job-info.js";
 import { after, durationOf } from "./time.js";
@@ -48,16 +47,6 @@ export class JobLookup {
   async get(ref: JobRef, options: CallOptions): Promise<JobInfo> {
     const request = { ...this.#scope, ...identify(ref) };
     return jobInfo((await this.#connection.unary(JobService.method.getJob, request, options)).job);
-  }
-
-  /** Fails on an older server, which would accept `jobRetentionMs` and ignore it. */
-  async requireSupport(options: CallOptions): Promise<void> {
-    try {
-      await this.#connection.unary(JobService.method.listJobs, { ...this.#scope, state: stateNumber("expired"), limit: 1 }, options);
-    } catch (error) {
-      const cause = error instanceof FlotillaError && error.final ? error.cause : undefined;
-      throw cause instanceof ConnectError && cause.code === Code.Unimplemented ? unsupported("tracked jobs", false) : error;
-    }
   }
 
   /** Like `get`, but fails if the job's message has been deleted. */

@@ -63,8 +63,7 @@ export type PutOptions = ChangeOptions &
       }
     | {
         /**
-         * Deletes the key after this time, rounded up to whole seconds. Each successful write restarts the timer. Below
-         * feature level 11, a rejected write also restarts it.
+         * Deletes the key after this time, rounded up to whole seconds. Each successful write restarts the timer.
          */
         readonly ttlMs: number;
         readonly lease?: never;
@@ -91,7 +90,7 @@ export type AddOptions = Omit<ChangeOptions, "previous"> &
   Condition & {
     /**
      * If this creates the key, deletes it after this time, rounded up to whole seconds. An existing key keeps its
-     * expiry time. Fails with `UNIMPLEMENTED` below feature level 11.
+     * expiry time.
      */
     readonly ttlMs?: number;
   };

@@ -4,14 +4,13 @@ import type { CallOptions } from "./call.js";
 import type { Change, ChangeBatch } from "./change.js";
 import type { Connection } from "./connection.js";
 import { Entry, type EntryWithTtl } from "./entry.js";
-import { FlotillaError, withOutcome } from "./errors.js";
+import { FlotillaError } from "./errors.js";
 import {
   AddRequestSchema,
   DeleteRequestSchema,
   type DeleteResponse,
   GetRequestSchema,
   KVService,
-  type PutRequest,
   PutRequestSchema,
   RangeRequestSchema,
   type RangeResponse,
@@ -28,8 +27,7 @@ import {
   type ReadOptions,
   rangeRequest,
 } from "./kv-options.js";
-import { entryWithTtl, explainTtl, keyFields } from "./kv-ttl.js";
-import { legacyLease } from "./legacy-lease.js";
+import { entryWithTtl, keyFields } from "./kv-ttl.js";
 import { Live, type LiveOptions } from "./live.js";
 import { durationOf } from "./time.js";
 import { type WatchOptions, watch, watchBatches } from "./watch.js";
@@ -62,28 +60,21 @@ export class KV {
     return result.case === "get" && result.value.kv ? new Entry(result.value.kv) : undefined;
   }
 
-  /** Reads a key and its remaining time. Returns `undefined` if it does not exist. Requires feature level 12. */
+  /** Reads a key and its remaining time. Returns `undefined` if it does not exist. */
   async getWithTtl(key: Data, options: CallOptions = {}): Promise<EntryWithTtl | undefined> {
     const request = { namespace: this.#namespace, key: encode(key) };
     return entryWithTtl(await this.#connection.call(KVService.method.getWithTTL, request, options));
   }
 
-  /** @internal Reports whether a missing key had a TTL or a lease. Older servers cannot tell. */
+  /** @internal Reports whether a missing key had a TTL or a lease. A 0.5.0 server cannot tell. */
   async hadLease(key: Data, options: CallOptions): Promise<boolean> {
-    try {
-      return (await this.#connection.call(KVService.method.getWithTTL, { namespace: this.#namespace, key: encode(key) }, options)).hadLease;
-    } catch (error) {
-      if (error instanceof FlotillaError && error.reason === "UNIMPLEMENTED") {
-        return false;
-      }
-      throw error;
-    }
+    return (await this.#connection.call(KVService.method.getWithTTL, { namespace: this.#namespace, key: encode(key) }, options)).hadLease;
   }
 
   /**
    * Reads a key and restarts its TTL, as a sliding session needs. Returns `undefined` if the key does not exist. It
    * never shortens the remaining time, changes the revision or notifies watches. A key without a TTL of its own is
-   * only read. Requires the `read` and `write` permissions, and feature level 12.
+   * only read. Requires the `read` and `write` permissions.
    */
   async extendTtl(key: Data, options: ExtendTtlOptions = {}): Promise<EntryWithTtl | undefined> {
     const request = {
@@ -142,41 +133,19 @@ export class KV {
   }
 
   async #put(key: Data, content: { value: Uint8Array } | { ignoreValue: true }, options: PutOptions) {
-    const { ttlMs } = options;
     const request = create(PutRequestSchema, {
       namespace: this.#namespace,
       requestId: options.requestId ?? this.#connection.requestId(),
-      ...keyFields(key, ttlMs),
+      ...keyFields(key, options.ttlMs),
       ...content,
       lease: options.lease ?? 0n,
       prevKv: options.previous ?? false,
       ignoreLease: options.keepLease ?? false,
       ...conditions(options),
     });
-    const send = (put: PutRequest) => this.#connection.operate({ case: "put", value: put }, key.length + put.value.length, options);
-    const result = await (ttlMs === undefined ? send(request) : this.#putWithTtl(request, ttlMs, options, send));
+    const result = await this.#connection.operate({ case: "put", value: request }, key.length + request.value.length, options);
     const response = result.case === "put" ? result.value : undefined;
     return { revision: response?.revision ?? 0n, previous: response?.prevKv && new Entry(response.prevKv) };
-  }
-
-  /** Sends a put with a TTL. If the cluster is too old for that, attaches the key to a separately granted lease. */
-  async #putWithTtl<T>(request: PutRequest, ttlMs: number, options: PutOptions, send: (put: PutRequest) => Promise<T>): Promise<T> {
-    try {
-      return await send(request);
-    } catch (error) {
-      const rejection = explainTtl(request, error);
-      if (!(rejection instanceof FlotillaError && rejection.reason === "UNIMPLEMENTED")) {
-        throw error;
-      }
-      const { requestId: _, ...call } = options; // the ID belongs to the put, not to the grant
-      try {
-        const lease = await legacyLease(this.#connection, this.#namespace, request.ttlKey, ttlMs, call);
-        return await send({ ...request, key: request.ttlKey, lease, ttlKey: new Uint8Array(), ttl: undefined });
-      } catch (failure) {
-        // An earlier attempt may have reached a node at a higher level.
-        throw rejection.outcomeUnknown && failure instanceof FlotillaError ? withOutcome(failure, true) : failure;
-      }
-    }
   }
 
   /**
@@ -200,9 +169,7 @@ export class KV {
       delta: BigInt(delta),
       ...conditions(options),
     });
-    const { revision, value } = await this.#connection.call(KVService.method.add, request, options).catch((error: unknown) => {
-      throw explainTtl(request, error);
-    });
+    const { revision, value } = await this.#connection.call(KVService.method.add, request, options);
     return { revision, value };
   }
 

@@ -6,7 +6,7 @@ import { background, equalJitter, exponential, pause } from "./time.js";
 
 /** The delay before a claim is monitored for loss. Most claims are released sooner, and need no extra request. */
 const firstMs = 100;
-/** The maximum delay before monitoring resumes after a rejection, or if the server is too old to support it. */
+/** The maximum delay before monitoring resumes after a rejection. */
 const pauseMaxMs = 60_000;
 
 /**

@@ -1,10 +1,10 @@
 import { create } from "@bufbuild/protobuf";
-import { timestampDate, timestampFromDate } from "@bufbuild/protobuf/wkt";
+import { type Timestamp, timestampDate, timestampFromDate } from "@bufbuild/protobuf/wkt";
 import { type Data, decode, encodeStatus, parse } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import type { Connection } from "./connection.js";
 import { type ConsumeOptions, consume } from "./consume.js";
-import { FlotillaError, fromMessage, unsupported } from "./errors.js";
+import { FlotillaError, fromMessage } from "./errors.js";
 import type { Error as ErrorMessage } from "./gen/flotilla/v1/error_pb.js";
 import {
   QueueService,
@@ -127,9 +127,6 @@ export class Queue {
     if (outcome === undefined || outcome.error !== undefined) {
       throw outcome?.error ?? new Error("the server returned no result for the message");
     }
-    if (options.replace && !options.dedupId && outcome.duplicate) {
-      throw unsupported("replacing messages", false); // the server ignored the field
-    }
     return outcome;
   }
 
@@ -241,13 +238,11 @@ export class Queue {
   ): Promise<MessageInfo[]> {
     const request = { namespace: this.namespace, queue: this.name, limit: options.max ?? 0, delayed: true };
     const { messages } = await this.#connection.unary(QueueService.method.peekMessages, request, options);
-    return messages.map((message) => {
-      if (message.dueAt === undefined) {
-        // The server ignored the field, and returned ready messages.
-        throw FlotillaError.of("this server version cannot list delayed messages", { reason: "UNIMPLEMENTED", final: true });
-      }
-      return { message: new StoredMessage(message), state: "delayed", dueAt: timestampDate(message.dueAt) };
-    });
+    return messages.map((message) => ({
+      message: new StoredMessage(message),
+      state: "delayed",
+      dueAt: timestampDate(message.dueAt as Timestamp),
+    }));
   }
 
   /**
@@ -401,16 +396,13 @@ export class Queue {
   /** Replaces all settings of the queue. Omitted settings are reset to their defaults. To keep them, use `update`. */
   async set(settings: QueueSettings, options: CallOptions = {}): Promise<void> {
     const request = { ...this.#change(undefined), settings: queueSettings(settings) };
-    if (settings.jobRetentionMs) {
-      await this.#jobs.requireSupport(options);
-    }
     await this.#connection.unary(QueueService.method.setQueue, request, options);
   }
 
   /**
    * Changes some settings without undoing a concurrent change. `change` receives the current settings and returns the
    * new settings. It is called again if they have changed meanwhile. After 100 attempts, the call fails with
-   * `VERSION_MISMATCH`. Below feature level 9, queues have no versions, so the last write wins.
+   * `VERSION_MISMATCH`.
    *
    * ```ts
    * await client.queue("mails").update((settings) => ({ ...settings, inFlightMax: 5 }));
@@ -423,17 +415,11 @@ export class Queue {
       const updated = create(QueueSettingsSchema, queueSettings(settings));
       updated.$unknown = current.queue?.settings?.$unknown ?? []; // settings that only a newer server knows
       const request = { ...this.#change(undefined), settings: updated, ifVersion: current.version };
-      if (settings.jobRetentionMs) {
-        await this.#jobs.requireSupport(options);
-      }
       try {
         await this.#connection.unary(QueueService.method.setQueue, request, options);
         return;
       } catch (error) {
         const reason = error instanceof FlotillaError && error.reason;
-        if (reason === "UNIMPLEMENTED") {
-          return this.set(settings, options);
-        }
         if (reason !== "VERSION_MISMATCH" || attempt === updateAttemptsMax) {
           throw error;
         }

@@ -39,7 +39,7 @@ export type RateLimitCallOptions = Omit<ChangeOptions, "previous">;
  * ```
  *
  * `get` requires the `read` permission on the name, and the other calls require `write`. For `check` and `condition`,
- * `rate-limit-check` is enough. All require feature level 12.
+ * `rate-limit-check` is enough.
  */
 export class RateLimiter {
   readonly #connection: Connection;

@@ -41,7 +41,7 @@ export type If = {
     | {
         /**
          * The value as an integer, as `add` stores it. A missing key counts as 0. Any other value fails the transaction
-         * with `NOT_A_NUMBER`. Requires feature level 12.
+         * with `NOT_A_NUMBER`.
          */
         readonly number: number | bigint;
       }
@@ -103,7 +103,7 @@ export type Step =
       readonly lease?: bigint;
       /** Keeps the key's lease, or its TTL and deadline. */
       readonly keepLease?: boolean;
-      /** Deletes the key after this time, rounded up to whole seconds. Fails with `UNIMPLEMENTED` below feature level 11. */
+      /** Deletes the key after this time, rounded up to whole seconds. */
       readonly ttlMs?: number;
     } & Condition &
       Previous)
@@ -114,7 +114,7 @@ export type Step =
       readonly delta: number | bigint;
       /**
        * If this creates the key, deletes it after this time, rounded up to whole seconds. An existing key keeps its
-       * expiry time. Fails with `UNIMPLEMENTED` below feature level 11.
+       * expiry time.
        */
       readonly ttlMs?: number;
     } & Condition)

@@ -8,15 +8,7 @@ import {
   type SetAllowListOptions,
   type SettingOptions,
 } from "./account.js";
-import {
-  type ApiKeyInfo,
-  type ApiKeyLimits,
-  type ApiKeyOptions,
-  apiKeyInfo,
-  checkLimitsStored,
-  limitsMessage,
-  type RotateOptions,
-} from "./apikey.js";
+import { type ApiKeyInfo, type ApiKeyLimits, type ApiKeyOptions, apiKeyInfo, limitsMessage, type RotateOptions } from "./apikey.js";
 import type { CallOptions } from "./call.js";
 import type { Connection } from "./connection.js";
 import { AuthService } from "./gen/flotilla/v1/auth_pb.js";
@@ -111,17 +103,12 @@ export class Tenant {
       ...(expires && { expireTime: timestampFromDate(expires) }),
     };
     const response = await this.#connection.unary(TenantService.method.createAPIKey, request, options);
-    if (allowList.length > 0 && response.apiKey?.allowList.length === 0) {
-      throw new Error(`the server's version ignored the allow-list: revoke the key ${response.apiKey.id}`);
-    }
-    checkLimitsStored(limits, response.apiKey);
     return { id: response.apiKey?.id ?? "", secret: response.secret };
   }
 
   /** Replaces all of an API key's limits. They take effect within two seconds, including on open streams. */
   async setApiKeyLimits(id: string, limits: ApiKeyLimits, options: CallOptions = {}): Promise<void> {
-    const { apiKey } = await this.#connection.unary(SettingsService.method.updateAPIKey, { id, limits: limitsMessage(limits) }, options);
-    checkLimitsStored(limits, apiKey);
+    await this.#connection.unary(SettingsService.method.updateAPIKey, { id, limits: limitsMessage(limits) }, options);
   }
 
   /** Lists the API keys, sorted by ID. */

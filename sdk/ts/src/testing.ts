@@ -58,7 +58,7 @@ export class DevNode {
     const program = options.program ?? process.env["FLOTILLA_PROGRAM"] ?? "flotilla";
     const dir = options.dataDir ?? (await mkdtemp(join(tmpdir(), "flotilla-")));
     const free = ["--listen-api", "127.0.0.1:0", "--listen-ops", "127.0.0.1:0", "--listen-etcd", "127.0.0.1:0"];
-    // The node's standard input closes even if this process is killed. An older binary would reject the flag.
+    // The node's standard input closes even if this process is killed.
     const env = { ...process.env, FLOTILLA_STOP_ON_EOF: "true" };
     const plan = options.plan ? ["--plan", options.plan] : [];
     const child = spawn(program, ["dev", "--data-dir", dir, ...free, ...plan, ...(options.flags ?? [])], { env });

@@ -5,7 +5,6 @@ import type { CallOptions } from "./call.js";
 import type { Claim } from "./claim.js";
 import { type Connection, encoded } from "./connection.js";
 import { Entry } from "./entry.js";
-import { FlotillaError, unsupported } from "./errors.js";
 import {
   Compare_Relation,
   type CompareSchema,
@@ -15,7 +14,6 @@ import {
   TxnRequestSchema,
   type TxnResponse,
 } from "./gen/flotilla/v1/kv_pb.js";
-import { explainTtl } from "./kv-ttl.js";
 import { Message, testReceipt } from "./message.js";
 import { type SendResult, sendResult } from "./queue.js";
 import { limitMessage, type RateLimitCondition, type RateLimitResult, rateLimitResult } from "./rate-limit.js";
@@ -68,11 +66,7 @@ export async function transact(
   const requestId = writes(transaction) ? (transaction.requestId ?? connection.requestId()) : "";
   const value = create(TxnRequestSchema, { ...requestOf(transaction, namespace), namespace, requestId });
   const run = async () => {
-    const result = await connection
-      .operate({ case: "txn", value }, encoded(() => toBinary(TxnRequestSchema, value)).length, options)
-      .catch((error: unknown) => {
-        throw explainCondition(explainTtl(value, error));
-      });
+    const result = await connection.operate({ case: "txn", value }, encoded(() => toBinary(TxnRequestSchema, value)).length, options);
     const txnResponse = result.value as TxnResponse;
     fillIn(transaction, txnResponse);
     const cleanups = markSettled(transaction, txnResponse);
@@ -82,13 +76,6 @@ export async function transact(
     return resultOf(txnResponse);
   };
   return releasedBy(transaction).reduce((action, claim) => () => claim.whileReleasing(action), run)();
-}
-
-/** Converts an older server's rejection of a condition to `UNIMPLEMENTED`. Such a server sees no subject or no target in it. */
-function explainCondition(error: unknown): unknown {
-  return error instanceof FlotillaError && /compare\[\d+\]\.(subject|target)$/.test(error.metadata["field"] ?? "")
-    ? unsupported("numeric comparisons or rate limits", error.outcomeUnknown)
-    : error;
 }
 
 /** Returns the locks that a transaction may release. */

@@ -198,18 +198,6 @@ it("waits for a push handler's job result over the fetch transport, and retries 
   assert.ok(polls > 1);
 });
 
-it("rejects jobRetentionMs if the server is too old to support tracked jobs", async () => {
-  const transport = createConnectTransport({
-    baseUrl: node.url,
-    fetch: async (url) => (String(url).includes("JobService") ? new Response("404 page not found", { status: 404 }) : Response.json({})),
-  });
-  using older = createClient({ transport, serverless: true });
-  await older.queue("jobs").set({ retentionMs: hourMs });
-  await assert.rejects(older.queue("jobs").set({ jobRetentionMs: hourMs }), /does not support tracked jobs/);
-  const updating = older.queue("jobs").update(() => ({ jobRetentionMs: hourMs }));
-  await assert.rejects(updating, /does not support tracked jobs/);
-});
-
 it("rejects tracked jobs in the in-memory client, and suggests DevNode", async () => {
   using memory = createMemoryClient();
   const [queue, expected] = [memory.queue("jobs"), { reason: "UNIMPLEMENTED", message: /start a DevNode/ }];

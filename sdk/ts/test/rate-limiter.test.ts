@@ -191,17 +191,3 @@ describe("failing open", () => {
     });
   }
 });
-
-it("throws UNIMPLEMENTED if the server is too old for rate limits", async (t) => {
-  const { own, respond } = intercepted(t);
-  const limiter = own.rateLimiter(hourly);
-  const calls = {
-    call: () => limiter.check("a"),
-    "compare[0].subject": () => own.transaction({ if: [limiter.condition("a")] }),
-    "compare[0].target": () => own.transaction({ if: [{ key: "a", number: 1 }] }),
-  };
-  for (const [field, call] of Object.entries(calls)) {
-    respond.mockImplementation(() => Promise.reject(new FlotillaError("rejected", { reason: "INVALID_FIELD", metadata: { field } })));
-    await refused(call(), "UNIMPLEMENTED");
-  }
-});

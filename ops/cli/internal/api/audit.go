@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -87,11 +86,7 @@ func (c AuditClient) Page(ctx context.Context, req *adminv1.ListAuditRequest) (*
 
 func (c AuditClient) page(ctx context.Context, req *adminv1.ListAuditRequest) (*adminv1.ListAuditResponse, error) {
 	if !c.Own() {
-		page, err := c.admin.ListAudit(ctx, req)
-		if err == nil {
-			page.Entries = slices.DeleteFunc(page.Entries, func(e *adminv1.AuditEntry) bool { return !matchesNewerFilters(req, e) })
-		}
-		return page, err
+		return c.admin.ListAudit(ctx, req)
 	}
 	own, err := c.settings.ListAudit(ctx, &flotillav1.ListAuditRequest{
 		StartTime: req.GetStartTime(), EndTime: req.GetEndTime(), Actor: req.GetActor(), Act: req.GetAct(), Subject: req.GetSubject(),
@@ -105,11 +100,4 @@ func (c AuditClient) page(ctx context.Context, req *adminv1.ListAuditRequest) (*
 		})
 	}
 	return page, err
-}
-
-// matchesNewerFilters applies the filters that 0.2.0 nodes ignore.
-func matchesNewerFilters(req *adminv1.ListAuditRequest, e *adminv1.AuditEntry) bool {
-	return (req.GetSubject() == "" || e.GetSubject() == req.GetSubject()) &&
-		strings.Contains(strings.ToLower(e.GetAct()), strings.ToLower(req.GetAct())) &&
-		(req.GetEndTime() == nil || e.GetTime().AsTime().Before(req.GetEndTime().AsTime()))
 }

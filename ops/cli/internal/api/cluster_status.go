@@ -17,6 +17,7 @@ import (
 
 	"github.com/flotillakv/flotilla/internal/quorum"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/clients/serverversion"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 )
@@ -171,7 +172,7 @@ func getAnonymousStatus(ctx context.Context, at endpoint) (*adminv1.GetStatusRes
 	}
 	status := &adminv1.GetStatusResponse{}
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(body, status); err != nil || status.GetVerdict() == "" {
-		return nil, fmt.Errorf("%s returned no cluster status (%s): set --ops-url to the ops port of a node that supports feature level 12", at.url, response.Status)
+		return nil, fmt.Errorf("%s returned no cluster status (%s): set --ops-url to the ops port; %s", at.url, response.Status, serverversion.Requirement)
 	}
 	return status, nil
 }

@@ -7,6 +7,7 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/clients/serverversion"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -25,16 +26,16 @@ func clientAt[C any](at endpoint, create constructor[C]) C {
 }
 
 // newEndpoint fails over between a comma-separated list of base URLs.
-func newEndpoint(urls string, trusted *tls.Config, credential string, dial term.DialFunc) (endpoint, error) {
+func newEndpoint(port serverversion.Port, urls string, trusted *tls.Config, credential string, dial term.DialFunc) (endpoint, error) {
 	client := newHTTPClient(trusted, dial)
 	url, transport, err := WithFailover(urls, client.http.Transport)
 	client.http.Transport = transport
-	return endpoint{client, url, []connect.ClientOption{connect.WithInterceptors(Bearer(credential))}}, err
+	return endpoint{client, url, []connect.ClientOption{connect.WithInterceptors(Bearer(credential), serverversion.Interceptor(client, url, port))}}, err
 }
 
 // tenantEndpoint returns the API ports of the nodes in cfg.
 func tenantEndpoint(cfg flotilla.Config) (endpoint, error) {
-	return newEndpoint(strings.Join(cfg.URLs, ","), cfg.TLS, cfg.APIKey, cfg.DialContext)
+	return newEndpoint(serverversion.API, strings.Join(cfg.URLs, ","), cfg.TLS, cfg.APIKey, cfg.DialContext)
 }
 
 // adminEndpoint returns the ops ports in a comma-separated list.
@@ -43,7 +44,7 @@ func adminEndpoint(urls, caFile, token string, dial term.DialFunc) (endpoint, er
 	if err != nil {
 		return endpoint{}, err
 	}
-	at, err := newEndpoint(urls, trusted, token, dial)
+	at, err := newEndpoint(serverversion.Ops, urls, trusted, token, dial)
 	at.options = append(at.options, connect.WithAcceptCompression("gzip", nil, nil)) // compression would dominate the cost of a backup on the node
 	return at, err
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/flotillakv/flotilla/ops/cli/internal/lossy"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/clients/serverversion"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -141,7 +142,7 @@ func Describe(err error) string {
 	case strings.Contains(text, "malformed HTTP response \"\\x15\\x03"):
 		text += ": the port uses TLS, so the URL must start with https://"
 	case text == "404 Not Found":
-		text += ": the node's version does not support this command, or the URL is wrong"
+		text += ": the server is too old, or the URL is wrong: " + serverversion.Requirement
 	}
 	if flotilla.OutcomeUnknown(err) {
 		text += " (the write may have been applied)"

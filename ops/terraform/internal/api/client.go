@@ -15,6 +15,7 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/flotillakv/flotilla/internal/textfile"
+	"github.com/flotillakv/flotilla/ops/clients/serverversion"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
@@ -76,11 +77,11 @@ func New(cfg Config) (*Client, error) {
 }
 
 func newClient(cfg Config, transport http.RoundTripper) (*Client, error) {
-	tenant, err := newEndpoint(transport, "api_url", cfg.APIURL, "api_key", cfg.APIKey)
+	tenant, err := newEndpoint(transport, serverversion.API, "api_url", cfg.APIURL, "api_key", cfg.APIKey)
 	if err != nil {
 		return nil, err
 	}
-	ops, err := newEndpoint(transport, "ops_url", cfg.OpsURL, "operator_token", cfg.OperatorToken)
+	ops, err := newEndpoint(transport, serverversion.Ops, "ops_url", cfg.OpsURL, "operator_token", cfg.OperatorToken)
 	if err != nil {
 		return nil, err
 	}
@@ -103,9 +104,9 @@ func newClient(cfg Config, transport http.RoundTripper) (*Client, error) {
 	}, nil
 }
 
-// bind creates a service's client. The endpoint replaces the base URL in each request.
+// bind creates a service's client.
 func bind[C any](e *endpoint, create func(connect.HTTPClient, string, ...connect.ClientOption) C) C {
-	return create(e, "http://flotilla.invalid", connect.WithInterceptors(connect.UnaryInterceptorFunc(retry)), connect.WithReadMaxBytes(responseBytesMax))
+	return create(e, placeholderURL, connect.WithInterceptors(connect.UnaryInterceptorFunc(retry), e.versionCheck), connect.WithReadMaxBytes(responseBytesMax))
 }
 
 // loadCA returns nil, which selects the system's authorities, if there is no file.

@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 
 	"connectrpc.com/connect"
+
+	"github.com/flotillakv/flotilla/ops/clients/serverversion"
 )
 
 // Variable returns the environment variable for a provider argument. The CLI reads the same variables.
@@ -18,18 +20,23 @@ func Variable(argument string) string { return "FLOTILLA_" + strings.ToUpper(arg
 // TrimSecret removes a byte order mark and the final newline, which Terraform's file function keeps.
 func TrimSecret(secret string) string { return strings.TrimSpace(strings.TrimPrefix(secret, "\ufeff")) }
 
+// placeholderURL is the base URL of all clients. The endpoint replaces it in each request.
+const placeholderURL = "http://flotilla.invalid"
+
 // endpoint is the API port or the ops port of a cluster. It moves to the next node when one fails.
 type endpoint struct {
-	transport  http.RoundTripper
-	nodes      []*url.URL
-	current    atomic.Uint64
-	credential string
+	transport    http.RoundTripper
+	nodes        []*url.URL
+	current      atomic.Uint64
+	credential   string
+	versionCheck connect.Interceptor
 	// missing is the name of a required argument that is not set.
 	missing string
 }
 
-func newEndpoint(transport http.RoundTripper, urlArgument, urls, credentialArgument, credential string) (*endpoint, error) {
+func newEndpoint(transport http.RoundTripper, port serverversion.Port, urlArgument, urls, credentialArgument, credential string) (*endpoint, error) {
 	e := &endpoint{transport: transport, credential: TrimSecret(credential)}
+	e.versionCheck = serverversion.Interceptor(e, placeholderURL, port)
 	for text := range strings.FieldsSeq(strings.ReplaceAll(urls, ",", " ")) {
 		node, err := url.Parse(strings.TrimRight(text, "/") + "/")
 		if err != nil || node.Host == "" || node.Scheme != "http" && node.Scheme != "https" {

@@ -175,14 +175,9 @@ func (k *apiKey) create(ctx context.Context, c *api.Client) (err error) {
 	}
 	k.ID, k.Secret = created.GetApiKey().GetId(), created.GetSecret()
 	k.AWSAccessKeyID, k.AWSSecretAccessKey = created.GetAws().GetAccessKeyId(), created.GetAws().GetSecretAccessKey()
-	if err := k.checkLimitsStored(created.GetApiKey()); err != nil {
-		return errors.Join(err, k.revoke(ctx, c))
-	}
 	switch stored := created.GetApiKey().GetAllowList(); {
 	case k.AllowList == nil: // unknown in the plan
 		k.AllowList = stringSet(stored)
-	case len(stored) < len(k.AllowList):
-		return errors.Join(errors.New("the server's version does not support allow_list: upgrade the cluster"), k.revoke(ctx, c))
 	case len(stored) > len(k.AllowList):
 		return errors.Join(errors.New("allow_list cannot be empty, because the provider's API key has an allow-list: omit it to inherit that list"), k.revoke(ctx, c))
 	}
@@ -192,13 +187,11 @@ func (k *apiKey) create(ctx context.Context, c *api.Client) (err error) {
 func (k *apiKey) update(ctx context.Context, c *api.Client, prior *apiKey) (err error) {
 	if k.Description != prior.Description || !proto.Equal(k.limits(), prior.limits()) {
 		req := &flotillav1.UpdateAPIKeyRequest{Id: k.ID, Description: &k.Description, Limits: k.limits()}
-		var updated interface{ GetApiKey() *flotillav1.APIKey }
 		if !k.Tenant.IsNull() {
-			updated, err = c.SettingsAdmin.UpdateAPIKey(ctx, &adminv1.UpdateAPIKeyRequest{Tenant: k.Tenant.ValueString(), Key: req})
+			_, err = c.SettingsAdmin.UpdateAPIKey(ctx, &adminv1.UpdateAPIKeyRequest{Tenant: k.Tenant.ValueString(), Key: req})
 		} else {
-			updated, err = c.Settings.UpdateAPIKey(ctx, req)
+			_, err = c.Settings.UpdateAPIKey(ctx, req)
 		}
-		err = cmp.Or(err, k.checkLimitsStored(updated.GetApiKey()))
 	}
 	if err != nil || slices.Equal(stringSet(k.AllowList), stringSet(prior.AllowList)) {
 		return err

@@ -1,15 +1,12 @@
 package provider
 
 import (
-	"errors"
-
 	"github.com/hashicorp/terraform-plugin-framework-validators/int64validator"
 	"github.com/hashicorp/terraform-plugin-framework/resource/schema"
 	"github.com/hashicorp/terraform-plugin-framework/schema/validator"
 	"github.com/hashicorp/terraform-plugin-framework/types"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/tenancy"
 )
 
 // keyLimitArgument rejects 0, which would be read back as null.
@@ -34,11 +31,4 @@ func (k *apiKey) readLimits(stored *flotillav1.APIKeyLimits) {
 		return types.Int64Value(int64(limit))
 	}
 	k.RequestsPerSecond, k.BytesPerSecond, k.ConnectionsMax = of(stored.GetRequestsPerSecond()), of(stored.GetBytesPerSecond()), of(stored.GetConnectionsMax())
-}
-
-func (k *apiKey) checkLimitsStored(stored *flotillav1.APIKey) error {
-	if stored.GetLimits() == nil && tenancy.ParseKeyLimits("", k.limits()) != nil {
-		return errors.New("the server's version does not support limits on API keys: upgrade the cluster")
-	}
-	return nil
 }

@@ -11,11 +11,10 @@ import (
 
 // These errors are for cases that the API does not report.
 var (
-	errNotFound    = errors.New("it does not exist")
-	errExists      = errors.New("it already exists")
-	errChanged     = errors.New("it was changed after the plan")
-	errRotated     = errors.New("the key was rotated outside Terraform")
-	errUnprotected = errors.New("the server's version ignored deletion_protection: upgrade the cluster, and apply again")
+	errNotFound = errors.New("it does not exist")
+	errExists   = errors.New("it already exists")
+	errChanged  = errors.New("it was changed after the plan")
+	errRotated  = errors.New("the key was rotated outside Terraform")
 )
 
 // protectedError is for an object whose deletion the cluster would reject.

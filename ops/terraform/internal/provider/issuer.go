@@ -126,9 +126,6 @@ func (i *issuer) read(ctx context.Context, c *api.Client) error {
 }
 
 func (i *issuer) create(ctx context.Context, c *api.Client) error {
-	if err := requireAbsent(ctx, c, *i); err != nil { // older servers ignore the version
-		return err
-	}
 	return i.update(ctx, c, &issuer{})
 }
 

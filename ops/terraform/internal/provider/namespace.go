@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"strings"
 
-	"connectrpc.com/connect"
 	"github.com/hashicorp/terraform-plugin-framework/resource/schema"
 	"google.golang.org/protobuf/proto"
 
@@ -77,10 +76,7 @@ func (n *namespace) read(ctx context.Context, c *api.Client) error {
 }
 
 func (n *namespace) create(ctx context.Context, c *api.Client) error {
-	created, err := c.Tenant.CreateNamespaces(ctx, &flotillav1.CreateNamespacesRequest{Names: []string{n.Name}, DeletionProtection: n.DeletionProtection})
-	if list := created.GetNamespaces(); len(list) > 0 && list[0].GetDeletionProtection() != n.DeletionProtection {
-		return errUnprotected
-	}
+	_, err := c.Tenant.CreateNamespaces(ctx, &flotillav1.CreateNamespacesRequest{Names: []string{n.Name}, DeletionProtection: n.DeletionProtection})
 	return err
 }
 
@@ -131,9 +127,7 @@ func (n *namespace) contents(ctx context.Context, c *api.Client) (kinds []string
 	groups, err := c.WorkGroups.ListWorkGroups(ctx, &flotillav1.ListWorkGroupsRequest{Namespace: n.Name, Limit: 1})
 	note("work groups", len(groups.GetGroups()) > 0, err)
 	triggers, err := c.Triggers.ListTriggers(ctx, &flotillav1.ListTriggersRequest{Namespace: n.Name})
-	if connect.CodeOf(err) != connect.CodeUnimplemented { // an older cluster has no triggers
-		note("triggers", len(triggers.GetTriggers()) > 0, err)
-	}
+	note("triggers", len(triggers.GetTriggers()) > 0, err)
 	return kinds, firstErr
 }
 

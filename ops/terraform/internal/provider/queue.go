@@ -132,7 +132,7 @@ func (q *queue) update(ctx context.Context, c *api.Client, prior *queue) error {
 }
 
 func (q *queue) delete(ctx context.Context, c *api.Client) error {
-	// IfEmpty makes the check atomic, but older servers ignore it.
+	// IfEmpty makes the check atomic. This one provides the count and the advice for the error message.
 	got, err := q.get(ctx, c)
 	if err != nil {
 		return err

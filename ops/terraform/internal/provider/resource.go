@@ -199,9 +199,6 @@ func (r *managed[M, P]) Create(ctx context.Context, req resource.CreateRequest, 
 	switch err := m.create(ctx, r.client); {
 	case errors.Is(err, errExists), api.HasReason(err, flotillav1.Reason_REASON_ALREADY_EXISTS, flotillav1.Reason_REASON_VERSION_MISMATCH):
 		resp.Diagnostics.AddError("Cannot create "+r.name, "It already exists, and was not changed. Import it, or choose another name.")
-	case errors.Is(err, errUnprotected): // an error would taint the object, and the next apply would destroy it
-		resp.Diagnostics.AddWarning("Created "+r.name+" without deletion protection", err.Error())
-		resp.Diagnostics.Append(resp.State.Set(ctx, m)...)
 	case err != nil:
 		resp.Diagnostics.AddError("Cannot create "+r.name, explain(err))
 	default:

@@ -194,9 +194,6 @@ func (t *tenant) create(ctx context.Context, c *api.Client) error {
 		return errors.New(failure.GetMessage())
 	}
 	t.APIKey, t.Number, t.Version = result.GetSecret(), result.GetTenant().GetNumber(), result.GetTenant().GetLimitsVersion()
-	if result.GetTenant().GetDeletionProtection() != t.DeletionProtection {
-		return errUnprotected
-	}
 	return nil
 }
 

@@ -455,7 +455,7 @@ class KV(Facade, of=AsyncKV):
         return run(self._inner.get(key, revision=revision, serializable=serializable))
 
     def get_with_ttl(self, key: Data) -> EntryWithTTL | None:
-        """Return a key's entry with its remaining time, or None. Requires feature level 12."""
+        """Return a key's entry with its remaining time, or None."""
         return run(self._inner.get_with_ttl(key))
 
     def extend_ttl(
@@ -464,7 +464,7 @@ class KV(Facade, of=AsyncKV):
         """Restart a key's TTL and return its entry, or None. `ttl` defaults to the key's current TTL.
 
         This never shortens the remaining time, changes the revision or notifies watches. A key without a TTL of its own
-        is only read. Requires the read and write permissions, and feature level 12.
+        is only read. Requires the read and write permissions.
         """
         return run(self._inner.extend_ttl(key, ttl, fence=fence))
 
@@ -486,7 +486,7 @@ class KV(Facade, of=AsyncKV):
 
         With `ttl`, the key is deleted that long after its last write. With `lease`, it is deleted when the lease ends.
         With `keep_lease`, the key must exist, and keeps its lease, or its TTL and deadline.
-        A rejected write does not restart the TTL, unless the cluster is below feature level 11.
+        A rejected write does not restart the TTL.
         """
         return run(self._inner.put(
             key,
@@ -538,7 +538,6 @@ class KV(Facade, of=AsyncKV):
         """Atomically add to an integer stored as decimal text. A missing key counts as 0.
 
         With `ttl`, a key that this call creates is deleted after that time. An existing key keeps its expiry time.
-        Below feature level 11, a call with `ttl` fails with the reason UNIMPLEMENTED.
         """
         return run(self._inner.add(key, delta, ttl=ttl, if_exists=if_exists, fence=fence, request_id=request_id))
 
@@ -1041,8 +1040,7 @@ class Queue(Facade, of=AsyncQueue):
         """Change some settings, without undoing a concurrent change.
 
         `change` receives the current settings and returns the new settings, usually with `dataclasses.replace`. It is
-        called again if they have changed meanwhile. After 100 attempts, this raises ConflictError. Below feature
-        level 9, queues have no versions, so the last write wins.
+        called again if they have changed meanwhile. After 100 attempts, this raises ConflictError.
         """
         run(self._inner.update(threaded(change)))
 
@@ -1132,7 +1130,7 @@ class RateLimiter(Facade, of=AsyncRateLimiter):
     """A distributed token bucket rate limiter. Each name has a separate bucket for each period, which starts full.
 
     `get` requires the read permission on the name, and the other calls require write. For `check` and `condition`,
-    rate-limit-check is enough. All require feature level 12.
+    rate-limit-check is enough.
     """
 
     __slots__ = ()

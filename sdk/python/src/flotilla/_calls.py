@@ -351,7 +351,7 @@ class Caller:
         try:
             return await link.waits[server].wait(rpc, request, trace_parent(self.tracing))
         except InvalidError:
-            return None  # an ordinary read explains the problem, also if the server is too old for the request
+            return None  # an ordinary read explains the problem
         except FlotillaError as error:
             link.endpoints.failed(self.namespace, server, error)
             link.attempted(error)

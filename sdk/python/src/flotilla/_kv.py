@@ -11,8 +11,7 @@ from ._errors import invalid
 from ._handles import AsyncStream, open_stream, opens
 from ._lease import AsyncLease
 from ._live import AsyncLiveKeys
-from ._older import explaining_call, explaining_fields
-from ._ttl import put_with_ttl, ttl_field
+from ._ttl import ttl_field
 from ._watch import Change, Watch
 from ._wire import Data, Duration, Fence, Json, int_of, to_bytes, to_seconds
 
@@ -51,9 +50,8 @@ class AsyncKV:
         return entry_in(await self._caller.read("KVService/Get", request), "kv")
 
     async def get_with_ttl(self, key: Data) -> EntryWithTTL | None:
-        """Return a key's entry with its remaining time, or None. Requires feature level 12."""
-        with explaining_call("get_with_ttl"):
-            return entry_with_ttl(await self._caller.read("KVService/GetWithTTL", {"key": to_bytes(key, "key")}))
+        """Return a key's entry with its remaining time, or None."""
+        return entry_with_ttl(await self._caller.read("KVService/GetWithTTL", {"key": to_bytes(key, "key")}))
 
     async def extend_ttl(
         self, key: Data, ttl: Duration | None = None, *, fence: Fence | None = None
@@ -61,11 +59,10 @@ class AsyncKV:
         """Restart a key's TTL and return its entry, or None. `ttl` defaults to the key's current TTL.
 
         This never shortens the remaining time, changes the revision or notifies watches. A key without a TTL of its own
-        is only read. Requires the read and write permissions, and feature level 12.
+        is only read. Requires the read and write permissions.
         """
         request = {"key": to_bytes(key, "key"), "fence": fence, **ttl_field(ttl)}
-        with explaining_call("extend_ttl"):
-            return entry_with_ttl(await self._caller.write("KVService/ExtendTTL", request))
+        return entry_with_ttl(await self._caller.write("KVService/ExtendTTL", request))
 
     async def put(
         self,
@@ -85,7 +82,7 @@ class AsyncKV:
 
         With `ttl`, the key is deleted that long after its last write. With `lease`, it is deleted when the lease ends.
         With `keep_lease`, the key must exist, and keeps its lease, or its TTL and deadline.
-        A rejected write does not restart the TTL, unless the cluster is below feature level 11.
+        A rejected write does not restart the TTL.
         """
         name, content = to_bytes(key, "key"), to_bytes(value, "value")
         if ttl is not None and (lease is not None or keep_lease):
@@ -98,9 +95,7 @@ class AsyncKV:
             "precondition": _precondition(if_revision, if_exists, if_absent),
             "fence": fence,
         }
-        if ttl is not None:
-            return int_of(await put_with_ttl(self._caller, request, ttl, request_id), "revision")
-        return int_of(await self._caller.write("KVService/Put", request, request_id), "revision")
+        return int_of(await self._caller.write("KVService/Put", {**request, **ttl_field(ttl)}, request_id), "revision")
 
     async def set_ttl(
         self,
@@ -116,7 +111,8 @@ class AsyncKV:
         This is a write that keeps the value. It raises ConflictError if the key does not exist.
         """
         request = _keeping_value(key, if_revision, fence)
-        return int_of(await put_with_ttl(self._caller, request, to_seconds(ttl, "ttl"), request_id), "revision")
+        request |= ttl_field(to_seconds(ttl, "ttl"))
+        return int_of(await self._caller.write("KVService/Put", request, request_id), "revision")
 
     async def remove_ttl(
         self, key: Data, *, if_revision: int | None = None, fence: Fence | None = None, request_id: str | None = None
@@ -141,12 +137,10 @@ class AsyncKV:
         """Atomically add to an integer stored as decimal text. A missing key counts as 0.
 
         With `ttl`, a key that this call creates is deleted after that time. An existing key keeps its expiry time.
-        Below feature level 11, a call with `ttl` fails with the reason UNIMPLEMENTED.
         """
         precondition = _precondition(None, if_exists)
         request = {"key": to_bytes(key, "key"), "delta": delta, "precondition": precondition, "fence": fence}
-        with explaining_fields():
-            response = await self._caller.write("KVService/Add", {**request, **ttl_field(ttl)}, request_id)
+        response = await self._caller.write("KVService/Add", {**request, **ttl_field(ttl)}, request_id)
         return Sum(int_of(response, "value"), int_of(response, "revision"))
 
     async def delete(

@@ -18,10 +18,8 @@ from ._calls import Caller, RetryLoop
 from ._errors import (
     ClosedError,
     FlotillaError,
-    InvalidError,
     LockHeldError,
     LostError,
-    UnavailableError,
     closed,
     invalid,
 )
@@ -110,8 +108,8 @@ class _Claim:
         self.own = own  # nothing else depends on the lease
         self.name: str = request["name"]
         self.token = 0
-        self._request = {**request, "lease": lease.id}
-        self._process = None if caller.shared.settings.hide_process else _own_process()
+        process = None if caller.shared.settings.hide_process else _own_process()
+        self._request = {**request, "lease": lease.id, "process": process}
         self._join_id = caller.link.request_id()
         self._leave_id = caller.link.request_id()
         self._maybe_joined = False
@@ -121,30 +119,12 @@ class _Claim:
         """Join the wait queue. Return whether the claim has to wait."""
         was_joined, self._maybe_joined = self._maybe_joined, True
         try:
-            response = await self._send_join()
+            response = await self.caller.write(self.calls.join, self._request, self._join_id)
         except FlotillaError as error:
             self._maybe_joined = was_joined or error.outcome_unknown
             raise
         self.token = int_of(response, "token")
         return bool(response.get("waiting"))
-
-    async def _send_join(self) -> Json:
-        """Send the request with the process, or without it to a server that is too old to accept the field."""
-        if self._process is not None:
-            request: Json = {**self._request, "process": self._process}
-            try:
-                return await self.caller.write(self.calls.join, request, self._join_id)
-            except InvalidError as error:
-                # The ID counts as reused if an earlier attempt was applied without the field.
-                if 'unknown field "process"' not in str(error) and error.reason != "REQUEST_ID_REUSED":
-                    raise
-        try:
-            return await self.caller.write(self.calls.join, self._request, self._join_id)
-        except InvalidError as error:
-            if error.reason != "REQUEST_ID_REUSED":
-                raise
-            # An earlier attempt was applied with the field, and only an upgraded node can return its response.
-            raise UnavailableError("the cluster is being upgraded", "OUTCOME_UNKNOWN", outcome_unknown=True) from error
 
     async def wait(self, retries: RetryLoop) -> None:
         query = {"name": self.name, "token": self.token}

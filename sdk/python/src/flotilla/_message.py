@@ -236,7 +236,7 @@ def new_message(message: NewMessage | Data | Job) -> Json:
         "dedupId": message.dedup_id,
         "uniqueKey": message.unique_key,
         "uniqueUntil": until if message.unique_key else None,
-        "replace": message.replace or None,  # older servers reject the field
+        "replace": message.replace or None,
         "maxWait": to_duration(message.max_wait, "max_wait"),
     }
 

@@ -16,7 +16,6 @@ from ._handles import opens
 from ._job_info import JobInfo, JobState, job_error, job_info
 from ._jobs import Job, JobKindWithResult
 from ._message import AsyncMessage, MessageInfo, NewMessage, Sent, message_info, new_message, sent_of
-from ._older import explaining_call, explaining_fields
 from ._tasks import Interrupted, invoke, until
 from ._tracing import traced_messages
 from ._wire import (
@@ -219,8 +218,7 @@ class AsyncQueue:
         """Change some settings, without undoing a concurrent change.
 
         `change` receives the current settings and returns the new settings, usually with `dataclasses.replace`. It is
-        called again if they have changed meanwhile. After 100 attempts, this raises ConflictError. Below feature
-        level 9, queues have no versions, so the last write wins.
+        called again if they have changed meanwhile. After 100 attempts, this raises ConflictError.
         """
         for attempt in itertools.count(1):
             current = await self._read("GetQueue", {})
@@ -233,9 +231,6 @@ class AsyncQueue:
                 await self._write("SetQueue", {**request, "ifVersion": int_of(current, "version")})
                 return
             except FlotillaError as error:
-                if error.reason == "UNIMPLEMENTED" or 'unknown field "ifVersion"' in str(error):
-                    await self._write("SetQueue", request)
-                    return
                 if error.reason != "VERSION_MISMATCH" or attempt == _UPDATE_ATTEMPTS_MAX:
                     raise
 
@@ -318,8 +313,7 @@ class AsyncQueue:
             "JobService/GetJob", request, lambda got: job_info(got["job"]).finished, RetryLoop(self._caller.link)
         )
         try:
-            with explaining_call("tracked jobs"):
-                info = job_info((await until(waiting, timeout=seconds))["job"])
+            info = job_info((await until(waiting, timeout=seconds))["job"])
         except Interrupted:
             text = f"timed out after {seconds:g} s while waiting for the job, which was not canceled"
             raise UnavailableError(text, "TIMEOUT") from None
@@ -376,15 +370,13 @@ class AsyncQueue:
         return job_info((await self._read_jobs("GetJob", _identify(job)))["job"])
 
     async def _read_jobs(self, method: str, request: Json) -> Json:
-        with explaining_call("tracked jobs"):
-            return await self._caller.read(f"JobService/{method}", {"queue": self.name, **request})
+        return await self._caller.read(f"JobService/{method}", {"queue": self.name, **request})
 
     async def _read(self, method: str, request: Json) -> Json:
         return await self._caller.read(f"QueueService/{method}", {"queue": self.name, **request})
 
     async def _write(self, method: str, request: Json, request_id: str | None = None) -> Json:
-        with explaining_fields():
-            return await self._caller.write(f"QueueService/{method}", {"queue": self.name, **request}, request_id)
+        return await self._caller.write(f"QueueService/{method}", {"queue": self.name, **request}, request_id)
 
 
 def queue_info(queue: Json) -> QueueInfo:

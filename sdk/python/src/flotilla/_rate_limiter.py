@@ -8,7 +8,6 @@ from datetime import timedelta
 
 from ._calls import Caller
 from ._errors import FlotillaError, QuotaError, UnavailableError
-from ._older import explaining_call
 from ._rate_limit import Limit, RateLimitResult, rate_limit_result
 from ._txn_types import Condition
 from ._wire import Fence, Json
@@ -20,7 +19,7 @@ class AsyncRateLimiter:
     """A distributed token bucket rate limiter. Each name has a separate bucket for each period, which starts full.
 
     `get` requires the read permission on the name, and the other calls require write. For `check` and `condition`,
-    rate-limit-check is enough. All require feature level 12.
+    rate-limit-check is enough.
     """
 
     def __init__(self, caller: Caller, limit: Limit, fail_open: bool) -> None:
@@ -41,8 +40,7 @@ class AsyncRateLimiter:
         caller = self._caller.within(min(self._caller.timeout, _FAIL_OPEN_SECONDS)) if fail_open else self._caller
 
         async def send() -> RateLimitResult:
-            with explaining_call("rate limits"):
-                response = await caller.write("RateLimitService/CheckRateLimit", request, request_id)
+            response = await caller.write("RateLimitService/CheckRateLimit", request, request_id)
             return rate_limit_result(response["result"])
 
         started_at = time.monotonic()
@@ -59,8 +57,7 @@ class AsyncRateLimiter:
     async def get(self, name: str, cost: int = 1) -> RateLimitResult:
         """Read a bucket without taking tokens. The result says whether `cost` would be allowed."""
         request = {"limit": self._limit.encode(name, cost)}
-        with explaining_call("rate limits"):
-            return rate_limit_result((await self._caller.read("RateLimitService/GetRateLimit", request))["result"])
+        return rate_limit_result((await self._caller.read("RateLimitService/GetRateLimit", request))["result"])
 
     async def refund(
         self, name: str, cost: int = 1, *, fence: Fence | None = None, request_id: str | None = None
@@ -96,8 +93,7 @@ class AsyncRateLimiter:
     async def _add_tokens(self, rpc: str, name: str, request: Json, request_id: str | None) -> Json:
         denials = self._caller.link.denials
         try:
-            with explaining_call("rate limits"):
-                return await self._caller.write(rpc, request, request_id)
+            return await self._caller.write(rpc, request, request_id)
         finally:
             denials.forget((self._caller.namespace, name))
 

@@ -26,7 +26,6 @@ from ._account import (
     to_strings,
 )
 from ._calls import Caller
-from ._errors import FlotillaError
 from ._wire import Duration, Json, datetime_of, int_of, to_duration, to_timestamp
 
 _PAGE_SIZE = 1000
@@ -84,15 +83,11 @@ class AsyncTenant:
             "description": description,
             "permissions": [to_permission(permission) for permission in permissions],
             "expireTime": to_timestamp(expires_at, "expires_at"),
-            "allowList": ranges or None,  # an older server does not know the field
-            "limits": None if limits is None else to_key_limits(limits),  # an older server rejects the field
+            "allowList": ranges or None,
+            "limits": None if limits is None else to_key_limits(limits),
         }
         response = await self._change("TenantService/CreateAPIKey", request)
-        key = response["apiKey"]
-        if ranges and "allowList" not in key:
-            message = f"the server's version ignored the allow-list: revoke the key {key['id']}"
-            raise FlotillaError(message, "UNIMPLEMENTED")
-        return NewApiKey(key["id"], response["secret"])
+        return NewApiKey(response["apiKey"]["id"], response["secret"])
 
     async def set_api_key_limits(self, key_id: str, limits: ApiKeyLimits) -> None:
         """Replace all of an API key's limits. They take effect within two seconds, including on open streams."""

@@ -10,7 +10,6 @@ from typing import TypeVar
 from ._calls import Caller
 from ._errors import invalid
 from ._lock import LEAVE_SECONDS, AsyncLock
-from ._older import explaining_fields
 from ._rate_limit import rate_limit_result
 from ._tracing import traced_messages
 from ._txn_types import Condition, Operation, Result
@@ -39,11 +38,10 @@ async def transact(
     with contextlib.ExitStack() as in_flight:
         for lock in _locks(caller, success + failure):
             in_flight.enter_context(lock._in_transaction())
-        with explaining_fields():
-            if not takes_tokens and all(operation._kind in ("get", "range") for operation in success + failure):
-                response = await caller.read("KVService/Txn", request)
-            else:
-                response = await caller.write("KVService/Txn", request, request_id)
+        if not takes_tokens and all(operation._kind in ("get", "range") for operation in success + failure):
+            response = await caller.read("KVService/Txn", request)
+        else:
+            response = await caller.write("KVService/Txn", request, request_id)
         succeeded = "succeeded" in response
         ran = success if succeeded else failure
         revoking = [task for lock in _locks(caller, ran) if (task := lock._released_by_transaction())]

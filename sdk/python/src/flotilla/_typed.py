@@ -11,10 +11,9 @@ from typing import Generic, TypeVar
 from ._calls import Caller
 from ._codec import Codec
 from ._entry import Entry, EntryWithTTL
-from ._errors import ConflictError, FlotillaError, InvalidError
+from ._errors import ConflictError, InvalidError
 from ._kv import AsyncKV
 from ._lease import AsyncLease
-from ._older import explaining_call
 from ._tasks import backoff, invoke
 from ._wire import Data, Duration, Fence, to_bytes
 
@@ -148,14 +147,8 @@ class AsyncTypedKV(Generic[T]):
             await self._caller.link.tasks.sleep(delay)
 
     async def _had_lease(self, key: Data) -> bool:
-        """Return whether a missing key had a TTL or a lease. Older servers cannot tell."""
-        try:
-            with explaining_call("get_with_ttl"):
-                return "hadLease" in await self._caller.read("KVService/GetWithTTL", {"key": to_bytes(key, "key")})
-        except FlotillaError as error:
-            if error.reason != "UNIMPLEMENTED":
-                raise
-            return False
+        """Return whether a missing key had a TTL or a lease. A 0.5.0 server cannot tell."""
+        return "hadLease" in await self._caller.read("KVService/GetWithTTL", {"key": to_bytes(key, "key")})
 
     def _with_ttl(self, entry: EntryWithTTL | None) -> TypedEntryWithTTL[T] | None:
         return None if entry is None else TypedEntryWithTTL(self._decode(entry), entry.revision, entry.remaining)

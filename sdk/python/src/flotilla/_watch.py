@@ -26,7 +26,7 @@ class Change:
     previous: Entry | None
     """The previous entry, if it existed and the watch was started with `previous=True`."""
     expired: bool = False
-    """Whether the key was deleted because its TTL or lease expired. Always false below feature level 12."""
+    """Whether the key was deleted because its TTL or lease expired."""
 
 
 class Watch:

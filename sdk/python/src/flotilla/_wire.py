@@ -18,7 +18,7 @@ Data: TypeAlias = str | bytes
 Duration: TypeAlias = float | timedelta
 """A duration, as a timedelta or a number of seconds."""
 
-PATH_NOT_FOUND = "HTTP status 404"
+_SERVER_REQUIREMENT = "this client needs a server of 0.5.0 or later"
 
 # The names of flotilla.v1.Reason, in the order of their numbers.
 REASONS = """
@@ -157,6 +157,8 @@ def error_of_call(status: int, body: object) -> FlotillaError:
     """Decode the error of a whole call. The response may come from a proxy or an unrelated server."""
     error = body if isinstance(body, dict) else {}
     message = str(error.get("message", f"HTTP status {status}"))
+    if message.startswith("unmarshal message") and "unknown field" in message:  # all versions reject such JSON
+        return _error(f"the server is too old ({message}): {_SERVER_REQUIREMENT}", "UNIMPLEMENTED")
     try:
         for detail in error.get("details", ()):
             if detail["type"] == "flotilla.v1.ErrorInfo":
@@ -170,8 +172,9 @@ def error_of_call(status: int, body: object) -> FlotillaError:
         return _error(message, "TOO_LARGE")
     if status in (401, 403):
         return _error(f"a proxy or another intermediary rejected the call: {message}", "PERMISSION_DENIED")
-    if status == 404:  # also if the body has a code, as in the response of an older server to an unknown service
-        return wrong_server(PATH_NOT_FOUND)
+    if status == 404:  # a call that the server does not know looks the same as a wrong URL
+        message = f"the server is too old, or the URL is wrong (HTTP status 404): {_SERVER_REQUIREMENT}"
+        return FlotillaError(f"{message}, and its base address, such as http://127.0.0.1:7700", "WRONG_SERVER")
     if status < 500 and status not in (408, 429, 499) and code is None or status == 501:
         return wrong_server(message)
     return UnavailableError(f"the server cannot be reached: {message}", "UNREACHABLE", outcome_unknown=True)

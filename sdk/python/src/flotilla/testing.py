@@ -64,7 +64,7 @@ class DevNode:
         # The node must neither use the developer's settings nor become the default target of their CLI.
         environment = {name: value for name, value in os.environ.items() if not name.startswith("FLOTILLA_")}
         environment |= dict.fromkeys(("HOME", "XDG_CONFIG_HOME", "APPDATA"), str(home))
-        environment["FLOTILLA_STOP_ON_EOF"] = "true"  # an older binary would reject the flag
+        environment["FLOTILLA_STOP_ON_EOF"] = "true"
         command = [program, "dev", "--data-dir", str(data), *ports, *(["--plan", plan] if plan else []), *flags]
         try:
             with (home / "output").open("wb") as output:

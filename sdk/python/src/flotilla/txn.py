@@ -87,7 +87,7 @@ class Key:
         name = to_bytes(key, "key")
         self.value: Field[Data] = Field(name, "value")
         self.number: Field[int] = Field(name, "number")
-        """The value as an integer, as `add` stores it. Other values fail the transaction. Requires feature level 12."""
+        """The value as an integer, as `add` stores it. Other values fail the transaction."""
         self.revision: Field[int] = Field(name, "modRevision")
         self.create_revision: Field[int] = Field(name, "createRevision")
         self.version: Field[int] = Field(name, "version")
@@ -116,7 +116,7 @@ def get_range(prefix: Data | None = None, *, start: Data | None = None, end: Dat
 def put(
     key: Data, value: Data, *, ttl: Duration | None = None, lease: Lease | AsyncLease | int | None = None
 ) -> Operation:
-    """Write a key. The result is None. `ttl` is as in `KV.put`, and requires feature level 11."""
+    """Write a key. The result is None. `ttl` is as in `KV.put`."""
     request = {"key": to_bytes(key, "key"), "value": to_bytes(value, "value"), "lease": getattr(lease, "id", lease)}
     return Operation("put", {**request, **ttl_field(ttl)}, lambda _: None)
 
@@ -177,7 +177,7 @@ def publish(
 def release(lock: Lock | AsyncLock | Fence) -> Operation:
     """Release a lock. If it is no longer held, the transaction raises LostError. The result is None.
 
-    Pass a Fence to release a lock that another process holds. Releasing a leadership requires feature level 12.
+    Pass a Fence to release a lock that another process holds.
     """
     if isinstance(lock, Fence):
         return Operation("releaseLock", {"name": lock.lock, "token": lock.token}, lambda _: None)

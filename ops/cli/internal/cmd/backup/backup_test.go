@@ -28,12 +28,10 @@ func (c clusterAtLevel) GetUpgrade(context.Context, *adminv1.GetUpgradeRequest) 
 	return &adminv1.GetUpgradeResponse{Status: &adminv1.UpgradeStatus{Level: c.level}}, nil
 }
 
-func TestRewindWarnsOfWhatOlderClustersDoToLocks(t *testing.T) {
+func TestRewindWarnsThatItReleasesLocksUntilTheUpgradeIsFinal(t *testing.T) {
 	t.Parallel()
-	require.Contains(t, rewindRisk(t.Context(), adminv1connect.UnimplementedAdminServiceHandler{}), "stale fencing tokens", "release 0.2.0")
-	require.Contains(t, rewindRisk(t.Context(), clusterAtLevel{level: 9}), "stale fencing tokens", "a held upgrade")
-	require.Equal(t, "release locks that are held", rewindRisk(t.Context(), clusterAtLevel{level: 12}))
-	require.Empty(t, rewindRisk(t.Context(), clusterAtLevel{level: 13}))
+	require.True(t, rewindReleasesLocks(t.Context(), clusterAtLevel{level: 12}))
+	require.False(t, rewindReleasesLocks(t.Context(), clusterAtLevel{level: 13}))
 }
 
 // The state column of `backup list` shows a backup's base, and the tenants and namespaces that the backup lacks.

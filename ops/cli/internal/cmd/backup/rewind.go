@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
@@ -80,8 +79,8 @@ func (o *rewindOptions) run(ctx context.Context, args []string) (err error) {
 		for _, line := range describeRewind(&w, &plan) {
 			term.Writeln(o.env.Err, line)
 		}
-		if risk := rewindRisk(ctx, client); risk != "" {
-			term.Writeln(o.env.Err, "  warning: until the cluster's upgrade is final, a rewind can "+risk)
+		if rewindReleasesLocks(ctx, client) {
+			term.Writeln(o.env.Err, "  warning: until the cluster's upgrade is final, a rewind can release locks that are held")
 		}
 		return o.env.ConfirmDelete(ctx, *o.yes, "the later changes and the history of "+args[0])
 	}
@@ -135,20 +134,12 @@ func describeRewind(w *backup.Rewind, plan *backup.Rewound) []string {
 	return append(lines, "  lost:    "+lost+", and the history")
 }
 
-// rewindRisk describes what a rewind can do to locks if the cluster's feature level is known to be too low, or returns "".
-func rewindRisk(ctx context.Context, client api.AdminClient) string {
-	const freesLocks = "release locks that are held"
+// rewindReleasesLocks reports whether the cluster's feature level is known to be too low to keep locks during a rewind.
+func rewindReleasesLocks(ctx context.Context, client api.AdminClient) bool {
 	ctx, cancel := context.WithTimeout(ctx, api.CallTimeout)
 	defer cancel()
 	response, err := client.GetUpgrade(ctx, &adminv1.GetUpgradeRequest{})
-	switch level := response.GetStatus().GetLevel(); {
-	case err != nil && connect.CodeOf(err) != connect.CodeUnimplemented, level >= machine.LevelHolders:
-		return ""
-	case level >= 10:
-		return freesLocks
-	default:
-		return freesLocks + ", and make stale fencing tokens, receipts and versions valid again"
-	}
+	return err == nil && response.GetStatus().GetLevel() < machine.LevelHolders
 }
 
 // backupsOf finds the backups at address that contain the namespace to rewind.

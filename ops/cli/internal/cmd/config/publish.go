@@ -90,10 +90,12 @@ func (o *publishOptions) run(ctx context.Context, ns *flotilla.Namespace, args [
 	if o.Rollout, err = o.rollout.replacing(ctx, ns.Configs, args[0], o.ReplacesRollout); err != nil {
 		return err
 	}
-	if err = (publication{o.env, ns.Configs, args[0], o.PublishOptions}).publish(ctx, o.body); err == nil {
-		warnAbout(o.env, o.ContentType, o.body)
+	version, err := ns.Configs.Publish(ctx, args[0], o.body, &o.PublishOptions)
+	if err != nil {
+		return err
 	}
-	return err
+	defer warnAbout(o.env, o.ContentType, o.body)
+	return printPublished(o.env, version, &o.PublishOptions)
 }
 
 func bindReplacing(f *pflag.FlagSet, publish *flotilla.PublishOptions) {
@@ -166,7 +168,11 @@ func (o *rollbackOptions) run(ctx context.Context, ns *flotilla.Namespace, args 
 	if o.flags.Changed("expect") {
 		o.publish.Expected = &o.expect
 	}
-	return publication{o.env, ns.Configs, args[0], o.publish}.rollback(ctx, o.version)
+	version, err := ns.Configs.Rollback(ctx, args[0], o.version, &o.publish)
+	if err != nil {
+		return err
+	}
+	return printPublished(o.env, version, &o.publish)
 }
 
 // formerVersion returns the default target of a rollback. It skips versions that earlier rollbacks replaced.
@@ -267,7 +273,7 @@ func (e *configEdit) run(ctx context.Context, ns *flotilla.Namespace, args []str
 		if !e.yes && !e.env.Confirm(ctx, "Publish it?", true) {
 			return fmt.Errorf("nothing was published; the document is in %s", file.Name())
 		}
-		version, err := e.publish(ctx, after)
+		version, err := e.configs.Publish(ctx, e.name, after, e.opts)
 		if err == nil {
 			e.env.Notef("published version %d", version)
 			return os.Remove(file.Name())
@@ -277,19 +283,6 @@ func (e *configEdit) run(ctx context.Context, ns *flotilla.Namespace, args []str
 			return err
 		}
 	}
-}
-
-// publish names the audience of a rollout explicitly, because older servers do not keep it. It reads the audience again, because it may
-// have changed while the editor was open.
-func (e *configEdit) publish(ctx context.Context, body []byte) (uint64, error) {
-	if e.opts.ReplacesRollout != 0 {
-		_, info, err := e.configs.Get(ctx, e.name, 0)
-		if info == nil {
-			return 0, err
-		}
-		e.opts.Rollout = info.Rollout
-	}
-	return e.configs.Publish(ctx, e.name, body, e.opts)
 }
 
 // editorOf returns the user's editor, or "" if none is set.

@@ -67,12 +67,6 @@ func newCreateCommand(env *term.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if len(made.GetApiKey().GetAllowList()) < len(req.GetAllowList()) {
-			return fmt.Errorf("this node's version does not support allow-lists: upgrade it, and revoke the key %s that it just created", made.GetApiKey().GetId())
-		}
-		if ignoredLimits(req.GetLimits(), made.GetApiKey()) {
-			return fmt.Errorf("%w, and revoke the key %s that it just created", errLimitsIgnored, made.GetApiKey().GetId())
-		}
 		warnUnknownNamespaces(ctx, out.Env, tenant, req.GetPermissions())
 		return printKey(out, made, req.GetAws())
 	})
@@ -90,13 +84,10 @@ type keyResponse interface {
 
 // printKey prints a new API key or its AWS access key.
 func printKey(out *output.Printer, made keyResponse, aws bool) error {
-	pair := made.GetAws()
-	switch {
-	case !aws:
+	if !aws {
 		return out.PrintSecret(made, made.GetSecret())
-	case pair == nil:
-		return fmt.Errorf("this node's version does not support AWS access keys: upgrade it, and revoke the key %s that it just created", made.GetApiKey().GetId())
 	}
+	pair := made.GetAws()
 	if err := out.PrintSecret(made, "AWS_ACCESS_KEY_ID="+pair.GetAccessKeyId()); err != nil || out.JSON {
 		return err
 	}

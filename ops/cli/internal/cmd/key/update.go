@@ -49,9 +49,6 @@ cannot change limits or create keys.`,
 		if err != nil {
 			return err
 		}
-		if ignoredLimits(req.GetLimits(), updated.GetApiKey()) {
-			return errLimitsIgnored
-		}
 		return out.PrintDone(fmt.Sprintf("%s is updated; limits: %s", args[0], tenancy.ParseKeyLimits("", updated.GetApiKey().GetLimits())))
 	})
 }
@@ -80,10 +77,4 @@ func (f *limitFlags) parse() (limits *flotillav1.APIKeyLimits, _ error) {
 		limits.ProtoReflect().Set(field, protoreflect.ValueOfUint64(value))
 	}
 	return limits, nil
-}
-
-var errLimitsIgnored = errors.New("this node's version does not support limits on API keys: upgrade it")
-
-func ignoredLimits(asked *flotillav1.APIKeyLimits, key *flotillav1.APIKey) bool {
-	return key.GetLimits() == nil && tenancy.ParseKeyLimits("", asked) != nil
 }

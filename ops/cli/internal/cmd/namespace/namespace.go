@@ -46,9 +46,6 @@ func newCreateCommand(env *term.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if *protect && !slices.ContainsFunc(made.GetNamespaces(), (*flotillav1.Namespace).GetDeletionProtection) {
-			return errors.New("the namespaces were created without deletion protection, which this node's version does not support")
-		}
 		if out.JSON {
 			return output.Protos(out.Out, made.GetNamespaces())
 		}

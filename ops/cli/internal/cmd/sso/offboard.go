@@ -169,8 +169,6 @@ func (o *offboarding) triggers(ctx context.Context, namespace string, found *flo
 	triggers := o.client.Namespace(namespace).Triggers
 	for t, err := range triggers.List(ctx, "") {
 		switch {
-		case errors.Is(err, flotilla.ErrUnimplemented): // the cluster has no triggers yet
-			continue
 		case errors.Is(err, flotilla.ErrPermissionDenied), err == nil && t.SetBy == "":
 			unchecked = errors.New("this credential may not read all triggers")
 			continue

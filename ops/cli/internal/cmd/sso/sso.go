@@ -4,12 +4,10 @@ package sso
 import (
 	"cmp"
 	"context"
-	"errors"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
@@ -161,12 +159,8 @@ func bindEdit(cmd *cobra.Command) editFunc {
 		if err != nil {
 			return err
 		}
-		saved, err := client.SetSSOProvider(ctx, &flotillav1.SetSSOProviderRequest{Provider: p, ClientSecret: secret, IfVersion: version})
-		if err != nil {
+		if _, err := client.SetSSOProvider(ctx, &flotillav1.SetSSOProviderRequest{Provider: p, ClientSecret: secret, IfVersion: version}); err != nil {
 			return err
-		}
-		if saved.GetProvider() == nil && proto.Size(p.GetCompatibility()) > 0 {
-			return errors.New("the provider was saved, but this node's version ignores --omit-scopes and --skip-userinfo: upgrade it")
 		}
 		return out.PrintDone(done)
 	}

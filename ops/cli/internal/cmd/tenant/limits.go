@@ -11,7 +11,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
@@ -66,16 +65,13 @@ func (o *setLimitsOptions) run(ctx context.Context, client api.AdminClient, out 
 	if o.flags.Changed("weight") {
 		req.Weight = new(o.weight)
 	}
-	given, err := o.limits.parse()
-	if err != nil {
+	var err error
+	if req.Limits, err = o.limits.parse(); err != nil {
 		return err
 	}
-	if given != nil || o.clear {
-		if req.Limits, err = o.limits.merge(ctx, client, args[0], o.clear); err != nil {
-			return err
-		}
-	}
-	if !o.clear {
+	if o.clear {
+		req.Limits = cmp.Or(req.GetLimits(), &flotillav1.Limits{})
+	} else {
 		req.LimitNames = o.limits.names()
 	}
 	if req.Plan == nil && req.Weight == nil && req.GetLimits() == nil {
@@ -102,7 +98,11 @@ func confirmShorterHistory(ctx context.Context, env *term.Env, client api.AdminC
 	}
 	tenant := response.GetTenant()
 	plan, unknown := tenancy.PlanLimits(cmp.Or(req.GetPlan(), tenant.GetPlan()))
-	seconds := uint64(plan.Override(cmp.Or(req.GetLimits(), tenant.GetOwnLimits())).WithDefaults().HistorySeconds)
+	own := cmp.Or(req.GetLimits(), tenant.GetOwnLimits())
+	if names := req.GetLimitNames(); len(names) > 0 && !slices.Contains(names, "history_seconds") {
+		own = tenant.GetOwnLimits()
+	}
+	seconds := uint64(plan.Override(own).WithDefaults().HistorySeconds)
 	if unknown == nil && seconds < tenant.GetLimits().GetHistorySeconds() { // the cluster rejects an unknown plan
 		return env.ConfirmDelete(ctx, false, fmt.Sprintf("the history of %s that is older than %s", req.GetTenant(), time.Duration(seconds)*time.Second))
 	}
@@ -133,20 +133,6 @@ func (l *limitFlags) names() (names []string) {
 		names = append(names, name)
 	}
 	return names
-}
-
-// merge applies the given limits to the tenant's custom limits. Servers up to 0.2.0 ignore limit_names, and need the
-// full set.
-func (l *limitFlags) merge(ctx context.Context, client api.AdminClient, tenant string, clear bool) (*flotillav1.Limits, error) {
-	limits := &flotillav1.Limits{}
-	if !clear {
-		response, err := client.GetTenant(ctx, &adminv1.GetTenantRequest{Tenant: tenant})
-		if err != nil {
-			return nil, err
-		}
-		proto.Merge(limits, response.GetTenant().GetOwnLimits())
-	}
-	return limits, l.set(limits)
 }
 
 func (l *limitFlags) set(limits *flotillav1.Limits) error {

@@ -68,9 +68,6 @@ func (o *createOptions) run(ctx context.Context, client api.AdminClient, out *ou
 	if failed := made.GetError(); failed != nil {
 		return connect.NewError(connect.Code(failed.GetCode()), errors.New(failed.GetMessage()))
 	}
-	if t := made.GetTenant(); t.GetDeletionProtection() != o.tenant.GetDeletionProtection() || len(t.GetAllowList()) < len(o.tenant.GetAllowList()) {
-		return errors.New("the tenant was created without --protect and --allow-from, which this node's version does not support")
-	}
 	if out.JSON {
 		return out.PrintJSON(made)
 	}

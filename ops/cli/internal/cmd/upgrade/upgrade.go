@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"strings"
 
-	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
@@ -38,7 +37,7 @@ unattended upgrade, start the new version with --hold-upgrade.`,
 	}, func(ctx context.Context, client api.AdminClient, out *output.Printer, args []string) error {
 		response, err := client.HoldUpgrade(ctx, &adminv1.HoldUpgradeRequest{Reason: strings.Join(args, " ")})
 		if err != nil {
-			return explainOldNode(err)
+			return err
 		}
 		status := response.GetStatus()
 		done := fmt.Sprintf("feature level %d is held until `flotilla upgrade finalize`", status.GetLevel())
@@ -63,7 +62,7 @@ it can rise, and whether nodes can still go back to the previous version.`,
 	}, func(ctx context.Context, client api.AdminClient, out *output.Printer, _ []string) error {
 		response, err := client.GetUpgrade(ctx, &adminv1.GetUpgradeRequest{})
 		if err != nil {
-			return explainOldNode(err)
+			return err
 		}
 		if out.JSON {
 			return out.PrintJSON(upgradeObject(response.GetStatus()))
@@ -87,7 +86,7 @@ upgrade is in progress, it only releases the hold.`,
 	return api.LongAdminCommand(env, cmd, func(ctx context.Context, client api.AdminClient, out *output.Printer, _ []string) error {
 		done, err := finalizeUpgrade(ctx, out.Env, client, *yes)
 		if err != nil {
-			return explainOldNode(err)
+			return err
 		}
 		return out.PrintDone(done)
 	})
@@ -125,15 +124,6 @@ func finalizeUpgrade(ctx context.Context, env *term.Env, client api.AdminClient,
 		return fmt.Sprintf("the hold is released: the cluster stays at feature level %d", to), nil
 	}
 	return fmt.Sprintf("nothing to finalize: the cluster is already at feature level %d", to), nil
-}
-
-// explainOldNode replaces the error of a node whose version does not have the upgrade calls.
-func explainOldNode(err error) error {
-	if connect.CodeOf(err) != connect.CodeUnimplemented {
-		return err
-	}
-	return errors.New("this node does not support `flotilla upgrade`: set --ops-url to the operators' port of a node that runs a version after 0.2.0, " +
-		"or start the new version with --hold-upgrade")
 }
 
 func printUpgrade(out *output.Printer, status *adminv1.UpgradeStatus) error {

@@ -1,6 +1,5 @@
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { useSignal } from "@preact/signals";
-import { checkLimitsStored } from "#sdk/apikey.js";
 import { SettingsService } from "#sdk/gen/flotilla/v1/settings_pb.js";
 import { type APIKey, TenantService } from "#sdk/gen/flotilla/v1/tenant_pb.js";
 import { permissionMessage } from "#sdk/permission.js";
@@ -45,7 +44,6 @@ export function NewApiKey() {
       permissions: permissions.value.map(permissionMessage),
       ...(hours > 0 && { expireTime: timestampFromMs(Date.now() + hours * 3_600_000) }),
     });
-    checkLimitsStored(limits.changed, created.apiKey);
     openDialog(<Secret of={created} />);
     return undefined;
   };
@@ -98,8 +96,7 @@ export function LimitApiKey({ of: key, own }: { of: APIKey; own: boolean }) {
       command={accountCommand("key update", [key.id], { limit: limits.flags })}
       ifUnknown="Close this dialog and check the list."
       run={async () => {
-        const { apiKey } = await api.unary(SettingsService.method.updateAPIKey, { id: key.id, ...limits.request });
-        checkLimitsStored(limits.changed, apiKey);
+        await api.unary(SettingsService.method.updateAPIKey, { id: key.id, ...limits.request });
         return "The limits were saved.";
       }}
     />

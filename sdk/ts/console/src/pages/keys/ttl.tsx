@@ -40,7 +40,7 @@ export function Remaining({ kv, entry }: { kv: KV; entry: Entry }) {
     [entry.revision],
     { everyMs: pauseFor(entry.value.length) },
   );
-  return <>{error ? "with its lease" : (value ?? "…")}</>; // the call fails below feature level 12
+  return <>{error ? "with its lease" : (value ?? "…")}</>;
 }
 
 /** ChangeTtl sets, changes or removes the TTL of the version that the user saw. */

@@ -122,8 +122,6 @@ function ProviderForm({ settings }: { settings: GetSSOProviderResponse }) {
     nameClaim: nameClaim.value.trim(),
   };
   const compatibility = create(SSOCompatibilitySchema, { omitScopes: wordsIn(omitted.value), skipUserinfo: skips.value });
-  // An unused field is left out, because a node of an earlier version would reject it.
-  const adapts = provider?.compatibility !== undefined || compatibility.omitScopes.length > 0 || skips.value;
   const lifetime = Number(hours.value);
   const replaces = provider !== undefined && (draft.issuer !== provider.issuer || draft.clientId !== provider.clientId);
   const needsSecret = provider === undefined || replaces || needsClientSecret;
@@ -174,7 +172,7 @@ function ProviderForm({ settings }: { settings: GetSSOProviderResponse }) {
       })}
       run={async () => {
         const sessionLifetime = durationFromMs(Math.round(lifetime * hourMs));
-        await save((latest) => ({ ...latest, ...draft, ...(adapts && { compatibility }), sessionLifetime }), secret.value);
+        await save((latest) => ({ ...latest, ...draft, compatibility, sessionLifetime }), secret.value);
         return "Saved the provider.";
       }}
     />
