@@ -168,9 +168,6 @@ class PushReceivers(Hosted):
     def test_fastapi_view_that_returns_the_result_of_respond(self) -> None:
         self.receive("uvicorn", "--fd={}", "tests.pushed:fastapi_view", path="/blocking")
 
-    def test_fastapi_view_that_returns_the_result_of_respond_async(self) -> None:
-        self.receive("uvicorn", "--fd={}", "tests.pushed:fastapi_view", path="/deprecated")
-
     def test_django(self) -> None:
         self.receive("uvicorn", "--fd={}", "tests.pushed:django_view")
 

@@ -37,11 +37,6 @@ async def fastapi_blocking(request: fastapi.Request):
     return handler.respond(request.headers, await request.body())
 
 
-@fastapi_view.post("/deprecated")
-async def fastapi_deprecated(request: fastapi.Request):
-    return await handler.respond_async(request.headers, await request.body())
-
-
 flask_view = flask.Flask(__name__)
 
 

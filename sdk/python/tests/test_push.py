@@ -143,10 +143,6 @@ class Handlers(unittest.TestCase):
         for result in [("fine", 200), ("a row", 450), ("a row", 500, 1)]:
             self.assertEqual(handler_for(mock.Mock(return_value=result)).respond(*signed()).status, 204, result)
 
-    def test_respond_async_is_deprecated_but_works(self):
-        with self.assertWarnsRegex(DeprecationWarning, "respond_with"):
-            self.assertEqual(asyncio.run(handler_for(mock.Mock()).respond_async(*signed())), ("", 204, {}))
-
     def test_blocking_jobs_are_not_limited_by_the_default_thread_pool(self):
         everyone = threading.Barrier(50, timeout=PATIENCE)  # asyncio's default executor has at most 32 threads
         handler = handler_for(lambda *_: everyone.wait())

@@ -13,6 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/node"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -85,17 +86,17 @@ func AdminAction(env *term.Env, cmd *cobra.Command, run func(ctx context.Context
 	})
 }
 
-// StatusCommand completes cmd as a command that prints part of a node's /status page, which it decodes into an S.
-// It needs no credential. If S has a Warning method, its result follows on stderr.
-func StatusCommand[S any](env *term.Env, cmd *cobra.Command, show func(*output.Printer, *S) error) *cobra.Command {
+// StatusCommand completes cmd as a command that prints part of a node's /status page. It needs no credential. The page's
+// warning, if any, follows on stderr.
+func StatusCommand(env *term.Env, cmd *cobra.Command, show func(*output.Printer, *node.Status) error) *cobra.Command {
 	opts := BindOps(env, cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		status := new(S)
+		status := new(node.Status)
 		if err := opts.status(cmd.Context(), status); err != nil {
 			return err
 		}
-		if page, ok := any(status).(interface{ Warning() string }); ok && page.Warning() != "" {
-			defer env.Note(page.Warning())
+		if warning := status.Warning(); warning != "" {
+			defer env.Note(warning)
 		}
 		return show(opts.Out, status)
 	}

@@ -9,7 +9,6 @@ import functools
 import inspect
 import math
 import sys
-import warnings
 import weakref
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -84,11 +83,6 @@ class PushHandler:
         status = "status_code" if "status_code" in inspect.signature(response_class).parameters else "status"
         response = await self._respond_async(headers, body, receive)
         return response_class(response.body, headers=response.headers, **{status: response.status})
-
-    async def respond_async(self, headers: Mapping[str, str], body: bytes | str) -> PushResponse:
-        """Deprecated: use `respond_with`, which returns the framework's own response."""
-        warnings.warn("respond_async is deprecated: use respond_with", DeprecationWarning, stacklevel=2)
-        return _for_view(await self._respond_async(headers, body))
 
     def aws_lambda(self, event: Mapping[str, Any], context: object = None) -> dict[str, Any]:
         """Handle an event from a Lambda function URL or API Gateway. Use this method as the function's handler."""
