@@ -1,25 +1,23 @@
-// Package textfile reads text files in the encodings that editors and shells produce.
+// Package textfile reads text files in the encodings that editors and shells produce. The decoding is in package bom, which
+// does no I/O, so that the state machine can use it too.
 package textfile
 
 import (
-	"bytes"
 	"fmt"
 	"os"
 
-	"golang.org/x/text/encoding/unicode"
+	"github.com/flotillakv/flotilla/internal/textfile/bom"
 )
 
-// Read reads a file as UTF-8. A byte order mark at its beginning says whether it is UTF-16, and is left out.
+// Read reads a file as UTF-8.
 func Read(path string) ([]byte, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
-	if !bytes.HasPrefix(data, []byte{0xff, 0xfe}) && !bytes.HasPrefix(data, []byte{0xfe, 0xff}) {
-		return bytes.TrimPrefix(data, []byte("\ufeff")), nil
+	text, err := bom.Decode(data)
+	if err != nil {
+		return nil, fmt.Errorf("%s %w", path, err)
 	}
-	if len(data)%2 != 0 {
-		return nil, fmt.Errorf("%s has a UTF-16 byte order mark, but an odd number of bytes", path)
-	}
-	return unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM).NewDecoder().Bytes(data)
+	return text, nil
 }

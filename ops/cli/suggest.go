@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/hbollon/go-edlib"
 	"github.com/spf13/cobra"
 
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
@@ -148,26 +149,5 @@ func isRead(cmd *cobra.Command) bool {
 // makesChanges reports whether running cmd may change something. A command with subcommands only prints its help.
 func makesChanges(cmd *cobra.Command) bool { return !cmd.HasSubCommands() && !isRead(cmd) }
 
-// editDistance counts the insertions, deletions, substitutions and swaps of adjacent bytes that turn a into b.
-func editDistance(a, b string) int {
-	// Each row holds the distances from one prefix of a to all prefixes of b.
-	older, previous, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		older, previous, row = previous, row, older
-		row[0] = i + 1
-		for j := range len(b) {
-			substitute := previous[j]
-			if a[i] != b[j] {
-				substitute++
-			}
-			row[j+1] = min(substitute, previous[j+1]+1, row[j]+1)
-			if i > 0 && j > 0 && a[i] == b[j-1] && a[i-1] == b[j] {
-				row[j+1] = min(row[j+1], older[j-1]+1)
-			}
-		}
-	}
-	return row[len(b)]
-}
+// editDistance counts the insertions, deletions, substitutions and swaps of adjacent characters that turn a into b.
+func editDistance(a, b string) int { return edlib.OSADamerauLevenshteinDistance(a, b) }

@@ -8,6 +8,8 @@ import (
 	"iter"
 	"slices"
 	"strings"
+
+	"github.com/flotillakv/flotilla/internal/textfile/bom"
 )
 
 // rootKeysMax limits the keys in a file, because every node's record lists their IDs.
@@ -27,7 +29,7 @@ func Lines(text string) iter.Seq2[int, string] {
 		for i, line := range strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text), "\n") {
 			line, _, _ = strings.Cut(line, "#")
 			// Concatenated files can have a byte order mark on any line.
-			if line = strings.TrimSpace(strings.TrimPrefix(line, "\ufeff")); line != "" && !yield(i+1, line) {
+			if line = strings.TrimSpace(bom.DecodeString(line)); line != "" && !yield(i+1, line) {
 				return
 			}
 		}

@@ -6,12 +6,16 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
-	"strconv"
+	"slices"
 	"strings"
 	"time"
+
+	"github.com/prometheus/common/expfmt"
+	"github.com/prometheus/common/model"
 
 	"github.com/flotillakv/flotilla/tests/process"
 )
@@ -59,16 +63,18 @@ func metrics(ctx context.Context, c *process.Cluster, node int) map[string]float
 	if err != nil {
 		return nil
 	}
+	parser := expfmt.NewTextParser(model.UTF8Validation)
+	families, err := parser.TextToMetricFamilies(strings.NewReader(page))
+	if err != nil {
+		return nil
+	}
+	samples, err := expfmt.ExtractSamples(&expfmt.DecodeOptions{}, slices.Collect(maps.Values(families))...)
+	if err != nil {
+		return nil
+	}
 	sums := map[string]float64{}
-	for line := range strings.Lines(page) {
-		fields := strings.Fields(line)
-		if len(fields) < 2 || fields[0] == "#" {
-			continue
-		}
-		if value, err := strconv.ParseFloat(fields[len(fields)-1], 64); err == nil {
-			name, _, _ := strings.Cut(fields[0], "{")
-			sums[name] += value
-		}
+	for _, sample := range samples {
+		sums[string(sample.Metric[model.MetricNameLabel])] += float64(sample.Value)
 	}
 	return sums
 }

@@ -21,7 +21,7 @@ const whyPure = "this package must produce the same result on every replica (R4)
 func purePackages() []string {
 	return []string{
 		"shards/machine", "shards/mvcc", "shards/procedure", "shards/procedures",
-		"internal/quorum", "proto/wire", "shards/internal/prefetch", "shards/shardload", "shards/work", "shards/host/internal/lifecycle",
+		"internal/quorum", "internal/textfile/bom", "proto/wire", "shards/internal/prefetch", "shards/shardload", "shards/work", "shards/host/internal/lifecycle",
 		"shards/host/internal/share", "shards/fair", "placement/plan", "placement/simulate", "tenancy/quota", "tenancy/refusal", "tests/model",
 	}
 }

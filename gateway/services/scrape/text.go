@@ -3,15 +3,17 @@ package scrape
 import (
 	"bytes"
 	"cmp"
-	"strconv"
 	"strings"
+
+	dto "github.com/prometheus/client_model/go"
+	"github.com/prometheus/common/expfmt"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	queues "github.com/flotillakv/flotilla/shards/procedures/queue"
 )
 
 // ContentType is the response format.
-const ContentType = "text/plain; version=0.0.4; charset=utf-8"
+const ContentType = "text/plain; version=" + expfmt.TextVersion + "; charset=utf-8"
 
 // text writes a report. The label of a namespace is "ns", because Prometheus in Kubernetes sets "namespace" itself.
 func (r *report) text() []byte {
@@ -28,6 +30,7 @@ func (r *report) text() []byte {
 	r.writeQueues(w)
 	r.writeTargets(w)
 	r.writeTriggers(w)
+	w.flush()
 	return w.out.Bytes()
 }
 
@@ -191,32 +194,36 @@ func flag(set bool) float64 {
 type writer struct {
 	out    bytes.Buffer
 	tenant string
-	name   string
-	// help is that of the current metric, until its first series is written.
-	help string
+	family *dto.MetricFamily // the current metric
 }
 
 // begin begins a metric: a counter if its name ends in _total, otherwise a gauge.
-func (w *writer) begin(name, help string) { w.name, w.help = name, help }
+func (w *writer) begin(name, help string) {
+	w.flush()
+	w.family = &dto.MetricFamily{Name: &name, Help: &help, Type: dto.MetricType_GAUGE.Enum()}
+	if strings.HasSuffix(name, "_total") {
+		w.family.Type = dto.MetricType_COUNTER.Enum()
+	}
+}
 
-// labelEscaper escapes the value of a label: the name of a queue may contain any character.
-//
-//nolint:gochecknoglobals // a constant in all but its type
-var labelEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)
-
-// add writes a series of the current metric. labels are pairs of a name and a value.
+// add adds a series to the current metric. labels are pairs of a name and a value.
 func (w *writer) add(value float64, labels ...string) {
-	if w.help != "" {
-		kind := "gauge"
-		if strings.HasSuffix(w.name, "_total") {
-			kind = "counter"
-		}
-		w.out.WriteString("# HELP " + w.name + " " + w.help + "\n# TYPE " + w.name + " " + kind + "\n")
-		w.help = ""
+	labels = append([]string{"tenant", w.tenant}, labels...)
+	series := &dto.Metric{Label: make([]*dto.LabelPair, len(labels)/2)}
+	for i := range series.GetLabel() {
+		series.Label[i] = &dto.LabelPair{Name: &labels[2*i], Value: &labels[2*i+1]}
 	}
-	w.out.WriteString(w.name + `{tenant="` + w.tenant + `"`)
-	for i := 0; i+1 < len(labels); i += 2 {
-		w.out.WriteString("," + labels[i] + `="` + labelEscaper.Replace(labels[i+1]) + `"`)
+	if w.family.GetType() == dto.MetricType_COUNTER {
+		series.Counter = &dto.Counter{Value: &value}
+	} else {
+		series.Gauge = &dto.Gauge{Value: &value}
 	}
-	w.out.WriteString("} " + strconv.FormatFloat(value, 'f', -1, 64) + "\n")
+	w.family.Metric = append(w.family.Metric, series)
+}
+
+// flush writes the current metric.
+func (w *writer) flush() {
+	if len(w.family.GetMetric()) > 0 {
+		_, _ = expfmt.MetricFamilyToText(&w.out, w.family) // the metric is well-formed, and a bytes.Buffer never fails
+	}
 }

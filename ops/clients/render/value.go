@@ -10,6 +10,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/flotillakv/flotilla/internal/textfile/bom"
 )
 
 // Template values follow the JSON data model: nil, bool, string, int64, scalar, []any (a list) and
@@ -27,7 +29,7 @@ func floatOf(value any) (number float64, ok bool) {
 }
 
 func fromJSON(text []byte) (value any, err error) {
-	decoder := json.NewDecoder(bytes.NewReader(bytes.TrimPrefix(text, []byte("\ufeff"))))
+	decoder := json.NewDecoder(bom.NewReader(bytes.NewReader(text)))
 	decoder.UseNumber()
 	if err := decoder.Decode(&value); err != nil {
 		return nil, fmt.Errorf("invalid JSON: %w", err)

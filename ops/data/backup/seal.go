@@ -10,10 +10,9 @@ import (
 	"strings"
 
 	"filippo.io/age"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 
 	"github.com/flotillakv/flotilla/internal/scheduling/yield"
+	"github.com/flotillakv/flotilla/internal/textfile/bom"
 )
 
 // Keys encrypts and decrypts backup files with age (age-encryption.org). The zero value does neither.
@@ -167,11 +166,7 @@ func parseIdentities(file []byte) ([]age.Identity, error) {
 
 // keyText normalizes a key file for age. Editors and shells may add a byte order mark or spaces, or use UTF-16.
 func keyText(file []byte) string {
-	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), file)
-	if err != nil {
-		text = file
-	}
-	lines := strings.Split(string(text), "\n")
+	lines := strings.Split(bom.DecodeString(string(file)), "\n")
 	for i, line := range lines {
 		lines[i] = strings.TrimSpace(line)
 	}

@@ -60,9 +60,16 @@ export function dataOf(bytes: Uint8Array): Data {
   }
 }
 
+const documentDecoder = new TextDecoder();
+
+/** Decodes a document, without its byte order mark. */
+export function decodeDocument(bytes: Uint8Array): string {
+  return documentDecoder.decode(bytes);
+}
+
 /** Parses JSON, ignoring a byte order mark. */
 export function parse(bytes: Uint8Array): unknown {
-  return parseText(decode(bytes).replace(/^\uFEFF/, ""));
+  return parseText(decodeDocument(bytes));
 }
 
 /** Converts keys to a protobuf range. */

@@ -10,6 +10,7 @@ import (
 
 	"github.com/robfig/cron/v3"
 
+	"github.com/flotillakv/flotilla/internal/textfile/bom"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -64,7 +65,7 @@ func timesOf(state *internalv1.ScheduleState) (*times, error) {
 
 // parseCron parses a cron expression.
 func parseCron(line string) (*cron.SpecSchedule, error) {
-	line = strings.Join(strings.Fields(strings.TrimPrefix(line, "\ufeff")), " ")
+	line = strings.Join(strings.Fields(bom.DecodeString(line)), " ")
 	if strings.Contains(line, "TZ=") {
 		return nil, &mvcc.InvalidError{Field: "schedule.cron", Message: "must not contain a time zone: use `zone`"}
 	}
@@ -84,7 +85,7 @@ func parseCron(line string) (*cron.SpecSchedule, error) {
 // steppedStar reports whether the day of month or day of week field starts with a star. Traditional cron treats any such field
 // as a star, including */2.
 func steppedStar(line string) bool {
-	fields := strings.Fields(strings.TrimPrefix(line, "\ufeff"))
+	fields := strings.Fields(bom.DecodeString(line))
 	return len(fields) >= 5 && (fields[len(fields)-3][0] == '*' || fields[len(fields)-1][0] == '*')
 }
 

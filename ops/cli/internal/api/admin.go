@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/flotillakv/flotilla/internal/textfile"
+	"github.com/flotillakv/flotilla/internal/textfile/bom"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
 	"github.com/flotillakv/flotilla/ops/cli/internal/config"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
@@ -201,7 +202,7 @@ func (o *AdminOptions) Credential() (string, error) {
 		}
 		token = string(text)
 	}
-	return strings.TrimSpace(strings.TrimPrefix(token, "\ufeff")), nil // $(cat file) keeps a byte order mark
+	return strings.TrimSpace(bom.DecodeString(token)), nil // $(cat file) keeps a byte order mark
 }
 
 // AdminClient is the client that operator commands use.

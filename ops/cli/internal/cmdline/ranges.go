@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/flotillakv/flotilla/internal/textfile/bom"
 	"github.com/flotillakv/flotilla/tenancy/allowlist"
 )
 
@@ -16,7 +17,10 @@ import (
 func ParseRanges(text string) (ranges []string, err error) {
 	for line := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == '\n' || r == '\r' }) {
 		line, _, _ = strings.Cut(line, "#")
-		for entry := range strings.FieldsFuncSeq(line, func(r rune) bool { return r == ',' || r == '\ufeff' || unicode.IsSpace(r) }) {
+		for entry := range strings.FieldsFuncSeq(line, func(r rune) bool { return r == ',' || unicode.IsSpace(r) }) {
+			if entry = bom.DecodeString(entry); entry == "" { // the text may combine several files
+				continue
+			}
 			if ranges = append(ranges, entry); len(ranges) > allowlist.RangesMax {
 				return nil, fmt.Errorf("too many ranges: the limit is %d", allowlist.RangesMax)
 			}

@@ -23,6 +23,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/flotillakv/flotilla/internal/textfile"
+	"github.com/flotillakv/flotilla/internal/textfile/bom"
 )
 
 // FileFlag is the flag that names the YAML file. It is itself filled from the
@@ -88,8 +89,8 @@ func Fill(flags *pflag.FlagSet, lookupEnv func(string) (string, bool)) error {
 	flags.VisitAll(func(f *pflag.Flag) {
 		_, skipped := f.Annotations[notFromEnvironment]
 		if value, ok := lookupEnv(EnvName(f.Name)); ok && !f.Changed && !skipped {
-			set(f, strings.TrimPrefix(value, "\ufeff"), EnvName(f.Name)) // the mark of a file that a shell has read
-			_ = flags.SetAnnotation(f.Name, fromEnvironment, nil)        // there is such a flag
+			set(f, bom.DecodeString(value), EnvName(f.Name))       // a shell may have read it from a file
+			_ = flags.SetAnnotation(f.Name, fromEnvironment, nil) // there is such a flag
 		}
 	})
 	flags.VisitAll(func(f *pflag.Flag) {

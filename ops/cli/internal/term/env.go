@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+	"golang.org/x/term"
 )
 
 // Env holds the streams and the environment of a command. Commands use it instead of package os, so that tests can
@@ -70,30 +71,27 @@ func (e *Env) ReadInput(what string) ([]byte, error) {
 }
 
 // IsTerminal reports whether a stream is a terminal, as opposed to a file, a pipe or a device such as /dev/null.
-func IsTerminal(stream any) bool { return windowSize(stream) != nil }
+func IsTerminal(stream any) (is bool) {
+	withDescriptor(stream, func(fd int) { is = term.IsTerminal(fd) })
+	return is
+}
 
 // Size returns the size of a terminal, or the given defaults if the size is unknown.
 func Size(out io.Writer, defaultColumns, defaultRows int) (columns, rows int) {
-	if size := windowSize(out); size != nil && size.Col > 0 && size.Row > 0 {
-		return int(size.Col), int(size.Row)
+	withDescriptor(out, func(fd int) { columns, rows, _ = term.GetSize(fd) })
+	if columns <= 0 || rows <= 0 {
+		return defaultColumns, defaultRows
 	}
-	return defaultColumns, defaultRows
+	return columns, rows
 }
 
-// windowSize returns nil unless the stream is a terminal.
-func windowSize(stream any) (size *unix.Winsize) {
-	file, ok := stream.(*os.File)
-	if !ok {
-		return nil
+// withDescriptor calls use if the stream is an open file. File.Fd would switch the file to blocking mode.
+func withDescriptor(stream any, use func(fd int)) {
+	if file, ok := stream.(*os.File); ok {
+		if conn, err := file.SyscallConn(); err == nil {
+			_ = conn.Control(func(fd uintptr) { use(int(fd)) })
+		}
 	}
-	conn, err := file.SyscallConn()
-	if err != nil {
-		return nil
-	}
-	if closed := conn.Control(func(fd uintptr) { size, err = unix.IoctlGetWinsize(int(fd), unix.TIOCGWINSZ) }); closed != nil || err != nil {
-		return nil
-	}
-	return size
 }
 
 // Confirm asks a yes/no question. An empty reply selects byDefault. Without a terminal, it returns true.

@@ -4,17 +4,16 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/flotillakv/flotilla/internal/textfile"
+	"github.com/flotillakv/flotilla/internal/textfile/bom"
 )
 
 // ReadSecret reads a file, or stdin for "-", without surrounding white space.
 func (e *Env) ReadSecret(path string) (string, error) {
-	read := textfile.Read
-	if path == "-" {
-		read = func(string) ([]byte, error) { return e.ReadInput("secret") }
+	content, err := e.ReadFile(path, "secret")
+	if err == nil {
+		content, err = bom.Decode(content)
 	}
-	content, err := read(path)
-	text := strings.TrimSpace(strings.TrimPrefix(string(content), "\ufeff"))
+	text := strings.TrimSpace(string(content))
 	if err == nil && text == "" {
 		err = errors.New("the file is empty")
 	}

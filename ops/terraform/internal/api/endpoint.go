@@ -11,6 +11,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/flotillakv/flotilla/internal/textfile/bom"
 	"github.com/flotillakv/flotilla/ops/clients/serverversion"
 )
 
@@ -18,7 +19,7 @@ import (
 func Variable(argument string) string { return "FLOTILLA_" + strings.ToUpper(argument) }
 
 // TrimSecret removes a byte order mark and the final newline, which Terraform's file function keeps.
-func TrimSecret(secret string) string { return strings.TrimSpace(strings.TrimPrefix(secret, "\ufeff")) }
+func TrimSecret(secret string) string { return strings.TrimSpace(bom.DecodeString(secret)) }
 
 // placeholderURL is the base URL of all clients. The endpoint replaces it in each request.
 const placeholderURL = "http://flotilla.invalid"

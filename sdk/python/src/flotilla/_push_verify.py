@@ -115,7 +115,7 @@ class PushVerifier:
 
 def _key(secret: str) -> bytes:
     with contextlib.suppress(AttributeError, TypeError, ValueError):  # such as None, from an unset variable
-        encoded = secret.removeprefix("\ufeff").strip().removeprefix("whsec_")
+        encoded = secret.encode().decode("utf-8-sig").strip().removeprefix("whsec_")
         if len(key := base64.b64decode(encoded, validate=True)) >= _KEY_BYTES_MIN:
             return key
     raise invalid("secret", "must be the target's signing secret, a string that starts with whsec_")

@@ -1,4 +1,4 @@
-import { decode, encode, parse } from "../bytes.js";
+import { decodeDocument, encode, parse } from "../bytes.js";
 import { invalid, missing } from "./refused.js";
 
 const shortNames: Readonly<Record<string, string>> = {
@@ -27,7 +27,7 @@ export function meaningOf(contentType: string, body: Uint8Array): Uint8Array {
     throw missing("YAML documents");
   }
   if (/\btoml\b/.test(contentType)) {
-    return encode(JSON.stringify(tableOf(decode(body).replace(/^\uFEFF/, ""))));
+    return encode(JSON.stringify(tableOf(decodeDocument(body))));
   }
   if (/\bjson\b/.test(contentType)) {
     try {

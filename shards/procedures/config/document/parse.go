@@ -15,7 +15,8 @@ import (
 
 	"github.com/pelletier/go-toml/v2"
 	"go.yaml.in/yaml/v3"
-	"golang.org/x/text/encoding/unicode"
+
+	"github.com/flotillakv/flotilla/internal/textfile/bom"
 )
 
 // The content types that this package parses. Documents of other types are opaque bytes.
@@ -101,13 +102,10 @@ func Parse(contentType string, body []byte) (meaning []byte, err error) {
 
 // plain converts a text to UTF-8 without a byte order mark.
 func plain(body []byte) ([]byte, error) {
-	if bytes.HasPrefix(body, []byte{0xff, 0xfe}) || bytes.HasPrefix(body, []byte{0xfe, 0xff}) {
-		if len(body)%2 != 0 {
-			return nil, errors.New("has a UTF-16 byte order mark, but an odd number of bytes")
-		}
-		return unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM).NewDecoder().Bytes(body)
+	text, err := bom.Decode(body)
+	if err != nil {
+		return nil, err
 	}
-	text := bytes.TrimPrefix(body, []byte("\ufeff"))
 	if !utf8.Valid(text) {
 		return nil, errors.New("is not UTF-8: save it in that encoding")
 	}

@@ -1,14 +1,10 @@
 package compaction
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
-	"strconv"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -190,33 +186,26 @@ func (b *Scenario) loadCompacted(ctx context.Context, name string, namespaces []
 	return phase, err
 }
 
+// readBacklog sums up the metrics of all shards.
 func readBacklog(ctx context.Context, opsURL string) (b backlog, err error) {
-	err = harness.Fetch(ctx, opsURL+"/metrics", func(response *http.Response) (err error) {
-		b, err = parseBacklog(response.Body)
-		return err
-	})
-	return b, err
-}
-
-// parseBacklog sums up the metrics of all shards.
-func parseBacklog(metrics io.Reader) (b backlog, err error) {
-	lines, found := bufio.NewScanner(metrics), false
-	for lines.Scan() {
-		name, rest, _ := strings.Cut(lines.Text(), "{")
-		value, _ := strconv.ParseFloat(rest[strings.LastIndexByte(rest, ' ')+1:], 64) // a parse error can only affect lines that the switch ignores
-		switch name {
-		case "flotilla_shard_purge_backlog_namespaces":
-			b.Namespaces, found = b.Namespaces+value, true
-		case "flotilla_shard_purge_backlog_seconds":
-			b.Seconds = max(b.Seconds, value)
-		case "flotilla_shard_purged_versions_total":
-			b.purged += value
-		}
+	metrics, err := harness.Metrics(ctx, opsURL)
+	if err != nil {
+		return b, err
 	}
-	if !found && lines.Err() == nil {
+	shards := metrics["flotilla_shard_purge_backlog_namespaces"]
+	if len(shards) == 0 {
 		return b, errors.New("the node's metrics have no backlog of compaction")
 	}
-	return b, lines.Err()
+	for _, sample := range shards {
+		b.Namespaces += float64(sample.Value)
+	}
+	for _, sample := range metrics["flotilla_shard_purge_backlog_seconds"] {
+		b.Seconds = max(b.Seconds, float64(sample.Value))
+	}
+	for _, sample := range metrics["flotilla_shard_purged_versions_total"] {
+		b.purged += float64(sample.Value)
+	}
+	return b, nil
 }
 
 func (r *compactionResult) print(out io.Writer) {

@@ -1,16 +1,12 @@
 package fleet
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -115,19 +111,15 @@ func (f *fleet) deleteAll(ctx context.Context, names []string, namespaces int) e
 // purged returns the number of namespaces whose data the nodes have removed since they started.
 func (f *fleet) purged(ctx context.Context) (total int, err error) {
 	for _, node := range f.nodes {
-		if err := harness.Fetch(ctx, harness.URLOf(node, "--listen-ops")+"/metrics", func(response *http.Response) error {
-			lines := bufio.NewScanner(response.Body)
-			for lines.Scan() {
-				if text, ok := strings.CutPrefix(lines.Text(), "flotilla_placement_purged_namespaces_total "); ok {
-					n, err := strconv.ParseFloat(text, 64)
-					total += int(n)
-					return err
-				}
-			}
-			return errors.Join(errors.New("the node does not count purged namespaces"), lines.Err())
-		}); err != nil {
+		metrics, err := harness.Metrics(ctx, harness.URLOf(node, "--listen-ops"))
+		if err != nil {
 			return 0, err
 		}
+		purged := metrics["flotilla_placement_purged_namespaces_total"]
+		if len(purged) == 0 {
+			return 0, errors.New("the node does not count purged namespaces")
+		}
+		total += int(purged[0].Value)
 	}
 	return total, nil
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"golang.org/x/term"
 )
 
 const barWidth = 30
@@ -26,8 +28,7 @@ type Progress struct {
 func newProgress(out io.Writer) *Progress {
 	p := &Progress{Out: out}
 	if file, ok := out.(*os.File); ok {
-		info, err := file.Stat()
-		p.terminal = err == nil && info.Mode()&os.ModeCharDevice != 0
+		p.terminal = term.IsTerminal(int(file.Fd()))
 	}
 	return p
 }

@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"math"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -186,7 +184,7 @@ func (w *worstCaseRun) upgrade(ctx context.Context) error {
 	}
 	return w.step(ctx, "upgrade", func() error {
 		raised := await(ctx, func() (bool, error) {
-			level, err := w.metric(ctx, "flotilla_cluster_feature_level")
+			level, err := w.metric(ctx, "flotilla_cluster_feature_level", "")
 			return level >= work.Level, err
 		})
 		return errors.Join(raised, w.awaitIdle(ctx))
@@ -205,19 +203,21 @@ func (w *worstCaseRun) restart(ctx context.Context) error {
 
 // shardMetric returns a metric of the data shard on the first node.
 func (w *worstCaseRun) shardMetric(ctx context.Context, name string) (float64, error) {
-	return w.metric(ctx, fmt.Sprintf("flotilla_shard_%s{shard=\"%d\"}", name, harness.LoadedShard))
+	return w.metric(ctx, "flotilla_shard_"+name, fmt.Sprint(harness.LoadedShard))
 }
 
-func (w *worstCaseRun) metric(ctx context.Context, series string) (value float64, err error) {
-	err = harness.Fetch(ctx, w.opsURL+"/metrics", func(response *http.Response) error {
-		text, err := io.ReadAll(response.Body)
-		if err == nil {
-			_, rest, _ := strings.Cut(string(text), "\n"+series+" ")
-			_, err = fmt.Sscan(rest, &value)
+// metric returns a metric of the first node. shard is empty for a metric without that label.
+func (w *worstCaseRun) metric(ctx context.Context, name, shard string) (float64, error) {
+	metrics, err := harness.Metrics(ctx, w.opsURL)
+	if err != nil {
+		return 0, err
+	}
+	for _, sample := range metrics[name] {
+		if string(sample.Metric["shard"]) == shard {
+			return float64(sample.Value), nil
 		}
-		return err
-	})
-	return value, err
+	}
+	return 0, fmt.Errorf("the node has no metric %s", name)
 }
 
 // awaitIdle waits for a second in which the shard has had little more to apply than the quiet tenant's writes.

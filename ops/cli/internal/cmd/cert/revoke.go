@@ -13,6 +13,7 @@ import (
 
 	"github.com/flotillakv/flotilla/internal/network/revocation"
 	"github.com/flotillakv/flotilla/internal/textfile"
+	"github.com/flotillakv/flotilla/internal/textfile/bom"
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
@@ -113,9 +114,12 @@ func fingerprintsOf(arg string) (f revocation.Fingerprints, _ error) {
 	if err != nil {
 		return f, exit.Usagef("expected a SHA-256 fingerprint or a certificate file: %w", err)
 	}
-	text = bytes.ReplaceAll(text, []byte("\ufeff"), nil) // in concatenated files, a byte order mark would hide a certificate
+	var lines []byte
+	for line := range bytes.Lines(text) { // in concatenated files, a byte order mark would hide a certificate
+		lines = append(lines, bom.DecodeString(string(line))...)
+	}
 	noLeaf := exit.Usagef("%s contains no PEM certificate", arg)
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+	for block, rest := pem.Decode(lines); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type != "CERTIFICATE" {
 			continue
 		}

@@ -14,9 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 
+	"github.com/flotillakv/flotilla/internal/textfile/bom"
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/config"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
@@ -134,7 +133,7 @@ func checkLines(in io.Reader, permanent bool) error {
 
 // eachLine calls do for each key, and stops at the first error. With permanent, the keys have no expiry time.
 func eachLine(in io.Reader, permanent bool, do func(*importedKey) error) error {
-	lines := bufio.NewScanner(transform.NewReader(in, unicode.BOMOverride(transform.Nop)))
+	lines := bufio.NewScanner(bom.NewReader(in))
 	lines.Buffer(nil, lineBytesMax)
 	for number := 1; lines.Scan(); number++ {
 		if len(bytes.TrimSpace(lines.Bytes())) == 0 {

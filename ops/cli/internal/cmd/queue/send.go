@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/flotillakv/flotilla/internal/textfile/bom"
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
 	"github.com/flotillakv/flotilla/ops/cli/internal/config"
@@ -172,13 +173,10 @@ func sendLines(ctx context.Context, env *term.Env, q *flotilla.Queue, send *flot
 		together, bytes = together[:0], 0
 		return nil
 	}
-	lines := bufio.NewScanner(env.In)
+	lines := bufio.NewScanner(bom.NewReader(env.In))
 	lines.Buffer(nil, 1<<20)
 	for lines.Scan() {
 		body := strings.TrimSuffix(lines.Text(), "\r")
-		if sent+len(together) == 0 {
-			body = strings.TrimPrefix(body, "\ufeff") // some editors add a byte order mark
-		}
 		if bytes+len(body) > batchBytesMax || len(together) == batchLinesMax {
 			if err := flush(); err != nil {
 				return err
