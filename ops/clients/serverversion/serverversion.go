@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"path"
 	"sync/atomic"
@@ -35,13 +36,14 @@ func Interceptor(client connect.HTTPClient, baseURL string, port Port) connect.I
 	return connect.UnaryInterceptorFunc(func(next connect.UnaryFunc) connect.UnaryFunc {
 		return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
 			if needsCheck(req.Spec().Procedure) && !checked.Load() {
-				switch statusOf(ctx, client, baseURL+string(port), req.Header().Get("Authorization")) {
-				case http.StatusNotFound:
-					return nil, unsupported("404 Not Found")
-				case http.StatusMethodNotAllowed:
-					checked.Store(true)
-				default: // the call itself reports an outage or a misconfiguration better
+				status, err := statusOf(ctx, client, baseURL+string(port), req.Header().Get("Authorization"))
+				if failed, ok := errors.AsType[*net.OpError](err); ok && failed.Op == "dial" { // the call would fail over to an unchecked node
+					return nil, connect.NewError(connect.CodeUnavailable, failed)
 				}
+				if status == http.StatusNotFound {
+					return nil, unsupported("404 Not Found")
+				}
+				checked.Store(status == http.StatusMethodNotAllowed) // the call itself reports any other problem better
 			}
 			response, err := next(ctx, req)
 			if failed, ok := errors.AsType[*connect.Error](err); ok && failed.Code() == connect.CodeUnimplemented && len(failed.Details()) == 0 {
@@ -63,20 +65,20 @@ func needsCheck(procedure string) bool {
 	}
 }
 
-// statusOf returns the status of a GET request, or 0 if there is no response. A server rejects that method for a write
-// before it authenticates or counts the call.
-func statusOf(ctx context.Context, client connect.HTTPClient, url, authorization string) int {
+// statusOf returns the status of a GET request. A server rejects that method for a write before it
+// authenticates or counts the call.
+func statusOf(ctx context.Context, client connect.HTTPClient, url, authorization string) (int, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
 	if err != nil {
-		return 0
+		return 0, err
 	}
 	req.Header.Set("Authorization", authorization) // a proxy may require it
 	response, err := client.Do(req)
 	if err != nil {
-		return 0
+		return 0, err
 	}
 	_ = response.Body.Close()
-	return response.StatusCode
+	return response.StatusCode, nil
 }
 
 func unsupported(cause string) error {

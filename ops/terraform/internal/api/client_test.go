@@ -36,6 +36,9 @@ type script struct {
 }
 
 func (s *script) RoundTrip(req *http.Request) (*http.Response, error) {
+	if req.Method == http.MethodGet { // the version check
+		return &http.Response{StatusCode: http.StatusMethodNotAllowed, Body: http.NoBody}, nil
+	}
 	body, err := io.ReadAll(req.Body)
 	if err != nil {
 		return nil, err
@@ -120,6 +123,23 @@ func TestInterruptLetsTheCurrentAttemptFinishAndStopsRetries(t *testing.T) {
 		require.ErrorContains(t, err, "may have been applied")
 		require.Len(t, s.urls, 1)
 	})
+}
+
+func TestAnOldServerIsDetectedAfterAFailover(t *testing.T) {
+	old := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet {
+			http.NotFound(w, r)
+			return
+		}
+		w.Header().Set("Content-Type", "application/proto")
+	}))
+	defer old.Close()
+	stopped := httptest.NewServer(nil)
+	stopped.Close()
+	c, err := New(Config{APIURL: stopped.URL + "," + old.URL, APIKey: "key"})
+	require.NoError(t, err)
+	_, err = c.Tenant.CreateAPIKey(t.Context(), &flotillav1.CreateAPIKeyRequest{AllowList: []string{"192.0.2.1"}})
+	require.ErrorContains(t, err, "needs a server of 0.5.0 or later")
 }
 
 func TestFailoverIsBounded(t *testing.T) {
