@@ -13,7 +13,7 @@ import (
 )
 
 // A key with a TTL owns a key lease. To clients it looks like any other lease, but it is stored only on disk and does not count toward
-// leases_max. One timer per namespace expires all of them. See decision 0024.
+// leases_max. One timer per namespace expires all of them. See decision 0024, and the state table in key_lease_kind.go.
 //
 //	K1: a lease ID belongs to one life of one key, and is never issued again, even after a restore.
 //	K2: a key lease that is not shared has one deadline row, whose time is not after its deadline. An extension leaves the row

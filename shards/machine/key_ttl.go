@@ -76,50 +76,65 @@ func (s *scope) PlanExpiry(key []byte, current, wanted int64, ttl *durationpb.Du
 	}
 
 	own, err := s.ownLease(key, current)
-	switch {
-	case err != nil:
-		return mvcc.Expiry{}, err
-	case ttl != nil:
-		seconds, err := ttlSeconds(ttl)
-		if err != nil {
-			return mvcc.Expiry{}, err
-		}
-		return s.planTTL(key, own, seconds)
-	case wanted == current && own.stored:
-		return own.Expiry, nil
-	case wanted == current:
-		return mvcc.Expiry{Lease: wanted}, nil
-	default:
-		return s.planWithoutTTL(key, own, wanted)
-	}
-}
-
-// planTTL starts or restarts a key's TTL. The key keeps its lease, unless that would change the TTL of a lock or of another key.
-func (s *scope) planTTL(key []byte, own keyLease, seconds uint64) (mvcc.Expiry, error) {
-	followers, others, err := s.affectedBy(own, seconds)
 	if err != nil {
 		return mvcc.Expiry{}, err
 	}
-	plan := ttlPlan{Expiry: s.expiryFromNow(own.Lease, seconds), key: key}
-	if own.Lease == 0 || others {
-		plan.Lease, plan.created, plan.attaches = s.pickLeaseID(), true, true
-		err = s.planHandover(own.Lease, plan.Lease, followers)
+	w := keyWrite{event: writeWithOtherLease, key: key, own: own, current: current, wanted: wanted}
+	switch {
+	case ttl != nil:
+		w.event = writeWithTTL
+		if w.seconds, err = ttlSeconds(ttl); err != nil {
+			return mvcc.Expiry{}, err
+		}
+	case wanted == current:
+		w.event = writeWithSameLease
+	case wanted == 0:
+		w.event = writeWithoutLease
+	}
+	return s.planWrite(&w)
+}
+
+// A keyWrite is a write of a key, as far as it concerns the key's lease.
+type keyWrite struct {
+	event keyEvent
+	key   []byte
+	// own is the result of ownLease.
+	own             keyLease
+	current, wanted int64
+	// seconds is the new TTL, or 0 for none.
+	seconds uint64
+}
+
+// planWrite plans the action that keyTransitions has for a write.
+func (s *scope) planWrite(w *keyWrite) (_ mvcc.Expiry, err error) {
+	followers, others := 0, false
+	if w.event != writeWithSameLease {
+		if followers, others, err = s.affectedBy(w.own, w.seconds); err != nil {
+			return mvcc.Expiry{}, err
+		}
+	}
+	var plan ttlPlan
+	switch actionFor(w.event, kindOf(w.current, &w.own), followers, others) {
+	case keepLease:
+		return mvcc.Expiry{Lease: w.current}, nil
+	case keepDeadline:
+		return w.own.Expiry, nil
+	case endlessTTL:
+		w.event, w.seconds = writeWithTTL, endlessSeconds
+		return s.planWrite(w)
+	case chosenLease:
+		if w.wanted != 0 {
+			err = cmp.Or(s.admitAttachment(w.wanted, false), s.planHandover(w.own.Lease, w.wanted, followers))
+		}
+		return mvcc.Expiry{Lease: w.wanted}, err
+	case restartTTL:
+		plan = ttlPlan{Expiry: s.expiryFromNow(w.own.Lease, w.seconds), key: w.key}
+	case newKeyLease:
+		plan = ttlPlan{Expiry: s.expiryFromNow(s.pickLeaseID(), w.seconds), key: w.key, created: true, attaches: true}
+		err = s.planHandover(w.own.Lease, plan.Lease, followers)
 	}
 	s.ttls.plans = append(s.ttls.plans, plan)
 	return plan.Expiry, err
-}
-
-// planWithoutTTL moves a key to the lease that its writer has chosen, which may be none.
-func (s *scope) planWithoutTTL(key []byte, own keyLease, wanted int64) (mvcc.Expiry, error) {
-	followers, _, err := s.affectedBy(own, 0)
-	switch {
-	case err != nil || wanted == 0 && followers == 0:
-		return mvcc.Expiry{}, err
-	case wanted == 0:
-		return s.planTTL(key, own, endlessSeconds)
-	default:
-		return mvcc.Expiry{Lease: wanted}, cmp.Or(s.admitAttachment(wanted, false), s.planHandover(own.Lease, wanted, followers))
-	}
 }
 
 func (s *scope) expiryFromNow(lease int64, seconds uint64) mvcc.Expiry {

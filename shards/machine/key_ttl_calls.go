@@ -89,18 +89,29 @@ func (s *scope) planExtension(req *flotillav1.ExtendTTLRequest, lease int64) (_ 
 	if err != nil {
 		return mvcc.Expiry{}, false, err
 	}
-	current, legacy := own.Expiry, false
-	if held := s.m.leases.find(leaseName{s.id, lease}); own.Lease == 0 && held != nil {
-		current, legacy = s.expiryOf(held), lease == LegacyTTLLease(req.GetKey(), &durationpb.Duration{Seconds: int64(held.TTLSeconds)})
+	current, kind := own.Expiry, kindOf(lease, &own)
+	if held := s.m.leases.find(leaseName{s.id, lease}); kind == kindOrdinary && held != nil {
+		current = s.expiryOf(held)
+		if lease == LegacyTTLLease(req.GetKey(), &durationpb.Duration{Seconds: int64(held.TTLSeconds)}) {
+			kind = kindEmulated
+		}
 	}
 	seconds, _ := ttlSeconds(req.GetTtl()) // 0 if the request has none
 	next := s.expiryFromNow(lease, cmp.Or(seconds, current.TTLSeconds))
-	if own.Lease == 0 && !legacy || current.TTLSeconds == endlessSeconds || next.DeadlineMS <= current.DeadlineMS {
+	if next.DeadlineMS <= current.DeadlineMS || kind == kindEndless { // its deadline is as late as it can be
 		return current, false, nil
 	}
-	if _, others, err := s.affectedBy(own, next.TTLSeconds); err != nil || others || legacy {
-		return next, true, err
+	followers, others, err := s.affectedBy(own, next.TTLSeconds)
+	if err != nil {
+		return mvcc.Expiry{}, false, err
 	}
-	s.ttls.plans = append(s.ttls.plans, ttlPlan{Expiry: next, key: req.GetKey(), extends: true})
-	return next, false, nil
+	switch actionFor(extension, kind, followers, others) {
+	case newKeyLease:
+		return next, true, nil
+	case restartTTL:
+		s.ttls.plans = append(s.ttls.plans, ttlPlan{Expiry: next, key: req.GetKey(), extends: true})
+		return next, false, nil
+	default:
+		return current, false, nil
+	}
 }
