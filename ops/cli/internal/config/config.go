@@ -89,7 +89,7 @@ func Fill(flags *pflag.FlagSet, lookupEnv func(string) (string, bool)) error {
 	flags.VisitAll(func(f *pflag.Flag) {
 		_, skipped := f.Annotations[notFromEnvironment]
 		if value, ok := lookupEnv(EnvName(f.Name)); ok && !f.Changed && !skipped {
-			set(f, bom.DecodeString(value), EnvName(f.Name))       // a shell may have read it from a file
+			set(f, bom.DecodeString(value), EnvName(f.Name))      // a shell may have read it from a file
 			_ = flags.SetAnnotation(f.Name, fromEnvironment, nil) // there is such a flag
 		}
 	})
