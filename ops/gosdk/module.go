@@ -21,7 +21,7 @@ const (
 // packages lists the SDK and the packages of the repository that it imports.
 func packages() []string {
 	return []string{
-		"sdk/go", "sdk/go/flotillagrpc", "sdk/go/flotillatest", "sdk/go/internal/jsonvalue", "sdk/go/internal/pacing",
+		"sdk/go", "sdk/go/flotillagrpc", "sdk/go/flotillatest", "sdk/go/internal/balance", "sdk/go/internal/jsonvalue", "sdk/go/internal/pacing",
 		"proto/gen/flotilla/v1", "proto/gen/flotilla/v1/flotillav1connect", "proto/unary",
 	}
 }

@@ -1,45 +1,36 @@
 package flotilla
 
-import mathrand "math/rand/v2"
+import (
+	"net"
+	"strconv"
+	"strings"
 
-// Pick returns the index of a weighted random instance, or -1 if none is usable. It skips critical instances,
-// and uses other zones only if the given zone has no usable instance.
+	"github.com/flotillakv/flotilla/sdk/go/internal/balance"
+)
+
+// Pick returns the index of a weighted random instance, or -1 if none is usable. It skips critical instances, and rarely picks
+// doubtful ones. It stays in the given zone, unless that zone has less than half of the average zone's weight. Unlike a Transport, it
+// does not know which instances have failed.
 func Pick(instances []Instance, zone string) int {
-	local, all := 0, 0
-	for i := range instances {
-		if weight := weightOf(&instances[i]); weight > 0 {
-			all += weight
-			if zone != "" && instances[i].Zone == zone {
-				local += weight
-			}
-		}
-	}
-	if all == 0 {
-		return -1
-	}
-	total := all
-	if local > 0 {
-		total = local
-	}
-	left := mathrand.IntN(total) //nolint:gosec // not security-sensitive
-	for i := range instances {
-		if local > 0 && instances[i].Zone != zone {
-			continue
-		}
-		if left -= weightOf(&instances[i]); left < 0 {
-			return i
-		}
-	}
-	return -1
+	index, _ := balance.Choose(len(instances), func(i int) balance.Target { return targetOf(&instances[i]) }, zone)
+	return index
 }
 
-// weightOf returns an instance's effective weight, which is 0 if it is critical.
-func weightOf(i *Instance) int {
-	if i.Health == HealthCritical {
-		return 0
+func targetOf(i *Instance) balance.Target {
+	return balance.NewTarget(i.Zone, i.Weight, i.Health == HealthCritical, i.Doubtful)
+}
+
+// poolMembers returns the members of a pool that sends HTTP requests to the instances. Their addresses are the hosts of the URLs.
+func poolMembers(instances []Instance) []balance.Member[struct{}] {
+	members := make([]balance.Member[struct{}], len(instances))
+	for n := range instances {
+		i := &instances[n]
+		members[n].Target, members[n].Address = targetOf(i), i.Address
+		if i.Port != 0 {
+			members[n].Address = net.JoinHostPort(i.Address, strconv.Itoa(i.Port))
+		} else if strings.Contains(i.Address, ":") {
+			members[n].Address = "[" + i.Address + "]"
+		}
 	}
-	if i.Weight <= 0 {
-		return 100
-	}
-	return i.Weight
+	return members
 }

@@ -2,10 +2,10 @@ package flotilla
 
 import (
 	"fmt"
-	"net"
 	"net/http"
-	"strconv"
 	"strings"
+
+	"github.com/flotillakv/flotilla/sdk/go/internal/balance"
 )
 
 // TransportOptions configures a Transport.
@@ -25,8 +25,9 @@ type TransportOptions struct {
 //	client := &http.Client{Transport: transport}
 //	response, err := client.Get("http://orders/v1/orders/7")
 //
-// It picks an instance per request, and tries another if it cannot connect. If the registry is unavailable, it
-// uses the last known instances. With HTTPS, each instance needs a certificate for the service name.
+// It picks an instance per request as Pick does, and prefers instances with fewer open requests. If it cannot connect within half a
+// second, it tries another instance. It avoids an instance for a while after a connection failure or a timeout. If the registry is
+// unavailable, it uses the last known instances. With HTTPS, each instance needs a certificate for the service name.
 type Transport struct {
 	services *ServiceCache
 	opts     TransportOptions
@@ -34,12 +35,13 @@ type Transport struct {
 }
 
 // connectsMax is how many instances are tried for a request.
-const connectsMax = 3
+const connectsMax = 5
 
 // Transport returns a load-balancing Transport.
 func (r *Registry) Transport(opts *TransportOptions) *Transport {
 	opts = orZero(opts)
 	t := &Transport{services: r.Cache(), opts: *opts}
+	t.services.balances = true
 	if t.opts.Base == nil {
 		t.opts.Base = http.DefaultTransport
 	}
@@ -56,7 +58,7 @@ func (t *Transport) Close() {
 // RoundTrip implements http.RoundTripper.
 func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	service := strings.ToLower(req.URL.Hostname())
-	instances, err := t.services.Instances(req.Context(), service)
+	known, _, err := t.services.lookUp(req.Context(), service)
 	if err != nil {
 		closeBody(req)
 		return nil, err
@@ -65,49 +67,37 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.URL.Scheme == "https" && t.secure.base != nil {
 		base = t.secure.to(service)
 	}
-	for tries := 1; ; tries++ {
-		index := Pick(instances, t.opts.Zone)
-		if index < 0 {
-			closeBody(req)
-			return nil, fmt.Errorf("flotilla: service %q has no healthy instances", service)
-		}
-		response, err := base.RoundTrip(to(&instances[index], req))
-		if err == nil || tries == connectsMax || len(instances) == 1 || !neverConnected(err) {
+	var tried []string
+	m := known.pool.Pick(t.opts.Zone, nil)
+	if m == nil {
+		closeBody(req)
+		return nil, fmt.Errorf("flotilla: service %q has no healthy instances", service)
+	}
+	for {
+		tried = append(tried, m.Address)
+		mayRetry := len(tried) < connectsMax && (hasNoBody(req) || req.GetBody != nil) && known.pool.HasOther(tried)
+		response, outcome, err := sendAttempt(base, req, m.Address, mayRetry)
+		known.pool.Done(m, outcome)
+		if outcome != balance.Unreachable || !mayRetry {
 			return response, err
 		}
 		again, ok := rewound(req)
 		if !ok {
 			return nil, err
 		}
-		req = again
-		instances = append(instances[:index:index], instances[index+1:]...)
+		if req, m = again, known.pool.Pick(t.opts.Zone, tried); m == nil {
+			closeBody(req)
+			return nil, err
+		}
 	}
 }
 
-// to returns a copy of req addressed to an instance. The Host header still names the service.
-func to(instance *Instance, req *http.Request) *http.Request {
-	req = req.Clone(req.Context())
-	if req.Host == "" {
-		req.Host = req.URL.Host
-	}
-	switch {
-	case instance.Port != 0:
-		req.URL.Host = net.JoinHostPort(instance.Address, strconv.Itoa(instance.Port))
-	case strings.Contains(instance.Address, ":"):
-		req.URL.Host = "[" + instance.Address + "]"
-	default:
-		req.URL.Host = instance.Address
-	}
-	return req
-}
+func hasNoBody(req *http.Request) bool { return req.Body == nil || req.Body == http.NoBody }
 
 // rewound prepares req to be resent. It returns false if the body cannot be replayed.
 func rewound(req *http.Request) (again *http.Request, ok bool) {
-	if req.Body == nil || req.Body == http.NoBody {
+	if hasNoBody(req) {
 		return req, true
-	}
-	if req.GetBody == nil {
-		return nil, false
 	}
 	body, err := req.GetBody()
 	if err != nil {

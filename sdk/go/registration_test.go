@@ -153,7 +153,7 @@ func TestInstanceSelectionUsesZoneAndWeight(t *testing.T) {
 	instances := []flotilla.Instance{{Zone: "eu", Weight: 400}, {Zone: "eu"}, {Zone: "us"}}
 	require.Equal(t, "0 7 2 2", count(instances, ""))
 	require.Equal(t, "0 8 2 0", count(instances, "eu"))
-	require.Equal(t, "0 0 0 10", count(instances, "us"))
+	require.Equal(t, "0 3 1 7", count(instances, "us"), "a small zone spills over")
 	require.Equal(t, "0 7 2 2", count(instances, "none"))
 	instances[2].Health = flotilla.HealthCritical
 	require.Equal(t, "0 8 2 0", count(instances, "us"))

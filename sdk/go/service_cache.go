@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/flotillakv/flotilla/sdk/go/internal/balance"
 )
 
 // servicesMax is a cache's capacity. Beyond it, the least recently used service is evicted.
@@ -13,6 +15,8 @@ const servicesMax = 1000
 // it returns the last known instances. It is safe for concurrent use.
 type ServiceCache struct {
 	registry *Registry
+	// balances is true if a Transport uses the pools of the services.
+	balances bool
 
 	mu       sync.RWMutex
 	services map[string]*cachedService
@@ -25,6 +29,7 @@ type cachedService struct {
 	cancel context.CancelFunc
 	// known is closed after the first result or error.
 	known chan struct{}
+	pool  balance.Pool[struct{}]
 
 	mu        sync.Mutex
 	instances []Instance
@@ -50,24 +55,29 @@ func (c *ServiceCache) Close() {
 
 // Instances returns a service's instances. Do not modify them. The first lookup waits for the server.
 func (c *ServiceCache) Instances(ctx context.Context, service string) ([]Instance, error) {
+	_, instances, err := c.lookUp(ctx, service)
+	return instances, err
+}
+
+func (c *ServiceCache) lookUp(ctx context.Context, service string) (*cachedService, []Instance, error) {
 	c.mu.RLock()
 	s := c.services[service]
 	c.mu.RUnlock()
 	if s == nil {
 		var err error
 		if s, err = c.follow(service); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 	}
 	select {
 	case <-s.known:
 	case <-ctx.Done():
-		return nil, context.Cause(ctx)
+		return nil, nil, context.Cause(ctx)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.used = time.Now()
-	return s.instances, s.err
+	return s, s.instances, s.err
 }
 
 func (c *ServiceCache) follow(name string) (*cachedService, error) {
@@ -87,7 +97,7 @@ func (c *ServiceCache) follow(name string) (*cachedService, error) {
 	c.services[name] = s
 	c.watchers.Go(func() {
 		defer cancel()
-		s.watch(ctx, c.registry, name)
+		s.watch(ctx, c, name)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.services[name] == s {
@@ -112,9 +122,12 @@ func (c *ServiceCache) forgetOldest() {
 	delete(c.services, oldest)
 }
 
-func (s *cachedService) watch(ctx context.Context, registry *Registry, name string) {
+func (s *cachedService) watch(ctx context.Context, c *ServiceCache, name string) {
 	known := sync.OnceFunc(func() { close(s.known) })
-	for instances, err := range registry.Watch(ctx, name) {
+	for instances, err := range c.registry.Watch(ctx, name) {
+		if err == nil && c.balances {
+			s.pool.Update(poolMembers(instances))
+		}
 		s.mu.Lock()
 		if s.err = err; err == nil {
 			s.instances = instances

@@ -3,8 +3,11 @@ package flotillagrpc
 import (
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/balancer/base"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/sdk/go/internal/balance"
 )
 
 // policy is the name of the load balancing policy.
@@ -19,35 +22,40 @@ type pickers struct{}
 
 // Build implements base.PickerBuilder.
 func (pickers) Build(info base.PickerBuildInfo) balancer.Picker {
-	if len(info.ReadySCs) == 0 {
-		return base.NewErrPicker(balancer.ErrNoSubConnAvailable)
-	}
-	p := &picker{}
+	known := &table{}
+	members := make([]balance.Member[balancer.SubConn], 0, len(info.ReadySCs))
 	for conn, about := range info.ReadySCs {
-		instance := flotilla.Instance{}
-		if known, ok := about.Address.Attributes.Value(tableKey{}).(*table); ok {
-			p.zone = known.zone
-			if instances := known.instances.Load(); instances != nil {
-				instance = (*instances)[about.Address.Addr]
-			}
+		if shared, ok := about.Address.Attributes.Value(tableKey{}).(*table); ok {
+			known = shared
 		}
-		p.conns, p.instances = append(p.conns, conn), append(p.instances, instance)
+		var i flotilla.Instance
+		if instances := known.instances.Load(); instances != nil {
+			i = (*instances)[about.Address.Addr]
+		}
+		members = append(members, balance.Member[balancer.SubConn]{
+			Target: balance.NewTarget(i.Zone, i.Weight, false, i.Doubtful), Address: about.Address.Addr, Value: conn,
+		})
 	}
-	return p
+	known.connected.Update(members)
+	return known
 }
 
-// picker chooses among the instances that are connected.
-type picker struct {
-	zone      string
-	conns     []balancer.SubConn
-	instances []flotilla.Instance // in the same order
-}
-
-// Pick implements balancer.Picker.
-func (p *picker) Pick(balancer.PickInfo) (balancer.PickResult, error) {
-	place := flotilla.Pick(p.instances, p.zone)
-	if place < 0 {
+// Pick implements balancer.Picker. It chooses among the instances that are connected.
+func (t *table) Pick(balancer.PickInfo) (balancer.PickResult, error) {
+	m := t.connected.Pick(t.zone, nil)
+	if m == nil {
 		return balancer.PickResult{}, balancer.ErrNoSubConnAvailable
 	}
-	return balancer.PickResult{SubConn: p.conns[place]}, nil
+	return balancer.PickResult{SubConn: m.Value, Done: func(info balancer.DoneInfo) { t.connected.Done(m, outcomeOf(info)) }}, nil
+}
+
+func outcomeOf(info balancer.DoneInfo) balance.Outcome {
+	switch code := status.Code(info.Err); {
+	case info.BytesReceived:
+		return balance.Responded
+	case code == codes.DeadlineExceeded, code == codes.Unavailable:
+		return balance.Failed
+	default:
+		return balance.Canceled
+	}
 }

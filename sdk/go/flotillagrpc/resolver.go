@@ -1,5 +1,5 @@
-// Package flotillagrpc provides a grpc-go resolver for Flotilla services, with load balancing by zone and
-// weight.
+// Package flotillagrpc provides a grpc-go resolver for Flotilla services, with load balancing by zone,
+// weight and open calls.
 package flotillagrpc
 
 import (
@@ -11,10 +11,12 @@ import (
 	"time"
 
 	"google.golang.org/grpc/attributes"
+	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/serviceconfig"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/sdk/go/internal/balance"
 	"github.com/flotillakv/flotilla/sdk/go/internal/pacing"
 )
 
@@ -124,6 +126,7 @@ const (
 type table struct {
 	zone      string
 	instances atomic.Pointer[map[string]flotilla.Instance]
+	connected balance.Pool[balancer.SubConn]
 }
 
 type tableKey struct{}

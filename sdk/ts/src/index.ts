@@ -6,6 +6,7 @@
 
 export type { AllowList, AllowListOptions, AuditEntry, AuditOptions, SetAllowListOptions, SettingOptions } from "./account.js";
 export type { ApiKeyInfo, ApiKeyLimits, ApiKeyOptions, RotateOptions } from "./apikey.js";
+export { pick } from "./balance.js";
 export type { Data, Keys } from "./bytes.js";
 export type { CallOptions } from "./call.js";
 export type { Change, ChangeBatch } from "./change.js";
@@ -34,7 +35,7 @@ export * from "./errors.js";
 export type { Reason } from "./gen/flotilla/v1/error_pb.js";
 export type { Limits, Usage } from "./gen/flotilla/v1/tenant_pb.js";
 export type { ClientState } from "./health.js";
-export { type HealthState, type Instance, type InstanceOptions, pick } from "./instance.js";
+export type { HealthState, Instance, InstanceOptions } from "./instance.js";
 export type { IssuerInfo, IssuerOptions, IssuerRule } from "./issuer.js";
 export { JobError, type JobFailure, type JobInfo, type JobState } from "./job-info.js";
 export type { JobRef, WaitJobOptions } from "./job-lookup.js";

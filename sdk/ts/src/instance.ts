@@ -56,28 +56,3 @@ export function instanceOf(found: InstanceMessage): Instance {
   const details = { service, id, address, port, zone, weight, version, metadata, health, healthNote } as const;
   return { ...details, since: since && timestampDate(since), lease, doubtful };
 }
-
-/**
- * Picks a random instance by weight, or returns `undefined` if none is available. It skips critical instances, and
- * uses other zones only if the caller's zone has no available instance.
- */
-export function pick(
-  instances: readonly Instance[],
-  options: {
-    /** The caller's zone. */
-    readonly zone?: string | undefined;
-  } = {},
-): Instance | undefined {
-  const good = instances.filter(({ health }) => health !== "critical");
-  const near = good.filter(({ zone }) => zone !== "" && zone === options.zone);
-  const from = near.length > 0 ? near : good;
-  let left = Math.random() * from.reduce((sum, instance) => sum + weightOf(instance), 0);
-  return from.find((instance) => {
-    left -= weightOf(instance);
-    return left < 0;
-  });
-}
-
-function weightOf({ weight }: Instance): number {
-  return weight || 100;
-}

@@ -1,11 +1,12 @@
+import { type Outcome, Pool, pick } from "./balance.js";
 import type { CallOptions } from "./call.js";
 import { closed } from "./errors.js";
-import { type Instance, pick } from "./instance.js";
+import type { Instance } from "./instance.js";
 
 /** The maximum number of cached services. The least recently used service is evicted first. */
 const servicesMax = 1000;
 /** The maximum number of instances to try for one request. */
-const connectsMax = 3;
+const connectsMax = 5;
 
 /** Node error codes that guarantee that the request was not sent. */
 const neverConnected: ReadonlySet<unknown> = new Set([
@@ -30,6 +31,7 @@ interface Resolver {
 /** A cached service. */
 interface Known {
   readonly left: AbortController;
+  readonly pool: Pool;
   instances: readonly Instance[] | undefined;
 }
 
@@ -73,29 +75,39 @@ export class ServiceCache {
 
   /**
    * A drop-in replacement for `fetch` that treats the URL's host as a service name. It picks an instance for each
-   * request, and tries another if it cannot connect. With HTTPS, each instance needs a certificate for its address.
+   * request, and tries another if it cannot connect. It prefers instances with fewer open requests, and avoids an instance
+   * for a while after a connection failure or a timeout. With HTTPS, each instance needs a certificate for its address.
    */
   readonly fetch = async (input: string | URL | Request, init?: RequestInit): Promise<Response> => {
     const request = input instanceof Request ? input : undefined;
     const url = new URL(input instanceof Request ? input.url : input);
     const once = request?.body || init?.body instanceof ReadableStream; // the first attempt consumes the body
     const signal = init?.signal ?? request?.signal;
-    let instances = await this.instances(url.hostname, signal ? { signal } : {});
-    for (let tries = 1; ; tries++) {
-      const instance = pick(instances, { zone: this.#zone });
-      if (instance === undefined) {
-        throw new TypeError(`the service ${JSON.stringify(url.hostname)} has no healthy instance`);
+    const instances = await this.instances(url.hostname, signal ? { signal } : {});
+    const pool = this.#services.get(url.hostname)?.pool ?? new Pool();
+    const tried: Instance[] = [];
+    let failure: unknown = new TypeError(`the service ${JSON.stringify(url.hostname)} has no healthy instance`);
+    while (tried.length < (once ? 1 : connectsMax)) {
+      const call = pool.start(instances, this.#zone, tried);
+      if (call === undefined) {
+        break;
       }
-      const to = addressed(url, instance);
+      tried.push(call.instance);
       try {
-        return await fetch(request === undefined ? to : new Request(to, request), init);
+        const to = addressed(url, call.instance);
+        const response = await fetch(request === undefined ? to : new Request(to, request), init);
+        call.done("responded");
+        return response;
       } catch (error) {
-        instances = instances.filter((other) => other !== instance);
-        if (once || tries === connectsMax || instances.length === 0 || !neverConnected.has(codeOf(error))) {
+        const outcome = outcomeOf(error, signal);
+        call.done(outcome);
+        if (outcome !== "unreachable") {
           throw error;
         }
+        failure = error;
       }
     }
+    throw failure;
   };
 
   /** Clears the cache and stops its watches. Later lookups fail. */
@@ -117,7 +129,7 @@ export class ServiceCache {
       oldest[1].left.abort();
       this.#services.delete(oldest[0]);
     }
-    const known: Known = { left: new AbortController(), instances: undefined };
+    const known: Known = { left: new AbortController(), pool: new Pool(), instances: undefined };
     void this.#watch(service, known);
     return known;
   }
@@ -142,6 +154,14 @@ function addressed(url: URL, { address, port }: Instance): URL {
   to.hostname = address.includes(":") ? `[${address}]` : address;
   to.port = port === 0 ? "" : String(port);
   return to;
+}
+
+function outcomeOf(error: unknown, signal: AbortSignal | null | undefined): Outcome {
+  if (neverConnected.has(codeOf(error))) {
+    return "unreachable";
+  }
+  const timedOut = error instanceof Error && error.name === "TimeoutError";
+  return signal?.aborted && !timedOut ? "canceled" : "failed";
 }
 
 /** Returns the Node error code of a failed connection. Browsers provide none. */

@@ -77,6 +77,16 @@ describe("pick", () => {
     assert.equal(pick([]), undefined);
   });
 
+  it("spills over from a small zone, and rarely picks doubtful instances", () => {
+    const near = instance("near", { zone: "a" });
+    const doubtful = instance("doubtful", { zone: "b", doubtful: true });
+    const all = [near, doubtful, ...Array.from({ length: 19 }, (_, i) => instance(`${i}`, { zone: "b" }))];
+    const picked = Array.from({ length: 10_000 }, () => pick(all, { zone: "a" }));
+    const nears = picked.filter((one) => one === near).length;
+    assert.ok(nears > 1700 && nears < 2300, `${nears} of 10,000`);
+    assert.ok(picked.filter((one) => one === doubtful).length < 40);
+  });
+
   it("respects the weights", () => {
     const light = instance("light", { weight: 1 });
     const heavy = instance("heavy", { weight: 999 });
@@ -123,6 +133,35 @@ describe("a cache of services", () => {
     }
     reserved.destroy();
     await new Promise((resolve) => server.close(resolve));
+  });
+
+  it("ejects an instance that times out, and leaves its zone", async () => {
+    const { server, port } = await serve("far");
+    let caller = new AbortController();
+    let timeouts = 0;
+    const silent = createServer(() => {
+      timeouts++;
+      caller.abort(new DOMException("the test's deadline has passed", "TimeoutError"));
+    });
+    await once(silent.listen(0, "127.0.0.1"), "listening");
+    const instance = { service: "zoned", address: "127.0.0.1" };
+    const registrations = [
+      await client.registry.register({ ...instance, port, zone: "b" }),
+      await client.registry.register({ ...instance, port: (silent.address() as AddressInfo).port, zone: "a" }),
+    ];
+    using services = client.registry.cache({ zone: "a" });
+    await assert.rejects(services.fetch("http://zoned/", { signal: caller.signal }), { name: "TimeoutError" });
+    for (let i = 0; i < 20; i++) {
+      caller = new AbortController();
+      const response = await services.fetch("http://zoned/", { signal: caller.signal }).catch(() => undefined);
+      await response?.text();
+    }
+    assert.ok(timeouts < 5, `${timeouts} of 21 calls timed out`);
+    for (const registration of registrations) {
+      await registration.release();
+    }
+    silent.close().closeAllConnections();
+    server.close();
   });
 
   it("resolves from memory, and stays current", async () => {
