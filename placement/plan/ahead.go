@@ -15,15 +15,9 @@ type Ahead struct {
 	After Score
 }
 
-// LookAhead predicts the steps that placement will take until it has nothing left to do, up to the given number of steps. It
-// assumes that nothing else happens and that every step completes immediately. It does not modify the view.
-func LookAhead(v View, p Policy, most int) []Ahead {
-	steps, _ := LookAheadTo(v, p, most)
-	return steps
-}
-
-// LookAheadTo is like LookAhead, but also returns the view after those steps.
-func LookAheadTo(v View, p Policy, most int) ([]Ahead, View) {
+// LookAhead predicts the steps that placement will take until it has nothing left to do, up to the given number of steps, and the view
+// after them. It assumes that nothing else happens and that every step completes immediately. It does not modify the given view.
+func LookAhead(v View, p Policy, most int) ([]Ahead, View) {
 	v.Nodes, v.Shards = slices.Clone(v.Nodes), slices.Clone(v.Shards)
 	var steps []Ahead
 	for len(steps) < most {

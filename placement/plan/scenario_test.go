@@ -117,7 +117,8 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 	case "ahead":
 		var text strings.Builder
 		fmt.Fprintf(&text, "now: %s\n", plan.ScoreOf(s.m.view()))
-		for _, step := range plan.LookAhead(s.m.view(), s.m.policy, 100) {
+		steps, _ := plan.LookAhead(s.m.view(), s.m.policy, 100)
+		for _, step := range steps {
 			fmt.Fprintf(&text, "%s\n  %s\n", step.Step, step.After)
 		}
 		return text.String()

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/lni/dragonboat/v4/config"
 
 	"github.com/flotillakv/flotilla/internal/clustertime"
 	"github.com/flotillakv/flotilla/internal/disk/failstop"
@@ -16,6 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/fair"
 	"github.com/flotillakv/flotilla/shards/fault"
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
+	"github.com/flotillakv/flotilla/shards/raft/transport"
 	"github.com/flotillakv/flotilla/shards/store"
 	"github.com/flotillakv/flotilla/shards/watch"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -48,7 +48,7 @@ type Config struct {
 	// timestamps come from Now.
 	Time *clustertime.Clock
 	// Transport sends Raft messages to other nodes, by node ID. By default, the node has no peers.
-	Transport config.TransportFactory
+	Transport transport.Network
 
 	// RTT is the assumed round-trip time between nodes. Retry delays are multiples of it. The default is 30 ms.
 	RTT time.Duration
@@ -136,7 +136,7 @@ func (c Config) WithDefaults() Config {
 		c.Now = fault.Now
 	}
 	if c.Transport == nil {
-		c.Transport = engine.NoPeers{}
+		c.Transport = transport.NoPeers{}
 	}
 	return c
 }
@@ -144,7 +144,7 @@ func (c Config) WithDefaults() Config {
 // tick returns the interval of the Raft clock. Each tick wakes every replica, which is most of an idle node's work, so the
 // replicas tick only once per heartbeat interval. A node without peers ticks faster, to elect itself sooner at startup.
 func (c Config) tick() time.Duration {
-	if _, alone := c.Transport.(engine.NoPeers); alone {
+	if _, alone := c.Transport.(transport.NoPeers); alone {
 		return c.RTT
 	}
 	return (c.ElectionTimeout / engine.ElectionTicks).Truncate(time.Millisecond)

@@ -24,6 +24,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/host"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/shards/raft/transport"
 	"github.com/flotillakv/flotilla/shards/shardstest"
 	"github.com/flotillakv/flotilla/shards/store"
 	"github.com/flotillakv/flotilla/shards/watch"
@@ -416,7 +417,7 @@ func TestReplicaIsReplaced(t *testing.T) {
 
 // chatty is a transport that delivers a message as soon as it is created, like a peer that has been waiting for this node.
 type chatty struct {
-	config.TransportFactory
+	transport.Network
 	sent *atomic.Int32
 }
 
@@ -424,7 +425,7 @@ func (c chatty) Create(cfg config.NodeHostConfig, messages raftio.MessageHandler
 	messages(raftpb.MessageBatch{BinVer: raftio.TransportBinVersion, Requests: []raftpb.Message{{Type: raftpb.Heartbeat, ShardID: 2, From: 2, To: 1}}})
 	chunks(raftpb.Chunk{ShardID: 2, ReplicaID: 1, From: 2})
 	c.sent.Add(1)
-	return c.TransportFactory.Create(cfg, messages, chunks)
+	return c.Network.Create(cfg, messages, chunks)
 }
 
 func TestMessagesThatComeWhileTheEngineStartsAreDropped(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
 	"github.com/flotillakv/flotilla/shards/raft/replica"
+	"github.com/flotillakv/flotilla/shards/raft/transport"
 	"github.com/flotillakv/flotilla/shards/store"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -94,7 +95,7 @@ func (h *Host) engineConfig() engine.Config {
 func (h *Host) newShard(id shards.ShardID, replicaID uint64) *shard {
 	st := h.Store()
 	s := &shard{env: h.environment, id: id, replicaID: replicaID, store: st, rows: st.Shard(uint64(id)), metrics: h.metrics.of(id)}
-	_, s.alone = h.cfg.Transport.(engine.NoPeers)
+	_, s.alone = h.cfg.Transport.(transport.NoPeers)
 	s.leader.lostAt.Store(time.Now().UnixNano())
 	s.disk.slowWrites.electionTimeout = h.cfg.ElectionTimeout
 	s.expiry.warnings.Interval = time.Minute

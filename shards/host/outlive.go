@@ -183,7 +183,7 @@ func (r *recovery) awaitReplay(ctx context.Context, s *shard, end engine.Replay)
 	return engine.Group{}, fmt.Errorf("wait for shard %d to apply its log: %w", s.id, context.Cause(ctx))
 }
 
-// Outlive makes this node's replica the only member of its group. The host's transport must be a StandIn, and its Speak method
+// Outlive makes this node's replica the only member of its group. The host's transport must be a transport.StandIn, and its Speak method
 // must have been called. Outlive can be repeated. ctx must have a deadline.
 func (r *recovery) Outlive(ctx context.Context, id shards.ShardID) error {
 	s, err := r.shard(id)

@@ -13,19 +13,20 @@ import (
 	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
+	"github.com/flotillakv/flotilla/shards/raft/transport"
 	"github.com/flotillakv/flotilla/shards/store"
 )
 
 // survive restarts one node of a stopped Raft group as the only survivor. Its transport is a StandIn, which simulates the responses
 // of the lost members.
-func (g *group) survive(id string) (*host.Host, *host.StandIn) {
+func (g *group) survive(id string) (*host.Host, *transport.StandIn) {
 	g.t.Helper()
 	return g.surviveWithLog(id, slog.DiscardHandler)
 }
 
-func (g *group) surviveWithLog(id string, log slog.Handler) (*host.Host, *host.StandIn) {
+func (g *group) surviveWithLog(id string, log slog.Handler) (*host.Host, *transport.StandIn) {
 	g.t.Helper()
-	m, standIn := g.members[id], &host.StandIn{}
+	m, standIn := g.members[id], &transport.StandIn{}
 	var err error
 	m.store, err = store.Open(store.Config{Dir: m.dir + "/state"})
 	require.NoError(g.t, err)

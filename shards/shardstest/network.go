@@ -9,6 +9,8 @@ import (
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/flotillakv/flotilla/shards/raft/transport"
 )
 
 // A Network is an in-memory Raft transport between the nodes of a test. The zero value is ready to use.
@@ -25,7 +27,7 @@ type Network struct {
 }
 
 // Node returns the transport for the node with the given ID.
-func (n *Network) Node(id string) config.TransportFactory { return &endpoint{network: n, id: id} }
+func (n *Network) Node(id string) transport.Network { return &endpoint{network: n, id: id} }
 
 // Cut disconnects a node from the network, or reconnects it if cut is false.
 func (n *Network) Cut(id string, cut bool) {
@@ -257,3 +259,6 @@ func (c *snapshotConnection) SendChunk(chunk raftpb.Chunk) error {
 
 // Close implements raftio.ISnapshotConnection.
 func (c *snapshotConnection) Close() { c.from.network.count(-1) }
+
+// OnDisconnect implements transport.Network. The network has no connections that could end.
+func (*endpoint) OnDisconnect(func(node string)) {}

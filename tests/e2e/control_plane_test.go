@@ -158,12 +158,21 @@ func TestSleepingNamespaceIsWokenByReadsButNotByBackups(t *testing.T) {
 	})
 }
 
-func adminOf(t *testing.T, node *process.Process, more ...connect.Interceptor) adminv1connect.AdminServiceClient {
+func adminOf(t *testing.T, node *process.Process, more ...connect.Interceptor) adminClient {
 	t.Helper()
 	token, err := os.ReadFile(cmp.Or(node.Info.OperatorFile, filepath.Join(node.DataDir, "operator.token")))
 	require.NoError(t, err)
-	return adminv1connect.NewAdminServiceClient(http.DefaultClient, node.Info.OpsURL,
-		connect.WithInterceptors(append(more, process.Bearer(strings.TrimSpace(string(token))))...))
+	options := connect.WithInterceptors(append(more, process.Bearer(strings.TrimSpace(string(token))))...)
+	return adminClient{
+		adminv1connect.NewAdminServiceClient(http.DefaultClient, node.Info.OpsURL, options),
+		adminv1connect.NewClusterBackupServiceClient(http.DefaultClient, node.Info.OpsURL, options),
+	}
+}
+
+// adminClient implements backup.MovingCluster.
+type adminClient struct {
+	adminv1connect.AdminServiceClient
+	adminv1connect.ClusterBackupServiceClient
 }
 
 // diesAfter returns an interceptor that simulates a client crash. It drops the response to the first call that contains the given text,

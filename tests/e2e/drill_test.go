@@ -279,14 +279,11 @@ func (d *drill) requireSecrets(t *testing.T, node *process.Process) {
 
 // packingClient forces a small cluster's backup to use the packed format, which is meant for large clusters. It also interrupts a restore
 // by failing the last WriteRecords call.
-type packingClient struct {
-	adminv1connect.AdminServiceClient
-	adminv1connect.ClusterBackupServiceClient
-}
+type packingClient struct{ adminClient }
 
 func newPackingClient(t *testing.T, node *process.Process) packingClient {
 	t.Helper()
-	return packingClient{adminOf(t, node), bearerClient(adminv1connect.NewClusterBackupServiceClient, node.Info.OpsURL, ownerToken(t, node))}
+	return packingClient{adminOf(t, node)}
 }
 
 func (c packingClient) MarkCluster(ctx context.Context, req *adminv1.MarkClusterRequest) (*adminv1.MarkClusterResponse, error) {

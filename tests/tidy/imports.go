@@ -34,8 +34,7 @@ func libraries() []library {
 			imports: func(path string) bool { return under(path, "github.com/lni/dragonboat") },
 			allowed: func(f *File) bool {
 				adapters := []string{"shards/host/internal/engine", "shards/raft/replica", "shards/raft/raftlog", "shards/raft/transport", "shards/shardstest"}
-				releasedSignatures := []string{"shards/host/config.go", "shards/host/standin.go"}
-				return slices.Contains(adapters, f.Dir()) || slices.Contains(releasedSignatures, f.Path) || f.Dir() == "shards/host" && f.IsTest()
+				return slices.Contains(adapters, f.Dir()) || f.Dir() == "shards/host" && f.IsTest()
 			},
 			why: "dragonboat has a single maintainer, so it is confined to the engine, replica, log and transport packages to keep it replaceable",
 		},

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/apierr"
+	"github.com/flotillakv/flotilla/gateway/pipeline/retry"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	"github.com/flotillakv/flotilla/proto/wire"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -19,12 +20,9 @@ import (
 // waitMax is the longest that one request can block.
 const waitMax = time.Hour
 
-// Chain returns an option that runs a Connect service for tenants through a new Middleware.
-func Chain(cfg Config) connect.Option { return NewMiddleware(cfg).Connect() }
-
 // Connect returns an option that runs a Connect service for tenants through m.
 func (m *Middleware) Connect() connect.Option {
-	return connect.WithInterceptors(&interceptor{middleware: m, timeout: TimeoutDefault})
+	return connect.WithInterceptors(&interceptor{middleware: m, timeout: retry.TimeoutDefault})
 }
 
 // interceptor adapts a Middleware to the Connect library, which also serves gRPC and gRPC-Web.

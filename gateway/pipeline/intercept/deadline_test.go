@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/flotillakv/flotilla/gateway/pipeline/retry"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
@@ -20,7 +21,7 @@ func TestWaitTimeExtendsTheDeadline(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
-		chain := &interceptor{timeout: TimeoutDefault, middleware: NewMiddleware(Config{
+		chain := &interceptor{timeout: retry.TimeoutDefault, middleware: NewMiddleware(Config{
 			Authenticator: f.Authenticator, Metrics: NewMetrics(prometheus.NewRegistry()), Log: slog.New(slog.DiscardHandler),
 		})}
 		for _, tt := range []struct{ wait, own, want time.Duration }{

@@ -15,7 +15,6 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/apierr"
 	"github.com/flotillakv/flotilla/gateway/pipeline/inflight"
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
-	"github.com/flotillakv/flotilla/gateway/pipeline/retry"
 	"github.com/flotillakv/flotilla/gateway/pipeline/top"
 	"github.com/flotillakv/flotilla/gateway/pipeline/traces"
 	"github.com/flotillakv/flotilla/gateway/pipeline/unread"
@@ -27,8 +26,6 @@ import (
 const (
 	// RequestIDHeader carries the ID that identifies a call in logs and errors.
 	RequestIDHeader = "Flotilla-Request-Id"
-	// TimeoutDefault is the timeout of a unary call whose client sets no deadline.
-	TimeoutDefault = retry.TimeoutDefault
 	// TimeoutMax is the longest timeout that a client can set for a unary call.
 	TimeoutMax = time.Minute
 )

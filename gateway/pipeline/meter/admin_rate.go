@@ -55,16 +55,9 @@ func newAdminLimiter(limit string, rate quota.Rate) *adminLimiter {
 	return &adminLimiter{limit: limit, rate: rate, tenant: kept}
 }
 
-// AdmitAdmin admits an administrative action of the tenant, or rejects it with a *tenancy.QuotaError.
-func (m *Meter) AdmitAdmin(tenant tenancy.TenantRef) error {
-	if m == nil {
-		return nil
-	}
-	return m.adminLimiter.admit(adminGroup{tenant: tenant}, 1, m.cfg.Now())
-}
-
-// AdmitAdminBy is like AdmitAdmin, but counts the actions of API keys with limits separately.
-func (m *Meter) AdmitAdminBy(p *tenancy.Principal) error {
+// AdmitAdmin admits an administrative action, or rejects it with a *tenancy.QuotaError. It counts the actions of API keys with limits
+// separately from the rest of their tenant.
+func (m *Meter) AdmitAdmin(p *tenancy.Principal) error {
 	if m == nil {
 		return nil
 	}

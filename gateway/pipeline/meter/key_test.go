@@ -123,9 +123,9 @@ func TestRateLimitedAPIKeyCannotExhaustTheTenantsAdminRateLimit(t *testing.T) {
 		m, admin := newCluster(t, "a").meters["a"], principal("acme", tenancy.Limits{})
 		var err error
 		for range 2000 {
-			err = m.AdmitAdminBy(withKey(admin, tenancy.KeyLimits{RequestsPerSecond: 1}))
+			err = m.AdmitAdmin(withKey(admin, tenancy.KeyLimits{RequestsPerSecond: 1}))
 		}
 		require.Error(t, err)
-		require.NoError(t, m.AdmitAdminBy(admin))
+		require.NoError(t, m.AdmitAdmin(admin))
 	})
 }

@@ -87,11 +87,6 @@ func (m *Meter) Admit(ctx context.Context, p *tenancy.Principal, requests, bytes
 	return m.AdmitRequest(ctx, p, Request{Class: Read, Count: requests, Bytes: bytes})
 }
 
-// AdmitEach is like Admit, but the operation counts toward the request rate even if its Call was already admitted.
-func (m *Meter) AdmitEach(ctx context.Context, p *tenancy.Principal, requests, bytes int) (Operation, error) {
-	return m.AdmitRequest(ctx, p, Request{Class: Read, Count: requests, Bytes: bytes, Separate: true})
-}
-
 // Tenant returns the operation's tenant, or nil if it is not metered.
 func (o Operation) Tenant() *Tenant { return o.tenant }
 

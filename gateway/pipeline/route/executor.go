@@ -108,7 +108,7 @@ func (e *Executor) doOnce(ctx context.Context, req Request, requests int) (*admi
 func (e *Executor) complete(ctx context.Context, req Request, a *admitted, err error) (*admitted, proto.Message, error) {
 	defer a.endRewrite()
 	if err == nil && a.op.Audit != nil {
-		if err = e.meter.AdmitAdminBy(a.principal); err != nil {
+		if err = e.meter.AdmitAdmin(a.principal); err != nil {
 			e.trackUnexecuted(ctx, a.op, req, a.namespace, a.tally, err)
 		}
 	}

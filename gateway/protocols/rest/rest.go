@@ -26,6 +26,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/apierr"
 	"github.com/flotillakv/flotilla/gateway/pipeline/inflight"
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
+	"github.com/flotillakv/flotilla/gateway/pipeline/retry"
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
 	"github.com/flotillakv/flotilla/gateway/pipeline/watching"
 	"github.com/flotillakv/flotilla/gateway/services/scrape"
@@ -80,7 +81,7 @@ func NotFound(w http.ResponseWriter, r *http.Request) {
 // ServeHTTP implements http.Handler.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c := &call{handler: h, request: r, match: matchOf(r)}
-	c.Procedure, c.Stream, c.Timeout = c.procedure(r), c.watching(), intercept.TimeoutDefault
+	c.Procedure, c.Stream, c.Timeout = c.procedure(r), c.watching(), retry.TimeoutDefault
 	if c.operation != nil {
 		if c.query = onlyParams(r, c.operation.Query); c.operation.waits {
 			c.Wait = max(c.query.wait().AsDuration(), 0)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
+	"github.com/flotillakv/flotilla/gateway/pipeline/retry"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -92,7 +93,7 @@ func (c *call) run(ctx context.Context, req *request) (result, error) {
 	case !ok:
 		return nil, invalidAction.with("The action %s is not valid for this endpoint.", c.action)
 	}
-	limit := intercept.TimeoutDefault
+	limit := retry.TimeoutDefault
 	if c.action == receiveAction || c.action == "StartMessageMoveTask" {
 		limit += waitMax
 	}

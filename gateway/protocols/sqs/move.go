@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
+	"github.com/flotillakv/flotilla/gateway/pipeline/retry"
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
@@ -110,7 +110,7 @@ func (c *call) startMove(ctx context.Context, req *request) (result, error) {
 	}
 
 	// Record the move even if the client disconnects.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.unrestricted(ctx)), intercept.TimeoutDefault)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.unrestricted(ctx)), retry.TimeoutDefault)
 	defer cancel()
 	handle, _ := json.Marshal(task{c.ID(), m.SourceArn}) // cannot fail for a struct of strings
 	err = c.change(ctx, source.name, func(q *queue) error {

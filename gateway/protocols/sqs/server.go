@@ -17,6 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/inflight"
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
+	"github.com/flotillakv/flotilla/gateway/pipeline/retry"
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
 	"github.com/flotillakv/flotilla/gateway/pipeline/traces"
 	"github.com/flotillakv/flotilla/gateway/pipeline/unread"
@@ -99,7 +100,7 @@ func (s *Server) Stop(ctx context.Context) {
 
 func (s *Server) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	c := &call{Server: s, request: r, form: declaredForm(r), began: time.Now()}
-	c.Procedure, c.Timeout = "sqs other", transferMax+waitMax+intercept.TimeoutDefault
+	c.Procedure, c.Timeout = "sqs other", transferMax+waitMax+retry.TimeoutDefault
 	s.middleware.RunHTTP(w, r, &c.HTTPCall, c, func(string) string { return "" })
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
+	"github.com/flotillakv/flotilla/gateway/pipeline/retry"
 	"github.com/flotillakv/flotilla/internal/pacing"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -59,7 +60,7 @@ func (c *call) isMissing(ctx context.Context, name string) bool {
 	if _, cached := c.known.get(c.ref(name)); cached || !c.lookups.of(c.principal.Ref()).Allow() {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(meter.Within(ctx), intercept.TimeoutDefault)
+	ctx, cancel := context.WithTimeout(meter.Within(ctx), retry.TimeoutDefault)
 	defer cancel()
 	q, err := c.read(c.unrestricted(ctx), name)
 	if err != nil {

@@ -75,7 +75,7 @@ func (h *clusterBackupHandler) beginRecords(ctx context.Context, encoded []byte)
 	}
 	mark, first, err := h.catalog.BeginRecords(ctx, since)
 	response := &adminv1.ReadRecordsResponse{Incremental: first.GetSince() != nil}
-	if err != nil || mark == nil {
+	if err != nil {
 		return response, err
 	}
 	if response.Mark, err = encodeState(mark); err != nil {

@@ -45,7 +45,7 @@ func administrators(m *meter.Meter) connect.UnaryInterceptorFunc {
 			if err := principal.Check(tenancy.ActionAdmin, "", tenancy.AllKeys()); err != nil {
 				return nil, err
 			}
-			if err := m.AdmitAdminBy(principal); err != nil {
+			if err := m.AdmitAdmin(principal); err != nil {
 				return nil, err
 			}
 			return next(ctx, req)

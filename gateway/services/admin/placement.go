@@ -303,7 +303,7 @@ func (h *operatorHandler) PlanPlacement(ctx context.Context, req *adminv1.PlanPl
 	most := min(cmp.Or(int(req.GetLimit()), stepsAheadMax), stepsAheadMax)
 	response := &adminv1.PlanPlacementResponse{Score: plan.ScoreOf(view).String()}
 	view.Paused, view.Lifted = false, false // plan as if not paused
-	steps, after := plan.LookAheadTo(view, h.policy, most+1)
+	steps, after := plan.LookAhead(view, h.policy, most+1)
 	if response.More = len(steps) > most; !response.More {
 		response.Waits = placementWaits(after, h.policy, nil)
 	}

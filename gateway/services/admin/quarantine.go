@@ -75,7 +75,7 @@ func (h *quarantineHandler) attempt(ctx context.Context, shard uint64, placed *i
 	remaining.Replicas = slices.DeleteFunc(remaining.Replicas, func(r *internalv1.ReplicaRecord) bool { return slices.Contains(lost, r.GetReplicaId()) })
 	err := checkReplicas(h.survey(ctx, shard, remaining, &internalv1.HaltRequest{Record: hold}), failed, hold)
 	if err == nil {
-		err = h.catalog.CommitQuarantineWithout(ctx, shards.ShardID(shard), placed, failed, h.nameOf(ctx, failed.GetNamespaceId()), lost)
+		err = h.catalog.CommitQuarantine(ctx, shards.ShardID(shard), placed, failed, h.nameOf(ctx, failed.GetNamespaceId()), lost)
 	}
 	if err != nil {
 		_ = h.catalog.AbortQuarantine(ctx, shards.ShardID(shard), hold.GetAttempts()) // otherwise the holds time out

@@ -36,7 +36,7 @@ func (a *api) administrator(ctx context.Context) (tenancy.TenantID, error) {
 	if err := principal.Check(tenancy.ActionAdmin, "", tenancy.AllKeys()); err != nil {
 		return "", err
 	}
-	return principal.Tenant, a.cfg.Meter.AdmitAdminBy(principal)
+	return principal.Tenant, a.cfg.Meter.AdmitAdmin(principal)
 }
 
 // GetSSOProvider implements SSOService.

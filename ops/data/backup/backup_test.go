@@ -157,15 +157,15 @@ func FuzzFiles(f *testing.F) {
 		if seal { // give the manifest a valid checksum
 			manifest = backup.Seal(backup.WithPart(manifest, part))
 		}
-		files := memory{"f/manifest.json": manifest}
-		m, err := backup.Open(t.Context(), files, "f")
+		place := memory{files: map[string][]byte{"f/manifest.json": manifest}}
+		m, err := backup.Open(t.Context(), place, "f")
 		if err != nil {
 			return
 		}
 		for _, p := range m.Parts {
-			files["f/"+p.Name] = part
+			place.files["f/"+p.Name] = part
 		}
-		for rows, err := range (&backup.Found{Folder: "f", Manifest: m}).Rows(t.Context(), files, backup.Keys{}, 1) {
+		for rows, err := range (&backup.Found{Folder: "f", Manifest: m}).Rows(t.Context(), place, backup.Keys{}, 1) {
 			if err != nil {
 				return
 			}
@@ -175,28 +175,16 @@ func FuzzFiles(f *testing.F) {
 	})
 }
 
-// memory is an in-memory backup location. It implements the Place interface.
-type memory map[string][]byte
-
-func (m memory) Write(_ context.Context, name string, data []byte) error {
-	m[name] = data
-	return nil
+// memory is a backup location whose files can only be read.
+type memory struct {
+	backup.Place
+	files map[string][]byte
 }
 
 func (m memory) Read(_ context.Context, name string) ([]byte, error) {
-	data, ok := m[name]
+	data, ok := m.files[name]
 	if !ok {
 		return nil, fmt.Errorf("read %s: %w", name, fs.ErrNotExist)
 	}
 	return data, nil
 }
-
-func (m memory) Claim(context.Context, string) (bool, error) { return true, nil }
-
-func (m memory) Folders(context.Context) ([]string, error) { return []string{"f"}, nil }
-
-func (memory) LockedUntil(context.Context, string) (time.Time, error) { return time.Time{}, nil }
-
-func (m memory) Written(context.Context, string) (time.Time, error) { return time.Time{}, nil }
-
-func (m memory) Remove(context.Context, string) error { return nil }

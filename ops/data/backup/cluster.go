@@ -16,7 +16,7 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// Cluster is the part of an AdminService client that backups use.
+// Cluster is the part of the AdminService and ClusterBackupService clients that backups use.
 type Cluster interface {
 	BeginBackup(ctx context.Context, req *adminv1.BeginBackupRequest) (*adminv1.BeginBackupResponse, error)
 	ReadBackup(ctx context.Context, req *adminv1.ReadBackupRequest) (*adminv1.ReadBackupResponse, error)
@@ -27,6 +27,7 @@ type Cluster interface {
 	AlignRestore(ctx context.Context, req *adminv1.AlignRestoreRequest) (*adminv1.AlignRestoreResponse, error)
 	EndRestore(ctx context.Context, req *adminv1.EndRestoreRequest) (*adminv1.EndRestoreResponse, error)
 	ReplaceNamespace(ctx context.Context, req *adminv1.ReplaceNamespaceRequest) (*adminv1.ReplaceNamespaceResponse, error)
+	SendNamespace(ctx context.Context, req *adminv1.SendNamespaceRequest) (*adminv1.SendNamespaceResponse, error)
 
 	GetTenant(ctx context.Context, req *adminv1.GetTenantRequest) (*adminv1.GetTenantResponse, error)
 	ListTenants(ctx context.Context, req *adminv1.ListTenantsRequest) (*adminv1.ListTenantsResponse, error)
@@ -35,6 +36,16 @@ type Cluster interface {
 	EndTenantRestore(ctx context.Context, req *adminv1.EndTenantRestoreRequest) (*adminv1.EndTenantRestoreResponse, error)
 	ExportOperators(ctx context.Context, req *adminv1.ExportOperatorsRequest) (*adminv1.ExportOperatorsResponse, error)
 	RestoreOperators(ctx context.Context, req *adminv1.RestoreOperatorsRequest) (*adminv1.RestoreOperatorsResponse, error)
+
+	MarkCluster(ctx context.Context, req *adminv1.MarkClusterRequest) (*adminv1.MarkClusterResponse, error)
+	ListChanged(ctx context.Context, req *adminv1.ListChangedRequest) (*adminv1.ListChangedResponse, error)
+	ReadPacked(ctx context.Context, req *adminv1.ReadPackedRequest) (*adminv1.ReadPackedResponse, error)
+	RestoreTenants(ctx context.Context, req *adminv1.RestoreTenantsRequest) (*adminv1.RestoreTenantsResponse, error)
+
+	ReadRecords(ctx context.Context, req *adminv1.ReadRecordsRequest) (*adminv1.ReadRecordsResponse, error)
+	ExportCluster(ctx context.Context, req *adminv1.ExportClusterRequest) (*adminv1.ExportClusterResponse, error)
+	BeginClusterRestore(ctx context.Context, req *adminv1.BeginClusterRestoreRequest) (*adminv1.BeginClusterRestoreResponse, error)
+	WriteRecords(ctx context.Context, req *adminv1.WriteRecordsRequest) (*adminv1.WriteRecordsResponse, error)
 }
 
 // A Copier copies data between a cluster and a backup location.

@@ -38,7 +38,10 @@ func TestBackupIsRetriedAfterAStreamReset(t *testing.T) {
 	t.Cleanup(server.Close)
 	for name, options := range map[string][]connect.ClientOption{"connect": nil, "grpc": {connect.WithGRPC()}} {
 		resets.Store(2)
-		c := &Copier{Cluster: adminv1connect.NewAdminServiceClient(server.Client(), server.URL, options...)}
+		c := &Copier{Cluster: struct {
+			adminv1connect.AdminServiceClient
+			adminv1connect.ClusterBackupServiceClient
+		}{AdminServiceClient: adminv1connect.NewAdminServiceClient(server.Client(), server.URL, options...)}}
 		id, err := c.clusterID(t.Context())
 		require.NoError(t, err, name)
 		require.Equal(t, "here", id)

@@ -17,12 +17,6 @@ import (
 // exist, have the right size and not be archived. In a directory, up to readBackMax bytes are also read, because nothing else
 // detects disk corruption there. `flotilla backup verify` reads everything.
 
-// checker is a Place that can check files without reading all of them.
-type checker interface {
-	// check returns a *DamagedError for the first damaged file.
-	check(ctx context.Context, files []partOf) error
-}
-
 // checkSize compares a file's size with the manifest.
 func (p partOf) checkSize(bytes int64) error {
 	if bytes == int64(p.Bytes) {
@@ -36,11 +30,9 @@ const readBackMax = 64 << 20
 
 // intact checks that a backup can be restored, including its bases and members.
 func intact(ctx context.Context, place Place, b *Found) (err error) {
-	if dir, ok := place.(interface{ syncFolder(folder string) error }); ok {
-		// F2: the writer may have been killed before it synced the folder. A missing folder is reported below.
-		if err := dir.syncFolder(b.Folder); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("sync the backup: %w", withAdvice(err))
-		}
+	// F2: the writer may have been killed before it synced the folder. A missing folder is reported below.
+	if err := place.syncFolder(b.Folder); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("sync the backup: %w", withAdvice(err))
 	}
 	chain := b.chain
 	if chain == nil {
@@ -48,7 +40,7 @@ func intact(ctx context.Context, place Place, b *Found) (err error) {
 			return err
 		}
 	}
-	if err := check(ctx, place, partsOf(chain)); err != nil {
+	if err := place.check(ctx, partsOf(chain)); err != nil {
 		return err
 	}
 	if b.Packed != nil {
@@ -88,14 +80,7 @@ func checkPackedMembers(ctx context.Context, place Place, chain []*Found) error 
 
 // scanFolders returns the folders of a location, and the prefixes of those that have archived files.
 func scanFolders(ctx context.Context, place Place) (there, archived map[string]bool, err error) {
-	store, archives := place.(interface {
-		scan(ctx context.Context) (map[string]bool, error)
-	})
-	if !archives {
-		there, err = foldersOf(ctx, place)
-		return there, nil, err
-	}
-	there, err = store.scan(ctx)
+	there, err = place.scan(ctx)
 	archived = make(map[string]bool)
 	for folder, hasArchived := range there {
 		if there[folder] = true; hasArchived {
@@ -115,16 +100,15 @@ func intactFolder(ctx context.Context, place Place, folder string) error {
 
 func (d Dir) syncFolder(folder string) error { return fsync.Dir(filepath.Join(string(d), folder)) }
 
-func check(ctx context.Context, place Place, files []partOf) error {
-	if quick, ok := place.(checker); ok {
-		return quick.check(ctx, files)
+func (*bucket) syncFolder(string) error { return nil }
+
+func (d Dir) scan(ctx context.Context) (map[string]bool, error) {
+	folders, err := d.Folders(ctx)
+	archived := make(map[string]bool, len(folders))
+	for _, folder := range folders {
+		archived[folder] = false
 	}
-	for _, f := range files {
-		if _, err := f.read(ctx, place); err != nil {
-			return err
-		}
-	}
-	return nil
+	return archived, err
 }
 
 func (d Dir) check(ctx context.Context, files []partOf) error {

@@ -41,7 +41,7 @@ func TestDamagedBackupIsNotUsedAsABase(t *testing.T) {
 			ctx, dir := t.Context(), backup.Dir(t.TempDir())
 			f := &fakeCluster{tenants: map[string][]string{"acme": {"live"}}, large: "acme/live"}
 			var told error
-			c := &backup.Copier{Cluster: f, Place: struct{ backup.Place }{dir}, Trouble: func(err error) { told = err }}
+			c := &backup.Copier{Cluster: f, Place: dir, Trouble: func(err error) { told = err }}
 			save := func() *backup.Found {
 				list, err := backup.List(ctx, dir)
 				require.NoError(t, err)
@@ -60,23 +60,21 @@ func TestDamagedBackupIsNotUsedAsABase(t *testing.T) {
 				func() *backup.Found { return of(c.SaveTenant(ctx, "acme", true)) },
 				func() *backup.Found { set, _, err := c.SaveCluster(ctx, true); return of(set, err) },
 			} {
-				for _, place := range []backup.Place{dir, c.Place} { // the wrapped Place does not implement the checker interface
-					c.Place, told = place, nil
-					first := save()
-					for first.Base != "" {
-						base, err := backup.Open(ctx, dir, first.Base)
-						require.NoError(t, err)
-						first = &backup.Found{Folder: first.Base, Manifest: base}
-					}
-					second := next()
-					require.NotEmpty(t, second.Base)
-					require.NoError(t, told)
-					damage(t, dir, first.Folder, do)
-					third := next()
-					require.Empty(t, third.Base)
-					require.NoError(t, c.Verify(ctx, third))
-					require.ErrorContains(t, told, "taking a full backup of acme/live, because the last backup cannot be restored: "+first.Folder+"/history-000001.zst")
+				told = nil
+				first := save()
+				for first.Base != "" {
+					base, err := backup.Open(ctx, dir, first.Base)
+					require.NoError(t, err)
+					first = &backup.Found{Folder: first.Base, Manifest: base}
 				}
+				second := next()
+				require.NotEmpty(t, second.Base)
+				require.NoError(t, told)
+				damage(t, dir, first.Folder, do)
+				third := next()
+				require.Empty(t, third.Base)
+				require.NoError(t, c.Verify(ctx, third))
+				require.ErrorContains(t, told, "taking a full backup of acme/live, because the last backup cannot be restored: "+first.Folder+"/history-000001.zst")
 			}
 		})
 	}

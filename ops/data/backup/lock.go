@@ -52,26 +52,23 @@ func OpenLockedPlace(ctx context.Context, a Address, lockFor time.Duration) (Pla
 }
 
 func lockBucket(ctx context.Context, b *bucket, lockFor time.Duration, now func() time.Time) (Place, error) {
-	locks, can := b.objects.(buckets.Locks)
-	if can {
-		err := b.try(ctx, "read the Object Lock configuration of", "", func(ctx context.Context, _ func(int)) (err error) {
-			can, err = locks.CanLock(ctx)
-			return err
-		})
-		if err != nil {
-			return nil, err
-		}
+	var can bool
+	err := b.try(ctx, "read the Object Lock configuration of", "", func(ctx context.Context, _ func(int)) (err error) {
+		can, err = b.objects.CanLock(ctx)
+		return err
+	})
+	if err != nil {
+		return nil, err
 	}
 	if !can {
 		return nil, fmt.Errorf("bucket %s does not have Object Lock: enable it, or use another bucket", b.address.bucket.Host)
 	}
-	return &lockedBucket{bucket: b, locks: locks, lockFor: lockFor, now: now}, nil
+	return &lockedBucket{bucket: b, lockFor: lockFor, now: now}, nil
 }
 
 // lockedBucket is a bucket that locks every file that it writes.
 type lockedBucket struct {
 	*bucket
-	locks   buckets.Locks
 	lockFor time.Duration
 	now     func() time.Time
 	// begun maps each unfinished folder to the lock expiry of its first file.
@@ -111,7 +108,7 @@ func (b *lockedBucket) Write(ctx context.Context, name string, data []byte) erro
 	}
 	err := b.try(ctx, "write", name, func(ctx context.Context, take func(int)) error {
 		take(len(data))
-		return b.locks.WriteLocked(ctx, b.object(name), data, until)
+		return b.objects.WriteLocked(ctx, b.object(name), data, until)
 	})
 	if err != nil || b.proven.Load() {
 		return err
@@ -186,7 +183,7 @@ func (b *lockedBucket) extend(ctx context.Context, object string, until time.Tim
 	if lock.Until.After(until) { // a lock in another mode cannot be shortened
 		until = lock.Until
 	}
-	return b.try(ctx, "lock", b.fileOf(object), func(ctx context.Context, _ func(int)) error { return b.locks.Extend(ctx, object, until) })
+	return b.try(ctx, "lock", b.fileOf(object), func(ctx context.Context, _ func(int)) error { return b.objects.Extend(ctx, object, until) })
 }
 
 // Remove implements Place. It skips a locked folder, such as a failed backup, which the store would only hide.
@@ -202,12 +199,11 @@ func (b *lockedBucket) Remove(ctx context.Context, folder string) error {
 func (b *bucket) fileOf(object string) string { return object[len(b.object("")):] }
 
 func (b *bucket) lockOf(ctx context.Context, object string) (lock buckets.Lock, err error) {
-	locks, ok := b.objects.(buckets.Locks)
-	if !ok || b.address.bucket.Scheme != buckets.SchemeS3 {
+	if b.address.bucket.Scheme != buckets.SchemeS3 {
 		return lock, nil
 	}
 	err = b.try(ctx, "read the lock of", b.fileOf(object), func(ctx context.Context, _ func(int)) (err error) {
-		lock, err = locks.LockOf(ctx, object)
+		lock, err = b.objects.LockOf(ctx, object)
 		return err
 	})
 	return lock, err

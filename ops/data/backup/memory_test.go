@@ -17,6 +17,8 @@ import (
 // memoryObjects is object storage whose write times follow a fake clock, in whole seconds as on S3. Like MinIO with versioning,
 // it keeps listing the folders whose files were deleted.
 type memoryObjects struct {
+	buckets.NoLocks
+
 	mu      sync.Mutex
 	files   map[string]memoryObject
 	folders map[string]bool

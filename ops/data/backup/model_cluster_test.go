@@ -65,6 +65,7 @@ func (n *modelNamespace) data() string {
 // calls can block until the model schedules it.
 type job struct {
 	fakeCluster
+	buckets.NoLocks
 	model  *model
 	name   string
 	number int

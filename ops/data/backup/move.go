@@ -17,7 +17,6 @@ import (
 type MovingCluster interface {
 	Cluster
 	ListAPIKeys(ctx context.Context, req *adminv1.ListAPIKeysRequest) (*adminv1.ListAPIKeysResponse, error)
-	SendNamespace(ctx context.Context, req *adminv1.SendNamespaceRequest) (*adminv1.SendNamespaceResponse, error)
 	ReceiveNamespace(ctx context.Context, req *adminv1.ReceiveNamespaceRequest) (*adminv1.ReceiveNamespaceResponse, error)
 }
 

@@ -1,11 +1,5 @@
 package backup
 
-import (
-	"context"
-
-	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
-)
-
 // One folder per namespace would mean hours of work and millions of files, so the set of a large cluster is packed:
 //
 //	_cluster.20261220T114231Z/tenants-000001.zst      length-prefixed records from AdminService.ReadPacked, by name
@@ -35,11 +29,4 @@ type Packing struct {
 	Namespaces int `json:"namespaces"`
 	// Again lists the tenants and namespaces that could not be read. The next set reads them even if unchanged.
 	Again []string `json:"again,omitempty"`
-}
-
-// A packer is a Cluster that supports packed reads, as an AdminService client does.
-type packer interface {
-	MarkCluster(ctx context.Context, req *adminv1.MarkClusterRequest) (*adminv1.MarkClusterResponse, error)
-	ListChanged(ctx context.Context, req *adminv1.ListChangedRequest) (*adminv1.ListChangedResponse, error)
-	ReadPacked(ctx context.Context, req *adminv1.ReadPackedRequest) (*adminv1.ReadPackedResponse, error)
 }

@@ -6,14 +6,13 @@ import (
 	"slices"
 	"strings"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
 // Restoring a tenant by itself requires six calls and nine sequential writes. New tenants whose data is stored in
-// packs are therefore restored in batches. Other tenants, and all tenants on older nodes, are restored one by one.
+// packs are therefore restored in batches. Other tenants are restored one by one.
 
 const (
 	// batchTenants is about how many tenants with one namespace and API key fit in a catalog transaction.
@@ -22,11 +21,6 @@ const (
 	batchNamespaces = 100
 	batchBytes      = 2 * restorePartBytes
 )
-
-// A batchRestorer is a Cluster that restores tenants in batches, as an AdminService client does.
-type batchRestorer interface {
-	RestoreTenants(ctx context.Context, req *adminv1.RestoreTenantsRequest) (*adminv1.RestoreTenantsResponse, error)
-}
 
 // planBatch plans the restore of the small tenants among sets. Tenants that need planTenant are not in the result.
 func (c *Copier) planBatch(ctx context.Context, sets []*Found, newKeys bool) (map[string]*TenantPlan, error) {
@@ -62,25 +56,20 @@ func (b *Found) isSmall() bool {
 		!slices.ContainsFunc(b.Members, func(member string) bool { return !strings.Contains(member, "/") })
 }
 
-// sendBatch calls RestoreTenants. The response is empty if the node does not support it.
+// sendBatch calls RestoreTenants.
 func (c *Copier) sendBatch(ctx context.Context, req *adminv1.RestoreTenantsRequest) (*adminv1.RestoreTenantsResponse, error) {
-	cluster, ok := c.Cluster.(batchRestorer)
-	if !ok || len(req.GetTenants()) == 0 {
+	if len(req.GetTenants()) == 0 {
 		return &adminv1.RestoreTenantsResponse{}, nil
 	}
-	response, err := retry(ctx, c, func(ctx context.Context, req *adminv1.RestoreTenantsRequest) (*adminv1.RestoreTenantsResponse, error) {
+	return retry(ctx, c, func(ctx context.Context, req *adminv1.RestoreTenantsRequest) (*adminv1.RestoreTenantsResponse, error) {
 		// Canceling a call in flight could install new API keys that are never reported.
 		if deadline, ok := ctx.Deadline(); ok && ctx.Err() == nil && !req.GetDryRun() {
 			uninterrupted, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
 			defer cancel()
-			return cluster.RestoreTenants(uninterrupted, req)
+			return c.Cluster.RestoreTenants(uninterrupted, req)
 		}
-		return cluster.RestoreTenants(ctx, req)
+		return c.Cluster.RestoreTenants(ctx, req)
 	}, req)
-	if connect.CodeOf(err) == connect.CodeUnimplemented {
-		return &adminv1.RestoreTenantsResponse{}, nil
-	}
-	return response, err
 }
 
 // batchesOf groups plans into calls. A tenant that cannot be batched has a group of its own.

@@ -14,8 +14,7 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// batchCluster restores a limited number of tenants per call. With a negative limit, it simulates an older version that does
-// not support batches.
+// batchCluster restores a limited number of tenants per call.
 type batchCluster struct {
 	*packedCluster
 	fit   int
@@ -23,9 +22,7 @@ type batchCluster struct {
 }
 
 func (b *batchCluster) RestoreTenants(_ context.Context, req *adminv1.RestoreTenantsRequest) (*adminv1.RestoreTenantsResponse, error) {
-	if b.calls.Add(1); b.fit < 0 {
-		return nil, connect.NewError(connect.CodeUnimplemented, errors.New("unknown procedure"))
-	}
+	b.calls.Add(1)
 	response := &adminv1.RestoreTenantsResponse{}
 	for i, tenant := range req.GetTenants() {
 		if req.GetDryRun() || i >= b.fit {
@@ -47,7 +44,7 @@ func TestSmallTenantsAreRestoredInBatches(t *testing.T) {
 		p.set(&adminv1.Packed{Name: fmt.Sprint("t", i, "/live")})
 	}
 	set := p.save(t, c)
-	for _, want := range []struct{ fit, calls, alone int }{{100, 4, 0}, {50, 5, 0}, {0, 4, tenants}, {-1, 2, tenants}} {
+	for _, want := range []struct{ fit, calls, alone int }{{100, 4, 0}, {50, 5, 0}, {0, 4, tenants}} {
 		cluster := &batchCluster{packedCluster: p, fit: want.fit}
 		c.Cluster, p.restored = cluster, nil
 		plans, _, err := c.PlanCluster(t.Context(), set, true)

@@ -11,7 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
@@ -30,7 +29,6 @@ const (
 // packing is a packed set in progress.
 type packing struct {
 	*saving
-	from packer
 	w    *Writer
 	mark []byte
 	// since is the start time of the base set, or zero for a full backup.
@@ -44,13 +42,8 @@ type packing struct {
 	unnamed int
 }
 
-// savePacked backs up all tenants as a packed set. It returns nil if the cluster is too small
-// or too old for packing.
+// savePacked backs up all tenants as a packed set. It returns nil if the cluster is too small for packing.
 func (s *saving) savePacked(ctx context.Context, w *Writer) (*Found, error) {
-	from, ok := s.copier.Cluster.(packer)
-	if !ok {
-		return nil, nil
-	}
 	base, err := s.packedBase(ctx)
 	if err != nil {
 		return nil, err
@@ -59,15 +52,15 @@ func (s *saving) savePacked(ctx context.Context, w *Writer) (*Found, error) {
 	if base != nil {
 		req = &adminv1.MarkClusterRequest{Since: base.Packed.Mark}
 	}
-	marked, err := retry(ctx, s.copier, from.MarkCluster, req)
-	if connect.CodeOf(err) == connect.CodeUnimplemented || err == nil && len(marked.GetMark()) == 0 {
+	marked, err := retry(ctx, s.copier, s.copier.Cluster.MarkCluster, req)
+	if err == nil && len(marked.GetMark()) == 0 {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, err
 	}
 	s.packed = true
-	p := &packing{saving: s, from: from, w: w, mark: marked.GetMark(), members: members{finish: s.finishCluster}}
+	p := &packing{saving: s, w: w, mark: marked.GetMark(), members: members{finish: s.finishCluster}}
 	for _, shard := range marked.GetUnreachedShards() {
 		p.members.missing = append(p.members.missing, fmt.Sprint(ShardGap, shard))
 	}
@@ -118,7 +111,7 @@ func (p *packing) listChanged(ctx context.Context, base *Found) (*changes, error
 		names[name] = true
 	}
 	for token, more := []byte(nil), true; more; more = len(token) > 0 {
-		page, err := retry(ctx, p.copier, p.from.ListChanged, &adminv1.ListChangedRequest{Since: base.Packed.Mark, Mark: p.mark, PageToken: token})
+		page, err := retry(ctx, p.copier, p.copier.Cluster.ListChanged, &adminv1.ListChangedRequest{Since: base.Packed.Mark, Mark: p.mark, PageToken: token})
 		if err != nil || len(names) > changedMax {
 			return nil, err
 		}
@@ -163,7 +156,7 @@ func (p *packing) writePacks(ctx context.Context, kind string, names []string) (
 		if names != nil {
 			req.Names = names[count:min(count+atOnce, len(names))]
 		}
-		page, err := retry(ctx, p.copier, p.from.ReadPacked, req)
+		page, err := retry(ctx, p.copier, p.copier.Cluster.ReadPacked, req)
 		if err != nil {
 			return 0, err
 		}

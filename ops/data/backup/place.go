@@ -33,6 +33,15 @@ type Place interface {
 	// Remove deletes a folder if it exists. It deletes the manifest first, so that a partly deleted folder is not
 	// mistaken for a backup (F1).
 	Remove(ctx context.Context, folder string) error
+
+	// check returns a *DamagedError for the first damaged file. It does not read all of them.
+	check(ctx context.Context, files []partOf) error
+	// scan is like Folders, and reports for each folder whether it has archived files.
+	scan(ctx context.Context) (archived map[string]bool, err error)
+	// syncFolder makes a folder's list of files durable.
+	syncFolder(folder string) error
+	// writeTimes returns when the files of a folder were written.
+	writeTimes(ctx context.Context, folder string) ([]time.Time, error)
 }
 
 // OpenPlace opens a backup location. A bucket must exist, but a directory is created on the first write.

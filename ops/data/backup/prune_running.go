@@ -70,21 +70,15 @@ type runningBackup struct {
 // runningBackups returns the unfinished backups that a plan keeps, by prefix.
 func runningBackups(ctx context.Context, place Place, plan []Fate) (map[string][]runningBackup, error) {
 	running := make(map[string][]runningBackup)
-	timed, hasTimes := place.(interface {
-		writeTimes(ctx context.Context, folder string) ([]time.Time, error)
-	})
 	for _, b := range plan {
 		if !errors.Is(b.Err, ErrUnfinished) || len(b.Keep) == 0 {
 			continue
 		}
-		began := timeOf(b.Folder)
-		if hasTimes {
-			times, err := timed.writeTimes(ctx, b.Folder)
-			if err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return nil, err
-			}
-			began = slices.MinFunc(append(times, began), time.Time.Compare)
+		times, err := place.writeTimes(ctx, b.Folder)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
 		}
+		began := slices.MinFunc(append(times, timeOf(b.Folder)), time.Time.Compare)
 		running[nameOf(b.Folder)] = append(running[nameOf(b.Folder)], runningBackup{b.Folder, began})
 	}
 	return running, nil

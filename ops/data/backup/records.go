@@ -1,10 +1,7 @@
 package backup
 
 import (
-	"context"
 	"slices"
-
-	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
 // The data that belongs to no tenant backup has a folder of its own, which the cluster set names:
@@ -21,14 +18,6 @@ import (
 
 // recordsName is the folder prefix of a cluster's records. It is not a valid tenant name.
 const recordsName = "_records"
-
-// A recordsCluster is a Cluster that is also a ClusterBackupService client. Other clusters back up and restore no records.
-type recordsCluster interface {
-	ReadRecords(ctx context.Context, req *adminv1.ReadRecordsRequest) (*adminv1.ReadRecordsResponse, error)
-	ExportCluster(ctx context.Context, req *adminv1.ExportClusterRequest) (*adminv1.ExportClusterResponse, error)
-	BeginClusterRestore(ctx context.Context, req *adminv1.BeginClusterRestoreRequest) (*adminv1.BeginClusterRestoreResponse, error)
-	WriteRecords(ctx context.Context, req *adminv1.WriteRecordsRequest) (*adminv1.WriteRecordsResponse, error)
-}
 
 // IsRecords reports whether this is the backup of a cluster's records, which is part of a cluster backup.
 func (m *Manifest) IsRecords() bool { return m.Tenant == recordsName }

@@ -32,7 +32,7 @@ func (c *Copier) ContinueEarlyTenants(ctx context.Context, records *RecordsPlan,
 func (c *Copier) continueEarlyTenant(ctx context.Context, records *RecordsPlan, plan *TenantPlan) error {
 	send := func(early *adminv1.EarlyTenant) error {
 		early.Tenant, early.State = plan.Tenant, plan.state
-		_, err := retry(ctx, c, records.to.WriteRecords, &adminv1.WriteRecordsRequest{ClusterId: records.begin.GetClusterId(), EarlyTenant: early})
+		_, err := retry(ctx, c, c.Cluster.WriteRecords, &adminv1.WriteRecordsRequest{ClusterId: records.begin.GetClusterId(), EarlyTenant: early})
 		return err
 	}
 	for _, name := range plan.Set.Members {

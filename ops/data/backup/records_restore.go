@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/encoding/protowire"
 
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
@@ -28,7 +27,8 @@ type RecordsPlan struct {
 	// LacksRootKey is true if the secrets are omitted because the cluster does not have the backup's root key.
 	LacksRootKey bool
 
-	to      recordsCluster
+	// foreign is set if the backup is of another cluster.
+	foreign bool
 	records *Found
 	begin   *adminv1.BeginClusterRestoreRequest
 	// hasWrappedKeys is true if the backup has master keys that a root key encrypts.
@@ -51,7 +51,7 @@ func (c *Copier) PlanWithoutRecords(ctx context.Context, set *Found, newKeys boo
 // PlanRecords plans the restore of a cluster set's master keys and records, without changing anything. Call BeginRecords and
 // ContinueEarlyTenants before RestoreTenants, and RestoreRecords after it.
 func (c *Copier) PlanRecords(ctx context.Context, set *Found, newKeys bool) (*RecordsPlan, error) {
-	if _, supported := c.Cluster.(recordsCluster); !supported || set.Records == "" {
+	if set.Records == "" {
 		return c.PlanWithoutRecords(ctx, set, newKeys)
 	}
 	m, err := Open(ctx, c.Place, set.Records)
@@ -94,10 +94,10 @@ func (c *Copier) checkRecords(ctx context.Context, plan *RecordsPlan) error {
 		return nil
 	}
 	var found *adminv1.BeginClusterRestoreResponse
-	if to, supported := c.Cluster.(recordsCluster); supported && plan.begin.GetClusterId() != "" {
-		plan.to, plan.begin.DryRun = to, true
-		found, err = retry(ctx, c, to.BeginClusterRestore, plan.begin)
-		if err != nil && (plan.records != nil || connect.CodeOf(err) != connect.CodeUnimplemented) {
+	if plan.begin.GetClusterId() != "" {
+		plan.foreign, plan.begin.DryRun = true, true
+		found, err = retry(ctx, c, c.Cluster.BeginClusterRestore, plan.begin)
+		if err != nil {
 			return err
 		}
 	}
@@ -121,11 +121,11 @@ func (c *Copier) checkRecords(ctx context.Context, plan *RecordsPlan) error {
 
 // BeginRecords restores the master keys, and reserves the tenants' numbers.
 func (c *Copier) BeginRecords(ctx context.Context, plan *RecordsPlan) error {
-	if plan.records == nil || plan.to == nil {
+	if plan.records == nil || !plan.foreign {
 		return nil
 	}
 	plan.begin.DryRun = false
-	found, err := retry(ctx, c, plan.to.BeginClusterRestore, plan.begin)
+	found, err := retry(ctx, c, c.Cluster.BeginClusterRestore, plan.begin)
 	if err != nil {
 		return fmt.Errorf("begin the restore of the cluster: %w", err)
 	}
@@ -154,7 +154,7 @@ func (c *Copier) writeRecords(ctx context.Context, plan *RecordsPlan) error {
 	parts = parts[:len(parts)-1] // BeginRecords has sent the last
 	all, at := uint64(rowsBytes(parts)), uint64(0)
 	write := func(rows []byte, last bool) error {
-		_, err := retry(ctx, c, plan.to.WriteRecords, &adminv1.WriteRecordsRequest{
+		_, err := retry(ctx, c, c.Cluster.WriteRecords, &adminv1.WriteRecordsRequest{
 			ClusterId: plan.begin.GetClusterId(), Restore: plan.restore, Offset: at, Rows: rows, Last: last, NewApiKeys: plan.begin.GetNewApiKeys(),
 		})
 		return err

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/encoding/protowire"
 
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
@@ -15,7 +14,6 @@ import (
 // savedRecords is a backup of a cluster's records that lacks only its last part.
 type savedRecords struct {
 	copier *Copier
-	from   recordsCluster
 	w      *Writer
 	end    End
 	// secrets is true if the backup includes the master keys and sessions.
@@ -23,25 +21,21 @@ type savedRecords struct {
 	omitted []Omission
 }
 
-// saveRecords writes the cluster's records. It returns nil if the cluster is too old to export them. The caller must call
-// finish or discard.
+// saveRecords writes the cluster's records. It returns nil if the cluster exports none, as one of version 0.5.0 does
+// while it is held below feature level 11. The caller must call finish or discard.
 func (s *saving) saveRecords(ctx context.Context, began time.Time) (*savedRecords, error) {
 	c := s.copier
-	from, ok := c.Cluster.(recordsCluster)
-	if !ok {
-		return nil, nil
-	}
 	base, err := s.recordsBase(ctx)
 	if err != nil {
 		return nil, err
 	}
-	r := &savedRecords{copier: c, from: from, secrets: s.isOwner && len(c.Keys.To) > 0} // F3
+	r := &savedRecords{copier: c, secrets: s.isOwner && len(c.Keys.To) > 0} // F3
 	req := &adminv1.ReadRecordsRequest{Sessions: r.secrets}
 	if base != nil {
 		req.Since = base.State
 	}
-	first, err := retry(ctx, c, from.ReadRecords, req)
-	if connect.CodeOf(err) == connect.CodeUnimplemented || err == nil && len(first.GetMark()) == 0 {
+	first, err := retry(ctx, c, c.Cluster.ReadRecords, req)
+	if err == nil && len(first.GetMark()) == 0 {
 		return nil, nil
 	}
 	if err != nil {
@@ -82,7 +76,7 @@ func (r *savedRecords) copy(ctx context.Context, part *adminv1.ReadRecordsRespon
 		if done += uint64(bytes); bytes > 0 {
 			r.copier.progress(done, done, "bytes of the audit log and usage")
 		}
-		if part, err = retry(ctx, r.copier, r.from.ReadRecords, &adminv1.ReadRecordsRequest{PageToken: part.GetNextPageToken(), Sessions: r.secrets}); err != nil {
+		if part, err = retry(ctx, r.copier, r.copier.Cluster.ReadRecords, &adminv1.ReadRecordsRequest{PageToken: part.GetNextPageToken(), Sessions: r.secrets}); err != nil {
 			return err
 		}
 	}
@@ -95,7 +89,7 @@ func (r *savedRecords) copy(ctx context.Context, part *adminv1.ReadRecordsRespon
 // finish adds the last part and the manifest, and names the folder in the manifest of the set. It runs after the tenants
 // have been read, so that the state has all keys and tenant numbers that their backups use.
 func (r *savedRecords) finish(ctx context.Context, set *Manifest) error {
-	exported, err := retry(ctx, r.copier, r.from.ExportCluster, &adminv1.ExportClusterRequest{Secrets: r.secrets})
+	exported, err := retry(ctx, r.copier, r.copier.Cluster.ExportCluster, &adminv1.ExportClusterRequest{Secrets: r.secrets})
 	if err != nil {
 		return err
 	}

@@ -53,7 +53,7 @@ func (f *recordsCluster) ReadRecords(_ context.Context, req *adminv1.ReadRecords
 	f.askedSecrets = f.askedSecrets || req.GetSessions()
 	switch token := req.GetPageToken(); {
 	case f.old:
-		return nil, connect.NewError(connect.CodeUnimplemented, errors.New("not found"))
+		return &adminv1.ReadRecordsResponse{}, nil
 	case len(token) == 0:
 		return &adminv1.ReadRecordsResponse{Mark: []byte{byte(len(f.log))}, Incremental: len(req.GetSince()) > 0, NextPageToken: append(req.GetSince(), 0)[:1]}, nil
 	case int(token[0]) == len(f.log):

@@ -125,15 +125,9 @@ func (c *Copier) Rewind(ctx context.Context, w Rewind) (done Rewound, err error)
 	return done, err
 }
 
-// lastRewind returns the last rewind of a namespace, or nil if there was none or the client cannot look it up.
+// lastRewind returns the last rewind of a namespace, or nil if there was none.
 func (c *Copier) lastRewind(ctx context.Context, tenant, namespace string) (*adminv1.Rewind, error) {
-	sender, ok := c.Cluster.(interface {
-		SendNamespace(ctx context.Context, req *adminv1.SendNamespaceRequest) (*adminv1.SendNamespaceResponse, error)
-	})
-	if !ok {
-		return nil, nil
-	}
-	found, err := retry(ctx, c, sender.SendNamespace, &adminv1.SendNamespaceRequest{Tenant: tenant, Namespace: namespace, Step: adminv1.SendStep_SEND_STEP_LOOK})
+	found, err := retry(ctx, c, c.Cluster.SendNamespace, &adminv1.SendNamespaceRequest{Tenant: tenant, Namespace: namespace, Step: adminv1.SendStep_SEND_STEP_LOOK})
 	return found.GetRewind(), err
 }
 

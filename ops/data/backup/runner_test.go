@@ -26,6 +26,16 @@ type deserted struct {
 	asked   atomic.Int64
 }
 
+// MarkCluster responds as a cluster does that is too small for packing.
+func (*deserted) MarkCluster(context.Context, *adminv1.MarkClusterRequest) (*adminv1.MarkClusterResponse, error) {
+	return &adminv1.MarkClusterResponse{}, nil
+}
+
+// ReadRecords exports no records. See recordsCluster.
+func (*deserted) ReadRecords(context.Context, *adminv1.ReadRecordsRequest) (*adminv1.ReadRecordsResponse, error) {
+	return &adminv1.ReadRecordsResponse{}, nil
+}
+
 func (d *deserted) ListTenants(context.Context, *adminv1.ListTenantsRequest) (*adminv1.ListTenantsResponse, error) {
 	d.asked.Add(1)
 	if d.refuses.Load() {

@@ -303,7 +303,7 @@ func (c *pool) restoreTenant(ctx context.Context, plan *TenantPlan) (apiKey stri
 		found, err := retry(ctx, c, c.Cluster.BeginTenantRestore, &adminv1.BeginTenantRestoreRequest{
 			Tenant: plan.Tenant, State: plan.state, NewApiKey: plan.NewKey,
 		})
-		if plan.batched && found.GetDone() { // a batch's response was lost, and the retry reached an older node
+		if plan.batched && found.GetDone() { // a batch's response was lost, or another restore is running
 			return errors.New("it was restored in the meantime: run the restore again to continue")
 		}
 		return err

@@ -75,6 +75,29 @@ func (f *fakeCluster) ExportTenant(_ context.Context, req *adminv1.ExportTenantR
 	return &adminv1.ExportTenantResponse{State: []byte("state of " + req.GetTenant() + f.version), Namespaces: f.tenants[req.GetTenant()], Sources: sources}, nil
 }
 
+// MarkCluster responds as a cluster does that is too small for packing.
+func (*fakeCluster) MarkCluster(context.Context, *adminv1.MarkClusterRequest) (*adminv1.MarkClusterResponse, error) {
+	return &adminv1.MarkClusterResponse{}, nil
+}
+
+// ReadRecords exports no records. See recordsCluster.
+func (*fakeCluster) ReadRecords(context.Context, *adminv1.ReadRecordsRequest) (*adminv1.ReadRecordsResponse, error) {
+	return &adminv1.ReadRecordsResponse{}, nil
+}
+
+// RestoreTenants skips all tenants. See batchCluster.
+func (*fakeCluster) RestoreTenants(context.Context, *adminv1.RestoreTenantsRequest) (*adminv1.RestoreTenantsResponse, error) {
+	return &adminv1.RestoreTenantsResponse{}, nil
+}
+
+func (*fakeCluster) BeginClusterRestore(context.Context, *adminv1.BeginClusterRestoreRequest) (*adminv1.BeginClusterRestoreResponse, error) {
+	return &adminv1.BeginClusterRestoreResponse{}, nil
+}
+
+func (*fakeCluster) SendNamespace(context.Context, *adminv1.SendNamespaceRequest) (*adminv1.SendNamespaceResponse, error) {
+	return &adminv1.SendNamespaceResponse{}, nil
+}
+
 func (f *fakeCluster) source() string { return fmt.Sprint(f.id, "/", f.recreated+1) }
 
 func (*fakeCluster) ExportOperators(context.Context, *adminv1.ExportOperatorsRequest) (*adminv1.ExportOperatorsResponse, error) {

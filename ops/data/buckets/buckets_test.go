@@ -43,7 +43,10 @@ func exitOn(err error) {
 }
 
 // pretended is a fake bucket in which an object's name selects its behavior.
-type pretended struct{ Objects }
+type pretended struct {
+	Store
+	NoLocks
+}
 
 func (pretended) Read(_ context.Context, name string, take func(int)) ([]byte, error) {
 	switch name {

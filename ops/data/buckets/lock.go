@@ -10,8 +10,7 @@ import (
 	"time"
 )
 
-// Locks prevents anyone from deleting objects until a given time. The result of Open implements it, but
-// returns ErrNoLocks for stores other than S3.
+// Locks prevents anyone from deleting objects until a given time.
 type Locks interface {
 	// CanLock reports whether the bucket has object lock.
 	CanLock(ctx context.Context) (bool, error)
@@ -32,6 +31,21 @@ type Lock struct {
 
 // ErrNoLocks says that objects of this kind of store are not locked.
 var ErrNoLocks = errors.New("only S3-compatible stores can lock backups")
+
+// NoLocks implements Locks for the stores other than S3.
+type NoLocks struct{}
+
+// CanLock returns ErrNoLocks.
+func (NoLocks) CanLock(context.Context) (bool, error) { return false, ErrNoLocks }
+
+// WriteLocked returns ErrNoLocks.
+func (NoLocks) WriteLocked(context.Context, string, []byte, time.Time) error { return ErrNoLocks }
+
+// LockOf reports that the object has no lock.
+func (NoLocks) LockOf(context.Context, string) (Lock, error) { return Lock{}, nil }
+
+// Extend returns ErrNoLocks.
+func (NoLocks) Extend(context.Context, string, time.Time) error { return ErrNoLocks }
 
 const (
 	verbCanLock     = "/1/can-lock"
@@ -72,26 +86,22 @@ func (c *client) Extend(ctx context.Context, name string, until time.Time) error
 
 // locking serves all four lock verbs.
 func locking(w http.ResponseWriter, r *http.Request, objects Objects) (err error) {
-	locks, ok := objects.(Locks)
-	if !ok {
-		return ErrNoLocks
-	}
 	ctx, name := r.Context(), r.URL.Query().Get("name")
 	until, untilErr := time.Parse(time.RFC3339, r.URL.Query().Get("until"))
 	var answer any
 	switch {
 	case r.URL.Path == verbCanLock:
-		answer, err = locks.CanLock(ctx)
+		answer, err = objects.CanLock(ctx)
 	case r.URL.Path == verbLockOf:
-		answer, err = locks.LockOf(ctx, name)
+		answer, err = objects.LockOf(ctx, name)
 	case untilErr != nil:
 		err = untilErr
 	case r.URL.Path == verbExtend:
-		err = locks.Extend(ctx, name, until)
+		err = objects.Extend(ctx, name, until)
 	default:
 		var data []byte
 		if data, err = io.ReadAll(r.Body); err == nil {
-			err = locks.WriteLocked(ctx, name, data, until)
+			err = objects.WriteLocked(ctx, name, data, until)
 		}
 	}
 	if err != nil {

@@ -12,8 +12,14 @@ const (
 	SchemeAzure = "azblob"
 )
 
-// Objects are what a store has in a bucket, by their whole names. What the store refuses, or does not answer, is a *Failure.
+// Objects accesses the objects of a bucket by their full names. An error from the store, or a missing response, is a *Failure.
 type Objects interface {
+	Store
+	Locks
+}
+
+// Store has the operations that every kind of store supports.
+type Store interface {
 	// Write writes an object, all of it or nothing.
 	Write(ctx context.Context, name string, data []byte) error
 	// Read reads an object. It tells take how many bytes that will be as soon as it knows.

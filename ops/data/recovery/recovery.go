@@ -23,6 +23,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
+	"github.com/flotillakv/flotilla/shards/raft/transport"
 	"github.com/flotillakv/flotilla/shards/store"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -71,7 +72,7 @@ type Recovery struct {
 	dir     *datadir.Dir
 	store   *store.Store
 	host    *host.Host
-	standIn host.StandIn
+	standIn transport.StandIn
 	report  Report
 	level   uint32 // the cluster's feature level
 	// failed cancels the recovery when a replica halts.

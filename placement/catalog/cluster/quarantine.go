@@ -14,15 +14,9 @@ import (
 )
 
 // CommitQuarantine decides that a shard's replicas quarantine a namespace at an entry. All replicas in seen must hold the
-// entry (Q3 in shards/host). It returns ErrConflict if the attempt was aborted, or a replica was added since. name is the
-// namespace's name for the audit log.
-func (c *Topology) CommitQuarantine(ctx context.Context, id shards.ShardID, seen *internalv1.PlacementRecord, failed *internalv1.FailedEntry, name string) error {
-	return c.CommitQuarantineWithout(ctx, id, seen, failed, name, nil)
-}
-
-// CommitQuarantineWithout is CommitQuarantine for an attempt that declares the replicas with the given IDs lost (Q4 in
-// shards/host). It marks them for removal.
-func (c *Topology) CommitQuarantineWithout(
+// entry (Q3 in shards/host), except those in lost, which it marks for removal (Q4). It returns ErrConflict if the attempt was aborted,
+// or a replica was added since. name is the namespace's name for the audit log.
+func (c *Topology) CommitQuarantine(
 	ctx context.Context, id shards.ShardID, seen *internalv1.PlacementRecord, failed *internalv1.FailedEntry, name string, lost []uint64,
 ) error {
 	return c.ChangeRecords(ctx, func(records *Records, t *Change) (subject, detail string, err error) {

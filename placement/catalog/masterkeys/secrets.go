@@ -36,15 +36,6 @@ func (c *Manager) ReadSecretsKey(ctx context.Context) (*secrets.Key, error) {
 	return secretsKeyOf(keys)
 }
 
-// InheritsSecrets reports whether SecretsKey decrypts the secrets of another cluster, using the cache.
-func (c *Manager) InheritsSecrets(ctx context.Context, clusterID string) (bool, error) {
-	key, err := store.Find(ctx, c.store, store.SecretsKeyKey, errNoSecretsKey, c.decodeSecretsKey)
-	if errors.Is(err, errNoSecretsKey) {
-		return false, nil
-	}
-	return err == nil && key.Inherits(clusterID), err
-}
-
 func (c *Manager) decodeSecretsKey(r *internalv1.SecretsKeyRecord) (*secrets.Key, error) {
 	keys := keysIn(r, "")
 	if err := unwrapKeys(c.rootKeys, kindSecrets, keys...); err != nil {

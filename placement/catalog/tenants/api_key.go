@@ -268,11 +268,6 @@ func (c *Credentials) ownedKey(ctx context.Context, tenant tenancy.TenantID, id 
 	return &ownedKey{owner: owner, key: key, message: r.Message, revision: r.Revision}, err
 }
 
-// SetAPIKeyDescription changes a key's description, unless that is nil. It returns the key or ErrAPIKeyNotFound.
-func (c *Credentials) SetAPIKeyDescription(ctx context.Context, tenant tenancy.TenantID, id string, description *string) (*APIKey, error) {
-	return c.UpdateAPIKey(ctx, tenant, &flotillav1.UpdateAPIKeyRequest{Id: id, Description: description})
-}
-
 // UpdateAPIKey changes a key's description and limits. It returns the key, ErrAPIKeyNotFound, ErrLimitedKey or ErrLastAPIKey.
 func (c *Credentials) UpdateAPIKey(ctx context.Context, tenant tenancy.TenantID, req *flotillav1.UpdateAPIKeyRequest) (*APIKey, error) {
 	return c.alterAPIKey(ctx, tenant, req.GetId(), func(owned *ownedKey) (details []string, err error) {

@@ -44,13 +44,20 @@ type Config struct {
 	Log *slog.Logger
 }
 
-// A Factory creates the transport for one instance of the Raft library. It implements dragonboat's config.TransportFactory.
-type Factory struct {
-	cfg     Config
-	metrics *metrics
+// A Network connects a node's replicas to those of other nodes.
+type Network interface {
+	config.TransportFactory
+	// OnDisconnect sets a function to call when a node's last message connection has ended, after all its messages were delivered.
+	// It must be called before Create.
+	OnDisconnect(disconnected func(node string))
 }
 
-var _ config.TransportFactory = (*Factory)(nil)
+// A Factory creates the transport for one instance of the Raft library. It implements Network.
+type Factory struct {
+	cfg          Config
+	metrics      *metrics
+	disconnected func(node string)
+}
 
 // New returns a factory, and registers its metrics.
 func New(cfg Config, reg prometheus.Registerer) *Factory {
@@ -63,8 +70,13 @@ func New(cfg Config, reg prometheus.Registerer) *Factory {
 // Create implements config.TransportFactory. The handlers are called in order for each connection, and concurrently
 // for different connections.
 func (f *Factory) Create(_ config.NodeHostConfig, messages raftio.MessageHandler, chunks raftio.ChunkHandler) raftio.ITransport {
-	return newTransport(f.cfg, f.metrics, messages, chunks)
+	t := newTransport(f.cfg, f.metrics, messages, chunks)
+	t.OnDisconnect(f.disconnected)
+	return t
 }
+
+// OnDisconnect implements Network.
+func (f *Factory) OnDisconnect(disconnected func(node string)) { f.disconnected = disconnected }
 
 // Validate implements config.TransportFactory. Nodes are addressed by ID, so any non-empty target is valid.
 func (f *Factory) Validate(target string) bool { return target != "" }

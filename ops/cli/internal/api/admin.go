@@ -174,10 +174,10 @@ func NewAdminClient(urls, caFile, token string, dial term.DialFunc) (AdminClient
 	return adminClient{clientAt(at, adminv1connect.NewAdminServiceClient), clientAt(at, adminv1connect.NewClusterBackupServiceClient)}, nil
 }
 
-// adminClient lets a backup.Copier copy the cluster's records too.
+// adminClient implements AdminClient.
 type adminClient struct {
-	AdminClient
-	ClusterBackupClient
+	adminv1connect.AdminServiceClient
+	adminv1connect.ClusterBackupServiceClient
 }
 
 // Credential selects the ops port, and returns the credential for it.
@@ -206,7 +206,10 @@ func (o *AdminOptions) Credential() (string, error) {
 }
 
 // AdminClient is the client that operator commands use.
-type AdminClient = adminv1connect.AdminServiceClient
+type AdminClient interface {
+	adminv1connect.AdminServiceClient
+	adminv1connect.ClusterBackupServiceClient
+}
 
 // AllPages reads every page of a list.
 func AllPages[T any](page func(token string) (things []T, next string, err error)) (all []T, err error) {

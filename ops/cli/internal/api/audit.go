@@ -19,7 +19,7 @@ import (
 
 // An AuditClient reads the audit log of the cluster, or of the caller's own tenant.
 type AuditClient struct {
-	admin    AdminClient
+	admin    adminv1connect.AdminServiceClient
 	settings SettingsClient
 }
 

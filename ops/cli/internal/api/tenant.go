@@ -72,7 +72,7 @@ func NewTenantClient(cfg flotilla.Config) (TenantClient, error) {
 // An operatorTenantClient implements the TenantClient methods that commands use, through the admin API.
 type operatorTenantClient struct {
 	flotillav1connect.TenantServiceClient
-	admin AdminClient
+	admin adminv1connect.AdminServiceClient
 	name  string
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/data/buckets"
 )
 
-func openAzure(ctx context.Context, u *url.URL) (buckets.Objects, error) {
+func openAzure(ctx context.Context, u *url.URL) (buckets.Store, error) {
 	usual := azureblob.NewDefaultServiceURLOptions()
 	account := cmp.Or(u.Query().Get("storage_account"), usual.AccountName)
 	if account == "" {

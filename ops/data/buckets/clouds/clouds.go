@@ -18,7 +18,9 @@ const (
 
 // Open is a buckets.Opener.
 func Open(ctx context.Context, bucket *url.URL) (buckets.Objects, error) {
-	open, ok := map[string]buckets.Opener{buckets.SchemeS3: openS3, buckets.SchemeGCS: openGCS, buckets.SchemeAzure: openAzure}[bucket.Scheme]
+	open, ok := map[string]func(context.Context, *url.URL) (buckets.Store, error){
+		buckets.SchemeS3: openS3, buckets.SchemeGCS: openGCS, buckets.SchemeAzure: openAzure,
+	}[bucket.Scheme]
 	if !ok {
 		return nil, fmt.Errorf("this version of %s does not support %s://", buckets.ProgramName, bucket.Scheme)
 	}
@@ -29,7 +31,10 @@ func Open(ctx context.Context, bucket *url.URL) (buckets.Objects, error) {
 	if s3, ok := objects.(s3Bucket); ok {
 		return lockingS3{errorMapper{objects}, s3}, err
 	}
-	return errorMapper{objects}, err
+	return struct {
+		errorMapper
+		buckets.NoLocks
+	}{errorMapper: errorMapper{objects}}, err
 }
 
 // checkEndpoint rejects an invalid server address. The libraries detect it late, and one of them exits the process.

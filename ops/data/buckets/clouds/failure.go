@@ -17,7 +17,7 @@ import (
 )
 
 // errorMapper wraps a bucket, and converts its errors to *buckets.Failure.
-type errorMapper struct{ library buckets.Objects }
+type errorMapper struct{ library buckets.Store }
 
 func (m errorMapper) Write(ctx context.Context, name string, data []byte) error {
 	return failureOf(m.library.Write(ctx, name, data))

@@ -22,7 +22,7 @@ type gcs struct {
 	bucket  string
 }
 
-func openGCS(ctx context.Context, u *url.URL) (buckets.Objects, error) {
+func openGCS(ctx context.Context, u *url.URL) (buckets.Store, error) {
 	opts := []option.ClientOption{option.WithScopes(storage.DevstorageReadWriteScope)}
 	for name, values := range u.Query() {
 		switch {

@@ -22,7 +22,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/data/buckets"
 )
 
-func openS3(ctx context.Context, u *url.URL) (buckets.Objects, error) {
+func openS3(ctx context.Context, u *url.URL) (buckets.Store, error) {
 	q := u.Query()
 	usually := func(name, value string) {
 		if !q.Has(name) {

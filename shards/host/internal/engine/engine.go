@@ -19,6 +19,7 @@ import (
 
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/raft/raftlog"
+	"github.com/flotillakv/flotilla/shards/raft/transport"
 )
 
 // Config configures the engine. All fields are required. See host.Config for those without a comment.
@@ -26,7 +27,7 @@ type Config struct {
 	NodeID    string
 	Dir       string
 	FS        vfs.FS
-	Transport config.TransportFactory
+	Transport transport.Network
 	LogStores uint64
 	// Tick is the interval of the Raft clock, in whole milliseconds.
 	Tick time.Duration
@@ -96,7 +97,7 @@ func Start(cfg Config, log *slog.Logger) (*Engine, error) {
 		}),
 	}
 	e.Gate = &Gate{
-		TransportFactory: cfg.Transport, hooks: cfg.Hooks, streams: e.Streams,
+		Network: cfg.Transport, hooks: cfg.Hooks, streams: e.Streams,
 		heartbeats: &heartbeats{interval: cfg.HeartbeatInterval}, takeovers: takeovers{lasts: cfg.TakeoverTimeout},
 		campaigns:  campaigns{tick: cfg.Tick, started: time.Now(), shards: make(map[uint64]*campaign)},
 		roundTrips: roundTrips{started: time.Now()},
@@ -140,7 +141,7 @@ func FindLogs(files vfs.FS, dir string, log *slog.Logger) (config.LogDBFactory, 
 // because the store does that. Sending a snapshot does not occupy a worker: see Streams.
 const snapshotWorkers = 128
 
-func (c *Config) nodeHost(registry *Registry, transport config.TransportFactory) config.NodeHostConfig {
+func (c *Config) nodeHost(registry *Registry, gate *Gate) config.NodeHostConfig {
 	logs := config.GetSmallMemLogDBConfig()
 	logs.Shards = c.LogStores
 	// This setting affects only dragonboat's built-in log store. Entries are compacted soon after they are applied, so larger
@@ -157,7 +158,7 @@ func (c *Config) nodeHost(registry *Registry, transport config.TransportFactory)
 		RaftEventListener:   leaderListener(c.Hooks.LeaderChanged),
 		Expert: config.ExpertConfig{
 			NodeRegistryFactory: registry,
-			TransportFactory:    transport,
+			TransportFactory:    gate,
 			LogDB:               logs,
 			Engine: config.EngineConfig{
 				ExecShards: c.LogStores, CommitShards: 4, ApplyShards: applyWorkers,

@@ -11,13 +11,14 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/raft/transport"
 )
 
 // Gate wraps the Raft transport to filter incoming and outgoing traffic. It drops all incoming messages until Open is called,
 // because dragonboat starts its transport first, and crashes if a message arrives before its other parts are ready. Raft resends
 // dropped messages.
 type Gate struct {
-	config.TransportFactory
+	transport.Network
 	hooks      Hooks
 	open       atomic.Bool
 	paused     atomic.Bool
@@ -62,7 +63,12 @@ func (g *Gate) isolates(shard uint64) bool {
 
 // Create implements config.TransportFactory.
 func (g *Gate) Create(cfg config.NodeHostConfig, messages raftio.MessageHandler, chunks raftio.ChunkHandler) raftio.ITransport {
-	transport := g.TransportFactory.Create(cfg,
+	g.OnDisconnect(func(node string) {
+		if g.passes() {
+			g.hooks.Disconnected(node)
+		}
+	})
+	created := g.Network.Create(cfg,
 		func(batch raftpb.MessageBatch) {
 			if !g.passes() {
 				return
@@ -88,14 +94,7 @@ func (g *Gate) Create(cfg config.NodeHostConfig, messages raftio.MessageHandler,
 		},
 	)
 	g.campaigns.deliver = messages
-	if connections, ok := transport.(interface{ OnDisconnect(func(node string)) }); ok {
-		connections.OnDisconnect(func(node string) {
-			if g.passes() {
-				g.hooks.Disconnected(node)
-			}
-		})
-	}
-	return &streamTransport{&filterTransport{transport, g.sends}, g.streams}
+	return &streamTransport{&filterTransport{created, g.sends}, g.streams}
 }
 
 // admit returns the incoming messages that are not rejected. It does not modify the caller's slice.

@@ -1,8 +1,6 @@
 package engine
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"sync"
 
@@ -89,36 +87,4 @@ func (r *Registry) Resolve(shard, replica uint64) (address, connection string, e
 		return "", "", fmt.Errorf("replica %d of shard %d: no address is known", replica, shard)
 	}
 	return node, node, nil
-}
-
-// NoPeers is the transport of a single node. It opens no port, and all connections fail.
-type NoPeers struct{}
-
-var errNoPeers = errors.New("this node has no peers")
-
-// Create implements config.TransportFactory.
-func (NoPeers) Create(config.NodeHostConfig, raftio.MessageHandler, raftio.ChunkHandler) raftio.ITransport {
-	return NoPeers{}
-}
-
-// Validate implements config.TransportFactory.
-func (NoPeers) Validate(string) bool { return true }
-
-// Name implements raftio.ITransport.
-func (NoPeers) Name() string { return "none" }
-
-// Start implements raftio.ITransport.
-func (NoPeers) Start() error { return nil }
-
-// Close implements raftio.ITransport.
-func (NoPeers) Close() error { return nil }
-
-// GetConnection implements raftio.ITransport.
-func (NoPeers) GetConnection(context.Context, string) (raftio.IConnection, error) {
-	return nil, errNoPeers
-}
-
-// GetSnapshotConnection implements raftio.ITransport.
-func (NoPeers) GetSnapshotConnection(context.Context, string) (raftio.ISnapshotConnection, error) {
-	return nil, errNoPeers
 }

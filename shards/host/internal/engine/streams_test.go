@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/shards/raft/replica"
+	"github.com/flotillakv/flotilla/shards/raft/transport"
 	"github.com/flotillakv/flotilla/shards/store"
 )
 
@@ -19,18 +20,18 @@ func TestStoppedReplicaSendsNoSnapshot(t *testing.T) {
 	st, err := store.Open(store.Config{Dir: t.TempDir()})
 	require.NoError(t, err)
 	streams := newStreams(func(sender replicaKey) bool { return sender == replicaKey{2, 1} })
-	transport := &streamTransport{NoPeers{}, streams} // any attempt to connect would fail
+	streaming := &streamTransport{transport.NoPeers{}, streams} // any attempt to connect would fail
 	send := func(shard uint64) error {
 		var number bytes.Buffer
 		require.NoError(t, streams.register(&replica.Replica{}, st.Shard(shard).Snapshot(), &number))
-		conn, err := transport.GetSnapshotConnection(t.Context(), "n2")
+		conn, err := streaming.GetSnapshotConnection(t.Context(), "n2")
 		require.NoError(t, err)
 		defer conn.Close()
 		data := slices.Concat(make([]byte, headerBytes), number.Bytes(), make([]byte, sumBytes))
 		return conn.SendChunk(raftpb.Chunk{ShardID: shard, From: 1, ReplicaID: 9, Data: data})
 	}
 	require.NoError(t, send(2))
-	require.ErrorIs(t, send(3), errNoPeers)
+	require.ErrorIs(t, send(3), transport.ErrNoPeers)
 	require.Empty(t, streams.promised)
 	require.Empty(t, streams.open)
 	require.NoError(t, st.Close())

@@ -76,6 +76,14 @@ func (halfRestored) ListTenants(context.Context, *adminv1.ListTenantsRequest) (*
 	return &adminv1.ListTenantsResponse{Tenants: []*adminv1.Tenant{{Name: "acme"}, {Name: "beta"}}}, nil
 }
 
+func (halfRestored) ReadRecords(context.Context, *adminv1.ReadRecordsRequest) (*adminv1.ReadRecordsResponse, error) {
+	return &adminv1.ReadRecordsResponse{}, nil
+}
+
+func (halfRestored) MarkCluster(context.Context, *adminv1.MarkClusterRequest) (*adminv1.MarkClusterResponse, error) {
+	return &adminv1.MarkClusterResponse{}, nil
+}
+
 func (halfRestored) ExportOperators(context.Context, *adminv1.ExportOperatorsRequest) (*adminv1.ExportOperatorsResponse, error) {
 	return &adminv1.ExportOperatorsResponse{}, nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	"github.com/flotillakv/flotilla/ops/data/backup"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
@@ -135,7 +136,7 @@ func describeRewind(w *backup.Rewind, plan *backup.Rewound) []string {
 }
 
 // rewindReleasesLocks reports whether the cluster's feature level is known to be too low to keep locks during a rewind.
-func rewindReleasesLocks(ctx context.Context, client api.AdminClient) bool {
+func rewindReleasesLocks(ctx context.Context, client adminv1connect.AdminServiceClient) bool {
 	ctx, cancel := context.WithTimeout(ctx, api.CallTimeout)
 	defer cancel()
 	response, err := client.GetUpgrade(ctx, &adminv1.GetUpgradeRequest{})

@@ -172,7 +172,7 @@ func (o *bundleOptions) source(cmd *cobra.Command, env *term.Env, b *bundle.Bund
 		s.URLs = append(s.URLs, strings.TrimRight(url, "/"))
 	}
 	if token != "" {
-		s.Admin = func(url string) api.AdminClient {
+		s.Admin = func(url string) adminv1connect.AdminServiceClient {
 			return adminv1connect.NewAdminServiceClient(client, url, connect.WithInterceptors(api.Bearer(token)), connect.WithReadMaxBytes(node.InspectedBytesMax))
 		}
 	}

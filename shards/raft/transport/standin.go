@@ -1,16 +1,34 @@
-package engine
+package transport
 
 import (
 	"context"
+	"sync/atomic"
 
+	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// NewStandIn returns a transport that responds on behalf of all other members for as long as the speaks function returns true.
-// See host.StandIn.
-func NewStandIn(speaks func() bool, messages raftio.MessageHandler) raftio.ITransport {
-	return &standInTransport{speaks: speaks, messages: messages}
+// A StandIn is the transport of a node whose peers are permanently lost. It drops all messages until Speak is
+// called. Then it impersonates the other members, which vote for the local replica and acknowledge its entries.
+//
+// Removing lost members requires a quorum. With the stand-in, the local replica becomes leader, commits its whole log, and
+// removes them normally. By contrast, dragonboat's own recovery tool replaces the log with an exported snapshot, which loses
+// acknowledged entries that were not yet known to be committed. With the stand-in, the log also stays valid at every step, so a
+// crash during recovery does no harm.
+//
+// This is safe only if the other members never return, because they may have committed different entries.
+type StandIn struct {
+	NoPeers
+	speaks atomic.Bool
+}
+
+// Speak starts responding on behalf of the other members.
+func (s *StandIn) Speak() { s.speaks.Store(true) }
+
+// Create implements config.TransportFactory.
+func (s *StandIn) Create(_ config.NodeHostConfig, messages raftio.MessageHandler, _ raftio.ChunkHandler) raftio.ITransport {
+	return &standInTransport{speaks: s.speaks.Load, messages: messages}
 }
 
 type standInTransport struct {
