@@ -19,16 +19,18 @@ func TestHoldBelowTheServingLevelChangesNoData(t *testing.T) {
 		if a.Level >= machine.LevelServing {
 			return
 		}
-		dataDir := a.extract(t, dataFolder, filepath.Join(t.TempDir(), "data"))
-		before := checksums(t, dataDir)
-		args := []string{"serve", "--data-dir", dataDir, "--hold-upgrade"}
-		for _, port := range []string{"api", "etcd", "ops", "peer", "raft"} {
-			args = append(args, "--listen-"+port, process.FreeAddress(t))
-		}
-		result := process.NewHome(t).Run(t, args...)
-		require.NotZero(t, result.Code)
-		require.Contains(t, result.Stderr, "remove that setting")
-		require.Equal(t, before, checksums(t, dataDir))
+		a.afterKill(t, func(t *testing.T) {
+			dataDir := a.extract(t, dataFolder, filepath.Join(t.TempDir(), "data"))
+			before := checksums(t, dataDir)
+			args := []string{"serve", "--data-dir", dataDir, "--hold-upgrade"}
+			for _, port := range []string{"api", "etcd", "ops", "peer", "raft"} {
+				args = append(args, "--listen-"+port, process.FreeAddress(t))
+			}
+			result := process.NewHome(t).Run(t, args...)
+			require.NotZero(t, result.Code)
+			require.Contains(t, result.Stderr, "remove that setting")
+			require.Equal(t, before, checksums(t, dataDir))
+		})
 	})
 }
 

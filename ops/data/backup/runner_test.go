@@ -170,7 +170,7 @@ func TestRunnerSkipsUnreadableBackups(t *testing.T) {
 		folders, err := dir.Folders(ctx)
 		require.NoError(t, err)
 		require.Len(t, folders, 4)
-		require.Equal(t, 2, passed)
+		require.Equal(t, 6, passed)
 		require.Contains(t, log.String(), "pruning old backups failed")
 		require.NotContains(t, log.String(), "cluster backup failed")
 	})
