@@ -79,7 +79,7 @@ func (m *answersModel) endEntry(now uint64) {
 		if total <= m.max {
 			return
 		}
-		// Evict the oldest response of the namespace that has the most responses. Below the feature level levelFairAnswers, the model
+		// Evict the oldest response of the namespace that has the most responses. Below feature level 3, the model
 		// ignores namespaces (every response has owner 0), so all responses of the oldest entry are evicted together.
 		oldest := slices.IndexFunc(m.list, func(a modelAnswers) bool {
 			for owner, count := range counts {

@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Replicas check the fencing token of a lease grant, lease revocation or compaction only if the command names LevelFences. They always
+// Replicas check the fencing token of a lease grant, lease revocation or compaction only if the command declares level 4. They always
 // check that of a put.
 func TestFencedLeaseCallsAndCompactionsNameTheirFeatureLevel(t *testing.T) {
 	t.Parallel()
