@@ -59,7 +59,7 @@ func recordMakers(tb testing.TB) map[string]recordMaker {
 		"API key":            apiKey(&internalv1.APIKeyRecord{}),
 		"restricted API key": apiKey(restricted),
 		"session": func(i int) (string, any) {
-			return store.SessionKey(tenant(i), "id"), signin.Session{decoded(tb, session), "id"}
+			return store.SessionKey(tenant(i), "id"), signin.Session{SSOSessionRecord: decoded(tb, session), ID: "id"}
 		},
 		"issuers": func(i int) (string, any) {
 			return store.IssuersKey(tenant(i)), &tenants.Issuers{List: []*flotillav1.Issuer{decoded(tb, issuer)}}

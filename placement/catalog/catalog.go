@@ -121,4 +121,4 @@ func New(host Host, directory *cluster.Directory, cfg Config, now func() time.Ti
 }
 
 // Unreachable reports whether the last probe of the system shard failed. The directory and cached records may then be stale.
-func (c *Catalog) Unreachable() bool { return c.follower.store.Freshness.Unreachable.Load() }
+func (c *Catalog) Unreachable() bool { return c.store.Freshness.Unreachable.Load() }

@@ -34,12 +34,13 @@ func ActorOf(ctx context.Context) string {
 	return cmp.Or(act.Actor, ActorPlatform)
 }
 
-// actorOperator is followed by a slash only for a person.
-const actorOperator = "operator:"
-
-const ActorUser = "user:"
-
-const ActorKey = "key:"
+// The prefixes of actors, as in tenancy.Principal.Actor.
+const (
+	ActorUser = "user:"
+	ActorKey  = "key:"
+	// actorOperator is followed by a slash only for a person.
+	actorOperator = "operator:"
+)
 
 // NameIn returns the name in an actor of one kind, or "". It ignores the tenant, which a restore may have renamed.
 func NameIn(actor, kind string) string {

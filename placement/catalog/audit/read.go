@@ -145,6 +145,7 @@ func (c *Log) readAudit(ctx context.Context, part store.Span) (entries []*adminv
 	return entries, more, err
 }
 
+// EntryOf converts a stored entry to its API form.
 func EntryOf(id string, r *internalv1.AuditRecord) *adminv1.AuditEntry {
 	entry := cmp.Or(r.GetEntry(), &adminv1.AuditEntry{})
 	entry.Id = id

@@ -167,7 +167,7 @@ func (p *restoredRecords) add(key string, value []byte) error {
 			return errInvalidRecord
 		}
 		owner := tenancy.TenantID(tenant)
-		rules.AddTo(&p.sessions, owner, append(p.sessions[owner], signin.Session{r, id}))
+		rules.AddTo(&p.sessions, owner, append(p.sessions[owner], signin.Session{SSOSessionRecord: r, ID: id}))
 		return nil
 	default:
 		return errInvalidRecord

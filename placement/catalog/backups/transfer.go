@@ -62,9 +62,7 @@ func NewTransfers(
 // pauseTime is how long requests can be blocked before the move is aborted.
 const pauseTime = 10 * time.Second
 
-var (
-	errDepartureOver = rules.StateError("the move was aborted or undone", "run `flotilla namespace move` again")
-)
+var errDepartureOver = rules.StateError("the move was aborted or undone", "run `flotilla namespace move` again")
 
 // departing has the records of a namespace and its move, if any.
 type departing struct {

@@ -24,6 +24,7 @@ import (
 // user can neither revoke another's certificates nor use up a shared limit.
 
 const (
+	// RevokedPrefix starts the keys of the certificates of deleted users.
 	RevokedPrefix = "etcd-revoked/"
 	// certificateSetMax limits the certificates that a set lists individually.
 	certificateSetMax = 64

@@ -57,6 +57,7 @@ func NewUsers(
 
 const (
 	etcdUsersPrefix = "etcd-users/"
+	// RolesPrefix starts the keys of roles.
 	RolesPrefix     = "etcd-roles/"
 	etcdHomesPrefix = "etcd-homes/"
 )

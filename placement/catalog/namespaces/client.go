@@ -106,6 +106,7 @@ func (c *ShardClient) DropRows(ctx context.Context, p Route, slice *internalv1.D
 	return done.GetMore(), nil
 }
 
+// StateOf reads a namespace's counters from a shard.
 func (c *ShardClient) StateOf(ctx context.Context, shard shards.ShardID, id tenancy.NamespaceID) (*internalv1.NamespaceState, error) {
 	state, err := store.ResponseAs[*internalv1.NamespaceState](c.QueryShard(ctx, shard, id, &internalv1.NamespaceStateRequest{}))
 	if err != nil {

@@ -56,6 +56,7 @@ const stopTrackingTime = 4 * time.Second
 // AbortEpochs is how much a namespace's epoch increases when its move is aborted.
 const AbortEpochs = 3
 
+// The outcomes of a move.
 const (
 	MoveDone    = internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_MOVED
 	MoveAborted = internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_GIVEN_UP

@@ -175,6 +175,7 @@ func (c *Table) loadOnce(ctx context.Context, key string, load func(context.Cont
 	}
 }
 
+// RouteOf returns the route in a namespace's record.
 func RouteOf(r *internalv1.NamespaceRecord) Route {
 	return Route{Namespace: tenancy.NamespaceID(r.GetId()), Shard: shards.ShardID(r.GetShardId()), Epoch: r.GetEpoch()}
 }

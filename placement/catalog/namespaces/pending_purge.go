@@ -39,6 +39,7 @@ func PurgeOf(tenant tenancy.TenantRef, r *internalv1.NamespaceRecord) *internalv
 	}
 }
 
+// PendingPurge returns the next step of a stored purge.
 func PendingPurge(id tenancy.NamespaceID, r *internalv1.PurgeRecord) Purge {
 	purge := Purge{
 		Route:    Route{Namespace: id, Shard: shards.ShardID(r.GetShardId()), Epoch: r.GetEpoch()},
@@ -54,6 +55,7 @@ func PendingPurge(id tenancy.NamespaceID, r *internalv1.PurgeRecord) Purge {
 	return purge
 }
 
+// EachPurge visits the pending purges in a span.
 func EachPurge(ctx context.Context, st *store.Store, s store.Span, visit func(Purge)) error {
 	_, err := store.ListAs(ctx, st, s, func(name string, found store.Record[*internalv1.PurgeRecord]) error {
 		id, err := strconv.ParseUint(name, 10, 64)

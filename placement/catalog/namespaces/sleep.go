@@ -26,8 +26,9 @@ import (
 // awake namespace marked as asleep, which the next request corrects, but never the reverse.
 
 const (
-	// wakesAtOnce limits concurrent wake-ups per node, and WakesOfTenant per tenant. Others wait in FIFO order.
-	wakesAtOnce   = 128
+	// wakesAtOnce limits concurrent wake-ups per node. Others wait in FIFO order.
+	wakesAtOnce = 128
+	// WakesOfTenant is the same limit for each tenant.
 	WakesOfTenant = 32
 	// sleepRetryDelay is the delay before a step is retried on a moving namespace.
 	sleepRetryDelay = 20 * time.Millisecond
@@ -102,6 +103,7 @@ func (c *Table) wake(ctx context.Context, tenant tenancy.TenantID, name string) 
 	}
 }
 
+// WakeNow wakes a namespace without waiting for one of the slots for wake-ups.
 func (c *Table) WakeNow(ctx context.Context, tenant tenancy.TenantID, name string) (route Route, err error) {
 	err = store.RetryConflicts(ctx, func() error {
 		r, err := c.takeSleepStep(ctx, tenant, name, internalv1.MoveStep_MOVE_STEP_WAKE)

@@ -210,6 +210,7 @@ func KeepRemoved(t *store.Txn, of tenancy.TenantRef, r *internalv1.TenantRecord,
 	}
 }
 
+// RemovedRecordOf returns the record that remains of a removed tenant, for its bills.
 func RemovedRecordOf(id tenancy.TenantID, r *internalv1.TenantRecord, nowMS uint64) *internalv1.RemovedTenantRecord {
 	return &internalv1.RemovedTenantRecord{
 		Name: string(id), Description: r.GetDescription(), Plan: r.GetPlan(),

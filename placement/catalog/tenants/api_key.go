@@ -79,6 +79,7 @@ func (k *APIKey) IsPermanentAdmin() bool {
 // origin returns the ID of the first key in the key's chain of rotations.
 func (k *APIKey) origin() string { return cmp.Or(k.Origin, k.ID) }
 
+// APIKeyOf decodes an API key's record.
 func APIKeyOf(id string, r *internalv1.APIKeyRecord) (*APIKey, error) {
 	permissions, err := tenancy.ParsePermissions(r.GetPermissions())
 	if err != nil {
@@ -199,6 +200,7 @@ func (c *Credentials) ListAPIKeys(ctx context.Context, tenant tenancy.TenantID) 
 	return list, nil
 }
 
+// APIKeyIDs lists the IDs of a tenant's API keys.
 func (c *Credentials) APIKeyIDs(ctx context.Context, tenant tenancy.TenantID) ([]string, error) {
 	return c.store.Names(ctx, store.Span{Prefix: store.TenantAPIKeysPrefix(tenant)})
 }

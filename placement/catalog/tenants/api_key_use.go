@@ -17,8 +17,10 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
+// KeyUsesPrefix starts the ledger's keys for the last use of API keys.
 const KeyUsesPrefix = "key-uses/"
 
+// KeyUseKey returns the ledger's key for the last use of an API key.
 func KeyUseKey(id string) []byte { return []byte(KeyUsesPrefix + id) }
 
 // A key's last-use time is stored in the ledger, which no node watches. The key is in the system namespace, so no

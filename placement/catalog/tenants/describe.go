@@ -69,6 +69,7 @@ func describeListChange(kind string, before, after []string) (details []string) 
 	return audit.SplitDetail(heading, "; ", changes, "")
 }
 
+// DescribePermissions summarizes permissions for the audit log.
 func DescribePermissions(permissions tenancy.Permissions) string {
 	if len(permissions) == 0 {
 		return everything

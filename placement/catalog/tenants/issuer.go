@@ -91,7 +91,7 @@ func (c *Credentials) SetIssuerIf(ctx context.Context, tenant tenancy.TenantID, 
 		return err
 	}
 	return c.alterIssuers(ctx, tenant, issuer.GetName(), details, func(r *internalv1.IssuersRecord) error {
-		if err := c.checkIssuerVersion(ctx, r, issuer.GetName(), version); err != nil {
+		if err := checkIssuerVersion(r, issuer.GetName(), version); err != nil {
 			return err
 		}
 		at, found := slices.BinarySearchFunc(r.GetIssuers(), issuer.GetName(), func(i *flotillav1.Issuer, name string) int { return strings.Compare(i.GetName(), name) })
@@ -113,7 +113,7 @@ func (c *Credentials) SetIssuerIf(ctx context.Context, tenant tenancy.TenantID, 
 	})
 }
 
-func (c *Credentials) checkIssuerVersion(ctx context.Context, r *internalv1.IssuersRecord, name string, expected *uint64) error {
+func checkIssuerVersion(r *internalv1.IssuersRecord, name string, expected *uint64) error {
 	var current *flotillav1.Issuer
 	for _, issuer := range r.GetIssuers() {
 		if issuer.GetName() == name {
@@ -135,7 +135,7 @@ func (c *Credentials) DeleteIssuer(ctx context.Context, tenant tenancy.TenantID,
 // DeleteIssuerIf is DeleteIssuer with the precondition of SetIssuerIf.
 func (c *Credentials) DeleteIssuerIf(ctx context.Context, tenant tenancy.TenantID, name string, version *uint64) error {
 	return c.alterIssuers(ctx, tenant, name, []string{"issuer deleted"}, func(r *internalv1.IssuersRecord) error {
-		if err := c.checkIssuerVersion(ctx, r, name, version); err != nil {
+		if err := checkIssuerVersion(r, name, version); err != nil {
 			return err
 		}
 		if !hasIssuer(r, name) {
@@ -150,6 +150,7 @@ func hasIssuer(r *internalv1.IssuersRecord, name string) bool {
 	return slices.ContainsFunc(r.GetIssuers(), func(i *flotillav1.Issuer) bool { return i.GetName() == name })
 }
 
+// RemoveIssuer removes an issuer from a record, with everything that is stored about it.
 func RemoveIssuer(r *internalv1.IssuersRecord, name string) {
 	r.Issuers = slices.DeleteFunc(r.GetIssuers(), func(i *flotillav1.Issuer) bool { return i.GetName() == name })
 	r.KeepingNamespaces = without(r.GetKeepingNamespaces(), name)

@@ -40,6 +40,7 @@ func (c *Registry) UpdateTenant(ctx context.Context, id tenancy.TenantID, update
 	})
 }
 
+// DescribeProtection describes a change of deletion protection for the audit log.
 func DescribeProtection(kind string, on bool) string {
 	if on {
 		return kind + " deletion protection turned on"

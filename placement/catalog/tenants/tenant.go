@@ -85,6 +85,7 @@ type Tenant struct {
 	Continues bool
 }
 
+// TenantOf decodes a tenant's record.
 func TenantOf(id tenancy.TenantID, r *internalv1.TenantRecord) (*Tenant, error) {
 	plan, err := tenancy.PlanLimits(r.GetPlan())
 	if err != nil {

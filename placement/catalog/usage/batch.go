@@ -51,28 +51,29 @@ func addToBatch(batches map[string]*internalv1.UsageBatchRecord, row Row) error 
 	return nil
 }
 
-// usageBatch is a stored batch.
-type usageBatch struct {
+// Batch is a stored batch.
+type Batch struct {
 	Hour   uint64
 	Boot   string
 	Totals []*internalv1.TenantUsage
 }
 
-func DecodeBatch(kv *flotillav1.KeyValue) (usageBatch, error) {
+// DecodeBatch decodes a stored batch.
+func DecodeBatch(kv *flotillav1.KeyValue) (Batch, error) {
 	segments := strings.Split(string(kv.GetKey()), "/")
 	if len(segments) != 5 {
-		return usageBatch{}, errInvalidBatch
+		return Batch{}, errInvalidBatch
 	}
 	hour, err := HourOf(segments[2])
 	if err != nil {
-		return usageBatch{}, err
+		return Batch{}, err
 	}
 	r, err := store.Decode("usage batch", kv.GetValue(), &internalv1.UsageBatchRecord{})
-	return usageBatch{Hour: hour, Boot: segments[3], Totals: r.GetTenants()}, err
+	return Batch{Hour: hour, Boot: segments[3], Totals: r.GetTenants()}, err
 }
 
 // mergeInto merges one of the batch's totals into days.
-func (b usageBatch) mergeInto(days Days, total *internalv1.TenantUsage) {
+func (b Batch) mergeInto(days Days, total *internalv1.TenantUsage) {
 	days.Merge(hourTotal(tenancy.TenantNumber(total.GetNumber()), b.Hour, b.Boot, total.GetUsage()))
 }
 

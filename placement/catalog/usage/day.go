@@ -16,6 +16,7 @@ import (
 )
 
 const (
+	// DayHours is the number of hours in a daily row.
 	DayHours = 24
 	// dayMark precedes the boot ID in the key of a daily row, which therefore sorts after the day's hourly rows (U2).
 	dayMark = "~"
@@ -23,25 +24,25 @@ const (
 	usageDaysMax = 400
 )
 
-// usageDay identifies a daily row. A row has a single process, so it has at most 24 totals in a cluster of any size.
-type usageDay struct {
+// Day identifies a daily row. A row has a single process, so it has at most 24 totals in a cluster of any size.
+type Day struct {
 	tenant    tenancy.TenantNumber
 	firstHour uint64
 	boot      string
 }
 
-func (d usageDay) key() string {
+func (d Day) key() string {
 	return HourKey(tenancy.TenantRef{Number: d.tenant}, d.firstHour+DayHours-1) + dayMark + d.boot
 }
 
 // hourTotal returns one total as a part of its daily row.
-func hourTotal(tenant tenancy.TenantNumber, hour uint64, boot string, used *flotillav1.Usage) (usageDay, []*internalv1.HourUsage) {
-	return usageDay{tenant, hour - hour%DayHours, boot}, []*internalv1.HourUsage{{Hour: uint32(hour % DayHours), Usage: used}}
+func hourTotal(tenant tenancy.TenantNumber, hour uint64, boot string, used *flotillav1.Usage) (Day, []*internalv1.HourUsage) {
+	return Day{tenant, hour - hour%DayHours, boot}, []*internalv1.HourUsage{{Hour: uint32(hour % DayHours), Usage: used}}
 }
 
 // DayTotalsOf returns the totals in an hourly or daily row, given its name under the tenant's prefix. ok is false for a row
 // that is never packed.
-func DayTotalsOf(tenant tenancy.TenantNumber, name string, row *internalv1.UsageRecord) (day usageDay, hours []*internalv1.HourUsage, ok bool) {
+func DayTotalsOf(tenant tenancy.TenantNumber, name string, row *internalv1.UsageRecord) (day Day, hours []*internalv1.HourUsage, ok bool) {
 	hour, err := HourOf(name)
 	_, boot, _ := strings.Cut(name, "/")
 	if err != nil || tenant == 0 || strings.Contains(boot, DeletedBoot) {
@@ -55,10 +56,10 @@ func DayTotalsOf(tenant tenancy.TenantNumber, name string, row *internalv1.Usage
 }
 
 // Days holds totals by their daily row, in the order of their hours.
-type Days map[usageDay][]*internalv1.HourUsage
+type Days map[Day][]*internalv1.HourUsage
 
 // Merge adds totals to a day, and keeps the larger of two copies (U1). It reports whether the day has changed.
-func (days Days) Merge(day usageDay, totals []*internalv1.HourUsage) (changed bool) {
+func (days Days) Merge(day Day, totals []*internalv1.HourUsage) (changed bool) {
 	hours := days[day]
 	for _, total := range totals {
 		i, found := slices.BinarySearchFunc(hours, total, func(a, b *internalv1.HourUsage) int { return cmp.Compare(a.GetHour(), b.GetHour()) })
@@ -90,14 +91,14 @@ func maxUsage(a, b *flotillav1.Usage) *flotillav1.Usage {
 // MergeDays merges totals into the stored daily rows, in several transactions if necessary. The conditions of final apply to
 // each of them, and its writes are part of the last one. After ErrConflict or any other error, it can be repeated.
 func (c *Ledger) MergeDays(ctx context.Context, days Days, final *store.Txn) error {
-	left := slices.SortedFunc(maps.Keys(days), func(a, b usageDay) int {
+	left := slices.SortedFunc(maps.Keys(days), func(a, b Day) int {
 		return cmp.Or(cmp.Compare(a.tenant, b.tenant), cmp.Compare(a.firstHour, b.firstHour), cmp.Compare(a.boot, b.boot))
 	})
 	for {
 		part := left[:min(len(left), usageDaysMax)]
 		left = left[len(part):]
 		t := store.Txn{Err: final.Err, Request: flotillav1.TxnRequest{Compare: slices.Clip(final.Request.GetCompare())}}
-		stored, err := store.ReadEachIn[internalv1.UsageRecord](ctx, c.store, tenancy.LedgerNamespace, 0, part, usageDay.key)
+		stored, err := store.ReadEachIn[internalv1.UsageRecord](ctx, c.store, tenancy.LedgerNamespace, 0, part, Day.key)
 		if err != nil {
 			return err
 		}

@@ -76,6 +76,7 @@ type Row struct {
 	StoredUsage []*internalv1.StoredRun
 }
 
+// Prefix starts the keys of all hourly and daily rows.
 const Prefix = "usage/"
 
 // TenantPrefix returns the prefix of a tenant's usage rows. Names can be reused, so it uses the tenant's number if

@@ -95,7 +95,7 @@ type packing struct {
 
 func newPacking() *packing { return &packing{days: make(Days)} }
 
-func (p *packing) addBatch(kv *flotillav1.KeyValue, batch usageBatch) {
+func (p *packing) addBatch(kv *flotillav1.KeyValue, batch Batch) {
 	for _, total := range batch.Totals {
 		batch.mergeInto(p.days, total)
 	}

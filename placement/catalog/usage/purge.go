@@ -23,6 +23,7 @@ import (
 // DeletedBoot and a namespace number replace the boot ID in the rows for a deleted namespace's storage.
 const DeletedBoot = "namespace-"
 
+// BootOfDeleted returns the boot ID of the rows for a deleted namespace's storage.
 func BootOfDeleted(id tenancy.NamespaceID) string { return fmt.Sprint(DeletedBoot, uint64(id)) }
 
 // ForeignBoot marks the rows of another cluster's namespace, because this cluster may have a namespace with the same ID.
@@ -60,6 +61,7 @@ func (c *Ledger) KeepStoredUsage(ctx context.Context, list ...namespaces.Purge) 
 	return nil
 }
 
+// StoredUsageRows reads a namespace's storage usage from its shard, as rows for the ledger.
 func (c *Ledger) StoredUsageRows(ctx context.Context, p namespaces.Purge) ([]Row, error) {
 	now := uint64(max(c.clock.Now().UnixMilli(), 0))
 	last := now / rules.HourMS

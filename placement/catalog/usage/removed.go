@@ -46,6 +46,7 @@ func removedTenantOf(number tenancy.TenantNumber, r *internalv1.RemovedTenantRec
 	}
 }
 
+// PutRemoved adds the record of a removed tenant to t.
 func PutRemoved(t *store.Txn, number tenancy.TenantNumber, r *internalv1.RemovedTenantRecord) {
 	t.Put(store.RemovedTenantKey(number), r)
 	t.Put(store.UsageEndKey(r.GetRemoveTimeMs(), number), nil)

@@ -11,14 +11,17 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
+// MoveCopying is the state of a move, backup or restore whose outcome is not decided yet.
 const MoveCopying = internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING
 
-const DepartureCopying = internalv1.DepartureStage_DEPARTURE_STAGE_COPYING
+// The stages of a move to another cluster. placement/catalog/backups/transfer.go describes them, and the invariant D2.
+const (
+	DepartureCopying   = internalv1.DepartureStage_DEPARTURE_STAGE_COPYING
+	DeparturePaused    = internalv1.DepartureStage_DEPARTURE_STAGE_PAUSED
+	DepartureCommitted = internalv1.DepartureStage_DEPARTURE_STAGE_COMMITTED
+)
 
-const DeparturePaused = internalv1.DepartureStage_DEPARTURE_STAGE_PAUSED
-
-const DepartureCommitted = internalv1.DepartureStage_DEPARTURE_STAGE_COMMITTED
-
+// ErrUnfinished rejects a change of a namespace until its move to another cluster is finished or undone.
 var ErrUnfinished = StateError("a move of the namespace to another cluster is not finished", "run `flotilla namespace move` again, or with --undo")
 
 // CheckHandedOver returns an error if a namespace is marked as moved, but its only copy may still be here (D2).

@@ -30,4 +30,5 @@ func AddTo[K comparable, V any](in *map[K]V, key K, value V) {
 	(*in)[key] = value
 }
 
+// HourMS is the length of an hour of the usage ledger.
 const HourMS = 3600 * 1000

@@ -21,6 +21,7 @@ func Restoring(r *internalv1.TenantRecord) bool {
 	return r.GetRestore() != nil && !r.GetRestore().GetDone()
 }
 
+// WrongState rejects an operation that the tenant's state does not allow.
 func WrongState(id tenancy.TenantID, r *internalv1.TenantRecord) error {
 	state := "active"
 	if r.GetState() == internalv1.TenantState_TENANT_STATE_DELETING {
@@ -43,6 +44,7 @@ func SetProtection(owner *internalv1.TenantRecord, ns *internalv1.NamespaceRecor
 	ns.DeletionProtection = on
 }
 
+// IsProtected reports whether a tenant or any of its namespaces has deletion protection.
 func IsProtected(r *internalv1.TenantRecord) bool {
 	return r.GetDeletionProtection() || r.GetProtectedNamespaces() > 0
 }

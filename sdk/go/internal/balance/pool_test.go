@@ -55,12 +55,12 @@ func TestDeadZoneIsTriedOncePerInstanceAndEjection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, dead := poolOf(members(60, own), members(30, other)), outcomeIf(isLocal, Unreachable)
 		require.Equal(t, 60, call(p, 20_000, dead)[Unreachable])
-		time.Sleep(ejectionFirst)
+		<-time.After(ejectionFirst)
 		require.Equal(t, 60, call(p, 20_000, dead)[Unreachable])
-		time.Sleep(ejectionFirst)
+		<-time.After(ejectionFirst)
 		p.Update(append(members(60, own), members(30, other)...))
 		require.Zero(t, call(p, 1000, dead)[Unreachable], "the second ejection is longer, and survives an update")
-		time.Sleep(ejectionFirst)
+		<-time.After(ejectionFirst)
 		require.Equal(t, 1000, call(p, 1000, outcomeIf(isLocal, Canceled))[Canceled], "the zone gets its calls back")
 	})
 }
