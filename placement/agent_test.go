@@ -205,7 +205,7 @@ func startAgent(t *testing.T, left ...uint64) (*fakeHost, *fakePlacements) {
 		running: make(map[shards.ShardID]shards.ReplicaStatus), groups: make(map[shards.ShardID]map[uint64]bool),
 		noLog: make(map[uint64]bool), release: make(chan struct{}),
 	}
-	p := &fakePlacements{records: make(map[uint64]*internalv1.PlacementRecord), directory: cluster.NewDirectory()}
+	p := &fakePlacements{records: make(map[uint64]*internalv1.PlacementRecord), directory: cluster.NewDirectory("")}
 	agent := NewAgent("me", h, p, p.directory, slog.New(slog.DiscardHandler))
 	for _, replica := range left {
 		agent.Lost(2, replica)

@@ -292,7 +292,7 @@ func TestRestoreResumesAfterCrash(t *testing.T) {
 				return err
 			}
 			host := &dyingHost{b.host, steps}
-			dying, err := catalog.New(host, cluster.NewDirectory(), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
+			dying, err := catalog.New(host, cluster.NewDirectory(""), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
 			require.NoError(t, err)
 			_ = end(dying) // may succeed, because unfinished cleanup is left to the mover
 			died = host.left <= 0
@@ -336,7 +336,7 @@ func TestRestoreFailsIfTheNamespaceIsWrittenConcurrently(t *testing.T) {
 	saved := b.save("live")
 	limits := tenancy.Limits{}.WithDefaults()
 	host := &writingHost{b.host, func() { b.write("late") }}
-	c, err := catalog.New(host, cluster.NewDirectory(), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
+	c, err := catalog.New(host, cluster.NewDirectory(""), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	id, err := c.BeginRestore(t.Context(), "acme", "live", limits, saved.state)
 	require.NoError(t, err)

@@ -38,7 +38,7 @@ func (h hookedHost) Propose(ctx context.Context, shard shards.ShardID, tenant te
 // catalogOn returns a new Catalog instance that uses the given host. It simulates another node's access to the same catalog data.
 func (b *moverBench) catalogOn(host catalog.Host) *catalog.Catalog {
 	b.t.Helper()
-	c, err := catalog.New(host, cluster.NewDirectory(), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
+	c, err := catalog.New(host, cluster.NewDirectory(""), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
 	require.NoError(b.t, err)
 	return c
 }

@@ -37,7 +37,7 @@ func newBeginningBench(t *testing.T, level uint32) *moverBench {
 	t.Helper()
 	b := &moverBench{t: t, host: catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2, 3)), now: time.Now()}
 	var err error
-	b.Catalog, err = catalog.New(b.host, cluster.NewDirectory(), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
+	b.Catalog, err = catalog.New(b.host, cluster.NewDirectory(""), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	require.NoError(t, b.EnsureCluster(t.Context(), cluster.Bootstrap{
 		ClusterID: "c", NodeID: "n", Node: &internalv1.NodeRecord{Name: "n", Level: level}, DataShards: []shards.ShardID{2, 3},

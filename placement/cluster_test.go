@@ -111,7 +111,7 @@ func (c *testCluster) open(id, name, dir string, marks *markers) *testNode {
 	c.boots++
 	n := &testNode{
 		cluster: c, id: id, name: name, boot: fmt.Sprintf("boot-%d", c.boots), dir: dir, markers: marks,
-		directory: cluster.NewDirectory(), cloned: make(chan error, 1),
+		directory: cluster.NewDirectory(""), cloned: make(chan error, 1),
 	}
 
 	var err error

@@ -56,7 +56,7 @@ func TestLeadershipAvoidsBrokenLinksAndSlowDisks(t *testing.T) {
 		if test.drained != "" {
 			nodes[test.drained].Drain = &internalv1.NodeDrain{}
 		}
-		directory := cluster.NewDirectory()
+		directory := cluster.NewDirectory("")
 		directory.Seed(&internalv1.Directory{Revision: 1, Nodes: nodes})
 		agent := NewAgent("a", nil, nil, directory, nil).WithLinks(probed{test.cuts, test.slow})
 		require.Equal(t, test.want, agent.view().next(2, placed, local{replica: 1, leads: true, slowDisk: test.slowDisk, verySlowDisk: test.verySlowDisk}).node, name)
@@ -95,7 +95,7 @@ func TestLeadershipTransfersFollowThePreferredRegions(t *testing.T) {
 		if test.drained != "" {
 			nodes[test.drained].Drain = &internalv1.NodeDrain{}
 		}
-		directory := cluster.NewDirectory()
+		directory := cluster.NewDirectory("")
 		directory.Seed(&internalv1.Directory{Revision: 1, Nodes: nodes, Cluster: &internalv1.ClusterRecord{PreferredRegions: []string{"d", "c", "a"}}})
 		links := probed{test.cuts, test.slow}
 		here := local{replica: 1, leads: true, slowDisk: test.verySlowDisk, verySlowDisk: test.verySlowDisk}

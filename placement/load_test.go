@@ -22,7 +22,7 @@ func TestLoadReportsAreCachedAndSlowNodesTimeOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		t.Helper()
-		directory := cluster.NewDirectory()
+		directory := cluster.NewDirectory("")
 		directory.Seed(&internalv1.Directory{Revision: 1, Nodes: map[string]*internalv1.NodeRecord{
 			"works": {}, "hangs": {}, "is older": {}, "is another": {},
 			"is dead": {DeadSinceMs: 1}, "was removed": {State: internalv1.NodeState_NODE_STATE_REMOVED},

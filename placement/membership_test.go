@@ -201,7 +201,7 @@ func TestConcurrentJoins(t *testing.T) {
 	var both sync.WaitGroup
 	both.Add(2)
 	self := placement.Self{ClusterID: clusterID, NodeID: nodeID(1)}
-	service := placement.NewMembership(self, j.catalog, cluster.NewDirectory(), func(_ context.Context, address string, _ *internalv1.HelloRequest) (*internalv1.HelloResponse, error) {
+	service := placement.NewMembership(self, j.catalog, cluster.NewDirectory(""), func(_ context.Context, address string, _ *internalv1.HelloRequest) (*internalv1.HelloResponse, error) {
 		if address == "n2:1" || address == "n3:1" {
 			both.Done()
 			both.Wait()

@@ -46,7 +46,7 @@ func newMoverBenchOn(t *testing.T, h *host.Host) *moverBench {
 	b := &moverBench{t: t, host: catalogtest.NewHost(h), now: time.Now()}
 	catalogtest.New(t, b.host, 2, 3)
 	var err error
-	b.Catalog, err = catalog.New(b.host, cluster.NewDirectory(), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
+	b.Catalog, err = catalog.New(b.host, cluster.NewDirectory(""), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	require.NoError(t, b.CreateTenant(t.Context(), "acme"))
 	_, err = b.CreateNamespaces(t.Context(), "acme", []string{"live"}, tenancy.Limits{}.WithDefaults())

@@ -45,7 +45,7 @@ func newHotBench(t *testing.T) *hotBench {
 func (b *hotBench) lead() []namespaces.Move {
 	b.t.Helper()
 	route := b.route("live")
-	directory := cluster.NewDirectory()
+	directory := cluster.NewDirectory("")
 	directory.Seed(&internalv1.Directory{Revision: 1, Nodes: map[string]*internalv1.NodeRecord{catalogtest.NodeID: {}}})
 	b.loads = NewLoads(directory, func(_ context.Context, node string) (*internalv1.LoadResponse, error) {
 		hot := &internalv1.ReplicaLoad{Shard: uint64(route.Shard), Leads: true, Applying: 0.9, Writes: 9000, Busiest: []*internalv1.NamespaceLoad{

@@ -137,9 +137,9 @@ func (r *slowRewind) copy() {
 }
 
 func (r *slowRewind) swap() error {
-	slow, err := catalog.New(r, cluster.NewDirectory(), catalog.Config{}, func() time.Time { return r.b.now }, slog.New(slog.DiscardHandler))
+	slow, err := catalog.New(r, cluster.NewDirectory(""), catalog.Config{}, func() time.Time { return r.b.now }, slog.New(slog.DiscardHandler))
 	require.NoError(r.b.t, err)
-	_, err = slow.Replace(r.b.t.Context(), r.copied, "acme", "live", tenancy.Limits{}.WithDefaults(), r.backup)
+	_, err = slow.Rewind(r.b.t.Context(), r.copied, "acme", "live", tenancy.Limits{}.WithDefaults(), r.backup, nil)
 	return err
 }
 

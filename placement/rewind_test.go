@@ -76,7 +76,7 @@ func TestRewindComparesTheBackupWithTheLiveNamespaceInPages(t *testing.T) {
 		Target: &flotillav1.DeleteRequest_Range{Range: &flotillav1.KeyRange{Start: []byte("40"), End: []byte("55")}},
 	}}})
 	apply(&internalv1.Command{Operation: &internalv1.Command_RevokeLease{RevokeLease: &flotillav1.RevokeLeaseRequest{Id: 2}}})
-	_, err = b.Replace(ctx, id, "acme", "live", limits, what.Backup)
+	_, err = b.Rewind(ctx, id, "acme", "live", limits, what.Backup, nil)
 	require.NoError(t, err)
 
 	_, err = query(&flotillav1.GetLeaseRequest{Id: 2})

@@ -55,7 +55,7 @@ type Node struct {
 // newNode connects the components without starting them. Each depends only on those above it.
 func newNode(cfg Config) *Node {
 	local := &localNode{
-		cfg: cfg, bootID: rand.Text(), metrics: prometheus.NewRegistry(), directory: cluster.NewDirectoryIn(cfg.Region),
+		cfg: cfg, bootID: rand.Text(), metrics: prometheus.NewRegistry(), directory: cluster.NewDirectory(cfg.Region),
 		started: time.Now(), clusterTime: clustertime.New(cfg.System.withDefaults().Now), registered: make(chan struct{}),
 	}
 	local.guard = revocation.NewGuard(local.directory.IsRevoked)

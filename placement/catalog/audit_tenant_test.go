@@ -127,7 +127,7 @@ func TestFilteringATenantsAuditLog(t *testing.T) {
 	c, h := newObserved(t)
 	acme, start := addTenant(t, c, "acme"), time.Now().Add(time.Hour)
 	now := start
-	c, err := catalog.New(h, cluster.NewDirectory(), catalog.Config{}, func() time.Time { return now }, slog.New(slog.DiscardHandler))
+	c, err := catalog.New(h, cluster.NewDirectory(""), catalog.Config{}, func() time.Time { return now }, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	for i := range 9 {
 		now = start.Add(time.Duration(i) * time.Millisecond)

@@ -153,7 +153,7 @@ func TestAuditOfIssuers(t *testing.T) {
 	set := func() string {
 		t.Helper()
 		clock.move(time.Millisecond)
-		require.NoError(t, c.SetIssuer(t.Context(), "acme", issuer, false))
+		require.NoError(t, c.SetIssuer(t.Context(), "acme", issuer, false, nil))
 		return detailsSince(t, c, clock.Now(), "ci")
 	}
 	rule := func(claims map[string]string, permissions ...tenancy.Permission) *flotillav1.IssuerRule {
@@ -250,8 +250,8 @@ func TestNoOpsAreNotAudited(t *testing.T) {
 		{"resume a deleted one", func() error { return tenant(c.ResumeTenant(ctx, "acme")) }, true},
 		{"limit", func() error { return tenant(c.SetTenantLimits(ctx, "acme", tenants.LimitsUpdate{Own: own})) }, true},
 		{"limit again", func() error { return tenant(c.SetTenantLimits(ctx, "acme", tenants.LimitsUpdate{Own: own})) }, false},
-		{"set an issuer", func() error { return c.SetIssuer(ctx, "acme", issuer, false) }, true},
-		{"set it again", func() error { return c.SetIssuer(ctx, "acme", issuer, false) }, false},
+		{"set an issuer", func() error { return c.SetIssuer(ctx, "acme", issuer, false, nil) }, true},
+		{"set it again", func() error { return c.SetIssuer(ctx, "acme", issuer, false, nil) }, false},
 	} {
 		begin := clock.Now()
 		clock.move(time.Second)

@@ -122,7 +122,7 @@ func TestEveryChangeSinceABackupCheckpointIsListed(t *testing.T) {
 		"t-0/default":     func() error { m.write("t-0"); return nil },
 		"t-1":             func() error { _, err := other.SuspendTenant(ctx, "t-1"); return err },
 		"t-2":             func() error { return other.RevokeAPIKey(ctx, "t-2", "spare") },
-		"t-3":             func() error { return other.SetOrigins(ctx, "t-3", []string{"https://a.example"}) },
+		"t-3":             func() error { return other.SetOrigins(ctx, "t-3", []string{"https://a.example"}, nil) },
 		"t-4 t-4/default": func() error { return other.DeleteNamespaces(ctx, "t-4", []string{"default"}) },
 		"new":             func() error { return other.CreateTenant(ctx, "new") },
 		"": func() error {

@@ -34,7 +34,7 @@ type follower struct {
 // follow starts a catalog that watches the system shard on the given host.
 func follow(t *testing.T, host catalog.Host, cfg catalog.Config) follower {
 	t.Helper()
-	f := follower{directory: cluster.NewDirectory()}
+	f := follower{directory: cluster.NewDirectory("")}
 	var err error
 	f.Catalog, err = catalog.New(host, f.directory, cfg, time.Now, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)

@@ -40,7 +40,7 @@ func newTimed(t *testing.T) (*catalog.Catalog, *clock) {
 	c := &clock{now: time.UnixMilli(1_800_000_000_000)}
 	host := catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2))
 	catalogtest.New(t, host, 2)
-	made, err := catalog.New(host, cluster.NewDirectory(), catalog.Config{}, c.Now, slog.New(slog.DiscardHandler))
+	made, err := catalog.New(host, cluster.NewDirectory(""), catalog.Config{}, c.Now, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	return made, c
 }

@@ -67,7 +67,7 @@ func (r *keyRig) restart(digits string) {
 	root, err := secrets.ParseRootKeys(text.String())
 	require.NoError(r.t, err)
 	r.host.step = func() error { return nil }
-	r.Catalog, err = catalog.New(r.host, cluster.NewDirectory(), catalog.Config{RootKeys: root, FreshFor: time.Nanosecond}, r.clock.Now, slog.New(slog.DiscardHandler))
+	r.Catalog, err = catalog.New(r.host, cluster.NewDirectory(""), catalog.Config{RootKeys: root, FreshFor: time.Nanosecond}, r.clock.Now, slog.New(slog.DiscardHandler))
 	require.NoError(r.t, err)
 	require.NoError(r.t, r.UpgradeAlone(r.t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.Level, RootKeyIds: root.IDs()}))
 }

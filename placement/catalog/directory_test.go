@@ -43,7 +43,7 @@ func TestReplicasInTheLocalRegionAreListedFirst(t *testing.T) {
 		records.Placements[7].Replicas = append(records.Placements[7].Replicas, &internalv1.ReplicaRecord{ReplicaId: uint64(i + 1), NodeId: node, State: voter})
 	}
 	for region, want := range map[string][]string{"east": {"leader", "near", "far", "dead"}, "": {"leader", "far", "near", "dead"}} {
-		d := cluster.NewDirectoryIn(region)
+		d := cluster.NewDirectory(region)
 		d.Seed(records)
 		require.Equal(t, want, d.Hosts(7), region)
 	}
@@ -53,7 +53,7 @@ func TestReplicasInTheLocalRegionAreListedFirst(t *testing.T) {
 // replica that is still being added, because that replica is not running yet.
 func TestReplicasAreListedInOrderOfPreference(t *testing.T) {
 	t.Parallel()
-	d := cluster.NewDirectory()
+	d := cluster.NewDirectory("")
 	require.Empty(t, d.Hosts(7))
 	require.Empty(t, d.Address("v1"))
 	replica := func(id uint64, node string, state internalv1.ReplicaState) *internalv1.ReplicaRecord {
@@ -77,7 +77,7 @@ func TestReplicasAreListedInOrderOfPreference(t *testing.T) {
 	d.Seed(seed)
 	require.Equal(t, []string{"v2", "v1", "n", "drained", "dead"}, d.Hosts(7))
 	require.Equal(t, "a:1", d.Address("v1"))
-	require.Equal(t, "a:2", d.RaftAddress("v1"))
+	require.Equal(t, "a:2", d.Node("v1").GetRaftAddress())
 	require.Equal(t, "c", d.ClusterID())
 	require.EqualValues(t, 3, d.Level())
 

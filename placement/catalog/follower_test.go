@@ -99,7 +99,7 @@ func TestReplicaWithoutQuorumServesCacheMisses(t *testing.T) {
 func TestSettingsAreReadableWithoutAQuorum(t *testing.T) {
 	t.Parallel()
 	operator, gateway, there := followTwoKeys(t, catalog.Config{})
-	require.NoError(t, operator.SetIssuer(t.Context(), "t", &flotillav1.Issuer{Name: "ci"}, false))
+	require.NoError(t, operator.SetIssuer(t.Context(), "t", &flotillav1.Issuer{Name: "ci"}, false, nil))
 	there.SetLeaderless(errors.New("the system shard has no leader"))
 	require.Eventually(t, func() bool {
 		_, err := gateway.CurrentTenant(t.Context(), "t")

@@ -31,7 +31,7 @@ import (
 func newNamedCluster(t *testing.T, id string, names ...string) *catalog.Catalog {
 	t.Helper()
 	host := catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2))
-	c, err := catalog.New(host, cluster.NewDirectory(), catalog.Config{}, time.Now, slog.New(slog.DiscardHandler))
+	c, err := catalog.New(host, cluster.NewDirectory(""), catalog.Config{}, time.Now, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	bootstrap := catalogtest.Bootstrap(2)
 	bootstrap.ClusterID = id

@@ -26,8 +26,8 @@ func newExported(t *testing.T, c *catalog.Catalog, name string, keys int) *inter
 		_, err := c.CreateAPIKey(ctx, tenants.APIKey{ID: fmt.Sprintf("%s-%04d", name, i), Tenant: tenantID(name), SecretHash: []byte{byte(i)}, KeepsNamespaces: i == 0})
 		require.NoError(t, err)
 	}
-	require.NoError(t, c.SetOrigins(ctx, tenantID(name), []string{"https://app.example.com"}))
-	require.NoError(t, c.SetIssuer(ctx, tenantID(name), &flotillav1.Issuer{Name: "ci"}, true))
+	require.NoError(t, c.SetOrigins(ctx, tenantID(name), []string{"https://app.example.com"}, nil))
+	require.NoError(t, c.SetIssuer(ctx, tenantID(name), &flotillav1.Issuer{Name: "ci"}, true, nil))
 	state, namespaces, err := c.ExportTenant(ctx, tenantID(name))
 	require.NoError(t, err)
 	require.Equal(t, []string{"default"}, namespaces)

@@ -43,7 +43,7 @@ func TestOffboardingRevokesAPIKeysCreatedBeforeAndAfterTheUpgrade(t *testing.T) 
 		require.Empty(t, person)
 		creator = as(tenancy.Principal{KeyID: fmt.Sprint("old", i)}) //nolint:fatcontext // each is derived from ctx
 	}
-	require.NoError(t, c.SetIssuer(creator, "acme", &flotillav1.Issuer{Name: "ci"}, false))
+	require.NoError(t, c.SetIssuer(creator, "acme", &flotillav1.Issuer{Name: "ci"}, false, nil))
 	byIssuer := as(tenancy.Principal{Issuer: "ci"})
 	person, err := create(byIssuer, "new")
 	require.NoError(t, err)
@@ -64,6 +64,6 @@ func TestOffboardingRevokesAPIKeysCreatedBeforeAndAfterTheUpgrade(t *testing.T) 
 	for _, caller := range []context.Context{ann, creator, byIssuer} {
 		_, err := create(caller, "late")
 		require.ErrorIs(t, err, tenancy.ErrUnauthenticated)
-		require.ErrorIs(t, c.SetIssuer(caller, "acme", &flotillav1.Issuer{Name: "late"}, false), tenancy.ErrUnauthenticated)
+		require.ErrorIs(t, c.SetIssuer(caller, "acme", &flotillav1.Issuer{Name: "late"}, false, nil), tenancy.ErrUnauthenticated)
 	}
 }

@@ -14,7 +14,7 @@ func TestSettingSomeLimitsLeavesOthersUnchanged(t *testing.T) {
 	c, _ := newTimed(t)
 	newTimedTenant(t, c, "acme")
 	set := func(own *flotillav1.Limits, only string) (*tenants.Tenant, error) {
-		return c.PatchTenantLimits(t.Context(), "acme", tenants.LimitsUpdate{Own: own}, only)
+		return c.SetTenantLimits(t.Context(), "acme", tenants.LimitsUpdate{Own: own}, only)
 	}
 	_, err := set(&flotillav1.Limits{KeysMax: 7}, "keys_max")
 	require.NoError(t, err)

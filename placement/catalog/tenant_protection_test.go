@@ -55,7 +55,7 @@ func TestDeletionProtectionBlocksEveryKindOfDeletion(t *testing.T) {
 	race(namespace, func() error {
 		return errorOf(c.EndRestore(ctx, restore, "acme", "default", limits, backups.Restored{Backup: empty, Base: empty}))
 	})
-	race(namespace, func() error { return errorOf(c.Replace(ctx, restore, "acme", "default", limits, empty)) })
+	race(namespace, func() error { return errorOf(c.Rewind(ctx, restore, "acme", "default", limits, empty, nil)) })
 
 	require.NoError(t, c.DeleteNamespaces(ctx, "acme", []string{"spare"}), "the batch deleted nothing")
 	h.beforeWrite.Store(new(func() {

@@ -196,7 +196,7 @@ func TestLargeTenantIsErasedInSeveralSteps(t *testing.T) {
 			_, err := c.CreateAPIKey(ctx, tenants.APIKey{ID: fmt.Sprintf("%s-%03d", name, i), Tenant: name})
 			require.NoError(t, err)
 		}
-		require.NoError(t, c.SetIssuer(ctx, name, &flotillav1.Issuer{Name: "ci"}, false))
+		require.NoError(t, c.SetIssuer(ctx, name, &flotillav1.Issuer{Name: "ci"}, false, nil))
 	}
 	_, err := c.DeleteTenant(ctx, "acme", 0)
 	require.NoError(t, err)
@@ -291,17 +291,17 @@ func TestIssuersAreBounded(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	ctx := t.Context()
-	require.ErrorIs(t, c.SetIssuer(ctx, "nobody", &flotillav1.Issuer{Name: "a"}, false), tenancy.ErrTenantNotFound)
+	require.ErrorIs(t, c.SetIssuer(ctx, "nobody", &flotillav1.Issuer{Name: "a"}, false, nil), tenancy.ErrTenantNotFound)
 	newTimedTenant(t, c, "acme")
-	require.ErrorIs(t, c.DeleteIssuer(ctx, "acme", "a"), tenants.ErrIssuerNotFound)
+	require.ErrorIs(t, c.DeleteIssuer(ctx, "acme", "a", nil), tenants.ErrIssuerNotFound)
 	for i := range 16 {
-		require.NoError(t, c.SetIssuer(ctx, "acme", &flotillav1.Issuer{Name: fmt.Sprintf("i-%02d", i)}, false))
+		require.NoError(t, c.SetIssuer(ctx, "acme", &flotillav1.Issuer{Name: fmt.Sprintf("i-%02d", i)}, false, nil))
 	}
-	require.ErrorAs(t, c.SetIssuer(ctx, "acme", &flotillav1.Issuer{Name: "one-more"}, false), new(*tenancy.QuotaError))
-	require.NoError(t, c.SetIssuer(ctx, "acme", &flotillav1.Issuer{Name: "i-03", Issuer: "https://other.example"}, false), "an existing issuer can be replaced at the limit")
+	require.ErrorAs(t, c.SetIssuer(ctx, "acme", &flotillav1.Issuer{Name: "one-more"}, false, nil), new(*tenancy.QuotaError))
+	require.NoError(t, c.SetIssuer(ctx, "acme", &flotillav1.Issuer{Name: "i-03", Issuer: "https://other.example"}, false, nil), "an existing issuer can be replaced at the limit")
 	var refused *tenancy.QuotaError
 	for i := 0; refused == nil; i++ {
-		err := c.SetIssuer(ctx, "acme", &flotillav1.Issuer{Name: fmt.Sprintf("i-%02d", i), Jwks: strings.Repeat("k", 64<<10)}, false)
+		err := c.SetIssuer(ctx, "acme", &flotillav1.Issuer{Name: fmt.Sprintf("i-%02d", i), Jwks: strings.Repeat("k", 64<<10)}, false, nil)
 		if err != nil {
 			require.ErrorAs(t, err, &refused)
 			require.Equal(t, 7, i, "eight of the largest sets of keys do not fit into 512 KiB with the rest")
@@ -310,7 +310,7 @@ func TestIssuersAreBounded(t *testing.T) {
 	before, err := c.Issuers(ctx, "acme")
 	require.NoError(t, err)
 	require.Len(t, before.List, 16)
-	require.NoError(t, c.DeleteIssuer(ctx, "acme", "i-03"))
+	require.NoError(t, c.DeleteIssuer(ctx, "acme", "i-03", nil))
 	after, err := c.Issuers(ctx, "acme")
 	require.NoError(t, err)
 	require.Len(t, after.List, 15)

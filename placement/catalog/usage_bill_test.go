@@ -123,7 +123,7 @@ func TestPagesOfTheBillHoldFewerTenantsWhenTenantsAreBusy(t *testing.T) {
 func (m marked) hoursLater(hours int) *catalog.Catalog {
 	m.t.Helper()
 	now := func() time.Time { return time.Now().Add(time.Duration(hours) * time.Hour) }
-	later, err := catalog.New(m.host, cluster.NewDirectory(), catalog.Config{}, now, slog.New(slog.DiscardHandler))
+	later, err := catalog.New(m.host, cluster.NewDirectory(""), catalog.Config{}, now, slog.New(slog.DiscardHandler))
 	require.NoError(m.t, err)
 	return later
 }

@@ -117,7 +117,7 @@ func (c *ledgerCluster) startNode() *ledgerNode {
 	c.t.Helper()
 	n := &ledgerNode{}
 	var err error
-	n.Catalog, err = catalog.New(ledgerHost{c.host, n}, cluster.NewDirectory(), catalog.Config{}, func() time.Time { return c.clock.Now().Add(n.skew) }, slog.New(slog.DiscardHandler))
+	n.Catalog, err = catalog.New(ledgerHost{c.host, n}, cluster.NewDirectory(""), catalog.Config{}, func() time.Time { return c.clock.Now().Add(n.skew) }, slog.New(slog.DiscardHandler))
 	require.NoError(c.t, err)
 	return n
 }

@@ -39,7 +39,7 @@ func testUsageOutlives(t *testing.T, hourly bool, rest time.Duration, rowsMax ui
 	host := catalogtest.NewHost(shards)
 	now := time.Now()
 	catalogtest.New(t, host, 2)
-	c, err := catalog.New(host, cluster.NewDirectory(), catalog.Config{}, func() time.Time { return now }, slog.New(slog.DiscardHandler))
+	c, err := catalog.New(host, cluster.NewDirectory(""), catalog.Config{}, func() time.Time { return now }, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	require.NoError(t, c.CreateTenant(t.Context(), "acme"))
 	_, err = c.CreateNamespaces(t.Context(), "acme", []string{"a"}, tenancy.Limits{}.WithDefaults())

@@ -45,7 +45,7 @@ func newStore(t *testing.T) *store {
 func (s *store) restart() {
 	s.t.Helper()
 	var err error
-	s.Catalog, err = catalog.New(s.host, cluster.NewDirectory(), catalog.Config{}, s.clock.Now, slog.New(slog.DiscardHandler))
+	s.Catalog, err = catalog.New(s.host, cluster.NewDirectory(""), catalog.Config{}, s.clock.Now, slog.New(slog.DiscardHandler))
 	require.NoError(s.t, err)
 }
 

@@ -47,7 +47,7 @@ func TestExpiredDataIsDeletedOnlyAfterAMajorityConfirmsTheTime(t *testing.T) {
 	use("ann", time.Now())
 
 	ahead := clustertime.New(func() time.Time { return time.Now().AddDate(2, 0, 0) })
-	c, err = catalog.New(host, cluster.NewDirectory(), catalog.Config{Time: ahead}, time.Now, slog.New(slog.DiscardHandler))
+	c, err = catalog.New(host, cluster.NewDirectory(""), catalog.Config{Time: ahead}, time.Now, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	later := ahead.Now()
 	require.Equal(t, counts{hours: 2, sessions: 2}, use("bob", later))

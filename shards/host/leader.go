@@ -94,11 +94,6 @@ func (l *leadership) Leads(id shards.ShardID) bool {
 	return err == nil && s.leads()
 }
 
-// Term returns the Raft term of the local replica of a shard, or 0 if there is none.
-func (l *leadership) Term(id shards.ShardID) uint64 {
-	_, term := l.Leader(id)
-	return term
-}
 
 // observe is called with each Raft message that a replica receives. It records heartbeats, their responses and
 // acknowledgments, and notices when the leader has stepped down.

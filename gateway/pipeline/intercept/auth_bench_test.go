@@ -22,7 +22,7 @@ import (
 // follow returns a catalog that watches for changes, which enables its cache.
 func follow(b *testing.B, host catalog.Host) *catalog.Catalog {
 	b.Helper()
-	c, err := catalog.New(host, cluster.NewDirectory(), catalog.Config{}, time.Now, slog.New(slog.DiscardHandler))
+	c, err := catalog.New(host, cluster.NewDirectory(""), catalog.Config{}, time.Now, slog.New(slog.DiscardHandler))
 	require.NoError(b, err)
 	ctx, stop := context.WithCancel(context.WithoutCancel(b.Context()))
 	var following sync.WaitGroup

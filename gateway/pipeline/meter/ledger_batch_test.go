@@ -55,7 +55,7 @@ func newStoredLedger(t *testing.T) *storedLedger {
 	}
 	catalogtest.New(t, s.Host, 2)
 	var err error
-	s.catalog, err = catalog.New(s, cluster.NewDirectory(), catalog.Config{}, s.clock, slog.New(slog.DiscardHandler))
+	s.catalog, err = catalog.New(s, cluster.NewDirectory(""), catalog.Config{}, s.clock, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	return s
 }

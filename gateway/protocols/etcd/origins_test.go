@@ -19,7 +19,7 @@ func TestStreamsRespectTheTenantsAllowedCORSOrigins(t *testing.T) {
 	s := serve(t, etcd.Config{Origins: origins})
 	key := s.newTenant("tenant")
 	const named = "https://app.example.com"
-	require.NoError(t, s.catalog.SetOrigins(t.Context(), "tenant", []string{named}))
+	require.NoError(t, s.catalog.SetOrigins(t.Context(), "tenant", []string{named}, nil))
 	for range 10 {
 		for path, body := range map[string]string{
 			"/v3/watch":           `{"create_request": {"key": "YQ=="}}`,

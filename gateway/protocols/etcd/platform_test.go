@@ -58,7 +58,7 @@ func newPlatform(t *testing.T) *platform {
 	p := &platform{served: &served{t: t, metrics: metrics}, operators: make(map[string]string)}
 	p.host, p.store = shardstest.StartWithStore(t, metrics, data...)
 	var err error
-	p.catalog, err = catalog.New(catalogtest.NewHost(p.host), cluster.NewDirectory(), catalog.Config{}, time.Now, log)
+	p.catalog, err = catalog.New(catalogtest.NewHost(p.host), cluster.NewDirectory(""), catalog.Config{}, time.Now, log)
 	require.NoError(t, err)
 	bootstrap := catalogtest.Bootstrap(data...)
 	require.NoError(t, p.catalog.EnsureCluster(t.Context(), bootstrap))

@@ -35,7 +35,7 @@ func (h *tenantHandler) SetIssuer(ctx context.Context, req *flotillav1.SetIssuer
 	if err := intercept.ConfirmSession(ctx); err != nil {
 		return nil, err
 	}
-	err := h.catalog.SetIssuerIf(ctx, principal.Tenant, issuer, principal.KeepsNamespaces, req.IfVersion)
+	err := h.catalog.SetIssuer(ctx, principal.Tenant, issuer, principal.KeepsNamespaces, req.IfVersion)
 	return &flotillav1.SetIssuerResponse{Issuer: issuer, Version: tenants.IssuerVersion(issuer)}, err
 }
 
@@ -57,5 +57,5 @@ func (h *tenantHandler) ListIssuers(ctx context.Context, _ *flotillav1.ListIssue
 
 // DeleteIssuer implements TenantService.
 func (h *tenantHandler) DeleteIssuer(ctx context.Context, req *flotillav1.DeleteIssuerRequest) (*flotillav1.DeleteIssuerResponse, error) {
-	return &flotillav1.DeleteIssuerResponse{}, h.catalog.DeleteIssuerIf(ctx, caller(ctx).Tenant, req.GetName(), req.IfVersion)
+	return &flotillav1.DeleteIssuerResponse{}, h.catalog.DeleteIssuer(ctx, caller(ctx).Tenant, req.GetName(), req.IfVersion)
 }

@@ -32,7 +32,7 @@ func (h *tenantHandler) SetOrigins(ctx context.Context, req *flotillav1.SetOrigi
 			return nil, &mvcc.InvalidError{Field: "origins", Message: err.Error()}
 		}
 	}
-	err := h.catalog.SetOriginsIf(ctx, caller(ctx).Tenant, origins, req.IfVersion)
+	err := h.catalog.SetOrigins(ctx, caller(ctx).Tenant, origins, req.IfVersion)
 	return &flotillav1.SetOriginsResponse{Origins: origins, Version: tenants.ListVersion(origins)}, err
 }
 

@@ -214,7 +214,7 @@ func (h *operatorHandler) SetTenantLimits(ctx context.Context, req *adminv1.SetT
 	}
 	tenant, err := changeTenant(req.GetTenant(), func(id tenancy.TenantID) (*tenants.Tenant, error) {
 		set := tenants.LimitsUpdate{Plan: req.Plan, Own: req.GetLimits(), Weight: req.Weight, IfVersion: req.IfVersion}
-		return h.catalog.PatchTenantLimits(ctx, id, set, req.GetLimitNames()...)
+		return h.catalog.SetTenantLimits(ctx, id, set, req.GetLimitNames()...)
 	})
 	return &adminv1.SetTenantLimitsResponse{Tenant: tenant}, err
 }

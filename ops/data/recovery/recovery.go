@@ -478,7 +478,7 @@ func (r *Recovery) lookAround(ctx context.Context, nodes map[string]*internalv1.
 
 // catalog opens the catalog stored in the local replica of the system shard.
 func (r *Recovery) catalog(host catalog.Host) (*catalog.Catalog, error) {
-	return catalog.New(host, cluster.NewDirectory(), catalog.Config{}, time.Now, r.cfg.Log)
+	return catalog.New(host, cluster.NewDirectory(""), catalog.Config{}, time.Now, r.cfg.Log)
 }
 
 // present serves every query as a serializable read from the local replica, because there is no quorum for a linearizable read.

@@ -79,7 +79,7 @@ func (c *Restorer) BeginRestore(ctx context.Context, tenant tenancy.TenantID, na
 	return c.beginRestore(ctx, tenant, name, limits, backup, false)
 }
 
-// BeginReplacement is BeginRestore for a restore that finishes with Replace or Arrive. The namespace must exist,
+// BeginReplacement is BeginRestore for a restore that finishes with Rewind or Arrive. The namespace must exist,
 // and can have data.
 func (c *Restorer) BeginReplacement(ctx context.Context, tenant tenancy.TenantID, name string, limits tenancy.Limits, backup *internalv1.BackupState) (id tenancy.NamespaceID, err error) {
 	return c.beginRestore(ctx, tenant, name, limits, backup, true)

@@ -22,15 +22,9 @@ import (
 // An in-place restore builds a second namespace, and swaps it in with one transaction. The original is served
 // unchanged until then, so an interrupted restore never exposes partial data.
 
-// Replace swaps a complete restore in for a namespace, whose data is purged. It returns the new revision, and is
-// idempotent.
-func (c *Restorer) Replace(
-	ctx context.Context, id tenancy.NamespaceID, tenant tenancy.TenantID, name string, limits tenancy.Limits, backup *internalv1.BackupState,
-) (revision uint64, err error) {
-	return c.Rewind(ctx, id, tenant, name, limits, backup, nil)
-}
 
-// Rewind is Replace, and also records the rewind, if it is not nil, so that a repeated command can be recognized.
+// Rewind swaps a complete restore in for a namespace, whose data is purged. It returns the new revision, and is idempotent. It records
+// the rewind, if that is not nil, so that a repeated command can be recognized.
 func (c *Restorer) Rewind(
 	ctx context.Context, id tenancy.NamespaceID, tenant tenancy.TenantID, name string, limits tenancy.Limits, backup *internalv1.BackupState,
 	rewind *internalv1.NamespaceRewind,

@@ -33,7 +33,7 @@ func Bootstrap(data ...shards.ShardID) cluster.Bootstrap {
 // New creates a catalog and bootstraps its cluster. It does not call Run, so lookups bypass the cache.
 func New(tb testing.TB, host catalog.Host, data ...shards.ShardID) *catalog.Catalog {
 	tb.Helper()
-	c, err := catalog.New(host, cluster.NewDirectory(), catalog.Config{}, time.Now, slog.New(slog.DiscardHandler))
+	c, err := catalog.New(host, cluster.NewDirectory(""), catalog.Config{}, time.Now, slog.New(slog.DiscardHandler))
 	require.NoError(tb, err)
 	require.NoError(tb, c.EnsureCluster(tb.Context(), Bootstrap(data...)), "also of a cluster that has its records")
 	return c

@@ -41,11 +41,8 @@ type directoryState struct {
 	hosts   map[shards.ShardID][]string
 }
 
-// NewDirectory returns an empty directory.
-func NewDirectory() *Directory { return NewDirectoryIn("") }
-
-// NewDirectoryIn returns an empty directory for a node in the given region, which affects the order of Hosts.
-func NewDirectoryIn(region string) *Directory {
+// NewDirectory returns an empty directory for a node in the given region, which affects the order of Hosts. The region can be empty.
+func NewDirectory(region string) *Directory {
 	d := &Directory{region: region, changed: make(chan struct{})}
 	d.state.Store(&directoryState{records: &internalv1.Directory{}})
 	return d
@@ -153,8 +150,6 @@ func (d *Directory) Address(node string) string { return d.Node(node).GetPeerAdd
 // APIURL returns the base URL of a node's API, or "" if unknown.
 func (d *Directory) APIURL(node string) string { return d.Node(node).GetApiUrl() }
 
-// RaftAddress returns the host:port for a node's Raft traffic, or "" if unknown.
-func (d *Directory) RaftAddress(node string) string { return d.Node(node).GetRaftAddress() }
 
 // Placement returns a shard's placement, or nil if unknown.
 func (d *Directory) Placement(id shards.ShardID) *internalv1.PlacementRecord {

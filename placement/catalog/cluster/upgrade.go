@@ -146,7 +146,3 @@ func (c *Topology) HasLevel(ctx context.Context, level uint32) bool {
 	return c.store.RequireLevel(ctx, level) == nil
 }
 
-// RequireLevel returns a *shards.LevelError unless the cluster has reached a feature level. The read is linearizable.
-func (c *Topology) RequireLevel(ctx context.Context, level uint32) error {
-	return c.store.RequireLevel(ctx, level)
-}

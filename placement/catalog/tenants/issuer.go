@@ -78,14 +78,9 @@ func (c *Credentials) HasIssuer(ctx context.Context, tenant tenancy.TenantID, na
 	return slices.ContainsFunc(current, named), err
 }
 
-// SetIssuer creates or replaces an issuer. For keeps, see Issuers.KeepsNamespaces. It returns
-// tenancy.ErrTenantNotFound, a *tenancy.QuotaError, or an error from tenancy.ParsePermissions.
-func (c *Credentials) SetIssuer(ctx context.Context, tenant tenancy.TenantID, issuer *flotillav1.Issuer, keeps bool) error {
-	return c.SetIssuerIf(ctx, tenant, issuer, keeps, nil)
-}
-
-// SetIssuerIf is SetIssuer with a precondition: unless version is nil, it must be the current IssuerVersion.
-func (c *Credentials) SetIssuerIf(ctx context.Context, tenant tenancy.TenantID, issuer *flotillav1.Issuer, keeps bool, version *uint64) error {
+// SetIssuer creates or replaces an issuer. For keeps, see Issuers.KeepsNamespaces. Unless version is nil, it must be the current
+// IssuerVersion. It returns tenancy.ErrTenantNotFound, a *tenancy.QuotaError, or an error from tenancy.ParsePermissions.
+func (c *Credentials) SetIssuer(ctx context.Context, tenant tenancy.TenantID, issuer *flotillav1.Issuer, keeps bool, version *uint64) error {
 	details, err := describeIssuer(issuer, keeps)
 	if err != nil {
 		return err
@@ -127,13 +122,8 @@ func without(names []string, name string) []string {
 	return slices.DeleteFunc(names, func(n string) bool { return n == name })
 }
 
-// DeleteIssuer deletes an issuer. It returns tenancy.ErrTenantNotFound or ErrIssuerNotFound.
-func (c *Credentials) DeleteIssuer(ctx context.Context, tenant tenancy.TenantID, name string) error {
-	return c.DeleteIssuerIf(ctx, tenant, name, nil)
-}
-
-// DeleteIssuerIf is DeleteIssuer with the precondition of SetIssuerIf.
-func (c *Credentials) DeleteIssuerIf(ctx context.Context, tenant tenancy.TenantID, name string, version *uint64) error {
+// DeleteIssuer deletes an issuer, with the same precondition as SetIssuer. It returns tenancy.ErrTenantNotFound or ErrIssuerNotFound.
+func (c *Credentials) DeleteIssuer(ctx context.Context, tenant tenancy.TenantID, name string, version *uint64) error {
 	return c.alterIssuers(ctx, tenant, name, []string{"issuer deleted"}, func(r *internalv1.IssuersRecord) error {
 		if err := checkIssuerVersion(r, name, version); err != nil {
 			return err

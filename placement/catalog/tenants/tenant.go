@@ -148,14 +148,9 @@ type LimitsUpdate struct {
 	IfVersion *uint64
 }
 
-// SetTenantLimits updates a tenant's limits and returns the updated tenant. It returns tenancy.ErrTenantNotFound
-// or a *tenancy.PlanNotFoundError.
-func (c *Registry) SetTenantLimits(ctx context.Context, id tenancy.TenantID, set LimitsUpdate) (*Tenant, error) {
-	return c.PatchTenantLimits(ctx, id, set)
-}
-
-// PatchTenantLimits is SetTenantLimits, but sets only the named fields of Own, if any are named.
-func (c *Registry) PatchTenantLimits(ctx context.Context, id tenancy.TenantID, set LimitsUpdate, only ...string) (*Tenant, error) {
+// SetTenantLimits updates a tenant's limits and returns the updated tenant. If any fields of Own are named, it sets only those. It
+// returns tenancy.ErrTenantNotFound or a *tenancy.PlanNotFoundError.
+func (c *Registry) SetTenantLimits(ctx context.Context, id tenancy.TenantID, set LimitsUpdate, only ...string) (*Tenant, error) {
 	if set.Plan != nil {
 		if _, err := tenancy.PlanLimits(*set.Plan); err != nil {
 			return nil, err
@@ -193,13 +188,9 @@ func (c *Registry) PatchTenantLimits(ctx context.Context, id tenancy.TenantID, s
 	})
 }
 
-// SetOrigins replaces a tenant's allowed browser origins, or returns tenancy.ErrTenantNotFound.
-func (c *Registry) SetOrigins(ctx context.Context, id tenancy.TenantID, origins []string) error {
-	return c.SetOriginsIf(ctx, id, origins, nil)
-}
-
-// SetOriginsIf is SetOrigins with a precondition: unless version is nil, it must be the current ListVersion.
-func (c *Registry) SetOriginsIf(ctx context.Context, id tenancy.TenantID, origins []string, version *uint64) error {
+// SetOrigins replaces a tenant's allowed browser origins, or returns tenancy.ErrTenantNotFound. Unless version is nil, it must be the
+// current ListVersion.
+func (c *Registry) SetOrigins(ctx context.Context, id tenancy.TenantID, origins []string, version *uint64) error {
 	_, err := c.alterTenant(ctx, id, func(r *internalv1.TenantRecord, _ *store.Txn) (string, error) {
 		if err := checkVersion("the list of origins", version, ListVersion(r.GetOrigins())); err != nil {
 			return "", err
