@@ -23,13 +23,8 @@ type Key struct {
 	id        string
 	aead      cipher.AEAD
 	digestKey []byte
-	inherited []inheritedKey
-}
-
-// inheritedKey is a key from another cluster or from a rotation.
-type inheritedKey struct {
-	origin string
-	*Key
+	// inherited holds the keys from other clusters and from rotations.
+	inherited []*Key
 }
 
 // NewKey derives a Key from KeyBytes random bytes.
@@ -55,28 +50,17 @@ func ID(random []byte) string { return hex.EncodeToString(mac(random, []byte("id
 func (k *Key) ID() string { return k.id }
 
 // All returns k, followed by the keys that it has inherited.
-func (k *Key) All() []*Key {
-	all := []*Key{k}
-	for _, other := range k.inherited {
-		all = append(all, other.Key)
-	}
-	return all
-}
+func (k *Key) All() []*Key { return append([]*Key{k}, k.inherited...) }
 
-// Inherit returns a copy of k that also decrypts what another key has encrypted. origin names the owner of that key.
-func (k *Key) Inherit(origin string, random []byte) (*Key, error) {
+// Inherit returns a copy of k that also decrypts what another key has encrypted.
+func (k *Key) Inherit(random []byte) (*Key, error) {
 	other, err := NewKey(random)
 	if err != nil {
 		return nil, err
 	}
 	both := *k
-	both.inherited = append(slices.Clip(k.inherited), inheritedKey{origin, other})
+	both.inherited = append(slices.Clip(k.inherited), other)
 	return &both, nil
-}
-
-// Inherits reports whether k has inherited a key from origin.
-func (k *Key) Inherits(origin string) bool {
-	return slices.ContainsFunc(k.inherited, func(other inheritedKey) bool { return other.origin == origin })
 }
 
 // Encrypt encrypts a secret. The scope names its owner and purpose, and is required to decrypt it.

@@ -122,7 +122,7 @@ func TestSignInCodesAreValidOnlyForTheirTenantAndLifetime(t *testing.T) {
 	require.NoError(t, err)
 	rotated := realm{tenant: "a", key: next}
 	require.Zero(t, accepted(rotated, 0), "the master key was retired")
-	rotated.key, err = next.Inherit("", make([]byte, secrets.KeyBytes))
+	rotated.key, err = next.Inherit(make([]byte, secrets.KeyBytes))
 	require.NoError(t, err)
 	require.Equal(t, [2]bool{true, true}, accepted(rotated, 0))
 	begun, err := rotated.open(asState, sealed, now)

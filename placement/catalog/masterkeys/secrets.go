@@ -51,7 +51,7 @@ func secretsKeyOf(keys []*masterKey) (*secrets.Key, error) {
 	key, err := secrets.NewKey(keys[0].key)
 	for _, other := range keys[1:] {
 		if err == nil {
-			key, err = key.Inherit(other.origin, other.key)
+			key, err = key.Inherit(other.key)
 		}
 	}
 	return key, err
