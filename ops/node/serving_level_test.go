@@ -85,7 +85,7 @@ func TestNodeServesOnlyOperatorsBelowTheServingLevel(t *testing.T) {
 
 		etcd, err := grpc.NewClient(strings.TrimPrefix(n.EtcdURL(), "http://"), grpc.WithTransportCredentials(insecure.NewCredentials()))
 		require.NoError(t, err)
-		defer etcd.Close()
+		defer func() { require.NoError(t, etcd.Close()) }()
 		_, err = pb.NewKVClient(etcd).Range(ctx, &pb.RangeRequest{Key: []byte("a")})
 		require.Equal(t, codes.Unavailable, status.Code(err))
 		require.ErrorContains(t, err, waitingForLevel)
