@@ -85,7 +85,7 @@
 // has.
 //
 // Permanent quorum loss is repaired offline (ops/data/recovery). The surviving replica uses a stand-in for the other
-// members (shards/host/standin.go) to commit its whole log and remove them. The cluster gets a new ID, which locks
+// members (shards/host/outlive.go) to commit its whole log and remove them. The cluster gets a new ID, which locks
 // the lost nodes out on all ports.
 //
 // Each node watches the catalog to update its directory and its cache of routes and API keys. It checks twice per second that the
