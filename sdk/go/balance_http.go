@@ -1,6 +1,7 @@
 package flotilla
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"strings"
@@ -59,6 +60,9 @@ func (t *Transport) Close() {
 func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	service := strings.ToLower(req.URL.Hostname())
 	known, _, err := t.services.lookUp(req.Context(), service)
+	if err == nil { // a deadline that has already passed must not count as a timeout of an instance
+		err = context.Cause(req.Context())
+	}
 	if err != nil {
 		closeBody(req)
 		return nil, err

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -78,4 +79,35 @@ func TestTransportDoesNotWaitForASilentInstance(t *testing.T) {
 		call()
 	}
 	require.Positive(t, dials.Load())
+}
+
+func TestTransportDoesNotEjectAnInstanceForAnExpiredDeadline(t *testing.T) {
+	ns := wholeNamespace("expired-deadline")
+	for _, zone := range []string{"own", "other"} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Zone", zone) }))
+		t.Cleanup(server.Close)
+		address, _ := server.Listener.Addr().(*net.TCPAddr)
+		_, err := ns.Registry.Register(t.Context(), flotilla.Instance{Service: "orders", Address: "127.0.0.1", Port: address.Port, Zone: zone}, nil)
+		require.NoError(t, err)
+	}
+	transport := ns.Registry.Transport(&flotilla.TransportOptions{Zone: "own"})
+	t.Cleanup(transport.Close)
+	call := func(ctx context.Context) (zone string, err error) {
+		request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://orders/", http.NoBody)
+		require.NoError(t, err)
+		response, err := transport.RoundTrip(request)
+		if err != nil {
+			return "", err
+		}
+		return response.Header.Get("Zone"), response.Body.Close()
+	}
+	expired, cancel := context.WithDeadline(t.Context(), time.Time{})
+	defer cancel()
+	for range 50 {
+		zone, err := call(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, "own", zone)
+		_, err = call(expired)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+	}
 }

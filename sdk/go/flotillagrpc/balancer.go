@@ -41,7 +41,10 @@ func (pickers) Build(info base.PickerBuildInfo) balancer.Picker {
 }
 
 // Pick implements balancer.Picker. It chooses among the instances that are connected.
-func (t *table) Pick(balancer.PickInfo) (balancer.PickResult, error) {
+func (t *table) Pick(call balancer.PickInfo) (balancer.PickResult, error) {
+	if call.Ctx.Err() != nil { // gRPC then fails the call, and its expired deadline does not count as a timeout of an instance
+		return balancer.PickResult{}, balancer.ErrNoSubConnAvailable
+	}
 	m := t.connected.Pick(t.zone, nil)
 	if m == nil {
 		return balancer.PickResult{}, balancer.ErrNoSubConnAvailable

@@ -84,6 +84,7 @@ export class ServiceCache {
     const once = request?.body || init?.body instanceof ReadableStream; // the first attempt consumes the body
     const signal = init?.signal ?? request?.signal;
     const instances = await this.instances(url.hostname, signal ? { signal } : {});
+    signal?.throwIfAborted(); // a deadline that has already passed must not count as a timeout of an instance
     const pool = this.#services.get(url.hostname)?.pool ?? new Pool();
     const tried: Instance[] = [];
     let failure: unknown = new TypeError(`the service ${JSON.stringify(url.hostname)} has no healthy instance`);

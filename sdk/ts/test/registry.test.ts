@@ -164,6 +164,29 @@ describe("a cache of services", () => {
     server.close();
   });
 
+  it("does not eject an instance for a deadline that passed before the call", async () => {
+    const [near, far] = [await serve("near"), await serve("far")];
+    const instance = { service: "late", address: "127.0.0.1" };
+    const registrations = [
+      await client.registry.register({ ...instance, port: near.port, zone: "a" }),
+      await client.registry.register({ ...instance, port: far.port, zone: "b" }),
+    ];
+    using services = client.registry.cache({ zone: "a" });
+    const expired = AbortSignal.abort(new DOMException("the test's deadline has passed", "TimeoutError"));
+    try {
+      for (let i = 0; i < 20; i++) {
+        assert.match(await (await services.fetch("http://late/")).text(), /^near/);
+        await assert.rejects(services.fetch("http://late/", { signal: expired }));
+      }
+    } finally {
+      for (const registration of registrations) {
+        await registration.release();
+      }
+      near.server.close().closeAllConnections();
+      far.server.close().closeAllConnections();
+    }
+  });
+
   it("resolves from memory, and stays current", async () => {
     const far = node.client();
     const services = far.registry.cache({ zone: "a" });
