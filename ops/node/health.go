@@ -158,11 +158,11 @@ const (
 	settleLogInterval = 10 * time.Second
 )
 
-// settle waits until settled returns nil, which may depend on other nodes. It returns false if ctx is done first.
+// settle waits until settled and checkLevelDue return nil, which may depend on other nodes. It returns false if ctx is done first.
 func (h *health) settle(ctx context.Context) bool {
 	logged := time.Now()
 	for range pacing.Every(ctx, settleInterval) {
-		err := h.settled()
+		err := cmp.Or(h.settled(), h.checkLevelDue())
 		if err == nil {
 			return true
 		}

@@ -14,6 +14,17 @@ import (
 // level never falls, so work that has passed the check does not have to repeat it.
 func (n *localNode) checkServing() error { return shards.CheckServing(n.directory.Level()) }
 
+// checkLevelDue returns the error of checkServing if no other node keeps the level from rising. The wait is then short, and the node
+// must not announce that it is ready before it ends.
+func (n *localNode) checkLevelDue() error {
+	for id, node := range n.directory.Records().GetNodes() {
+		if id != n.id() && node.GetState() != internalv1.NodeState_NODE_STATE_REMOVED && node.GetLevel() < machine.LevelServing {
+			return nil
+		}
+	}
+	return n.checkServing()
+}
+
 // awaitServing waits until checkServing succeeds. It returns false if ctx is done first.
 func (n *localNode) awaitServing(ctx context.Context) bool {
 	for {

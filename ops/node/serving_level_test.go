@@ -136,3 +136,31 @@ func TestNodeExitsIfTheUpgradeIsHeldBelowTheServingLevel(t *testing.T) {
 	}
 	require.ErrorContains(t, node.Run(t.Context(), cfg, nil), "run 'flotilla upgrade finalize' to release the hold")
 }
+
+// The placement loop raises the level of a node with a peer port. That happens only after its shards have leaders.
+func TestUpgradedNodeServesClientsOnceItAnnouncesThatItIsReady(t *testing.T) {
+	t.Parallel()
+	const anyPort = "127.0.0.1:0"
+	cfg := node.Config{
+		DataDir: filepath.Join(t.TempDir(), "data"), Bootstrap: true, DataShards: 1, Name: "n1", JoinSecretFile: filepath.Join(t.TempDir(), "secret"),
+		Addresses: node.Addresses{ListenAPI: anyPort, ListenOps: anyPort, ListenEtcd: anyPort},
+	}
+	runOnce(t, cfg, func(n *node.Node) { lowerLevel(t, n.Catalog(), machine.LevelServing-1) })
+
+	cfg.ListenPeer, cfg.ListenRaft = peerAndRaftAddresses(t)
+	runOnce(t, cfg, func(n *node.Node) {
+		requireResponse(t, http.MethodPut, n.APIURL()+"/v1/kv/a", nil, http.StatusUnauthorized, "")
+	})
+}
+
+// peerAndRaftAddresses returns two free addresses. A node advertises them, so it cannot listen on port 0.
+func peerAndRaftAddresses(t *testing.T) (peer, raft string) {
+	t.Helper()
+	first, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer first.Close()
+	second, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer second.Close()
+	return first.Addr().String(), second.Addr().String()
+}

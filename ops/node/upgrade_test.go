@@ -40,12 +40,12 @@ func runOnce(t *testing.T, cfg node.Config, use func(*node.Node)) {
 	}
 }
 
-// lowerLevel lowers the feature level in the catalog, so that the catalog looks as the previous version would have left it.
-func lowerLevel(t *testing.T, c *catalog.Catalog) {
+// lowerLevel lowers the feature level in the catalog, so that the catalog looks as an older version would have left it.
+func lowerLevel(t *testing.T, c *catalog.Catalog, level uint32) {
 	t.Helper()
 	require.NoError(t, c.ChangeRecords(t.Context(), func(records *cluster.Records, change *cluster.Change) (subject, detail string, err error) {
 		cluster := proto.CloneOf(records.Directory.GetCluster())
-		cluster.Level = machine.Level - 1
+		cluster.Level = level
 		change.PutCluster(cluster)
 		id, record, err := records.FindNode("n1")
 		if err != nil {
@@ -63,7 +63,7 @@ func TestHoldUpgradeOptionDefersTheNewFeatureLevelUntilFinalization(t *testing.T
 		DataDir: filepath.Join(t.TempDir(), "data"), Bootstrap: true, DataShards: 1, Name: "n1",
 		Addresses: node.Addresses{ListenAPI: "127.0.0.1:0", ListenOps: "127.0.0.1:0", ListenEtcd: "127.0.0.1:0"},
 	}
-	runOnce(t, cfg, func(n *node.Node) { lowerLevel(t, n.Catalog()) })
+	runOnce(t, cfg, func(n *node.Node) { lowerLevel(t, n.Catalog(), machine.Level-1) })
 
 	cfg.HoldUpgrade = true
 	runOnce(t, cfg, func(n *node.Node) {
