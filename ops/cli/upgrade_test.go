@@ -54,6 +54,14 @@ n2    dead   v1       4
 `, out)
 }
 
+func TestUpgradeStatusSuggestsAHoldOnlyFromTheServingLevel(t *testing.T) {
+	t.Parallel()
+	for level, want := range map[uint32]string{11: "cannot be held", 12: "`flotilla upgrade hold` keeps it possible"} {
+		status := &adminv1.UpgradeStatus{Level: level, TargetLevel: 13, CanGoBack: true, BlockingNodes: []string{"n2"}}
+		require.Contains(t, adminOutput(t, "upgrade status", &adminv1.GetUpgradeResponse{Status: status}), want)
+	}
+}
+
 func TestFinalizeChecksNodeVersionsAndWarnsThatItIsIrreversible(t *testing.T) {
 	t.Parallel()
 	cluster := &upgradingCluster{status: halfUpgraded()}

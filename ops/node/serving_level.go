@@ -73,7 +73,7 @@ func (n *localNode) checkHold(cluster *internalv1.ClusterRecord) error {
 	var cause, fix string
 	switch {
 	case cluster.GetUpgradeHold() != nil:
-		cause, fix = "the upgrade is held", "start the previous version again, run 'flotilla upgrade finalize' to release the hold, and then upgrade"
+		cause, fix = "the upgrade is held", "start the previous version again on all nodes, run 'flotilla upgrade finalize' to release the hold, and then upgrade"
 	case n.cfg.HoldUpgrade:
 		cause, fix = "--hold-upgrade (FLOTILLA_HOLD_UPGRADE) would hold the upgrade", "remove that setting to upgrade without a way to roll back"
 	default:

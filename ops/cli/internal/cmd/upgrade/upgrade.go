@@ -14,6 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	"github.com/flotillakv/flotilla/shards/machine"
 )
 
 // NewCommand returns `flotilla upgrade`.
@@ -149,6 +150,8 @@ func printUpgrade(out *output.Printer, status *adminv1.UpgradeStatus) error {
 		back = fmt.Sprintf("not possible to a version below feature level %d", level)
 	case held:
 		back = fmt.Sprintf("possible, to a version that supports feature level %d", level)
+	case level < machine.LevelServing:
+		back = "possible until the last node is upgraded; an upgrade from this level cannot be held"
 	default:
 		back = "possible until the last node is upgraded; `flotilla upgrade hold` keeps it possible"
 	}
