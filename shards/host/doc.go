@@ -8,7 +8,7 @@
 //	stateMaintenance  expires leases and removes old revisions         maintain.go, lease.go, compact.go
 //	integrity         compares replicas with each other                compare.go, rows.go, diverged.go
 //	quarantine        lets a halted shard skip one namespace           quarantine.go
-//	recovery          lets a replica continue without its group        outlive.go, standin.go
+//	recovery          lets a replica continue without its group        outlive.go
 //
 // They share an environment (environment.go), and work on values of type shard (shard.go), one per local replica.
 // internal/lifecycle defines a replica's states and what it may do in each. internal/engine wraps the Raft library.

@@ -59,7 +59,7 @@ type ledger struct {
 	// rows holds the rows of the current hour. unwritten holds the rows of any hour that still have to be written.
 	rows, unwritten map[rowKey]*row
 	flushes         int
-	// filling holds the batch that new rows join, for each catalog.UsageGroup. batches counts all batches, to name them.
+	// filling holds the batch that new rows join, for each usage.GroupOf. batches counts all batches, to name them.
 	filling map[uint64]*batch
 	batches int
 }

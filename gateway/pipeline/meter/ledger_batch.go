@@ -5,7 +5,7 @@ import (
 	"strconv"
 )
 
-// batch is a set of rows with the same hour, boot and catalog.UsageGroup. A flush writes at most one record per batch: either
+// batch is a set of rows with the same hour, boot and usage.GroupOf. A flush writes at most one record per batch: either
 // the full record, or a delta with only the changed rows. The ledger uses the largest copy of each total.
 //
 // L2: overwriting a record loses nothing. Rows are only added to a batch, and a delta's name is reused only after the full
@@ -22,7 +22,7 @@ type batch struct {
 // record is a set of rows that the ledger stores under one key.
 type record struct {
 	rows []*row
-	// batch is nil for a single row that is stored without a batch. name is the catalog.UsageRow.Batch.
+	// batch is nil for a single row that is stored without a batch. name is the usage.Row.Batch.
 	batch *batch
 	name  string
 }

@@ -151,7 +151,7 @@ func (d *resolver) byCertificate(ctx context.Context, leaf *x509.Certificate) (*
 	return principal, tenancy.DefaultNamespace, err
 }
 
-// user finds the tenant of a user that an operator has added, or returns catalog.ErrEtcdUserNotFound.
+// user finds the tenant of a user that an operator has added, or returns etcdusers.ErrUserNotFound.
 func (d *resolver) user(ctx context.Context, name string) (*tenants.Tenant, error) {
 	if d.catalog == nil || name == "" || len(name) > etcdusers.NameBytesMax {
 		return nil, etcdusers.ErrUserNotFound
