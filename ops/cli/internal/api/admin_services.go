@@ -10,35 +10,23 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 )
 
-// QuarantineClient manages halted shards and quarantined namespaces.
-type QuarantineClient = adminv1connect.QuarantineServiceClient
-
-// CertificateClient lists and revokes certificates.
-type CertificateClient = adminv1connect.CertificateServiceClient
-
-// ClusterBackupClient backs up and restores a cluster's records, and resumes its push targets.
-type ClusterBackupClient = adminv1connect.ClusterBackupServiceClient
-
-// MasterKeyClient rotates and retires master keys.
-type MasterKeyClient = adminv1connect.MasterKeyServiceClient
-
-// QuarantineCommand is LongAdminCommand for a QuarantineClient. Each call has its own timeout, so that prompts do not count.
-func QuarantineCommand(env *term.Env, cmd *cobra.Command, run RunFunc[QuarantineClient]) *cobra.Command {
+// QuarantineCommand is LongAdminCommand for a QuarantineServiceClient. Each call has its own timeout, so that prompts do not count.
+func QuarantineCommand(env *term.Env, cmd *cobra.Command, run RunFunc[adminv1connect.QuarantineServiceClient]) *cobra.Command {
 	return adminServiceCommand(env, cmd, adminv1connect.NewQuarantineServiceClient, run)
 }
 
-// CertificateCommand is QuarantineCommand for a CertificateClient.
-func CertificateCommand(env *term.Env, cmd *cobra.Command, run RunFunc[CertificateClient]) *cobra.Command {
+// CertificateCommand is QuarantineCommand for a CertificateServiceClient.
+func CertificateCommand(env *term.Env, cmd *cobra.Command, run RunFunc[adminv1connect.CertificateServiceClient]) *cobra.Command {
 	return adminServiceCommand(env, cmd, adminv1connect.NewCertificateServiceClient, run)
 }
 
-// ClusterBackupCommand is QuarantineCommand for a ClusterBackupClient.
-func ClusterBackupCommand(env *term.Env, cmd *cobra.Command, run RunFunc[ClusterBackupClient]) *cobra.Command {
+// ClusterBackupCommand is QuarantineCommand for a ClusterBackupServiceClient.
+func ClusterBackupCommand(env *term.Env, cmd *cobra.Command, run RunFunc[adminv1connect.ClusterBackupServiceClient]) *cobra.Command {
 	return adminServiceCommand(env, cmd, adminv1connect.NewClusterBackupServiceClient, run)
 }
 
-// MasterKeyCommand is QuarantineCommand for a MasterKeyClient.
-func MasterKeyCommand(env *term.Env, cmd *cobra.Command, run RunFunc[MasterKeyClient]) *cobra.Command {
+// MasterKeyCommand is QuarantineCommand for a MasterKeyServiceClient.
+func MasterKeyCommand(env *term.Env, cmd *cobra.Command, run RunFunc[adminv1connect.MasterKeyServiceClient]) *cobra.Command {
 	return adminServiceCommand(env, cmd, adminv1connect.NewMasterKeyServiceClient, run)
 }
 

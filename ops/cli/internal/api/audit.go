@@ -20,7 +20,7 @@ import (
 // An AuditClient reads the audit log of the cluster, or of the caller's own tenant.
 type AuditClient struct {
 	admin    adminv1connect.AdminServiceClient
-	settings SettingsClient
+	settings flotillav1connect.SettingsServiceClient
 }
 
 // AuditCommand completes cmd as a command that reads the audit log, without a timeout. It prefers an operator

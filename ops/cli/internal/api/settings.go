@@ -15,19 +15,16 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// SettingsClient manages a tenant's allow-lists and deletion protection.
-type SettingsClient = flotillav1connect.SettingsServiceClient
-
-// SettingsCommand is TenantCommand for a SettingsClient.
-func SettingsCommand(env *term.Env, cmd *cobra.Command, run RunFunc[SettingsClient]) *cobra.Command {
-	return tenantCommand(env, cmd, run, flotillav1connect.NewSettingsServiceClient, func(admin endpoint, tenant string) SettingsClient {
+// SettingsCommand is TenantCommand for a SettingsServiceClient.
+func SettingsCommand(env *term.Env, cmd *cobra.Command, run RunFunc[flotillav1connect.SettingsServiceClient]) *cobra.Command {
+	return tenantCommand(env, cmd, run, flotillav1connect.NewSettingsServiceClient, func(admin endpoint, tenant string) flotillav1connect.SettingsServiceClient {
 		return operatorSettingsClient{admin: clientAt(admin, adminv1connect.NewSettingsAdminServiceClient), name: tenant}
 	})
 }
 
 // NamedOrOwnCommand completes cmd as a command about the tenant that its argument names, which requires an operator
 // credential. Without an argument, it is about the caller's own tenant.
-func NamedOrOwnCommand(env *term.Env, cmd *cobra.Command, named RunFunc[AdminClient], own RunFunc[SettingsClient]) *cobra.Command {
+func NamedOrOwnCommand(env *term.Env, cmd *cobra.Command, named RunFunc[AdminClient], own RunFunc[flotillav1connect.SettingsServiceClient]) *cobra.Command {
 	client, admin := bindBoth(env, cmd, output.Bind(env, cmd), "with NAME")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 {
@@ -47,7 +44,7 @@ func NamedOrOwnCommand(env *term.Env, cmd *cobra.Command, named RunFunc[AdminCli
 	return cmd
 }
 
-// An operatorSettingsClient implements the SettingsClient methods that commands use, through the admin API.
+// An operatorSettingsClient implements the SettingsServiceClient methods that commands use, through the admin API.
 type operatorSettingsClient struct {
 	flotillav1connect.SettingsServiceClient
 	admin adminv1connect.SettingsAdminServiceClient

@@ -11,27 +11,24 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// SSOClient manages single sign-on.
-type SSOClient = flotillav1connect.SSOServiceClient
-
 // SSOCommand completes cmd as a command that manages the single sign-on of a tenant, or of the operators.
-func SSOCommand(env *term.Env, operators bool, cmd *cobra.Command, run RunFunc[SSOClient]) *cobra.Command {
+func SSOCommand(env *term.Env, operators bool, cmd *cobra.Command, run RunFunc[flotillav1connect.SSOServiceClient]) *cobra.Command {
 	if operators {
 		opts := BindAdmin(env, cmd)
-		return withClient(cmd, opts.Out, func() (SSOClient, error) {
+		return withClient(cmd, opts.Out, func() (flotillav1connect.SSOServiceClient, error) {
 			at, err := opts.endpoint()
 			return clientAt(at, flotillav1connect.NewSSOServiceClient), err
 		}, withTimeout(run))
 	}
 	opts := BindClient(env, cmd)
-	return withClient(cmd, output.Bind(env, cmd), func() (SSOClient, error) {
+	return withClient(cmd, output.Bind(env, cmd), func() (flotillav1connect.SSOServiceClient, error) {
 		at, err := opts.endpoint()
 		return clientAt(at, flotillav1connect.NewSSOServiceClient), err
 	}, withTimeout(run))
 }
 
 // NewSSOClient returns a client for the nodes in cfg.
-func NewSSOClient(cfg flotilla.Config) (SSOClient, error) {
+func NewSSOClient(cfg flotilla.Config) (flotillav1connect.SSOServiceClient, error) {
 	at, err := tenantEndpoint(cfg)
 	return clientAt(at, flotillav1connect.NewSSOServiceClient), err
 }

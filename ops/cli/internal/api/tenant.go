@@ -15,21 +15,18 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// TenantClient manages a tenant's namespaces and API keys.
-type TenantClient = flotillav1connect.TenantServiceClient
-
 // TenantCommand completes cmd as a command that manages a tenant within CallTimeout. It authenticates with an API key,
 // or as an operator if --tenant is given.
-func TenantCommand(env *term.Env, cmd *cobra.Command, run RunFunc[TenantClient]) *cobra.Command {
-	return tenantCommand(env, cmd, run, flotillav1connect.NewTenantServiceClient, func(admin endpoint, tenant string) TenantClient {
+func TenantCommand(env *term.Env, cmd *cobra.Command, run RunFunc[flotillav1connect.TenantServiceClient]) *cobra.Command {
+	return tenantCommand(env, cmd, run, flotillav1connect.NewTenantServiceClient, func(admin endpoint, tenant string) flotillav1connect.TenantServiceClient {
 		return operatorTenantClient{admin: clientAt(admin, adminv1connect.NewAdminServiceClient), name: tenant}
 	})
 }
 
 // OwnTenantCommand is TenantCommand without --tenant, for calls that the admin API does not offer to operators.
-func OwnTenantCommand(env *term.Env, cmd *cobra.Command, run RunFunc[TenantClient]) *cobra.Command {
+func OwnTenantCommand(env *term.Env, cmd *cobra.Command, run RunFunc[flotillav1connect.TenantServiceClient]) *cobra.Command {
 	opts := BindClient(env, cmd)
-	return withClient(cmd, output.Bind(env, cmd), func() (TenantClient, error) {
+	return withClient(cmd, output.Bind(env, cmd), func() (flotillav1connect.TenantServiceClient, error) {
 		at, err := opts.endpoint()
 		return clientAt(at, flotillav1connect.NewTenantServiceClient), err
 	}, withTimeout(run))
@@ -64,12 +61,12 @@ func bindBoth(env *term.Env, cmd *cobra.Command, out *output.Printer, when strin
 }
 
 // NewTenantClient returns a client for the nodes in cfg.
-func NewTenantClient(cfg flotilla.Config) (TenantClient, error) {
+func NewTenantClient(cfg flotilla.Config) (flotillav1connect.TenantServiceClient, error) {
 	at, err := tenantEndpoint(cfg)
 	return clientAt(at, flotillav1connect.NewTenantServiceClient), err
 }
 
-// An operatorTenantClient implements the TenantClient methods that commands use, through the admin API.
+// An operatorTenantClient implements the TenantServiceClient methods that commands use, through the admin API.
 type operatorTenantClient struct {
 	flotillav1connect.TenantServiceClient
 	admin adminv1connect.AdminServiceClient
@@ -112,7 +109,7 @@ func (o operatorTenantClient) RevokeAPIKey(ctx context.Context, req *flotillav1.
 }
 
 // ListNamespaces returns all namespaces of a tenant.
-func ListNamespaces(ctx context.Context, tenant TenantClient) ([]*flotillav1.Namespace, error) {
+func ListNamespaces(ctx context.Context, tenant flotillav1connect.TenantServiceClient) ([]*flotillav1.Namespace, error) {
 	return AllPages(func(token string) ([]*flotillav1.Namespace, string, error) {
 		page, err := tenant.ListNamespaces(ctx, &flotillav1.ListNamespacesRequest{PageToken: token})
 		return page.GetNamespaces(), page.GetNextPageToken(), err

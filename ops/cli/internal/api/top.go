@@ -12,13 +12,10 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// A TopClient reads the recent traffic of the cluster, or of the caller's own tenant.
-type TopClient = adminv1connect.TopAdminServiceClient
-
-// TopCommand is like AuditCommand for a TopClient. The flag --tenant requires an operator.
-func TopCommand(out *output.Printer, cmd *cobra.Command, run RunFunc[TopClient]) *cobra.Command {
+// TopCommand is like AuditCommand for a TopAdminServiceClient. The flag --tenant requires an operator.
+func TopCommand(out *output.Printer, cmd *cobra.Command, run RunFunc[adminv1connect.TopAdminServiceClient]) *cobra.Command {
 	choose := bindOperatorOrTenant(out, cmd, "show your tenant's traffic", "tenant")
-	return withClient(cmd, out, func() (TopClient, error) {
+	return withClient(cmd, out, func() (adminv1connect.TopAdminServiceClient, error) {
 		switch at, operator, err := choose(); {
 		case err != nil:
 			return nil, err

@@ -19,6 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 )
 
 func newListCommand(env *term.Env) *cobra.Command {
@@ -28,7 +29,7 @@ func newListCommand(env *term.Env) *cobra.Command {
 		Long: `Lists the certificates of current and removed nodes, by the SHA-256 fingerprint of their public
 keys. It also lists all fingerprints that were revoked with 'cert revoke'.`,
 		Example: "  $ flotilla cert list",
-	}, func(ctx context.Context, client api.CertificateClient, out *output.Printer, _ []string) error {
+	}, func(ctx context.Context, client adminv1connect.CertificateServiceClient, out *output.Printer, _ []string) error {
 		list, err := client.ListCertificates(ctx, &adminv1.ListCertificatesRequest{})
 		if err != nil {
 			return err
@@ -59,7 +60,7 @@ SHA-256 fingerprint of the certificate or its public key. Prefer a file or a fin
 The command requires an owner credential. It is rejected while a node uses the certificate, so
 remove the node or give it a new key first.`,
 		Example: "  $ flotilla cert revoke certs/node-n3.crt",
-	}, func(ctx context.Context, client api.CertificateClient, out *output.Printer, args []string) error {
+	}, func(ctx context.Context, client adminv1connect.CertificateServiceClient, out *output.Printer, args []string) error {
 		f, err := fingerprintsOf(args[0])
 		if err != nil {
 			return err
@@ -78,7 +79,7 @@ func newUnrevokeCommand(env *term.Env) *cobra.Command {
 		Long: `Undoes 'cert revoke', after a mistake or once the certificate has expired. CERTIFICATE is a PEM
 file, or a fingerprint from 'cert list'. The command requires an owner credential.`,
 		Example: "  $ flotilla cert unrevoke certs/node-n3.crt",
-	}, func(ctx context.Context, client api.CertificateClient, out *output.Printer, args []string) error {
+	}, func(ctx context.Context, client adminv1connect.CertificateServiceClient, out *output.Printer, args []string) error {
 		f, err := fingerprintsOf(args[0])
 		if err != nil {
 			return err

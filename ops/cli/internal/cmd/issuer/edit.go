@@ -19,6 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
 // An editor changes one issuer without overwriting concurrent changes.
@@ -38,7 +39,7 @@ func bindEditor(cmd *cobra.Command) *editor {
 }
 
 // edit reads an issuer, changes it, and saves it. It fails if someone else changes the issuer in between.
-func (e *editor) edit(ctx context.Context, tenant api.TenantClient, out *output.Printer, name string, change changeFunc) error {
+func (e *editor) edit(ctx context.Context, tenant flotillav1connect.TenantServiceClient, out *output.Printer, name string, change changeFunc) error {
 	current, err := find(ctx, tenant, name)
 	if err != nil {
 		return err
@@ -89,7 +90,7 @@ first on a terminal, unless --yes is given. To keep them, use 'flotilla issuer a
 		}
 		return err
 	}
-	return api.OwnTenantCommand(env, cmd, func(ctx context.Context, tenant api.TenantClient, out *output.Printer, args []string) error {
+	return api.OwnTenantCommand(env, cmd, func(ctx context.Context, tenant flotillav1connect.TenantServiceClient, out *output.Printer, args []string) error {
 		return e.edit(ctx, tenant, out, args[0], func(issuer *flotillav1.Issuer, exists bool) (string, error) {
 			if !exists && (*url == "" || rule == nil) {
 				return "", exit.Usagef("issuer %q does not exist, and a new issuer requires --url, --claim and --allow", args[0])
@@ -132,7 +133,7 @@ of the claims. A value that ends in * matches by prefix. An issuer can have up t
 		rule, err = given.parse(env)
 		return err
 	}
-	return api.OwnTenantCommand(env, cmd, func(ctx context.Context, tenant api.TenantClient, out *output.Printer, args []string) error {
+	return api.OwnTenantCommand(env, cmd, func(ctx context.Context, tenant flotillav1connect.TenantServiceClient, out *output.Printer, args []string) error {
 		add := func() error {
 			return e.edit(ctx, tenant, out, args[0], func(issuer *flotillav1.Issuer, exists bool) (string, error) {
 				if !exists {
@@ -162,7 +163,7 @@ An issuer must keep at least one rule. On a terminal, it asks first unless --yes
 		PreRunE: cmdline.Arg(1, &number, cmdline.Number(16, "invalid rule number %q: see 'flotilla issuer get'")),
 	}
 	e, yes := bindEditor(cmd), cmdline.BindYes(cmd)
-	return api.OwnTenantCommand(env, cmd, func(ctx context.Context, tenant api.TenantClient, out *output.Printer, args []string) error {
+	return api.OwnTenantCommand(env, cmd, func(ctx context.Context, tenant flotillav1connect.TenantServiceClient, out *output.Printer, args []string) error {
 		// A conflict is not retried, because the number may then refer to another rule.
 		return e.edit(ctx, tenant, out, args[0], func(issuer *flotillav1.Issuer, exists bool) (string, error) {
 			rules, i := issuer.GetRules(), int(number)-1

@@ -14,6 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
 // A stored issuer is an issuer with the state that the API reports separately.
@@ -38,7 +39,7 @@ These commands require the admin permission. To let people sign in, see 'flotill
 func newGetCommand(env *term.Env) *cobra.Command {
 	return api.OwnTenantCommand(env, &cobra.Command{
 		Use: "get NAME", Short: "Show an issuer and its rules", Example: "  $ flotilla issuer get ci",
-	}, func(ctx context.Context, tenant api.TenantClient, out *output.Printer, args []string) error {
+	}, func(ctx context.Context, tenant flotillav1connect.TenantServiceClient, out *output.Printer, args []string) error {
 		found, err := find(ctx, tenant, args[0])
 		switch {
 		case err != nil:
@@ -74,7 +75,7 @@ func newListCommand(env *term.Env) *cobra.Command {
 		Use: "list", Short: "List the tenant's issuers",
 		Long: `Lists the tenant's issuers. An issuer is shown as unreachable if the node that responds failed to
 fetch its signing keys on the last attempt.`,
-	}, func(ctx context.Context, tenant api.TenantClient, out *output.Printer, _ []string) error {
+	}, func(ctx context.Context, tenant flotillav1connect.TenantServiceClient, out *output.Printer, _ []string) error {
 		issuers, err := list(ctx, tenant)
 		if err != nil {
 			return err
@@ -97,7 +98,7 @@ targets that were set with them are paused. On a terminal, it asks first unless 
 	}
 	req, yes := &flotillav1.DeleteIssuerRequest{}, cmdline.BindYes(cmd)
 	cmdline.BindIfVersion(cmd, &req.IfVersion, versionShownBy)
-	return api.OwnTenantCommand(env, cmd, func(ctx context.Context, tenant api.TenantClient, out *output.Printer, args []string) error {
+	return api.OwnTenantCommand(env, cmd, func(ctx context.Context, tenant flotillav1connect.TenantServiceClient, out *output.Printer, args []string) error {
 		req.Name = args[0]
 		if err := env.ConfirmDelete(ctx, *yes, "the issuer "+args[0]+" with its rules"); err != nil {
 			return err
@@ -111,7 +112,7 @@ targets that were set with them are paused. On a terminal, it asks first unless 
 
 const versionShownBy = "'issuer get'"
 
-func list(ctx context.Context, tenant api.TenantClient) ([]stored, error) {
+func list(ctx context.Context, tenant flotillav1connect.TenantServiceClient) ([]stored, error) {
 	response, err := tenant.ListIssuers(ctx, &flotillav1.ListIssuersRequest{})
 	if err != nil {
 		return nil, err
@@ -125,7 +126,7 @@ func list(ctx context.Context, tenant api.TenantClient) ([]stored, error) {
 }
 
 // find returns the zero value if the issuer does not exist.
-func find(ctx context.Context, tenant api.TenantClient, name string) (stored, error) {
+func find(ctx context.Context, tenant flotillav1connect.TenantServiceClient, name string) (stored, error) {
 	issuers, err := list(ctx, tenant)
 	if i := slices.IndexFunc(issuers, func(s stored) bool { return s.GetName() == name }); i >= 0 {
 		return issuers[i], nil

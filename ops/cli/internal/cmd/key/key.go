@@ -22,6 +22,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -62,7 +63,7 @@ func newCreateCommand(env *term.Env) *cobra.Command {
 	cmdline.BindAllowFrom(cmd, &req.AllowList)
 	allow.Bind(cmd.Flags(), "default: everything")
 	cmd.Flags().BoolVar(&req.Aws, "aws", false, awsUsage)
-	return api.TenantCommand(env, cmd, func(ctx context.Context, tenant api.TenantClient, out *output.Printer, _ []string) error {
+	return api.TenantCommand(env, cmd, func(ctx context.Context, tenant flotillav1connect.TenantServiceClient, out *output.Printer, _ []string) error {
 		made, err := tenant.CreateAPIKey(ctx, req)
 		if err != nil {
 			return err
@@ -96,7 +97,7 @@ func printKey(out *output.Printer, made keyResponse, aws bool) error {
 
 // warnUnknownNamespaces warns about permissions for namespaces that do not exist, which may be typos. It stays silent
 // if the caller cannot list namespaces.
-func warnUnknownNamespaces(ctx context.Context, env *term.Env, tenant api.TenantClient, permissions []*flotillav1.Permission) {
+func warnUnknownNamespaces(ctx context.Context, env *term.Env, tenant flotillav1connect.TenantServiceClient, permissions []*flotillav1.Permission) {
 	if !slices.ContainsFunc(permissions, func(p *flotillav1.Permission) bool { return p.GetNamespace() != "" }) {
 		return
 	}
@@ -115,7 +116,7 @@ func newListCommand(env *term.Env) *cobra.Command {
 	return api.TenantCommand(env, &cobra.Command{
 		Use:   "list",
 		Short: "List a tenant's API keys",
-	}, func(ctx context.Context, tenant api.TenantClient, out *output.Printer, _ []string) error {
+	}, func(ctx context.Context, tenant flotillav1connect.TenantServiceClient, out *output.Printer, _ []string) error {
 		response, err := tenant.ListAPIKeys(ctx, &flotillav1.ListAPIKeysRequest{})
 		if err != nil {
 			return err
@@ -129,7 +130,7 @@ func newGetCommand(env *term.Env) *cobra.Command {
 		Use:     "get ID",
 		Short:   "Show an API key's permissions and last use, but not its secret",
 		Example: "  $ flotilla key get kvu2hbl4ykk5xtsq",
-	}, func(ctx context.Context, tenant api.TenantClient, out *output.Printer, args []string) error {
+	}, func(ctx context.Context, tenant flotillav1connect.TenantServiceClient, out *output.Printer, args []string) error {
 		response, err := tenant.ListAPIKeys(ctx, &flotillav1.ListAPIKeysRequest{})
 		if err != nil {
 			return err
@@ -199,7 +200,7 @@ unless --expires is given. To replace an expiring key with a permanent one, use 
 	cmd.Flags().DurationVar(&overlap, "overlap", 24*time.Hour, "how long the old key stays valid, up to 30 days")
 	cmd.Flags().DurationVar(&expires, "expires", 0, "time until the new key expires (default: the old key's lifetime, which may be unlimited)")
 	cmd.Flags().BoolVar(&aws, "aws", false, awsUsage)
-	return api.TenantCommand(env, cmd, func(ctx context.Context, tenant api.TenantClient, out *output.Printer, args []string) error {
+	return api.TenantCommand(env, cmd, func(ctx context.Context, tenant flotillav1connect.TenantServiceClient, out *output.Printer, args []string) error {
 		made, err := tenant.RotateAPIKey(ctx, &flotillav1.RotateAPIKeyRequest{Id: args[0], Overlap: durationpb.New(overlap), ExpireTime: expire, Aws: aws})
 		if err != nil {
 			return err
@@ -214,7 +215,7 @@ func newRevokeCommand(env *term.Env) *cobra.Command {
 		Use:     "revoke ID",
 		Aliases: []string{"delete"},
 		Short:   "Revoke an API key; normally takes effect within two seconds",
-	}, func(ctx context.Context, tenant api.TenantClient, out *output.Printer, args []string) error {
+	}, func(ctx context.Context, tenant flotillav1connect.TenantServiceClient, out *output.Printer, args []string) error {
 		if _, err := tenant.RevokeAPIKey(ctx, &flotillav1.RevokeAPIKeyRequest{Id: args[0]}); err != nil {
 			return err
 		}

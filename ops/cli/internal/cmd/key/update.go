@@ -16,6 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -43,7 +44,7 @@ cannot change limits or create keys.`,
 	}
 	cmd.Flags().StringVar(&description, "description", "", "description of the key")
 	limits.bind(cmd)
-	return api.SettingsCommand(env, cmd, func(ctx context.Context, settings api.SettingsClient, out *output.Printer, args []string) error {
+	return api.SettingsCommand(env, cmd, func(ctx context.Context, settings flotillav1connect.SettingsServiceClient, out *output.Printer, args []string) error {
 		req.Id = args[0]
 		updated, err := settings.UpdateAPIKey(ctx, req)
 		if err != nil {

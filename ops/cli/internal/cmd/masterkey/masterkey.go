@@ -17,6 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 )
 
 const (
@@ -45,12 +46,12 @@ func newListCommand(env *term.Env) *cobra.Command {
 		Long: `Lists the master keys. The first key of each kind is created on first use. A key that "was
 plaintext" may still be in Raft logs and disk snapshots, so rotate and retire it.`,
 		Example: "  $ flotilla master-key list",
-	}, func(ctx context.Context, client api.MasterKeyClient, out *output.Printer, _ []string) error {
+	}, func(ctx context.Context, client adminv1connect.MasterKeyServiceClient, out *output.Printer, _ []string) error {
 		return printKeys(ctx, client, out)
 	})
 }
 
-func printKeys(ctx context.Context, client api.MasterKeyClient, out *output.Printer) error {
+func printKeys(ctx context.Context, client adminv1connect.MasterKeyServiceClient, out *output.Printer) error {
 	list, err := client.ListMasterKeys(ctx, &adminv1.ListMasterKeysRequest{})
 	if err != nil {
 		return err
@@ -99,7 +100,7 @@ cluster's public keys. If only Flotilla verifies your tokens, or after a leak, u
 		Example: "  $ flotilla master-key rotate secrets\n  $ flotilla master-key rotate all --sign-now",
 	}
 	signNow := cmd.Flags().Bool("sign-now", false, "sign tokens with the new key immediately")
-	return api.MasterKeyCommand(env, cmd, func(ctx context.Context, client api.MasterKeyClient, out *output.Printer, args []string) error {
+	return api.MasterKeyCommand(env, cmd, func(ctx context.Context, client adminv1connect.MasterKeyServiceClient, out *output.Printer, args []string) error {
 		kinds := slices.DeleteFunc([]adminv1.MasterKeyKind{kindTokens, kindAWS, kindSecrets}, func(kind adminv1.MasterKeyKind) bool {
 			return args[0] != "all" && args[0] != nameOf(kind)
 		})
@@ -120,7 +121,7 @@ cluster's public keys. If only Flotilla verifies your tokens, or after a leak, u
 }
 
 // reencryptSecrets fails if a secret still uses an old key afterwards. A secret whose key is missing can only be reissued.
-func reencryptSecrets(ctx context.Context, client api.MasterKeyClient, out *output.Printer) error {
+func reencryptSecrets(ctx context.Context, client adminv1connect.MasterKeyServiceClient, out *output.Printer) error {
 	left, err := scan(ctx, client, kindSecrets, "", true)
 	left = slices.DeleteFunc(left, func(d *adminv1.KeyDependent) bool { return len(d.GetKeyIds()) == 0 })
 	if err != nil || len(left) == 0 {
@@ -140,7 +141,7 @@ func newDependentsCommand(env *term.Env) *cobra.Command {
 old master key. A credential whose key is "missing" must be reissued. The command reads every
 namespace. Tokens are not listed, because they are not stored and expire within 15 minutes.`,
 		Example: "  $ flotilla master-key dependents",
-	}, func(ctx context.Context, client api.MasterKeyClient, out *output.Printer, _ []string) error {
+	}, func(ctx context.Context, client adminv1connect.MasterKeyServiceClient, out *output.Printer, _ []string) error {
 		aws, err := scan(ctx, client, kindAWS, "", false)
 		if err != nil {
 			return err
@@ -154,7 +155,7 @@ namespace. Tokens are not listed, because they are not stored and expire within 
 }
 
 // scan returns the stored credentials that depend on a key, or on any old or missing key of the kind if id is empty.
-func scan(ctx context.Context, client api.MasterKeyClient, kind adminv1.MasterKeyKind, id string, reencrypt bool) (list []*adminv1.KeyDependent, err error) {
+func scan(ctx context.Context, client adminv1connect.MasterKeyServiceClient, kind adminv1.MasterKeyKind, id string, reencrypt bool) (list []*adminv1.KeyDependent, err error) {
 	if kind == kindTokens {
 		return nil, nil
 	}
@@ -192,7 +193,7 @@ contain it. Take a new backup afterwards.`,
 		Example: "  $ flotilla master-key retire 5f0c2a9be1d47c36",
 	}
 	force, yes := cmd.Flags().Bool("force", false, "retire the key even if credentials stop working"), cmdline.BindYes(cmd)
-	return api.MasterKeyCommand(env, cmd, func(ctx context.Context, client api.MasterKeyClient, out *output.Printer, args []string) error {
+	return api.MasterKeyCommand(env, cmd, func(ctx context.Context, client adminv1connect.MasterKeyServiceClient, out *output.Printer, args []string) error {
 		key, err := findRetirable(ctx, client, args[0], *force)
 		if err != nil {
 			return err
@@ -223,7 +224,7 @@ contain it. Take a new backup afterwards.`,
 }
 
 // findRetirable runs before the scan. While a key is still needed, running calls can add credentials that the scan would miss.
-func findRetirable(ctx context.Context, client api.MasterKeyClient, id string, force bool) (*adminv1.MasterKey, error) {
+func findRetirable(ctx context.Context, client adminv1connect.MasterKeyServiceClient, id string, force bool) (*adminv1.MasterKey, error) {
 	list, err := client.ListMasterKeys(ctx, &adminv1.ListMasterKeysRequest{})
 	if err != nil {
 		return nil, err

@@ -24,6 +24,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/data/backup"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
 // NewCommand returns `flotilla namespace`.
@@ -41,7 +42,7 @@ func newCreateCommand(env *term.Env) *cobra.Command {
   $ flotilla namespace create staging --tenant acme        # as an operator`,
 	}
 	protect := cmd.Flags().Bool("protect", false, "turn on deletion protection")
-	return api.TenantCommand(env, cmd, func(ctx context.Context, tenant api.TenantClient, out *output.Printer, names []string) error {
+	return api.TenantCommand(env, cmd, func(ctx context.Context, tenant flotillav1connect.TenantServiceClient, out *output.Printer, names []string) error {
 		made, err := tenant.CreateNamespaces(ctx, &flotillav1.CreateNamespacesRequest{Names: names, DeletionProtection: *protect})
 		if err != nil {
 			return err
@@ -62,7 +63,7 @@ func newGetCommand(env *term.Env) *cobra.Command {
 		Short: "Show a namespace's state and deletion protection",
 		Example: `  $ flotilla namespace get staging
   $ flotilla namespace get staging --tenant acme        # as an operator`,
-	}, func(ctx context.Context, tenant api.TenantClient, out *output.Printer, args []string) error {
+	}, func(ctx context.Context, tenant flotillav1connect.TenantServiceClient, out *output.Printer, args []string) error {
 		list, err := api.ListNamespaces(ctx, tenant)
 		if err != nil {
 			return err
@@ -79,7 +80,7 @@ func newListCommand(env *term.Env) *cobra.Command {
 	return api.TenantCommand(env, &cobra.Command{
 		Use:   "list",
 		Short: "List a tenant's namespaces",
-	}, func(ctx context.Context, tenant api.TenantClient, out *output.Printer, _ []string) error {
+	}, func(ctx context.Context, tenant flotillav1connect.TenantServiceClient, out *output.Printer, _ []string) error {
 		list, err := api.ListNamespaces(ctx, tenant)
 		if err != nil {
 			return err
@@ -125,7 +126,7 @@ func newDeleteCommand(env *term.Env) *cobra.Command {
 no grace period. Disk space is freed gradually. On a terminal, it asks first unless --yes is given.`,
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "skip the confirmation prompt")
-	return api.TenantCommand(env, cmd, func(ctx context.Context, tenant api.TenantClient, out *output.Printer, names []string) error {
+	return api.TenantCommand(env, cmd, func(ctx context.Context, tenant flotillav1connect.TenantServiceClient, out *output.Printer, names []string) error {
 		what := strings.Join(names, ", ") + " with all contents"
 		if owner := cmd.Flag("tenant").Value.String(); owner != "" {
 			what += " from tenant " + owner

@@ -9,6 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
 func newProtectCommand(env *term.Env) *cobra.Command {
@@ -25,7 +26,7 @@ func newUnprotectCommand(env *term.Env) *cobra.Command {
 }
 
 func protectionCommand(env *term.Env, on bool, done string, cmd *cobra.Command) *cobra.Command {
-	return api.SettingsCommand(env, cmd, func(ctx context.Context, settings api.SettingsClient, out *output.Printer, args []string) error {
+	return api.SettingsCommand(env, cmd, func(ctx context.Context, settings flotillav1connect.SettingsServiceClient, out *output.Printer, args []string) error {
 		response, err := settings.UpdateNamespace(ctx, &flotillav1.UpdateNamespaceRequest{Name: args[0], DeletionProtection: &on})
 		if err != nil {
 			return err

@@ -18,6 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	"github.com/flotillakv/flotilla/tenancy/allowlist"
 )
 
@@ -31,7 +32,7 @@ func newListCommand(env *term.Env) *cobra.Command {
 	req := &flotillav1.GetAllowListRequest{}
 	cmd := &cobra.Command{Use: "list", Aliases: []string{"get"}, Short: "List the allowed addresses, and show your own"}
 	bindKey(cmd, &req.KeyId)
-	return api.SettingsCommand(env, cmd, func(ctx context.Context, settings api.SettingsClient, out *output.Printer, _ []string) error {
+	return api.SettingsCommand(env, cmd, func(ctx context.Context, settings flotillav1connect.SettingsServiceClient, out *output.Printer, _ []string) error {
 		response, err := settings.GetAllowList(ctx, req)
 		if err != nil {
 			return err
@@ -88,7 +89,7 @@ func newSetCommand(env *term.Env) *cobra.Command {
 func newClearCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{Use: "clear", Short: "Delete an allow-list, which allows every address"}
 	req, yes := bindRequest(cmd), cmdline.BindYes(cmd)
-	return api.SettingsCommand(env, cmd, func(ctx context.Context, settings api.SettingsClient, out *output.Printer, _ []string) error {
+	return api.SettingsCommand(env, cmd, func(ctx context.Context, settings flotillav1connect.SettingsServiceClient, out *output.Printer, _ []string) error {
 		if err := env.ConfirmDelete(ctx, *yes, "the allow-list (every address will be allowed)"); err != nil {
 			return err
 		}
@@ -113,7 +114,7 @@ func editCommand(env *term.Env, cmd *cobra.Command, edit func(current, given []s
 		given, err = cmdline.ParseRanges(strings.Join(args, "\n") + "\n" + string(text))
 		return exit.Usage(err)
 	}
-	return api.SettingsCommand(env, cmd, func(ctx context.Context, settings api.SettingsClient, out *output.Printer, _ []string) error {
+	return api.SettingsCommand(env, cmd, func(ctx context.Context, settings flotillav1connect.SettingsServiceClient, out *output.Printer, _ []string) error {
 		expected := req.IfVersion
 		attempt := func() error {
 			current, err := settings.GetAllowList(ctx, &flotillav1.GetAllowListRequest{KeyId: req.GetKeyId()})
@@ -162,7 +163,7 @@ func sameRange(entry string) func(string) bool {
 	}
 }
 
-func save(ctx context.Context, settings api.SettingsClient, out *output.Printer, req *flotillav1.SetAllowListRequest) error {
+func save(ctx context.Context, settings flotillav1connect.SettingsServiceClient, out *output.Printer, req *flotillav1.SetAllowListRequest) error {
 	response, err := settings.SetAllowList(ctx, req)
 	if err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 )
 
 func newResumeRestoredCommand(env *term.Env) *cobra.Command {
@@ -29,7 +30,7 @@ cannot be resumed. It is safe to run the command again.`,
 	}
 	dryRun := cmd.Flags().Bool("dry-run", false, "list the targets without resuming them")
 	config.OnCommandLine(cmd.Flags(), "dry-run")
-	return api.ClusterBackupCommand(env, cmd, func(ctx context.Context, client api.ClusterBackupClient, out *output.Printer, args []string) error {
+	return api.ClusterBackupCommand(env, cmd, func(ctx context.Context, client adminv1connect.ClusterBackupServiceClient, out *output.Printer, args []string) error {
 		req := &adminv1.ResumePushTargetsRequest{DryRun: *dryRun}
 		if len(args) > 0 {
 			req.Tenant = args[0]

@@ -20,6 +20,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 )
 
 // resumePollEvery is how often `shard quarantine` checks whether the replicas have resumed.
@@ -34,7 +35,7 @@ func newHaltsCommand(env *term.Env) *cobra.Command {
 		Long: `Asks all replicas for log entries that they could not apply, and names the namespace of each. Exits
 with 5 if a replica does not respond.`,
 		Example: "  $ flotilla shard halts",
-	}, func(ctx context.Context, client api.QuarantineClient, out *output.Printer, _ []string) error {
+	}, func(ctx context.Context, client adminv1connect.QuarantineServiceClient, out *output.Printer, _ []string) error {
 		list, err := client.ListHalts(ctx, &adminv1.ListHaltsRequest{})
 		if err != nil {
 			return err
@@ -81,7 +82,7 @@ namespace from that entry on, they are lost.`,
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "check the replicas and show the plan, but change nothing")
 	cmd.Flags().StringSliceVar(&lost, "lost", nil, "names or IDs of nodes whose replicas are permanently lost")
 	config.OnCommandLine(cmd.Flags(), "lost")
-	return api.QuarantineCommand(env, cmd, func(ctx context.Context, client api.QuarantineClient, out *output.Printer, _ []string) error {
+	return api.QuarantineCommand(env, cmd, func(ctx context.Context, client adminv1connect.QuarantineServiceClient, out *output.Printer, _ []string) error {
 		list, err := client.ListHalts(ctx, &adminv1.ListHaltsRequest{Shard: id})
 		if err != nil {
 			return err
@@ -123,7 +124,7 @@ namespace from that entry on, they are lost.`,
 }
 
 // awaitResumed waits until the replicas have passed an entry.
-func awaitResumed(ctx context.Context, client api.QuarantineClient, halt *adminv1.Halt) error {
+func awaitResumed(ctx context.Context, client adminv1connect.QuarantineServiceClient, halt *adminv1.Halt) error {
 	ctx, cancel := context.WithTimeout(ctx, api.CallTimeout)
 	defer cancel()
 	for range pacing.Every(ctx, resumePollEvery) {
@@ -150,7 +151,7 @@ func newEntryCommand(env *term.Env) *cobra.Command {
 		Long: `Prints a quarantined namespace's part of the failed log entry in base64, to help reproduce the bug.
 It contains tenant data. NAMESPACE is TENANT/NAMESPACE, or an ID from 'shard halts'.`,
 		Example: "  $ flotilla shard entry acme/prod > entry.txt",
-	}, func(ctx context.Context, client api.QuarantineClient, out *output.Printer, args []string) error {
+	}, func(ctx context.Context, client adminv1connect.QuarantineServiceClient, out *output.Printer, args []string) error {
 		halt, err := findQuarantined(ctx, client, out, args[0])
 		if err != nil {
 			return err
@@ -174,7 +175,7 @@ their full TTL, and overdue timers fire. NAMESPACE is TENANT/NAMESPACE, or an ID
 		Example: "  $ flotilla shard release acme/prod",
 	}
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "skip the confirmation prompt")
-	return api.QuarantineCommand(env, cmd, func(ctx context.Context, client api.QuarantineClient, out *output.Printer, args []string) error {
+	return api.QuarantineCommand(env, cmd, func(ctx context.Context, client adminv1connect.QuarantineServiceClient, out *output.Printer, args []string) error {
 		halt, err := findQuarantined(ctx, client, out, args[0])
 		if err != nil {
 			return err
@@ -190,7 +191,7 @@ their full TTL, and overdue timers fire. NAMESPACE is TENANT/NAMESPACE, or an ID
 	})
 }
 
-func findQuarantined(ctx context.Context, client api.QuarantineClient, out *output.Printer, name string) (*adminv1.Halt, error) {
+func findQuarantined(ctx context.Context, client adminv1connect.QuarantineServiceClient, out *output.Printer, name string) (*adminv1.Halt, error) {
 	list, err := client.ListHalts(ctx, &adminv1.ListHaltsRequest{})
 	if err != nil {
 		return nil, err

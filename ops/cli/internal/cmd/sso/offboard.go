@@ -18,6 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -52,7 +53,7 @@ namespaces. The person's triggers are paused too, which requires watch and queue
 // An offboarding is one run of the command.
 type offboarding struct {
 	client *flotilla.Client
-	sso    api.SSOClient
+	sso    flotillav1connect.SSOServiceClient
 	out    *output.Printer
 	person string
 	// keys describes the tenant's API keys by ID, as they were before any was revoked.

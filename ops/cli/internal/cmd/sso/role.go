@@ -7,15 +7,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/flotillakv/flotilla/ops/cli/internal/allowflag"
-	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
 func (c commands) listRoles() *cobra.Command {
-	return c.command(&cobra.Command{Use: "list", Short: "List the roles"}, func(ctx context.Context, client api.SSOClient, out *output.Printer, _ []string) error {
+	return c.command(&cobra.Command{Use: "list", Short: "List the roles"}, func(ctx context.Context, client flotillav1connect.SSOServiceClient, out *output.Printer, _ []string) error {
 		current, err := client.GetSSOProvider(ctx, &flotillav1.GetSSOProviderRequest{})
 		if err != nil {
 			return err
@@ -26,7 +26,7 @@ func (c commands) listRoles() *cobra.Command {
 
 func (c commands) getRole() *cobra.Command {
 	cmd := &cobra.Command{Use: "get NAME", Short: "Show a role's claims and what it grants"}
-	return c.command(cmd, func(ctx context.Context, client api.SSOClient, out *output.Printer, args []string) error {
+	return c.command(cmd, func(ctx context.Context, client flotillav1connect.SSOServiceClient, out *output.Printer, args []string) error {
 		current, err := client.GetSSOProvider(ctx, &flotillav1.GetSSOProviderRequest{})
 		if err != nil {
 			return err
@@ -76,7 +76,7 @@ An existing role keeps the settings that you omit. --claim replaces all of its c
 		role.Permissions, err = allow.Permissions()
 		return err
 	}
-	return c.command(cmd, func(ctx context.Context, client api.SSOClient, out *output.Printer, _ []string) error {
+	return c.command(cmd, func(ctx context.Context, client flotillav1connect.SSOServiceClient, out *output.Printer, _ []string) error {
 		return edit(ctx, client, out, "", func(p *flotillav1.SSOProvider) (string, error) {
 			if p.GetIssuer() == "" {
 				return "", exit.NotFoundf("there is no provider: set one with `%s set`", c.path)
@@ -103,7 +103,7 @@ An existing role keeps the settings that you omit. --claim replaces all of its c
 func (c commands) deleteRole() *cobra.Command {
 	cmd := &cobra.Command{Use: "delete NAME", Short: "Delete a role, and remove it from existing sessions"}
 	edit, yes := bindEdit(cmd), cmdline.BindYes(cmd)
-	return c.command(cmd, func(ctx context.Context, client api.SSOClient, out *output.Printer, args []string) error {
+	return c.command(cmd, func(ctx context.Context, client flotillav1connect.SSOServiceClient, out *output.Printer, args []string) error {
 		return edit(ctx, client, out, "", func(p *flotillav1.SSOProvider) (string, error) {
 			i := indexOf(p, args[0])
 			if i < 0 {

@@ -8,15 +8,15 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
 func (c commands) listSessions() *cobra.Command {
-	return c.command(&cobra.Command{Use: "list", Short: "List the active sessions"}, func(ctx context.Context, client api.SSOClient, out *output.Printer, _ []string) error {
+	return c.command(&cobra.Command{Use: "list", Short: "List the active sessions"}, func(ctx context.Context, client flotillav1connect.SSOServiceClient, out *output.Printer, _ []string) error {
 		response, err := client.ListSSOSessions(ctx, &flotillav1.ListSSOSessionsRequest{})
 		if err != nil {
 			return err
@@ -28,7 +28,7 @@ func (c commands) listSessions() *cobra.Command {
 
 func (c commands) getSession() *cobra.Command {
 	cmd := &cobra.Command{Use: "get ID", Short: "Show an active session"}
-	return c.command(cmd, func(ctx context.Context, client api.SSOClient, out *output.Printer, args []string) error {
+	return c.command(cmd, func(ctx context.Context, client flotillav1connect.SSOServiceClient, out *output.Printer, args []string) error {
 		response, err := client.ListSSOSessions(ctx, &flotillav1.ListSSOSessionsRequest{})
 		if err != nil {
 			return err
@@ -80,7 +80,7 @@ func (c commands) revokeSessions() *cobra.Command {
 		}
 		return nil
 	}
-	return c.command(cmd, func(ctx context.Context, client api.SSOClient, out *output.Printer, _ []string) error {
+	return c.command(cmd, func(ctx context.Context, client flotillav1connect.SSOServiceClient, out *output.Printer, _ []string) error {
 		response, err := client.RevokeSSOSessions(ctx, req)
 		if err != nil {
 			return err

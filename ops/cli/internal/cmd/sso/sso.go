@@ -17,6 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
 // commands creates the subcommands for a tenant or for the operators.
@@ -42,14 +43,14 @@ func NewCommand(env *term.Env, operators bool) *cobra.Command {
 	return cmd
 }
 
-func (c commands) command(cmd *cobra.Command, run api.RunFunc[api.SSOClient]) *cobra.Command {
+func (c commands) command(cmd *cobra.Command, run api.RunFunc[flotillav1connect.SSOServiceClient]) *cobra.Command {
 	return api.SSOCommand(c.env, c.operators, cmd, run)
 }
 
 func (c commands) get() *cobra.Command {
 	return c.command(&cobra.Command{
 		Use: "get", Aliases: []string{"show"}, Short: "Show the provider, and the redirect URI to register with it",
-	}, func(ctx context.Context, client api.SSOClient, out *output.Printer, _ []string) error {
+	}, func(ctx context.Context, client flotillav1connect.SSOServiceClient, out *output.Printer, _ []string) error {
 		current, err := client.GetSSOProvider(ctx, &flotillav1.GetSSOProviderRequest{})
 		if err != nil {
 			return err
@@ -103,7 +104,7 @@ secret, and revokes all sessions.`,
 		}
 		return nil
 	}
-	return c.command(cmd, func(ctx context.Context, client api.SSOClient, out *output.Printer, _ []string) error {
+	return c.command(cmd, func(ctx context.Context, client flotillav1connect.SSOServiceClient, out *output.Printer, _ []string) error {
 		return edit(ctx, client, out, secret, func(p *flotillav1.SSOProvider) (done string, err error) {
 			wasIssuer, wasID := p.GetIssuer(), p.GetClientId()
 			p.Issuer, p.ClientId = cmp.Or(strings.TrimSpace(*issuer), wasIssuer), cmp.Or(strings.TrimSpace(*id), wasID)
@@ -140,13 +141,13 @@ secret, and revokes all sessions.`,
 }
 
 // An editFunc reads the provider, changes it, and saves it unless someone else has changed it since.
-type editFunc func(ctx context.Context, client api.SSOClient, out *output.Printer, secret string, change func(*flotillav1.SSOProvider) (done string, err error)) error
+type editFunc func(ctx context.Context, client flotillav1connect.SSOServiceClient, out *output.Printer, secret string, change func(*flotillav1.SSOProvider) (done string, err error)) error
 
 // bindEdit adds --if-version to cmd.
 func bindEdit(cmd *cobra.Command) editFunc {
 	version := cmd.Flags().Uint64("if-version", 0, "fail unless the settings have this version; 0 means that there is no provider")
 	config.OnCommandLine(cmd.Flags(), "if-version")
-	return func(ctx context.Context, client api.SSOClient, out *output.Printer, secret string, change func(*flotillav1.SSOProvider) (string, error)) error {
+	return func(ctx context.Context, client flotillav1connect.SSOServiceClient, out *output.Printer, secret string, change func(*flotillav1.SSOProvider) (string, error)) error {
 		current, err := client.GetSSOProvider(ctx, &flotillav1.GetSSOProviderRequest{})
 		if err != nil {
 			return err
@@ -170,7 +171,7 @@ func (c commands) delete() *cobra.Command {
 	cmd := &cobra.Command{Use: "delete", Short: "Turn single sign-on off, and revoke all sessions"}
 	req, yes := &flotillav1.DeleteSSOProviderRequest{}, cmdline.BindYes(cmd)
 	cmdline.BindIfVersion(cmd, &req.IfVersion, "'sso get'")
-	return c.command(cmd, func(ctx context.Context, client api.SSOClient, out *output.Printer, _ []string) error {
+	return c.command(cmd, func(ctx context.Context, client flotillav1connect.SSOServiceClient, out *output.Printer, _ []string) error {
 		if err := c.env.ConfirmDelete(ctx, *yes, "the provider with its roles and sessions"); err != nil {
 			return err
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -42,7 +43,7 @@ func protectionCommand(env *term.Env, on bool, done string, cmd *cobra.Command) 
 		}
 		return exit.Usage(cmp.Or(tenancy.ValidateName("tenant", args[0]), cmd.Flags().Set("tenant", args[0])))
 	}
-	return api.SettingsCommand(env, cmd, func(ctx context.Context, settings api.SettingsClient, out *output.Printer, _ []string) error {
+	return api.SettingsCommand(env, cmd, func(ctx context.Context, settings flotillav1connect.SettingsServiceClient, out *output.Printer, _ []string) error {
 		if _, err := settings.UpdateTenant(ctx, &flotillav1.UpdateTenantRequest{DeletionProtection: &on}); err != nil {
 			return err
 		}

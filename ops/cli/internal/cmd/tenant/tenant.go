@@ -19,6 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
 // NewCommand returns `flotilla tenant`.
@@ -154,7 +155,7 @@ protection of your own tenant. For its limits, use 'flotilla quota list'.`,
 	}, getOwnTenant)
 }
 
-func getOwnTenant(ctx context.Context, settings api.SettingsClient, out *output.Printer, _ []string) error {
+func getOwnTenant(ctx context.Context, settings flotillav1connect.SettingsServiceClient, out *output.Printer, _ []string) error {
 	t, err := settings.GetTenant(ctx, &flotillav1.GetTenantRequest{})
 	if err != nil {
 		return err

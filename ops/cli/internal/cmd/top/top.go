@@ -19,6 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
@@ -56,7 +57,7 @@ In a terminal, the display refreshes until you press Ctrl-C. Otherwise, it is pr
 	}), "sort", "sort by "+orders)
 	once := f.Bool("once", false, "print once, even in a terminal")
 	config.OnCommandLine(f, "tenant", "limit", "sort", "once")
-	return api.TopCommand(out, cmd, func(ctx context.Context, client api.TopClient, _ *output.Printer, _ []string) error {
+	return api.TopCommand(out, cmd, func(ctx context.Context, client adminv1connect.TopAdminServiceClient, _ *output.Printer, _ []string) error {
 		fetch := func(timeout time.Duration) (*adminv1.GetTopResponse, error) {
 			ctx, cancel := context.WithTimeout(ctx, timeout)
 			defer cancel()
@@ -70,7 +71,7 @@ In a terminal, the display refreshes until you press Ctrl-C. Otherwise, it is pr
 }
 
 // getWithFailover retries with growing timeouts until ctx is done. After each timeout, the client uses the next node.
-func getWithFailover(ctx context.Context, client api.TopClient, req *adminv1.GetTopRequest) (*adminv1.GetTopResponse, error) {
+func getWithFailover(ctx context.Context, client adminv1connect.TopAdminServiceClient, req *adminv1.GetTopRequest) (*adminv1.GetTopResponse, error) {
 	timeouts := pacing.Backoff{First: 3 * time.Second}
 	for timeout := timeouts.First; ; timeout = timeouts.Next(timeout) {
 		attempt, cancel := context.WithTimeout(ctx, timeout)
