@@ -26,7 +26,8 @@ type attempt struct {
 	// patience runs while the attempt waits for a connection.
 	patience *time.Timer
 	// connecting is true from the start of a dial until there is a connection, and connected once there has been one.
-	connecting, connected, over bool
+	connecting, connected bool
+	dialed, over          bool
 }
 
 // sendAttempt sends a request to an address. If impatient is true, it gives up after connectPatience without a connection. The request
@@ -48,8 +49,8 @@ func sendAttempt(base http.RoundTripper, req *http.Request, address string, impa
 	}
 	addressed.URL.Host = address
 	response, err := base.RoundTrip(addressed)
-	var unsent bool
-	a.update(func() { a.over, unsent = true, !a.connected })
+	var unsent, untried bool
+	a.update(func() { a.over, unsent, untried = true, !a.connected, !a.connected && !a.dialed })
 	if err == nil {
 		response.Body = onClose(response.Body, func() { cancel(nil) })
 		return response, balance.Responded, nil
@@ -59,7 +60,9 @@ func sendAttempt(base http.RoundTripper, req *http.Request, address string, impa
 	switch {
 	case neverConnected(err), unsent && errors.Is(context.Cause(ctx), errSlowConnect):
 		return nil, balance.Unreachable, err
-	case req.Context().Err() != nil && (!hasDeadline || time.Now().Before(deadline)):
+	case hasDeadline && !time.Now().Before(deadline):
+		return nil, balance.Failed, err
+	case req.Context().Err() != nil, untried: // an invalid request fails before any connection is used
 		return nil, balance.Canceled, err
 	default:
 		return nil, balance.Failed, err
@@ -70,7 +73,7 @@ func sendAttempt(base http.RoundTripper, req *http.Request, address string, impa
 func (a *attempt) startDial(impatient bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !impatient || a.connected || a.over || a.patience != nil {
+	if a.dialed = true; !impatient || a.connected || a.over || a.patience != nil {
 		return
 	}
 	a.connecting = true

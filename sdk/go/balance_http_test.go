@@ -81,7 +81,7 @@ func TestTransportDoesNotWaitForASilentInstance(t *testing.T) {
 	require.Positive(t, dials.Load())
 }
 
-func TestTransportDoesNotEjectAnInstanceForAnExpiredDeadline(t *testing.T) {
+func TestTransportDoesNotEjectAnInstanceForTheCallersMistake(t *testing.T) {
 	ns := wholeNamespace("expired-deadline")
 	for _, zone := range []string{"own", "other"} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Zone", zone) }))
@@ -92,9 +92,10 @@ func TestTransportDoesNotEjectAnInstanceForAnExpiredDeadline(t *testing.T) {
 	}
 	transport := ns.Registry.Transport(&flotilla.TransportOptions{Zone: "own"})
 	t.Cleanup(transport.Close)
-	call := func(ctx context.Context) (zone string, err error) {
+	call := func(ctx context.Context, header string) (zone string, err error) {
 		request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://orders/", http.NoBody)
 		require.NoError(t, err)
+		request.Header.Set(header, "1")
 		response, err := transport.RoundTrip(request)
 		if err != nil {
 			return "", err
@@ -104,10 +105,12 @@ func TestTransportDoesNotEjectAnInstanceForAnExpiredDeadline(t *testing.T) {
 	expired, cancel := context.WithDeadline(t.Context(), time.Time{})
 	defer cancel()
 	for range 50 {
-		zone, err := call(t.Context())
+		zone, err := call(t.Context(), "Valid")
 		require.NoError(t, err)
 		require.Equal(t, "own", zone)
-		_, err = call(expired)
+		_, err = call(expired, "Valid")
 		require.ErrorIs(t, err, context.DeadlineExceeded)
+		_, err = call(t.Context(), "not valid")
+		require.ErrorContains(t, err, "invalid header")
 	}
 }
