@@ -42,7 +42,7 @@
 //
 // Usage is counted in memory. Every ten seconds, the totals of active tenants are written to the ledger, an
 // unwatched namespace on the system shard. It has a running total for each tenant, hour and process. Each write
-// overwrites the total, so a retry counts nothing twice. From feature level 11, up to 100 tenants share one record
+// overwrites the total, so a retry counts nothing twice. Up to 100 tenants share one record
 // (ledger_batch.go), and the catalog packs closed hours into a row per tenant, day and process (placement/catalog/usage/ledger.go). Totals use
 // the tenant's number, because names can be reused. GetUsage sums an hour's totals, and queries the shards for stored
 // bytes.

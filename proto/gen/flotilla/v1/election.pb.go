@@ -46,7 +46,7 @@ type CampaignRequest struct {
 	// If set, the request is rejected unless this other lock is still held. It is checked only once,
 	// so losing that lock does not remove the caller from the wait queue.
 	Fence *Fence `protobuf:"bytes,8,opt,name=fence,proto3" json:"fence,omitempty"`
-	// The calling process, which GetLock and ListLocks show. Ignored below feature level 10.
+	// The calling process, which GetLock and ListLocks show.
 	Process       *ClientProcess `protobuf:"bytes,9,opt,name=process,proto3" json:"process,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

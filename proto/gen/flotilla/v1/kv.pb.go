@@ -806,8 +806,7 @@ type PutRequest struct {
 	Fence *Fence `protobuf:"bytes,10,opt,name=fence,proto3" json:"fence,omitempty"`
 	// If set, the key is deleted this long after the write. It is rounded up to whole seconds, and
 	// cannot be combined with `lease` or `ignore_lease`. A rejected write neither starts nor renews
-	// the TTL. Fails with UNIMPLEMENTED below feature level 11, and also requires the `lease`
-	// permission at level 11. In binary requests, send the key as `ttl_key`.
+	// the TTL. In binary requests, send the key as `ttl_key`.
 	Ttl *durationpb.Duration `protobuf:"bytes,11,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// The key of a write with a `ttl`, in place of `key`. Servers before 0.4.0 ignore unknown fields
 	// in binary requests. With this field, they reject the write for its empty `key` instead of
@@ -1878,7 +1877,7 @@ type Compare_Range struct {
 type Compare_RateLimit struct {
 	// A rate limit, which is true if its bucket has enough tokens. The tokens are taken only if all
 	// conditions in the list are true and the transaction commits. A list cannot name a bucket
-	// twice. `relation` and `target` must be unset. Requires feature level 12.
+	// twice. `relation` and `target` must be unset.
 	RateLimit *RateLimit `protobuf:"bytes,10,opt,name=rate_limit,json=rateLimit,proto3,oneof"`
 }
 
@@ -1919,7 +1918,7 @@ type Compare_Lease struct {
 
 type Compare_Number struct {
 	// The value as a signed 64-bit decimal integer, as Add stores it. A missing key counts as 0. If
-	// the value is not such a number, the transaction fails as Add does. Requires feature level 12.
+	// the value is not such a number, the transaction fails as Add does.
 	Number int64 `protobuf:"zigzag64,9,opt,name=number,proto3,oneof"`
 }
 

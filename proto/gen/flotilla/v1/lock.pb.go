@@ -317,7 +317,7 @@ type AcquireLockRequest struct {
 	// If set, the request is rejected unless this other lock is still held. It is checked only once,
 	// so losing that lock does not remove the caller from the wait queue.
 	Fence *Fence `protobuf:"bytes,9,opt,name=fence,proto3" json:"fence,omitempty"`
-	// The calling process, which GetLock and ListLocks show. Ignored below feature level 10.
+	// The calling process, which GetLock and ListLocks show.
 	Process       *ClientProcess `protobuf:"bytes,10,opt,name=process,proto3" json:"process,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -628,8 +628,8 @@ type ReleaseLockRequest struct {
 	// The name of the lock.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	// The fencing token returned by AcquireLock. Fails with FENCING_TOKEN_STALE unless it belongs to
-	// a holder or waiter. A token from Campaign fails with LOCK_DIFFERS, except in a transaction from
-	// feature level 12, where it resigns the leadership.
+	// a holder or waiter. A token from Campaign fails with LOCK_DIFFERS, except in a transaction,
+	// where it resigns the leadership.
 	Token uint64 `protobuf:"varint,4,opt,name=token,proto3" json:"token,omitempty"`
 	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`

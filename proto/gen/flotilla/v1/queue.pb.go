@@ -177,7 +177,7 @@ type QueueSettings struct {
 	// Like deliveries_per_second, but per group.
 	GroupDeliveriesPerSecond float64 `protobuf:"fixed64,13,opt,name=group_deliveries_per_second,json=groupDeliveriesPerSecond,proto3" json:"group_deliveries_per_second,omitempty"`
 	// If set, new messages are tracked as jobs (see JobService), and a finished job is kept for this
-	// long, from 1 min to 30 d. The timer pauses during outages. Requires feature level 12.
+	// long, from 1 min to 30 d. The timer pauses during outages.
 	JobRetention  *durationpb.Duration `protobuf:"bytes,14,opt,name=job_retention,json=jobRetention,proto3" json:"job_retention,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -342,11 +342,11 @@ type NewMessage struct {
 	// How long this message blocks others with the same unique_key. Set both fields or neither.
 	UniqueUntil UniqueUntil `protobuf:"varint,10,opt,name=unique_until,json=uniqueUntil,proto3,enum=flotilla.v1.UniqueUntil" json:"unique_until,omitempty"`
 	// For senders that change how they derive `dedup_id`: the message is also a duplicate if an earlier
-	// message had this value as its `dedup_id`. It is not stored. Up to 128 bytes. Ignored below feature level 10.
+	// message had this value as its `dedup_id`. It is not stored. Up to 128 bytes.
 	FormerDedupId string `protobuf:"bytes,11,opt,name=former_dedup_id,json=formerDedupId,proto3" json:"former_dedup_id,omitempty"`
 	// If true, the message replaces the delayed or available message with the same `unique_key`, which
 	// is canceled. An in-flight message is not replaced, and does not block this one. `unique_until`
-	// must be UNIQUE_UNTIL_BEGUN. Also requires the `queue-receive` permission, and feature level 12.
+	// must be UNIQUE_UNTIL_BEGUN. Also requires the `queue-receive` permission.
 	Replace bool `protobuf:"varint,12,opt,name=replace,proto3" json:"replace,omitempty"`
 	// With `replace`, shortens the delay so that it ends at most this long after the first of the
 	// replaced messages was sent. Up to 365 d. Not available for FIFO queues.
@@ -925,7 +925,7 @@ type ReceiveMessagesRequest struct {
 	Dated bool `protobuf:"varint,11,opt,name=dated,proto3" json:"dated,omitempty"`
 	// Apply two rules of Amazon SQS to these deliveries. A message that has used up its deliveries stays in the queue
 	// until the next receive moves it to the dead-letter queue. With `runs`, a returned message can be received again
-	// while later messages of its run are still in flight. Ignored below feature level 10.
+	// while later messages of its run are still in flight.
 	SqsRules      bool `protobuf:"varint,12,opt,name=sqs_rules,json=sqsRules,proto3" json:"sqs_rules,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1226,7 +1226,7 @@ type AckMessagesRequest struct {
 	// If set, the request is rejected unless this lock is still held.
 	Fence *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
 	// The jobs' results, up to 16 KiB each: either none, or one per receipt. Ignored for messages that
-	// are not tracked. Requires feature level 12.
+	// are not tracked.
 	Results       [][]byte `protobuf:"bytes,6,rep,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1580,7 +1580,7 @@ type ExtendMessagesRequest struct {
 	Fence *Fence `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
 	// The jobs' progress, up to 1 KiB each: either none, or one per receipt. An empty value keeps the
 	// earlier progress. Ignored for messages that are not tracked, and if it would exceed
-	// stored_bytes_max. Requires feature level 12.
+	// stored_bytes_max.
 	Progress      [][]byte `protobuf:"bytes,7,rep,name=progress,proto3" json:"progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2421,7 +2421,7 @@ type PeekMessagesRequest struct {
 	// If nonzero, truncates each body to this many bytes.
 	BodyBytesMax uint32 `protobuf:"varint,5,opt,name=body_bytes_max,json=bodyBytesMax,proto3" json:"body_bytes_max,omitempty"`
 	// If true, returns delayed messages instead, earliest first. Messages that wait for a lease to end
-	// are omitted. Requires feature level 10.
+	// are omitted.
 	Delayed       bool `protobuf:"varint,6,opt,name=delayed,proto3" json:"delayed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2569,7 +2569,6 @@ type PurgeQueueRequest struct {
 	// If set, the request is rejected unless this lock is still held.
 	Fence *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
 	// If true, the request fails with WRONG_STATE if the queue has any messages. Use it with `remove`.
-	// Requires feature level 10.
 	IfEmpty       bool `protobuf:"varint,6,opt,name=if_empty,json=ifEmpty,proto3" json:"if_empty,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3208,7 +3207,7 @@ type CancelMessageRequest struct {
 	// If set, narrows the search. By default, the whole queue is scanned.
 	CameBack *CameBack `protobuf:"bytes,7,opt,name=came_back,json=cameBack,proto3" json:"came_back,omitempty"`
 	// If true, a tracked message is canceled even if it is in flight. Its receipt becomes stale, and it
-	// is not retried. Requires feature level 12.
+	// is not retried.
 	Running       bool `protobuf:"varint,8,opt,name=running,proto3" json:"running,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -324,7 +324,7 @@ type UpdateAPIKeyRequest struct {
 	// A human-readable description, up to 256 bytes.
 	Description *string `protobuf:"bytes,2,opt,name=description,proto3,oneof" json:"description,omitempty"`
 	// The limits to change. Unset limits are unchanged, and 0 removes a limit. The change also applies
-	// to the keys that this key replaced or was replaced by. It requires feature level 12.
+	// to the keys that this key replaced or was replaced by.
 	Limits        *APIKeyLimits `protobuf:"bytes,3,opt,name=limits,proto3" json:"limits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -128,7 +128,7 @@ func (x *SSOProvider) GetCompatibility() *SSOCompatibility {
 	return nil
 }
 
-// SSOCompatibility adapts sign-ins to a provider. Its settings require feature level 11.
+// SSOCompatibility adapts sign-ins to a provider.
 type SSOCompatibility struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// If true, the UserInfo endpoint is not called, and claims come only from the ID token.

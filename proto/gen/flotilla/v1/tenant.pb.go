@@ -1612,7 +1612,7 @@ type CreateAPIKeyRequest struct {
 	// The key's allow-list: see SetAllowListRequest. If the caller's API key has an allow-list, this
 	// defaults to that list, and must be within it.
 	AllowList []string `protobuf:"bytes,5,rep,name=allow_list,json=allowList,proto3" json:"allow_list,omitempty"`
-	// The key's own limits. They require feature level 12.
+	// The key's own limits.
 	Limits        *APIKeyLimits `protobuf:"bytes,6,opt,name=limits,proto3" json:"limits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -86,7 +86,7 @@ type Event struct {
 	// to 16 MiB of previous values per revision, and the remaining events omit `prev_kv`.
 	PrevKv *KeyValue `protobuf:"bytes,3,opt,name=prev_kv,json=prevKv,proto3" json:"prev_kv,omitempty"`
 	// True if the key was deleted because its TTL or lease expired. False if a client deleted the key
-	// or revoked its lease, and for all deletions below feature level 12.
+	// or revoked its lease, and for deletions that were applied below feature level 12.
 	Expired       bool `protobuf:"varint,4,opt,name=expired,proto3" json:"expired,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

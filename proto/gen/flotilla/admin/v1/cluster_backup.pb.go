@@ -95,8 +95,7 @@ type ReadRecordsResponse struct {
 	Rows []byte `protobuf:"bytes,2,opt,name=rows,proto3" json:"rows,omitempty"`
 	// The token for the next part. Empty in the last part.
 	NextPageToken []byte `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	// The starting point for the next incremental backup. Set only in the first part. It is empty
-	// below feature level 11, where the records cannot be backed up.
+	// The starting point for the next incremental backup. Set only in the first part.
 	Mark []byte `protobuf:"bytes,4,opt,name=mark,proto3" json:"mark,omitempty"`
 	// Set in the first part if the backup is incremental.
 	Incremental bool `protobuf:"varint,5,opt,name=incremental,proto3" json:"incremental,omitempty"`

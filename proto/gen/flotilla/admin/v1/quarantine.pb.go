@@ -235,7 +235,7 @@ type QuarantineNamespaceRequest struct {
 	DryRun bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// The names or IDs of nodes whose replicas are permanently lost, and can then never rejoin. The
 	// remaining voters must be halted at the entry, and form a majority. The namespace loses any writes
-	// that a lost replica acknowledged from the entry on. Requires feature level 12.
+	// that a lost replica acknowledged from the entry on.
 	LostNodes     []string `protobuf:"bytes,5,rep,name=lost_nodes,json=lostNodes,proto3" json:"lost_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

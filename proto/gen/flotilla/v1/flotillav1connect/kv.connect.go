@@ -64,14 +64,12 @@ const (
 type KVServiceClient interface {
 	// Get reads one key. If the key does not exist, the call succeeds and `kv` is unset.
 	Get(context.Context, *v1.GetRequest) (*v1.GetResponse, error)
-	// GetWithTTL reads one key and the time until it expires. Fails with UNIMPLEMENTED below feature
-	// level 12.
+	// GetWithTTL reads one key and the time until it expires.
 	GetWithTTL(context.Context, *v1.GetWithTTLRequest) (*v1.GetWithTTLResponse, error)
 	// ExtendTTL reads one key and restarts its TTL, as a sliding session needs. It never shortens the
 	// remaining time. It does not rewrite the value, change the revision or notify watches, unless the
 	// key gets a different TTL while it shares its lease with a lock or another key. A key without a
-	// TTL of its own is only read. Requires the `read` and `write` permissions. Fails with
-	// UNIMPLEMENTED below feature level 12.
+	// TTL of its own is only read. Requires the `read` and `write` permissions.
 	ExtendTTL(context.Context, *v1.ExtendTTLRequest) (*v1.ExtendTTLResponse, error)
 	// Put writes one key. With `ignore_value`, it sets, changes or removes the TTL of an existing key.
 	Put(context.Context, *v1.PutRequest) (*v1.PutResponse, error)
@@ -271,14 +269,12 @@ func (c *kVServiceClient) Pipeline(ctx context.Context) (*connect.BidiStreamForC
 type KVServiceHandler interface {
 	// Get reads one key. If the key does not exist, the call succeeds and `kv` is unset.
 	Get(context.Context, *v1.GetRequest) (*v1.GetResponse, error)
-	// GetWithTTL reads one key and the time until it expires. Fails with UNIMPLEMENTED below feature
-	// level 12.
+	// GetWithTTL reads one key and the time until it expires.
 	GetWithTTL(context.Context, *v1.GetWithTTLRequest) (*v1.GetWithTTLResponse, error)
 	// ExtendTTL reads one key and restarts its TTL, as a sliding session needs. It never shortens the
 	// remaining time. It does not rewrite the value, change the revision or notify watches, unless the
 	// key gets a different TTL while it shares its lease with a lock or another key. A key without a
-	// TTL of its own is only read. Requires the `read` and `write` permissions. Fails with
-	// UNIMPLEMENTED below feature level 12.
+	// TTL of its own is only read. Requires the `read` and `write` permissions.
 	ExtendTTL(context.Context, *v1.ExtendTTLRequest) (*v1.ExtendTTLResponse, error)
 	// Put writes one key. With `ignore_value`, it sets, changes or removes the TTL of an existing key.
 	Put(context.Context, *v1.PutRequest) (*v1.PutResponse, error)

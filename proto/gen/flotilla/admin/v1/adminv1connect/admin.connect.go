@@ -369,8 +369,8 @@ type AdminServiceClient interface {
 	AlignRestore(context.Context, *v1.AlignRestoreRequest) (*v1.AlignRestoreResponse, error)
 	// EndRestore makes the restored namespace available. Its revisions and fencing tokens continue
 	// above any issued since the backup. Leases restart with their full TTL, and stored responses for
-	// request IDs are discarded. From feature level 12 on, the backup's fencing tokens and receipts
-	// are rejected. Role: operator.
+	// request IDs are discarded. The backup's fencing tokens and receipts are rejected.
+	// Role: operator.
 	EndRestore(context.Context, *v1.EndRestoreRequest) (*v1.EndRestoreResponse, error)
 	// ReplaceNamespace atomically replaces a namespace with a completed restore of the same name, and
 	// deletes the old data. Watches must start over. It is idempotent. Role: owner.
@@ -1415,8 +1415,8 @@ type AdminServiceHandler interface {
 	AlignRestore(context.Context, *v1.AlignRestoreRequest) (*v1.AlignRestoreResponse, error)
 	// EndRestore makes the restored namespace available. Its revisions and fencing tokens continue
 	// above any issued since the backup. Leases restart with their full TTL, and stored responses for
-	// request IDs are discarded. From feature level 12 on, the backup's fencing tokens and receipts
-	// are rejected. Role: operator.
+	// request IDs are discarded. The backup's fencing tokens and receipts are rejected.
+	// Role: operator.
 	EndRestore(context.Context, *v1.EndRestoreRequest) (*v1.EndRestoreResponse, error)
 	// ReplaceNamespace atomically replaces a namespace with a completed restore of the same name, and
 	// deletes the old data. Watches must start over. It is idempotent. Role: owner.

@@ -50,8 +50,8 @@ type CertificateServiceClient interface {
 	// ListCertificates lists the certificates of nodes, and those that are revoked. Role: viewer.
 	ListCertificates(context.Context, *v1.ListCertificatesRequest) (*v1.ListCertificatesResponse, error)
 	// RevokeCertificate makes all nodes reject a certificate, and close its connections. It fails with
-	// WRONG_STATE while a node that has not been removed uses the certificate. It is safe to repeat,
-	// and requires feature level 12. Role: owner.
+	// WRONG_STATE while a node that has not been removed uses the certificate. It is safe to repeat.
+	// Role: owner.
 	RevokeCertificate(context.Context, *v1.RevokeCertificateRequest) (*v1.RevokeCertificateResponse, error)
 	// UnrevokeCertificate deletes a revocation. It fails with WRONG_STATE if there is none. Role: owner.
 	UnrevokeCertificate(context.Context, *v1.UnrevokeCertificateRequest) (*v1.UnrevokeCertificateResponse, error)
@@ -118,8 +118,8 @@ type CertificateServiceHandler interface {
 	// ListCertificates lists the certificates of nodes, and those that are revoked. Role: viewer.
 	ListCertificates(context.Context, *v1.ListCertificatesRequest) (*v1.ListCertificatesResponse, error)
 	// RevokeCertificate makes all nodes reject a certificate, and close its connections. It fails with
-	// WRONG_STATE while a node that has not been removed uses the certificate. It is safe to repeat,
-	// and requires feature level 12. Role: owner.
+	// WRONG_STATE while a node that has not been removed uses the certificate. It is safe to repeat.
+	// Role: owner.
 	RevokeCertificate(context.Context, *v1.RevokeCertificateRequest) (*v1.RevokeCertificateResponse, error)
 	// UnrevokeCertificate deletes a revocation. It fails with WRONG_STATE if there is none. Role: owner.
 	UnrevokeCertificate(context.Context, *v1.UnrevokeCertificateRequest) (*v1.UnrevokeCertificateResponse, error)

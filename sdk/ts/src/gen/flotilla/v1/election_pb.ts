@@ -85,7 +85,7 @@ export type CampaignRequest = Message<"flotilla.v1.CampaignRequest"> & {
   fence?: Fence | undefined;
 
   /**
-   * The calling process, which GetLock and ListLocks show. Ignored below feature level 10.
+   * The calling process, which GetLock and ListLocks show.
    *
    * @generated from field: flotilla.v1.ClientProcess process = 9;
    */

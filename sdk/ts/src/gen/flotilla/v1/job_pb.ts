@@ -409,7 +409,7 @@ export const JobStateSchema: GenEnum<JobState> = /*@__PURE__*/
  * dead-lettering and redrive. Use QueueService to cancel, reschedule or redrive a job.
  *
  * A namespace keeps up to 100,000 finished jobs, and up to 32 MiB of them. Beyond that, the oldest
- * are deleted first. Finished jobs do not count toward storage quotas. Requires feature level 12.
+ * are deleted first. Finished jobs do not count toward storage quotas.
  *
  * @generated from service flotilla.v1.JobService
  */

@@ -472,8 +472,7 @@ export type PutRequest = Message<"flotilla.v1.PutRequest"> & {
   /**
    * If set, the key is deleted this long after the write. It is rounded up to whole seconds, and
    * cannot be combined with `lease` or `ignore_lease`. A rejected write neither starts nor renews
-   * the TTL. Fails with UNIMPLEMENTED below feature level 11, and also requires the `lease`
-   * permission at level 11. In binary requests, send the key as `ttl_key`.
+   * the TTL. In binary requests, send the key as `ttl_key`.
    *
    * @generated from field: google.protobuf.Duration ttl = 11;
    */
@@ -979,7 +978,7 @@ export type Compare = Message<"flotilla.v1.Compare"> & {
     /**
      * A rate limit, which is true if its bucket has enough tokens. The tokens are taken only if all
      * conditions in the list are true and the transaction commits. A list cannot name a bucket
-     * twice. `relation` and `target` must be unset. Requires feature level 12.
+     * twice. `relation` and `target` must be unset.
      *
      * @generated from field: flotilla.v1.RateLimit rate_limit = 10;
      */
@@ -1042,7 +1041,7 @@ export type Compare = Message<"flotilla.v1.Compare"> & {
   } | {
     /**
      * The value as a signed 64-bit decimal integer, as Add stores it. A missing key counts as 0. If
-     * the value is not such a number, the transaction fails as Add does. Requires feature level 12.
+     * the value is not such a number, the transaction fails as Add does.
      *
      * @generated from field: sint64 number = 9;
      */
@@ -1932,8 +1931,7 @@ export const KVService: GenService<{
     output: typeof GetResponseSchema;
   },
   /**
-   * GetWithTTL reads one key and the time until it expires. Fails with UNIMPLEMENTED below feature
-   * level 12.
+   * GetWithTTL reads one key and the time until it expires.
    *
    * @generated from rpc flotilla.v1.KVService.GetWithTTL
    */
@@ -1946,8 +1944,7 @@ export const KVService: GenService<{
    * ExtendTTL reads one key and restarts its TTL, as a sliding session needs. It never shortens the
    * remaining time. It does not rewrite the value, change the revision or notify watches, unless the
    * key gets a different TTL while it shares its lease with a lock or another key. A key without a
-   * TTL of its own is only read. Requires the `read` and `write` permissions. Fails with
-   * UNIMPLEMENTED below feature level 12.
+   * TTL of its own is only read. Requires the `read` and `write` permissions.
    *
    * @generated from rpc flotilla.v1.KVService.ExtendTTL
    */

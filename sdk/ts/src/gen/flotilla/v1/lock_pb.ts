@@ -256,7 +256,7 @@ export type AcquireLockRequest = Message<"flotilla.v1.AcquireLockRequest"> & {
   fence?: Fence | undefined;
 
   /**
-   * The calling process, which GetLock and ListLocks show. Ignored below feature level 10.
+   * The calling process, which GetLock and ListLocks show.
    *
    * @generated from field: flotilla.v1.ClientProcess process = 10;
    */
@@ -407,8 +407,8 @@ export type ReleaseLockRequest = Message<"flotilla.v1.ReleaseLockRequest"> & {
 
   /**
    * The fencing token returned by AcquireLock. Fails with FENCING_TOKEN_STALE unless it belongs to
-   * a holder or waiter. A token from Campaign fails with LOCK_DIFFERS, except in a transaction from
-   * feature level 12, where it resigns the leadership.
+   * a holder or waiter. A token from Campaign fails with LOCK_DIFFERS, except in a transaction,
+   * where it resigns the leadership.
    *
    * @generated from field: uint64 token = 4;
    */

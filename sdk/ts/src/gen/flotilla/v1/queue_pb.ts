@@ -132,7 +132,7 @@ export type QueueSettings = Message$1<"flotilla.v1.QueueSettings"> & {
 
   /**
    * If set, new messages are tracked as jobs (see JobService), and a finished job is kept for this
-   * long, from 1 min to 30 d. The timer pauses during outages. Requires feature level 12.
+   * long, from 1 min to 30 d. The timer pauses during outages.
    *
    * @generated from field: google.protobuf.Duration job_retention = 14;
    */
@@ -231,7 +231,7 @@ export type NewMessage = Message$1<"flotilla.v1.NewMessage"> & {
 
   /**
    * For senders that change how they derive `dedup_id`: the message is also a duplicate if an earlier
-   * message had this value as its `dedup_id`. It is not stored. Up to 128 bytes. Ignored below feature level 10.
+   * message had this value as its `dedup_id`. It is not stored. Up to 128 bytes.
    *
    * @generated from field: string former_dedup_id = 11;
    */
@@ -240,7 +240,7 @@ export type NewMessage = Message$1<"flotilla.v1.NewMessage"> & {
   /**
    * If true, the message replaces the delayed or available message with the same `unique_key`, which
    * is canceled. An in-flight message is not replaced, and does not block this one. `unique_until`
-   * must be UNIQUE_UNTIL_BEGUN. Also requires the `queue-receive` permission, and feature level 12.
+   * must be UNIQUE_UNTIL_BEGUN. Also requires the `queue-receive` permission.
    *
    * @generated from field: bool replace = 12;
    */
@@ -620,7 +620,7 @@ export type ReceiveMessagesRequest = Message$1<"flotilla.v1.ReceiveMessagesReque
   /**
    * Apply two rules of Amazon SQS to these deliveries. A message that has used up its deliveries stays in the queue
    * until the next receive moves it to the dead-letter queue. With `runs`, a returned message can be received again
-   * while later messages of its run are still in flight. Ignored below feature level 10.
+   * while later messages of its run are still in flight.
    *
    * @generated from field: bool sqs_rules = 12;
    */
@@ -763,7 +763,7 @@ export type AckMessagesRequest = Message$1<"flotilla.v1.AckMessagesRequest"> & {
 
   /**
    * The jobs' results, up to 16 KiB each: either none, or one per receipt. Ignored for messages that
-   * are not tracked. Requires feature level 12.
+   * are not tracked.
    *
    * @generated from field: repeated bytes results = 6;
    */
@@ -971,7 +971,7 @@ export type ExtendMessagesRequest = Message$1<"flotilla.v1.ExtendMessagesRequest
   /**
    * The jobs' progress, up to 1 KiB each: either none, or one per receipt. An empty value keeps the
    * earlier progress. Ignored for messages that are not tracked, and if it would exceed
-   * stored_bytes_max. Requires feature level 12.
+   * stored_bytes_max.
    *
    * @generated from field: repeated bytes progress = 7;
    */
@@ -1461,7 +1461,7 @@ export type PeekMessagesRequest = Message$1<"flotilla.v1.PeekMessagesRequest"> &
 
   /**
    * If true, returns delayed messages instead, earliest first. Messages that wait for a lease to end
-   * are omitted. Requires feature level 10.
+   * are omitted.
    *
    * @generated from field: bool delayed = 6;
    */
@@ -1547,7 +1547,6 @@ export type PurgeQueueRequest = Message$1<"flotilla.v1.PurgeQueueRequest"> & {
 
   /**
    * If true, the request fails with WRONG_STATE if the queue has any messages. Use it with `remove`.
-   * Requires feature level 10.
    *
    * @generated from field: bool if_empty = 6;
    */
@@ -1923,7 +1922,7 @@ export type CancelMessageRequest = Message$1<"flotilla.v1.CancelMessageRequest">
 
   /**
    * If true, a tracked message is canceled even if it is in flight. Its receipt becomes stale, and it
-   * is not retried. Requires feature level 12.
+   * is not retried.
    *
    * @generated from field: bool running = 8;
    */

@@ -350,8 +350,6 @@ export const ResetRateLimitResponseSchema: GenMessage<ResetRateLimitResponse> = 
  * full, and a full bucket uses no storage. Buckets are separate from keys, and do not change the
  * namespace's revision. To guard a transaction with rate limits, see Compare.rate_limit.
  *
- * Calls fail with UNIMPLEMENTED below feature level 12.
- *
  * @generated from service flotilla.v1.RateLimitService
  */
 export const RateLimitService: GenService<{

@@ -180,7 +180,7 @@ export type UpdateAPIKeyRequest = Message<"flotilla.v1.UpdateAPIKeyRequest"> & {
 
   /**
    * The limits to change. Unset limits are unchanged, and 0 removes a limit. The change also applies
-   * to the keys that this key replaced or was replaced by. It requires feature level 12.
+   * to the keys that this key replaced or was replaced by.
    *
    * @generated from field: flotilla.v1.APIKeyLimits limits = 3;
    */

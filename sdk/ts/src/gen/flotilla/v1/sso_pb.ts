@@ -85,7 +85,7 @@ export const SSOProviderSchema: GenMessage<SSOProvider> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_sso, 0);
 
 /**
- * SSOCompatibility adapts sign-ins to a provider. Its settings require feature level 11.
+ * SSOCompatibility adapts sign-ins to a provider.
  *
  * @generated from message flotilla.v1.SSOCompatibility
  */

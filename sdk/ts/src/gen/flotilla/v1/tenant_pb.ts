@@ -917,7 +917,7 @@ export type CreateAPIKeyRequest = Message<"flotilla.v1.CreateAPIKeyRequest"> & {
   allowList: string[];
 
   /**
-   * The key's own limits. They require feature level 12.
+   * The key's own limits.
    *
    * @generated from field: flotilla.v1.APIKeyLimits limits = 6;
    */

@@ -47,7 +47,7 @@ export type Event = Message<"flotilla.v1.Event"> & {
 
   /**
    * True if the key was deleted because its TTL or lease expired. False if a client deleted the key
-   * or revoked its lease, and for all deletions below feature level 12.
+   * or revoked its lease, and for deletions that were applied below feature level 12.
    *
    * @generated from field: bool expired = 4;
    */

@@ -2237,8 +2237,8 @@ export const AdminService: GenService<{
   /**
    * EndRestore makes the restored namespace available. Its revisions and fencing tokens continue
    * above any issued since the backup. Leases restart with their full TTL, and stored responses for
-   * request IDs are discarded. From feature level 12 on, the backup's fencing tokens and receipts
-   * are rejected. Role: operator.
+   * request IDs are discarded. The backup's fencing tokens and receipts are rejected.
+   * Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.EndRestore
    */

@@ -184,8 +184,8 @@ export const CertificateService: GenService<{
   },
   /**
    * RevokeCertificate makes all nodes reject a certificate, and close its connections. It fails with
-   * WRONG_STATE while a node that has not been removed uses the certificate. It is safe to repeat,
-   * and requires feature level 12. Role: owner.
+   * WRONG_STATE while a node that has not been removed uses the certificate. It is safe to repeat.
+   * Role: owner.
    *
    * @generated from rpc flotilla.admin.v1.CertificateService.RevokeCertificate
    */

@@ -76,8 +76,7 @@ export type ReadRecordsResponse = Message<"flotilla.admin.v1.ReadRecordsResponse
   nextPageToken: Uint8Array;
 
   /**
-   * The starting point for the next incremental backup. Set only in the first part. It is empty
-   * below feature level 11, where the records cannot be backed up.
+   * The starting point for the next incremental backup. Set only in the first part.
    *
    * @generated from field: bytes mark = 4;
    */

@@ -432,7 +432,6 @@ export const MasterKeyStateSchema: GenEnum<MasterKeyState> = /*@__PURE__*/
 /**
  * MasterKeyService rotates the keys that sign tokens, derive AWS secret access keys and encrypt
  * stored secrets. It is served and authenticated like AdminService, and never returns a key itself.
- * Changes require feature level 12.
  *
  * @generated from service flotilla.admin.v1.MasterKeyService
  */

@@ -161,7 +161,7 @@ export type QuarantineNamespaceRequest = Message<"flotilla.admin.v1.QuarantineNa
   /**
    * The names or IDs of nodes whose replicas are permanently lost, and can then never rejoin. The
    * remaining voters must be halted at the entry, and form a majority. The namespace loses any writes
-   * that a lost replica acknowledged from the entry on. Requires feature level 12.
+   * that a lost replica acknowledged from the entry on.
    *
    * @generated from field: repeated string lost_nodes = 5;
    */
