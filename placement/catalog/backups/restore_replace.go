@@ -22,7 +22,6 @@ import (
 // An in-place restore builds a second namespace, and swaps it in with one transaction. The original is served
 // unchanged until then, so an interrupted restore never exposes partial data.
 
-
 // Rewind swaps a complete restore in for a namespace, whose data is purged. It returns the new revision, and is idempotent. It records
 // the rewind, if that is not nil, so that a repeated command can be recognized.
 func (c *Restorer) Rewind(

@@ -150,7 +150,6 @@ func (d *Directory) Address(node string) string { return d.Node(node).GetPeerAdd
 // APIURL returns the base URL of a node's API, or "" if unknown.
 func (d *Directory) APIURL(node string) string { return d.Node(node).GetApiUrl() }
 
-
 // Placement returns a shard's placement, or nil if unknown.
 func (d *Directory) Placement(id shards.ShardID) *internalv1.PlacementRecord {
 	return d.Records().GetPlacements()[uint64(id)]

@@ -145,4 +145,3 @@ func (c *Topology) HasLevel(ctx context.Context, level uint32) bool {
 	}
 	return c.store.RequireLevel(ctx, level) == nil
 }
-
