@@ -94,7 +94,6 @@ func (l *leadership) Leads(id shards.ShardID) bool {
 	return err == nil && s.leads()
 }
 
-
 // observe is called with each Raft message that a replica receives. It records heartbeats, their responses and
 // acknowledgments, and notices when the leader has stepped down.
 func (l *leadership) observe(s *shard, m engine.Message) {

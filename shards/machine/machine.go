@@ -137,7 +137,6 @@ func (m *Machine) Load(rows Rows) (applied uint64, err error) {
 // Applied is the index of the last applied entry.
 func (m *Machine) Applied() uint64 { return m.shard.GetAppliedIndex() }
 
-
 // ShardLevel returns the shard's feature level, or 0 if it was never raised.
 func (m *Machine) ShardLevel() uint32 { return m.shard.GetLevel() }
 
