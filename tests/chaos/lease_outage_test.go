@@ -63,21 +63,19 @@ func (c leaseCluster) exists(id int64) bool {
 	return exists
 }
 
-// killFrom kills the nodes at the given index offsets from the leader (0 is the leader). It returns a function that restarts
-// them.
+// killFrom kills the nodes at the given index offsets from the leader (0 is the leader). It returns a function that restarts the
+// first of them, which restores the quorum. Waiting for a second node would use up a varying part of the grace period.
 func (c leaseCluster) killFrom(offsets ...int) (heal func()) {
 	leader := c.WaitLeader(c.t, tenantShard, time.Minute)
-	each := func(do func(*process.Process)) {
-		for _, offset := range offsets {
-			do(c.Nodes[(leader+offset)%len(c.Nodes)])
-		}
-	}
+	nodeAt := func(offset int) *process.Process { return c.Nodes[(leader+offset)%len(c.Nodes)] }
 	var killed sync.WaitGroup // a simulated kill acts at once, but returns seconds later
-	each(func(node *process.Process) { killed.Go(func() { node.Kill(c.t) }) })
+	for _, offset := range offsets {
+		killed.Go(func() { nodeAt(offset).Kill(c.t) })
+	}
 	killed.Wait()
 	return func() {
-		each(func(node *process.Process) { node.Launch(c.t) })
-		each(func(node *process.Process) { node.WaitReady(c.t) })
+		nodeAt(offsets[0]).Launch(c.t)
+		nodeAt(offsets[0]).WaitReady(c.t)
 	}
 }
 
@@ -96,8 +94,7 @@ func requireLeasesSurvive(t *testing.T, outage func(leaseCluster) (heal func()))
 	healing := time.Now()
 	heal()
 
-	// The shard can become available seconds before the last node is ready. That time counts toward the TTL and the grace period.
-	<-time.After(min(time.Second, 3*time.Second-time.Since(healing)))
+	<-time.After(time.Second) // without a grace period, the short leases would expire now
 	remaining, _ := c.remaining(long)
 	require.Greater(t, remaining, 25*time.Second-time.Since(healing))
 	for range 10 {
