@@ -12,7 +12,8 @@ func layers() []string {
 		"internal", "proto/unary", "proto/gen", "proto/wire", "tenancy",
 
 		"shards/internal", "shards/work", "shards/fair", "shards/fault", "shards/shardload", "shards/mvcc", "shards/procedure",
-		"shards/procedures", "shards/machine", "shards/store", "shards/watch", "shards", "shards/raft", "shards/host", "shards/shardstest",
+		"shards/procedures", "shards/machine", "shards/store", "shards/watch", "shards", "shards/raft", "shards/host",
+		"shards/proceduretest", "shards/shardstest",
 
 		"placement/plan", "placement/catalog/internal", "placement/catalog/audit", "placement/catalog/cluster", "placement/catalog/tenants",
 		"placement/catalog/masterkeys", "placement/catalog/signin", "placement/catalog/namespaces", "placement/catalog/etcdusers",

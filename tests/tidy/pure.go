@@ -28,7 +28,7 @@ func purePackages() []string {
 
 // impureAmongPure lists the test helpers and code generators that are exempt from the purity rules, although their parent package is pure.
 func impureAmongPure() []string {
-	return []string{"shards/mvcc/mvcctest", "shards/procedures/proceduretest", "proto/wire/generate"}
+	return []string{"shards/mvcc/mvcctest", "proto/wire/generate"}
 }
 
 // forbiddenImports lists the packages, including their subpackages, that pure code must not import.

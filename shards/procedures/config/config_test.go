@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
 	"github.com/flotillakv/flotilla/shards/procedures/config"
-	"github.com/flotillakv/flotilla/shards/procedures/proceduretest"
+	"github.com/flotillakv/flotilla/shards/proceduretest"
 )
 
 // do runs a request, including the steps that the gateway performs before the request enters the log.

@@ -6,7 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/shards/procedures/lock"
-	"github.com/flotillakv/flotilla/shards/procedures/proceduretest"
+	"github.com/flotillakv/flotilla/shards/proceduretest"
 )
 
 // namespace is an in-memory namespace that supports only locks and elections.

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/procedures/proceduretest"
 	"github.com/flotillakv/flotilla/shards/procedures/queue"
+	"github.com/flotillakv/flotilla/shards/proceduretest"
 )
 
 const (

@@ -13,8 +13,8 @@ import (
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
-	"github.com/flotillakv/flotilla/shards/procedures/proceduretest"
 	"github.com/flotillakv/flotilla/shards/procedures/queue"
+	"github.com/flotillakv/flotilla/shards/proceduretest"
 )
 
 // namespace is an in-memory namespace that supports only queues. Helpers that take no queue name use the queue "q".

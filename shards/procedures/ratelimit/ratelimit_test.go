@@ -15,8 +15,8 @@ import (
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
-	"github.com/flotillakv/flotilla/shards/procedures/proceduretest"
 	"github.com/flotillakv/flotilla/shards/procedures/ratelimit"
+	"github.com/flotillakv/flotilla/shards/proceduretest"
 	"github.com/flotillakv/flotilla/shards/work"
 )
 

@@ -6,8 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/procedures/proceduretest"
 	"github.com/flotillakv/flotilla/shards/procedures/registry"
+	"github.com/flotillakv/flotilla/shards/proceduretest"
 )
 
 func TestInstanceMetadataSurvivesHealthChangesAndLeaseExpiry(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
-	"github.com/flotillakv/flotilla/shards/procedures/proceduretest"
 	"github.com/flotillakv/flotilla/shards/procedures/schedule"
+	"github.com/flotillakv/flotilla/shards/proceduretest"
 )
 
 // namespace has a schedule "s", which sends to the queue "q".

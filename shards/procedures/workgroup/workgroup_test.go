@@ -14,8 +14,8 @@ import (
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
-	"github.com/flotillakv/flotilla/shards/procedures/proceduretest"
 	"github.com/flotillakv/flotilla/shards/procedures/workgroup"
+	"github.com/flotillakv/flotilla/shards/proceduretest"
 )
 
 // group is a test namespace with one work group, named "g". A work group divides partitions among its workers.
