@@ -47,7 +47,7 @@ func TestUpgrade(t *testing.T) {
 	if err := acquire(); err == nil {
 		stored = storeBefore(t, c.Client(t, 0).Namespace(c.Info.Namespace))
 	} else {
-		require.ErrorContains(t, err, "one of get, range, put, delete and txn must be set", "the first release does not support locks")
+		require.ErrorContains(t, err, "needs a server of 0.5.0 or later", "the first release does not support locks")
 	}
 	var billed *billedTenant
 	if stored != nil {
