@@ -23,6 +23,59 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// ConfigForm selects which forms of a document a client needs. The server may send both anyway.
+type ConfigForm int32
+
+const (
+	// Both `body` and `json`.
+	ConfigForm_CONFIG_FORM_UNSPECIFIED ConfigForm = 0
+	// Only `body`.
+	ConfigForm_CONFIG_FORM_BODY ConfigForm = 1
+	// Only `json` if the document has it, and otherwise `body`.
+	ConfigForm_CONFIG_FORM_JSON ConfigForm = 2
+)
+
+// Enum value maps for ConfigForm.
+var (
+	ConfigForm_name = map[int32]string{
+		0: "CONFIG_FORM_UNSPECIFIED",
+		1: "CONFIG_FORM_BODY",
+		2: "CONFIG_FORM_JSON",
+	}
+	ConfigForm_value = map[string]int32{
+		"CONFIG_FORM_UNSPECIFIED": 0,
+		"CONFIG_FORM_BODY":        1,
+		"CONFIG_FORM_JSON":        2,
+	}
+)
+
+func (x ConfigForm) Enum() *ConfigForm {
+	p := new(ConfigForm)
+	*p = x
+	return p
+}
+
+func (x ConfigForm) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ConfigForm) Descriptor() protoreflect.EnumDescriptor {
+	return file_flotilla_v1_config_proto_enumTypes[0].Descriptor()
+}
+
+func (ConfigForm) Type() protoreflect.EnumType {
+	return &file_flotilla_v1_config_proto_enumTypes[0]
+}
+
+func (x ConfigForm) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ConfigForm.Descriptor instead.
+func (ConfigForm) EnumDescriptor() ([]byte, []int) {
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{0}
+}
+
 // ConfigDocument is a version of a document.
 type ConfigDocument struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -49,7 +102,9 @@ type ConfigDocument struct {
 	// For a rollback, the version that was republished.
 	RollbackTo uint64 `protobuf:"varint,10,opt,name=rollback_to,json=rollbackTo,proto3" json:"rollback_to,omitempty"`
 	// True if the version's rollout was aborted or replaced, so it never reached all clients.
-	Aborted       bool `protobuf:"varint,11,opt,name=aborted,proto3" json:"aborted,omitempty"`
+	Aborted bool `protobuf:"varint,11,opt,name=aborted,proto3" json:"aborted,omitempty"`
+	// If set, it replaces `body` and `json`. See FetchConfigsRequest.accept_changes.
+	Delta         *ConfigDelta `protobuf:"bytes,12,opt,name=delta,proto3" json:"delta,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -161,6 +216,206 @@ func (x *ConfigDocument) GetAborted() bool {
 	return false
 }
 
+func (x *ConfigDocument) GetDelta() *ConfigDelta {
+	if x != nil {
+		return x.Delta
+	}
+	return nil
+}
+
+// ConfigDelta builds the content of a version from that of the version whose serial the client sent
+// in `known_serials`.
+type ConfigDelta struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Builds the new `body` from the known `body`. The result is empty if there are no edits.
+	Body []*ConfigEdit `protobuf:"bytes,1,rep,name=body,proto3" json:"body,omitempty"`
+	// Builds the new `json` from the known `json`. The result is empty if there are no edits.
+	Json          []*ConfigEdit `protobuf:"bytes,2,rep,name=json,proto3" json:"json,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfigDelta) Reset() {
+	*x = ConfigDelta{}
+	mi := &file_flotilla_v1_config_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfigDelta) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfigDelta) ProtoMessage() {}
+
+func (x *ConfigDelta) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_v1_config_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfigDelta.ProtoReflect.Descriptor instead.
+func (*ConfigDelta) Descriptor() ([]byte, []int) {
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ConfigDelta) GetBody() []*ConfigEdit {
+	if x != nil {
+		return x.Body
+	}
+	return nil
+}
+
+func (x *ConfigDelta) GetJson() []*ConfigEdit {
+	if x != nil {
+		return x.Json
+	}
+	return nil
+}
+
+// ConfigEdit appends a range of the known content to the result, followed by new bytes.
+type ConfigEdit struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The start of the range, in bytes.
+	Offset uint32 `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
+	// The length of the range, in bytes.
+	Length uint32 `protobuf:"varint,2,opt,name=length,proto3" json:"length,omitempty"`
+	// The new bytes.
+	Insert        []byte `protobuf:"bytes,3,opt,name=insert,proto3" json:"insert,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfigEdit) Reset() {
+	*x = ConfigEdit{}
+	mi := &file_flotilla_v1_config_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfigEdit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfigEdit) ProtoMessage() {}
+
+func (x *ConfigEdit) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_v1_config_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfigEdit.ProtoReflect.Descriptor instead.
+func (*ConfigEdit) Descriptor() ([]byte, []int) {
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ConfigEdit) GetOffset() uint32 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *ConfigEdit) GetLength() uint32 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+func (x *ConfigEdit) GetInsert() []byte {
+	if x != nil {
+		return x.Insert
+	}
+	return nil
+}
+
+// ConfigReport says how a client has handled a document.
+type ConfigReport struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The document's name, which must be among the request's `names`.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The version that the client uses, or 0 if it uses none.
+	Version uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	// The version that the client last received, if it could not use that version. Otherwise 0.
+	RejectedVersion uint64 `protobuf:"varint,3,opt,name=rejected_version,json=rejectedVersion,proto3" json:"rejected_version,omitempty"`
+	// Why the client rejected that version. The server keeps the first 1 KiB.
+	Error         string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfigReport) Reset() {
+	*x = ConfigReport{}
+	mi := &file_flotilla_v1_config_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfigReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfigReport) ProtoMessage() {}
+
+func (x *ConfigReport) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_v1_config_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfigReport.ProtoReflect.Descriptor instead.
+func (*ConfigReport) Descriptor() ([]byte, []int) {
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ConfigReport) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ConfigReport) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *ConfigReport) GetRejectedVersion() uint64 {
+	if x != nil {
+		return x.RejectedVersion
+	}
+	return 0
+}
+
+func (x *ConfigReport) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 // Rollout selects the clients that receive a new version first.
 type Rollout struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -177,7 +432,7 @@ type Rollout struct {
 
 func (x *Rollout) Reset() {
 	*x = Rollout{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[1]
+	mi := &file_flotilla_v1_config_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -189,7 +444,7 @@ func (x *Rollout) String() string {
 func (*Rollout) ProtoMessage() {}
 
 func (x *Rollout) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[1]
+	mi := &file_flotilla_v1_config_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -202,7 +457,7 @@ func (x *Rollout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rollout.ProtoReflect.Descriptor instead.
 func (*Rollout) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{1}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Rollout) GetVersion() uint64 {
@@ -274,7 +529,7 @@ type PublishConfigRequest struct {
 
 func (x *PublishConfigRequest) Reset() {
 	*x = PublishConfigRequest{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[2]
+	mi := &file_flotilla_v1_config_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -286,7 +541,7 @@ func (x *PublishConfigRequest) String() string {
 func (*PublishConfigRequest) ProtoMessage() {}
 
 func (x *PublishConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[2]
+	mi := &file_flotilla_v1_config_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -299,7 +554,7 @@ func (x *PublishConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishConfigRequest.ProtoReflect.Descriptor instead.
 func (*PublishConfigRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{2}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PublishConfigRequest) GetNamespace() string {
@@ -428,7 +683,7 @@ type PublishConfigResponse struct {
 
 func (x *PublishConfigResponse) Reset() {
 	*x = PublishConfigResponse{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[3]
+	mi := &file_flotilla_v1_config_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -440,7 +695,7 @@ func (x *PublishConfigResponse) String() string {
 func (*PublishConfigResponse) ProtoMessage() {}
 
 func (x *PublishConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[3]
+	mi := &file_flotilla_v1_config_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -453,7 +708,7 @@ func (x *PublishConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishConfigResponse.ProtoReflect.Descriptor instead.
 func (*PublishConfigResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{3}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PublishConfigResponse) GetVersion() uint64 {
@@ -488,7 +743,7 @@ type GetConfigRequest struct {
 
 func (x *GetConfigRequest) Reset() {
 	*x = GetConfigRequest{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[4]
+	mi := &file_flotilla_v1_config_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -500,7 +755,7 @@ func (x *GetConfigRequest) String() string {
 func (*GetConfigRequest) ProtoMessage() {}
 
 func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[4]
+	mi := &file_flotilla_v1_config_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -513,7 +768,7 @@ func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigRequest.ProtoReflect.Descriptor instead.
 func (*GetConfigRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{4}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GetConfigRequest) GetNamespace() string {
@@ -571,7 +826,7 @@ type GetConfigResponse struct {
 
 func (x *GetConfigResponse) Reset() {
 	*x = GetConfigResponse{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[5]
+	mi := &file_flotilla_v1_config_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -583,7 +838,7 @@ func (x *GetConfigResponse) String() string {
 func (*GetConfigResponse) ProtoMessage() {}
 
 func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[5]
+	mi := &file_flotilla_v1_config_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -596,7 +851,7 @@ func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigResponse.ProtoReflect.Descriptor instead.
 func (*GetConfigResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{5}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *GetConfigResponse) GetDocument() *ConfigDocument {
@@ -672,14 +927,27 @@ type FetchConfigsRequest struct {
 	KnownSerials []uint64 `protobuf:"varint,5,rep,packed,name=known_serials,json=knownSerials,proto3" json:"known_serials,omitempty"`
 	// How long to wait for a served version to differ from `known_serials`, up to an hour. By
 	// default, the call does not wait.
-	Wait          *durationpb.Duration `protobuf:"bytes,6,opt,name=wait,proto3" json:"wait,omitempty"`
+	Wait *durationpb.Duration `protobuf:"bytes,6,opt,name=wait,proto3" json:"wait,omitempty"`
+	// If true, a document may arrive as a delta from the version in `known_serials`. The client must
+	// have the content of that version, read with the same `form`.
+	AcceptChanges bool `protobuf:"varint,7,opt,name=accept_changes,json=acceptChanges,proto3" json:"accept_changes,omitempty"`
+	// The format in which a large response may be compressed.
+	Compression Compression `protobuf:"varint,8,opt,name=compression,proto3,enum=flotilla.v1.Compression" json:"compression,omitempty"`
+	// The forms of the documents that the client needs.
+	Form ConfigForm `protobuf:"varint,9,opt,name=form,proto3,enum=flotilla.v1.ConfigForm" json:"form,omitempty"`
+	// A random ID of up to 64 bytes that is the same in all requests of one watcher, so that the
+	// watcher is counted once.
+	WatcherId string `protobuf:"bytes,10,opt,name=watcher_id,json=watcherId,proto3" json:"watcher_id,omitempty"`
+	// The watcher's current reports, at most one per document. They count while the request waits. To
+	// change a report, cancel the wait and start another.
+	Reports       []*ConfigReport `protobuf:"bytes,11,rep,name=reports,proto3" json:"reports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FetchConfigsRequest) Reset() {
 	*x = FetchConfigsRequest{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[6]
+	mi := &file_flotilla_v1_config_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -691,7 +959,7 @@ func (x *FetchConfigsRequest) String() string {
 func (*FetchConfigsRequest) ProtoMessage() {}
 
 func (x *FetchConfigsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[6]
+	mi := &file_flotilla_v1_config_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -704,7 +972,7 @@ func (x *FetchConfigsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchConfigsRequest.ProtoReflect.Descriptor instead.
 func (*FetchConfigsRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{6}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *FetchConfigsRequest) GetNamespace() string {
@@ -749,19 +1017,56 @@ func (x *FetchConfigsRequest) GetWait() *durationpb.Duration {
 	return nil
 }
 
+func (x *FetchConfigsRequest) GetAcceptChanges() bool {
+	if x != nil {
+		return x.AcceptChanges
+	}
+	return false
+}
+
+func (x *FetchConfigsRequest) GetCompression() Compression {
+	if x != nil {
+		return x.Compression
+	}
+	return Compression_COMPRESSION_UNSPECIFIED
+}
+
+func (x *FetchConfigsRequest) GetForm() ConfigForm {
+	if x != nil {
+		return x.Form
+	}
+	return ConfigForm_CONFIG_FORM_UNSPECIFIED
+}
+
+func (x *FetchConfigsRequest) GetWatcherId() string {
+	if x != nil {
+		return x.WatcherId
+	}
+	return ""
+}
+
+func (x *FetchConfigsRequest) GetReports() []*ConfigReport {
+	if x != nil {
+		return x.Reports
+	}
+	return nil
+}
+
 // FetchConfigsResponse is the response from FetchConfigs.
 type FetchConfigsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The changed documents, in the order of `names`. A document with no served version has version
 	// 0.
-	Documents     []*ConfigDocument `protobuf:"bytes,1,rep,name=documents,proto3" json:"documents,omitempty"`
+	Documents []*ConfigDocument `protobuf:"bytes,1,rep,name=documents,proto3" json:"documents,omitempty"`
+	// If set, the actual response, in the requested Compression.
+	Compressed    []byte `protobuf:"bytes,2,opt,name=compressed,proto3" json:"compressed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FetchConfigsResponse) Reset() {
 	*x = FetchConfigsResponse{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[7]
+	mi := &file_flotilla_v1_config_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -773,7 +1078,7 @@ func (x *FetchConfigsResponse) String() string {
 func (*FetchConfigsResponse) ProtoMessage() {}
 
 func (x *FetchConfigsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[7]
+	mi := &file_flotilla_v1_config_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -786,12 +1091,19 @@ func (x *FetchConfigsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchConfigsResponse.ProtoReflect.Descriptor instead.
 func (*FetchConfigsResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{7}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *FetchConfigsResponse) GetDocuments() []*ConfigDocument {
 	if x != nil {
 		return x.Documents
+	}
+	return nil
+}
+
+func (x *FetchConfigsResponse) GetCompressed() []byte {
+	if x != nil {
+		return x.Compressed
 	}
 	return nil
 }
@@ -815,7 +1127,7 @@ type ObserveConfigsRequest struct {
 
 func (x *ObserveConfigsRequest) Reset() {
 	*x = ObserveConfigsRequest{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[8]
+	mi := &file_flotilla_v1_config_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -827,7 +1139,7 @@ func (x *ObserveConfigsRequest) String() string {
 func (*ObserveConfigsRequest) ProtoMessage() {}
 
 func (x *ObserveConfigsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[8]
+	mi := &file_flotilla_v1_config_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -840,7 +1152,7 @@ func (x *ObserveConfigsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObserveConfigsRequest.ProtoReflect.Descriptor instead.
 func (*ObserveConfigsRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{8}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ObserveConfigsRequest) GetNamespace() string {
@@ -889,7 +1201,7 @@ type ObserveConfigsResponse struct {
 
 func (x *ObserveConfigsResponse) Reset() {
 	*x = ObserveConfigsResponse{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[9]
+	mi := &file_flotilla_v1_config_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -901,7 +1213,7 @@ func (x *ObserveConfigsResponse) String() string {
 func (*ObserveConfigsResponse) ProtoMessage() {}
 
 func (x *ObserveConfigsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[9]
+	mi := &file_flotilla_v1_config_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -914,7 +1226,7 @@ func (x *ObserveConfigsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObserveConfigsResponse.ProtoReflect.Descriptor instead.
 func (*ObserveConfigsResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{9}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ObserveConfigsResponse) GetDocuments() []*ConfigDocument {
@@ -941,7 +1253,7 @@ type ConfigInfo struct {
 
 func (x *ConfigInfo) Reset() {
 	*x = ConfigInfo{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[10]
+	mi := &file_flotilla_v1_config_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -953,7 +1265,7 @@ func (x *ConfigInfo) String() string {
 func (*ConfigInfo) ProtoMessage() {}
 
 func (x *ConfigInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[10]
+	mi := &file_flotilla_v1_config_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -966,7 +1278,7 @@ func (x *ConfigInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigInfo.ProtoReflect.Descriptor instead.
 func (*ConfigInfo) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{10}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ConfigInfo) GetName() string {
@@ -1014,7 +1326,7 @@ type ListConfigsRequest struct {
 
 func (x *ListConfigsRequest) Reset() {
 	*x = ListConfigsRequest{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[11]
+	mi := &file_flotilla_v1_config_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1026,7 +1338,7 @@ func (x *ListConfigsRequest) String() string {
 func (*ListConfigsRequest) ProtoMessage() {}
 
 func (x *ListConfigsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[11]
+	mi := &file_flotilla_v1_config_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1039,7 +1351,7 @@ func (x *ListConfigsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConfigsRequest.ProtoReflect.Descriptor instead.
 func (*ListConfigsRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{11}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListConfigsRequest) GetNamespace() string {
@@ -1083,7 +1395,7 @@ type ListConfigsResponse struct {
 
 func (x *ListConfigsResponse) Reset() {
 	*x = ListConfigsResponse{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[12]
+	mi := &file_flotilla_v1_config_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1095,7 +1407,7 @@ func (x *ListConfigsResponse) String() string {
 func (*ListConfigsResponse) ProtoMessage() {}
 
 func (x *ListConfigsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[12]
+	mi := &file_flotilla_v1_config_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1108,7 +1420,7 @@ func (x *ListConfigsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConfigsResponse.ProtoReflect.Descriptor instead.
 func (*ListConfigsResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{12}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListConfigsResponse) GetConfigs() []*ConfigInfo {
@@ -1142,7 +1454,7 @@ type ListConfigVersionsRequest struct {
 
 func (x *ListConfigVersionsRequest) Reset() {
 	*x = ListConfigVersionsRequest{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[13]
+	mi := &file_flotilla_v1_config_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1154,7 +1466,7 @@ func (x *ListConfigVersionsRequest) String() string {
 func (*ListConfigVersionsRequest) ProtoMessage() {}
 
 func (x *ListConfigVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[13]
+	mi := &file_flotilla_v1_config_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1167,7 +1479,7 @@ func (x *ListConfigVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConfigVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ListConfigVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{13}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListConfigVersionsRequest) GetNamespace() string {
@@ -1211,7 +1523,7 @@ type ListConfigVersionsResponse struct {
 
 func (x *ListConfigVersionsResponse) Reset() {
 	*x = ListConfigVersionsResponse{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[14]
+	mi := &file_flotilla_v1_config_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1223,7 +1535,7 @@ func (x *ListConfigVersionsResponse) String() string {
 func (*ListConfigVersionsResponse) ProtoMessage() {}
 
 func (x *ListConfigVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[14]
+	mi := &file_flotilla_v1_config_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1236,7 +1548,7 @@ func (x *ListConfigVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConfigVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ListConfigVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{14}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListConfigVersionsResponse) GetVersions() []*ConfigDocument {
@@ -1270,7 +1582,7 @@ type DiffConfigRequest struct {
 
 func (x *DiffConfigRequest) Reset() {
 	*x = DiffConfigRequest{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[15]
+	mi := &file_flotilla_v1_config_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1282,7 +1594,7 @@ func (x *DiffConfigRequest) String() string {
 func (*DiffConfigRequest) ProtoMessage() {}
 
 func (x *DiffConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[15]
+	mi := &file_flotilla_v1_config_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1295,7 +1607,7 @@ func (x *DiffConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffConfigRequest.ProtoReflect.Descriptor instead.
 func (*DiffConfigRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{15}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DiffConfigRequest) GetNamespace() string {
@@ -1341,7 +1653,7 @@ type DiffConfigResponse struct {
 
 func (x *DiffConfigResponse) Reset() {
 	*x = DiffConfigResponse{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[16]
+	mi := &file_flotilla_v1_config_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1353,7 +1665,7 @@ func (x *DiffConfigResponse) String() string {
 func (*DiffConfigResponse) ProtoMessage() {}
 
 func (x *DiffConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[16]
+	mi := &file_flotilla_v1_config_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1366,7 +1678,7 @@ func (x *DiffConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffConfigResponse.ProtoReflect.Descriptor instead.
 func (*DiffConfigResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{16}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DiffConfigResponse) GetFrom() uint64 {
@@ -1422,7 +1734,7 @@ type RollbackConfigRequest struct {
 
 func (x *RollbackConfigRequest) Reset() {
 	*x = RollbackConfigRequest{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[17]
+	mi := &file_flotilla_v1_config_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1434,7 +1746,7 @@ func (x *RollbackConfigRequest) String() string {
 func (*RollbackConfigRequest) ProtoMessage() {}
 
 func (x *RollbackConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[17]
+	mi := &file_flotilla_v1_config_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1447,7 +1759,7 @@ func (x *RollbackConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollbackConfigRequest.ProtoReflect.Descriptor instead.
 func (*RollbackConfigRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{17}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RollbackConfigRequest) GetNamespace() string {
@@ -1538,7 +1850,7 @@ type RollbackConfigResponse struct {
 
 func (x *RollbackConfigResponse) Reset() {
 	*x = RollbackConfigResponse{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[18]
+	mi := &file_flotilla_v1_config_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1550,7 +1862,7 @@ func (x *RollbackConfigResponse) String() string {
 func (*RollbackConfigResponse) ProtoMessage() {}
 
 func (x *RollbackConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[18]
+	mi := &file_flotilla_v1_config_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1563,7 +1875,7 @@ func (x *RollbackConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollbackConfigResponse.ProtoReflect.Descriptor instead.
 func (*RollbackConfigResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{18}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RollbackConfigResponse) GetVersion() uint64 {
@@ -1593,7 +1905,7 @@ type SetRolloutRequest struct {
 
 func (x *SetRolloutRequest) Reset() {
 	*x = SetRolloutRequest{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[19]
+	mi := &file_flotilla_v1_config_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1605,7 +1917,7 @@ func (x *SetRolloutRequest) String() string {
 func (*SetRolloutRequest) ProtoMessage() {}
 
 func (x *SetRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[19]
+	mi := &file_flotilla_v1_config_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1618,7 +1930,7 @@ func (x *SetRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRolloutRequest.ProtoReflect.Descriptor instead.
 func (*SetRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{19}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SetRolloutRequest) GetNamespace() string {
@@ -1665,7 +1977,7 @@ type SetRolloutResponse struct {
 
 func (x *SetRolloutResponse) Reset() {
 	*x = SetRolloutResponse{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[20]
+	mi := &file_flotilla_v1_config_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1677,7 +1989,7 @@ func (x *SetRolloutResponse) String() string {
 func (*SetRolloutResponse) ProtoMessage() {}
 
 func (x *SetRolloutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[20]
+	mi := &file_flotilla_v1_config_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1690,7 +2002,7 @@ func (x *SetRolloutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRolloutResponse.ProtoReflect.Descriptor instead.
 func (*SetRolloutResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{20}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{23}
 }
 
 // EndRolloutRequest is the request for EndRollout.
@@ -1715,7 +2027,7 @@ type EndRolloutRequest struct {
 
 func (x *EndRolloutRequest) Reset() {
 	*x = EndRolloutRequest{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[21]
+	mi := &file_flotilla_v1_config_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1727,7 +2039,7 @@ func (x *EndRolloutRequest) String() string {
 func (*EndRolloutRequest) ProtoMessage() {}
 
 func (x *EndRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[21]
+	mi := &file_flotilla_v1_config_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1740,7 +2052,7 @@ func (x *EndRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRolloutRequest.ProtoReflect.Descriptor instead.
 func (*EndRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{21}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *EndRolloutRequest) GetNamespace() string {
@@ -1794,7 +2106,7 @@ type EndRolloutResponse struct {
 
 func (x *EndRolloutResponse) Reset() {
 	*x = EndRolloutResponse{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[22]
+	mi := &file_flotilla_v1_config_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1806,7 +2118,7 @@ func (x *EndRolloutResponse) String() string {
 func (*EndRolloutResponse) ProtoMessage() {}
 
 func (x *EndRolloutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[22]
+	mi := &file_flotilla_v1_config_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1819,7 +2131,7 @@ func (x *EndRolloutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRolloutResponse.ProtoReflect.Descriptor instead.
 func (*EndRolloutResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{22}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{25}
 }
 
 // DeleteConfigRequest removes a document.
@@ -1839,7 +2151,7 @@ type DeleteConfigRequest struct {
 
 func (x *DeleteConfigRequest) Reset() {
 	*x = DeleteConfigRequest{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[23]
+	mi := &file_flotilla_v1_config_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1851,7 +2163,7 @@ func (x *DeleteConfigRequest) String() string {
 func (*DeleteConfigRequest) ProtoMessage() {}
 
 func (x *DeleteConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[23]
+	mi := &file_flotilla_v1_config_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1864,7 +2176,7 @@ func (x *DeleteConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteConfigRequest.ProtoReflect.Descriptor instead.
 func (*DeleteConfigRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{23}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *DeleteConfigRequest) GetNamespace() string {
@@ -1906,7 +2218,7 @@ type DeleteConfigResponse struct {
 
 func (x *DeleteConfigResponse) Reset() {
 	*x = DeleteConfigResponse{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[24]
+	mi := &file_flotilla_v1_config_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1918,7 +2230,7 @@ func (x *DeleteConfigResponse) String() string {
 func (*DeleteConfigResponse) ProtoMessage() {}
 
 func (x *DeleteConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[24]
+	mi := &file_flotilla_v1_config_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1931,7 +2243,7 @@ func (x *DeleteConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteConfigResponse.ProtoReflect.Descriptor instead.
 func (*DeleteConfigResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{24}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DeleteConfigResponse) GetDeleted() bool {
@@ -1945,7 +2257,7 @@ var File_flotilla_v1_config_proto protoreflect.FileDescriptor
 
 const file_flotilla_v1_config_proto_rawDesc = "" +
 	"\n" +
-	"\x18flotilla/v1/config.proto\x12\vflotilla.v1\x1a\x17flotilla/v1/fence.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xcd\x02\n" +
+	"\x18flotilla/v1/config.proto\x12\vflotilla.v1\x1a\x1dflotilla/v1/compression.proto\x1a\x17flotilla/v1/fence.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xfd\x02\n" +
 	"\x0eConfigDocument\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x12\n" +
@@ -1959,7 +2271,21 @@ const file_flotilla_v1_config_proto_rawDesc = "" +
 	"\vrollback_to\x18\n" +
 	" \x01(\x04R\n" +
 	"rollbackTo\x12\x18\n" +
-	"\aaborted\x18\v \x01(\bR\aaborted\"\xc3\x01\n" +
+	"\aaborted\x18\v \x01(\bR\aaborted\x12.\n" +
+	"\x05delta\x18\f \x01(\v2\x18.flotilla.v1.ConfigDeltaR\x05delta\"g\n" +
+	"\vConfigDelta\x12+\n" +
+	"\x04body\x18\x01 \x03(\v2\x17.flotilla.v1.ConfigEditR\x04body\x12+\n" +
+	"\x04json\x18\x02 \x03(\v2\x17.flotilla.v1.ConfigEditR\x04json\"T\n" +
+	"\n" +
+	"ConfigEdit\x12\x16\n" +
+	"\x06offset\x18\x01 \x01(\rR\x06offset\x12\x16\n" +
+	"\x06length\x18\x02 \x01(\rR\x06length\x12\x16\n" +
+	"\x06insert\x18\x03 \x01(\fR\x06insert\"}\n" +
+	"\fConfigReport\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12)\n" +
+	"\x10rejected_version\x18\x03 \x01(\x04R\x0frejectedVersion\x12\x14\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"\xc3\x01\n" +
 	"\aRollout\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x1d\n" +
 	"\apercent\x18\x02 \x01(\x01H\x00R\apercent\x88\x01\x01\x128\n" +
@@ -2006,19 +2332,29 @@ const file_flotilla_v1_config_proto_rawDesc = "" +
 	"\arollout\x18\x05 \x01(\v2\x14.flotilla.v1.RolloutR\arollout\x12\x16\n" +
 	"\x06schema\x18\x06 \x01(\tR\x06schema\x12#\n" +
 	"\rschema_serial\x18\a \x01(\x04R\fschemaSerial\x12%\n" +
-	"\x0eformer_version\x18\b \x01(\x04R\rformerVersion\"\xb8\x02\n" +
+	"\x0eformer_version\x18\b \x01(\x04R\rformerVersion\"\x9c\x04\n" +
 	"\x13FetchConfigsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\x12\x18\n" +
 	"\asubject\x18\x03 \x01(\tR\asubject\x12D\n" +
 	"\x06labels\x18\x04 \x03(\v2,.flotilla.v1.FetchConfigsRequest.LabelsEntryR\x06labels\x12#\n" +
 	"\rknown_serials\x18\x05 \x03(\x04R\fknownSerials\x12-\n" +
-	"\x04wait\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x1a9\n" +
+	"\x04wait\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12%\n" +
+	"\x0eaccept_changes\x18\a \x01(\bR\racceptChanges\x12:\n" +
+	"\vcompression\x18\b \x01(\x0e2\x18.flotilla.v1.CompressionR\vcompression\x12+\n" +
+	"\x04form\x18\t \x01(\x0e2\x17.flotilla.v1.ConfigFormR\x04form\x12\x1d\n" +
+	"\n" +
+	"watcher_id\x18\n" +
+	" \x01(\tR\twatcherId\x123\n" +
+	"\areports\x18\v \x03(\v2\x19.flotilla.v1.ConfigReportR\areports\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Q\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"q\n" +
 	"\x14FetchConfigsResponse\x129\n" +
-	"\tdocuments\x18\x01 \x03(\v2\x1b.flotilla.v1.ConfigDocumentR\tdocuments\"\x8d\x02\n" +
+	"\tdocuments\x18\x01 \x03(\v2\x1b.flotilla.v1.ConfigDocumentR\tdocuments\x12\x1e\n" +
+	"\n" +
+	"compressed\x18\x02 \x01(\fR\n" +
+	"compressed\"\x8d\x02\n" +
 	"\x15ObserveConfigsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\x12\x18\n" +
@@ -2102,7 +2438,12 @@ const file_flotilla_v1_config_proto_rawDesc = "" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12(\n" +
 	"\x05fence\x18\x04 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"0\n" +
 	"\x14DeleteConfigResponse\x12\x18\n" +
-	"\adeleted\x18\x01 \x01(\bR\adeleted2\xd4\a\n" +
+	"\adeleted\x18\x01 \x01(\bR\adeleted*U\n" +
+	"\n" +
+	"ConfigForm\x12\x1b\n" +
+	"\x17CONFIG_FORM_UNSPECIFIED\x10\x00\x12\x14\n" +
+	"\x10CONFIG_FORM_BODY\x10\x01\x12\x14\n" +
+	"\x10CONFIG_FORM_JSON\x10\x022\xd4\a\n" +
 	"\rConfigService\x12V\n" +
 	"\rPublishConfig\x12!.flotilla.v1.PublishConfigRequest\x1a\".flotilla.v1.PublishConfigResponse\x12O\n" +
 	"\tGetConfig\x12\x1d.flotilla.v1.GetConfigRequest\x1a\x1e.flotilla.v1.GetConfigResponse\"\x03\x90\x02\x01\x12X\n" +
@@ -2132,87 +2473,99 @@ func file_flotilla_v1_config_proto_rawDescGZIP() []byte {
 	return file_flotilla_v1_config_proto_rawDescData
 }
 
-var file_flotilla_v1_config_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_flotilla_v1_config_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_flotilla_v1_config_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_flotilla_v1_config_proto_goTypes = []any{
-	(*ConfigDocument)(nil),             // 0: flotilla.v1.ConfigDocument
-	(*Rollout)(nil),                    // 1: flotilla.v1.Rollout
-	(*PublishConfigRequest)(nil),       // 2: flotilla.v1.PublishConfigRequest
-	(*PublishConfigResponse)(nil),      // 3: flotilla.v1.PublishConfigResponse
-	(*GetConfigRequest)(nil),           // 4: flotilla.v1.GetConfigRequest
-	(*GetConfigResponse)(nil),          // 5: flotilla.v1.GetConfigResponse
-	(*FetchConfigsRequest)(nil),        // 6: flotilla.v1.FetchConfigsRequest
-	(*FetchConfigsResponse)(nil),       // 7: flotilla.v1.FetchConfigsResponse
-	(*ObserveConfigsRequest)(nil),      // 8: flotilla.v1.ObserveConfigsRequest
-	(*ObserveConfigsResponse)(nil),     // 9: flotilla.v1.ObserveConfigsResponse
-	(*ConfigInfo)(nil),                 // 10: flotilla.v1.ConfigInfo
-	(*ListConfigsRequest)(nil),         // 11: flotilla.v1.ListConfigsRequest
-	(*ListConfigsResponse)(nil),        // 12: flotilla.v1.ListConfigsResponse
-	(*ListConfigVersionsRequest)(nil),  // 13: flotilla.v1.ListConfigVersionsRequest
-	(*ListConfigVersionsResponse)(nil), // 14: flotilla.v1.ListConfigVersionsResponse
-	(*DiffConfigRequest)(nil),          // 15: flotilla.v1.DiffConfigRequest
-	(*DiffConfigResponse)(nil),         // 16: flotilla.v1.DiffConfigResponse
-	(*RollbackConfigRequest)(nil),      // 17: flotilla.v1.RollbackConfigRequest
-	(*RollbackConfigResponse)(nil),     // 18: flotilla.v1.RollbackConfigResponse
-	(*SetRolloutRequest)(nil),          // 19: flotilla.v1.SetRolloutRequest
-	(*SetRolloutResponse)(nil),         // 20: flotilla.v1.SetRolloutResponse
-	(*EndRolloutRequest)(nil),          // 21: flotilla.v1.EndRolloutRequest
-	(*EndRolloutResponse)(nil),         // 22: flotilla.v1.EndRolloutResponse
-	(*DeleteConfigRequest)(nil),        // 23: flotilla.v1.DeleteConfigRequest
-	(*DeleteConfigResponse)(nil),       // 24: flotilla.v1.DeleteConfigResponse
-	nil,                                // 25: flotilla.v1.Rollout.LabelsEntry
-	nil,                                // 26: flotilla.v1.FetchConfigsRequest.LabelsEntry
-	nil,                                // 27: flotilla.v1.ObserveConfigsRequest.LabelsEntry
-	(*timestamppb.Timestamp)(nil),      // 28: google.protobuf.Timestamp
-	(*Fence)(nil),                      // 29: flotilla.v1.Fence
-	(*durationpb.Duration)(nil),        // 30: google.protobuf.Duration
+	(ConfigForm)(0),                    // 0: flotilla.v1.ConfigForm
+	(*ConfigDocument)(nil),             // 1: flotilla.v1.ConfigDocument
+	(*ConfigDelta)(nil),                // 2: flotilla.v1.ConfigDelta
+	(*ConfigEdit)(nil),                 // 3: flotilla.v1.ConfigEdit
+	(*ConfigReport)(nil),               // 4: flotilla.v1.ConfigReport
+	(*Rollout)(nil),                    // 5: flotilla.v1.Rollout
+	(*PublishConfigRequest)(nil),       // 6: flotilla.v1.PublishConfigRequest
+	(*PublishConfigResponse)(nil),      // 7: flotilla.v1.PublishConfigResponse
+	(*GetConfigRequest)(nil),           // 8: flotilla.v1.GetConfigRequest
+	(*GetConfigResponse)(nil),          // 9: flotilla.v1.GetConfigResponse
+	(*FetchConfigsRequest)(nil),        // 10: flotilla.v1.FetchConfigsRequest
+	(*FetchConfigsResponse)(nil),       // 11: flotilla.v1.FetchConfigsResponse
+	(*ObserveConfigsRequest)(nil),      // 12: flotilla.v1.ObserveConfigsRequest
+	(*ObserveConfigsResponse)(nil),     // 13: flotilla.v1.ObserveConfigsResponse
+	(*ConfigInfo)(nil),                 // 14: flotilla.v1.ConfigInfo
+	(*ListConfigsRequest)(nil),         // 15: flotilla.v1.ListConfigsRequest
+	(*ListConfigsResponse)(nil),        // 16: flotilla.v1.ListConfigsResponse
+	(*ListConfigVersionsRequest)(nil),  // 17: flotilla.v1.ListConfigVersionsRequest
+	(*ListConfigVersionsResponse)(nil), // 18: flotilla.v1.ListConfigVersionsResponse
+	(*DiffConfigRequest)(nil),          // 19: flotilla.v1.DiffConfigRequest
+	(*DiffConfigResponse)(nil),         // 20: flotilla.v1.DiffConfigResponse
+	(*RollbackConfigRequest)(nil),      // 21: flotilla.v1.RollbackConfigRequest
+	(*RollbackConfigResponse)(nil),     // 22: flotilla.v1.RollbackConfigResponse
+	(*SetRolloutRequest)(nil),          // 23: flotilla.v1.SetRolloutRequest
+	(*SetRolloutResponse)(nil),         // 24: flotilla.v1.SetRolloutResponse
+	(*EndRolloutRequest)(nil),          // 25: flotilla.v1.EndRolloutRequest
+	(*EndRolloutResponse)(nil),         // 26: flotilla.v1.EndRolloutResponse
+	(*DeleteConfigRequest)(nil),        // 27: flotilla.v1.DeleteConfigRequest
+	(*DeleteConfigResponse)(nil),       // 28: flotilla.v1.DeleteConfigResponse
+	nil,                                // 29: flotilla.v1.Rollout.LabelsEntry
+	nil,                                // 30: flotilla.v1.FetchConfigsRequest.LabelsEntry
+	nil,                                // 31: flotilla.v1.ObserveConfigsRequest.LabelsEntry
+	(*timestamppb.Timestamp)(nil),      // 32: google.protobuf.Timestamp
+	(*Fence)(nil),                      // 33: flotilla.v1.Fence
+	(*durationpb.Duration)(nil),        // 34: google.protobuf.Duration
+	(Compression)(0),                   // 35: flotilla.v1.Compression
 }
 var file_flotilla_v1_config_proto_depIdxs = []int32{
-	28, // 0: flotilla.v1.ConfigDocument.publish_time:type_name -> google.protobuf.Timestamp
-	25, // 1: flotilla.v1.Rollout.labels:type_name -> flotilla.v1.Rollout.LabelsEntry
-	1,  // 2: flotilla.v1.PublishConfigRequest.rollout:type_name -> flotilla.v1.Rollout
-	29, // 3: flotilla.v1.PublishConfigRequest.fence:type_name -> flotilla.v1.Fence
-	0,  // 4: flotilla.v1.GetConfigResponse.document:type_name -> flotilla.v1.ConfigDocument
-	1,  // 5: flotilla.v1.GetConfigResponse.rollout:type_name -> flotilla.v1.Rollout
-	26, // 6: flotilla.v1.FetchConfigsRequest.labels:type_name -> flotilla.v1.FetchConfigsRequest.LabelsEntry
-	30, // 7: flotilla.v1.FetchConfigsRequest.wait:type_name -> google.protobuf.Duration
-	0,  // 8: flotilla.v1.FetchConfigsResponse.documents:type_name -> flotilla.v1.ConfigDocument
-	27, // 9: flotilla.v1.ObserveConfigsRequest.labels:type_name -> flotilla.v1.ObserveConfigsRequest.LabelsEntry
-	0,  // 10: flotilla.v1.ObserveConfigsResponse.documents:type_name -> flotilla.v1.ConfigDocument
-	1,  // 11: flotilla.v1.ConfigInfo.rollout:type_name -> flotilla.v1.Rollout
-	10, // 12: flotilla.v1.ListConfigsResponse.configs:type_name -> flotilla.v1.ConfigInfo
-	0,  // 13: flotilla.v1.ListConfigVersionsResponse.versions:type_name -> flotilla.v1.ConfigDocument
-	29, // 14: flotilla.v1.RollbackConfigRequest.fence:type_name -> flotilla.v1.Fence
-	1,  // 15: flotilla.v1.SetRolloutRequest.rollout:type_name -> flotilla.v1.Rollout
-	29, // 16: flotilla.v1.SetRolloutRequest.fence:type_name -> flotilla.v1.Fence
-	29, // 17: flotilla.v1.EndRolloutRequest.fence:type_name -> flotilla.v1.Fence
-	29, // 18: flotilla.v1.DeleteConfigRequest.fence:type_name -> flotilla.v1.Fence
-	2,  // 19: flotilla.v1.ConfigService.PublishConfig:input_type -> flotilla.v1.PublishConfigRequest
-	4,  // 20: flotilla.v1.ConfigService.GetConfig:input_type -> flotilla.v1.GetConfigRequest
-	6,  // 21: flotilla.v1.ConfigService.FetchConfigs:input_type -> flotilla.v1.FetchConfigsRequest
-	8,  // 22: flotilla.v1.ConfigService.ObserveConfigs:input_type -> flotilla.v1.ObserveConfigsRequest
-	11, // 23: flotilla.v1.ConfigService.ListConfigs:input_type -> flotilla.v1.ListConfigsRequest
-	13, // 24: flotilla.v1.ConfigService.ListConfigVersions:input_type -> flotilla.v1.ListConfigVersionsRequest
-	15, // 25: flotilla.v1.ConfigService.DiffConfig:input_type -> flotilla.v1.DiffConfigRequest
-	17, // 26: flotilla.v1.ConfigService.RollbackConfig:input_type -> flotilla.v1.RollbackConfigRequest
-	19, // 27: flotilla.v1.ConfigService.SetRollout:input_type -> flotilla.v1.SetRolloutRequest
-	21, // 28: flotilla.v1.ConfigService.EndRollout:input_type -> flotilla.v1.EndRolloutRequest
-	23, // 29: flotilla.v1.ConfigService.DeleteConfig:input_type -> flotilla.v1.DeleteConfigRequest
-	3,  // 30: flotilla.v1.ConfigService.PublishConfig:output_type -> flotilla.v1.PublishConfigResponse
-	5,  // 31: flotilla.v1.ConfigService.GetConfig:output_type -> flotilla.v1.GetConfigResponse
-	7,  // 32: flotilla.v1.ConfigService.FetchConfigs:output_type -> flotilla.v1.FetchConfigsResponse
-	9,  // 33: flotilla.v1.ConfigService.ObserveConfigs:output_type -> flotilla.v1.ObserveConfigsResponse
-	12, // 34: flotilla.v1.ConfigService.ListConfigs:output_type -> flotilla.v1.ListConfigsResponse
-	14, // 35: flotilla.v1.ConfigService.ListConfigVersions:output_type -> flotilla.v1.ListConfigVersionsResponse
-	16, // 36: flotilla.v1.ConfigService.DiffConfig:output_type -> flotilla.v1.DiffConfigResponse
-	18, // 37: flotilla.v1.ConfigService.RollbackConfig:output_type -> flotilla.v1.RollbackConfigResponse
-	20, // 38: flotilla.v1.ConfigService.SetRollout:output_type -> flotilla.v1.SetRolloutResponse
-	22, // 39: flotilla.v1.ConfigService.EndRollout:output_type -> flotilla.v1.EndRolloutResponse
-	24, // 40: flotilla.v1.ConfigService.DeleteConfig:output_type -> flotilla.v1.DeleteConfigResponse
-	30, // [30:41] is the sub-list for method output_type
-	19, // [19:30] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	32, // 0: flotilla.v1.ConfigDocument.publish_time:type_name -> google.protobuf.Timestamp
+	2,  // 1: flotilla.v1.ConfigDocument.delta:type_name -> flotilla.v1.ConfigDelta
+	3,  // 2: flotilla.v1.ConfigDelta.body:type_name -> flotilla.v1.ConfigEdit
+	3,  // 3: flotilla.v1.ConfigDelta.json:type_name -> flotilla.v1.ConfigEdit
+	29, // 4: flotilla.v1.Rollout.labels:type_name -> flotilla.v1.Rollout.LabelsEntry
+	5,  // 5: flotilla.v1.PublishConfigRequest.rollout:type_name -> flotilla.v1.Rollout
+	33, // 6: flotilla.v1.PublishConfigRequest.fence:type_name -> flotilla.v1.Fence
+	1,  // 7: flotilla.v1.GetConfigResponse.document:type_name -> flotilla.v1.ConfigDocument
+	5,  // 8: flotilla.v1.GetConfigResponse.rollout:type_name -> flotilla.v1.Rollout
+	30, // 9: flotilla.v1.FetchConfigsRequest.labels:type_name -> flotilla.v1.FetchConfigsRequest.LabelsEntry
+	34, // 10: flotilla.v1.FetchConfigsRequest.wait:type_name -> google.protobuf.Duration
+	35, // 11: flotilla.v1.FetchConfigsRequest.compression:type_name -> flotilla.v1.Compression
+	0,  // 12: flotilla.v1.FetchConfigsRequest.form:type_name -> flotilla.v1.ConfigForm
+	4,  // 13: flotilla.v1.FetchConfigsRequest.reports:type_name -> flotilla.v1.ConfigReport
+	1,  // 14: flotilla.v1.FetchConfigsResponse.documents:type_name -> flotilla.v1.ConfigDocument
+	31, // 15: flotilla.v1.ObserveConfigsRequest.labels:type_name -> flotilla.v1.ObserveConfigsRequest.LabelsEntry
+	1,  // 16: flotilla.v1.ObserveConfigsResponse.documents:type_name -> flotilla.v1.ConfigDocument
+	5,  // 17: flotilla.v1.ConfigInfo.rollout:type_name -> flotilla.v1.Rollout
+	14, // 18: flotilla.v1.ListConfigsResponse.configs:type_name -> flotilla.v1.ConfigInfo
+	1,  // 19: flotilla.v1.ListConfigVersionsResponse.versions:type_name -> flotilla.v1.ConfigDocument
+	33, // 20: flotilla.v1.RollbackConfigRequest.fence:type_name -> flotilla.v1.Fence
+	5,  // 21: flotilla.v1.SetRolloutRequest.rollout:type_name -> flotilla.v1.Rollout
+	33, // 22: flotilla.v1.SetRolloutRequest.fence:type_name -> flotilla.v1.Fence
+	33, // 23: flotilla.v1.EndRolloutRequest.fence:type_name -> flotilla.v1.Fence
+	33, // 24: flotilla.v1.DeleteConfigRequest.fence:type_name -> flotilla.v1.Fence
+	6,  // 25: flotilla.v1.ConfigService.PublishConfig:input_type -> flotilla.v1.PublishConfigRequest
+	8,  // 26: flotilla.v1.ConfigService.GetConfig:input_type -> flotilla.v1.GetConfigRequest
+	10, // 27: flotilla.v1.ConfigService.FetchConfigs:input_type -> flotilla.v1.FetchConfigsRequest
+	12, // 28: flotilla.v1.ConfigService.ObserveConfigs:input_type -> flotilla.v1.ObserveConfigsRequest
+	15, // 29: flotilla.v1.ConfigService.ListConfigs:input_type -> flotilla.v1.ListConfigsRequest
+	17, // 30: flotilla.v1.ConfigService.ListConfigVersions:input_type -> flotilla.v1.ListConfigVersionsRequest
+	19, // 31: flotilla.v1.ConfigService.DiffConfig:input_type -> flotilla.v1.DiffConfigRequest
+	21, // 32: flotilla.v1.ConfigService.RollbackConfig:input_type -> flotilla.v1.RollbackConfigRequest
+	23, // 33: flotilla.v1.ConfigService.SetRollout:input_type -> flotilla.v1.SetRolloutRequest
+	25, // 34: flotilla.v1.ConfigService.EndRollout:input_type -> flotilla.v1.EndRolloutRequest
+	27, // 35: flotilla.v1.ConfigService.DeleteConfig:input_type -> flotilla.v1.DeleteConfigRequest
+	7,  // 36: flotilla.v1.ConfigService.PublishConfig:output_type -> flotilla.v1.PublishConfigResponse
+	9,  // 37: flotilla.v1.ConfigService.GetConfig:output_type -> flotilla.v1.GetConfigResponse
+	11, // 38: flotilla.v1.ConfigService.FetchConfigs:output_type -> flotilla.v1.FetchConfigsResponse
+	13, // 39: flotilla.v1.ConfigService.ObserveConfigs:output_type -> flotilla.v1.ObserveConfigsResponse
+	16, // 40: flotilla.v1.ConfigService.ListConfigs:output_type -> flotilla.v1.ListConfigsResponse
+	18, // 41: flotilla.v1.ConfigService.ListConfigVersions:output_type -> flotilla.v1.ListConfigVersionsResponse
+	20, // 42: flotilla.v1.ConfigService.DiffConfig:output_type -> flotilla.v1.DiffConfigResponse
+	22, // 43: flotilla.v1.ConfigService.RollbackConfig:output_type -> flotilla.v1.RollbackConfigResponse
+	24, // 44: flotilla.v1.ConfigService.SetRollout:output_type -> flotilla.v1.SetRolloutResponse
+	26, // 45: flotilla.v1.ConfigService.EndRollout:output_type -> flotilla.v1.EndRolloutResponse
+	28, // 46: flotilla.v1.ConfigService.DeleteConfig:output_type -> flotilla.v1.DeleteConfigResponse
+	36, // [36:47] is the sub-list for method output_type
+	25, // [25:36] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_v1_config_proto_init() }
@@ -2220,22 +2573,24 @@ func file_flotilla_v1_config_proto_init() {
 	if File_flotilla_v1_config_proto != nil {
 		return
 	}
+	file_flotilla_v1_compression_proto_init()
 	file_flotilla_v1_fence_proto_init()
-	file_flotilla_v1_config_proto_msgTypes[1].OneofWrappers = []any{}
-	file_flotilla_v1_config_proto_msgTypes[2].OneofWrappers = []any{}
-	file_flotilla_v1_config_proto_msgTypes[17].OneofWrappers = []any{}
+	file_flotilla_v1_config_proto_msgTypes[4].OneofWrappers = []any{}
+	file_flotilla_v1_config_proto_msgTypes[5].OneofWrappers = []any{}
+	file_flotilla_v1_config_proto_msgTypes[20].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_v1_config_proto_rawDesc), len(file_flotilla_v1_config_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   28,
+			NumEnums:      1,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_flotilla_v1_config_proto_goTypes,
 		DependencyIndexes: file_flotilla_v1_config_proto_depIdxs,
+		EnumInfos:         file_flotilla_v1_config_proto_enumTypes,
 		MessageInfos:      file_flotilla_v1_config_proto_msgTypes,
 	}.Build()
 	File_flotilla_v1_config_proto = out.File

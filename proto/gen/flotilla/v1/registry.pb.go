@@ -830,11 +830,18 @@ type ResolveServiceRequest struct {
 	Zone string `protobuf:"bytes,4,opt,name=zone,proto3" json:"zone,omitempty"`
 	// If set, returns only instances with all of these key-value pairs.
 	Metadata map[string]string `protobuf:"bytes,5,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The version that the caller already has. The call waits for a different version.
+	// The version that the caller already has. The call waits for a different version. It may keep
+	// waiting if only health notes have changed, or only instances that the filters exclude.
 	KnownVersion *uint64 `protobuf:"varint,6,opt,name=known_version,json=knownVersion,proto3,oneof" json:"known_version,omitempty"`
 	// How long to wait for a different version, up to an hour. By default, the call does not wait. If
 	// the version is unchanged, the response omits the instances.
-	Wait          *durationpb.Duration `protobuf:"bytes,7,opt,name=wait,proto3" json:"wait,omitempty"`
+	Wait *durationpb.Duration `protobuf:"bytes,7,opt,name=wait,proto3" json:"wait,omitempty"`
+	// If true, the response may contain only the changes since `known_version`. The caller must have
+	// the instances of that version, read with the same filters. See
+	// ResolveServiceResponse.base_version.
+	AcceptChanges bool `protobuf:"varint,8,opt,name=accept_changes,json=acceptChanges,proto3" json:"accept_changes,omitempty"`
+	// The format in which a large response may be compressed.
+	Compression   Compression `protobuf:"varint,9,opt,name=compression,proto3,enum=flotilla.v1.Compression" json:"compression,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -918,6 +925,20 @@ func (x *ResolveServiceRequest) GetWait() *durationpb.Duration {
 	return nil
 }
 
+func (x *ResolveServiceRequest) GetAcceptChanges() bool {
+	if x != nil {
+		return x.AcceptChanges
+	}
+	return false
+}
+
+func (x *ResolveServiceRequest) GetCompression() Compression {
+	if x != nil {
+		return x.Compression
+	}
+	return Compression_COMPRESSION_UNSPECIFIED
+}
+
 // ResolveServiceResponse is the response from ResolveService.
 type ResolveServiceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -925,7 +946,15 @@ type ResolveServiceResponse struct {
 	// the service does not exist.
 	Version uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
 	// The instances, sorted by ID.
-	Instances     []*Instance `protobuf:"bytes,2,rep,name=instances,proto3" json:"instances,omitempty"`
+	Instances []*Instance `protobuf:"bytes,2,rep,name=instances,proto3" json:"instances,omitempty"`
+	// If set, the response contains only the changes since this version, which the caller has.
+	// `instances` then has the instances to add or replace.
+	BaseVersion *uint64 `protobuf:"varint,3,opt,name=base_version,json=baseVersion,proto3,oneof" json:"base_version,omitempty"`
+	// With `base_version`, the IDs of the instances to remove, sorted. Ignore an ID that is not in
+	// your list.
+	RemovedIds []string `protobuf:"bytes,4,rep,name=removed_ids,json=removedIds,proto3" json:"removed_ids,omitempty"`
+	// If set, the actual response, in the requested Compression.
+	Compressed    []byte `protobuf:"bytes,5,opt,name=compressed,proto3" json:"compressed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -970,6 +999,27 @@ func (x *ResolveServiceResponse) GetVersion() uint64 {
 func (x *ResolveServiceResponse) GetInstances() []*Instance {
 	if x != nil {
 		return x.Instances
+	}
+	return nil
+}
+
+func (x *ResolveServiceResponse) GetBaseVersion() uint64 {
+	if x != nil && x.BaseVersion != nil {
+		return *x.BaseVersion
+	}
+	return 0
+}
+
+func (x *ResolveServiceResponse) GetRemovedIds() []string {
+	if x != nil {
+		return x.RemovedIds
+	}
+	return nil
+}
+
+func (x *ResolveServiceResponse) GetCompressed() []byte {
+	if x != nil {
+		return x.Compressed
 	}
 	return nil
 }
@@ -1483,7 +1533,7 @@ var File_flotilla_v1_registry_proto protoreflect.FileDescriptor
 
 const file_flotilla_v1_registry_proto_rawDesc = "" +
 	"\n" +
-	"\x1aflotilla/v1/registry.proto\x12\vflotilla.v1\x1a\x17flotilla/v1/fence.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xee\x03\n" +
+	"\x1aflotilla/v1/registry.proto\x12\vflotilla.v1\x1a\x1dflotilla/v1/compression.proto\x1a\x17flotilla/v1/fence.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xee\x03\n" +
 	"\bInstance\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x18\n" +
@@ -1544,7 +1594,7 @@ const file_flotilla_v1_registry_proto_rawDesc = "" +
 	"\x04wait\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"I\n" +
 	"\x15AwaitInstanceResponse\x12\x14\n" +
 	"\x05ended\x18\x01 \x01(\bR\x05ended\x12\x1a\n" +
-	"\breplaced\x18\x02 \x01(\bR\breplaced\"\xf3\x02\n" +
+	"\breplaced\x18\x02 \x01(\bR\breplaced\"\xd6\x03\n" +
 	"\x15ResolveServiceRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x18\n" +
@@ -1552,14 +1602,23 @@ const file_flotilla_v1_registry_proto_rawDesc = "" +
 	"\x04zone\x18\x04 \x01(\tR\x04zone\x12L\n" +
 	"\bmetadata\x18\x05 \x03(\v20.flotilla.v1.ResolveServiceRequest.MetadataEntryR\bmetadata\x12(\n" +
 	"\rknown_version\x18\x06 \x01(\x04H\x00R\fknownVersion\x88\x01\x01\x12-\n" +
-	"\x04wait\x18\a \x01(\v2\x19.google.protobuf.DurationR\x04wait\x1a;\n" +
+	"\x04wait\x18\a \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12%\n" +
+	"\x0eaccept_changes\x18\b \x01(\bR\racceptChanges\x12:\n" +
+	"\vcompression\x18\t \x01(\x0e2\x18.flotilla.v1.CompressionR\vcompression\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x10\n" +
-	"\x0e_known_version\"g\n" +
+	"\x0e_known_version\"\xe1\x01\n" +
 	"\x16ResolveServiceResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x123\n" +
-	"\tinstances\x18\x02 \x03(\v2\x15.flotilla.v1.InstanceR\tinstances\"\x8b\x01\n" +
+	"\tinstances\x18\x02 \x03(\v2\x15.flotilla.v1.InstanceR\tinstances\x12&\n" +
+	"\fbase_version\x18\x03 \x01(\x04H\x00R\vbaseVersion\x88\x01\x01\x12\x1f\n" +
+	"\vremoved_ids\x18\x04 \x03(\tR\n" +
+	"removedIds\x12\x1e\n" +
+	"\n" +
+	"compressed\x18\x05 \x01(\fR\n" +
+	"compressedB\x0f\n" +
+	"\r_base_version\"\x8b\x01\n" +
 	"\x15ObserveServiceRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12(\n" +
@@ -1650,6 +1709,7 @@ var file_flotilla_v1_registry_proto_goTypes = []any{
 	(*timestamppb.Timestamp)(nil),      // 22: google.protobuf.Timestamp
 	(*Fence)(nil),                      // 23: flotilla.v1.Fence
 	(*durationpb.Duration)(nil),        // 24: google.protobuf.Duration
+	(Compression)(0),                   // 25: flotilla.v1.Compression
 }
 var file_flotilla_v1_registry_proto_depIdxs = []int32{
 	20, // 0: flotilla.v1.Instance.metadata:type_name -> flotilla.v1.Instance.MetadataEntry
@@ -1663,34 +1723,35 @@ var file_flotilla_v1_registry_proto_depIdxs = []int32{
 	24, // 8: flotilla.v1.AwaitInstanceRequest.wait:type_name -> google.protobuf.Duration
 	21, // 9: flotilla.v1.ResolveServiceRequest.metadata:type_name -> flotilla.v1.ResolveServiceRequest.MetadataEntry
 	24, // 10: flotilla.v1.ResolveServiceRequest.wait:type_name -> google.protobuf.Duration
-	1,  // 11: flotilla.v1.ResolveServiceResponse.instances:type_name -> flotilla.v1.Instance
-	1,  // 12: flotilla.v1.ObserveServiceResponse.instances:type_name -> flotilla.v1.Instance
-	24, // 13: flotilla.v1.ServiceSettings.keep_for:type_name -> google.protobuf.Duration
-	14, // 14: flotilla.v1.ServiceInfo.settings:type_name -> flotilla.v1.ServiceSettings
-	15, // 15: flotilla.v1.ListServicesResponse.services:type_name -> flotilla.v1.ServiceInfo
-	14, // 16: flotilla.v1.SetServiceRequest.settings:type_name -> flotilla.v1.ServiceSettings
-	23, // 17: flotilla.v1.SetServiceRequest.fence:type_name -> flotilla.v1.Fence
-	2,  // 18: flotilla.v1.RegistryService.RegisterInstance:input_type -> flotilla.v1.RegisterInstanceRequest
-	4,  // 19: flotilla.v1.RegistryService.SetHealth:input_type -> flotilla.v1.SetHealthRequest
-	6,  // 20: flotilla.v1.RegistryService.DeregisterInstance:input_type -> flotilla.v1.DeregisterInstanceRequest
-	8,  // 21: flotilla.v1.RegistryService.AwaitInstance:input_type -> flotilla.v1.AwaitInstanceRequest
-	10, // 22: flotilla.v1.RegistryService.ResolveService:input_type -> flotilla.v1.ResolveServiceRequest
-	12, // 23: flotilla.v1.RegistryService.ObserveService:input_type -> flotilla.v1.ObserveServiceRequest
-	16, // 24: flotilla.v1.RegistryService.ListServices:input_type -> flotilla.v1.ListServicesRequest
-	18, // 25: flotilla.v1.RegistryService.SetService:input_type -> flotilla.v1.SetServiceRequest
-	3,  // 26: flotilla.v1.RegistryService.RegisterInstance:output_type -> flotilla.v1.RegisterInstanceResponse
-	5,  // 27: flotilla.v1.RegistryService.SetHealth:output_type -> flotilla.v1.SetHealthResponse
-	7,  // 28: flotilla.v1.RegistryService.DeregisterInstance:output_type -> flotilla.v1.DeregisterInstanceResponse
-	9,  // 29: flotilla.v1.RegistryService.AwaitInstance:output_type -> flotilla.v1.AwaitInstanceResponse
-	11, // 30: flotilla.v1.RegistryService.ResolveService:output_type -> flotilla.v1.ResolveServiceResponse
-	13, // 31: flotilla.v1.RegistryService.ObserveService:output_type -> flotilla.v1.ObserveServiceResponse
-	17, // 32: flotilla.v1.RegistryService.ListServices:output_type -> flotilla.v1.ListServicesResponse
-	19, // 33: flotilla.v1.RegistryService.SetService:output_type -> flotilla.v1.SetServiceResponse
-	26, // [26:34] is the sub-list for method output_type
-	18, // [18:26] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	25, // 11: flotilla.v1.ResolveServiceRequest.compression:type_name -> flotilla.v1.Compression
+	1,  // 12: flotilla.v1.ResolveServiceResponse.instances:type_name -> flotilla.v1.Instance
+	1,  // 13: flotilla.v1.ObserveServiceResponse.instances:type_name -> flotilla.v1.Instance
+	24, // 14: flotilla.v1.ServiceSettings.keep_for:type_name -> google.protobuf.Duration
+	14, // 15: flotilla.v1.ServiceInfo.settings:type_name -> flotilla.v1.ServiceSettings
+	15, // 16: flotilla.v1.ListServicesResponse.services:type_name -> flotilla.v1.ServiceInfo
+	14, // 17: flotilla.v1.SetServiceRequest.settings:type_name -> flotilla.v1.ServiceSettings
+	23, // 18: flotilla.v1.SetServiceRequest.fence:type_name -> flotilla.v1.Fence
+	2,  // 19: flotilla.v1.RegistryService.RegisterInstance:input_type -> flotilla.v1.RegisterInstanceRequest
+	4,  // 20: flotilla.v1.RegistryService.SetHealth:input_type -> flotilla.v1.SetHealthRequest
+	6,  // 21: flotilla.v1.RegistryService.DeregisterInstance:input_type -> flotilla.v1.DeregisterInstanceRequest
+	8,  // 22: flotilla.v1.RegistryService.AwaitInstance:input_type -> flotilla.v1.AwaitInstanceRequest
+	10, // 23: flotilla.v1.RegistryService.ResolveService:input_type -> flotilla.v1.ResolveServiceRequest
+	12, // 24: flotilla.v1.RegistryService.ObserveService:input_type -> flotilla.v1.ObserveServiceRequest
+	16, // 25: flotilla.v1.RegistryService.ListServices:input_type -> flotilla.v1.ListServicesRequest
+	18, // 26: flotilla.v1.RegistryService.SetService:input_type -> flotilla.v1.SetServiceRequest
+	3,  // 27: flotilla.v1.RegistryService.RegisterInstance:output_type -> flotilla.v1.RegisterInstanceResponse
+	5,  // 28: flotilla.v1.RegistryService.SetHealth:output_type -> flotilla.v1.SetHealthResponse
+	7,  // 29: flotilla.v1.RegistryService.DeregisterInstance:output_type -> flotilla.v1.DeregisterInstanceResponse
+	9,  // 30: flotilla.v1.RegistryService.AwaitInstance:output_type -> flotilla.v1.AwaitInstanceResponse
+	11, // 31: flotilla.v1.RegistryService.ResolveService:output_type -> flotilla.v1.ResolveServiceResponse
+	13, // 32: flotilla.v1.RegistryService.ObserveService:output_type -> flotilla.v1.ObserveServiceResponse
+	17, // 33: flotilla.v1.RegistryService.ListServices:output_type -> flotilla.v1.ListServicesResponse
+	19, // 34: flotilla.v1.RegistryService.SetService:output_type -> flotilla.v1.SetServiceResponse
+	27, // [27:35] is the sub-list for method output_type
+	19, // [19:27] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_v1_registry_proto_init() }
@@ -1698,8 +1759,10 @@ func file_flotilla_v1_registry_proto_init() {
 	if File_flotilla_v1_registry_proto != nil {
 		return
 	}
+	file_flotilla_v1_compression_proto_init()
 	file_flotilla_v1_fence_proto_init()
 	file_flotilla_v1_registry_proto_msgTypes[9].OneofWrappers = []any{}
+	file_flotilla_v1_registry_proto_msgTypes[10].OneofWrappers = []any{}
 	file_flotilla_v1_registry_proto_msgTypes[11].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -88,7 +88,10 @@ type Wait struct {
 	// ResolveServiceRequest or FetchConfigsRequest. Its `wait` field is ignored.
 	Request *anypb.Any `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
 	// The optional trace context, in the format of the W3C `traceparent` header.
-	TraceParent   string `protobuf:"bytes,3,opt,name=trace_parent,json=traceParent,proto3" json:"trace_parent,omitempty"`
+	TraceParent string `protobuf:"bytes,3,opt,name=trace_parent,json=traceParent,proto3" json:"trace_parent,omitempty"`
+	// If true, the wait may stay open after a result. See WaitResult.more. This applies only to a
+	// ResolveServiceRequest with `accept_changes`.
+	Follow        bool `protobuf:"varint,4,opt,name=follow,proto3" json:"follow,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -144,10 +147,17 @@ func (x *Wait) GetTraceParent() string {
 	return ""
 }
 
+func (x *Wait) GetFollow() bool {
+	if x != nil {
+		return x.Follow
+	}
+	return false
+}
+
 // AwaitResponse is the response from Await.
 type AwaitResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One result per completed wait.
+	// The results, in order.
 	Results       []*WaitResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -202,7 +212,10 @@ type WaitResult struct {
 	//	*WaitResult_Answer
 	//	*WaitResult_Error
 	//	*WaitResult_Large
-	Result        isWaitResult_Result `protobuf_oneof:"result"`
+	Result isWaitResult_Result `protobuf_oneof:"result"`
+	// True if the wait stays open, as if it had been sent again with this answer's version. Apply
+	// its results in order, and cancel it when you no longer need it.
+	More          bool `protobuf:"varint,5,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -278,6 +291,13 @@ func (x *WaitResult) GetLarge() bool {
 	return false
 }
 
+func (x *WaitResult) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
+}
+
 type isWaitResult_Result interface {
 	isWaitResult_Result()
 }
@@ -311,19 +331,21 @@ const file_flotilla_v1_wait_proto_rawDesc = "" +
 	"\fAwaitRequest\x12'\n" +
 	"\x05waits\x18\x01 \x03(\v2\x11.flotilla.v1.WaitR\x05waits\x12\x1d\n" +
 	"\n" +
-	"cancel_ids\x18\x02 \x03(\x04R\tcancelIds\"i\n" +
+	"cancel_ids\x18\x02 \x03(\x04R\tcancelIds\"\x81\x01\n" +
 	"\x04Wait\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12.\n" +
 	"\arequest\x18\x02 \x01(\v2\x14.google.protobuf.AnyR\arequest\x12!\n" +
-	"\ftrace_parent\x18\x03 \x01(\tR\vtraceParent\"B\n" +
+	"\ftrace_parent\x18\x03 \x01(\tR\vtraceParent\x12\x16\n" +
+	"\x06follow\x18\x04 \x01(\bR\x06follow\"B\n" +
 	"\rAwaitResponse\x121\n" +
-	"\aresults\x18\x01 \x03(\v2\x17.flotilla.v1.WaitResultR\aresults\"\x9a\x01\n" +
+	"\aresults\x18\x01 \x03(\v2\x17.flotilla.v1.WaitResultR\aresults\"\xae\x01\n" +
 	"\n" +
 	"WaitResult\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12.\n" +
 	"\x06answer\x18\x02 \x01(\v2\x14.google.protobuf.AnyH\x00R\x06answer\x12*\n" +
 	"\x05error\x18\x03 \x01(\v2\x12.flotilla.v1.ErrorH\x00R\x05error\x12\x16\n" +
-	"\x05large\x18\x04 \x01(\bH\x00R\x05largeB\b\n" +
+	"\x05large\x18\x04 \x01(\bH\x00R\x05large\x12\x12\n" +
+	"\x04more\x18\x05 \x01(\bR\x04moreB\b\n" +
 	"\x06result2Q\n" +
 	"\vWaitService\x12B\n" +
 	"\x05Await\x12\x19.flotilla.v1.AwaitRequest\x1a\x1a.flotilla.v1.AwaitResponse(\x010\x01B\xaa\x01\n" +

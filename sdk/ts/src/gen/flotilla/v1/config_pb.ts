@@ -2,8 +2,10 @@
 // @generated from file flotilla/v1/config.proto (package flotilla.v1, syntax proto3)
 /* eslint-disable */
 
-import type { GenFile, GenMessage, GenService } from "@bufbuild/protobuf/codegenv2";
-import { fileDesc, messageDesc, serviceDesc } from "@bufbuild/protobuf/codegenv2";
+import type { GenEnum, GenFile, GenMessage, GenService } from "@bufbuild/protobuf/codegenv2";
+import { enumDesc, fileDesc, messageDesc, serviceDesc } from "@bufbuild/protobuf/codegenv2";
+import type { Compression } from "./compression_pb.js";
+import { file_flotilla_v1_compression } from "./compression_pb.js";
 import type { Fence } from "./fence_pb.js";
 import { file_flotilla_v1_fence } from "./fence_pb.js";
 import type { Duration, Timestamp } from "@bufbuild/protobuf/wkt";
@@ -14,7 +16,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file flotilla/v1/config.proto.
  */
 export const file_flotilla_v1_config: GenFile = /*@__PURE__*/
-  fileDesc("ChhmbG90aWxsYS92MS9jb25maWcucHJvdG8SC2Zsb3RpbGxhLnYxIuoBCg5Db25maWdEb2N1bWVudBIMCgRuYW1lGAEgASgJEg8KB3ZlcnNpb24YAiABKAQSDAoEYm9keRgDIAEoDBIUCgxjb250ZW50X3R5cGUYBCABKAkSDAoEanNvbhgFIAEoDBIPCgdjb21tZW50GAYgASgJEg4KBmF1dGhvchgHIAEoCRIwCgxwdWJsaXNoX3RpbWUYCCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg4KBnNlcmlhbBgJIAEoBBITCgtyb2xsYmFja190bxgKIAEoBBIPCgdhYm9ydGVkGAsgASgIIp0BCgdSb2xsb3V0Eg8KB3ZlcnNpb24YASABKAQSFAoHcGVyY2VudBgCIAEoAUgAiAEBEjAKBmxhYmVscxgDIAMoCzIgLmZsb3RpbGxhLnYxLlJvbGxvdXQuTGFiZWxzRW50cnkaLQoLTGFiZWxzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4AUIKCghfcGVyY2VudCKRAwoUUHVibGlzaENvbmZpZ1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEhIKCnJlcXVlc3RfaWQYAiABKAkSDAoEbmFtZRgDIAEoCRIMCgRib2R5GAQgASgMEhQKDGNvbnRlbnRfdHlwZRgFIAEoCRIPCgdjb21tZW50GAYgASgJEh0KEGV4cGVjdGVkX3ZlcnNpb24YByABKARIAIgBARITCgZzY2hlbWEYCCABKAlIAYgBARIlCgdyb2xsb3V0GAkgASgLMhQuZmxvdGlsbGEudjEuUm9sbG91dBIYChByZXBsYWNlc19yb2xsb3V0GAogASgEEg8KB3Byb21vdGUYDyABKAgSIQoFZmVuY2UYCyABKAsyEi5mbG90aWxsYS52MS5GZW5jZRIMCgRqc29uGAwgASgMEg4KBmF1dGhvchgNIAEoCRIWCg5jaGVja2VkX3NjaGVtYRgOIAEoBBIQCgh3YXJuaW5ncxgQIAMoCUITChFfZXhwZWN0ZWRfdmVyc2lvbkIJCgdfc2NoZW1hIjoKFVB1Ymxpc2hDb25maWdSZXNwb25zZRIPCgd2ZXJzaW9uGAEgASgEEhAKCHdhcm5pbmdzGAIgAygJIloKEEdldENvbmZpZ1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEgwKBG5hbWUYAiABKAkSDwoHdmVyc2lvbhgDIAEoBBIUCgx3aXRob3V0X2JvZHkYBCABKAgi8QEKEUdldENvbmZpZ1Jlc3BvbnNlEi0KCGRvY3VtZW50GAEgASgLMhsuZmxvdGlsbGEudjEuQ29uZmlnRG9jdW1lbnQSFgoObmV3ZXN0X3ZlcnNpb24YAiABKAQSFwoPY3VycmVudF92ZXJzaW9uGAMgASgEEhYKDm9sZGVzdF92ZXJzaW9uGAQgASgEEiUKB3JvbGxvdXQYBSABKAsyFC5mbG90aWxsYS52MS5Sb2xsb3V0Eg4KBnNjaGVtYRgGIAEoCRIVCg1zY2hlbWFfc2VyaWFsGAcgASgEEhYKDmZvcm1lcl92ZXJzaW9uGAggASgEIvUBChNGZXRjaENvbmZpZ3NSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRINCgVuYW1lcxgCIAMoCRIPCgdzdWJqZWN0GAMgASgJEjwKBmxhYmVscxgEIAMoCzIsLmZsb3RpbGxhLnYxLkZldGNoQ29uZmlnc1JlcXVlc3QuTGFiZWxzRW50cnkSFQoNa25vd25fc2VyaWFscxgFIAMoBBInCgR3YWl0GAYgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uGi0KC0xhYmVsc0VudHJ5EgsKA2tleRgBIAEoCRINCgV2YWx1ZRgCIAEoCToCOAEiRgoURmV0Y2hDb25maWdzUmVzcG9uc2USLgoJZG9jdW1lbnRzGAEgAygLMhsuZmxvdGlsbGEudjEuQ29uZmlnRG9jdW1lbnQi0AEKFU9ic2VydmVDb25maWdzUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSDQoFbmFtZXMYAiADKAkSDwoHc3ViamVjdBgDIAEoCRI+CgZsYWJlbHMYBCADKAsyLi5mbG90aWxsYS52MS5PYnNlcnZlQ29uZmlnc1JlcXVlc3QuTGFiZWxzRW50cnkSFQoNa25vd25fc2VyaWFscxgFIAMoBBotCgtMYWJlbHNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIkgKFk9ic2VydmVDb25maWdzUmVzcG9uc2USLgoJZG9jdW1lbnRzGAEgAygLMhsuZmxvdGlsbGEudjEuQ29uZmlnRG9jdW1lbnQicgoKQ29uZmlnSW5mbxIMCgRuYW1lGAEgASgJEhYKDm5ld2VzdF92ZXJzaW9uGAIgASgEEhcKD2N1cnJlbnRfdmVyc2lvbhgDIAEoBBIlCgdyb2xsb3V0GAQgASgLMhQuZmxvdGlsbGEudjEuUm9sbG91dCJVChJMaXN0Q29uZmlnc1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEg4KBnByZWZpeBgCIAEoCRINCgVhZnRlchgDIAEoCRINCgVsaW1pdBgEIAEoDSJNChNMaXN0Q29uZmlnc1Jlc3BvbnNlEigKB2NvbmZpZ3MYASADKAsyFy5mbG90aWxsYS52MS5Db25maWdJbmZvEgwKBG1vcmUYAiABKAgiWwoZTGlzdENvbmZpZ1ZlcnNpb25zUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSDAoEbmFtZRgCIAEoCRIOCgZiZWZvcmUYAyABKAQSDQoFbGltaXQYBCABKA0iWQoaTGlzdENvbmZpZ1ZlcnNpb25zUmVzcG9uc2USLQoIdmVyc2lvbnMYASADKAsyGy5mbG90aWxsYS52MS5Db25maWdEb2N1bWVudBIMCgRtb3JlGAIgASgIIk4KEURpZmZDb25maWdSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRIMCgRuYW1lGAIgASgJEgwKBGZyb20YAyABKAQSCgoCdG8YBCABKAQiPAoSRGlmZkNvbmZpZ1Jlc3BvbnNlEgwKBGZyb20YASABKAQSCgoCdG8YAiABKAQSDAoEZGlmZhgDIAEoCSKYAgoVUm9sbGJhY2tDb25maWdSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEgwKBG5hbWUYAyABKAkSDwoHdmVyc2lvbhgEIAEoBBIdChBleHBlY3RlZF92ZXJzaW9uGAUgASgESACIAQESDwoHY29tbWVudBgGIAEoCRIYChByZXBsYWNlc19yb2xsb3V0GAcgASgEEg8KB3Byb21vdGUYCyABKAgSIQoFZmVuY2UYCCABKAsyEi5mbG90aWxsYS52MS5GZW5jZRIOCgZhdXRob3IYCSABKAkSFgoOY2hlY2tlZF9zY2hlbWEYCiABKARCEwoRX2V4cGVjdGVkX3ZlcnNpb24iKQoWUm9sbGJhY2tDb25maWdSZXNwb25zZRIPCgd2ZXJzaW9uGAEgASgEIpIBChFTZXRSb2xsb3V0UmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRIMCgRuYW1lGAMgASgJEiUKB3JvbGxvdXQYBCABKAsyFC5mbG90aWxsYS52MS5Sb2xsb3V0EiEKBWZlbmNlGAUgASgLMhIuZmxvdGlsbGEudjEuRmVuY2UiFAoSU2V0Um9sbG91dFJlc3BvbnNlIo0BChFFbmRSb2xsb3V0UmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRIMCgRuYW1lGAMgASgJEg8KB3ZlcnNpb24YBCABKAQSDwoHcHJvbW90ZRgFIAEoCBIhCgVmZW5jZRgGIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlIhQKEkVuZFJvbGxvdXRSZXNwb25zZSJtChNEZWxldGVDb25maWdSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEgwKBG5hbWUYAyABKAkSIQoFZmVuY2UYBCABKAsyEi5mbG90aWxsYS52MS5GZW5jZSInChREZWxldGVDb25maWdSZXNwb25zZRIPCgdkZWxldGVkGAEgASgIMtQHCg1Db25maWdTZXJ2aWNlElYKDVB1Ymxpc2hDb25maWcSIS5mbG90aWxsYS52MS5QdWJsaXNoQ29uZmlnUmVxdWVzdBoiLmZsb3RpbGxhLnYxLlB1Ymxpc2hDb25maWdSZXNwb25zZRJPCglHZXRDb25maWcSHS5mbG90aWxsYS52MS5HZXRDb25maWdSZXF1ZXN0Gh4uZmxvdGlsbGEudjEuR2V0Q29uZmlnUmVzcG9uc2UiA5ACARJYCgxGZXRjaENvbmZpZ3MSIC5mbG90aWxsYS52MS5GZXRjaENvbmZpZ3NSZXF1ZXN0GiEuZmxvdGlsbGEudjEuRmV0Y2hDb25maWdzUmVzcG9uc2UiA5ACARJbCg5PYnNlcnZlQ29uZmlncxIiLmZsb3RpbGxhLnYxLk9ic2VydmVDb25maWdzUmVxdWVzdBojLmZsb3RpbGxhLnYxLk9ic2VydmVDb25maWdzUmVzcG9uc2UwARJVCgtMaXN0Q29uZmlncxIfLmZsb3RpbGxhLnYxLkxpc3RDb25maWdzUmVxdWVzdBogLmZsb3RpbGxhLnYxLkxpc3RDb25maWdzUmVzcG9uc2UiA5ACARJqChJMaXN0Q29uZmlnVmVyc2lvbnMSJi5mbG90aWxsYS52MS5MaXN0Q29uZmlnVmVyc2lvbnNSZXF1ZXN0GicuZmxvdGlsbGEudjEuTGlzdENvbmZpZ1ZlcnNpb25zUmVzcG9uc2UiA5ACARJSCgpEaWZmQ29uZmlnEh4uZmxvdGlsbGEudjEuRGlmZkNvbmZpZ1JlcXVlc3QaHy5mbG90aWxsYS52MS5EaWZmQ29uZmlnUmVzcG9uc2UiA5ACARJZCg5Sb2xsYmFja0NvbmZpZxIiLmZsb3RpbGxhLnYxLlJvbGxiYWNrQ29uZmlnUmVxdWVzdBojLmZsb3RpbGxhLnYxLlJvbGxiYWNrQ29uZmlnUmVzcG9uc2USTQoKU2V0Um9sbG91dBIeLmZsb3RpbGxhLnYxLlNldFJvbGxvdXRSZXF1ZXN0Gh8uZmxvdGlsbGEudjEuU2V0Um9sbG91dFJlc3BvbnNlEk0KCkVuZFJvbGxvdXQSHi5mbG90aWxsYS52MS5FbmRSb2xsb3V0UmVxdWVzdBofLmZsb3RpbGxhLnYxLkVuZFJvbGxvdXRSZXNwb25zZRJTCgxEZWxldGVDb25maWcSIC5mbG90aWxsYS52MS5EZWxldGVDb25maWdSZXF1ZXN0GiEuZmxvdGlsbGEudjEuRGVsZXRlQ29uZmlnUmVzcG9uc2ViBnByb3RvMw", [file_flotilla_v1_fence, file_google_protobuf_duration, file_google_protobuf_timestamp]);
+  fileDesc("ChhmbG90aWxsYS92MS9jb25maWcucHJvdG8SC2Zsb3RpbGxhLnYxIpMCCg5Db25maWdEb2N1bWVudBIMCgRuYW1lGAEgASgJEg8KB3ZlcnNpb24YAiABKAQSDAoEYm9keRgDIAEoDBIUCgxjb250ZW50X3R5cGUYBCABKAkSDAoEanNvbhgFIAEoDBIPCgdjb21tZW50GAYgASgJEg4KBmF1dGhvchgHIAEoCRIwCgxwdWJsaXNoX3RpbWUYCCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg4KBnNlcmlhbBgJIAEoBBITCgtyb2xsYmFja190bxgKIAEoBBIPCgdhYm9ydGVkGAsgASgIEicKBWRlbHRhGAwgASgLMhguZmxvdGlsbGEudjEuQ29uZmlnRGVsdGEiWwoLQ29uZmlnRGVsdGESJQoEYm9keRgBIAMoCzIXLmZsb3RpbGxhLnYxLkNvbmZpZ0VkaXQSJQoEanNvbhgCIAMoCzIXLmZsb3RpbGxhLnYxLkNvbmZpZ0VkaXQiPAoKQ29uZmlnRWRpdBIOCgZvZmZzZXQYASABKA0SDgoGbGVuZ3RoGAIgASgNEg4KBmluc2VydBgDIAEoDCJWCgxDb25maWdSZXBvcnQSDAoEbmFtZRgBIAEoCRIPCgd2ZXJzaW9uGAIgASgEEhgKEHJlamVjdGVkX3ZlcnNpb24YAyABKAQSDQoFZXJyb3IYBCABKAkinQEKB1JvbGxvdXQSDwoHdmVyc2lvbhgBIAEoBBIUCgdwZXJjZW50GAIgASgBSACIAQESMAoGbGFiZWxzGAMgAygLMiAuZmxvdGlsbGEudjEuUm9sbG91dC5MYWJlbHNFbnRyeRotCgtMYWJlbHNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBQgoKCF9wZXJjZW50IpEDChRQdWJsaXNoQ29uZmlnUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRIMCgRuYW1lGAMgASgJEgwKBGJvZHkYBCABKAwSFAoMY29udGVudF90eXBlGAUgASgJEg8KB2NvbW1lbnQYBiABKAkSHQoQZXhwZWN0ZWRfdmVyc2lvbhgHIAEoBEgAiAEBEhMKBnNjaGVtYRgIIAEoCUgBiAEBEiUKB3JvbGxvdXQYCSABKAsyFC5mbG90aWxsYS52MS5Sb2xsb3V0EhgKEHJlcGxhY2VzX3JvbGxvdXQYCiABKAQSDwoHcHJvbW90ZRgPIAEoCBIhCgVmZW5jZRgLIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlEgwKBGpzb24YDCABKAwSDgoGYXV0aG9yGA0gASgJEhYKDmNoZWNrZWRfc2NoZW1hGA4gASgEEhAKCHdhcm5pbmdzGBAgAygJQhMKEV9leHBlY3RlZF92ZXJzaW9uQgkKB19zY2hlbWEiOgoVUHVibGlzaENvbmZpZ1Jlc3BvbnNlEg8KB3ZlcnNpb24YASABKAQSEAoId2FybmluZ3MYAiADKAkiWgoQR2V0Q29uZmlnUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSDAoEbmFtZRgCIAEoCRIPCgd2ZXJzaW9uGAMgASgEEhQKDHdpdGhvdXRfYm9keRgEIAEoCCLxAQoRR2V0Q29uZmlnUmVzcG9uc2USLQoIZG9jdW1lbnQYASABKAsyGy5mbG90aWxsYS52MS5Db25maWdEb2N1bWVudBIWCg5uZXdlc3RfdmVyc2lvbhgCIAEoBBIXCg9jdXJyZW50X3ZlcnNpb24YAyABKAQSFgoOb2xkZXN0X3ZlcnNpb24YBCABKAQSJQoHcm9sbG91dBgFIAEoCzIULmZsb3RpbGxhLnYxLlJvbGxvdXQSDgoGc2NoZW1hGAYgASgJEhUKDXNjaGVtYV9zZXJpYWwYByABKAQSFgoOZm9ybWVyX3ZlcnNpb24YCCABKAQiowMKE0ZldGNoQ29uZmlnc1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEg0KBW5hbWVzGAIgAygJEg8KB3N1YmplY3QYAyABKAkSPAoGbGFiZWxzGAQgAygLMiwuZmxvdGlsbGEudjEuRmV0Y2hDb25maWdzUmVxdWVzdC5MYWJlbHNFbnRyeRIVCg1rbm93bl9zZXJpYWxzGAUgAygEEicKBHdhaXQYBiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SFgoOYWNjZXB0X2NoYW5nZXMYByABKAgSLQoLY29tcHJlc3Npb24YCCABKA4yGC5mbG90aWxsYS52MS5Db21wcmVzc2lvbhIlCgRmb3JtGAkgASgOMhcuZmxvdGlsbGEudjEuQ29uZmlnRm9ybRISCgp3YXRjaGVyX2lkGAogASgJEioKB3JlcG9ydHMYCyADKAsyGS5mbG90aWxsYS52MS5Db25maWdSZXBvcnQaLQoLTGFiZWxzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASJaChRGZXRjaENvbmZpZ3NSZXNwb25zZRIuCglkb2N1bWVudHMYASADKAsyGy5mbG90aWxsYS52MS5Db25maWdEb2N1bWVudBISCgpjb21wcmVzc2VkGAIgASgMItABChVPYnNlcnZlQ29uZmlnc1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEg0KBW5hbWVzGAIgAygJEg8KB3N1YmplY3QYAyABKAkSPgoGbGFiZWxzGAQgAygLMi4uZmxvdGlsbGEudjEuT2JzZXJ2ZUNvbmZpZ3NSZXF1ZXN0LkxhYmVsc0VudHJ5EhUKDWtub3duX3NlcmlhbHMYBSADKAQaLQoLTGFiZWxzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASJIChZPYnNlcnZlQ29uZmlnc1Jlc3BvbnNlEi4KCWRvY3VtZW50cxgBIAMoCzIbLmZsb3RpbGxhLnYxLkNvbmZpZ0RvY3VtZW50InIKCkNvbmZpZ0luZm8SDAoEbmFtZRgBIAEoCRIWCg5uZXdlc3RfdmVyc2lvbhgCIAEoBBIXCg9jdXJyZW50X3ZlcnNpb24YAyABKAQSJQoHcm9sbG91dBgEIAEoCzIULmZsb3RpbGxhLnYxLlJvbGxvdXQiVQoSTGlzdENvbmZpZ3NSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRIOCgZwcmVmaXgYAiABKAkSDQoFYWZ0ZXIYAyABKAkSDQoFbGltaXQYBCABKA0iTQoTTGlzdENvbmZpZ3NSZXNwb25zZRIoCgdjb25maWdzGAEgAygLMhcuZmxvdGlsbGEudjEuQ29uZmlnSW5mbxIMCgRtb3JlGAIgASgIIlsKGUxpc3RDb25maWdWZXJzaW9uc1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEgwKBG5hbWUYAiABKAkSDgoGYmVmb3JlGAMgASgEEg0KBWxpbWl0GAQgASgNIlkKGkxpc3RDb25maWdWZXJzaW9uc1Jlc3BvbnNlEi0KCHZlcnNpb25zGAEgAygLMhsuZmxvdGlsbGEudjEuQ29uZmlnRG9jdW1lbnQSDAoEbW9yZRgCIAEoCCJOChFEaWZmQ29uZmlnUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSDAoEbmFtZRgCIAEoCRIMCgRmcm9tGAMgASgEEgoKAnRvGAQgASgEIjwKEkRpZmZDb25maWdSZXNwb25zZRIMCgRmcm9tGAEgASgEEgoKAnRvGAIgASgEEgwKBGRpZmYYAyABKAkimAIKFVJvbGxiYWNrQ29uZmlnUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRIMCgRuYW1lGAMgASgJEg8KB3ZlcnNpb24YBCABKAQSHQoQZXhwZWN0ZWRfdmVyc2lvbhgFIAEoBEgAiAEBEg8KB2NvbW1lbnQYBiABKAkSGAoQcmVwbGFjZXNfcm9sbG91dBgHIAEoBBIPCgdwcm9tb3RlGAsgASgIEiEKBWZlbmNlGAggASgLMhIuZmxvdGlsbGEudjEuRmVuY2USDgoGYXV0aG9yGAkgASgJEhYKDmNoZWNrZWRfc2NoZW1hGAogASgEQhMKEV9leHBlY3RlZF92ZXJzaW9uIikKFlJvbGxiYWNrQ29uZmlnUmVzcG9uc2USDwoHdmVyc2lvbhgBIAEoBCKSAQoRU2V0Um9sbG91dFJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEhIKCnJlcXVlc3RfaWQYAiABKAkSDAoEbmFtZRgDIAEoCRIlCgdyb2xsb3V0GAQgASgLMhQuZmxvdGlsbGEudjEuUm9sbG91dBIhCgVmZW5jZRgFIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlIhQKElNldFJvbGxvdXRSZXNwb25zZSKNAQoRRW5kUm9sbG91dFJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEhIKCnJlcXVlc3RfaWQYAiABKAkSDAoEbmFtZRgDIAEoCRIPCgd2ZXJzaW9uGAQgASgEEg8KB3Byb21vdGUYBSABKAgSIQoFZmVuY2UYBiABKAsyEi5mbG90aWxsYS52MS5GZW5jZSIUChJFbmRSb2xsb3V0UmVzcG9uc2UibQoTRGVsZXRlQ29uZmlnUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRIMCgRuYW1lGAMgASgJEiEKBWZlbmNlGAQgASgLMhIuZmxvdGlsbGEudjEuRmVuY2UiJwoURGVsZXRlQ29uZmlnUmVzcG9uc2USDwoHZGVsZXRlZBgBIAEoCCpVCgpDb25maWdGb3JtEhsKF0NPTkZJR19GT1JNX1VOU1BFQ0lGSUVEEAASFAoQQ09ORklHX0ZPUk1fQk9EWRABEhQKEENPTkZJR19GT1JNX0pTT04QAjLUBwoNQ29uZmlnU2VydmljZRJWCg1QdWJsaXNoQ29uZmlnEiEuZmxvdGlsbGEudjEuUHVibGlzaENvbmZpZ1JlcXVlc3QaIi5mbG90aWxsYS52MS5QdWJsaXNoQ29uZmlnUmVzcG9uc2USTwoJR2V0Q29uZmlnEh0uZmxvdGlsbGEudjEuR2V0Q29uZmlnUmVxdWVzdBoeLmZsb3RpbGxhLnYxLkdldENvbmZpZ1Jlc3BvbnNlIgOQAgESWAoMRmV0Y2hDb25maWdzEiAuZmxvdGlsbGEudjEuRmV0Y2hDb25maWdzUmVxdWVzdBohLmZsb3RpbGxhLnYxLkZldGNoQ29uZmlnc1Jlc3BvbnNlIgOQAgESWwoOT2JzZXJ2ZUNvbmZpZ3MSIi5mbG90aWxsYS52MS5PYnNlcnZlQ29uZmlnc1JlcXVlc3QaIy5mbG90aWxsYS52MS5PYnNlcnZlQ29uZmlnc1Jlc3BvbnNlMAESVQoLTGlzdENvbmZpZ3MSHy5mbG90aWxsYS52MS5MaXN0Q29uZmlnc1JlcXVlc3QaIC5mbG90aWxsYS52MS5MaXN0Q29uZmlnc1Jlc3BvbnNlIgOQAgESagoSTGlzdENvbmZpZ1ZlcnNpb25zEiYuZmxvdGlsbGEudjEuTGlzdENvbmZpZ1ZlcnNpb25zUmVxdWVzdBonLmZsb3RpbGxhLnYxLkxpc3RDb25maWdWZXJzaW9uc1Jlc3BvbnNlIgOQAgESUgoKRGlmZkNvbmZpZxIeLmZsb3RpbGxhLnYxLkRpZmZDb25maWdSZXF1ZXN0Gh8uZmxvdGlsbGEudjEuRGlmZkNvbmZpZ1Jlc3BvbnNlIgOQAgESWQoOUm9sbGJhY2tDb25maWcSIi5mbG90aWxsYS52MS5Sb2xsYmFja0NvbmZpZ1JlcXVlc3QaIy5mbG90aWxsYS52MS5Sb2xsYmFja0NvbmZpZ1Jlc3BvbnNlEk0KClNldFJvbGxvdXQSHi5mbG90aWxsYS52MS5TZXRSb2xsb3V0UmVxdWVzdBofLmZsb3RpbGxhLnYxLlNldFJvbGxvdXRSZXNwb25zZRJNCgpFbmRSb2xsb3V0Eh4uZmxvdGlsbGEudjEuRW5kUm9sbG91dFJlcXVlc3QaHy5mbG90aWxsYS52MS5FbmRSb2xsb3V0UmVzcG9uc2USUwoMRGVsZXRlQ29uZmlnEiAuZmxvdGlsbGEudjEuRGVsZXRlQ29uZmlnUmVxdWVzdBohLmZsb3RpbGxhLnYxLkRlbGV0ZUNvbmZpZ1Jlc3BvbnNlYgZwcm90bzM", [file_flotilla_v1_compression, file_flotilla_v1_fence, file_google_protobuf_duration, file_google_protobuf_timestamp]);
 
 /**
  * ConfigDocument is a version of a document.
@@ -100,6 +102,13 @@ export type ConfigDocument = Message<"flotilla.v1.ConfigDocument"> & {
    * @generated from field: bool aborted = 11;
    */
   aborted: boolean;
+
+  /**
+   * If set, it replaces `body` and `json`. See FetchConfigsRequest.accept_changes.
+   *
+   * @generated from field: flotilla.v1.ConfigDelta delta = 12;
+   */
+  delta?: ConfigDelta | undefined;
 };
 
 /**
@@ -108,6 +117,112 @@ export type ConfigDocument = Message<"flotilla.v1.ConfigDocument"> & {
  */
 export const ConfigDocumentSchema: GenMessage<ConfigDocument> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_config, 0);
+
+/**
+ * ConfigDelta builds the content of a version from that of the version whose serial the client sent
+ * in `known_serials`.
+ *
+ * @generated from message flotilla.v1.ConfigDelta
+ */
+export type ConfigDelta = Message<"flotilla.v1.ConfigDelta"> & {
+  /**
+   * Builds the new `body` from the known `body`. The result is empty if there are no edits.
+   *
+   * @generated from field: repeated flotilla.v1.ConfigEdit body = 1;
+   */
+  body: ConfigEdit[];
+
+  /**
+   * Builds the new `json` from the known `json`. The result is empty if there are no edits.
+   *
+   * @generated from field: repeated flotilla.v1.ConfigEdit json = 2;
+   */
+  json: ConfigEdit[];
+};
+
+/**
+ * Describes the message flotilla.v1.ConfigDelta.
+ * Use `create(ConfigDeltaSchema)` to create a new message.
+ */
+export const ConfigDeltaSchema: GenMessage<ConfigDelta> = /*@__PURE__*/
+  messageDesc(file_flotilla_v1_config, 1);
+
+/**
+ * ConfigEdit appends a range of the known content to the result, followed by new bytes.
+ *
+ * @generated from message flotilla.v1.ConfigEdit
+ */
+export type ConfigEdit = Message<"flotilla.v1.ConfigEdit"> & {
+  /**
+   * The start of the range, in bytes.
+   *
+   * @generated from field: uint32 offset = 1;
+   */
+  offset: number;
+
+  /**
+   * The length of the range, in bytes.
+   *
+   * @generated from field: uint32 length = 2;
+   */
+  length: number;
+
+  /**
+   * The new bytes.
+   *
+   * @generated from field: bytes insert = 3;
+   */
+  insert: Uint8Array;
+};
+
+/**
+ * Describes the message flotilla.v1.ConfigEdit.
+ * Use `create(ConfigEditSchema)` to create a new message.
+ */
+export const ConfigEditSchema: GenMessage<ConfigEdit> = /*@__PURE__*/
+  messageDesc(file_flotilla_v1_config, 2);
+
+/**
+ * ConfigReport says how a client has handled a document.
+ *
+ * @generated from message flotilla.v1.ConfigReport
+ */
+export type ConfigReport = Message<"flotilla.v1.ConfigReport"> & {
+  /**
+   * The document's name, which must be among the request's `names`.
+   *
+   * @generated from field: string name = 1;
+   */
+  name: string;
+
+  /**
+   * The version that the client uses, or 0 if it uses none.
+   *
+   * @generated from field: uint64 version = 2;
+   */
+  version: bigint;
+
+  /**
+   * The version that the client last received, if it could not use that version. Otherwise 0.
+   *
+   * @generated from field: uint64 rejected_version = 3;
+   */
+  rejectedVersion: bigint;
+
+  /**
+   * Why the client rejected that version. The server keeps the first 1 KiB.
+   *
+   * @generated from field: string error = 4;
+   */
+  error: string;
+};
+
+/**
+ * Describes the message flotilla.v1.ConfigReport.
+ * Use `create(ConfigReportSchema)` to create a new message.
+ */
+export const ConfigReportSchema: GenMessage<ConfigReport> = /*@__PURE__*/
+  messageDesc(file_flotilla_v1_config, 3);
 
 /**
  * Rollout selects the clients that receive a new version first.
@@ -143,7 +258,7 @@ export type Rollout = Message<"flotilla.v1.Rollout"> & {
  * Use `create(RolloutSchema)` to create a new message.
  */
 export const RolloutSchema: GenMessage<Rollout> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 1);
+  messageDesc(file_flotilla_v1_config, 4);
 
 /**
  * PublishConfigRequest publishes a document.
@@ -276,7 +391,7 @@ export type PublishConfigRequest = Message<"flotilla.v1.PublishConfigRequest"> &
  * Use `create(PublishConfigRequestSchema)` to create a new message.
  */
 export const PublishConfigRequestSchema: GenMessage<PublishConfigRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 2);
+  messageDesc(file_flotilla_v1_config, 5);
 
 /**
  * PublishConfigResponse is the response from PublishConfig.
@@ -305,7 +420,7 @@ export type PublishConfigResponse = Message<"flotilla.v1.PublishConfigResponse">
  * Use `create(PublishConfigResponseSchema)` to create a new message.
  */
 export const PublishConfigResponseSchema: GenMessage<PublishConfigResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 3);
+  messageDesc(file_flotilla_v1_config, 6);
 
 /**
  * GetConfigRequest is the request for GetConfig.
@@ -348,7 +463,7 @@ export type GetConfigRequest = Message<"flotilla.v1.GetConfigRequest"> & {
  * Use `create(GetConfigRequestSchema)` to create a new message.
  */
 export const GetConfigRequestSchema: GenMessage<GetConfigRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 4);
+  messageDesc(file_flotilla_v1_config, 7);
 
 /**
  * GetConfigResponse contains a version and the state of its document.
@@ -420,7 +535,7 @@ export type GetConfigResponse = Message<"flotilla.v1.GetConfigResponse"> & {
  * Use `create(GetConfigResponseSchema)` to create a new message.
  */
 export const GetConfigResponseSchema: GenMessage<GetConfigResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 5);
+  messageDesc(file_flotilla_v1_config, 8);
 
 /**
  * FetchConfigsRequest is the request for FetchConfigs.
@@ -472,6 +587,44 @@ export type FetchConfigsRequest = Message<"flotilla.v1.FetchConfigsRequest"> & {
    * @generated from field: google.protobuf.Duration wait = 6;
    */
   wait?: Duration | undefined;
+
+  /**
+   * If true, a document may arrive as a delta from the version in `known_serials`. The client must
+   * have the content of that version, read with the same `form`.
+   *
+   * @generated from field: bool accept_changes = 7;
+   */
+  acceptChanges: boolean;
+
+  /**
+   * The format in which a large response may be compressed.
+   *
+   * @generated from field: flotilla.v1.Compression compression = 8;
+   */
+  compression: Compression;
+
+  /**
+   * The forms of the documents that the client needs.
+   *
+   * @generated from field: flotilla.v1.ConfigForm form = 9;
+   */
+  form: ConfigForm;
+
+  /**
+   * A random ID of up to 64 bytes that is the same in all requests of one watcher, so that the
+   * watcher is counted once.
+   *
+   * @generated from field: string watcher_id = 10;
+   */
+  watcherId: string;
+
+  /**
+   * The watcher's current reports, at most one per document. They count while the request waits. To
+   * change a report, cancel the wait and start another.
+   *
+   * @generated from field: repeated flotilla.v1.ConfigReport reports = 11;
+   */
+  reports: ConfigReport[];
 };
 
 /**
@@ -479,7 +632,7 @@ export type FetchConfigsRequest = Message<"flotilla.v1.FetchConfigsRequest"> & {
  * Use `create(FetchConfigsRequestSchema)` to create a new message.
  */
 export const FetchConfigsRequestSchema: GenMessage<FetchConfigsRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 6);
+  messageDesc(file_flotilla_v1_config, 9);
 
 /**
  * FetchConfigsResponse is the response from FetchConfigs.
@@ -494,6 +647,13 @@ export type FetchConfigsResponse = Message<"flotilla.v1.FetchConfigsResponse"> &
    * @generated from field: repeated flotilla.v1.ConfigDocument documents = 1;
    */
   documents: ConfigDocument[];
+
+  /**
+   * If set, the actual response, in the requested Compression.
+   *
+   * @generated from field: bytes compressed = 2;
+   */
+  compressed: Uint8Array;
 };
 
 /**
@@ -501,7 +661,7 @@ export type FetchConfigsResponse = Message<"flotilla.v1.FetchConfigsResponse"> &
  * Use `create(FetchConfigsResponseSchema)` to create a new message.
  */
 export const FetchConfigsResponseSchema: GenMessage<FetchConfigsResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 7);
+  messageDesc(file_flotilla_v1_config, 10);
 
 /**
  * ObserveConfigsRequest is the request for ObserveConfigs.
@@ -550,7 +710,7 @@ export type ObserveConfigsRequest = Message<"flotilla.v1.ObserveConfigsRequest">
  * Use `create(ObserveConfigsRequestSchema)` to create a new message.
  */
 export const ObserveConfigsRequestSchema: GenMessage<ObserveConfigsRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 8);
+  messageDesc(file_flotilla_v1_config, 11);
 
 /**
  * ObserveConfigsResponse is the response from ObserveConfigs.
@@ -571,7 +731,7 @@ export type ObserveConfigsResponse = Message<"flotilla.v1.ObserveConfigsResponse
  * Use `create(ObserveConfigsResponseSchema)` to create a new message.
  */
 export const ObserveConfigsResponseSchema: GenMessage<ObserveConfigsResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 9);
+  messageDesc(file_flotilla_v1_config, 12);
 
 /**
  * ConfigInfo describes a document.
@@ -613,7 +773,7 @@ export type ConfigInfo = Message<"flotilla.v1.ConfigInfo"> & {
  * Use `create(ConfigInfoSchema)` to create a new message.
  */
 export const ConfigInfoSchema: GenMessage<ConfigInfo> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 10);
+  messageDesc(file_flotilla_v1_config, 13);
 
 /**
  * ListConfigsRequest lists documents.
@@ -655,7 +815,7 @@ export type ListConfigsRequest = Message<"flotilla.v1.ListConfigsRequest"> & {
  * Use `create(ListConfigsRequestSchema)` to create a new message.
  */
 export const ListConfigsRequestSchema: GenMessage<ListConfigsRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 11);
+  messageDesc(file_flotilla_v1_config, 14);
 
 /**
  * ListConfigsResponse is the response from ListConfigs.
@@ -683,7 +843,7 @@ export type ListConfigsResponse = Message<"flotilla.v1.ListConfigsResponse"> & {
  * Use `create(ListConfigsResponseSchema)` to create a new message.
  */
 export const ListConfigsResponseSchema: GenMessage<ListConfigsResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 12);
+  messageDesc(file_flotilla_v1_config, 15);
 
 /**
  * ListConfigVersionsRequest is the request for ListConfigVersions.
@@ -725,7 +885,7 @@ export type ListConfigVersionsRequest = Message<"flotilla.v1.ListConfigVersionsR
  * Use `create(ListConfigVersionsRequestSchema)` to create a new message.
  */
 export const ListConfigVersionsRequestSchema: GenMessage<ListConfigVersionsRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 13);
+  messageDesc(file_flotilla_v1_config, 16);
 
 /**
  * ListConfigVersionsResponse is the response from ListConfigVersions.
@@ -753,7 +913,7 @@ export type ListConfigVersionsResponse = Message<"flotilla.v1.ListConfigVersions
  * Use `create(ListConfigVersionsResponseSchema)` to create a new message.
  */
 export const ListConfigVersionsResponseSchema: GenMessage<ListConfigVersionsResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 14);
+  messageDesc(file_flotilla_v1_config, 17);
 
 /**
  * DiffConfigRequest compares two versions.
@@ -795,7 +955,7 @@ export type DiffConfigRequest = Message<"flotilla.v1.DiffConfigRequest"> & {
  * Use `create(DiffConfigRequestSchema)` to create a new message.
  */
 export const DiffConfigRequestSchema: GenMessage<DiffConfigRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 15);
+  messageDesc(file_flotilla_v1_config, 18);
 
 /**
  * DiffConfigResponse is the response from DiffConfig.
@@ -830,7 +990,7 @@ export type DiffConfigResponse = Message<"flotilla.v1.DiffConfigResponse"> & {
  * Use `create(DiffConfigResponseSchema)` to create a new message.
  */
 export const DiffConfigResponseSchema: GenMessage<DiffConfigResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 16);
+  messageDesc(file_flotilla_v1_config, 19);
 
 /**
  * RollbackConfigRequest publishes an earlier version again.
@@ -922,7 +1082,7 @@ export type RollbackConfigRequest = Message<"flotilla.v1.RollbackConfigRequest">
  * Use `create(RollbackConfigRequestSchema)` to create a new message.
  */
 export const RollbackConfigRequestSchema: GenMessage<RollbackConfigRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 17);
+  messageDesc(file_flotilla_v1_config, 20);
 
 /**
  * RollbackConfigResponse is the response from RollbackConfig.
@@ -943,7 +1103,7 @@ export type RollbackConfigResponse = Message<"flotilla.v1.RollbackConfigResponse
  * Use `create(RollbackConfigResponseSchema)` to create a new message.
  */
 export const RollbackConfigResponseSchema: GenMessage<RollbackConfigResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 18);
+  messageDesc(file_flotilla_v1_config, 21);
 
 /**
  * SetRolloutRequest changes a rollout.
@@ -993,7 +1153,7 @@ export type SetRolloutRequest = Message<"flotilla.v1.SetRolloutRequest"> & {
  * Use `create(SetRolloutRequestSchema)` to create a new message.
  */
 export const SetRolloutRequestSchema: GenMessage<SetRolloutRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 19);
+  messageDesc(file_flotilla_v1_config, 22);
 
 /**
  * SetRolloutResponse confirms that the rollout was changed.
@@ -1008,7 +1168,7 @@ export type SetRolloutResponse = Message<"flotilla.v1.SetRolloutResponse"> & {
  * Use `create(SetRolloutResponseSchema)` to create a new message.
  */
 export const SetRolloutResponseSchema: GenMessage<SetRolloutResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 20);
+  messageDesc(file_flotilla_v1_config, 23);
 
 /**
  * EndRolloutRequest is the request for EndRollout.
@@ -1065,7 +1225,7 @@ export type EndRolloutRequest = Message<"flotilla.v1.EndRolloutRequest"> & {
  * Use `create(EndRolloutRequestSchema)` to create a new message.
  */
 export const EndRolloutRequestSchema: GenMessage<EndRolloutRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 21);
+  messageDesc(file_flotilla_v1_config, 24);
 
 /**
  * EndRolloutResponse is the response from EndRollout.
@@ -1080,7 +1240,7 @@ export type EndRolloutResponse = Message<"flotilla.v1.EndRolloutResponse"> & {
  * Use `create(EndRolloutResponseSchema)` to create a new message.
  */
 export const EndRolloutResponseSchema: GenMessage<EndRolloutResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 22);
+  messageDesc(file_flotilla_v1_config, 25);
 
 /**
  * DeleteConfigRequest removes a document.
@@ -1122,7 +1282,7 @@ export type DeleteConfigRequest = Message<"flotilla.v1.DeleteConfigRequest"> & {
  * Use `create(DeleteConfigRequestSchema)` to create a new message.
  */
 export const DeleteConfigRequestSchema: GenMessage<DeleteConfigRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 23);
+  messageDesc(file_flotilla_v1_config, 26);
 
 /**
  * DeleteConfigResponse is the response from DeleteConfig.
@@ -1143,7 +1303,41 @@ export type DeleteConfigResponse = Message<"flotilla.v1.DeleteConfigResponse"> &
  * Use `create(DeleteConfigResponseSchema)` to create a new message.
  */
 export const DeleteConfigResponseSchema: GenMessage<DeleteConfigResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 24);
+  messageDesc(file_flotilla_v1_config, 27);
+
+/**
+ * ConfigForm selects which forms of a document a client needs. The server may send both anyway.
+ *
+ * @generated from enum flotilla.v1.ConfigForm
+ */
+export enum ConfigForm {
+  /**
+   * Both `body` and `json`.
+   *
+   * @generated from enum value: CONFIG_FORM_UNSPECIFIED = 0;
+   */
+  UNSPECIFIED = 0,
+
+  /**
+   * Only `body`.
+   *
+   * @generated from enum value: CONFIG_FORM_BODY = 1;
+   */
+  BODY = 1,
+
+  /**
+   * Only `json` if the document has it, and otherwise `body`.
+   *
+   * @generated from enum value: CONFIG_FORM_JSON = 2;
+   */
+  JSON = 2,
+}
+
+/**
+ * Describes the enum flotilla.v1.ConfigForm.
+ */
+export const ConfigFormSchema: GenEnum<ConfigForm> = /*@__PURE__*/
+  enumDesc(file_flotilla_v1_config, 0);
 
 /**
  * ConfigService stores named configuration documents. Each publish creates a numbered version.

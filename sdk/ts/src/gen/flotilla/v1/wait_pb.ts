@@ -14,7 +14,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file flotilla/v1/wait.proto.
  */
 export const file_flotilla_v1_wait: GenFile = /*@__PURE__*/
-  fileDesc("ChZmbG90aWxsYS92MS93YWl0LnByb3RvEgtmbG90aWxsYS52MSJECgxBd2FpdFJlcXVlc3QSIAoFd2FpdHMYASADKAsyES5mbG90aWxsYS52MS5XYWl0EhIKCmNhbmNlbF9pZHMYAiADKAQiTwoEV2FpdBIKCgJpZBgBIAEoBBIlCgdyZXF1ZXN0GAIgASgLMhQuZ29vZ2xlLnByb3RvYnVmLkFueRIUCgx0cmFjZV9wYXJlbnQYAyABKAkiOQoNQXdhaXRSZXNwb25zZRIoCgdyZXN1bHRzGAEgAygLMhcuZmxvdGlsbGEudjEuV2FpdFJlc3VsdCKAAQoKV2FpdFJlc3VsdBIKCgJpZBgBIAEoBBImCgZhbnN3ZXIYAiABKAsyFC5nb29nbGUucHJvdG9idWYuQW55SAASIwoFZXJyb3IYAyABKAsyEi5mbG90aWxsYS52MS5FcnJvckgAEg8KBWxhcmdlGAQgASgISABCCAoGcmVzdWx0MlEKC1dhaXRTZXJ2aWNlEkIKBUF3YWl0EhkuZmxvdGlsbGEudjEuQXdhaXRSZXF1ZXN0GhouZmxvdGlsbGEudjEuQXdhaXRSZXNwb25zZSgBMAFiBnByb3RvMw", [file_flotilla_v1_error, file_google_protobuf_any]);
+  fileDesc("ChZmbG90aWxsYS92MS93YWl0LnByb3RvEgtmbG90aWxsYS52MSJECgxBd2FpdFJlcXVlc3QSIAoFd2FpdHMYASADKAsyES5mbG90aWxsYS52MS5XYWl0EhIKCmNhbmNlbF9pZHMYAiADKAQiXwoEV2FpdBIKCgJpZBgBIAEoBBIlCgdyZXF1ZXN0GAIgASgLMhQuZ29vZ2xlLnByb3RvYnVmLkFueRIUCgx0cmFjZV9wYXJlbnQYAyABKAkSDgoGZm9sbG93GAQgASgIIjkKDUF3YWl0UmVzcG9uc2USKAoHcmVzdWx0cxgBIAMoCzIXLmZsb3RpbGxhLnYxLldhaXRSZXN1bHQijgEKCldhaXRSZXN1bHQSCgoCaWQYASABKAQSJgoGYW5zd2VyGAIgASgLMhQuZ29vZ2xlLnByb3RvYnVmLkFueUgAEiMKBWVycm9yGAMgASgLMhIuZmxvdGlsbGEudjEuRXJyb3JIABIPCgVsYXJnZRgEIAEoCEgAEgwKBG1vcmUYBSABKAhCCAoGcmVzdWx0MlEKC1dhaXRTZXJ2aWNlEkIKBUF3YWl0EhkuZmxvdGlsbGEudjEuQXdhaXRSZXF1ZXN0GhouZmxvdGlsbGEudjEuQXdhaXRSZXNwb25zZSgBMAFiBnByb3RvMw", [file_flotilla_v1_error, file_google_protobuf_any]);
 
 /**
  * AwaitRequest starts and cancels waits. An empty request is a heartbeat, which gets an empty
@@ -73,6 +73,14 @@ export type Wait = Message<"flotilla.v1.Wait"> & {
    * @generated from field: string trace_parent = 3;
    */
   traceParent: string;
+
+  /**
+   * If true, the wait may stay open after a result. See WaitResult.more. This applies only to a
+   * ResolveServiceRequest with `accept_changes`.
+   *
+   * @generated from field: bool follow = 4;
+   */
+  follow: boolean;
 };
 
 /**
@@ -89,7 +97,7 @@ export const WaitSchema: GenMessage<Wait> = /*@__PURE__*/
  */
 export type AwaitResponse = Message<"flotilla.v1.AwaitResponse"> & {
   /**
-   * One result per completed wait.
+   * The results, in order.
    *
    * @generated from field: repeated flotilla.v1.WaitResult results = 1;
    */
@@ -146,6 +154,14 @@ export type WaitResult = Message<"flotilla.v1.WaitResult"> & {
     value: boolean;
     case: "large";
   } | { case: undefined; value?: undefined };
+
+  /**
+   * True if the wait stays open, as if it had been sent again with this answer's version. Apply
+   * its results in order, and cancel it when you no longer need it.
+   *
+   * @generated from field: bool more = 5;
+   */
+  more: boolean;
 };
 
 /**
