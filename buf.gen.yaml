@@ -35,6 +35,7 @@ plugins:
       - flotilla.internal.v1.MembershipService
       - flotilla.internal.v1.PeerService
       - flotilla.internal.v1.QuotaService
+      - flotilla.internal.v1.ReportService
       - flotilla.internal.v1.TopService
     opt:
       - module=github.com/flotillakv/flotilla/proto/gen
@@ -47,5 +48,6 @@ plugins:
       - flotilla.internal.v1.MembershipService
       - flotilla.internal.v1.PeerService
       - flotilla.internal.v1.QuotaService
+      - flotilla.internal.v1.ReportService
       - flotilla.internal.v1.TopService
     opt: module=github.com/flotillakv/flotilla/proto/gen

@@ -9,6 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/inflight"
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
+	"github.com/flotillakv/flotilla/gateway/pipeline/reports"
 	"github.com/flotillakv/flotilla/gateway/pipeline/route"
 	"github.com/flotillakv/flotilla/gateway/pipeline/top"
 	"github.com/flotillakv/flotilla/gateway/pipeline/unread"
@@ -35,6 +36,7 @@ type routing struct {
 func (r *routing) start(ctx context.Context) (func() error, error) {
 	stop := noStop
 	traffic := top.Config{NodeID: r.id()}
+	watchers := reports.Config{NodeID: r.id(), BytesMax: r.cfg.buffer(reports.BytesMax)}
 	metering := meter.Config{NodeID: r.id(), Now: r.cfg.System.Now, Log: r.log}
 	cfg := route.RouterConfig{NodeID: r.id(), Level: r.directory.Level, Tracing: r.telemetry.tracing, Slow: r.telemetry.slow, Metrics: route.NewMetrics(r.metrics), Logged: r.telemetry.access != nil}
 	if r.storage.host != nil {
@@ -46,13 +48,14 @@ func (r *routing) start(ctx context.Context) (func() error, error) {
 		cfg.Remote, cfg.Directory = pool, r.directory
 		metering.Remote, metering.Directory = pool, r.directory
 		traffic.Nodes, traffic.Summarize = r.directory.Nodes, pool.Summarize
+		watchers.Nodes, watchers.ListWatchers = r.directory.Nodes, pool.ListWatchers
 		stop = func() error {
 			r.router.Close()
 			pool.Close()
 			return nil
 		}
 	}
-	cfg.Top = top.New(traffic)
+	cfg.Top, cfg.Reports = top.New(traffic), reports.New(watchers)
 	r.router = route.NewRouter(cfg)
 	var err error
 	records := catalog.Config{Time: r.clusterTime, Shards: r.peers.links, RootKeys: r.rootKeys, CacheBytes: r.cfg.buffer(catalog.CacheBytesDefault)}

@@ -95,6 +95,7 @@ func newPeerServer(n *Node, p *port) (server, error) {
 	cfg := peer.ServerConfig{
 		ClusterID: n.local.clusterID(), NodeID: n.local.id(), TLS: n.peers.auth.policy, Quota: n.routing.meter.Server(), Tracing: n.telemetry.tracing, Log: n.local.log,
 		Top:        n.routing.exec.Top().Server(),
+		Reports:    n.routing.exec.Reports().Server(),
 		Links:      n.peers.links,
 		Throttles:  watchThrottles{n.routing},
 		Membership: &membershipServer{n.registration.newMembership(), n.local, n.peers, n.storage, n.rollback, n.scrubs, n.load, n.check, n.inspector, n.routing},

@@ -189,6 +189,8 @@ type ServeOptions struct {
 	Subject string
 	// Labels is matched against the labels of rollouts.
 	Labels map[string]string
+	// Reporter, if set, reports which versions the application uses. Watch reports without it.
+	Reporter *ConfigReporter
 }
 
 // Observe yields the documents served to this client, keyed by name, initially and after each change, until ctx
@@ -202,11 +204,11 @@ func (c *Configs) observe(ctx context.Context, names []string, opts *ServeOption
 	opts = orZero(opts)
 	return func(yield func(map[string]*ConfigVersion, error) bool) {
 		served, serials, first := make(map[string]*ConfigVersion), []uint64(nil), true
-		err := follow(ctx, c.client, loop, func(wait *durationpb.Duration) *flotillav1.FetchConfigsRequest {
+		err := c.client.followConfigs(ctx, loop, opts.Reporter, func(wait *durationpb.Duration) *flotillav1.FetchConfigsRequest {
 			return &flotillav1.FetchConfigsRequest{
 				Namespace: c.namespace, Names: names, Subject: opts.Subject, Labels: opts.Labels, KnownSerials: serials, Wait: wait,
 			}
-		}, c.client.configs.FetchConfigs, func(response *flotillav1.FetchConfigsResponse) bool {
+		}, func(response *flotillav1.FetchConfigsResponse) bool {
 			if len(response.GetDocuments()) == 0 && !first {
 				return true
 			}

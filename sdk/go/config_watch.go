@@ -51,7 +51,8 @@ type WatchConfigOptions[T any] struct {
 //	if orders > limits.Value().OrdersMax { ... }
 //
 // JSON, YAML and TOML are decoded like json.Unmarshal. Other types require a string or []byte. The previous
-// value is kept during outages, and if a version cannot be decoded or fails Check.
+// value is kept during outages, and if a version cannot be decoded or fails Check. The version in use and any such error are
+// reported to the server. See Configs.Status.
 //
 // The initial value is the newest valid version. If there is none, or the server is unavailable for StartWait,
 // it is the saved version or else Default. Watch fails only if none of these exists, or the name is invalid.
@@ -59,6 +60,7 @@ func Watch[T any](ctx context.Context, configs *Configs, name string, opts *Watc
 	opts = orZero(opts)
 	watching, cancel := context.WithCancel(context.WithoutCancel(ctx)) //nolint:gosec // Close calls it
 	w := &Watched[T]{name: name, opts: *opts, cancel: cancel, changed: make(chan struct{}), first: make(chan error, 1)}
+	w.opts.Reporter = cmp.Or(opts.Reporter, new(ConfigReporter))
 	saved := w.load()
 	hasFallback := saved || opts.Default != nil
 	w.done.Go(func() { w.run(watching, configs, configs.client.newRetryLoop(hasFallback)) })
@@ -136,7 +138,7 @@ func (w *Watched[T]) Changed() <-chan struct{} {
 	return w.changed
 }
 
-// Close stops watching. The last value remains available.
+// Close stops watching, and takes up to a second to report that to the server. The last value remains available.
 func (w *Watched[T]) Close() {
 	w.cancel()
 	w.done.Wait()
@@ -174,6 +176,7 @@ func (w *Watched[T]) run(ctx context.Context, configs *Configs, loop *retryLoop)
 			if err != nil && served[w.name] != nil && !w.confirmed() {
 				w.goBack(ctx, configs, served[w.name].Version)
 			}
+			w.reportUse(served[w.name], err)
 		}
 		w.mu.Lock()
 		w.err = err
@@ -185,6 +188,18 @@ func (w *Watched[T]) run(ctx context.Context, configs *Configs, loop *retryLoop)
 			err = nil // an earlier version is valid
 		}
 		report(err)
+	}
+}
+
+// reportUse reports the version in use, and the error of the served version, if any.
+func (w *Watched[T]) reportUse(served *ConfigVersion, err error) {
+	w.opts.Reporter.Confirm(w.name, w.Version())
+	switch {
+	case err == nil || served == nil:
+	case w.has() || w.opts.Default != nil:
+		w.opts.Reporter.Reject(w.name, served.Version, err)
+	default: // Watch returns the error
+		w.opts.Reporter.Fail(w.name, served.Version, err)
 	}
 }
 

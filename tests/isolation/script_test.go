@@ -250,6 +250,7 @@ func discoveryScript(value []byte) []step {
 		call("ConfigService.GetConfig", &flotillav1.GetConfigRequest{Name: "config"}),
 		call("ConfigService.FetchConfigs", &flotillav1.FetchConfigsRequest{Names: []string{"config", "other"}, Labels: map[string]string{"mark": string(value)}}),
 		call("ConfigService.ObserveConfigs", &flotillav1.ObserveConfigsRequest{Names: []string{"config"}}),
+		call("ConfigService.GetConfigStatus", &flotillav1.GetConfigStatusRequest{Name: "unwatched"}),
 		call("ConfigService.ListConfigs", &flotillav1.ListConfigsRequest{}),
 		call("ConfigService.ListConfigVersions", &flotillav1.ListConfigVersionsRequest{Name: "config"}),
 		call("ConfigService.DiffConfig", &flotillav1.DiffConfigRequest{Name: "config"}),

@@ -92,6 +92,7 @@ func walkAPI() map[string]walked {
 		"ConfigService.ObserveConfigs": {
 			request: always(&flotillav1.ObserveConfigsRequest{Names: []string{walkPrefix + "c"}}), needs: tenancy.ActionConfigRead,
 		},
+		"ConfigService.GetConfigStatus": {request: always(&flotillav1.GetConfigStatusRequest{Name: walkPrefix + "c"}), needs: tenancy.ActionConfigRead},
 		"WorkGroupService.ObserveAssignment": {
 			request: always(&flotillav1.ObserveAssignmentRequest{Name: walkPrefix + "g", Token: 1}), needs: tenancy.ActionWorkGroup,
 		},

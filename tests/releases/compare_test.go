@@ -48,7 +48,7 @@ var added = map[uint32]*regexp.Regexp{
 	9:  paths(`GetQueue\.version`),
 	10: paths(`limits\.(pushConcurrencyMax|pushesPerSecond)`, `tenant\.limitsVersion`, `ListIssuers\.versions`, `ListOrigins\.version`),
 	12: paths(`limits\.triggersMax`),
-	13: paths(`trigger\.backlogBytesMax`, `limits\.total(StoredBytes|HistoryBytes|Leases)Max`),
+	13: paths(`trigger\.backlogBytesMax`, `limits\.total(StoredBytes|HistoryBytes|Leases)Max`, `GetConfig\.rolloutSeed`),
 }
 
 var (

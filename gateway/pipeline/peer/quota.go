@@ -23,10 +23,11 @@ func (p *Pool) Take(ctx context.Context, node string, request *internalv1.TakeRe
 // quotaPrefix is the common prefix of the full method names of QuotaService.
 const quotaPrefix = "/flotilla.internal.v1.QuotaService/"
 
-// admitUnary rejects quota and top calls that are meant for another node. Membership calls are not checked, because a joining node
+// admitUnary rejects quota, top and report calls that are meant for another node. Membership calls are not checked, because a joining node
 // does not know the identity of the node that it contacts.
 func (s *Server) admitUnary(ctx context.Context, info *grpc.UnaryServerInfo) error {
-	if !strings.HasPrefix(info.FullMethod, quotaPrefix) && info.FullMethod != internalv1grpc.TopService_Summarize_FullMethodName {
+	if !strings.HasPrefix(info.FullMethod, quotaPrefix) && info.FullMethod != internalv1grpc.TopService_Summarize_FullMethodName &&
+		info.FullMethod != internalv1grpc.ReportService_ListWatchers_FullMethodName {
 		return nil
 	}
 	return s.admit(ctx)

@@ -50,6 +50,8 @@ type ServerConfig struct {
 	Quota internalv1grpc.QuotaServiceServer
 	// Top, if set, is also served on the peer port.
 	Top internalv1grpc.TopServiceServer
+	// Reports, if set, is also served on the peer port.
+	Reports internalv1grpc.ReportServiceServer
 	// Links serves the connections from OpenLink. It may be nil.
 	Links LinkHandler
 	// Throttles limits the rate of forwarded watches. It may be nil.
@@ -106,6 +108,9 @@ func NewServer(cfg ServerConfig, reg prometheus.Registerer) *Server {
 	}
 	if cfg.Top != nil {
 		internalv1grpc.RegisterTopServiceServer(s.grpc, cfg.Top)
+	}
+	if cfg.Reports != nil {
+		internalv1grpc.RegisterReportServiceServer(s.grpc, cfg.Reports)
 	}
 	if cfg.Quota != nil {
 		internalv1grpc.RegisterQuotaServiceServer(s.grpc, cfg.Quota)

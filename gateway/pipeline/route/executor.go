@@ -116,6 +116,7 @@ func (e *Executor) complete(ctx context.Context, req Request, a *admitted, err e
 		e.logIfSlow(ctx, req, a, nil, err, shards.Now())
 		return nil, nil, err
 	}
+	watcher := e.beginLongPoll(a)
 	response, err := e.perform(ctx, a)
 	if bytes := a.unaffordable(response, err); bytes > 0 {
 		if err = a.awaitBytes(ctx, bytes); err == nil {
@@ -125,6 +126,7 @@ func (e *Executor) complete(ctx context.Context, req Request, a *admitted, err e
 		}
 	}
 	response, err = e.finish(ctx, a, response, err, shards.Now())
+	endLongPoll(ctx, watcher, response, err)
 	if err = e.audit(ctx, a, response, err); err != nil {
 		return nil, nil, err
 	}

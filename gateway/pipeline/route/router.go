@@ -11,6 +11,7 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/internal/catchup"
 	"github.com/flotillakv/flotilla/gateway/pipeline/internal/reach"
+	"github.com/flotillakv/flotilla/gateway/pipeline/reports"
 	"github.com/flotillakv/flotilla/gateway/pipeline/retry"
 	"github.com/flotillakv/flotilla/gateway/pipeline/top"
 	"github.com/flotillakv/flotilla/gateway/pipeline/traces"
@@ -73,6 +74,8 @@ type RouterConfig struct {
 	Logged bool
 	// Top summarizes recent traffic. By default, each Executor has its own summaries, which cover only this node.
 	Top *top.Tracker
+	// Reports keeps the reports of configuration watchers. By default, it covers only this node.
+	Reports *reports.Tracker
 }
 
 // Router sends commands, queries and watches to a shard's replicas. Commands go to the leader, which the router
@@ -92,6 +95,9 @@ type Router struct {
 
 // NewRouter returns a Router.
 func NewRouter(cfg RouterConfig) *Router {
+	if cfg.Reports == nil {
+		cfg.Reports = reports.New(reports.Config{})
+	}
 	if cfg.Local == nil {
 		cfg.Local = shards.None{}
 	}

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
+	"github.com/flotillakv/flotilla/gateway/pipeline/reports"
 	"github.com/flotillakv/flotilla/gateway/pipeline/traces"
 	"github.com/flotillakv/flotilla/gateway/pipeline/unread"
 	"github.com/flotillakv/flotilla/gateway/pipeline/watching"
@@ -37,8 +38,9 @@ type Waits struct {
 
 // openWait is one pending wait.
 type openWait struct {
-	*awaiting     // nil while the wait is starting
-	bytes     int // reserved in the tenant's response buffer
+	*awaiting               // nil while the wait is starting
+	bytes     int           // reserved in the tenant's response buffer
+	watcher   *reports.Wait // nil unless the wait is for configuration
 }
 
 // NewWaits returns a Waits that passes results to emit, where a nil response means that it was too large to
@@ -65,6 +67,7 @@ func (w *Waits) Begin(ctx context.Context, id uint64, request proto.Message, par
 		w.emit(id, nil, err)
 		return
 	}
+	watcher := w.exec.beginWatcher(&a)
 	place := watching.Place{Shard: a.route.Shard, Find: w.exec.finder(a.tenant, a.namespace, a.route.Namespace), Monitor: w.exec.router.monitor}
 	begun := w.exec.router.begin(ctx, place, shards.Wait{Tenant: a.tenant, Namespace: a.route.Namespace, Call: a.call}, span,
 		func(response *internalv1.CallAnswer, err error) {
@@ -75,6 +78,7 @@ func (w *Waits) Begin(ctx context.Context, id uint64, request proto.Message, par
 			}
 			cost := a.answered(response, err) // the wrapper has the size of its content
 			w.exec.track(ctx, &a, response, cost, err, shards.Now())
+			watcher.End(true, err)
 			if !w.end(id) {
 				return
 			}
@@ -87,7 +91,7 @@ func (w *Waits) Begin(ctx context.Context, id uint64, request proto.Message, par
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if open, ok := w.open[id]; ok { // otherwise it has already completed
-		w.open[id] = openWait{begun, open.bytes}
+		w.open[id] = openWait{begun, open.bytes, watcher}
 	}
 }
 
@@ -134,6 +138,7 @@ func (w *Waits) Cancel(id uint64) {
 	delete(w.open, id)
 	w.buffer.GiveBack(wait.bytes)
 	w.mu.Unlock()
+	wait.watcher.Cancel()
 	if wait.awaiting != nil {
 		wait.leave()
 	}
@@ -147,6 +152,7 @@ func (w *Waits) Close() {
 	w.mu.Unlock()
 	for _, wait := range open {
 		w.buffer.GiveBack(wait.bytes)
+		wait.watcher.Cancel()
 		if wait.awaiting != nil {
 			wait.leave()
 		}

@@ -5,16 +5,12 @@ import (
 	"context"
 	"math"
 	"slices"
-	"sync"
-	"time"
 
+	"github.com/flotillakv/flotilla/gateway/pipeline/internal/fanout"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
-
-// nodeTimeout is how long a result waits for another node.
-const nodeTimeout = time.Second
 
 // Rates is a tenant's traffic in the last minute, across all nodes.
 type Rates struct {
@@ -66,27 +62,13 @@ func (t *Tracker) gather(ctx context.Context, req *internalv1.SummarizeRequest) 
 	if t.cfg.Nodes == nil {
 		return m
 	}
-	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
-	defer cancel()
-	var mu sync.Mutex
-	var calls sync.WaitGroup
-	for id, node := range t.cfg.Nodes() {
-		if id == t.cfg.NodeID || node.GetState() == internalv1.NodeState_NODE_STATE_REMOVED {
-			continue
+	for _, result := range fanout.Call(ctx, t.cfg.NodeID, t.cfg.Nodes(), t.cfg.Summarize, req) {
+		if m.nodes++; result.Err == nil {
+			m.add(result.Response)
+		} else {
+			m.missing[result.Node] = "did not respond"
 		}
-		m.nodes++
-		calls.Go(func() {
-			response, err := t.cfg.Summarize(ctx, id, req)
-			mu.Lock()
-			defer mu.Unlock()
-			if err == nil {
-				m.add(response)
-			} else {
-				m.missing[cmp.Or(node.GetName(), id)] = "did not respond"
-			}
-		})
 	}
-	calls.Wait()
 	return m
 }
 

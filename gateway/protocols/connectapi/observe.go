@@ -100,6 +100,11 @@ func (o *observers) ObserveConfigs(ctx context.Context, req *flotillav1.ObserveC
 	})
 }
 
+// GetConfigStatus implements ConfigService. It is not in the operation table, because it reads the memory of the nodes.
+func (o *observers) GetConfigStatus(ctx context.Context, req *flotillav1.GetConfigStatusRequest) (*flotillav1.GetConfigStatusResponse, error) {
+	return o.Exec.ConfigStatus(ctx, req)
+}
+
 // knownSerials returns the serials that the client has after receiving the documents.
 func knownSerials(ask *flotillav1.FetchConfigsRequest, served []*flotillav1.ConfigDocument) []uint64 {
 	known := make([]uint64, len(ask.GetNames()))

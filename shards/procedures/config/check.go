@@ -3,6 +3,7 @@ package config
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"google.golang.org/grpc/codes"
 
@@ -19,6 +20,7 @@ const (
 	schemaBytesMax  = 64 << 10
 	commentBytesMax = 1 << 10
 	subjectBytesMax = 1 << 10
+	watcherBytesMax = 64
 	labelsMax       = 16
 	labelBytesMax   = 256
 	namesMax        = 100
@@ -127,6 +129,22 @@ func checkFetch(req *flotillav1.FetchConfigsRequest) error {
 		procedure.Require(len(req.GetSubject()) <= subjectBytesMax, "subject", "must be at most %d bytes", subjectBytesMax),
 		procedure.CheckWait(req),
 		checkLabels("labels", req.GetLabels()),
+		checkReports(req),
+	)
+}
+
+func checkReports(req *flotillav1.FetchConfigsRequest) error {
+	reports := req.GetReports()
+	for i, report := range reports {
+		repeated := slices.ContainsFunc(reports[:i], func(r *flotillav1.ConfigReport) bool { return r.GetName() == report.GetName() })
+		if repeated || !slices.Contains(req.GetNames(), report.GetName()) {
+			return mvcc.Invalid(fmt.Sprintf("reports[%d].name", i), "must be among the names, and have only one report")
+		}
+	}
+	return cmp.Or(
+		procedure.Require(len(req.GetWatcherId()) <= watcherBytesMax, "watcher_id", "must be at most %d bytes", watcherBytesMax),
+		procedure.Require(req.GetWatcherId() != "" || len(reports) == 0 && !req.GetStopped(), "watcher_id", "is required with reports and stopped"),
+		procedure.Require(!req.GetStopped() || req.GetWait().AsDuration() == 0, "stopped", "cannot be combined with wait"),
 	)
 }
 

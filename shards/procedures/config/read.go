@@ -17,7 +17,7 @@ func get(rows procedure.Rows, req *flotillav1.GetConfigRequest) (*flotillav1.Get
 	state := readState(rows, req.GetName())
 	answer := &flotillav1.GetConfigResponse{
 		NewestVersion: state.GetNewest(), CurrentVersion: state.GetCurrent(), OldestVersion: state.GetOldest(),
-		Rollout: state.GetRollout().GetRollout(), SchemaSerial: state.GetSchemaSerial(),
+		Rollout: state.GetRollout().GetRollout(), RolloutSeed: state.GetRollout().GetSeed(), SchemaSerial: state.GetSchemaSerial(),
 	}
 	if state.GetFormer() >= state.GetOldest() {
 		answer.FormerVersion = state.GetFormer()

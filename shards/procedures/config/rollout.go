@@ -11,19 +11,20 @@ import (
 
 // served returns the version that is served to a client, and that version's serial number. Both are 0 if no version is served.
 func served(name string, state *internalv1.ConfigState, subject string, labels map[string]string) (version, serial uint64) {
-	if r := state.GetRollout(); r != nil && reaches(name, r, subject, labels) {
+	if r := state.GetRollout(); r != nil && Reaches(name, r, subject, labels) {
 		return r.GetRollout().GetVersion(), r.GetSerial()
 	}
 	return state.GetCurrent(), state.GetCurrentSerial()
 }
 
-func reaches(name string, r *internalv1.ConfigRollout, subject string, labels map[string]string) bool {
+// Reaches reports whether a document's rollout includes a client. A nil rollout includes all clients.
+func Reaches(name string, r *internalv1.ConfigRollout, subject string, labels map[string]string) bool {
 	for label, value := range r.GetRollout().GetLabels() { //tidy:order all must match
 		if has, ok := labels[label]; !ok || has != value {
 			return false
 		}
 	}
-	if r.GetRollout().Percent == nil || r.GetRollout().GetPercent() >= 100 {
+	if r.GetRollout() == nil || r.GetRollout().Percent == nil || r.GetRollout().GetPercent() >= 100 {
 		return true
 	}
 	return subject != "" && placeOf(name, r.GetSeed(), subject) < r.GetRollout().GetPercent()

@@ -820,6 +820,8 @@ type GetConfigResponse struct {
 	// The version that was served before the current version. 0 if there was none or it is no longer
 	// retained.
 	FormerVersion uint64 `protobuf:"varint,8,opt,name=former_version,json=formerVersion,proto3" json:"former_version,omitempty"`
+	// The number that determines which subjects the active rollout includes first.
+	RolloutSeed   uint64 `protobuf:"varint,9,opt,name=rollout_seed,json=rolloutSeed,proto3" json:"rollout_seed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -910,6 +912,13 @@ func (x *GetConfigResponse) GetFormerVersion() uint64 {
 	return 0
 }
 
+func (x *GetConfigResponse) GetRolloutSeed() uint64 {
+	if x != nil {
+		return x.RolloutSeed
+	}
+	return 0
+}
+
 // FetchConfigsRequest is the request for FetchConfigs.
 type FetchConfigsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -940,7 +949,11 @@ type FetchConfigsRequest struct {
 	WatcherId string `protobuf:"bytes,10,opt,name=watcher_id,json=watcherId,proto3" json:"watcher_id,omitempty"`
 	// The watcher's current reports, at most one per document. They count while the request waits. To
 	// change a report, cancel the wait and start another.
-	Reports       []*ConfigReport `protobuf:"bytes,11,rep,name=reports,proto3" json:"reports,omitempty"`
+	Reports []*ConfigReport `protobuf:"bytes,11,rep,name=reports,proto3" json:"reports,omitempty"`
+	// If true, the watcher has stopped, and is no longer counted. Rejections in `reports` then stay
+	// visible for five minutes, so that a client can report why it exits. Requires `watcher_id`, and
+	// cannot be combined with `wait`.
+	Stopped       bool `protobuf:"varint,12,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1050,6 +1063,13 @@ func (x *FetchConfigsRequest) GetReports() []*ConfigReport {
 		return x.Reports
 	}
 	return nil
+}
+
+func (x *FetchConfigsRequest) GetStopped() bool {
+	if x != nil {
+		return x.Stopped
+	}
+	return false
 }
 
 // FetchConfigsResponse is the response from FetchConfigs.
@@ -1236,6 +1256,355 @@ func (x *ObserveConfigsResponse) GetDocuments() []*ConfigDocument {
 	return nil
 }
 
+// GetConfigStatusRequest is the request for GetConfigStatus.
+type GetConfigStatusRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The namespace. Defaults to "default".
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// The name of the document, which does not have to exist.
+	Name          string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetConfigStatusRequest) Reset() {
+	*x = GetConfigStatusRequest{}
+	mi := &file_flotilla_v1_config_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetConfigStatusRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetConfigStatusRequest) ProtoMessage() {}
+
+func (x *GetConfigStatusRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_v1_config_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetConfigStatusRequest.ProtoReflect.Descriptor instead.
+func (*GetConfigStatusRequest) Descriptor() ([]byte, []int) {
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *GetConfigStatusRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *GetConfigStatusRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+// GetConfigStatusResponse summarizes the reports of a document's watchers. A watcher is targeted if
+// it is served `version`. Each targeted watcher that reports is confirmed, rejected, pending or lost.
+type GetConfigStatusResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The version being rolled out, or else the current version. 0 if no version is served.
+	Version uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
+	// The active rollout, if any.
+	Rollout *Rollout `protobuf:"bytes,2,opt,name=rollout,proto3" json:"rollout,omitempty"`
+	// The targeted watchers that use `version`.
+	Confirmed uint32 `protobuf:"varint,3,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
+	// The targeted watchers that rejected `version`.
+	Rejected uint32 `protobuf:"varint,4,opt,name=rejected,proto3" json:"rejected,omitempty"`
+	// The targeted watchers that have not reported on `version` yet.
+	Pending uint32 `protobuf:"varint,5,opt,name=pending,proto3" json:"pending,omitempty"`
+	// The targeted watchers that were sent a change and have been silent for 15 seconds since, for
+	// example because they crashed. They are counted for five minutes.
+	Lost uint32 `protobuf:"varint,6,opt,name=lost,proto3" json:"lost,omitempty"`
+	// Up to five subjects of pending watchers.
+	PendingSubjects []string `protobuf:"bytes,7,rep,name=pending_subjects,json=pendingSubjects,proto3" json:"pending_subjects,omitempty"`
+	// Up to five subjects of lost watchers.
+	LostSubjects []string `protobuf:"bytes,8,rep,name=lost_subjects,json=lostSubjects,proto3" json:"lost_subjects,omitempty"`
+	// The watchers that send no reports, whether or not they are targeted.
+	Unknown uint32 `protobuf:"varint,9,opt,name=unknown,proto3" json:"unknown,omitempty"`
+	// How many of the unknown watchers are targeted.
+	UnknownTargeted uint32 `protobuf:"varint,10,opt,name=unknown_targeted,json=unknownTargeted,proto3" json:"unknown_targeted,omitempty"`
+	// The versions that connected watchers use, whether or not they are targeted. It lists up to 100
+	// versions, newest first.
+	Versions []*ConfigVersionUse `protobuf:"bytes,11,rep,name=versions,proto3" json:"versions,omitempty"`
+	// Up to 20 errors. Those of the newest version come first, and among them the most frequent.
+	Rejections []*ConfigRejection `protobuf:"bytes,12,rep,name=rejections,proto3" json:"rejections,omitempty"`
+	// The nodes whose watchers are missing from the counts, with a reason by node name.
+	MissingNodes  map[string]string `protobuf:"bytes,13,rep,name=missing_nodes,json=missingNodes,proto3" json:"missing_nodes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetConfigStatusResponse) Reset() {
+	*x = GetConfigStatusResponse{}
+	mi := &file_flotilla_v1_config_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetConfigStatusResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetConfigStatusResponse) ProtoMessage() {}
+
+func (x *GetConfigStatusResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_v1_config_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetConfigStatusResponse.ProtoReflect.Descriptor instead.
+func (*GetConfigStatusResponse) Descriptor() ([]byte, []int) {
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *GetConfigStatusResponse) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *GetConfigStatusResponse) GetRollout() *Rollout {
+	if x != nil {
+		return x.Rollout
+	}
+	return nil
+}
+
+func (x *GetConfigStatusResponse) GetConfirmed() uint32 {
+	if x != nil {
+		return x.Confirmed
+	}
+	return 0
+}
+
+func (x *GetConfigStatusResponse) GetRejected() uint32 {
+	if x != nil {
+		return x.Rejected
+	}
+	return 0
+}
+
+func (x *GetConfigStatusResponse) GetPending() uint32 {
+	if x != nil {
+		return x.Pending
+	}
+	return 0
+}
+
+func (x *GetConfigStatusResponse) GetLost() uint32 {
+	if x != nil {
+		return x.Lost
+	}
+	return 0
+}
+
+func (x *GetConfigStatusResponse) GetPendingSubjects() []string {
+	if x != nil {
+		return x.PendingSubjects
+	}
+	return nil
+}
+
+func (x *GetConfigStatusResponse) GetLostSubjects() []string {
+	if x != nil {
+		return x.LostSubjects
+	}
+	return nil
+}
+
+func (x *GetConfigStatusResponse) GetUnknown() uint32 {
+	if x != nil {
+		return x.Unknown
+	}
+	return 0
+}
+
+func (x *GetConfigStatusResponse) GetUnknownTargeted() uint32 {
+	if x != nil {
+		return x.UnknownTargeted
+	}
+	return 0
+}
+
+func (x *GetConfigStatusResponse) GetVersions() []*ConfigVersionUse {
+	if x != nil {
+		return x.Versions
+	}
+	return nil
+}
+
+func (x *GetConfigStatusResponse) GetRejections() []*ConfigRejection {
+	if x != nil {
+		return x.Rejections
+	}
+	return nil
+}
+
+func (x *GetConfigStatusResponse) GetMissingNodes() map[string]string {
+	if x != nil {
+		return x.MissingNodes
+	}
+	return nil
+}
+
+// ConfigVersionUse counts the watchers that use a version.
+type ConfigVersionUse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The version, or 0 for watchers that use none.
+	Version uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
+	// The number of watchers.
+	Watchers      uint32 `protobuf:"varint,2,opt,name=watchers,proto3" json:"watchers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfigVersionUse) Reset() {
+	*x = ConfigVersionUse{}
+	mi := &file_flotilla_v1_config_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfigVersionUse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfigVersionUse) ProtoMessage() {}
+
+func (x *ConfigVersionUse) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_v1_config_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfigVersionUse.ProtoReflect.Descriptor instead.
+func (*ConfigVersionUse) Descriptor() ([]byte, []int) {
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ConfigVersionUse) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *ConfigVersionUse) GetWatchers() uint32 {
+	if x != nil {
+		return x.Watchers
+	}
+	return 0
+}
+
+// ConfigRejection counts the watchers that rejected a version with the same error.
+type ConfigRejection struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The rejected version.
+	Version uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
+	// The error as the watchers reported it. Empty if a node has too many different errors to list.
+	Error string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	// The number of watchers.
+	Watchers uint32 `protobuf:"varint,3,opt,name=watchers,proto3" json:"watchers,omitempty"`
+	// How many of them have exited.
+	Exited uint32 `protobuf:"varint,4,opt,name=exited,proto3" json:"exited,omitempty"`
+	// Up to five of their subjects.
+	Subjects      []string `protobuf:"bytes,5,rep,name=subjects,proto3" json:"subjects,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfigRejection) Reset() {
+	*x = ConfigRejection{}
+	mi := &file_flotilla_v1_config_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfigRejection) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfigRejection) ProtoMessage() {}
+
+func (x *ConfigRejection) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_v1_config_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfigRejection.ProtoReflect.Descriptor instead.
+func (*ConfigRejection) Descriptor() ([]byte, []int) {
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *ConfigRejection) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *ConfigRejection) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *ConfigRejection) GetWatchers() uint32 {
+	if x != nil {
+		return x.Watchers
+	}
+	return 0
+}
+
+func (x *ConfigRejection) GetExited() uint32 {
+	if x != nil {
+		return x.Exited
+	}
+	return 0
+}
+
+func (x *ConfigRejection) GetSubjects() []string {
+	if x != nil {
+		return x.Subjects
+	}
+	return nil
+}
+
 // ConfigInfo describes a document.
 type ConfigInfo struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1253,7 +1622,7 @@ type ConfigInfo struct {
 
 func (x *ConfigInfo) Reset() {
 	*x = ConfigInfo{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[13]
+	mi := &file_flotilla_v1_config_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1265,7 +1634,7 @@ func (x *ConfigInfo) String() string {
 func (*ConfigInfo) ProtoMessage() {}
 
 func (x *ConfigInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[13]
+	mi := &file_flotilla_v1_config_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1278,7 +1647,7 @@ func (x *ConfigInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigInfo.ProtoReflect.Descriptor instead.
 func (*ConfigInfo) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{13}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ConfigInfo) GetName() string {
@@ -1326,7 +1695,7 @@ type ListConfigsRequest struct {
 
 func (x *ListConfigsRequest) Reset() {
 	*x = ListConfigsRequest{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[14]
+	mi := &file_flotilla_v1_config_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1338,7 +1707,7 @@ func (x *ListConfigsRequest) String() string {
 func (*ListConfigsRequest) ProtoMessage() {}
 
 func (x *ListConfigsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[14]
+	mi := &file_flotilla_v1_config_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1351,7 +1720,7 @@ func (x *ListConfigsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConfigsRequest.ProtoReflect.Descriptor instead.
 func (*ListConfigsRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{14}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListConfigsRequest) GetNamespace() string {
@@ -1395,7 +1764,7 @@ type ListConfigsResponse struct {
 
 func (x *ListConfigsResponse) Reset() {
 	*x = ListConfigsResponse{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[15]
+	mi := &file_flotilla_v1_config_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1407,7 +1776,7 @@ func (x *ListConfigsResponse) String() string {
 func (*ListConfigsResponse) ProtoMessage() {}
 
 func (x *ListConfigsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[15]
+	mi := &file_flotilla_v1_config_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1420,7 +1789,7 @@ func (x *ListConfigsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConfigsResponse.ProtoReflect.Descriptor instead.
 func (*ListConfigsResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{15}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListConfigsResponse) GetConfigs() []*ConfigInfo {
@@ -1454,7 +1823,7 @@ type ListConfigVersionsRequest struct {
 
 func (x *ListConfigVersionsRequest) Reset() {
 	*x = ListConfigVersionsRequest{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[16]
+	mi := &file_flotilla_v1_config_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1466,7 +1835,7 @@ func (x *ListConfigVersionsRequest) String() string {
 func (*ListConfigVersionsRequest) ProtoMessage() {}
 
 func (x *ListConfigVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[16]
+	mi := &file_flotilla_v1_config_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1479,7 +1848,7 @@ func (x *ListConfigVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConfigVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ListConfigVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{16}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListConfigVersionsRequest) GetNamespace() string {
@@ -1523,7 +1892,7 @@ type ListConfigVersionsResponse struct {
 
 func (x *ListConfigVersionsResponse) Reset() {
 	*x = ListConfigVersionsResponse{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[17]
+	mi := &file_flotilla_v1_config_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1535,7 +1904,7 @@ func (x *ListConfigVersionsResponse) String() string {
 func (*ListConfigVersionsResponse) ProtoMessage() {}
 
 func (x *ListConfigVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[17]
+	mi := &file_flotilla_v1_config_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1548,7 +1917,7 @@ func (x *ListConfigVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConfigVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ListConfigVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{17}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListConfigVersionsResponse) GetVersions() []*ConfigDocument {
@@ -1582,7 +1951,7 @@ type DiffConfigRequest struct {
 
 func (x *DiffConfigRequest) Reset() {
 	*x = DiffConfigRequest{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[18]
+	mi := &file_flotilla_v1_config_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1594,7 +1963,7 @@ func (x *DiffConfigRequest) String() string {
 func (*DiffConfigRequest) ProtoMessage() {}
 
 func (x *DiffConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[18]
+	mi := &file_flotilla_v1_config_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1607,7 +1976,7 @@ func (x *DiffConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffConfigRequest.ProtoReflect.Descriptor instead.
 func (*DiffConfigRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{18}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DiffConfigRequest) GetNamespace() string {
@@ -1653,7 +2022,7 @@ type DiffConfigResponse struct {
 
 func (x *DiffConfigResponse) Reset() {
 	*x = DiffConfigResponse{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[19]
+	mi := &file_flotilla_v1_config_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1665,7 +2034,7 @@ func (x *DiffConfigResponse) String() string {
 func (*DiffConfigResponse) ProtoMessage() {}
 
 func (x *DiffConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[19]
+	mi := &file_flotilla_v1_config_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1678,7 +2047,7 @@ func (x *DiffConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffConfigResponse.ProtoReflect.Descriptor instead.
 func (*DiffConfigResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{19}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *DiffConfigResponse) GetFrom() uint64 {
@@ -1734,7 +2103,7 @@ type RollbackConfigRequest struct {
 
 func (x *RollbackConfigRequest) Reset() {
 	*x = RollbackConfigRequest{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[20]
+	mi := &file_flotilla_v1_config_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1746,7 +2115,7 @@ func (x *RollbackConfigRequest) String() string {
 func (*RollbackConfigRequest) ProtoMessage() {}
 
 func (x *RollbackConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[20]
+	mi := &file_flotilla_v1_config_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1759,7 +2128,7 @@ func (x *RollbackConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollbackConfigRequest.ProtoReflect.Descriptor instead.
 func (*RollbackConfigRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{20}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RollbackConfigRequest) GetNamespace() string {
@@ -1850,7 +2219,7 @@ type RollbackConfigResponse struct {
 
 func (x *RollbackConfigResponse) Reset() {
 	*x = RollbackConfigResponse{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[21]
+	mi := &file_flotilla_v1_config_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1862,7 +2231,7 @@ func (x *RollbackConfigResponse) String() string {
 func (*RollbackConfigResponse) ProtoMessage() {}
 
 func (x *RollbackConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[21]
+	mi := &file_flotilla_v1_config_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1875,7 +2244,7 @@ func (x *RollbackConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollbackConfigResponse.ProtoReflect.Descriptor instead.
 func (*RollbackConfigResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{21}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RollbackConfigResponse) GetVersion() uint64 {
@@ -1905,7 +2274,7 @@ type SetRolloutRequest struct {
 
 func (x *SetRolloutRequest) Reset() {
 	*x = SetRolloutRequest{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[22]
+	mi := &file_flotilla_v1_config_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1917,7 +2286,7 @@ func (x *SetRolloutRequest) String() string {
 func (*SetRolloutRequest) ProtoMessage() {}
 
 func (x *SetRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[22]
+	mi := &file_flotilla_v1_config_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1930,7 +2299,7 @@ func (x *SetRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRolloutRequest.ProtoReflect.Descriptor instead.
 func (*SetRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{22}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SetRolloutRequest) GetNamespace() string {
@@ -1977,7 +2346,7 @@ type SetRolloutResponse struct {
 
 func (x *SetRolloutResponse) Reset() {
 	*x = SetRolloutResponse{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[23]
+	mi := &file_flotilla_v1_config_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1989,7 +2358,7 @@ func (x *SetRolloutResponse) String() string {
 func (*SetRolloutResponse) ProtoMessage() {}
 
 func (x *SetRolloutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[23]
+	mi := &file_flotilla_v1_config_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2002,7 +2371,7 @@ func (x *SetRolloutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRolloutResponse.ProtoReflect.Descriptor instead.
 func (*SetRolloutResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{23}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{27}
 }
 
 // EndRolloutRequest is the request for EndRollout.
@@ -2027,7 +2396,7 @@ type EndRolloutRequest struct {
 
 func (x *EndRolloutRequest) Reset() {
 	*x = EndRolloutRequest{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[24]
+	mi := &file_flotilla_v1_config_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2039,7 +2408,7 @@ func (x *EndRolloutRequest) String() string {
 func (*EndRolloutRequest) ProtoMessage() {}
 
 func (x *EndRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[24]
+	mi := &file_flotilla_v1_config_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2052,7 +2421,7 @@ func (x *EndRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRolloutRequest.ProtoReflect.Descriptor instead.
 func (*EndRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{24}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *EndRolloutRequest) GetNamespace() string {
@@ -2106,7 +2475,7 @@ type EndRolloutResponse struct {
 
 func (x *EndRolloutResponse) Reset() {
 	*x = EndRolloutResponse{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[25]
+	mi := &file_flotilla_v1_config_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2118,7 +2487,7 @@ func (x *EndRolloutResponse) String() string {
 func (*EndRolloutResponse) ProtoMessage() {}
 
 func (x *EndRolloutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[25]
+	mi := &file_flotilla_v1_config_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2131,7 +2500,7 @@ func (x *EndRolloutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRolloutResponse.ProtoReflect.Descriptor instead.
 func (*EndRolloutResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{25}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{29}
 }
 
 // DeleteConfigRequest removes a document.
@@ -2151,7 +2520,7 @@ type DeleteConfigRequest struct {
 
 func (x *DeleteConfigRequest) Reset() {
 	*x = DeleteConfigRequest{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[26]
+	mi := &file_flotilla_v1_config_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2163,7 +2532,7 @@ func (x *DeleteConfigRequest) String() string {
 func (*DeleteConfigRequest) ProtoMessage() {}
 
 func (x *DeleteConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[26]
+	mi := &file_flotilla_v1_config_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2176,7 +2545,7 @@ func (x *DeleteConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteConfigRequest.ProtoReflect.Descriptor instead.
 func (*DeleteConfigRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{26}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DeleteConfigRequest) GetNamespace() string {
@@ -2218,7 +2587,7 @@ type DeleteConfigResponse struct {
 
 func (x *DeleteConfigResponse) Reset() {
 	*x = DeleteConfigResponse{}
-	mi := &file_flotilla_v1_config_proto_msgTypes[27]
+	mi := &file_flotilla_v1_config_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2230,7 +2599,7 @@ func (x *DeleteConfigResponse) String() string {
 func (*DeleteConfigResponse) ProtoMessage() {}
 
 func (x *DeleteConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_config_proto_msgTypes[27]
+	mi := &file_flotilla_v1_config_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2243,7 +2612,7 @@ func (x *DeleteConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteConfigResponse.ProtoReflect.Descriptor instead.
 func (*DeleteConfigResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{27}
+	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DeleteConfigResponse) GetDeleted() bool {
@@ -2323,7 +2692,7 @@ const file_flotilla_v1_config_proto_rawDesc = "" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12!\n" +
-	"\fwithout_body\x18\x04 \x01(\bR\vwithoutBody\"\xd7\x02\n" +
+	"\fwithout_body\x18\x04 \x01(\bR\vwithoutBody\"\xfa\x02\n" +
 	"\x11GetConfigResponse\x127\n" +
 	"\bdocument\x18\x01 \x01(\v2\x1b.flotilla.v1.ConfigDocumentR\bdocument\x12%\n" +
 	"\x0enewest_version\x18\x02 \x01(\x04R\rnewestVersion\x12'\n" +
@@ -2332,7 +2701,8 @@ const file_flotilla_v1_config_proto_rawDesc = "" +
 	"\arollout\x18\x05 \x01(\v2\x14.flotilla.v1.RolloutR\arollout\x12\x16\n" +
 	"\x06schema\x18\x06 \x01(\tR\x06schema\x12#\n" +
 	"\rschema_serial\x18\a \x01(\x04R\fschemaSerial\x12%\n" +
-	"\x0eformer_version\x18\b \x01(\x04R\rformerVersion\"\x9c\x04\n" +
+	"\x0eformer_version\x18\b \x01(\x04R\rformerVersion\x12!\n" +
+	"\frollout_seed\x18\t \x01(\x04R\vrolloutSeed\"\xb6\x04\n" +
 	"\x13FetchConfigsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\x12\x18\n" +
@@ -2346,7 +2716,8 @@ const file_flotilla_v1_config_proto_rawDesc = "" +
 	"\n" +
 	"watcher_id\x18\n" +
 	" \x01(\tR\twatcherId\x123\n" +
-	"\areports\x18\v \x03(\v2\x19.flotilla.v1.ConfigReportR\areports\x1a9\n" +
+	"\areports\x18\v \x03(\v2\x19.flotilla.v1.ConfigReportR\areports\x12\x18\n" +
+	"\astopped\x18\f \x01(\bR\astopped\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"q\n" +
@@ -2365,7 +2736,39 @@ const file_flotilla_v1_config_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"S\n" +
 	"\x16ObserveConfigsResponse\x129\n" +
-	"\tdocuments\x18\x01 \x03(\v2\x1b.flotilla.v1.ConfigDocumentR\tdocuments\"\xa0\x01\n" +
+	"\tdocuments\x18\x01 \x03(\v2\x1b.flotilla.v1.ConfigDocumentR\tdocuments\"J\n" +
+	"\x16GetConfigStatusRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\xf7\x04\n" +
+	"\x17GetConfigStatusResponse\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\x12.\n" +
+	"\arollout\x18\x02 \x01(\v2\x14.flotilla.v1.RolloutR\arollout\x12\x1c\n" +
+	"\tconfirmed\x18\x03 \x01(\rR\tconfirmed\x12\x1a\n" +
+	"\brejected\x18\x04 \x01(\rR\brejected\x12\x18\n" +
+	"\apending\x18\x05 \x01(\rR\apending\x12\x12\n" +
+	"\x04lost\x18\x06 \x01(\rR\x04lost\x12)\n" +
+	"\x10pending_subjects\x18\a \x03(\tR\x0fpendingSubjects\x12#\n" +
+	"\rlost_subjects\x18\b \x03(\tR\flostSubjects\x12\x18\n" +
+	"\aunknown\x18\t \x01(\rR\aunknown\x12)\n" +
+	"\x10unknown_targeted\x18\n" +
+	" \x01(\rR\x0funknownTargeted\x129\n" +
+	"\bversions\x18\v \x03(\v2\x1d.flotilla.v1.ConfigVersionUseR\bversions\x12<\n" +
+	"\n" +
+	"rejections\x18\f \x03(\v2\x1c.flotilla.v1.ConfigRejectionR\n" +
+	"rejections\x12[\n" +
+	"\rmissing_nodes\x18\r \x03(\v26.flotilla.v1.GetConfigStatusResponse.MissingNodesEntryR\fmissingNodes\x1a?\n" +
+	"\x11MissingNodesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"H\n" +
+	"\x10ConfigVersionUse\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x1a\n" +
+	"\bwatchers\x18\x02 \x01(\rR\bwatchers\"\x91\x01\n" +
+	"\x0fConfigRejection\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x14\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\x12\x1a\n" +
+	"\bwatchers\x18\x03 \x01(\rR\bwatchers\x12\x16\n" +
+	"\x06exited\x18\x04 \x01(\rR\x06exited\x12\x1a\n" +
+	"\bsubjects\x18\x05 \x03(\tR\bsubjects\"\xa0\x01\n" +
 	"\n" +
 	"ConfigInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12%\n" +
@@ -2443,12 +2846,13 @@ const file_flotilla_v1_config_proto_rawDesc = "" +
 	"ConfigForm\x12\x1b\n" +
 	"\x17CONFIG_FORM_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10CONFIG_FORM_BODY\x10\x01\x12\x14\n" +
-	"\x10CONFIG_FORM_JSON\x10\x022\xd4\a\n" +
+	"\x10CONFIG_FORM_JSON\x10\x022\xb7\b\n" +
 	"\rConfigService\x12V\n" +
 	"\rPublishConfig\x12!.flotilla.v1.PublishConfigRequest\x1a\".flotilla.v1.PublishConfigResponse\x12O\n" +
 	"\tGetConfig\x12\x1d.flotilla.v1.GetConfigRequest\x1a\x1e.flotilla.v1.GetConfigResponse\"\x03\x90\x02\x01\x12X\n" +
 	"\fFetchConfigs\x12 .flotilla.v1.FetchConfigsRequest\x1a!.flotilla.v1.FetchConfigsResponse\"\x03\x90\x02\x01\x12[\n" +
-	"\x0eObserveConfigs\x12\".flotilla.v1.ObserveConfigsRequest\x1a#.flotilla.v1.ObserveConfigsResponse0\x01\x12U\n" +
+	"\x0eObserveConfigs\x12\".flotilla.v1.ObserveConfigsRequest\x1a#.flotilla.v1.ObserveConfigsResponse0\x01\x12a\n" +
+	"\x0fGetConfigStatus\x12#.flotilla.v1.GetConfigStatusRequest\x1a$.flotilla.v1.GetConfigStatusResponse\"\x03\x90\x02\x01\x12U\n" +
 	"\vListConfigs\x12\x1f.flotilla.v1.ListConfigsRequest\x1a .flotilla.v1.ListConfigsResponse\"\x03\x90\x02\x01\x12j\n" +
 	"\x12ListConfigVersions\x12&.flotilla.v1.ListConfigVersionsRequest\x1a'.flotilla.v1.ListConfigVersionsResponse\"\x03\x90\x02\x01\x12R\n" +
 	"\n" +
@@ -2474,7 +2878,7 @@ func file_flotilla_v1_config_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_v1_config_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_flotilla_v1_config_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_flotilla_v1_config_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
 var file_flotilla_v1_config_proto_goTypes = []any{
 	(ConfigForm)(0),                    // 0: flotilla.v1.ConfigForm
 	(*ConfigDocument)(nil),             // 1: flotilla.v1.ConfigDocument
@@ -2490,82 +2894,93 @@ var file_flotilla_v1_config_proto_goTypes = []any{
 	(*FetchConfigsResponse)(nil),       // 11: flotilla.v1.FetchConfigsResponse
 	(*ObserveConfigsRequest)(nil),      // 12: flotilla.v1.ObserveConfigsRequest
 	(*ObserveConfigsResponse)(nil),     // 13: flotilla.v1.ObserveConfigsResponse
-	(*ConfigInfo)(nil),                 // 14: flotilla.v1.ConfigInfo
-	(*ListConfigsRequest)(nil),         // 15: flotilla.v1.ListConfigsRequest
-	(*ListConfigsResponse)(nil),        // 16: flotilla.v1.ListConfigsResponse
-	(*ListConfigVersionsRequest)(nil),  // 17: flotilla.v1.ListConfigVersionsRequest
-	(*ListConfigVersionsResponse)(nil), // 18: flotilla.v1.ListConfigVersionsResponse
-	(*DiffConfigRequest)(nil),          // 19: flotilla.v1.DiffConfigRequest
-	(*DiffConfigResponse)(nil),         // 20: flotilla.v1.DiffConfigResponse
-	(*RollbackConfigRequest)(nil),      // 21: flotilla.v1.RollbackConfigRequest
-	(*RollbackConfigResponse)(nil),     // 22: flotilla.v1.RollbackConfigResponse
-	(*SetRolloutRequest)(nil),          // 23: flotilla.v1.SetRolloutRequest
-	(*SetRolloutResponse)(nil),         // 24: flotilla.v1.SetRolloutResponse
-	(*EndRolloutRequest)(nil),          // 25: flotilla.v1.EndRolloutRequest
-	(*EndRolloutResponse)(nil),         // 26: flotilla.v1.EndRolloutResponse
-	(*DeleteConfigRequest)(nil),        // 27: flotilla.v1.DeleteConfigRequest
-	(*DeleteConfigResponse)(nil),       // 28: flotilla.v1.DeleteConfigResponse
-	nil,                                // 29: flotilla.v1.Rollout.LabelsEntry
-	nil,                                // 30: flotilla.v1.FetchConfigsRequest.LabelsEntry
-	nil,                                // 31: flotilla.v1.ObserveConfigsRequest.LabelsEntry
-	(*timestamppb.Timestamp)(nil),      // 32: google.protobuf.Timestamp
-	(*Fence)(nil),                      // 33: flotilla.v1.Fence
-	(*durationpb.Duration)(nil),        // 34: google.protobuf.Duration
-	(Compression)(0),                   // 35: flotilla.v1.Compression
+	(*GetConfigStatusRequest)(nil),     // 14: flotilla.v1.GetConfigStatusRequest
+	(*GetConfigStatusResponse)(nil),    // 15: flotilla.v1.GetConfigStatusResponse
+	(*ConfigVersionUse)(nil),           // 16: flotilla.v1.ConfigVersionUse
+	(*ConfigRejection)(nil),            // 17: flotilla.v1.ConfigRejection
+	(*ConfigInfo)(nil),                 // 18: flotilla.v1.ConfigInfo
+	(*ListConfigsRequest)(nil),         // 19: flotilla.v1.ListConfigsRequest
+	(*ListConfigsResponse)(nil),        // 20: flotilla.v1.ListConfigsResponse
+	(*ListConfigVersionsRequest)(nil),  // 21: flotilla.v1.ListConfigVersionsRequest
+	(*ListConfigVersionsResponse)(nil), // 22: flotilla.v1.ListConfigVersionsResponse
+	(*DiffConfigRequest)(nil),          // 23: flotilla.v1.DiffConfigRequest
+	(*DiffConfigResponse)(nil),         // 24: flotilla.v1.DiffConfigResponse
+	(*RollbackConfigRequest)(nil),      // 25: flotilla.v1.RollbackConfigRequest
+	(*RollbackConfigResponse)(nil),     // 26: flotilla.v1.RollbackConfigResponse
+	(*SetRolloutRequest)(nil),          // 27: flotilla.v1.SetRolloutRequest
+	(*SetRolloutResponse)(nil),         // 28: flotilla.v1.SetRolloutResponse
+	(*EndRolloutRequest)(nil),          // 29: flotilla.v1.EndRolloutRequest
+	(*EndRolloutResponse)(nil),         // 30: flotilla.v1.EndRolloutResponse
+	(*DeleteConfigRequest)(nil),        // 31: flotilla.v1.DeleteConfigRequest
+	(*DeleteConfigResponse)(nil),       // 32: flotilla.v1.DeleteConfigResponse
+	nil,                                // 33: flotilla.v1.Rollout.LabelsEntry
+	nil,                                // 34: flotilla.v1.FetchConfigsRequest.LabelsEntry
+	nil,                                // 35: flotilla.v1.ObserveConfigsRequest.LabelsEntry
+	nil,                                // 36: flotilla.v1.GetConfigStatusResponse.MissingNodesEntry
+	(*timestamppb.Timestamp)(nil),      // 37: google.protobuf.Timestamp
+	(*Fence)(nil),                      // 38: flotilla.v1.Fence
+	(*durationpb.Duration)(nil),        // 39: google.protobuf.Duration
+	(Compression)(0),                   // 40: flotilla.v1.Compression
 }
 var file_flotilla_v1_config_proto_depIdxs = []int32{
-	32, // 0: flotilla.v1.ConfigDocument.publish_time:type_name -> google.protobuf.Timestamp
+	37, // 0: flotilla.v1.ConfigDocument.publish_time:type_name -> google.protobuf.Timestamp
 	2,  // 1: flotilla.v1.ConfigDocument.delta:type_name -> flotilla.v1.ConfigDelta
 	3,  // 2: flotilla.v1.ConfigDelta.body:type_name -> flotilla.v1.ConfigEdit
 	3,  // 3: flotilla.v1.ConfigDelta.json:type_name -> flotilla.v1.ConfigEdit
-	29, // 4: flotilla.v1.Rollout.labels:type_name -> flotilla.v1.Rollout.LabelsEntry
+	33, // 4: flotilla.v1.Rollout.labels:type_name -> flotilla.v1.Rollout.LabelsEntry
 	5,  // 5: flotilla.v1.PublishConfigRequest.rollout:type_name -> flotilla.v1.Rollout
-	33, // 6: flotilla.v1.PublishConfigRequest.fence:type_name -> flotilla.v1.Fence
+	38, // 6: flotilla.v1.PublishConfigRequest.fence:type_name -> flotilla.v1.Fence
 	1,  // 7: flotilla.v1.GetConfigResponse.document:type_name -> flotilla.v1.ConfigDocument
 	5,  // 8: flotilla.v1.GetConfigResponse.rollout:type_name -> flotilla.v1.Rollout
-	30, // 9: flotilla.v1.FetchConfigsRequest.labels:type_name -> flotilla.v1.FetchConfigsRequest.LabelsEntry
-	34, // 10: flotilla.v1.FetchConfigsRequest.wait:type_name -> google.protobuf.Duration
-	35, // 11: flotilla.v1.FetchConfigsRequest.compression:type_name -> flotilla.v1.Compression
+	34, // 9: flotilla.v1.FetchConfigsRequest.labels:type_name -> flotilla.v1.FetchConfigsRequest.LabelsEntry
+	39, // 10: flotilla.v1.FetchConfigsRequest.wait:type_name -> google.protobuf.Duration
+	40, // 11: flotilla.v1.FetchConfigsRequest.compression:type_name -> flotilla.v1.Compression
 	0,  // 12: flotilla.v1.FetchConfigsRequest.form:type_name -> flotilla.v1.ConfigForm
 	4,  // 13: flotilla.v1.FetchConfigsRequest.reports:type_name -> flotilla.v1.ConfigReport
 	1,  // 14: flotilla.v1.FetchConfigsResponse.documents:type_name -> flotilla.v1.ConfigDocument
-	31, // 15: flotilla.v1.ObserveConfigsRequest.labels:type_name -> flotilla.v1.ObserveConfigsRequest.LabelsEntry
+	35, // 15: flotilla.v1.ObserveConfigsRequest.labels:type_name -> flotilla.v1.ObserveConfigsRequest.LabelsEntry
 	1,  // 16: flotilla.v1.ObserveConfigsResponse.documents:type_name -> flotilla.v1.ConfigDocument
-	5,  // 17: flotilla.v1.ConfigInfo.rollout:type_name -> flotilla.v1.Rollout
-	14, // 18: flotilla.v1.ListConfigsResponse.configs:type_name -> flotilla.v1.ConfigInfo
-	1,  // 19: flotilla.v1.ListConfigVersionsResponse.versions:type_name -> flotilla.v1.ConfigDocument
-	33, // 20: flotilla.v1.RollbackConfigRequest.fence:type_name -> flotilla.v1.Fence
-	5,  // 21: flotilla.v1.SetRolloutRequest.rollout:type_name -> flotilla.v1.Rollout
-	33, // 22: flotilla.v1.SetRolloutRequest.fence:type_name -> flotilla.v1.Fence
-	33, // 23: flotilla.v1.EndRolloutRequest.fence:type_name -> flotilla.v1.Fence
-	33, // 24: flotilla.v1.DeleteConfigRequest.fence:type_name -> flotilla.v1.Fence
-	6,  // 25: flotilla.v1.ConfigService.PublishConfig:input_type -> flotilla.v1.PublishConfigRequest
-	8,  // 26: flotilla.v1.ConfigService.GetConfig:input_type -> flotilla.v1.GetConfigRequest
-	10, // 27: flotilla.v1.ConfigService.FetchConfigs:input_type -> flotilla.v1.FetchConfigsRequest
-	12, // 28: flotilla.v1.ConfigService.ObserveConfigs:input_type -> flotilla.v1.ObserveConfigsRequest
-	15, // 29: flotilla.v1.ConfigService.ListConfigs:input_type -> flotilla.v1.ListConfigsRequest
-	17, // 30: flotilla.v1.ConfigService.ListConfigVersions:input_type -> flotilla.v1.ListConfigVersionsRequest
-	19, // 31: flotilla.v1.ConfigService.DiffConfig:input_type -> flotilla.v1.DiffConfigRequest
-	21, // 32: flotilla.v1.ConfigService.RollbackConfig:input_type -> flotilla.v1.RollbackConfigRequest
-	23, // 33: flotilla.v1.ConfigService.SetRollout:input_type -> flotilla.v1.SetRolloutRequest
-	25, // 34: flotilla.v1.ConfigService.EndRollout:input_type -> flotilla.v1.EndRolloutRequest
-	27, // 35: flotilla.v1.ConfigService.DeleteConfig:input_type -> flotilla.v1.DeleteConfigRequest
-	7,  // 36: flotilla.v1.ConfigService.PublishConfig:output_type -> flotilla.v1.PublishConfigResponse
-	9,  // 37: flotilla.v1.ConfigService.GetConfig:output_type -> flotilla.v1.GetConfigResponse
-	11, // 38: flotilla.v1.ConfigService.FetchConfigs:output_type -> flotilla.v1.FetchConfigsResponse
-	13, // 39: flotilla.v1.ConfigService.ObserveConfigs:output_type -> flotilla.v1.ObserveConfigsResponse
-	16, // 40: flotilla.v1.ConfigService.ListConfigs:output_type -> flotilla.v1.ListConfigsResponse
-	18, // 41: flotilla.v1.ConfigService.ListConfigVersions:output_type -> flotilla.v1.ListConfigVersionsResponse
-	20, // 42: flotilla.v1.ConfigService.DiffConfig:output_type -> flotilla.v1.DiffConfigResponse
-	22, // 43: flotilla.v1.ConfigService.RollbackConfig:output_type -> flotilla.v1.RollbackConfigResponse
-	24, // 44: flotilla.v1.ConfigService.SetRollout:output_type -> flotilla.v1.SetRolloutResponse
-	26, // 45: flotilla.v1.ConfigService.EndRollout:output_type -> flotilla.v1.EndRolloutResponse
-	28, // 46: flotilla.v1.ConfigService.DeleteConfig:output_type -> flotilla.v1.DeleteConfigResponse
-	36, // [36:47] is the sub-list for method output_type
-	25, // [25:36] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	5,  // 17: flotilla.v1.GetConfigStatusResponse.rollout:type_name -> flotilla.v1.Rollout
+	16, // 18: flotilla.v1.GetConfigStatusResponse.versions:type_name -> flotilla.v1.ConfigVersionUse
+	17, // 19: flotilla.v1.GetConfigStatusResponse.rejections:type_name -> flotilla.v1.ConfigRejection
+	36, // 20: flotilla.v1.GetConfigStatusResponse.missing_nodes:type_name -> flotilla.v1.GetConfigStatusResponse.MissingNodesEntry
+	5,  // 21: flotilla.v1.ConfigInfo.rollout:type_name -> flotilla.v1.Rollout
+	18, // 22: flotilla.v1.ListConfigsResponse.configs:type_name -> flotilla.v1.ConfigInfo
+	1,  // 23: flotilla.v1.ListConfigVersionsResponse.versions:type_name -> flotilla.v1.ConfigDocument
+	38, // 24: flotilla.v1.RollbackConfigRequest.fence:type_name -> flotilla.v1.Fence
+	5,  // 25: flotilla.v1.SetRolloutRequest.rollout:type_name -> flotilla.v1.Rollout
+	38, // 26: flotilla.v1.SetRolloutRequest.fence:type_name -> flotilla.v1.Fence
+	38, // 27: flotilla.v1.EndRolloutRequest.fence:type_name -> flotilla.v1.Fence
+	38, // 28: flotilla.v1.DeleteConfigRequest.fence:type_name -> flotilla.v1.Fence
+	6,  // 29: flotilla.v1.ConfigService.PublishConfig:input_type -> flotilla.v1.PublishConfigRequest
+	8,  // 30: flotilla.v1.ConfigService.GetConfig:input_type -> flotilla.v1.GetConfigRequest
+	10, // 31: flotilla.v1.ConfigService.FetchConfigs:input_type -> flotilla.v1.FetchConfigsRequest
+	12, // 32: flotilla.v1.ConfigService.ObserveConfigs:input_type -> flotilla.v1.ObserveConfigsRequest
+	14, // 33: flotilla.v1.ConfigService.GetConfigStatus:input_type -> flotilla.v1.GetConfigStatusRequest
+	19, // 34: flotilla.v1.ConfigService.ListConfigs:input_type -> flotilla.v1.ListConfigsRequest
+	21, // 35: flotilla.v1.ConfigService.ListConfigVersions:input_type -> flotilla.v1.ListConfigVersionsRequest
+	23, // 36: flotilla.v1.ConfigService.DiffConfig:input_type -> flotilla.v1.DiffConfigRequest
+	25, // 37: flotilla.v1.ConfigService.RollbackConfig:input_type -> flotilla.v1.RollbackConfigRequest
+	27, // 38: flotilla.v1.ConfigService.SetRollout:input_type -> flotilla.v1.SetRolloutRequest
+	29, // 39: flotilla.v1.ConfigService.EndRollout:input_type -> flotilla.v1.EndRolloutRequest
+	31, // 40: flotilla.v1.ConfigService.DeleteConfig:input_type -> flotilla.v1.DeleteConfigRequest
+	7,  // 41: flotilla.v1.ConfigService.PublishConfig:output_type -> flotilla.v1.PublishConfigResponse
+	9,  // 42: flotilla.v1.ConfigService.GetConfig:output_type -> flotilla.v1.GetConfigResponse
+	11, // 43: flotilla.v1.ConfigService.FetchConfigs:output_type -> flotilla.v1.FetchConfigsResponse
+	13, // 44: flotilla.v1.ConfigService.ObserveConfigs:output_type -> flotilla.v1.ObserveConfigsResponse
+	15, // 45: flotilla.v1.ConfigService.GetConfigStatus:output_type -> flotilla.v1.GetConfigStatusResponse
+	20, // 46: flotilla.v1.ConfigService.ListConfigs:output_type -> flotilla.v1.ListConfigsResponse
+	22, // 47: flotilla.v1.ConfigService.ListConfigVersions:output_type -> flotilla.v1.ListConfigVersionsResponse
+	24, // 48: flotilla.v1.ConfigService.DiffConfig:output_type -> flotilla.v1.DiffConfigResponse
+	26, // 49: flotilla.v1.ConfigService.RollbackConfig:output_type -> flotilla.v1.RollbackConfigResponse
+	28, // 50: flotilla.v1.ConfigService.SetRollout:output_type -> flotilla.v1.SetRolloutResponse
+	30, // 51: flotilla.v1.ConfigService.EndRollout:output_type -> flotilla.v1.EndRolloutResponse
+	32, // 52: flotilla.v1.ConfigService.DeleteConfig:output_type -> flotilla.v1.DeleteConfigResponse
+	41, // [41:53] is the sub-list for method output_type
+	29, // [29:41] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_v1_config_proto_init() }
@@ -2577,14 +2992,14 @@ func file_flotilla_v1_config_proto_init() {
 	file_flotilla_v1_fence_proto_init()
 	file_flotilla_v1_config_proto_msgTypes[4].OneofWrappers = []any{}
 	file_flotilla_v1_config_proto_msgTypes[5].OneofWrappers = []any{}
-	file_flotilla_v1_config_proto_msgTypes[20].OneofWrappers = []any{}
+	file_flotilla_v1_config_proto_msgTypes[24].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_v1_config_proto_rawDesc), len(file_flotilla_v1_config_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   31,
+			NumMessages:   36,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

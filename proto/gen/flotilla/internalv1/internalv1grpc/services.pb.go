@@ -28,7 +28,7 @@ var File_flotilla_internal_v1_services_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_services_proto_rawDesc = "" +
 	"\n" +
-	"#flotilla/internal/v1/services.proto\x12\x14flotilla.internal.v1\x1a\"flotilla/internal/v1/inspect.proto\x1a\x1fflotilla/internal/v1/link.proto\x1a%flotilla/internal/v1/membership.proto\x1a\x1fflotilla/internal/v1/peer.proto\x1a\x1fflotilla/internal/v1/push.proto\x1a flotilla/internal/v1/quota.proto\x1a flotilla/internal/v1/scrub.proto\x1a\x1eflotilla/internal/v1/top.proto2\xd0\x05\n" +
+	"#flotilla/internal/v1/services.proto\x12\x14flotilla.internal.v1\x1a\"flotilla/internal/v1/inspect.proto\x1a\x1fflotilla/internal/v1/link.proto\x1a%flotilla/internal/v1/membership.proto\x1a\x1fflotilla/internal/v1/peer.proto\x1a\x1fflotilla/internal/v1/push.proto\x1a flotilla/internal/v1/quota.proto\x1a\"flotilla/internal/v1/reports.proto\x1a flotilla/internal/v1/scrub.proto\x1a\x1eflotilla/internal/v1/top.proto2\xd0\x05\n" +
 	"\x11MembershipService\x12P\n" +
 	"\x05Hello\x12\".flotilla.internal.v1.HelloRequest\x1a#.flotilla.internal.v1.HelloResponse\x12S\n" +
 	"\x06Gather\x12#.flotilla.internal.v1.GatherRequest\x1a$.flotilla.internal.v1.GatherResponse\x12M\n" +
@@ -50,38 +50,42 @@ const file_flotilla_internal_v1_services_proto_rawDesc = "" +
 	"\x04Take\x12!.flotilla.internal.v1.TakeRequest\x1a\".flotilla.internal.v1.TakeResponse2j\n" +
 	"\n" +
 	"TopService\x12\\\n" +
-	"\tSummarize\x12&.flotilla.internal.v1.SummarizeRequest\x1a'.flotilla.internal.v1.SummarizeResponseB\xe8\x01\n" +
+	"\tSummarize\x12&.flotilla.internal.v1.SummarizeRequest\x1a'.flotilla.internal.v1.SummarizeResponse2v\n" +
+	"\rReportService\x12e\n" +
+	"\fListWatchers\x12).flotilla.internal.v1.ListWatchersRequest\x1a*.flotilla.internal.v1.ListWatchersResponseB\xe8\x01\n" +
 	"\x18com.flotilla.internal.v1B\rServicesProtoP\x01ZKgithub.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc\xa2\x02\x03FIX\xaa\x02\x14Flotilla.Internal.V1\xca\x02\x14Flotilla\\Internal\\V1\xe2\x02 Flotilla\\Internal\\V1\\GPBMetadata\xea\x02\x16Flotilla::Internal::V1b\x06proto3"
 
 var file_flotilla_internal_v1_services_proto_goTypes = []any{
-	(*internalv1.HelloRequest)(nil),       // 0: flotilla.internal.v1.HelloRequest
-	(*internalv1.GatherRequest)(nil),      // 1: flotilla.internal.v1.GatherRequest
-	(*internalv1.LoadRequest)(nil),        // 2: flotilla.internal.v1.LoadRequest
-	(*internalv1.ShortenLogRequest)(nil),  // 3: flotilla.internal.v1.ShortenLogRequest
-	(*internalv1.InspectRequest)(nil),     // 4: flotilla.internal.v1.InspectRequest
-	(*internalv1.ScrubRequest)(nil),       // 5: flotilla.internal.v1.ScrubRequest
-	(*internalv1.NotifyPushRequest)(nil),  // 6: flotilla.internal.v1.NotifyPushRequest
-	(*internalv1.TestPushRequest)(nil),    // 7: flotilla.internal.v1.TestPushRequest
-	(*internalv1.ExchangeRequest)(nil),    // 8: flotilla.internal.v1.ExchangeRequest
-	(*internalv1.WatchRequest)(nil),       // 9: flotilla.internal.v1.WatchRequest
-	(*internalv1.AwaitRequest)(nil),       // 10: flotilla.internal.v1.AwaitRequest
-	(*internalv1.OpenLinkRequest)(nil),    // 11: flotilla.internal.v1.OpenLinkRequest
-	(*internalv1.TakeRequest)(nil),        // 12: flotilla.internal.v1.TakeRequest
-	(*internalv1.SummarizeRequest)(nil),   // 13: flotilla.internal.v1.SummarizeRequest
-	(*internalv1.HelloResponse)(nil),      // 14: flotilla.internal.v1.HelloResponse
-	(*internalv1.GatherResponse)(nil),     // 15: flotilla.internal.v1.GatherResponse
-	(*internalv1.LoadResponse)(nil),       // 16: flotilla.internal.v1.LoadResponse
-	(*internalv1.ShortenLogResponse)(nil), // 17: flotilla.internal.v1.ShortenLogResponse
-	(*internalv1.InspectResponse)(nil),    // 18: flotilla.internal.v1.InspectResponse
-	(*internalv1.ScrubResponse)(nil),      // 19: flotilla.internal.v1.ScrubResponse
-	(*internalv1.NotifyPushResponse)(nil), // 20: flotilla.internal.v1.NotifyPushResponse
-	(*internalv1.TestPushResponse)(nil),   // 21: flotilla.internal.v1.TestPushResponse
-	(*internalv1.ExchangeResponse)(nil),   // 22: flotilla.internal.v1.ExchangeResponse
-	(*internalv1.WatchResponse)(nil),      // 23: flotilla.internal.v1.WatchResponse
-	(*internalv1.AwaitResponse)(nil),      // 24: flotilla.internal.v1.AwaitResponse
-	(*internalv1.OpenLinkResponse)(nil),   // 25: flotilla.internal.v1.OpenLinkResponse
-	(*internalv1.TakeResponse)(nil),       // 26: flotilla.internal.v1.TakeResponse
-	(*internalv1.SummarizeResponse)(nil),  // 27: flotilla.internal.v1.SummarizeResponse
+	(*internalv1.HelloRequest)(nil),         // 0: flotilla.internal.v1.HelloRequest
+	(*internalv1.GatherRequest)(nil),        // 1: flotilla.internal.v1.GatherRequest
+	(*internalv1.LoadRequest)(nil),          // 2: flotilla.internal.v1.LoadRequest
+	(*internalv1.ShortenLogRequest)(nil),    // 3: flotilla.internal.v1.ShortenLogRequest
+	(*internalv1.InspectRequest)(nil),       // 4: flotilla.internal.v1.InspectRequest
+	(*internalv1.ScrubRequest)(nil),         // 5: flotilla.internal.v1.ScrubRequest
+	(*internalv1.NotifyPushRequest)(nil),    // 6: flotilla.internal.v1.NotifyPushRequest
+	(*internalv1.TestPushRequest)(nil),      // 7: flotilla.internal.v1.TestPushRequest
+	(*internalv1.ExchangeRequest)(nil),      // 8: flotilla.internal.v1.ExchangeRequest
+	(*internalv1.WatchRequest)(nil),         // 9: flotilla.internal.v1.WatchRequest
+	(*internalv1.AwaitRequest)(nil),         // 10: flotilla.internal.v1.AwaitRequest
+	(*internalv1.OpenLinkRequest)(nil),      // 11: flotilla.internal.v1.OpenLinkRequest
+	(*internalv1.TakeRequest)(nil),          // 12: flotilla.internal.v1.TakeRequest
+	(*internalv1.SummarizeRequest)(nil),     // 13: flotilla.internal.v1.SummarizeRequest
+	(*internalv1.ListWatchersRequest)(nil),  // 14: flotilla.internal.v1.ListWatchersRequest
+	(*internalv1.HelloResponse)(nil),        // 15: flotilla.internal.v1.HelloResponse
+	(*internalv1.GatherResponse)(nil),       // 16: flotilla.internal.v1.GatherResponse
+	(*internalv1.LoadResponse)(nil),         // 17: flotilla.internal.v1.LoadResponse
+	(*internalv1.ShortenLogResponse)(nil),   // 18: flotilla.internal.v1.ShortenLogResponse
+	(*internalv1.InspectResponse)(nil),      // 19: flotilla.internal.v1.InspectResponse
+	(*internalv1.ScrubResponse)(nil),        // 20: flotilla.internal.v1.ScrubResponse
+	(*internalv1.NotifyPushResponse)(nil),   // 21: flotilla.internal.v1.NotifyPushResponse
+	(*internalv1.TestPushResponse)(nil),     // 22: flotilla.internal.v1.TestPushResponse
+	(*internalv1.ExchangeResponse)(nil),     // 23: flotilla.internal.v1.ExchangeResponse
+	(*internalv1.WatchResponse)(nil),        // 24: flotilla.internal.v1.WatchResponse
+	(*internalv1.AwaitResponse)(nil),        // 25: flotilla.internal.v1.AwaitResponse
+	(*internalv1.OpenLinkResponse)(nil),     // 26: flotilla.internal.v1.OpenLinkResponse
+	(*internalv1.TakeResponse)(nil),         // 27: flotilla.internal.v1.TakeResponse
+	(*internalv1.SummarizeResponse)(nil),    // 28: flotilla.internal.v1.SummarizeResponse
+	(*internalv1.ListWatchersResponse)(nil), // 29: flotilla.internal.v1.ListWatchersResponse
 }
 var file_flotilla_internal_v1_services_proto_depIdxs = []int32{
 	0,  // 0: flotilla.internal.v1.MembershipService.Hello:input_type -> flotilla.internal.v1.HelloRequest
@@ -98,22 +102,24 @@ var file_flotilla_internal_v1_services_proto_depIdxs = []int32{
 	11, // 11: flotilla.internal.v1.LinkService.OpenLink:input_type -> flotilla.internal.v1.OpenLinkRequest
 	12, // 12: flotilla.internal.v1.QuotaService.Take:input_type -> flotilla.internal.v1.TakeRequest
 	13, // 13: flotilla.internal.v1.TopService.Summarize:input_type -> flotilla.internal.v1.SummarizeRequest
-	14, // 14: flotilla.internal.v1.MembershipService.Hello:output_type -> flotilla.internal.v1.HelloResponse
-	15, // 15: flotilla.internal.v1.MembershipService.Gather:output_type -> flotilla.internal.v1.GatherResponse
-	16, // 16: flotilla.internal.v1.MembershipService.Load:output_type -> flotilla.internal.v1.LoadResponse
-	17, // 17: flotilla.internal.v1.MembershipService.ShortenLog:output_type -> flotilla.internal.v1.ShortenLogResponse
-	18, // 18: flotilla.internal.v1.MembershipService.Inspect:output_type -> flotilla.internal.v1.InspectResponse
-	19, // 19: flotilla.internal.v1.MembershipService.Scrub:output_type -> flotilla.internal.v1.ScrubResponse
-	20, // 20: flotilla.internal.v1.MembershipService.NotifyPush:output_type -> flotilla.internal.v1.NotifyPushResponse
-	21, // 21: flotilla.internal.v1.MembershipService.TestPush:output_type -> flotilla.internal.v1.TestPushResponse
-	22, // 22: flotilla.internal.v1.PeerService.Exchange:output_type -> flotilla.internal.v1.ExchangeResponse
-	23, // 23: flotilla.internal.v1.PeerService.Watch:output_type -> flotilla.internal.v1.WatchResponse
-	24, // 24: flotilla.internal.v1.PeerService.Await:output_type -> flotilla.internal.v1.AwaitResponse
-	25, // 25: flotilla.internal.v1.LinkService.OpenLink:output_type -> flotilla.internal.v1.OpenLinkResponse
-	26, // 26: flotilla.internal.v1.QuotaService.Take:output_type -> flotilla.internal.v1.TakeResponse
-	27, // 27: flotilla.internal.v1.TopService.Summarize:output_type -> flotilla.internal.v1.SummarizeResponse
-	14, // [14:28] is the sub-list for method output_type
-	0,  // [0:14] is the sub-list for method input_type
+	14, // 14: flotilla.internal.v1.ReportService.ListWatchers:input_type -> flotilla.internal.v1.ListWatchersRequest
+	15, // 15: flotilla.internal.v1.MembershipService.Hello:output_type -> flotilla.internal.v1.HelloResponse
+	16, // 16: flotilla.internal.v1.MembershipService.Gather:output_type -> flotilla.internal.v1.GatherResponse
+	17, // 17: flotilla.internal.v1.MembershipService.Load:output_type -> flotilla.internal.v1.LoadResponse
+	18, // 18: flotilla.internal.v1.MembershipService.ShortenLog:output_type -> flotilla.internal.v1.ShortenLogResponse
+	19, // 19: flotilla.internal.v1.MembershipService.Inspect:output_type -> flotilla.internal.v1.InspectResponse
+	20, // 20: flotilla.internal.v1.MembershipService.Scrub:output_type -> flotilla.internal.v1.ScrubResponse
+	21, // 21: flotilla.internal.v1.MembershipService.NotifyPush:output_type -> flotilla.internal.v1.NotifyPushResponse
+	22, // 22: flotilla.internal.v1.MembershipService.TestPush:output_type -> flotilla.internal.v1.TestPushResponse
+	23, // 23: flotilla.internal.v1.PeerService.Exchange:output_type -> flotilla.internal.v1.ExchangeResponse
+	24, // 24: flotilla.internal.v1.PeerService.Watch:output_type -> flotilla.internal.v1.WatchResponse
+	25, // 25: flotilla.internal.v1.PeerService.Await:output_type -> flotilla.internal.v1.AwaitResponse
+	26, // 26: flotilla.internal.v1.LinkService.OpenLink:output_type -> flotilla.internal.v1.OpenLinkResponse
+	27, // 27: flotilla.internal.v1.QuotaService.Take:output_type -> flotilla.internal.v1.TakeResponse
+	28, // 28: flotilla.internal.v1.TopService.Summarize:output_type -> flotilla.internal.v1.SummarizeResponse
+	29, // 29: flotilla.internal.v1.ReportService.ListWatchers:output_type -> flotilla.internal.v1.ListWatchersResponse
+	15, // [15:30] is the sub-list for method output_type
+	0,  // [0:15] is the sub-list for method input_type
 	0,  // [0:0] is the sub-list for extension type_name
 	0,  // [0:0] is the sub-list for extension extendee
 	0,  // [0:0] is the sub-list for field type_name
@@ -132,7 +138,7 @@ func file_flotilla_internal_v1_services_proto_init() {
 			NumEnums:      0,
 			NumMessages:   0,
 			NumExtensions: 0,
-			NumServices:   5,
+			NumServices:   6,
 		},
 		GoTypes:           file_flotilla_internal_v1_services_proto_goTypes,
 		DependencyIndexes: file_flotilla_internal_v1_services_proto_depIdxs,

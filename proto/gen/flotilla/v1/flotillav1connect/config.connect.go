@@ -45,6 +45,9 @@ const (
 	// ConfigServiceObserveConfigsProcedure is the fully-qualified name of the ConfigService's
 	// ObserveConfigs RPC.
 	ConfigServiceObserveConfigsProcedure = "/flotilla.v1.ConfigService/ObserveConfigs"
+	// ConfigServiceGetConfigStatusProcedure is the fully-qualified name of the ConfigService's
+	// GetConfigStatus RPC.
+	ConfigServiceGetConfigStatusProcedure = "/flotilla.v1.ConfigService/GetConfigStatus"
 	// ConfigServiceListConfigsProcedure is the fully-qualified name of the ConfigService's ListConfigs
 	// RPC.
 	ConfigServiceListConfigsProcedure = "/flotilla.v1.ConfigService/ListConfigs"
@@ -81,6 +84,9 @@ type ConfigServiceClient interface {
 	// ObserveConfigs streams documents. The first response is the same as from FetchConfigs. Later
 	// responses contain the documents whose served version has changed.
 	ObserveConfigs(context.Context, *v1.ObserveConfigsRequest) (*connect.ServerStreamForClient[v1.ObserveConfigsResponse], error)
+	// GetConfigStatus returns which versions of a document its watchers use, and their errors. It asks
+	// every node, and waits up to a second for a node that does not respond.
+	GetConfigStatus(context.Context, *v1.GetConfigStatusRequest) (*v1.GetConfigStatusResponse, error)
 	// ListConfigs lists documents by name.
 	ListConfigs(context.Context, *v1.ListConfigsRequest) (*v1.ListConfigsResponse, error)
 	// ListConfigVersions lists the versions of a document, newest first.
@@ -133,6 +139,13 @@ func NewConfigServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 			httpClient,
 			baseURL+ConfigServiceObserveConfigsProcedure,
 			connect.WithSchema(configServiceMethods.ByName("ObserveConfigs")),
+			connect.WithClientOptions(opts...),
+		),
+		getConfigStatus: unary.NewClient[v1.GetConfigStatusRequest, v1.GetConfigStatusResponse](
+			httpClient,
+			baseURL+ConfigServiceGetConfigStatusProcedure,
+			connect.WithSchema(configServiceMethods.ByName("GetConfigStatus")),
+			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
 		listConfigs: unary.NewClient[v1.ListConfigsRequest, v1.ListConfigsResponse](
@@ -189,6 +202,7 @@ type configServiceClient struct {
 	getConfig          *unary.Client[v1.GetConfigRequest, v1.GetConfigResponse]
 	fetchConfigs       *unary.Client[v1.FetchConfigsRequest, v1.FetchConfigsResponse]
 	observeConfigs     *connect.Client[v1.ObserveConfigsRequest, v1.ObserveConfigsResponse]
+	getConfigStatus    *unary.Client[v1.GetConfigStatusRequest, v1.GetConfigStatusResponse]
 	listConfigs        *unary.Client[v1.ListConfigsRequest, v1.ListConfigsResponse]
 	listConfigVersions *unary.Client[v1.ListConfigVersionsRequest, v1.ListConfigVersionsResponse]
 	diffConfig         *unary.Client[v1.DiffConfigRequest, v1.DiffConfigResponse]
@@ -216,6 +230,11 @@ func (c *configServiceClient) FetchConfigs(ctx context.Context, req *v1.FetchCon
 // ObserveConfigs calls flotilla.v1.ConfigService.ObserveConfigs.
 func (c *configServiceClient) ObserveConfigs(ctx context.Context, req *v1.ObserveConfigsRequest) (*connect.ServerStreamForClient[v1.ObserveConfigsResponse], error) {
 	return c.observeConfigs.CallServerStream(ctx, connect.NewRequest(req))
+}
+
+// GetConfigStatus calls flotilla.v1.ConfigService.GetConfigStatus.
+func (c *configServiceClient) GetConfigStatus(ctx context.Context, req *v1.GetConfigStatusRequest) (*v1.GetConfigStatusResponse, error) {
+	return c.getConfigStatus.Call(ctx, req)
 }
 
 // ListConfigs calls flotilla.v1.ConfigService.ListConfigs.
@@ -266,6 +285,9 @@ type ConfigServiceHandler interface {
 	// ObserveConfigs streams documents. The first response is the same as from FetchConfigs. Later
 	// responses contain the documents whose served version has changed.
 	ObserveConfigs(context.Context, *v1.ObserveConfigsRequest, *connect.ServerStream[v1.ObserveConfigsResponse]) error
+	// GetConfigStatus returns which versions of a document its watchers use, and their errors. It asks
+	// every node, and waits up to a second for a node that does not respond.
+	GetConfigStatus(context.Context, *v1.GetConfigStatusRequest) (*v1.GetConfigStatusResponse, error)
 	// ListConfigs lists documents by name.
 	ListConfigs(context.Context, *v1.ListConfigsRequest) (*v1.ListConfigsResponse, error)
 	// ListConfigVersions lists the versions of a document, newest first.
@@ -314,6 +336,13 @@ func NewConfigServiceHandler(svc ConfigServiceHandler, opts ...connect.HandlerOp
 		ConfigServiceObserveConfigsProcedure,
 		svc.ObserveConfigs,
 		connect.WithSchema(configServiceMethods.ByName("ObserveConfigs")),
+		connect.WithHandlerOptions(opts...),
+	)
+	configServiceGetConfigStatusHandler := connect.NewUnaryHandlerSimple(
+		ConfigServiceGetConfigStatusProcedure,
+		svc.GetConfigStatus,
+		connect.WithSchema(configServiceMethods.ByName("GetConfigStatus")),
+		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 		connect.WithHandlerOptions(opts...),
 	)
 	configServiceListConfigsHandler := connect.NewUnaryHandlerSimple(
@@ -371,6 +400,8 @@ func NewConfigServiceHandler(svc ConfigServiceHandler, opts ...connect.HandlerOp
 			configServiceFetchConfigsHandler.ServeHTTP(w, r)
 		case ConfigServiceObserveConfigsProcedure:
 			configServiceObserveConfigsHandler.ServeHTTP(w, r)
+		case ConfigServiceGetConfigStatusProcedure:
+			configServiceGetConfigStatusHandler.ServeHTTP(w, r)
 		case ConfigServiceListConfigsProcedure:
 			configServiceListConfigsHandler.ServeHTTP(w, r)
 		case ConfigServiceListConfigVersionsProcedure:
@@ -408,6 +439,10 @@ func (UnimplementedConfigServiceHandler) FetchConfigs(context.Context, *v1.Fetch
 
 func (UnimplementedConfigServiceHandler) ObserveConfigs(context.Context, *v1.ObserveConfigsRequest, *connect.ServerStream[v1.ObserveConfigsResponse]) error {
 	return connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.v1.ConfigService.ObserveConfigs is not implemented"))
+}
+
+func (UnimplementedConfigServiceHandler) GetConfigStatus(context.Context, *v1.GetConfigStatusRequest) (*v1.GetConfigStatusResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.v1.ConfigService.GetConfigStatus is not implemented"))
 }
 
 func (UnimplementedConfigServiceHandler) ListConfigs(context.Context, *v1.ListConfigsRequest) (*v1.ListConfigsResponse, error) {

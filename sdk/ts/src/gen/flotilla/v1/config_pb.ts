@@ -16,7 +16,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file flotilla/v1/config.proto.
  */
 export const file_flotilla_v1_config: GenFile = /*@__PURE__*/
-  fileDesc("ChhmbG90aWxsYS92MS9jb25maWcucHJvdG8SC2Zsb3RpbGxhLnYxIpMCCg5Db25maWdEb2N1bWVudBIMCgRuYW1lGAEgASgJEg8KB3ZlcnNpb24YAiABKAQSDAoEYm9keRgDIAEoDBIUCgxjb250ZW50X3R5cGUYBCABKAkSDAoEanNvbhgFIAEoDBIPCgdjb21tZW50GAYgASgJEg4KBmF1dGhvchgHIAEoCRIwCgxwdWJsaXNoX3RpbWUYCCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg4KBnNlcmlhbBgJIAEoBBITCgtyb2xsYmFja190bxgKIAEoBBIPCgdhYm9ydGVkGAsgASgIEicKBWRlbHRhGAwgASgLMhguZmxvdGlsbGEudjEuQ29uZmlnRGVsdGEiWwoLQ29uZmlnRGVsdGESJQoEYm9keRgBIAMoCzIXLmZsb3RpbGxhLnYxLkNvbmZpZ0VkaXQSJQoEanNvbhgCIAMoCzIXLmZsb3RpbGxhLnYxLkNvbmZpZ0VkaXQiPAoKQ29uZmlnRWRpdBIOCgZvZmZzZXQYASABKA0SDgoGbGVuZ3RoGAIgASgNEg4KBmluc2VydBgDIAEoDCJWCgxDb25maWdSZXBvcnQSDAoEbmFtZRgBIAEoCRIPCgd2ZXJzaW9uGAIgASgEEhgKEHJlamVjdGVkX3ZlcnNpb24YAyABKAQSDQoFZXJyb3IYBCABKAkinQEKB1JvbGxvdXQSDwoHdmVyc2lvbhgBIAEoBBIUCgdwZXJjZW50GAIgASgBSACIAQESMAoGbGFiZWxzGAMgAygLMiAuZmxvdGlsbGEudjEuUm9sbG91dC5MYWJlbHNFbnRyeRotCgtMYWJlbHNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBQgoKCF9wZXJjZW50IpEDChRQdWJsaXNoQ29uZmlnUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRIMCgRuYW1lGAMgASgJEgwKBGJvZHkYBCABKAwSFAoMY29udGVudF90eXBlGAUgASgJEg8KB2NvbW1lbnQYBiABKAkSHQoQZXhwZWN0ZWRfdmVyc2lvbhgHIAEoBEgAiAEBEhMKBnNjaGVtYRgIIAEoCUgBiAEBEiUKB3JvbGxvdXQYCSABKAsyFC5mbG90aWxsYS52MS5Sb2xsb3V0EhgKEHJlcGxhY2VzX3JvbGxvdXQYCiABKAQSDwoHcHJvbW90ZRgPIAEoCBIhCgVmZW5jZRgLIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlEgwKBGpzb24YDCABKAwSDgoGYXV0aG9yGA0gASgJEhYKDmNoZWNrZWRfc2NoZW1hGA4gASgEEhAKCHdhcm5pbmdzGBAgAygJQhMKEV9leHBlY3RlZF92ZXJzaW9uQgkKB19zY2hlbWEiOgoVUHVibGlzaENvbmZpZ1Jlc3BvbnNlEg8KB3ZlcnNpb24YASABKAQSEAoId2FybmluZ3MYAiADKAkiWgoQR2V0Q29uZmlnUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSDAoEbmFtZRgCIAEoCRIPCgd2ZXJzaW9uGAMgASgEEhQKDHdpdGhvdXRfYm9keRgEIAEoCCLxAQoRR2V0Q29uZmlnUmVzcG9uc2USLQoIZG9jdW1lbnQYASABKAsyGy5mbG90aWxsYS52MS5Db25maWdEb2N1bWVudBIWCg5uZXdlc3RfdmVyc2lvbhgCIAEoBBIXCg9jdXJyZW50X3ZlcnNpb24YAyABKAQSFgoOb2xkZXN0X3ZlcnNpb24YBCABKAQSJQoHcm9sbG91dBgFIAEoCzIULmZsb3RpbGxhLnYxLlJvbGxvdXQSDgoGc2NoZW1hGAYgASgJEhUKDXNjaGVtYV9zZXJpYWwYByABKAQSFgoOZm9ybWVyX3ZlcnNpb24YCCABKAQiowMKE0ZldGNoQ29uZmlnc1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEg0KBW5hbWVzGAIgAygJEg8KB3N1YmplY3QYAyABKAkSPAoGbGFiZWxzGAQgAygLMiwuZmxvdGlsbGEudjEuRmV0Y2hDb25maWdzUmVxdWVzdC5MYWJlbHNFbnRyeRIVCg1rbm93bl9zZXJpYWxzGAUgAygEEicKBHdhaXQYBiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SFgoOYWNjZXB0X2NoYW5nZXMYByABKAgSLQoLY29tcHJlc3Npb24YCCABKA4yGC5mbG90aWxsYS52MS5Db21wcmVzc2lvbhIlCgRmb3JtGAkgASgOMhcuZmxvdGlsbGEudjEuQ29uZmlnRm9ybRISCgp3YXRjaGVyX2lkGAogASgJEioKB3JlcG9ydHMYCyADKAsyGS5mbG90aWxsYS52MS5Db25maWdSZXBvcnQaLQoLTGFiZWxzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASJaChRGZXRjaENvbmZpZ3NSZXNwb25zZRIuCglkb2N1bWVudHMYASADKAsyGy5mbG90aWxsYS52MS5Db25maWdEb2N1bWVudBISCgpjb21wcmVzc2VkGAIgASgMItABChVPYnNlcnZlQ29uZmlnc1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEg0KBW5hbWVzGAIgAygJEg8KB3N1YmplY3QYAyABKAkSPgoGbGFiZWxzGAQgAygLMi4uZmxvdGlsbGEudjEuT2JzZXJ2ZUNvbmZpZ3NSZXF1ZXN0LkxhYmVsc0VudHJ5EhUKDWtub3duX3NlcmlhbHMYBSADKAQaLQoLTGFiZWxzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASJIChZPYnNlcnZlQ29uZmlnc1Jlc3BvbnNlEi4KCWRvY3VtZW50cxgBIAMoCzIbLmZsb3RpbGxhLnYxLkNvbmZpZ0RvY3VtZW50InIKCkNvbmZpZ0luZm8SDAoEbmFtZRgBIAEoCRIWCg5uZXdlc3RfdmVyc2lvbhgCIAEoBBIXCg9jdXJyZW50X3ZlcnNpb24YAyABKAQSJQoHcm9sbG91dBgEIAEoCzIULmZsb3RpbGxhLnYxLlJvbGxvdXQiVQoSTGlzdENvbmZpZ3NSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRIOCgZwcmVmaXgYAiABKAkSDQoFYWZ0ZXIYAyABKAkSDQoFbGltaXQYBCABKA0iTQoTTGlzdENvbmZpZ3NSZXNwb25zZRIoCgdjb25maWdzGAEgAygLMhcuZmxvdGlsbGEudjEuQ29uZmlnSW5mbxIMCgRtb3JlGAIgASgIIlsKGUxpc3RDb25maWdWZXJzaW9uc1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEgwKBG5hbWUYAiABKAkSDgoGYmVmb3JlGAMgASgEEg0KBWxpbWl0GAQgASgNIlkKGkxpc3RDb25maWdWZXJzaW9uc1Jlc3BvbnNlEi0KCHZlcnNpb25zGAEgAygLMhsuZmxvdGlsbGEudjEuQ29uZmlnRG9jdW1lbnQSDAoEbW9yZRgCIAEoCCJOChFEaWZmQ29uZmlnUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSDAoEbmFtZRgCIAEoCRIMCgRmcm9tGAMgASgEEgoKAnRvGAQgASgEIjwKEkRpZmZDb25maWdSZXNwb25zZRIMCgRmcm9tGAEgASgEEgoKAnRvGAIgASgEEgwKBGRpZmYYAyABKAkimAIKFVJvbGxiYWNrQ29uZmlnUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRIMCgRuYW1lGAMgASgJEg8KB3ZlcnNpb24YBCABKAQSHQoQZXhwZWN0ZWRfdmVyc2lvbhgFIAEoBEgAiAEBEg8KB2NvbW1lbnQYBiABKAkSGAoQcmVwbGFjZXNfcm9sbG91dBgHIAEoBBIPCgdwcm9tb3RlGAsgASgIEiEKBWZlbmNlGAggASgLMhIuZmxvdGlsbGEudjEuRmVuY2USDgoGYXV0aG9yGAkgASgJEhYKDmNoZWNrZWRfc2NoZW1hGAogASgEQhMKEV9leHBlY3RlZF92ZXJzaW9uIikKFlJvbGxiYWNrQ29uZmlnUmVzcG9uc2USDwoHdmVyc2lvbhgBIAEoBCKSAQoRU2V0Um9sbG91dFJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEhIKCnJlcXVlc3RfaWQYAiABKAkSDAoEbmFtZRgDIAEoCRIlCgdyb2xsb3V0GAQgASgLMhQuZmxvdGlsbGEudjEuUm9sbG91dBIhCgVmZW5jZRgFIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlIhQKElNldFJvbGxvdXRSZXNwb25zZSKNAQoRRW5kUm9sbG91dFJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEhIKCnJlcXVlc3RfaWQYAiABKAkSDAoEbmFtZRgDIAEoCRIPCgd2ZXJzaW9uGAQgASgEEg8KB3Byb21vdGUYBSABKAgSIQoFZmVuY2UYBiABKAsyEi5mbG90aWxsYS52MS5GZW5jZSIUChJFbmRSb2xsb3V0UmVzcG9uc2UibQoTRGVsZXRlQ29uZmlnUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRIMCgRuYW1lGAMgASgJEiEKBWZlbmNlGAQgASgLMhIuZmxvdGlsbGEudjEuRmVuY2UiJwoURGVsZXRlQ29uZmlnUmVzcG9uc2USDwoHZGVsZXRlZBgBIAEoCCpVCgpDb25maWdGb3JtEhsKF0NPTkZJR19GT1JNX1VOU1BFQ0lGSUVEEAASFAoQQ09ORklHX0ZPUk1fQk9EWRABEhQKEENPTkZJR19GT1JNX0pTT04QAjLUBwoNQ29uZmlnU2VydmljZRJWCg1QdWJsaXNoQ29uZmlnEiEuZmxvdGlsbGEudjEuUHVibGlzaENvbmZpZ1JlcXVlc3QaIi5mbG90aWxsYS52MS5QdWJsaXNoQ29uZmlnUmVzcG9uc2USTwoJR2V0Q29uZmlnEh0uZmxvdGlsbGEudjEuR2V0Q29uZmlnUmVxdWVzdBoeLmZsb3RpbGxhLnYxLkdldENvbmZpZ1Jlc3BvbnNlIgOQAgESWAoMRmV0Y2hDb25maWdzEiAuZmxvdGlsbGEudjEuRmV0Y2hDb25maWdzUmVxdWVzdBohLmZsb3RpbGxhLnYxLkZldGNoQ29uZmlnc1Jlc3BvbnNlIgOQAgESWwoOT2JzZXJ2ZUNvbmZpZ3MSIi5mbG90aWxsYS52MS5PYnNlcnZlQ29uZmlnc1JlcXVlc3QaIy5mbG90aWxsYS52MS5PYnNlcnZlQ29uZmlnc1Jlc3BvbnNlMAESVQoLTGlzdENvbmZpZ3MSHy5mbG90aWxsYS52MS5MaXN0Q29uZmlnc1JlcXVlc3QaIC5mbG90aWxsYS52MS5MaXN0Q29uZmlnc1Jlc3BvbnNlIgOQAgESagoSTGlzdENvbmZpZ1ZlcnNpb25zEiYuZmxvdGlsbGEudjEuTGlzdENvbmZpZ1ZlcnNpb25zUmVxdWVzdBonLmZsb3RpbGxhLnYxLkxpc3RDb25maWdWZXJzaW9uc1Jlc3BvbnNlIgOQAgESUgoKRGlmZkNvbmZpZxIeLmZsb3RpbGxhLnYxLkRpZmZDb25maWdSZXF1ZXN0Gh8uZmxvdGlsbGEudjEuRGlmZkNvbmZpZ1Jlc3BvbnNlIgOQAgESWQoOUm9sbGJhY2tDb25maWcSIi5mbG90aWxsYS52MS5Sb2xsYmFja0NvbmZpZ1JlcXVlc3QaIy5mbG90aWxsYS52MS5Sb2xsYmFja0NvbmZpZ1Jlc3BvbnNlEk0KClNldFJvbGxvdXQSHi5mbG90aWxsYS52MS5TZXRSb2xsb3V0UmVxdWVzdBofLmZsb3RpbGxhLnYxLlNldFJvbGxvdXRSZXNwb25zZRJNCgpFbmRSb2xsb3V0Eh4uZmxvdGlsbGEudjEuRW5kUm9sbG91dFJlcXVlc3QaHy5mbG90aWxsYS52MS5FbmRSb2xsb3V0UmVzcG9uc2USUwoMRGVsZXRlQ29uZmlnEiAuZmxvdGlsbGEudjEuRGVsZXRlQ29uZmlnUmVxdWVzdBohLmZsb3RpbGxhLnYxLkRlbGV0ZUNvbmZpZ1Jlc3BvbnNlYgZwcm90bzM", [file_flotilla_v1_compression, file_flotilla_v1_fence, file_google_protobuf_duration, file_google_protobuf_timestamp]);
+  fileDesc("ChhmbG90aWxsYS92MS9jb25maWcucHJvdG8SC2Zsb3RpbGxhLnYxIpMCCg5Db25maWdEb2N1bWVudBIMCgRuYW1lGAEgASgJEg8KB3ZlcnNpb24YAiABKAQSDAoEYm9keRgDIAEoDBIUCgxjb250ZW50X3R5cGUYBCABKAkSDAoEanNvbhgFIAEoDBIPCgdjb21tZW50GAYgASgJEg4KBmF1dGhvchgHIAEoCRIwCgxwdWJsaXNoX3RpbWUYCCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg4KBnNlcmlhbBgJIAEoBBITCgtyb2xsYmFja190bxgKIAEoBBIPCgdhYm9ydGVkGAsgASgIEicKBWRlbHRhGAwgASgLMhguZmxvdGlsbGEudjEuQ29uZmlnRGVsdGEiWwoLQ29uZmlnRGVsdGESJQoEYm9keRgBIAMoCzIXLmZsb3RpbGxhLnYxLkNvbmZpZ0VkaXQSJQoEanNvbhgCIAMoCzIXLmZsb3RpbGxhLnYxLkNvbmZpZ0VkaXQiPAoKQ29uZmlnRWRpdBIOCgZvZmZzZXQYASABKA0SDgoGbGVuZ3RoGAIgASgNEg4KBmluc2VydBgDIAEoDCJWCgxDb25maWdSZXBvcnQSDAoEbmFtZRgBIAEoCRIPCgd2ZXJzaW9uGAIgASgEEhgKEHJlamVjdGVkX3ZlcnNpb24YAyABKAQSDQoFZXJyb3IYBCABKAkinQEKB1JvbGxvdXQSDwoHdmVyc2lvbhgBIAEoBBIUCgdwZXJjZW50GAIgASgBSACIAQESMAoGbGFiZWxzGAMgAygLMiAuZmxvdGlsbGEudjEuUm9sbG91dC5MYWJlbHNFbnRyeRotCgtMYWJlbHNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBQgoKCF9wZXJjZW50IpEDChRQdWJsaXNoQ29uZmlnUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRIMCgRuYW1lGAMgASgJEgwKBGJvZHkYBCABKAwSFAoMY29udGVudF90eXBlGAUgASgJEg8KB2NvbW1lbnQYBiABKAkSHQoQZXhwZWN0ZWRfdmVyc2lvbhgHIAEoBEgAiAEBEhMKBnNjaGVtYRgIIAEoCUgBiAEBEiUKB3JvbGxvdXQYCSABKAsyFC5mbG90aWxsYS52MS5Sb2xsb3V0EhgKEHJlcGxhY2VzX3JvbGxvdXQYCiABKAQSDwoHcHJvbW90ZRgPIAEoCBIhCgVmZW5jZRgLIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlEgwKBGpzb24YDCABKAwSDgoGYXV0aG9yGA0gASgJEhYKDmNoZWNrZWRfc2NoZW1hGA4gASgEEhAKCHdhcm5pbmdzGBAgAygJQhMKEV9leHBlY3RlZF92ZXJzaW9uQgkKB19zY2hlbWEiOgoVUHVibGlzaENvbmZpZ1Jlc3BvbnNlEg8KB3ZlcnNpb24YASABKAQSEAoId2FybmluZ3MYAiADKAkiWgoQR2V0Q29uZmlnUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSDAoEbmFtZRgCIAEoCRIPCgd2ZXJzaW9uGAMgASgEEhQKDHdpdGhvdXRfYm9keRgEIAEoCCKHAgoRR2V0Q29uZmlnUmVzcG9uc2USLQoIZG9jdW1lbnQYASABKAsyGy5mbG90aWxsYS52MS5Db25maWdEb2N1bWVudBIWCg5uZXdlc3RfdmVyc2lvbhgCIAEoBBIXCg9jdXJyZW50X3ZlcnNpb24YAyABKAQSFgoOb2xkZXN0X3ZlcnNpb24YBCABKAQSJQoHcm9sbG91dBgFIAEoCzIULmZsb3RpbGxhLnYxLlJvbGxvdXQSDgoGc2NoZW1hGAYgASgJEhUKDXNjaGVtYV9zZXJpYWwYByABKAQSFgoOZm9ybWVyX3ZlcnNpb24YCCABKAQSFAoMcm9sbG91dF9zZWVkGAkgASgEIrQDChNGZXRjaENvbmZpZ3NSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRINCgVuYW1lcxgCIAMoCRIPCgdzdWJqZWN0GAMgASgJEjwKBmxhYmVscxgEIAMoCzIsLmZsb3RpbGxhLnYxLkZldGNoQ29uZmlnc1JlcXVlc3QuTGFiZWxzRW50cnkSFQoNa25vd25fc2VyaWFscxgFIAMoBBInCgR3YWl0GAYgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEhYKDmFjY2VwdF9jaGFuZ2VzGAcgASgIEi0KC2NvbXByZXNzaW9uGAggASgOMhguZmxvdGlsbGEudjEuQ29tcHJlc3Npb24SJQoEZm9ybRgJIAEoDjIXLmZsb3RpbGxhLnYxLkNvbmZpZ0Zvcm0SEgoKd2F0Y2hlcl9pZBgKIAEoCRIqCgdyZXBvcnRzGAsgAygLMhkuZmxvdGlsbGEudjEuQ29uZmlnUmVwb3J0Eg8KB3N0b3BwZWQYDCABKAgaLQoLTGFiZWxzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASJaChRGZXRjaENvbmZpZ3NSZXNwb25zZRIuCglkb2N1bWVudHMYASADKAsyGy5mbG90aWxsYS52MS5Db25maWdEb2N1bWVudBISCgpjb21wcmVzc2VkGAIgASgMItABChVPYnNlcnZlQ29uZmlnc1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEg0KBW5hbWVzGAIgAygJEg8KB3N1YmplY3QYAyABKAkSPgoGbGFiZWxzGAQgAygLMi4uZmxvdGlsbGEudjEuT2JzZXJ2ZUNvbmZpZ3NSZXF1ZXN0LkxhYmVsc0VudHJ5EhUKDWtub3duX3NlcmlhbHMYBSADKAQaLQoLTGFiZWxzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASJIChZPYnNlcnZlQ29uZmlnc1Jlc3BvbnNlEi4KCWRvY3VtZW50cxgBIAMoCzIbLmZsb3RpbGxhLnYxLkNvbmZpZ0RvY3VtZW50IjkKFkdldENvbmZpZ1N0YXR1c1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEgwKBG5hbWUYAiABKAki2AMKF0dldENvbmZpZ1N0YXR1c1Jlc3BvbnNlEg8KB3ZlcnNpb24YASABKAQSJQoHcm9sbG91dBgCIAEoCzIULmZsb3RpbGxhLnYxLlJvbGxvdXQSEQoJY29uZmlybWVkGAMgASgNEhAKCHJlamVjdGVkGAQgASgNEg8KB3BlbmRpbmcYBSABKA0SDAoEbG9zdBgGIAEoDRIYChBwZW5kaW5nX3N1YmplY3RzGAcgAygJEhUKDWxvc3Rfc3ViamVjdHMYCCADKAkSDwoHdW5rbm93bhgJIAEoDRIYChB1bmtub3duX3RhcmdldGVkGAogASgNEi8KCHZlcnNpb25zGAsgAygLMh0uZmxvdGlsbGEudjEuQ29uZmlnVmVyc2lvblVzZRIwCgpyZWplY3Rpb25zGAwgAygLMhwuZmxvdGlsbGEudjEuQ29uZmlnUmVqZWN0aW9uEk0KDW1pc3Npbmdfbm9kZXMYDSADKAsyNi5mbG90aWxsYS52MS5HZXRDb25maWdTdGF0dXNSZXNwb25zZS5NaXNzaW5nTm9kZXNFbnRyeRozChFNaXNzaW5nTm9kZXNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIjUKEENvbmZpZ1ZlcnNpb25Vc2USDwoHdmVyc2lvbhgBIAEoBBIQCgh3YXRjaGVycxgCIAEoDSJlCg9Db25maWdSZWplY3Rpb24SDwoHdmVyc2lvbhgBIAEoBBINCgVlcnJvchgCIAEoCRIQCgh3YXRjaGVycxgDIAEoDRIOCgZleGl0ZWQYBCABKA0SEAoIc3ViamVjdHMYBSADKAkicgoKQ29uZmlnSW5mbxIMCgRuYW1lGAEgASgJEhYKDm5ld2VzdF92ZXJzaW9uGAIgASgEEhcKD2N1cnJlbnRfdmVyc2lvbhgDIAEoBBIlCgdyb2xsb3V0GAQgASgLMhQuZmxvdGlsbGEudjEuUm9sbG91dCJVChJMaXN0Q29uZmlnc1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEg4KBnByZWZpeBgCIAEoCRINCgVhZnRlchgDIAEoCRINCgVsaW1pdBgEIAEoDSJNChNMaXN0Q29uZmlnc1Jlc3BvbnNlEigKB2NvbmZpZ3MYASADKAsyFy5mbG90aWxsYS52MS5Db25maWdJbmZvEgwKBG1vcmUYAiABKAgiWwoZTGlzdENvbmZpZ1ZlcnNpb25zUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSDAoEbmFtZRgCIAEoCRIOCgZiZWZvcmUYAyABKAQSDQoFbGltaXQYBCABKA0iWQoaTGlzdENvbmZpZ1ZlcnNpb25zUmVzcG9uc2USLQoIdmVyc2lvbnMYASADKAsyGy5mbG90aWxsYS52MS5Db25maWdEb2N1bWVudBIMCgRtb3JlGAIgASgIIk4KEURpZmZDb25maWdSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRIMCgRuYW1lGAIgASgJEgwKBGZyb20YAyABKAQSCgoCdG8YBCABKAQiPAoSRGlmZkNvbmZpZ1Jlc3BvbnNlEgwKBGZyb20YASABKAQSCgoCdG8YAiABKAQSDAoEZGlmZhgDIAEoCSKYAgoVUm9sbGJhY2tDb25maWdSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEgwKBG5hbWUYAyABKAkSDwoHdmVyc2lvbhgEIAEoBBIdChBleHBlY3RlZF92ZXJzaW9uGAUgASgESACIAQESDwoHY29tbWVudBgGIAEoCRIYChByZXBsYWNlc19yb2xsb3V0GAcgASgEEg8KB3Byb21vdGUYCyABKAgSIQoFZmVuY2UYCCABKAsyEi5mbG90aWxsYS52MS5GZW5jZRIOCgZhdXRob3IYCSABKAkSFgoOY2hlY2tlZF9zY2hlbWEYCiABKARCEwoRX2V4cGVjdGVkX3ZlcnNpb24iKQoWUm9sbGJhY2tDb25maWdSZXNwb25zZRIPCgd2ZXJzaW9uGAEgASgEIpIBChFTZXRSb2xsb3V0UmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRIMCgRuYW1lGAMgASgJEiUKB3JvbGxvdXQYBCABKAsyFC5mbG90aWxsYS52MS5Sb2xsb3V0EiEKBWZlbmNlGAUgASgLMhIuZmxvdGlsbGEudjEuRmVuY2UiFAoSU2V0Um9sbG91dFJlc3BvbnNlIo0BChFFbmRSb2xsb3V0UmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRIMCgRuYW1lGAMgASgJEg8KB3ZlcnNpb24YBCABKAQSDwoHcHJvbW90ZRgFIAEoCBIhCgVmZW5jZRgGIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlIhQKEkVuZFJvbGxvdXRSZXNwb25zZSJtChNEZWxldGVDb25maWdSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEgwKBG5hbWUYAyABKAkSIQoFZmVuY2UYBCABKAsyEi5mbG90aWxsYS52MS5GZW5jZSInChREZWxldGVDb25maWdSZXNwb25zZRIPCgdkZWxldGVkGAEgASgIKlUKCkNvbmZpZ0Zvcm0SGwoXQ09ORklHX0ZPUk1fVU5TUEVDSUZJRUQQABIUChBDT05GSUdfRk9STV9CT0RZEAESFAoQQ09ORklHX0ZPUk1fSlNPThACMrcICg1Db25maWdTZXJ2aWNlElYKDVB1Ymxpc2hDb25maWcSIS5mbG90aWxsYS52MS5QdWJsaXNoQ29uZmlnUmVxdWVzdBoiLmZsb3RpbGxhLnYxLlB1Ymxpc2hDb25maWdSZXNwb25zZRJPCglHZXRDb25maWcSHS5mbG90aWxsYS52MS5HZXRDb25maWdSZXF1ZXN0Gh4uZmxvdGlsbGEudjEuR2V0Q29uZmlnUmVzcG9uc2UiA5ACARJYCgxGZXRjaENvbmZpZ3MSIC5mbG90aWxsYS52MS5GZXRjaENvbmZpZ3NSZXF1ZXN0GiEuZmxvdGlsbGEudjEuRmV0Y2hDb25maWdzUmVzcG9uc2UiA5ACARJbCg5PYnNlcnZlQ29uZmlncxIiLmZsb3RpbGxhLnYxLk9ic2VydmVDb25maWdzUmVxdWVzdBojLmZsb3RpbGxhLnYxLk9ic2VydmVDb25maWdzUmVzcG9uc2UwARJhCg9HZXRDb25maWdTdGF0dXMSIy5mbG90aWxsYS52MS5HZXRDb25maWdTdGF0dXNSZXF1ZXN0GiQuZmxvdGlsbGEudjEuR2V0Q29uZmlnU3RhdHVzUmVzcG9uc2UiA5ACARJVCgtMaXN0Q29uZmlncxIfLmZsb3RpbGxhLnYxLkxpc3RDb25maWdzUmVxdWVzdBogLmZsb3RpbGxhLnYxLkxpc3RDb25maWdzUmVzcG9uc2UiA5ACARJqChJMaXN0Q29uZmlnVmVyc2lvbnMSJi5mbG90aWxsYS52MS5MaXN0Q29uZmlnVmVyc2lvbnNSZXF1ZXN0GicuZmxvdGlsbGEudjEuTGlzdENvbmZpZ1ZlcnNpb25zUmVzcG9uc2UiA5ACARJSCgpEaWZmQ29uZmlnEh4uZmxvdGlsbGEudjEuRGlmZkNvbmZpZ1JlcXVlc3QaHy5mbG90aWxsYS52MS5EaWZmQ29uZmlnUmVzcG9uc2UiA5ACARJZCg5Sb2xsYmFja0NvbmZpZxIiLmZsb3RpbGxhLnYxLlJvbGxiYWNrQ29uZmlnUmVxdWVzdBojLmZsb3RpbGxhLnYxLlJvbGxiYWNrQ29uZmlnUmVzcG9uc2USTQoKU2V0Um9sbG91dBIeLmZsb3RpbGxhLnYxLlNldFJvbGxvdXRSZXF1ZXN0Gh8uZmxvdGlsbGEudjEuU2V0Um9sbG91dFJlc3BvbnNlEk0KCkVuZFJvbGxvdXQSHi5mbG90aWxsYS52MS5FbmRSb2xsb3V0UmVxdWVzdBofLmZsb3RpbGxhLnYxLkVuZFJvbGxvdXRSZXNwb25zZRJTCgxEZWxldGVDb25maWcSIC5mbG90aWxsYS52MS5EZWxldGVDb25maWdSZXF1ZXN0GiEuZmxvdGlsbGEudjEuRGVsZXRlQ29uZmlnUmVzcG9uc2ViBnByb3RvMw", [file_flotilla_v1_compression, file_flotilla_v1_fence, file_google_protobuf_duration, file_google_protobuf_timestamp]);
 
 /**
  * ConfigDocument is a version of a document.
@@ -528,6 +528,13 @@ export type GetConfigResponse = Message<"flotilla.v1.GetConfigResponse"> & {
    * @generated from field: uint64 former_version = 8;
    */
   formerVersion: bigint;
+
+  /**
+   * The number that determines which subjects the active rollout includes first.
+   *
+   * @generated from field: uint64 rollout_seed = 9;
+   */
+  rolloutSeed: bigint;
 };
 
 /**
@@ -625,6 +632,15 @@ export type FetchConfigsRequest = Message<"flotilla.v1.FetchConfigsRequest"> & {
    * @generated from field: repeated flotilla.v1.ConfigReport reports = 11;
    */
   reports: ConfigReport[];
+
+  /**
+   * If true, the watcher has stopped, and is no longer counted. Rejections in `reports` then stay
+   * visible for five minutes, so that a client can report why it exits. Requires `watcher_id`, and
+   * cannot be combined with `wait`.
+   *
+   * @generated from field: bool stopped = 12;
+   */
+  stopped: boolean;
 };
 
 /**
@@ -734,6 +750,219 @@ export const ObserveConfigsResponseSchema: GenMessage<ObserveConfigsResponse> = 
   messageDesc(file_flotilla_v1_config, 12);
 
 /**
+ * GetConfigStatusRequest is the request for GetConfigStatus.
+ *
+ * @generated from message flotilla.v1.GetConfigStatusRequest
+ */
+export type GetConfigStatusRequest = Message<"flotilla.v1.GetConfigStatusRequest"> & {
+  /**
+   * The namespace. Defaults to "default".
+   *
+   * @generated from field: string namespace = 1;
+   */
+  namespace: string;
+
+  /**
+   * The name of the document, which does not have to exist.
+   *
+   * @generated from field: string name = 2;
+   */
+  name: string;
+};
+
+/**
+ * Describes the message flotilla.v1.GetConfigStatusRequest.
+ * Use `create(GetConfigStatusRequestSchema)` to create a new message.
+ */
+export const GetConfigStatusRequestSchema: GenMessage<GetConfigStatusRequest> = /*@__PURE__*/
+  messageDesc(file_flotilla_v1_config, 13);
+
+/**
+ * GetConfigStatusResponse summarizes the reports of a document's watchers. A watcher is targeted if
+ * it is served `version`. Each targeted watcher that reports is confirmed, rejected, pending or lost.
+ *
+ * @generated from message flotilla.v1.GetConfigStatusResponse
+ */
+export type GetConfigStatusResponse = Message<"flotilla.v1.GetConfigStatusResponse"> & {
+  /**
+   * The version being rolled out, or else the current version. 0 if no version is served.
+   *
+   * @generated from field: uint64 version = 1;
+   */
+  version: bigint;
+
+  /**
+   * The active rollout, if any.
+   *
+   * @generated from field: flotilla.v1.Rollout rollout = 2;
+   */
+  rollout?: Rollout | undefined;
+
+  /**
+   * The targeted watchers that use `version`.
+   *
+   * @generated from field: uint32 confirmed = 3;
+   */
+  confirmed: number;
+
+  /**
+   * The targeted watchers that rejected `version`.
+   *
+   * @generated from field: uint32 rejected = 4;
+   */
+  rejected: number;
+
+  /**
+   * The targeted watchers that have not reported on `version` yet.
+   *
+   * @generated from field: uint32 pending = 5;
+   */
+  pending: number;
+
+  /**
+   * The targeted watchers that were sent a change and have been silent for 15 seconds since, for
+   * example because they crashed. They are counted for five minutes.
+   *
+   * @generated from field: uint32 lost = 6;
+   */
+  lost: number;
+
+  /**
+   * Up to five subjects of pending watchers.
+   *
+   * @generated from field: repeated string pending_subjects = 7;
+   */
+  pendingSubjects: string[];
+
+  /**
+   * Up to five subjects of lost watchers.
+   *
+   * @generated from field: repeated string lost_subjects = 8;
+   */
+  lostSubjects: string[];
+
+  /**
+   * The watchers that send no reports, whether or not they are targeted.
+   *
+   * @generated from field: uint32 unknown = 9;
+   */
+  unknown: number;
+
+  /**
+   * How many of the unknown watchers are targeted.
+   *
+   * @generated from field: uint32 unknown_targeted = 10;
+   */
+  unknownTargeted: number;
+
+  /**
+   * The versions that connected watchers use, whether or not they are targeted. It lists up to 100
+   * versions, newest first.
+   *
+   * @generated from field: repeated flotilla.v1.ConfigVersionUse versions = 11;
+   */
+  versions: ConfigVersionUse[];
+
+  /**
+   * Up to 20 errors. Those of the newest version come first, and among them the most frequent.
+   *
+   * @generated from field: repeated flotilla.v1.ConfigRejection rejections = 12;
+   */
+  rejections: ConfigRejection[];
+
+  /**
+   * The nodes whose watchers are missing from the counts, with a reason by node name.
+   *
+   * @generated from field: map<string, string> missing_nodes = 13;
+   */
+  missingNodes: { [key: string]: string };
+};
+
+/**
+ * Describes the message flotilla.v1.GetConfigStatusResponse.
+ * Use `create(GetConfigStatusResponseSchema)` to create a new message.
+ */
+export const GetConfigStatusResponseSchema: GenMessage<GetConfigStatusResponse> = /*@__PURE__*/
+  messageDesc(file_flotilla_v1_config, 14);
+
+/**
+ * ConfigVersionUse counts the watchers that use a version.
+ *
+ * @generated from message flotilla.v1.ConfigVersionUse
+ */
+export type ConfigVersionUse = Message<"flotilla.v1.ConfigVersionUse"> & {
+  /**
+   * The version, or 0 for watchers that use none.
+   *
+   * @generated from field: uint64 version = 1;
+   */
+  version: bigint;
+
+  /**
+   * The number of watchers.
+   *
+   * @generated from field: uint32 watchers = 2;
+   */
+  watchers: number;
+};
+
+/**
+ * Describes the message flotilla.v1.ConfigVersionUse.
+ * Use `create(ConfigVersionUseSchema)` to create a new message.
+ */
+export const ConfigVersionUseSchema: GenMessage<ConfigVersionUse> = /*@__PURE__*/
+  messageDesc(file_flotilla_v1_config, 15);
+
+/**
+ * ConfigRejection counts the watchers that rejected a version with the same error.
+ *
+ * @generated from message flotilla.v1.ConfigRejection
+ */
+export type ConfigRejection = Message<"flotilla.v1.ConfigRejection"> & {
+  /**
+   * The rejected version.
+   *
+   * @generated from field: uint64 version = 1;
+   */
+  version: bigint;
+
+  /**
+   * The error as the watchers reported it. Empty if a node has too many different errors to list.
+   *
+   * @generated from field: string error = 2;
+   */
+  error: string;
+
+  /**
+   * The number of watchers.
+   *
+   * @generated from field: uint32 watchers = 3;
+   */
+  watchers: number;
+
+  /**
+   * How many of them have exited.
+   *
+   * @generated from field: uint32 exited = 4;
+   */
+  exited: number;
+
+  /**
+   * Up to five of their subjects.
+   *
+   * @generated from field: repeated string subjects = 5;
+   */
+  subjects: string[];
+};
+
+/**
+ * Describes the message flotilla.v1.ConfigRejection.
+ * Use `create(ConfigRejectionSchema)` to create a new message.
+ */
+export const ConfigRejectionSchema: GenMessage<ConfigRejection> = /*@__PURE__*/
+  messageDesc(file_flotilla_v1_config, 16);
+
+/**
  * ConfigInfo describes a document.
  *
  * @generated from message flotilla.v1.ConfigInfo
@@ -773,7 +1002,7 @@ export type ConfigInfo = Message<"flotilla.v1.ConfigInfo"> & {
  * Use `create(ConfigInfoSchema)` to create a new message.
  */
 export const ConfigInfoSchema: GenMessage<ConfigInfo> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 13);
+  messageDesc(file_flotilla_v1_config, 17);
 
 /**
  * ListConfigsRequest lists documents.
@@ -815,7 +1044,7 @@ export type ListConfigsRequest = Message<"flotilla.v1.ListConfigsRequest"> & {
  * Use `create(ListConfigsRequestSchema)` to create a new message.
  */
 export const ListConfigsRequestSchema: GenMessage<ListConfigsRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 14);
+  messageDesc(file_flotilla_v1_config, 18);
 
 /**
  * ListConfigsResponse is the response from ListConfigs.
@@ -843,7 +1072,7 @@ export type ListConfigsResponse = Message<"flotilla.v1.ListConfigsResponse"> & {
  * Use `create(ListConfigsResponseSchema)` to create a new message.
  */
 export const ListConfigsResponseSchema: GenMessage<ListConfigsResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 15);
+  messageDesc(file_flotilla_v1_config, 19);
 
 /**
  * ListConfigVersionsRequest is the request for ListConfigVersions.
@@ -885,7 +1114,7 @@ export type ListConfigVersionsRequest = Message<"flotilla.v1.ListConfigVersionsR
  * Use `create(ListConfigVersionsRequestSchema)` to create a new message.
  */
 export const ListConfigVersionsRequestSchema: GenMessage<ListConfigVersionsRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 16);
+  messageDesc(file_flotilla_v1_config, 20);
 
 /**
  * ListConfigVersionsResponse is the response from ListConfigVersions.
@@ -913,7 +1142,7 @@ export type ListConfigVersionsResponse = Message<"flotilla.v1.ListConfigVersions
  * Use `create(ListConfigVersionsResponseSchema)` to create a new message.
  */
 export const ListConfigVersionsResponseSchema: GenMessage<ListConfigVersionsResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 17);
+  messageDesc(file_flotilla_v1_config, 21);
 
 /**
  * DiffConfigRequest compares two versions.
@@ -955,7 +1184,7 @@ export type DiffConfigRequest = Message<"flotilla.v1.DiffConfigRequest"> & {
  * Use `create(DiffConfigRequestSchema)` to create a new message.
  */
 export const DiffConfigRequestSchema: GenMessage<DiffConfigRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 18);
+  messageDesc(file_flotilla_v1_config, 22);
 
 /**
  * DiffConfigResponse is the response from DiffConfig.
@@ -990,7 +1219,7 @@ export type DiffConfigResponse = Message<"flotilla.v1.DiffConfigResponse"> & {
  * Use `create(DiffConfigResponseSchema)` to create a new message.
  */
 export const DiffConfigResponseSchema: GenMessage<DiffConfigResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 19);
+  messageDesc(file_flotilla_v1_config, 23);
 
 /**
  * RollbackConfigRequest publishes an earlier version again.
@@ -1082,7 +1311,7 @@ export type RollbackConfigRequest = Message<"flotilla.v1.RollbackConfigRequest">
  * Use `create(RollbackConfigRequestSchema)` to create a new message.
  */
 export const RollbackConfigRequestSchema: GenMessage<RollbackConfigRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 20);
+  messageDesc(file_flotilla_v1_config, 24);
 
 /**
  * RollbackConfigResponse is the response from RollbackConfig.
@@ -1103,7 +1332,7 @@ export type RollbackConfigResponse = Message<"flotilla.v1.RollbackConfigResponse
  * Use `create(RollbackConfigResponseSchema)` to create a new message.
  */
 export const RollbackConfigResponseSchema: GenMessage<RollbackConfigResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 21);
+  messageDesc(file_flotilla_v1_config, 25);
 
 /**
  * SetRolloutRequest changes a rollout.
@@ -1153,7 +1382,7 @@ export type SetRolloutRequest = Message<"flotilla.v1.SetRolloutRequest"> & {
  * Use `create(SetRolloutRequestSchema)` to create a new message.
  */
 export const SetRolloutRequestSchema: GenMessage<SetRolloutRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 22);
+  messageDesc(file_flotilla_v1_config, 26);
 
 /**
  * SetRolloutResponse confirms that the rollout was changed.
@@ -1168,7 +1397,7 @@ export type SetRolloutResponse = Message<"flotilla.v1.SetRolloutResponse"> & {
  * Use `create(SetRolloutResponseSchema)` to create a new message.
  */
 export const SetRolloutResponseSchema: GenMessage<SetRolloutResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 23);
+  messageDesc(file_flotilla_v1_config, 27);
 
 /**
  * EndRolloutRequest is the request for EndRollout.
@@ -1225,7 +1454,7 @@ export type EndRolloutRequest = Message<"flotilla.v1.EndRolloutRequest"> & {
  * Use `create(EndRolloutRequestSchema)` to create a new message.
  */
 export const EndRolloutRequestSchema: GenMessage<EndRolloutRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 24);
+  messageDesc(file_flotilla_v1_config, 28);
 
 /**
  * EndRolloutResponse is the response from EndRollout.
@@ -1240,7 +1469,7 @@ export type EndRolloutResponse = Message<"flotilla.v1.EndRolloutResponse"> & {
  * Use `create(EndRolloutResponseSchema)` to create a new message.
  */
 export const EndRolloutResponseSchema: GenMessage<EndRolloutResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 25);
+  messageDesc(file_flotilla_v1_config, 29);
 
 /**
  * DeleteConfigRequest removes a document.
@@ -1282,7 +1511,7 @@ export type DeleteConfigRequest = Message<"flotilla.v1.DeleteConfigRequest"> & {
  * Use `create(DeleteConfigRequestSchema)` to create a new message.
  */
 export const DeleteConfigRequestSchema: GenMessage<DeleteConfigRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 26);
+  messageDesc(file_flotilla_v1_config, 30);
 
 /**
  * DeleteConfigResponse is the response from DeleteConfig.
@@ -1303,7 +1532,7 @@ export type DeleteConfigResponse = Message<"flotilla.v1.DeleteConfigResponse"> &
  * Use `create(DeleteConfigResponseSchema)` to create a new message.
  */
 export const DeleteConfigResponseSchema: GenMessage<DeleteConfigResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_config, 27);
+  messageDesc(file_flotilla_v1_config, 31);
 
 /**
  * ConfigForm selects which forms of a document a client needs. The server may send both anyway.
@@ -1394,6 +1623,17 @@ export const ConfigService: GenService<{
     methodKind: "server_streaming";
     input: typeof ObserveConfigsRequestSchema;
     output: typeof ObserveConfigsResponseSchema;
+  },
+  /**
+   * GetConfigStatus returns which versions of a document its watchers use, and their errors. It asks
+   * every node, and waits up to a second for a node that does not respond.
+   *
+   * @generated from rpc flotilla.v1.ConfigService.GetConfigStatus
+   */
+  getConfigStatus: {
+    methodKind: "unary";
+    input: typeof GetConfigStatusRequestSchema;
+    output: typeof GetConfigStatusResponseSchema;
   },
   /**
    * ListConfigs lists documents by name.
