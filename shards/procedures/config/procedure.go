@@ -34,11 +34,12 @@ func Procedure() *procedure.Procedure {
 			procedure.Write(declare(5, publishes, checkNamed[*flotillav1.DeleteConfigRequest]).FreeingSpace(), remove),
 			procedure.Read(declare(6, reads, checkNamed[*flotillav1.GetConfigRequest]), get),
 			procedure.Wait(procedure.Declaration[*flotillav1.FetchConfigsRequest]{
-				Number: 7, Check: checkFetch, Access: fetched,
+				Number: 7, Check: checkFetch, Access: fetched[*flotillav1.FetchConfigsRequest],
 			}, awaited, fetch),
 			procedure.Read(procedure.OfPage(8, reads, checkList), list),
 			procedure.Read(declare(9, reads, checkHistory), history),
 			procedure.Read(declare(10, reads, checkNamed[*flotillav1.DiffConfigRequest]), compare),
+			procedure.Internal(procedure.Wait(declareReadServed(11), awaited, readServed)),
 		},
 	}
 }
@@ -56,9 +57,12 @@ func keepsAudience(req replacing) bool {
 	return req.GetReplacesRollout() != 0 && !req.GetPromote() && publishing.GetRollout() == nil
 }
 
+// fetching is implemented by the requests that read several documents.
+type fetching interface{ GetNames() []string }
+
 // awaited returns the name of the signal that wakes a blocked fetch. This is the document's state key if the fetch is for one
 // document, and otherwise the signal for a change to any document.
-func awaited(req *flotillav1.FetchConfigsRequest) []byte {
+func awaited[R fetching](req R) []byte {
 	if len(req.GetNames()) == 1 {
 		return stateKey(req.GetNames()[0])
 	}
@@ -75,7 +79,7 @@ func declare[R named](number uint8, action tenancy.Action, check func(R) error) 
 	return procedure.OfOne(number, action, R.GetName, check)
 }
 
-func fetched(req *flotillav1.FetchConfigsRequest) []procedure.Access {
+func fetched[R fetching](req R) []procedure.Access {
 	access := make([]procedure.Access, len(req.GetNames()))
 	for i, name := range req.GetNames() {
 		access[i] = procedure.On(reads, name)

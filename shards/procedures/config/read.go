@@ -34,8 +34,8 @@ func get(rows procedure.Rows, req *flotillav1.GetConfigRequest) (*flotillav1.Get
 	return answer, nil
 }
 
-// fetchBytesMax limits the total size of the documents in a response.
-const fetchBytesMax = 4 << 20
+// FetchBytesMax limits the total size of the documents in a response.
+const FetchBytesMax = 4 << 20
 
 // fetch returns the documents for which the caller should be served a different version than it already has. It reports the
 // response as ready if there is at least one such document. Otherwise, the caller keeps waiting.
@@ -43,7 +43,7 @@ func fetch(rows procedure.Rows, req *flotillav1.FetchConfigsRequest) (answer *fl
 	answer = &flotillav1.FetchConfigsResponse{}
 	total := 0
 	for i, name := range req.GetNames() {
-		version, serial := served(name, readState(rows, name), req.GetSubject(), req.GetLabels())
+		version, serial := Served(name, readState(rows, name), req.GetSubject(), req.GetLabels())
 		if i < len(req.GetKnownSerials()) && req.GetKnownSerials()[i] == serial {
 			continue
 		}
@@ -51,12 +51,25 @@ func fetch(rows procedure.Rows, req *flotillav1.FetchConfigsRequest) (answer *fl
 		if version != 0 {
 			one = readDocument(rows, name, version)
 		}
-		if total += len(one.GetBody()) + len(one.GetJson()); total > fetchBytesMax && len(answer.GetDocuments()) > 0 {
-			return nil, false, refusal.TooLarge("fetched_bytes_max", total, fetchBytesMax, "request fewer documents at once")
+		if total += len(one.GetBody()) + len(one.GetJson()); total > FetchBytesMax && len(answer.GetDocuments()) > 0 {
+			return nil, false, refusal.TooLarge("fetched_bytes_max", total, FetchBytesMax, "request fewer documents at once")
 		}
+		one.Body, one.Json = InForm(one, req.GetForm())
 		answer.Documents = append(answer.Documents, one)
 	}
 	return answer, len(answer.GetDocuments()) > 0, nil
+}
+
+// InForm returns the forms of a version that a client needs. The other form is nil.
+func InForm(version *flotillav1.ConfigDocument, form flotillav1.ConfigForm) (body, json []byte) {
+	switch {
+	case form == flotillav1.ConfigForm_CONFIG_FORM_BODY:
+		return version.GetBody(), nil
+	case form == flotillav1.ConfigForm_CONFIG_FORM_JSON && len(version.GetJson()) > 0:
+		return nil, version.GetJson()
+	default:
+		return version.GetBody(), version.GetJson()
+	}
 }
 
 func list(rows procedure.Rows, req *flotillav1.ListConfigsRequest) (*flotillav1.ListConfigsResponse, error) {

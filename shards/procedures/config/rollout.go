@@ -9,8 +9,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// served returns the version that is served to a client, and that version's serial number. Both are 0 if no version is served.
-func served(name string, state *internalv1.ConfigState, subject string, labels map[string]string) (version, serial uint64) {
+// Served returns the version that is served to a client, and that version's serial number. Both are 0 if no version is served.
+func Served(name string, state *internalv1.ConfigState, subject string, labels map[string]string) (version, serial uint64) {
 	if r := state.GetRollout(); r != nil && Reaches(name, r, subject, labels) {
 		return r.GetRollout().GetVersion(), r.GetSerial()
 	}

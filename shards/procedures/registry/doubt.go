@@ -34,7 +34,7 @@ func leaseEnded(tx procedure.Tx, attachment []byte) {
 	s.count(i, -1)
 	if s.GetSettings().GetKeepPercent() == 0 {
 		tx.DeleteRow(instanceKey(name, id))
-		s.save()
+		s.save(id)
 		return
 	}
 	i.Instance.Lease, i.GoneMs = 0, max(tx.ClockMS(), 1)
@@ -42,7 +42,7 @@ func leaseEnded(tx procedure.Tx, attachment []byte) {
 	tx.WakeAt(i.GetWakeMs(), attachment)
 	s.count(i, 1)
 	procedure.WriteRow(tx, instanceKey(name, id), i)
-	s.save()
+	s.save(id)
 }
 
 // wake handles the timer of an instance whose lease has ended, and deletes the instance. If the service suspects a network
@@ -66,5 +66,5 @@ func wake(tx procedure.Tx, attachment []byte) {
 	}
 	s.count(i, -1)
 	tx.DeleteRow(instanceKey(name, id))
-	s.save()
+	s.save(id)
 }

@@ -40,7 +40,7 @@ func register(tx procedure.Tx, req *flotillav1.RegisterInstanceRequest) (*flotil
 	if err := s.add(id, &internalv1.RegisteredInstance{Instance: instance}); err != nil {
 		return nil, err
 	}
-	s.save()
+	s.save(id)
 	return &flotillav1.RegisterInstanceResponse{Token: instance.GetToken()}, nil
 }
 
@@ -61,7 +61,7 @@ func setHealth(tx procedure.Tx, req *flotillav1.SetHealthRequest) (*flotillav1.S
 	if i.GetInstance().GetHealth() == health && i.GetInstance().GetHealthNote() == note {
 		return &flotillav1.SetHealthResponse{}, nil // nothing changed, so waiters need no signal
 	}
-	s.save()
+	s.save(req.GetId())
 	return &flotillav1.SetHealthResponse{}, nil
 }
 
@@ -80,7 +80,7 @@ func deregister(tx procedure.Tx, req *flotillav1.DeregisterInstanceRequest) (*fl
 	}
 	s.remove(req.GetId(), i)
 	tx.DeleteRow(instanceKey(s.name, req.GetId()))
-	s.save()
+	s.save(req.GetId())
 	return &flotillav1.DeregisterInstanceResponse{Deregistered: true}, nil
 }
 

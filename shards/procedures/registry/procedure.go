@@ -3,6 +3,7 @@ package registry
 import (
 	"google.golang.org/protobuf/proto"
 
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/procedure"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -13,6 +14,8 @@ const ID = 4
 
 // Procedure returns the service registry procedure for the state machine.
 func Procedure() *procedure.Procedure {
+	reading := declare(8, tenancy.ActionServiceResolve, func(req *internalv1.ReadServiceRequest) error { return checkName(req.GetService()) })
+	reading.Level = LevelChanges
 	return &procedure.Procedure{
 		ID: ID,
 		Ops: []*procedure.Op{
@@ -29,6 +32,9 @@ func Procedure() *procedure.Procedure {
 			procedure.Wait(declare(7, tenancy.ActionServiceRegister, checkAwait), func(req *flotillav1.AwaitInstanceRequest) []byte {
 				return attachmentName(req.GetService(), req.GetId(), req.GetToken())
 			}, await),
+			procedure.Internal(procedure.Wait(reading, func(req *internalv1.ReadServiceRequest) []byte {
+				return serviceKey(req.GetService())
+			}, readService)),
 		},
 		OnLease:    tenancy.ActionServiceRegister,
 		LeaseEnded: leaseEnded,

@@ -1,6 +1,8 @@
 package registry
 
 import (
+	"iter"
+
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/procedure"
@@ -15,25 +17,42 @@ func resolve(rows procedure.Rows, req *flotillav1.ResolveServiceRequest) (answer
 	if req.KnownVersion != nil && req.GetKnownVersion() == state.GetVersion() {
 		return answer, false, nil
 	}
-	span := tenancy.KeysWith(instanceKey(req.GetService(), ""))
-	for key, row := range rows.Visit(span.Start, span.End) {
-		kept := procedure.DecodeRow[internalv1.RegisteredInstance](row)
-		if kept.GetGoneMs() != 0 && !state.GetDoubting() {
-			continue
-		}
-		i := kept.GetInstance()
-		i.Service, i.Id, i.Doubtful = req.GetService(), string(key[len(span.Start):]), kept.GetGoneMs() != 0
-		if matches(req, i) {
+	for i, rowBytes := range listedInstances(rows, req.GetService(), state) {
+		if Matches(req, i) {
 			answer.Instances = append(answer.Instances, i)
 		} else {
 			// Rate limits count only the bytes that are returned, so the cost of decoding a skipped row is reported separately.
-			rows.Spend(len(row) / procedure.DecodeStepBytes)
+			rows.Spend(rowBytes / procedure.DecodeStepBytes)
 		}
 	}
 	return answer, true, nil
 }
 
-func matches(req *flotillav1.ResolveServiceRequest, i *flotillav1.Instance) bool {
+// listedInstances iterates over the instances that clients can see, sorted by ID, with the sizes of their rows.
+func listedInstances(rows procedure.Rows, service string, state *internalv1.ServiceState) iter.Seq2[*flotillav1.Instance, int] {
+	return func(yield func(*flotillav1.Instance, int) bool) {
+		span := tenancy.KeysWith(instanceKey(service, ""))
+		for key, row := range rows.Visit(span.Start, span.End) {
+			i := asListed(procedure.DecodeRow[internalv1.RegisteredInstance](row), service, string(key[len(span.Start):]), state)
+			if i != nil && !yield(i, len(row)) {
+				return
+			}
+		}
+	}
+}
+
+// asListed converts a stored instance to the form that clients see. It returns nil if the instance is nil or hidden.
+func asListed(stored *internalv1.RegisteredInstance, service, id string, state *internalv1.ServiceState) *flotillav1.Instance {
+	if stored == nil || stored.GetGoneMs() != 0 && !state.GetDoubting() {
+		return nil
+	}
+	i := stored.GetInstance()
+	i.Service, i.Id, i.Doubtful = service, id, stored.GetGoneMs() != 0
+	return i
+}
+
+// Matches reports whether an instance passes the filters of a request.
+func Matches(req *flotillav1.ResolveServiceRequest, i *flotillav1.Instance) bool {
 	if req.GetHealthy() && i.GetHealth() == flotillav1.Health_HEALTH_CRITICAL || req.GetZone() != "" && i.GetZone() != req.GetZone() {
 		return false
 	}
@@ -71,6 +90,6 @@ func set(tx procedure.Tx, req *flotillav1.SetServiceRequest) (*flotillav1.SetSer
 	if s.Settings.GetKeepPercent() == 0 && (!partial || s.Settings.GetKeepFor() == nil) {
 		s.Settings = nil
 	}
-	s.save()
+	s.save("")
 	return &flotillav1.SetServiceResponse{}, nil
 }

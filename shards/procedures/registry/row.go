@@ -13,16 +13,20 @@ import (
 //
 //	1 | name                -> internal.v1.ServiceState
 //	2 | name | 0xff | id    -> internal.v1.RegisteredInstance
+//	8 | name                -> its change log, if the service is large (changes.go)
 //
 // An instance is attached to its lease under the name "name | 0xff | id | 0xff | token (8 B)". The same name identifies the
 // instance's timer, and the signal that is sent when its registration ends. IDs and service names are UTF-8, so they never
 // contain the byte 0xff.
 const (
-	serviceRows  = 1
-	instanceRows = 2
+	serviceRows   = 1
+	instanceRows  = 2
+	changeLogRows = 8
 )
 
 func serviceKey(name string) []byte { return append([]byte{serviceRows}, name...) }
+
+func changeLogKey(name string) []byte { return append([]byte{changeLogRows}, name...) }
 
 func instanceKey(service, id string) []byte {
 	key := make([]byte, 0, 2+len(service)+len(id))
@@ -53,22 +57,26 @@ type service struct {
 	tx   procedure.Tx
 	name string
 	*internalv1.ServiceState
+	// hadChangeLog and wasDoubting describe the stored state.
+	hadChangeLog, wasDoubting bool
 }
 
 func openService(tx procedure.Tx, name string) *service {
 	state := procedure.ReadRow[internalv1.ServiceState](tx, serviceKey(name))
-	return &service{tx, name, procedure.OrNew(state)}
+	return &service{tx, name, procedure.OrNew(state), hasChangeLog(state), state.GetDoubting()}
 }
 
 // save stores a changed service and signals its waiters. A service without instances or settings is deleted. Its version then
-// reads as 0, which differs from every stored version (V1).
-func (s *service) save() {
+// reads as 0, which differs from every stored version (V1). id names the instance that has changed, and is empty if none has.
+func (s *service) save(id string) {
 	s.doubt()
 	s.tx.Signal(serviceKey(s.name))
 	if s.GetInstances() == 0 && s.GetGone() == 0 && s.GetSettings() == nil {
 		s.tx.DeleteRow(serviceKey(s.name))
 		return
 	}
+	previous := s.GetVersion()
 	s.Version = s.tx.NextToken()
 	procedure.WriteRow(s.tx, serviceKey(s.name), s.ServiceState)
+	s.logChange(previous, id)
 }

@@ -260,6 +260,144 @@ func (x *ConfigBody) GetJson() []byte {
 	return nil
 }
 
+// ReadServedRequest brings a gateway's copy of some documents up to date. As a wait, it is ready
+// when a document's state differs from the known one.
+type ReadServedRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The names of the documents.
+	Names []string `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
+	// The states of the copy, if there is one. See ReadServedResponse.
+	KnownStates []*ConfigState `protobuf:"bytes,2,rep,name=known_states,json=knownStates,proto3" json:"known_states,omitempty"`
+	// The serials of the versions that the gateway has.
+	KnownSerials []uint64 `protobuf:"varint,3,rep,packed,name=known_serials,json=knownSerials,proto3" json:"known_serials,omitempty"`
+	// If true, the response has only the states.
+	StatesOnly    bool `protobuf:"varint,4,opt,name=states_only,json=statesOnly,proto3" json:"states_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadServedRequest) Reset() {
+	*x = ReadServedRequest{}
+	mi := &file_flotilla_internal_v1_config_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadServedRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadServedRequest) ProtoMessage() {}
+
+func (x *ReadServedRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_config_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadServedRequest.ProtoReflect.Descriptor instead.
+func (*ReadServedRequest) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_config_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ReadServedRequest) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+func (x *ReadServedRequest) GetKnownStates() []*ConfigState {
+	if x != nil {
+		return x.KnownStates
+	}
+	return nil
+}
+
+func (x *ReadServedRequest) GetKnownSerials() []uint64 {
+	if x != nil {
+		return x.KnownSerials
+	}
+	return nil
+}
+
+func (x *ReadServedRequest) GetStatesOnly() bool {
+	if x != nil {
+		return x.StatesOnly
+	}
+	return false
+}
+
+// ReadServedResponse is the response to a ReadServedRequest.
+type ReadServedResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The states, in the order of the names, with only the current version and the rollout.
+	States []*ConfigState `protobuf:"bytes,1,rep,name=states,proto3" json:"states,omitempty"`
+	// The versions that are served to any client, and that the gateway does not have.
+	Documents []*v1.ConfigDocument `protobuf:"bytes,2,rep,name=documents,proto3" json:"documents,omitempty"`
+	// True if some of those versions did not fit into the response.
+	More          bool `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadServedResponse) Reset() {
+	*x = ReadServedResponse{}
+	mi := &file_flotilla_internal_v1_config_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadServedResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadServedResponse) ProtoMessage() {}
+
+func (x *ReadServedResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_config_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadServedResponse.ProtoReflect.Descriptor instead.
+func (*ReadServedResponse) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_config_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ReadServedResponse) GetStates() []*ConfigState {
+	if x != nil {
+		return x.States
+	}
+	return nil
+}
+
+func (x *ReadServedResponse) GetDocuments() []*v1.ConfigDocument {
+	if x != nil {
+		return x.Documents
+	}
+	return nil
+}
+
+func (x *ReadServedResponse) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
+}
+
 var File_flotilla_internal_v1_config_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_config_proto_rawDesc = "" +
@@ -282,7 +420,17 @@ const file_flotilla_internal_v1_config_proto_rawDesc = "" +
 	"\n" +
 	"ConfigBody\x12\x12\n" +
 	"\x04body\x18\x01 \x01(\fR\x04body\x12\x12\n" +
-	"\x04json\x18\x02 \x01(\fR\x04jsonB\xd7\x01\n" +
+	"\x04json\x18\x02 \x01(\fR\x04json\"\xb5\x01\n" +
+	"\x11ReadServedRequest\x12\x14\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\x12D\n" +
+	"\fknown_states\x18\x02 \x03(\v2!.flotilla.internal.v1.ConfigStateR\vknownStates\x12#\n" +
+	"\rknown_serials\x18\x03 \x03(\x04R\fknownSerials\x12\x1f\n" +
+	"\vstates_only\x18\x04 \x01(\bR\n" +
+	"statesOnly\"\x9e\x01\n" +
+	"\x12ReadServedResponse\x129\n" +
+	"\x06states\x18\x01 \x03(\v2!.flotilla.internal.v1.ConfigStateR\x06states\x129\n" +
+	"\tdocuments\x18\x02 \x03(\v2\x1b.flotilla.v1.ConfigDocumentR\tdocuments\x12\x12\n" +
+	"\x04more\x18\x03 \x01(\bR\x04moreB\xd7\x01\n" +
 	"\x18com.flotilla.internal.v1B\vConfigProtoP\x01Z<github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1\xa2\x02\x03FIX\xaa\x02\x14Flotilla.Internal.V1\xca\x02\x14Flotilla\\Internal\\V1\xe2\x02 Flotilla\\Internal\\V1\\GPBMetadata\xea\x02\x16Flotilla::Internal::V1b\x06proto3"
 
 var (
@@ -297,21 +445,27 @@ func file_flotilla_internal_v1_config_proto_rawDescGZIP() []byte {
 	return file_flotilla_internal_v1_config_proto_rawDescData
 }
 
-var file_flotilla_internal_v1_config_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_flotilla_internal_v1_config_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_flotilla_internal_v1_config_proto_goTypes = []any{
-	(*ConfigState)(nil),   // 0: flotilla.internal.v1.ConfigState
-	(*ConfigRollout)(nil), // 1: flotilla.internal.v1.ConfigRollout
-	(*ConfigBody)(nil),    // 2: flotilla.internal.v1.ConfigBody
-	(*v1.Rollout)(nil),    // 3: flotilla.v1.Rollout
+	(*ConfigState)(nil),        // 0: flotilla.internal.v1.ConfigState
+	(*ConfigRollout)(nil),      // 1: flotilla.internal.v1.ConfigRollout
+	(*ConfigBody)(nil),         // 2: flotilla.internal.v1.ConfigBody
+	(*ReadServedRequest)(nil),  // 3: flotilla.internal.v1.ReadServedRequest
+	(*ReadServedResponse)(nil), // 4: flotilla.internal.v1.ReadServedResponse
+	(*v1.Rollout)(nil),         // 5: flotilla.v1.Rollout
+	(*v1.ConfigDocument)(nil),  // 6: flotilla.v1.ConfigDocument
 }
 var file_flotilla_internal_v1_config_proto_depIdxs = []int32{
 	1, // 0: flotilla.internal.v1.ConfigState.rollout:type_name -> flotilla.internal.v1.ConfigRollout
-	3, // 1: flotilla.internal.v1.ConfigRollout.rollout:type_name -> flotilla.v1.Rollout
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	5, // 1: flotilla.internal.v1.ConfigRollout.rollout:type_name -> flotilla.v1.Rollout
+	0, // 2: flotilla.internal.v1.ReadServedRequest.known_states:type_name -> flotilla.internal.v1.ConfigState
+	0, // 3: flotilla.internal.v1.ReadServedResponse.states:type_name -> flotilla.internal.v1.ConfigState
+	6, // 4: flotilla.internal.v1.ReadServedResponse.documents:type_name -> flotilla.v1.ConfigDocument
+	5, // [5:5] is the sub-list for method output_type
+	5, // [5:5] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_config_proto_init() }
@@ -325,7 +479,7 @@ func file_flotilla_internal_v1_config_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_config_proto_rawDesc), len(file_flotilla_internal_v1_config_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -197,6 +197,201 @@ func (x *RegisteredInstance) GetWakeMs() uint64 {
 	return 0
 }
 
+// ReadServiceRequest brings a gateway's copy of a service up to date. As a wait, it is ready when
+// the version differs from the known one.
+type ReadServiceRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the service.
+	Service string `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	// The version of the copy, if there is one.
+	KnownVersion *uint64 `protobuf:"varint,2,opt,name=known_version,json=knownVersion,proto3,oneof" json:"known_version,omitempty"`
+	// If true, the response has only the version.
+	VersionOnly   bool `protobuf:"varint,3,opt,name=version_only,json=versionOnly,proto3" json:"version_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadServiceRequest) Reset() {
+	*x = ReadServiceRequest{}
+	mi := &file_flotilla_internal_v1_registry_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadServiceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadServiceRequest) ProtoMessage() {}
+
+func (x *ReadServiceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_registry_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadServiceRequest.ProtoReflect.Descriptor instead.
+func (*ReadServiceRequest) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_registry_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ReadServiceRequest) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *ReadServiceRequest) GetKnownVersion() uint64 {
+	if x != nil && x.KnownVersion != nil {
+		return *x.KnownVersion
+	}
+	return 0
+}
+
+func (x *ReadServiceRequest) GetVersionOnly() bool {
+	if x != nil {
+		return x.VersionOnly
+	}
+	return false
+}
+
+// ReadServiceResponse is the response to a ReadServiceRequest.
+type ReadServiceResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The current version.
+	Version uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
+	// If true, `instances` has all listed instances. Otherwise, it has those that `changes` names. An
+	// instance that is named but missing is no longer listed.
+	Whole bool `protobuf:"varint,2,opt,name=whole,proto3" json:"whole,omitempty"`
+	// The instances, in any order.
+	Instances []*v1.Instance `protobuf:"bytes,3,rep,name=instances,proto3" json:"instances,omitempty"`
+	// The changes after the known version, oldest first. With `whole`, these are the most recent
+	// changes, and the first only names the version to which the others were made.
+	Changes       []*ServiceChange `protobuf:"bytes,4,rep,name=changes,proto3" json:"changes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadServiceResponse) Reset() {
+	*x = ReadServiceResponse{}
+	mi := &file_flotilla_internal_v1_registry_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadServiceResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadServiceResponse) ProtoMessage() {}
+
+func (x *ReadServiceResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_registry_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadServiceResponse.ProtoReflect.Descriptor instead.
+func (*ReadServiceResponse) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_registry_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ReadServiceResponse) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *ReadServiceResponse) GetWhole() bool {
+	if x != nil {
+		return x.Whole
+	}
+	return false
+}
+
+func (x *ReadServiceResponse) GetInstances() []*v1.Instance {
+	if x != nil {
+		return x.Instances
+	}
+	return nil
+}
+
+func (x *ReadServiceResponse) GetChanges() []*ServiceChange {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
+// ServiceChange is one change to a service.
+type ServiceChange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The version that the change created.
+	Version uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
+	// The instance that has changed; empty if none has.
+	Id            string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServiceChange) Reset() {
+	*x = ServiceChange{}
+	mi := &file_flotilla_internal_v1_registry_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServiceChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServiceChange) ProtoMessage() {}
+
+func (x *ServiceChange) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_registry_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServiceChange.ProtoReflect.Descriptor instead.
+func (*ServiceChange) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_registry_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ServiceChange) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *ServiceChange) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
 var File_flotilla_internal_v1_registry_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_registry_proto_rawDesc = "" +
@@ -214,7 +409,20 @@ const file_flotilla_internal_v1_registry_proto_rawDesc = "" +
 	"\x12RegisteredInstance\x121\n" +
 	"\binstance\x18\x01 \x01(\v2\x15.flotilla.v1.InstanceR\binstance\x12\x17\n" +
 	"\agone_ms\x18\x02 \x01(\x04R\x06goneMs\x12\x17\n" +
-	"\awake_ms\x18\x03 \x01(\x04R\x06wakeMsB\xd9\x01\n" +
+	"\awake_ms\x18\x03 \x01(\x04R\x06wakeMs\"\x8d\x01\n" +
+	"\x12ReadServiceRequest\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12(\n" +
+	"\rknown_version\x18\x02 \x01(\x04H\x00R\fknownVersion\x88\x01\x01\x12!\n" +
+	"\fversion_only\x18\x03 \x01(\bR\vversionOnlyB\x10\n" +
+	"\x0e_known_version\"\xb9\x01\n" +
+	"\x13ReadServiceResponse\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x14\n" +
+	"\x05whole\x18\x02 \x01(\bR\x05whole\x123\n" +
+	"\tinstances\x18\x03 \x03(\v2\x15.flotilla.v1.InstanceR\tinstances\x12=\n" +
+	"\achanges\x18\x04 \x03(\v2#.flotilla.internal.v1.ServiceChangeR\achanges\"9\n" +
+	"\rServiceChange\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02idB\xd9\x01\n" +
 	"\x18com.flotilla.internal.v1B\rRegistryProtoP\x01Z<github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1\xa2\x02\x03FIX\xaa\x02\x14Flotilla.Internal.V1\xca\x02\x14Flotilla\\Internal\\V1\xe2\x02 Flotilla\\Internal\\V1\\GPBMetadata\xea\x02\x16Flotilla::Internal::V1b\x06proto3"
 
 var (
@@ -229,21 +437,26 @@ func file_flotilla_internal_v1_registry_proto_rawDescGZIP() []byte {
 	return file_flotilla_internal_v1_registry_proto_rawDescData
 }
 
-var file_flotilla_internal_v1_registry_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_flotilla_internal_v1_registry_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_flotilla_internal_v1_registry_proto_goTypes = []any{
-	(*ServiceState)(nil),       // 0: flotilla.internal.v1.ServiceState
-	(*RegisteredInstance)(nil), // 1: flotilla.internal.v1.RegisteredInstance
-	(*v1.ServiceSettings)(nil), // 2: flotilla.v1.ServiceSettings
-	(*v1.Instance)(nil),        // 3: flotilla.v1.Instance
+	(*ServiceState)(nil),        // 0: flotilla.internal.v1.ServiceState
+	(*RegisteredInstance)(nil),  // 1: flotilla.internal.v1.RegisteredInstance
+	(*ReadServiceRequest)(nil),  // 2: flotilla.internal.v1.ReadServiceRequest
+	(*ReadServiceResponse)(nil), // 3: flotilla.internal.v1.ReadServiceResponse
+	(*ServiceChange)(nil),       // 4: flotilla.internal.v1.ServiceChange
+	(*v1.ServiceSettings)(nil),  // 5: flotilla.v1.ServiceSettings
+	(*v1.Instance)(nil),         // 6: flotilla.v1.Instance
 }
 var file_flotilla_internal_v1_registry_proto_depIdxs = []int32{
-	2, // 0: flotilla.internal.v1.ServiceState.settings:type_name -> flotilla.v1.ServiceSettings
-	3, // 1: flotilla.internal.v1.RegisteredInstance.instance:type_name -> flotilla.v1.Instance
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	5, // 0: flotilla.internal.v1.ServiceState.settings:type_name -> flotilla.v1.ServiceSettings
+	6, // 1: flotilla.internal.v1.RegisteredInstance.instance:type_name -> flotilla.v1.Instance
+	6, // 2: flotilla.internal.v1.ReadServiceResponse.instances:type_name -> flotilla.v1.Instance
+	4, // 3: flotilla.internal.v1.ReadServiceResponse.changes:type_name -> flotilla.internal.v1.ServiceChange
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_registry_proto_init() }
@@ -251,13 +464,14 @@ func file_flotilla_internal_v1_registry_proto_init() {
 	if File_flotilla_internal_v1_registry_proto != nil {
 		return
 	}
+	file_flotilla_internal_v1_registry_proto_msgTypes[2].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_registry_proto_rawDesc), len(file_flotilla_internal_v1_registry_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   2,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
