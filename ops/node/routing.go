@@ -29,6 +29,7 @@ type routing struct {
 	router  *route.Router
 	catalog *catalog.Catalog
 	meter   *meter.Meter
+	unread  *unread.Answers
 	exec    *route.Executor
 	pusher  *push.Sender
 }
@@ -56,6 +57,8 @@ func (r *routing) start(ctx context.Context) (func() error, error) {
 		}
 	}
 	cfg.Top, cfg.Reports = top.New(traffic), reports.New(watchers)
+	r.unread = unread.New(r.cfg.buffer(unread.BytesMax))
+	cfg.Unread = r.unread
 	r.router = route.NewRouter(cfg)
 	var err error
 	records := catalog.Config{Time: r.clusterTime, Shards: r.peers.links, RootKeys: r.rootKeys, CacheBytes: r.cfg.buffer(catalog.CacheBytesDefault)}
@@ -99,7 +102,7 @@ type middleware struct {
 
 func (m *middleware) start(ctx context.Context) (func() error, error) {
 	m.loginLimiter, m.requests = intercept.NewLoginLimiter(m.cfg.System.Now, m.metrics), intercept.NewMetrics(m.metrics)
-	m.unread, m.inFlight = unread.New(m.cfg.buffer(unread.BytesMax)), inflight.New(int(min(m.cfg.MemoryBytes, math.MaxInt)))
+	m.unread, m.inFlight = m.routing.unread, inflight.New(int(min(m.cfg.MemoryBytes, math.MaxInt)))
 	m.keyUses = intercept.NewKeyUses(m.routing.catalog, m.cfg.System.Now, m.log)
 	issuers := oidc.New(oidc.Config{AllowPrivate: m.cfg.PrivateIssuers, Dial: m.cfg.System.DialTarget, Now: m.cfg.System.Now, Log: m.log})
 	stop := m.startSSO(ctx, issuers)

@@ -103,8 +103,7 @@ func (o Operation) Afford(bytes int) (_ Operation, ok bool) {
 	if _, rejection := o.spend(Request{Class: Read, Bytes: bytes}); rejection != nil {
 		return o, false
 	}
-	o.provisional, o.mustAfford, o.prepaid = false, false, bytes
-	return o, true
+	return o.Paid(bytes), true
 }
 
 // Discard records that the response of a provisional read was dropped because the tenant could not afford it. If the tenant's
@@ -128,8 +127,13 @@ func (o Operation) Await(ctx context.Context, bytes int) (Operation, error) {
 			return o, o.tenant.meter.metrics.count(rejection)
 		}
 	}
+	return o.Paid(bytes), nil
+}
+
+// Paid records that the bytes of the response were charged, for example by an EventThrottle. It returns the updated operation.
+func (o Operation) Paid(bytes int) Operation {
 	o.provisional, o.mustAfford, o.prepaid = false, false, bytes
-	return o, nil
+	return o
 }
 
 // Answered is called when the operation's response is ready. It charges the response's bytes to the tenant's rate, and records

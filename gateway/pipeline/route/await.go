@@ -2,6 +2,7 @@ package route
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/internal/reach"
 	"github.com/flotillakv/flotilla/gateway/pipeline/retry"
+	"github.com/flotillakv/flotilla/gateway/pipeline/shared"
 	"github.com/flotillakv/flotilla/gateway/pipeline/traces"
 	"github.com/flotillakv/flotilla/gateway/pipeline/watching"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -38,7 +40,10 @@ func (e *Executor) await(ctx context.Context, a *admitted) (proto.Message, error
 	}
 	waiting, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
-	response, err := e.router.Await(waiting, a.route.Shard, a.tenant, a.route.Namespace, a.call)
+	response, err := e.askCopy(waiting, a, true)
+	if errors.Is(err, shared.ErrBypass) {
+		response, err = e.router.Await(waiting, a.route.Shard, a.tenant, a.route.Namespace, a.call)
+	}
 	if err != nil && waiting.Err() != nil && ctx.Err() == nil || response.GetWithheld() {
 		return e.readAfterWait(ctx, a)
 	}
@@ -48,6 +53,10 @@ func (e *Executor) await(ctx context.Context, a *admitted) (proto.Message, error
 // readAfterWait reads the state at the end of a long poll. Like the wait, it fails once this node is found to be cut off.
 func (e *Executor) readAfterWait(ctx context.Context, a *admitted) (response proto.Message, err error) {
 	read := func(ctx context.Context) (err error) {
+		if copied := e.readCopy(ctx, a); copied != nil {
+			response = copied
+			return nil
+		}
 		response, err = shards.Ask(ctx, e.router, a.route.Shard, a.tenant, a.consistency, a.query())
 		return err
 	}
@@ -103,6 +112,12 @@ type awaiting struct {
 	pacer   retry.Pacer
 	// unmonitor stops monitoring the shard of the last attempt. It may be nil.
 	unmonitor func()
+}
+
+// beginWait starts a wait in a request's namespace. It follows the namespace if that moves, and fails if this node is cut off.
+func (e *Executor) beginWait(ctx context.Context, a *admitted, call *internalv1.Call, span trace.Span, done func(*internalv1.CallAnswer, error)) *awaiting {
+	place := watching.Place{Shard: a.route.Shard, Find: e.finder(a.tenant, a.namespace, a.route.Namespace), Monitor: e.router.monitor}
+	return e.router.begin(ctx, place, shards.Wait{Tenant: a.tenant, Namespace: a.route.Namespace, Call: call}, span, done)
 }
 
 // begin starts a wait and sets its Done. done must not block. It is called once, unless cancel returns true.

@@ -1,6 +1,7 @@
 package route
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -170,7 +171,7 @@ func (e *Executor) preflightOne(ctx context.Context, a *admitted, op *procedure.
 
 // askFor runs a read on the gateway's own behalf.
 func (e *Executor) askFor(ctx context.Context, a *admitted, question proto.Message) (proto.Message, error) {
-	asked := machine.OpOf(question)
+	asked := cmp.Or(machine.OpOf(question), machine.InternalOp(question))
 	call, err := asked.Call(question)
 	if err != nil {
 		return nil, err

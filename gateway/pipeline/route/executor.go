@@ -1,6 +1,7 @@
 package route
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -9,7 +10,9 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
 	"github.com/flotillakv/flotilla/gateway/pipeline/retry"
+	"github.com/flotillakv/flotilla/gateway/pipeline/shared"
 	"github.com/flotillakv/flotilla/gateway/pipeline/top"
+	"github.com/flotillakv/flotilla/gateway/pipeline/unread"
 	"github.com/flotillakv/flotilla/placement/catalog/namespaces"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -35,6 +38,7 @@ type Executor struct {
 	meter    *meter.Meter
 	top      *top.Tracker
 	renewals renewals
+	copies   *shared.Copies
 	// preflightSlots runs slow checks, such as schema validation, one at a time and round-robin by tenant.
 	preflightSlots *turns.Turns
 }
@@ -45,7 +49,8 @@ func NewExecutor(router *Router, catalog Catalog, m *meter.Meter) *Executor {
 	if tracker == nil {
 		tracker = top.New(top.Config{})
 	}
-	return &Executor{router: router, catalog: catalog, meter: m, top: tracker, preflightSlots: turns.New(1)}
+	copies := shared.New(cmp.Or(router.cfg.Unread, unread.New(unread.BytesMax)))
+	return &Executor{router: router, catalog: catalog, meter: m, top: tracker, copies: copies, preflightSlots: turns.New(1)}
 }
 
 // Meter returns the meter, which may be nil.
@@ -182,6 +187,9 @@ func (e *Executor) run(ctx context.Context, a *admitted) (proto.Message, error) 
 }
 
 func (e *Executor) query(ctx context.Context, a *admitted) (proto.Message, error) {
+	if response := e.readCopy(ctx, a); response != nil {
+		return response, nil
+	}
 	var response proto.Message
 	var refused error
 	batch := &shards.QueryBatch{

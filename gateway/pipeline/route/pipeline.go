@@ -249,6 +249,8 @@ func (p *Pipeline) attempt(ctx context.Context, ops []*operation) {
 		switch {
 		case op.isWrite():
 			p.submit(ctx, op, together)
+		case p.exec.mayUseCopy(&op.admitted):
+			go p.readCopy(ctx, group, op)
 		case op.orderKey.key == "":
 			go p.read(ctx, group, []*operation{op})
 		default:

@@ -57,6 +57,30 @@ func (p *Pipeline) read(ctx context.Context, group readGroup, ops []*operation) 
 	}
 }
 
+// readCopy serves a read from this node's copy of a service or of documents, or else from the shard.
+func (p *Pipeline) readCopy(ctx context.Context, group readGroup, op *operation) {
+	reading, cancel := context.WithDeadline(ctx, op.deadline)
+	defer cancel()
+	served := func() bool {
+		end, err := p.beginReading(reading)
+		if err != nil {
+			return false
+		}
+		defer end()
+		if p.awaitCapacity(reading) != nil {
+			return false
+		}
+		response := p.exec.readCopy(reading, &op.admitted)
+		if response != nil {
+			p.completeRead(ctx, op, response, nil)
+		}
+		return response != nil
+	}
+	if !served() {
+		p.read(ctx, group, []*operation{op})
+	}
+}
+
 // completeRead handles the result of a read. The router has already retried everything except a stale route.
 func (p *Pipeline) completeRead(ctx context.Context, op *operation, response proto.Message, err error) {
 	if op.missesOwnWrite(ctx, response, err) {

@@ -15,6 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/pipeline/retry"
 	"github.com/flotillakv/flotilla/gateway/pipeline/top"
 	"github.com/flotillakv/flotilla/gateway/pipeline/traces"
+	"github.com/flotillakv/flotilla/gateway/pipeline/unread"
 	"github.com/flotillakv/flotilla/gateway/pipeline/watching"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
@@ -72,6 +73,8 @@ type RouterConfig struct {
 	Metrics *Metrics
 	// Logged is true if the access log is enabled.
 	Logged bool
+	// Unread is the node's response buffer, toward which the copies of services and documents count. By default, they have their own.
+	Unread *unread.Answers
 	// Top summarizes recent traffic. By default, each Executor has its own summaries, which cover only this node.
 	Top *top.Tracker
 	// Reports keeps the reports of configuration watchers. By default, it covers only this node.

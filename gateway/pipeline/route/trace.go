@@ -53,14 +53,6 @@ func placeOf(shard shards.ShardID, ns tenancy.NamespaceID) []attribute.KeyValue 
 	return []attribute.KeyValue{traces.Shard(uint64(shard)), attribute.Int64("flotilla.namespace", int64(ns))}
 }
 
-// leave cancels a wait at the client's request, and ends its span.
-func (a *awaiting) leave() {
-	if a.cancel() && a.span != nil {
-		a.span.SetAttributes(placeOf(a.place.Shard, a.wait.Namespace)...)
-		traces.End(a.span, context.Canceled)
-	}
-}
-
 // TraceEach traces each operation as a separate call, because a stream's span lasts as long as the stream. Call
 // it before Start.
 func (p *Pipeline) TraceEach() { p.traceEach = true }

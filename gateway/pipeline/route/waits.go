@@ -1,19 +1,25 @@
 package route
 
 import (
+	"container/list"
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
+	"go.opentelemetry.io/otel/trace"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
 	"github.com/flotillakv/flotilla/gateway/pipeline/meter"
 	"github.com/flotillakv/flotilla/gateway/pipeline/reports"
+	"github.com/flotillakv/flotilla/gateway/pipeline/shared"
 	"github.com/flotillakv/flotilla/gateway/pipeline/traces"
 	"github.com/flotillakv/flotilla/gateway/pipeline/unread"
-	"github.com/flotillakv/flotilla/gateway/pipeline/watching"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -26,135 +32,197 @@ const openWaitsMax = 100_000
 // waitBytes is the approximate memory use of a wait, without its request.
 const waitBytes = 2 << 10
 
-// Waits holds the pending waits of one stream. They have no timeout.
+// Waits holds the pending waits of one stream. They have no timeout. Begin, Cancel and Close must not be called concurrently.
 type Waits struct {
-	exec   *Executor
-	buffer *unread.Part
-	emit   func(id uint64, answer *anypb.Any, err error)
+	exec    *Executor
+	ctx     context.Context //nolint:containedctx // that of the stream
+	buffer  *unread.Part
+	results *unread.Queue[*flotillav1.WaitResult]
 
 	mu   sync.Mutex
-	open map[uint64]openWait
+	open map[uint64]*openWait
+	// delayed lists the waits that could not get a result from their copy at once. See waits_shared.go.
+	delayed        list.List
+	servingDelayed bool
 }
 
-// openWait is one pending wait.
+// openWait is one pending wait. It waits either for this node's copy of a service or of documents, or at the shard.
 type openWait struct {
-	*awaiting               // nil while the wait is starting
-	bytes     int           // reserved in the tenant's response buffer
-	watcher   *reports.Wait // nil unless the wait is for configuration
+	admitted
+	id     uint64
+	bytes  int  // reserved in the tenant's response buffer
+	follow bool // a result from the copy does not end the wait
+	report *reports.Wait
+	// span is nil unless the wait is traced.
+	span      trace.Span
+	spanEnded sync.Once
+
+	// Waits.mu guards the remaining fields.
+	atShard *awaiting
+	watcher *shared.Watcher
+	// serving is set while a result is being delivered or is delayed, and wokenAgain if the copy has changed since that began.
+	serving, wokenAgain bool
+	delayed             *list.Element
 }
 
-// NewWaits returns a Waits that passes results to emit, where a nil response means that it was too large to
-// deliver. emit runs on several goroutines, including shared ones, so it must not block. Pending waits count
-// toward the tenant's response buffer.
-func (e *Executor) NewWaits(buffer *unread.Part, emit func(id uint64, response *anypb.Any, err error)) *Waits {
-	return &Waits{exec: e, buffer: buffer, emit: emit, open: make(map[uint64]openWait)}
+// NewWaits returns the waits of the stream with the given context. Pending waits count toward the tenant's response buffer.
+func (e *Executor) NewWaits(ctx context.Context, buffer *unread.Part, results *unread.Queue[*flotillav1.WaitResult]) *Waits {
+	return &Waits{exec: e, ctx: ctx, buffer: buffer, results: results, open: make(map[uint64]*openWait)}
 }
 
-// Begin starts a wait, whose result goes to emit with the ID. parent is the client's trace parent, or "".
-func (w *Waits) Begin(ctx context.Context, id uint64, request proto.Message, parent string) {
-	if err := w.take(id, waitBytes+proto.Size(request)); err != nil {
-		if req, ok := request.(Request); ok && machine.OpOf(req) != nil {
-			w.exec.trackUnexecuted(ctx, machine.OpOf(req), req, req.GetNamespace(), tally{requests: 1, operations: 1}, err)
-		}
-		w.emit(id, nil, err)
-		return
-	}
-	_, span := w.exec.router.cfg.Tracing.Begin(ctx, parent, "wait")
-	a, err := w.admit(ctx, request)
+// Begin starts a wait.
+func (w *Waits) Begin(asked *flotillav1.Wait) {
+	request, err := asked.GetRequest().UnmarshalNew()
 	if err != nil {
-		traces.End(span, err)
-		w.end(id)
-		w.emit(id, nil, err)
+		w.emit(asked.GetId(), nil, false, &mvcc.InvalidError{Field: "request", Message: "is malformed, or is not supported by this server version"})
 		return
 	}
-	watcher := w.exec.beginWatcher(&a)
-	place := watching.Place{Shard: a.route.Shard, Find: w.exec.finder(a.tenant, a.namespace, a.route.Namespace), Monitor: w.exec.router.monitor}
-	begun := w.exec.router.begin(ctx, place, shards.Wait{Tenant: a.tenant, Namespace: a.route.Namespace, Call: a.call}, span,
-		func(response *internalv1.CallAnswer, err error) {
-			a.endSpan(span, response, err)
-			a.rowsVisited = response.GetRowsVisited()
-			if a.unaffordable(response, err) > 0 {
-				response = &internalv1.CallAnswer{Withheld: true} // the client then fetches it with a call that can wait
-			}
-			cost := a.answered(response, err) // the wrapper has the size of its content
-			w.exec.track(ctx, &a, response, cost, err, shards.Now())
-			watcher.End(true, err)
-			if !w.end(id) {
-				return
-			}
-			if err != nil || response.GetWithheld() {
-				w.emit(id, nil, err)
-				return
-			}
-			w.emit(id, a.op.Packed(response), nil)
-		})
+	wait := &openWait{id: asked.GetId(), bytes: waitBytes + proto.Size(request), follow: asked.GetFollow() && shared.CanFollow(request)}
+	if err := w.add(wait); err != nil {
+		if req, ok := request.(Request); ok && machine.OpOf(req) != nil {
+			w.exec.trackUnexecuted(w.ctx, machine.OpOf(req), req, req.GetNamespace(), tally{requests: 1, operations: 1}, err)
+		}
+		w.emit(wait.id, nil, false, err)
+		return
+	}
+	_, wait.span = w.exec.router.cfg.Tracing.Begin(w.ctx, asked.GetTraceParent(), "wait")
+	if wait.admitted, err = w.admit(request); err != nil {
+		traces.End(wait.span, err)
+		w.end(wait)
+		w.emit(wait.id, nil, false, err)
+		return
+	}
+	wait.report = w.exec.beginWatcher(&wait.admitted)
+	watcher := w.exec.joinCopy(&wait.admitted, true, func(watcher *shared.Watcher) { w.woken(wait, watcher) })
+	if watcher == nil {
+		w.beginAtShard(wait)
+		return
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if open, ok := w.open[id]; ok { // otherwise it has already completed
-		w.open[id] = openWait{begun, open.bytes, watcher}
-	}
+	wait.watcher = watcher // if the wait has ended already, woken has set it
 }
 
-// take reserves an ID and memory for a wait.
-func (w *Waits) take(id uint64, bytes int) error {
+// add reserves an ID and memory for a wait.
+func (w *Waits) add(wait *openWait) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if _, used := w.open[id]; used {
+	if w.open[wait.id] != nil {
 		return &mvcc.InvalidError{Field: "id", Message: "is already used by a pending wait"}
 	}
 	if len(w.open) >= openWaitsMax {
 		return &tenancy.QuotaError{Limit: "waits of a stream", Value: openWaitsMax, RetryAfter: time.Second}
 	}
-	if !w.buffer.Take(bytes) {
+	if !w.buffer.Take(wait.bytes) {
 		return w.buffer.Refused()
 	}
-	w.open[id] = openWait{bytes: bytes}
+	w.open[wait.id] = wait
 	return nil
 }
 
-func (w *Waits) admit(ctx context.Context, request proto.Message) (admitted, error) {
+func (w *Waits) admit(request proto.Message) (admitted, error) {
 	req, ok := request.(Request)
 	op := machine.OpOf(request)
 	if !ok || op == nil || !op.Waits() {
 		return admitted{}, &mvcc.InvalidError{Field: "request", Message: "must be a request that supports waiting, such as an AwaitLockRequest"}
 	}
-	return w.exec.admit(ctx, op, req, meter.Request{Count: 1, Separate: true})
+	return w.exec.admit(w.ctx, op, req, meter.Request{Count: 1, Separate: true})
 }
 
-// end removes a wait. It returns false if the wait was already removed.
-func (w *Waits) end(id uint64) bool {
+// beginAtShard sends a wait to the leader of its shard.
+func (w *Waits) beginAtShard(wait *openWait) {
+	begun := w.exec.beginWait(w.ctx, &wait.admitted, wait.call, wait.span, func(response *internalv1.CallAnswer, err error) {
+		w.finish(wait, response, err)
+	})
 	w.mu.Lock()
-	defer w.mu.Unlock()
-	wait, open := w.open[id]
-	delete(w.open, id)
+	wait.atShard = begun
+	ended := w.open[wait.id] != wait
+	w.mu.Unlock()
+	if ended {
+		begun.cancel()
+	}
+}
+
+// finish ends a wait with its last result.
+func (w *Waits) finish(wait *openWait, response *internalv1.CallAnswer, err error) {
+	if wait.unaffordable(response, err) > 0 {
+		response = &internalv1.CallAnswer{Withheld: true, RowsVisited: response.GetRowsVisited()} // the client then fetches it with a call that can wait
+	}
+	w.account(wait, response, err)
+	wait.report.End(true, err)
+	switch {
+	case !w.end(wait):
+	case err != nil || response.GetWithheld():
+		w.emit(wait.id, nil, false, err)
+	default:
+		w.emit(wait.id, wait.op.Packed(response), false, nil)
+	}
+}
+
+// account traces, bills and tracks a result.
+func (w *Waits) account(wait *openWait, response *internalv1.CallAnswer, err error) {
+	wait.finishSpan(response, err)
+	wait.rowsVisited = response.GetRowsVisited()
+	cost := wait.answered(response, err) // the wrapper has the size of its content
+	w.exec.track(w.ctx, &wait.admitted, response, cost, err, shards.Now())
+}
+
+// finishSpan ends the wait's span at its first result, or when it is canceled.
+func (o *openWait) finishSpan(response proto.Message, err error) {
+	o.spanEnded.Do(func() { o.endSpan(o.span, response, err) })
+}
+
+// emit queues a result. Without a response or an error, or if the response does not fit into the response buffer, the result says
+// that the client must fetch it, and emit returns false.
+func (w *Waits) emit(id uint64, response *anypb.Any, more bool, err error) bool {
+	if err != nil {
+		return w.results.Offer(&flotillav1.WaitResult{Id: id, Result: &flotillav1.WaitResult_Error{Error: intercept.OperationError(w.ctx, err)}}, 0)
+	}
+	if response != nil && w.results.Offer(&flotillav1.WaitResult{Id: id, More: more, Result: &flotillav1.WaitResult_Answer{Answer: response}}, len(response.GetValue())) {
+		return true
+	}
+	w.results.Offer(&flotillav1.WaitResult{Id: id, Result: &flotillav1.WaitResult_Large{Large: true}}, 0)
+	return false
+}
+
+// end removes a wait, and stops it at its copy or shard. It returns false if the wait was already removed.
+func (w *Waits) end(wait *openWait) bool {
+	w.mu.Lock()
+	if w.open[wait.id] != wait {
+		w.mu.Unlock()
+		return false
+	}
+	delete(w.open, wait.id)
+	w.endDelay(wait)
 	w.buffer.GiveBack(wait.bytes)
-	return open
+	watcher, atShard := wait.watcher, wait.atShard
+	w.mu.Unlock()
+	if watcher != nil {
+		watcher.Close()
+	}
+	if atShard != nil {
+		atShard.cancel()
+	}
+	return true
 }
 
 // Cancel cancels a wait at the client's request.
 func (w *Waits) Cancel(id uint64) {
 	w.mu.Lock()
 	wait := w.open[id]
-	delete(w.open, id)
-	w.buffer.GiveBack(wait.bytes)
 	w.mu.Unlock()
-	wait.watcher.Cancel()
-	if wait.awaiting != nil {
-		wait.leave()
+	if wait != nil && w.end(wait) {
+		wait.report.Cancel()
+		wait.finishSpan(nil, context.Canceled)
 	}
 }
 
 // Close cancels all waits. Begin must not be called afterward.
 func (w *Waits) Close() {
 	w.mu.Lock()
-	open := w.open
-	w.open = make(map[uint64]openWait)
+	ids := slices.Collect(maps.Keys(w.open))
 	w.mu.Unlock()
-	for _, wait := range open {
-		w.buffer.GiveBack(wait.bytes)
-		wait.watcher.Cancel()
-		if wait.awaiting != nil {
-			wait.leave()
-		}
+	for _, id := range ids {
+		w.Cancel(id)
 	}
 }

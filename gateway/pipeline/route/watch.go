@@ -31,10 +31,7 @@ type Watches struct {
 
 // NewWatches returns a watch stream, which must be closed. Its background work also stops when ctx is done.
 func (e *Executor) NewWatches(ctx context.Context, cfg watch.StreamConfig) *Watches {
-	cfg.Throttle = e.meter.EventThrottle(func() *tenancy.Principal {
-		principal, _ := tenancy.FromContext(ctx)
-		return principal
-	})
+	cfg.Throttle = e.eventThrottle(ctx)
 	w := &Watches{Watches: e.router.watching.NewWatches(ctx, cfg), exec: e}
 	w.OnDelivery(func(cost meter.Cost) {
 		if namespace := w.namespace.Load(); namespace != nil {

@@ -6,12 +6,10 @@ import (
 	"sync"
 
 	"connectrpc.com/connect"
-	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/intercept"
 	"github.com/flotillakv/flotilla/gateway/pipeline/unread"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -41,14 +39,7 @@ func (h *waitHandler) Await(ctx context.Context, stream *connect.BidiStream[flot
 	share := h.Unread.Open(principalOf(ctx).Tenant)
 	defer share.Close()
 	results := unread.NewQueue[*flotillav1.WaitResult](math.MaxInt, share)
-	emit := func(id uint64, response *anypb.Any, err error) {
-		if err != nil {
-			results.Offer(&flotillav1.WaitResult{Id: id, Result: &flotillav1.WaitResult_Error{Error: intercept.OperationError(ctx, err)}}, 0)
-		} else if response == nil || !results.Offer(&flotillav1.WaitResult{Id: id, Result: &flotillav1.WaitResult_Answer{Answer: response}}, len(response.GetValue())) {
-			results.Offer(&flotillav1.WaitResult{Id: id, Result: &flotillav1.WaitResult_Large{Large: true}}, 0) // the client fetches it
-		}
-	}
-	waits := h.Exec.NewWaits(share, emit)
+	waits := h.Exec.NewWaits(ctx, share, results)
 	var sending sync.WaitGroup
 	defer sending.Wait() // the final status must not be written during a send
 	defer results.Close()
@@ -76,11 +67,7 @@ func (h *waitHandler) Await(ctx context.Context, stream *connect.BidiStream[flot
 			return context.Cause(ctx)
 		}
 		for _, wait := range message.GetWaits() {
-			if request, err := wait.GetRequest().UnmarshalNew(); err != nil {
-				emit(wait.GetId(), nil, &mvcc.InvalidError{Field: "request", Message: "is malformed, or is not supported by this server version"})
-			} else {
-				waits.Begin(ctx, wait.GetId(), request, wait.GetTraceParent())
-			}
+			waits.Begin(wait)
 		}
 		for _, id := range message.GetCancelIds() {
 			waits.Cancel(id)

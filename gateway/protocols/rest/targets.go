@@ -52,7 +52,9 @@ func (h *Handler) listTargets(w http.ResponseWriter, r *http.Request, t target) 
 	}
 	groups, bytes := []targetGroup{}, 0
 	for _, s := range services {
-		resolved, err := route.Do[*flotillav1.ResolveServiceResponse](r.Context(), h.exec, &flotillav1.ResolveServiceRequest{Namespace: namespace, Service: s.GetName(), Healthy: healthy})
+		// Without a known version the response is the whole list, but AcceptChanges makes the node keep a copy for the next refresh.
+		resolve := &flotillav1.ResolveServiceRequest{Namespace: namespace, Service: s.GetName(), Healthy: healthy, AcceptChanges: true}
+		resolved, err := route.Do[*flotillav1.ResolveServiceResponse](r.Context(), h.exec, resolve)
 		if err != nil {
 			return err
 		}
