@@ -58,7 +58,7 @@ func (c *claim) askForLoss(ctx context.Context, n int) (pause time.Duration, err
 	if err != nil {
 		return lossPauseMax, err
 	}
-	_, err = c.client.waits.ask(ctx, c.leases.namespace, waitRequest)
+	_, err = c.client.waits.ask(ctx, c.leases.namespace, waitRequest, nil)
 	after, again := retryable(err)
 	pauseMax := min(lossPauseMax, c.lease.TTL()/3)
 	switch {

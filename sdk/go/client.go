@@ -14,6 +14,9 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
+// responseBytesMax limits the size of a response, also after decompression.
+const responseBytesMax = 64 << 20
+
 // A Client accesses Flotilla on behalf of one tenant. It is safe for concurrent use.
 type Client struct {
 	serverChecked atomic.Bool // see checkServer
@@ -62,7 +65,7 @@ func New(cfg Config) (*Client, error) {
 	cfg = cfg.withDefaults()
 	options := []connect.ClientOption{
 		connect.WithInterceptors(newCredential(cfg.APIKey), passTrace{cfg.Tracing}),
-		connect.WithReadMaxBytes(64 << 20),
+		connect.WithReadMaxBytes(responseBytesMax),
 		// On a busy pipeline, compression costs the server more than the read itself.
 		connect.WithAcceptCompression("gzip", nil, nil),
 	}

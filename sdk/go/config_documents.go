@@ -1,6 +1,7 @@
 package flotilla
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -197,16 +198,20 @@ type ServeOptions struct {
 // is done. Documents published in one transaction change together. Missing documents are omitted. Iteration
 // stops after an error. See the package documentation for which errors are retried.
 func (c *Configs) Observe(ctx context.Context, names []string, opts *ServeOptions) iter.Seq2[map[string]*ConfigVersion, error] {
-	return c.observe(ctx, names, opts, c.client.newRetryLoop(false))
+	return c.observe(ctx, names, opts, flotillav1.ConfigForm_CONFIG_FORM_UNSPECIFIED, c.client.newRetryLoop(false))
 }
 
-func (c *Configs) observe(ctx context.Context, names []string, opts *ServeOptions, loop *retryLoop) iter.Seq2[map[string]*ConfigVersion, error] {
+func (c *Configs) observe(
+	ctx context.Context, names []string, opts *ServeOptions, form flotillav1.ConfigForm, loop *retryLoop,
+) iter.Seq2[map[string]*ConfigVersion, error] {
 	opts = orZero(opts)
 	return func(yield func(map[string]*ConfigVersion, error) bool) {
 		served, serials, first := make(map[string]*ConfigVersion), []uint64(nil), true
+		bases, malformed := make(deltaBases), error(nil)
 		err := c.client.followConfigs(ctx, loop, opts.Reporter, func(wait *durationpb.Duration) *flotillav1.FetchConfigsRequest {
 			return &flotillav1.FetchConfigsRequest{
 				Namespace: c.namespace, Names: names, Subject: opts.Subject, Labels: opts.Labels, KnownSerials: serials, Wait: wait,
+				AcceptChanges: true, Compression: flotillav1.Compression_COMPRESSION_GZIP_PROTO, Form: form,
 			}
 		}, func(response *flotillav1.FetchConfigsResponse) bool {
 			if len(response.GetDocuments()) == 0 && !first {
@@ -214,6 +219,9 @@ func (c *Configs) observe(ctx context.Context, names []string, opts *ServeOption
 			}
 			next := maps.Clone(served) // the caller may still use the previous map
 			for _, document := range response.GetDocuments() {
+				if malformed = bases.expand(document); malformed != nil {
+					return false
+				}
 				if delete(next, document.GetName()); document.GetVersion() != 0 {
 					next[document.GetName()] = configVersion(document)
 				}
@@ -226,7 +234,7 @@ func (c *Configs) observe(ctx context.Context, names []string, opts *ServeOption
 			}
 			return yield(next, nil)
 		})
-		if err != nil {
+		if err = cmp.Or(malformed, err); err != nil {
 			yield(nil, err)
 		}
 	}

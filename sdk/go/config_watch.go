@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"sync"
 	"time"
+
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
 const (
@@ -167,7 +169,7 @@ func (w *Watched[T]) run(ctx context.Context, configs *Configs, loop *retryLoop)
 		default: // only the first outcome matters
 		}
 	}
-	for served, err := range configs.observe(ctx, []string{w.name}, &w.opts.ServeOptions, loop) {
+	for served, err := range configs.observe(ctx, []string{w.name}, &w.opts.ServeOptions, flotillav1.ConfigForm_CONFIG_FORM_JSON, loop) {
 		if ctx.Err() != nil {
 			return
 		}

@@ -1,8 +1,12 @@
 package flotilla
 
 import (
+	"bytes"
+	"compress/gzip"
 	"context"
 	"errors"
+	"fmt"
+	"io"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
@@ -21,6 +25,15 @@ type message[M any] interface {
 func follow[Req, Res any, ReqPtr message[Req], ResPtr message[Res]](
 	ctx context.Context, c *Client, loop *retryLoop, request func(wait *durationpb.Duration) *Req, call func(context.Context, *Req) (*Res, error), visit func(*Res) bool,
 ) error {
+	return followPushed[Req, Res, ReqPtr, ResPtr](ctx, c, loop, request, call, false, func(reply *Res, _ bool) bool { return visit(reply) })
+}
+
+// followPushed is like follow. If push is true, the server may send further changes without being asked. superseded is true if the
+// next of those has already arrived.
+func followPushed[Req, Res any, ReqPtr message[Req], ResPtr message[Res]](
+	ctx context.Context, c *Client, loop *retryLoop, request func(wait *durationpb.Duration) *Req, call func(context.Context, *Req) (*Res, error),
+	push bool, visit func(reply *Res, superseded bool) bool,
+) error {
 	defer loop.finish()
 	ask := func(wait *durationpb.Duration) (reply *Res, err error) {
 		err = c.persist(ctx, awaitMax, loop, func(ctx context.Context) (err error) {
@@ -29,7 +42,27 @@ func follow[Req, Res any, ReqPtr message[Req], ResPtr message[Res]](
 			}
 			return err
 		})
-		return reply, err
+		if err != nil {
+			return nil, err
+		}
+		return reply, decompress(ResPtr(reply))
+	}
+	unpack := func(packed *anypb.Any) (*Res, error) {
+		reply := new(Res)
+		if err := packed.UnmarshalTo(ResPtr(reply)); err != nil {
+			return nil, err
+		}
+		return reply, decompress(ResPtr(reply))
+	}
+	var pushed resultHandler
+	if push {
+		pushed = func(packed *anypb.Any, superseded bool) error {
+			reply, err := unpack(packed)
+			if err == nil && !visit(reply, superseded) {
+				return errEnough
+			}
+			return err
+		}
 	}
 	namespace := namespaceOf(request(nil))
 	c.streamsTo(c.endpoints.serving(namespace)) // probe now, so the result is ready for the first wait
@@ -37,20 +70,17 @@ func follow[Req, Res any, ReqPtr message[Req], ResPtr message[Res]](
 	if err != nil {
 		return err
 	}
-	for visit(reply) {
-		waitRequest, err := anypb.New(ReqPtr(request(nil)))
-		if err != nil {
-			return err
-		}
-		packed, err := c.waits.await(ctx, namespace, waitRequest)
+	for visit(reply, false) {
+		packed, err := c.waits.awaitPushed(ctx, namespace, func() (*anypb.Any, error) { return anypb.New(ReqPtr(request(nil))) }, pushed)
 		switch {
+		case errors.Is(err, errEnough):
+			return nil
 		case errors.Is(err, errNoStream):
 			reply, err = ask(durationpb.New(awaitFor))
 		case err == nil && packed == nil:
 			reply, err = ask(nil)
 		case err == nil:
-			reply = new(Res)
-			err = packed.UnmarshalTo(ResPtr(reply))
+			reply, err = unpack(packed)
 		default:
 			if pause, again := loop.shouldRetry(err); again && c.backOff(ctx, pause) {
 				reply, err = ask(nil)
@@ -61,6 +91,26 @@ func follow[Req, Res any, ReqPtr message[Req], ResPtr message[Res]](
 		}
 	}
 	return nil
+}
+
+// errEnough ends a wait whose caller wants no further results.
+var errEnough = errors.New("the caller has stopped following")
+
+// decompress replaces a response that holds a compressed response by that response.
+func decompress(response proto.Message) error {
+	holder, ok := response.(interface{ GetCompressed() []byte })
+	if !ok || len(holder.GetCompressed()) == 0 {
+		return nil
+	}
+	reader, err := gzip.NewReader(bytes.NewReader(holder.GetCompressed()))
+	var encoded []byte
+	if err == nil {
+		encoded, err = io.ReadAll(io.LimitReader(reader, responseBytesMax))
+	}
+	if err != nil {
+		return fmt.Errorf("decompress a response: %w", err)
+	}
+	return proto.Unmarshal(encoded, response)
 }
 
 // separateReadsMax is how many waits can read their state with calls of their own at the same time.

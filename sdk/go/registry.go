@@ -68,13 +68,17 @@ func (i *Instance) proto() *flotillav1.Instance {
 func instancesOf(list []*flotillav1.Instance) []Instance {
 	instances := make([]Instance, len(list))
 	for n, i := range list {
-		instances[n] = Instance{
-			Service: i.GetService(), ID: i.GetId(), Address: i.GetAddress(), Port: int(i.GetPort()), Zone: i.GetZone(), Weight: int(i.GetWeight()),
-			Version: i.GetVersion(), Metadata: i.GetMetadata(), Health: i.GetHealth(), HealthNote: i.GetHealthNote(),
-			Since: i.GetSince().AsTime(), Lease: i.GetLease(), Doubtful: i.GetDoubtful(),
-		}
+		instances[n] = instanceOf(i)
 	}
 	return instances
+}
+
+func instanceOf(i *flotillav1.Instance) Instance {
+	return Instance{
+		Service: i.GetService(), ID: i.GetId(), Address: i.GetAddress(), Port: int(i.GetPort()), Zone: i.GetZone(), Weight: int(i.GetWeight()),
+		Version: i.GetVersion(), Metadata: i.GetMetadata(), Health: i.GetHealth(), HealthNote: i.GetHealthNote(),
+		Since: i.GetSince().AsTime(), Lease: i.GetLease(), Doubtful: i.GetDoubtful(),
+	}
 }
 
 // ResolveOptions filters the instances that Registry.Resolve returns.
@@ -102,17 +106,15 @@ func (r *Registry) Resolve(ctx context.Context, service string, opts *ResolveOpt
 // may miss intermediate states. During an outage it yields nothing, so keep using the last list. Iteration
 // stops after an error. See the package documentation for which errors are retried.
 //
+// The server sends only the changes, and a changed health note only together with another change. Each list is a new
+// slice, but the lists share their Metadata maps, so do not modify those.
+//
 //	for instances, err := range ns.Registry.Watch(ctx, "orders") {
 //		...
 //	}
 func (r *Registry) Watch(ctx context.Context, service string) iter.Seq2[[]Instance, error] {
 	return func(yield func([]Instance, error) bool) {
-		err := followVersions(ctx, r.client, r.client.newRetryLoop(false), func(known *uint64, wait *durationpb.Duration) *flotillav1.ResolveServiceRequest {
-			return &flotillav1.ResolveServiceRequest{Namespace: r.namespace, Service: service, KnownVersion: known, Wait: wait}
-		}, r.client.services.ResolveService, func(response *flotillav1.ResolveServiceResponse) bool {
-			return yield(instancesOf(response.GetInstances()), nil)
-		})
-		if err != nil {
+		if err := r.followInstances(ctx, service, func(instances []Instance) bool { return yield(instances, nil) }); err != nil {
 			yield(nil, err)
 		}
 	}

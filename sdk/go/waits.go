@@ -22,6 +22,8 @@ const (
 	waitsHeartbeatEvery = 10 * time.Second
 	// waitsIdleMax is roughly how long an unused stream stays open.
 	waitsIdleMax = time.Minute
+	// pushedMax limits the results of one wait that its caller has not handled yet.
+	pushedMax = 16
 )
 
 // waitsTriesMax limits retries while stream support is unknown, before falling back to long polling.
@@ -89,11 +91,25 @@ func (c *Client) checkWait(ctx context.Context, namespace string, request *anypb
 // await blocks until the request's condition is met, reconnecting as needed. A nil response is too large for
 // the stream and must be fetched separately. On errNoStream, the caller must long-poll.
 func (w *waits) await(ctx context.Context, namespace string, request *anypb.Any) (*anypb.Any, error) {
+	return w.awaitPushed(ctx, namespace, func() (*anypb.Any, error) { return request, nil }, nil)
+}
+
+// A resultHandler receives the results after which a wait stays open. superseded is true if the next result has already arrived. An
+// error cancels the wait.
+type resultHandler func(response *anypb.Any, superseded bool) error
+
+// awaitPushed is like await, but lets the server keep the wait open if pushed is not nil. It builds the request for each attempt,
+// so that the request can name the last result.
+func (w *waits) awaitPushed(ctx context.Context, namespace string, build func() (*anypb.Any, error), pushed resultHandler) (*anypb.Any, error) {
 	w.pending.Add(1)
 	defer w.pending.Add(-1)
 	for n := 1; ; n++ {
+		request, err := build()
+		if err != nil {
+			return nil, err
+		}
 		asked := time.Now()
-		reply, err := w.ask(ctx, namespace, request)
+		reply, err := w.ask(ctx, namespace, request, pushed)
 		after, again := retryable(err)
 		if errors.Is(err, errStreamUnknown) {
 			if err, again = errNoStream, n < waitsTriesMax || !w.mayPoll(); !again {
@@ -121,7 +137,7 @@ func (w *waits) mayPoll() bool {
 }
 
 // ask waits on the namespace's stream, without retries.
-func (w *waits) ask(caller context.Context, namespace string, request *anypb.Any) (*anypb.Any, error) {
+func (w *waits) ask(caller context.Context, namespace string, request *anypb.Any, pushed resultHandler) (*anypb.Any, error) {
 	ctx, cancel := context.WithCancelCause(caller)
 	defer cancel(nil)
 	index, release := w.endpoints.bind(namespace, cancel)
@@ -130,32 +146,21 @@ func (w *waits) ask(caller context.Context, namespace string, request *anypb.Any
 	if err != nil {
 		return nil, err
 	}
-	id, answered := s.begin(request, w.tracing.parent(ctx))
-	select {
-	case result, ok := <-answered:
-		if !ok {
-			return nil, s.err
-		}
-		if result.GetError() != nil {
-			err := fromProto(result.GetError())
-			if isNotLeader(err) {
-				tracker := attemptTracker{all: w.endpoints, index: index}
-				tracker.waits()
-				tracker.ended(err)
-				if w.check(caller, namespace, request); over(caller) {
-					return nil, interrupted(context.Cause(caller), caller.Err(), false)
-				}
-			}
-			return nil, err
-		}
-		return result.GetAnswer(), nil
-	case <-ctx.Done():
-		s.giveUp(id)
-		if errors.Is(context.Cause(ctx), errRerouted) {
-			return nil, unreachable(errRerouted, false)
-		}
-		return nil, interrupted(context.Cause(ctx), ctx.Err(), false)
+	id, answered := s.begin(&flotillav1.Wait{Request: request, TraceParent: w.tracing.parent(ctx), Follow: pushed != nil})
+	defer s.giveUp(id)
+	result, err := s.last(ctx, answered, pushed)
+	if err != nil || result.GetError() == nil {
+		return result.GetAnswer(), err
 	}
+	if err = fromProto(result.GetError()); isNotLeader(err) {
+		tracker := attemptTracker{all: w.endpoints, index: index}
+		tracker.waits()
+		tracker.ended(err)
+		if w.check(caller, namespace, request); over(caller) {
+			return nil, interrupted(context.Cause(caller), caller.Err(), false)
+		}
+	}
+	return nil, err
 }
 
 // session returns an endpoint's session, starting one if needed.
@@ -218,8 +223,12 @@ type waitSession struct {
 }
 
 // begin starts a wait. The channel is closed if the session ends first.
-func (s *waitSession) begin(request *anypb.Any, parent string) (id uint64, answered <-chan *flotillav1.WaitResult) {
-	c := make(chan *flotillav1.WaitResult, 1)
+func (s *waitSession) begin(wait *flotillav1.Wait) (id uint64, answered <-chan *flotillav1.WaitResult) {
+	capacity := 1
+	if wait.GetFollow() {
+		capacity = pushedMax
+	}
+	c := make(chan *flotillav1.WaitResult, capacity)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.pending == nil {
@@ -227,15 +236,53 @@ func (s *waitSession) begin(request *anypb.Any, parent string) (id uint64, answe
 		return 0, c
 	}
 	s.lastID++
-	s.pending[s.lastID] = c
-	s.waits = append(s.waits, &flotillav1.Wait{Id: s.lastID, Request: request, TraceParent: parent})
+	s.pending[s.lastID], wait.Id = c, s.lastID
+	s.waits = append(s.waits, wait)
 	s.wake()
 	return s.lastID, c
 }
 
+// last returns the result that ends a wait, and passes those before it to pushed.
+func (s *waitSession) last(ctx context.Context, answered <-chan *flotillav1.WaitResult, pushed resultHandler) (*flotillav1.WaitResult, error) {
+	var next *flotillav1.WaitResult
+	for {
+		result := next
+		if result == nil {
+			select {
+			case result = <-answered:
+			case <-ctx.Done():
+				if errors.Is(context.Cause(ctx), errRerouted) {
+					return nil, unreachable(errRerouted, false)
+				}
+				return nil, interrupted(context.Cause(ctx), ctx.Err(), false)
+			}
+		}
+		if result == nil {
+			return nil, s.err
+		}
+		if !result.GetMore() {
+			return result, nil
+		}
+		select {
+		case next = <-answered:
+		default:
+			next = nil
+		}
+		if err := pushed(result.GetAnswer(), next.GetAnswer() != nil); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// giveUp cancels a wait, unless it has ended.
 func (s *waitSession) giveUp(id uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.cancelWait(id)
+}
+
+// cancelWait is giveUp for a caller that holds mu.
+func (s *waitSession) cancelWait(id uint64) {
 	if _, ok := s.pending[id]; ok {
 		delete(s.pending, id)
 		s.cancels = append(s.cancels, id)
@@ -345,10 +392,17 @@ func (s *waitSession) receive() error {
 		s.mu.Lock()
 		s.heard = true
 		for _, result := range message.GetResults() {
-			if c := s.pending[result.GetId()]; c != nil {
+			c := s.pending[result.GetId()]
+			switch {
+			case c == nil:
+				continue
+			case !result.GetMore():
 				delete(s.pending, result.GetId())
-				c <- result
+			case len(c) == cap(c)-1: // the caller is slow, so it waits again later, and gets the remaining changes as one
+				result.More = false
+				s.cancelWait(result.GetId())
 			}
+			c <- result
 		}
 		s.mu.Unlock()
 	}
