@@ -115,6 +115,7 @@ class Relay:
         self.fail_from = None  # once a request contains these bytes, disconnect on every request
         self._failing = False
         self.recorded = None  # if set to a bytearray, it receives the bytes of all requests
+        self.rewrite = None  # if set to two byte strings of equal length, the first is replaced in requests
         self.requests = 0
         self.connections = 0
         self._listener = socket.create_server(("127.0.0.1", 0), backlog=512)
@@ -170,6 +171,8 @@ class Relay:
                     if (mark := self.lose_answer_to) and mark in data:
                         self.lose_answer_to = None
                         doomed.set()
+                    if self.rewrite:
+                        data = data.replace(*self.rewrite)
                 if not self.silent:
                     target.sendall(data)
         _shut(source)

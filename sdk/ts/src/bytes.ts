@@ -86,3 +86,14 @@ export function keyRange(keys: Keys): Pick<KeyRange, "prefix" | "start" | "end">
   }
   return { prefix: none, start: encode(keys.start ?? ""), end: encode(keys.end ?? "") };
 }
+
+/** @internal Joins byte arrays. */
+export function concat(parts: readonly Uint8Array[]): Uint8Array {
+  const whole = new Uint8Array(parts.reduce((size, part) => size + part.length, 0));
+  let at = 0;
+  for (const part of parts) {
+    whole.set(part, at);
+    at += part.length;
+  }
+  return whole;
+}

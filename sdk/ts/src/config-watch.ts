@@ -46,6 +46,17 @@ export type WatchConfigOptions<T = unknown> = Subject & {
   readonly onError?: (error: unknown) => void;
 };
 
+/** @internal How a watch has handled its document. */
+export interface Report {
+  readonly name: string;
+  readonly version: bigint;
+  readonly rejectedVersion?: bigint;
+  readonly error?: string;
+}
+
+/** The server keeps only the first 1 KiB of a reported error. */
+const reportedErrorMax = 1024;
+
 /** The part of `Configs` that a watch reads from. */
 interface ConfigSource {
   get(name: string, options: CallOptions & { readonly version: bigint }): Promise<ConfigVersion | undefined>;
@@ -54,6 +65,7 @@ interface ConfigSource {
     names: readonly string[],
     options: Subject & { readonly signal?: AbortSignal },
     worked: boolean,
+    report: () => Report,
   ): AsyncIterable<ReadonlyMap<string, ConfigVersion>>;
 }
 
@@ -79,6 +91,8 @@ export class WatchedConfig<T> extends Resource {
   /** Always set once `begin` has returned. */
   #state: State<T> | undefined;
   #error: unknown;
+  /** Set if the served version is invalid. */
+  #rejection: Pick<Report, "rejectedVersion" | "error"> | undefined;
 
   private constructor(configs: ConfigSource, name: string, schema: Schema<T>, options: WatchConfigOptions<T>) {
     super();
@@ -160,7 +174,10 @@ export class WatchedConfig<T> extends Resource {
   async #follow(signal: AbortSignal, onLoaded: () => void): Promise<void> {
     try {
       // A watch that already has a value can wait for a misconfiguration to be fixed.
-      const served = this.#configs.observeFrom([this.#name], { ...this.#options, signal }, this.#state !== undefined);
+      const worked = this.#state !== undefined;
+      // The next request is made after `#apply` has returned, so a report never precedes the validation.
+      const status = () => ({ name: this.#name, version: this.version, ...this.#rejection });
+      const served = this.#configs.observeFrom([this.#name], { ...this.#options, signal }, worked, status);
       for await (const versions of served) {
         await this.#apply(versions.get(this.#name));
         onLoaded();
@@ -181,7 +198,10 @@ export class WatchedConfig<T> extends Resource {
     try {
       this.#state = await this.#stateOf(version);
       this.#error = undefined;
+      this.#rejection = undefined;
     } catch (error) {
+      const text = error instanceof Error ? error.message : String(error);
+      this.#rejection = version && { rejectedVersion: version.version, error: text.slice(0, reportedErrorMax) };
       const older = version && (await this.#latestValidBefore(version.version));
       this.#fail(error);
       if (older === undefined) {

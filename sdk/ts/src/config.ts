@@ -1,6 +1,7 @@
-import type { Duration } from "@bufbuild/protobuf/wkt";
 import type { Data } from "./bytes.js";
 import type { CallOptions } from "./call.js";
+import { decompressed, supportedCompression } from "./compression.js";
+import { ConfigCopy } from "./config-copy.js";
 import {
   type ConfigDetails,
   type ConfigInfo,
@@ -15,12 +16,13 @@ import {
   rolloutMessage,
   type Subject,
 } from "./config-version.js";
-import { type WatchConfigOptions, WatchedConfig } from "./config-watch.js";
+import { type Report, type WatchConfigOptions, WatchedConfig } from "./config-watch.js";
 import type { Connection } from "./connection.js";
 import { FlotillaError } from "./errors.js";
 import { follow } from "./follow.js";
-import { type ConfigDocument, ConfigService, type GetConfigResponse } from "./gen/flotilla/v1/config_pb.js";
+import { ConfigForm, ConfigService, type GetConfigResponse } from "./gen/flotilla/v1/config_pb.js";
 import type { Fence } from "./kv-options.js";
+import { randomHex } from "./random.js";
 import type { Schema } from "./schema.js";
 import { waitFor } from "./wait-for.js";
 
@@ -91,7 +93,8 @@ export class Configs {
       const { document } = await this.#get(name, { version: options.version }, options);
       return document && new ConfigVersion(document);
     }
-    const [found] = await this.#fetch([name], options, undefined, options);
+    const { documents } = await waitFor(this.#connection, ConfigService.method.fetchConfigs, this.#query([name], options), options);
+    const [found] = documents;
     return found?.version ? new ConfigVersion(found) : undefined;
   }
 
@@ -214,33 +217,33 @@ export class Configs {
     yield* this.observeFrom(names, options, false);
   }
 
-  /** @internal `worked` is true if this continues an operation that has already succeeded. */
+  /**
+   * @internal `worked` is true if this continues an operation that has already succeeded. A typed watch passes `report`,
+   * which is called before each request. It needs only the parsed form of a document.
+   */
   async *observeFrom<const Name extends string>(
     names: readonly Name[],
     options: Subject & { readonly signal?: AbortSignal },
     worked: boolean,
+    report?: () => Report,
   ): AsyncGenerator<ReadonlyMap<Name, ConfigVersion>, void, undefined> {
-    let served: ReadonlyMap<Name, ConfigVersion> | undefined;
+    const method = ConfigService.method.fetchConfigs;
+    const query = {
+      ...this.#query(names, options),
+      acceptChanges: true,
+      compression: supportedCompression(),
+      form: report ? ConfigForm.JSON : ConfigForm.UNSPECIFIED,
+      watcherId: randomHex(16),
+    };
+    const copy = new ConfigCopy(names);
     yield* follow(
       this.#connection,
       options.signal,
       async (call, wait) => {
-        const known = served && names.map((name) => served?.get(name)?.serial ?? 0n);
-        const documents = await this.#fetch(names, options, known && { known, wait }, call);
-        if (served !== undefined && documents.length === 0) {
-          return undefined;
-        }
-        const next = new Map(served); // copied, because the caller may keep the previous map
-        for (const name of names) {
-          const document = documents.find((one) => one.name === name);
-          if (document?.version) {
-            next.set(name, new ConfigVersion(document));
-          } else if (document) {
-            next.delete(name);
-          }
-        }
-        served = next;
-        return served;
+        const knownSerials = copy.serials;
+        const request = { ...query, reports: report ? [report()] : [], ...(knownSerials && { knownSerials, wait }) };
+        const response = await waitFor(this.#connection, method, request, call);
+        return copy.apply((await decompressed(method.output, response)).documents);
       },
       this.#connection.retryLoop(worked),
     );
@@ -250,7 +253,7 @@ export class Configs {
    * Keeps a typed, validated copy of a document up to date until it is released. The value is the latest version
    * that satisfies the schema. If there is none, it is the saved version, and then the fallback, so an application
    * can start despite an invalid version or an outage. An invalid document name fails the call even with a
-   * fallback.
+   * fallback. The watch reports the version that it uses, or why it rejected a version, for `flotilla config status`.
    *
    * ```ts
    * await using limits = await client.configs.watch("limits", z.object({ ordersMax: z.number() }));
@@ -273,20 +276,8 @@ export class Configs {
     return this.#connection.unary(ConfigService.method.getConfig, { namespace: this.#namespace, name, ...what }, options);
   }
 
-  async #fetch(
-    names: readonly string[],
-    subject: Subject,
-    news: { readonly known: readonly bigint[]; readonly wait: Duration } | undefined,
-    options: CallOptions,
-  ): Promise<ConfigDocument[]> {
-    const request = {
-      namespace: this.#namespace,
-      names: [...names],
-      subject: subject.subject ?? "",
-      labels: { ...subject.labels },
-      ...(news !== undefined && { knownSerials: [...news.known], wait: news.wait }),
-    };
-    return (await waitFor(this.#connection, ConfigService.method.fetchConfigs, request, options)).documents;
+  #query(names: readonly string[], { subject = "", labels }: Subject) {
+    return { namespace: this.#namespace, names: [...names], subject, labels: { ...labels } };
   }
 
   #change({ fence, requestId }: ConfigChangeOptions) {

@@ -1,12 +1,15 @@
 import type { CallOptions } from "./call.js";
+import { decompressed, supportedCompression } from "./compression.js";
 import type { Connection } from "./connection.js";
 import { follow } from "./follow.js";
-import { RegistryService } from "./gen/flotilla/v1/registry_pb.js";
+import { RegistryService, type ResolveServiceResponse } from "./gen/flotilla/v1/registry_pb.js";
 import { type HealthState, healths, type Instance, type InstanceOptions, instanceOf } from "./instance.js";
+import { OpenWait } from "./open-wait.js";
 import { type RegisterOptions, Registration } from "./registration.js";
 import { ServiceCache, type ServiceCacheOptions } from "./service-cache.js";
+import { ServiceCopy } from "./service-copy.js";
 import { durationOf, msOf } from "./time.js";
-import { waitFor } from "./wait-for.js";
+import { unpack, waitFor } from "./wait-for.js";
 
 export interface ResolveOptions extends CallOptions {
   /** Omits critical instances. */
@@ -65,22 +68,37 @@ export class Registry {
     return response.instances.map(instanceOf);
   }
 
-  /** Yields all instances of a service, initially and after each change. Resumes after outages. */
+  /**
+   * Yields all instances of a service, sorted by ID, initially and after each change. A slow reader gets the latest list.
+   * A changed health note may arrive only with the next other change. Resumes after outages.
+   */
   async *watch(service: string, options: Omit<ResolveOptions, "timeoutMs"> = {}): AsyncGenerator<Instance[], void, undefined> {
-    let known: bigint | undefined;
-    yield* follow(this.#connection, options.signal, async (call, wait) => {
-      const query = {
-        ...this.#query(service, options),
-        wait,
-        ...(known !== undefined && { knownVersion: known }),
-      };
-      const response = await waitFor(this.#connection, RegistryService.method.resolveService, query, call);
-      if (response.version === known) {
-        return undefined;
-      }
-      known = response.version;
-      return response.instances.map(instanceOf);
-    });
+    const method = RegistryService.method.resolveService;
+    // Differences apply only to a list that was read with the same filters, so the options are read once.
+    const query = { ...this.#query(service, options), acceptChanges: true, compression: supportedCompression() };
+    const copy = new ServiceCopy();
+    const followed = new OpenWait(true);
+    try {
+      yield* follow(this.#connection, options.signal, async (call, wait) => {
+        const request = { ...query, wait, ...(copy.version !== undefined && { knownVersion: copy.version }) };
+        let applied = false;
+        try {
+          let response: ResolveServiceResponse | undefined = await waitFor(this.#connection, method, request, call, undefined, followed);
+          while (response !== undefined && copy.apply(await decompressed(method.output, response))) {
+            const unread = followed.takeUnread();
+            response = unread && unpack(method, unread);
+          }
+          applied = response === undefined;
+        } finally {
+          if (!applied) {
+            followed.close(); // its later responses build on one that was not applied
+          }
+        }
+        return applied ? copy.takeChanged() : undefined;
+      });
+    } finally {
+      followed.close();
+    }
   }
 
   /** Creates an empty instance cache, for applications that call services often. */

@@ -6,6 +6,7 @@ import { type Connection, encoded } from "./connection.js";
 import { fromCall } from "./errors.js";
 import { CampaignResponseSchema } from "./gen/flotilla/v1/election_pb.js";
 import { AcquireLockResponseSchema } from "./gen/flotilla/v1/lock_pb.js";
+import type { OpenWait } from "./open-wait.js";
 import { classifyFailure } from "./retry-loop.js";
 import { after, equalJitter, msOf, pause } from "./time.js";
 
@@ -19,6 +20,7 @@ const readEveryMinMs = 500;
  * @internal Makes a call that waits for a condition, on the stream that all waits of the client share. The request's
  * `wait` is the duration of the long poll that replaces the stream if that is unavailable, and 0 makes an ordinary read.
  * The response may show that the condition is not met yet. After `limitMs`, the stream's wait ends with an empty response.
+ * With `followed`, the stream's wait may stay open, and the next call returns its next response.
  */
 export async function waitFor<I extends DescMessage, O extends DescMessage>(
   connection: Connection,
@@ -26,6 +28,7 @@ export async function waitFor<I extends DescMessage, O extends DescMessage>(
   input: MessageInitShape<I>,
   options: CallOptions,
   limitMs?: number,
+  followed?: OpenWait,
 ): Promise<MessageShape<O>> {
   const waitMs = msOf((input as { wait?: Duration }).wait);
   const { sharedWaits: channel, waiting } = connection;
@@ -53,7 +56,7 @@ export async function waitFor<I extends DescMessage, O extends DescMessage>(
   try {
     if (channel?.works?.()) {
       try {
-        const answer = await channel.wait(packed, end.signal, connection.traceparent());
+        const answer = await channel.wait(packed, end.signal, connection.traceparent(), followed);
         if (typeof answer === "object") {
           return unpack(method, answer);
         }
@@ -82,7 +85,8 @@ export async function waitFor<I extends DescMessage, O extends DescMessage>(
   return read();
 }
 
-function unpack<O extends DescMessage>(method: DescMethodUnary<DescMessage, O>, packed: Any | undefined): MessageShape<O> {
+/** @internal Decodes a response from a stream or a batch. */
+export function unpack<O extends DescMessage>(method: DescMethodUnary<DescMessage, O>, packed: Any | undefined): MessageShape<O> {
   // On a stream and in a batch, AwaitLock and AwaitLeadership return the responses of AcquireLock and Campaign.
   const claim = packed && (anyUnpack(packed, AcquireLockResponseSchema) ?? anyUnpack(packed, CampaignResponseSchema));
   const response = claim

@@ -1,9 +1,10 @@
 import { create } from "@bufbuild/protobuf";
 import type { Any } from "@bufbuild/protobuf/wkt";
 import type { Transport } from "@connectrpc/connect";
-import { anySignal, onAbort } from "./abort.js";
+import { anySignal } from "./abort.js";
 import { FlotillaError, fromCall, fromMessage } from "./errors.js";
 import { type AwaitRequest, AwaitRequestSchema, type WaitResult, WaitSchema, WaitService } from "./gen/flotilla/v1/wait_pb.js";
+import { OpenWait } from "./open-wait.js";
 import { background, exponential } from "./time.js";
 
 /** If there is no response within this time, a proxy may be buffering the stream. */
@@ -20,9 +21,9 @@ const messageMax = 1000;
 export interface WaitChannel {
   /**
    * Resolves to the response, to true if that must be fetched separately, or to false if the channel is unavailable.
-   * Throws if the request is rejected.
+   * Throws if the request is rejected. If `followed` is still open, it resolves to that wait's next response instead.
    */
-  wait(query: Any, signal: AbortSignal, traceParent?: string): Promise<Any | boolean>;
+  wait(query: Any, signal: AbortSignal, traceParent?: string, followed?: OpenWait): Promise<Any | boolean>;
   /** How much longer the channel is unavailable. */
   readonly closedForMs?: number;
   /** Reports whether the last stream worked. If not, it tests another in the background when that is due. */
@@ -54,9 +55,12 @@ export class Waits implements WaitChannel {
     return this.#failures === 0;
   }
 
-  async wait(query: Any, signal: AbortSignal, traceParent = ""): Promise<Any | boolean> {
+  async wait(query: Any, signal: AbortSignal, traceParent = "", wait = new OpenWait(false)): Promise<Any | boolean> {
     signal.throwIfAborted();
-    return this.#open()?.wait(query, signal, traceParent) ?? false;
+    if (!wait.open) {
+      this.#open()?.start(query, traceParent, wait);
+    }
+    return wait.open && wait.next(signal);
   }
 
   #open(): Stream | undefined {
@@ -78,46 +82,27 @@ export class Waits implements WaitChannel {
   }
 }
 
-/** A wait that has no response yet. */
-interface Pending {
-  resolve(response: Any | true): void;
-  reject(error: unknown): void;
-}
-
 class Stream {
   /** Whether the stream has stopped accepting waits. */
   over = false;
-  readonly #pending = new Map<bigint, Pending>();
+  readonly #pending = new Map<bigint, OpenWait>();
   #lastId = 0n;
-  #begun: { id: bigint; request: Any; traceParent: string }[] = [];
+  #begun: { id: bigint; request: Any; traceParent: string; follow: boolean }[] = [];
   #responded = false;
   #heartbeatDue = false;
   #ended: bigint[] = [];
   #wake: () => void = () => {};
 
-  wait(request: Any, signal: AbortSignal, traceParent: string): Promise<Any | true> {
+  start(request: Any, traceParent: string, wait: OpenWait): void {
     const id = ++this.#lastId;
-    return new Promise((resolve, reject) => {
-      const settled = onAbort(signal, () => {
-        settled();
-        this.#pending.delete(id);
-        this.#ended.push(id);
-        this.#wake();
-        reject(signal.reason);
-      });
-      this.#pending.set(id, {
-        resolve: (response) => {
-          settled();
-          resolve(response);
-        },
-        reject: (error) => {
-          settled();
-          reject(error);
-        },
-      });
-      this.#begun.push({ id, request, traceParent });
+    wait.started(() => {
+      this.#pending.delete(id);
+      this.#ended.push(id);
       this.#wake();
     });
+    this.#pending.set(id, wait);
+    this.#begun.push({ id, request, traceParent, follow: wait.follows });
+    this.#wake();
   }
 
   /** Runs the stream until it ends. It calls `onOutcome` at the first response, or at the end if there was none. */
@@ -158,19 +143,21 @@ class Stream {
     }
     const cut = cause === undefined ? FlotillaError.of("the stream has ended", { reason: "UNREACHABLE" }) : fromCall(cause);
     for (const one of this.#pending.values()) {
-      one.reject(cut);
+      one.fail(cut);
     }
   }
 
-  #complete({ id, result }: WaitResult): void {
+  #complete({ id, result, more }: WaitResult): void {
     const one = this.#pending.get(id);
-    this.#pending.delete(id);
-    if (result.case === "error") {
-      one?.reject(fromMessage(result.value));
-    } else {
-      one?.resolve(result.case === "answer" ? result.value : true);
+    if (!more || result.case === "error") {
+      this.#pending.delete(id);
+      this.#wake(); // there may be nothing left to wait for
     }
-    this.#wake(); // there may be nothing left to wait for
+    if (result.case === "error") {
+      one?.fail(fromMessage(result.value));
+    } else {
+      one?.deliver(result.case === "answer" ? result.value : true, more);
+    }
   }
 
   async *#messages(): AsyncGenerator<AwaitRequest> {

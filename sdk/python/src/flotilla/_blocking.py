@@ -240,6 +240,8 @@ class Configs(Facade, of=AsyncConfigs):
     ) -> LiveConfig[T]:
         """Return a live value of a document, which the client keeps up to date.
 
+        The client reports the version that it uses, or why it rejected a version, for `flotilla config status`.
+
         :param parse: builds the value from decoded JSON, YAML or TOML, or from plain text. If it raises an exception,
             the version is skipped and the latest valid version is used.
         :param default: the value to use while the document does not exist. Without a default, a missing document raises
@@ -1212,7 +1214,10 @@ class Registry(Facade, of=AsyncRegistry):
     def watch(
         self, service: str, *, healthy: bool = False, zone: str = "", metadata: Mapping[str, str] | None = None
     ) -> Stream[list[Instance]]:
-        """Iterate over a service's instances, initially and after each change. A slow reader gets the latest list."""
+        """Iterate over a service's instances, sorted by ID, initially and after each change.
+
+        A slow reader gets the latest list. A changed health note may arrive only with the next other change.
+        """
         return run(self._inner.watch(service, healthy=healthy, zone=zone, metadata=metadata))
 
     def scan(self, prefix: str = "") -> Iterator[ServiceInfo]:

@@ -13,12 +13,13 @@ from datetime import datetime, timedelta, timezone
 from typing import Any, TypeVar
 
 from ._batcher import Batcher
+from ._compression import decompressed
 from ._denials import Denials
 from ._endpoints import Endpoints, Routed
 from ._errors import FlotillaError, InvalidError, UnavailableError, closed
 from ._http import Http, Settings
 from ._request_ids import RequestIds
-from ._streams import NoStream, Restart, Waits, Watches
+from ._streams import Followed, NoStream, Restart, Waits, Watches
 from ._tasks import Interrupted, Tasks, backoff, exponential, fire, log, until
 from ._tracing import Tracing, trace_parent
 from ._wire import Json, encode, to_duration
@@ -294,8 +295,8 @@ class Caller:
         """Return a caller for the final check after a wait, which distinguishes an outage from a timeout."""
         return self.within(min(self.timeout, _KNOWN_OUTAGE_SECONDS)) if self.link in self.link.problems else self
 
-    async def read(self, rpc: str, request: Json) -> Json:
-        return await self.call(rpc, {"namespace": self.namespace, **request}, changes=False)
+    async def read(self, rpc: str, request: Json, optional: Json | None = None) -> Json:
+        return await self.call(rpc, {"namespace": self.namespace, **request}, changes=False, optional=optional)
 
     async def write(self, rpc: str, request: Json, request_id: str | None = None) -> Json:
         """Send a write with a request ID, which makes retries idempotent."""
@@ -314,13 +315,22 @@ class Caller:
                 return
 
     async def wait_for(
-        self, rpc: str, request: Json, done: Callable[[Json], object], retries: RetryLoop, *, idle: float | None = None
+        self,
+        rpc: str,
+        request: Json,
+        done: Callable[[Json], object],
+        retries: RetryLoop,
+        *,
+        idle: float | None = None,
+        optional: Json | None = None,
+        followed: Followed | None = None,
     ) -> Json:
         """Wait, across outages, until `done` accepts the response.
 
         Waits share one stream. Without it, they fall back to long polls. Each long poll uses a connection, so their
         number is limited, and the other waits repeat a read. `idle` marks a low-priority wait, which uses at most half
-        of the long polls and otherwise reads every `idle` seconds.
+        of the long polls and otherwise reads every `idle` seconds. With `followed`, the stream's wait may stay open,
+        and the next call returns its next response. For `optional`, see `call`.
         """
         link = self.link
         request = {"namespace": self.namespace, **request}
@@ -329,15 +339,15 @@ class Caller:
             while not retries.rejected:
                 server = link.endpoints.serving(self.namespace)
                 try:
-                    response = await self._wait_on_stream(server, rpc, request, retries)
+                    response = await self._wait_on_stream(server, rpc, request, retries, optional, followed)
                 except Restart:
                     continue
                 except NoStream:
-                    response = await self._long_poll(server, rpc, request, idle is not None)
+                    response = await self._long_poll(server, rpc, request, idle is not None, optional)
                 if response is not None:
                     return response
                 break
-            return await self.call(rpc, request, changes=False)
+            return await self.call(rpc, request, changes=False, optional=optional)
 
         while True:
             asked = time.monotonic()
@@ -346,10 +356,12 @@ class Caller:
                 return response
             await self._pause_between_reads(asked, idle or 0.5)
 
-    async def _wait_on_stream(self, server: int, rpc: str, request: Json, retries: RetryLoop) -> Json | None:
+    async def _wait_on_stream(
+        self, server: int, rpc: str, request: Json, retries: RetryLoop, optional: Json | None, followed: Followed | None
+    ) -> Json | None:
         link, asked = self.link, time.monotonic()
         try:
-            return await link.waits[server].wait(rpc, request, trace_parent(self.tracing))
+            response = await link.waits[server].wait(rpc, request, trace_parent(self.tracing), optional, followed)
         except InvalidError:
             return None  # an ordinary read explains the problem
         except FlotillaError as error:
@@ -359,8 +371,14 @@ class Caller:
         finally:
             if time.monotonic() - asked > _POLL_SECONDS:  # the server had accepted the wait
                 retries.succeeded()
+        try:
+            return response and decompressed(response)
+        except FlotillaError:
+            if followed is not None:
+                followed.close()  # its later responses build on this one
+            raise
 
-    async def _long_poll(self, server: int, rpc: str, request: Json, idle: bool) -> Json | None:
+    async def _long_poll(self, server: int, rpc: str, request: Json, idle: bool, optional: Json | None) -> Json | None:
         """Return None if there is no connection to spare."""
         link = self.link
         most = _POLLS_MAX if link.waits[server].blocked and not link.servers[server].crowded else 1
@@ -369,7 +387,8 @@ class Caller:
         link.polls += 1
         try:
             poll = {**request, "wait": to_duration(_POLL_SECONDS, "wait")}
-            polling = self.within(_POLL_SECONDS + 5).call(rpc, poll, changes=False, waits=_POLL_SECONDS)
+            patient = self.within(_POLL_SECONDS + 5)
+            polling = patient.call(rpc, poll, changes=False, waits=_POLL_SECONDS, optional=optional)
             return await until(polling, link.servers[server].rejected)
         except Interrupted:  # another call needs the connection
             return None
@@ -389,10 +408,13 @@ class Caller:
         finally:
             link.readers -= 1
 
-    async def call(self, rpc: str, request: Json, *, changes: bool, waits: float | None = None) -> Json:
+    async def call(
+        self, rpc: str, request: Json, *, changes: bool, waits: float | None = None, optional: Json | None = None
+    ) -> Json:
         """Retry a call until it succeeds, fails permanently or times out.
 
         With `waits`, each attempt can take that many extra seconds, and does not queue behind other calls.
+        `optional` has further fields of the request, which are omitted for a server that is too old to know them.
         """
         link = self.link
         body, parent = encode(request), trace_parent(self.tracing)
@@ -401,6 +423,16 @@ class Caller:
         unknown, wrong_servers = False, 0
 
         async def send(server: int, limit: float) -> Json:
+            if optional and not link.servers[server].outdated:
+                try:
+                    return decompressed(await send_body(server, limit, encode({**request, **optional})))
+                except FlotillaError as error:
+                    if error.reason != "UNIMPLEMENTED":
+                        raise
+                    link.servers[server].set_outdated(True)
+            return await send_body(server, limit, body)
+
+        async def send_body(server: int, limit: float, body: str) -> Json:
             if waits is None:
                 return await link.batchers[server].call(self.namespace, rpc, body, limit, parent)
             return await link.servers[server].call(rpc, body, limit, parent)

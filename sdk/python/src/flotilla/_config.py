@@ -6,14 +6,16 @@ import asyncio
 import contextlib
 import json
 import os
+import secrets
 import tempfile
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from pathlib import Path
 from typing import Any, Generic, TypeVar
 
 from ._calls import Caller, RetryLoop
+from ._compression import COMPRESSION
 from ._errors import FlotillaError, InvalidError, NotFoundError, invalid, timed_out
 from ._handles import AsyncRunning, inherited, opens
 from ._tasks import Interrupted, fire, first, invoke, log, notify, signal, until
@@ -22,6 +24,7 @@ from ._wire import Data, Duration, Fence, Json, bytes_of, datetime_of, int_of, t
 T = TypeVar("T")
 
 _OLDER_MAX = 20  # the number of older versions to try if the latest version is invalid
+_REPORTED_ERROR_BYTES_MAX = 1 << 10  # the server keeps no more
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,13 +167,41 @@ class AsyncLiveConfig(AsyncRunning, Generic[T]):
     async def _follow(self) -> None:
         rpc, request = "ConfigService/FetchConfigs", self._options.request
         retries = RetryLoop(self._link, worked=self._value is not None)  # with a value, wait for a fix
-        response = await retries.retry(lambda: self._caller.read(rpc, request))
+        watcher: Json = {
+            "acceptChanges": True,
+            "compression": COMPRESSION,
+            "form": "CONFIG_FORM_JSON",
+            "watcherId": secrets.token_hex(16),  # a forked process gets its own
+        }
+        serial: int | None = None  # None if the whole document must be read
+        document: Document | None = None
         while True:
+            optional = {**watcher, "reports": [self._report(document)]}
+            if serial is None:
+                response = await retries.retry(lambda: self._caller.read(rpc, request, optional))
+            else:
+                query = {**request, "knownSerials": [serial]}
+                response = await self._caller.wait_for(
+                    rpc, query, lambda update: update.get("documents"), retries, optional=optional
+                )
             [served] = response.get("documents") or [{}]
-            await self._take(_document(served) if "version" in served else None, retries)
+            try:
+                document = _patched(document, served) if "version" in served else None
+            except LookupError:
+                serial = None
+                continue
+            serial = int_of(served, "serial")
+            await self._take(document, retries)
             fire(self._loaded)
-            query = {**request, "knownSerials": [int_of(served, "serial")]}
-            response = await self._caller.wait_for(rpc, query, lambda update: update.get("documents"), retries)
+
+    def _report(self, latest: Document | None) -> Json:
+        """Describe the version in use, and why the latest version was rejected, if it was."""
+        report: Json = {"name": self._name, "version": 0 if self._value is None else self._value.version}
+        if latest is not None and self._rejection is not None:
+            text = f"{type(self._rejection).__name__}: {self._rejection}"
+            fitted = text.encode(errors="replace")[:_REPORTED_ERROR_BYTES_MAX].decode(errors="ignore")
+            report |= {"rejectedVersion": latest.version, "error": fitted}
+        return report
 
     async def _take(self, document: Document | None, retries: RetryLoop) -> None:
         """Set the value from a version or, if that is invalid, from the latest valid version before it."""
@@ -256,6 +287,8 @@ class AsyncConfigs:
         on_change: Callable[[T], object] | None = None,
     ) -> AsyncLiveConfig[T]:
         """Return a live value of a document, which the client keeps up to date.
+
+        The client reports the version that it uses, or why it rejected a version, for `flotilla config status`.
 
         :param parse: builds the value from decoded JSON, YAML or TOML, or from plain text. If it raises an exception,
             the version is skipped and the latest valid version is used.
@@ -405,6 +438,27 @@ def _document(document: Json) -> Document:
         aborted="aborted" in document,
         _json=bytes_of(document, "json"),
     )
+
+
+def _patched(known: Document | None, served: Json) -> Document:
+    """Decode a document that may be a delta. Raise LookupError if the delta does not fit the known document."""
+    document = _document(served)
+    if (delta := served.get("delta")) is None:
+        return document
+    if known is None:
+        raise LookupError("there is no known version")
+    body, parsed = _edited(known.body, delta.get("body", ())), _edited(known._json, delta.get("json", ()))
+    return replace(document, body=body, _json=parsed)
+
+
+def _edited(known: bytes, edits: Iterable[Json]) -> bytes:
+    parts: list[bytes] = []
+    for edit in edits:
+        start = int_of(edit, "offset")
+        if (end := start + int_of(edit, "length")) > len(known):
+            raise LookupError("an edit is out of range")
+        parts += known[start:end], bytes_of(edit, "insert")
+    return b"".join(parts)
 
 
 def _replace_file(path: Path, text: str) -> None:

@@ -31,6 +31,7 @@ _IDLE_MAX = 32
 _IDLE_SECONDS = 10  # HTTP/1.1 has no pings, and a gateway may drop a connection silently while the process is frozen
 _IDLE_KEPT, _TRIM_SECONDS = 2, 1  # further connections of a burst are closed soon, because they count toward limits
 _CROWDED_SECONDS = 60
+_OUTDATED_SECONDS = 5 * 60
 _CONNECTION_LIMITS = ("connections_max", "api_key_connections_max")
 _CONNECT_SECONDS = 3
 _SILENCE_SECONDS = 45  # the server writes to a quiet stream every 10 to 15 s
@@ -60,6 +61,7 @@ class Http:
         self._idle: list[_Connection] = []  # most recently used last
         self._trimming: asyncio.TimerHandle | None = None
         self._crowded_until = 0.0
+        self._outdated_until = 0.0
         self.rejected = signal()  # fires when the server rejects a connection
         self._used_at = 0.0
         self._urls: dict[str, httpx.URL] = {}
@@ -76,6 +78,14 @@ class Http:
     def crowded(self) -> bool:
         """Whether the server has recently rejected a connection, because the tenant or the API key has too many."""
         return time.monotonic() < self._crowded_until
+
+    @property
+    def outdated(self) -> bool:
+        """Whether the server has recently rejected optional fields. A server rejects JSON fields it does not know."""
+        return time.monotonic() < self._outdated_until
+
+    def set_outdated(self, outdated: bool) -> None:
+        self._outdated_until = time.monotonic() + _OUTDATED_SECONDS if outdated else 0
 
     async def call(self, rpc: str, body: str, timeout: float, parent: str = "") -> Json:
         self._tasks.check()

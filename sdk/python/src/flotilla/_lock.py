@@ -532,7 +532,7 @@ class AsyncElections:
     @opens
     async def watch(self, name: str) -> AsyncStream[Leader | None]:
         """Iterate over the current leader and each change. A slow reader skips to the latest state."""
-        return await follow(self._caller, "ElectionService/Leader", {"name": name}, _leader)
+        return await _follow_leader(self._caller, name)
 
     def _candidate(
         self,
@@ -547,14 +547,15 @@ class AsyncElections:
         return Candidate(self._caller, name, value, ttl, notice, lease, stop)
 
 
-async def follow(caller: Caller, rpc: str, request: Json, decode: Callable[[Json], T]) -> AsyncStream[T]:
-    """Stream the states of a versioned object by long polling."""
+async def _follow_leader(caller: Caller, name: str) -> AsyncStream[Leader | None]:
+    rpc = "ElectionService/Leader"
+    request: Json = {"name": name}
 
-    async def fetch(feed: Feed[T]) -> None:
+    async def fetch(feed: Feed[Leader | None]) -> None:
         response = await caller.read(rpc, request)
         retries = RetryLoop(caller.link, worked=True)
         while True:
-            feed.replace(decode(response))
+            feed.replace(_leader(response))
             known = int_of(response, "version")
             query = {**request, "knownVersion": known}
             response = await caller.wait_for(rpc, query, lambda update: int_of(update, "version") != known, retries)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import bisect
+import contextlib
 import dataclasses
 import secrets
 from collections.abc import AsyncIterator, Mapping
@@ -10,10 +12,11 @@ from dataclasses import dataclass
 from typing import Literal, TypeAlias
 
 from ._calls import Caller, RetryLoop
+from ._compression import COMPRESSION
 from ._errors import FlotillaError, LostError, NotFoundError
-from ._handles import AsyncHeld, AsyncStream, opens
+from ._handles import AsyncHeld, AsyncStream, Feed, open_stream, opens
 from ._lease import AsyncLease, hold
-from ._lock import follow
+from ._streams import Followed
 from ._tasks import Interrupted, backoff, until
 from ._tracing import leave_trace
 from ._wire import Duration, Json, int_of, to_enum
@@ -208,14 +211,71 @@ class AsyncRegistry:
     async def watch(
         self, service: str, *, healthy: bool = False, zone: str = "", metadata: Mapping[str, str] | None = None
     ) -> AsyncStream[list[Instance]]:
-        """Iterate over a service's instances, initially and after each change. A slow reader gets the latest list."""
-        request = {"service": service, "healthy": healthy, "zone": zone, "metadata": metadata}
-        return await follow(self._caller, "RegistryService/ResolveService", request, _instances)
+        """Iterate over a service's instances, sorted by ID, initially and after each change.
+
+        A slow reader gets the latest list. A changed health note may arrive only with the next other change.
+        """
+        # Differences apply only to a list that was read with the same filters, so the metadata is copied.
+        request = {"service": service, "healthy": healthy, "zone": zone, "metadata": dict(metadata or {})}
+        return await open_stream(self._caller, lambda feed: _follow(self._caller, request, feed))
 
     async def scan(self, prefix: str = "") -> AsyncIterator[ServiceInfo]:
         """Iterate over the services, sorted by name."""
         async for info in self._caller.pages("RegistryService/ListServices", "services", prefix):
             yield ServiceInfo(info["name"], int_of(info, "instances"), int_of(info, "healthy"))
+
+
+class _Copy:
+    """A watcher's copy of a service, to which it applies the server's differences."""
+
+    def __init__(self) -> None:
+        self.version: int | None = None  # None if the whole list must be read
+        self.instances: list[Instance] = []  # Python sorts strings by code point, which is the server's byte order
+
+    def is_behind(self, response: Json) -> bool:
+        return "baseVersion" in response or int_of(response, "version") != self.version
+
+    def apply(self, response: Json) -> bool:
+        """Apply a whole list or a difference, and report whether the instances have changed."""
+        changed = False
+        if "baseVersion" not in response:
+            self.instances, changed = _instances(response), True
+        elif int_of(response, "baseVersion") == self.version:
+            for removed in response.get("removedIds", ()):
+                changed |= self._replace(removed, [])
+            for instance in _instances(response):
+                changed |= self._replace(instance.id, [instance])
+        else:
+            self.version = None
+            return False
+        self.version = int_of(response, "version")
+        return changed
+
+    def _replace(self, id: str, replacement: list[Instance]) -> bool:
+        at = bisect.bisect_left(self.instances, id, key=lambda instance: instance.id)
+        found = at < len(self.instances) and self.instances[at].id == id
+        self.instances[at:at + found] = replacement
+        return found or bool(replacement)
+
+
+async def _follow(caller: Caller, request: Json, feed: Feed[list[Instance]]) -> None:
+    """Apply each response as it arrives, so that a slow reader causes no backlog."""
+    rpc, optional = "RegistryService/ResolveService", {"acceptChanges": True, "compression": COMPRESSION}
+    copy = _Copy()
+    response = await caller.read(rpc, request, optional)
+    retries = RetryLoop(caller.link, worked=True)
+    with contextlib.closing(Followed()) as followed:
+        while True:
+            if copy.apply(response):
+                feed.replace(copy.instances.copy())
+            if copy.version is None:
+                followed.close()
+                response = await retries.retry(lambda: caller.read(rpc, request, optional))
+            else:
+                query = {**request, "knownVersion": copy.version}
+                response = await caller.wait_for(
+                    rpc, query, copy.is_behind, retries, optional=optional, followed=followed
+                )
 
 
 def _health(health: Health) -> str | None:

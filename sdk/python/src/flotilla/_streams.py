@@ -218,19 +218,69 @@ class _SharedStream:
         raise NotImplementedError
 
 
+class Followed:
+    """A wait that the server may keep open after a response. Its owner must read it without pausing, and close it."""
+
+    def __init__(self) -> None:
+        self.open: tuple[Waits, _Inbox] | None = None
+        self.membership = contextlib.ExitStack()
+
+    def close(self) -> None:
+        self.open = None
+        self.membership.close()
+
+
 class Waits(_SharedStream):
     """The waits for locks, messages, jobs, services, configuration and partitions."""
 
     _RPC, _HEARTBEAT, _SILENT_BEATS_MAX = "WaitService/Await", "{}", 1
 
-    async def wait(self, rpc: str, request: Json, parent: str) -> Json | None:
-        """Return the response once the request's condition is met, or None if it is too large for the stream."""
-        packed = {"@type": f"type.googleapis.com/flotilla.v1.{rpc.partition('/')[2]}Request", **request}
-        with self._join(lambda member: {"id": member, "request": packed, "traceParent": parent or None}) as inbox:
-            result = await inbox.get()
+    _sent_optional = False  # on the current stream
+
+    async def wait(
+        self, rpc: str, request: Json, parent: str, optional: Json | None = None, followed: Followed | None = None
+    ) -> Json | None:
+        """Return the response once the request's condition is met, or None if it is too large for the stream.
+
+        If `followed` is still open, return its next response instead.
+        """
+        wait, result = followed or Followed(), {}
+        try:
+            if wait.open is None or wait.open[0] is not self:
+                wait.close()
+                joining = self._join_with(rpc, request, parent, optional, followed is not None)
+                wait.open = self, wait.membership.enter_context(joining)
+            result = await wait.open[1].get()
+        finally:
+            if not _stays_open(result):
+                wait.close()
         if "error" in result:
             raise error_of_result(result["error"])
         return result.get("answer")
+
+    def _join_with(
+        self, rpc: str, request: Json, parent: str, optional: Json | None, follow: bool
+    ) -> contextlib.AbstractContextManager[_Inbox]:
+        packed = {"@type": f"type.googleapis.com/flotilla.v1.{rpc.partition('/')[2]}Request", **request}
+        wait: Json = {"request": packed, "traceParent": parent or None}
+        if optional and not self._http.outdated:
+            packed.update(optional)
+            wait["follow"] = follow or None
+            self._sent_optional = True
+        return self._join(lambda member: {"id": member, **wait})
+
+    async def _serve(self, duplex: Duplex) -> None:
+        try:
+            await super()._serve(duplex)
+        except FlotillaError as error:
+            if error.reason == "UNIMPLEMENTED" and self._sent_optional:
+                self._http.set_outdated(True)
+                raise Restart from None  # an unknown field ends the whole stream, which must not fail any wait
+            if isinstance(error, UnavailableError):
+                self._http.set_outdated(False)  # the server may be restarting for an upgrade
+            raise
+        finally:
+            self._sent_optional = False
 
     def _requests(self) -> Iterator[str]:
         if self._canceled:
@@ -246,8 +296,15 @@ class Waits(_SharedStream):
 
     def _deliver(self, message: Json) -> None:
         for result in message.get("results", ()):
-            if (inbox := self._members.pop(int_of(result, "id"), None)) is not None:
+            member = int_of(result, "id")
+            if (inbox := self._members.get(member)) is not None:
                 inbox.put(result)
+                if not result.get("more"):
+                    del self._members[member]
+
+
+def _stays_open(result: Json) -> bool:
+    return bool(result.get("more")) and "answer" in result
 
 
 class Watches(_SharedStream):
