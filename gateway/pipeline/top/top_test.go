@@ -216,7 +216,7 @@ func TestStatisticsListTheNodesThatDidNotReport(t *testing.T) {
 		nodes, e, start := startCluster(t, 2, "dead", "frozen"), getBy("acme"), time.Now()
 		nodes[1].send(1, e)
 		all := viewAll(t, nodes[0], nil)
-		require.Equal(t, nodeTimeout, time.Since(start))
+		require.Equal(t, time.Second, time.Since(start))
 		require.Equal(t, map[string]string{"dead": "did not respond", "frozen": "did not respond"}, all.GetMissingNodes())
 		require.Equal(t, []uint32{2, 4}, []uint32{all.GetTraffic().GetNodesReporting(), all.GetTraffic().GetNodes()})
 		require.Len(t, all.GetTenants(), 1)

@@ -23,7 +23,7 @@ func sample(t *testing.T) *data {
 	value, err := fromJSON([]byte(shop))
 	require.NoError(t, err)
 	values := map[dependency]any{
-		{kindKey, "motd"}: "hello", {kindKey, "count"}: "7\n", {kindKey, "blank"}: "", {kindConfig, "shop"}: document{"as typed", value},
+		{kindKey, "motd"}: "hello", {kindKey, "count"}: "7\n", {kindKey, "blank"}: "", {kindConfig, "shop"}: document{text: "as typed", value: value},
 		{kindKeys, "app/"}:  entries("app/", "", "a", "db/", "db/host"),
 		{kindKeys, "none/"}: []any{}, {kindService, "none"}: []any{}, {kindServices, ""}: []any{"orders"}, {kindServices, "x"}: []any{},
 		{kindService, "orders"}: healthy([]flotilla.Instance{

@@ -34,8 +34,11 @@ const (
 
 // A document holds the published text of a configuration document, and its parsed value.
 type document struct {
-	text  string
-	value any
+	text    string
+	value   any
+	version uint64
+	// use reports how the files have handled the version. It may be nil.
+	use *documentUse
 }
 
 // A follower watches a dependency. It publishes the complete value (W1) initially and after each change, until it fails or the
@@ -117,7 +120,10 @@ func followKeys(ctx context.Context, kv *flotilla.KV, prefix string, publish fun
 }
 
 func followConfig(ctx context.Context, configs *flotilla.Configs, name string, serve *flotilla.ServeOptions, publish func(any)) error {
-	for served, err := range configs.Observe(ctx, []string{name}, serve) {
+	use := &documentUse{name: name, files: map[*file]fileUse{}}
+	reporting := *serve
+	reporting.Reporter = &use.reporter
+	for served, err := range configs.Observe(ctx, []string{name}, &reporting) {
 		if err != nil {
 			return err
 		}
@@ -126,7 +132,7 @@ func followConfig(ctx context.Context, configs *flotilla.Configs, name string, s
 			publish(nil)
 			continue
 		}
-		found := document{text: string(version.Body), value: string(version.Body)}
+		found := document{text: string(version.Body), value: string(version.Body), version: version.Version, use: use}
 		if version.JSON() != nil {
 			if found.value, err = valueOf(version); err != nil {
 				return err

@@ -34,6 +34,9 @@ type file struct {
 	reader   *reader
 	// instances holds the service instances that the file on disk currently lists, by service name.
 	instances map[string][]any
+	// documents holds the documents that the template read last, and uses those that the file has last reported on.
+	documents []document
+	uses      map[*documentUse]bool
 }
 
 // A round is one attempt to update all files of an updater.
@@ -43,6 +46,8 @@ type round struct {
 	due, marks []string
 	errs       []error
 	warnings   []string
+	// problems says by path what happened to the files that have an error.
+	problems map[string]string
 	// retry is set if an error may go away without a change of the data, so the round should be repeated after a delay.
 	retry bool
 }
@@ -65,6 +70,9 @@ func (u *updater) run(ctx context.Context) {
 		r := u.update(ctx)
 		if ctx.Err() == nil {
 			u.reportProblems(r)
+			for _, f := range u.files {
+				f.reportUse(r.problems[f.Path])
+			}
 		}
 		timer.Done(r.retry)
 		u.await(ctx, timer, nil)
@@ -125,7 +133,7 @@ func (u *updater) rereadTemplates() {
 
 // update writes the files that have changed, and then runs the reload action once. A file that fails does not block the others.
 func (u *updater) update(ctx context.Context) *round {
-	r := &round{}
+	r := &round{problems: map[string]string{}}
 	defer func() {
 		for _, done := range r.replaced {
 			done.discard()
@@ -135,6 +143,7 @@ func (u *updater) update(ctx context.Context) *round {
 	for _, f := range u.files {
 		if err := u.updateFile(ctx, f, r); err != nil {
 			r.errs = append(r.errs, fmt.Errorf("%s was not written: %w", f.Path, err))
+			r.problems[f.Path] = f.Path + " could not be rendered, checked or written"
 		}
 	}
 
@@ -186,6 +195,12 @@ func (f *file) render(ctx context.Context, cfg *Config) ([]byte, *data, error) {
 		lookupEnv: cfg.LookupEnv, former: f.instances, instances: make(map[string][]any),
 	}
 	content, err := f.template.execute(ctx, read)
+	f.documents = nil
+	for _, value := range f.reader.seen {
+		if d, ok := value.(document); ok && d.use != nil {
+			f.documents = append(f.documents, d)
+		}
+	}
 	f.reader.finish(err == nil)
 	if err == nil && !f.AllowEmpty && len(bytes.TrimSpace(content)) == 0 {
 		err = fmt.Errorf("%s produced no output; use --allow-empty to allow that", f.Template)
@@ -265,6 +280,7 @@ func (u *updater) undo(r *round, failure error) {
 			state = r.replaced[i].undo()
 		}
 		r.errs = append(r.errs, fmt.Errorf("%s %s: %w", name, state, failure))
+		r.problems[name] = "the reload for " + name + " failed"
 	}
 }
 

@@ -354,6 +354,11 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 		"names: must have 1 to 100":          &flotillav1.FetchConfigsRequest{},
 		"names[1]: must have":                &flotillav1.FetchConfigsRequest{Names: []string{"a", ""}},
 		"known_serials: must have":           &flotillav1.FetchConfigsRequest{Names: []string{"a"}, KnownSerials: []uint64{1, 2}},
+		"reports[0].name: must be":           &flotillav1.FetchConfigsRequest{Names: []string{"a"}, WatcherId: "w", Reports: []*flotillav1.ConfigReport{{Name: "b"}}},
+		"reports[1].name: must be":           &flotillav1.FetchConfigsRequest{Names: []string{"a"}, WatcherId: "w", Reports: []*flotillav1.ConfigReport{{Name: "a"}, {Name: "a"}}},
+		"watcher_id: is required":            &flotillav1.FetchConfigsRequest{Names: []string{"a"}, Reports: []*flotillav1.ConfigReport{{Name: "a"}}},
+		"watcher_id: must be":                &flotillav1.FetchConfigsRequest{Names: []string{"a"}, WatcherId: string(make([]byte, 65))},
+		"stopped: cannot be":                 &flotillav1.FetchConfigsRequest{Names: []string{"a"}, WatcherId: "w", Stopped: true, Wait: durationpb.New(time.Second)},
 		"wait: must be":                      &flotillav1.FetchConfigsRequest{Names: []string{"a"}, Wait: durationpb.New(2 * time.Hour)},
 		"limit: must be":                     &flotillav1.ListConfigVersionsRequest{Name: "a", Limit: 1001},
 	} {

@@ -38,6 +38,37 @@ it("shows who changed what, and rolls back by keyboard", async (t) => {
   assert.equal(await served("limits"), limits(100));
 });
 
+it("shows which versions the clients use, and their errors", async (t) => {
+  const { configs } = cluster.client;
+  await configs.publish("watched", "1");
+  const version = Number(await configs.publish("watched", "2"));
+  const page = await open(t, "#/config?name=watched");
+  await page.getByText("No client is watching this document.").waitFor();
+
+  const stop = new AbortController();
+  t.after(() => stop.abort());
+  const fetchConfigs = (request: object) =>
+    fetch(`${cluster.apiUrl}/flotilla.v1.ConfigService/FetchConfigs`, {
+      method: "POST",
+      headers: { Authorization: `Bearer ${ada.secret}`, "Content-Type": "application/json" },
+      body: JSON.stringify({ names: ["watched"], ...request }),
+      signal: stop.signal,
+    });
+  const { documents } = (await (await fetchConfigs({})).json()) as { documents: [{ serial: string }] };
+  const rejection = { name: "watched", version: version - 1, rejected_version: version, error: "<b>too high</b>" };
+  for (const watcher of [
+    { watcher_id: "a", reports: [{ name: "watched", version }] },
+    { watcher_id: "b", subject: "host-b", reports: [rejection] },
+    {},
+  ]) {
+    fetchConfigs({ ...watcher, known_serials: [documents[0].serial], wait: "600s" }).catch(() => {}); // aborted when the test ends
+  }
+  await page.getByText(`1 of 2 targeted clients confirmed version ${version}.`).waitFor();
+  await page.getByRole("row", { name: "Unknown (no reports) 1" }).waitFor();
+  await page.getByRole("row", { name: /<b>too high<\/b>.*host-b/ }).waitFor();
+  await inspect(page, "config-clients");
+});
+
 it("does not roll back over a version that the user has not seen", async (t) => {
   const { configs } = cluster.client;
   await configs.publish("raced", "1");

@@ -23,7 +23,8 @@ import (
 func NewCommand(env *term.Env) *cobra.Command {
 	return cmdline.Group("config", "Publish and roll out configuration documents",
 		newPublishCommand(env), newEditCommand(env), newGetCommand(env), newListCommand(env), newHistoryCommand(env),
-		newDiffCommand(env), newRollbackCommand(env), newRolloutCommand(env), newWatchCommand(env), newRunCommand(env), newDeleteCommand(env))
+		newDiffCommand(env), newRollbackCommand(env), newRolloutCommand(env), newStatusCommand(env), newWatchCommand(env), newRunCommand(env),
+		newDeleteCommand(env))
 }
 
 // versionJSON returns the JSON output for a version.
@@ -191,7 +192,7 @@ func withPlainTitle(diff, name string) string {
 }
 
 func newWatchCommand(env *term.Env) *cobra.Command {
-	serve := &flotilla.ServeOptions{}
+	serve := &flotilla.ServeOptions{Reporter: new(flotilla.ConfigReporter)}
 	var count int
 	cmd := &cobra.Command{
 		Use: "watch NAME", Short: "Print a document whenever the served version changes",
@@ -207,9 +208,14 @@ func newWatchCommand(env *term.Env) *cobra.Command {
 			version := served[args[0]]
 			if version == nil {
 				env.Notef("configuration document %q not found", args[0])
+				serve.Reporter.Confirm(args[0], 0)
 				return nil
 			}
-			return printVersion(out, version)
+			if err := printVersion(out, version); err != nil {
+				return err
+			}
+			serve.Reporter.Confirm(args[0], version.Version)
+			return nil
 		})
 	})
 }

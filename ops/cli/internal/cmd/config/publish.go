@@ -28,6 +28,7 @@ type publishOptions struct {
 	flotilla.PublishOptions
 	env        *term.Env
 	rollout    rolloutFlags
+	wait       waitFlags
 	expect     uint64
 	schemaFile string
 	noSchema   bool
@@ -42,10 +43,10 @@ func newPublishCommand(env *term.Env) *cobra.Command {
 The content type comes from --type or the file extension, and defaults to JSON.
 
 With --replaces-rollout, the new version keeps that rollout's percentage and labels. --percent and
---label override them individually, and --promote serves the version to all clients.`,
+--label override them individually, and --promote serves the version to all clients.` + waitHelp,
 		Example: `  $ flotilla config publish limits limits.yaml --comment 'raise limits for the sale'
   $ flotilla config publish limits limits.yaml --schema limits.schema.json
-  $ flotilla config publish limits limits.yaml --percent 10`,
+  $ flotilla config publish limits limits.yaml --percent 10 --wait --abort-at 5`,
 		PreRunE: o.parse,
 	}
 	f := cmd.Flags()
@@ -56,6 +57,7 @@ With --replaces-rollout, the new version keeps that rollout's percentage and lab
 	f.BoolVar(&o.noSchema, "no-schema", false, "remove the document's schema")
 	bindReplacing(f, &o.PublishOptions)
 	o.rollout.bind(f)
+	o.wait.bind(f)
 	cmd.MarkFlagsMutuallyExclusive("schema", "no-schema")
 	cmd.MarkFlagsMutuallyExclusive("promote", "percent")
 	cmd.MarkFlagsMutuallyExclusive("promote", "label", "no-labels")
@@ -90,12 +92,23 @@ func (o *publishOptions) run(ctx context.Context, ns *flotilla.Namespace, args [
 	if o.Rollout, err = o.rollout.replacing(ctx, ns.Configs, args[0], o.ReplacesRollout); err != nil {
 		return err
 	}
+	if err := o.wait.prepare(ctx, ns.Configs, args[0], rollsOut(&o.PublishOptions)); err != nil {
+		return err
+	}
 	version, err := ns.Configs.Publish(ctx, args[0], o.body, &o.PublishOptions)
 	if err != nil {
 		return err
 	}
-	defer warnAbout(o.env, o.ContentType, o.body)
-	return printPublished(o.env, version, &o.PublishOptions)
+	err = printPublished(o.env, version, &o.PublishOptions)
+	if warnAbout(o.env, o.ContentType, o.body); err != nil {
+		return err
+	}
+	return o.wait.await(ctx, o.env, ns.Configs, args[0], version)
+}
+
+// rollsOut reports whether a new version will be in a rollout.
+func rollsOut(opts *flotilla.PublishOptions) bool {
+	return opts.Rollout != nil || opts.ReplacesRollout != 0 && !opts.Promote
 }
 
 func bindReplacing(f *pflag.FlagSet, publish *flotilla.PublishOptions) {
@@ -133,6 +146,7 @@ type rollbackOptions struct {
 	publish         flotilla.PublishOptions
 	version, expect uint64
 	flags           *pflag.FlagSet
+	wait            waitFlags
 }
 
 func newRollbackCommand(env *term.Env) *cobra.Command {
@@ -142,7 +156,7 @@ func newRollbackCommand(env *term.Env) *cobra.Command {
 		Long: `Republishes an earlier version as a new version, and prints its number. The default is the
 previously served version. If the current version is itself a rollback, the default is the version
 before the one it restored. A second rollback therefore goes further back instead of undoing the
-first.`,
+first.` + waitHelp,
 		Example: "  $ flotilla config rollback limits 3 --comment 'too many'",
 		PreRunE: cmdline.Arg(1, &o.version, parseVersion),
 	}
@@ -151,10 +165,14 @@ first.`,
 	config.OnCommandLine(cmd.Flags(), "expect")
 	bindReplacing(cmd.Flags(), &o.publish)
 	o.flags = cmd.Flags()
+	o.wait.bind(o.flags)
 	return api.NamespaceCommand(env, cmd, o.run)
 }
 
 func (o *rollbackOptions) run(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+	if err := o.wait.prepare(ctx, ns.Configs, args[0], rollsOut(&o.publish)); err != nil {
+		return err
+	}
 	if o.version == 0 {
 		_, info, err := ns.Configs.Get(ctx, args[0], 0)
 		if err != nil {
@@ -172,7 +190,10 @@ func (o *rollbackOptions) run(ctx context.Context, ns *flotilla.Namespace, args 
 	if err != nil {
 		return err
 	}
-	return printPublished(o.env, version, &o.publish)
+	if err := printPublished(o.env, version, &o.publish); err != nil {
+		return err
+	}
+	return o.wait.await(ctx, o.env, ns.Configs, args[0], version)
 }
 
 // formerVersion returns the default target of a rollback. It skips versions that earlier rollbacks replaced.

@@ -18,6 +18,7 @@ import (
 type rolloutOptions struct {
 	env            *term.Env
 	rollout        rolloutFlags
+	wait           waitFlags
 	promote, abort bool
 	version        uint64
 }
@@ -28,20 +29,25 @@ func newRolloutCommand(env *term.Env) *cobra.Command {
 		Use: "rollout NAME", Short: "Show, adjust, promote or abort a rollout",
 		Long: `Changes which clients receive the version being rolled out. Raising the percentage only adds
 clients. --promote serves it to all clients, and --abort to none. Without flags, it shows the
-rollout.`,
-		Example: "  $ flotilla config rollout limits --percent 50\n  $ flotilla config rollout limits --promote",
+rollout.` + waitHelp,
+		Example: "  $ flotilla config rollout limits --percent 50 --wait --abort-at 5\n  $ flotilla config rollout limits --promote",
 	}
 	f := cmd.Flags()
 	o.rollout.bind(f)
+	o.wait.bind(f)
 	f.BoolVar(&o.promote, "promote", false, "serve the version to all clients")
 	f.BoolVar(&o.abort, "abort", false, "stop serving the version")
 	f.Uint64Var(&o.version, "if-version", 0, "change the rollout only if this is the version being rolled out")
 	cmd.MarkFlagsMutuallyExclusive("promote", "abort", "percent")
 	cmd.MarkFlagsMutuallyExclusive("promote", "abort", "label", "no-labels")
+	cmd.MarkFlagsMutuallyExclusive("abort", "wait")
 	return api.NamespaceCommand(env, cmd, o.run)
 }
 
 func (o *rolloutOptions) run(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+	if err := o.wait.prepare(ctx, ns.Configs, args[0], !o.promote); err != nil {
+		return err
+	}
 	_, info, err := ns.Configs.Get(ctx, args[0], 0)
 	if info == nil || info.Newest == 0 {
 		return err
@@ -52,14 +58,19 @@ func (o *rolloutOptions) run(ctx context.Context, ns *flotilla.Namespace, args [
 	version := cmp.Or(o.version, info.Rollout.Version)
 	switch {
 	case o.promote:
-		return ns.Configs.Promote(ctx, args[0], version)
+		err = ns.Configs.Promote(ctx, args[0], version)
 	case o.abort:
-		return ns.Configs.Abort(ctx, args[0], version)
+		err = ns.Configs.Abort(ctx, args[0], version)
 	case o.rollout.given():
 		info.Rollout.Version = version
-		return ns.Configs.SetRollout(ctx, args[0], *o.rollout.apply(*info.Rollout))
+		err = ns.Configs.SetRollout(ctx, args[0], *o.rollout.apply(*info.Rollout))
+	default:
+		err = o.env.Println(rolloutText(info.Rollout))
 	}
-	return o.env.Println(rolloutText(info.Rollout))
+	if err != nil {
+		return err
+	}
+	return o.wait.await(ctx, o.env, ns.Configs, args[0], version)
 }
 
 // rolloutFlags selects the audience of a rollout.

@@ -46,7 +46,7 @@ type configRunOptions struct {
 	prefix, check, signalName string
 	signal                    syscall.Signal
 	asFile, once              bool
-	grace                     time.Duration
+	grace, confirmAfter       time.Duration
 }
 
 func newRunCommand(env *term.Env) *cobra.Command {
@@ -66,7 +66,10 @@ with the command's status.
 
 All instances see a change at the same time. Use --splay to spread their restarts, or --restart-lock
 to restart them one at a time. If the command exits before it is ready, its instance returns to the
-previous version and keeps the lock, so that the others wait for a fix.`,
+previous version and keeps the lock, so that the others wait for a fix.
+
+The versions in use, failed checks with their output, and crashes are reported to the server. See
+'flotilla config status'.`,
 		Example: `  $ flotilla config run shared orders -- ./orders
   $ flotilla config run orders --restart-lock orders-restart --ready 'curl -fs localhost:8080/ready' -- ./orders
   $ flotilla config run alerts --as-file --check 'amtool check-config {}' --signal HUP -- alertmanager --config.file={}`,
@@ -89,7 +92,8 @@ previous version and keeps the lock, so that the others wait for a fix.`,
 	f.StringVar(&opts.signalName, "signal", "", "with --as-file: send this signal, such as HUP, instead of restarting")
 	f.BoolVar(&opts.once, "once", false, "ignore later changes")
 	f.DurationVar(&opts.grace, "grace", child.GraceDefault, "time for the command to exit on restart before it is killed")
-	config.OnCommandLine(f, "prefix", "allow-variable", "as-file", "check", "signal", "once", "grace")
+	f.DurationVar(&opts.confirmAfter, "confirm-after", confirmAfterDefault, "report a version as in use once the command has run with it for this long")
+	config.OnCommandLine(f, "confirm-after", "prefix", "allow-variable", "as-file", "check", "signal", "once", "grace")
 	cmd.MarkFlagsMutuallyExclusive("as-file", "prefix")
 	for _, flag := range []string{"signal", "splay", "restart-lock"} {
 		cmd.MarkFlagsMutuallyExclusive("once", flag)
@@ -97,6 +101,7 @@ previous version and keeps the lock, so that the others wait for a fix.`,
 	return api.WatchCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string, _ *api.OutageLog) error {
 		r := &configRun{configRunOptions: opts, env: env, configs: ns.Configs, served: make(chan servedDocuments, 1)}
 		r.gate = &restartGate{restartFlags: opts.restart, env: env, locks: ns.Locks, timeout: opts.Timeout}
+		r.reports = &runReports{names: opts.names, confirmAfter: opts.confirmAfter}
 		return r.run(ctx)
 	})
 }
@@ -107,8 +112,8 @@ func (o *configRunOptions) validate() (err error) {
 		return errors.New("--as-file accepts only one document; use 'flotilla template' to combine several")
 	case o.signalName != "" && !o.asFile:
 		return errors.New("--signal requires --as-file: the environment of a running process cannot be changed")
-	case o.grace < 0:
-		return errors.New("--grace cannot be negative")
+	case o.grace < 0 || o.confirmAfter < 0:
+		return errors.New("--grace and --confirm-after cannot be negative")
 	case o.signalName != "":
 		if o.signal, err = render.ParseSignal(o.signalName); err != nil {
 			return fmt.Errorf("--signal: %w", err)
@@ -127,6 +132,7 @@ type configRun struct {
 	env     *term.Env
 	configs *flotilla.Configs
 	gate    *restartGate
+	reports *runReports
 	// served holds the latest response from the server.
 	served  chan servedDocuments
 	signals chan os.Signal
@@ -152,6 +158,7 @@ type servedDocuments struct {
 type programConfig struct {
 	// versions describes the documents in messages.
 	versions  string
+	numbers   versionSet
 	variables []string
 	content   []byte
 }
@@ -163,6 +170,7 @@ func (r *configRun) run(ctx context.Context) error {
 	var observing sync.WaitGroup
 	defer observing.Wait()
 	defer stop()
+	r.reports.send() // the instance counts as pending while it starts
 	observing.Go(func() { r.observe(lasting) })
 	defer func() { _ = os.RemoveAll(r.dir) }() // a failure must not change the exit status
 	came, err := child.UntilSignal(ctx, r.signals, r.prepareFirst)
@@ -184,6 +192,9 @@ func (r *configRun) run(ctx context.Context) error {
 // observe keeps the latest response in served. With --once, it stops after the first.
 func (r *configRun) observe(ctx context.Context) {
 	serve := r.ServeOptions()
+	if !r.once {
+		serve.Reporter = &r.reports.reporter
+	}
 	for {
 		for documents, err := range r.configs.Observe(ctx, slices.Compact(slices.Sorted(slices.Values(r.names))), &serve) {
 			select {
@@ -217,6 +228,13 @@ func (r *configRun) prepareFirst(ctx context.Context) (err error) {
 		r.path = filepath.Join(r.dir, "config"+extensionOf(version.ContentType))
 	}
 	var rejected error
+	defer func() {
+		if rejected != nil && ctx.Err() == nil {
+			if r.reports.reject(versionsOf(first.documents), rejected); err != nil {
+				r.reports.fail()
+			}
+		}
+	}()
 	if r.current, rejected = r.prepare(ctx, first); rejected == nil || version == nil || len(r.names) > 1 {
 		return rejected
 	}
@@ -253,7 +271,7 @@ func (r *configRun) prepare(ctx context.Context, served servedDocuments) (next *
 		}
 		documents, versions = append(documents, version), append(versions, fmt.Sprintf("version %d of %q", version.Version, name))
 	}
-	next = &programConfig{versions: strings.Join(versions, ", ")}
+	next = &programConfig{versions: strings.Join(versions, ", "), numbers: versionsOf(served.documents)}
 	if r.asFile {
 		next.content, next.variables = documents[0].Body, []string{configFileVariable + "=" + r.path}
 	} else if next.variables, err = render.Variables(documents, r.prefix, r.allowed...); err != nil {
@@ -306,6 +324,7 @@ func (r *configRun) start() (err error) {
 	if r.asFile {
 		r.program.RemoveIfOrphaned(r.dir)
 	}
+	r.reports.start(r.current.numbers)
 	return nil
 }
 
@@ -313,6 +332,8 @@ func (r *configRun) start() (err error) {
 type preparation struct {
 	next *programConfig
 	err  error
+	// examined is false if the error is not about the documents.
+	examined bool
 }
 
 // supervise forwards signals and changes to the program, and returns its result. Checks run concurrently, so that a
@@ -334,6 +355,7 @@ func (r *configRun) supervise(ctx context.Context) error {
 	}
 	// In order: a change waits at the gate, a change is being applied, the program exits to restart, or exits for good.
 	var entering, busy, restarting, ending bool
+	signaled := false
 	for {
 		served, due := r.served, timer.C
 		if busy || ending {
@@ -351,7 +373,7 @@ func (r *configRun) supervise(ctx context.Context) error {
 		case err := <-entered:
 			entering, busy = false, true
 			preparing.Go(func() {
-				p := preparation{err: err}
+				p := preparation{err: err, examined: err == nil && newest.err == nil}
 				if err == nil {
 					p.next, p.err = r.prepare(checking, newest)
 				}
@@ -361,15 +383,19 @@ func (r *configRun) supervise(ctx context.Context) error {
 			child.ReapExited() // this process adopts the orphans of checks
 			timer.Done(p.err != nil)
 			problem = r.reportProblem(problem, p.err)
+			r.reportPrepared(p, newest)
 			restarting = p.next != nil && !ending && r.apply(p.next)
+			signaled = signaled && p.next == nil
 			if busy = restarting; !restarting {
 				r.gate.leave(checking, p.next != nil, r.current.variables)
 			}
+		case <-r.reports.trial:
+			r.reports.endTrial(!r.gate.unready.Load())
 		case s := <-r.signals:
 			// Some programs survive SIGQUIT, but during a restart no program can handle it.
 			ending = ending || s == syscall.SIGTERM || s == syscall.SIGINT || s == syscall.SIGQUIT && restarting
 			if slices.Contains(child.Signals(), s) {
-				r.proven = nil // if the program exits now, its configuration is not the cause
+				r.proven, signaled = nil, true // if the program exits now, its configuration is not the cause
 			}
 			r.program.Forward(s)
 		case report, ok := <-r.program.Reports:
@@ -378,6 +404,10 @@ func (r *configRun) supervise(ctx context.Context) error {
 				continue
 			}
 			if ending || !restarting && !r.failedItsTrial(err) {
+				if !ending && !signaled && isCrash(err) {
+					r.reports.crash(err)
+					r.reports.fail()
+				}
 				return err
 			}
 			if !restarting {
@@ -413,6 +443,20 @@ func (r *configRun) reportProblem(before string, err error) string {
 	return exit.Describe(err)
 }
 
+// reportPrepared reports to the server whether the documents were accepted.
+func (r *configRun) reportPrepared(p preparation, served servedDocuments) {
+	switch versions := versionsOf(served.documents); {
+	case !p.examined:
+	case p.err != nil:
+		r.reports.reject(versions, p.err)
+	default:
+		if p.next == nil {
+			r.current.numbers = versions // they have the same content
+		}
+		r.reports.accept(versions, p.next != nil)
+	}
+}
+
 // apply signals the program, or stops it for a restart.
 func (r *configRun) apply(next *programConfig) (restarts bool) {
 	if r.proven == nil || !r.gate.unready.Load() {
@@ -422,6 +466,7 @@ func (r *configRun) apply(next *programConfig) (restarts bool) {
 	if r.signal != 0 {
 		r.env.Notef("signaling the command for %s", next.versions)
 		r.program.Signal(r.signal)
+		r.reports.start(next.numbers)
 		return false
 	}
 	r.env.Notef("restarting the command for %s", next.versions)
@@ -450,6 +495,7 @@ func (r *configRun) failedItsTrial(exited error) bool {
 // rollBack starts the program with its previous version. The instance keeps the restart lock until the documents change again,
 // because the other instances would otherwise crash too.
 func (r *configRun) rollBack(exited error) error {
+	r.reports.crash(exited)
 	r.gate.pause()
 	r.endLeftovers()
 	why := "the command exited"

@@ -7,6 +7,7 @@ import { Author, type Authors, useAuthors } from "../../ui/author.js";
 import { Pager } from "../../ui/list.js";
 import { Card, Empty, Loaded, Page } from "../../ui/page.js";
 import { Badge, Name, When } from "../../ui/values.js";
+import { Clients } from "./clients.js";
 import { draftOf } from "./drafts.js";
 import { beginDraft, Editor } from "./editor.js";
 import { RolloutCard } from "./rollout.js";
@@ -60,6 +61,7 @@ export function Document({ name }: { name: string }) {
                 </Card>
                 <Version name={name} number={shown} state={state} others={versions} authors={authors} />
               </div>
+              <Clients name={name} />
             </>
           );
         }}
