@@ -195,6 +195,16 @@ func TestConfigRunCommandReportsChecksAndCrashes(t *testing.T) {
 	}, time.Minute, 20*time.Millisecond)
 }
 
+func TestConfigRunCommandDoesNotReportOneDocumentToTheReadersOfAnother(t *testing.T) {
+	t.Parallel()
+	node := process.Shared(t)
+	publishYAML(t, node.Home, "app", "v: 1")
+	publishYAML(t, node.Home, "secrets", "password: hunter2")
+	requireResult(t, node.Home.Run(t, "config", "run", "app", "secrets", "--check", "echo $PASSWORD; false", "--", "true"), 1, "hunter2")
+	status := awaitWatchers(t, node.Client(t).Namespace("default").Configs, watcherCounts{rejected: 1})
+	require.NotContains(t, status.Rejections[0].Error, "hunter2")
+}
+
 func TestTemplateCommandReportsTheDocumentsThatItUses(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)

@@ -91,6 +91,14 @@ class Rollouts(Case):
         self.assertEqual(self.configs.info("limits"), flotilla.ConfigInfo("limits", 3, 3))
         self.assertIsNone(self.configs.info("missing"))
 
+    def test_the_status_counts_the_watchers_that_use_a_version_and_those_that_rejected_it(self):
+        self.closing(self.configs.watch("limits", int, subject="host-7"))
+        eventually(lambda: self.configs.status("limits").confirmed == 1)
+        self.configs.publish("limits", "[]")
+        eventually(lambda: self.configs.status("limits").rejected == 1)
+        status = self.configs.status("limits")
+        self.assertEqual((status.version, status.versions, status.rejections[0].subjects), (2, {1: 1}, ("host-7",)))
+
     def test_a_change_during_a_rollout_must_specify_the_rollout_version(self):
         self.configs.publish("limits", "2", rollout=Rollout(percent=12.5))
         for change in (

@@ -2,6 +2,7 @@ import type { Data } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import { decompressed, supportedCompression } from "./compression.js";
 import { ConfigCopy } from "./config-copy.js";
+import { type ConfigStatus, configStatus } from "./config-status.js";
 import {
   type ConfigDetails,
   type ConfigInfo,
@@ -137,6 +138,11 @@ export class Configs {
         return;
       }
     }
+  }
+
+  /** Returns which versions of a document its watchers use, and their errors. It requires server version 0.6.0. */
+  async status(name: string, options: CallOptions = {}): Promise<ConfigStatus> {
+    return configStatus(await this.#connection.unary(ConfigService.method.getConfigStatus, { namespace: this.#namespace, name }, options));
   }
 
   /** Returns a unified diff between two versions. By default, it compares the two latest versions. */

@@ -14,6 +14,7 @@ export type { Claim, ClaimOptions } from "./claim.js";
 export { Client, createClient, Namespace } from "./client.js";
 export type { ClientProcess } from "./client-process.js";
 export { type ConfigChangeOptions, Configs, type PublishOptions, type RollbackOptions, type RolloutOptions } from "./config.js";
+export type { ConfigRejection, ConfigStatus } from "./config-status.js";
 export type { Subject } from "./config-version.js";
 export {
   type ConfigDetails,

@@ -264,3 +264,16 @@ describe("a watched value", () => {
     assert.notEqual(watched.error, undefined);
   });
 });
+
+describe("a document's status", () => {
+  it("counts the watchers that use a version, and those that rejected it", async () => {
+    const good = await client.configs.publish("status/limits", '{"max": 1}');
+    await using _watched = await client.configs.watch("status/limits", max, { subject: "host-1" });
+    await eventually(async () => (await client.configs.status("status/limits")).confirmed === 1);
+    const bad = await client.configs.publish("status/limits", "{}");
+    await eventually(async () => (await client.configs.status("status/limits")).rejected === 1);
+    const { version, versions, rejections } = await client.configs.status("status/limits");
+    assert.deepEqual([version, [...versions], rejections[0]?.subjects], [bad, [[good, 1]], ["host-1"]]);
+    assert.match(rejections[0]?.error ?? "", /expected a number/);
+  });
+});

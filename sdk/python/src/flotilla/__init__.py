@@ -50,6 +50,7 @@ from ._blocking import (
 from ._calls import State
 from ._client import AsyncClient
 from ._config import AsyncConfigs, AsyncLiveConfig, ConfigInfo, Document, Rollout
+from ._config_status import ConfigRejection, ConfigStatus
 from ._consumer import AsyncConsumer
 from ._delay import DeferAck, RetryAfter
 from ._entry import Entry, EntryWithTTL
@@ -132,6 +133,8 @@ __all__ = [
     "ClosedError",
     "CompactedError",
     "ConfigInfo",
+    "ConfigRejection",
+    "ConfigStatus",
     "Configs",
     "ConflictError",
     "Consumer",

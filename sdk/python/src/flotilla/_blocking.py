@@ -27,6 +27,7 @@ from ._bridge import Facade, clean_up, iterate, lead, listed, resumed, run, step
 from ._calls import State
 from ._client import AsyncClient
 from ._config import AsyncConfigs, AsyncLiveConfig, ConfigInfo, Document, Rollout
+from ._config_status import ConfigStatus
 from ._consumer import AsyncConsumer
 from ._entry import Entry, EntryWithTTL
 from ._errors import FlotillaError
@@ -336,6 +337,10 @@ class Configs(Facade, of=AsyncConfigs):
     def abort(self, name: str, version: int) -> None:
         """Cancel a rollout, so that all clients get the previous version. Raise ConflictError for any other version."""
         run(self._inner.abort(name, version))
+
+    def status(self, name: str) -> ConfigStatus:
+        """Return which versions of a document its watchers use, and their errors. Requires server version 0.6.0."""
+        return run(self._inner.status(name))
 
     def history(self, name: str) -> Iterator[Document]:
         """Iterate over a document's versions without their bodies, newest first."""

@@ -16,6 +16,7 @@ from typing import Any, Generic, TypeVar
 
 from ._calls import Caller, RetryLoop
 from ._compression import COMPRESSION
+from ._config_status import ConfigStatus, config_status
 from ._errors import FlotillaError, InvalidError, NotFoundError, invalid, timed_out
 from ._handles import AsyncRunning, inherited, opens
 from ._tasks import Interrupted, fire, first, invoke, log, notify, signal, until
@@ -386,6 +387,10 @@ class AsyncConfigs:
     async def abort(self, name: str, version: int) -> None:
         """Cancel a rollout, so that all clients get the previous version. Raise ConflictError for any other version."""
         await self._caller.write("ConfigService/EndRollout", {"name": name, "version": version})
+
+    async def status(self, name: str) -> ConfigStatus:
+        """Return which versions of a document its watchers use, and their errors. Requires server version 0.6.0."""
+        return config_status(await self._caller.read("ConfigService/GetConfigStatus", {"name": name}))
 
     async def history(self, name: str) -> AsyncIterator[Document]:
         """Iterate over a document's versions without their bodies, newest first."""

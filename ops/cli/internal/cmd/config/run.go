@@ -68,7 +68,7 @@ All instances see a change at the same time. Use --splay to spread their restart
 to restart them one at a time. If the command exits before it is ready, its instance returns to the
 previous version and keeps the lock, so that the others wait for a fix.
 
-The versions in use, failed checks with their output, and crashes are reported to the server. See
+The versions in use, failed checks and crashes are reported to the server. See
 'flotilla config status'.`,
 		Example: `  $ flotilla config run shared orders -- ./orders
   $ flotilla config run orders --restart-lock orders-restart --ready 'curl -fs localhost:8080/ready' -- ./orders

@@ -60,6 +60,9 @@ func (r *runReports) accept(served versionSet, changes bool) {
 // reject reports an error for the served versions that the program does not have.
 func (r *runReports) reject(served versionSet, err error) {
 	r.rejected, r.rejection = r.changed(r.running, served), errors.New(exit.Describe(err))
+	if len(r.names) > 1 { // the error may quote a document that the readers of another must not see
+		r.rejection = errors.New("the documents could not be converted, or failed the check: see the log of `flotilla config run`")
+	}
 	r.send()
 }
 
