@@ -76,6 +76,12 @@ func parseOptions(args []string, usage io.Writer) (harness.Options, error) {
 	f.IntVar(&o.TTLKeys, "ttl-keys", 0, "also compare the memory and restart time of this many keys with and without a TTL")
 	f.IntVar(&o.TTLExpiry, "ttl-expiry", 0, "also let this many keys expire together, and time their deletion and the expiry of locks")
 	f.DurationVar(&o.TTLExpiryAfter, "ttl-expiry-after", time.Minute, "time from the first write of -ttl-expiry to the deadline of all keys")
+	f.IntVar(&o.Watchers, "watchers", 0, "also measure this many processes that watch a service of 1,000 instances and a document, beside etcd")
+	o.WatchersSteps = []string{"deploy", "scale", "config", "outage"}
+	f.Func("watchers-steps", "the `steps` of -watchers (default deploy,scale,config,outage)", func(list string) error {
+		o.WatchersSteps = strings.Split(list, ",")
+		return nil
+	})
 	f.IntVar(&o.Waiters, "waiters", 0, "also measure a node on which this many callers wait for one lock, and how it passes from one to the next")
 	f.BoolVar(&o.Queues, "queues", false, "also measure how many messages get through a queue, beside NATS JetStream and, if it is installed, Redis")
 	f.BoolVar(&o.SQS, "sqs", false, "also measure SQS's protocol with AWS's SDK for Go, beside the API")
@@ -142,7 +148,7 @@ func validate(o *harness.Options) error {
 	if o.Nodes != 1 && o.Nodes != 3 {
 		errs = append(errs, errors.New("-nodes must be 1 or 3"))
 	}
-	if o.Nodes > 1 && (o.Restart || o.Compaction > 0 || o.Namespaces > 0 || o.Tenants > 0 || o.Neighbours > 0 || o.Leases > 0 || o.Waiters > 0 || o.Queues || o.SQS || o.QueueDepth > 0 || o.Services > 0 || o.Kubernetes > 0 || o.Watches > 0 || o.IdleWatches > 0) {
+	if o.Nodes > 1 && (o.Restart || o.Compaction > 0 || o.Namespaces > 0 || o.Tenants > 0 || o.Neighbours > 0 || o.Leases > 0 || o.Waiters > 0 || o.Watchers > 0 || o.Queues || o.SQS || o.QueueDepth > 0 || o.Services > 0 || o.Kubernetes > 0 || o.Watches > 0 || o.IdleWatches > 0) {
 		errs = append(errs, errors.New("-nodes goes with -workloads alone"))
 	}
 	if o.PlotsFrom != "" && o.PlotsDir == "" {

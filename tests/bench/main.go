@@ -31,6 +31,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/services"
 	"github.com/flotillakv/flotilla/tests/bench/internal/tenants"
 	"github.com/flotillakv/flotilla/tests/bench/internal/waiters"
+	"github.com/flotillakv/flotilla/tests/bench/internal/watchers"
 	"github.com/flotillakv/flotilla/tests/bench/internal/worstcase"
 )
 
@@ -127,6 +128,7 @@ func scenarios(b *harness.Bench) []scenario {
 		{o.BesidePuts, leases.New(b).MeasureBesidePuts},
 		{o.TTLKeys > 0, leases.New(b).MeasureTTLKeys},
 		{o.TTLExpiry > 0, leases.New(b).MeasureMassExpiry},
+		{o.Watchers > 0, watchers.New(b).Measure},
 		{o.Waiters > 0, waiters.New(b).Measure},
 		{o.Queues, queues.New(b).Measure},
 		{o.Push.Steps != nil, push.New(b).Measure},

@@ -63,7 +63,7 @@ func (b *Bench) Build(ctx context.Context) error {
 	if (b.Opts.Traces > 0 || b.Opts.Scrub > 0) && b.Opts.BeforePath == "" {
 		b.Opts.BeforePath = b.Opts.FlotillaPath
 	}
-	if b.Opts.EtcdPath == "" && b.Opts.BeforePath == "" && (b.Opts.Compares() || b.Opts.Idle > 0 || b.Opts.Kubernetes > 0 || b.Opts.PlotsDir != "" || b.Opts.Regions > 0) {
+	if b.Opts.EtcdPath == "" && b.Opts.BeforePath == "" && (b.Opts.Compares() || b.Opts.Idle > 0 || b.Opts.Kubernetes > 0 || b.Opts.PlotsDir != "" || b.Opts.Regions > 0 || b.Opts.Watchers > 0) {
 		b.Progress.Say("build etcd")
 		b.Opts.EtcdPath = filepath.Join(b.Dir, "etcd-server")
 		if _, err := command(ctx, "", "go", "build", "-o", b.Opts.EtcdPath, etcdPackage); err != nil {

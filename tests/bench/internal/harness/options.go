@@ -37,29 +37,31 @@ type Options struct {
 	SyncDelay                    time.Duration
 	Pin                          bool
 
-	Nodes       int
-	Restart     bool
-	Idle        time.Duration
-	Namespaces  int
-	Leases      int
-	Compaction  int
-	Events      int
-	LeaseTime   time.Duration
-	Waiters     int
-	Queues      bool
-	SQS         bool
-	QueueDepth  int
-	WorstCases  string
-	Services    int
-	Tenants     int
-	Fleet       int
-	FleetDir    string
-	FleetSteps  string
-	TenantKeys  int
-	Neighbours  time.Duration
-	Steady      time.Duration
-	SteadyRate  float64
-	SteadyAlone bool
+	Nodes         int
+	Restart       bool
+	Idle          time.Duration
+	Namespaces    int
+	Leases        int
+	Compaction    int
+	Events        int
+	LeaseTime     time.Duration
+	Watchers      int
+	WatchersSteps []string
+	Waiters       int
+	Queues        bool
+	SQS           bool
+	QueueDepth    int
+	WorstCases    string
+	Services      int
+	Tenants       int
+	Fleet         int
+	FleetDir      string
+	FleetSteps    string
+	TenantKeys    int
+	Neighbours    time.Duration
+	Steady        time.Duration
+	SteadyRate    float64
+	SteadyAlone   bool
 
 	BesidePuts         bool
 	TTLKeys, TTLExpiry int
