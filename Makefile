@@ -74,7 +74,7 @@ SLOWEST := ./sdk/go ./gateway ./gateway/pipeline/peer ./gateway/protocols/etcd .
 SYSTEM := ./tests/e2e ./tests/chaos ./tests/linear ./tests/isolation
 # The packages that `make test-race` covers, and the cluster tests through which it covers a whole node.
 CONCURRENT := ./internal/... ./gateway/outbound/egress ./gateway/outbound/webhook ./ops/node/proxyprotocol ./placement/catalog/... ./gateway/protocols/etcd ./gateway/pipeline/internal/gather ./gateway/pipeline/intercept ./gateway/pipeline/meter ./gateway/pipeline/route ./gateway/pipeline/unread ./gateway/pipeline/watching \
-	./gateway/pipeline/peer ./placement ./sdk/go ./shards/host/... ./shards/raft/raftlog ./shards/store/... ./shards/raft/transport ./shards/turns ./shards/watch
+	./gateway/pipeline/peer ./gateway/pipeline/shared ./placement ./sdk/go ./shards/host/... ./shards/raft/raftlog ./shards/store/... ./shards/raft/transport ./shards/turns ./shards/watch
 CONCURRENT_CLUSTERS := TestRollingRestartFailsNoCall|TestWipedNodeGetsNewReplicas
 # It also runs the tests that depend on cgo, because it is the only target that builds with it.
 CGO_TESTS := TestMemoryIsDividedAmongCachesAndMemTables|TestConfiguredCacheSizeIsUsed|TestContainerKeepsMemoryHeadroom

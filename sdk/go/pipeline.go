@@ -27,6 +27,9 @@ const (
 	deferMax = time.Millisecond
 	// streamIdleAfter is the idle check interval. An unused stream is closed after one to two intervals.
 	streamIdleAfter = time.Minute
+	// probeIdleAfter replaces it for a stream that has carried only probes. Most processes of a fleet only wait, and each open stream
+	// costs the server memory and CPU time.
+	probeIdleAfter = 250 * time.Millisecond
 	// streamCloseTimeout is the timeout for closing or probing a stream.
 	streamCloseTimeout = 5 * time.Second
 	// operationBytesMax limits an operation's size. A larger message would fail the stream and all its calls.
@@ -292,9 +295,9 @@ var errIdle = errors.New("the pipeline is idle")
 func (p *pipeline) send(ctx context.Context, s *stream, ended <-chan struct{}) error {
 	var message flotillav1.PipelineRequest
 	var calls []*pending
-	rest := time.NewTicker(streamIdleAfter)
+	rest := time.NewTicker(probeIdleAfter)
 	defer rest.Stop()
-	used := true
+	used, onlyProbes := true, true
 	for {
 		// Yield while the queue keeps growing, to build larger batches.
 		for before := -1; before < min(p.queued(), messageOperationsMax); {
@@ -307,6 +310,10 @@ func (p *pipeline) send(ctx context.Context, s *stream, ended <-chan struct{}) e
 			message.Operations = message.Operations[:0]
 			for _, call := range calls {
 				message.Operations = append(message.Operations, call.operation)
+				if onlyProbes && call.operation.GetOperation() != nil {
+					onlyProbes = false
+					rest.Reset(streamIdleAfter)
+				}
 			}
 			err := s.Send(&message)
 			if isInvalidUTF8(err) {

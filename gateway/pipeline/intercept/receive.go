@@ -17,11 +17,12 @@ func ReceiveEach[M any](ctx context.Context, receive func() (*M, error), handle 
 	messages, failed := make(chan *M), make(chan error, 1)
 	// The goroutine exits with the RPC, because receive then fails.
 	go func() { failed <- forwardMessages(ctx, receive, messages) }()
-	ticker := time.NewTicker(StillValidEvery)
-	defer ticker.Stop()
+	check := time.NewTimer(untilNextCheck())
+	defer check.Stop()
 	for {
 		select {
-		case <-ticker.C: // covers idle clients
+		case <-check.C: // covers idle clients
+			check.Reset(untilNextCheck())
 			if err := auth.StillValid(ctx); err != nil {
 				return err
 			}
@@ -43,6 +44,13 @@ func ReceiveEach[M any](ctx context.Context, receive func() (*M, error), handle 
 			return context.Cause(ctx)
 		}
 	}
+}
+
+// checkGrid aligns the checks of streams. Waking a thread costs more than a check, so thousands of idle streams share a few wake-ups.
+const checkGrid = 50 * time.Millisecond
+
+func untilNextCheck() time.Duration {
+	return StillValidEvery - time.Duration(time.Now().UnixNano())%checkGrid
 }
 
 // forwardMessages sends received messages to the channel until receive fails.

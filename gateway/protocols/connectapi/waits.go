@@ -47,6 +47,9 @@ func (h *waitHandler) Await(ctx context.Context, stream *connect.BidiStream[flot
 	sending.Go(func() {
 		defer results.End(errOver)
 		cancel(results.Send(waitMessageBytes, func(batch []*flotillav1.WaitResult) error {
+			if err := h.Authenticator.StillValid(ctx); err != nil { // a revoked credential gets no further changes
+				return err
+			}
 			for { // an empty batch is a heartbeat
 				n := min(len(batch), waitsMessageMax)
 				err := stall.Send(func() error { return stream.Send(&flotillav1.AwaitResponse{Results: batch[:n]}) })
