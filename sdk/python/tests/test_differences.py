@@ -8,6 +8,7 @@ import queue
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
+from flotilla._bridge import run
 from flotilla._http import Http
 from flotilla._streams import Waits
 
@@ -124,6 +125,22 @@ class Scripted(Case):
             self.push(version(4, delta={"json": [{"offset": 3, "length": 100}]}))
             self.assertEqual((self.next_wait()["knownSerials"], limits.value), ([40], 4))
             self.assertNotIn("knownSerials", self.reads[-1])
+            self.responses.append({})
+        self.assertEqual((self.reads[-1]["stopped"], self.reads[-1]["watcherId"]), (True, request["watcherId"]))
+
+
+class Reports(Case):
+    def test_a_watch_that_cannot_start_leaves_its_error_on_the_server(self):
+        self.client.configs.publish("limits", "[]")
+        with self.assertLogs("flotilla"), self.assertRaises(TypeError):
+            self.client.configs.watch("limits", int)
+
+        def exited():
+            call = "ConfigService/GetConfigStatus", {"name": "limits"}
+            status = run(self.client.configs._inner._caller.read(*call))
+            return [one for one in status.get("rejections", ()) if one.get("exited")]
+
+        self.assertIn("TypeError", eventually(exited)[0]["error"])
 
 
 class OlderServer(Case):

@@ -65,7 +65,7 @@ interface ConfigSource {
     names: readonly string[],
     options: Subject & { readonly signal?: AbortSignal },
     worked: boolean,
-    report: () => Report,
+    report: (stopped: boolean) => Report,
   ): AsyncIterable<ReadonlyMap<string, ConfigVersion>>;
 }
 
@@ -176,7 +176,10 @@ export class WatchedConfig<T> extends Resource {
       // A watch that already has a value can wait for a misconfiguration to be fixed.
       const worked = this.#state !== undefined;
       // The next request is made after `#apply` has returned, so a report never precedes the validation.
-      const status = () => ({ name: this.#name, version: this.version, ...this.#rejection });
+      const status = (stopped: boolean) => {
+        const relevant = !stopped || this.#state === undefined; // a rejection outlasts the watch only if it has made the watch fail
+        return { name: this.#name, version: this.version, ...(relevant && this.#rejection) };
+      };
       const served = this.#configs.observeFrom([this.#name], { ...this.#options, signal }, worked, status);
       for await (const versions of served) {
         await this.#apply(versions.get(this.#name));

@@ -1,3 +1,4 @@
+import type { Duration } from "@bufbuild/protobuf/wkt";
 import type { Data } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import { decompressed, supportedCompression } from "./compression.js";
@@ -26,6 +27,9 @@ import type { Fence } from "./kv-options.js";
 import { randomHex } from "./random.js";
 import type { Schema } from "./schema.js";
 import { waitFor } from "./wait-for.js";
+
+/** How long a watch that has stopped tries to report that. */
+const stopReportMs = 1000;
 
 /** Options for all changes to a document. */
 export interface ConfigChangeOptions extends CallOptions {
@@ -231,7 +235,7 @@ export class Configs {
     names: readonly Name[],
     options: Subject & { readonly signal?: AbortSignal },
     worked: boolean,
-    report?: () => Report,
+    report?: (stopped: boolean) => Report,
   ): AsyncGenerator<ReadonlyMap<Name, ConfigVersion>, void, undefined> {
     const method = ConfigService.method.fetchConfigs;
     const query = {
@@ -242,17 +246,22 @@ export class Configs {
       watcherId: randomHex(16),
     };
     const copy = new ConfigCopy(names);
-    yield* follow(
-      this.#connection,
-      options.signal,
-      async (call, wait) => {
-        const knownSerials = copy.serials;
-        const request = { ...query, reports: report ? [report()] : [], ...(knownSerials && { knownSerials, wait }) };
-        const response = await waitFor(this.#connection, method, request, call);
-        return copy.apply((await decompressed(method.output, response)).documents);
-      },
-      this.#connection.retryLoop(worked),
-    );
+    const poll = async (call: CallOptions, wait: Duration) => {
+      const knownSerials = copy.serials;
+      const request = { ...query, reports: report ? [report(false)] : [], ...(knownSerials && { knownSerials, wait }) };
+      const response = await waitFor(this.#connection, method, request, call);
+      return copy.apply((await decompressed(method.output, response)).documents);
+    };
+    try {
+      yield* follow(this.#connection, options.signal, poll, this.#connection.retryLoop(worked));
+    } finally {
+      const knownSerials = copy.serials;
+      if (report && knownSerials && this.#connection.health.state.connected) {
+        // Otherwise, a watcher that stops right after a change would look as if it had crashed.
+        const request = { ...query, knownSerials, reports: [report(true)], stopped: true };
+        this.#connection.unary(method, request, { timeoutMs: stopReportMs, afterClose: true }).catch(() => {});
+      }
+    }
   }
 
   /**

@@ -156,7 +156,7 @@ function scriptedConfigs(t: TestContext, ...responses: ConfigResponse[]) {
   const transport = createRouterTransport((router) =>
     router.rpc(ConfigService.method.fetchConfigs, (request, { signal }) => {
       requests.push(request);
-      return responses.shift() ?? once(signal, "abort").then(() => ({}));
+      return responses.shift() ?? (request.stopped ? {} : once(signal, "abort").then(() => ({})));
     }),
   );
   const client = createClient({ transport, serverless: true });
@@ -220,6 +220,15 @@ describe("a configuration watch", () => {
       ],
     );
     assert.match(requests[2]?.reports[0]?.error ?? "", /does not match the schema/);
+    await limits.release();
+    await eventually(() => requests.length === 5);
+    assert.deepEqual([requests[4]?.stopped, requests[4]?.watcherId, requests[4]?.wait], [true, requests[0]?.watcherId, undefined]);
+  });
+
+  it("leaves its error on the server if it cannot start", async (t) => {
+    const { configs, requests } = scriptedConfigs(t, initial);
+    await assert.rejects(configs.watch("limits", z.string(), { onError: () => {} }), /does not match the schema/);
+    await eventually(() => requests.some(({ stopped, reports }) => stopped && reports[0]?.rejectedVersion === 1n));
   });
 
   it("asks for no compression if the runtime has no gzip", async (t) => {

@@ -26,6 +26,7 @@ T = TypeVar("T")
 
 _OLDER_MAX = 20  # the number of older versions to try if the latest version is invalid
 _REPORTED_ERROR_BYTES_MAX = 1 << 10  # the server keeps no more
+_STOP_REPORT_SECONDS = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +106,8 @@ class AsyncLiveConfig(AsyncRunning, Generic[T]):
         self._rejection: Exception | None = None
         self._loaded = signal()
         self._begun = False
+        self._served: Document | None = None
+        self._serial: int | None = None  # of the served version, or None if the whole document must be read
 
     @property
     def value(self) -> T:
@@ -162,46 +165,52 @@ class AsyncLiveConfig(AsyncRunning, Generic[T]):
             await first(self._loaded, self._ended, timeout=self._options.start_wait)
 
     async def _run(self) -> None:
-        with contextlib.suppress(Interrupted):
-            await until(self._follow(), self._stopping)
-
-    async def _follow(self) -> None:
-        rpc, request = "ConfigService/FetchConfigs", self._options.request
-        retries = RetryLoop(self._link, worked=self._value is not None)  # with a value, wait for a fix
         watcher: Json = {
             "acceptChanges": True,
             "compression": COMPRESSION,
             "form": "CONFIG_FORM_JSON",
             "watcherId": secrets.token_hex(16),  # a forked process gets its own
         }
-        serial: int | None = None  # None if the whole document must be read
-        document: Document | None = None
+        self._serial = None
+        with contextlib.suppress(Interrupted):
+            await until(self._follow(watcher), self._stopping)
+        if self._serial is not None and self._caller.shared.state.connected:
+            # Otherwise, a watcher that stops right after a change would look as if it had crashed.
+            request = {**self._options.request, "knownSerials": [self._serial]}
+            # A rejection outlasts the watch only if it has made the watch fail.
+            last = {**watcher, "reports": [self._report(with_rejection=self._value is None)], "stopped": True}
+            with contextlib.suppress(FlotillaError):
+                await self._caller.within(_STOP_REPORT_SECONDS).read("ConfigService/FetchConfigs", request, last)
+
+    async def _follow(self, watcher: Json) -> None:
+        rpc, request = "ConfigService/FetchConfigs", self._options.request
+        retries = RetryLoop(self._link, worked=self._value is not None)  # with a value, wait for a fix
         while True:
-            optional = {**watcher, "reports": [self._report(document)]}
-            if serial is None:
+            optional = {**watcher, "reports": [self._report(with_rejection=True)]}
+            if self._serial is None:
                 response = await retries.retry(lambda: self._caller.read(rpc, request, optional))
             else:
-                query = {**request, "knownSerials": [serial]}
+                query = {**request, "knownSerials": [self._serial]}
                 response = await self._caller.wait_for(
                     rpc, query, lambda update: update.get("documents"), retries, optional=optional
                 )
             [served] = response.get("documents") or [{}]
             try:
-                document = _patched(document, served) if "version" in served else None
+                self._served = _patched(self._served, served) if "version" in served else None
             except LookupError:
-                serial = None
+                self._serial = None
                 continue
-            serial = int_of(served, "serial")
-            await self._take(document, retries)
+            self._serial = int_of(served, "serial")
+            await self._take(self._served, retries)
             fire(self._loaded)
 
-    def _report(self, latest: Document | None) -> Json:
+    def _report(self, *, with_rejection: bool) -> Json:
         """Describe the version in use, and why the latest version was rejected, if it was."""
         report: Json = {"name": self._name, "version": 0 if self._value is None else self._value.version}
-        if latest is not None and self._rejection is not None:
+        if with_rejection and self._served is not None and self._rejection is not None:
             text = f"{type(self._rejection).__name__}: {self._rejection}"
             fitted = text.encode(errors="replace")[:_REPORTED_ERROR_BYTES_MAX].decode(errors="ignore")
-            report |= {"rejectedVersion": latest.version, "error": fitted}
+            report |= {"rejectedVersion": self._served.version, "error": fitted}
         return report
 
     async def _take(self, document: Document | None, retries: RetryLoop) -> None:
