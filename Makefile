@@ -212,7 +212,7 @@ test-go: $(GOTESTSUM) faults-program
 	@$(TEST_BUILD) $(TEST_ENV) $(GO_TEST) $(SLOWEST) $$(echo "$(TESTED)" | grep -v $(SYSTEM:.%=-e '%$$'))
 
 .PHONY: test-system
-test-system: $(GOTESTSUM) faults-program $(LAST_RELEASE) ## Run the end-to-end tests, and test tenant isolation, clusters with faults and a rolling upgrade
+test-system: $(GOTESTSUM) faults-program $(LAST_RELEASE) $(TS_MODULES) python-modules ## Run the end-to-end tests, and test tenant isolation, clusters with faults and a rolling upgrade
 	@$(IN_MEMORY) MAKE='$(MAKE)' tests/run.sh test-system-packages test-many-tenants test-hostile
 
 .PHONY: test-many-tenants
@@ -226,7 +226,7 @@ test-hostile: $(GOTESTSUM) faults-program ## Run a hostile tenant beside a quiet
 
 .PHONY: test-system-packages
 test-system-packages: $(GOTESTSUM) faults-program $(LAST_RELEASE)
-	@$(TEST_BUILD) $(TEST_ENV) FLOTILLA_LAST_RELEASE=$(abspath $(LAST_RELEASE)) $(GO_TEST) $(SYSTEM)
+	@$(TEST_BUILD) $(TEST_ENV) FLOTILLA_LAST_RELEASE=$(abspath $(LAST_RELEASE)) FLOTILLA_PYTHON=$(PYTHON) $(GO_TEST) $(SYSTEM)
 
 # Integration tests are never cached, because Go's test cache sees neither installed programs nor the sources of other modules.
 .PHONY: test-programs
@@ -364,8 +364,8 @@ chaos: ## Kill, pause, partition and replace cluster nodes; takes about 100 minu
 	@set -e; for stage in $(CHAOS_STAGES); do $(MAKE) $$stage; done
 
 .PHONY: chaos-clusters
-chaos-clusters:
-	$(TEST_BUILD) FLOTILLA_SLOW_TESTS=1 $(GO) test -p 1 -timeout 90m -count 1 -v ./tests/linear ./tests/chaos ./shards/raft/replica
+chaos-clusters: $(TS_MODULES) python-modules
+	$(TEST_BUILD) FLOTILLA_PYTHON=$(PYTHON) FLOTILLA_SLOW_TESTS=1 $(GO) test -p 1 -timeout 90m -count 1 -v ./tests/linear ./tests/chaos ./shards/raft/replica
 
 .PHONY: chaos-etcd
 chaos-etcd:

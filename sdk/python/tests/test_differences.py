@@ -8,7 +8,6 @@ import queue
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
-from flotilla._bridge import run
 from flotilla._http import Http
 from flotilla._streams import Waits
 
@@ -128,19 +127,13 @@ class Scripted(Case):
             self.responses.append({})
         self.assertEqual((self.reads[-1]["stopped"], self.reads[-1]["watcherId"]), (True, request["watcherId"]))
 
-
-class Reports(Case):
     def test_a_watch_that_cannot_start_leaves_its_error_on_the_server(self):
-        self.client.configs.publish("limits", "[]")
-        with self.assertLogs("flotilla"), self.assertRaises(TypeError):
+        document = {"name": "limits", "version": 1, "body": encoded(b"x"), "publishTime": "2027-01-01T00:00:00Z"}
+        self.responses += [{"documents": [document]}, {}, {}]
+        with self.assertLogs("flotilla"), self.assertRaises(ValueError):
             self.client.configs.watch("limits", int)
-
-        def exited():
-            call = "ConfigService/GetConfigStatus", {"name": "limits"}
-            status = run(self.client.configs._inner._caller.read(*call))
-            return [one for one in status.get("rejections", ()) if one.get("exited")]
-
-        self.assertIn("TypeError", eventually(exited)[0]["error"])
+        eventually(lambda: self.reads[-1].get("stopped"))
+        self.assertEqual(self.reads[-1]["reports"][0]["rejectedVersion"], 1)
 
 
 class OlderServer(Case):

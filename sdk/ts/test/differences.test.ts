@@ -156,7 +156,7 @@ function scriptedConfigs(t: TestContext, ...responses: ConfigResponse[]) {
   const transport = createRouterTransport((router) =>
     router.rpc(ConfigService.method.fetchConfigs, (request, { signal }) => {
       requests.push(request);
-      return responses.shift() ?? (request.stopped ? {} : once(signal, "abort").then(() => ({})));
+      return responses.shift() ?? (request.stopped || signal.aborted ? {} : once(signal, "abort").then(() => ({})));
     }),
   );
   const client = createClient({ transport, serverless: true });
