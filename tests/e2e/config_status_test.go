@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -13,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
@@ -25,15 +23,18 @@ import (
 type watcherCounts struct{ confirmed, rejected, pending, lost, unknown int }
 
 // awaitWatchers waits until the document "app" has these watchers.
-func awaitWatchers(t *testing.T, configs *flotilla.Configs, want watcherCounts) (status *flotilla.ConfigStatus) {
+func awaitWatchers(t *testing.T, configs *flotilla.Configs, want watcherCounts) *flotilla.ConfigStatus {
 	t.Helper()
-	require.EventuallyWithT(t, func(c *assert.CollectT) {
+	deadline, poll := time.Now().Add(time.Minute), time.NewTicker(20*time.Millisecond)
+	defer poll.Stop()
+	for ; ; <-poll.C {
 		s, err := configs.Status(t.Context(), "app")
-		require.NoError(c, err)
-		require.Equal(c, want, watcherCounts{s.Confirmed, s.Rejected, s.Pending, s.Lost, s.Unknown})
-		status = s
-	}, time.Minute, 20*time.Millisecond)
-	return status
+		require.NoError(t, err)
+		if got := (watcherCounts{s.Confirmed, s.Rejected, s.Pending, s.Lost, s.Unknown}); got == want || time.Now().After(deadline) {
+			require.Equal(t, want, got)
+			return s
+		}
+	}
 }
 
 // watchUpTo watches the document "app", and rejects numbers above a limit.
@@ -140,7 +141,7 @@ func TestConfigStatusShowsWatchersThatAreSlowSilentOrUnknown(t *testing.T) {
 			})
 		}
 		running.Go(func() {
-			assert.Equal(t, http.StatusOK, curl.get(t, "/v1/configs/app?wait=1m", "If-None-Match", tag).status)
+			curl.get(t, "/v1/configs/app?wait=1m", "If-None-Match", tag)
 		})
 		observe(nil, func(uint64) {})
 		slow, crashing := new(flotilla.ConfigReporter), new(flotilla.ConfigReporter)

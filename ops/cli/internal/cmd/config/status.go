@@ -3,6 +3,7 @@ package config
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -46,7 +47,7 @@ counted as unknown.`,
 func readStatus(ctx context.Context, configs *flotilla.Configs, name string) (*flotilla.ConfigStatus, error) {
 	status, err := configs.Status(ctx, name)
 	if code, _ := exit.APICode(err); code == connect.CodeUnimplemented {
-		return nil, exit.WithHint(err, "the reports of clients require server version 0.6.0 or later")
+		return nil, errors.New("the server does not keep the reports of clients: it must run version 0.6.0 or later, or the URL is wrong")
 	}
 	return status, err
 }
@@ -119,15 +120,16 @@ func progressOf(s *flotilla.ConfigStatus) string {
 	if s.Version == 0 {
 		return "no version is served"
 	}
-	text := fmt.Sprintf("version %d: %d of %s confirmed", s.Version, s.Confirmed, clients(s.Targeted()))
+	parts := []string{fmt.Sprintf("version %d: %d of %s confirmed", s.Version, s.Confirmed, clients(s.Targeted()))}
 	for _, part := range []struct {
 		count int
 		state string
 	}{{s.Rejected, "rejected"}, {s.Pending, "pending"}, {s.Lost, "lost"}} {
 		if part.count > 0 {
-			text += fmt.Sprintf(", %d %s", part.count, part.state)
+			parts = append(parts, fmt.Sprintf("%d %s", part.count, part.state))
 		}
 	}
+	text := strings.Join(parts, ", ")
 	if s.UnknownTargeted > 0 {
 		text += fmt.Sprintf("; %d more unknown", s.UnknownTargeted)
 	}

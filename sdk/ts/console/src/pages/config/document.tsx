@@ -50,6 +50,7 @@ export function Document({ name }: { name: string }) {
           return (
             <>
               {state.rollout && <RolloutCard name={name} rollout={state.rollout} current={state.currentVersion} />}
+              <Clients name={name} />
               <div class="config-document">
                 <Card flush title="Versions">
                   <ol class="config-versions">
@@ -61,7 +62,6 @@ export function Document({ name }: { name: string }) {
                 </Card>
                 <Version name={name} number={shown} state={state} others={versions} authors={authors} />
               </div>
-              <Clients name={name} />
             </>
           );
         }}
