@@ -53,7 +53,9 @@ def config_status(status: Json) -> ConfigStatus:
         unknown=int_of(status, "unknown"),
         versions={int_of(use, "version"): int_of(use, "watchers") for use in status.get("versions", ())},
         rejections=tuple(
-            ConfigRejection(int_of(r, "version"), r.get("error", ""), int_of(r, "watchers"), tuple(r.get("subjects", ())))
+            ConfigRejection(
+                int_of(r, "version"), r.get("error", ""), int_of(r, "watchers"), tuple(r.get("subjects", ()))
+            )
             for r in status.get("rejections", ())
         ),
         missing_nodes=status.get("missingNodes", {}),
