@@ -242,6 +242,10 @@ func (u *user) services() {
 		version: "1.0" metadata {key: "tier" value: "front"}}`, u.lease).field("token")
 	u.call("RegistryService/SetHealth", `service: "web" id: "web-1" token: %s health: HEALTH_WARNING note: "slow"`, token)
 	u.read("RegistryService/ResolveService", `service: "web"`)
+	for i := range 33 { // enough for a change log
+		u.call("RegistryService/RegisterInstance", `lease: %s instance {service: "large" id: "large-%d" address: "192.0.2.2"}`, u.lease, i)
+	}
+	u.read("RegistryService/ResolveService", `service: "large"`)
 	u.read("RegistryService/ListServices", ``)
 	u.writeLater("RegistryService/SetHealth", `service: "web" id: "web-1" token: %s health: HEALTH_PASSING`, token)
 }

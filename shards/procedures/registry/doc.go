@@ -5,6 +5,7 @@
 //	    the same ID.
 //	V3: all instances of a service fit in one response.
 //	V4: when a registration ends for any reason, its waiters are signaled.
+//	V5: a version that is in a service's change log is followed there by every instance that has changed since.
 //
 // An instance is normally removed when its lease ends. A service can instead be configured to keep its instances during a mass
 // failure. An instance whose lease ends is then hidden, but remembered for a minute. If enough other instances fail during that

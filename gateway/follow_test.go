@@ -1,0 +1,125 @@
+package gateway_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"connectrpc.com/connect"
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/flotillakv/flotilla/gateway"
+	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
+)
+
+// registrar returns a function that registers an instance of the service "orders" with some bytes of metadata.
+func (s *served) registrar() func(id string, bytes int) {
+	lease, err := s.holders().leases.GrantLease(s.t.Context(), &flotillav1.GrantLeaseRequest{Ttl: durationpb.New(time.Hour)})
+	require.NoError(s.t, err)
+	registry := flotillav1connect.NewRegistryServiceClient(http2(), s.url, connect.WithInterceptors(bearer(s.key)))
+	return func(id string, bytes int) {
+		s.t.Helper()
+		instance := &flotillav1.Instance{Service: "orders", Id: id, Address: "10.0.0.1", Metadata: map[string]string{"padding": strings.Repeat("x", bytes)}}
+		_, err := registry.RegisterInstance(s.t.Context(), &flotillav1.RegisterInstanceRequest{Lease: lease.GetId(), Instance: instance})
+		require.NoError(s.t, err)
+	}
+}
+
+// follow starts waits for the service "orders" that stay open, with IDs from 1.
+func (w *waiting) follow(count int) {
+	w.t.Helper()
+	message := &flotillav1.AwaitRequest{}
+	for id := range uint64(count) {
+		wait := waitOf(w.t, id+1, &flotillav1.ResolveServiceRequest{Service: "orders", AcceptChanges: true})
+		wait.Follow, message.Waits = true, append(message.GetWaits(), wait)
+	}
+	require.NoError(w.t, w.Send(message))
+}
+
+// changes receives a message, and returns the changes of the service in it by wait.
+func (w *waiting) changes() map[uint64]*flotillav1.ResolveServiceResponse {
+	w.t.Helper()
+	message, err := w.Receive()
+	require.NoError(w.t, err)
+	found := make(map[uint64]*flotillav1.ResolveServiceResponse)
+	for _, result := range message.GetResults() {
+		require.True(w.t, result.GetMore(), "%v", result)
+		require.NotContains(w.t, found, result.GetId())
+		found[result.GetId()] = new(flotillav1.ResolveServiceResponse)
+		require.NoError(w.t, result.GetAnswer().UnmarshalTo(found[result.GetId()]))
+	}
+	return found
+}
+
+func TestAFollowingWaitGetsDifferencesUntilItsKeyIsRevoked(t *testing.T) {
+	t.Parallel()
+	s := serve(t, gateway.Config{})
+	register := s.registrar()
+	register("a", 0)
+	s.key = s.newKey()
+	stream := s.await()
+	stream.follow(1)
+	last := stream.changes()[1]
+	require.Nil(t, last.BaseVersion)
+	for _, id := range []string{"b", "c"} {
+		register(id, 0)
+		next := stream.changes()[1]
+		require.Equal(t, last.GetVersion(), next.GetBaseVersion())
+		require.Len(t, next.GetInstances(), 1)
+		require.Equal(t, id, next.GetInstances()[0].GetId())
+		last = next
+	}
+
+	s.revoke(s.key)
+	register("d", 0)
+	_, err := stream.Receive()
+	require.Equal(t, connect.CodeUnauthenticated, connect.CodeOf(err))
+}
+
+// The changes need more than the tenant's byte rate. Watchers must be slowed down, not rejected, and delay no other wait.
+func TestThrottledWatchersGetMergedDifferences(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		const watchers, changes = 50, 30
+		s := serve(t, gateway.Config{})
+		register, holders := s.registrar(), s.holders()
+		holder, waiter := holders.join("deploy"), holders.join("deploy")
+		s.limit(&flotillav1.Limits{BytesPerSecond: 64 << 10, BytesBurst: 128 << 10})
+		stream := s.await()
+		stream.follow(watchers)
+		for seen := 0; seen < watchers; {
+			seen += len(stream.changes())
+		}
+		began := time.Now()
+		for i := range changes {
+			register("a", 3000+i)
+		}
+		register("b", 0)
+
+		stream.ask(1000, &flotillav1.AwaitLockRequest{Name: "deploy", Token: waiter})
+		holders.release("deploy", holder)
+		current, results, lockedAt := 0, 0, -1
+		for current < watchers || lockedAt < 0 {
+			message, err := stream.Receive()
+			require.NoError(t, err)
+			for _, result := range message.GetResults() {
+				require.NotNil(t, result.GetAnswer(), "%v", result)
+				var response flotillav1.ResolveServiceResponse
+				if result.GetId() == 1000 {
+					lockedAt = current
+					continue
+				}
+				require.NoError(t, result.GetAnswer().UnmarshalTo(&response))
+				if results++; strings.Contains(fmt.Sprint(response.GetInstances()), `"b"`) {
+					current++
+				}
+			}
+		}
+		require.Less(t, lockedAt, watchers, "the lock's result does not wait for the changes")
+		require.Less(t, results, watchers*changes/4)
+		require.Greater(t, time.Since(began), time.Second)
+	})
+}
