@@ -34,6 +34,8 @@ import (
 type Config struct {
 	// ClusterID is the cluster's UUID, which appears in the tokens that it issues.
 	ClusterID string
+	// Region is the node's region, or "". Clients spread among the nodes of one region.
+	Region string
 	// RequestBytesMax is the maximum request size. A tenant's limit may be lower. JSON requests may be a third
 	// larger, to allow for base64. Default 4 MiB.
 	RequestBytesMax int
@@ -110,7 +112,7 @@ func New(
 	scraper.ClusterID = cfg.ClusterID
 	calls := (&connectapi.API{
 		Middleware: s.middleware, Exec: kv, Catalog: cat, Unread: cfg.Unread, Watches: &s.watches, Push: push.NewService(cfg.Pusher), SSO: cfg.SSO,
-		Triggers:  push.NewTriggerService(cfg.Pusher),
+		Triggers: push.NewTriggerService(cfg.Pusher), Region: cfg.Region,
 		ClusterID: cfg.ClusterID, RequestBytesMax: cfg.RequestBytesMax, APIURL: cfg.APIURL, Ready: cfg.Ready, Quota: scraper.QuotaService(cfg.Pusher),
 		StallMax: cfg.StallMax, WatchProgressInterval: cfg.WatchProgressInterval, WatchSilenceMax: cfg.WatchSilenceMax,
 	}).Handler(mux)

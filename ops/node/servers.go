@@ -66,6 +66,7 @@ func newAPIServer(n *Node, p *port) (server, error) {
 	cfg := n.local.cfg.Gateway
 	cfg.TLS, cfg.ClusterID, cfg.APIURL, cfg.Proxies = p.tls, n.local.clusterID(), n.local.directory.APIURL, n.middleware.proxies
 	cfg.Unread, cfg.InFlight, cfg.Tracing, cfg.Access = n.middleware.unread, n.middleware.inFlight, n.telemetry.tracing, n.telemetry.access
+	cfg.Region = n.local.cfg.Region
 	cfg.Ready, cfg.ErrorLog, cfg.Pusher, cfg.SSO = n.health.ready, p.handshakes.errorLog(), n.routing.pusher, n.middleware.sso
 	s := gateway.New(cfg, n.routing.exec, n.routing.catalog, n.middleware.authenticator, n.middleware.requests, n.local.log)
 	return serverFuncs{s.Serve, func(ctx context.Context) {

@@ -5374,6 +5374,9 @@ func sizeBatchResponse(m *v1.BatchResponse) int {
 		return 0
 	}
 	n := len(unknownOfBatchResponse.get(m))
+	if m.Location != nil {
+		n += 1 + protowire.SizeBytes(proto.Size(m.Location))
+	}
 	for i := len(m.Results) - 1; i >= 0; i-- {
 		n += 1 + protowire.SizeBytes(sizeOperationResult(m.Results[i]))
 	}
@@ -5385,6 +5388,11 @@ func encodeBatchResponse(e *encoder, m *v1.BatchResponse) {
 		return
 	}
 	e.raw(unknownOfBatchResponse.get(m))
+	if m.Location != nil {
+		end := e.start
+		e.other(m.Location)
+		e.prefix(18, end)
+	}
 	for i := len(m.Results) - 1; i >= 0; i-- {
 		end := e.start
 		encodeOperationResult(e, m.Results[i])
@@ -5421,6 +5429,9 @@ func unknownBatchResponse(found []protoreflect.Message, m *v1.BatchResponse) []p
 	}
 	if len(unknownOfBatchResponse.get(m)) > 0 {
 		found = append(found, m.ProtoReflect())
+	}
+	if m.Location != nil {
+		found = unknownOther(found, m.Location.ProtoReflect())
 	}
 	for i := len(m.Results) - 1; i >= 0; i-- {
 		found = unknownOperationResult(found, m.Results[i])

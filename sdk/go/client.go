@@ -102,6 +102,8 @@ func New(cfg Config) (*Client, error) {
 	c.quotaLog = &quotaLog{logger: cfg.Logger}
 	c.health.passive = cfg.Serverless
 	all.health, all.responds = c.health, c.streamsTo
+	all.spread = c.spread
+	all.spreadDue.Store(len(all.urls) > 1 && !cfg.KeepURLOrder && !cfg.Serverless)
 	c.budget.init()
 	for index := range all.urls {
 		if cfg.Serverless {

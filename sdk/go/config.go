@@ -23,7 +23,14 @@ type Config struct {
 	// over when its node stops, is unreachable, or is partitioned from the cluster. A call that takes two seconds is
 	// also sent to the next node, with the same request ID. If the URLs match those that the nodes advertise, KV
 	// calls other than serializable reads go directly to the namespace's leader.
+	//
+	// The client starts at the first URL. After a second, it moves to a random node in the same region, so that many
+	// clients share the nodes. It uses other regions only for failover. It also fails over if a node has reached
+	// connections_max.
 	URLs []string
+	// KeepURLOrder keeps the client at its first URL until that fails, and then uses the others in order. Serverless
+	// implies it.
+	KeepURLOrder bool
 	// APIKey is an API key (flk_<id>_<secret>) or a token. Surrounding whitespace is ignored. It is redacted when
 	// the Config is printed or logged.
 	APIKey string

@@ -32,9 +32,9 @@ func (e *endpoints) serving(namespace string) int {
 func (e *endpoints) alternative(namespace string, from, n int) int {
 	first := e.serving(namespace)
 	if first == from {
-		first++
+		n++
 	}
-	return (first + n) % len(e.urls)
+	return e.known.Load().after(first, n)
 }
 
 // detour moves a namespace, with its watches and waits, from one endpoint to another.

@@ -23,6 +23,8 @@ const (
 	leadersMax = 1024
 	// avoidFor is how long leader hints for a failed endpoint are ignored. Its peers may reach it when we cannot.
 	avoidFor = 5 * time.Second
+	// returnAfter is how long after its failure a nearby endpoint is preferred to those in other regions again.
+	returnAfter = 30 * time.Second
 )
 
 // endpoints selects a server for each request. Requests go to the current endpoint, which advances on failure.
@@ -42,9 +44,14 @@ type endpoints struct {
 	health        *health
 	// responds reports whether an endpoint has responded since it last failed. If not, it starts a probe.
 	responds func(index int) bool
+	// spread runs after the next successful response if spreadDue is set. movedFrom is the endpoint that it has left, or nil.
+	spread    func()
+	spreadDue atomic.Bool
+	movedFrom atomic.Pointer[int]
 
 	mu           sync.Mutex                       // serializes updates to known
 	avoidUntil   []time.Time                      // per endpoint: ignore leader hints until this time
+	fullUntil    []time.Time                      // per endpoint: assume until this time that it rejects new connections
 	lastFailover time.Time                        // the last failover from a suspected partition
 	bindings     map[string]map[*binding]struct{} // by namespace
 }
@@ -52,24 +59,28 @@ type endpoints struct {
 // knownEndpoints is a snapshot of the routing state.
 type knownEndpoints struct {
 	current int
+	order   []int          // all endpoints, in failover order
+	nearby  int            // how many endpoints at the start of order are known to be in the client's region
 	leaders map[string]int // endpoint index by namespace
 	detours map[string]int // likewise
 }
 
 func newEndpoints(client connect.HTTPClient, addresses []string) *endpoints {
 	e := &endpoints{
-		client: client, avoidUntil: make([]time.Time, len(addresses)),
+		client: client, avoidUntil: make([]time.Time, len(addresses)), fullUntil: make([]time.Time, len(addresses)),
 		responds: func(int) bool { return true }, bindings: make(map[string]map[*binding]struct{}),
 		failingSince:  make([]atomic.Pointer[time.Time], len(addresses)),
 		misconfigured: make([]atomic.Bool, len(addresses)), support: make([]streamSupport, len(addresses)),
 	}
-	for _, address := range addresses {
+	var order []int
+	for index, address := range addresses {
+		order = append(order, index)
 		if u, err := url.Parse(address); err == nil { // it was validated
 			e.urls = append(e.urls, u)
 			e.hosts = append(e.hosts, hostOf(u))
 		}
 	}
-	e.known.Store(&knownEndpoints{})
+	e.known.Store(&knownEndpoints{order: order})
 	return e
 }
 
@@ -127,6 +138,10 @@ func (e *endpoints) send(index int, req *http.Request) (*http.Response, error) {
 		req = req.WithContext(req.Context()) // a copy
 		req.Body = &wholeMessages{ReadCloser: req.Body}
 	}
+	if req.Context().Value(lastRequestKey{}) != nil {
+		req = req.WithContext(req.Context())
+		req.Close = true
+	}
 	response, err := e.client.Do(req)
 	if err == nil {
 		err = e.checkResponse(index, req, response)
@@ -141,6 +156,8 @@ func (e *endpoints) send(index int, req *http.Request) (*http.Response, error) {
 		err = e.recordConfigError(index, wrong, err)
 	case err == nil && response.StatusCode >= http.StatusBadGateway && response.StatusCode <= http.StatusGatewayTimeout:
 		e.failOver(index)
+	case err == nil && response.StatusCode == http.StatusOK && e.spreadDue.Load() && e.spreadDue.Swap(false):
+		go e.spread()
 	}
 	if err != nil {
 		return nil, err
@@ -177,10 +194,14 @@ func (e *endpoints) recordConfigError(index int, wrong *configError, err error) 
 	return &reported
 }
 
-// noteFailure fails over if err shows that the endpoint is shutting down or disconnected.
+// noteFailure fails over if err shows that the endpoint is shutting down, disconnected or full.
 func (e *endpoints) noteFailure(index int, err error) {
 	var failed *Error
 	if !errors.As(err, &failed) {
+		return
+	}
+	if tooManyConnections(failed) {
+		e.leaveFull(index, failed)
 		return
 	}
 	stops := failed.Reason == flotillav1.Reason_REASON_SHUTTING_DOWN
@@ -205,7 +226,7 @@ func (e *endpoints) moveOn(index int) bool {
 		return false
 	}
 	if known.current == index {
-		known.current = (index + 1) % len(e.urls)
+		known.current = e.next(&known, index)
 	}
 	known.leaders, known.detours = maps.Clone(known.leaders), maps.Clone(known.detours)
 	failed := func(_ string, to int) bool { return to == index }
@@ -213,6 +234,21 @@ func (e *endpoints) moveOn(index int) bool {
 	maps.DeleteFunc(known.detours, failed)
 	e.known.Store(&known)
 	return true
+}
+
+// next returns the endpoint that replaces a failed one. The caller must hold e.mu.
+func (e *endpoints) next(known *knownEndpoints, failed int) int {
+	for _, index := range known.order[:known.nearby] {
+		if failedAt := e.avoidUntil[index].Add(-avoidFor); index != failed && time.Since(failedAt) > returnAfter {
+			return index
+		}
+	}
+	return known.after(failed, 1)
+}
+
+// after returns the endpoint that is n places after another in the failover order.
+func (k *knownEndpoints) after(index, n int) int {
+	return k.order[(slices.Index(k.order, index)+n)%len(k.order)]
 }
 
 // avoid ignores leader hints for an endpoint until avoidFor has passed and it responds again. The caller must hold e.mu.

@@ -2,6 +2,8 @@ package flotilla
 
 import (
 	"errors"
+	"slices"
+	"strings"
 	"time"
 
 	"connectrpc.com/connect"
@@ -64,6 +66,24 @@ func (v *attemptTracker) waits() { v.leaderErrors = leaderErrorsMax }
 func isNotLeader(err error) bool {
 	failed, ok := errors.AsType[*Error](err)
 	return ok && failed.Reason == flotillav1.Reason_REASON_NOT_LEADER
+}
+
+// tooManyConnections reports whether a node has rejected a connection at the limit of the tenant or the API key.
+func tooManyConnections(err *Error) bool {
+	return err.Reason == flotillav1.Reason_REASON_QUOTA_EXCEEDED && strings.HasSuffix(err.Metadata["limit"], "connections_max")
+}
+
+// leaveFull fails over from an endpoint that has rejected a connection. The limit applies per node, so it makes the rejection
+// retryable unless all endpoints are full.
+func (e *endpoints) leaveFull(index int, rejection *Error) {
+	e.failOver(index)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	now := time.Now()
+	e.fullUntil[index] = now.Add(avoidFor)
+	if rejection.RetryAfter == 0 && slices.ContainsFunc(e.fullUntil, now.After) {
+		rejection.RetryAfter = backoffFirst
+	}
 }
 
 // trust records a success on an endpoint. It is on the hot path.

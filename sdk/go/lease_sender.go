@@ -144,8 +144,13 @@ func (r *renewalSender) round(ctx context.Context, leases []*Lease) []renewal {
 	}
 	if err == nil {
 		r.stream.ended(nil)
-		if _, calls := r.stream.(*renewalCalls); calls {
+		switch s := r.stream.(type) {
+		case *renewalCalls:
 			r.closeStream() // the next round may be able to use a stream
+		case *endpointStream:
+			if s.tracker.all.hasLeft(s.tracker.index) {
+				r.closeStream()
+			}
 		}
 		return appendUnanswered(outcomes, messages[answered:], sent, nil)
 	}

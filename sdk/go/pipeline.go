@@ -51,9 +51,10 @@ type pipeline struct {
 	batch   batchCall
 	support *streamSupport
 
-	mu      sync.Mutex
-	wake    chan struct{} // signaled when operations are queued
-	waiting []*pending
+	mu       sync.Mutex
+	wake     chan struct{} // signaled when operations are queued
+	unneeded chan struct{} // see closeIfIdle
+	waiting  []*pending
 	// deferrable is true if all queued operations can wait for the next regular operation, up to deferMax.
 	deferrable bool
 	// flusher calls flush once the first deferrable operation has waited for deferMax.
@@ -87,7 +88,7 @@ func newPipeline(server flotillav1connect.KVServiceClient, support *streamSuppor
 	ctx, stop := context.WithCancel(context.Background()) //nolint:forbidigo // the stream outlives every call; close ends it
 	p := &pipeline{
 		open: server.Pipeline, learn: learn, batch: server.Batch, support: support,
-		wake: make(chan struct{}, 1), inFlight: make(map[uint64]*pending), stop: stop,
+		wake: make(chan struct{}, 1), unneeded: make(chan struct{}), inFlight: make(map[uint64]*pending), stop: stop,
 	}
 	p.timers.New = func() any { return time.NewTimer(time.Hour) }
 	p.done.Go(func() { p.run(ctx) })
@@ -195,6 +196,14 @@ func (p *pipeline) signal() {
 	select {
 	case p.wake <- struct{}{}:
 	default:
+	}
+}
+
+// closeIfIdle closes the stream early, unless it has operations.
+func (p *pipeline) closeIfIdle() {
+	select {
+	case p.unneeded <- struct{}{}:
+	default: // there is no stream, or it is sending
 	}
 }
 
@@ -326,6 +335,10 @@ func (p *pipeline) send(ctx context.Context, s *stream, ended <-chan struct{}) e
 		}
 		select {
 		case <-p.wake:
+		case <-p.unneeded:
+			if p.idle() {
+				return errIdle
+			}
 		case <-rest.C:
 			if !used && p.idle() {
 				return errIdle

@@ -143,7 +143,7 @@ func (n *node) Pipeline(_ context.Context, stream *connect.BidiStream[flotillav1
 
 func putThrough(t *testing.T, servers nodes, urls ...string) (put func(), kv *flotilla.KV) {
 	t.Helper()
-	client, err := flotilla.New(flotilla.Config{URLs: urls, APIKey: "flk_test", HTTPClient: servers})
+	client, err := flotilla.New(flotilla.Config{URLs: urls, KeepURLOrder: true, APIKey: "flk_test", HTTPClient: servers})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, client.Close()) })
 	n := 0

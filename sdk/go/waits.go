@@ -197,6 +197,16 @@ func (w *waits) session(index int) (*waitSession, error) {
 	return s, nil
 }
 
+// closeWhenIdle makes an endpoint's session end as soon as it has no waits.
+func (w *waits) closeWhenIdle(index int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if s := w.sessions[index]; s != nil {
+		s.unneeded.Store(true)
+		s.wake()
+	}
+}
+
 func (w *waits) close() {
 	w.mu.Lock()
 	w.closed = true
@@ -209,8 +219,9 @@ func (w *waits) close() {
 
 // waitSession is the state of one stream.
 type waitSession struct {
-	stream *waitStream
-	cancel context.CancelFunc
+	stream   *waitStream
+	cancel   context.CancelFunc
+	unneeded atomic.Bool // see closeWhenIdle
 
 	mu      sync.Mutex
 	lastID  uint64
@@ -290,6 +301,12 @@ func (s *waitSession) cancelWait(id uint64) {
 	}
 }
 
+func (s *waitSession) idle() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.pending) == 0
+}
+
 func (s *waitSession) wake() {
 	select {
 	case s.changed <- struct{}{}:
@@ -334,6 +351,9 @@ func (s *waitSession) send(ctx context.Context, received chan error) error {
 		select {
 		case <-s.changed:
 			quiet = 0
+			if s.unneeded.Load() && s.idle() {
+				return errWaitsIdle
+			}
 		case <-sign.C:
 			quiet += waitsHeartbeatEvery
 			switch alive, idle := s.checkHeartbeat(); {

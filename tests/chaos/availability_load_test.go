@@ -72,7 +72,7 @@ func (c *degradedCluster) addTenant(plan string) {
 }
 
 func (l *tenantLoad) newClient(urls []string) (*flotilla.Client, error) {
-	return flotilla.New(flotilla.Config{URLs: urls, APIKey: l.apiKey, DialContext: l.cluster.dial})
+	return flotilla.New(flotilla.Config{URLs: urls, APIKey: l.apiKey, KeepURLOrder: true, DialContext: l.cluster.dial})
 }
 
 // run writes and reads repeatedly after a fault, and checks the tenant's lease, lock and watch. Unless the "strict" argument is true,

@@ -86,7 +86,7 @@ type listener struct {
 // listen starts a watch on a key, and also starts two observers of an election.
 func (c linkCluster) listen(ctx context.Context, urls []string, name string) map[string]*listener {
 	connect := func(serverless bool) *listener {
-		client, err := flotilla.New(flotilla.Config{URLs: urls, APIKey: c.Info.APIKey, TLS: c.TLS, DialContext: process.Dial, Serverless: serverless})
+		client, err := flotilla.New(flotilla.Config{URLs: urls, APIKey: c.Info.APIKey, KeepURLOrder: true, TLS: c.TLS, DialContext: process.Dial, Serverless: serverless})
 		require.NoError(c.t, err)
 		c.t.Cleanup(func() { _ = client.Close() })
 		return &listener{client: client}

@@ -136,7 +136,7 @@ func (c *regionCluster) dialFrom(region string) func(ctx context.Context, networ
 
 // connect returns a client for the tenant's namespace. The client runs in the given region, and is configured with the given URLs.
 func (c *regionCluster) connect(region string, urls ...string) *flotilla.Namespace {
-	client, err := flotilla.New(flotilla.Config{URLs: urls, APIKey: c.Info.APIKey, DialContext: c.dialFrom(region)})
+	client, err := flotilla.New(flotilla.Config{URLs: urls, APIKey: c.Info.APIKey, KeepURLOrder: true, DialContext: c.dialFrom(region)})
 	require.NoError(c.t, err)
 	c.t.Cleanup(func() { _ = client.Close() })
 	return client.Namespace(c.Info.Namespace)

@@ -168,7 +168,7 @@ type survivor struct {
 func (s *regionSchedule) startSurvivor(region, lost, namespace string) *survivor {
 	connect := func() *flotilla.Namespace {
 		first := pick(s.faults.random, slices.Concat(nodesIn(region), nodesIn(lost))...)
-		client, err := flotilla.New(flotilla.Config{URLs: s.APIURLs(first), APIKey: s.Info.APIKey, DialContext: s.dialFrom(region)})
+		client, err := flotilla.New(flotilla.Config{URLs: s.APIURLs(first), APIKey: s.Info.APIKey, KeepURLOrder: true, DialContext: s.dialFrom(region)})
 		require.NoError(s.t, err)
 		s.t.Cleanup(func() { _ = client.Close() })
 		return client.Namespace(namespace)

@@ -174,7 +174,7 @@ func TestClusterOverTLS(t *testing.T) {
 	kv := c.Client(t, 0).Namespace("default").KV
 	_, err := kv.Put(t.Context(), "a", []byte("1"), nil)
 	require.NoError(t, err)
-	suspicious, err := flotilla.New(flotilla.Config{URLs: c.APIURLs(0), APIKey: c.Info.APIKey, AttemptsMax: 1})
+	suspicious, err := flotilla.New(flotilla.Config{URLs: c.APIURLs(0), APIKey: c.Info.APIKey, KeepURLOrder: true, AttemptsMax: 1})
 	require.NoError(t, err)
 	defer suspicious.Close()
 	_, err = suspicious.Namespace("default").KV.Get(t.Context(), "a", nil)

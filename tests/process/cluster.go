@@ -220,7 +220,7 @@ func (c *Cluster) EtcdEndpoints() []string {
 // Client creates a client for all nodes that starts with the node at index first. It is closed when the test ends.
 func (c *Cluster) Client(t *testing.T, first int) *flotilla.Client {
 	t.Helper()
-	client, err := flotilla.New(flotilla.Config{URLs: c.APIURLs(first), APIKey: c.Info.APIKey, AttemptsMax: 1000, TLS: c.TLS, DialContext: Dial})
+	client, err := flotilla.New(flotilla.Config{URLs: c.APIURLs(first), APIKey: c.Info.APIKey, KeepURLOrder: true, AttemptsMax: 1000, TLS: c.TLS, DialContext: Dial})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = client.Close() })
 	return client

@@ -41,7 +41,7 @@ type API struct {
 	// Watches tracks the open watch streams, so that the server can close them when it stops.
 	Watches *watching.Open
 
-	ClusterID                                        string
+	ClusterID, Region                                string
 	RequestBytesMax                                  int
 	StallMax, WatchProgressInterval, WatchSilenceMax time.Duration
 	APIURL                                           func(node string) string

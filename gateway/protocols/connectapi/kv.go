@@ -56,6 +56,9 @@ func (h *kvHandler) RangeStream(ctx context.Context, req *flotillav1.RangeStream
 
 // Batch implements KVService.
 func (h *kvHandler) Batch(ctx context.Context, req *flotillav1.BatchRequest) (*flotillav1.BatchResponse, error) {
+	if len(req.GetOperations()) == 0 {
+		return &flotillav1.BatchResponse{Location: &flotillav1.NodeLocation{Region: h.Region}}, nil
+	}
 	principal := principalOf(ctx)
 	if err := principal.Limits.CheckBatch(len(req.GetOperations())); err != nil {
 		return nil, err

@@ -20,6 +20,7 @@ func Connect(cfg flotilla.Config) (*Target, error) {
 	if len(cfg.URLs) == 0 {
 		return nil, errors.New("there is no URL to check")
 	}
+	cfg.KeepURLOrder = true
 	t := &Target{cfg: cfg}
 	for i := range cfg.URLs {
 		for to, urls := range map[*[]*flotilla.Client][]string{&t.clients: t.urls(i), &t.pinned: t.urls(i)[:1]} {

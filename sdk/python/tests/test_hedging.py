@@ -34,14 +34,20 @@ async def put(client, namespace="a"):
 
 
 class Hedging(unittest.TestCase):
-    def against(self, servers, work):
+    def against(self, servers, work, **options):
         """Run work(client) against fake servers. Each server is a dict from namespace to response delay in seconds."""
         clock, by_url = FakeClock(), {f"http://n{number}.invalid": server for number, server in enumerate(servers)}
         self.request_ids = set()
 
         async def call(http, rpc, body, timeout, parent=""):
             request, server = json.loads(body), by_url[http._url]
+            if rpc == "KVService/Batch" and not request:
+                return {"location": {"region": server["region"]}} if "region" in server else {}
             self.request_ids.add(request.get("requestId"))
+            server["calls"] = server.get("calls", 0) + 1
+            if server.get("full"):
+                limit = {"limit": "connections_max"}
+                raise http.note_rejection(flotilla.QuotaError("too many", "QUOTA_EXCEEDED", metadata=limit))
             if server.get("cut_off"):
                 raise flotilla.UnavailableError("the node is cut off", "NOT_LEADER")
             if "wait" in request:
@@ -55,7 +61,7 @@ class Hedging(unittest.TestCase):
             return {"id": "1", "ttl": "15s", "leases": [{"ttl": "15s"}]}
 
         async def run():
-            async with flotilla.AsyncClient(list(by_url), api_key="key", namespace="a") as client:
+            async with flotilla.AsyncClient(list(by_url), api_key="key", namespace="a", **options) as client:
                 try:
                     return await work(client)
                 finally:
@@ -66,6 +72,41 @@ class Hedging(unittest.TestCase):
             loop = asyncio.SelectorEventLoop(clock)
             self.addCleanup(loop.close)
             return loop.run_until_complete(run())
+
+    def test_clients_spread_in_the_first_region_and_fail_over_there_first(self):
+        homes = set()
+        for _ in range(40):
+            servers = [{"region": "east"}, {"region": "west"}, {"region": "east"}]
+
+            async def work(client, servers=servers):
+                async def served_by():
+                    for server in servers:
+                        server["calls"] = 0
+                    await put(client)
+                    return next(at for at, one in enumerate(servers) if one["calls"] and not one.get("full"))
+
+                self.assertEqual(await served_by(), 0)
+                await asyncio.sleep(2)
+                homes.add(home := await served_by())
+                servers[home]["full"] = True
+                self.assertEqual(await served_by(), 2 - home)
+                servers[2 - home]["full"] = True
+                self.assertEqual(await served_by(), 1)
+
+            with self.assertLogs("flotilla"):  # it waits on a quota
+                self.against(servers, work)
+        self.assertEqual(homes, {0, 2})
+
+    def test_clients_stay_at_the_first_server_on_request_or_if_it_reports_no_region(self):
+        async def work(client):
+            await put(client)
+            await asyncio.sleep(2)
+            await put(client)
+
+        for server, options in 20 * [({}, {}), ({"region": ""}, {"keep_url_order": True})]:
+            servers = [dict(server), dict(server)]
+            self.against(servers, work, **options)
+            self.assertEqual(servers[0]["calls"], 2)
 
     def test_each_namespace_tracks_unresponsive_servers_separately(self):
         async def work(client):

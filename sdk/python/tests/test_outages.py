@@ -135,7 +135,7 @@ class Outages(Case):
     def test_calls_and_watches_fail_over_to_the_next_server(self):
         relay = self.relay()
         urls = [self.refusing_url(), self.impostor(503, b"busy"), self.impostor(404, b""), relay.url, node().url]
-        client = self.connect(",".join(urls))
+        client = self.connect(",".join(urls), keep_url_order=True)
         self.connect(urls[2:]).kv.watch("a").close()
         client.kv.put("a", "1")
         changes = client.kv.watch("a")

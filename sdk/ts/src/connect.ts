@@ -11,6 +11,9 @@ export type ClientOptions = (
       /**
        * The base URL of the API, such as `http://127.0.0.1:7700`. With a list of URLs, the client fails over when a
        * node is unreachable. A call that takes two seconds is also sent to the next node, with the same request ID.
+       *
+       * The client starts at the first URL. After a second, it moves to a random node in the same region, so that many
+       * clients share the nodes. It uses other regions only for failover. It also fails over at `connections_max`.
        */
       readonly url: string | readonly string[];
       readonly transport?: never;
@@ -42,6 +45,8 @@ export type ClientOptions = (
    * probe behind. Locks, leases, watches and consumers still run in the background until you end them.
    */
   readonly serverless?: boolean;
+  /** Keeps the client at its first URL until that fails, and then uses the others in order. `serverless` implies it. */
+  readonly keepUrlOrder?: boolean;
   /** Stops the client from sending its host name, process ID and script name with locks and campaigns. */
   readonly hideProcess?: boolean;
 };
@@ -69,6 +74,7 @@ export function connect(options: ClientOptions): Connection {
     onStateChange,
     onQuotaWait,
     hideProcess,
+    spread: !options.keepUrlOrder,
     openStreams,
     openWaits: (closed, endpoints, detached) => openWaits?.(endpoints.combine(detached ? transports(true) : attached), closed),
   });

@@ -25,6 +25,8 @@ import { WatchMux } from "./watch-mux.js";
 export interface Extras {
   readonly serverless?: boolean | undefined;
   readonly hideProcess?: boolean | undefined;
+  /** Whether to move to a random node in the region of the first. */
+  readonly spread?: boolean;
   readonly openStreams?: OpenStreams | undefined;
   /** A `detached` channel does not keep the process alive. */
   readonly openWaits?: (closed: AbortSignal, endpoints: Endpoints, detached: boolean) => WaitChannel | undefined;
@@ -44,6 +46,8 @@ interface Routing {
 
 /** The timeout of a connectivity probe. */
 const probeMs = 5000;
+/** The timeout of the request for a node's region. */
+const regionMs = 2000;
 /** The writes without a request ID that have the same effect if they are applied twice in a row. */
 const harmlessToRepeat = /^(Set|Update|ExchangeToken)/;
 /** The idempotency level of read-only methods. */
@@ -85,7 +89,9 @@ export class Connection implements Caller {
   constructor(transports: readonly Transport[], timeoutMs: number, extras: Extras = {}) {
     const { openStreams, openWaits, traceparent = () => undefined, onStateChange } = extras;
     this.#transports = transports;
-    this.#endpoints = new Endpoints(transports.length, () => this.#retries.spend({}));
+    const regionOf = async (node: number) =>
+      (await (transports[node] as Transport).unary(KVService.method.batch, this.closed, regionMs, undefined, {})).message.location?.region;
+    this.#endpoints = new Endpoints(transports.length, () => this.#retries.spend({}), extras.spread ? regionOf : undefined);
     this.transport = this.#endpoints.combine(transports);
     this.serverless = extras.serverless ?? false;
     this.#hideProcess = extras.hideProcess ?? false;

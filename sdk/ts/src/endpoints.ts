@@ -1,9 +1,10 @@
 import type { Transport } from "@connectrpc/connect";
 import { anySignal, onAbort } from "./abort.js";
-import { fromCall, fromMessage, UnavailableError, withOutcome } from "./errors.js";
+import { FlotillaError, fromCall, fromMessage, moved, UnavailableError, withOutcome } from "./errors.js";
 import type { AwaitResponse } from "./gen/flotilla/v1/wait_pb.js";
 import type { WatchOneResponse } from "./gen/flotilla/v1/watch_pb.js";
 import { retryDelay } from "./retry.js";
+import { nodesIn, type RegionOf } from "./spread.js";
 import { background } from "./time.js";
 
 /** The delay before the first hedged request. It is longer than a write takes with 400 ms syncs. A short timeout reduces it. */
@@ -14,6 +15,15 @@ const hedgeEveryMs = 500;
 /** How long an attempt sends hedged requests. The server remembers their request ID for much longer. */
 const hedgeForMs = 60_000;
 const routesMax = 1024;
+/** The delay between the first response and the move to a random node. A short-lived client has exited by then. */
+const spreadAfterMs = 1000;
+/** How long a node that has rejected a connection is assumed to be full. */
+const fullForMs = 5000;
+/** How long after its failure a nearby node is preferred to those in other regions again. */
+const returnAfterMs = 30_000;
+
+/** A transport to one node. `disconnect` closes its connection once that is idle. */
+export type NodeTransport = Transport & { disconnect?(): void };
 
 /** A call that can be sent to any node. */
 export interface Routed<T> {
@@ -30,7 +40,8 @@ export interface Routed<T> {
 }
 
 /**
- * Selects the node for each request, starting with a random one.
+ * Selects the node for each request. A client starts at the first, which is the only one known to be nearby. It then moves to a
+ * random node of that region, so that the nodes share the connections of all clients.
  *
  * A client cannot tell a broken node from a slow cluster. So a slow request keeps running, and is also sent to the other nodes, one
  * by one. The node that responds first then serves the namespace. In a partial partition, that differs between namespaces.
@@ -40,17 +51,28 @@ export class Endpoints {
   /** Charges a hedged request to the retry budget, and returns whether that covers it. */
   readonly #afford: () => boolean;
   /** The node for streams, and for namespaces without a route. */
-  #current: number;
+  #current = 0;
+  /** All nodes in failover order, and those at its start that are known to be in the client's region. */
+  #order: readonly number[];
+  #nearby: readonly number[] = [];
+  /** For each node, when it last failed, and when it last rejected a connection. */
+  readonly #failedAt: number[] = [];
+  readonly #fullAt: number[] = [];
+  /** Set while the move to a random node is still to be planned. */
+  #regionOf: RegionOf | undefined;
+  readonly #transports: (readonly NodeTransport[])[] = [];
   readonly #routes = new Map<string, number>();
   /** For each node, aborts when another node has responded in its place. */
   readonly #overtaken: AbortController[] = [];
   /** The number of consecutive streams that were left before their first message. */
   #slowStarts = 0;
 
-  constructor(count: number, afford: () => boolean) {
+  /** Without `regionOf`, the client stays at the first node until that fails. */
+  constructor(count: number, afford: () => boolean, regionOf?: RegionOf) {
     this.#count = count;
     this.#afford = afford;
-    this.#current = Math.floor(Math.random() * count);
+    this.#order = Array.from({ length: count }, (_, node) => node);
+    this.#regionOf = regionOf;
   }
 
   /**
@@ -95,8 +117,10 @@ export class Endpoints {
         running.push(node);
         try {
           const response = await call.send(node, done.signal, ms);
+          this.#planSpread();
           ended(node, true, !call.isEmpty?.(response), () => resolve(response));
-        } catch (failure) {
+        } catch (thrown) {
+          const failure = this.#leaveIfFull(node, thrown, namespace);
           const error = fromCall(failure);
           const unavailable = error instanceof UnavailableError;
           const responded = !done.signal.aborted && !unavailable && !error.outcomeUnknown && retryDelay(error) === undefined;
@@ -116,7 +140,7 @@ export class Endpoints {
         }
         timer = background(hedge, Math.min(afterMs, hedgeEveryMs));
         const serving = this.#serving(namespace);
-        const order = Array.from({ length: this.#count }, (_, i) => (last + 1 + i) % this.#count);
+        const order = this.#order.map((_, i) => this.#after(last, i + 1));
         const node = [serving, ...order].find((one) => !running.includes(one));
         if (node !== undefined && (node === serving || this.#afford())) {
           last = node;
@@ -140,7 +164,8 @@ export class Endpoints {
   }
 
   /** Combines one transport per node. Its streams fail if they do not start in time, or if their node is overtaken. */
-  combine(transports: readonly Transport[]): Transport {
+  combine(transports: readonly NodeTransport[]): Transport {
+    this.#transports.push(transports);
     const at = (node: number) => transports[node] as Transport;
     if (this.#count === 1) {
       return at(0);
@@ -155,7 +180,8 @@ export class Endpoints {
       stream: async (method, signal, ...rest) => {
         const node = this.#current;
         const slow = new AbortController();
-        const end = anySignal(slow.signal, this.#whenOvertaken(node), signal);
+        const overtaken = this.#whenOvertaken(node);
+        const end = anySignal(slow.signal, overtaken, signal);
         const giveUp = () => {
           this.#slowStarts++;
           slow.abort();
@@ -164,6 +190,7 @@ export class Endpoints {
         const started = (message: unknown) => {
           clearTimeout(timer);
           this.#slowStarts = 0;
+          this.#planSpread();
           if (reportsNoLeader(message as Streamed)) {
             this.#leave(node);
           }
@@ -171,10 +198,16 @@ export class Endpoints {
         const finish = (error?: unknown) => {
           clearTimeout(timer);
           end.leave();
-          if (error !== undefined && !signal?.aborted && fromCall(error) instanceof UnavailableError) {
+          if (error === undefined || signal?.aborted) {
+            return error;
+          }
+          if (overtaken.reason === moved) {
+            return moved;
+          }
+          if (fromCall(error) instanceof UnavailableError) {
             this.#leave(node);
           }
-          return error;
+          return this.#leaveIfFull(node, error);
         };
         try {
           const response = await at(node).stream(method, end.signal, ...rest);
@@ -197,11 +230,63 @@ export class Endpoints {
 
   /** Fails over from a node. If many calls fail together, only the first causes a switch. */
   #leave(node: number, namespace = ""): void {
+    const now = performance.now();
+    this.#failedAt[node] = now;
     if (this.#routes.get(namespace) === node) {
       this.#routes.delete(namespace);
     }
     if (this.#current === node) {
-      this.#current = (node + 1) % this.#count;
+      const recovered = (other: number) => now - (this.#failedAt[other] ?? -Infinity) > returnAfterMs;
+      this.#current = this.#nearby.find(recovered) ?? this.#after(node, 1);
+    }
+  }
+
+  /** Fails over if a node has rejected the connection. The limit applies per node, so the error is retryable unless all are full. */
+  #leaveIfFull(node: number, failure: unknown, namespace = ""): unknown {
+    const { message, reason, metadata, retryAfter, cause } = fromCall(failure);
+    if (reason !== "QUOTA_EXCEEDED" || !metadata["limit"]?.endsWith("connections_max")) {
+      return failure;
+    }
+    const now = performance.now();
+    this.#leave(node, namespace);
+    this.#fullAt[node] = now;
+    const allFull = this.#order.every((other) => now - (this.#fullAt[other] ?? -Infinity) < fullForMs);
+    return allFull ? failure : FlotillaError.of(message, { reason, metadata, cause, retryAfter: retryAfter ?? 0 });
+  }
+
+  /** Returns the node that is `n` places after another in the failover order. */
+  #after(node: number, n: number): number {
+    return this.#order[(this.#order.indexOf(node) + n) % this.#count] as number;
+  }
+
+  #planSpread(): void {
+    const regionOf = this.#regionOf;
+    if (regionOf !== undefined) {
+      this.#regionOf = undefined;
+      const again = (error: unknown) => {
+        this.#regionOf = fromCall(error) instanceof UnavailableError ? regionOf : undefined;
+      };
+      background(() => void this.#spread(regionOf).catch(again), spreadAfterMs);
+    }
+  }
+
+  /** Moves the client, with its streams, to a random node in the region of its current one. */
+  async #spread(regionOf: RegionOf): Promise<void> {
+    const from = this.#current;
+    const region = await regionOf(from);
+    if (region === undefined) {
+      return; // a server before 0.6.0, whose other nodes may be far away
+    }
+    // A node that has failed may still respond while it is cut off.
+    this.#nearby = await nodesIn(region, from, this.#count, async (node) => (node in this.#failedAt ? undefined : regionOf(node)));
+    this.#order = [...new Set([...this.#nearby, ...this.#order])];
+    const [to = from] = this.#nearby;
+    if (this.#current === from && to !== from && ![...this.#routes.values()].includes(from)) {
+      this.#current = to;
+      this.#overtake(from, moved);
+    }
+    for (const transports of this.#transports) {
+      transports.forEach((transport, node) => void (node === this.#current || transport.disconnect?.()));
     }
   }
 
@@ -216,9 +301,14 @@ export class Endpoints {
     if (this.#current === from) {
       this.#current = to;
     }
-    const overtaken = this.#overtaken[from];
-    this.#overtaken[from] = new AbortController();
-    overtaken?.abort();
+    this.#failedAt[from] = performance.now();
+    this.#overtake(from);
+  }
+
+  #overtake(node: number, reason?: unknown): void {
+    const overtaken = this.#overtaken[node];
+    this.#overtaken[node] = new AbortController();
+    overtaken?.abort(reason);
   }
 }
 

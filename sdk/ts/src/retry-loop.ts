@@ -1,5 +1,5 @@
 import { anySignal } from "./abort.js";
-import { type FlotillaError, fromCall } from "./errors.js";
+import { type FlotillaError, fromCall, moved } from "./errors.js";
 import type { Health } from "./health.js";
 import { backoff, pause } from "./time.js";
 
@@ -99,6 +99,9 @@ export class RetryLoop {
    */
   async backOff(failure: unknown, signal?: AbortSignal, onRetry?: (error: FlotillaError) => void, jitter?: number): Promise<void> {
     const error = fromCall(failure);
+    if (error === moved) {
+      return;
+    }
     const kind = classifyFailure(error);
     const now = performance.now();
     this.#misconfiguredSince = kind === "misconfiguration" ? (this.#misconfiguredSince ?? now) : undefined;

@@ -10,26 +10,29 @@ import { WatchService } from "../dist/gen/flotilla/v1/watch_pb.js";
 import { KV } from "../dist/kv.js";
 import { renewerOf } from "../dist/lease-renewer.js";
 
+type Internals = { renewer: undefined; close(): void; retryLoop(): { backOff(...args: unknown[]): Promise<void> } };
+
 // The type declarations omit these internal constructors.
 const { Connection } = (await import("../dist/connection.js")) as unknown as {
-  Connection: new (transports: Transport[], timeoutMs: number) => Caller & { renewer: undefined; close(): void };
+  Connection: new (transports: Transport[], timeoutMs: number, extras: object) => Caller & Internals;
 };
 const Keys = KV as unknown as new (connection: Caller, namespace: string) => KV;
 
 const hangs = 3_600_000;
+const tooManyConnections = { reason: Reason.QUOTA_EXCEEDED, metadata: { limit: "connections_max" } };
 const noLeader = { reason: Reason.NOT_LEADER };
 
 /**
  * A fake node's behavior. `a` and `b` are its response delays in milliseconds for the namespaces with those names, and `watch` is its delay
- * in starting a watch. With `rejects` it rejects writes, and with `cutOff` it cannot reach the leader.
+ * in starting a watch. With `rejects` it rejects writes, and with `cutOff` it cannot reach the leader. With `full` it rejects connections.
  */
-type SlowNode = { a?: number; b?: number; watch?: number; rejects?: boolean; cutOff?: boolean };
+type SlowNode = { a?: number; b?: number; watch?: number; rejects?: boolean; cutOff?: boolean; region?: string; full?: boolean };
 
 /** Connects to fake nodes on a fake clock. Each node returns its own number as the revision, so a test can see which node responded. */
 function cluster(t: TestContext, ...nodes: SlowNode[]) {
   t.mock.timers.enable({ apis: ["setTimeout", "Date"] });
   t.mock.method(performance, "now", () => Date.now());
-  t.mock.method(Math, "random", () => 0);
+  const random = t.mock.method(Math, "random", () => 0);
   const requestIds = new Set<string>();
   const transports = nodes.map((node, i) => {
     const revision = BigInt(i + 1);
@@ -40,6 +43,12 @@ function cluster(t: TestContext, ...nodes: SlowNode[]) {
       });
     return createRouterTransport(({ rpc }) => {
       rpc(KVService.method.batch, async ({ operations }, { signal }) => {
+        if (operations.length === 0) {
+          return node.region === undefined ? {} : { location: { region: node.region } };
+        }
+        if (node.full) {
+          throw new ConnectError("full", Code.ResourceExhausted, undefined, [{ desc: ErrorInfoSchema, value: tooManyConnections }]);
+        }
         const put = operations[0]?.operation.value as { namespace: "a" | "b"; requestId: string };
         requestIds.add(put.requestId);
         await wait(node[put.namespace], signal);
@@ -67,7 +76,7 @@ function cluster(t: TestContext, ...nodes: SlowNode[]) {
       });
     });
   });
-  const connection = new Connection(transports, 10_000);
+  const connection = new Connection(transports, 10_000, { spread: true, onQuotaWait: () => {} });
   t.after(() => connection.close());
   /** Advances the clock until a promise has settled, and returns the whole seconds that it took. */
   const seconds = async (work: Promise<unknown>) => {
@@ -78,8 +87,56 @@ function cluster(t: TestContext, ...nodes: SlowNode[]) {
     }
     return Math.floor((Date.now() - began) / 1000);
   };
-  return { connection, requestIds, seconds, put: (namespace = "a") => new Keys(connection, namespace).put("k", "") };
+  return { connection, random, requestIds, seconds, put: (namespace = "a") => new Keys(connection, namespace).put("k", "") };
 }
+
+it("moves to a random node in the first node's region, and leaves full nodes for other regions last", async (t) => {
+  const nodes: [SlowNode, SlowNode, SlowNode] = [{ region: "east" }, { region: "east" }, { region: "west" }];
+  const { seconds, put, random } = cluster(t, ...nodes);
+  random.mock.mockImplementation(() => 0.99); // considers the last node first
+  const servedBy = async () => {
+    const written = put();
+    await seconds(written);
+    return Number((await written).revision);
+  };
+  assert.equal(await servedBy(), 1);
+  await seconds(new Promise((resolve) => setTimeout(resolve, 2000)));
+  assert.equal(await servedBy(), 2);
+  nodes[1].full = true;
+  assert.equal(await servedBy(), 1);
+  nodes[0].full = true;
+  assert.equal(await servedBy(), 3);
+  nodes[2].full = true;
+  assert.equal(await seconds(assert.rejects(put(), { reason: "QUOTA_EXCEEDED" })), 0);
+});
+
+it("stays at the first node if that reports no region", async (t) => {
+  const { seconds, put, random } = cluster(t, {}, {});
+  random.mock.mockImplementation(() => 0.99);
+  await seconds(put());
+  await seconds(new Promise((resolve) => setTimeout(resolve, 2000)));
+  await seconds(put().then(({ revision }) => assert.equal(Number(revision), 1)));
+});
+
+it("moves a watch without reporting an interruption", async (t) => {
+  const { connection, seconds, random } = cluster(t, { region: "" }, { region: "" });
+  random.mock.mockImplementation(() => 0.99);
+  const stream = connection.transport.stream(
+    WatchService.method.watchOne,
+    undefined,
+    undefined,
+    undefined,
+    (async function* () {
+      yield {};
+    })(),
+  );
+  const read = async () => {
+    for await (const _ of (await stream).message);
+  };
+  const interrupted = t.mock.fn();
+  await seconds(read().catch((failure) => connection.retryLoop().backOff(failure, undefined, interrupted)));
+  assert.equal(interrupted.mock.callCount(), 0);
+});
 
 it("avoids a node that hangs, separately for each namespace", async (t) => {
   const { seconds, put } = cluster(t, { a: hangs }, { b: hangs });

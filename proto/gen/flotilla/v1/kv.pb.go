@@ -3253,7 +3253,10 @@ func (x *BatchRequest) GetOperations() []*Operation {
 type BatchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One result per operation, in request order.
-	Results       []*OperationResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
+	Results []*OperationResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
+	// The location of the node that responded. It is set only if the request has no operations.
+	// Clients use it to choose among the nodes of one region.
+	Location      *NodeLocation `protobuf:"bytes,2,opt,name=location,proto3" json:"location,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3295,6 +3298,59 @@ func (x *BatchResponse) GetResults() []*OperationResult {
 	return nil
 }
 
+func (x *BatchResponse) GetLocation() *NodeLocation {
+	if x != nil {
+		return x.Location
+	}
+	return nil
+}
+
+// NodeLocation is where a node runs.
+type NodeLocation struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node's region, or an empty string if it has none.
+	Region        string `protobuf:"bytes,1,opt,name=region,proto3" json:"region,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeLocation) Reset() {
+	*x = NodeLocation{}
+	mi := &file_flotilla_v1_kv_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeLocation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeLocation) ProtoMessage() {}
+
+func (x *NodeLocation) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_v1_kv_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeLocation.ProtoReflect.Descriptor instead.
+func (*NodeLocation) Descriptor() ([]byte, []int) {
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *NodeLocation) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
 // PipelineRequest is one message of a pipeline: operations to start.
 type PipelineRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3306,7 +3362,7 @@ type PipelineRequest struct {
 
 func (x *PipelineRequest) Reset() {
 	*x = PipelineRequest{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[30]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3318,7 +3374,7 @@ func (x *PipelineRequest) String() string {
 func (*PipelineRequest) ProtoMessage() {}
 
 func (x *PipelineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[30]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3331,7 +3387,7 @@ func (x *PipelineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PipelineRequest.ProtoReflect.Descriptor instead.
 func (*PipelineRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{30}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PipelineRequest) GetOperations() []*Operation {
@@ -3355,7 +3411,7 @@ type PipelineResponse struct {
 
 func (x *PipelineResponse) Reset() {
 	*x = PipelineResponse{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[31]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3367,7 +3423,7 @@ func (x *PipelineResponse) String() string {
 func (*PipelineResponse) ProtoMessage() {}
 
 func (x *PipelineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[31]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3380,7 +3436,7 @@ func (x *PipelineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PipelineResponse.ProtoReflect.Descriptor instead.
 func (*PipelineResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{31}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PipelineResponse) GetResults() []*OperationResult {
@@ -3410,7 +3466,7 @@ type NamespaceLeader struct {
 
 func (x *NamespaceLeader) Reset() {
 	*x = NamespaceLeader{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[32]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3422,7 +3478,7 @@ func (x *NamespaceLeader) String() string {
 func (*NamespaceLeader) ProtoMessage() {}
 
 func (x *NamespaceLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[32]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3435,7 +3491,7 @@ func (x *NamespaceLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceLeader.ProtoReflect.Descriptor instead.
 func (*NamespaceLeader) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{32}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *NamespaceLeader) GetNamespace() string {
@@ -3686,9 +3742,12 @@ const file_flotilla_v1_kv_proto_rawDesc = "" +
 	"\fBatchRequest\x126\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2\x16.flotilla.v1.OperationR\n" +
-	"operations\"G\n" +
+	"operations\"~\n" +
 	"\rBatchResponse\x126\n" +
-	"\aresults\x18\x01 \x03(\v2\x1c.flotilla.v1.OperationResultR\aresults\"I\n" +
+	"\aresults\x18\x01 \x03(\v2\x1c.flotilla.v1.OperationResultR\aresults\x125\n" +
+	"\blocation\x18\x02 \x01(\v2\x19.flotilla.v1.NodeLocationR\blocation\"&\n" +
+	"\fNodeLocation\x12\x16\n" +
+	"\x06region\x18\x01 \x01(\tR\x06region\"I\n" +
 	"\x0fPipelineRequest\x126\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2\x16.flotilla.v1.OperationR\n" +
@@ -3736,7 +3795,7 @@ func file_flotilla_v1_kv_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_v1_kv_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_flotilla_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_flotilla_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_flotilla_v1_kv_proto_goTypes = []any{
 	(SortTarget)(0),                    // 0: flotilla.v1.SortTarget
 	(Compare_Relation)(0),              // 1: flotilla.v1.Compare.Relation
@@ -3770,52 +3829,53 @@ var file_flotilla_v1_kv_proto_goTypes = []any{
 	(*OperationResult)(nil),            // 29: flotilla.v1.OperationResult
 	(*BatchRequest)(nil),               // 30: flotilla.v1.BatchRequest
 	(*BatchResponse)(nil),              // 31: flotilla.v1.BatchResponse
-	(*PipelineRequest)(nil),            // 32: flotilla.v1.PipelineRequest
-	(*PipelineResponse)(nil),           // 33: flotilla.v1.PipelineResponse
-	(*NamespaceLeader)(nil),            // 34: flotilla.v1.NamespaceLeader
-	(*durationpb.Duration)(nil),        // 35: google.protobuf.Duration
-	(*Fence)(nil),                      // 36: flotilla.v1.Fence
-	(*RateLimit)(nil),                  // 37: flotilla.v1.RateLimit
-	(*SendMessagesRequest)(nil),        // 38: flotilla.v1.SendMessagesRequest
-	(*AckMessagesRequest)(nil),         // 39: flotilla.v1.AckMessagesRequest
-	(*ReleaseLockRequest)(nil),         // 40: flotilla.v1.ReleaseLockRequest
-	(*PutScheduleRequest)(nil),         // 41: flotilla.v1.PutScheduleRequest
-	(*DeleteScheduleRequest)(nil),      // 42: flotilla.v1.DeleteScheduleRequest
-	(*PublishConfigRequest)(nil),       // 43: flotilla.v1.PublishConfigRequest
-	(*RegisterInstanceRequest)(nil),    // 44: flotilla.v1.RegisterInstanceRequest
-	(*DeregisterInstanceRequest)(nil),  // 45: flotilla.v1.DeregisterInstanceRequest
-	(*ReleasePartitionsRequest)(nil),   // 46: flotilla.v1.ReleasePartitionsRequest
-	(*SendMessagesResponse)(nil),       // 47: flotilla.v1.SendMessagesResponse
-	(*AckMessagesResponse)(nil),        // 48: flotilla.v1.AckMessagesResponse
-	(*ReleaseLockResponse)(nil),        // 49: flotilla.v1.ReleaseLockResponse
-	(*PutScheduleResponse)(nil),        // 50: flotilla.v1.PutScheduleResponse
-	(*DeleteScheduleResponse)(nil),     // 51: flotilla.v1.DeleteScheduleResponse
-	(*PublishConfigResponse)(nil),      // 52: flotilla.v1.PublishConfigResponse
-	(*RegisterInstanceResponse)(nil),   // 53: flotilla.v1.RegisterInstanceResponse
-	(*DeregisterInstanceResponse)(nil), // 54: flotilla.v1.DeregisterInstanceResponse
-	(*ReleasePartitionsResponse)(nil),  // 55: flotilla.v1.ReleasePartitionsResponse
-	(*RateLimitResult)(nil),            // 56: flotilla.v1.RateLimitResult
-	(*anypb.Any)(nil),                  // 57: google.protobuf.Any
-	(*Error)(nil),                      // 58: flotilla.v1.Error
+	(*NodeLocation)(nil),               // 32: flotilla.v1.NodeLocation
+	(*PipelineRequest)(nil),            // 33: flotilla.v1.PipelineRequest
+	(*PipelineResponse)(nil),           // 34: flotilla.v1.PipelineResponse
+	(*NamespaceLeader)(nil),            // 35: flotilla.v1.NamespaceLeader
+	(*durationpb.Duration)(nil),        // 36: google.protobuf.Duration
+	(*Fence)(nil),                      // 37: flotilla.v1.Fence
+	(*RateLimit)(nil),                  // 38: flotilla.v1.RateLimit
+	(*SendMessagesRequest)(nil),        // 39: flotilla.v1.SendMessagesRequest
+	(*AckMessagesRequest)(nil),         // 40: flotilla.v1.AckMessagesRequest
+	(*ReleaseLockRequest)(nil),         // 41: flotilla.v1.ReleaseLockRequest
+	(*PutScheduleRequest)(nil),         // 42: flotilla.v1.PutScheduleRequest
+	(*DeleteScheduleRequest)(nil),      // 43: flotilla.v1.DeleteScheduleRequest
+	(*PublishConfigRequest)(nil),       // 44: flotilla.v1.PublishConfigRequest
+	(*RegisterInstanceRequest)(nil),    // 45: flotilla.v1.RegisterInstanceRequest
+	(*DeregisterInstanceRequest)(nil),  // 46: flotilla.v1.DeregisterInstanceRequest
+	(*ReleasePartitionsRequest)(nil),   // 47: flotilla.v1.ReleasePartitionsRequest
+	(*SendMessagesResponse)(nil),       // 48: flotilla.v1.SendMessagesResponse
+	(*AckMessagesResponse)(nil),        // 49: flotilla.v1.AckMessagesResponse
+	(*ReleaseLockResponse)(nil),        // 50: flotilla.v1.ReleaseLockResponse
+	(*PutScheduleResponse)(nil),        // 51: flotilla.v1.PutScheduleResponse
+	(*DeleteScheduleResponse)(nil),     // 52: flotilla.v1.DeleteScheduleResponse
+	(*PublishConfigResponse)(nil),      // 53: flotilla.v1.PublishConfigResponse
+	(*RegisterInstanceResponse)(nil),   // 54: flotilla.v1.RegisterInstanceResponse
+	(*DeregisterInstanceResponse)(nil), // 55: flotilla.v1.DeregisterInstanceResponse
+	(*ReleasePartitionsResponse)(nil),  // 56: flotilla.v1.ReleasePartitionsResponse
+	(*RateLimitResult)(nil),            // 57: flotilla.v1.RateLimitResult
+	(*anypb.Any)(nil),                  // 58: google.protobuf.Any
+	(*Error)(nil),                      // 59: flotilla.v1.Error
 }
 var file_flotilla_v1_kv_proto_depIdxs = []int32{
 	2,  // 0: flotilla.v1.GetResponse.kv:type_name -> flotilla.v1.KeyValue
 	2,  // 1: flotilla.v1.GetWithTTLResponse.kv:type_name -> flotilla.v1.KeyValue
-	35, // 2: flotilla.v1.GetWithTTLResponse.remaining_ttl:type_name -> google.protobuf.Duration
-	35, // 3: flotilla.v1.ExtendTTLRequest.ttl:type_name -> google.protobuf.Duration
-	36, // 4: flotilla.v1.ExtendTTLRequest.fence:type_name -> flotilla.v1.Fence
+	36, // 2: flotilla.v1.GetWithTTLResponse.remaining_ttl:type_name -> google.protobuf.Duration
+	36, // 3: flotilla.v1.ExtendTTLRequest.ttl:type_name -> google.protobuf.Duration
+	37, // 4: flotilla.v1.ExtendTTLRequest.fence:type_name -> flotilla.v1.Fence
 	2,  // 5: flotilla.v1.ExtendTTLResponse.kv:type_name -> flotilla.v1.KeyValue
-	35, // 6: flotilla.v1.ExtendTTLResponse.remaining_ttl:type_name -> google.protobuf.Duration
+	36, // 6: flotilla.v1.ExtendTTLResponse.remaining_ttl:type_name -> google.protobuf.Duration
 	4,  // 7: flotilla.v1.PutRequest.precondition:type_name -> flotilla.v1.Precondition
-	36, // 8: flotilla.v1.PutRequest.fence:type_name -> flotilla.v1.Fence
-	35, // 9: flotilla.v1.PutRequest.ttl:type_name -> google.protobuf.Duration
+	37, // 8: flotilla.v1.PutRequest.fence:type_name -> flotilla.v1.Fence
+	36, // 9: flotilla.v1.PutRequest.ttl:type_name -> google.protobuf.Duration
 	2,  // 10: flotilla.v1.PutResponse.prev_kv:type_name -> flotilla.v1.KeyValue
 	4,  // 11: flotilla.v1.AddRequest.precondition:type_name -> flotilla.v1.Precondition
-	36, // 12: flotilla.v1.AddRequest.fence:type_name -> flotilla.v1.Fence
-	35, // 13: flotilla.v1.AddRequest.ttl:type_name -> google.protobuf.Duration
+	37, // 12: flotilla.v1.AddRequest.fence:type_name -> flotilla.v1.Fence
+	36, // 13: flotilla.v1.AddRequest.ttl:type_name -> google.protobuf.Duration
 	3,  // 14: flotilla.v1.DeleteRequest.range:type_name -> flotilla.v1.KeyRange
 	4,  // 15: flotilla.v1.DeleteRequest.precondition:type_name -> flotilla.v1.Precondition
-	36, // 16: flotilla.v1.DeleteRequest.fence:type_name -> flotilla.v1.Fence
+	37, // 16: flotilla.v1.DeleteRequest.fence:type_name -> flotilla.v1.Fence
 	2,  // 17: flotilla.v1.DeleteResponse.prev_kvs:type_name -> flotilla.v1.KeyValue
 	3,  // 18: flotilla.v1.RangeRequest.keys:type_name -> flotilla.v1.KeyRange
 	0,  // 19: flotilla.v1.RangeRequest.sort_target:type_name -> flotilla.v1.SortTarget
@@ -3823,92 +3883,93 @@ var file_flotilla_v1_kv_proto_depIdxs = []int32{
 	17, // 21: flotilla.v1.RangeStreamRequest.range:type_name -> flotilla.v1.RangeRequest
 	18, // 22: flotilla.v1.RangeStreamResponse.range:type_name -> flotilla.v1.RangeResponse
 	3,  // 23: flotilla.v1.Compare.range:type_name -> flotilla.v1.KeyRange
-	37, // 24: flotilla.v1.Compare.rate_limit:type_name -> flotilla.v1.RateLimit
+	38, // 24: flotilla.v1.Compare.rate_limit:type_name -> flotilla.v1.RateLimit
 	1,  // 25: flotilla.v1.Compare.relation:type_name -> flotilla.v1.Compare.Relation
 	5,  // 26: flotilla.v1.TxnOperation.get:type_name -> flotilla.v1.GetRequest
 	17, // 27: flotilla.v1.TxnOperation.range:type_name -> flotilla.v1.RangeRequest
 	11, // 28: flotilla.v1.TxnOperation.put:type_name -> flotilla.v1.PutRequest
 	15, // 29: flotilla.v1.TxnOperation.delete:type_name -> flotilla.v1.DeleteRequest
 	24, // 30: flotilla.v1.TxnOperation.txn:type_name -> flotilla.v1.TxnRequest
-	38, // 31: flotilla.v1.TxnOperation.send_messages:type_name -> flotilla.v1.SendMessagesRequest
-	39, // 32: flotilla.v1.TxnOperation.ack_messages:type_name -> flotilla.v1.AckMessagesRequest
-	40, // 33: flotilla.v1.TxnOperation.release_lock:type_name -> flotilla.v1.ReleaseLockRequest
-	41, // 34: flotilla.v1.TxnOperation.put_schedule:type_name -> flotilla.v1.PutScheduleRequest
-	42, // 35: flotilla.v1.TxnOperation.delete_schedule:type_name -> flotilla.v1.DeleteScheduleRequest
-	43, // 36: flotilla.v1.TxnOperation.publish_config:type_name -> flotilla.v1.PublishConfigRequest
-	44, // 37: flotilla.v1.TxnOperation.register_instance:type_name -> flotilla.v1.RegisterInstanceRequest
-	45, // 38: flotilla.v1.TxnOperation.deregister_instance:type_name -> flotilla.v1.DeregisterInstanceRequest
-	46, // 39: flotilla.v1.TxnOperation.release_partitions:type_name -> flotilla.v1.ReleasePartitionsRequest
+	39, // 31: flotilla.v1.TxnOperation.send_messages:type_name -> flotilla.v1.SendMessagesRequest
+	40, // 32: flotilla.v1.TxnOperation.ack_messages:type_name -> flotilla.v1.AckMessagesRequest
+	41, // 33: flotilla.v1.TxnOperation.release_lock:type_name -> flotilla.v1.ReleaseLockRequest
+	42, // 34: flotilla.v1.TxnOperation.put_schedule:type_name -> flotilla.v1.PutScheduleRequest
+	43, // 35: flotilla.v1.TxnOperation.delete_schedule:type_name -> flotilla.v1.DeleteScheduleRequest
+	44, // 36: flotilla.v1.TxnOperation.publish_config:type_name -> flotilla.v1.PublishConfigRequest
+	45, // 37: flotilla.v1.TxnOperation.register_instance:type_name -> flotilla.v1.RegisterInstanceRequest
+	46, // 38: flotilla.v1.TxnOperation.deregister_instance:type_name -> flotilla.v1.DeregisterInstanceRequest
+	47, // 39: flotilla.v1.TxnOperation.release_partitions:type_name -> flotilla.v1.ReleasePartitionsRequest
 	13, // 40: flotilla.v1.TxnOperation.add:type_name -> flotilla.v1.AddRequest
 	6,  // 41: flotilla.v1.TxnOperationResponse.get:type_name -> flotilla.v1.GetResponse
 	18, // 42: flotilla.v1.TxnOperationResponse.range:type_name -> flotilla.v1.RangeResponse
 	12, // 43: flotilla.v1.TxnOperationResponse.put:type_name -> flotilla.v1.PutResponse
 	16, // 44: flotilla.v1.TxnOperationResponse.delete:type_name -> flotilla.v1.DeleteResponse
 	25, // 45: flotilla.v1.TxnOperationResponse.txn:type_name -> flotilla.v1.TxnResponse
-	47, // 46: flotilla.v1.TxnOperationResponse.send_messages:type_name -> flotilla.v1.SendMessagesResponse
-	48, // 47: flotilla.v1.TxnOperationResponse.ack_messages:type_name -> flotilla.v1.AckMessagesResponse
-	49, // 48: flotilla.v1.TxnOperationResponse.release_lock:type_name -> flotilla.v1.ReleaseLockResponse
-	50, // 49: flotilla.v1.TxnOperationResponse.put_schedule:type_name -> flotilla.v1.PutScheduleResponse
-	51, // 50: flotilla.v1.TxnOperationResponse.delete_schedule:type_name -> flotilla.v1.DeleteScheduleResponse
-	52, // 51: flotilla.v1.TxnOperationResponse.publish_config:type_name -> flotilla.v1.PublishConfigResponse
-	53, // 52: flotilla.v1.TxnOperationResponse.register_instance:type_name -> flotilla.v1.RegisterInstanceResponse
-	54, // 53: flotilla.v1.TxnOperationResponse.deregister_instance:type_name -> flotilla.v1.DeregisterInstanceResponse
-	55, // 54: flotilla.v1.TxnOperationResponse.release_partitions:type_name -> flotilla.v1.ReleasePartitionsResponse
+	48, // 46: flotilla.v1.TxnOperationResponse.send_messages:type_name -> flotilla.v1.SendMessagesResponse
+	49, // 47: flotilla.v1.TxnOperationResponse.ack_messages:type_name -> flotilla.v1.AckMessagesResponse
+	50, // 48: flotilla.v1.TxnOperationResponse.release_lock:type_name -> flotilla.v1.ReleaseLockResponse
+	51, // 49: flotilla.v1.TxnOperationResponse.put_schedule:type_name -> flotilla.v1.PutScheduleResponse
+	52, // 50: flotilla.v1.TxnOperationResponse.delete_schedule:type_name -> flotilla.v1.DeleteScheduleResponse
+	53, // 51: flotilla.v1.TxnOperationResponse.publish_config:type_name -> flotilla.v1.PublishConfigResponse
+	54, // 52: flotilla.v1.TxnOperationResponse.register_instance:type_name -> flotilla.v1.RegisterInstanceResponse
+	55, // 53: flotilla.v1.TxnOperationResponse.deregister_instance:type_name -> flotilla.v1.DeregisterInstanceResponse
+	56, // 54: flotilla.v1.TxnOperationResponse.release_partitions:type_name -> flotilla.v1.ReleasePartitionsResponse
 	14, // 55: flotilla.v1.TxnOperationResponse.add:type_name -> flotilla.v1.AddResponse
 	21, // 56: flotilla.v1.TxnRequest.compare:type_name -> flotilla.v1.Compare
 	22, // 57: flotilla.v1.TxnRequest.success:type_name -> flotilla.v1.TxnOperation
 	22, // 58: flotilla.v1.TxnRequest.failure:type_name -> flotilla.v1.TxnOperation
-	36, // 59: flotilla.v1.TxnRequest.fence:type_name -> flotilla.v1.Fence
+	37, // 59: flotilla.v1.TxnRequest.fence:type_name -> flotilla.v1.Fence
 	23, // 60: flotilla.v1.TxnResponse.responses:type_name -> flotilla.v1.TxnOperationResponse
-	56, // 61: flotilla.v1.TxnResponse.rate_limits:type_name -> flotilla.v1.RateLimitResult
-	36, // 62: flotilla.v1.CompactRequest.fence:type_name -> flotilla.v1.Fence
+	57, // 61: flotilla.v1.TxnResponse.rate_limits:type_name -> flotilla.v1.RateLimitResult
+	37, // 62: flotilla.v1.CompactRequest.fence:type_name -> flotilla.v1.Fence
 	5,  // 63: flotilla.v1.Operation.get:type_name -> flotilla.v1.GetRequest
 	17, // 64: flotilla.v1.Operation.range:type_name -> flotilla.v1.RangeRequest
 	11, // 65: flotilla.v1.Operation.put:type_name -> flotilla.v1.PutRequest
 	15, // 66: flotilla.v1.Operation.delete:type_name -> flotilla.v1.DeleteRequest
 	24, // 67: flotilla.v1.Operation.txn:type_name -> flotilla.v1.TxnRequest
-	57, // 68: flotilla.v1.Operation.call:type_name -> google.protobuf.Any
+	58, // 68: flotilla.v1.Operation.call:type_name -> google.protobuf.Any
 	6,  // 69: flotilla.v1.OperationResult.get:type_name -> flotilla.v1.GetResponse
 	18, // 70: flotilla.v1.OperationResult.range:type_name -> flotilla.v1.RangeResponse
 	12, // 71: flotilla.v1.OperationResult.put:type_name -> flotilla.v1.PutResponse
 	16, // 72: flotilla.v1.OperationResult.delete:type_name -> flotilla.v1.DeleteResponse
 	25, // 73: flotilla.v1.OperationResult.txn:type_name -> flotilla.v1.TxnResponse
-	58, // 74: flotilla.v1.OperationResult.error:type_name -> flotilla.v1.Error
-	57, // 75: flotilla.v1.OperationResult.call:type_name -> google.protobuf.Any
+	59, // 74: flotilla.v1.OperationResult.error:type_name -> flotilla.v1.Error
+	58, // 75: flotilla.v1.OperationResult.call:type_name -> google.protobuf.Any
 	28, // 76: flotilla.v1.BatchRequest.operations:type_name -> flotilla.v1.Operation
 	29, // 77: flotilla.v1.BatchResponse.results:type_name -> flotilla.v1.OperationResult
-	28, // 78: flotilla.v1.PipelineRequest.operations:type_name -> flotilla.v1.Operation
-	29, // 79: flotilla.v1.PipelineResponse.results:type_name -> flotilla.v1.OperationResult
-	34, // 80: flotilla.v1.PipelineResponse.leaders:type_name -> flotilla.v1.NamespaceLeader
-	5,  // 81: flotilla.v1.KVService.Get:input_type -> flotilla.v1.GetRequest
-	7,  // 82: flotilla.v1.KVService.GetWithTTL:input_type -> flotilla.v1.GetWithTTLRequest
-	9,  // 83: flotilla.v1.KVService.ExtendTTL:input_type -> flotilla.v1.ExtendTTLRequest
-	11, // 84: flotilla.v1.KVService.Put:input_type -> flotilla.v1.PutRequest
-	13, // 85: flotilla.v1.KVService.Add:input_type -> flotilla.v1.AddRequest
-	15, // 86: flotilla.v1.KVService.Delete:input_type -> flotilla.v1.DeleteRequest
-	17, // 87: flotilla.v1.KVService.Range:input_type -> flotilla.v1.RangeRequest
-	19, // 88: flotilla.v1.KVService.RangeStream:input_type -> flotilla.v1.RangeStreamRequest
-	24, // 89: flotilla.v1.KVService.Txn:input_type -> flotilla.v1.TxnRequest
-	26, // 90: flotilla.v1.KVService.Compact:input_type -> flotilla.v1.CompactRequest
-	30, // 91: flotilla.v1.KVService.Batch:input_type -> flotilla.v1.BatchRequest
-	32, // 92: flotilla.v1.KVService.Pipeline:input_type -> flotilla.v1.PipelineRequest
-	6,  // 93: flotilla.v1.KVService.Get:output_type -> flotilla.v1.GetResponse
-	8,  // 94: flotilla.v1.KVService.GetWithTTL:output_type -> flotilla.v1.GetWithTTLResponse
-	10, // 95: flotilla.v1.KVService.ExtendTTL:output_type -> flotilla.v1.ExtendTTLResponse
-	12, // 96: flotilla.v1.KVService.Put:output_type -> flotilla.v1.PutResponse
-	14, // 97: flotilla.v1.KVService.Add:output_type -> flotilla.v1.AddResponse
-	16, // 98: flotilla.v1.KVService.Delete:output_type -> flotilla.v1.DeleteResponse
-	18, // 99: flotilla.v1.KVService.Range:output_type -> flotilla.v1.RangeResponse
-	20, // 100: flotilla.v1.KVService.RangeStream:output_type -> flotilla.v1.RangeStreamResponse
-	25, // 101: flotilla.v1.KVService.Txn:output_type -> flotilla.v1.TxnResponse
-	27, // 102: flotilla.v1.KVService.Compact:output_type -> flotilla.v1.CompactResponse
-	31, // 103: flotilla.v1.KVService.Batch:output_type -> flotilla.v1.BatchResponse
-	33, // 104: flotilla.v1.KVService.Pipeline:output_type -> flotilla.v1.PipelineResponse
-	93, // [93:105] is the sub-list for method output_type
-	81, // [81:93] is the sub-list for method input_type
-	81, // [81:81] is the sub-list for extension type_name
-	81, // [81:81] is the sub-list for extension extendee
-	0,  // [0:81] is the sub-list for field type_name
+	32, // 78: flotilla.v1.BatchResponse.location:type_name -> flotilla.v1.NodeLocation
+	28, // 79: flotilla.v1.PipelineRequest.operations:type_name -> flotilla.v1.Operation
+	29, // 80: flotilla.v1.PipelineResponse.results:type_name -> flotilla.v1.OperationResult
+	35, // 81: flotilla.v1.PipelineResponse.leaders:type_name -> flotilla.v1.NamespaceLeader
+	5,  // 82: flotilla.v1.KVService.Get:input_type -> flotilla.v1.GetRequest
+	7,  // 83: flotilla.v1.KVService.GetWithTTL:input_type -> flotilla.v1.GetWithTTLRequest
+	9,  // 84: flotilla.v1.KVService.ExtendTTL:input_type -> flotilla.v1.ExtendTTLRequest
+	11, // 85: flotilla.v1.KVService.Put:input_type -> flotilla.v1.PutRequest
+	13, // 86: flotilla.v1.KVService.Add:input_type -> flotilla.v1.AddRequest
+	15, // 87: flotilla.v1.KVService.Delete:input_type -> flotilla.v1.DeleteRequest
+	17, // 88: flotilla.v1.KVService.Range:input_type -> flotilla.v1.RangeRequest
+	19, // 89: flotilla.v1.KVService.RangeStream:input_type -> flotilla.v1.RangeStreamRequest
+	24, // 90: flotilla.v1.KVService.Txn:input_type -> flotilla.v1.TxnRequest
+	26, // 91: flotilla.v1.KVService.Compact:input_type -> flotilla.v1.CompactRequest
+	30, // 92: flotilla.v1.KVService.Batch:input_type -> flotilla.v1.BatchRequest
+	33, // 93: flotilla.v1.KVService.Pipeline:input_type -> flotilla.v1.PipelineRequest
+	6,  // 94: flotilla.v1.KVService.Get:output_type -> flotilla.v1.GetResponse
+	8,  // 95: flotilla.v1.KVService.GetWithTTL:output_type -> flotilla.v1.GetWithTTLResponse
+	10, // 96: flotilla.v1.KVService.ExtendTTL:output_type -> flotilla.v1.ExtendTTLResponse
+	12, // 97: flotilla.v1.KVService.Put:output_type -> flotilla.v1.PutResponse
+	14, // 98: flotilla.v1.KVService.Add:output_type -> flotilla.v1.AddResponse
+	16, // 99: flotilla.v1.KVService.Delete:output_type -> flotilla.v1.DeleteResponse
+	18, // 100: flotilla.v1.KVService.Range:output_type -> flotilla.v1.RangeResponse
+	20, // 101: flotilla.v1.KVService.RangeStream:output_type -> flotilla.v1.RangeStreamResponse
+	25, // 102: flotilla.v1.KVService.Txn:output_type -> flotilla.v1.TxnResponse
+	27, // 103: flotilla.v1.KVService.Compact:output_type -> flotilla.v1.CompactResponse
+	31, // 104: flotilla.v1.KVService.Batch:output_type -> flotilla.v1.BatchResponse
+	34, // 105: flotilla.v1.KVService.Pipeline:output_type -> flotilla.v1.PipelineResponse
+	94, // [94:106] is the sub-list for method output_type
+	82, // [82:94] is the sub-list for method input_type
+	82, // [82:82] is the sub-list for extension type_name
+	82, // [82:82] is the sub-list for extension extendee
+	0,  // [0:82] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_v1_kv_proto_init() }
@@ -3998,7 +4059,7 @@ func file_flotilla_v1_kv_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_v1_kv_proto_rawDesc), len(file_flotilla_v1_kv_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   33,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -34,6 +34,8 @@ _READS_PER_SECOND = 50  # for all waits that have neither the stream nor a long 
 _KNOWN_OUTAGE_SECONDS = 1
 _FIX_SECONDS = 5 * 60
 _QUOTA_LOG_SECONDS = 60
+_SPREAD_AFTER_SECONDS = 1  # a short-lived client has exited before it would move to a random server
+_REGION_SECONDS = 2
 _QUIET_SECONDS = 1  # shorter outages, such as restarts and leader changes, are not reported
 # The budget allows one retry per ten calls, plus ten per second. Further retries are delayed.
 _BUDGET_MAX, _BUDGET_PER_SECOND, _RETRY_COST, _SPREAD_SECONDS = 20_000, 100, 10, 4
@@ -85,6 +87,7 @@ class Link:
         self._budget: float = _BUDGET_MAX
         self._budget_at = time.monotonic()
         self._probing = False
+        self._spread_due = len(settings.urls) > 1 and not settings.serverless and not settings.keep_url_order
         self._next_quota_log = time.monotonic()
         self._serverless = settings.serverless
 
@@ -111,6 +114,9 @@ class Link:
     def attempted(self, error: FlotillaError | None = None) -> None:
         if error is None:
             self._budget += 1
+            if self._spread_due:
+                self._spread_due = False
+                self.tasks.spawn(self._spread())
         if error is None or error.reason not in _DISCONNECTED:
             self.problems.pop(self, None)
             return
@@ -141,6 +147,18 @@ class Link:
         for http in self.servers:
             http.close_idle()
         await self.tasks.join(5)
+
+    async def _spread(self) -> None:
+        async def region_of(server: int) -> str | None:
+            response = await self.servers[server].call("KVService/Batch", "{}", _REGION_SECONDS)
+            return response["location"].get("region", "") if "location" in response else None
+
+        try:
+            await self.tasks.sleep(_SPREAD_AFTER_SECONDS)
+            for server in await self.endpoints.spread(region_of):
+                self.servers[server].close_idle()  # they count toward connections_max
+        except FlotillaError as error:
+            self._spread_due = isinstance(error, UnavailableError)
 
     async def _probe(self) -> None:
         """Detect when the server recovers, even if the application makes no more calls."""

@@ -50,13 +50,15 @@ class AsyncClient:
         tls: ssl.SSLContext | None = None,
         watches_max: int = 10_000,
         serverless: bool = False,
+        keep_url_order: bool = False,
         hide_process: bool = False,
         tracing: Tracing | None = None,
     ) -> None:
         """Create a client. It connects on the first call.
 
         :param url: the API address, or several node addresses as a list or comma-separated string. Defaults to
-            $FLOTILLA_API_URL, or http://127.0.0.1:7700 if that is not set.
+            $FLOTILLA_API_URL, or http://127.0.0.1:7700 if that is not set. The client starts at the first address.
+            After a second, it moves to a random node in the same region. It uses other regions only for failover.
         :param api_key: an API key, a token, or a non-blocking function that returns the current credential. Defaults to
             $FLOTILLA_API_KEY.
         :param timeout: the timeout of a call, including retries.
@@ -64,6 +66,8 @@ class AsyncClient:
         :param watches_max: the maximum number of open key watches.
         :param serverless: for processes that are frozen between invocations. Calls then leave no timer or probe
             behind. Locks, leases, watches and consumers still run in the background until you end them.
+        :param keep_url_order: stay at the first address until it fails, and then use the others in order. `serverless`
+            implies it.
         :param hide_process: do not send the host name, process ID and script name with locks and campaigns.
         :param tracing: propagates trace context in calls and queue messages.
         """
@@ -74,7 +78,8 @@ class AsyncClient:
         elif not hasattr(tls, "wrap_bio"):  # gevent replaces the class, so isinstance can fail
             raise TypeError(f"tls must be an ssl.SSLContext, not {type(tls).__name__}")
         tracing = checked_tracing(tracing)
-        shared = Shared(Settings(urls, _credential(api_key), tls, watches_max, serverless, hide_process, tracing))
+        credential = _credential(api_key)
+        shared = Shared(Settings(urls, credential, tls, watches_max, serverless, hide_process, tracing, keep_url_order))
         self._caller = Caller(shared, _namespace(namespace), to_seconds(timeout, "timeout", _TIMEOUT_SECONDS_MIN))
 
     @property

@@ -1,5 +1,8 @@
 """Selects the server for each request.
 
+A client starts at the first server, which is the only one known to be nearby. It then moves to a random server of that
+region, so that the servers share the connections of all clients.
+
 A client cannot tell a broken server from a slow cluster. So a slow request keeps running, and is also sent to the other
 servers, one by one. The server that responds first then serves the namespace. In a partial partition, that differs
 between namespaces.
@@ -8,11 +11,16 @@ between namespaces.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+import contextlib
+import math
+import random
+import time
+from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass
 from typing import Any
 
 from ._errors import FlotillaError, UnavailableError
+from ._http import too_many_connections
 from ._tasks import fire, first, ignore_exception, signal
 from ._wire import Json
 
@@ -20,6 +28,7 @@ _HEDGE_SECONDS = 2  # longer than a write takes with 400 ms syncs
 _HEDGE_SECONDS_MIN = 0.25  # a short timeout reduces the delay, but no further than this
 _HEDGE_AGAIN_SECONDS = 0.5  # further requests follow sooner, because a lost region takes several servers with it
 _ROUTES_MAX = 1024
+_RETURN_SECONDS = 30  # how long after its failure a nearby server is preferred to those in other regions again
 # The reasons that cause a failover to the next server.
 _SERVER_FAULTS = frozenset(
     "UNREACHABLE TIMEOUT SHUTTING_DOWN NOT_LEADER WRONG_SERVER OUTCOME_UNKNOWN DEADLINE_EXCEEDED".split()
@@ -47,18 +56,43 @@ class Endpoints:
         self._afford = afford
         self._current = 0  # for namespaces without a route
         self._routes: dict[str, int] = {}
+        self._order = list(range(count))  # for failover
+        self._nearby: list[int] = []  # the servers that are known to be in the client's region
+        self._failed_at: dict[int, float] = {}
 
     def serving(self, namespace: str) -> int:
         return self._routes.get(namespace, self._current)
 
     def failed(self, namespace: str, server: int, error: FlotillaError) -> None:
-        """Fail over if the server is at fault. If several calls fail together, only the first causes a switch."""
-        if error.reason not in _SERVER_FAULTS:
+        """Fail over from a faulty or full server. If several calls fail together, only the first causes a switch."""
+        if error.reason not in _SERVER_FAULTS and not too_many_connections(error):
             return
+        now = self._failed_at[server] = time.monotonic()
         if self._routes.get(namespace) == server:
             del self._routes[namespace]
         if self._current == server:
-            self._current = (server + 1) % self._count
+            recovered = (to for to in self._nearby if now - self._failed_at.get(to, -math.inf) > _RETURN_SECONDS)
+            self._current = next(recovered, self._after(server, 1))
+
+    async def spread(self, region_of: Callable[[int], Awaitable[str | None]]) -> list[int]:
+        """Move to a random server in the region of the current one, and return the servers that are now unused."""
+        own = self._current
+        region = await region_of(own)
+        if region is None:  # a server before 0.6.0, whose other nodes may be far away
+            return []
+        nearby: list[int] = []
+        for server in random.sample(self._order, self._count):
+            if server == own or (nearby and not region):  # without regions, one working server is enough
+                nearby.append(server)
+            elif server not in self._failed_at:  # it may still respond while it is cut off
+                with contextlib.suppress(FlotillaError):
+                    if await region_of(server) == region:
+                        nearby.append(server)
+        self._nearby, self._order = nearby, list(dict.fromkeys(nearby + self._order))
+        if self._current == own != nearby[0] and own not in self._routes.values():
+            self._current = nearby[0]
+            self._overtake(own)
+        return [server for server in self._order if server not in (self._current, *self._routes.values())]
 
     async def attempt(self, call: Routed, timeout: float) -> Json:
         """Make one attempt of a call, with at most one request in flight per server."""
@@ -100,7 +134,7 @@ class Endpoints:
                 return
             if now() >= due or any(event.done() for event in overtaken):
                 due, overtaken, serving = now() + min(after, _HEDGE_AGAIN_SECONDS), [], self.serving(call.namespace)
-                order = [serving, *((requests[-1][0] + step) % self._count for step in range(1, self._count + 1))]
+                order = [serving, *(self._after(requests[-1][0], step) for step in range(1, self._count + 1))]
                 free = [to for to in order if to not in running]
                 if free and now() < deadline and (free[0] == serving or self._afford()):
                     start(free[0])
@@ -136,8 +170,15 @@ class Endpoints:
         self._routes[namespace] = to
         if self._current == slow:
             self._current = to
-        fire(self.overtaken[slow])
-        self.overtaken[slow] = signal()
+        self._failed_at[slow] = time.monotonic()
+        self._overtake(slow)
+
+    def _overtake(self, server: int) -> None:
+        fire(self.overtaken[server])
+        self.overtaken[server] = signal()
+
+    def _after(self, server: int, steps: int) -> int:
+        return self._order[(self._order.index(server) + steps) % self._count]
 
 
 def _responded(task: asyncio.Task[Json]) -> bool:

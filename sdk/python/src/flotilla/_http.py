@@ -49,6 +49,7 @@ class Settings:
     serverless: bool = False
     hide_process: bool = False
     tracing: Tracing = Tracing()
+    keep_url_order: bool = False
 
 
 class Http:
@@ -142,7 +143,7 @@ class Http:
 
     def note_rejection(self, error: FlotillaError) -> FlotillaError:
         """Make a rejected connection retryable. The client then uses fewer connections, so a retry can succeed."""
-        if error.reason == "QUOTA_EXCEEDED" and error.metadata.get("limit") in _CONNECTION_LIMITS:
+        if too_many_connections(error):
             self._crowded_until = time.monotonic() + _CROWDED_SECONDS
             fire(self.rejected)
             self.rejected = signal()
@@ -190,6 +191,10 @@ class Http:
             return checked_credential(self._settings.credential())
         except Exception as error:  # it may recover, so long-running operations must be able to retry
             raise AccessError(f"the function passed as api_key failed: {error}", "UNAUTHENTICATED") from error
+
+
+def too_many_connections(error: FlotillaError) -> bool:
+    return error.reason == "QUOTA_EXCEEDED" and error.metadata.get("limit") in _CONNECTION_LIMITS
 
 
 def checked_credential(credential: str) -> str:

@@ -10,6 +10,7 @@ import { createConnectTransport } from "@connectrpc/connect-node";
 import { onAbort } from "../abort.js";
 import type { OpenStreams } from "../batcher.js";
 import type { ClientProcess } from "../client-process.js";
+import type { NodeTransport } from "../endpoints.js";
 import { Pipelines } from "../pipeline.js";
 import type { WaitChannel } from "../waits.js";
 import { Waits } from "../waits.js";
@@ -34,7 +35,7 @@ export function newTransport(
   detached = false,
   hasOthers = false,
   closed?: AbortSignal,
-): Transport {
+): NodeTransport {
   const options = { baseUrl, useBinaryFormat: true, interceptors, acceptCompression: [] };
   const Agent = baseUrl.startsWith("https:") ? HttpsAgent : HttpAgent;
   let http1: Transport | undefined;
@@ -56,6 +57,7 @@ export function newTransport(
   }
   const http2 = createConnectTransport({ ...options, httpVersion: "2", sessionManager });
   return {
+    disconnect: () => sessionManager.disconnect(),
     unary: (...call) => withFallback((transport) => transport.unary(...call)),
     stream: (method, ...call) =>
       withFallback(async (transport) => {

@@ -31,6 +31,7 @@ export class Session {
   #pending: { readonly done: Promise<void>; readonly finish: () => void } | undefined;
   #connected = false;
   #closing = false;
+  #idleMs = idleMs;
   /** The number of open streams and waiting requests. They keep the process alive. */
   #users = 0;
   /** When the server last sent something, by the wall clock: the monotonic clock stops while a machine is suspended. */
@@ -93,6 +94,12 @@ export class Session {
     }
   }
 
+  /** Like `close`, but lets long calls finish. */
+  closeWhenIdle(): void {
+    this.#idleMs = closingIdleMs;
+    this.#plan();
+  }
+
   /** Records that the server has sent data. */
   heard(): void {
     this.#heardAt = Date.now();
@@ -117,7 +124,7 @@ export class Session {
     clearTimeout(this.#timer);
     if (this.#users === 0) {
       // After GOAWAY, Node waits for the server to close the socket.
-      this.#timer = background(() => this.#connection.destroy(), this.closed ? 0 : this.#closing ? closingIdleMs : idleMs);
+      this.#timer = background(() => this.#connection.destroy(), this.closed ? 0 : this.#closing ? closingIdleMs : this.#idleMs);
       return;
     }
     const check = () => {

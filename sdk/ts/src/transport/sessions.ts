@@ -65,6 +65,11 @@ export class Sessions {
     this.#session?.close();
   }
 
+  /** Closes the current connection once it is idle, because it counts toward `connections_max`. */
+  disconnect(): void {
+    this.#session?.closeWhenIdle();
+  }
+
   notifyResponseByteRead(stream: ClientHttp2Stream): void {
     this.#sessions.get(stream)?.heard();
   }

@@ -73,7 +73,7 @@ func NewFlotillaClusterAt(o *Options, path, dir string, addresses []string) *Sid
 			// Clients are assigned their first node round-robin.
 			first := int(opened.Add(1)-1) % len(apis)
 			urls := append(append([]string(nil), apis[first:]...), apis[:first]...)
-			client, err := flotilla.New(flotilla.Config{URLs: urls, APIKey: info.APIKey})
+			client, err := flotilla.New(flotilla.Config{URLs: urls, APIKey: info.APIKey, KeepURLOrder: true})
 			if err != nil {
 				return nil, err
 			}
