@@ -195,7 +195,8 @@ func (r *Registry) set(ctx context.Context, service string, settings *flotillav1
 	return err
 }
 
-// SetHealth sets the health of another process's instance, for example for maintenance. It returns
+// SetHealth sets the health of another process's instance, for example for maintenance. HealthCritical overrides the
+// instance's own reports, also across outages, until this method sets another status. It returns
 // ErrInstanceNotFound if the instance does not exist.
 func (r *Registry) SetHealth(ctx context.Context, service, id string, health Health, note string) error {
 	return r.setHealth(ctx, &flotillav1.SetHealthRequest{Service: service, Id: id, Health: health, Note: note})

@@ -60,7 +60,7 @@ var levels = [Level + 1]struct {
 	12: {lastField: 33, migrate: (*Machine).startLimitingWork},
 	// 0.6.0 (unreleased): tenants' turns and totals, the timer index, evicted request IDs, holders that survive a rewind, the backlogs
 	// of triggers, merged settings, time zone updates, the join secret, rows that are stored in the order of their keys, and the change
-	// logs of services.
+	// logs and health overrides of services.
 	13: {lastField: 38, migrate: (*Machine).startIndexingTimers},
 }
 

@@ -26,9 +26,13 @@ func registryCases() []worstCase {
 				}
 				s.do(&flotillav1.ResolveServiceRequest{Service: first}, &flotillav1.ListServicesRequest{}, &flotillav1.AwaitInstanceRequest{Service: first, Id: first, Token: 1})
 				s.do(&flotillav1.SetHealthRequest{Service: first, Id: first, Note: "busy"}, &flotillav1.DeregisterInstanceRequest{Service: first, Id: first})
+				for i := 1; i < n; i++ { // an override outlives its instance
+					s.do(&flotillav1.SetHealthRequest{Service: name(i / 400), Id: name(i), Health: flotillav1.Health_HEALTH_CRITICAL})
+				}
 				s.do(&flotillav1.RevokeLeaseRequest{Id: lease})
 				s.pass(time.Minute)
 				s.pass(time.Hour)
+				s.pass(24 * time.Hour)
 			},
 		},
 	}

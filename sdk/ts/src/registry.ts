@@ -135,7 +135,10 @@ export class Registry {
     await this.#connection.unary(RegistryService.method.setService, request, options);
   }
 
-  /** Sets the health of an instance that another process registered, for example to take it out of rotation. */
+  /**
+   * Sets the health of an instance that another process registered, for example to take it out of rotation. `critical`
+   * overrides the instance's own reports, also across outages, until this method sets another status.
+   */
   async setHealth(service: string, id: string, health: HealthState, note = "", options: CallOptions = {}): Promise<void> {
     const request = { ...this.#change(), service, id, health: healths[health], note };
     await this.#connection.unary(RegistryService.method.setHealth, request, options);

@@ -586,6 +586,7 @@ class Walk {
         },
       ],
       [`instance is ${health}`, () => instance?.setHealth(health, zone) ?? Promise.resolve()],
+      [`an operator sets ${id} of ${service} to ${health}`, () => registry.setHealth(service, id, health, address)],
       [`release an instance`, async () => this.#instances.splice(this.#random(this.#instances.length), 1)[0]?.release()],
       [`resolve ${service} in ${zone}, ${health}`, () => registry.resolve(service, { zone, healthy: health === "passing" })],
     ]);

@@ -34,6 +34,7 @@ describe("an instance of another process", () => {
   it("can be marked critical and deregistered", async () => {
     const registration = await client.registry.register({ service: "theirs", id: "1", address: "10.0.0.7", port: 80 });
     await client.registry.setHealth("theirs", "1", "critical", "to be looked at");
+    await registration.setHealth("passing"); // the override hides this
     const [found] = await client.registry.resolve("theirs");
     assert.deepEqual([found?.health, found?.healthNote, found?.weight], ["critical", "to be looked at", 100]);
     assert.ok((found?.since?.getTime() ?? 0) > Date.now() - 60_000);
@@ -41,6 +42,7 @@ describe("an instance of another process", () => {
     await ended(registration.signal);
     assert.equal(registration.lost?.reason, "INSTANCE_NOT_FOUND");
     assert.equal(await client.registry.deregister("theirs", "1"), false);
+    await client.registry.setHealth("theirs", "1", "passing"); // lifts the override, which has outlived the instance
     await refused(client.registry.setHealth("theirs", "1", "passing"), "INSTANCE_NOT_FOUND");
     await refused(registration.setHealth("passing"), "INSTANCE_NOT_FOUND");
   });

@@ -33,6 +33,7 @@ func leaseEnded(tx procedure.Tx, attachment []byte) {
 	tx.Signal(attachment)
 	s.count(i, -1)
 	if s.GetSettings().GetKeepPercent() == 0 {
+		s.keepOverride(id, i)
 		tx.DeleteRow(instanceKey(name, id))
 		s.save(id)
 		return
@@ -46,9 +47,14 @@ func leaseEnded(tx procedure.Tx, attachment []byte) {
 }
 
 // wake handles the timer of an instance whose lease has ended, and deletes the instance. If the service suspects a network
-// failure (see doubt) and keep_for has not passed, wake keeps the instance and sets the timer again.
+// failure (see doubt) and keep_for has not passed, wake keeps the instance and sets the timer again. A timer without a token
+// deletes a kept override instead.
 func wake(tx procedure.Tx, attachment []byte) {
 	name, id, token := ofAttachment(attachment)
+	if token == 0 {
+		tx.DeleteRow(keptOverrideKey(name, id))
+		return
+	}
 	s, i := openInstance(tx, name, id, token)
 	if i.GetGoneMs() == 0 {
 		return
@@ -65,6 +71,7 @@ func wake(tx procedure.Tx, attachment []byte) {
 		return
 	}
 	s.count(i, -1)
+	s.keepOverride(id, i)
 	tx.DeleteRow(instanceKey(name, id))
 	s.save(id)
 }

@@ -37,7 +37,9 @@ func register(tx procedure.Tx, req *flotillav1.RegisterInstanceRequest) (*flotil
 		return nil, err
 	}
 
-	if err := s.add(id, &internalv1.RegisteredInstance{Instance: instance}); err != nil {
+	registered := &internalv1.RegisteredInstance{Instance: instance}
+	s.inheritOverride(registered, before, req)
+	if err := s.add(id, registered); err != nil {
 		return nil, err
 	}
 	s.save(id)
@@ -46,15 +48,15 @@ func register(tx procedure.Tx, req *flotillav1.RegisterInstanceRequest) (*flotil
 
 func setHealth(tx procedure.Tx, req *flotillav1.SetHealthRequest) (*flotillav1.SetHealthResponse, error) {
 	s, i := openInstance(tx, req.GetService(), req.GetId(), req.GetToken())
-	if i == nil || i.GetGoneMs() != 0 {
+	if (i == nil || i.GetGoneMs() != 0) && !s.liftWhileAway(i, req) {
 		return nil, ErrNoInstance
+	}
+	if i == nil {
+		return &flotillav1.SetHealthResponse{}, nil
 	}
 	health, note := i.GetInstance().GetHealth(), i.GetInstance().GetHealthNote()
 	s.count(i, -1)
-	i.Instance.Health, i.Instance.HealthNote = stated(req.GetHealth()), req.GetNote()
-	if !procedure.FitsOptionalText(tx, len(req.GetNote())-len(note)) {
-		i.Instance.HealthNote = ""
-	}
+	applyHealth(tx, i, req)
 	if err := s.add(req.GetId(), i); err != nil {
 		return nil, err
 	}
@@ -79,6 +81,9 @@ func deregister(tx procedure.Tx, req *flotillav1.DeregisterInstanceRequest) (*fl
 		return &flotillav1.DeregisterInstanceResponse{}, nil
 	}
 	s.remove(req.GetId(), i)
+	if req.GetToken() == 0 { // the process may be cut off, and register again without noticing
+		s.keepOverride(req.GetId(), i)
+	}
 	tx.DeleteRow(instanceKey(s.name, req.GetId()))
 	s.save(req.GetId())
 	return &flotillav1.DeregisterInstanceResponse{Deregistered: true}, nil

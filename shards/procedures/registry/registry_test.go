@@ -329,6 +329,7 @@ func TestAllInstancesOfAServiceFitInOneResponse(t *testing.T) {
 	proceduretest.Must[*flotillav1.SetHealthResponse](t, n, ill)
 	require.Equal(t, last.GetVersion(), resolve(t, n).GetVersion(), "nothing has changed")
 	n.EndLease(t, 1)
+	n.Pass(t, dayMS+1)
 	require.Empty(t, n.Rows)
 }
 
@@ -342,19 +343,23 @@ func TestModel(t *testing.T) {
 			token  uint64
 			health flotillav1.Health
 		}
-		model := map[string]known{}
+		model, overridden := map[string]known{}, map[string]bool{}
 		lease, id := rapid.Int64Range(1, 4), rapid.SampledFrom([]string{"a", "ab", "b"})
 		t.Repeat(map[string]func(*rapid.T){
 			"register": func(t *rapid.T) {
 				i, l := id.Draw(t, "id"), lease.Draw(t, "lease")
 				model[i] = known{l, register(t, n, i, l), flotillav1.Health_HEALTH_PASSING}
+				delete(overridden, i)
 			},
 			"change": func(t *rapid.T) {
 				i, l, token := id.Draw(t, "id"), lease.Draw(t, "lease"), rapid.Uint64Range(1, 20).Draw(t, "token")
 				_, err := n.Do(t, &flotillav1.RegisterInstanceRequest{Instance: instance(i), Lease: l, Token: token})
 				if has, ok := model[i]; ok && has.token == token {
 					require.NoError(t, err)
-					model[i] = known{l, token, flotillav1.Health_HEALTH_PASSING}
+					if has.lease = l; !overridden[i] {
+						has.health = passing
+					}
+					model[i] = has
 				} else {
 					require.ErrorIs(t, err, registry.ErrNoInstance)
 				}
@@ -363,10 +368,13 @@ func TestModel(t *testing.T) {
 				i, health := id.Draw(t, "id"), flotillav1.Health(rapid.Int32Range(1, 3).Draw(t, "health"))
 				_, err := n.Do(t, &flotillav1.SetHealthRequest{Service: "orders", Id: i, Health: health})
 				has, ok := model[i]
-				require.Equal(t, ok, err == nil)
+				require.Equal(t, ok || overridden[i] && health != critical, err == nil)
 				if ok {
 					has.health = health
-					model[i] = has
+					model[i], overridden[i] = has, true
+				}
+				if health != critical {
+					delete(overridden, i)
 				}
 			},
 			"deregister": func(t *rapid.T) {
@@ -401,7 +409,9 @@ func TestModel(t *testing.T) {
 				if len(services) > 0 {
 					require.Equal(t, fmt.Sprint(len(model), healthy), fmt.Sprint(services[0].GetInstances(), services[0].GetHealthy()))
 				}
-				require.Len(t, n.Rows, len(model)+min(1, len(model)))
+				kept := maps.Clone(overridden)
+				maps.DeleteFunc(kept, func(i string, _ bool) bool { return model[i] != known{} })
+				require.Len(t, n.Rows, len(model)+min(1, len(model))+len(kept))
 			},
 		})
 	})

@@ -141,7 +141,11 @@ type RegisteredInstance struct {
 	// When the lease ended, on the shard clock.
 	GoneMs uint64 `protobuf:"varint,2,opt,name=gone_ms,json=goneMs,proto3" json:"gone_ms,omitempty"`
 	// When to check whether to remove the instance, on the shard clock.
-	WakeMs        uint64 `protobuf:"varint,3,opt,name=wake_ms,json=wakeMs,proto3" json:"wake_ms,omitempty"`
+	WakeMs uint64 `protobuf:"varint,3,opt,name=wake_ms,json=wakeMs,proto3" json:"wake_ms,omitempty"`
+	// Set while an operator overrides the instance's health: what the instance itself has reported.
+	Overridden *OwnHealth `protobuf:"bytes,4,opt,name=overridden,proto3" json:"overridden,omitempty"`
+	// True if the instance has used its token to report its health. From feature level 13.
+	ReportsHealth bool `protobuf:"varint,5,opt,name=reports_health,json=reportsHealth,proto3" json:"reports_health,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -197,6 +201,139 @@ func (x *RegisteredInstance) GetWakeMs() uint64 {
 	return 0
 }
 
+func (x *RegisteredInstance) GetOverridden() *OwnHealth {
+	if x != nil {
+		return x.Overridden
+	}
+	return nil
+}
+
+func (x *RegisteredInstance) GetReportsHealth() bool {
+	if x != nil {
+		return x.ReportsHealth
+	}
+	return false
+}
+
+// OwnHealth is an instance's latest report, which an override hides.
+type OwnHealth struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The status.
+	Health v1.Health `protobuf:"varint,1,opt,name=health,proto3,enum=flotilla.v1.Health" json:"health,omitempty"`
+	// Its explanation.
+	Note          string `protobuf:"bytes,2,opt,name=note,proto3" json:"note,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OwnHealth) Reset() {
+	*x = OwnHealth{}
+	mi := &file_flotilla_internal_v1_registry_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OwnHealth) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OwnHealth) ProtoMessage() {}
+
+func (x *OwnHealth) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_registry_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OwnHealth.ProtoReflect.Descriptor instead.
+func (*OwnHealth) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_registry_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *OwnHealth) GetHealth() v1.Health {
+	if x != nil {
+		return x.Health
+	}
+	return v1.Health(0)
+}
+
+func (x *OwnHealth) GetNote() string {
+	if x != nil {
+		return x.Note
+	}
+	return ""
+}
+
+// KeptOverride is the health override of an instance that has been removed.
+type KeptOverride struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The operator's note.
+	Note string `protobuf:"bytes,1,opt,name=note,proto3" json:"note,omitempty"`
+	// See RegisteredInstance.
+	ReportsHealth bool `protobuf:"varint,2,opt,name=reports_health,json=reportsHealth,proto3" json:"reports_health,omitempty"`
+	// When to delete it, on the shard clock.
+	ExpiresMs     uint64 `protobuf:"varint,3,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeptOverride) Reset() {
+	*x = KeptOverride{}
+	mi := &file_flotilla_internal_v1_registry_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeptOverride) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeptOverride) ProtoMessage() {}
+
+func (x *KeptOverride) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_registry_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeptOverride.ProtoReflect.Descriptor instead.
+func (*KeptOverride) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_registry_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *KeptOverride) GetNote() string {
+	if x != nil {
+		return x.Note
+	}
+	return ""
+}
+
+func (x *KeptOverride) GetReportsHealth() bool {
+	if x != nil {
+		return x.ReportsHealth
+	}
+	return false
+}
+
+func (x *KeptOverride) GetExpiresMs() uint64 {
+	if x != nil {
+		return x.ExpiresMs
+	}
+	return 0
+}
+
 // ReadServiceRequest brings a gateway's copy of a service up to date. As a wait, it is ready when
 // the version differs from the known one.
 type ReadServiceRequest struct {
@@ -213,7 +350,7 @@ type ReadServiceRequest struct {
 
 func (x *ReadServiceRequest) Reset() {
 	*x = ReadServiceRequest{}
-	mi := &file_flotilla_internal_v1_registry_proto_msgTypes[2]
+	mi := &file_flotilla_internal_v1_registry_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -225,7 +362,7 @@ func (x *ReadServiceRequest) String() string {
 func (*ReadServiceRequest) ProtoMessage() {}
 
 func (x *ReadServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_registry_proto_msgTypes[2]
+	mi := &file_flotilla_internal_v1_registry_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -238,7 +375,7 @@ func (x *ReadServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadServiceRequest.ProtoReflect.Descriptor instead.
 func (*ReadServiceRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_registry_proto_rawDescGZIP(), []int{2}
+	return file_flotilla_internal_v1_registry_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ReadServiceRequest) GetService() string {
@@ -281,7 +418,7 @@ type ReadServiceResponse struct {
 
 func (x *ReadServiceResponse) Reset() {
 	*x = ReadServiceResponse{}
-	mi := &file_flotilla_internal_v1_registry_proto_msgTypes[3]
+	mi := &file_flotilla_internal_v1_registry_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -293,7 +430,7 @@ func (x *ReadServiceResponse) String() string {
 func (*ReadServiceResponse) ProtoMessage() {}
 
 func (x *ReadServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_registry_proto_msgTypes[3]
+	mi := &file_flotilla_internal_v1_registry_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -306,7 +443,7 @@ func (x *ReadServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadServiceResponse.ProtoReflect.Descriptor instead.
 func (*ReadServiceResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_registry_proto_rawDescGZIP(), []int{3}
+	return file_flotilla_internal_v1_registry_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ReadServiceResponse) GetVersion() uint64 {
@@ -350,7 +487,7 @@ type ServiceChange struct {
 
 func (x *ServiceChange) Reset() {
 	*x = ServiceChange{}
-	mi := &file_flotilla_internal_v1_registry_proto_msgTypes[4]
+	mi := &file_flotilla_internal_v1_registry_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -362,7 +499,7 @@ func (x *ServiceChange) String() string {
 func (*ServiceChange) ProtoMessage() {}
 
 func (x *ServiceChange) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_registry_proto_msgTypes[4]
+	mi := &file_flotilla_internal_v1_registry_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -375,7 +512,7 @@ func (x *ServiceChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceChange.ProtoReflect.Descriptor instead.
 func (*ServiceChange) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_registry_proto_rawDescGZIP(), []int{4}
+	return file_flotilla_internal_v1_registry_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ServiceChange) GetVersion() uint64 {
@@ -405,11 +542,23 @@ const file_flotilla_internal_v1_registry_proto_rawDesc = "" +
 	"\fgone_healthy\x18\x05 \x01(\rR\vgoneHealthy\x12\x1a\n" +
 	"\bdoubting\x18\x06 \x01(\bR\bdoubting\x12\x14\n" +
 	"\x05bytes\x18\a \x01(\x04R\x05bytes\x128\n" +
-	"\bsettings\x18\b \x01(\v2\x1c.flotilla.v1.ServiceSettingsR\bsettings\"y\n" +
+	"\bsettings\x18\b \x01(\v2\x1c.flotilla.v1.ServiceSettingsR\bsettings\"\xe1\x01\n" +
 	"\x12RegisteredInstance\x121\n" +
 	"\binstance\x18\x01 \x01(\v2\x15.flotilla.v1.InstanceR\binstance\x12\x17\n" +
 	"\agone_ms\x18\x02 \x01(\x04R\x06goneMs\x12\x17\n" +
-	"\awake_ms\x18\x03 \x01(\x04R\x06wakeMs\"\x8d\x01\n" +
+	"\awake_ms\x18\x03 \x01(\x04R\x06wakeMs\x12?\n" +
+	"\n" +
+	"overridden\x18\x04 \x01(\v2\x1f.flotilla.internal.v1.OwnHealthR\n" +
+	"overridden\x12%\n" +
+	"\x0ereports_health\x18\x05 \x01(\bR\rreportsHealth\"L\n" +
+	"\tOwnHealth\x12+\n" +
+	"\x06health\x18\x01 \x01(\x0e2\x13.flotilla.v1.HealthR\x06health\x12\x12\n" +
+	"\x04note\x18\x02 \x01(\tR\x04note\"h\n" +
+	"\fKeptOverride\x12\x12\n" +
+	"\x04note\x18\x01 \x01(\tR\x04note\x12%\n" +
+	"\x0ereports_health\x18\x02 \x01(\bR\rreportsHealth\x12\x1d\n" +
+	"\n" +
+	"expires_ms\x18\x03 \x01(\x04R\texpiresMs\"\x8d\x01\n" +
 	"\x12ReadServiceRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12(\n" +
 	"\rknown_version\x18\x02 \x01(\x04H\x00R\fknownVersion\x88\x01\x01\x12!\n" +
@@ -437,26 +586,31 @@ func file_flotilla_internal_v1_registry_proto_rawDescGZIP() []byte {
 	return file_flotilla_internal_v1_registry_proto_rawDescData
 }
 
-var file_flotilla_internal_v1_registry_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_flotilla_internal_v1_registry_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_flotilla_internal_v1_registry_proto_goTypes = []any{
 	(*ServiceState)(nil),        // 0: flotilla.internal.v1.ServiceState
 	(*RegisteredInstance)(nil),  // 1: flotilla.internal.v1.RegisteredInstance
-	(*ReadServiceRequest)(nil),  // 2: flotilla.internal.v1.ReadServiceRequest
-	(*ReadServiceResponse)(nil), // 3: flotilla.internal.v1.ReadServiceResponse
-	(*ServiceChange)(nil),       // 4: flotilla.internal.v1.ServiceChange
-	(*v1.ServiceSettings)(nil),  // 5: flotilla.v1.ServiceSettings
-	(*v1.Instance)(nil),         // 6: flotilla.v1.Instance
+	(*OwnHealth)(nil),           // 2: flotilla.internal.v1.OwnHealth
+	(*KeptOverride)(nil),        // 3: flotilla.internal.v1.KeptOverride
+	(*ReadServiceRequest)(nil),  // 4: flotilla.internal.v1.ReadServiceRequest
+	(*ReadServiceResponse)(nil), // 5: flotilla.internal.v1.ReadServiceResponse
+	(*ServiceChange)(nil),       // 6: flotilla.internal.v1.ServiceChange
+	(*v1.ServiceSettings)(nil),  // 7: flotilla.v1.ServiceSettings
+	(*v1.Instance)(nil),         // 8: flotilla.v1.Instance
+	(v1.Health)(0),              // 9: flotilla.v1.Health
 }
 var file_flotilla_internal_v1_registry_proto_depIdxs = []int32{
-	5, // 0: flotilla.internal.v1.ServiceState.settings:type_name -> flotilla.v1.ServiceSettings
-	6, // 1: flotilla.internal.v1.RegisteredInstance.instance:type_name -> flotilla.v1.Instance
-	6, // 2: flotilla.internal.v1.ReadServiceResponse.instances:type_name -> flotilla.v1.Instance
-	4, // 3: flotilla.internal.v1.ReadServiceResponse.changes:type_name -> flotilla.internal.v1.ServiceChange
-	4, // [4:4] is the sub-list for method output_type
-	4, // [4:4] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	7, // 0: flotilla.internal.v1.ServiceState.settings:type_name -> flotilla.v1.ServiceSettings
+	8, // 1: flotilla.internal.v1.RegisteredInstance.instance:type_name -> flotilla.v1.Instance
+	2, // 2: flotilla.internal.v1.RegisteredInstance.overridden:type_name -> flotilla.internal.v1.OwnHealth
+	9, // 3: flotilla.internal.v1.OwnHealth.health:type_name -> flotilla.v1.Health
+	8, // 4: flotilla.internal.v1.ReadServiceResponse.instances:type_name -> flotilla.v1.Instance
+	6, // 5: flotilla.internal.v1.ReadServiceResponse.changes:type_name -> flotilla.internal.v1.ServiceChange
+	6, // [6:6] is the sub-list for method output_type
+	6, // [6:6] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_registry_proto_init() }
@@ -464,14 +618,14 @@ func file_flotilla_internal_v1_registry_proto_init() {
 	if File_flotilla_internal_v1_registry_proto != nil {
 		return
 	}
-	file_flotilla_internal_v1_registry_proto_msgTypes[2].OneofWrappers = []any{}
+	file_flotilla_internal_v1_registry_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_registry_proto_rawDesc), len(file_flotilla_internal_v1_registry_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

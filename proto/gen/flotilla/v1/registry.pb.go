@@ -406,7 +406,9 @@ type SetHealthRequest struct {
 	Service string `protobuf:"bytes,3,opt,name=service,proto3" json:"service,omitempty"`
 	// The instance ID. Fails with INSTANCE_NOT_FOUND if the instance does not exist.
 	Id string `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
-	// If nonzero, the registration must have this token.
+	// If nonzero, the registration must have this token. An instance sends it with its own reports.
+	// Without a token, HEALTH_CRITICAL overrides those reports until a request without a token sets
+	// another status. The override survives a registration with `token` or `former_token`.
 	Token uint64 `protobuf:"varint,5,opt,name=token,proto3" json:"token,omitempty"`
 	// The new health status.
 	Health Health `protobuf:"varint,6,opt,name=health,proto3,enum=flotilla.v1.Health" json:"health,omitempty"`

@@ -14,26 +14,47 @@ interface Service {
   readonly instances: readonly Instance[];
 }
 
+/** The health state of a process, which outlives its registration if an operator has overridden it. */
+interface Reports {
+  /** Whether the instance has used its token to report its health. */
+  readonly usesToken: boolean;
+  /** The operator's note, and the instance's own report that the override hides. */
+  readonly override?: { readonly note: string; readonly own: Status };
+  readonly expiresAt?: number;
+}
+
+type Status = Pick<Instance, "health" | "healthNote">;
+
+/** How long an override is kept after its instance was removed. */
+const overrideKeptMs = 24 * 3_600_000;
+
 /** The services of a namespace. */
 export class Registry {
   readonly #space: Space;
   readonly #leases: Leases;
   readonly #services: Table<string, Service>;
+  /** By service and instance ID. */
+  readonly #reports: Table<string, Reports>;
 
   constructor(space: Space, leases: Leases) {
     this.#space = space;
     this.#leases = leases;
     this.#services = new Table(space.journal);
+    this.#reports = new Table(space.journal);
     const { method } = RegistryService;
     space.serve(method.registerInstance, ({ instance, lease, token, formerToken }) => ({
       token: this.#register(instance ?? create(InstanceSchema), lease, token, formerToken),
     }));
     space.serve(method.setHealth, ({ service, id, token, health, note }) => {
+      checkService(service);
       const instance = this.#find(service, id, token);
-      if (instance === undefined) {
+      if (instance !== undefined) {
+        this.#setHealth(instance, { health: health || Health.PASSING, healthNote: note }, token !== 0n);
+      } else if (token === 0n && health !== Health.CRITICAL && this.#reportsOf(service, id)?.override) {
+        this.#reports.delete(`${service}/${id}`);
+      } else {
         throw gone();
       }
-      this.#set(service, { ...instance, health: health || Health.PASSING, healthNote: note });
       return {};
     });
     space.serve(method.deregisterInstance, ({ service, id, token }) => {
@@ -41,6 +62,9 @@ export class Registry {
       if (instance !== undefined) {
         this.#leases.unhang(instance.token);
         this.#remove(service, instance.token);
+        if (token !== 0n) {
+          this.#reports.delete(`${service}/${id}`);
+        }
       }
       return { deregistered: instance !== undefined };
     });
@@ -94,9 +118,32 @@ export class Registry {
     const given = token || this.#space.nextToken();
     const since = (token !== 0n && before?.since) || timestampFromMs(this.#space.clock.now);
     this.#leases.hang(lease, given, () => this.#remove(service, given));
-    const health = said.health || Health.PASSING;
-    this.#set(service, { ...said, weight: said.weight || 100, health, lease, token: given, since, doubtful: false });
+    const own = { health: said.health || Health.PASSING, healthNote: said.healthNote };
+    const { usesToken = false, override } = (token || formerToken ? this.#reportsOf(service, id) : undefined) ?? {};
+    this.#reports.set(`${service}/${id}`, { usesToken: usesToken || token !== 0n, ...(override && { override: { ...override, own } }) });
+    const status = override ? { health: Health.CRITICAL, healthNote: override.note } : own;
+    this.#set(service, { ...said, ...status, weight: said.weight || 100, lease, token: given, since, doubtful: false });
     return given;
+  }
+
+  #reportsOf(service: string, id: string): Reports | undefined {
+    const reports = this.#reports.get(`${service}/${id}`);
+    return (reports?.expiresAt ?? Number.POSITIVE_INFINITY) > this.#space.clock.now ? reports : undefined;
+  }
+
+  /** setHealth follows `applyHealth` in the server's `registry/override.go`. */
+  #setHealth(instance: Instance, status: Status, byInstance: boolean): void {
+    const { service, id } = instance;
+    const { usesToken = false, override } = this.#reportsOf(service, id) ?? {};
+    const record = (reports: Reports) => this.#reports.set(`${service}/${id}`, reports);
+    if (byInstance && override) {
+      record({ usesToken: true, override: { ...override, own: status } });
+      return;
+    }
+    const overrides = !byInstance && status.health === Health.CRITICAL;
+    const own = override?.own ?? { health: instance.health, healthNote: instance.healthNote };
+    record(overrides ? { usesToken, override: { note: status.healthNote, own } } : { usesToken: usesToken || byInstance });
+    this.#set(service, { ...instance, ...(override && usesToken && own.health > status.health ? own : status) });
   }
 
   #set(service: string, instance: Instance): void {
@@ -106,7 +153,15 @@ export class Registry {
   }
 
   #remove(service: string, token: bigint): void {
-    const instances = (this.#services.get(service)?.instances ?? []).filter((one) => one.token !== token);
+    const all = this.#services.get(service)?.instances ?? [];
+    const key = `${service}/${all.find((one) => one.token === token)?.id ?? ""}`;
+    const reports = this.#reports.get(key);
+    if (reports?.override) {
+      this.#reports.set(key, { ...reports, expiresAt: this.#space.clock.now + overrideKeptMs });
+    } else {
+      this.#reports.delete(key);
+    }
+    const instances = all.filter((one) => one.token !== token);
     if (instances.length === 0) {
       this.#services.delete(service);
     } else {

@@ -142,8 +142,11 @@ func newHealthCommand(env *term.Env) *cobra.Command {
 	var note string
 	cmd := &cobra.Command{
 		Use: "set-health NAME ID passing|warning|critical", Short: "Change the health of an instance",
-		Long: `Overrides an instance's health until the instance next updates it. Clients skip critical instances,
-so you can use this to take an instance out of service without stopping it.`,
+		Long: `Changes an instance's health. Clients skip critical instances, so you can use this to take an
+instance out of service without stopping it.
+
+The instance stays critical until you set another status or its process restarts, regardless of
+outages and its own health checks. The other statuses last until the instance next reports one.`,
 		Example: "  $ flotilla service set-health orders 7 critical --note 'under investigation'",
 		PreRunE: cmdline.Arg(2, &health, parseHealth),
 	}

@@ -255,7 +255,9 @@ export type SetHealthRequest = Message<"flotilla.v1.SetHealthRequest"> & {
   id: string;
 
   /**
-   * If nonzero, the registration must have this token.
+   * If nonzero, the registration must have this token. An instance sends it with its own reports.
+   * Without a token, HEALTH_CRITICAL overrides those reports until a request without a token sets
+   * another status. The override survives a registration with `token` or `former_token`.
    *
    * @generated from field: uint64 token = 5;
    */
