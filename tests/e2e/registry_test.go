@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -47,6 +48,7 @@ func TestServiceInstancesSurviveAnOutage(t *testing.T) {
 		_, err := ns.Registry.Register(t.Context(), flotilla.Instance{Service: "orders", ID: "1", Address: "127.0.0.1"}, &flotilla.RegisterOptions{TTL: 2 * time.Second})
 		require.NoError(t, err)
 		first := until(t, ns.Registry, "orders", func(i []flotilla.Instance) bool { return len(i) == 1 })[0]
+		require.NoError(t, ns.Registry.SetHealth(t.Context(), "orders", "1", flotilla.HealthCritical, "drained"))
 		cache := ns.Registry.Cache()
 		defer cache.Close()
 		known, err := cache.Instances(t.Context(), "orders")
@@ -74,6 +76,9 @@ func TestServiceInstancesSurviveAnOutage(t *testing.T) {
 		require.Len(t, known, 1, "the cache keeps its instances during the outage")
 		node.Start(t)
 		require.NoError(t, <-watched, "the instance gets a new lease without disappearing from the watch")
+		instances, err := ns.Registry.Resolve(t.Context(), "orders", &flotilla.ResolveOptions{Healthy: true})
+		require.NoError(t, err)
+		require.Empty(t, instances, "the operator's override survives the new registration")
 	})
 }
 
@@ -212,9 +217,17 @@ func TestServiceRegisterCommandRunsAProgramAsAServiceInstance(t *testing.T) {
 	require.Equal(t, 7, began.End(t), "the signal is forwarded, and the command's exit code is returned")
 	until(t, ns.Registry, "web", listed(0, 0))
 
+	draining := node.Home.Launch(t, "service", "register", "web", "--drain-delay", "1h", "--", "sh", "-c",
+		"trap 'exit 7' TERM; while [ ! -e finished ]; do sleep 0.05; done; exit 8")
+	draining.Await(t, "registered")
+	draining.Signal(t, syscall.SIGTERM)
+	until(t, ns.Registry, "web", listed(0, 0))
+	require.NoError(t, os.WriteFile(filepath.Join(node.Home.Dir, "finished"), nil, 0o600))
+	require.Equal(t, 8, draining.Wait(t), "the command gets no signal during the drain delay")
+
 	require.Equal(t, 3, node.Home.Run(t, "service", "register", "web", "--", "sh", "-c", "exit 3").Code)
 	until(t, ns.Registry, "web", listed(0, 0))
-	for _, wrong := range [][]string{{"web", "--", "no-such-program"}, {"--", "true"}, {"web", "true"}, {"web", "--check-tcp", "--check-http", "/", "--", "true"}} {
+	for _, wrong := range [][]string{{"web", "--", "no-such-program"}, {"--", "true"}, {"web", "--check-failures", "0"}, {"web", "--drain-delay", "-1s"}, {"web", "true"}, {"web", "--check-tcp", "--check-http", "/", "--", "true"}} {
 		require.Equal(t, 2, node.Home.Run(t, append([]string{"service", "register"}, wrong...)...).Code, wrong)
 	}
 	require.Equal(t, 3, node.Home.Run(t, "service", "deregister", "web", "1").Code, "there is none")

@@ -41,7 +41,19 @@ func (c *Command) Await(t *testing.T, text string) (rest string) {
 // End stops the command gracefully and returns its exit code.
 func (c *Command) End(t *testing.T) int {
 	t.Helper()
-	require.NoError(t, c.job.Signal(syscall.SIGTERM))
+	c.Signal(t, syscall.SIGTERM)
+	return c.Wait(t)
+}
+
+// Signal sends a signal to the command.
+func (c *Command) Signal(t *testing.T, signal os.Signal) {
+	t.Helper()
+	require.NoError(t, c.job.Signal(signal))
+}
+
+// Wait waits for the command to exit, and returns its exit code.
+func (c *Command) Wait(t *testing.T) int {
+	t.Helper()
 	select {
 	case <-c.job.exited:
 	case <-time.After(commandTimeout):

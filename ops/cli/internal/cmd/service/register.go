@@ -33,6 +33,7 @@ type registerOptions struct {
 	client   *api.ClientOptions
 	instance flotilla.Instance
 	ttl      time.Duration
+	drain    time.Duration
 	check    healthCheck
 	command  []string
 }
@@ -45,9 +46,11 @@ func newRegisterCommand(env *term.Env) *cobra.Command {
 		Long: `Runs a command, and registers it as a service instance while it runs. flotilla exits with the
 command's status. Without a command, the instance stays registered until flotilla is interrupted.
 
-With a health check, the instance is critical until the check first passes, and whenever it fails.
-Clients skip critical instances. On shutdown, the instance is deregistered before the command is
-signaled.
+With a health check, the instance is critical until the check first passes, and after --check-failures
+consecutive failures. Clients skip critical instances.
+
+On shutdown, the instance is deregistered. The command is signaled after --drain-delay, so that clients
+have time to stop using it. A second signal ends the delay.
 
 If the server is unavailable or temporarily rejects the registration, the command runs anyway while
 flotilla retries.`,
@@ -57,6 +60,12 @@ flotilla retries.`,
 			dash := cmd.ArgsLenAtDash()
 			if dash > 1 || dash < 0 && len(args) != 1 || dash == 0 || len(args) == 0 {
 				return cmdline.UsageError(cmd, errors.New("expected a service name, optionally followed by -- and the command to run"))
+			}
+			if opts.check.failuresMax < 1 {
+				return exit.Usagef("--check-failures must be at least 1")
+			}
+			if opts.drain < 0 {
+				return exit.Usagef("--drain-delay cannot be negative")
 			}
 			opts.instance.Service, opts.command = args[0], args[1:]
 			if len(opts.command) > 0 {
@@ -82,6 +91,7 @@ flotilla retries.`,
 	f.StringVar(&opts.instance.Version, "version", "", "application version")
 	f.StringToStringVar(&opts.instance.Metadata, "metadata", nil, "instance metadata, as name=value")
 	f.DurationVar(&opts.ttl, "ttl", 15*time.Second, "time without a heartbeat from this process before the instance expires")
+	f.DurationVar(&opts.drain, "drain-delay", 0, "on shutdown, time between deregistering the instance and signaling the command")
 	opts.check.bind(f)
 	cmd.MarkFlagsMutuallyExclusive("check-tcp", "check-http", "check-command")
 	return cmd
@@ -137,6 +147,18 @@ func (o *registerOptions) serve(ctx context.Context, env *term.Env, registry *fl
 		registering, gone = nil, nil
 		o.deregister(ctx, env, registration)
 	}
+	var drained <-chan time.Time // set during the drain delay
+	var stopping os.Signal       // the first signal
+	shutDown := func(s os.Signal) (done bool, err error) {
+		drained = nil
+		switch {
+		case command != nil:
+			command.Forward(s)
+		case s == syscall.SIGINT:
+			err = exit.ErrInterrupted
+		}
+		return command == nil, err
+	}
 	for {
 		select {
 		case err := <-registering:
@@ -153,13 +175,16 @@ func (o *registerOptions) serve(ctx context.Context, env *term.Env, registry *fl
 			}
 		case s := <-signals:
 			remove()
-			if command == nil {
-				if s == syscall.SIGINT {
-					return exit.ErrInterrupted
-				}
-				return nil
+			if stopping == nil && o.drain > 0 && registration != nil {
+				env.Notef("draining for %v", o.drain)
+				stopping, drained = s, time.After(o.drain)
+			} else if done, err := shutDown(s); done {
+				return err
 			}
-			command.Forward(s)
+		case <-drained:
+			if done, err := shutDown(stopping); done {
+				return err
+			}
 		case report, ok := <-reports:
 			ended, err := command.Handle(report, ok)
 			if !ended {
@@ -218,6 +243,8 @@ type healthCheck struct {
 	tcp            bool
 	http, command  string
 	every, timeout time.Duration
+	// failuresMax is the number of consecutive failures that make a passing instance critical.
+	failuresMax int
 }
 
 // startingEvery is the check interval until the first success.
@@ -229,6 +256,7 @@ func (c *healthCheck) bind(f *pflag.FlagSet) {
 	f.StringVar(&c.command, "check-command", "", "check that this shell command exits with status 0")
 	f.DurationVar(&c.every, "check-every", 10*time.Second, "interval between health checks")
 	f.DurationVar(&c.timeout, "check-timeout", 5*time.Second, "timeout for each health check")
+	f.IntVar(&c.failuresMax, "check-failures", 1, "consecutive failed checks after which the instance is critical")
 }
 
 func (c *healthCheck) any() bool { return c.tcp || c.http != "" || c.command != "" }
@@ -239,6 +267,7 @@ const noteMax = 1000
 // run checks the instance periodically, and calls setHealth when the result changes.
 func (c *healthCheck) run(ctx context.Context, env *term.Env, instance flotilla.Instance, setHealth func(context.Context, flotilla.Health, string) error) {
 	stored, worked, failed := instance.HealthNote, false, ""
+	failures := 0
 	for next := time.NewTimer(0); ; {
 		select {
 		case <-ctx.Done():
@@ -247,7 +276,9 @@ func (c *healthCheck) run(ctx context.Context, env *term.Env, instance flotilla.
 		case <-next.C:
 		}
 		health, note := flotilla.HealthPassing, ""
-		if err := c.once(ctx, &instance); err != nil {
+		if err := c.once(ctx, &instance); err == nil {
+			failures = 0
+		} else if failures++; !worked || failures >= c.failuresMax {
 			health, note = flotilla.HealthCritical, noteOf(err)
 		}
 		if worked = worked || note == ""; note != stored && ctx.Err() == nil {

@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -43,6 +44,29 @@ func TestHealthCheckResultsAreReported(t *testing.T) {
 	require.Len(t, notes[0], 999)
 	require.True(t, strings.HasPrefix(notes[0], "the check failed (exit status 1) üü"), notes[0])
 	require.Equal(t, "flotilla: failed to mark orders as critical: nobody serves there\n", stderr.String())
+}
+
+func TestInstanceIsCriticalOnlyAfterConsecutiveFailures(t *testing.T) {
+	t.Parallel()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	const results = "-+--+---+" // of the checks, in order
+	var checks atomic.Int64
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if n := int(checks.Add(1)); n > len(results) {
+			stop()
+		} else if results[n-1] == '-' {
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+	}))
+	defer server.Close()
+	reports := make(map[int64]flotilla.Health)
+	check := healthCheck{http: server.URL, every: time.Millisecond, timeout: time.Minute, failuresMax: 3}
+	check.run(ctx, &term.Env{Err: io.Discard}, flotilla.Instance{}, func(_ context.Context, health flotilla.Health, _ string) error {
+		reports[checks.Load()] = health
+		return nil
+	})
+	require.Equal(t, map[int64]flotilla.Health{1: flotilla.HealthCritical, 2: flotilla.HealthPassing, 8: flotilla.HealthCritical, 9: flotilla.HealthPassing}, reports)
 }
 
 func TestHealthCheckPassesEvenIfABackgroundProcessKeepsStdoutOpen(t *testing.T) {
