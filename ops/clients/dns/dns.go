@@ -6,7 +6,7 @@
 //	10-0-0-7.addr.flotilla.     A, AAAA: the targets of SRV records
 //
 // While a service is unchanged, each response has the same records in a new order. If they do not all fit, the
-// function prefer chooses a subset for each client.
+// functions candidates and prefer choose a subset for each client.
 package dns
 
 import (
@@ -40,7 +40,7 @@ const (
 	stopMax = time.Second
 )
 
-// Services finds the instances of services.
+// Services finds the instances of services. It returns the same slice until a service changes, and never modifies a returned slice.
 type Services interface {
 	Instances(ctx context.Context, service string) ([]flotilla.Instance, error)
 }
@@ -66,6 +66,7 @@ type Server struct {
 	looking, guessing chan struct{}
 	serial            uint32
 	names             *names
+	indexes           indexes
 }
 
 // Listen begins to listen on an address for names under a domain, such as "flotilla".
@@ -201,7 +202,7 @@ func (s *Server) answer(query, answer *dns.Msg, r request) {
 		s.log.Warn("cannot resolve a DNS query", "name", name, "err", err)
 		answer.Rcode = dns.RcodeServerFailure
 	case len(instances) > 0:
-		s.answerService(ctx, instances, answer, r)
+		s.answerService(ctx, s.indexes.candidates(serviceOf(inner), instances, r), answer, r)
 	default:
 		exists, err := s.isParent(ctx, inner)
 		if err != nil {
@@ -223,14 +224,13 @@ func serviceOf(inner string) string {
 }
 
 func (s *Server) answerService(ctx context.Context, instances []flotilla.Instance, answer *dns.Msg, r request) {
-	instances = working(instances)
 	switch r.Qtype {
 	case dns.TypeSRV, dns.TypeANY:
 		records, extra := s.serviceRecords(r.Name, instances)
 		r.fill(answer, records)
 		r.add(answer, extra)
 	case dns.TypeA, dns.TypeAAAA, dns.TypeCNAME:
-		addresses, alias, err := s.addressesOf(ctx, instances, r.Qtype, r.client, aliasesMax)
+		addresses, alias, err := s.addressesOf(ctx, instances, r, aliasesMax)
 		switch {
 		case alias != "":
 			// A resolver uses a cached alias for all queries about the service, including ports.
@@ -374,7 +374,8 @@ func wait(places chan struct{}) (done func(), err error) {
 
 // literal is the name of an address.
 func (s *Server) literal(address netip.Addr) string {
-	return strings.NewReplacer(".", "-", ":", "-").Replace(address.WithZone("").StringExpanded()) + ".addr." + s.domain
+	dashed := strings.ReplaceAll(strings.ReplaceAll(address.WithZone("").StringExpanded(), ".", "-"), ":", "-")
+	return dashed + ".addr." + s.domain
 }
 
 // parseLiteral is the address that a name within the domain spells, if it is the name of one.

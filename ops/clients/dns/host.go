@@ -49,7 +49,7 @@ func ParseResolver(text string) (string, error) {
 // addressesOf returns the addresses of instances. It resolves host names, because applications treat a bare
 // alias as no result. If no name can be resolved, one becomes the alias, for resolvers to follow. An error
 // means that some lookups failed.
-func (s *Server) addressesOf(ctx context.Context, instances []flotilla.Instance, kind uint16, client []byte, aliases int) (list []found, alias string, err error) {
+func (s *Server) addressesOf(ctx context.Context, instances []flotilla.Instance, r request, aliases int) (list []found, alias string, err error) {
 	var hosts []string
 	for n := range instances {
 		if address, err := netip.ParseAddr(instances[n].Address); err == nil {
@@ -62,12 +62,12 @@ func (s *Server) addressesOf(ctx context.Context, instances []flotilla.Instance,
 		return list, "", nil
 	}
 	slices.Sort(hosts)
-	hosts = prefer(client, slices.Compact(hosts), func(host string) []byte { return []byte(host) })
+	hosts = prefer(r.client, slices.Compact(hosts), func(host string) []byte { return []byte(host) })
 	hosts = hosts[:min(len(hosts), hostsMax)]
 	each, errs := make([][]found, len(hosts)), make([]error, len(hosts))
 	var looking sync.WaitGroup
 	for i, host := range hosts {
-		looking.Go(func() { each[i], errs[i] = s.addressesOfHost(ctx, host, kind, client, aliases) })
+		looking.Go(func() { each[i], errs[i] = s.addressesOfHost(ctx, host, r, aliases) })
 	}
 	looking.Wait()
 	outside := func(err error) bool { return errors.Is(err, errOutside) }
@@ -77,7 +77,7 @@ func (s *Server) addressesOf(ctx context.Context, instances []flotilla.Instance,
 	return slices.Concat(list, slices.Concat(each...)), "", errors.Join(slices.DeleteFunc(errs, outside)...)
 }
 
-func (s *Server) addressesOfHost(ctx context.Context, host string, kind uint16, client []byte, aliases int) ([]found, error) {
+func (s *Server) addressesOfHost(ctx context.Context, host string, r request, aliases int) ([]found, error) {
 	name := dns.CanonicalName(host)
 	inner, inside := strings.CutSuffix(name, "."+s.domain)
 	switch {
@@ -86,7 +86,7 @@ func (s *Server) addressesOfHost(ctx context.Context, host string, kind uint16, 
 	case !inside && len(s.Resolvers) == 0:
 		return nil, errOutside
 	case !inside:
-		return s.resolve(ctx, host, kind)
+		return s.resolve(ctx, host, r.Qtype)
 	case aliases == 0:
 		return nil, fmt.Errorf("%s: instances refer to each other's services in a loop", host)
 	}
@@ -97,7 +97,7 @@ func (s *Server) addressesOfHost(ctx context.Context, host string, kind uint16, 
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", host, err)
 	}
-	list, alias, err := s.addressesOf(ctx, working(instances), kind, client, aliases-1)
+	list, alias, err := s.addressesOf(ctx, s.indexes.candidates(serviceOf(inner), instances, r), r, aliases-1)
 	if alias != "" {
 		return nil, errOutside
 	}
