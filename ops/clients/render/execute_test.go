@@ -26,7 +26,7 @@ func sample(t *testing.T) *data {
 		{kindKey, "motd"}: "hello", {kindKey, "count"}: "7\n", {kindKey, "blank"}: "", {kindConfig, "shop"}: document{text: "as typed", value: value},
 		{kindKeys, "app/"}:  entries("app/", "", "a", "db/", "db/host"),
 		{kindKeys, "none/"}: []any{}, {kindService, "none"}: []any{}, {kindServices, ""}: []any{"orders"}, {kindServices, "x"}: []any{},
-		{kindService, "orders"}: healthy([]flotilla.Instance{
+		{kindService, "orders"}: new(instanceValues).healthy([]flotilla.Instance{
 			{ID: "a", Address: "::1", Port: 80, Zone: "us", Metadata: map[string]string{"team": "x"}},
 			{ID: "b", Address: "10.0.0.2", Port: 80, Zone: "eu"},
 			{ID: "c", Address: "10.0.0.1", Port: 80, Zone: "eu", Health: flotilla.HealthWarning},

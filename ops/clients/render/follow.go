@@ -1,13 +1,8 @@
 package render
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"net"
-	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
@@ -144,37 +139,14 @@ func followConfig(ctx context.Context, configs *flotilla.Configs, name string, s
 }
 
 func followService(ctx context.Context, registry *flotilla.Registry, name string, publish func(any)) error {
+	var values instanceValues
 	for instances, err := range registry.Watch(ctx, name) {
 		if err != nil {
 			return err
 		}
-		publish(healthy(instances))
+		publish(values.healthy(instances))
 	}
 	return ctx.Err()
-}
-
-// healthy returns the instances that are not critical, sorted by address and port. They are not sorted by ID, because a restarted
-// instance often has a new ID, and that must not change the order. If two instances share an address and port, as happens until
-// the old instance's lease expires, only the newer one is kept.
-func healthy(instances []flotilla.Instance) []any {
-	instances = slices.DeleteFunc(slices.Clone(instances), func(i flotilla.Instance) bool { return i.Health == flotilla.HealthCritical })
-	slices.SortStableFunc(instances, func(a, b flotilla.Instance) int {
-		return cmp.Or(cmp.Compare(a.Address, b.Address), cmp.Compare(a.Port, b.Port), b.Since.Compare(a.Since))
-	})
-	instances = slices.CompactFunc(instances, func(a, b flotilla.Instance) bool { return a.Address == b.Address && a.Port == b.Port })
-	list := make([]any, len(instances))
-	for n, i := range instances {
-		metadata := make(map[string]any, len(i.Metadata))
-		for name, value := range i.Metadata {
-			metadata[name] = value
-		}
-		list[n] = map[string]any{
-			"ID": i.ID, "Address": i.Address, "Port": int64(i.Port), "HostPort": net.JoinHostPort(i.Address, strconv.Itoa(i.Port)),
-			"Zone": i.Zone, "Weight": int64(i.Weight), "Version": i.Version, "Metadata": metadata, "Doubtful": i.Doubtful,
-			"Health": strings.ToLower(strings.TrimPrefix(i.Health.String(), "HEALTH_")),
-		}
-	}
-	return list
 }
 
 func followServices(ctx context.Context, registry *flotilla.Registry, prefix string, publish func(any)) error {
