@@ -88,6 +88,7 @@ func parseOptions(args []string, usage io.Writer) (harness.Options, error) {
 	f.StringVar(&o.WorstCases, "worst-cases", "", "also measure a quiet tenant beside the most expensive requests and timers: all, or a list of cases")
 	f.IntVar(&o.QueueDepth, "queue-depth", 0, "also measure the cost of a backlog of this many messages, and what a quiet group notices of a busy one")
 	f.IntVar(&o.Services, "services", 0, "also measure a registry with this many instances of 100 services: how fast a change reaches 1,000 watchers, and its DNS front")
+	f.DurationVar(&o.Balancer, "balancer", 0, "also count the failed calls of the HTTP load balancer with a dead zone and with silent instances, for this long in each case")
 	f.IntVar(&o.Kubernetes, "kubernetes", 0, "also simulate the etcd load of a Kubernetes cluster with this many nodes on both servers")
 	f.DurationVar(&o.KubernetesTime, "kubernetes-time", 30*time.Second, "for how long the load of -kubernetes is measured")
 	f.DurationVar(&o.KubernetesSearch, "kubernetes-search", 0, "find the largest cluster that each server holds, beginning with the nodes of -kubernetes; the search stops after this duration")
@@ -120,6 +121,8 @@ func validateClusters(o *harness.Options) error {
 	switch {
 	case o.Scale < 0 || o.Backup < 0 || o.Regions < 0:
 		return errors.New("-scale, -backup and -regions cannot be negative")
+	case o.Balancer != 0 && (o.Balancer < time.Second || o.Nodes > 1):
+		return errors.New("-balancer requires at least 1s, and -nodes 1")
 	case o.Nodes > 1 && (o.BesidePuts || o.TTLKeys > 0 || o.TTLExpiry > 0):
 		return errors.New("-beside-puts, -ttl-keys and -ttl-expiry require -nodes 1")
 	case !slices.Contains([]string{harness.EndpointAll, harness.EndpointLeader, harness.EndpointFollower}, o.Endpoint):

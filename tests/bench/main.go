@@ -135,6 +135,7 @@ func scenarios(b *harness.Bench) []scenario {
 		{o.SQS, queues.New(b).MeasureSQS},
 		{o.QueueDepth > 0, queues.New(b).MeasureQueueDepth},
 		{o.Services > 0, services.New(b).Measure},
+		{o.Balancer > 0, services.New(b).MeasureBalancer},
 		{o.Kubernetes > 0, kubernetes.New(b).Measure},
 		{o.Scale > 0, fleet.New(b).MeasureScale},
 		{o.Backup > 0, fleet.New(b).MeasureBackup},

@@ -53,6 +53,7 @@ type Options struct {
 	QueueDepth    int
 	WorstCases    string
 	Services      int
+	Balancer      time.Duration
 	Tenants       int
 	Fleet         int
 	FleetDir      string

@@ -1,4 +1,4 @@
-// Package services measures the service registry (-services).
+// Package services measures the service registry (-services) and the load balancer (-balancer).
 package services
 
 import "github.com/flotillakv/flotilla/tests/bench/internal/harness"
@@ -11,7 +11,8 @@ type Scenario struct {
 
 // report is this package's part of the -json output.
 type report struct {
-	Services *servicesResult `json:"services,omitempty"`
+	Services *servicesResult  `json:"services,omitempty"`
+	Balancer []balancerResult `json:"balancer,omitempty"`
 }
 
 // New creates a Scenario whose results are included in the report of b.
