@@ -83,11 +83,11 @@ func TestAFollowingWaitGetsDifferencesUntilItsKeyIsRevoked(t *testing.T) {
 // The changes need more than the tenant's byte rate. Watchers must be slowed down, not rejected, and delay no other wait.
 func TestThrottledWatchersGetMergedDifferences(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
-		const watchers, changes = 50, 30
+		const watchers, changes = 1000, 30
 		s := serve(t, gateway.Config{})
 		register, holders := s.registrar(), s.holders()
 		holder, waiter := holders.join("deploy"), holders.join("deploy")
-		s.limit(&flotillav1.Limits{BytesPerSecond: 64 << 10, BytesBurst: 128 << 10})
+		s.limit(&flotillav1.Limits{BytesPerSecond: 512 << 10, BytesBurst: 1 << 20})
 		stream := s.await()
 		stream.follow(watchers)
 		for seen := 0; seen < watchers; {
@@ -99,7 +99,7 @@ func TestThrottledWatchersGetMergedDifferences(t *testing.T) {
 		}
 		register("b", 0)
 
-		stream.ask(1000, &flotillav1.AwaitLockRequest{Name: "deploy", Token: waiter})
+		stream.ask(watchers+1, &flotillav1.AwaitLockRequest{Name: "deploy", Token: waiter})
 		holders.release("deploy", holder)
 		current, results, lockedAt := 0, 0, -1
 		for current < watchers || lockedAt < 0 {
@@ -108,7 +108,7 @@ func TestThrottledWatchersGetMergedDifferences(t *testing.T) {
 			for _, result := range message.GetResults() {
 				require.NotNil(t, result.GetAnswer(), "%v", result)
 				var response flotillav1.ResolveServiceResponse
-				if result.GetId() == 1000 {
+				if result.GetId() > watchers {
 					lockedAt = current
 					continue
 				}

@@ -1,7 +1,6 @@
 package flotilla
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -207,21 +206,21 @@ func (c *Configs) observe(
 	opts = orZero(opts)
 	return func(yield func(map[string]*ConfigVersion, error) bool) {
 		served, serials, first := make(map[string]*ConfigVersion), []uint64(nil), true
-		bases, malformed := make(deltaBases), error(nil)
+		bases, basesFit := make(deltaBases), true
 		err := c.client.followConfigs(ctx, loop, opts.Reporter, func(wait *durationpb.Duration) *flotillav1.FetchConfigsRequest {
 			return &flotillav1.FetchConfigsRequest{
 				Namespace: c.namespace, Names: names, Subject: opts.Subject, Labels: opts.Labels, KnownSerials: serials, Wait: wait,
-				AcceptChanges: true, Compression: flotillav1.Compression_COMPRESSION_GZIP_PROTO, Form: form,
+				AcceptChanges: basesFit, Compression: flotillav1.Compression_COMPRESSION_GZIP_PROTO, Form: form,
 			}
 		}, func(response *flotillav1.FetchConfigsResponse) bool {
 			if len(response.GetDocuments()) == 0 && !first {
 				return true
 			}
+			if basesFit = bases.expand(response); !basesFit {
+				return true
+			}
 			next := maps.Clone(served) // the caller may still use the previous map
 			for _, document := range response.GetDocuments() {
-				if malformed = bases.expand(document); malformed != nil {
-					return false
-				}
 				if delete(next, document.GetName()); document.GetVersion() != 0 {
 					next[document.GetName()] = configVersion(document)
 				}
@@ -234,7 +233,7 @@ func (c *Configs) observe(
 			}
 			return yield(next, nil)
 		})
-		if err = cmp.Or(malformed, err); err != nil {
+		if err != nil {
 			yield(nil, err)
 		}
 	}

@@ -100,6 +100,20 @@ func (r *Registration) hold(ctx context.Context) (*Lease, error) {
 	return r.leases().Hold(ctx, cmp.Or(r.opts.TTL, claimTTLDefault), nil)
 }
 
+// resumeOrHold is like hold, but prefers the previous lease. The server keeps it through an outage that the client cannot tell from
+// a partition, and the instance then continues without a change for its watchers.
+func (r *Registration) resumeOrHold(ctx context.Context) (*Lease, error) {
+	r.mu.Lock()
+	previous := r.lease
+	r.mu.Unlock()
+	if previous != nil {
+		if lease, err := r.leases().Resume(ctx, previous.ID()); !errors.Is(err, ErrLeaseNotFound) {
+			return lease, err
+		}
+	}
+	return r.hold(ctx)
+}
+
 // revokeOwnLease revokes the lease unless the caller supplied it. On failure, the lease will expire.
 func (r *Registration) revokeOwnLease(ctx context.Context, lease *Lease) {
 	if r.opts.Lease != nil {
@@ -175,7 +189,7 @@ func (r *Registration) registerOnLease(ctx context.Context, worked bool) error {
 	c, lease := r.registry.client, r.opts.Lease
 	if lease == nil {
 		err := c.persist(ctx, c.cfg.Timeout, c.newRetryLoop(worked), func(ctx context.Context) (err error) {
-			lease, err = r.hold(ctx)
+			lease, err = r.resumeOrHold(ctx)
 			return err
 		})
 		if err != nil {

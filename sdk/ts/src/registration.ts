@@ -175,6 +175,23 @@ export class Registration extends Resource {
     return new Leases(this.#connection, this.#namespace).hold(this.#ttlMs, options);
   }
 
+  /**
+   * Like `#hold`, but prefers the previous lease. The server keeps it through an outage, and the instance then
+   * continues without a change for its watchers.
+   */
+  async #resumeOrHold(options: CallOptions): Promise<Lease> {
+    if (this.#lease !== undefined) {
+      try {
+        return await new Leases(this.#connection, this.#namespace).resume(this.#lease.id, options);
+      } catch (failure) {
+        if (fromCall(failure).reason !== "LEASE_NOT_FOUND") {
+          throw failure;
+        }
+      }
+    }
+    return this.#hold(options);
+  }
+
   /** Revokes a dedicated lease, which also removes any instance attached to it. */
   async #releaseOwnLease(lease: Lease | undefined): Promise<void> {
     if (this.#ownsLease) {
@@ -245,7 +262,7 @@ export class Registration extends Resource {
     const options = { signal: this.signal };
     let lease: Lease | undefined;
     try {
-      const held = await this.#retryLoop.retry(this.signal, () => this.#hold(options));
+      const held = await this.#retryLoop.retry(this.signal, () => this.#resumeOrHold(options));
       lease = held;
       // All attempts share a request ID. Otherwise, an attempt whose response was lost would look like another process
       // with the same ID.

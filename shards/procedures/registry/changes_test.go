@@ -6,8 +6,10 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/procedures/registry"
 	"github.com/flotillakv/flotilla/shards/proceduretest"
 )
@@ -47,4 +49,23 @@ func TestAServiceFromBeforeChangeLogsGetsOneWithItsNextChange(t *testing.T) {
 	known := resolve(t, n).GetVersion()
 	register(t, n, "new", 1)
 	require.Len(t, readSince(t, n, known).GetInstances(), 1)
+}
+
+func TestRegisteringAgainOnTheSameLeaseChangesOnlyWhatDiffers(t *testing.T) {
+	t.Parallel()
+	n := proceduretest.New(registry.ID)
+	token := register(t, n, "a", 1)
+	before := resolve(t, n)
+	again := &flotillav1.RegisterInstanceRequest{Instance: instance("a"), Lease: 1, FormerToken: token}
+	require.Equal(t, token, proceduretest.Must[*flotillav1.RegisterInstanceResponse](t, n, again).GetToken())
+	require.True(t, proto.Equal(before, resolve(t, n)))
+
+	again.Instance.Health = flotillav1.Health_HEALTH_WARNING
+	require.Equal(t, token, proceduretest.Must[*flotillav1.RegisterInstanceResponse](t, n, again).GetToken())
+	require.NotEqual(t, before.GetVersion(), resolve(t, n).GetVersion())
+
+	again.Lease = 2
+	require.NotEqual(t, token, proceduretest.Must[*flotillav1.RegisterInstanceResponse](t, n, again).GetToken())
+	n.EndLease(t, 2)
+	require.Empty(t, n.Rows)
 }

@@ -25,8 +25,10 @@ func register(tx procedure.Tx, req *flotillav1.RegisterInstanceRequest) (*flotil
 
 	instance.Service, instance.Id, instance.Doubtful = "", "", false
 	instance.Weight, instance.Health = cmp.Or(instance.GetWeight(), weightDefault), stated(instance.GetHealth())
-	instance.Lease, instance.Token, instance.Since = req.GetLease(), req.GetToken(), before.GetInstance().GetSince()
-	if req.GetToken() == 0 {
+	instance.Lease, instance.Token, instance.Since = req.GetLease(), token, before.GetInstance().GetSince()
+	// After an outage, a whole fleet registers again on leases that have survived. Watchers must not be sent all of it.
+	resumes := lives && token == req.GetFormerToken() && req.GetLease() == before.GetInstance().GetLease() && !predatesResuming(tx)
+	if req.GetToken() == 0 && !resumes {
 		instance.Token, instance.Since = tx.NextToken(), procedure.Time(tx.TimeMS())
 	}
 
@@ -42,7 +44,9 @@ func register(tx procedure.Tx, req *flotillav1.RegisterInstanceRequest) (*flotil
 	if err := s.add(id, registered); err != nil {
 		return nil, err
 	}
-	s.save(id)
+	if !resumes || !proto.Equal(instance, before.GetInstance()) {
+		s.save(id)
+	}
 	return &flotillav1.RegisterInstanceResponse{Token: instance.GetToken()}, nil
 }
 

@@ -262,7 +262,8 @@ type RegisterInstanceRequest struct {
 	// it has ended. By default, the request replaces any instance with the same ID.
 	Token uint64 `protobuf:"varint,5,opt,name=token,proto3" json:"token,omitempty"`
 	// When re-registering after losing a lease, the previous token. Fails with NAME_TAKEN if another
-	// process has since registered the same ID.
+	// process has since registered the same ID. If that registration still exists on the same lease,
+	// it continues with its token.
 	FormerToken uint64 `protobuf:"varint,6,opt,name=former_token,json=formerToken,proto3" json:"former_token,omitempty"`
 	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,7,opt,name=fence,proto3" json:"fence,omitempty"`

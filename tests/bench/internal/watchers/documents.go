@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -79,24 +80,30 @@ func (b *Scenario) changeOneLine(f *fleet) error {
 	if err := f.publish(f.ctx, document(largeDocumentBytes, 1)); err != nil {
 		return err
 	}
-	next := document(largeDocumentBytes, 2)
 	var updated atomic.Int64
+	var next atomic.Pointer[[]byte]
+	next.Store(new([]byte))
 	err := f.startWatchers(b.Opts.Watchers, func(_ int, ready func()) error {
 		return f.watchDocument(f.ctx, func(body []byte) {
-			if ready(); bytes.Equal(body, next) {
+			if ready(); bytes.Equal(body, *next.Load()) {
 				updated.Add(1)
 			}
 		})
 	})
-	if err != nil {
-		return err
-	}
-	return b.step(f, "a one-line change of 256 KiB arrives", func() error {
-		if err := f.publish(f.ctx, next); err != nil {
+	change := func(release int) error {
+		updated.Store(0)
+		next.Store(new(document(largeDocumentBytes, release)))
+		if err := f.publish(f.ctx, *next.Load()); err != nil {
 			return err
 		}
 		return f.until("the new version", func() bool { return int(updated.Load()) == b.Opts.Watchers })
-	})
+	}
+	// The first change makes this process allocate the memory of all watchers from the kernel.
+	if err = errors.Join(err, change(2)); err != nil {
+		return err
+	}
+	runtime.GC()
+	return b.step(f, "a one-line change of 256 KiB arrives", func() error { return change(3) })
 }
 
 // rollOut times `flotilla config publish --wait` with a version that the watchers confirm, and with one that they reject.

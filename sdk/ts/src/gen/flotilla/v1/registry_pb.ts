@@ -178,7 +178,8 @@ export type RegisterInstanceRequest = Message<"flotilla.v1.RegisterInstanceReque
 
   /**
    * When re-registering after losing a lease, the previous token. Fails with NAME_TAKEN if another
-   * process has since registered the same ID.
+   * process has since registered the same ID. If that registration still exists on the same lease,
+   * it continues with its token.
    *
    * @generated from field: uint64 former_token = 6;
    */
