@@ -45,9 +45,8 @@ func TestServiceInstancesSurviveAnOutage(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
 		ns := node.Client(t).Namespace("default")
-		_, err := ns.Registry.Register(t.Context(), flotilla.Instance{Service: "orders", ID: "1", Address: "127.0.0.1"}, &flotilla.RegisterOptions{TTL: 2 * time.Second})
+		registration, err := ns.Registry.Register(t.Context(), flotilla.Instance{Service: "orders", ID: "1", Address: "127.0.0.1"}, &flotilla.RegisterOptions{TTL: 2 * time.Second})
 		require.NoError(t, err)
-		first := until(t, ns.Registry, "orders", func(i []flotilla.Instance) bool { return len(i) == 1 })[0]
 		require.NoError(t, ns.Registry.SetHealth(t.Context(), "orders", "1", flotilla.HealthCritical, "drained"))
 		cache := ns.Registry.Cache()
 		defer cache.Close()
@@ -58,7 +57,7 @@ func TestServiceInstancesSurviveAnOutage(t *testing.T) {
 		watched := make(chan error, 1)
 		go func() {
 			for instances, err := range ns.Registry.Watch(t.Context(), "orders") {
-				if err != nil || len(instances) != 1 || instances[0].Lease != first.Lease {
+				if err != nil || len(instances) != 1 || instances[0].Version == "after the outage" {
 					if err == nil && len(instances) != 1 {
 						err = fmt.Errorf("%d instances are listed", len(instances))
 					}
@@ -75,10 +74,15 @@ func TestServiceInstancesSurviveAnOutage(t *testing.T) {
 		require.NoError(t, err)
 		require.Len(t, known, 1, "the cache keeps its instances during the outage")
 		node.Start(t)
-		require.NoError(t, <-watched, "the instance gets a new lease without disappearing from the watch")
-		instances, err := ns.Registry.Resolve(t.Context(), "orders", &flotilla.ResolveOptions{Healthy: true})
+		<-time.After(5 * time.Second) // long enough for a lease that nobody renews to expire
+		require.NoError(t, registration.Update(t.Context(), func(i *flotilla.Instance) { i.Version = "after the outage" }))
+		require.NoError(t, <-watched, "the instance continues without disappearing from the watch")
+
+		lease := until(t, ns.Registry, "orders", func(i []flotilla.Instance) bool { return len(i) == 1 })[0].Lease
+		_, err = ns.Leases.Revoke(t.Context(), lease)
 		require.NoError(t, err)
-		require.Empty(t, instances, "the operator's override survives the new registration")
+		again := until(t, ns.Registry, "orders", func(i []flotilla.Instance) bool { return len(i) == 1 && i[0].Lease != lease })[0]
+		require.Equal(t, flotilla.HealthCritical, again.Health, "the operator's override survives the new registration")
 	})
 }
 
@@ -202,9 +206,12 @@ func TestServiceRegisterCommandRunsAProgramAsAServiceInstance(t *testing.T) {
 	}
 	began := node.Home.Launch(t, "service", "register", "web", "--port", "80", "--metadata", "a=b", "--check-command", "test -e works || { echo not yet; exit 1; }", "--check-every", "100ms",
 		"--", "sh", "-c", "trap 'exit 7' TERM; touch started; while :; do sleep 0.05; done")
-	instance := until(t, ns.Registry, "web", func(i []flotilla.Instance) bool { return len(i) == 1 && strings.Contains(i[0].HealthNote, "not yet") })[0]
+	require.Eventually(t, func() bool { // a watch is not woken by a changed note
+		i, _ := ns.Registry.Resolve(t.Context(), "web", nil)
+		return len(i) == 1 && strings.Contains(i[0].HealthNote, "not yet")
+	}, time.Minute, 10*time.Millisecond)
+	instance := until(t, ns.Registry, "web", listed(1, flotilla.HealthCritical))[0]
 	require.Equal(t, "127.0.0.1 80 b", fmt.Sprint(instance.Address, " ", instance.Port, " ", instance.Metadata["a"]))
-	require.Equal(t, flotilla.HealthCritical, instance.Health)
 	works := filepath.Join(node.Home.Dir, "works")
 	require.NoError(t, os.WriteFile(works, nil, 0o600))
 	until(t, ns.Registry, "web", listed(1, flotilla.HealthPassing))
