@@ -2,8 +2,10 @@ package flotilla
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
+	"unique"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -18,6 +20,8 @@ type instanceList struct {
 	sorted []*Instance
 	// changed is true if the application has not seen this version.
 	changed bool
+	// metadata is that of the last instance that was received.
+	metadata map[string]string
 }
 
 // followInstances calls visit with the whole list, initially and after each change. See follow.
@@ -51,9 +55,10 @@ func (l *instanceList) apply(response *flotillav1.ResolveServiceResponse) bool {
 	case l.version != nil && *l.version == response.GetVersion():
 		return true
 	case response.BaseVersion == nil:
-		l.sorted = make([]*Instance, len(response.GetInstances()))
+		all := make([]Instance, len(response.GetInstances())) // one allocation, so that snapshot reads it in order
+		l.sorted = make([]*Instance, len(all))
 		for n, i := range response.GetInstances() {
-			l.sorted[n] = new(instanceOf(i))
+			all[n], l.sorted[n] = l.convert(i), &all[n]
 		}
 	case l.version == nil || *l.version != response.GetBaseVersion():
 		l.version = nil
@@ -66,14 +71,25 @@ func (l *instanceList) apply(response *flotillav1.ResolveServiceResponse) bool {
 		}
 		for _, i := range response.GetInstances() {
 			if at, found := l.find(i.GetId()); found {
-				l.sorted[at] = new(instanceOf(i))
+				l.sorted[at] = new(l.convert(i))
 			} else {
-				l.sorted = slices.Insert(l.sorted, at, new(instanceOf(i)))
+				l.sorted = slices.Insert(l.sorted, at, new(l.convert(i)))
 			}
 		}
 	}
 	l.version, l.changed = new(response.GetVersion()), true
 	return true
+}
+
+// convert lets an instance share the values that most instances have in common. They would be two thirds of the list's memory.
+func (l *instanceList) convert(received *flotillav1.Instance) Instance {
+	i := instanceOf(received)
+	i.Service, i.Zone, i.Version = unique.Make(i.Service).Value(), unique.Make(i.Zone).Value(), unique.Make(i.Version).Value()
+	if maps.Equal(i.Metadata, l.metadata) {
+		i.Metadata = l.metadata
+	}
+	l.metadata = i.Metadata
+	return i
 }
 
 func (l *instanceList) find(id string) (int, bool) {

@@ -16,6 +16,7 @@ import (
 const (
 	instances, manyInstances = 1000, 10_000
 	replaced                 = 30
+	warmUpChanges            = 10
 	replaceEvery             = 200 * time.Millisecond
 )
 
@@ -90,6 +91,9 @@ func (b *Scenario) deploy(f *fleet, count int, prepare func() (serviceWatcher, e
 			seen.Add(1)
 		})
 	})
+	if err == nil {
+		err = warmUp(f, count+replaced)
+	}
 	b.Progress.Say("%s: replace %d of %d instances", f.side.Name, replaced, count)
 	if err = errors.Join(err, harness.Wait(f.ctx, settleTime)); err != nil {
 		return err
@@ -127,6 +131,21 @@ func (b *Scenario) deploy(f *fleet, count int, prepare func() (serviceWatcher, e
 		Staleness: harness.QuantilesOf(staleness), Memory: busy.memory, Rejections: rejected - min(rejectedBefore, rejected),
 	})
 	return err
+}
+
+// warmUp adds and removes an instance a few times. This process then has the memory that the lists of all watchers need. In a virtual
+// machine, getting it from the kernel can take seconds.
+func warmUp(f *fleet, number int) error {
+	for range warmUpChanges {
+		deregister, err := f.register(f.ctx, number)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(harness.Wait(f.ctx, 2*replaceEvery), deregister(f.ctx), harness.Wait(f.ctx, 2*replaceEvery)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (b *Scenario) printDeploys(title string, results []deployResult) {

@@ -138,7 +138,9 @@ func (s *flotillaSystem) watchWire(ctx context.Context, version uint64, numbers 
 				return fmt.Errorf("expected a difference, got %.200v", result)
 			}
 			for _, id := range changes.GetRemovedIds() {
-				removed(numbers[id])
+				if number, ok := numbers[id]; ok {
+					removed(number)
+				}
 			}
 		}
 	}

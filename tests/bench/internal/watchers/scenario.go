@@ -5,7 +5,6 @@ package watchers
 import (
 	"context"
 	"fmt"
-	"runtime/debug"
 
 	"github.com/flotillakv/flotilla/tests/bench/internal/harness"
 )
@@ -32,8 +31,6 @@ func New(b *harness.Bench) *Scenario {
 
 // Measure runs the steps that -watchers-steps names.
 func (b *Scenario) Measure(ctx context.Context) error {
-	// This process has the heaps of all watchers. Collecting them as one would delay every watcher at once.
-	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	steps := map[string]func(context.Context) error{"deploy": b.measureDeploys, "scale": b.measureScale, "config": b.measureDocuments, "outage": b.measureOutages}
 	for _, name := range b.Opts.WatchersSteps {
 		step := steps[name]
