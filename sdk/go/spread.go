@@ -34,7 +34,7 @@ func (c *Client) spread() {
 		return
 	}
 	var nearby, used []int
-	for _, index := range rand.Perm(len(c.endpoints.urls)) {
+	for _, index := range rand.Perm(len(c.endpoints.urls)) { //nolint:gosec // it only spreads the load
 		if own.GetRegion() == "" && len(nearby) > 0 { // without regions, one working node is all that has to be found
 			nearby = append(nearby, index)
 			continue

@@ -115,7 +115,10 @@ func TestWatchMovesWithItsClient(t *testing.T) {
 			client, all, servedBy := inRegions(t, flotilla.Config{}, new(""), new(""))
 			opts := &flotilla.WatchOptions{Interrupted: func(err error) { t.Errorf("the move was reported as an error: %v", err) }}
 			go func() {
-				for range client.Namespace("default").KV.Watch(t.Context(), flotilla.Prefix(""), opts) { //nolint:revive // only its stream matters
+				for _, err := range client.Namespace("default").KV.Watch(t.Context(), flotilla.Prefix(""), opts) {
+					if t.Context().Err() == nil {
+						t.Errorf("the watch has ended: %v", err)
+					}
 				}
 			}()
 			<-time.After(2 * time.Second)

@@ -32,7 +32,9 @@ func TestQueriesShareAnIndexUntilTheServiceChanges(t *testing.T) {
 	x, instances := new(indexes), fleet(10_000)
 	before := addressesFor(x, instances, dns.TypeSRV, 1)
 	require.Len(t, before, dns.MinMsgSize/recordMin+1)
-	require.Same(t, x.of("orders", instances).endpoints(), x.of("orders", instances).endpoints())
+	built := x.of("orders", instances).endpoints()
+	addressesFor(x, instances, dns.TypeSRV, 2)
+	require.Same(t, built, x.of("orders", instances).endpoints())
 
 	changed := slices.Clone(instances)
 	changed[slices.IndexFunc(changed, func(i flotilla.Instance) bool { return i.Address == before[0] })].Health = flotilla.HealthCritical

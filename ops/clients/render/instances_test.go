@@ -12,7 +12,13 @@ import (
 func TestOnlyChangedInstancesAreConvertedAgain(t *testing.T) {
 	t.Parallel()
 	for _, change := range []flotilla.Instance{
-		{Address: "b"}, {Port: 1}, {Zone: "z"}, {Weight: 1}, {Version: "v"}, {Doubtful: true}, {Health: flotilla.HealthWarning},
+		{Address: "b"},
+		{Port: 1},
+		{Zone: "z"},
+		{Weight: 1},
+		{Version: "v"},
+		{Doubtful: true},
+		{Health: flotilla.HealthWarning},
 		{Metadata: map[string]string{"a": "b"}},
 	} {
 		var values instanceValues
