@@ -300,8 +300,9 @@ func (c *sharedCopy) planRound() {
 		return
 	}
 	var delay time.Duration
-	if n := time.Duration(len(c.watchers)); n > watchersAtOnce {
-		delay = max(min(n*gatherPerWatcher, gatherMax), min(n*intervalPerWatcher, intervalMax)-time.Since(c.lastRound))
+	if n := len(c.watchers); n > watchersAtOnce {
+		gather, interval := min(time.Duration(n)*gatherPerWatcher, gatherMax), min(time.Duration(n)*intervalPerWatcher, intervalMax)
+		delay = max(gather, interval-time.Since(c.lastRound))
 	}
 	var round *time.Timer
 	round = time.AfterFunc(delay, func() {

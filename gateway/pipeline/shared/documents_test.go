@@ -39,6 +39,7 @@ type documentClient struct {
 
 // receive applies the next response, if there is one, and then waits at a node again. It returns the size of the response.
 func (c *documentClient) receive(t *testing.T, s *shard, node *Copies) int {
+	t.Helper()
 	var got fetchResponse
 	response := c.next(t, &got)
 	if response == nil {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sort"
 	"strconv"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -224,11 +225,11 @@ func filtersOf(req *flotillav1.ResolveServiceRequest) string {
 	if !req.GetHealthy() && req.GetZone() == "" && len(req.GetMetadata()) == 0 {
 		return ""
 	}
-	text := strconv.FormatBool(req.GetHealthy()) + req.GetZone()
+	parts := []string{strconv.FormatBool(req.GetHealthy()), req.GetZone()}
 	for _, name := range slices.Sorted(maps.Keys(req.GetMetadata())) {
-		text += "\xff" + name + "\xff" + req.GetMetadata()[name] // UTF-8 has no such byte
+		parts = append(parts, name, req.GetMetadata()[name])
 	}
-	return text
+	return strings.Join(parts, "\xff") // UTF-8 has no such byte
 }
 
 func (s *service) whole(req *flotillav1.ResolveServiceRequest) proto.Message {

@@ -32,6 +32,7 @@ func registration(number int, zone string, lease int64) *flotillav1.RegisterInst
 
 // serviceOf returns a shard with a service whose instances are in zone a, and the service's version.
 func serviceOf(t *testing.T, instances int) (*shard, *uint64) {
+	t.Helper()
 	s := newShard(t, registry.ID)
 	for number := range instances {
 		s.do(registration(number, "a", 1))
@@ -207,6 +208,7 @@ type serviceClient struct {
 
 // receive applies the next response, if there is one.
 func (c *serviceClient) receive(t *testing.T) {
+	t.Helper()
 	var got resolveResponse
 	response := c.next(t, &got)
 	if response == nil {
@@ -241,6 +243,7 @@ func describe(instances []*flotillav1.Instance, withNotes bool) (lines []string)
 }
 
 func changeAtRandom(t *testing.T, random *rand.Rand, ns *proceduretest.Namespace, size int) {
+	t.Helper()
 	number := random.IntN(size)
 	id := fmt.Sprint("instance-", number)
 	switch kind := random.IntN(100); {
