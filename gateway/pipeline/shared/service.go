@@ -22,8 +22,6 @@ const (
 	// changeBytes and instanceBytes are the approximate memory use of a change and of a decoded instance, without their strings.
 	// metadataBytes is that of each key-value pair.
 	changeBytes, instanceBytes, metadataBytes = 64, 600, 64
-	// encodedInstanceBytes is the typical size of an instance in a response.
-	encodedInstanceBytes = 128
 )
 
 // A service is the state of a copy of a service.
@@ -33,7 +31,8 @@ type service struct {
 	// history lists the recent changes, oldest first. The first only marks the version to which the second was made. It is empty
 	// until the first update.
 	history []change
-	size    int
+	// size is the memory use of the copy, and encoded the size of its instances in a response.
+	size, encoded int
 }
 
 // A change is a change to one instance, or to none if id is empty. Several changes can have the same version.
@@ -134,6 +133,7 @@ func (s *service) bridge(read *internalv1.ReadServiceResponse, listed map[string
 
 func (s *service) set(id string, i *flotillav1.Instance) {
 	s.size += sizeOf(i) - sizeOf(s.instances[id])
+	s.encoded += proto.Size(i) - proto.Size(s.instances[id])
 	if i == nil {
 		delete(s.instances, id)
 	} else {
@@ -211,10 +211,10 @@ func (s *service) plan(request proto.Message) (plan, error) {
 		p.key = responseKey{from: known, differences: true}
 		p.build = func() proto.Message { return &flotillav1.ResolveServiceResponse{Version: version} }
 	case req.GetAcceptChanges() && ok && known != 0:
-		p.key.from, p.key.differences, p.rows, p.inputBytes = known, true, len(changes), len(changes)*encodedInstanceBytes
+		p.key.from, p.key.differences, p.rows, p.inputBytes = known, true, len(changes), len(changes)*s.encoded/max(len(s.instances), 1)
 		p.build = func() proto.Message { return s.difference(req, changes, observed) }
 	default:
-		p.rows, p.inputBytes = len(s.instances), len(s.instances)*encodedInstanceBytes
+		p.rows, p.inputBytes = len(s.instances), s.encoded
 		p.build = func() proto.Message { return s.whole(req) }
 	}
 	return p, nil

@@ -1,11 +1,13 @@
 package shared
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -177,6 +179,30 @@ func TestWatchersGoToTheShardIfTheCopyFails(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAFewLargeInstancesWaitForASlot(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, version := serviceOf(t, 40)
+		for number := range 40 {
+			large := registration(number, "a", 1)
+			large.Instance.Metadata = map[string]string{"padding": strings.Repeat("x", 3000)}
+			s.do(large)
+		}
+		node := newNode()
+		for _, known := range []*uint64{nil, version} {
+			require.True(t, node.building.Try("other"))
+			c := s.join(node, &resolveRequest{Service: "orders", KnownVersion: known, AcceptChanges: true}, false)
+			settle()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			_, err := c.Next(ctx)
+			cancel()
+			require.ErrorIs(t, err, ErrBypass)
+			node.building.End("other")
+			require.NotNil(t, c.next(t, &resolveResponse{}))
+		}
+	})
 }
 
 func TestIdleCopiesMakeSpaceForWatchedOnes(t *testing.T) {
