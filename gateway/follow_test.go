@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/flotillakv/flotilla/gateway"
+	"github.com/flotillakv/flotilla/gateway/pipeline/unread"
 	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
@@ -121,5 +122,32 @@ func TestThrottledWatchersGetMergedDifferences(t *testing.T) {
 		require.Less(t, lockedAt, watchers, "the lock's result does not wait for the changes")
 		require.Less(t, results, watchers*changes/4)
 		require.Greater(t, time.Since(began), time.Second)
+	})
+}
+
+// Each list of names has its own copy, which reads the documents although the client has them already.
+func TestFillingCopiesCountsTowardTheByteRate(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		const documentBytes, burst = 512 << 10, 4 << 20
+		waiting := unread.New(unread.BytesMax)
+		s := serve(t, gateway.Config{Unread: waiting})
+		configs := flotillav1connect.NewConfigServiceClient(http2(), s.url, connect.WithInterceptors(bearer(s.key)))
+		_, err := configs.PublishConfig(t.Context(), &flotillav1.PublishConfigRequest{
+			Name: "large", ContentType: "text/plain", Body: []byte(strings.Repeat("x", documentBytes)),
+		})
+		require.NoError(t, err)
+		served, err := configs.FetchConfigs(t.Context(), &flotillav1.FetchConfigsRequest{Names: []string{"large"}})
+		require.NoError(t, err)
+
+		s.limit(&flotillav1.Limits{BytesPerSecond: 256 << 10, BytesBurst: burst})
+		for i := range 40 {
+			unchanged, err := configs.FetchConfigs(t.Context(), &flotillav1.FetchConfigsRequest{
+				Names: []string{"large", fmt.Sprint("other-", i)}, KnownSerials: []uint64{served.GetDocuments()[0].GetSerial(), 0}, AcceptChanges: true,
+			})
+			require.NoError(t, err)
+			require.Empty(t, unchanged.GetDocuments())
+		}
+		require.Greater(t, waiting.Bytes(), documentBytes)
+		require.Less(t, waiting.Bytes(), 2*burst)
 	})
 }

@@ -72,7 +72,7 @@ func serveThrough(t *testing.T, cfg gateway.Config, wrap func(*host.Host) route.
 	s.url = "http://" + listener.Addr().String()
 	cfg.ClusterID = catalogtest.ClusterID
 	s.server = gateway.New(cfg, route.NewExecutor(route.NewRouter(route.RouterConfig{
-		Local: wrap(s.host), Slow: shards.NewSlowLog(slowFrom, s.slow.Logger(), s.metrics), Metrics: route.NewMetrics(s.metrics),
+		Local: wrap(s.host), Slow: shards.NewSlowLog(slowFrom, s.slow.Logger(), s.metrics), Metrics: route.NewMetrics(s.metrics), Unread: cfg.Unread,
 	}), s.catalog, s.meter),
 		s.catalog, intercept.NewAuthenticator(intercept.AuthConfig{
 			Records: s.catalog, Guard: intercept.NewLoginLimiter(time.Now, prometheus.NewRegistry()), Now: time.Now, ClusterID: catalogtest.ClusterID,

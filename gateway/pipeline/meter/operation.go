@@ -152,6 +152,9 @@ func (o Operation) Rewrote(bytes int) {
 	}
 }
 
+// Copied charges the data that the node has read into a shared copy for the operation to the byte rate. It is not billed.
+func (o Operation) Copied(bytes int) { o.Rewrote(bytes) }
+
 // Delivered bills a response whose bytes were already charged to the rate, such as events that passed an EventThrottle.
 func (o Operation) Delivered(cost Cost) {
 	if o.tenant != nil {

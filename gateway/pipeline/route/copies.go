@@ -26,8 +26,10 @@ func (e *Executor) joinCopy(a *admitted, waits bool, wake func(*shared.Watcher))
 	if !e.mayUseCopy(a) {
 		return nil
 	}
-	source := &copySource{e, admitted{tenant: a.tenant, namespace: a.namespace, limits: a.limits, route: a.route, pinned: true}}
-	return e.copies.Join(shared.Caller{Tenant: a.tenant, Namespace: a.route.Namespace, Source: source, Request: a.request, Waits: waits, Wake: wake})
+	source := &copySource{e, admitted{tenant: a.tenant, namespace: a.namespace, limits: a.limits, route: a.route, counted: a.counted, pinned: true}}
+	return e.copies.Join(shared.Caller{
+		Tenant: a.tenant, Namespace: a.route.Namespace, Source: source, Request: a.request, Waits: waits, OverRate: a.counted.Provisional(), Wake: wake,
+	})
 }
 
 // readCopy serves a one-time read from a copy. It returns nil if the read must be sent to the shard.
@@ -122,7 +124,10 @@ type copySource struct {
 	place admitted
 }
 
-// Read implements shared.Source.
+// freeReadBytesMax is the size up to which a copy's read is not charged, so that the last watcher to join does not pay for all changes.
+const freeReadBytesMax = 16 << 10
+
+// Read implements shared.Source. A large read counts toward the byte rate, because a request with an empty response can cause it.
 func (s *copySource) Read(ctx context.Context, request proto.Message) (response proto.Message, err error) {
 	ctx, cancel := retry.Within(ctx, retry.TimeoutDefault)
 	defer cancel()
@@ -130,6 +135,9 @@ func (s *copySource) Read(ctx context.Context, request proto.Message) (response 
 		response, err = s.exec.askFor(ctx, &s.place, request)
 		return err
 	})
+	if bytes := proto.Size(response); bytes > freeReadBytesMax {
+		s.place.counted.Copied(bytes)
+	}
 	return response, err
 }
 

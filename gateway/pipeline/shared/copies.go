@@ -90,6 +90,8 @@ type Caller struct {
 	// Waits is true if the caller waits for a change. Other callers do not create a copy, unless they accept changes, which
 	// shows that they are about to wait.
 	Waits bool
+	// OverRate is true if the caller is over its rate limit. It then creates no copy, which would read more than it asks for.
+	OverRate bool
 	// Wake is called once the watcher can call Next, and whenever the result of Next may have changed. It delays the copy's
 	// other watchers while it runs, and can run once more after Close.
 	Wake func(*Watcher)
@@ -115,7 +117,7 @@ func (c *Copies) Join(caller Caller) *Watcher {
 	if own != nil {
 		found = own.copies[k]
 	}
-	if found == nil && create {
+	if found == nil && create && !caller.OverRate {
 		found = c.add(caller.Tenant, k, empty())
 	}
 	if found != nil {
