@@ -10,6 +10,7 @@
 //	the watcher canceled it, or disconnected    for cancelGrace, since canceling is also how a report is changed
 //	it timed out or failed                      for responseGrace
 //	it returned a change                        for responseGrace, and then as lost if the watcher sends reports
+//	it was canceled before a change's report    likewise, since a watcher can wait again while it applies the change
 //	the watcher said that it has stopped        not at all, except for the rejections that it reported then
 //
 // Lost watchers and the rejections of stopped watchers are kept for retention.

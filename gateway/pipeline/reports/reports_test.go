@@ -94,6 +94,26 @@ func TestAWatcherThatIsSilentAfterAChangeIsLost(t *testing.T) {
 	})
 }
 
+func TestAWatcherThatDisconnectsWhileItAppliesAChangeIsLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tracker, d := New(Config{}), published(2)
+		for _, id := range []string{"killed", "confirmed", "stopped"} {
+			tracker.Begin("t", 1, request(id, 1, 0, "")).End(true, nil)
+			tracker.Begin("t", 1, request(id, 1, 0, "")).End(false, nil)
+			tracker.Begin("t", 1, request(id, 1, 0, "")).Cancel()
+		}
+		tracker.Begin("t", 1, request("confirmed", 2, 0, "")).Cancel()
+		tracker.Stop("t", 1, request("stopped", 1, 0, ""))
+		advance(cancelGrace)
+		requireCounts(t, counts{pending: 1}, tracker, d)
+		advance(responseGrace)
+		requireCounts(t, counts{lost: 1}, tracker, d)
+		require.Equal(t, []string{"killed"}, statusOf(t, tracker, d).GetLostSubjects())
+		advance(retention)
+		require.Empty(t, tracker.tenants)
+	})
+}
+
 func TestAStoppedWatcherLeavesOnlyItsRejection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tracker, d := New(Config{}), published(2)

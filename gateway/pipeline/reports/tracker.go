@@ -3,6 +3,7 @@ package reports
 import (
 	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -95,6 +96,8 @@ type Wait struct {
 	// watcher is nil if it did not fit.
 	watcher *watcher
 	began   time.Time
+	// applying is true if the watcher was sent a change, and its reports have stayed the same since.
+	applying bool
 
 	// Tracker.mu guards the fields below.
 	state state
@@ -162,17 +165,23 @@ func (w *Wait) Cancel() {
 	}
 	w.tracker.mu.Lock()
 	defer w.tracker.mu.Unlock()
-	w.end(idle, cancelGrace)
+	if w.applying { // the change may have killed it
+		w.end(changed, responseGrace+retention)
+	} else {
+		w.end(idle, cancelGrace)
+	}
 }
 
 // add replaces the previous wait of a watcher. It returns nil if the watcher has stopped, because its last request can overtake
 // a wait. The caller must hold t.mu.
 func (t *Tracker) add(id tenancy.TenantID, watcher *watcher) *Wait {
+	applying := false
 	if tn := t.tenants[id]; tn != nil {
 		if previous := tn.replaceable.one(watcher.key); previous != nil {
 			if previous.state == stopped {
 				return nil
 			}
+			applying = (previous.state == changed || previous.applying) && slices.Equal(previous.watcher.reports, watcher.reports)
 			previous.remove()
 		}
 	}
@@ -181,7 +190,7 @@ func (t *Tracker) add(id tenancy.TenantID, watcher *watcher) *Wait {
 		tn = &tenant{id: id, replaceable: index[watcherKey]{}, byDocument: index[documentKey]{}}
 		t.tenants[id] = tn
 	}
-	w := &Wait{tracker: t, tenant: tn, began: time.Now()}
+	w := &Wait{tracker: t, tenant: tn, began: time.Now(), applying: applying}
 	if tn.bytes+watcher.bytes > fair.Share(t.cfg.BytesMax-t.bytes, t.cfg.BytesMax) {
 		tn.untracked++
 		return w
