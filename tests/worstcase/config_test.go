@@ -1,6 +1,7 @@
 package worstcase_test
 
 import (
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/work"
 )
@@ -12,7 +13,7 @@ func configCases() []worstCase {
 			bounds: bounds{
 				"PublishConfig": largeSlice, "RollbackConfig": largeSlice, "GetConfig": largeSlice, "FetchConfigs": largeSlice,
 				"DiffConfig": largeSlice, "ListConfigVersions": largeSlice, "EndRollout": largeSlice, "SetRollout": few,
-				"ListConfigs": few, "DeleteConfig": 3 * work.EntryUnits,
+				"ReadServed": largeSlice, "ListConfigs": few, "DeleteConfig": 3 * work.EntryUnits,
 			},
 			run: func(s *shard, n int) {
 				for range n {
@@ -25,6 +26,7 @@ func configCases() []worstCase {
 				s.do(&flotillav1.SetRolloutRequest{Name: "c", Rollout: rollout}, &flotillav1.EndRolloutRequest{Name: "c", Version: rollout.GetVersion()})
 				s.do(&flotillav1.RollbackConfigRequest{Name: "c", Version: rollout.GetVersion()}, &flotillav1.DiffConfigRequest{Name: "c"})
 				s.do(&flotillav1.GetConfigRequest{Name: "c"}, &flotillav1.FetchConfigsRequest{Names: []string{"c"}}, &flotillav1.ListConfigsRequest{})
+				s.do(&internalv1.ReadServedRequest{Names: []string{"c"}})
 				s.do(&flotillav1.ListConfigVersionsRequest{Name: "c"}, &flotillav1.DeleteConfigRequest{Name: "c"})
 			},
 		},

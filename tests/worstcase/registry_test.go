@@ -3,6 +3,7 @@ package worstcase_test
 import (
 	"time"
 
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/machine"
 )
@@ -14,7 +15,7 @@ func registryCases() []worstCase {
 			bounds: bounds{
 				"RegisterInstance": few, "SetHealth": few, "DeregisterInstance": few, "AwaitInstance": few, "SetService": few,
 				"ListServices": few, "registry lease": few, "registry timer: removal": few, "ResolveService": largeSlice,
-				"RevokeLease": few * machine.LeaseKeysMax,
+				"ReadService": largeSlice, "RevokeLease": few * machine.LeaseKeysMax,
 			},
 			run: func(s *shard, n int) {
 				lease, metadata, first := s.lease(), pairs(64, 50), name(0)
@@ -25,6 +26,7 @@ func registryCases() []worstCase {
 					s.do(&flotillav1.RegisterInstanceRequest{Instance: instance, Lease: lease})
 				}
 				s.do(&flotillav1.ResolveServiceRequest{Service: first}, &flotillav1.ListServicesRequest{}, &flotillav1.AwaitInstanceRequest{Service: first, Id: first, Token: 1})
+				s.do(&internalv1.ReadServiceRequest{Service: first})
 				s.do(&flotillav1.SetHealthRequest{Service: first, Id: first, Note: "busy"}, &flotillav1.DeregisterInstanceRequest{Service: first, Id: first})
 				for i := 1; i < n; i++ { // an override outlives its instance
 					s.do(&flotillav1.SetHealthRequest{Service: name(i / 400), Id: name(i), Health: flotillav1.Health_HEALTH_CRITICAL})

@@ -26,6 +26,8 @@ const (
 	// idleFor is how long a copy without watchers is kept, so that clients that reconnect get only what they have missed. It also
 	// covers the minute between two reads by Prometheus.
 	idleFor = 90 * time.Second
+	// largeReadsMax limits a tenant's concurrent reads of documents. Their responses are counted only once they have arrived.
+	largeReadsMax = 4
 )
 
 // ErrBypass means that the request must be sent to the shard instead (C4).
@@ -57,6 +59,8 @@ type tenantCopies struct {
 	copies map[key]*sharedCopy
 	// idle has the copies without watchers.
 	idle map[*sharedCopy]*time.Timer
+	// largeReads is a semaphore, and is used without the lock.
+	largeReads chan struct{}
 }
 
 // A key identifies a copy. Documents that are watched together have one copy, so that they change together.
@@ -135,7 +139,10 @@ func (c *Copies) Join(caller Caller) *Watcher {
 func (c *Copies) add(tenant tenancy.TenantID, k key, s state) *sharedCopy {
 	own := c.tenants[tenant]
 	if own == nil {
-		own = &tenantCopies{part: c.buffer.Open(tenant), copies: make(map[key]*sharedCopy), idle: make(map[*sharedCopy]*time.Timer)}
+		own = &tenantCopies{
+			part: c.buffer.Open(tenant), copies: make(map[key]*sharedCopy), idle: make(map[*sharedCopy]*time.Timer),
+			largeReads: make(chan struct{}, largeReadsMax),
+		}
 		c.tenants[tenant] = own
 	}
 	defer c.dropIfEmpty(tenant)

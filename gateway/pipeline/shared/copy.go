@@ -28,8 +28,9 @@ const bypassFor = 10 * time.Second
 
 // A state is the content of a copy. It is not safe for concurrent use.
 type state interface {
-	// query returns the request that reads what has changed, and wait the request that waits for a change.
-	query() proto.Message
+	// query returns the request that reads what has changed, and wait the request that waits for a change. large is true if the
+	// response can be much larger than what any watcher asks for.
+	query() (request proto.Message, large bool)
 	wait() proto.Message
 	// update applies the response to query. If complete is false, the query must be repeated.
 	update(response proto.Message) (changed, complete bool)
@@ -179,24 +180,38 @@ func (c *sharedCopy) hasWaiter() bool {
 }
 
 // refresh brings the state up to date. Only the goroutine changes the state, so it is the same before and after the read.
-func (c *sharedCopy) refresh(ctx context.Context, source Source) (changed bool, _ error) {
-	for complete := false; !complete; {
-		c.contentMu.Lock()
-		query := c.state.query()
-		c.contentMu.Unlock()
-		response, err := source.Read(ctx, query)
-		if err != nil {
-			return false, err
-		}
-		var fits bool
-		if changed, complete, fits = c.update(response); !fits {
-			c.mu.Lock()
-			c.bypassUntil = time.Now().Add(bypassFor)
-			c.mu.Unlock()
-			return false, ErrBypass
+func (c *sharedCopy) refresh(ctx context.Context, source Source) (changed bool, err error) {
+	for complete := false; !complete && err == nil; {
+		changed, complete, err = c.read(ctx, source)
+	}
+	return changed, err
+}
+
+// read runs the state's next query, and applies the response.
+func (c *sharedCopy) read(ctx context.Context, source Source) (changed, complete bool, _ error) {
+	c.contentMu.Lock()
+	query, large := c.state.query()
+	c.contentMu.Unlock()
+	if large {
+		select {
+		case c.owner.largeReads <- struct{}{}:
+			defer func() { <-c.owner.largeReads }()
+		case <-ctx.Done():
+			return false, false, context.Cause(ctx)
 		}
 	}
-	return changed, nil
+	response, err := source.Read(ctx, query)
+	if err != nil {
+		return false, false, err
+	}
+	changed, complete, fits := c.update(response)
+	if !fits {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.bypassUntil = time.Now().Add(bypassFor)
+		return false, false, ErrBypass
+	}
+	return changed, complete, nil
 }
 
 func (c *sharedCopy) update(response proto.Message) (changed, complete, fits bool) {

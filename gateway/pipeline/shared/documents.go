@@ -25,7 +25,9 @@ type documents struct {
 	versions map[uint64]*flotillav1.ConfigDocument
 	// retired lists the serials of each document's retired versions, oldest first.
 	retired map[string][]uint64
-	size    int
+	// incomplete is true if a version that is served is missing from versions.
+	incomplete bool
+	size       int
 }
 
 func newDocuments(names []string) *documents {
@@ -36,8 +38,11 @@ func (d *documents) clear() { *d = *newDocuments(d.names) }
 
 func (d *documents) bytes() int { return d.size }
 
-func (d *documents) query() proto.Message {
-	return &internalv1.ReadServedRequest{Names: d.names, KnownSerials: slices.Sorted(maps.Keys(d.versions))}
+func (d *documents) query() (request proto.Message, large bool) {
+	if !d.incomplete {
+		return &internalv1.ReadServedRequest{Names: d.names, StatesOnly: true}, false
+	}
+	return &internalv1.ReadServedRequest{Names: d.names, KnownSerials: slices.Sorted(maps.Keys(d.versions))}, true
 }
 
 func (d *documents) wait() proto.Message {
@@ -49,7 +54,11 @@ func (d *documents) update(response proto.Message) (changed, complete bool) {
 	for _, version := range read.GetDocuments() {
 		d.versions[version.GetSerial()] = version
 	}
-	complete = !read.GetMore()
+	missing := func(serial uint64) bool { return serial != 0 && d.versions[serial] == nil }
+	d.incomplete = slices.ContainsFunc(read.GetStates(), func(state *internalv1.ConfigState) bool {
+		return missing(state.GetCurrentSerial()) || missing(state.GetRollout().GetSerial())
+	})
+	complete = !d.incomplete
 	changed = complete && !slices.EqualFunc(d.states, read.GetStates(), func(a, b *internalv1.ConfigState) bool { return proto.Equal(a, b) })
 	if changed {
 		d.states = read.GetStates()

@@ -2,14 +2,17 @@ package shared
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"math/rand/v2"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/procedures/config"
 )
@@ -100,8 +103,37 @@ func TestDocumentsThatExceedOneResponseAreReadInParts(t *testing.T) {
 		}
 		c := s.watchDocuments(node, &fetchRequest{Names: names})
 		settle()
-		require.Equal(t, 2, s.reads)
+		require.Equal(t, 3, s.reads, "the states, and two parts")
 		require.Greater(t, c.receive(t, s, node), 3<<20)
+	})
+}
+
+// A stuckShard never responds to a read of content, and counts those reads.
+type stuckShard struct {
+	*shard
+	stuck atomic.Int64
+}
+
+func (s *stuckShard) Read(ctx context.Context, request proto.Message) (proto.Message, error) {
+	if read, _ := request.(*internalv1.ReadServedRequest); read.GetStatesOnly() {
+		return s.shard.Read(ctx, request)
+	}
+	s.stuck.Add(1)
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+func TestATenantReadsFewDocumentsAtATime(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, node := &stuckShard{shard: newShard(t, config.ID)}, newNode()
+		s.do(publication("routes", 1, 10))
+		for i := range 3 * largeReadsMax {
+			request := &fetchRequest{Names: []string{"routes", fmt.Sprint("own-", i)}}
+			t.Cleanup(node.Join(Caller{Tenant: "acme", Source: s, Request: request, Waits: true, Wake: func(*Watcher) {}}).Close)
+		}
+		settle()
+		require.EqualValues(t, largeReadsMax, s.stuck.Load())
 	})
 }
 

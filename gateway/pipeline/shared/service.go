@@ -56,7 +56,7 @@ func (s *service) bytes() int { return s.size }
 
 func (s *service) version() uint64 { return s.history[len(s.history)-1].version }
 
-func (s *service) query() proto.Message { return s.request(false) }
+func (s *service) query() (request proto.Message, large bool) { return s.request(false), false }
 
 func (s *service) wait() proto.Message { return s.request(true) }
 

@@ -25,7 +25,7 @@ func declareReadServed(number uint8) procedure.Declaration[*internalv1.ReadServe
 // readServed returns what a gateway needs to serve some documents to any client.
 func readServed(rows procedure.Rows, req *internalv1.ReadServedRequest) (response *internalv1.ReadServedResponse, ready bool, err error) {
 	response = &internalv1.ReadServedResponse{}
-	total := 0
+	total, full := 0, req.GetStatesOnly()
 	for i, name := range req.GetNames() {
 		all := readState(rows, name)
 		state := &internalv1.ConfigState{Current: all.GetCurrent(), CurrentSerial: all.GetCurrentSerial(), Rollout: all.GetRollout()}
@@ -34,12 +34,12 @@ func readServed(rows procedure.Rows, req *internalv1.ReadServedRequest) (respons
 		for _, v := range []struct{ number, serial uint64 }{
 			{state.GetCurrent(), state.GetCurrentSerial()}, {state.GetRollout().GetRollout().GetVersion(), state.GetRollout().GetSerial()},
 		} {
-			if v.number == 0 || req.GetStatesOnly() || response.GetMore() || slices.Contains(req.GetKnownSerials(), v.serial) {
+			if v.number == 0 || full || slices.Contains(req.GetKnownSerials(), v.serial) {
 				continue
 			}
 			one := readDocument(rows, name, v.number)
 			total += len(one.GetBody()) + len(one.GetJson())
-			if response.More = total > FetchBytesMax && len(response.GetDocuments()) > 0; !response.GetMore() {
+			if full = total > FetchBytesMax && len(response.GetDocuments()) > 0; !full {
 				response.Documents = append(response.Documents, one)
 			}
 		}

@@ -339,10 +339,9 @@ type ReadServedResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The states, in the order of the names, with only the current version and the rollout.
 	States []*ConfigState `protobuf:"bytes,1,rep,name=states,proto3" json:"states,omitempty"`
-	// The versions that are served to any client, and that the gateway does not have.
-	Documents []*v1.ConfigDocument `protobuf:"bytes,2,rep,name=documents,proto3" json:"documents,omitempty"`
-	// True if some of those versions did not fit into the response.
-	More          bool `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
+	// The versions that are served to any client, and that the gateway does not have, as far as they
+	// fit into one response.
+	Documents     []*v1.ConfigDocument `protobuf:"bytes,2,rep,name=documents,proto3" json:"documents,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -391,13 +390,6 @@ func (x *ReadServedResponse) GetDocuments() []*v1.ConfigDocument {
 	return nil
 }
 
-func (x *ReadServedResponse) GetMore() bool {
-	if x != nil {
-		return x.More
-	}
-	return false
-}
-
 var File_flotilla_internal_v1_config_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_config_proto_rawDesc = "" +
@@ -426,11 +418,10 @@ const file_flotilla_internal_v1_config_proto_rawDesc = "" +
 	"\fknown_states\x18\x02 \x03(\v2!.flotilla.internal.v1.ConfigStateR\vknownStates\x12#\n" +
 	"\rknown_serials\x18\x03 \x03(\x04R\fknownSerials\x12\x1f\n" +
 	"\vstates_only\x18\x04 \x01(\bR\n" +
-	"statesOnly\"\x9e\x01\n" +
+	"statesOnly\"\x8a\x01\n" +
 	"\x12ReadServedResponse\x129\n" +
 	"\x06states\x18\x01 \x03(\v2!.flotilla.internal.v1.ConfigStateR\x06states\x129\n" +
-	"\tdocuments\x18\x02 \x03(\v2\x1b.flotilla.v1.ConfigDocumentR\tdocuments\x12\x12\n" +
-	"\x04more\x18\x03 \x01(\bR\x04moreB\xd7\x01\n" +
+	"\tdocuments\x18\x02 \x03(\v2\x1b.flotilla.v1.ConfigDocumentR\tdocumentsB\xd7\x01\n" +
 	"\x18com.flotilla.internal.v1B\vConfigProtoP\x01Z<github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1\xa2\x02\x03FIX\xaa\x02\x14Flotilla.Internal.V1\xca\x02\x14Flotilla\\Internal\\V1\xe2\x02 Flotilla\\Internal\\V1\\GPBMetadata\xea\x02\x16Flotilla::Internal::V1b\x06proto3"
 
 var (
