@@ -2,6 +2,8 @@ package reports
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/binary"
 	"time"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -57,6 +59,10 @@ func (t *Tracker) list(ctx context.Context, req *internalv1.ListWatchersRequest)
 		}
 		if w.state == stopped {
 			row.State = internalv1.WatcherState_WATCHER_STATE_STOPPED
+			if r.rejected != 0 && w.watcher.subject != "" {
+				hash := sha256.Sum256([]byte(w.watcher.subject))
+				row.FailedSubject = binary.BigEndian.Uint64(hash[:])
+			}
 		} else if silent := now.Sub(w.ended); w.state == changed && silent >= responseGrace {
 			row.State, row.SilentMs = internalv1.WatcherState_WATCHER_STATE_LOST, uint64(silent.Milliseconds())
 		}

@@ -219,3 +219,15 @@ func TestStatusGathersAllNodes(t *testing.T) {
 		require.Equal(t, []string{"a", "b"}, status.GetRejections()[0].GetSubjects())
 	})
 }
+
+func TestAClientThatCrashesInALoopIsOneRejection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tracker, d := New(Config{}), published(2)
+		for restart, subject := range []string{"host-1", "host-1", "host-1", "host-2", "", ""} {
+			last := request(fmt.Sprint("watcher-", restart), 1, 2, "crashed")
+			last.Subject, last.Stopped = subject, true
+			tracker.Stop("t", 1, last)
+		}
+		requireCounts(t, counts{rejected: 4}, tracker, d)
+	})
+}

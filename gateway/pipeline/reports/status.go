@@ -72,7 +72,16 @@ func (t *Tracker) Status(ctx context.Context, d Document) (status *flotillav1.Ge
 			}
 		}
 	}
+	// An application that crashes in a loop has a new watcher each time, but is one client.
+	failed := map[uint64]listed{}
 	for _, w := range latest {
+		if subject := w.GetFailedSubject(); subject == 0 {
+			s.add(w)
+		} else if other, seen := failed[subject]; !seen || w.GetAgeMs() < other.GetAgeMs() {
+			failed[subject] = w
+		}
+	}
+	for _, w := range failed {
 		s.add(w)
 	}
 	return s.finish(), examined, nil

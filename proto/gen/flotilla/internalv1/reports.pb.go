@@ -226,7 +226,9 @@ type Watcher struct {
 	// Set only for the first few watchers with the same report.
 	Subject string `protobuf:"bytes,9,opt,name=subject,proto3" json:"subject,omitempty"`
 	// For a lost watcher, the time since it was sent the change.
-	SilentMs      uint64 `protobuf:"varint,10,opt,name=silent_ms,json=silentMs,proto3" json:"silent_ms,omitempty"`
+	SilentMs uint64 `protobuf:"varint,10,opt,name=silent_ms,json=silentMs,proto3" json:"silent_ms,omitempty"`
+	// For a watcher that has stopped after a rejection, a hash of its subject. 0 if it has none.
+	FailedSubject uint64 `protobuf:"fixed64,11,opt,name=failed_subject,json=failedSubject,proto3" json:"failed_subject,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -331,6 +333,13 @@ func (x *Watcher) GetSilentMs() uint64 {
 	return 0
 }
 
+func (x *Watcher) GetFailedSubject() uint64 {
+	if x != nil {
+		return x.FailedSubject
+	}
+	return 0
+}
+
 var File_flotilla_internal_v1_reports_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_reports_proto_rawDesc = "" +
@@ -346,7 +355,7 @@ const file_flotilla_internal_v1_reports_proto_rawDesc = "" +
 	"\x06errors\x18\x02 \x03(\tR\x06errors\x12\x1e\n" +
 	"\n" +
 	"incomplete\x18\x03 \x01(\bR\n" +
-	"incomplete\"\xb2\x02\n" +
+	"incomplete\"\xd9\x02\n" +
 	"\aWatcher\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x128\n" +
 	"\x05state\x18\x02 \x01(\x0e2\".flotilla.internal.v1.WatcherStateR\x05state\x12\x15\n" +
@@ -358,7 +367,8 @@ const file_flotilla_internal_v1_reports_proto_rawDesc = "" +
 	"\x05error\x18\b \x01(\rR\x05error\x12\x18\n" +
 	"\asubject\x18\t \x01(\tR\asubject\x12\x1b\n" +
 	"\tsilent_ms\x18\n" +
-	" \x01(\x04R\bsilentMs*`\n" +
+	" \x01(\x04R\bsilentMs\x12%\n" +
+	"\x0efailed_subject\x18\v \x01(\x06R\rfailedSubject*`\n" +
 	"\fWatcherState\x12\x1d\n" +
 	"\x19WATCHER_STATE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12WATCHER_STATE_LOST\x10\x01\x12\x19\n" +
