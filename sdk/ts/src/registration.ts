@@ -184,7 +184,7 @@ export class Registration extends Resource {
       try {
         return await new Leases(this.#connection, this.#namespace).resume(this.#lease.id, options);
       } catch (failure) {
-        if (fromCall(failure).reason !== "LEASE_NOT_FOUND") {
+        if (classifyFailure(fromCall(failure)) === "outage") {
           throw failure;
         }
       }
