@@ -57,6 +57,18 @@ func (w *world) noteEvents(t *testing.T, watch watching) {
 	}
 }
 
+// notePast records the past events of a watch. etcd starts a watch just before it stores the request's prev_kv option, so on a busy
+// machine it can send the past without previous values. In that case, etcd gets a second watch. Flotilla never does.
+func (w *world) notePast(t *testing.T, after int64, count int, opts ...clientv3.OpOption) {
+	t.Helper()
+	before := len(w.lines)
+	w.noteEvents(t, w.watchFrom(after, count, opts...))
+	if w.side.name == "etcd" && clientv3.OpGet("", opts...).IsPrevKV() && !strings.Contains(strings.Join(w.lines[before:], ""), "prev_kv") {
+		w.lines = w.lines[:before]
+		w.noteEvents(t, w.watchFrom(after, count, opts...))
+	}
+}
+
 // streamCase builds a case that uses a raw gRPC watch stream.
 func streamCase(name string, run func(t *testing.T, w *world, s *rawStream)) testCase {
 	return testCase{name: name, run: func(t *testing.T, w *world) {
@@ -128,7 +140,7 @@ func historyCases() []testCase {
 			_, err = w.client.Txn(w.ctx).Then(
 				clientv3.OpPut(w.key("d"), "5"), clientv3.OpPut(w.key("a"), "6"), clientv3.OpDelete(w.key("b"))).Commit()
 			require.NoError(t, err)
-			w.noteEvents(t, w.watchFrom(w.base, count, append(opts(w), clientv3.WithPrefix())...))
+			w.notePast(t, w.base, count, append(opts(w), clientv3.WithPrefix())...)
 		}}
 	}
 	with := func(opts ...clientv3.OpOption) func(*world) []clientv3.OpOption {
@@ -153,7 +165,7 @@ func historyCases() []testCase {
 		{name: "past with the previous value compacted", run: func(t *testing.T, w *world) {
 			w.put(t, "a=1", "a=2", "a=3")
 			call(w, "compact", w.compactRPC, &pb.CompactionRequest{Revision: w.base + 2})
-			w.noteEvents(t, w.watchFrom(w.base+1, 2, clientv3.WithPrefix(), clientv3.WithPrevKV()))
+			w.notePast(t, w.base+1, 2, clientv3.WithPrefix(), clientv3.WithPrevKV())
 		}},
 		{name: "past that is compacted", run: func(t *testing.T, w *world) {
 			w.put(t, "a=1", "a=2", "a=3")
@@ -165,7 +177,7 @@ func historyCases() []testCase {
 			for i := range 500 {
 				w.put(t, fmt.Sprintf("%d=%d", i%10, i))
 			}
-			w.noteEvents(t, w.watchFrom(w.base, 500, clientv3.WithPrefix(), clientv3.WithPrevKV()))
+			w.notePast(t, w.base, 500, clientv3.WithPrefix(), clientv3.WithPrevKV())
 		}},
 		{name: "past that goes on", run: func(t *testing.T, w *world) {
 			w.put(t, "a=1")
