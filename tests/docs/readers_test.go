@@ -260,9 +260,12 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 	"services.md": {
 		has: program("orders", waits),
 		// Unlike a person typing, the test has to wait for the server to start.
-		names: []string{"127.0.0.1:8053 &", "127.0.0.1:8053 & until (exec 3<>/dev/tcp/127.0.0.1/8053) 2>/dev/null; do :; done"},
+		names: []string{
+			"127.0.0.1:8053 &", "127.0.0.1:8053 & until (exec 3<>/dev/tcp/127.0.0.1/8053) 2>/dev/null; do :; done",
+			"orders 7", `orders "$(flotilla service resolve orders | awk 'NR == 2 { print $1 }')"`,
+		},
 		goOn: map[string]goesOn{
-			"service register": {shows: "at work", through: "service set"},
+			"service register": {shows: "at work", through: "service set orders"},
 			"service watch":    {shows: "8080"},
 		},
 	},
