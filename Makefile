@@ -539,9 +539,10 @@ picture-demo: ## Record flotilla demo to docs/pictures/demo.svg; takes a minute
 	mkdir -p docs/pictures
 	$(GO) run ./ops/generate/recorddemo docs/pictures/demo.svg
 
-.PHONY: bench-ts
-bench-ts: ## Benchmark the TypeScript SDK against the etcd3 npm package with etcd
-	cd tests/bench && $(GO) build -o $(CURDIR)/bin/etcd go.etcd.io/etcd/server/v3
-	$(MAKE) program
-	cd $(TS) && npm ci --no-audit --no-fund && npm run build && npm install --no-save --no-audit --no-fund etcd3@1.1.2
-	cd $(TS) && FLOTILLA_PROGRAM=$(CURDIR)/bin/flotilla ETCD_PROGRAM=$(CURDIR)/bin/etcd node bench/puts.js
+.PHONY: bench-clients
+bench-clients: $(TS_MODULES) ## Benchmark the TypeScript SDK, the Python SDK and the CLI against the clients of etcd and Redis; CASES selects cases by a regular expression
+	@$(call need,redis-server,redis-server)
+	@$(call need,etcdctl,etcd-client)
+	@$(call need-modules,httpx etcd3 redis hiredis,python3-httpx python3-etcd3 python3-redis python3-hiredis)
+	cd $(TS) && npm run build && npm ci --prefix bench --no-audit --no-fund
+	cd tests/bench && $(GO) run . -workloads none -python $(PYTHON) -clients '$(or $(CASES),.)' $(BENCH_FLAGS)

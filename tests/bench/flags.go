@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -82,6 +83,11 @@ func parseOptions(args []string, usage io.Writer) (harness.Options, error) {
 		o.WatchersSteps = strings.Split(list, ",")
 		return nil
 	})
+	f.Func("clients", "also compare the TypeScript SDK, the Python SDK and the CLI with their peers, in the cases that match this `regexp`; . selects all", func(text string) (err error) {
+		o.Clients, err = regexp.Compile(text)
+		return err
+	})
+	f.StringVar(&o.Python, "python", "python3", "the Python interpreter for -clients")
 	f.IntVar(&o.Waiters, "waiters", 0, "also measure a node on which this many callers wait for one lock, and how it passes from one to the next")
 	f.BoolVar(&o.Queues, "queues", false, "also measure how many messages get through a queue, beside NATS JetStream and, if it is installed, Redis")
 	f.BoolVar(&o.SQS, "sqs", false, "also measure SQS's protocol with AWS's SDK for Go, beside the API")
@@ -123,6 +129,8 @@ func validateClusters(o *harness.Options) error {
 		return errors.New("-scale, -backup and -regions cannot be negative")
 	case o.Balancer != 0 && (o.Balancer < time.Second || o.Nodes > 1):
 		return errors.New("-balancer requires at least 1s, and -nodes 1")
+	case o.Clients != nil && (o.Nodes > 1 || o.BeforePath != ""):
+		return errors.New("-clients cannot be combined with -nodes 3 or -before")
 	case o.Nodes > 1 && (o.BesidePuts || o.TTLKeys > 0 || o.TTLExpiry > 0):
 		return errors.New("-beside-puts, -ttl-keys and -ttl-expiry require -nodes 1")
 	case !slices.Contains([]string{harness.EndpointAll, harness.EndpointLeader, harness.EndpointFollower}, o.Endpoint):

@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/flotillakv/flotilla/tests/bench/internal/clients"
 	"github.com/flotillakv/flotilla/tests/bench/internal/compaction"
 	"github.com/flotillakv/flotilla/tests/bench/internal/compare"
 	"github.com/flotillakv/flotilla/tests/bench/internal/events"
@@ -129,6 +130,7 @@ func scenarios(b *harness.Bench) []scenario {
 		{o.TTLKeys > 0, leases.New(b).MeasureTTLKeys},
 		{o.TTLExpiry > 0, leases.New(b).MeasureMassExpiry},
 		{o.Watchers > 0, watchers.New(b).Measure},
+		{o.Clients != nil, clients.New(b).Measure},
 		{o.Waiters > 0, waiters.New(b).Measure},
 		{o.Queues, queues.New(b).Measure},
 		{o.Push.Steps != nil, push.New(b).Measure},

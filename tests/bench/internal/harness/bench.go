@@ -50,7 +50,7 @@ func (b *Bench) CleanUp() {
 func (b *Bench) Build(ctx context.Context) error {
 	if b.Opts.FlotillaPath == "" {
 		// Build in the main module, to use the same dependency versions as a release.
-		root, err := command(ctx, "", "go", "list", "-m", "-f", "{{.Dir}}", flotillaModule)
+		root, err := SourceDir(ctx)
 		if err != nil {
 			return err
 		}
@@ -63,7 +63,7 @@ func (b *Bench) Build(ctx context.Context) error {
 	if (b.Opts.Traces > 0 || b.Opts.Scrub > 0) && b.Opts.BeforePath == "" {
 		b.Opts.BeforePath = b.Opts.FlotillaPath
 	}
-	if b.Opts.EtcdPath == "" && b.Opts.BeforePath == "" && (b.Opts.Compares() || b.Opts.Idle > 0 || b.Opts.Kubernetes > 0 || b.Opts.PlotsDir != "" || b.Opts.Regions > 0 || b.Opts.Watchers > 0) {
+	if b.Opts.EtcdPath == "" && b.Opts.BeforePath == "" && (b.Opts.Compares() || b.Opts.Idle > 0 || b.Opts.Kubernetes > 0 || b.Opts.PlotsDir != "" || b.Opts.Regions > 0 || b.Opts.Watchers > 0 || b.Opts.Clients != nil) {
 		b.Progress.Say("build etcd")
 		b.Opts.EtcdPath = filepath.Join(b.Dir, "etcd-server")
 		if _, err := command(ctx, "", "go", "build", "-o", b.Opts.EtcdPath, etcdPackage); err != nil {
@@ -80,6 +80,11 @@ func (b *Bench) Build(ctx context.Context) error {
 	version, err := command(ctx, "", b.Opts.EtcdPath, "--version")
 	b.Header.Beside = etcdName(version)
 	return err
+}
+
+// SourceDir returns the root of the repository.
+func SourceDir(ctx context.Context) (string, error) {
+	return command(ctx, "", "go", "list", "-m", "-f", "{{.Dir}}", flotillaModule)
 }
 
 // etcdName returns "etcd" with the version from the first line of its version output.

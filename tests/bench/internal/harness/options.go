@@ -2,6 +2,7 @@ package harness
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -63,6 +64,10 @@ type Options struct {
 	Steady        time.Duration
 	SteadyRate    float64
 	SteadyAlone   bool
+
+	// Clients selects the cases of -clients by name. It is nil without that flag.
+	Clients *regexp.Regexp
+	Python  string
 
 	BesidePuts         bool
 	TTLKeys, TTLExpiry int
