@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"slices"
+
 	"github.com/spf13/cobra"
 
 	"github.com/flotillakv/flotilla/ops/cli/internal/child"
@@ -48,29 +50,111 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/verify"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/workgroup"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 )
 
-// addCommands adds the top-level commands under the headings of the help. Register a new noun here.
-func addCommands(root *cobra.Command, e *Env) {
-	env := e.forCommands()
-	cmdline.AddCommands(root, "Get started",
-		serve.NewDevCommand(env, e.Embedded), demo.NewCommand(env, e.Embedded), console.NewCommand(env))
-	cmdline.AddCommands(root, "Connect to a cluster",
-		contexts.NewCommand(env), login.NewCommand(env, false), login.NewLogoutCommand(env, false))
-	cmdline.AddCommands(root, "Store data and configuration",
-		kv.NewCommand(env), config.NewCommand(env), template.NewCommand(env))
-	cmdline.AddCommands(root, "Coordinate processes",
-		lease.NewCommand(env), lock.NewCommand(env), election.NewCommand(env), service.NewCommand(env), workgroup.NewCommand(env), ratelimit.NewCommand(env))
-	cmdline.AddCommands(root, "Send messages and run jobs",
-		queue.NewCommand(env), job.NewCommand(env), push.NewCommand(env), schedule.NewCommand(env), trigger.NewCommand(env))
-	cmdline.AddCommands(root, "Manage a tenant",
-		namespace.NewCommand(env), quota.NewCommand(env), audit.NewCommand(env), etcd.NewCommand(env))
-	cmdline.AddCommands(root, "Control access",
-		key.NewCommand(env), issuer.NewCommand(env), sso.NewCommand(env, false), origin.NewCommand(env), network.NewCommand(env))
-	cmdline.AddCommands(root, "Operate a cluster",
-		serve.NewCommand(env, e.Embedded), cert.NewCommand(env), tenant.NewCommand(env), operator.NewCommand(env), masterkey.NewCommand(env),
-		node.NewCommand(env), shard.NewCommand(env), placement.NewCommand(env), upgrade.NewCommand(env), backup.NewCommand(env), recovery.NewCommand(env))
-	cmdline.AddCommands(root, "Test and troubleshoot",
-		status.NewCommand(env), top.NewCommand(env), verify.NewCommand(env), bench.NewCommand(env), debug.NewCommand(env), newVersionCommand(e))
+// A noun is a top-level command. Building all of them takes several milliseconds, so a command line builds only the one it names.
+type noun struct {
+	name  string
+	build func(*term.Env) *cobra.Command
+}
+
+// A section has the nouns under one heading of the help.
+type section struct {
+	heading string
+	nouns   []noun
+}
+
+// with binds the second argument of a constructor.
+func with[T any](build func(*term.Env, T) *cobra.Command, argument T) func(*term.Env) *cobra.Command {
+	return func(env *term.Env) *cobra.Command { return build(env, argument) }
+}
+
+// sections lists the top-level commands. Register a new noun here.
+func sections(e *Env) []section {
+	return []section{
+		{"Get started", []noun{
+			{"dev", with(serve.NewDevCommand, e.Embedded)},
+			{"demo", with(demo.NewCommand, e.Embedded)},
+			{"console", console.NewCommand},
+		}},
+		{"Connect to a cluster", []noun{
+			{"context", contexts.NewCommand},
+			{"login", with(login.NewCommand, false)},
+			{"logout", with(login.NewLogoutCommand, false)},
+		}},
+		{"Store data and configuration", []noun{
+			{"kv", kv.NewCommand},
+			{"config", config.NewCommand},
+			{"template", template.NewCommand},
+		}},
+		{"Coordinate processes", []noun{
+			{"lease", lease.NewCommand},
+			{"lock", lock.NewCommand},
+			{"election", election.NewCommand},
+			{"service", service.NewCommand},
+			{"workgroup", workgroup.NewCommand},
+			{"ratelimit", ratelimit.NewCommand},
+		}},
+		{"Send messages and run jobs", []noun{
+			{"queue", queue.NewCommand},
+			{"job", job.NewCommand},
+			{"push", push.NewCommand},
+			{"schedule", schedule.NewCommand},
+			{"trigger", trigger.NewCommand},
+		}},
+		{"Manage a tenant", []noun{
+			{"namespace", namespace.NewCommand},
+			{"quota", quota.NewCommand},
+			{"audit", audit.NewCommand},
+			{"etcd", etcd.NewCommand},
+		}},
+		{"Control access", []noun{
+			{"key", key.NewCommand},
+			{"issuer", issuer.NewCommand},
+			{"sso", with(sso.NewCommand, false)},
+			{"origin", origin.NewCommand},
+			{"allowlist", network.NewCommand},
+		}},
+		{"Operate a cluster", []noun{
+			{"serve", with(serve.NewCommand, e.Embedded)},
+			{"cert", cert.NewCommand},
+			{"tenant", tenant.NewCommand},
+			{"operator", operator.NewCommand},
+			{"master-key", masterkey.NewCommand},
+			{"node", node.NewCommand},
+			{"shard", shard.NewCommand},
+			{"placement", placement.NewCommand},
+			{"upgrade", upgrade.NewCommand},
+			{"backup", backup.NewCommand},
+			{"recover", recovery.NewCommand},
+		}},
+		{"Test and troubleshoot", []noun{
+			{"status", status.NewCommand},
+			{"top", top.NewCommand},
+			{"verify", verify.NewCommand},
+			{"bench", bench.NewCommand},
+			{"debug", debug.NewCommand},
+			{"version", func(*term.Env) *cobra.Command { return newVersionCommand(e) }},
+		}},
+	}
+}
+
+// addCommands adds the noun with the given name. If there is none, it adds all commands, under the headings of the help.
+func addCommands(root *cobra.Command, e *Env, name string) {
+	env, all := e.forCommands(), sections(e)
+	for _, s := range all {
+		if i := slices.IndexFunc(s.nouns, func(n noun) bool { return n.name == name }); i >= 0 {
+			root.AddCommand(s.nouns[i].build(env))
+			return
+		}
+	}
+	for _, s := range all {
+		var commands []*cobra.Command
+		for _, n := range s.nouns {
+			commands = append(commands, n.build(env))
+		}
+		cmdline.AddCommands(root, s.heading, commands...)
+	}
 	root.AddCommand(child.NewSupervisorCommand())
 }

@@ -3,7 +3,9 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -66,19 +68,27 @@ func allCommands(cmd *cobra.Command) []*cobra.Command {
 var ignoredVariables = regexp.MustCompile(`_(SERVICE|PORT)(_|$)|^FLOTILLA_(FENCING_TOKEN|MESSAGE_.*|FAULTS)$`)
 
 // warnUnknownVariables warns about FLOTILLA_ variables that no command reads, which are probably misspelled.
-func warnUnknownVariables(env *Env, root *cobra.Command) {
+func warnUnknownVariables(env *Env, running *cobra.Command) {
 	if env.Environ == nil {
 		return
 	}
-	known := map[string]bool{target.APIKeyVariable: true, api.OperatorTokenVariable: true}
-	for _, cmd := range allCommands(root) {
-		cmd.Flags().VisitAll(func(f *pflag.Flag) { known[config.EnvName(f.Name)] = true })
-	}
+	unknown := make(map[string]bool)
 	for _, variable := range env.Environ() {
-		name, _, _ := strings.Cut(variable, "=")
-		if strings.HasPrefix(name, "FLOTILLA_") && !known[name] && !ignoredVariables.MatchString(name) {
-			term.Writef(env.Err, "flotilla: ignoring unknown setting %s\n", name)
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "FLOTILLA_") && !ignoredVariables.MatchString(name) {
+			unknown[name] = true
 		}
+	}
+	delete(unknown, target.APIKeyVariable)
+	delete(unknown, api.OperatorTokenVariable)
+	forget := func(f *pflag.Flag) { delete(unknown, config.EnvName(f.Name)) }
+	if running.Flags().VisitAll(forget); len(unknown) == 0 {
+		return // without building the other commands
+	}
+	for _, cmd := range allCommands(New(env)) {
+		cmd.Flags().VisitAll(forget)
+	}
+	for _, name := range slices.Sorted(maps.Keys(unknown)) {
+		term.Writef(env.Err, "flotilla: ignoring unknown setting %s\n", name)
 	}
 }
 

@@ -62,7 +62,11 @@ func (e *Env) forCommands() *term.Env {
 
 // Main runs a command line, and returns one of the exit codes that `flotilla --help` lists.
 func Main(ctx context.Context, env *Env, args []string) int {
-	root := New(env)
+	first := ""
+	if len(args) > 0 {
+		first = args[0]
+	}
+	root := newRoot(env, first)
 	addBuiltins(root)
 	root.SetArgs(args)
 	err := suggestCommand(root, args, root.ExecuteContext(buckets.WithProgress(ctx, func(line string) { term.Writeln(env.Err, line) })))
@@ -75,8 +79,11 @@ func Main(ctx context.Context, env *Env, args []string) int {
 	return exit.Code(err)
 }
 
-// New returns the root command. env must not be modified afterwards.
-func New(env *Env) *cobra.Command {
+// New returns the root command with all of its subcommands. env must not be modified afterwards.
+func New(env *Env) *cobra.Command { return newRoot(env, "") }
+
+// newRoot returns the root command with the subcommands that a command line needs, given its first argument.
+func newRoot(env *Env, first string) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "flotilla",
 		Short: "A multi-tenant key-value coordination platform",
@@ -98,7 +105,7 @@ Exit codes: 0 success, 1 failure, 2 invalid usage, 3 not found, 4 permission den
 			if err := config.Fill(settings(cmd), env.LookupEnv); err != nil {
 				return exit.Usage(err)
 			}
-			warnUnknownVariables(env, cmd.Root())
+			warnUnknownVariables(env, cmd)
 			return trimLists(cmd.Flags())
 		},
 	}
@@ -109,7 +116,7 @@ Exit codes: 0 success, 1 failure, 2 invalid usage, 3 not found, 4 permission den
 	root.SetUsageFunc(func(cmd *cobra.Command) error { return printUsage(env, cmd) })
 	addVersionFlag(env, root)
 	root.CompletionOptions.HiddenDefaultCmd = true
-	addCommands(root, env)
+	addCommands(root, env, first)
 	for _, cmd := range allCommands(root) {
 		addAliases(cmd)
 		checkArgs(cmd)

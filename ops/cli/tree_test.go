@@ -148,3 +148,15 @@ func TestShellCompletionOffersCommandsAndFlags(t *testing.T) {
 		require.Contains(t, out, c.want)
 	}
 }
+
+func TestCommandLineBuildsOnlyItsNoun(t *testing.T) {
+	t.Parallel()
+	for _, cmd := range New(&Env{}).Commands() {
+		if cmd.Hidden {
+			continue
+		}
+		built := newRoot(&Env{}, cmd.Name()).Commands()
+		require.Len(t, built, 1, cmd.Name())
+		require.Equal(t, cmd.Name(), built[0].Name())
+	}
+}
