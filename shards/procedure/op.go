@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -209,8 +210,9 @@ type Op struct {
 	span            func(proto.Message) tenancy.Span
 	number          uint32
 	request, answer protoreflect.MessageType
-	// beside lists the request fields that are removed from the call's payload. See besideCall.
-	beside []protowire.Number
+	// beside lists the request fields that are removed from the call's payload. See besideCall. It runs on first use, because
+	// decoding the descriptors of all requests would slow down the start of every CLI command.
+	beside func() []protowire.Number
 	apply  func(Tx, proto.Message) (proto.Message, error)
 	read   func(Rows, proto.Message) (proto.Message, error)
 	// For an operation that was declared with Wait, awaits returns the name of the signal to wait for, and look runs the read.
@@ -341,7 +343,7 @@ func declared[R, A proto.Message](d Declaration[R]) *Op {
 		action:  d.Action,
 		span:    func(proto.Message) tenancy.Span { return tenancy.AllKeys() },
 		request: request.ProtoReflect().Type(), answer: answer.ProtoReflect().Type(),
-		beside: besideCall(request.ProtoReflect().Descriptor()),
+		beside: sync.OnceValue(func() []protowire.Number { return besideCall(request.ProtoReflect().Descriptor()) }),
 	}
 
 	op.CheckWithin = func(req proto.Message, _ mvcc.Limits) error { return op.Check(req) }
@@ -528,7 +530,7 @@ func isNil(m proto.Message) bool { return m == nil || !m.ProtoReflect().IsValid(
 func (o *Op) Call(req proto.Message) (*internalv1.Call, error) {
 	encoded, err := wire.Marshal(req)
 	if err == nil {
-		encoded, err = without(encoded, o.beside)
+		encoded, err = without(encoded, o.beside())
 	}
 	if err != nil {
 		return nil, fmt.Errorf("encode a call: %w", err)

@@ -103,7 +103,7 @@ func (f *flattening) set(field, value string) error {
 		return fmt.Errorf("the fields %q and %q would both be %s", other, field, name)
 	case !variableName.MatchString(name):
 		return fmt.Errorf("the field %q maps to the invalid variable %q: rename it, or use --prefix", field, name)
-	case reserved.MatchString(name) && !slices.Contains(f.allowed, name):
+	case reserved().MatchString(name) && !slices.Contains(f.allowed, name):
 		return fmt.Errorf("the field %q maps to the reserved variable %q, which can load code or redirect requests: "+
 			"rename it, use --prefix, or pass --allow-variable %s", field, name, name)
 	case strings.ContainsRune(value, 0):
