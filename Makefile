@@ -7,7 +7,7 @@ BUF := ops/tools/node_modules/.bin/buf
 # Those that need Kubernetes take too long to build for continuous integration.
 NESTED := $(filter-out tests/kubernetes tests/planes,$(patsubst %/go.mod,%,$(wildcard tests/*/go.mod))) ops/release ops/terraform examples/orders/go
 # Releases pin the Go version, to be reproducible. Go downloads it if necessary.
-RELEASE_GO := go1.26.8
+RELEASE_GO := go1.27.5
 # The target platforms and output directory of `make release`.
 PLATFORMS ?= linux/amd64,linux/arm64,darwin/amd64,darwin/arm64
 RELEASE_DIR ?= bin/release

@@ -5,12 +5,12 @@ runs:
   steps:
     - uses: actions/setup-go@v6
       with:
-        go-version: "1.26"
+        go-version: "1.27"
         check-latest: true
         cache-dependency-path: "**/go.sum"
     - uses: actions/setup-node@v6
       with:
-        node-version: 22
+        node-version: 26
     # In a container, the checkout belongs to another user. tests/gosdk clones it, and a clone checks the .git directory.
     - run: |
         git config --global --add safe.directory "$GITHUB_WORKSPACE"
