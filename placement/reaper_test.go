@@ -96,7 +96,7 @@ func (d *deletions) Purges(_ context.Context, limit uint64) (list []namespaces.P
 	}
 	slices.Sort(ids)
 	for _, id := range ids[:min(len(ids), int(limit))] {
-		list = append(list, namespaces.Purge{Route: namespaces.Route{Namespace: id, Shard: shardOf(id)}})
+		list = append(list, namespaces.Purge{Namespace: id, Shard: shardOf(id)})
 	}
 	return list, nil
 }

@@ -73,7 +73,7 @@ func (d *demo) playConfig(ctx context.Context) (string, error) {
 	}
 	for i, ring := range []string{"canary", "stable", "stable"} {
 		r := reader{name: fmt.Sprintf("web-%d", i+1), ring: ring}
-		opts := &flotilla.WatchConfigOptions[limits]{ServeOptions: flotilla.ServeOptions{Subject: r.name, Labels: map[string]string{"ring": ring}}}
+		opts := &flotilla.WatchConfigOptions[limits]{Subject: r.name, Labels: map[string]string{"ring": ring}}
 		if r.limits, err = flotilla.Watch(ctx, d.ns.Configs, document, opts); err != nil {
 			return "", err
 		}

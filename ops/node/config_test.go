@@ -72,7 +72,7 @@ func TestConfigIsChecked(t *testing.T) {
 			t.Parallel()
 			cfg := Config{
 				DataDir: "d", Name: "n1",
-				Addresses: Addresses{ListenPeer: "127.0.0.1:7701", ListenRaft: "127.0.0.1:7702"},
+				ListenPeer: "127.0.0.1:7701", ListenRaft: "127.0.0.1:7702",
 			}.WithDefaults()
 			test.change(&cfg)
 			err := cfg.Validate()

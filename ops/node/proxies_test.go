@@ -33,7 +33,7 @@ func run(t *testing.T, proxies ...string) *node.Node {
 	ready, ended := make(chan *node.Node, 1), make(chan error, 1)
 	cfg := node.Config{
 		DataDir: filepath.Join(t.TempDir(), "data"), Bootstrap: true, DataShards: 1, Name: "n1", TrustedProxies: proxies,
-		Addresses: node.Addresses{ListenAPI: "127.0.0.1:0", ListenOps: "127.0.0.1:0", ListenEtcd: "127.0.0.1:0"},
+		ListenAPI: "127.0.0.1:0", ListenOps: "127.0.0.1:0", ListenEtcd: "127.0.0.1:0",
 	}
 	go func() {
 		ended <- node.Run(ctx, cfg, func(_ context.Context, n *node.Node) error {

@@ -69,7 +69,7 @@ func (c *restartCheck) checkCertificates() error {
 		identity := fresh.get(p.cert).identity
 		err := p.checkHost(identity)
 		if err == nil && p.name == etcdListener {
-			_, err = etcdNamespaces(c.cfg.EtcdServerNames, &port{tlsConfigs: tlsConfigs{identity: identity}})
+			_, err = etcdNamespaces(c.cfg.EtcdServerNames, &port{identity: identity})
 		}
 		if err != nil {
 			return err

@@ -36,7 +36,7 @@ func belowServingLevel(t *testing.T, edit func(*internalv1.ClusterRecord)) node.
 	const anyPort = "127.0.0.1:0"
 	cfg := node.Config{
 		DataDir: filepath.Join(t.TempDir(), "data"), Bootstrap: true, DataShards: 1, Name: "n1",
-		Addresses: node.Addresses{ListenAPI: anyPort, ListenOps: anyPort, ListenEtcd: anyPort, ListenSQS: anyPort},
+		ListenAPI: anyPort, ListenOps: anyPort, ListenEtcd: anyPort, ListenSQS: anyPort,
 	}
 	runOnce(t, cfg, func(n *node.Node) {
 		require.NoError(t, n.Catalog().ChangeRecords(t.Context(), func(records *cluster.Records, change *cluster.Change) (subject, detail string, err error) {
@@ -143,7 +143,7 @@ func TestUpgradedNodeServesClientsOnceItAnnouncesThatItIsReady(t *testing.T) {
 	const anyPort = "127.0.0.1:0"
 	cfg := node.Config{
 		DataDir: filepath.Join(t.TempDir(), "data"), Bootstrap: true, DataShards: 1, Name: "n1", JoinSecretFile: filepath.Join(t.TempDir(), "secret"),
-		Addresses: node.Addresses{ListenAPI: anyPort, ListenOps: anyPort, ListenEtcd: anyPort},
+		ListenAPI: anyPort, ListenOps: anyPort, ListenEtcd: anyPort,
 	}
 	runOnce(t, cfg, func(n *node.Node) { lowerLevel(t, n.Catalog(), machine.LevelServing-1) })
 

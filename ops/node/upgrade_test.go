@@ -61,7 +61,7 @@ func TestHoldUpgradeOptionDefersTheNewFeatureLevelUntilFinalization(t *testing.T
 	t.Parallel()
 	cfg := node.Config{
 		DataDir: filepath.Join(t.TempDir(), "data"), Bootstrap: true, DataShards: 1, Name: "n1",
-		Addresses: node.Addresses{ListenAPI: "127.0.0.1:0", ListenOps: "127.0.0.1:0", ListenEtcd: "127.0.0.1:0"},
+		ListenAPI: "127.0.0.1:0", ListenOps: "127.0.0.1:0", ListenEtcd: "127.0.0.1:0",
 	}
 	runOnce(t, cfg, func(n *node.Node) { lowerLevel(t, n.Catalog(), machine.Level-1) })
 

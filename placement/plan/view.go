@@ -215,7 +215,7 @@ func (b *board) node(id string) *node {
 	if n, ok := b.nodes[id]; ok {
 		return n
 	}
-	return &node{Node: Node{ID: id}, lost: true}
+	return &node{ID: id, lost: true}
 }
 
 // count adds a replica to its node's totals.

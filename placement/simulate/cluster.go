@@ -67,7 +67,7 @@ func Make(shape Shape, draw func(n int) int) (plan.View, error) {
 	regions := max(1, shape.Regions)
 	zones := make([]*zone, min(regions*shape.Zones, shape.Nodes))
 	for i := range zones {
-		zones[i] = &zone{location: location{zone: fmt.Sprintf("z%d", i/regions+1)}}
+		zones[i] = &zone{zone: fmt.Sprintf("z%d", i/regions+1)}
 		if shape.Regions > 0 {
 			zones[i].region = fmt.Sprintf("r%d", i%regions+1)
 		}

@@ -80,7 +80,7 @@ func (c *cluster) usable(i int) bool {
 
 // recount rebuilds the tally. It is needed after nodes have changed.
 func (c *cluster) recount() {
-	c.tally = tally{replicas: make([]int, len(c.nodes)), leads: make([]int, len(c.nodes)), Point: Point{Bytes: c.tally.Bytes}}
+	c.tally = tally{replicas: make([]int, len(c.nodes)), leads: make([]int, len(c.nodes)), Bytes: c.tally.Bytes}
 	for i := range c.shards {
 		c.count(i, 1)
 	}

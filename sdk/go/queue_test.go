@@ -41,7 +41,7 @@ func TestConcurrentSendsGetTheirOwnResults(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, 495, info.Ready)
 
-	results, err := q.SendAll(t.Context(), flotilla.NewMessage{Body: []byte("a")}, flotilla.NewMessage{SendOptions: flotilla.SendOptions{Priority: 10}})
+	results, err := q.SendAll(t.Context(), flotilla.NewMessage{Body: []byte("a")}, flotilla.NewMessage{Priority: 10})
 	require.ErrorIs(t, err, flotilla.ErrInvalid)
 	require.ErrorContains(t, err, "message 1")
 	require.NotNil(t, results[0])

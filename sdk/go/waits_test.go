@@ -169,7 +169,7 @@ func TestBlockedCallsContinueOnANewStreamAfterAStreamFailure(t *testing.T) {
 	ns := wholeNamespace("mute-stream")
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
-	way := &muteStream{Client: http.Client{Transport: &http.Transport{Protocols: protocols}}}
+	way := &muteStream{Transport: &http.Transport{Protocols: protocols}}
 	client, err := flotilla.New(flotilla.Config{URL: exampleNode.URL, APIKey: exampleNode.APIKey, HTTPClient: way})
 	require.NoError(t, err)
 	defer client.Close()
@@ -220,7 +220,7 @@ func TestOneSlowStreamDoesNotTurnManyWaitsIntoLongPolls(t *testing.T) {
 	protocols.SetUnencryptedHTTP2(true)
 	transport := &http.Transport{Protocols: protocols}
 	defer transport.CloseIdleConnections()
-	slow := &slowFirstStream{Client: http.Client{Transport: transport}, waiting: make(chan struct{})}
+	slow := &slowFirstStream{Transport: transport, waiting: make(chan struct{})}
 	client, err := flotilla.New(flotilla.Config{URL: exampleNode.URL, APIKey: exampleNode.APIKey, HTTPClient: slow})
 	require.NoError(t, err)
 	defer client.Close()

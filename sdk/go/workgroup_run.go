@@ -264,7 +264,7 @@ func (w *worker) apply(ctx context.Context, partitions []*flotillav1.Partition) 
 		one := w.running[p.GetToken()]
 		switch {
 		case one == nil && p.GetRelease(): // revoked before it started
-			w.running[p.GetToken()] = &runningPartition{Partition: Partition{Token: p.GetToken()}, cancel: func(error) {}, over: true, asked: true}
+			w.running[p.GetToken()] = &runningPartition{Token: p.GetToken(), cancel: func(error) {}, over: true, asked: true}
 		case one == nil:
 			w.begin(ctx, p)
 		case p.GetRelease():
@@ -286,7 +286,7 @@ var errReleased = errors.New("flotilla: the partition is being reassigned")
 
 func (w *worker) begin(ctx context.Context, p *flotillav1.Partition) {
 	working, cancel := context.WithCancelCause(ctx)
-	one := &runningPartition{Partition: Partition{Number: int(p.GetNumber()), Token: p.GetToken(), group: w.group, worker: w.token}, cancel: cancel}
+	one := &runningPartition{Number: int(p.GetNumber()), Token: p.GetToken(), group: w.group, worker: w.token, cancel: cancel}
 	one.Progress()
 	w.running[p.GetToken()] = one
 	ended := w.ended

@@ -56,7 +56,7 @@ func (l *keyLease) appendTo(row []byte) []byte {
 }
 
 func decodeKeyLease(id int64, row []byte) (keyLease, error) {
-	l := keyLease{Expiry: mvcc.Expiry{Lease: id}, extended: mvcc.Expiry{Lease: id}, stored: true}
+	l := keyLease{Lease: id, extended: mvcc.Expiry{Lease: id}, stored: true}
 	for _, field := range l.fields() {
 		value, n := binary.Uvarint(row)
 		if n <= 0 {

@@ -118,7 +118,7 @@ func attachedTo(b Batch, name leaseName, l Lease) (a attachment, err error) {
 func (s *scope) endLease(id int64, a attachment) (deleted int, err error) {
 	s.m.meter.Limited = false // a lease must always be able to end, and its own limits bound the work
 	if held := s.m.leases.find(leaseName{s.id, id}); held != nil && held.OfKey {
-		if err := s.removeKeyLease(&keyLease{Expiry: mvcc.Expiry{Lease: id}}); err != nil {
+		if err := s.removeKeyLease(&keyLease{Lease: id}); err != nil {
 			return 0, err
 		}
 	}

@@ -90,7 +90,7 @@ func (k *responseLists) of(ns tenancy.NamespaceID, tenant TenantKey) *responseLi
 	one, key := k.byNamespace[ns], tenant.orNamespace(ns)
 	switch {
 	case one == nil:
-		one = &responseList{ns: ns, portion: portion{key: uint64(ns)}}
+		one = &responseList{ns: ns, key: uint64(ns)}
 		k.byNamespace[ns] = one
 	case one.tenant.key == uint64(key):
 		return one
@@ -98,7 +98,7 @@ func (k *responseLists) of(ns tenancy.NamespaceID, tenant TenantKey) *responseLi
 		k.leaveTenant(one)
 	}
 	if one.tenant = k.byTenant[key]; one.tenant == nil {
-		one.tenant = &tenantResponses{portion: portion{key: uint64(key)}}
+		one.tenant = &tenantResponses{key: uint64(key)}
 		k.byTenant[key] = one.tenant
 		heap.Push(&k.tenants, one.tenant)
 	}

@@ -117,7 +117,7 @@ func planPut(h Hooks, req *flotillav1.PutRequest, prev current, revision Revisio
 	}
 
 	p := putPlan{
-		write:    write{key: req.GetKey(), stored: memory.encode(next), leaseFrom: prev.Lease, leaseTo: next.Lease},
+		key: req.GetKey(), stored: memory.encode(next), leaseFrom: prev.Lease, leaseTo: next.Lease,
 		response: &flotillav1.PutResponse{Revision: uint64(revision)},
 	}
 	if prev.exists {

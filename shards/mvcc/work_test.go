@@ -16,7 +16,7 @@ import (
 // work in the same request, the row count starts at rowsBefore.
 func (s *space) cost(rowsBefore int, requests ...proto.Message) (work.Cost, error) {
 	h := *s.hooks
-	h.Work = &work.Meter{Cost: work.Cost{Rows: rowsBefore}, Limited: true}
+	h.Work = &work.Meter{Rows: rowsBefore, Limited: true}
 	_, err := mvcc.Txn(s.store, &s.state, &h, &flotillav1.TxnRequest{Success: operations(requests...)})
 	return h.Work.Cost, err
 }
@@ -143,7 +143,7 @@ func TestLookingUpKeyMetadataCostsAFractionOfTheValueSize(t *testing.T) {
 
 func TestExemptWorkDoesNotCountTowardTheRequestWorkLimit(t *testing.T) {
 	t.Parallel()
-	m := work.Meter{Cost: work.Cost{Rows: work.RequestUnitsMax + 10}, Limited: true, ExemptUnits: 10}
+	m := work.Meter{Rows: work.RequestUnitsMax + 10, Limited: true, ExemptUnits: 10}
 	require.NoError(t, mvcc.CheckWork(&m))
 	m.Read(0)
 	require.ErrorContains(t, mvcc.CheckWork(&m), "request_work_max")

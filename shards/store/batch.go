@@ -79,7 +79,7 @@ var _ machine.Batch = (*Batch)(nil)
 
 // NewBatch starts a batch, which the caller must close. If the store is closed, the batch's operations return ErrClosed.
 func (sh *Shard) NewBatch() *Batch {
-	b := &Batch{scanState: scanState{shard: sh}}
+	b := &Batch{shard: sh}
 	if b.err = sh.store.acquire(); b.err != nil {
 		return b
 	}
@@ -196,7 +196,7 @@ func (b *Batch) Close() error {
 	b.shard.newest().End()
 	b.shard.spans.endWrite()
 	s.batches.Put(b.batchMemory)
-	*b = Batch{scanState: scanState{shard: b.shard}, err: errBatchDone}
+	*b = Batch{shard: b.shard, err: errBatchDone}
 	s.release()
 	return err
 }

@@ -109,7 +109,7 @@ func (sh *Shard) runSurvey(r *runningSurvey) error {
 		it := &rowIterator{opened}
 		s, next = &it.scan, it.Next
 	case r.descending:
-		it := &versionsDown{versionIterator: versionIterator{scan: opened, at: math.MaxUint64}}
+		it := &versionsDown{scan: opened, at: math.MaxUint64}
 		s, next = &it.scan, it.Next
 	default:
 		it := &versionIterator{scan: opened, at: math.MaxUint64}

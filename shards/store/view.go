@@ -31,7 +31,7 @@ var _ machine.Stored = (*View)(nil)
 // NewView opens a view, which the caller must close. Opening a view costs about as much as two reads, and one view can serve
 // thousands. If the store is closed, the view's reads return ErrClosed.
 func (sh *Shard) NewView() *View {
-	v := &View{scanState: scanState{shard: sh}}
+	v := &View{shard: sh}
 	if v.err = sh.store.acquire(); v.err != nil {
 		return v
 	}

@@ -41,7 +41,7 @@ func awaitWatchers(t *testing.T, configs *flotilla.Configs, want watcherCounts) 
 func watchUpTo(t *testing.T, configs *flotilla.Configs, subject string, limit int) *flotilla.Watched[int] {
 	t.Helper()
 	w, err := flotilla.Watch(t.Context(), configs, "app", &flotilla.WatchConfigOptions[int]{
-		ServeOptions: flotilla.ServeOptions{Subject: subject},
+		Subject: subject,
 		Check: func(n int) error {
 			if n > limit {
 				return errors.New("too \x1b[2Jhigh \xff")

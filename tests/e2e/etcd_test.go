@@ -131,7 +131,7 @@ func TestEtcdRejectsAnonymousCallers(t *testing.T) {
 	ended := make(chan error, 1)
 	cfg := node.Config{
 		DataDir: filepath.Join(t.TempDir(), "data"), Bootstrap: true, DataShards: 4,
-		Addresses: node.Addresses{ListenAPI: "127.0.0.1:0", ListenOps: "127.0.0.1:0", ListenEtcd: "127.0.0.1:0"},
+		ListenAPI: "127.0.0.1:0", ListenOps: "127.0.0.1:0", ListenEtcd: "127.0.0.1:0",
 	}
 	go func() {
 		ended <- node.Run(ctx, cfg, func(_ context.Context, n *node.Node) error {
@@ -165,7 +165,7 @@ func TestNodeFailsToStartIfARequiredEtcdPortIsInUse(t *testing.T) {
 	defer taken.Close()
 	cfg := node.Config{
 		DataDir: filepath.Join(t.TempDir(), "data"), Bootstrap: true, DataShards: 4,
-		Addresses: node.Addresses{ListenAPI: "127.0.0.1:0", ListenOps: "127.0.0.1:0", ListenEtcd: taken.Addr().String()},
+		ListenAPI: "127.0.0.1:0", ListenOps: "127.0.0.1:0", ListenEtcd: taken.Addr().String(),
 	}
 	ready := func(_ context.Context, n *node.Node) error {
 		require.NotEqual(t, "http://"+taken.Addr().String(), n.EtcdURL())

@@ -72,8 +72,8 @@ func start(dir string) (stop func() error, err error) {
 	ready, ended := make(chan struct{}), make(chan error, 1)
 	cfg := node.Config{
 		DataDir: filepath.Join(dir, "data"), Bootstrap: true, DataShards: 2, PrivateIssuers: true, Name: "n1",
-		Addresses: node.Addresses{ListenAPI: "127.0.0.1:0", ListenOps: "127.0.0.1:0", ListenEtcd: "127.0.0.1:0"},
-		Log:       slog.New(slog.NewTextHandler(shared.log, &slog.HandlerOptions{Level: slog.LevelDebug})),
+		ListenAPI: "127.0.0.1:0", ListenOps: "127.0.0.1:0", ListenEtcd: "127.0.0.1:0",
+		Log: slog.New(slog.NewTextHandler(shared.log, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	}
 	cfg.Etcd.Reflection = true
 	go func() {

@@ -94,7 +94,7 @@ func newCluster(t *testing.T) *cluster {
 	t.Helper()
 	t.Parallel()
 	c := &cluster{provider: startProvider(t), joinSecret: filepath.Join(t.TempDir(), node.JoinSecretName)}
-	host := c.start(t, node.Config{Name: "host", Bootstrap: true, DataShards: 1, Addresses: node.Addresses{ListenRaft: process.FreeAddress(t)}})
+	host := c.start(t, node.Config{Name: "host", Bootstrap: true, DataShards: 1, ListenRaft: process.FreeAddress(t)})
 	c.first = c.start(t, node.Config{Name: "n1", GatewayOnly: true, Join: []string{host.PeerAddress()}})
 	c.second = c.start(t, node.Config{
 		Name: "n2", GatewayOnly: true, Join: []string{host.PeerAddress()}, PublicAPIURL: c.first.APIURL() + "/", PublicOpsURL: c.first.OpsURL(),

@@ -44,7 +44,7 @@ func (c pipeConn) RemoteAddr() net.Addr {
 // inMemory returns a configuration with in-memory connections. Each connection calls the respond function for its first request, and then
 // stays silent.
 func inMemory(remote string, respond func(net.Conn, *http.Request)) Config {
-	return Config{Policy: Policy{Allowed: Loopback()}, Dial: func(context.Context, string, string) (net.Conn, error) {
+	return Config{Allowed: Loopback(), Dial: func(context.Context, string, string) (net.Conn, error) {
 		near, far := net.Pipe()
 		go func() {
 			if r, err := http.ReadRequest(bufio.NewReader(far)); err == nil {
@@ -139,7 +139,7 @@ func TestPendingDialIsCanceledOnceItsRequestUsesAnotherConnection(t *testing.T) 
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
 		var sockets atomic.Int32
-		target := newTarget(t, Config{Policy: Policy{Allowed: Loopback()}, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		target := newTarget(t, Config{Allowed: Loopback(), Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			if sockets.Add(1) == 1 {
 				return near, nil
 			}
@@ -197,7 +197,7 @@ func TestTLS(t *testing.T) {
 		fmt.Fprint(w, "ok")
 	}))
 	defer server.Close()
-	cfg, envelope := Config{Policy: Policy{Allowed: Loopback()}, TLS: &tls.Config{RootCAs: x509.NewCertPool()}}, TestEnvelope("n", "q")
+	cfg, envelope := Config{Allowed: Loopback(), TLS: &tls.Config{RootCAs: x509.NewCertPool()}}, TestEnvelope("n", "q")
 	require.Contains(t, newTarget(t, cfg, server.URL).Deliver(t.Context(), "id", envelope).Reason, "not trusted")
 	cfg.TLS.RootCAs.AddCert(server.Certificate())
 	target := newTarget(t, cfg, server.URL)
@@ -215,7 +215,7 @@ func TestTLS(t *testing.T) {
 func BenchmarkDeliver(b *testing.B) {
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer server.Close()
-	target, envelope := newTarget(b, Config{Policy: Policy{Allowed: Loopback()}}, server.URL), TestEnvelope("n", "q")
+	target, envelope := newTarget(b, Config{Allowed: Loopback()}, server.URL), TestEnvelope("n", "q")
 	envelope.Body = strings.Repeat("x", 256)
 	b.ReportAllocs()
 	for b.Loop() {

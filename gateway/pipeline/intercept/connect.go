@@ -36,7 +36,7 @@ type interceptor struct {
 func (i *interceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, req connect.AnyRequest) (response connect.AnyResponse, err error) {
 		c := &connectCall{
-			Call:   Call{Procedure: req.Spec().Procedure, Peer: req.Peer().Addr, Timeout: i.timeout, Wait: WaitOf(req.Any())},
+			Procedure: req.Spec().Procedure, Peer: req.Peer().Addr, Timeout: i.timeout, Wait: WaitOf(req.Any()),
 			header: req.Header(), operators: i.operators,
 			next: func(ctx context.Context) (err error) {
 				if strings.Contains(req.Header().Get("Content-Type")+req.Peer().Query.Get("encoding"), "json") {
@@ -75,7 +75,7 @@ func (i *interceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 func (i *interceptor) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
 	return func(ctx context.Context, conn connect.StreamingHandlerConn) error {
 		c := &connectCall{
-			Call:   Call{Procedure: conn.Spec().Procedure, Peer: conn.Peer().Addr, Stream: true, ResponseHeader: conn.ResponseHeader()},
+			Procedure: conn.Spec().Procedure, Peer: conn.Peer().Addr, Stream: true, ResponseHeader: conn.ResponseHeader(),
 			header: conn.RequestHeader(), operators: i.operators,
 			next: func(ctx context.Context) error { return next(ctx, conn) },
 		}

@@ -177,5 +177,5 @@ func viewerOfSession(ctx context.Context, cfg OperatorConfig, session string) (O
 }
 
 func (p *Person) operator() Operator {
-	return Operator{Operator: signin.Operator{Name: OperatorName(p.Name), Role: p.Role, Expire: p.Expire}, Session: p.Session}
+	return Operator{Name: OperatorName(p.Name), Role: p.Role, Expire: p.Expire, Session: p.Session}
 }

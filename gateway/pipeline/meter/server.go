@@ -88,10 +88,8 @@ func checkAsk(ask *internalv1.QuotaAsk) error {
 func askOf(node string, lease uint64, a *internalv1.RateAsk) rateAsk {
 	ask := rateAsk{
 		rate: quota.Rate{PerSecond: a.GetPerSecond(), Burst: a.GetBurst()},
-		Ask: quota.Ask{
-			Node: node, Lease: lease, Spent: int64(a.GetSpent()), Granted: int64(a.GetGranted()),
-			Self: int64(a.GetSelf()), Want: int64(a.GetWant()),
-		},
+		Node: node, Lease: lease, Spent: int64(a.GetSpent()), Granted: int64(a.GetGranted()),
+		Self: int64(a.GetSelf()), Want: int64(a.GetWant()),
 	}
 	if a != nil && a.Level != nil {
 		level := float64(a.GetLevel()) / quota.Milli

@@ -91,7 +91,7 @@ func (t *Tenant) Sent(bytes int) {
 	if t == nil {
 		return
 	}
-	Operation{payer: payer{tenant: t}, class: Unsized}.settle(bytes)
+	Operation{tenant: t, class: Unsized}.settle(bytes)
 	t.countRequest(0, bytes)
 	cost := write(bytes)
 	cost.Messages = 1
@@ -99,7 +99,7 @@ func (t *Tenant) Sent(bytes int) {
 }
 
 // Answered charges the tenant for the response to a completed request. Any bytes beyond the tenant's balance become debt.
-func (t *Tenant) Answered(cost Cost) { Operation{payer: payer{tenant: t}}.Answered(cost) }
+func (t *Tenant) Answered(cost Cost) { Operation{tenant: t}.Answered(cost) }
 
 // owe charges bytes unconditionally, and goes into debt if necessary.
 func (t *Tenant) owe(bytes int) {

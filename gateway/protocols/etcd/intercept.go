@@ -51,13 +51,13 @@ type call struct {
 
 // unary is the grpc.UnaryServerInterceptor.
 func (s *Server) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-	return s.run(ctx, &call{Call: intercept.Call{Procedure: info.FullMethod}, request: req, handler: handler})
+	return s.run(ctx, &call{Procedure: info.FullMethod, request: req, handler: handler})
 }
 
 // stream is the grpc.StreamServerInterceptor.
 func (s *Server) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	_, err := s.run(stream.Context(), &call{
-		Call: intercept.Call{Procedure: info.FullMethod, Stream: true},
+		Procedure: info.FullMethod, Stream: true,
 		handler: func(ctx context.Context, _ any) (any, error) {
 			return nil, handler(srv, &enteredStream{ServerStream: stream, ctx: ctx, server: s, oneRequest: !info.IsClientStream})
 		},

@@ -16,7 +16,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/gateway/pipeline/slicedjson"
@@ -28,7 +27,7 @@ import (
 func (s *Server) newJSON(life context.Context) (*runtime.ServeMux, error) {
 	mux := runtime.NewServeMux(
 		runtime.WithMarshalerOption(runtime.MIMEWildcard, marshaler{&runtime.JSONPb{
-			MarshalOptions: protojson.MarshalOptions{UseProtoNames: true}, UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
+			UseProtoNames: true, DiscardUnknown: true,
 		}}),
 		runtime.WithOutgoingHeaderMatcher(func(key string) (string, bool) {
 			return http.CanonicalHeaderKey(key), strings.HasPrefix(key, "flotilla-") || key == retryAfterKey

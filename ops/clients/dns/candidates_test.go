@@ -20,7 +20,7 @@ func fleet(n int) []flotilla.Instance {
 }
 
 func addressesFor(x *indexes, instances []flotilla.Instance, kind uint16, client int) (addresses []string) {
-	r := request{Question: dns.Question{Qtype: kind}, client: fmt.Append(nil, client), size: dns.MinMsgSize}
+	r := request{Qtype: kind, client: fmt.Append(nil, client), size: dns.MinMsgSize}
 	for _, i := range x.candidates("orders", instances, r) {
 		addresses = append(addresses, i.Address)
 	}

@@ -58,7 +58,7 @@ func (c *Copier) SetClock(now func() time.Time) { c.clock = now }
 
 // BucketOn returns a backup location in the given object storage.
 func BucketOn(objects buckets.Objects) Place {
-	return &bucket{objects: objects, retryPolicy: retryPolicy{tries: 1, quiet: 1000 * time.Hour}}
+	return &bucket{objects: objects, tries: 1, quiet: 1000 * time.Hour}
 }
 
 // Attempt runs one iteration of the Run method's loop.

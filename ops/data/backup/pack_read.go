@@ -159,7 +159,7 @@ func (r *packReader) tenant(ctx context.Context, set *Found, tenant string) (*Fo
 	if err != nil || record == nil {
 		return nil, err
 	}
-	m := &Manifest{Tenant: tenant, End: End{Time: set.Time, Source: set.Source}, Sources: make(map[string]string), FailingSince: set.FailingSince}
+	m := &Manifest{Tenant: tenant, Time: set.Time, Source: set.Source, Sources: make(map[string]string), FailingSince: set.FailingSince}
 	size := len(record.GetState())
 	if err := r.visit(ctx, set, namespacePacks, tenant+"/", tenant+"/"+afterAll, func(namespace *adminv1.Packed) {
 		if namespace.GetUnreached() || namespace.GetFolder() != "" && slices.Contains(set.Packed.Again, namespace.GetName()) {

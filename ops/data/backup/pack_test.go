@@ -34,7 +34,7 @@ type packedCluster struct {
 
 func newPackedCarrier(t *testing.T) (*packedCluster, *backup.Copier) {
 	t.Helper()
-	p := &packedCluster{fakeCluster: fakeCluster{id: "one"}, records: make(map[string]*adminv1.Packed)}
+	p := &packedCluster{id: "one", records: make(map[string]*adminv1.Packed)}
 	p.set(&adminv1.Packed{Name: "acme"})
 	return p, &backup.Copier{Cluster: p, Place: backup.Dir(t.TempDir())}
 }

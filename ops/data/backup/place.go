@@ -53,7 +53,7 @@ func OpenPlace(ctx context.Context, a Address) (Place, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", a, err)
 	}
-	return &bucket{address: a, objects: objects, retryPolicy: retryPolicy{tries: 6, pause: time.Second, quiet: time.Minute}}, nil
+	return &bucket{address: a, objects: objects, tries: 6, pause: time.Second, quiet: time.Minute}, nil
 }
 
 // Dir is a Place in a local directory, which is created on the first write.

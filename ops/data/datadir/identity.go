@@ -115,14 +115,12 @@ func createIdentity(dir string, opts Options) (Identity, error) {
 		}
 	}
 	identity := Identity{
-		FormatVersion: FormatVersion,
-		NodeID:        newUUID(),
-		ClusterID:     opts.ClusterID,
-		Layout: Layout{
-			LogStoreShards: cmp.Or(opts.Layout.LogStoreShards, 1),
-			ExecShards:     cmp.Or(opts.Layout.ExecShards, 1),
-		},
-		Created: opts.Now.UTC(),
+		FormatVersion:  FormatVersion,
+		NodeID:         newUUID(),
+		ClusterID:      opts.ClusterID,
+		LogStoreShards: cmp.Or(opts.Layout.LogStoreShards, 1),
+		ExecShards:     cmp.Or(opts.Layout.ExecShards, 1),
+		Created:        opts.Now.UTC(),
 	}
 	if identity.ClusterID == "" {
 		identity.ClusterID = newUUID()

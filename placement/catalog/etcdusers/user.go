@@ -419,7 +419,7 @@ func (e *etcdChange) createTenant(ctx context.Context, name string, namespaces [
 	}
 	placer.Shards = all
 	placer.Finish(&e.Txn)
-	return &etcdOwner{id: id, Record: store.Record[*internalv1.TenantRecord]{Message: r}, user: &internalv1.EtcdUser{}}, nil
+	return &etcdOwner{id: id, Message: r, user: &internalv1.EtcdUser{}}, nil
 }
 
 // deleteTenant schedules a tenant for removal after a grace period, and stores it.

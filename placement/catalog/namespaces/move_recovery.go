@@ -157,7 +157,7 @@ func (c *MoveTable) SurplusCopies(ctx context.Context, held Copies) (map[shards.
 
 func (h Copies) plan(order []shards.ShardID, name string, r store.Record[*internalv1.NamespaceRecord]) routeRepair {
 	at := RouteOf(r.Message)
-	p := routeRepair{MissedMove: MissedMove{Namespace: name}, namespace: r}
+	p := routeRepair{Namespace: name, namespace: r}
 	for _, shard := range order {
 		has := h[shard][at.Namespace]
 		if p.epoch = max(p.epoch, at.Epoch, has.Epoch); has.Complete() && has.NewerThan(p.kept) {

@@ -42,7 +42,7 @@ func PurgeOf(tenant tenancy.TenantRef, r *internalv1.NamespaceRecord) *internalv
 // PendingPurge returns the next step of a stored purge.
 func PendingPurge(id tenancy.NamespaceID, r *internalv1.PurgeRecord) Purge {
 	purge := Purge{
-		Route:    Route{Namespace: id, Shard: shards.ShardID(r.GetShardId()), Epoch: r.GetEpoch()},
+		Namespace: id, Shard: shards.ShardID(r.GetShardId()), Epoch: r.GetEpoch(),
 		Tenant:   tenancy.TenantRef{ID: tenancy.TenantID(r.GetTenant()), Number: tenancy.TenantNumber(r.GetTenantNumber())},
 		Restored: r.GetRestoreUntilMs() != 0, ByMonth: r.GetStoredByMonth(),
 	}

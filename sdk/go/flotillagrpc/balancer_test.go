@@ -14,7 +14,7 @@ import (
 func TestPickChoosesNoInstanceForAnExpiredDeadline(t *testing.T) {
 	t.Parallel()
 	picker := &table{}
-	picker.connected.Update([]balance.Member[balancer.SubConn]{{Target: balance.Target{Weight: 1}, Address: "a"}})
+	picker.connected.Update([]balance.Member[balancer.SubConn]{{Weight: 1, Address: "a"}})
 	_, err := picker.Pick(balancer.PickInfo{Ctx: t.Context()})
 	require.NoError(t, err)
 

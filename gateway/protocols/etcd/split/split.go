@@ -116,7 +116,7 @@ func (s *Splitter) decrypt(a *accepted, c *begun) (net.Conn, credentials.AuthInf
 	state := secured.ConnectionState()
 	if c.grpc && state.NegotiatedProtocol == "h2" {
 		return secured, credentials.TLSInfo{
-			State: state, CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity},
+			State: state, SecurityLevel: credentials.PrivacyAndIntegrity,
 		}, nil
 	}
 	return nil, nil, s.handOver(a, secured)

@@ -77,7 +77,7 @@ func (o *OpsOptions) Resolve(needed bool) (credentialFile string, err error) {
 	}
 	switch {
 	case unknown:
-		to = target.Target{TenantFile: target.TenantFile{OpsURL: opsURLDefault}}
+		to = target.Target{OpsURL: opsURLDefault}
 	case err != nil:
 		return "", exit.Usage(err)
 	case !given && to.OpsURL == "":

@@ -58,10 +58,10 @@ func (b s3AsOf) page(ctx context.Context, prefix string, from *position) (existi
 		}
 	}
 	for _, v := range page.Versions {
-		see(version{File: buckets.File{Name: aws.ToString(v.Key), Written: aws.ToTime(v.LastModified), Bytes: aws.ToInt64(v.Size)}, id: v.VersionId})
+		see(version{Name: aws.ToString(v.Key), Written: aws.ToTime(v.LastModified), Bytes: aws.ToInt64(v.Size), id: v.VersionId})
 	}
 	for _, v := range page.DeleteMarkers {
-		see(version{File: buckets.File{Name: aws.ToString(v.Key), Written: aws.ToTime(v.LastModified)}, deleted: true})
+		see(version{Name: aws.ToString(v.Key), Written: aws.ToTime(v.LastModified), deleted: true})
 	}
 	settled := from.Settled
 	for _, name := range slices.Sorted(maps.Keys(files)) {

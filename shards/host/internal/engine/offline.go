@@ -121,7 +121,7 @@ func (e *Engine) ResetLog(shard shards.ShardID, replica, applied, term uint64) e
 	// The index must exceed that of the previous snapshot, because only a newer snapshot replaces a log.
 	index := max(applied, former.Index+1)
 	err = logs.SaveRaftState([]raftpb.Update{{
-		ShardID: id, ReplicaID: replica, State: raftpb.State{Term: term, Commit: index},
+		ShardID: id, ReplicaID: replica, Term: term, Commit: index,
 		Snapshot: raftpb.Snapshot{
 			ShardID: id, Index: index, Term: term, OnDiskIndex: applied, Dummy: true, Type: raftpb.OnDiskStateMachine,
 			Membership: raftpb.Membership{ConfigChangeId: index, Addresses: map[uint64]string{replica: e.cfg.NodeID}},

@@ -108,7 +108,7 @@ type Ledger struct {
 
 // NewLedger returns a ledger without tenants.
 func NewLedger() *Ledger {
-	platform := &Balance{Key: Key{Tenant: tenancy.SystemTenant}, weight: 1}
+	platform := &Balance{Tenant: tenancy.SystemTenant, weight: 1}
 	return &Ledger{balances: make(map[Key]*Balance), platform: platform, last: platform}
 }
 

@@ -32,9 +32,9 @@ func (a *account) server(env *term.Env) (*server, error) {
 	} else {
 		base += "/sso/tenants/" + a.Tenant + "/"
 	}
-	return &server{base: base, http: client, Config: oauth2.Config{ClientID: "cli", Endpoint: oauth2.Endpoint{
+	return &server{base: base, http: client, ClientID: "cli", Endpoint: oauth2.Endpoint{
 		AuthURL: base + "authorize", TokenURL: base + "token", DeviceAuthURL: base + "device", AuthStyle: oauth2.AuthStyleInParams,
-	}}}, nil
+	}}, nil
 }
 
 // signInWithDeviceCode implements RFC 8628.

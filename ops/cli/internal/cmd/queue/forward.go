@@ -32,7 +32,7 @@ five seconds to finish. Unfinished messages become available again when --timeou
 	flags := pushflags.BindAll(env, cmd)
 	cmd.PreRunE = func(*cobra.Command, []string) error { return flags.Parse() }
 	return api.WatchCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string, outages *api.OutageLog) error {
-		client := webhook.NewClient(webhook.Config{Policy: webhook.Policy{Allowed: webhook.Anywhere()}, Dial: env.Dial})
+		client := webhook.NewClient(webhook.Config{Allowed: webhook.Anywhere(), Dial: env.Dial})
 		defer client.Close()
 		settings, secret := flags.WithDefaults(), cmp.Or(flags.SigningSecret, webhook.NewSecret())
 		target, err := client.Target(webhook.TargetConfig{

@@ -50,7 +50,7 @@ type devOptions struct {
 
 // NewDevCommand returns `flotilla dev`. See NewCommand for embedded.
 func NewDevCommand(env *term.Env, embedded *node.System) *cobra.Command {
-	opts := &devOptions{nodeOptions: nodeOptions{embedded: embedded}}
+	opts := &devOptions{embedded: embedded}
 	cmd := &cobra.Command{
 		Use:   "dev",
 		Short: "Run a local node or small cluster for development",

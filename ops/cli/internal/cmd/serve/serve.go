@@ -47,7 +47,7 @@ const (
 
 // NewCommand returns `flotilla serve`. embedded is nil unless the node shares its process with others, as in tests.
 func NewCommand(env *term.Env, embedded *node.System) *cobra.Command {
-	opts := &serveOptions{nodeOptions: nodeOptions{embedded: embedded}}
+	opts := &serveOptions{embedded: embedded}
 	cmd := &cobra.Command{
 		Use:   "serve",
 		Short: "Run a cluster node",
