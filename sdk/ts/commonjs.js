@@ -11,7 +11,7 @@ const made = await build({
   outExtension: { ".js": ".cjs" },
   format: "cjs",
   platform: "node",
-  target: "node20",
+  target: "node26",
   write: false,
 });
 /** ofCommonJs has a file lead to others of its kind. */

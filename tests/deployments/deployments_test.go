@@ -137,7 +137,7 @@ func bundle(t *testing.T) string {
 	source, err := os.Open("testdata/worker.mjs")
 	require.NoError(t, err)
 	defer source.Close()
-	build := exec.Command("node_modules/.bin/esbuild", "--bundle", "--platform=node", "--format=esm", "--target=node20", "--outfile="+path,
+	build := exec.Command("node_modules/.bin/esbuild", "--bundle", "--platform=node", "--format=esm", "--target=node26", "--outfile="+path,
 		`--tsconfig-raw={"compilerOptions": {"baseUrl": ".", "paths": {"@flotilla/client": ["src/index.ts"], "#transport": ["src/transport/node.ts"]}}}`)
 	build.Dir, build.Stdin = "../../sdk/ts", source
 	output, err := build.CombinedOutput()

@@ -1,6 +1,6 @@
 import { createClient } from "@flotilla/client";
-import { processOrders } from "./orders.js";
-import { writeReports } from "./reports.js";
+import { processOrders } from "./orders.ts";
+import { writeReports } from "./reports.ts";
 
 const stop = new AbortController();
 process.on("SIGINT", () => stop.abort());

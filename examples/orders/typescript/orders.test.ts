@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { DevNode } from "@flotilla/client/testing";
-import { record } from "./orders.js";
+import { record } from "./orders.ts";
 
 test("a duplicate order is recorded once", async () => {
   await using node = await DevNode.start();

@@ -264,7 +264,7 @@ class Waiter {
     this.#lease = lease;
     const { token, waiting } = await this.#retry((options) => this.#waitQueue.join(this.#joinId, lease.id, options));
     this.#token = token;
-    for (let still = waiting; still; ) {
+    for (let still = waiting; still;) {
       still = await this.#retry(
         (options) => this.#waitQueue.wait(token, durationOf(this.#retryLoop.rejected ? 0 : awaitMs), options),
         awaitLostMs,

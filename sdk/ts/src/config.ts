@@ -116,7 +116,7 @@ export class Configs {
       readonly prefix?: string;
     } = {},
   ): AsyncGenerator<ConfigInfo, void, undefined> {
-    for (let after = ""; ; ) {
+    for (let after = ""; ;) {
       const request = { namespace: this.#namespace, prefix: options.prefix ?? "", after };
       const page = await this.#connection.unary(ConfigService.method.listConfigs, request, options);
       for (const { name, newestVersion, currentVersion, rollout } of page.configs) {
@@ -131,7 +131,7 @@ export class Configs {
 
   /** Lists a document's versions without their bodies, newest first. */
   async *history(name: string, options: CallOptions = {}): AsyncGenerator<PublishedVersion, void, undefined> {
-    for (let before = 0n; ; ) {
+    for (let before = 0n; ;) {
       const request = { namespace: this.#namespace, name, before };
       const page = await this.#connection.unary(ConfigService.method.listConfigVersions, request, options);
       for (const document of page.versions) {

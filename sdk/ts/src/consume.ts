@@ -158,7 +158,7 @@ class Consumer {
         drained = messages.length === 0 || (drained && messages.length < max);
         // A receive may write to the log, but a wait does not. Each wait checks the queue again, so a missed wake-up is
         // harmless.
-        for (let ready = !drained; !ready; ) {
+        for (let ready = !drained; !ready;) {
           ready = await this.#queue.ready(retryLoop.rejected ? 0 : waitMs, { signal: end, timeoutMs: waitMs + 5000 });
           retryLoop.succeeded();
         }

@@ -16,7 +16,7 @@ export function json(value: unknown): string {
 
 /** Like `json`, but `unsupported` returns the replacement for a value that JSON cannot hold. */
 export function stringify(value: unknown, unsupported: (what: string) => string): string {
-  let marker: string | undefined; // JSON.rawJSON requires Node 21
+  let marker: string | undefined; // the console supports browsers without JSON.rawJSON
   const text = JSON.stringify(value, function (this: Record<string, unknown>, name, part: unknown) {
     if (typeof part === "bigint") {
       marker ??= randomHex(16);

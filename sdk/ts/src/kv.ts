@@ -226,7 +226,7 @@ export class KV {
   async *range(keys: Keys, options: RangeOptions = {}): AsyncGenerator<Entry, void, undefined> {
     const request = rangeRequest(keys, options);
     let revision = options.revision ?? 0n;
-    for (let left = options.limit ?? Number.POSITIVE_INFINITY; left > 0; ) {
+    for (let left = options.limit ?? Number.POSITIVE_INFINITY; left > 0;) {
       const limit = left === Number.POSITIVE_INFINITY ? 0n : BigInt(left);
       const page = await this.#page(options, { ...request, revision, limit });
       for (const kv of page.kvs) {

@@ -158,7 +158,7 @@ export class Leases {
 
   /** Lists the namespace's lease IDs in ascending order. */
   async *list(options: CallOptions = {}): AsyncGenerator<bigint, void, undefined> {
-    for (let afterId = 0n; ; ) {
+    for (let afterId = 0n; ;) {
       const page = await this.#connection.unary(LeaseService.method.listLeases, { namespace: this.#namespace, afterId }, options);
       yield* page.ids;
       if (!page.more) {

@@ -147,7 +147,7 @@ export class Locks {
       readonly prefix?: string;
     } = {},
   ): AsyncGenerator<LockInfo, void, undefined> {
-    for (let last = ""; ; ) {
+    for (let last = ""; ;) {
       const request = { namespace: this.#namespace, prefix: options.prefix ?? "", after: last };
       const page = await this.#connection.unary(LockService.method.listLocks, request, options);
       for (const lock of page.locks) {

@@ -20,7 +20,7 @@ export async function waitForLoss(
   signal: AbortSignal,
 ): Promise<FlotillaError | undefined> {
   await pause(firstMs, signal, background);
-  for (let failures = 0; !signal.aborted; ) {
+  for (let failures = 0; !signal.aborted;) {
     const requestedAt = performance.now();
     let pauseMs = Math.min(pauseMaxMs, ttlMs / 3); // after a restore, another client can get the lock within one TTL
     try {

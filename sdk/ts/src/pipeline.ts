@@ -128,7 +128,7 @@ class Pipeline {
 
   /** Yields the request messages. Each contains the operations that arrived while the previous message was being sent. */
   async *#messages(): AsyncGenerator<PipelineRequest> {
-    for (let idle = false; !this.#ending; ) {
+    for (let idle = false; !this.#ending;) {
       const taken = this.#inFlight.size < inFlightMax ? this.#backlog.take() : [];
       if (taken.length > 0) {
         yield create(PipelineRequestSchema, { operations: taken.map((one) => this.#track(one)) });

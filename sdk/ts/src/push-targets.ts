@@ -71,7 +71,7 @@ export class PushTargets {
       readonly prefix?: string;
     } = {},
   ): AsyncGenerator<PushTargetInfo, void, undefined> {
-    for (let after = "", more = true; more; ) {
+    for (let after = "", more = true; more;) {
       const request = { namespace: this.#namespace, prefix: options.prefix ?? "", after };
       const page = await this.#connection.unary(PushService.method.listPushTargets, request, options);
       yield* page.targets.map(pushTargetInfo);

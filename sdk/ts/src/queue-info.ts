@@ -177,7 +177,7 @@ export async function* listQueues(
   namespace: string,
   options: CallOptions & { readonly prefix?: string },
 ): AsyncGenerator<QueueInfo, void, undefined> {
-  for (let after = ""; ; ) {
+  for (let after = ""; ;) {
     const page = await connection.unary(QueueService.method.listQueues, { namespace, prefix: options.prefix ?? "", after }, options);
     for (const queue of page.queues) {
       yield queueInfo(queue.name, queue);

@@ -166,7 +166,7 @@ export class Queue {
     const end = performance.now() + (options.waitMs ?? 0);
     const retryLoop = this.#connection.retryLoop();
     try {
-      for (let requestId = this.requestId(); ; ) {
+      for (let requestId = this.requestId(); ;) {
         try {
           const messages = await this.receiveOnce(options, requestId);
           requestId = this.requestId();
@@ -443,7 +443,7 @@ export class Queue {
       readonly to?: string;
     } = {},
   ): Promise<number> {
-    for (let moved = 0; ; ) {
+    for (let moved = 0; ;) {
       const request = { ...this.#change(undefined), to: options.to ?? "" };
       const response = await this.#connection.unary(QueueService.method.redriveMessages, request, options);
       moved += response.moved;

@@ -113,7 +113,7 @@ export class Registry {
       readonly prefix?: string;
     } = {},
   ): AsyncGenerator<ServiceInfo, void, undefined> {
-    for (let after = ""; ; ) {
+    for (let after = ""; ;) {
       const request = { namespace: this.#namespace, prefix: options.prefix ?? "", after };
       const page = await this.#connection.unary(RegistryService.method.listServices, request, options);
       for (const { name, instances, healthy, settings } of page.services) {

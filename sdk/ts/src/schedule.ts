@@ -65,7 +65,7 @@ export class Schedules {
       readonly prefix?: string;
     } = {},
   ): AsyncGenerator<ScheduleInfo, void, undefined> {
-    for (let after = ""; ; ) {
+    for (let after = ""; ;) {
       const request = { namespace: this.#namespace, prefix: options.prefix ?? "", after };
       const page = await this.#connection.unary(ScheduleService.method.listSchedules, request, options);
       for (const found of page.schedules) {

@@ -42,7 +42,7 @@ export class ServiceCopy {
   #replace(id: string, ...replacement: Instance[]): void {
     const instances = this.#instances;
     let low = 0;
-    for (let high = instances.length; low < high; ) {
+    for (let high = instances.length; low < high;) {
       const middle = (low + high) >>> 1;
       if (precedes((instances[middle] as Instance).id, id)) {
         low = middle + 1;

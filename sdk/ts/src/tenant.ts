@@ -70,7 +70,7 @@ export class Tenant {
 
   /** Lists the namespaces with their details, sorted by name. */
   async *namespaceInfos(options: CallOptions = {}): AsyncGenerator<NamespaceInfo, void, undefined> {
-    for (let pageToken = ""; ; ) {
+    for (let pageToken = ""; ;) {
       const page = await this.#connection.unary(TenantService.method.listNamespaces, { pageToken }, options);
       for (const { name, createTime, deletionProtection } of page.namespaces) {
         yield { name, createdAt: createTime && timestampDate(createTime), ...(deletionProtection && { deletionProtection }) };

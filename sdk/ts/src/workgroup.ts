@@ -97,7 +97,7 @@ export class WorkGroups {
     }
     const retryLoop = this.#connection.retryLoop();
     const worker = options.worker ?? randomHex(16);
-    for (let token = 0n; !options.signal?.aborted; ) {
+    for (let token = 0n; !options.signal?.aborted;) {
       const membership = new Membership(this.#connection, this.#namespace, group, work, options, retryLoop);
       const again = await membership.serve(worker, token);
       if (!again) {
@@ -133,7 +133,7 @@ export class WorkGroups {
       readonly prefix?: string;
     } = {},
   ): AsyncGenerator<WorkGroupInfo, void, undefined> {
-    for (let after = ""; ; ) {
+    for (let after = ""; ;) {
       const request = { namespace: this.#namespace, prefix: options.prefix ?? "", after };
       const page = await this.#connection.unary(WorkGroupService.method.listWorkGroups, request, options);
       for (const { name, settings, workers } of page.groups) {

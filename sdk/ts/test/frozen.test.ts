@@ -1,7 +1,7 @@
 // A frozen process is simulated by advancing the mocked clock: all overdue timers fire together, as they do after SIGCONT.
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { createServer as createHttp2Server } from "node:http2";
+import { createServer as createHttp2Server, type ServerHttp2Stream } from "node:http2";
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
 import { it, type TestContext } from "node:test";
 import { KVService } from "../dist/gen/flotilla/v1/kv_pb.js";
@@ -10,27 +10,12 @@ import { newTransport } from "../dist/transport/node.js";
 const options = { timeout: 60_000 };
 const turn = () => new Promise((resolve) => setImmediate(resolve));
 
-/**
- * mockClock replaces Date.now and the timeout functions, and returns a function that advances the fake clock. It avoids Node 20's built-in
- * mock timers, with which one test can cancel the timers of the next test.
- */
+/** mockClock replaces the date and the timeout functions, and returns a function that advances the fake clock. */
 function mockClock(t: TestContext): (ms: number) => void {
-  let now = 0;
-  const timers = new Set<{ at: number; run: () => void }>();
-  t.mock.method(Date, "now", () => now);
-  t.mock.method(globalThis, "clearTimeout", (timer: never) => timers.delete(timer));
-  t.mock.method(globalThis, "setTimeout", (run: () => void, ms: number) => {
-    const timer = { at: now + ms, run, unref: () => timer };
-    timers.add(timer);
-    return timer;
-  });
+  t.mock.timers.enable({ apis: ["Date", "setTimeout"] });
   return (ms) => {
-    now += ms;
-    for (const timer of [...timers]) {
-      if (timer.at <= now && timers.delete(timer)) {
-        timer.run();
-      }
-    }
+    t.mock.timers.setTime(Date.now() + ms);
+    t.mock.timers.tick(0);
   };
 }
 
@@ -45,7 +30,7 @@ async function gateway(t: TestContext) {
   const server = createHttp2Server().on("stream", (stream, headers) => {
     stream.on("error", () => {}).resume();
     if (headers[":path"]?.endsWith("/Batch")) {
-      stream.respond({ ":status": 200, "content-type": "application/proto" }, { endStream: true });
+      (stream as ServerHttp2Stream).respond({ ":status": 200, "content-type": "application/proto" }, { endStream: true });
     }
   });
   const port = await listen(t, server);

@@ -159,7 +159,7 @@ describe("a lock", () => {
     const next = ns.locks.acquire("one", { ttlMs: 60_000 });
     const { line } = await waiters("one", 1, ns);
     await ns.leases.revoke(line[0]?.lease ?? 0n);
-    for (let info = await ns.locks.get("one"); info.line[0]?.lease === undefined; ) {
+    for (let info = await ns.locks.get("one"); info.line[0]?.lease === undefined;) {
       info = await ns.locks.get("one");
     }
     await lock.release();

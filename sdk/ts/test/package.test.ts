@@ -62,9 +62,9 @@ it("requires no newer Node version than it declares", async () => {
       wanted.set(name, engines.node);
     }
   }
-  assert.equal(wanted.get(""), ">=20");
+  assert.equal(wanted.get(""), ">=26");
   for (const [name, node] of wanted) {
-    assert.ok(Number(/\d+/.exec(node)?.[0]) <= 20, `${name} wants Node ${node}`);
+    assert.ok(Number(/\d+/.exec(node)?.[0]) <= 26, `${name} wants Node ${node}`);
   }
   createClient({ url: "http://127.0.0.1:1", apiKey: "a" }).close();
 });

@@ -100,7 +100,7 @@ describe("concurrent calls", () => {
       const whole = await buffer(asked).catch(() => undefined);
       const passed = behind.request({ ":method": method, ":path": path, "content-type": type, authorization });
       passed.on("response", (headers) => {
-        asked.respond({ ":status": headers[":status"], "content-type": headers["content-type"] });
+        (asked as http2.ServerHttp2Stream).respond({ ":status": headers[":status"], "content-type": headers["content-type"] });
         passed.pipe(asked);
       });
       passed.end(whole);

@@ -88,7 +88,7 @@ for (const client of clients) {
 }
 
 const strictly = [
-  ...["--target", "es2022", "--module", "nodenext", "--lib", "es2023,esnext.disposable,dom,dom.asynciterable", "--types", "node"],
+  ...["--target", "esnext", "--module", "nodenext", "--types", "node"],
   ...["--strict", "--exactOptionalPropertyTypes", "--noUncheckedIndexedAccess"],
 ];
 

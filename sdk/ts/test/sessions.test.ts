@@ -14,12 +14,7 @@ async function serve(t: TestContext, handle: (stream: ServerHttp2Stream, socket:
   const sockets: Socket[] = [];
   const server = createServer();
   server.on("connection", (socket) => sockets.push(socket));
-  server.on("stream", (stream) =>
-    handle(
-      stream.on("error", () => {}),
-      sockets.at(-1) as Socket,
-    ),
-  );
+  server.on("stream", (stream) => handle(stream.on("error", () => {}) as ServerHttp2Stream, sockets.at(-1) as Socket));
   await once(server.listen(0, "127.0.0.1"), "listening");
   t.after(() => {
     server.close();

@@ -18,7 +18,7 @@ async function outlive(end: string): Promise<void> {
     execFile(process.execPath, ["--input-type=module", "--eval", program], (_error, printed) => resolve(printed));
   });
   assert.match(url, /^http:/);
-  for (let serves = true; serves; ) {
+  for (let serves = true; serves;) {
     serves = await fetch(url).then(
       (response) => response.text().then(() => true),
       () => false,

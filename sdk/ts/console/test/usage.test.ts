@@ -82,7 +82,7 @@ it("sets the limits of an API key, and shows the requests that those limits reje
   await inspect(page, "api-keys-limited");
   await cluster.shell(command);
 
-  for (let status = 0; status !== 429; ) {
+  for (let status = 0; status !== 429;) {
     const response = await fetch(new URL("/v1/kv/k", page.url()), { headers: { Authorization: `Bearer ${secret}` } });
     await response.text();
     status = response.status;

@@ -18,7 +18,7 @@ const closingMs = 5000;
 /**
  * One HTTP/2 connection, which closes itself when the server stops responding to pings.
  *
- * It replaces `Http2SessionManager` of @connectrpc/connect-node 2.1, which cancels the timeout of a ping when the
+ * It replaces `Http2SessionManager` of @connectrpc/connect-node, which cancels the timeout of a ping when the
  * last stream closes. All later requests then wait for that ping forever. This happens when a frozen process
  * resumes and its overdue timers fire together.
  */
@@ -28,7 +28,7 @@ export class Session {
   readonly #connection: ClientHttp2Session;
   readonly #quietMs: number;
   /** The handshake or ping that new requests wait for. */
-  #pending: { readonly done: Promise<void>; readonly finish: () => void } | undefined;
+  #pending: PromiseWithResolvers<void> | undefined;
   #connected = false;
   #closing = false;
   #idleMs = idleMs;
@@ -51,7 +51,7 @@ export class Session {
       .on("goaway", () => this.#plan())
       .on("close", () => {
         clearTimeout(this.#timer);
-        this.#pending?.finish();
+        this.#pending?.resolve();
       });
     this.#expect(connectTimeoutMs, () => notSent(`no connection within ${connectTimeoutMs / 1000} s`));
   }
@@ -70,7 +70,7 @@ export class Session {
     this.#use(1);
     try {
       this.#pingIfQuiet(quietMs);
-      await this.#pending?.done;
+      await this.#pending?.promise;
       if (this.closed) {
         if (fresh) {
           throw this.failure ?? notSent("the connection was closed");
@@ -153,23 +153,20 @@ export class Session {
 
   /** Destroys the connection unless `confirm` is called in time. */
   #expect(timeoutMs: number, failure: () => Error): void {
-    let finish = () => {};
-    const done = new Promise<void>((resolve) => {
-      finish = resolve;
-    });
-    this.#pending = { done, finish };
+    const pending = Promise.withResolvers<void>();
+    this.#pending = pending;
     clearTimeout(this.#timer);
     this.#timer = background(() => {
       const error = failure();
       this.failure = error;
       this.#connection.destroy(error, constants.NGHTTP2_CANCEL);
-      finish(); // "close" waits for the socket, which may be unable to send
+      pending.resolve(); // "close" waits for the socket, which may be unable to send
     }, timeoutMs);
   }
 
   #confirm(): void {
     this.heard();
-    this.#pending?.finish();
+    this.#pending?.resolve();
     this.#pending = undefined;
     this.#plan();
   }

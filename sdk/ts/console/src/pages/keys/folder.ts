@@ -58,7 +58,7 @@ export async function listFolder(
   );
   const children: Child[] = [];
   let roundTrips = 0;
-  for (let wanted: Read = { start: from, limit: limit + 1 }; ; ) {
+  for (let wanted: Read = { start: from, limit: limit + 1 }; ;) {
     if (!ahead.has(wanted.start) && ++roundTrips > roundTripsMax) {
       return { children, next: undefined, reads, partial: true };
     }

@@ -103,7 +103,7 @@ async function versionsOf(
   signal: AbortSignal,
 ): Promise<{ versions: Entry[]; ends?: "created" | "compacted" }> {
   const versions = [newest];
-  for (let oldest = newest; oldest.version > 1n; ) {
+  for (let oldest = newest; oldest.version > 1n;) {
     if (versions.length === length) {
       return { versions };
     }
