@@ -1,19 +1,17 @@
 /** The signals that their handlers have used. */
 const used = new WeakSet<object>();
 
-const watching = Object.create(AbortSignal.prototype);
-for (const name of ["aborted", "reason", "onabort", "throwIfAborted", "addEventListener"]) {
-  Object.defineProperty(watching, name, {
-    get() {
-      used.add(this);
-      return Reflect.get(AbortSignal.prototype, name, this);
-    },
-    set(value) {
-      used.add(this);
-      Reflect.set(AbortSignal.prototype, name, value, this);
-    },
-  });
-}
+/** The prototype of a handler's signal. It is a proxy, because `AbortSignal.any` reads only internal properties. */
+const watching: object = new Proxy(Object.create(AbortSignal.prototype), {
+  get(target, name, signal) {
+    used.add(signal);
+    return Reflect.get(target, name, signal);
+  },
+  set(target, name, value, signal) {
+    used.add(signal);
+    return Reflect.set(target, name, value, signal);
+  },
+});
 
 /** Whether the runtime's own functions use a signal through its properties. Node's do, but native code may not. */
 let detectsUse: boolean | undefined;

@@ -10,12 +10,27 @@ import { newTransport } from "../dist/transport/node.js";
 const options = { timeout: 60_000 };
 const turn = () => new Promise((resolve) => setImmediate(resolve));
 
-/** mockClock replaces the date and the timeout functions, and returns a function that advances the fake clock. */
+/**
+ * mockClock replaces Date.now and the timeout functions, and returns a function that advances the fake clock. It avoids Node's built-in
+ * mock timers, with which one test can cancel the timers of the next test.
+ */
 function mockClock(t: TestContext): (ms: number) => void {
-  t.mock.timers.enable({ apis: ["Date", "setTimeout"] });
+  let now = 0;
+  const timers = new Set<{ at: number; run: () => void }>();
+  t.mock.method(Date, "now", () => now);
+  t.mock.method(globalThis, "clearTimeout", (timer: never) => timers.delete(timer));
+  t.mock.method(globalThis, "setTimeout", (run: () => void, ms: number) => {
+    const timer = { at: now + ms, run, unref: () => timer };
+    timers.add(timer);
+    return timer;
+  });
   return (ms) => {
-    t.mock.timers.setTime(Date.now() + ms);
-    t.mock.timers.tick(0);
+    now += ms;
+    for (const timer of [...timers]) {
+      if (timer.at <= now && timers.delete(timer)) {
+        timer.run();
+      }
+    }
   };
 }
 
