@@ -43,9 +43,8 @@ const etcdNamespacesMax = 16
 func etcdOperators(settings []string) etcd.Operators {
 	operators := etcd.Operators{Certificates: make(map[string]string)}
 	for _, name := range settings {
-		if at := strings.LastIndexByte(name, '='); at >= 0 {
-			operators.Certificates[name[:at]] = name[at+1:]
-			name = name[at+1:]
+		if certificate, operator, ok := strings.CutLast(name, "="); ok {
+			operators.Certificates[certificate], name = operator, operator
 		}
 		operators.Names = append(operators.Names, name)
 	}

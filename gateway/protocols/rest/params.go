@@ -25,13 +25,13 @@ func (p *params) fence() *flotillav1.Fence {
 		return nil
 	}
 	value := p.Get("fence")
-	at := strings.LastIndexByte(value, ':') // a lock's name may have colons
-	token, err := strconv.ParseUint(value[at+1:], 10, 64)
-	if at < 1 || err != nil || !utf8.ValidString(value) {
+	lock, number, _ := strings.CutLast(value, ":") // a lock's name may have colons
+	token, err := strconv.ParseUint(number, 10, 64)
+	if lock == "" || err != nil || !utf8.ValidString(value) {
 		p.refuse(&mvcc.InvalidError{Field: "fence", Message: "must be a lock and its fencing token, as in reports:7"})
 		return nil
 	}
-	return &flotillav1.Fence{Lock: value[:at], Token: token}
+	return &flotillav1.Fence{Lock: lock, Token: token}
 }
 
 // text is a parameter that the API has as a string.

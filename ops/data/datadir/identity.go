@@ -2,7 +2,6 @@ package datadir
 
 import (
 	"cmp"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -11,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"time"
+	"uuid"
 )
 
 // FormatVersion is the data directory format that this binary writes, and the newest that it reads.
@@ -89,13 +89,13 @@ func parseIdentity(dir string, data []byte) (Identity, error) {
 }
 
 func (id Identity) validate() error {
-	uuid := regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+	canonical := regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 	switch {
 	case id.FormatVersion < 1:
 		return fmt.Errorf("format_version is %d", id.FormatVersion)
-	case !uuid.MatchString(id.NodeID):
+	case !canonical.MatchString(id.NodeID):
 		return fmt.Errorf("node_id %q is not a UUID", id.NodeID)
-	case !uuid.MatchString(id.ClusterID):
+	case !canonical.MatchString(id.ClusterID):
 		return fmt.Errorf("cluster_id %q is not a UUID", id.ClusterID)
 	case id.LogStoreShards == 0 || id.ExecShards == 0:
 		return errors.New("the layout of the Raft logs is missing")
@@ -116,14 +116,14 @@ func createIdentity(dir string, opts Options) (Identity, error) {
 	}
 	identity := Identity{
 		FormatVersion:  FormatVersion,
-		NodeID:         newUUID(),
+		NodeID:         uuid.NewV4().String(),
 		ClusterID:      opts.ClusterID,
 		LogStoreShards: cmp.Or(opts.Layout.LogStoreShards, 1),
 		ExecShards:     cmp.Or(opts.Layout.ExecShards, 1),
 		Created:        opts.Now.UTC(),
 	}
 	if identity.ClusterID == "" {
-		identity.ClusterID = newUUID()
+		identity.ClusterID = uuid.NewV4().String()
 	}
 	if err := identity.validate(); err != nil {
 		return Identity{}, fmt.Errorf("create the node's identity: %w", err)
@@ -142,13 +142,4 @@ func firstData(dir string) string {
 		}
 	}
 	return ""
-}
-
-// newUUID returns a random UUID, version 4.
-func newUUID() string {
-	var b [16]byte
-	_, _ = rand.Read(b[:]) // it never returns an error
-	b[6] = b[6]&0x0f | 0x40
-	b[8] = b[8]&0x3f | 0x80
-	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
 }

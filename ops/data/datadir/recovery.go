@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"path/filepath"
+	"uuid"
 
 	"github.com/flotillakv/flotilla/internal/disk/fsync"
 )
@@ -44,7 +45,7 @@ func (d *Dir) Recovering() (cluster string, follows bool) {
 // another node created, or "" for a new one. Until FinishRecovery, the directory opens only with Options.Recover,
 // and a resumed recovery must have the same target.
 func (d *Dir) BeginRecovery(cluster string) (string, error) {
-	begun := recoveryFile{FormatVersion: recoveryVersion, ClusterID: cmp.Or(cluster, newUUID()), Follows: cluster != ""}
+	begun := recoveryFile{FormatVersion: recoveryVersion, ClusterID: cmp.Or(cluster, uuid.NewV4().String()), Follows: cluster != ""}
 	switch {
 	case !d.IsRecovering():
 	case begun.Follows != d.recovering.Follows, begun.Follows && cluster != d.recovering.ClusterID:

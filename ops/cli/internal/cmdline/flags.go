@@ -40,12 +40,12 @@ func (v *funcValue) Set(text string) error {
 // BindFence adds --fence LOCK:TOKEN. The lock name may contain colons.
 func BindFence(f *pflag.FlagSet, fence **flotilla.Fence) {
 	f.Var(Value("lock:token", "", func(text string) error {
-		at := strings.LastIndexByte(text, ':')
-		token, err := strconv.ParseUint(text[at+1:], 10, 64)
-		if at < 1 || err != nil {
+		lock, number, _ := strings.CutLast(text, ":")
+		token, err := strconv.ParseUint(number, 10, 64)
+		if lock == "" || err != nil {
 			return errors.New("expected a lock and its fencing token, such as reports:7")
 		}
-		*fence = &flotilla.Fence{Lock: text[:at], Token: token}
+		*fence = &flotilla.Fence{Lock: lock, Token: token}
 		return nil
 	}), "fence", "write only while the lock is held with this fencing token, as LOCK:TOKEN")
 }
