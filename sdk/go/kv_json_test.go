@@ -75,6 +75,8 @@ func TestTypedValuesReadBackEqualOrAreRejected(t *testing.T) {
 
 	_, err = values.Put(ctx, "v", value{Text: "\xff"}, nil)
 	require.ErrorContains(t, err, "UTF-8")
+	_, err = values.Put(ctx, "v", value{List: []any{map[string]any{"\xff": 1.0}}}, nil)
+	require.ErrorContains(t, err, "UTF-8")
 	_, err = values.Update(ctx, "v", func(v *value, _ bool) error { v.Text = "\xff"; return nil }, nil)
 	require.ErrorContains(t, err, "UTF-8")
 	_, err = flotilla.JSON[struct{ Err error }](kv).Put(ctx, "v", struct{ Err error }{flotilla.ErrClosed}, nil)

@@ -4,24 +4,29 @@ import (
 	"bytes"
 	"encoding"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"reflect"
 	"slices"
+	"unicode/utf8"
 )
 
 // checkReadsAs fails unless text decodes to value, whose encoding is want.
 func checkReadsAs(text []byte, value any, want []byte) error {
+	// encoding/json writes the replacement character for an invalid byte, so only a strict encoding tells the two apart.
+	if bytes.ContainsRune(want, utf8.RuneError) {
+		if _, err := jsonv2.Marshal(value, json.DefaultOptionsV1(), jsontext.AllowInvalidUTF8(false)); err != nil {
+			return errors.New("a string is not valid UTF-8: use []byte for binary data")
+		}
+	}
 	read, got, err := reencode(text, reflect.TypeOf(value))
 	if err != nil {
 		return fmt.Errorf("it could not be read back: %w", err)
 	}
 	if err := checkStrings(reflect.ValueOf(value), read); err != nil || bytes.Equal(got, want) {
 		return err
-	}
-	// encoding/json writes this escape for an invalid byte, but not for the replacement character itself.
-	if replaced := []byte(`\ufffd`); bytes.Count(want, replaced) > bytes.Count(got, replaced) {
-		return errors.New("a string is not valid UTF-8: use []byte for binary data")
 	}
 	// A struct in an interface value becomes a map, whose members have another order. A set encodes its elements in any order.
 	var a, b any
