@@ -124,7 +124,7 @@ func TestJSON(t *testing.T) {
 	_, answer = c.post("/v3/election/observe", fmt.Sprintf(`{"name": %q}`, text("election")))
 	require.NotEmpty(t, answer["result"])
 	_, answer = c.post("/v3/maintenance/status", `{}`)
-	require.Equal(t, "3.7.3", answer["version"])
+	require.Equal(t, "3.7.5", answer["version"])
 	_, answer = c.post("/v3/cluster/member/list", `{}`)
 	require.NotEmpty(t, header(answer))
 }
@@ -278,7 +278,7 @@ func TestHealth(t *testing.T) {
 		{"/readyz?verbose&exclude=non_learner&exclude=data_corruption", false, 200, "[+]serializable_read ok\n[+]linearizable_read ok\nok\n"},
 		{"/readyz?exclude=serializable_read&exclude=data_corruption&exclude=non_learner", true, 503, "[-]linearizable_read failed: no leader\n\n"},
 		{"/readyz/linearizable_read", true, 503, "[-]linearizable_read failed: no leader\n\n"},
-		{"/version", false, 200, `{"etcdserver":"3.7.3","etcdcluster":"3.7.0","storage":"3.7.0"}`},
+		{"/version", false, 200, `{"etcdserver":"3.7.5","etcdcluster":"3.7.0","storage":"3.7.0"}`},
 	} {
 		noLeader.Store(test.trouble)
 		status, body := c.get(test.path)
