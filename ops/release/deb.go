@@ -52,10 +52,8 @@ func (r *release) deb(b build) ([]byte, error) {
 Flotilla provides each tenant with an etcd-compatible store: keys, watches,
 leases, locks, elections, queues, services and configuration. This package
 contains the server, its systemd unit and the CLI.`,
-		Overridables: nfpm.Overridables{
-			Depends: []string{"passwd", "init-system-helpers"}, Recommends: []string{"ca-certificates"},
-			Scripts: nfpm.Scripts{PreInstall: script("preinst"), PostInstall: script("postinst"), PreRemove: script("prerm"), PostRemove: script("postrm")},
-		},
+		Depends: []string{"passwd", "init-system-helpers"}, Recommends: []string{"ca-certificates"},
+		Scripts: nfpm.Scripts{PreInstall: script("preinst"), PostInstall: script("postinst"), PreRemove: script("prerm"), PostRemove: script("postrm")},
 	}
 	for _, f := range contents {
 		content := &files.Content{Source: filepath.Join(stage, f.path), Destination: f.path, FileInfo: &files.ContentFileInfo{Mode: f.mode, MTime: r.time}}

@@ -40,8 +40,8 @@ func standIn() *release {
 		manual[name] = &fstest.MapFile{Data: []byte(name)}
 	}
 	r := &release{
-		stamp: stamp{version: "1.2.3", commit: "0123456789abcdef", time: time.Unix(1_700_000_000, 0).UTC()},
-		tree:  os.DirFS(treeRoot), manual: manual, npm: []byte("npm"),
+		version: "1.2.3", commit: "0123456789abcdef", time: time.Unix(1_700_000_000, 0).UTC(),
+		tree: os.DirFS(treeRoot), manual: manual, npm: []byte("npm"),
 		goSDK: fstest.MapFS{"go.mod": {Data: []byte("module")}},
 	}
 	for _, p := range []platform{{"linux", "arm64"}, {"darwin", "amd64"}} {

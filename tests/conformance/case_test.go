@@ -41,7 +41,7 @@ type world struct {
 func newWorld(t *testing.T, s side, client *clientv3.Client, prefix string) *world {
 	t.Helper()
 	w := &world{
-		transcript: transcript{prefix: prefix}, side: s, ctx: callContext(t), client: client,
+		prefix: prefix, side: s, ctx: callContext(t), client: client,
 		kv: pb.NewKVClient(client.ActiveConnection()),
 	}
 	w.begin(t)

@@ -230,7 +230,7 @@ func (w *world) restore(t *testing.T, file string, flags ...string) (revision in
 	args := append([]string{"snapshot", "restore", file, "--data-dir", restored}, flags...)
 	output, err := exec.CommandContext(w.ctx, tool(t, "etcdutl"), args...).CombinedOutput()
 	require.NoError(t, err, "%s", output)
-	again := world{transcript: transcript{prefix: w.prefix, base: w.base}, side: startEtcdOn(t, restored), ctx: w.ctx}
+	again := world{prefix: w.prefix, base: w.base, side: startEtcdOn(t, restored), ctx: w.ctx}
 	again.client = again.side.connect(t)
 	got, err := again.client.Get(w.ctx, w.prefix, clientv3.WithPrefix())
 	require.NoError(t, err)
@@ -240,7 +240,7 @@ func (w *world) restore(t *testing.T, file string, flags ...string) (revision in
 
 func TestEtcdctlOutputIsNormalized(t *testing.T) {
 	t.Parallel()
-	w := &world{transcript: transcript{prefix: "case/"}}
+	w := &world{prefix: "case/"}
 	require.Equal(t, `"MemberID" : N`, w.plain(`"MemberID" : 102938475610293`), "a 15-digit member ID must not be mistaken for a lease ID")
 	require.Equal(t, "lease ID granted with TTL(10s)", w.plain("lease 694d9a5e5b1c2d03 granted with TTL(10s)"))
 	require.Equal(t, "a at URL took", w.plain("case/a at http://127.0.0.1:2379 took 1.5ms"))

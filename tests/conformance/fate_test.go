@@ -243,7 +243,7 @@ func TestOutcomeOfAWriteIsInferredIfItsResponseWasLost(t *testing.T) {
 	// readOld reads the key "a" at an old revision. The read function reads the same key at the current revision.
 	readOld := func(old, revision int64, found ...model.KeyValue) porcupine.Operation {
 		return answered(
-			model.EtcdRequest{Type: model.Range, Range: &model.RangeRequest{RangeOptions: model.RangeOptions{Start: "a"}, Revision: old}},
+			model.EtcdRequest{Type: model.Range, Range: &model.RangeRequest{Start: "a", Revision: old}},
 			model.EtcdResponse{Range: &model.RangeResponse{KVs: append([]model.KeyValue{}, found...), Count: int64(len(found))}, Revision: revision},
 		)
 	}
@@ -251,7 +251,7 @@ func TestOutcomeOfAWriteIsInferredIfItsResponseWasLost(t *testing.T) {
 		return readOld(0, revision, found...)
 	}
 	a := func(value string, revision, version int64) model.KeyValue {
-		return model.KeyValue{Key: "a", ValueRevision: model.ValueRevision{Value: model.ToValueOrHash(value), ModRevision: revision, Version: version}}
+		return model.KeyValue{Key: "a", Value: model.ToValueOrHash(value), ModRevision: revision, Version: version}
 	}
 
 	for _, tt := range []struct {

@@ -148,7 +148,7 @@ func (b *Scenario) measureWorkload(ctx context.Context, sides harness.Both[*harn
 	}
 	row = comparison{
 		Workload: w.Name, Callers: n, Keys: d.Keys, ValueBytes: d.ValueBytes,
-		Both: harness.Both[harness.Result]{Flotilla: harness.Summarize(results.Flotilla), Etcd: harness.Summarize(results.Etcd)},
+		Flotilla: harness.Summarize(results.Flotilla), Etcd: harness.Summarize(results.Etcd),
 	}
 	b.Progress.Say("%s, %d callers: flotilla %s/s, %s %s/s", w.Name, n,
 		harness.Thousands(row.Flotilla.OpsPerSecond), b.Opts.Other(), harness.Thousands(row.Etcd.OpsPerSecond))

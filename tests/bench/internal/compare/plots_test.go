@@ -18,7 +18,7 @@ import (
 
 // plotted returns a report with every data point that the -plots flag measures.
 func plotted(keysMost int) *report {
-	r := &report{Header: harness.Header{Command: "go run . -plots <dir>", CPUs: 2, GoVersion: "go1.26.8", Spread: harness.SpreadEven, Beside: "etcd 3.7.3"}}
+	r := &report{Command: "go run . -plots <dir>", CPUs: 2, GoVersion: "go1.26.8", Spread: harness.SpreadEven, Beside: "etcd 3.7.3"}
 	for _, s := range plotSettings(keysMost) {
 		for _, callers := range s.callers {
 			for i, workload := range []string{"put", "get"} {
@@ -28,7 +28,7 @@ func plotted(keysMost int) *report {
 				}
 				r.Plots = append(r.Plots, comparison{
 					Workload: workload, Callers: callers, Keys: s.keys, ValueBytes: s.valueBytes,
-					Both: harness.Both[harness.Result]{Flotilla: of(1), Etcd: of(2.5)},
+					Flotilla: of(1), Etcd: of(2.5),
 				})
 			}
 		}

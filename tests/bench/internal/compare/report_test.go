@@ -15,12 +15,11 @@ func testReport() report {
 	fast := harness.Result{OpsPerSecond: 40_000, P50: time.Millisecond, P99: 2 * time.Millisecond, ServerCPU: 1.25, ClientCPU: 0.5, Memory: harness.Memory{RSS: 100e6}}
 	slow := harness.Result{OpsPerSecond: 10_000, P50: 4 * time.Millisecond, P99: 8 * time.Millisecond, ServerCPU: 1, ClientCPU: 0.75, Memory: harness.Memory{RSS: 200e6}}
 	return report{
-		Header:     harness.Header{Command: "go run .", CPUs: 2, GoVersion: "go1"},
-		Comparison: []comparison{{Workload: "put", Callers: 64, Both: harness.Both[harness.Result]{Flotilla: fast, Etcd: slow}}},
-		Memory: []memoryRow{{Moment: "empty", Both: harness.Both[footprint]{
+		Command: "go run .", CPUs: 2, GoVersion: "go1",
+		Comparison: []comparison{{Workload: "put", Callers: 64, Flotilla: fast, Etcd: slow}},
+		Memory: []memoryRow{{Moment: "empty",
 			Flotilla: footprint{Memory: harness.Memory{RSS: 50e6, Anon: 10e6, Peak: 60e6}, Disk: 1e6},
-			Etcd:     footprint{Memory: harness.Memory{RSS: 100e6, Anon: 40e6, Peak: 120e6}, Disk: 2e6},
-		}}},
+			Etcd:     footprint{Memory: harness.Memory{RSS: 100e6, Anon: 40e6, Peak: 120e6}, Disk: 2e6}}},
 		Restart: &harness.Both[restarted]{Flotilla: restarted{Seconds: 1.5}, Etcd: restarted{Seconds: 2}},
 	}
 }
@@ -54,7 +53,7 @@ func TestLockWaitTimesArePrinted(t *testing.T) {
 	var out strings.Builder
 	waitTable([]comparison{
 		{Workload: "put", Callers: 64},
-		{Workload: "lock-one", Callers: 64, Both: harness.Both[harness.Result]{Flotilla: even, Etcd: uneven}},
+		{Workload: "lock-one", Callers: 64, Flotilla: even, Etcd: uneven},
 	}).Print(&out)
 	require.Equal(t, `
 waits for the lock  callers  flotilla mean  longest  longest/mean  of a slice  etcd mean  longest  longest/mean  of a slice

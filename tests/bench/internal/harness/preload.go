@@ -71,7 +71,7 @@ func (b *Bench) FillQueue(ctx context.Context, q *flotilla.Queue, count int, del
 	return InParallel(ctx, 4, (count+999)/1000, func(ctx context.Context, _ int) error {
 		messages := make([]flotilla.NewMessage, min(count, 1000))
 		for i := range messages {
-			messages[i] = flotilla.NewMessage{Body: RandomBytes(QueueValueBytes), SendOptions: flotilla.SendOptions{Delay: delay}}
+			messages[i] = flotilla.NewMessage{Body: RandomBytes(QueueValueBytes), Delay: delay}
 		}
 		_, err := q.SendAll(ctx, messages...)
 		b.Progress.Add(len(messages))

@@ -38,10 +38,10 @@ func (b *Scenario) MeasureBesidePuts(ctx context.Context) error {
 	ours := harness.NewFlotillaTarget(client, info.Namespace)
 	s.Clients = []harness.Target{ours}
 	put := func(name string, opts *flotilla.PutOptions) contender {
-		return contender{side: s, Workload: harness.Workload{Name: name, Op: func(ctx context.Context, c *harness.Caller) error {
+		return contender{side: s, Name: name, Op: func(ctx context.Context, c *harness.Caller) error {
 			_, err := ours.KV.Put(ctx, name+"/"+c.AnyKey(), c.Value(), opts)
 			return err
-		}}}
+		}}
 	}
 	contenders := []contender{put("put", nil), put("put-ttl", &flotilla.PutOptions{TTL: time.Hour})}
 	contenders = append(contenders, checkContenders("check", s, func(ctx context.Context, name string, limit flotilla.RateLimit) (bool, error) {
@@ -72,13 +72,13 @@ func (b *Scenario) MeasureBesidePuts(ctx context.Context) error {
 // immediately. The burst is so large that every check is allowed, so each check is a durable write.
 func checkContenders(name string, s *harness.Side, check func(context.Context, string, flotilla.RateLimit) (allowed bool, err error)) []contender {
 	of := func(name string, period time.Duration, bucket func(*harness.Caller) string) contender {
-		return contender{side: s, Workload: harness.Workload{Name: name, Op: func(ctx context.Context, c *harness.Caller) error {
+		return contender{side: s, Name: name, Op: func(ctx context.Context, c *harness.Caller) error {
 			allowed, err := check(ctx, name+"/"+bucket(c), flotilla.RateLimit{Rate: 1, Period: period, Burst: math.MaxUint32})
 			if err == nil && !allowed {
 				return errDenied
 			}
 			return err
-		}}}
+		}}
 	}
 	return []contender{
 		of(name, time.Hour, (*harness.Caller).AnyKey),

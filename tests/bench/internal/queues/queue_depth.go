@@ -153,7 +153,7 @@ func quietGroup(ctx context.Context, q *flotilla.Queue, busy bool) (p95 float64,
 				messages := make([]flotilla.NewMessage, 500)
 				left.Add(int64(len(messages)))
 				for i := range messages {
-					messages[i] = flotilla.NewMessage{Body: harness.RandomBytes(harness.QueueValueBytes), SendOptions: flotilla.SendOptions{Group: "busy"}}
+					messages[i] = flotilla.NewMessage{Body: harness.RandomBytes(harness.QueueValueBytes), Group: "busy"}
 				}
 				_, err := q.SendAll(working, messages...)
 				fail(err)

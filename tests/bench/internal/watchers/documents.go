@@ -119,7 +119,7 @@ func (b *Scenario) rollOut(f *fleet) error {
 			return err
 		}
 		watched, err := flotilla.Watch(f.ctx, ns.Configs, documentName, &flotilla.WatchConfigOptions[settings]{
-			ServeOptions: flotilla.ServeOptions{Subject: "host-" + strconv.Itoa(i)},
+			Subject: "host-" + strconv.Itoa(i),
 			Check: func(s settings) error {
 				if s.Release == rejectedRelease {
 					return errors.New("this release is not supported")

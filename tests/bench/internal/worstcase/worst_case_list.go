@@ -92,7 +92,7 @@ func dueMessages(count, size int, preparation time.Duration) worstCase {
 		err := harness.InParallel(ctx, 4, count/per, func(ctx context.Context, _ int) error {
 			messages := make([]flotilla.NewMessage, per)
 			for i := range messages {
-				messages[i] = flotilla.NewMessage{Body: harness.RandomBytes(size), SendOptions: flotilla.SendOptions{At: due}}
+				messages[i] = flotilla.NewMessage{Body: harness.RandomBytes(size), At: due}
 			}
 			defer w.Progress.Add(per)
 			_, err := w.busy.Queue("q").SendAll(ctx, messages...)
