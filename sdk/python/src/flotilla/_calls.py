@@ -145,7 +145,7 @@ class Link:
     async def close(self) -> None:
         fire(self.tasks.closing)
         for http in self.servers:
-            http.close_idle()
+            http.close()
         await self.tasks.join(5)
 
     async def _spread(self) -> None:

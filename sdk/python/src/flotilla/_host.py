@@ -8,6 +8,7 @@ always gets a real thread. Callers still wait cooperatively, and the application
 from __future__ import annotations
 
 import importlib
+import select
 import sys
 import threading
 from collections.abc import Callable
@@ -30,6 +31,15 @@ def original(module: str, name: str) -> Any:
 def thread_id() -> int:
     """Return the id of the operating system thread."""
     return int(original("_thread", "get_ident")())
+
+
+def readable(connection: Any, seconds: float) -> bool:
+    """Wait until a socket has data or was closed by its peer, and report whether that is so."""
+    if not hasattr(select, "poll"):  # Windows. Elsewhere, select fails for high descriptors.
+        return bool(original("select", "select")([connection], [], [], seconds)[0])
+    poll = original("select", "poll")()
+    poll.register(connection, select.POLLIN)
+    return bool(poll.poll(seconds * 1000))
 
 
 def check_threads() -> None:

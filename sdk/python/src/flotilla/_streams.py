@@ -193,8 +193,7 @@ class _SharedStream:
         await asyncio.sleep(_DOUBT_SECONDS + time.monotonic() - asked)
 
     async def _receive(self, duplex: Duplex, heard: list[Signal]) -> None:
-        request = self._http.stream_request(self._RPC, "")
-        async with contextlib.aclosing(duplex.open(request, self._http.tls, self._HEARTBEAT)) as messages:
+        async with contextlib.aclosing(duplex.open(self._http, self._RPC, self._HEARTBEAT)) as messages:
             async for message in messages:
                 fire(heard[0])
                 self._deliver(message)

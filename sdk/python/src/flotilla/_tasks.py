@@ -45,8 +45,25 @@ def fire(event: Signal) -> None:
 
 async def first(*futures: asyncio.Future[Any], timeout: float | None = None) -> None:
     """Wait until any future is done or the timeout expires, without cancelling the futures."""
-    if not any(future.done() for future in futures):
-        await asyncio.wait(futures, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
+    for future in futures:
+        if future.done():
+            return
+    loop = asyncio.get_running_loop()
+    woken = loop.create_future()
+
+    def wake(_: object) -> None:
+        fire(woken)
+
+    timer = None if timeout is None else loop.call_later(timeout, wake, None)
+    for future in futures:
+        future.add_done_callback(wake)
+    try:
+        await woken
+    finally:
+        if timer is not None:
+            timer.cancel()
+        for future in futures:
+            future.remove_done_callback(wake)
 
 
 async def until(work: Coroutine[Any, Any, T], *ends: asyncio.Future[Any], timeout: float | None = None) -> T:

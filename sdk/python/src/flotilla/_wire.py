@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import binascii
 import json
 import math
 from collections.abc import Iterator, Mapping
@@ -52,16 +53,19 @@ def encode(request: Json) -> str:
 
 
 def _present(value: Any) -> Any:
-    if type(value) is dict:
-        return {name: _present(field) for name, field in value.items() if field is not None}
-    if type(value) is list:
+    kind = type(value)
+    if kind is bytes:
+        return binascii.b2a_base64(value, newline=False).decode()
+    if kind is dict:
+        return {name: v if type(v) is str else _present(v) for name, v in value.items() if v is not None}
+    if kind is list:
         return [_present(item) for item in value]
     return value
 
 
 def _json_form(value: object) -> object:
     if isinstance(value, bytes):
-        return base64.b64encode(value).decode()
+        return _present(bytes(value))
     if isinstance(value, Fence):
         return {"lock": value.lock, "token": value.token}
     if isinstance(value, Mapping):
@@ -120,12 +124,12 @@ def int_of(message: Json, field: str) -> int:
 
 
 def bytes_of(message: Json, field: str) -> bytes:
-    return base64.b64decode(message.get(field, ""))
+    return binascii.a2b_base64(message.get(field, ""))
 
 
 def key_of(encoded: str) -> str:
     """Decode a key as os.fsdecode does a file name, so that a key of any bytes can be passed back."""
-    return base64.b64decode(encoded).decode(errors="surrogateescape")
+    return binascii.a2b_base64(encoded).decode(errors="surrogateescape")
 
 
 def seconds_of(message: Json, field: str) -> float:
