@@ -12,8 +12,8 @@ const requestsMax = 8;
 
 /** Sends operations over bidirectional streams, if the transport supports them. */
 export interface Streams {
-  /** Starts sending the backlog. Returns false if no stream is available. */
-  flush(): boolean;
+  /** Starts sending the backlog. Returns false if no stream is available, or worth opening for a call that is `alone`. */
+  flush(alone: boolean): boolean;
 }
 
 /** The operations that are waiting to be sent. */
@@ -27,8 +27,8 @@ export interface Backlog {
 export type OpenStreams = (transport: Transport, closed: AbortSignal, backlog: Backlog) => Streams;
 
 /**
- * Batches the operations of one tick, so that a hundred concurrent calls cost little more than one. A single call
- * is sent as a request. A batch uses a stream if one is available, and a request otherwise.
+ * Batches the operations of one tick, so that a hundred concurrent calls cost little more than one. They are sent
+ * on a stream if one is available, and in a request otherwise.
  */
 export class Batcher implements Backlog {
   readonly #transport: Transport;
@@ -60,7 +60,7 @@ export class Batcher implements Backlog {
     void Promise.resolve().then(() => {
       this.#scheduled = false;
       const alone = this.#waiting.length === 1 && this.#requests === 0;
-      if ((alone || !this.#streams?.flush()) && this.#requests < requestsMax) {
+      if (!this.#streams?.flush(alone) && this.#requests < requestsMax) {
         void this.#send();
         this.schedule(); // for operations that did not fit in this request
       }

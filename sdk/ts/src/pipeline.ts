@@ -10,6 +10,7 @@ import {
   type PipelineRequest,
   PipelineRequestSchema,
 } from "./gen/flotilla/v1/kv_pb.js";
+import { WaitService } from "./gen/flotilla/v1/wait_pb.js";
 import type { PendingOperation } from "./pending-operation.js";
 import { exponential } from "./time.js";
 
@@ -20,6 +21,10 @@ const bufferedAfterMs = 500;
 /** The initial and maximum time for which streams are then avoided. It doubles with each consecutive failure. */
 const avoidedFirstMs = 1000;
 const avoidedMaxMs = 600_000;
+/** How often streams are tested while single calls cannot use them. */
+const probeEveryMs = 10_000;
+/** The number of single calls in quick succession that are sent as requests. Later ones use a stream, which costs half as much. */
+const requestsInRowMax = 8;
 /** The maximum number of operations in flight on a stream. */
 const inFlightMax = 8000;
 
@@ -35,6 +40,12 @@ export class Pipelines implements Streams {
   #avoidedUntil = 0;
   /** The number of consecutive streams that got no response. */
   #failures = 0;
+  /** Whether the network is known to carry streams. A single call does not risk the delay of a buffering proxy. */
+  #works = false;
+  #nextProbeAt = 0;
+  /** The number of single calls in quick succession, and the time of the last. */
+  #inRow = 0;
+  #aloneAt = 0;
 
   constructor(transport: Transport, closed: AbortSignal, backlog: Backlog) {
     this.#transport = transport;
@@ -42,19 +53,53 @@ export class Pipelines implements Streams {
     this.#backlog = backlog;
   }
 
-  flush(): boolean {
+  flush(alone: boolean): boolean {
     if (this.#stream?.wake()) {
       return true;
     }
-    if (performance.now() < this.#avoidedUntil || this.#closed.aborted) {
+    if (performance.now() < this.#avoidedUntil || this.#closed.aborted || (alone && !this.#suitsSingleCall())) {
       return false;
     }
+    this.#inRow = 0; // if the stream fails, a request reveals the error
     this.#stream = new Pipeline(this.#backlog, (responded) => this.#onOutcome(responded));
     void this.#stream.run(this.#transport, this.#closed);
     return true;
   }
 
+  #suitsSingleCall(): boolean {
+    const now = performance.now();
+    this.#inRow = now - this.#aloneAt < idleMs ? this.#inRow + 1 : 1;
+    this.#aloneAt = now;
+    if (this.#inRow <= requestsInRowMax) {
+      return false;
+    }
+    if (!this.#works && now >= this.#nextProbeAt) {
+      this.#nextProbeAt = now + probeEveryMs;
+      void this.#probe();
+    }
+    return this.#works;
+  }
+
+  /** Tests whether streams work, with the one method that responds to an empty message. */
+  async #probe(): Promise<void> {
+    const done = Promise.withResolvers<void>();
+    async function* messages() {
+      yield {};
+      await done.promise; // a buffering proxy would forward a complete stream
+    }
+    try {
+      const response = await this.#transport.stream(WaitService.method.await, this.#closed, bufferedAfterMs, undefined, messages());
+      for await (const _ of response.message) {
+        this.#works = true;
+        done.resolve();
+      }
+    } catch {
+      done.resolve(); // the calls themselves report any error
+    }
+  }
+
   #onOutcome(responded: boolean): void {
+    this.#works = responded;
     this.#failures = responded ? 0 : this.#failures + 1;
     if (!responded) {
       this.#avoidedUntil = performance.now() + exponential(avoidedFirstMs, avoidedMaxMs, this.#failures - 1);

@@ -3,10 +3,11 @@ import { createServer, request } from "node:http";
 import * as http2 from "node:http2";
 import { createServer as createTcpServer, type Server } from "node:net";
 import { buffer } from "node:stream/consumers";
-import { after, describe, it } from "node:test";
+import { after, describe, it, type TestContext } from "node:test";
 import { type Client, createClient, FlotillaError, UnavailableError } from "@flotilla/client";
 import { node } from "./node.js";
 import { Relay } from "./relay.js";
+import { eventually } from "./timing.js";
 
 const clients: Client[] = [];
 after(() => {
@@ -44,6 +45,64 @@ async function burst(client: Client, prefix: string, count: number): Promise<Set
   assert.equal(found, count);
   return versions;
 }
+
+/** throughHttp2Proxy returns a client behind a proxy, and the methods that it has called. */
+async function throughHttp2Proxy(t: TestContext, buffers: boolean): Promise<{ client: Client; methods: string[] }> {
+  const server = http2.createServer();
+  const behind = http2.connect(node.url);
+  const methods: string[] = [];
+  server.on("stream", async (asked, { ":method": method, ":path": path, "content-type": type, authorization }) => {
+    methods.push(path?.split("/").at(-1) ?? "");
+    asked.on("error", () => {});
+    const whole = buffers && (await buffer(asked).catch(() => undefined));
+    if (asked.destroyed || behind.destroyed) {
+      return;
+    }
+    const passed = behind.request({ ":method": method, ":path": path, "content-type": type, authorization }).on("error", () => {});
+    passed.on("response", (headers) => {
+      if (!asked.closed) {
+        (asked as http2.ServerHttp2Stream).respond({ ":status": headers[":status"], "content-type": headers["content-type"] });
+        passed.pipe(asked);
+      }
+    });
+    if (buffers) {
+      passed.end(whole);
+    } else {
+      asked.pipe(passed);
+    }
+  });
+  const client = clientOf(await listen(server));
+  t.after(() => {
+    client.close();
+    behind.destroy();
+    server.close();
+  });
+  return { client, methods };
+}
+
+describe("single calls in quick succession", () => {
+  /** hurry makes the time between calls independent of the machine's speed. */
+  function hurry(t: TestContext): void {
+    let now = 0;
+    t.mock.method(performance, "now", () => ++now);
+  }
+
+  it("move to a stream", async (t) => {
+    hurry(t);
+    const { client, methods } = await throughHttp2Proxy(t, false);
+    await eventually(async () => (await client.kv.get("missing")) === undefined && methods.includes("Pipeline"), 0);
+    assert.equal(methods[0], "Batch");
+  });
+
+  it("are not delayed by a proxy that buffers requests", async (t) => {
+    hurry(t);
+    const { client, methods } = await throughHttp2Proxy(t, true);
+    for (let i = 0; i < 30; i++) {
+      await client.kv.get("missing");
+    }
+    assert.deepEqual(new Set(methods), new Set(["Batch", "Await"]));
+  });
+});
 
 describe("concurrent calls", () => {
   it("take effect exactly once despite dropped connections", async (t) => {
@@ -93,25 +152,11 @@ describe("concurrent calls", () => {
     server.close();
   });
 
-  it("work through a proxy that buffers requests", async () => {
-    const server = http2.createServer();
-    const behind = http2.connect(node.url);
-    server.on("stream", async (asked, { ":method": method, ":path": path, "content-type": type, authorization }) => {
-      const whole = await buffer(asked).catch(() => undefined);
-      const passed = behind.request({ ":method": method, ":path": path, "content-type": type, authorization });
-      passed.on("response", (headers) => {
-        (asked as http2.ServerHttp2Stream).respond({ ":status": headers[":status"], "content-type": headers["content-type"] });
-        passed.pipe(asked);
-      });
-      passed.end(whole);
-    });
-    const client = clientOf(await listen(server));
+  it("work through a proxy that buffers requests", async (t) => {
+    const { client } = await throughHttp2Proxy(t, true);
     for (let round = 0; round < 3; round++) {
       assert.deepEqual(await burst(client, `whole/${round}/`, 300), new Set([1n]));
     }
-    client.close();
-    behind.close();
-    server.close();
   });
 
   it("time out if the server does not respond", async () => {

@@ -1,10 +1,11 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { connect, createServer, type ServerHttp2Stream } from "node:http2";
+import { connect, constants, createServer, type ServerHttp2Stream } from "node:http2";
 import type { AddressInfo, Socket } from "node:net";
+import { Readable } from "node:stream";
 import { it, type TestContext } from "node:test";
 import { queryObjects } from "node:v8";
-import { ConnectError } from "@connectrpc/connect";
+import { Code, ConnectError } from "@connectrpc/connect";
 import { FlotillaError } from "@flotilla/client";
 import { KVService } from "../dist/gen/flotilla/v1/kv_pb.js";
 import { newTransport } from "../dist/transport/node.js";
@@ -24,7 +25,7 @@ async function serve(t: TestContext, handle: (stream: ServerHttp2Stream, socket:
   });
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
   const transport = newTransport(url, []);
-  return { url, sockets, call: () => transport.unary(KVService.method.batch, undefined, undefined, undefined, {}) };
+  return { url, sockets, transport, call: () => transport.unary(KVService.method.batch, undefined, undefined, undefined, {}) };
 }
 
 function answer(stream: ServerHttp2Stream, whole = true): void {
@@ -75,4 +76,51 @@ it("opens few connections during an outage, and reconnects within a second after
   await assert.rejects(call());
   down = false;
   await call(); // a new outage resets the backoff
+});
+
+it("does not mistake a response that was cut off for an empty one", async (t) => {
+  const cuts: Record<string, (stream: ServerHttp2Stream, socket: Socket) => void> = {
+    reset: (stream) => stream.destroy(new Error("reset")),
+    disconnected: (_, socket) => socket.destroy(),
+    canceled: (stream) => stream.session?.destroy(undefined, constants.NGHTTP2_CANCEL),
+  };
+  for (const [name, cut] of Object.entries(cuts)) {
+    const { call } = await serve(t, (stream, socket) => {
+      answer(stream, false);
+      stream.session?.ping(() => cut(stream, socket));
+    });
+    await assert.rejects(call(), { code: Code.Unavailable }, name);
+  }
+});
+
+it("fails a stream that ends without its final message", async (t) => {
+  const { transport } = await serve(t, (stream) => {
+    stream.resume().respond({ ":status": 200, "content-type": "application/connect+proto" });
+    stream.end(Buffer.alloc(5));
+  });
+  const { message } = await transport.stream(KVService.method.rangeStream, undefined, undefined, undefined, Readable.from([{}]));
+  const messages = message[Symbol.asyncIterator]();
+  assert.equal((await messages.next()).done, false);
+  await assert.rejects(messages.next(), { code: Code.Unavailable });
+});
+
+it("resets the stream of a call that is canceled or times out", async (t) => {
+  let opened = Promise.withResolvers<ServerHttp2Stream>();
+  const { transport } = await serve(t, (stream) => opened.resolve(stream));
+  t.mock.timers.enable({ apis: ["setTimeout"] });
+  for (const code of [Code.Canceled, Code.DeadlineExceeded]) {
+    opened = Promise.withResolvers();
+    const stop = new AbortController();
+    const calling = transport.unary(KVService.method.batch, stop.signal, 1000, undefined, {});
+    const stream = await opened.promise;
+    const closed = once(stream.resume(), "close");
+    if (code === Code.Canceled) {
+      stop.abort();
+    } else {
+      t.mock.timers.tick(1000);
+    }
+    await assert.rejects(calling, { code });
+    await closed;
+    assert.equal(stream.rstCode, constants.NGHTTP2_CANCEL);
+  }
 });

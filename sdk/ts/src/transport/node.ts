@@ -14,6 +14,7 @@ import type { NodeTransport } from "../endpoints.js";
 import { Pipelines } from "../pipeline.js";
 import type { WaitChannel } from "../waits.js";
 import { Waits } from "../waits.js";
+import { http2Transport } from "./http2.js";
 import { Sessions } from "./sessions.js";
 
 /** HTTP/1.1 has no pings, so a connection is not reused after this long: a gateway may have dropped it silently. */
@@ -51,13 +52,13 @@ export function newTransport(
       return call(http1); // safe, because the peer could not parse the first attempt
     }
   };
-  const sessionManager = new Sessions(baseUrl, detached ? { createConnection: connectDetached } : undefined, hasOthers);
+  const sessions = new Sessions(baseUrl, detached ? { createConnection: connectDetached } : undefined, hasOthers);
   if (closed) {
-    onAbort(closed, () => sessionManager.close());
+    onAbort(closed, () => sessions.close());
   }
-  const http2 = createConnectTransport({ ...options, httpVersion: "2", sessionManager });
+  const http2 = http2Transport(baseUrl, sessions, interceptors);
   return {
-    disconnect: () => sessionManager.disconnect(),
+    disconnect: () => sessions.disconnect(),
     unary: (...call) => withFallback((transport) => transport.unary(...call)),
     stream: (method, ...call) =>
       withFallback(async (transport) => {

@@ -1,4 +1,4 @@
-import type { ClientHttp2Stream, ClientSessionRequestOptions, OutgoingHttpHeaders, SecureClientSessionOptions } from "node:http2";
+import type { ClientHttp2Stream, OutgoingHttpHeaders, SecureClientSessionOptions } from "node:http2";
 import { ConnectError } from "@connectrpc/connect";
 import { fromCall } from "../errors.js";
 import { equalJitter } from "../time.js";
@@ -18,7 +18,7 @@ const outageOverMs = 15_000;
  * that nothing was changed.
  */
 export class Sessions {
-  readonly authority: string;
+  readonly #authority: string;
   readonly #options: SecureClientSessionOptions | undefined;
   readonly #hasOthers: boolean;
   #session: Session | undefined;
@@ -30,26 +30,22 @@ export class Sessions {
 
   constructor(url: string, options?: SecureClientSessionOptions, hasOthers = false) {
     this.#hasOthers = hasOthers;
-    this.authority = new URL(url).origin;
+    this.#authority = new URL(url).origin;
     this.#options = options;
   }
 
-  async request(
-    method: string,
-    path: string,
-    headers: OutgoingHttpHeaders,
-    options: ClientSessionRequestOptions,
-  ): Promise<ClientHttp2Stream> {
+  /** Starts a POST request. */
+  async request(path: string, headers: OutgoingHttpHeaders): Promise<ClientHttp2Stream> {
     for (;;) {
       if (this.#session === undefined || this.#session.closed) {
         this.#pace();
-        this.#session = new Session(this.authority, this.#options, this.#hasOthers);
+        this.#session = new Session(this.#authority, this.#options, this.#hasOthers);
       }
       const session = this.#session;
       if (this.#closing) {
         session.close();
       }
-      const stream = await session.open({ ...headers, ":method": method, ":path": path }, options);
+      const stream = await session.open({ ...headers, ":method": "POST", ":path": path });
       if (stream !== undefined) {
         this.#sessions.set(stream, session);
         return stream.once("response", () => {
@@ -70,7 +66,8 @@ export class Sessions {
     this.#session?.closeWhenIdle();
   }
 
-  notifyResponseByteRead(stream: ClientHttp2Stream): void {
+  /** Records that the server has sent data on a stream. */
+  heard(stream: ClientHttp2Stream): void {
     this.#sessions.get(stream)?.heard();
   }
 
