@@ -13,6 +13,7 @@ import { closed, type FlotillaError, fromCall, invalid } from "./errors.js";
 import { BatchRequestSchema, KVService, type Operation, type OperationResult, OperationSchema } from "./gen/flotilla/v1/kv_pb.js";
 import { type ClientState, Health } from "./health.js";
 import type { LeaseRenewer } from "./lease-renewer.js";
+import type { Merger } from "./merger.js";
 import { requestIds } from "./request-id.js";
 import { Retries } from "./retry.js";
 import { RetryLoop } from "./retry-loop.js";
@@ -79,6 +80,8 @@ export class Connection implements Caller {
   renewer: LeaseRenewer | undefined;
   /** Set by the first rate limiter, for the same reason. */
   denials: Denials | undefined;
+  /** Set by the first queue, for the same reason. */
+  merger: Merger | undefined;
   #watches: WatchMux | undefined;
   readonly health: Health;
   readonly #retries: Retries;

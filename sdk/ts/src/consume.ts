@@ -3,7 +3,8 @@ import type { CallOptions } from "./call.js";
 import { delaysOf } from "./delay.js";
 import { FlotillaError, fromCall, invalid, report } from "./errors.js";
 import { HandlerSignal } from "./handler-signal.js";
-import { logHandlerFailure, type Message, type SourceQueue } from "./message.js";
+import { isRejection, Merger } from "./merger.js";
+import { type Ack, logHandlerFailure, type Message, type SourceQueue, sizeOfAck } from "./message.js";
 import { isPermanent } from "./permanent.js";
 import type { QueueInfo } from "./queue-info.js";
 import { classifyFailure, type RetryLoop } from "./retry-loop.js";
@@ -53,6 +54,8 @@ const requestIdLifetimeMs = 9 * 60_000;
 interface ConsumedQueue extends SourceQueue {
   readonly throttled: boolean;
   get(): Promise<QueueInfo>;
+  /** @internal */
+  ackAll(acks: readonly Ack[], options: SettleOptions): Promise<(FlotillaError | undefined)[]>;
   receiveOnce(options: { readonly max: number; readonly visibilityMs: number }, requestId: string): Promise<Message[]>;
   ready(waitMs: number, options: CallOptions): Promise<boolean>;
   retryLoop(worked: boolean): RetryLoop;
@@ -96,6 +99,7 @@ class Consumer {
   /** The number of running handlers. */
   #handling = 0;
   readonly #working = new Set<Promise<void>>();
+  readonly #acks = new Merger();
   readonly #renewing: ReturnType<typeof setInterval>;
   /** Aborts when the grace period ends. */
   readonly #graceExpired = new AbortController();
@@ -245,7 +249,7 @@ class Consumer {
         if (message.unsentProgress) {
           await message.flushProgress();
         }
-        await this.#settle(failed ? this.#nackAfter(message, failed.error) : (options) => message.ack(options));
+        await (failed ? this.#settle(this.#nackAfter(message, failed.error)) : this.#ack(message));
       }
     } catch (error) {
       report(this.#options.onError, error, message); // the message will be redelivered
@@ -266,8 +270,23 @@ class Consumer {
     return (options) => message.nack({ ...options, ...nackOptions });
   }
 
-  /** Retries an ack or nack across outages until the server accepts it or rejects the receipt. */
-  async #settle(settle: (options: SettleOptions) => Promise<void>): Promise<void> {
+  /** Acknowledges a message, in one request with the others whose handlers have just returned. */
+  async #ack(message: Message): Promise<void> {
+    const ack = { receipt: message.receipt, result: message.result };
+    const error = await this.#acks.add("", ack, sizeOfAck(ack), {}, (acks) =>
+      this.#settle((options) => this.#queue.ackAll(acks, options), acks.length > 1),
+    );
+    if (error !== undefined) {
+      throw error;
+    }
+    message.settled = true;
+  }
+
+  /**
+   * Retries an ack or nack across outages until the server accepts it or rejects the receipt. A `merged` request that is
+   * rejected at once is not retried, so that one of its messages cannot hold up the others.
+   */
+  async #settle<T>(settle: (options: SettleOptions) => Promise<T>, merged = false): Promise<T> {
     const late = new AbortController();
     const { signal } = late;
     let timer: ReturnType<typeof setTimeout> | undefined;
@@ -281,11 +300,13 @@ class Consumer {
     const requestId = this.#queue.requestId();
     const retryLoop = this.#queue.retryLoop(true);
     try {
-      for (;;) {
+      for (let splits = merged; ; splits = false) {
         try {
-          await settle({ signal, requestId });
-          return;
+          return await settle({ signal, requestId });
         } catch (failure) {
+          if (splits && isRejection(failure)) {
+            throw failure;
+          }
           if (signal.aborted) {
             const message = "the consumer stopped before the server confirmed the ack or nack: the message may be redelivered";
             throw FlotillaError.of(message, { reason: "UNREACHABLE", outcomeUnknown: true });

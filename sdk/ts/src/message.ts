@@ -162,6 +162,17 @@ interface Visibility {
   readonly visibilityMs?: number | undefined;
 }
 
+/** @internal The acknowledgement of one message. */
+export interface Ack {
+  readonly receipt: string;
+  readonly result?: Bytes | undefined;
+}
+
+/** @internal */
+export function sizeOfAck({ receipt, result }: Ack): number {
+  return receipt.length + (result?.length ?? 0);
+}
+
 /** The part of a `Queue` that settles and extends its deliveries. */
 export interface SourceQueue {
   readonly name: string;

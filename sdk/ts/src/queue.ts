@@ -16,7 +16,9 @@ import type { JobInfo, JobState } from "./job-info.js";
 import { JobLookup, type JobRef, type WaitJobOptions } from "./job-lookup.js";
 import { type JobKind, type JobKindWithResult, newJob } from "./jobs.js";
 import type { Fence } from "./kv-options.js";
+import { Merger, type Send } from "./merger.js";
 import {
+  type Ack,
   deliveryOf,
   type JobDelivery,
   Message,
@@ -25,6 +27,7 @@ import {
   type NewMessage,
   newMessage,
   StoredMessage,
+  sizeOfAck,
 } from "./message.js";
 import { type QueueInfo, type QueueSettings, queueInfo, queueSettings } from "./queue-info.js";
 import { type UniqueOptions, unique } from "./queue-unique.js";
@@ -112,6 +115,7 @@ export class Queue {
   readonly namespace: string;
   readonly #connection: Connection;
   readonly #jobs: JobLookup;
+  #mergeKey: string | undefined;
 
   /** @internal */
   constructor(connection: Connection, namespace: string, name: string) {
@@ -121,9 +125,18 @@ export class Queue {
     this.#jobs = new JobLookup(connection, namespace, name);
   }
 
-  /** Sends a message. It is durable once this returns. */
+  /** Sends a message. It is durable once this returns. Concurrent sends share a request. */
   async send(body: Data, options: SendOptions = {}): Promise<SendResult> {
-    const [outcome] = await this.#send([{ ...newMessage(body, options), ...unique(options) }], options);
+    const message = { ...newMessage(body, options), ...unique(options) };
+    let outcome: SendOutcome | undefined;
+    if (options.fence === undefined && this.#merges(options)) {
+      if (typeof body !== "string") {
+        message.body = new Uint8Array(message.body ?? []); // the caller may reuse its buffer before the request is encoded
+      }
+      outcome = await this.#merge("send", message, sizeOf(message), options, (messages, shared) => this.#send(messages, shared));
+    } else {
+      [outcome] = await this.#send([message], options);
+    }
     if (outcome === undefined || outcome.error !== undefined) {
       throw outcome?.error ?? new Error("the server returned no result for the message");
     }
@@ -492,9 +505,22 @@ export class Queue {
   }
 
   /** @internal */
-  async ack(receipt: string, { requestId, ...options }: Settling, result?: Uint8Array<ArrayBuffer>): Promise<void> {
-    const request = { ...this.#change(requestId), receipts: [receipt], results: result?.length ? [result] : [] };
-    throwIfError((await this.#connection.call(QueueService.method.ackMessages, request, options)).results[0]?.error);
+  async ack(receipt: string, options: Settling, result?: Uint8Array<ArrayBuffer>): Promise<void> {
+    const ack = { receipt, result };
+    const error = this.#merges(options)
+      ? await this.#merge("ack", ack, sizeOfAck(ack), options, (acks, shared) => this.ackAll(acks, shared))
+      : (await this.ackAll([ack], options))[0];
+    if (error !== undefined) {
+      throw error;
+    }
+  }
+
+  /** @internal Acknowledges messages, and returns the error for each, if any. */
+  async ackAll(acks: readonly Ack[], { requestId, ...options }: Settling): Promise<(FlotillaError | undefined)[]> {
+    const results = acks.some(({ result }) => result?.length) ? acks.map(({ result }) => result ?? new Uint8Array()) : [];
+    const request = { ...this.#change(requestId), receipts: acks.map(({ receipt }) => receipt), results };
+    const response = await this.#connection.call(QueueService.method.ackMessages, request, options);
+    return response.results.map((result) => result.error && fromMessage(result.error));
   }
 
   /** @internal */
@@ -523,6 +549,23 @@ export class Queue {
     return response.results.map((result) => result.error && fromMessage(result.error));
   }
 
+  /** Reports whether a call can share a request, which has only one ID and one trace context. */
+  #merges({ requestId }: Settling): boolean {
+    return requestId === undefined && this.#connection.traceparent() === undefined;
+  }
+
+  #merge<Item, Result>(
+    kind: "send" | "ack",
+    item: Item,
+    bytes: number,
+    { signal, timeoutMs = this.#connection.timeoutMs }: CallOptions,
+    send: Send<Item, Result>,
+  ): Promise<Result | undefined> {
+    this.#connection.merger ??= new Merger();
+    this.#mergeKey ??= JSON.stringify([this.namespace, this.name]);
+    return this.#connection.merger.add(kind + this.#mergeKey, item, bytes, signal ? { signal, timeoutMs } : { timeoutMs }, send);
+  }
+
   #change(requestId: string | undefined): { namespace: string; queue: string; requestId: string } {
     return { namespace: this.namespace, queue: this.name, requestId: requestId ?? this.#connection.requestId() };
   }
@@ -530,6 +573,15 @@ export class Queue {
 
 /** Options for an ack or nack. */
 type Settling = CallOptions & { readonly requestId?: string };
+
+/** Estimates the size of a message. */
+function sizeOf({ body, attributes = {}, group = "", dedupId = "", uniqueKey = "" }: ReturnType<typeof newMessage>): number {
+  let bytes = (body?.length ?? 0) + group.length + dedupId.length + uniqueKey.length;
+  for (const name in attributes) {
+    bytes += name.length + (attributes[name]?.length ?? 0);
+  }
+  return bytes;
+}
 
 function throwIfError(error: ErrorMessage | undefined): void {
   if (error !== undefined) {
