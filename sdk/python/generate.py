@@ -62,7 +62,8 @@ def twin(node: ast.ClassDef, lines: list[str]) -> Iterator[str]:
 
 
 def method(node: Function, lines: list[str], target: str) -> Iterator[str]:
-    is_property = any(ast.unparse(decorator) == "property" for decorator in node.decorator_list)
+    decorators = set(map(ast.unparse, node.decorator_list))
+    is_property = "property" in decorators
     yield "\n    @property" if is_property else ""
     signature = "\n".join(lines[node.lineno - 1:node.body[0].lineno - 1]).replace("async def", "def")
     yield blocking(signature.replace(f"def {node.name}", f"def {SPECIAL_METHODS.get(node.name, node.name)}"))
@@ -82,13 +83,15 @@ def method(node: Function, lines: list[str], target: str) -> Iterator[str]:
         yield call("self._inner = AsyncClient(", list(arguments(node, convert=False)), ")")
     else:
         if isinstance(node, ast.FunctionDef):
-            driver = "wrap"
+            driver = "wrap("
         elif node.name in CLEANUP_METHODS:
-            driver = "clean_up"
+            driver = "clean_up("
+        elif any(isinstance(part, ast.Yield) for part in ast.walk(node)):
+            driver = f"iterate({target}._caller, "
         else:
-            driver = "iterate" if any(isinstance(part, ast.Yield) for part in ast.walk(node)) else "run"
+            driver = f"start_here({target}._caller, " if "any_thread" in decorators else "run("
         result = "" if node.returns is not None and ast.unparse(node.returns) == "None" else "return "
-        yield call(f"{result}{driver}({inner}(", list(arguments(node, convert=True)), "))")
+        yield call(f"{result}{driver}{inner}(", list(arguments(node, convert=True)), "))")
 
 
 def arguments(node: Function, *, convert: bool) -> Iterator[str]:

@@ -23,7 +23,7 @@ from ._account import (
     QuotaReport,
     Token,
 )
-from ._bridge import Facade, clean_up, iterate, lead, listed, resumed, run, step, threaded, unwrap, wrap
+from ._bridge import Facade, clean_up, iterate, lead, listed, resumed, run, start_here, step, threaded, unwrap, wrap
 from ._calls import State
 from ._client import AsyncClient
 from ._config import AsyncConfigs, AsyncLiveConfig, ConfigInfo, Document, Rollout
@@ -174,7 +174,7 @@ class Client(Facade, of=AsyncClient):
 
     def queues(self, prefix: str = "") -> Iterator[QueueInfo]:
         """Iterate over the queues, sorted by name."""
-        return iterate(self._inner.queues(prefix))
+        return iterate(self._inner._caller, self._inner.queues(prefix))
 
     def transaction(
         self,
@@ -349,7 +349,7 @@ class Configs(Facade, of=AsyncConfigs):
 
     def history(self, name: str) -> Iterator[Document]:
         """Iterate over a document's versions without their bodies, newest first."""
-        return iterate(self._inner.history(name))
+        return iterate(self._inner._caller, self._inner.history(name))
 
     def delete(self, name: str) -> bool:
         """Delete a document and all its versions. Return whether it existed."""
@@ -357,7 +357,7 @@ class Configs(Facade, of=AsyncConfigs):
 
     def scan(self, prefix: str = "") -> Iterator[ConfigInfo]:
         """Iterate over the documents, sorted by name."""
-        return iterate(self._inner.scan(prefix))
+        return iterate(self._inner._caller, self._inner.scan(prefix))
 
 
 class Held(Facade, of=AsyncHeld):
@@ -464,11 +464,11 @@ class KV(Facade, of=AsyncKV):
 
     def get(self, key: Data, *, revision: int | None = None, serializable: bool = False) -> Entry | None:
         """Return a key's entry, or None. A `serializable` read is faster in a cluster, but may be stale."""
-        return run(self._inner.get(key, revision=revision, serializable=serializable))
+        return start_here(self._inner._caller, self._inner.get(key, revision=revision, serializable=serializable))
 
     def get_with_ttl(self, key: Data) -> EntryWithTTL | None:
         """Return a key's entry with its remaining time, or None."""
-        return run(self._inner.get_with_ttl(key))
+        return start_here(self._inner._caller, self._inner.get_with_ttl(key))
 
     def extend_ttl(
         self, key: Data, ttl: Duration | None = None, *, fence: Fence | None = None
@@ -478,7 +478,7 @@ class KV(Facade, of=AsyncKV):
         This never shortens the remaining time, changes the revision or notifies watches. A key without a TTL of its own
         is only read. Requires the read and write permissions.
         """
-        return run(self._inner.extend_ttl(key, ttl, fence=fence))
+        return start_here(self._inner._caller, self._inner.extend_ttl(key, ttl, fence=fence))
 
     def put(
         self,
@@ -500,7 +500,7 @@ class KV(Facade, of=AsyncKV):
         With `keep_lease`, the key must exist, and keeps its lease, or its TTL and deadline.
         A rejected write does not restart the TTL.
         """
-        return run(self._inner.put(
+        return start_here(self._inner._caller, self._inner.put(
             key,
             value,
             ttl=ttl,
@@ -526,7 +526,13 @@ class KV(Facade, of=AsyncKV):
 
         This is a write that keeps the value. It raises ConflictError if the key does not exist.
         """
-        return run(self._inner.set_ttl(key, ttl, if_revision=if_revision, fence=fence, request_id=request_id))
+        return start_here(self._inner._caller, self._inner.set_ttl(
+            key,
+            ttl,
+            if_revision=if_revision,
+            fence=fence,
+            request_id=request_id,
+        ))
 
     def remove_ttl(
         self, key: Data, *, if_revision: int | None = None, fence: Fence | None = None, request_id: str | None = None
@@ -535,7 +541,12 @@ class KV(Facade, of=AsyncKV):
 
         This is a write that keeps the value. It raises ConflictError if the key does not exist.
         """
-        return run(self._inner.remove_ttl(key, if_revision=if_revision, fence=fence, request_id=request_id))
+        return start_here(self._inner._caller, self._inner.remove_ttl(
+            key,
+            if_revision=if_revision,
+            fence=fence,
+            request_id=request_id,
+        ))
 
     def add(
         self,
@@ -551,13 +562,25 @@ class KV(Facade, of=AsyncKV):
 
         With `ttl`, a key that this call creates is deleted after that time. An existing key keeps its expiry time.
         """
-        return run(self._inner.add(key, delta, ttl=ttl, if_exists=if_exists, fence=fence, request_id=request_id))
+        return start_here(self._inner._caller, self._inner.add(
+            key,
+            delta,
+            ttl=ttl,
+            if_exists=if_exists,
+            fence=fence,
+            request_id=request_id,
+        ))
 
     def delete(
         self, key: Data, *, if_revision: int | None = None, fence: Fence | None = None, request_id: str | None = None
     ) -> bool:
         """Delete a key. Return whether it existed."""
-        return run(self._inner.delete(key, if_revision=if_revision, fence=fence, request_id=request_id))
+        return start_here(self._inner._caller, self._inner.delete(
+            key,
+            if_revision=if_revision,
+            fence=fence,
+            request_id=request_id,
+        ))
 
     def delete_range(
         self,
@@ -569,7 +592,13 @@ class KV(Facade, of=AsyncKV):
         request_id: str | None = None,
     ) -> int:
         """Delete a range atomically, and return the number of deleted keys. The prefix "" matches all keys."""
-        return run(self._inner.delete_range(prefix, start=start, end=end, fence=fence, request_id=request_id))
+        return start_here(self._inner._caller, self._inner.delete_range(
+            prefix,
+            start=start,
+            end=end,
+            fence=fence,
+            request_id=request_id,
+        ))
 
     def range(
         self,
@@ -583,7 +612,7 @@ class KV(Facade, of=AsyncKV):
         revision: int | None = None,
     ) -> Iterator[Entry]:
         """Iterate over a range. It is paginated automatically, and all pages are read at the same revision."""
-        return iterate(self._inner.range(
+        return iterate(self._inner._caller, self._inner.range(
             prefix,
             start=start,
             end=end,
@@ -597,11 +626,11 @@ class KV(Facade, of=AsyncKV):
         self, prefix: Data | None = None, *, start: Data | None = None, end: Data | None = None
     ) -> Snapshot:
         """Return a whole range together with its revision."""
-        return run(self._inner.snapshot(prefix, start=start, end=end))
+        return start_here(self._inner._caller, self._inner.snapshot(prefix, start=start, end=end))
 
     def count(self, prefix: Data | None = None, *, start: Data | None = None, end: Data | None = None) -> int:
         """Return the number of keys in a range."""
-        return run(self._inner.count(prefix, start=start, end=end))
+        return start_here(self._inner._caller, self._inner.count(prefix, start=start, end=end))
 
     def watch(
         self,
@@ -667,7 +696,7 @@ class Leases(Facade, of=AsyncLeases):
 
     def ids(self) -> Iterator[int]:
         """Iterate over the IDs of all leases."""
-        return iterate(self._inner.ids())
+        return iterate(self._inner._caller, self._inner.ids())
 
 
 class Locks(Facade, of=AsyncLocks):
@@ -716,7 +745,7 @@ class Locks(Facade, of=AsyncLocks):
 
     def scan(self, prefix: str = "") -> Iterator[LockInfo]:
         """Iterate over the held locks. Each result includes only the first holder."""
-        return iterate(self._inner.scan(prefix))
+        return iterate(self._inner._caller, self._inner.scan(prefix))
 
 
 class Elections(Facade, of=AsyncElections):
@@ -828,15 +857,15 @@ class Message(Facade, of=AsyncMessage):
 
     def ack(self) -> None:
         """Acknowledge and delete the message. Raise LostError if its receipt is stale."""
-        run(self._inner.ack())
+        start_here(self._inner._caller, self._inner.ack())
 
     def nack(self, *, delay: Duration | None = None, reason: str = "", dead_letter: bool = False) -> None:
         """Return the message for redelivery, optionally after a delay, or move it to the dead-letter queue."""
-        run(self._inner.nack(delay=delay, reason=reason, dead_letter=dead_letter))
+        start_here(self._inner._caller, self._inner.nack(delay=delay, reason=reason, dead_letter=dead_letter))
 
     def extend(self, visibility: Duration | None = None) -> None:
         """Reset the visibility timeout, starting now. Defaults to the queue's setting."""
-        run(self._inner.extend(visibility))
+        start_here(self._inner._caller, self._inner.extend(visibility))
 
     def set_result(self, result: Data) -> None:
         """Set the job's result, which is stored in the same commit as the acknowledgement.
@@ -912,7 +941,7 @@ class PushTargets(Facade, of=AsyncPushTargets):
 
     def scan(self, prefix: str = "") -> Iterator[PushTargetInfo]:
         """Iterate over the targets, sorted by queue name."""
-        return iterate(self._inner.scan(prefix))
+        return iterate(self._inner._caller, self._inner.scan(prefix))
 
     def test(self, queue: str) -> PushAttempt:
         """Send a signed test request. A failure of that request is reported in the result, and is not raised."""
@@ -975,7 +1004,7 @@ class Queue(Facade, of=AsyncQueue):
             A message in flight is not replaced. It also requires the `queue-receive` permission.
         :param max_wait: with `replace`, end the delay at most this long after the first replaced message was sent.
         """
-        return run(self._inner.send(
+        return start_here(self._inner._caller, self._inner.send(
             body,
             attributes=attributes,
             delay=delay,
@@ -995,7 +1024,11 @@ class Queue(Facade, of=AsyncQueue):
         self, messages: Iterable[NewMessage | Data | Job], *, fence: Fence | None = None, request_id: str | None = None
     ) -> list[Sent]:
         """Send up to 1,000 messages. A rejected message has an `error` in its result, and does not affect others."""
-        return run(self._inner.send_all(listed(messages), fence=fence, request_id=request_id))
+        return start_here(self._inner._caller, self._inner.send_all(
+            listed(messages),
+            fence=fence,
+            request_id=request_id,
+        ))
 
     def receive(
         self, limit: int = 1, *, wait: Duration = 0, visibility: Duration | None = None
@@ -1105,7 +1138,7 @@ class Queue(Facade, of=AsyncQueue):
         `job` is the result of a send, an ID or a handle. A handle requires the `queue-send` permission, and an ID
         requires `queue-receive`. `inspect` allows both.
         """
-        return run(self._inner.job(job))
+        return start_here(self._inner._caller, self._inner.job(job))
 
     def wait_job(self, job: Sent | int | str, *, timeout: Duration = 300) -> JobInfo:
         """Wait until a job is done, and return it. The wait continues through outages.
@@ -1121,7 +1154,7 @@ class Queue(Facade, of=AsyncQueue):
 
     def jobs(self, state: JobState) -> Iterator[JobInfo]:
         """Yield the jobs in one state, without their results. Finished jobs are listed by descending ID."""
-        return iterate(self._inner.jobs(state))
+        return iterate(self._inner._caller, self._inner.jobs(state))
 
     def cancel_job(self, job: Sent | int | str) -> None:
         """Cancel a job, even if it is running, and delete its message. Raise NotFoundError if that is already gone.
@@ -1232,7 +1265,7 @@ class Registry(Facade, of=AsyncRegistry):
 
     def scan(self, prefix: str = "") -> Iterator[ServiceInfo]:
         """Iterate over the services, sorted by name."""
-        return iterate(self._inner.scan(prefix))
+        return iterate(self._inner._caller, self._inner.scan(prefix))
 
 
 class Schedules(Facade, of=AsyncSchedules):
@@ -1308,7 +1341,7 @@ class Schedules(Facade, of=AsyncSchedules):
 
     def scan(self, prefix: str = "") -> Iterator[ScheduleInfo]:
         """Iterate over the schedules, sorted by name."""
-        return iterate(self._inner.scan(prefix))
+        return iterate(self._inner._caller, self._inner.scan(prefix))
 
 
 class Tenant(Facade, of=AsyncTenant):
@@ -1322,7 +1355,7 @@ class Tenant(Facade, of=AsyncTenant):
 
     def namespaces(self) -> Iterator[NamespaceInfo]:
         """Iterate over the namespaces, sorted by name. To add one, call the client's `create_namespace`."""
-        return iterate(self._inner.namespaces())
+        return iterate(self._inner._caller, self._inner.namespaces())
 
     def delete_namespace(self, name: str) -> None:
         """Delete a namespace and all its data. If it is protected, this fails with the reason DELETION_PROTECTED."""
@@ -1433,7 +1466,13 @@ class Tenant(Facade, of=AsyncTenant):
         `since` is inclusive, and `until` is exclusive. `actor` and `subject` must match exactly. `action` selects the
         actions that contain this text, ignoring case.
         """
-        return iterate(self._inner.audit_log(since=since, until=until, actor=actor, action=action, subject=subject))
+        return iterate(self._inner._caller, self._inner.audit_log(
+            since=since,
+            until=until,
+            actor=actor,
+            action=action,
+            subject=subject,
+        ))
 
     def quota_usage(self) -> QuotaReport:
         """Report how close the tenant is to its limits."""
@@ -1479,7 +1518,7 @@ class Triggers(Facade, of=AsyncTriggers):
 
     def scan(self, prefix: str = "") -> Iterator[TriggerInfo]:
         """Iterate over the triggers whose names have a prefix, sorted by name."""
-        return iterate(self._inner.scan(prefix))
+        return iterate(self._inner._caller, self._inner.scan(prefix))
 
     def pause(self, name: str) -> None:
         """Stop a trigger, which keeps its position."""
@@ -1509,17 +1548,17 @@ class TypedKV(Facade, Generic[T], of=AsyncTypedKV):
 
     def get(self, key: Data, *, revision: int | None = None, serializable: bool = False) -> TypedEntry[T] | None:
         """Return a key's value and revision, or None. See `KV.get`."""
-        return run(self._inner.get(key, revision=revision, serializable=serializable))
+        return start_here(self._inner._caller, self._inner.get(key, revision=revision, serializable=serializable))
 
     def get_with_ttl(self, key: Data) -> TypedEntryWithTTL[T] | None:
         """Return a key's value with its remaining time, or None. See `KV.get_with_ttl`."""
-        return run(self._inner.get_with_ttl(key))
+        return start_here(self._inner._caller, self._inner.get_with_ttl(key))
 
     def extend_ttl(
         self, key: Data, ttl: Duration | None = None, *, fence: Fence | None = None
     ) -> TypedEntryWithTTL[T] | None:
         """Restart a key's TTL and return its value, or None. See `KV.extend_ttl`."""
-        return run(self._inner.extend_ttl(key, ttl, fence=fence))
+        return start_here(self._inner._caller, self._inner.extend_ttl(key, ttl, fence=fence))
 
     def put(
         self,
@@ -1536,7 +1575,7 @@ class TypedKV(Facade, Generic[T], of=AsyncTypedKV):
         request_id: str | None = None,
     ) -> int:
         """Write a key and return the revision. See `KV.put`."""
-        return run(self._inner.put(
+        return start_here(self._inner._caller, self._inner.put(
             key,
             value,
             ttl=ttl,
@@ -1638,7 +1677,7 @@ class WorkGroups(Facade, of=AsyncWorkGroups):
 
     def scan(self, prefix: str = "") -> Iterator[WorkGroupInfo]:
         """Iterate over the groups, sorted by name."""
-        return iterate(self._inner.scan(prefix))
+        return iterate(self._inner._caller, self._inner.scan(prefix))
 
 
 class LiveConfig(Running, Generic[T], of=AsyncLiveConfig):

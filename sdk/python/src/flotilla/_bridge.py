@@ -1,7 +1,8 @@
 """Runs the asyncio client for blocking callers.
 
-All client logic runs on an event loop in one daemon thread per process. A blocking call submits a coroutine to that
-loop and waits. Application callbacks run on their own threads, never on the loop.
+The client logic runs on an event loop in one daemon thread per process. A blocking call submits a coroutine to that
+loop and waits. Simple calls start on the caller's thread, and usually finish there (see _direct.py). Application
+callbacks run on their own threads, never on the loop.
 """
 
 from __future__ import annotations
@@ -19,6 +20,8 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from typing import Any, TypeVar
 
 from . import _host
+from ._calls import Caller
+from ._direct import this_thread
 from ._errors import ClosedError
 from ._handles import AsyncHeld, AsyncRunning, AsyncStream
 from ._lock import LEAVE_SECONDS, Candidate
@@ -201,6 +204,20 @@ def run(work: Coroutine[Any, Any, Any]) -> Any:
     return wrap(call.task.result())
 
 
+def start_here(caller: Caller, work: Coroutine[Any, Any, Any]) -> Any:
+    """Like `run`, but stay on this thread until the coroutine needs the event loop."""
+    if caller.shared.linked and not (_host.cooperative() or sys.is_finalizing() or _on_loop()):
+        was_caller = this_thread.is_caller  # true in a signal handler
+        try:
+            this_thread.is_caller = True
+            work.send(None)
+        except StopIteration as returned:
+            return wrap(returned.value)
+        finally:
+            this_thread.is_caller = was_caller
+    return run(work)
+
+
 def clean_up(work: Coroutine[Any, Any, None]) -> None:
     """Run a coroutine that closes or releases something. Unlike `run`, this is safe in a finalizer."""
     if sys.is_finalizing():
@@ -238,24 +255,22 @@ def resumed(inner: Any) -> Any:
     return inner
 
 
-def step(iterator: AsyncIterator[T]) -> Any:
-    async def advance() -> list[T]:
-        async for item in iterator:
-            return [item]
-        return []
+async def _advance(iterator: AsyncIterator[T]) -> list[T]:
+    async for item in iterator:
+        return [item]
+    return []
 
-    for item in run(advance()):
+
+def step(iterator: AsyncIterator[T]) -> Any:
+    for item in run(_advance(iterator)):
         return item
     raise StopIteration
 
 
-def iterate(iterator: AsyncIterator[T]) -> Iterator[T]:
-    while True:
-        try:
-            item = step(iterator)
-        except StopIteration:
-            return
-        yield item
+def iterate(caller: Caller, iterator: AsyncIterator[T]) -> Iterator[T]:
+    """Iterate over a paginated list. Its generator must meet the conditions of `any_thread`."""
+    while items := start_here(caller, _advance(iterator)):
+        yield items[0]
 
 
 def threaded(function: Any) -> Any:

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 from ._batcher import Batcher
 from ._compression import decompressed
 from ._denials import Denials
+from ._direct import Direct, DirectCall, this_thread, to_loop
 from ._endpoints import Endpoints, Routed
 from ._errors import FlotillaError, InvalidError, UnavailableError, closed
 from ._http import Http, Settings
@@ -28,6 +29,7 @@ T = TypeVar("T")
 
 REQUEST_ID_SECONDS = 9 * 60  # the server remembers a request id for ten minutes
 _ATTEMPT_SECONDS_MIN = 0.05
+_ATTEMPT_SECONDS = 10  # for the first attempt. Each retry gets that much longer.
 _POLL_SECONDS = 15
 _POLLS_MAX = 32
 _READS_PER_SECOND = 50  # for all waits that have neither the stream nor a long poll
@@ -71,6 +73,7 @@ class Link:
         self.endpoints = Endpoints(len(settings.urls), lambda: not self.retry_penalty())
         self.servers = [Http(settings, self.tasks, url) for url in settings.urls]
         self.batchers = [Batcher(http, self.tasks) for http in self.servers]
+        self.directs = [Direct(http, self.tasks) for http in self.servers]
         self.denials = Denials()
         self.last_quota_wait: tuple[float, FlotillaError] | None = None  # its time and error
         overtaken = [functools.partial(self.endpoints.overtaken.__getitem__, at) for at in range(len(self.servers))]
@@ -108,12 +111,20 @@ class Link:
         at, error = self.last_quota_wait
         return time.monotonic() - at < 1 and error.metadata.get("limit", "").endswith("_per_second")
 
+    @property
+    def calm(self) -> bool:
+        """Whether a successful attempt leaves nothing to do on the event loop, so that any thread may record it."""
+        return not self._spread_due and self not in self.problems
+
+    def count_success(self) -> None:
+        self._budget += 1
+
     def record_problem(self, what: object, error: FlotillaError) -> None:
         self.problems[what] = (self.problems.get(what, (time.monotonic(),))[0], error)
 
     def attempted(self, error: FlotillaError | None = None) -> None:
         if error is None:
-            self._budget += 1
+            self.count_success()
             if self._spread_due:
                 self._spread_due = False
                 self.tasks.spawn(self._spread())
@@ -194,8 +205,14 @@ class Shared:
     def link(self) -> Link:
         if self._closed:
             raise closed()
-        self._link = self._own_link() or Link(self.settings)
+        if self._link is None or not this_thread.is_caller:
+            self._link = self._own_link() or Link(self.settings)
         return self._link
+
+    @property
+    def linked(self) -> bool:
+        """Whether this process has a link, which callers' threads can use but not create."""
+        return self._link is not None and not self._link.tasks.forked
 
     @property
     def state(self) -> State:
@@ -436,32 +453,51 @@ class Caller:
         """
         link = self.link
         body, parent = encode(request), trace_parent(self.tracing)
-        servers = len(self.shared.settings.urls)
         deadline = time.monotonic() + self.timeout
-        unknown, wrong_servers = False, 0
+        begun: dict[int, DirectCall] = {}  # the first attempt, by its server
+        if this_thread.is_caller:
+            if waits is None and not optional and link.calm and not self.shared.settings.serverless:
+                server, limit = link.endpoints.serving(self.namespace), min(self.timeout, _ATTEMPT_SECONDS)
+                if (direct := link.directs[server].send(self.namespace, rpc, body, parent, limit)) is not None:
+                    if isinstance(direct.outcome, dict):
+                        link.count_success()
+                        return direct.outcome
+                    begun[server] = direct
+            await to_loop()
+        servers, unknown, wrong_servers = len(link.servers), False, 0
 
-        async def send(server: int, limit: float) -> Json:
+        def send(server: int, limit: float) -> Awaitable[Json]:
+            if server in begun:
+                return continue_begun(server, limit, begun.pop(server))
             if optional and not link.servers[server].outdated:
-                try:
-                    return decompressed(await send_body(server, limit, encode({**request, **optional})))
-                except FlotillaError as error:
-                    if error.reason != "UNIMPLEMENTED":
-                        raise
-                    link.servers[server].set_outdated(True)
+                return send_optional(server, limit, encode({**request, **optional}))
+            return send_body(server, limit, body)
+
+        async def continue_begun(server: int, limit: float, direct: DirectCall) -> Json:
+            response = await link.directs[server].outcome(direct, limit)
+            return await send_body(server, direct.deadline - time.monotonic(), body) if response is None else response
+
+        async def send_optional(server: int, limit: float, full: str) -> Json:
+            try:
+                return decompressed(await send_body(server, limit, full))
+            except FlotillaError as error:
+                if error.reason != "UNIMPLEMENTED":
+                    raise
+                link.servers[server].set_outdated(True)
             return await send_body(server, limit, body)
 
-        async def send_body(server: int, limit: float, body: str) -> Json:
+        def send_body(server: int, limit: float, body: str) -> Awaitable[Json]:
             if waits is None:
-                return await link.batchers[server].call(self.namespace, rpc, body, limit, parent)
-            return await link.servers[server].call(rpc, body, limit, parent)
+                return link.batchers[server].call(self.namespace, rpc, body, limit, parent)
+            return link.servers[server].call(rpc, body, limit, parent)
 
         call = Routed(self.namespace, rpc, send, changes, not changes or "requestId" in request, waits or 0)
         for attempt in itertools.count(1):
             asked = time.monotonic()
             # An unresponsive connection or server must not consume the whole timeout.
-            limit = min(max(deadline - asked, 0.001), (waits or 0) + attempt * 10)
+            limit = min(max(deadline - asked, 0.001), (waits or 0) + attempt * _ATTEMPT_SECONDS)
             try:
-                response = await link.endpoints.attempt(call, limit)
+                response = await link.endpoints.attempt(call, limit, next(iter(begun), None))
                 link.attempted()
                 return response
             except FlotillaError as error:

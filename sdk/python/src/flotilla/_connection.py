@@ -51,7 +51,8 @@ class Address:
 async def connect(address: Address, tls: ssl.SSLContext) -> tuple[asyncio.StreamReader, asyncio.Transport]:
     loop, reader = asyncio.get_running_loop(), asyncio.StreamReader()
     options: dict[str, Any] = {"ssl": tls} if address.secure else {}
-    if isinstance(loop, asyncio.BaseEventLoop):  # uvloop lacks this option
+    numeric = ":" in address.host or address.host.replace(".", "").isdigit()
+    if not numeric and isinstance(loop, asyncio.BaseEventLoop):  # uvloop lacks this option
         options["happy_eyeballs_delay"] = _NEXT_ADDRESS_SECONDS
     try:
         if address.secure:

@@ -15,9 +15,8 @@ import contextlib
 import math
 import random
 import time
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Any
 
 from ._errors import FlotillaError, UnavailableError
 from ._http import too_many_connections
@@ -41,7 +40,7 @@ class Routed:
 
     namespace: str
     rpc: str
-    send: Callable[[int, float], Coroutine[Any, Any, Json]]  # takes the server and the timeout
+    send: Callable[[int, float], Awaitable[Json]]  # takes the server and the timeout
     changes: bool
     repeatable: bool  # it can arrive twice, in any order with later writes
     waits: float = 0  # how long the server may hold a long poll
@@ -94,9 +93,10 @@ class Endpoints:
             self._overtake(own)
         return [server for server in self._order if server not in (self._current, *self._routes.values())]
 
-    async def attempt(self, call: Routed, timeout: float) -> Json:
-        """Make one attempt of a call, with at most one request in flight per server."""
-        server = self.serving(call.namespace)
+    async def attempt(self, call: Routed, timeout: float, server: int | None = None) -> Json:
+        """Make one attempt of a call, with at most one request in flight per server. It starts at `server`, if set."""
+        if server is None:
+            server = self.serving(call.namespace)
         if self._count == 1 or not call.repeatable:
             return await self._send(call, server, timeout)
         requests: list[tuple[int, asyncio.Task[Json]]] = []  # oldest first

@@ -21,6 +21,11 @@ def patched(module: str) -> bool:
     return monkey is not None and bool(monkey.is_module_patched(module))
 
 
+def cooperative() -> bool:
+    """Report whether callers are greenlets, which must not block their thread."""
+    return "gevent.monkey" in sys.modules and (patched("socket") or patched("threading") or patched("select"))
+
+
 def original(module: str, name: str) -> Any:
     """Return a member of a standard module as it was before gevent patched it."""
     if patched(module):

@@ -59,6 +59,7 @@ class Http:
         self._crowded_until = 0.0
         self._outdated_until = 0.0
         self.rejected = signal()  # fires when the server rejects a connection
+        self.on_close_idle: Callable[[], None] = lambda: None  # closes the idle connections of other pools
         self._used_at = 0.0
 
     @cached_property
@@ -166,6 +167,7 @@ class Http:
         return error
 
     def close_idle(self) -> None:
+        self.on_close_idle()
         while self._idle:
             self._idle.pop().close()
 
@@ -201,12 +203,15 @@ class Http:
         return connection
 
     def _plan_trim(self) -> None:
-        if len(self._idle) > _IDLE_KEPT and self._trimming is None and not self.serverless:
+        if self._idle and self._trimming is None and not self.serverless:
             self._trimming = self._tasks.loop.call_later(_TRIM_SECONDS, self._trim)
 
     def _trim(self) -> None:
         self._trimming = None
-        while len(self._idle) > _IDLE_KEPT and time.monotonic() - self._idle[0].idle_since >= _TRIM_SECONDS:
+        while self._idle:
+            kept = _TRIM_SECONDS if len(self._idle) > _IDLE_KEPT else IDLE_SECONDS
+            if time.monotonic() - self._idle[0].idle_since < kept:
+                break
             self._idle.pop(0).close()
         self._plan_trim()
 

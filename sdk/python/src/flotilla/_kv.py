@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 
 from ._calls import Caller
+from ._direct import any_thread
 from ._entry import Entry, EntryWithTTL, entry_in, entry_of, entry_with_ttl
 from ._errors import invalid
 from ._handles import AsyncStream, open_stream, opens
@@ -44,15 +45,18 @@ class AsyncKV:
     def __init__(self, caller: Caller) -> None:
         self._caller = caller
 
+    @any_thread
     async def get(self, key: Data, *, revision: int | None = None, serializable: bool = False) -> Entry | None:
         """Return a key's entry, or None. A `serializable` read is faster in a cluster, but may be stale."""
         request = {"key": to_bytes(key, "key"), "revision": revision, "serializable": serializable or None}
         return entry_in(await self._caller.read("KVService/Get", request), "kv")
 
+    @any_thread
     async def get_with_ttl(self, key: Data) -> EntryWithTTL | None:
         """Return a key's entry with its remaining time, or None."""
         return entry_with_ttl(await self._caller.read("KVService/GetWithTTL", {"key": to_bytes(key, "key")}))
 
+    @any_thread
     async def extend_ttl(
         self, key: Data, ttl: Duration | None = None, *, fence: Fence | None = None
     ) -> EntryWithTTL | None:
@@ -64,6 +68,7 @@ class AsyncKV:
         request = {"key": to_bytes(key, "key"), "fence": fence, **ttl_field(ttl)}
         return entry_with_ttl(await self._caller.write("KVService/ExtendTTL", request))
 
+    @any_thread
     async def put(
         self,
         key: Data,
@@ -97,6 +102,7 @@ class AsyncKV:
         }
         return int_of(await self._caller.write("KVService/Put", {**request, **ttl_field(ttl)}, request_id), "revision")
 
+    @any_thread
     async def set_ttl(
         self,
         key: Data,
@@ -114,6 +120,7 @@ class AsyncKV:
         request |= ttl_field(to_seconds(ttl, "ttl"))
         return int_of(await self._caller.write("KVService/Put", request, request_id), "revision")
 
+    @any_thread
     async def remove_ttl(
         self, key: Data, *, if_revision: int | None = None, fence: Fence | None = None, request_id: str | None = None
     ) -> int:
@@ -124,6 +131,7 @@ class AsyncKV:
         request = _keeping_value(key, if_revision, fence)
         return int_of(await self._caller.write("KVService/Put", request, request_id), "revision")
 
+    @any_thread
     async def add(
         self,
         key: Data,
@@ -143,6 +151,7 @@ class AsyncKV:
         response = await self._caller.write("KVService/Add", {**request, **ttl_field(ttl)}, request_id)
         return Sum(int_of(response, "value"), int_of(response, "revision"))
 
+    @any_thread
     async def delete(
         self, key: Data, *, if_revision: int | None = None, fence: Fence | None = None, request_id: str | None = None
     ) -> bool:
@@ -150,6 +159,7 @@ class AsyncKV:
         request = {"key": to_bytes(key, "key"), "precondition": _precondition(if_revision), "fence": fence}
         return int_of(await self._caller.write("KVService/Delete", request, request_id), "deleted") > 0
 
+    @any_thread
     async def delete_range(
         self,
         prefix: Data | None = None,
@@ -182,6 +192,7 @@ class AsyncKV:
             for kv in page.get("kvs", ()):
                 yield entry_of(kv)
 
+    @any_thread
     async def snapshot(
         self, prefix: Data | None = None, *, start: Data | None = None, end: Data | None = None
     ) -> Snapshot:
@@ -191,6 +202,7 @@ class AsyncKV:
             entries += map(entry_of, page.get("kvs", ()))
         return Snapshot(entries, int_of(page, "readRevision"))
 
+    @any_thread
     async def count(self, prefix: Data | None = None, *, start: Data | None = None, end: Data | None = None) -> int:
         """Return the number of keys in a range."""
         request = {"keys": key_range(prefix, start, end), "countOnly": True}

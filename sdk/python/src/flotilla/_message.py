@@ -10,6 +10,7 @@ from datetime import datetime
 from typing import Any, Literal
 
 from ._calls import Caller
+from ._direct import any_thread
 from ._errors import FlotillaError, LostError, QuotaError, UnavailableError, invalid
 from ._jobs import Job, checked_result, message_content
 from ._wire import (
@@ -143,14 +144,17 @@ class AsyncMessage:
         self._saw_cancelled = self._cancelled
         return self._cancelled
 
+    @any_thread
     async def ack(self) -> None:
         """Acknowledge and delete the message. Raise LostError if its receipt is stale."""
         await self._settle("AckMessages", {})
 
+    @any_thread
     async def nack(self, *, delay: Duration | None = None, reason: str = "", dead_letter: bool = False) -> None:
         """Return the message for redelivery, optionally after a delay, or move it to the dead-letter queue."""
         await self._settle("NackMessages", nack_request(delay, reason, dead_letter))
 
+    @any_thread
     async def extend(self, visibility: Duration | None = None) -> None:
         """Reset the visibility timeout, starting now. Defaults to the queue's setting."""
         extension = {"visibility": to_duration(visibility, "visibility")}

@@ -11,6 +11,7 @@ from typing import Any, Literal, TypeVar, get_args
 
 from ._calls import Caller, RetryLoop
 from ._consumer import AsyncConsumer, ConsumerOptions, wait_for_messages
+from ._direct import any_thread
 from ._errors import FlotillaError, InvalidError, NotFoundError, UnavailableError, invalid
 from ._handles import opens
 from ._job_info import JobInfo, JobState, job_error, job_info
@@ -87,6 +88,7 @@ class AsyncQueue:
         self.name = name
         self._caller = caller
 
+    @any_thread
     async def send(
         self,
         body: Data | Job,
@@ -136,6 +138,7 @@ class AsyncQueue:
             raise sent.error
         return sent
 
+    @any_thread
     async def send_all(
         self, messages: Iterable[NewMessage | Data | Job], *, fence: Fence | None = None, request_id: str | None = None
     ) -> list[Sent]:
@@ -289,6 +292,7 @@ class AsyncQueue:
         """Move one dead letter to its source queue, or to the queue `to`."""
         await self._write("RedriveMessage", {"id": id, "to": to})
 
+    @any_thread
     async def job(self, job: Sent | int | str) -> JobInfo | None:
         """Return a job's status, or None if the job is unknown or its record has been deleted.
 

@@ -27,6 +27,7 @@ class RequestIds:
         number, second = next(self._numbers), int(time.time())
         if second != self._second:
             self._first, self._second = number, second
-        if number < self._first + _PLAIN_PER_SECOND:
+        first = self._first  # another thread may change it
+        if number < first + _PLAIN_PER_SECOND:
             return f"{self._prefix}.{number:x}"
-        return f"sdk~{self._prefix}{self._first:x}~{number:x}"
+        return f"sdk~{self._prefix}{first:x}~{number:x}"

@@ -10,6 +10,7 @@ from typing import Generic, TypeVar
 
 from ._calls import Caller
 from ._codec import Codec
+from ._direct import any_thread
 from ._entry import Entry, EntryWithTTL
 from ._errors import ConflictError, InvalidError
 from ._kv import AsyncKV
@@ -50,21 +51,25 @@ class AsyncTypedKV(Generic[T]):
         self._kv = AsyncKV(caller)
         self._codec = Codec(kind, "typed_kv")
 
+    @any_thread
     async def get(self, key: Data, *, revision: int | None = None, serializable: bool = False) -> TypedEntry[T] | None:
         """Return a key's value and revision, or None. See `KV.get`."""
         entry = await self._kv.get(key, revision=revision, serializable=serializable)
         return None if entry is None else TypedEntry(self._decode(entry), entry.revision)
 
+    @any_thread
     async def get_with_ttl(self, key: Data) -> TypedEntryWithTTL[T] | None:
         """Return a key's value with its remaining time, or None. See `KV.get_with_ttl`."""
         return self._with_ttl(await self._kv.get_with_ttl(key))
 
+    @any_thread
     async def extend_ttl(
         self, key: Data, ttl: Duration | None = None, *, fence: Fence | None = None
     ) -> TypedEntryWithTTL[T] | None:
         """Restart a key's TTL and return its value, or None. See `KV.extend_ttl`."""
         return self._with_ttl(await self._kv.extend_ttl(key, ttl, fence=fence))
 
+    @any_thread
     async def put(
         self,
         key: Data,
