@@ -121,9 +121,24 @@ class Relay:
         self._listener = socket.create_server(("127.0.0.1", 0), backlog=512)
         self._sockets = set()
         self._closed = False
+        self._flowing = threading.Event()
+        self._flowing.set()
         self.url = f"http://127.0.0.1:{self._listener.getsockname()[1]}"
         self._accepting = threading.Thread(target=self._accept, daemon=True)
         self._accepting.start()
+
+    @property
+    def open_connections(self):
+        return len(self._sockets)
+
+    @contextlib.contextmanager
+    def paused(self):
+        """Hold back all responses until the end of the block."""
+        self._flowing.clear()
+        try:
+            yield
+        finally:
+            self._flowing.set()
 
     def cut(self):
         """Close all open connections."""
@@ -173,6 +188,8 @@ class Relay:
                         doomed.set()
                     if self.rewrite:
                         data = data.replace(*self.rewrite)
+                else:
+                    self._flowing.wait()
                 if not self.silent:
                     target.sendall(data)
         _shut(source)

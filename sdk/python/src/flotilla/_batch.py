@@ -27,7 +27,7 @@ Outcome: TypeAlias = Json | Exception | None
 class Call:
     """One attempt of a call."""
 
-    __slots__ = ("rpc", "method", "body", "parent", "deadline", "batchable")
+    __slots__ = ("rpc", "method", "body", "parent", "deadline", "batchable", "size")
 
     def __init__(self, rpc: str, body: str, parent: str, deadline: float) -> None:
         self.rpc = rpc
@@ -36,6 +36,7 @@ class Call:
         self.parent = parent  # the W3C traceparent, if any
         self.deadline = deadline
         self.batchable = self.method in _BATCHED and len(body) < BYTES_MAX // 4
+        self.size = BYTES_MAX // 8 if self.method == "ReceiveMessages" else len(body)  # it can have a large response
 
 
 def request_of(calls: Sequence[Call]) -> Call:

@@ -51,8 +51,10 @@ class Batcher:
     async def call(self, namespace: str, rpc: str, body: str, timeout: float, parent: str) -> Json:
         call = Call(rpc, body, parent, time.monotonic() + timeout)
         urgent = call.method in _URGENT
-        if call.batchable:
-            future, lane = self._add((namespace, urgent), call)
+        # A receive joins the acks that are about to leave, which saves a busy consumer a request and a commit.
+        along = call.method == "ReceiveMessages" and self._departing((namespace, True)) and not self._http.crowded
+        if call.batchable or along:
+            future, lane = self._add((namespace, urgent or along), call)
             try:
                 outcome = await future
             finally:
@@ -74,6 +76,9 @@ class Batcher:
 
     def _slots_for(self, urgent: bool) -> Slots:
         return (self._scarce_slots if self._http.crowded else self._slots)[urgent]
+
+    def _departing(self, key: _LaneKey) -> bool:
+        return key in self._lanes and bool(self._lanes[key].waiting)
 
     def _add(self, key: _LaneKey, call: Call) -> tuple[asyncio.Future[Outcome], _Lane]:
         lane = self._lanes.get(key) or self._lanes.setdefault(key, _Lane())
@@ -146,5 +151,5 @@ def _take(lane: _Lane) -> list[Call]:
     size = 0
     while lane.waiting and len(calls) < CALLS_MAX and size < BYTES_MAX:
         calls.append(lane.waiting.popitem(last=False)[0])
-        size += len(calls[-1].body)
+        size += calls[-1].size
     return calls

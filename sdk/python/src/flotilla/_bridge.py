@@ -16,8 +16,9 @@ import select
 import selectors
 import sys
 import weakref
+from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from . import _host
 from ._calls import Caller
@@ -25,7 +26,7 @@ from ._direct import this_thread
 from ._errors import ClosedError
 from ._handles import AsyncHeld, AsyncRunning, AsyncStream
 from ._lock import LEAVE_SECONDS, Candidate
-from ._tasks import Scope, Slots, Threaded, fire, first, ignore_exception, signal
+from ._tasks import Scope, Signal, Slots, Threaded, fire, first, ignore_exception, signal
 
 T = TypeVar("T")
 
@@ -90,6 +91,8 @@ class _Loop(asyncio.SelectorEventLoop):
         self.thread_id: int | None = None
         self._tasks: set[asyncio.Task[Any]] = set()
         self._blocking_calls = Slots(_BLOCKING_CALLS_MAX)
+        self._signals: deque[Signal] = deque()
+        self._signalled = False
 
     def serve(self) -> None:
         self.thread_id = _host.thread_id()
@@ -105,6 +108,18 @@ class _Loop(asyncio.SelectorEventLoop):
         task.add_done_callback(self._tasks.discard)
         task.add_done_callback(ignore_exception)
         return task
+
+    def fire_threadsafe(self, event: Signal) -> None:
+        """Fire a signal from a handler's thread. Handlers that finish together wake the loop only once."""
+        self._signals.append(event)
+        if not self._signalled:
+            self._signalled = True
+            self.call_soon_threadsafe(self._fire_signals)
+
+    def _fire_signals(self) -> None:
+        self._signalled = False
+        while self._signals:
+            fire(self._signals.popleft())
 
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
         return await self._in_thread(functools.partial(_host.original("socket", "getaddrinfo"), host, port, **options))
@@ -311,7 +326,7 @@ class _Threads(Threaded):
         return await self.within(contextlib.nullcontext, *args)
 
     async def within(self, scope: Scope, *args: Any) -> Any:
-        loop = asyncio.get_running_loop()
+        loop = cast(_Loop, asyncio.get_running_loop())
         done = signal()
         outcome: list[Any] = [None, None]
         function = self._function
@@ -322,7 +337,7 @@ class _Threads(Threaded):
                     outcome[0] = _checked_result(function, function(*map(wrap, args)))
             except BaseException as error:
                 outcome[1] = error
-            loop.call_soon_threadsafe(fire, done)
+            loop.fire_threadsafe(done)
 
         worker = self._idle.pop() if self._idle else _Worker(self._threads)
         worker.give(call)
@@ -330,7 +345,7 @@ class _Threads(Threaded):
         while not done.done():
             # A thread cannot be cancelled, and its message or partition must not be released while it runs.
             try:
-                await asyncio.wait([done])
+                await first(done)
             except asyncio.CancelledError:
                 cancelled = True
         self._idle.append(worker)

@@ -6,15 +6,18 @@ import asyncio
 import contextlib
 import functools
 import time
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 
 from ._calls import REQUEST_ID_SECONDS, Caller, RetryLoop
 from ._delay import RetryAfter
-from ._errors import ClosedError, FlotillaError, LostError, PermanentError, UnavailableError, find_error
+from ._errors import ClosedError, FlotillaError, LostError, PermanentError, find_error
 from ._handles import AsyncRunning
 from ._jobs import InvalidResultError
 from ._message import AsyncMessage, nack_request
+from ._prefetch import HOLD_SECONDS, Prefetch
+from ._settler import ACK, UNTRIED, Settler
 from ._tasks import (
     Interrupted,
     Threaded,
@@ -33,7 +36,6 @@ from ._tracing import handler_scope
 from ._wire import Duration, Json, error_of_result, to_duration, to_seconds
 
 RECEIVED_MAX = 100
-_SETTLE_SECONDS = 10  # how long a stopping consumer retries acks and nacks
 _JOB_HEARTBEAT_SECONDS = 10  # extensions of a tracked message detect its cancellation
 _DELAY_SECONDS_MAX = 12 * 3600
 _EFFECTS_OF_STOPPING = (InterruptedError, InvalidResultError, LostError)  # not worth reporting after a cancellation
@@ -56,6 +58,7 @@ class _Job:
     expiry: asyncio.TimerHandle | None = None
     stale: bool = False  # the server has rejected its receipt
     interrupted: bool = False  # its handler was running when it was cancelled
+    turn: asyncio.Future[bool] | None = None  # for a prefetched message, whether to start its handler or return it
 
     def keep(self, seconds: float) -> None:
         self.forget()
@@ -85,9 +88,14 @@ class AsyncConsumer(AsyncRunning):
         self._visibility = to_duration(options.visibility, "visibility")
         self._jobs: dict[_Job, asyncio.Task[None]] = {}  # until their messages are settled
         self._handling = 0
+        self._prefetched: deque[tuple[float, asyncio.Future[bool]]] = deque()  # each one's deadline and turn
+        self._returning: asyncio.TimerHandle | None = None
+        self._wanted: tuple[int, int] | None = None  # the capacity that the next receive waits for, and its `ahead`
         self._capacity_freed = signal()
         self._renew_now = signal()
         self._grace_over = signal()
+        self._prefetch = Prefetch(caller, queue, options.concurrency)
+        self._settler = Settler(caller, queue, self._grace_over)
         self._start(self._run())
 
     def __repr__(self) -> str:
@@ -106,29 +114,34 @@ class AsyncConsumer(AsyncRunning):
     async def _receive(self) -> None:
         retries = RetryLoop(self._link)
         # If a response is lost, repeat the same request, so that its messages arrive before their visibility timeout.
-        request_id, limit, asked = "", 0, 0.0
-        drained = False
+        request_id, asked = "", 0.0
+        request: Json = {}
+        drained, received = False, 0
         try:
             while not self._stopping.done():
                 self._tasks.check()
-                # Receives overlap with pending acknowledgements.
-                concurrency = self._options.concurrency
-                capacity = min(concurrency - self._handling, 2 * concurrency - len(self._jobs), RECEIVED_MAX)
-                if capacity <= 0:
-                    self._capacity_freed = signal()
-                    await first(self._capacity_freed, self._stopping, self._tasks.closing)
+                ahead = 0 if drained else self._prefetch.messages
+                if not await self._await_capacity(ahead, 0 if drained else received):
                     continue
                 if not request_id or time.monotonic() - asked > REQUEST_ID_SECONDS:
-                    request_id, limit, asked = self._link.request_id(), capacity, time.monotonic()
-                request = {"queue": self._queue, "limit": limit, "visibility": self._visibility}
+                    request_id, asked = self._link.request_id(), time.monotonic()
+                    request = {"queue": self._queue, "limit": self._capacity(ahead), "visibility": self._visibility}
+                    request["ifVersion"] = self._prefetch.version if ahead else None
+                if self._settler.flush():
+                    await asyncio.sleep(0)  # the receive then shares their request and their commit
                 try:
                     # Stopping does not cancel this call, because any messages in its response must be nacked.
                     response = await self._caller.write("QueueService/ReceiveMessages", request, request_id)
                 except FlotillaError as error:
-                    await until(retries.back_off(error), self._stopping)
+                    if error.reason == "VERSION_MISMATCH":
+                        request_id = ""
+                        self._prefetch.stop()
+                    else:
+                        await until(retries.back_off(error), self._stopping)
                     continue
-                request_id = ""
+                request_id, limit = "", request["limit"]
                 retries.succeeded()
+                self._prefetch.received(time.monotonic() - asked)
                 for message in response.get("messages", ()):
                     self._begin(AsyncMessage(self._caller, self._queue, message, request), asked)
                 # An empty receive costs a commit, and a wait does not. A busy queue refills during the round trip, so a
@@ -142,6 +155,35 @@ class AsyncConsumer(AsyncRunning):
         finally:
             retries.stop()
 
+    def _capacity(self, ahead: int) -> int:
+        """Return how many messages to receive, with `ahead` to prefetch. Receives overlap with pending acks."""
+        most = self._options.concurrency + ahead
+        return min(most - self._handling - len(self._prefetched), 2 * most - len(self._jobs), RECEIVED_MAX)
+
+    async def _await_capacity(self, ahead: int, received: int) -> bool:
+        """Wait until a receive is worthwhile. Return False if the conditions must be checked again first."""
+        version = self._prefetch.version
+        # One large receive costs less than several small ones, so let quick handlers finish the last messages.
+        wanted = min(self._capacity(ahead) + received, max(self._options.concurrency, ahead), RECEIVED_MAX)
+        await self._await_freed(1, ahead, None)
+        if gather := self._prefetch.gather_seconds:
+            await self._await_freed(wanted, ahead, gather)
+        self._tasks.check()
+        return self._capacity(ahead) > 0 and not self._stopping.done() and version == self._prefetch.version
+
+    async def _await_freed(self, wanted: int, ahead: int, timeout: float | None) -> None:
+        if self._capacity(ahead) < wanted:
+            self._wanted, self._capacity_freed = (wanted, ahead), signal()
+            await first(self._capacity_freed, self._stopping, self._tasks.closing, timeout=timeout)
+            self._wanted = None
+
+    def _receive_is_due(self) -> bool:
+        return self._wanted is not None and self._capacity(self._wanted[1]) >= self._wanted[0]
+
+    def _freed(self) -> None:
+        if self._receive_is_due():
+            fire(self._capacity_freed)
+
     def _begin(self, message: AsyncMessage, asked: float) -> None:
         job = _Job(message)
         message._consumed = True
@@ -151,20 +193,55 @@ class AsyncConsumer(AsyncRunning):
             age = 0
             fire(self._renew_now)
         job.keep(visibility - age)
-        self._handling += 1
+        if self._handling < self._options.concurrency:
+            self._handling += 1
+        else:
+            job.turn = self._tasks.loop.create_future()
+            self._prefetched.append((time.monotonic() + HOLD_SECONDS, job.turn))
+            if self._returning is None:
+                self._returning = self._tasks.loop.call_later(HOLD_SECONDS, self._return_overdue)
         self._jobs[job] = self._tasks.spawn(self._work(job))
+
+    def _return_overdue(self) -> None:
+        self._returning = None
+        if not self._prefetched:
+            return
+        if (left := self._prefetched[0][0] - time.monotonic()) > 0:
+            self._returning = self._tasks.loop.call_later(left, self._return_overdue)
+        else:
+            self._return_prefetched()
+
+    def _return_prefetched(self) -> None:
+        self._prefetch.stop()
+        while self._prefetched:
+            if not (turn := self._prefetched.popleft()[1]).done():
+                turn.set_result(False)
+
+    def _pass_turn(self) -> None:
+        """Give a finished handler's place to the oldest prefetched message."""
+        while self._prefetched:
+            if not (turn := self._prefetched.popleft()[1]).done():
+                turn.set_result(True)
+                return
+        self._handling -= 1
 
     async def _work(self, job: _Job) -> None:
         try:
-            try:
-                method, request = await self._handle(job)
-            finally:
-                self._handling -= 1
-                fire(self._capacity_freed)
-            if not job.message._settled and not (job.message._stale and method == "NackMessages"):
-                if "untried" not in request:
+            how = UNTRIED
+            if job.turn is None or await job.turn:
+                try:
+                    how = await self._handle(job)
+                finally:
+                    self._pass_turn()
+                    self._freed()
+            if not job.message._settled and not (job.message._stale and how is not ACK):
+                if how is not UNTRIED:
                     await job.message._flush_progress()
-                await self._settle(job.message, method, request)
+                settled = self._settler.add(job.message, how, self._prefetch.gather_seconds)
+                if not self._handling and not self._receive_is_due():  # nothing is about to join it
+                    self._settler.flush()
+                if (failure := await settled) is not None:
+                    raise failure
         except ClosedError:
             pass
         except FlotillaError as error:
@@ -172,18 +249,19 @@ class AsyncConsumer(AsyncRunning):
         finally:
             job.forget()
             del self._jobs[job]
-            fire(self._capacity_freed)
+            self._freed()
 
     async def _handle(self, job: _Job) -> tuple[str, Json]:
         """Run the handler, and return the call that settles the message."""
         message = job.message
-        untried = "NackMessages", {"untried": True}
-        if self._stopping.done():
-            return untried
+        if self._stopping.done() or message._cancelled:
+            return UNTRIED
         scope = functools.partial(handler_scope, self._caller.tracing, message.attributes)
+        began = time.monotonic()
         handling = job.handling = self._tasks.spawn(invoke_within(scope, self._options.handler, message))
         handling.add_done_callback(ignore_exception)
         await first(handling)
+        self._prefetch.handled(time.monotonic() - began)
         error = InterruptedError("the handler was cancelled") if handling.cancelled() else handling.exception()
         # A handler that noticed its cancellation may have stopped early, however it ends. A thread notices only if it
         # checks, so one that never saw the cancellation has run to its end.
@@ -191,17 +269,17 @@ class AsyncConsumer(AsyncRunning):
         if message._saw_cancelled or (job.interrupted and not blocking):
             if isinstance(error, Exception) and not isinstance(error, _EFFECTS_OF_STOPPING):
                 await self._report(error, message)
-            return untried
+            return UNTRIED
         if error is None:
-            return "AckMessages", {}
+            return ACK
         if (message._cancelled and handling.cancelled()) or (message._stale and find_error(error, LostError)):
-            return untried
+            return UNTRIED
         if isinstance(error, Exception):
             await self._report(error, message)
         if (permanent := find_error(error, PermanentError)) is not None:
             return "NackMessages", nack_request(None, _describe(permanent), True)
         if message._cancelled:
-            return untried
+            return UNTRIED
         retry = find_error(error, RetryAfter)
         reason = _describe(retry or error)
         delay = retry.seconds if retry else await self._delay(message.deliveries)
@@ -214,19 +292,6 @@ class AsyncConsumer(AsyncRunning):
         except Exception:
             log.exception("the backoff function of %r failed", self)
             return handler_backoff(deliveries)
-
-    async def _settle(self, message: AsyncMessage, method: str, request: Json) -> None:
-        """Ack or nack a message, retrying across outages."""
-        request_id = self._link.request_id()
-        retries = RetryLoop(self._link, worked=True)
-        settling = self._tasks.spawn(retries.retry(lambda: message._settle(method, request, request_id)))
-        settling.add_done_callback(ignore_exception)
-        await first(settling, self._grace_over)
-        await first(settling, timeout=_SETTLE_SECONDS)
-        if settling.cancel():
-            text = "the consumer stopped before the server confirmed the ack or nack: the message may be redelivered"
-            raise UnavailableError(text, "UNREACHABLE", outcome_unknown=True)
-        settling.result()
 
     async def _report(self, error: Exception, message: AsyncMessage) -> None:
         if self._options.on_error is None:
@@ -274,6 +339,9 @@ class AsyncConsumer(AsyncRunning):
 
     async def _finish(self) -> None:
         fire(self._stopping)
+        self._return_prefetched()
+        if self._returning is not None:
+            self._returning.cancel()
         if not self._jobs:
             return
         done = asyncio.gather(*self._jobs.values(), return_exceptions=True)

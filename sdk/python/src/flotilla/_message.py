@@ -158,7 +158,7 @@ class AsyncMessage:
     async def extend(self, visibility: Duration | None = None) -> None:
         """Reset the visibility timeout, starting now. Defaults to the queue's setting."""
         extension = {"visibility": to_duration(visibility, "visibility")}
-        await self._call("ExtendMessages", extension, None)
+        await self._call("ExtendMessages", extension)
         self._extension = extension
 
     def set_result(self, result: Data) -> None:
@@ -190,7 +190,7 @@ class AsyncMessage:
             return
         caller = self._caller.within(min(self._caller.timeout, _PROGRESS_SECONDS)) if self._consumed else self._caller
         try:
-            await self._call("ExtendMessages", {**self._extension, "progress": [encoded]}, None, caller)
+            await self._call("ExtendMessages", {**self._extension, "progress": [encoded]}, caller)
         except LostError:
             self._stale = True
             raise
@@ -206,17 +206,17 @@ class AsyncMessage:
         if self._unsent_progress is not None and self._extension is not None:
             request = {**self._extension, "progress": [self._unsent_progress]}
             with contextlib.suppress(FlotillaError):  # the outcome matters more
-                await self._call("ExtendMessages", request, None, self._caller.within(_PROGRESS_SECONDS))
+                await self._call("ExtendMessages", request, self._caller.within(_PROGRESS_SECONDS))
 
-    async def _settle(self, method: str, request: Json, request_id: str | None = None) -> None:
+    async def _settle(self, method: str, request: Json) -> None:
         if method == "AckMessages" and self._results:
             request = {**request, "results": self._results}
-        await self._call(method, request, request_id)
+        await self._call(method, request)
         self._settled = True
 
-    async def _call(self, method: str, request: Json, request_id: str | None, caller: Caller | None = None) -> None:
+    async def _call(self, method: str, request: Json, caller: Caller | None = None) -> None:
         request = {"queue": self.queue, "receipts": [self.receipt], **request}
-        [result] = (await (caller or self._caller).write(f"QueueService/{method}", request, request_id))["results"]
+        [result] = (await (caller or self._caller).write(f"QueueService/{method}", request))["results"]
         if "error" in result:
             raise error_of_result(result["error"])
 
