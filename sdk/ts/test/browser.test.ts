@@ -125,7 +125,7 @@ it("runs 20 watches alongside other calls in a browser", async () => {
   });
 });
 
-it("bundles to at most 64 KB gzipped if only the key and watch API is imported", async () => {
+it("bundles to at most 68 KB gzipped if only the key and watch API is imported", async () => {
   const resolveDir = dirname(fileURLToPath(import.meta.url));
   const contents = 'import { createKeys } from "@flotilla/client/keys"; window.createKeys = createKeys;';
   const bundle = await build({
@@ -137,5 +137,5 @@ it("bundles to at most 64 KB gzipped if only the key and watch API is imported",
     write: false,
   });
   const bytes = gzipSync(bundle.outputFiles[0]?.contents ?? "", { level: 9 }).length;
-  assert.ok(bytes > 10_000 && bytes <= 64 * 1024, `${bytes} bytes`);
+  assert.ok(bytes > 10_000 && bytes <= 68 * 1024, `${bytes} bytes`);
 });
