@@ -75,7 +75,16 @@ class DirectCalls(DirectCase):
             self.assertEqual([entry.revision for entry in kv.range("k")], revisions)
             self.assertEqual(kv.get("large").value, bytes(1_000_000))
             sent = jobs.send("job")
-        self.assertEqual([message.id for message in jobs.receive()], [sent.id])
+            [message] = jobs.receive()
+            self.assertEqual(message.id, sent.id)
+            message.ack()
+            self.assertTrue(self.busy.transaction([flotilla.txn.put("a", "")]).succeeded)
+
+    def test_calls_that_need_the_event_loop_move_there(self) -> None:
+        self.assertEqual(self.busy.queue("jobs").receive(wait=0.2), [])
+        lock = self.busy.locks.acquire("reports", ttl=3600)
+        self.busy.transaction([flotilla.txn.release(lock)])
+        self.assertEqual((lock.held, lock.lost), (False, None))
 
     def test_waiting_threads_share_a_request_but_fail_independently(self) -> None:
         kv = self.busy.kv

@@ -1,7 +1,6 @@
 """Consumers merge their acknowledgements, and prefetch while their handlers are quick."""
 
 import asyncio
-import math
 import threading
 import unittest
 from collections import Counter
@@ -105,7 +104,7 @@ class Consumers(Case):
 class Estimate(unittest.TestCase):
     def test_one_round_trip_of_work_is_prefetched_while_handlers_are_quicker_than_that(self) -> None:
         unit = 2**-10
-        for round_trip, handler, messages in [(4, 1, 40), (4, 5, 0), (4, 0, 100), (1000, 32, 8), (4, math.inf, 0)]:
+        for round_trip, handler, messages in [(4, 1, 40), (4, 5, 0), (4, 0, 100), (1000, 32, 8), (1000, 64, 0)]:
             prefetch = Prefetch(mock.Mock(), "jobs", 10)
             prefetch.version = 1
             prefetch.received(round_trip * unit)

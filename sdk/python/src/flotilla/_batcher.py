@@ -16,6 +16,7 @@ from ._wire import Json
 
 _REQUESTS_MAX = 32  # in flight, excluding waits, lease renewals and urgent calls
 _BATCHES_MAX = 4  # batches in flight per namespace
+_SPLIT_CALLS = 32
 _EXPIRY_SECONDS = 0.005  # calls that time out within this time do so together
 
 # These calls never queue behind others, because a delay could lose a message, a lock or a partition.
@@ -148,8 +149,10 @@ class Batcher:
 
 def _take(lane: _Lane) -> list[Call]:
     calls: list[Call] = []
-    size = 0
-    while lane.waiting and len(calls) < CALLS_MAX and size < BYTES_MAX:
+    size, most = 0, CALLS_MAX
+    if lane.senders == 1 and len(lane.waiting) >= _SPLIT_CALLS:
+        most = min(most, len(lane.waiting) // 2)  # the server then works on one half while the client handles the other
+    while lane.waiting and len(calls) < most and size < BYTES_MAX:
         calls.append(lane.waiting.popitem(last=False)[0])
         size += calls[-1].size
     return calls

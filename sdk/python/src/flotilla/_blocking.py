@@ -82,8 +82,8 @@ class Client(Facade, of=AsyncClient):
         :param url: the API address, or several node addresses as a list or comma-separated string. Defaults to
             $FLOTILLA_API_URL, or http://127.0.0.1:7700 if that is not set. The client starts at the first address.
             After a second, it moves to a random node in the same region. It uses other regions only for failover.
-        :param api_key: an API key, a token, or a non-blocking function that returns the current credential. Defaults to
-            $FLOTILLA_API_KEY.
+        :param api_key: an API key, a token, or a non-blocking function that returns the current credential. Several
+            threads can call that function at once. Defaults to $FLOTILLA_API_KEY.
         :param timeout: the timeout of a call, including retries.
         :param tls: the SSL context for HTTPS. The default trusts the system's certificate authorities.
         :param watches_max: the maximum number of open key watches.
@@ -186,7 +186,7 @@ class Client(Facade, of=AsyncClient):
         request_id: str | None = None,
     ) -> Result:
         """Atomically run `then` if all conditions in `when` are true, or `otherwise` if not. See `flotilla.txn`."""
-        return run(self._inner.transaction(
+        return start_here(self._inner._caller, self._inner.transaction(
             listed(then),
             when=listed(when),
             otherwise=listed(otherwise),
@@ -1037,7 +1037,7 @@ class Queue(Facade, of=AsyncQueue):
 
         Acknowledge each message before its visibility timeout expires, or it is redelivered.
         """
-        return run(self._inner.receive(limit, wait=wait, visibility=visibility))
+        return start_here(self._inner._caller, self._inner.receive(limit, wait=wait, visibility=visibility))
 
     def received(self, receipt: str) -> Message:
         """Return a message without content for a receipt from another process, to ack, nack or extend it."""
@@ -1056,7 +1056,8 @@ class Queue(Facade, of=AsyncQueue):
         """Start a consumer that calls `handler` for each message, and return it.
 
         A message is acknowledged when its handler returns. If the handler raises an exception, the message is retried
-        after a delay. A PermanentError sends it to the dead-letter queue instead.
+        after a delay. A PermanentError sends it to the dead-letter queue instead. While handlers finish within a round
+        trip, the consumer prefetches up to 100 messages, unless the queue has an order or limits.
 
         :param concurrency: the maximum number of concurrent handlers.
         :param visibility: the visibility timeout, which the consumer extends while a handler runs.

@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 
 from ._calls import Caller, Shared, State
 from ._config import AsyncConfigs
+from ._direct import any_thread
 from ._errors import invalid
 from ._http import Settings, checked_credential
 from ._kv import AsyncKV
@@ -59,8 +60,8 @@ class AsyncClient:
         :param url: the API address, or several node addresses as a list or comma-separated string. Defaults to
             $FLOTILLA_API_URL, or http://127.0.0.1:7700 if that is not set. The client starts at the first address.
             After a second, it moves to a random node in the same region. It uses other regions only for failover.
-        :param api_key: an API key, a token, or a non-blocking function that returns the current credential. Defaults to
-            $FLOTILLA_API_KEY.
+        :param api_key: an API key, a token, or a non-blocking function that returns the current credential. Several
+            threads can call that function at once. Defaults to $FLOTILLA_API_KEY.
         :param timeout: the timeout of a call, including retries.
         :param tls: the SSL context for HTTPS. The default trusts the system's certificate authorities.
         :param watches_max: the maximum number of open key watches.
@@ -152,6 +153,7 @@ class AsyncClient:
         async for queue in self._caller.pages("QueueService/ListQueues", "queues", prefix):
             yield queue_info(queue)
 
+    @any_thread
     async def transaction(
         self,
         then: Iterable[Operation] = (),

@@ -29,7 +29,9 @@ from ._wire import Json
 
 F = TypeVar("F", bound=Callable[..., object])
 
-_CONNECTIONS_MAX = 3
+_CONNECTIONS_MAX = 4
+# Two requests keep a nearby server busy, and more would only make the batches smaller. A distant server gets more.
+_LEADERS_NEARBY, _NEARBY_SECONDS = 2, 0.003
 _MISSES_TO_CONNECT = 32  # a client with fewer calls is better off without a further connection
 _PATIENCE_SECONDS = 0.1  # how long a call stays on its own thread
 _BYTES_MAX = 32 << 10  # of a call, and of a full batch, so that sending does not have to wait for the server
@@ -46,15 +48,17 @@ this_thread = _Thread()
 def any_thread(method: F) -> F:
     """Mark a method that the blocking client starts on the caller's thread. generate.py reads this.
 
-    It must use nothing of the event loop, and await nothing but the `read`, `write` and `call` methods of a Caller.
+    Until it has awaited `to_loop`, it must use nothing of the event loop, and await only a Caller's `read`, `write` and
+    `call` methods.
     """
     return method
 
 
 @types.coroutine
 def to_loop() -> Generator[None, None, None]:
-    """Suspend a coroutine on the caller's thread. The bridge then resumes it on the event loop."""
-    yield
+    """Continue on the event loop. On a caller's thread, this suspends the coroutine, and the bridge resumes it."""
+    if this_thread.is_caller:
+        yield
 
 
 class DirectCall(Call):
@@ -87,6 +91,7 @@ class Direct:
         self._idle: list[ThreadConnection] = []
         self._leaders: dict[DirectCall, str] = {}  # with their namespaces
         self._waiting: dict[DirectCall, bool] = {}
+        self._led_at = 0.0
         self._connecting = False
         self._misses, self._missed_at = 0, 0.0
         http.on_close_idle = self._close_idle
@@ -100,9 +105,9 @@ class Direct:
         try:
             self._waiting[call] = True
             while not call.done and now < until:
-                if call in self._waiting and not self._lead(call, until):
+                if call in self._waiting and not self._gathers(call, now) and not self._lead(call, now, until):
                     self._miss(now)
-                    if call in self._waiting and not (call.batchable and namespace in self._leaders.copy().values()):
+                    if call in self._waiting and not self._can_follow(call):
                         break
                 if not call.done:
                     with contextlib.suppress(queue.Empty):
@@ -127,14 +132,21 @@ class Direct:
             self._http.close_idle()  # they may be as dead as this one
         raise self._http.note_rejection(outcome) if isinstance(outcome, FlotillaError) else outcome
 
-    def _lead(self, call: DirectCall, until: float) -> bool:
+    def _can_follow(self, call: DirectCall) -> bool:
+        return call.batchable and call.namespace in self._leaders.copy().values()
+
+    def _gathers(self, call: DirectCall, now: float) -> bool:
+        """Whether a call should wait for the next batch, even if a connection is free."""
+        return len(self._leaders) >= _LEADERS_NEARBY and now - self._led_at < _NEARBY_SECONDS and self._can_follow(call)
+
+    def _lead(self, call: DirectCall, now: float, until: float) -> bool:
         """Send a call and those that wait with it. Return False if no connection is free."""
         try:
             connection = self._idle.pop()
         except IndexError:
             return False
         try:
-            self._leaders[call] = call.namespace
+            self._leaders[call], self._led_at = call.namespace, now
             if not connection.usable:
                 connection.close()
                 call.wakes.put(None)  # to try again

@@ -54,7 +54,7 @@ def check_threads() -> None:
 
 
 def import_executor() -> None:
-    """Import the thread pool executor, which httpx's dependencies import for the first connection.
+    """Import the thread pool executor, which anyio, a dependency of httpcore, imports for the first connection.
 
     The module registers a shutdown function, and that fails once the main thread has returned. The function is then
     called at once. Importing the module earlier would give it locks that gevent has not patched yet.

@@ -46,7 +46,7 @@ class Prefetch:
 
     @property
     def messages(self) -> int:
-        if not self.version or not self._quick:
+        if not self.version or self._handler_seconds >= min(self._round_trip, HOLD_SECONDS / 2):
             return 0
         seconds = min(self._round_trip, HOLD_SECONDS / 4)
         return min(int(self._concurrency * seconds / max(self._handler_seconds, 1e-6)), _MESSAGES_MAX)

@@ -11,7 +11,7 @@ from typing import Any, Literal, TypeVar, get_args
 
 from ._calls import Caller, RetryLoop
 from ._consumer import AsyncConsumer, ConsumerOptions, wait_for_messages
-from ._direct import any_thread
+from ._direct import any_thread, to_loop
 from ._errors import FlotillaError, InvalidError, NotFoundError, UnavailableError, invalid
 from ._handles import opens
 from ._job_info import JobInfo, JobState, job_error, job_info
@@ -151,6 +151,7 @@ class AsyncQueue:
         response = await self._write("SendMessages", {"messages": encoded, "fence": fence}, request_id)
         return [sent_of(result) for result in response["results"]]
 
+    @any_thread
     async def receive(
         self, limit: int = 1, *, wait: Duration = 0, visibility: Duration | None = None
     ) -> list[AsyncMessage]:
@@ -166,6 +167,7 @@ class AsyncQueue:
         while not (messages := (await self._write("ReceiveMessages", request)).get("messages", ())):
             if (left := deadline - time.monotonic()) <= 0:
                 break
+            await to_loop()
             try:
                 await until(wait_for_messages(self._caller, self.name, RetryLoop(self._caller.link)), timeout=left)
             except Interrupted:
@@ -191,7 +193,8 @@ class AsyncQueue:
         """Start a consumer that calls `handler` for each message, and return it.
 
         A message is acknowledged when its handler returns. If the handler raises an exception, the message is retried
-        after a delay. A PermanentError sends it to the dead-letter queue instead.
+        after a delay. A PermanentError sends it to the dead-letter queue instead. While handlers finish within a round
+        trip, the consumer prefetches up to 100 messages, unless the queue has an order or limits.
 
         :param concurrency: the maximum number of concurrent handlers.
         :param visibility: the visibility timeout, which the consumer extends while a handler runs.

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import http.client
+import io
 import socket
 import time
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, cast
 
 from . import _host
 from ._batch import Call
@@ -18,11 +19,40 @@ from ._wire import Json
 
 _STALL_SECONDS = 2  # how long a request or a response can stand still once it has begun
 _READ_BYTES = 64 << 10
+_UNUSED_FIELDS = (b"Accept-Encoding:", b"Cache-Control:", b"Content-Type:", b"Date:", b"Flotilla-", b"Vary:")
+_SKIPPED_MAX = 32
+
+
+class _Head:
+    """Reads the head of a response, without the fields that http.client does not need.
+
+    Its parser is the slowest part of a call, and the cost grows with each field.
+    """
+
+    def __init__(self, file: io.BufferedReader) -> None:
+        self.close = file.close
+        self._file = file
+
+    def readline(self, limit: int) -> bytes:
+        for _ in range(_SKIPPED_MAX):
+            if not (line := self._file.readline(limit)).startswith(_UNUSED_FIELDS):
+                break
+        return line
+
+
+class _Response(http.client.HTTPResponse):
+    def begin(self) -> None:
+        file, self.fp = self.fp, cast(Any, _Head(self.fp))
+        try:
+            super().begin()
+        finally:
+            self.fp = self.fp and file
 
 
 class _Buffered(http.client.HTTPConnection):
     """Collects a request's head and body, so that they leave in one packet."""
 
+    response_class = _Response
     unsent: list[bytes]
 
     def send(self, data: Any) -> None:

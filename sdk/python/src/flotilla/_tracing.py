@@ -29,8 +29,8 @@ class Tracing:
     inject: Callable[[dict[str, str]], object] | None = None
     """Writes the current trace context into a dict. Messages carry all of it, and calls only "traceparent".
 
-    It runs on the client's event loop with the caller's context variables, and must not block. If it raises an
-    exception, the exception is logged and the call is not traced.
+    It runs on the caller's thread or the client's event loop, with the caller's context variables, and must not block.
+    If it raises an exception, the exception is logged and the call is not traced.
     """
     extract: Callable[[Mapping[str, str]], AbstractContextManager[object]] | None = None
     """Returns a context manager for a message's attributes. The message's handler runs inside it."""

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from typing import TypeVar
 
 from ._calls import Caller
+from ._direct import to_loop
 from ._errors import invalid
 from ._lock import LEAVE_SECONDS, AsyncLock
 from ._rate_limit import rate_limit_result
@@ -35,6 +36,8 @@ async def transact(
         "fence": fence,
     }
     takes_tokens = any("rateLimit" in condition._compare for condition in conditions)
+    if any(operation._lock is not None for operation in success + failure):
+        await to_loop()
     with contextlib.ExitStack() as in_flight:
         for lock in _locks(caller, success + failure):
             in_flight.enter_context(lock._in_transaction())
