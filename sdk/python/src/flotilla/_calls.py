@@ -113,8 +113,8 @@ class Link:
 
     @property
     def calm(self) -> bool:
-        """Whether a successful attempt leaves nothing to do on the event loop, so that any thread may record it."""
-        return not self._spread_due and self not in self.problems
+        """Whether callers' threads may send: a success then leaves nothing to do on the event loop."""
+        return not self._spread_due and not self._serverless and self not in self.problems
 
     def count_success(self) -> None:
         self._budget += 1
@@ -307,6 +307,65 @@ class RetryLoop:
             self.stop()
 
 
+class _Sender:
+    """Sends the requests of one call. With `queued`, they share connections and batches with other calls."""
+
+    __slots__ = ("begun_at", "_link", "_namespace", "_rpc", "_body", "_full_body", "_parent", "_queued", "_begun")
+
+    def __init__(
+        self, link: Link, namespace: str, rpc: str, request: Json, parent: str, queued: bool, optional: Json | None
+    ) -> None:
+        self.begun_at: int | None = None
+        """The server of a request from the caller's thread, which the next attempt must continue."""
+        self._begun: DirectCall | None = None
+        self._link = link
+        self._namespace = namespace
+        self._rpc = rpc
+        self._body = encode(request)
+        self._full_body = encode({**request, **optional}) if optional else ""
+        self._parent = parent
+        self._queued = queued
+
+    def send_directly(self, limit: float) -> Json | None:
+        """Begin the first attempt on the caller's thread, and return its response if it succeeds quickly."""
+        link = self._link
+        if self._queued and not self._full_body and link.calm:
+            server = link.endpoints.serving(self._namespace)
+            if direct := link.directs[server].send(self._namespace, self._rpc, self._body, self._parent, limit):
+                if isinstance(direct.outcome, dict):
+                    link.count_success()
+                    return direct.outcome
+                self.begun_at, self._begun = server, direct
+        return None
+
+    def send(self, server: int, limit: float) -> Awaitable[Json]:
+        if (begun := self._begun) is not None:
+            self.begun_at = self._begun = None
+            return self._continue(server, limit, begun)
+        if self._full_body and not self._link.servers[server].outdated:
+            return self._send_optional(server, limit)
+        return self._send_body(server, limit, self._body)
+
+    async def _continue(self, server: int, limit: float, begun: DirectCall) -> Json:
+        if (response := await self._link.directs[server].outcome(begun, limit)) is not None:
+            return response
+        return await self._send_body(server, begun.deadline - time.monotonic(), self._body)
+
+    async def _send_optional(self, server: int, limit: float) -> Json:
+        try:
+            return decompressed(await self._send_body(server, limit, self._full_body))
+        except FlotillaError as error:
+            if error.reason != "UNIMPLEMENTED":
+                raise
+            self._link.servers[server].set_outdated(True)
+        return await self._send_body(server, limit, self._body)
+
+    def _send_body(self, server: int, limit: float, body: str) -> Awaitable[Json]:
+        if self._queued:
+            return self._link.batchers[server].call(self._namespace, self._rpc, body, limit, self._parent)
+        return self._link.servers[server].call(self._rpc, body, limit, self._parent)
+
+
 @dataclass(frozen=True, slots=True)
 class Caller:
     """Makes calls with a fixed namespace and timeout."""
@@ -452,52 +511,20 @@ class Caller:
         `optional` has further fields of the request, which are omitted for a server that is too old to know them.
         """
         link = self.link
-        body, parent = encode(request), trace_parent(self.tracing)
+        sender = _Sender(link, self.namespace, rpc, request, trace_parent(self.tracing), waits is None, optional)
         deadline = time.monotonic() + self.timeout
-        begun: dict[int, DirectCall] = {}  # the first attempt, by its server
         if this_thread.is_caller:
-            if waits is None and not optional and link.calm and not self.shared.settings.serverless:
-                server, limit = link.endpoints.serving(self.namespace), min(self.timeout, _ATTEMPT_SECONDS)
-                if (direct := link.directs[server].send(self.namespace, rpc, body, parent, limit)) is not None:
-                    if isinstance(direct.outcome, dict):
-                        link.count_success()
-                        return direct.outcome
-                    begun[server] = direct
+            if (response := sender.send_directly(min(self.timeout, _ATTEMPT_SECONDS))) is not None:
+                return response
             await to_loop()
         servers, unknown, wrong_servers = len(link.servers), False, 0
-
-        def send(server: int, limit: float) -> Awaitable[Json]:
-            if server in begun:
-                return continue_begun(server, limit, begun.pop(server))
-            if optional and not link.servers[server].outdated:
-                return send_optional(server, limit, encode({**request, **optional}))
-            return send_body(server, limit, body)
-
-        async def continue_begun(server: int, limit: float, direct: DirectCall) -> Json:
-            response = await link.directs[server].outcome(direct, limit)
-            return await send_body(server, direct.deadline - time.monotonic(), body) if response is None else response
-
-        async def send_optional(server: int, limit: float, full: str) -> Json:
-            try:
-                return decompressed(await send_body(server, limit, full))
-            except FlotillaError as error:
-                if error.reason != "UNIMPLEMENTED":
-                    raise
-                link.servers[server].set_outdated(True)
-            return await send_body(server, limit, body)
-
-        def send_body(server: int, limit: float, body: str) -> Awaitable[Json]:
-            if waits is None:
-                return link.batchers[server].call(self.namespace, rpc, body, limit, parent)
-            return link.servers[server].call(rpc, body, limit, parent)
-
-        call = Routed(self.namespace, rpc, send, changes, not changes or "requestId" in request, waits or 0)
+        call = Routed(self.namespace, rpc, sender.send, changes, not changes or "requestId" in request, waits or 0)
         for attempt in itertools.count(1):
             asked = time.monotonic()
             # An unresponsive connection or server must not consume the whole timeout.
             limit = min(max(deadline - asked, 0.001), (waits or 0) + attempt * _ATTEMPT_SECONDS)
             try:
-                response = await link.endpoints.attempt(call, limit, next(iter(begun), None))
+                response = await link.endpoints.attempt(call, limit, sender.begun_at)
                 link.attempted()
                 return response
             except FlotillaError as error:

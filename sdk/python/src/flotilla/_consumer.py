@@ -57,7 +57,7 @@ class _Job:
     handling: asyncio.Task[object] | None = None
     expiry: asyncio.TimerHandle | None = None
     stale: bool = False  # the server has rejected its receipt
-    interrupted: bool = False  # its handler was running when it was cancelled
+    interrupted: bool = False  # its handler's task was running when it was cancelled
     turn: asyncio.Future[bool] | None = None  # for a prefetched message, whether to start its handler or return it
 
     def keep(self, seconds: float) -> None:
@@ -256,23 +256,19 @@ class AsyncConsumer(AsyncRunning):
         message = job.message
         if self._stopping.done() or message._cancelled:
             return UNTRIED
-        scope = functools.partial(handler_scope, self._caller.tracing, message.attributes)
         began = time.monotonic()
-        handling = job.handling = self._tasks.spawn(invoke_within(scope, self._options.handler, message))
-        handling.add_done_callback(ignore_exception)
-        await first(handling)
+        error = await self._invoke(job)
         self._prefetch.handled(time.monotonic() - began)
-        error = InterruptedError("the handler was cancelled") if handling.cancelled() else handling.exception()
         # A handler that noticed its cancellation may have stopped early, however it ends. A thread notices only if it
         # checks, so one that never saw the cancellation has run to its end.
-        blocking = isinstance(self._options.handler, Threaded)
-        if message._saw_cancelled or (job.interrupted and not blocking):
+        if message._saw_cancelled or job.interrupted:
             if isinstance(error, Exception) and not isinstance(error, _EFFECTS_OF_STOPPING):
                 await self._report(error, message)
             return UNTRIED
         if error is None:
             return ACK
-        if (message._cancelled and handling.cancelled()) or (message._stale and find_error(error, LostError)):
+        cancelled = job.handling is not None and job.handling.cancelled()
+        if (message._cancelled and cancelled) or (message._stale and find_error(error, LostError)):
             return UNTRIED
         if isinstance(error, Exception):
             await self._report(error, message)
@@ -284,6 +280,20 @@ class AsyncConsumer(AsyncRunning):
         reason = _describe(retry or error)
         delay = retry.seconds if retry else await self._delay(message.deliveries)
         return "NackMessages", nack_request(delay, reason, False)
+
+    async def _invoke(self, job: _Job) -> BaseException | None:
+        """Run the handler, and return its error."""
+        scope = functools.partial(handler_scope, self._caller.tracing, job.message.attributes)
+        if isinstance(handler := self._options.handler, Threaded):  # a thread cannot be cancelled, so it needs no task
+            try:
+                await handler.within(scope, job.message)
+            except Exception as error:
+                return error
+            return None
+        handling = job.handling = self._tasks.spawn(invoke_within(scope, handler, job.message))
+        handling.add_done_callback(ignore_exception)
+        await first(handling)
+        return InterruptedError("the handler was cancelled") if handling.cancelled() else handling.exception()
 
     async def _delay(self, deliveries: int) -> float:
         try:
