@@ -6,17 +6,16 @@ import asyncio
 import contextlib
 import functools
 import time
-from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 
 from ._calls import REQUEST_ID_SECONDS, Caller, RetryLoop
 from ._delay import RetryAfter
 from ._errors import ClosedError, FlotillaError, LostError, PermanentError, find_error
+from ._gathering import Gathering
 from ._handles import AsyncRunning
 from ._jobs import InvalidResultError
 from ._message import AsyncMessage, nack_request
-from ._prefetch import HOLD_SECONDS, Prefetch
 from ._settler import ACK, UNTRIED, Settler
 from ._tasks import (
     Interrupted,
@@ -58,7 +57,6 @@ class _Job:
     expiry: asyncio.TimerHandle | None = None
     stale: bool = False  # the server has rejected its receipt
     interrupted: bool = False  # its handler's task was running when it was cancelled
-    turn: asyncio.Future[bool] | None = None  # for a prefetched message, whether to start its handler or return it
 
     def keep(self, seconds: float) -> None:
         self.forget()
@@ -88,13 +86,11 @@ class AsyncConsumer(AsyncRunning):
         self._visibility = to_duration(options.visibility, "visibility")
         self._jobs: dict[_Job, asyncio.Task[None]] = {}  # until their messages are settled
         self._handling = 0
-        self._prefetched: deque[tuple[float, asyncio.Future[bool]]] = deque()  # each one's deadline and turn
-        self._returning: asyncio.TimerHandle | None = None
-        self._wanted: tuple[int, int] | None = None  # the capacity that the next receive waits for, and its `ahead`
+        self._wanted: int | None = None  # the capacity that the next receive waits for
         self._capacity_freed = signal()
         self._renew_now = signal()
         self._grace_over = signal()
-        self._prefetch = Prefetch(caller, queue, options.concurrency)
+        self._gathering = Gathering()
         self._settler = Settler(caller, queue, self._grace_over)
         self._start(self._run())
 
@@ -120,28 +116,22 @@ class AsyncConsumer(AsyncRunning):
         try:
             while not self._stopping.done():
                 self._tasks.check()
-                ahead = 0 if drained else self._prefetch.messages
-                if not await self._await_capacity(ahead, 0 if drained else received):
+                if not await self._await_capacity(0 if drained else received):
                     continue
                 if not request_id or time.monotonic() - asked > REQUEST_ID_SECONDS:
                     request_id, asked = self._link.request_id(), time.monotonic()
-                    request = {"queue": self._queue, "limit": self._capacity(ahead), "visibility": self._visibility}
-                    request["ifVersion"] = self._prefetch.version if ahead else None
+                    request = {"queue": self._queue, "limit": self._capacity(), "visibility": self._visibility}
                 if self._settler.flush():
                     await asyncio.sleep(0)  # the receive then shares their request and their commit
                 try:
                     # Stopping does not cancel this call, because any messages in its response must be nacked.
                     response = await self._caller.write("QueueService/ReceiveMessages", request, request_id)
                 except FlotillaError as error:
-                    if error.reason == "VERSION_MISMATCH":
-                        request_id = ""
-                        self._prefetch.stop()
-                    else:
-                        await until(retries.back_off(error), self._stopping)
+                    await until(retries.back_off(error), self._stopping)
                     continue
                 request_id, limit = "", request["limit"]
                 retries.succeeded()
-                self._prefetch.received(time.monotonic() - asked)
+                self._gathering.received(time.monotonic() - asked)
                 for message in response.get("messages", ()):
                     self._begin(AsyncMessage(self._caller, self._queue, message, request), asked)
                 # An empty receive costs a commit, and a wait does not. A busy queue refills during the round trip, so a
@@ -155,30 +145,29 @@ class AsyncConsumer(AsyncRunning):
         finally:
             retries.stop()
 
-    def _capacity(self, ahead: int) -> int:
-        """Return how many messages to receive, with `ahead` to prefetch. Receives overlap with pending acks."""
-        most = self._options.concurrency + ahead
-        return min(most - self._handling - len(self._prefetched), 2 * most - len(self._jobs), RECEIVED_MAX)
+    def _capacity(self) -> int:
+        """Return how many messages to receive. Receives overlap with pending acks."""
+        concurrency = self._options.concurrency
+        return min(concurrency - self._handling, 2 * concurrency - len(self._jobs), RECEIVED_MAX)
 
-    async def _await_capacity(self, ahead: int, received: int) -> bool:
+    async def _await_capacity(self, received: int) -> bool:
         """Wait until a receive is worthwhile. Return False if the conditions must be checked again first."""
-        version = self._prefetch.version
         # One large receive costs less than several small ones, so let quick handlers finish the last messages.
-        wanted = min(self._capacity(ahead) + received, max(self._options.concurrency, ahead), RECEIVED_MAX)
-        await self._await_freed(1, ahead, None)
-        if gather := self._prefetch.gather_seconds:
-            await self._await_freed(wanted, ahead, gather)
+        wanted = min(self._capacity() + received, self._options.concurrency, RECEIVED_MAX)
+        await self._await_freed(1, None)
+        if gather := self._gathering.seconds:
+            await self._await_freed(wanted, gather)
         self._tasks.check()
-        return self._capacity(ahead) > 0 and not self._stopping.done() and version == self._prefetch.version
+        return self._capacity() > 0 and not self._stopping.done()
 
-    async def _await_freed(self, wanted: int, ahead: int, timeout: float | None) -> None:
-        if self._capacity(ahead) < wanted:
-            self._wanted, self._capacity_freed = (wanted, ahead), signal()
+    async def _await_freed(self, wanted: int, timeout: float | None) -> None:
+        if self._capacity() < wanted:
+            self._wanted, self._capacity_freed = wanted, signal()
             await first(self._capacity_freed, self._stopping, self._tasks.closing, timeout=timeout)
             self._wanted = None
 
     def _receive_is_due(self) -> bool:
-        return self._wanted is not None and self._capacity(self._wanted[1]) >= self._wanted[0]
+        return self._wanted is not None and self._capacity() >= self._wanted
 
     def _freed(self) -> None:
         if self._receive_is_due():
@@ -193,51 +182,20 @@ class AsyncConsumer(AsyncRunning):
             age = 0
             fire(self._renew_now)
         job.keep(visibility - age)
-        if self._handling < self._options.concurrency:
-            self._handling += 1
-        else:
-            job.turn = self._tasks.loop.create_future()
-            self._prefetched.append((time.monotonic() + HOLD_SECONDS, job.turn))
-            if self._returning is None:
-                self._returning = self._tasks.loop.call_later(HOLD_SECONDS, self._return_overdue)
+        self._handling += 1
         self._jobs[job] = self._tasks.spawn(self._work(job))
-
-    def _return_overdue(self) -> None:
-        self._returning = None
-        if not self._prefetched:
-            return
-        if (left := self._prefetched[0][0] - time.monotonic()) > 0:
-            self._returning = self._tasks.loop.call_later(left, self._return_overdue)
-        else:
-            self._return_prefetched()
-
-    def _return_prefetched(self) -> None:
-        self._prefetch.stop()
-        while self._prefetched:
-            if not (turn := self._prefetched.popleft()[1]).done():
-                turn.set_result(False)
-
-    def _pass_turn(self) -> None:
-        """Give a finished handler's place to the oldest prefetched message."""
-        while self._prefetched:
-            if not (turn := self._prefetched.popleft()[1]).done():
-                turn.set_result(True)
-                return
-        self._handling -= 1
 
     async def _work(self, job: _Job) -> None:
         try:
-            how = UNTRIED
-            if job.turn is None or await job.turn:
-                try:
-                    how = await self._handle(job)
-                finally:
-                    self._pass_turn()
-                    self._freed()
+            try:
+                how = await self._handle(job)
+            finally:
+                self._handling -= 1
+                self._freed()
             if not job.message._settled and not (job.message._stale and how is not ACK):
                 if how is not UNTRIED:
                     await job.message._flush_progress()
-                settled = self._settler.add(job.message, how, self._prefetch.gather_seconds)
+                settled = self._settler.add(job.message, how, self._gathering.seconds)
                 if not self._handling and not self._receive_is_due():  # nothing is about to join it
                     self._settler.flush()
                 if (failure := await settled) is not None:
@@ -258,7 +216,7 @@ class AsyncConsumer(AsyncRunning):
             return UNTRIED
         began = time.monotonic()
         error = await self._invoke(job)
-        self._prefetch.handled(time.monotonic() - began)
+        self._gathering.handled(time.monotonic() - began)
         # A handler that noticed its cancellation may have stopped early, however it ends. A thread notices only if it
         # checks, so one that never saw the cancellation has run to its end.
         if message._saw_cancelled or job.interrupted:
@@ -349,9 +307,6 @@ class AsyncConsumer(AsyncRunning):
 
     async def _finish(self) -> None:
         fire(self._stopping)
-        self._return_prefetched()
-        if self._returning is not None:
-            self._returning.cancel()
         if not self._jobs:
             return
         done = asyncio.gather(*self._jobs.values(), return_exceptions=True)
