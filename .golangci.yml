@@ -168,6 +168,13 @@ linters:
       - path: ^examples/
         linters: [errcheck]
         source: '^\s*defer '
+      # age deprecates its X25519 keys in favor of post-quantum keys. Backups accept both, because operators already have the former.
+      - linters: [staticcheck]
+        text: 'SA1019: filippo\.io/age\.(ParseRecipients|GenerateX25519Identity) '
+      # The files of a release are public.
+      - path: ^ops/release/
+        linters: [gosec]
+        text: G30[16]
       # main creates the root context.
       - path: ^ops/cmd/
         linters: [forbidigo]

@@ -229,7 +229,7 @@ func (r *Reaper) eraseBatch(ctx context.Context, batch []tenancy.TenantID) ([]na
 }
 
 func shuffled[T any](list []T) []T {
-	rand.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] }) //nolint:gosec // the random order is not security-sensitive
+	rand.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
 	return list
 }
 

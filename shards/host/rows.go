@@ -59,7 +59,7 @@ func (in *integrity) CompareRows(ctx context.Context, leaders Proposer, pace fun
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	list := in.running()
-	//nolint:gosec // the random order is not for security: it lets a node that restarts often still cover all shards
+	// The random order lets a node that restarts often still cover all shards.
 	rand.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
 	var errs []error
 	for _, s := range list {

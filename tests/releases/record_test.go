@@ -83,9 +83,11 @@ func startRecorder(t *testing.T, commit string) *recorder {
 	t.Helper()
 	row := regexp.MustCompile("(?m)`" + commit + "` \\| (\\d+) \\|$").FindSubmatch(must(os.ReadFile("../../docs/operate/upgrades.md")))
 	require.NotNil(t, row, "add %s to the table of versions in upgrades.md", commit)
-	r := &recorder{t: t, folder: t.TempDir(), provider: fakeidp.New(t), sqsAddress: process.FreeAddress(t),
+	r := &recorder{
+		t: t, folder: t.TempDir(), provider: fakeidp.New(t), sqsAddress: process.FreeAddress(t),
 		Commit: commit, Level: uint32(must(strconv.Atoi(string(row[1])))), TailAfter: map[uint64]uint64{}, EtcdUsers: map[string]string{},
-		PushAddress: process.Listen(t).Addr().String()}
+		PushAddress: process.Listen(t).Addr().String(),
+	}
 	flags, credentials := nodeFlags(r.Level, r.sqsAddress), ""
 	if r.Level >= 12 {
 		key := make([]byte, 32)

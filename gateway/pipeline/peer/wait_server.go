@@ -107,10 +107,12 @@ func (w *waiting) receive(stream awaitStream) (err error) {
 
 func (w *waiting) begin(ctx context.Context, p *internalv1.PeerWait) {
 	id := p.GetId()
-	one := &heldWait{span: w.trace(ctx, p.GetTraceParent(), "wait", p.GetShardId()),
+	one := &heldWait{
+		span:   w.trace(ctx, p.GetTraceParent(), "wait", p.GetShardId()),
 		Tenant: tenancy.TenantID(p.GetTenant()), Namespace: tenancy.NamespaceID(p.GetNamespaceId()), Call: p.GetCall(),
 		Since: time.Now().Add(-time.Duration(p.GetWaitedMs()) * time.Millisecond),
-		Done:  func(answer *internalv1.CallAnswer, err error) { w.answer(id, answer, err) }}
+		Done:  func(answer *internalv1.CallAnswer, err error) { w.answer(id, answer, err) },
+	}
 	w.mu.Lock()
 	w.pending[id] = one
 	w.mu.Unlock()

@@ -299,7 +299,7 @@ func (r request) fill(answer *dns.Msg, records []dns.RR) {
 		})]
 	}
 	answer.Truncated = r.udp && len(answer.Answer) < all
-	rand.Shuffle(len(answer.Answer), func(i, j int) { //nolint:gosec // spreads callers, guards nothing
+	rand.Shuffle(len(answer.Answer), func(i, j int) {
 		answer.Answer[i], answer.Answer[j] = answer.Answer[j], answer.Answer[i]
 	})
 }

@@ -167,8 +167,10 @@ func (e *stoppedError) Error() string {
 func (*stoppedError) Is(err error) bool { return err == exit.ErrNotRun }
 
 func (n *Context) target(name string) (Target, error) {
-	to := Target{Name: "the context " + name, Named: true, CAFile: n.CAFile,
-		APIURLs: n.APIURLs, APIKey: n.APIKey, Namespace: n.Namespace, OpsURL: n.OpsURL, OperatorFile: n.OperatorTokenFile}
+	to := Target{
+		Name: "the context " + name, Named: true, CAFile: n.CAFile,
+		APIURLs: n.APIURLs, APIKey: n.APIKey, Namespace: n.Namespace, OpsURL: n.OpsURL, OperatorFile: n.OperatorTokenFile,
+	}
 	if n.TokenFile == "" {
 		return to, nil
 	}

@@ -37,7 +37,7 @@ func azureContainer(service azureblob.ServiceURL, name azureblob.ContainerName, 
 	if err != nil {
 		return nil, fmt.Errorf("AZURE_STORAGE_KEY is not an account key: %w", err)
 	}
-	at, err := url.JoinPath(string(service), string(name))
+	at, err := url.JoinPath(string(service), url.PathEscape(string(name)))
 	if err != nil {
 		return nil, err
 	}

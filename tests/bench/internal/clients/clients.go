@@ -74,7 +74,7 @@ func (b *Scenario) measureClient(ctx context.Context, client string, cases []ben
 		return fmt.Errorf("start redis-server: %w", err)
 	}
 	defer redis.Discard()
-	defer redisClient.Close()
+	defer func() { _ = redisClient.Close() }()
 
 	d, err := b.newDriver(ctx, client, "http://"+etcd.EtcdAddress, append(os.Environ(),
 		"FLOTILLA_URL="+info.APIURL, "FLOTILLA_API_URL="+info.APIURL, "FLOTILLA_API_KEY="+info.APIKey, "XDG_CONFIG_HOME="+b.Dir,

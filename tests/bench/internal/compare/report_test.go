@@ -17,9 +17,11 @@ func testReport() report {
 	return report{
 		Command: "go run .", CPUs: 2, GoVersion: "go1",
 		Comparison: []comparison{{Workload: "put", Callers: 64, Flotilla: fast, Etcd: slow}},
-		Memory: []memoryRow{{Moment: "empty",
+		Memory: []memoryRow{{
+			Moment:   "empty",
 			Flotilla: footprint{Memory: harness.Memory{RSS: 50e6, Anon: 10e6, Peak: 60e6}, Disk: 1e6},
-			Etcd:     footprint{Memory: harness.Memory{RSS: 100e6, Anon: 40e6, Peak: 120e6}, Disk: 2e6}}},
+			Etcd:     footprint{Memory: harness.Memory{RSS: 100e6, Anon: 40e6, Peak: 120e6}, Disk: 2e6},
+		}},
 		Restart: &harness.Both[restarted]{Flotilla: restarted{Seconds: 1.5}, Etcd: restarted{Seconds: 2}},
 	}
 }
