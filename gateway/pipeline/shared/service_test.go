@@ -81,6 +81,8 @@ func TestOneSmallReadServesAllWatchersOfALargeService(t *testing.T) {
 		require.Positive(t, node.buffer.Bytes())
 		<-time.After(idleFor + time.Second)
 		require.Zero(t, node.buffer.Bytes())
+		node.mu.Lock()
+		defer node.mu.Unlock()
 		require.Empty(t, node.tenants)
 	})
 }
