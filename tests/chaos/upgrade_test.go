@@ -290,10 +290,10 @@ func releasedProgram(t *testing.T) string {
 }
 
 // slowStop is the message that a released version logs as it exits, if its shutdown has waited too long for an LSM compaction. See
-// docs/operate/upgrades.md.
+// CHANGELOG.md.
 const slowStop = `it hung while stopping the store; acknowledged writes are on disk\s*$`
 
-// stopReleased stops a node of a released version. As docs/operate/upgrades.md says, the first release can panic while it stops.
+// stopReleased stops a node of a released version. As CHANGELOG.md says, the first release can panic while it stops.
 func stopReleased(t *testing.T, node *process.Process) {
 	t.Helper()
 	if code, _ := node.End(t, false); code != 0 {
