@@ -13,9 +13,12 @@ jobs:
     name: ${{ matrix.target }}
     runs-on: ubuntu-latest
     # The targets install Debian packages, which requires root. The init process reaps the nodes that tests kill.
+    # Tests mount disks and limit the memory of nodes, which requires privileges and the runner's own cgroup hierarchy.
     container:
       image: buildpack-deps:bookworm
-      options: --init --shm-size 8g
+      options: --init --privileged --cgroupns host --shm-size 8g
+    env:
+      FLOTILLA_PRIVILEGED: "1" # a test that cannot mount a disk fails, instead of checking less
     timeout-minutes: 60
     strategy:
       fail-fast: false
@@ -33,4 +36,6 @@ jobs:
           fetch-depth: 0 # the checks build earlier releases
           persist-credentials: false
       - uses: ./.github/actions/setup
+        with:
+          cache: ${{ matrix.target }}
       - run: make ${{ matrix.target }}

@@ -20,11 +20,13 @@ func Confined(t *testing.T, memoryBytes, diskBytes int64, flags ...string) *Clus
 	c := &Cluster{Home: NewHome(t), dir: t.TempDir(), cfg: ClusterConfig{Nodes: 1, Flags: flags}}
 	disk, err := mountDisk(t, filepath.Join(c.dir, nodeName(0)), diskBytes)
 	if err != nil {
+		Unprivileged(t, err)
 		t.Skipf("cannot mount a disk: %v", err)
 	}
 	require.NoError(t, os.Remove(filepath.Join(disk.mount, "lost+found")))
 	group, err := memoryGroup(t, memoryBytes)
 	if err != nil {
+		Unprivileged(t, err)
 		t.Skipf("cannot limit memory: %v", err)
 	}
 	node := c.node(t)

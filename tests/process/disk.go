@@ -22,9 +22,19 @@ func newDisk(t *testing.T, mount string) *disk {
 	t.Helper()
 	d, err := mountDisk(t, mount, diskBytes)
 	if err != nil {
+		Unprivileged(t, err)
 		t.Logf("power failures only kill the node, because %v", err)
 	}
 	return d
+}
+
+// Unprivileged is called with the error of a step that requires root, before the test skips or checks less. It fails the test if
+// FLOTILLA_PRIVILEGED is set, so that a machine that should have the privileges cannot lose them unnoticed.
+func Unprivileged(t *testing.T, err error) {
+	t.Helper()
+	if os.Getenv("FLOTILLA_PRIVILEGED") != "" {
+		require.NoError(t, err, "FLOTILLA_PRIVILEGED is set, so this machine must be able to mount disks and create cgroups")
+	}
 }
 
 func mountDisk(t *testing.T, mount string, bytes int64) (*disk, error) {

@@ -3,6 +3,7 @@ package soak
 import (
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"math/big"
 	"os"
 	"os/exec"
@@ -33,6 +34,7 @@ func mountDisk(t *testing.T, dir string) bool {
 	t.Helper()
 	require.NoError(t, os.Mkdir(dir, 0o700))
 	if output, err := exec.Command("mount", "-t", "tmpfs", "-o", "mode=700,size="+strconv.Itoa(diskBytes), "tmpfs", dir).CombinedOutput(); err != nil {
+		process.Unprivileged(t, fmt.Errorf("%w: %s", err, output))
 		t.Logf("cannot mount a small disk, so a large reserve stands in for a full one: %v: %s", err, output)
 		return false
 	}
