@@ -25,7 +25,7 @@ x-node: &node
     start_period: 1m
   restart: unless-stopped
   stop_grace_period: 15s
-  mem_limit: 1g
+  mem_limit: 4g # a node sizes its cache and buffers by this limit; see docs/operate/sizing.md
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

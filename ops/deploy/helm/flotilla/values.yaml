@@ -27,14 +27,15 @@ persistence:
   # What happens to the volumes of pods that a scale-down removes: Retain or Delete. An uninstall keeps all volumes.
   whenScaled: Retain
 
-# A node takes a quarter of its memory limit as cache, and up to 1.5 GiB for callers that read slowly.
+# A node takes a quarter of its memory limit as cache, and up to 1.5 GiB for callers that read slowly. Below 4Gi, those
+# buffers shrink: see docs/operate/sizing.md.
 # There is no CPU limit, because a throttled leader delays all its shards.
 resources:
   requests:
     cpu: "1"
-    memory: 3Gi
+    memory: 4Gi
   limits:
-    memory: 3Gi
+    memory: 4Gi
 
 # How strictly the pods are kept apart: required or preferred.
 spread:

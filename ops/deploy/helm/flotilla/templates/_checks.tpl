@@ -50,7 +50,7 @@
 
 {{- with dig "limits" "memory" "" ($v.resources | default dict) -}}
   {{- if lt (include "flotilla.bytes" . | int64) 536870912 -}}
-    {{- $faults = append $faults (printf "resources.limits.memory is %v, too little for a node: give it 512Mi for a trial, and 3Gi or more otherwise." .) -}}
+    {{- $faults = append $faults (printf "resources.limits.memory is %v, too little for a node: give it 512Mi for a trial, and 4Gi or more otherwise." .) -}}
   {{- end -}}
 {{- end -}}
 
