@@ -17,7 +17,11 @@ import (
 //	    evacuates). A hot spot is never merely shifted.
 //	H4: the target has all its voters, on healthy nodes that have capacity for the namespace.
 //
-// They apply to quiet neighbors too, as do reliefMovesMax and movedBytesMax. The work per check and hot shard is bounded: the
+// A dominant namespace, which causes more than half of a shard's load, moves only if the target stays cool, or is quiet and has at
+// most a quarter as many other namespaces. Otherwise, its busy neighbors move. If it is too large to move, its idle neighbors move
+// too, unless it has more than neighborsMax.
+//
+// The invariants apply to quiet neighbors too, as do reliefMovesMax and movedBytesMax. The work per check and hot shard is bounded: the
 // planner looks up only the busiest namespaces and listedMax others.
 
 const (

@@ -21,7 +21,7 @@ const (
 	throttleExpiry    = 10 * time.Second
 	throttleRetention = time.Minute
 	// The write rate is halved if the copy is less than copySpeedMin times as fast as the writes. It is doubled again if the
-	// copy is more than copySpeedMax times as fast.
+	// copy is more than copySpeedMax times as fast. A new leader starts again at the full rate.
 	copySpeedMin = 1.5
 	copySpeedMax = 4
 	// halvingsMax limits the throttle to 1/32 of the original write rate.

@@ -41,7 +41,10 @@ func TestIntegrationCommandsInTheManualWork(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			reader, ok := readers[name]
-			require.True(t, ok, "add an entry for this page to the readers map")
+			if filepath.Base(filepath.Dir(path)) == "operate" {
+				reader, ok = operators[name]
+			}
+			require.True(t, ok, "add an entry for this page to readers or operators")
 			reader.follow(t, commands)
 		})
 	}
@@ -102,9 +105,10 @@ func (r reader) follow(t *testing.T, commands []command) {
 	home := process.NewHome(t)
 	names := r.names
 	if r.alone {
-		_, ops, _ := net.SplitHostPort(process.FreeAddress(t))
-		_, peer, _ := net.SplitHostPort(process.FreeAddress(t))
-		home = home.With("OPS="+ops, "PEER="+peer)
+		for _, name := range []string{"OPS", "PEER", "RAFT"} {
+			_, port, _ := net.SplitHostPort(process.FreeAddress(t))
+			home = home.With(name + "=" + port)
+		}
 	} else {
 		node := home.Dev(t, filepath.Join(home.Dir, "flotilla-data"), r.flags...)
 		names = append([]string{
@@ -184,7 +188,7 @@ until etcdctl --endpoints $ETCD endpoint health; do :; done`)
 		terminal.ended(t, c.text)
 	}
 	require.Empty(t, terminal.running, "background commands are still running at the end of the page")
-	require.Empty(t, unused, "these entries in readers match no command on the page")
+	require.Empty(t, unused, "these entries of the page's reader match none of its commands")
 }
 
 // buildEtcd builds an etcd binary from the module of the conformance tests.

@@ -21,7 +21,7 @@ const balancerIP, allowedIP, excludedIP = "127.0.0.2", "127.0.0.3", "127.0.0.4"
 // balance runs HAProxy with the manual's configuration in front of a port, and returns its URL.
 func balance(t *testing.T, nodeURL, option string) string {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/operate/operations.md")
+	page, err := os.ReadFile("../../docs/operate/load-balancers.md")
 	require.NoError(t, err)
 	_, config, _ := strings.Cut(string(page), "```haproxy\n")
 	config, _, _ = strings.Cut(config, "```")

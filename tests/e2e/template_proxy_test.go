@@ -74,16 +74,20 @@ func newHAProxy(t *testing.T, home *process.Home, address string) realProxy {
 	}
 }
 
+// nginxConfig returns a configuration with the given HTTP directives, which keeps all of nginx's files in its working directory.
+func nginxConfig(directives string) string {
+	return `daemon off; pid pid; error_log proxy.log notice; events {}
+http {
+access_log off; client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp; uwsgi_temp_path tmp; scgi_temp_path tmp;
+` + directives + "\n}"
+}
+
 func newNginx(t *testing.T, home *process.Home, address string) realProxy {
 	t.Helper()
 	nginx := []string{integration.Installed(t, "nginx"), "-p", home.Dir, "-c", "nginx.conf", "-e", "stderr"}
 	writeIn(t, home, "in", manualTemplate(t, "orders.conf.tmpl"))
-	writeIn(t, home, "nginx.conf", `daemon off; pid pid; error_log proxy.log notice; events {}
-http {
-  access_log off; client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp; uwsgi_temp_path tmp; scgi_temp_path tmp;
-  include orders.conf;
-  server { listen `+address+`; location / { proxy_pass http://orders; proxy_next_upstream off; } }
-}`)
+	writeIn(t, home, "nginx.conf", nginxConfig(`include orders.conf;
+server { listen `+address+`; location / { proxy_pass http://orders; proxy_next_upstream off; } }`))
 	line := strings.Join(nginx, " ")
 	return realProxy{
 		files: []string{"in:orders.conf"}, reload: []string{"--reload", line + " -t && " + line + " -s reload"}, command: nginx,

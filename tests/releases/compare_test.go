@@ -56,7 +56,7 @@ var (
 	copied    = comparison{lacks: []content{claims, requestIDs}, differs: paths(slices.Concat(volatile, invalidated)...)}
 )
 
-// restored returns the comparison for a restored backup. See "Restore a namespace" in docs/operate/backup.md.
+// restored returns the comparison for a restored backup. See "Restore a namespace" in docs/operate/restore.md.
 func restored(hasRecords, hasSecrets bool) comparison {
 	lacks := []content{claims, requestIDs, tokenKeys, deletedTenants, placement}
 	differs := slices.Concat(volatile, invalidated, []string{`(tenant|namespaces)\.createTime`, `namespaces\.asleep`})

@@ -34,6 +34,24 @@
 //
 // Lock order: Tenant.mu, home.mu, Meter.mu.
 //
+// # Reserves
+//
+// While a tenant is in byte debt, each kind of traffic can use this share of its byte rate. Each share is divided equally
+// among the nodes.
+//
+//	small reads and writes                   1/2
+//	small watch events                       1/5
+//	large writes                             1/16
+//	receives, with small messages            1/16
+//	writes that return or rewrite values     1/16
+//	large responses to the last two kinds    1/16
+//
+// Traffic is small up to [SmallBytesMax], or up to a sixteenth of the tenant's byte burst if that is less.
+//
+// Beyond the request rate, renewals, extensions and releases each have a reserve of the whole rate on each node. Every 128
+// leases in a request count as one more renewal. Quiet connections share a quarter of the rate, divided equally among the
+// nodes. A connection is quiet if it hits the limit less than once per second, apart from a burst of ten (blame.go).
+//
 // # Totals
 //
 // The home and the gateways exchange running totals (tenancy/quota), so lost or duplicate messages are harmless.
