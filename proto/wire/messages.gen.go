@@ -2327,6 +2327,9 @@ func sizeReceiveMessagesRequest(m *v1.ReceiveMessagesRequest) int {
 		return 0
 	}
 	n := len(unknownOfReceiveMessagesRequest.get(m))
+	if m.Prefetch != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Prefetch))
+	}
 	if m.SqsRules {
 		n += 1 + 1
 	}
@@ -2371,6 +2374,9 @@ func encodeReceiveMessagesRequest(e *encoder, m *v1.ReceiveMessagesRequest) {
 		return
 	}
 	e.raw(unknownOfReceiveMessagesRequest.get(m))
+	if m.Prefetch != 0 {
+		e.varintField(104, uint64(m.Prefetch))
+	}
 	if m.SqsRules {
 		e.varintField(96, protowire.EncodeBool(m.SqsRules))
 	}
@@ -2463,6 +2469,8 @@ func decodeReceiveMessagesRequest(b []byte, m *v1.ReceiveMessagesRequest, depth 
 			m.Dated = number != 0
 		case 96:
 			m.SqsRules = number != 0
+		case 104:
+			m.Prefetch = uint32(number)
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false
@@ -2499,6 +2507,9 @@ func sizeReceiveMessagesResponse(m *v1.ReceiveMessagesResponse) int {
 		return 0
 	}
 	n := len(unknownOfReceiveMessagesResponse.get(m))
+	if m.MayPrefetch {
+		n += 1 + 1
+	}
 	if m.Over {
 		n += 1 + 1
 	}
@@ -2513,6 +2524,9 @@ func encodeReceiveMessagesResponse(e *encoder, m *v1.ReceiveMessagesResponse) {
 		return
 	}
 	e.raw(unknownOfReceiveMessagesResponse.get(m))
+	if m.MayPrefetch {
+		e.varintField(24, protowire.EncodeBool(m.MayPrefetch))
+	}
 	if m.Over {
 		e.varintField(16, protowire.EncodeBool(m.Over))
 	}
@@ -2538,6 +2552,8 @@ func decodeReceiveMessagesResponse(b []byte, m *v1.ReceiveMessagesResponse, dept
 			}
 		case 16:
 			m.Over = number != 0
+		case 24:
+			m.MayPrefetch = number != 0
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false
@@ -6588,6 +6604,9 @@ func sizeQueueDelivery(m *internalv1.QueueDelivery) int {
 		return 0
 	}
 	n := len(unknownOfQueueDelivery.get(m))
+	if m.Retried {
+		n += 1 + 1
+	}
 	if m.WakeMs != 0 {
 		n += 1 + protowire.SizeVarint(uint64(m.WakeMs))
 	}
@@ -6605,6 +6624,9 @@ func encodeQueueDelivery(e *encoder, m *internalv1.QueueDelivery) {
 		return
 	}
 	e.raw(unknownOfQueueDelivery.get(m))
+	if m.Retried {
+		e.varintField(32, protowire.EncodeBool(m.Retried))
+	}
 	if m.WakeMs != 0 {
 		e.varintField(24, uint64(m.WakeMs))
 	}
@@ -6635,6 +6657,8 @@ func decodeQueueDelivery(b []byte, m *internalv1.QueueDelivery, depth int, borro
 			m.Lease = int64(number)
 		case 24:
 			m.WakeMs = number
+		case 32:
+			m.Retried = number != 0
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false
@@ -6665,6 +6689,9 @@ func sizeQueueDelivered(m *internalv1.QueueDelivered) int {
 		return 0
 	}
 	n := len(unknownOfQueueDelivered.get(m))
+	if m.Prefetched {
+		n += 2 + 1
+	}
 	if m.Job != 0 {
 		n += 2 + protowire.SizeVarint(uint64(m.Job))
 	}
@@ -6721,6 +6748,9 @@ func encodeQueueDelivered(e *encoder, m *internalv1.QueueDelivered) {
 		return
 	}
 	e.raw(unknownOfQueueDelivered.get(m))
+	if m.Prefetched {
+		e.varintField(136, protowire.EncodeBool(m.Prefetched))
+	}
 	if m.Job != 0 {
 		e.varintField(128, uint64(m.Job))
 	}
@@ -6813,6 +6843,8 @@ func decodeQueueDelivered(b []byte, m *internalv1.QueueDelivered, depth int, bor
 			m.Acked = number != 0
 		case 128:
 			m.Job = number
+		case 136:
+			m.Prefetched = number != 0
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false
@@ -8323,6 +8355,9 @@ func sizeCallAnswer(m *internalv1.CallAnswer) int {
 		return 0
 	}
 	n := len(unknownOfCallAnswer.get(m))
+	if m.OfParked {
+		n += 1 + 1
+	}
 	if m.RowsVisited != 0 {
 		n += 1 + protowire.SizeVarint(uint64(m.RowsVisited))
 	}
@@ -8340,6 +8375,9 @@ func encodeCallAnswer(e *encoder, m *internalv1.CallAnswer) {
 		return
 	}
 	e.raw(unknownOfCallAnswer.get(m))
+	if m.OfParked {
+		e.varintField(32, protowire.EncodeBool(m.OfParked))
+	}
 	if m.RowsVisited != 0 {
 		e.varintField(24, uint64(m.RowsVisited))
 	}
@@ -8364,6 +8402,8 @@ func decodeCallAnswer(b []byte, m *internalv1.CallAnswer, depth int, borrow bool
 			m.Withheld = number != 0
 		case 24:
 			m.RowsVisited = number
+		case 32:
+			m.OfParked = number != 0
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false

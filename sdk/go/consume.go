@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"runtime"
 	"runtime/debug"
 	"slices"
 	"sync"
@@ -101,12 +100,15 @@ func (e *PanicError) Error() string { return fmt.Sprintf("the handler panicked: 
 // whatever it returns. That does not count as an attempt. If such a handler finishes its work anyway, it should call
 // Message.Ack with context.WithoutCancel. A handler that never uses its context is acknowledged as usual.
 //
+// While handlers finish faster than a round trip to the server, Consume prefetches up to 100 messages, unless the queue is FIFO
+// or has limits. A message that has not started within 100 ms is returned, which does not count as an attempt.
+//
 // When ctx is done, Consume stops receiving and immediately returns unstarted messages to the queue. It retries
 // outages and temporary errors. It fails only on a configuration error at startup, such as ErrPermissionDenied,
 // or on a permanent error. See the package documentation.
 func (q *Queue) Consume(ctx context.Context, handler func(context.Context, *Message) error, opts *ConsumeOptions) error {
 	c := &consumer{queue: q, handler: handler, opts: opts.withDefaults(), held: make(map[*Message]*handling)}
-	c.slots, c.settling = make(chan struct{}, c.opts.Concurrency), make(chan struct{}, c.opts.Concurrency)
+	c.freed = make(chan struct{}, 1)
 	working, stop := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer stop(nil)
 	c.working = working
@@ -122,6 +124,9 @@ func (q *Queue) Consume(ctx context.Context, handler func(context.Context, *Mess
 	defer c.giveUpAfter(receiving, reporting, stopReporting)()
 	err := c.receive(receiving)
 	stopReceiving()
+	c.mu.Lock()
+	c.returnPrefetched(receiving)
+	c.mu.Unlock()
 	grace := time.AfterFunc(c.opts.Grace, func() { stop(errGraceOver) })
 	defer grace.Stop()
 	c.handlers.Wait()
@@ -143,10 +148,7 @@ type consumer struct {
 	queue   *Queue
 	handler func(context.Context, *Message) error
 	opts    ConsumeOptions
-	slots   chan struct{} // one token per message being handled
-	// settling has one token per pending ack or nack. The next receive overlaps with it, so that the server can
-	// commit both in one log write.
-	settling chan struct{}
+	freed   chan struct{} // signaled when running or unsettled has decreased
 	// working is canceled when all handlers have returned or the grace period ends.
 	working  context.Context //nolint:containedctx // shared by all handlers
 	handlers sync.WaitGroup
@@ -159,6 +161,10 @@ type consumer struct {
 
 	mu   sync.Mutex
 	held map[*Message]*handling
+	// running is the number of running handlers. unsettled also counts prefetched messages, and pending acks and nacks.
+	running, unsettled int
+	prefetched         []prefetchedMessage // empty unless all handlers are running
+	pace               handlerPace
 }
 
 // handling is the state of a message whose handler is running.
@@ -168,82 +174,12 @@ type handling struct {
 	renewed time.Time
 }
 
-// receive receives messages until ctx is done or a fatal error occurs. It has one request in flight, so the handlers
-// that finish meanwhile share the next one.
-func (c *consumer) receive(ctx context.Context) error {
-	loop := c.queue.client.newRetryLoop(false)
-	defer loop.finish()
-	// An empty receive costs a commit and a wait does not, so the consumer waits first once it has drained the queue.
-	for drained := false; ; {
-		var err error
-		wait := drained
-		if drained, err = c.receiveOnce(ctx, wait); ctx.Err() != nil {
-			return nil // normal shutdown
-		}
-		if drained && !wait { // keep the backoff, because it may be the wait that fails
-			loop.worked.Store(true)
-			c.queue.client.health.works(loop)
-			continue
-		}
-		if err == nil {
-			loop.succeeded()
-			continue
-		}
-		after, again := loop.shouldRetry(err)
-		if !again {
-			return err
-		}
-		c.queue.client.backOff(ctx, after)
-	}
-}
-
-// receiveOnce waits for a free handler and optionally for a message, and starts the handlers of one receive. Canceling
-// ctx does not cancel the receive, whose messages would otherwise stay invisible until they time out.
-func (c *consumer) receiveOnce(ctx context.Context, wait bool) (drained bool, err error) {
-	select {
-	case <-ctx.Done():
-	case c.slots <- struct{}{}:
-		<-c.slots // only this goroutine takes slots, so it stays free
-		if wait {
-			err = c.queue.awaitMessages(ctx)
-		}
-	}
-	if err := cmp.Or(err, ctx.Err()); err != nil {
-		return false, err
-	}
-	free := c.freeSlots()
-	messages, err := c.queue.TryReceive(c.working, &ReceiveOptions{Max: free, Visibility: c.visibility()})
-	if err != nil {
-		return false, err
-	}
-	for _, m := range messages {
-		c.slots <- struct{}{}
-		c.begin(ctx, m)
-	}
-	// A busy queue refills during the round trip, so a short response counts only after a wait.
-	return len(messages) == 0 || wait && len(messages) < free, nil
-}
-
-// receivedMax is the server's limit on messages per receive.
-const receivedMax = 100
-
-// freeSlots returns how many messages to request. It yields while that frees more slots, so that handlers that finish
-// together share one receive.
-func (c *consumer) freeSlots() int {
-	most := min(cap(c.slots), receivedMax)
-	for before := 0; ; runtime.Gosched() {
-		free := min(cap(c.slots)-len(c.slots), most)
-		if free == most || free == before {
-			return free
-		}
-		before = free
-	}
-}
-
-// begin starts the handler for a message that holds a slot.
+// begin starts the handler for a message that counts as running.
 func (c *consumer) begin(ctx context.Context, m *Message) {
 	c.handlers.Go(func() {
-		free := sync.OnceFunc(func() { <-c.slots })
+		defer c.settled(1)
+		began := time.Now()
+		free := sync.OnceFunc(func() { c.startNext(ctx, time.Since(began)) })
 		defer free()
 		if ctx.Err() != nil {
 			c.settle(ctx, context.WithoutCancel(ctx), m, m.Return)
@@ -265,8 +201,6 @@ func (c *consumer) begin(ctx context.Context, m *Message) {
 		err := c.handle(watching, m)
 		// The handler may also have used the context of Consume.
 		interrupted := watching.interruption() != nil || ctx.Err() != nil && errors.Is(err, ctx.Err())
-		c.settling <- struct{}{}
-		defer func() { <-c.settling }()
 		c.mu.Lock()
 		delete(c.held, m)
 		c.mu.Unlock()

@@ -241,7 +241,7 @@ type ReceiveOptions struct {
 }
 
 func (o *ReceiveOptions) request(q *Queue) *flotillav1.ReceiveMessagesRequest {
-	req := &flotillav1.ReceiveMessagesRequest{Namespace: q.namespace, Queue: q.name, Limit: 1}
+	req := &flotillav1.ReceiveMessagesRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Limit: 1}
 	if o == nil {
 		return req
 	}
@@ -268,19 +268,27 @@ func (q *Queue) Receive(ctx context.Context, opts *ReceiveOptions) ([]*Message, 
 
 // TryReceive is like Receive, but returns immediately if no messages are available.
 func (q *Queue) TryReceive(ctx context.Context, opts *ReceiveOptions) ([]*Message, error) {
-	req := opts.request(q)
-	req.RequestId = q.client.ids.next()
 	asked := time.Now()
-	response := &flotillav1.ReceiveMessagesResponse{}
-	if err := q.client.operate(ctx, q.namespace, req, response); err != nil {
+	response, err := q.receive(ctx, opts.request(q))
+	if err != nil {
 		return nil, err
 	}
+	return q.messages(response, asked, orZero(opts).Visibility), nil
+}
+
+func (q *Queue) receive(ctx context.Context, req *flotillav1.ReceiveMessagesRequest) (*flotillav1.ReceiveMessagesResponse, error) {
+	response := &flotillav1.ReceiveMessagesResponse{}
+	return response, q.client.operate(ctx, q.namespace, req, response)
+}
+
+// messages converts the messages of a response, whose visibility timeout did not start before asked.
+func (q *Queue) messages(response *flotillav1.ReceiveMessagesResponse, asked time.Time, visibility time.Duration) []*Message {
 	messages := make([]*Message, len(response.GetMessages()))
 	for i, m := range response.GetMessages() {
 		messages[i] = q.message(m, asked)
-		messages[i].attempt = newJobAttempt(m.GetTracked(), orZero(opts).Visibility)
+		messages[i].attempt = newJobAttempt(m.GetTracked(), visibility)
 	}
-	return messages, nil
+	return messages
 }
 
 // awaitMessages blocks until a message may be available.

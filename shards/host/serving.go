@@ -73,6 +73,11 @@ func (sv *serving) Submit(id shards.ShardID, c *shards.Call) error {
 	}
 
 	sv.scans.observe(c.Tenant)
+	if s.waits.commands.Load() > 0 && len(c.Command) <= supplyBytesMax {
+		if supplied := machine.Supplied(c.Command); supplied.Most > 0 {
+			return sv.submitSupply(s, c, supplied)
+		}
+	}
 	return s.proposer.submit(c)
 }
 

@@ -75,9 +75,9 @@ type waits struct {
 	ended      error
 	goroutines sync.WaitGroup
 
-	// count is the number of parked waits. It can be read without mu.
-	count  atomic.Int64
-	raised raisedSignals
+	// count is the number of parked waits, and commands the number of those that have a command. They can be read without mu.
+	count, commands atomic.Int64
+	raised          raisedSignals
 }
 
 // parked represents a wait that has no response yet. waits.mu guards its mutable fields.
@@ -185,6 +185,9 @@ func (w *waits) park(shard shards.ShardID, one *parked) error {
 	}
 	line.add(one)
 	w.count.Add(1)
+	if one.Parked != nil {
+		w.commands.Add(1)
+	}
 	one.due = true
 	one.HeldBy(one, 0)
 	if len(w.arrived) == cap(w.arrived) {
@@ -258,6 +261,9 @@ func (w *waits) leave(one *parked) bool {
 	}
 	one.prev, one.next = nil, nil
 	w.count.Add(-1)
+	if one.Parked != nil {
+		w.commands.Add(-1)
+	}
 	w.budget.giveBack(one.Tenant)
 	return true
 }

@@ -90,12 +90,7 @@ func IsRenewal(command []byte) bool {
 			return true
 		case number == callField:
 			call, _ := protowire.ConsumeBytes(command[protowire.SizeTag(number):])
-			// Fields are encoded in the order of their numbers, so the operation comes first.
-			first, _, tagSize := protowire.ConsumeTag(call)
-			if first != callOperationField {
-				return false
-			}
-			operation, _ := protowire.ConsumeVarint(call[tagSize:])
+			operation := firstNumber(call, callOperationField)
 			return operation == extendOperation || operation == progressOperation
 		}
 		command = command[size:]

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards/procedures/queue"
 )
 
 // Level is the highest feature level that this version supports. Each new command, each new stored format and each change to the
@@ -59,8 +60,8 @@ var levels = [Level + 1]struct {
 	// invalidate tokens and receipts.
 	12: {lastField: 33, migrate: (*Machine).startLimitingWork},
 	// 0.6.0 (unreleased): tenants' turns and totals, the timer index, evicted request IDs, holders that survive a rewind, the backlogs
-	// of triggers, merged settings, time zone updates, the join secret, rows that are stored in the order of their keys, and the change
-	// logs and health overrides of services.
+	// of triggers, merged settings, time zone updates, the join secret, rows that are stored in the order of their keys, the change
+	// logs and health overrides of services, and prefetched and parked receives.
 	13: {lastField: 38, migrate: (*Machine).startIndexingTimers},
 }
 
@@ -80,6 +81,8 @@ const (
 	LevelSkipLost = 13
 	// LevelJoinSecret is the feature level from which nodes without certificates prove a join secret, and reject plaintext.
 	LevelJoinSecret = 13
+	// LevelParking is the feature level from which a leader proposes the commands that are parked with waits.
+	LevelParking = queue.LevelParking
 	// LevelNarrowActions is the feature level that introduced the actions `metrics` and `rate-limit-check`.
 	LevelNarrowActions = 13
 )

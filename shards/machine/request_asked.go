@@ -103,8 +103,10 @@ func fieldOf(message []byte, wanted protowire.Number) ([]byte, error) {
 		}
 		message = message[n:]
 	}
-	return nil, fmt.Errorf("%w: a command lacks its request", ErrBadEntry)
+	return nil, errNoRequest
 }
+
+var errNoRequest = fmt.Errorf("%w: a command lacks its request", ErrBadEntry)
 
 // hash returns the hash to store for the request, or 0 if retries are not compared.
 func (a *asked) hash(key uint64) uint64 {

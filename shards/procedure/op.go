@@ -308,12 +308,19 @@ type Poll[R, A proto.Message] struct {
 	Keep func(A) A
 	// Recall rebuilds the response from the result of Keep.
 	Recall func(Tx, R, A) (A, error)
+	// Undo returns the request that puts back the items of a response that cannot reach its caller. If it is set, the write can be
+	// parked: it waits at the leader, which proposes it behind the command that supplies its items. Takes then returns how many
+	// items a request can consume.
+	Undo  func(R, A) proto.Message
+	Takes func(R) int
 }
 
 type poll struct {
 	await  func(req, answer proto.Message) proto.Message
 	keep   func(answer proto.Message) proto.Message
 	recall func(tx Tx, req, kept proto.Message) (proto.Message, error)
+	undo   func(req, answer proto.Message) proto.Message
+	takes  func(req proto.Message) int
 }
 
 // WriteOnceReady declares a write that consumes items, such as queue messages, and whose caller can wait until items are
@@ -326,6 +333,10 @@ func WriteOnceReady[R, A proto.Message](d Declaration[R], p Poll[R, A], apply fu
 		recall: func(tx Tx, req, kept proto.Message) (proto.Message, error) {
 			return answered(p.Recall(tx, typed[R](req), typed[A](kept)))
 		},
+	}
+	if p.Undo != nil {
+		op.poll.undo = func(req, answer proto.Message) proto.Message { return p.Undo(typed[R](req), typed[A](answer)) }
+		op.poll.takes = func(req proto.Message) int { return p.Takes(typed[R](req)) }
 	}
 	return op
 }
@@ -521,6 +532,15 @@ func (o *Op) Poll(req, answer proto.Message) proto.Message {
 	}
 	return nil
 }
+
+// Parks reports whether the operation can be parked. See Poll.Undo.
+func (o *Op) Parks() bool { return o.poll != nil && o.poll.undo != nil }
+
+// Takes is Poll.Takes, for an operation that can be parked.
+func (o *Op) Takes(req proto.Message) int { return o.poll.takes(req) }
+
+// Undo is Poll.Undo, for an operation that can be parked. It returns nil if the response has no items.
+func (o *Op) Undo(req, answer proto.Message) proto.Message { return o.poll.undo(req, answer) }
 
 // isNil reports whether m is a nil interface or holds a nil pointer.
 func isNil(m proto.Message) bool { return m == nil || !m.ProtoReflect().IsValid() }

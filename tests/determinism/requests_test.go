@@ -155,8 +155,9 @@ func send(c client) proto.Message {
 }
 
 func receive(c client) proto.Message {
+	limit := pick[uint32](c, 0, 1, 2, 3, 100)
 	return &flotillav1.ReceiveMessagesRequest{
-		Queue: c.name(), Limit: pick[uint32](c, 1, 2, 3, 100), Visibility: rarely(c, 2, c.duration()), Lease: rarely(c, 3, c.lease()),
+		Queue: c.name(), Limit: limit, Prefetch: rarely(c, 3, min(5, 100-limit)), Visibility: rarely(c, 2, c.duration()), Lease: rarely(c, 3, c.lease()),
 		Runs: c.oneIn(4), Dated: c.oneIn(4), SqsRules: c.oneIn(6),
 	}
 }
@@ -170,6 +171,7 @@ func nack(c client) proto.Message {
 	name := c.name()
 	return &flotillav1.NackMessagesRequest{
 		Queue: name, Receipts: c.receipts(name), Delay: rarely(c, 2, c.duration()), Untried: c.oneIn(6), Reason: rarely(c, 3, c.label()), DeadLetter: c.oneIn(6),
+		UnlessRetried: c.oneIn(10),
 	}
 }
 

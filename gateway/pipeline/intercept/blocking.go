@@ -43,6 +43,15 @@ func Interruptible(ctx context.Context, work func(context.Context) error) error 
 	}
 }
 
+// StillValid is Authenticator.StillValid for the call of ctx. It returns nil for the server's own operations, which have no call.
+func StillValid(ctx context.Context) error {
+	c := callFrom(ctx)
+	if c == nil {
+		return nil
+	}
+	return c.middleware.Authenticator.StillValid(ctx)
+}
+
 // WhileServed returns a context that is canceled, with a cause, when the credential becomes invalid or the node
 // starts to stop. It uses no goroutine, because many calls may wait. whenStopping registers a shutdown callback,
 // like context.AfterFunc. If it is nil, a shutdown does not cancel the context.

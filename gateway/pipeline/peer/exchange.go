@@ -33,7 +33,7 @@ type exchange struct {
 	answers *answers
 	short   *gather.Gatherer[readKey, *asked]
 	long    *gather.Gatherer[readKey, *asked]
-	command internalv1.Command // a decoding buffer that exchange.check reuses
+	command internalv1.Command // a decoding buffer that checkCommand reuses
 }
 
 // Exchange implements PeerService.
@@ -136,7 +136,7 @@ func (x *exchange) submit(op *internalv1.PeerOperation, deadline time.Time) {
 		x.answers.add(a, 1, bytes)
 	}
 
-	if err := x.check(op.GetCommand()); err != nil {
+	if err := checkCommand(op.GetCommand(), &x.command); err != nil {
 		x.metrics.malformed.Inc()
 		answer(machine.Result{Err: err})
 		return
@@ -147,14 +147,14 @@ func (x *exchange) submit(op *internalv1.PeerOperation, deadline time.Time) {
 	}
 }
 
-// check verifies that a command is well formed and of a kind that other nodes may forward. A malformed command would halt
-// every replica of the shard.
-func (x *exchange) check(command []byte) error {
-	x.command.Reset()
-	if err := wire.Unmarshal(command, &x.command); err != nil {
+// checkCommand verifies that a command is well formed and of a kind that other nodes may forward. A malformed command would halt
+// every replica of the shard. It overwrites decoded.
+func checkCommand(command []byte, decoded *internalv1.Command) error {
+	decoded.Reset()
+	if err := wire.Unmarshal(command, decoded); err != nil {
 		return &mvcc.InvalidError{Field: "command", Message: "is malformed"}
 	}
-	switch op := x.command.GetOperation().(type) {
+	switch op := decoded.GetOperation().(type) {
 	case *internalv1.Command_Put, *internalv1.Command_Delete, *internalv1.Command_Txn, *internalv1.Command_Compact,
 		*internalv1.Command_GrantLease, *internalv1.Command_KeepAlive, *internalv1.Command_RevokeLease,
 		*internalv1.Command_DropNamespaceSlice, *internalv1.Command_MoveNamespace, *internalv1.Command_SetMark, *internalv1.Command_HashRows,

@@ -94,14 +94,25 @@ func (w *waiting) receive(stream awaitStream) (err error) {
 			w.begin(stream.Context(), one)
 		}
 		for _, id := range message.GetCancelIds() {
-			w.mu.Lock()
-			held := w.pending[id]
-			delete(w.pending, id)
-			w.mu.Unlock()
-			if held != nil {
-				held.leave()
-			}
+			w.cancel(id)
 		}
+	}
+}
+
+// cancel cancels a wait. If it has a parked command, the client still needs to learn whether that was proposed.
+func (w *waiting) cancel(id uint64) {
+	w.mu.Lock()
+	held := w.pending[id]
+	if held != nil && held.Parked == nil {
+		delete(w.pending, id)
+	}
+	w.mu.Unlock()
+	switch {
+	case held == nil:
+	case held.Parked == nil:
+		held.leave()
+	case held.Cancel():
+		w.answer(id, &internalv1.CallAnswer{}, nil)
 	}
 }
 
@@ -109,14 +120,21 @@ func (w *waiting) begin(ctx context.Context, p *internalv1.PeerWait) {
 	id := p.GetId()
 	one := &heldWait{
 		span:   w.trace(ctx, p.GetTraceParent(), "wait", p.GetShardId()),
-		Tenant: tenancy.TenantID(p.GetTenant()), Namespace: tenancy.NamespaceID(p.GetNamespaceId()), Call: p.GetCall(),
+		Tenant: tenancy.TenantID(p.GetTenant()), Namespace: tenancy.NamespaceID(p.GetNamespaceId()), Call: p.GetCall(), Parked: p.GetParked(),
 		Since: time.Now().Add(-time.Duration(p.GetWaitedMs()) * time.Millisecond),
 		Done:  func(answer *internalv1.CallAnswer, err error) { w.answer(id, answer, err) },
 	}
 	w.mu.Lock()
 	w.pending[id] = one
 	w.mu.Unlock()
-	if err := w.cfg.Local.Await(shards.ShardID(p.GetShardId()), &one.Wait); err != nil {
+	var err error
+	if one.Parked != nil {
+		err = checkCommand(one.Parked.GetCommand(), new(internalv1.Command))
+	}
+	if err == nil {
+		err = w.cfg.Local.Await(shards.ShardID(p.GetShardId()), &one.Wait)
+	}
+	if err != nil {
 		w.answer(id, nil, err)
 	}
 }

@@ -59,22 +59,25 @@ func (s *waitSource) ask(shard shards.ShardID, w *shards.Wait, parent string) er
 	s.pending[s.lastID] = w
 	s.begin = append(s.begin, &internalv1.PeerWait{
 		Id: s.lastID, ShardId: uint64(shard), Tenant: string(w.Tenant), NamespaceId: uint64(w.Namespace), Call: w.Call, TraceParent: parent,
-		WaitedMs: uint64(max(0, time.Since(w.Since).Milliseconds())),
+		WaitedMs: uint64(max(0, time.Since(w.Since).Milliseconds())), Parked: w.Parked,
 	})
 	s.wake()
 	return nil
 }
 
 // CancelWait implements shards.WaitHolder.
-func (s *waitSource) CancelWait(_ *shards.Wait, id uint64) bool {
+func (s *waitSource) CancelWait(w *shards.Wait, id uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, ok := s.pending[id]; !ok {
 		return false
 	}
-	delete(s.pending, id)
 	s.cancel = append(s.cancel, id)
 	s.wake()
+	if w.Parked != nil {
+		return false
+	}
+	delete(s.pending, id)
 	return true
 }
 

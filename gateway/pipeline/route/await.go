@@ -23,6 +23,9 @@ import (
 // awaitSpare is how long before its deadline a wait returns, ready or not.
 const awaitSpare = time.Second
 
+// interruptMax is how long an interrupted wait waits for the outcome of its parked command.
+const interruptMax = awaitSpare / 2
+
 // waitTime returns how long a Wait operation may block.
 func (a *admitted) waitTime() time.Duration {
 	req, ok := a.request.(interface{ GetWait() *durationpb.Duration })
@@ -110,14 +113,23 @@ type awaiting struct {
 	timer   *time.Timer  // starts the next attempt
 	asked   time.Time
 	pacer   retry.Pacer
+	// interrupted is set if the current attempt is the last. See interrupt.
+	interrupted bool
+	// These are set if the wait has a parked command. foundNothing reports whether that command's response is empty, and undo
+	// receives a response that arrives after the wait has ended.
+	foundNothing func(*internalv1.CallAnswer) bool
+	undo         func(*internalv1.CallAnswer)
 	// unmonitor stops monitoring the shard of the last attempt. It may be nil.
 	unmonitor func()
 }
 
 // beginWait starts a wait in a request's namespace. It follows the namespace if that moves, and fails if this node is cut off.
 func (e *Executor) beginWait(ctx context.Context, a *admitted, call *internalv1.Call, span trace.Span, done func(*internalv1.CallAnswer, error)) *awaiting {
-	place := watching.Place{Shard: a.route.Shard, Find: e.finder(a.tenant, a.namespace, a.route.Namespace), Monitor: e.router.monitor}
-	return e.router.begin(ctx, place, shards.Wait{Tenant: a.tenant, Namespace: a.route.Namespace, Call: call}, span, done)
+	return e.router.begin(ctx, e.placeOf(a), shards.Wait{Tenant: a.tenant, Namespace: a.route.Namespace, Call: call}, span, done)
+}
+
+func (e *Executor) placeOf(a *admitted) watching.Place {
+	return watching.Place{Shard: a.route.Shard, Find: e.finder(a.tenant, a.namespace, a.route.Namespace), Monitor: e.router.monitor}
 }
 
 // begin starts a wait and sets its Done. done must not block. It is called once, unless cancel returns true.
@@ -131,15 +143,19 @@ func (r *Router) begin(ctx context.Context, place watching.Place, wait shards.Wa
 // ask sends the wait to the current leader.
 func (a *awaiting) ask() {
 	a.mu.Lock()
-	place := a.place
+	place, wait := a.place, a.wait
 	a.mu.Unlock()
 	if err := place.FindAgain(a.ctx); err != nil {
 		a.answered("", nil, err)
 		return
 	}
 	node := a.router.target(place.Shard)
-	wait := a.wait
-	wait.Done = func(response *internalv1.CallAnswer, err error) { a.answered(node, response, err) }
+	wait.Done = func(response *internalv1.CallAnswer, err error) {
+		if wait.Parked != nil && errors.As(err, new(*shards.UnreachableError)) {
+			response, err = &internalv1.CallAnswer{Withheld: true}, nil // the leader may have proposed the command
+		}
+		a.answered(node, response, err)
+	}
 	a.mu.Lock()
 	if a.over {
 		a.mu.Unlock()
@@ -190,13 +206,24 @@ func (a *awaiting) answered(node string, response *internalv1.CallAnswer, err er
 		next = retry.Later
 	case err != nil && a.router.triesAgain(err):
 		next = a.router.refused(shard, node, err)
+	case response.GetOfParked() && a.foundNothing(response):
+		next = retry.AtOnce
 	}
 	a.mu.Lock()
 	if a.over {
 		a.mu.Unlock()
+		if response.GetOfParked() {
+			go a.undo(response)
+		}
 		return
 	}
+	if next != retry.Done && a.interrupted {
+		next, response, err = retry.Done, &internalv1.CallAnswer{}, nil
+	}
 	if next != retry.Done {
+		if response.GetOfParked() { // a queue at its limit, or with a delay, must not cost a command for each send
+			a.wait.Parked = nil
+		}
 		if time.Since(a.asked) > retry.PauseMax {
 			a.pacer = retry.Pacer{} // a new failure resets the backoff
 		}
@@ -204,8 +231,7 @@ func (a *awaiting) answered(node string, response *internalv1.CallAnswer, err er
 		a.mu.Unlock()
 		return
 	}
-	a.over = true
-	a.stopMonitoring()
+	a.end()
 	a.mu.Unlock()
 	a.done(response, err)
 }
@@ -217,15 +243,41 @@ func (a *awaiting) cancel() bool {
 	if a.over {
 		return false
 	}
+	a.end()
+	if a.present != nil {
+		a.present.Cancel() // a response in flight is discarded
+	}
+	return true
+}
+
+// interrupt ends the wait as soon as possible. Unlike cancel, it still calls done, with the response of a parked
+// command, an empty response if it was not applied, or a withheld response if the leader does not say in time.
+func (a *awaiting) interrupt() {
+	a.mu.Lock()
+	a.interrupted = true
+	ended := !a.over && (a.present == nil || a.present.Cancel())
+	if ended {
+		a.end()
+	} else if !a.over {
+		a.timer = time.AfterFunc(interruptMax, func() {
+			if a.cancel() {
+				a.done(&internalv1.CallAnswer{Withheld: true}, nil)
+			}
+		})
+	}
+	a.mu.Unlock()
+	if ended {
+		a.done(&internalv1.CallAnswer{}, nil)
+	}
+}
+
+// end prevents further attempts. The caller must hold mu.
+func (a *awaiting) end() {
 	a.over = true
 	a.stopMonitoring()
 	if a.timer != nil {
 		a.timer.Stop()
 	}
-	if a.present != nil {
-		a.present.Cancel() // a response in flight is discarded
-	}
-	return true
 }
 
 // askWait sends a wait to a node once. An error means that it was rejected.
@@ -238,34 +290,4 @@ func (r *Router) askWait(node string, shard shards.ShardID, wait *shards.Wait, s
 	default:
 		return r.cfg.Remote.Await(node, shard, wait, traces.ParentOf(span))
 	}
-}
-
-// poll repeats a write that found nothing each time it might succeed, until the caller's wait is over.
-func (e *Executor) poll(ctx context.Context, a *admitted, response proto.Message) (proto.Message, error) {
-	await := a.op.Poll(a.request, response)
-	if await == nil {
-		return response, nil
-	}
-	waiter, _ := a.request.(interface{ GetWait() *durationpb.Duration })
-	until := a.since.Add(waiter.GetWait().AsDuration())
-	for await != nil && time.Until(until) > 0 {
-		waiting, cancel := context.WithDeadline(ctx, until.Add(awaitSpare)) // await subtracts awaitSpare
-		_, err := e.ask(waiting, await)
-		cancel()
-		if err != nil {
-			return nil, err
-		}
-		req, _ := proto.Clone(a.request).(Request)
-		if _, response, err = e.doOnce(ctx, req, 0); err != nil {
-			return nil, err
-		}
-		await = a.op.Poll(a.request, response)
-	}
-	return response, nil
-}
-
-// ask runs a follow-up request that an operation generated.
-func (e *Executor) ask(ctx context.Context, made proto.Message) (proto.Message, error) {
-	req, _ := made.(Request)
-	return e.do(ctx, req)
 }

@@ -58,7 +58,8 @@ type openWait struct {
 	spanEnded sync.Once
 
 	// Waits.mu guards the remaining fields.
-	atShard *awaiting
+	// parked is set instead of atShard for a polling write. See waits_parked.go.
+	atShard, parked *awaiting
 	watcher *shared.Watcher
 	// serving is set while a result is being delivered or is delayed, and wokenAgain if the copy has changed since that began.
 	serving, wokenAgain bool
@@ -92,6 +93,10 @@ func (w *Waits) Begin(asked *flotillav1.Wait) {
 		w.emit(wait.id, nil, false, err)
 		return
 	}
+	if wait.op.Parks() {
+		w.beginParked(wait)
+		return
+	}
 	wait.report = w.exec.beginWatcher(&wait.admitted)
 	watcher := w.exec.joinCopy(&wait.admitted, true, func(watcher *shared.Watcher) { w.woken(wait, watcher) })
 	if watcher == nil {
@@ -123,6 +128,9 @@ func (w *Waits) add(wait *openWait) error {
 func (w *Waits) admit(request proto.Message) (admitted, error) {
 	req, ok := request.(Request)
 	op := machine.OpOf(request)
+	if ok && op != nil && op.Parks() {
+		return w.admitParked(op, req)
+	}
 	if !ok || op == nil || !op.Waits() {
 		return admitted{}, &mvcc.InvalidError{Field: "request", Message: "must be a request that supports waiting, such as an AwaitLockRequest"}
 	}
@@ -210,8 +218,14 @@ func (w *Waits) end(wait *openWait) bool {
 func (w *Waits) Cancel(id uint64) {
 	w.mu.Lock()
 	wait := w.open[id]
+	var parked *awaiting
+	if wait != nil {
+		parked = wait.parked
+	}
 	w.mu.Unlock()
-	if wait != nil && w.end(wait) {
+	if parked != nil {
+		parked.interrupt()
+	} else if wait != nil && w.end(wait) {
 		wait.report.Cancel()
 		wait.finishSpan(nil, context.Canceled)
 	}
@@ -220,9 +234,10 @@ func (w *Waits) Cancel(id uint64) {
 // Close cancels all waits. Begin must not be called afterward.
 func (w *Waits) Close() {
 	w.mu.Lock()
-	ids := slices.Collect(maps.Keys(w.open))
+	open := slices.Collect(maps.Values(w.open))
 	w.mu.Unlock()
-	for _, id := range ids {
-		w.Cancel(id)
+	for _, wait := range open {
+		w.Cancel(wait.id)
+		w.end(wait) // a parked write may still be waiting for its outcome
 	}
 }

@@ -4,7 +4,7 @@ import asyncio
 import unittest
 
 import flotilla
-from flotilla._gathering import Gathering
+from flotilla._pace import HandlerPace
 
 from .rig import PATIENCE, Case
 
@@ -12,11 +12,11 @@ from .rig import PATIENCE, Case
 class Waiting(unittest.TestCase):
     def test_a_request_waits_only_for_handlers_that_are_quicker_than_a_round_trip(self) -> None:
         for round_trip, handler, seconds in [(0.004, 0.001, 0.004), (0.004, 0.005, 0), (0.5, 0.1, 0.01)]:
-            gathering = Gathering()
-            gathering.received(round_trip)
-            self.assertEqual(gathering.seconds, 0)
-            gathering.handled(handler)
-            self.assertEqual(gathering.seconds, seconds, (round_trip, handler))
+            pace = HandlerPace()
+            pace.received(round_trip)
+            self.assertEqual(pace.gather_seconds, 0)
+            pace.finished(handler)
+            self.assertEqual(pace.gather_seconds, seconds, (round_trip, handler))
 
 
 class Acknowledgements(Case):

@@ -22,6 +22,7 @@ class Queues(Case):
         return info.ready, info.in_flight, info.delayed
 
     def test_an_idle_consumer_makes_one_receive_call_per_message(self) -> None:
+        self.jobs.configure(flotilla.QueueSettings(in_flight_max=100))  # rules out parked receives
         with (
             mock.patch.object(_calls.Caller, "write", autospec=True, side_effect=_calls.Caller.write) as writes,
             mock.patch.object(_consumer, "wait_for_messages", wraps=_consumer.wait_for_messages) as waits,

@@ -6,6 +6,7 @@ import { HandlerSignal } from "./handler-signal.js";
 import { isRejection, Merger } from "./merger.js";
 import { type Ack, logHandlerFailure, type Message, type SourceQueue, sizeOfAck } from "./message.js";
 import { isPermanent } from "./permanent.js";
+import { HandlerPace, holdMs, prefetchVisibilityMinMs } from "./prefetch.js";
 import type { QueueInfo } from "./queue-info.js";
 import { classifyFailure, type RetryLoop } from "./retry-loop.js";
 import { after, handlerBackoffMs } from "./time.js";
@@ -15,7 +16,8 @@ export interface ConsumeOptions {
   readonly signal?: AbortSignal;
   /**
    * The maximum number of concurrent handlers. A handler may start before the previous message's acknowledgement
-   * reaches the server. Default: 10.
+   * reaches the server. While handlers finish faster than a round trip, the consumer prefetches up to 100 messages,
+   * unless the queue is FIFO or has limits. It returns those that have not started within 100 ms. Default: 10.
    */
   readonly concurrency?: number;
   /**
@@ -50,13 +52,42 @@ const settleMs = 10_000;
 /** How long the server can be relied on to remember a request ID and repeat its response. */
 const requestIdLifetimeMs = 9 * 60_000;
 
+/** @internal One receive of a consumer. */
+export interface Receive {
+  readonly requestId: string;
+  /** The number of messages for free handlers. */
+  readonly max: number;
+  readonly prefetch: number;
+  readonly visibilityMs: number;
+}
+
+/** @internal */
+export interface Received {
+  readonly messages: Message[];
+  readonly mayPrefetch: boolean;
+}
+
+/** A receive that is repeated until its outcome is known. */
+interface PendingReceive extends Receive {
+  readonly requestedAt: number;
+  /** Whether an attempt may have been applied. */
+  unknown?: boolean;
+  /** Whether it may have been applied long ago, so that the visibility timeout of its messages may be almost over. */
+  readonly wasParked?: boolean;
+}
+
 /** The part of a `Queue` that a consumer uses. */
 interface ConsumedQueue extends SourceQueue {
   readonly throttled: boolean;
   get(): Promise<QueueInfo>;
   /** @internal */
   ackAll(acks: readonly Ack[], options: SettleOptions): Promise<(FlotillaError | undefined)[]>;
-  receiveOnce(options: { readonly max: number; readonly visibilityMs: number }, requestId: string): Promise<Message[]>;
+  /** @internal */
+  returnAll(messages: readonly Message[], options: SettleOptions): Promise<unknown>;
+  /** @internal */
+  receiveOnce(receive: Receive, requestId: string): Promise<Received>;
+  /** @internal */
+  park(receive: Receive, signal: AbortSignal): Promise<Received | boolean>;
   ready(waitMs: number, options: CallOptions): Promise<boolean>;
   retryLoop(worked: boolean): RetryLoop;
   requestId(): string;
@@ -98,7 +129,11 @@ class Consumer {
   readonly #held = new Set<Held>();
   /** The number of running handlers. */
   #handling = 0;
-  readonly #working = new Set<Promise<void>>();
+  readonly #working = new Set<Promise<unknown>>();
+  /** The messages that wait for a handler, oldest first. It is empty unless all handlers are running. */
+  readonly #prefetched: { readonly message: Message; readonly requestedAt: number; readonly until: number }[] = [];
+  #holding: ReturnType<typeof setTimeout> | undefined;
+  readonly #pace = new HandlerPace();
   readonly #acks = new Merger();
   readonly #renewing: ReturnType<typeof setInterval>;
   /** Aborts when the grace period ends. */
@@ -134,11 +169,11 @@ class Consumer {
     void this.#refreshSettings();
     // If a response is lost, repeat the same request, so that its messages arrive without waiting for their visibility
     // timeout.
-    let request: { requestId: string; max: number; requestedAt: number; unknown?: boolean } | undefined;
-    let drained = false;
+    let request: PendingReceive | undefined;
+    let [drained, mayPrefetch] = [false, false];
     while (!end.aborted) {
-      const free = this.#free();
-      if (free <= 0) {
+      const capacity = this.#capacity(mayPrefetch && !drained);
+      if (capacity.max + capacity.prefetch === 0) {
         // Avoid Promise.race: a long-pending promise, such as a slow handler's, retains memory for every race that it
         // was in.
         await new Promise<void>((resolve) => {
@@ -147,32 +182,55 @@ class Consumer {
         continue;
       }
       try {
+        const waits = drained;
+        drained = false;
+        if (waits) {
+          // A receive may write to the log, but a wait does not. A parked receive gets the next message in the commit
+          // of its send. That counts as prefetching, because this process may be gone by then.
+          const parked = this.#newReceive({ max: 0, prefetch: capacity.max });
+          const outcome = mayPrefetch && (await this.#queue.park(parked, end));
+          if (outcome === true) {
+            request = { ...parked, requestedAt: performance.now(), unknown: true, wasParked: true };
+          } else if (outcome === false) {
+            await this.#awaitMessages(end, retryLoop);
+          } else if (outcome.messages.length > 0) {
+            this.#accept(outcome.messages, performance.now(), end);
+            retryLoop.succeeded();
+            drained = true;
+            continue;
+          }
+          end.throwIfAborted();
+        }
         // The signal cancels waits, but not receives. A dropped response could contain messages, which would then stay
         // invisible.
         const now = performance.now();
         request = request && now - request.requestedAt < requestIdLifetimeMs ? request : undefined;
-        request ??= { requestId: this.#queue.requestId(), max: Math.min(free, receivedMax), requestedAt: now };
-        const { max, requestId, requestedAt } = request;
-        const messages = await this.#queue.receiveOnce({ max, visibilityMs: this.#visibilityMs }, requestId);
+        request ??= this.#newReceive(waits ? this.#capacity(false) : capacity);
+        const { max, requestedAt, wasParked } = request;
+        const received = await this.#queue.receiveOnce(request, request.requestId);
+        const { messages } = received;
         request = undefined;
-        for (const message of messages) {
-          this.#begin(message, requestedAt, end.aborted);
+        mayPrefetch = received.mayPrefetch && !wasParked; // an ordinary wait handles whatever has made it fail
+        this.#pace.received(performance.now() - now);
+        if (wasParked) {
+          this.#return(messages);
+        } else {
+          this.#accept(messages, requestedAt, end);
         }
         // A busy queue refills during the round trip, so a short response counts only after a wait.
-        drained = messages.length === 0 || (drained && messages.length < max);
-        // A receive may write to the log, but a wait does not. Each wait checks the queue again, so a missed wake-up is
-        // harmless.
-        for (let ready = !drained; !ready;) {
-          ready = await this.#queue.ready(retryLoop.rejected ? 0 : waitMs, { signal: end, timeoutMs: waitMs + 5000 });
+        drained = (messages.length === 0 && (max > 0 || received.mayPrefetch)) || (waits && messages.length < max);
+        if (!drained || waits) {
           retryLoop.succeeded();
+        } else if (mayPrefetch) {
+          retryLoop.started(); // keep the backoff, because it may be the wait that fails
         }
-        retryLoop.succeeded();
       } catch (failure) {
         if (end.aborted) {
           return;
         }
         // An attempt that fails during an outage does not show whether an earlier attempt received messages.
         const error = fromCall(failure);
+        mayPrefetch = false;
         if (request && (error.outcomeUnknown || (request.unknown && classifyFailure(error) === "outage"))) {
           request.unknown = true;
         } else {
@@ -183,17 +241,83 @@ class Consumer {
     }
   }
 
+  #newReceive(capacity: Pick<Receive, "max" | "prefetch">): PendingReceive {
+    return { ...capacity, requestId: this.#queue.requestId(), visibilityMs: this.#visibilityMs, requestedAt: performance.now() };
+  }
+
+  /** Each wait checks the queue again, so a missed wake-up is harmless. */
+  async #awaitMessages(end: AbortSignal, retryLoop: RetryLoop): Promise<void> {
+    for (let ready = false; !ready;) {
+      ready = await this.#queue.ready(retryLoop.rejected ? 0 : waitMs, { signal: end, timeoutMs: waitMs + 5000 });
+      retryLoop.succeeded();
+    }
+  }
+
   /**
-   * Returns how many more messages can be received. Receives overlap with pending acknowledgements, so that the
-   * server can commit both together.
+   * Returns how many messages to request for free handlers, and how many to prefetch. Receives overlap with pending
+   * acknowledgements, so that the server can commit both together.
    */
-  #free(): number {
-    return Math.min(this.#concurrency - this.#handling, 2 * this.#concurrency - this.#working.size);
+  #capacity(mayPrefetch: boolean): Pick<Receive, "max" | "prefetch"> {
+    const ahead = mayPrefetch && this.#visibilityMs >= prefetchVisibilityMinMs ? this.#pace.ahead(this.#concurrency) : 0;
+    const most = this.#concurrency + ahead;
+    const unused = Math.min(most - this.#handling, 2 * most - this.#working.size) - this.#prefetched.length;
+    const total = Math.max(0, Math.min(unused, receivedMax));
+    const max = Math.min(total, this.#concurrency - this.#handling);
+    // One large receive costs less than several small ones.
+    return { max, prefetch: max === 0 && total < ahead / 2 ? 0 : total - max };
+  }
+
+  /** Starts a handler for each message, or keeps the message until one is free. */
+  #accept(messages: Message[], requestedAt: number, end: AbortSignal): void {
+    const until = performance.now() + holdMs;
+    for (const message of messages) {
+      if (this.#handling < this.#concurrency && this.#prefetched.length === 0) {
+        this.#begin(message, requestedAt, end);
+      } else {
+        this.#prefetched.push({ message, requestedAt, until });
+      }
+    }
+    this.#startPrefetched(end);
+  }
+
+  /** Starts the oldest prefetched messages. It returns them all if one has waited too long, or if the consumer is stopping. */
+  #startPrefetched(end: AbortSignal): void {
+    for (let next = this.#prefetched[0]; next !== undefined; next = this.#prefetched[0]) {
+      const leftMs = next.until - performance.now();
+      if (leftMs <= 0 || end.aborted) {
+        this.#returnPrefetched();
+      } else if (this.#handling < this.#concurrency) {
+        this.#prefetched.shift();
+        this.#begin(next.message, next.requestedAt, end);
+      } else {
+        this.#holding ??= after(() => {
+          this.#holding = undefined;
+          this.#startPrefetched(end);
+        }, leftMs);
+        return;
+      }
+    }
+  }
+
+  #returnPrefetched(): void {
+    this.#pace.reset();
+    this.#return(this.#prefetched.splice(0).map(({ message }) => message));
+  }
+
+  /** Returns messages in the background, with one request and without counting an attempt. */
+  #return(messages: Message[]): void {
+    const [first] = messages;
+    if (first !== undefined) {
+      const returning = this.#settle((options) => this.#queue.returnAll(messages, options));
+      this.#track(returning.catch((error: unknown) => report(this.#options.onError, error, first)));
+    }
   }
 
   /** Waits until all handlers have returned and their messages are settled. */
   async finish(): Promise<void> {
     const { graceMs = 30_000 } = this.#options;
+    clearTimeout(this.#holding);
+    this.#returnPrefetched();
     const grace = after(() => {
       this.#graceExpired.abort();
       for (const held of this.#held) {
@@ -208,22 +332,28 @@ class Consumer {
     }
   }
 
-  #begin(message: Message, requestedAt: number, ending: boolean): void {
+  #begin(message: Message, requestedAt: number, end: AbortSignal): void {
     const held = { message, lose: new HandlerSignal(), renewedAt: requestedAt };
     message.consumer = this.#queue;
     this.#held.add(held);
     this.#handling++;
-    const work = this.#handle(held, ending);
+    this.#track(this.#handle(held, end), held);
+  }
+
+  #track(work: Promise<unknown>, held?: Held): void {
     this.#working.add(work);
     void work.finally(() => {
-      this.#held.delete(held);
+      if (held !== undefined) {
+        this.#held.delete(held);
+      }
       this.#working.delete(work);
       this.#wake();
     });
   }
 
-  async #handle(held: Held, ending: boolean): Promise<void> {
+  async #handle(held: Held, end: AbortSignal): Promise<void> {
     const { message, lose } = held;
+    const [ending, began] = [end.aborted, performance.now()];
     let failed: { readonly error: unknown } | undefined;
     let interrupted = ending;
     try {
@@ -236,7 +366,9 @@ class Consumer {
       interrupted = lose.interrupted || (lose.aborted && !isPermanent(error)) || this.#isStop(error);
       report(this.#options.onError ?? (interrupted || message.stale ? undefined : logHandlerFailure), error, message);
     } finally {
+      this.#pace.finished(performance.now() - began);
       this.#handling--;
+      this.#startPrefetched(end);
       this.#wake();
     }
     if (message.settled || ((failed || interrupted) && message.stale)) {

@@ -1,14 +1,15 @@
 import { create } from "@bufbuild/protobuf";
-import { type Timestamp, timestampDate, timestampFromDate } from "@bufbuild/protobuf/wkt";
+import { anyPack, type Timestamp, timestampDate, timestampFromDate } from "@bufbuild/protobuf/wkt";
 import { type Data, decode, encodeStatus, parse } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import type { Connection } from "./connection.js";
-import { type ConsumeOptions, consume } from "./consume.js";
+import { type ConsumeOptions, consume, type Receive, type Received } from "./consume.js";
 import { FlotillaError, fromMessage } from "./errors.js";
 import type { Error as ErrorMessage } from "./gen/flotilla/v1/error_pb.js";
 import {
   QueueService,
   QueueSettingsSchema,
+  type ReceiveMessagesResponse,
   type SendResult as SendResultMessage,
   MessageState as State,
 } from "./gen/flotilla/v1/queue_pb.js";
@@ -34,7 +35,7 @@ import { type UniqueOptions, unique } from "./queue-unique.js";
 import type { RetryLoop } from "./retry-loop.js";
 import { validated } from "./schema.js";
 import { durationOf } from "./time.js";
-import { waitFor } from "./wait-for.js";
+import { unpack, waitFor } from "./wait-for.js";
 
 /** Options that apply to a whole send request. */
 export interface SendAllOptions extends CallOptions {
@@ -181,7 +182,7 @@ export class Queue {
     try {
       for (let requestId = this.requestId(); ;) {
         try {
-          const messages = await this.receiveOnce(options, requestId);
+          const { messages } = await this.receiveOnce(options, requestId);
           requestId = this.requestId();
           let left = end - performance.now();
           if (messages.length > 0 || left <= 0) {
@@ -206,20 +207,32 @@ export class Queue {
   }
 
   /** @internal Receives messages without waiting. Repeating a request ID returns the same messages. */
-  async receiveOnce(options: ReceiveOptions, requestId = this.requestId()): Promise<Message[]> {
-    const request = {
+  async receiveOnce(options: ReceiveOptions & Partial<Receive>, requestId = this.requestId()): Promise<Received> {
+    const request = this.#receiveRequest(options, requestId);
+    const isEmpty = ({ messages }: ReceiveMessagesResponse) => messages.length === 0;
+    return this.#received(await this.#connection.call(QueueService.method.receiveMessages, request, options, isEmpty), options);
+  }
+
+  /** @internal Lets the server run a receive in the commit of the next send. See `WaitChannel.park`. */
+  async park(receive: Receive, signal: AbortSignal): Promise<Received | boolean> {
+    const method = QueueService.method.receiveMessages;
+    const request = anyPack(method.input, create(method.input, this.#receiveRequest(receive, receive.requestId)));
+    const response = (await this.#connection.sharedWaits?.park?.(request, signal, this.#connection.traceparent())) ?? false;
+    return typeof response === "boolean" ? response : this.#received(unpack(method, response), receive);
+  }
+
+  #receiveRequest(options: ReceiveOptions & Partial<Receive>, requestId: string) {
+    return {
       ...this.#change(requestId),
       limit: options.max ?? 1,
+      prefetch: options.prefetch ?? 0,
       lease: options.lease ?? 0n,
       ...(options.visibilityMs !== undefined && { visibility: durationOf(options.visibilityMs) }),
     };
-    const response = await this.#connection.call(
-      QueueService.method.receiveMessages,
-      request,
-      options,
-      ({ messages }) => messages.length === 0,
-    );
-    return response.messages.map((message) => new Message(this, message, options));
+  }
+
+  #received({ messages, mayPrefetch }: ReceiveMessagesResponse, options: ReceiveOptions): Received {
+    return { messages: messages.map((message) => new Message(this, message, options)), mayPrefetch };
   }
 
   /**
@@ -534,6 +547,12 @@ export class Queue {
       deadLetter: options.deadLetter ?? false,
     };
     throwIfError((await this.#connection.call(QueueService.method.nackMessages, request, options)).results[0]?.error);
+  }
+
+  /** @internal Returns messages to the queue without counting an attempt. */
+  returnAll(messages: readonly Message[], { requestId, ...options }: Settling): Promise<unknown> {
+    const request = { ...this.#change(requestId), receipts: messages.map(({ receipt }) => receipt), untried: true };
+    return this.#connection.call(QueueService.method.nackMessages, request, options);
   }
 
   /** @internal Extends visibility timeouts, and returns the error for each receipt, if any. */

@@ -1,11 +1,11 @@
 import { create } from "@bufbuild/protobuf";
 import type { Any } from "@bufbuild/protobuf/wkt";
 import type { Transport } from "@connectrpc/connect";
-import { anySignal } from "./abort.js";
+import { anySignal, onAbort } from "./abort.js";
 import { FlotillaError, fromCall, fromMessage } from "./errors.js";
 import { type AwaitRequest, AwaitRequestSchema, type WaitResult, WaitSchema, WaitService } from "./gen/flotilla/v1/wait_pb.js";
 import { OpenWait } from "./open-wait.js";
-import { background, exponential } from "./time.js";
+import { after, background, exponential } from "./time.js";
 
 /** If there is no response within this time, a proxy may be buffering the stream. */
 const bufferedAfterMs = 5000;
@@ -14,6 +14,8 @@ const avoidedFirstMs = 1000;
 const avoidedMaxMs = 60_000;
 /** The heartbeat interval, which keeps proxies from closing the stream. A stream that misses a heartbeat is replaced. */
 const heartbeatMs = 10_000;
+/** How long a canceled receive waits for the server to say whether it was too late. */
+const outcomeMs = 1000;
 /** The maximum number of new waits in one message. */
 const messageMax = 1000;
 
@@ -24,6 +26,11 @@ export interface WaitChannel {
    * Throws if the request is rejected. If `followed` is still open, it resolves to that wait's next response instead.
    */
   wait(query: Any, signal: AbortSignal, traceParent?: string, followed?: OpenWait): Promise<Any | boolean>;
+  /**
+   * Sends a receive as a wait. The signal makes the server respond at once. Resolves to the response, to true if the
+   * receive may have been applied and must be repeated, or to false if the channel is unavailable.
+   */
+  park?(receive: Any, signal: AbortSignal, traceParent?: string): Promise<Any | boolean>;
   /** How much longer the channel is unavailable. */
   readonly closedForMs?: number;
   /** Reports whether the last stream worked. If not, it tests another in the background when that is due. */
@@ -63,6 +70,29 @@ export class Waits implements WaitChannel {
     return wait.open && wait.next(signal);
   }
 
+  async park(receive: Any, signal: AbortSignal, traceParent = ""): Promise<Any | boolean> {
+    const stream = this.works() ? this.#open() : undefined;
+    if (stream === undefined) {
+      return false;
+    }
+    const wait = new OpenWait(false);
+    const id = stream.start(receive, traceParent, wait);
+    const late = new AbortController();
+    let timer: ReturnType<typeof after> | undefined;
+    const leave = onAbort(signal, () => {
+      stream.interrupt(id);
+      timer = after(() => late.abort(), outcomeMs);
+    });
+    try {
+      return await wait.next(late.signal);
+    } catch {
+      return true;
+    } finally {
+      leave();
+      clearTimeout(timer);
+    }
+  }
+
   #open(): Stream | undefined {
     if (this.#stream === undefined || this.#stream.over) {
       if (performance.now() < this.#avoidedUntil) {
@@ -93,15 +123,21 @@ class Stream {
   #ended: bigint[] = [];
   #wake: () => void = () => {};
 
-  start(request: Any, traceParent: string, wait: OpenWait): void {
+  start(request: Any, traceParent: string, wait: OpenWait): bigint {
     const id = ++this.#lastId;
     wait.started(() => {
       this.#pending.delete(id);
-      this.#ended.push(id);
-      this.#wake();
+      this.interrupt(id);
     });
     this.#pending.set(id, wait);
     this.#begun.push({ id, request, traceParent, follow: wait.follows });
+    this.#wake();
+    return id;
+  }
+
+  /** Cancels a wait at the server, but still accepts its result. */
+  interrupt(id: bigint): void {
+    this.#ended.push(id);
     this.#wake();
   }
 

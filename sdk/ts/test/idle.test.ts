@@ -73,7 +73,8 @@ const workers: Readonly<Record<string, (queue: Queue) => Promise<string | undefi
 
 /** idle makes three long polls time out immediately, and returns the number of receive calls made before the fourth. */
 function idle(t: TestContext, queue: Queue): Promise<number> {
-  const inner = queue as unknown as { ready(waitMs: number, options: unknown): Promise<unknown>; receiveOnce(): unknown };
+  const inner = queue as unknown as { ready(waitMs: number, options: unknown): Promise<unknown>; receiveOnce(): unknown; park(): unknown };
+  t.mock.method(inner, "park", async () => false); // as in a browser
   const receives = t.mock.method(inner, "receiveOnce");
   const ready = inner.ready.bind(inner);
   let waits = 0;

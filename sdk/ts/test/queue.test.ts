@@ -25,6 +25,7 @@ describe("a queue", () => {
 
   it("lets an idle consumer fetch each new message with a single receive call", async () => {
     const queue = client.queue("trickle");
+    await queue.set({ inFlightMax: 100 }); // rules out parked receives
     const internals = queue as unknown as Record<"receiveOnce" | "ready", () => Promise<unknown>>;
     const receives = mock.method(internals, "receiveOnce").mock;
     const waits = mock.method(internals, "ready").mock;
@@ -39,6 +40,23 @@ describe("a queue", () => {
     ended.abort();
     await consumer;
     assert.equal(receives.callCount(), 1 + 3);
+  });
+
+  it("delivers a new message to an idle consumer without a further receive call", async () => {
+    const queue = client.queue("parked");
+    const receives = mock.method(queue as unknown as Record<"receiveOnce", () => Promise<unknown>>, "receiveOnce").mock;
+    const ended = new AbortController();
+    let handled = 0;
+    const consumer = queue.consume(() => handled++, { signal: ended.signal });
+    // A send may come before the receive is parked.
+    await eventually(async () => {
+      const [before, calls] = [handled, receives.callCount()];
+      await queue.send("job");
+      await eventually(() => handled > before);
+      return before > 0 && receives.callCount() === calls;
+    });
+    ended.abort();
+    await consumer;
   });
 
   it("is consumed concurrently, and retries each message until it is processed", async () => {

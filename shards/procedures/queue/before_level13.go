@@ -14,6 +14,9 @@ func predatesResumeByNewOwner(tx procedure.Tx) bool { return tx.Level() < 13 }
 // predatesReadyTimes reports whether a message's age starts when it is sent, and so includes its delay.
 func predatesReadyTimes(tx procedure.Tx) bool { return tx.Level() < 13 }
 
+// predatesParking reports whether receives neither prefetch nor record that they were retried.
+func predatesParking(tx procedure.Tx) bool { return tx.Level() < LevelParking }
+
 // predatesJobShares reports whether a namespace with too many finished jobs evicts the oldest, whichever queue they belong to.
 func predatesJobShares(tx procedure.Tx) bool { return tx.Level() < 13 }
 

@@ -136,7 +136,7 @@ func checkUnique(m *flotillav1.NewMessage) error {
 func checkReceive(req *flotillav1.ReceiveMessagesRequest) error {
 	return cmp.Or(
 		checkNamed(req),
-		procedure.CheckSize("receive_messages_max", int(req.GetLimit()), receiveMax, "repeat the request to receive more"),
+		procedure.CheckSize("receive_messages_max", takes(req), receiveMax, "repeat the request to receive more"),
 		procedure.CheckDuration("wait", req.GetWait(), 0, receiveWaitMax),
 		procedure.CheckDuration("visibility", req.GetVisibility(), 0, visibilityMax),
 		procedure.Require(req.GetLease() >= 0, "lease", "must be the id of a lease, or 0 for none"),

@@ -64,7 +64,8 @@
 //     response along the same path.
 //  7. If there was no message, gateway/pipeline/route/await.go waits at the shard's leader (shards/host/waits.go), which
 //     costs a few hundred bytes and no goroutine. A send signals the queue (queue.go) and wakes one receiver per
-//     new message. The gateway then repeats steps 2 to 6 for each.
+//     new message. The gateway then repeats steps 2 to 6 for each. Usually, the receive is parked with the wait
+//     instead, and the leader proposes it in the send's own log entry (parked.go).
 //  8. The worker's acknowledgment follows the same path to settle.go, which deletes the message, and the delivery
 //     once it is empty. If the visibility timeout or lease expires first (timer.go, lease.go), the message
 //     returns to its lane or moves to the dead-letter queue (dead.go).

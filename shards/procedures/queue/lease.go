@@ -78,7 +78,7 @@ func (q *queue) returnDelivery(d *delivery, units int) bool {
 		case given.GetAcked():
 			q.ack(given)
 		default:
-			q.redeliver(given, redelivery{reason: reason{cause: causeLeaseEnded}})
+			q.redeliver(given, redelivery{reason: reason{cause: causeLeaseEnded}, spared: given.GetPrefetched()})
 		}
 	}
 	q.tx.CancelWakeAt(d.GetWakeMs(), q.timer(timerVisibility, d.number))

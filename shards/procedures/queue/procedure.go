@@ -12,6 +12,12 @@ import (
 // ID identifies the procedure. See procedure.Procedure.
 const ID = 2
 
+// SendNumber is the number of the operation that sends messages.
+const SendNumber = 1
+
+// LevelParking is the feature level from which receives can prefetch, and can be parked at the leader.
+const LevelParking = 13
+
 // These are the permissions that queue operations require.
 const (
 	sends    = tenancy.ActionQueueSend
@@ -21,12 +27,20 @@ const (
 
 // Procedure returns the queue procedure for the state machine.
 func Procedure() *procedure.Procedure {
-	sending := billed(accessed(declare(1, sends, checkSend), leaving))
+	sending := billed(accessed(declare(SendNumber, sends, checkSend), leaving))
 	sending.Frequent = true
 	sending.Attributes = func(req *flotillav1.SendMessagesRequest, visit func(map[string]string)) {
 		for _, m := range req.GetMessages() {
 			visit(m.GetAttributes())
 		}
+	}
+
+	nacking := declare(4, receives, checkNack).FreeingSpace()
+	nacking.LevelOf = func(req *flotillav1.NackMessagesRequest) uint32 {
+		if req.GetUnlessRetried() {
+			return LevelParking
+		}
+		return 0
 	}
 
 	setting := accessed(declare(6, manages, checkSet), setAccess)
@@ -36,10 +50,10 @@ func Procedure() *procedure.Procedure {
 		Ops: []*procedure.Op{
 			procedure.WriteOnceReady(sending, sendRetries(), send),
 			procedure.WriteOnceReady(billed(declare(2, receives, checkReceive)).FreeingSpace(), procedure.Poll[*flotillav1.ReceiveMessagesRequest, *flotillav1.ReceiveMessagesResponse]{
-				Await: awaitAfter, Keep: kept, Recall: recall,
+				Await: awaitAfter, Keep: kept, Recall: recall, Undo: undoReceive, Takes: takes,
 			}, receive),
 			procedure.Write(declare(3, receives, checkReceipts[*flotillav1.AckMessagesRequest]).FreeingSpace(), ack),
-			procedure.Write(declare(4, receives, checkNack).FreeingSpace(), nack),
+			procedure.Write(nacking, nack),
 			procedure.Write(declare(5, receives, checkExtend).FreeingSpace(), extend),
 			procedure.Write(setting, set),
 			procedure.Write(declare(7, manages, checkNamed[*flotillav1.PurgeQueueRequest]).FreeingSpace(), purge),

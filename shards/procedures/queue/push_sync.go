@@ -133,7 +133,7 @@ func (q *queue) receivePushed(req *internalv1.SyncPushRequest) (*internalv1.Sync
 		var m *flotillav1.Message
 		weight := q.headWeight(l)
 		if weight <= capacity {
-			m = q.deliver(l, d, manner{})
+			m, _ = q.deliver(l, d, manner{})
 		}
 		if l.skipsReturned = false; weight > capacity {
 			response.NextWeight = uint32(weight)

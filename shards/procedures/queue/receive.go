@@ -54,9 +54,17 @@ func receive(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest) (*flotilla
 		return nil, err
 	}
 
-	response := &flotillav1.ReceiveMessagesResponse{}
+	if predatesParking(tx) {
+		// The field is ignored instead of rejected, because a gateway can learn of the new level after its clients have.
+		req.Prefetch = 0
+	}
+	response := &flotillav1.ReceiveMessagesResponse{MayPrefetch: q.allowsPrefetch()}
+	started, limit := startedAtOnce(req), takes(req)
+	if !response.GetMayPrefetch() {
+		limit = started
+	}
 	left := q.left()
-	if len(q.GetRings()) == 0 || left == 0 {
+	if len(q.GetRings()) == 0 || left == 0 || limit == 0 {
 		if q.GetInFlight() > 0 && q.needsRecount() {
 			// Marking the queue as changed starts the recount (see before_level9_recount.go). A receive must do so because a wrong in-flight
 			// count can block all messages, and the queue may get no other requests.
@@ -67,7 +75,7 @@ func receive(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest) (*flotilla
 	}
 
 	d := &delivery{tx.NextToken(), &internalv1.QueueDelivery{Lease: req.GetLease(), WakeMs: tx.ClockMS() + q.visibilityMS(req.GetVisibility())}}
-	limit, bytes := int(min(uint64(max(req.GetLimit(), 1)), left)), 0
+	limit, bytes := int(min(uint64(limit), left)), 0
 	var how manner
 	if !predatesVersions(tx) {
 		how = manner{runs: req.GetRuns() && q.GetSettings().GetFifo() && !q.GetSettings().GetStops(), dated: req.GetDated()}
@@ -83,7 +91,13 @@ func receive(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest) (*flotilla
 		if l == nil {
 			break
 		}
-		if m := q.deliver(l, d, how); m != nil {
+		how.prefetched = len(d.GetMessages()) >= started
+		m, deliveredBefore := q.deliver(l, d, how)
+		if deliveredBefore {
+			response.MayPrefetch = false
+			break
+		}
+		if m != nil {
 			run++
 			response.Messages = append(response.Messages, m)
 			bytes += wire.Size(m)
@@ -100,15 +114,16 @@ func receive(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest) (*flotilla
 }
 
 // A manner holds the options of a receive. See ReceiveMessagesRequest.
-type manner struct{ runs, dated, sqs bool }
+type manner struct{ runs, dated, sqs, prefetched bool }
 
 // deliver adds the first message of a lane to a delivery. If that message has expired or has used up its deliveries, deliver
-// removes it from the lane and returns nil. It also returns nil if the lane's group is at its limit.
-func (q *queue) deliver(l *lane, d *delivery, how manner) *flotillav1.Message {
+// removes it from the lane and returns nil. It also returns nil if the lane's group is at its limit, or if the message cannot be
+// prefetched because it was delivered before.
+func (q *queue) deliver(l *lane, d *delivery, how manner) (_ *flotillav1.Message, deliveredBefore bool) {
 	if q.leftFor(l) == 0 { // the group's limit was set or reached after the lane was added to its ring
 		q.change()
 		q.settle(l)
-		return nil
+		return nil, false
 	}
 
 	place := l.next()
@@ -117,7 +132,7 @@ func (q *queue) deliver(l *lane, d *delivery, how manner) *flotillav1.Message {
 		q.expire(m)
 		q.shift(l)
 		q.settle(l)
-		return nil
+		return nil, false
 	}
 
 	// A message that has used up its deliveries can stay in its lane for a long time. Check the limit again, because
@@ -126,7 +141,11 @@ func (q *queue) deliver(l *lane, d *delivery, how manner) *flotillav1.Message {
 		q.countBuried(m)
 		q.bury(q.shift(l))
 		q.settle(l)
-		return nil
+		return nil, false
+	}
+
+	if how.prefetched && m.GetMessage().GetDeliveries() > 0 {
+		return nil, true
 	}
 
 	q.change()
@@ -140,7 +159,7 @@ func (q *queue) deliver(l *lane, d *delivery, how manner) *flotillav1.Message {
 	given := &internalv1.QueueDelivered{
 		Number: uint32(len(d.GetMessages())), Priority: l.id.priority, Group: l.id.group, Place: place, DueMs: d.GetWakeMs(),
 		Owned: len(m.GetOwner()) > 0 || m.GetUniqueUntil() == flotillav1.UniqueUntil_UNIQUE_UNTIL_DONE, Check: checkOf(m.GetMessage()),
-		InRun: how.runs, SqsRules: how.sqs, Job: jobID(m),
+		InRun: how.runs, SqsRules: how.sqs, Job: jobID(m), Prefetched: how.prefetched,
 	}
 	q.jobDelivered(given.GetJob(), d.number)
 
@@ -160,7 +179,7 @@ func (q *queue) deliver(l *lane, d *delivery, how manner) *flotillav1.Message {
 	}
 	d.Messages = append(d.Messages, given)
 	q.served(l)
-	return deliveredMessage(m, d.number, given)
+	return deliveredMessage(m, d.number, given), false
 }
 
 // deliveredMessage returns a message as its receiver sees it, with the receipt and the delivery count.
@@ -210,7 +229,11 @@ func recall(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest, kept *floti
 		m := q.readMessage(q.messageKey(laneID{given.GetPriority(), given.GetGroup()}, given.GetPlace()))
 		response.Messages = append(response.Messages, deliveredMessage(m, number, given))
 	}
-	response.Over = len(response.GetMessages()) == 0
+	if response.Over = len(response.GetMessages()) == 0; !response.GetOver() && !predatesParking(tx) {
+		d := q.delivery(number)
+		d.Retried = true // see undoReceive
+		procedure.WriteRow(tx, q.deliveryKey(number), d.QueueDelivery)
+	}
 	return response, nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
@@ -68,7 +69,8 @@ func reconcile(tx procedure.Tx, key []byte, live []uint64) {
 		}
 	}
 	// settleEach cannot fail here, because the receipts are still valid in the rewound copy of the namespace.
-	_, _ = settleEach(tx, name, stale, true, func(q *queue, _ int, given *internalv1.QueueDelivered) { q.redeliver(given, redelivery{untried: true}) })
+	req := &flotillav1.NackMessagesRequest{Queue: name, Receipts: stale}
+	_, _ = settleEach(tx, req, true, func(q *queue, _ int, given *internalv1.QueueDelivered) { q.redeliver(given, redelivery{untried: true}) })
 }
 
 // restored implements procedure.Procedure.RestoredRow. It is a rewind in which every receipt has become stale.

@@ -14,7 +14,7 @@ func ack(tx procedure.Tx, req *flotillav1.AckMessagesRequest) (*flotillav1.AckMe
 	if err := checkPerReceipt(tx, req, "results", req.GetResults(), "job_result_bytes_max", ResultBytesMax); err != nil {
 		return nil, err
 	}
-	results, err := settleEach(tx, req.GetQueue(), req.GetReceipts(), true, func(q *queue, i int, given *internalv1.QueueDelivered) {
+	results, err := settleEach(tx, req, true, func(q *queue, i int, given *internalv1.QueueDelivered) {
 		q.completeJob(given, valueAt(req.GetResults(), i), "")
 		q.ackOrDefer(given)
 	})
@@ -71,7 +71,7 @@ func nack(tx procedure.Tx, req *flotillav1.NackMessagesRequest) (*flotillav1.Nac
 			return nil, errNoLetters
 		}
 	}
-	results, err := settleEach(tx, req.GetQueue(), req.GetReceipts(), true, func(q *queue, _ int, given *internalv1.QueueDelivered) { q.redeliver(given, why) })
+	results, err := settleEach(tx, req, true, func(q *queue, _ int, given *internalv1.QueueDelivered) { q.redeliver(given, why) })
 	return &flotillav1.NackMessagesResponse{Results: results}, err
 }
 
@@ -80,7 +80,7 @@ func extend(tx procedure.Tx, req *flotillav1.ExtendMessagesRequest) (*flotillav1
 		return nil, err
 	}
 	progressBytes := 0
-	results, err := settleEach(tx, req.GetQueue(), req.GetReceipts(), false, func(q *queue, i int, given *internalv1.QueueDelivered) {
+	results, err := settleEach(tx, req, false, func(q *queue, i int, given *internalv1.QueueDelivered) {
 		progress := valueAt(req.GetProgress(), i)
 		if progressBytes += len(progress); len(progress) > 0 && procedure.FitsOptionalText(tx, progressBytes) {
 			q.jobProgressed(given.GetJob(), progress)
@@ -95,15 +95,19 @@ func extend(tx procedure.Tx, req *flotillav1.ExtendMessagesRequest) (*flotillav1
 // settleEach calls the given function for the message of each receipt. If the parameter over is true, as for an ack or a nack,
 // settleEach also removes each message from its delivery. An invalid receipt gets an error in its own result.
 func settleEach(
-	tx procedure.Tx, name string, receipts []string, over bool, do func(q *queue, index int, given *internalv1.QueueDelivered),
+	tx procedure.Tx, req receipted, over bool, do func(q *queue, index int, given *internalv1.QueueDelivered),
 ) ([]*flotillav1.ReceiptResult, error) {
 	s := &session{tx: tx}
-	q := s.open(name)
+	q, receipts := s.open(req.GetQueue()), req.GetReceipts()
+	nacking, _ := req.(*flotillav1.NackMessagesRequest)
 	var deliveries []*delivery
 	results := make([]*flotillav1.ReceiptResult, len(receipts))
 	for i, receipt := range receipts {
 		results[i] = &flotillav1.ReceiptResult{}
 		d, at, err := q.find(&deliveries, receipt)
+		if err == nil && nacking.GetUnlessRetried() && d.GetRetried() {
+			err = ErrReceiptStale
+		}
 		if err != nil {
 			if results[i].Error, err = elementError(tx, "receipts", i, err); err != nil {
 				return nil, err
@@ -219,6 +223,8 @@ type redelivery struct {
 	delayMS uint64
 	// untried is true if the consumer did not try to process the message. Such a delivery does not count toward deliveries_max.
 	untried bool
+	// spared is true if the delivery counts, but must not be the message's last, because it may never have started.
+	spared bool
 	// dies is true if the message goes straight to the dead-letter queue.
 	dies bool
 	// request is the push request that failed, if any.
@@ -285,7 +291,7 @@ func (q *queue) requeue(given *internalv1.QueueDelivered, why redelivery) {
 	}
 
 	settings := q.GetSettings()
-	if !why.untried && q.countFailure(m, given.GetPushed(), why) {
+	if !why.untried && q.countFailure(m, given.GetPushed(), why) && !why.spared {
 		switch {
 		case settings.GetFifo() && settings.GetStops():
 			q.stop(m)
@@ -334,7 +340,7 @@ func (q *queue) wakeVisibility(number uint64) {
 		case given.GetAbandoned():
 			q.redeliver(given, redelivery{untried: true})
 		default:
-			q.redeliver(given, redelivery{reason: reason{cause: causeTimedOut}})
+			q.redeliver(given, redelivery{reason: reason{cause: causeTimedOut}, spared: given.GetPrefetched()})
 		}
 	}
 

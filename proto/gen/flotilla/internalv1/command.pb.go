@@ -785,7 +785,9 @@ type CallAnswer struct {
 	// read.
 	Withheld bool `protobuf:"varint,2,opt,name=withheld,proto3" json:"withheld,omitempty"`
 	// The number of existing rows that a read visited, for billing. Never set for a command.
-	RowsVisited   uint64 `protobuf:"varint,3,opt,name=rows_visited,json=rowsVisited,proto3" json:"rows_visited,omitempty"`
+	RowsVisited uint64 `protobuf:"varint,3,opt,name=rows_visited,json=rowsVisited,proto3" json:"rows_visited,omitempty"`
+	// True if this is the response to the command that was parked with a wait, not to the wait.
+	OfParked      bool `protobuf:"varint,4,opt,name=of_parked,json=ofParked,proto3" json:"of_parked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -839,6 +841,13 @@ func (x *CallAnswer) GetRowsVisited() uint64 {
 		return x.RowsVisited
 	}
 	return 0
+}
+
+func (x *CallAnswer) GetOfParked() bool {
+	if x != nil {
+		return x.OfParked
+	}
+	return false
 }
 
 // KeyPrefixes matches keys that have any of the prefixes. An empty list matches nothing.
@@ -2068,12 +2077,13 @@ const file_flotilla_internal_v1_command_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tR\trequestId\x12(\n" +
 	"\x05fence\x18\x04 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12=\n" +
-	"\bsendable\x18\x05 \x01(\v2!.flotilla.internal.v1.KeyPrefixesR\bsendable\"c\n" +
+	"\bsendable\x18\x05 \x01(\v2!.flotilla.internal.v1.KeyPrefixesR\bsendable\"\x80\x01\n" +
 	"\n" +
 	"CallAnswer\x12\x16\n" +
 	"\x06answer\x18\x01 \x01(\fR\x06answer\x12\x1a\n" +
 	"\bwithheld\x18\x02 \x01(\bR\bwithheld\x12!\n" +
-	"\frows_visited\x18\x03 \x01(\x04R\vrowsVisited\")\n" +
+	"\frows_visited\x18\x03 \x01(\x04R\vrowsVisited\x12\x1b\n" +
+	"\tof_parked\x18\x04 \x01(\bR\bofParked\")\n" +
 	"\vKeyPrefixes\x12\x1a\n" +
 	"\bprefixes\x18\x01 \x03(\fR\bprefixes\"E\n" +
 	"\x12DropNamespaceSlice\x12\x19\n" +

@@ -264,7 +264,10 @@ type PeerWait struct {
 	TraceParent string `protobuf:"bytes,6,opt,name=trace_parent,json=traceParent,proto3" json:"trace_parent,omitempty"`
 	// The time already spent waiting on previous leaders, in milliseconds. It determines the position
 	// in the wait queue.
-	WaitedMs      uint64 `protobuf:"varint,7,opt,name=waited_ms,json=waitedMs,proto3" json:"waited_ms,omitempty"`
+	WaitedMs uint64 `protobuf:"varint,7,opt,name=waited_ms,json=waitedMs,proto3" json:"waited_ms,omitempty"`
+	// The write that the leader may propose in place of a response. Such a wait gets a response even
+	// if it is canceled.
+	Parked        *PeerParked `protobuf:"bytes,8,opt,name=parked,proto3" json:"parked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -348,6 +351,77 @@ func (x *PeerWait) GetWaitedMs() uint64 {
 	return 0
 }
 
+func (x *PeerWait) GetParked() *PeerParked {
+	if x != nil {
+		return x.Parked
+	}
+	return nil
+}
+
+// PeerParked is a command that waits at the leader for another command to supply what it consumes.
+type PeerParked struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The encoded Command.
+	Command []byte `protobuf:"bytes,1,opt,name=command,proto3" json:"command,omitempty"`
+	// The tenant's weight in the write queue.
+	Weight uint32 `protobuf:"varint,2,opt,name=weight,proto3" json:"weight,omitempty"`
+	// How many items the command can consume.
+	Takes         uint32 `protobuf:"varint,3,opt,name=takes,proto3" json:"takes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PeerParked) Reset() {
+	*x = PeerParked{}
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PeerParked) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PeerParked) ProtoMessage() {}
+
+func (x *PeerParked) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PeerParked.ProtoReflect.Descriptor instead.
+func (*PeerParked) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *PeerParked) GetCommand() []byte {
+	if x != nil {
+		return x.Command
+	}
+	return nil
+}
+
+func (x *PeerParked) GetWeight() uint32 {
+	if x != nil {
+		return x.Weight
+	}
+	return 0
+}
+
+func (x *PeerParked) GetTakes() uint32 {
+	if x != nil {
+		return x.Takes
+	}
+	return 0
+}
+
 // AwaitResponse is the response from Await.
 type AwaitResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -359,7 +433,7 @@ type AwaitResponse struct {
 
 func (x *AwaitResponse) Reset() {
 	*x = AwaitResponse{}
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[2]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -371,7 +445,7 @@ func (x *AwaitResponse) String() string {
 func (*AwaitResponse) ProtoMessage() {}
 
 func (x *AwaitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[2]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -384,7 +458,7 @@ func (x *AwaitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitResponse.ProtoReflect.Descriptor instead.
 func (*AwaitResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{2}
+	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *AwaitResponse) GetAnswers() []*PeerAnswer {
@@ -405,7 +479,7 @@ type ExchangeRequest struct {
 
 func (x *ExchangeRequest) Reset() {
 	*x = ExchangeRequest{}
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[3]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -417,7 +491,7 @@ func (x *ExchangeRequest) String() string {
 func (*ExchangeRequest) ProtoMessage() {}
 
 func (x *ExchangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[3]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -430,7 +504,7 @@ func (x *ExchangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{3}
+	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ExchangeRequest) GetOperations() []*PeerOperation {
@@ -470,7 +544,7 @@ type PeerOperation struct {
 
 func (x *PeerOperation) Reset() {
 	*x = PeerOperation{}
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[4]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -482,7 +556,7 @@ func (x *PeerOperation) String() string {
 func (*PeerOperation) ProtoMessage() {}
 
 func (x *PeerOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[4]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -495,7 +569,7 @@ func (x *PeerOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerOperation.ProtoReflect.Descriptor instead.
 func (*PeerOperation) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{4}
+	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PeerOperation) GetId() uint64 {
@@ -583,7 +657,7 @@ type PeerQueries struct {
 
 func (x *PeerQueries) Reset() {
 	*x = PeerQueries{}
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[5]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -595,7 +669,7 @@ func (x *PeerQueries) String() string {
 func (*PeerQueries) ProtoMessage() {}
 
 func (x *PeerQueries) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[5]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -608,7 +682,7 @@ func (x *PeerQueries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerQueries.ProtoReflect.Descriptor instead.
 func (*PeerQueries) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{5}
+	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PeerQueries) GetSerializable() bool {
@@ -670,7 +744,7 @@ type PeerQuery struct {
 
 func (x *PeerQuery) Reset() {
 	*x = PeerQuery{}
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[6]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -682,7 +756,7 @@ func (x *PeerQuery) String() string {
 func (*PeerQuery) ProtoMessage() {}
 
 func (x *PeerQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[6]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -695,7 +769,7 @@ func (x *PeerQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerQuery.ProtoReflect.Descriptor instead.
 func (*PeerQuery) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{6}
+	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PeerQuery) GetNamespaceId() uint64 {
@@ -1007,7 +1081,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1019,7 +1093,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1032,7 +1106,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{7}
+	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *HistoryRequest) GetFromIndex() uint64 {
@@ -1068,7 +1142,7 @@ type HistoryResponse struct {
 
 func (x *HistoryResponse) Reset() {
 	*x = HistoryResponse{}
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[8]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1080,7 +1154,7 @@ func (x *HistoryResponse) String() string {
 func (*HistoryResponse) ProtoMessage() {}
 
 func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[8]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1093,7 +1167,7 @@ func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryResponse.ProtoReflect.Descriptor instead.
 func (*HistoryResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{8}
+	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *HistoryResponse) GetAppliedIndex() uint64 {
@@ -1140,7 +1214,7 @@ type NamespaceStateRequest struct {
 
 func (x *NamespaceStateRequest) Reset() {
 	*x = NamespaceStateRequest{}
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[9]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1152,7 +1226,7 @@ func (x *NamespaceStateRequest) String() string {
 func (*NamespaceStateRequest) ProtoMessage() {}
 
 func (x *NamespaceStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[9]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1165,7 +1239,7 @@ func (x *NamespaceStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceStateRequest.ProtoReflect.Descriptor instead.
 func (*NamespaceStateRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{9}
+	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{10}
 }
 
 // LeaseTTLsRequest requests a snapshot of the leases that count toward a namespace's leases_max.
@@ -1181,7 +1255,7 @@ type LeaseTTLsRequest struct {
 
 func (x *LeaseTTLsRequest) Reset() {
 	*x = LeaseTTLsRequest{}
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[10]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1193,7 +1267,7 @@ func (x *LeaseTTLsRequest) String() string {
 func (*LeaseTTLsRequest) ProtoMessage() {}
 
 func (x *LeaseTTLsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[10]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1206,7 +1280,7 @@ func (x *LeaseTTLsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseTTLsRequest.ProtoReflect.Descriptor instead.
 func (*LeaseTTLsRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{10}
+	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LeaseTTLsRequest) GetKeyLeases() bool {
@@ -1238,7 +1312,7 @@ type LeaseTTLsResponse struct {
 
 func (x *LeaseTTLsResponse) Reset() {
 	*x = LeaseTTLsResponse{}
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[11]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1250,7 +1324,7 @@ func (x *LeaseTTLsResponse) String() string {
 func (*LeaseTTLsResponse) ProtoMessage() {}
 
 func (x *LeaseTTLsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[11]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1263,7 +1337,7 @@ func (x *LeaseTTLsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseTTLsResponse.ProtoReflect.Descriptor instead.
 func (*LeaseTTLsResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{11}
+	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LeaseTTLsResponse) GetRevision() uint64 {
@@ -1306,7 +1380,7 @@ type StoredUsageRequest struct {
 
 func (x *StoredUsageRequest) Reset() {
 	*x = StoredUsageRequest{}
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[12]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1318,7 +1392,7 @@ func (x *StoredUsageRequest) String() string {
 func (*StoredUsageRequest) ProtoMessage() {}
 
 func (x *StoredUsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[12]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1331,7 +1405,7 @@ func (x *StoredUsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredUsageRequest.ProtoReflect.Descriptor instead.
 func (*StoredUsageRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{12}
+	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *StoredUsageRequest) GetStartHour() uint64 {
@@ -1375,7 +1449,7 @@ type StoredUsageResponse struct {
 
 func (x *StoredUsageResponse) Reset() {
 	*x = StoredUsageResponse{}
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[13]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1387,7 +1461,7 @@ func (x *StoredUsageResponse) String() string {
 func (*StoredUsageResponse) ProtoMessage() {}
 
 func (x *StoredUsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[13]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1400,7 +1474,7 @@ func (x *StoredUsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredUsageResponse.ProtoReflect.Descriptor instead.
 func (*StoredUsageResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{13}
+	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *StoredUsageResponse) GetHours() []*StoredUsageHour {
@@ -1430,7 +1504,7 @@ type StoredUsageHour struct {
 
 func (x *StoredUsageHour) Reset() {
 	*x = StoredUsageHour{}
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[14]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1442,7 +1516,7 @@ func (x *StoredUsageHour) String() string {
 func (*StoredUsageHour) ProtoMessage() {}
 
 func (x *StoredUsageHour) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[14]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1455,7 +1529,7 @@ func (x *StoredUsageHour) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredUsageHour.ProtoReflect.Descriptor instead.
 func (*StoredUsageHour) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{14}
+	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *StoredUsageHour) GetHour() uint64 {
@@ -1486,7 +1560,7 @@ type ExchangeResponse struct {
 
 func (x *ExchangeResponse) Reset() {
 	*x = ExchangeResponse{}
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[15]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1498,7 +1572,7 @@ func (x *ExchangeResponse) String() string {
 func (*ExchangeResponse) ProtoMessage() {}
 
 func (x *ExchangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[15]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1511,7 +1585,7 @@ func (x *ExchangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{15}
+	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ExchangeResponse) GetAnswers() []*PeerAnswer {
@@ -1580,7 +1654,7 @@ type PeerAnswer struct {
 
 func (x *PeerAnswer) Reset() {
 	*x = PeerAnswer{}
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[16]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1592,7 +1666,7 @@ func (x *PeerAnswer) String() string {
 func (*PeerAnswer) ProtoMessage() {}
 
 func (x *PeerAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[16]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1605,7 +1679,7 @@ func (x *PeerAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerAnswer.ProtoReflect.Descriptor instead.
 func (*PeerAnswer) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{16}
+	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PeerAnswer) GetId() uint64 {
@@ -2159,7 +2233,7 @@ type PeerError struct {
 
 func (x *PeerError) Reset() {
 	*x = PeerError{}
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[17]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2171,7 +2245,7 @@ func (x *PeerError) String() string {
 func (*PeerError) ProtoMessage() {}
 
 func (x *PeerError) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[17]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2184,7 +2258,7 @@ func (x *PeerError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerError.ProtoReflect.Descriptor instead.
 func (*PeerError) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{17}
+	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PeerError) GetKind() PeerErrorKind {
@@ -2283,7 +2357,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[18]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2295,7 +2369,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[18]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2308,7 +2382,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{18}
+	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *WatchRequest) GetRequest() isWatchRequest_Request {
@@ -2421,7 +2495,7 @@ type WatchOpen struct {
 
 func (x *WatchOpen) Reset() {
 	*x = WatchOpen{}
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[19]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2433,7 +2507,7 @@ func (x *WatchOpen) String() string {
 func (*WatchOpen) ProtoMessage() {}
 
 func (x *WatchOpen) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[19]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2446,7 +2520,7 @@ func (x *WatchOpen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchOpen.ProtoReflect.Descriptor instead.
 func (*WatchOpen) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{19}
+	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *WatchOpen) GetTenant() string {
@@ -2519,7 +2593,7 @@ type WatchBegin struct {
 
 func (x *WatchBegin) Reset() {
 	*x = WatchBegin{}
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[20]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2531,7 +2605,7 @@ func (x *WatchBegin) String() string {
 func (*WatchBegin) ProtoMessage() {}
 
 func (x *WatchBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[20]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2544,7 +2618,7 @@ func (x *WatchBegin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchBegin.ProtoReflect.Descriptor instead.
 func (*WatchBegin) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{20}
+	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *WatchBegin) GetShardId() uint64 {
@@ -2649,7 +2723,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[21]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2661,7 +2735,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[21]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2674,7 +2748,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{21}
+	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *WatchResponse) GetAnswers() []*WatchAnswer {
@@ -2715,7 +2789,7 @@ type WatchAnswer struct {
 
 func (x *WatchAnswer) Reset() {
 	*x = WatchAnswer{}
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[22]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2727,7 +2801,7 @@ func (x *WatchAnswer) String() string {
 func (*WatchAnswer) ProtoMessage() {}
 
 func (x *WatchAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[22]
+	mi := &file_flotilla_internal_v1_peer_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2740,7 +2814,7 @@ func (x *WatchAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchAnswer.ProtoReflect.Descriptor instead.
 func (*WatchAnswer) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{22}
+	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *WatchAnswer) GetWatchId() int64 {
@@ -2828,7 +2902,7 @@ const file_flotilla_internal_v1_peer_proto_rawDesc = "" +
 	"\fAwaitRequest\x124\n" +
 	"\x05waits\x18\x01 \x03(\v2\x1e.flotilla.internal.v1.PeerWaitR\x05waits\x12\x1d\n" +
 	"\n" +
-	"cancel_ids\x18\x02 \x03(\x04R\tcancelIds\"\xe0\x01\n" +
+	"cancel_ids\x18\x02 \x03(\x04R\tcancelIds\"\x9a\x02\n" +
 	"\bPeerWait\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x19\n" +
 	"\bshard_id\x18\x02 \x01(\x04R\ashardId\x12\x16\n" +
@@ -2836,7 +2910,13 @@ const file_flotilla_internal_v1_peer_proto_rawDesc = "" +
 	"\fnamespace_id\x18\x04 \x01(\x04R\vnamespaceId\x12.\n" +
 	"\x04call\x18\x05 \x01(\v2\x1a.flotilla.internal.v1.CallR\x04call\x12!\n" +
 	"\ftrace_parent\x18\x06 \x01(\tR\vtraceParent\x12\x1b\n" +
-	"\twaited_ms\x18\a \x01(\x04R\bwaitedMs\"K\n" +
+	"\twaited_ms\x18\a \x01(\x04R\bwaitedMs\x128\n" +
+	"\x06parked\x18\b \x01(\v2 .flotilla.internal.v1.PeerParkedR\x06parked\"T\n" +
+	"\n" +
+	"PeerParked\x12\x18\n" +
+	"\acommand\x18\x01 \x01(\fR\acommand\x12\x16\n" +
+	"\x06weight\x18\x02 \x01(\rR\x06weight\x12\x14\n" +
+	"\x05takes\x18\x03 \x01(\rR\x05takes\"K\n" +
 	"\rAwaitResponse\x12:\n" +
 	"\aanswers\x18\x01 \x03(\v2 .flotilla.internal.v1.PeerAnswerR\aanswers\"V\n" +
 	"\x0fExchangeRequest\x12C\n" +
@@ -3076,138 +3156,140 @@ func file_flotilla_internal_v1_peer_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_internal_v1_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_flotilla_internal_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_flotilla_internal_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_flotilla_internal_v1_peer_proto_goTypes = []any{
 	(PeerErrorKind)(0),                 // 0: flotilla.internal.v1.PeerErrorKind
 	(*AwaitRequest)(nil),               // 1: flotilla.internal.v1.AwaitRequest
 	(*PeerWait)(nil),                   // 2: flotilla.internal.v1.PeerWait
-	(*AwaitResponse)(nil),              // 3: flotilla.internal.v1.AwaitResponse
-	(*ExchangeRequest)(nil),            // 4: flotilla.internal.v1.ExchangeRequest
-	(*PeerOperation)(nil),              // 5: flotilla.internal.v1.PeerOperation
-	(*PeerQueries)(nil),                // 6: flotilla.internal.v1.PeerQueries
-	(*PeerQuery)(nil),                  // 7: flotilla.internal.v1.PeerQuery
-	(*HistoryRequest)(nil),             // 8: flotilla.internal.v1.HistoryRequest
-	(*HistoryResponse)(nil),            // 9: flotilla.internal.v1.HistoryResponse
-	(*NamespaceStateRequest)(nil),      // 10: flotilla.internal.v1.NamespaceStateRequest
-	(*LeaseTTLsRequest)(nil),           // 11: flotilla.internal.v1.LeaseTTLsRequest
-	(*LeaseTTLsResponse)(nil),          // 12: flotilla.internal.v1.LeaseTTLsResponse
-	(*StoredUsageRequest)(nil),         // 13: flotilla.internal.v1.StoredUsageRequest
-	(*StoredUsageResponse)(nil),        // 14: flotilla.internal.v1.StoredUsageResponse
-	(*StoredUsageHour)(nil),            // 15: flotilla.internal.v1.StoredUsageHour
-	(*ExchangeResponse)(nil),           // 16: flotilla.internal.v1.ExchangeResponse
-	(*PeerAnswer)(nil),                 // 17: flotilla.internal.v1.PeerAnswer
-	(*PeerError)(nil),                  // 18: flotilla.internal.v1.PeerError
-	(*WatchRequest)(nil),               // 19: flotilla.internal.v1.WatchRequest
-	(*WatchOpen)(nil),                  // 20: flotilla.internal.v1.WatchOpen
-	(*WatchBegin)(nil),                 // 21: flotilla.internal.v1.WatchBegin
-	(*WatchResponse)(nil),              // 22: flotilla.internal.v1.WatchResponse
-	(*WatchAnswer)(nil),                // 23: flotilla.internal.v1.WatchAnswer
-	(*Call)(nil),                       // 24: flotilla.internal.v1.Call
-	(*v1.GetRequest)(nil),              // 25: flotilla.v1.GetRequest
-	(*v1.RangeRequest)(nil),            // 26: flotilla.v1.RangeRequest
-	(*v1.TxnRequest)(nil),              // 27: flotilla.v1.TxnRequest
-	(*v1.GetLeaseRequest)(nil),         // 28: flotilla.v1.GetLeaseRequest
-	(*v1.ListLeasesRequest)(nil),       // 29: flotilla.v1.ListLeasesRequest
-	(*ExportNamespace)(nil),            // 30: flotilla.internal.v1.ExportNamespace
-	(*ChangedRequest)(nil),             // 31: flotilla.internal.v1.ChangedRequest
-	(*ExportSmall)(nil),                // 32: flotilla.internal.v1.ExportSmall
-	(*StoredTotalsRequest)(nil),        // 33: flotilla.internal.v1.StoredTotalsRequest
-	(*RowSlice)(nil),                   // 34: flotilla.internal.v1.RowSlice
-	(*HaltRequest)(nil),                // 35: flotilla.internal.v1.HaltRequest
-	(*StoredRun)(nil),                  // 36: flotilla.internal.v1.StoredRun
-	(*v1.GetResponse)(nil),             // 37: flotilla.v1.GetResponse
-	(*v1.PutResponse)(nil),             // 38: flotilla.v1.PutResponse
-	(*v1.RangeResponse)(nil),           // 39: flotilla.v1.RangeResponse
-	(*v1.DeleteResponse)(nil),          // 40: flotilla.v1.DeleteResponse
-	(*v1.TxnResponse)(nil),             // 41: flotilla.v1.TxnResponse
-	(*v1.CompactResponse)(nil),         // 42: flotilla.v1.CompactResponse
-	(*v1.GrantLeaseResponse)(nil),      // 43: flotilla.v1.GrantLeaseResponse
-	(*v1.KeepAliveResponse)(nil),       // 44: flotilla.v1.KeepAliveResponse
-	(*v1.RevokeLeaseResponse)(nil),     // 45: flotilla.v1.RevokeLeaseResponse
-	(*v1.GetLeaseResponse)(nil),        // 46: flotilla.v1.GetLeaseResponse
-	(*v1.ListLeasesResponse)(nil),      // 47: flotilla.v1.ListLeasesResponse
-	(*NamespaceState)(nil),             // 48: flotilla.internal.v1.NamespaceState
-	(*DropNamespaceSliceResponse)(nil), // 49: flotilla.internal.v1.DropNamespaceSliceResponse
-	(*CallAnswer)(nil),                 // 50: flotilla.internal.v1.CallAnswer
-	(*ExportNamespaceResponse)(nil),    // 51: flotilla.internal.v1.ExportNamespaceResponse
-	(*MoveNamespaceResponse)(nil),      // 52: flotilla.internal.v1.MoveNamespaceResponse
-	(*ChangedResponse)(nil),            // 53: flotilla.internal.v1.ChangedResponse
-	(*ExportSmallResponse)(nil),        // 54: flotilla.internal.v1.ExportSmallResponse
-	(*StoredTotalsResponse)(nil),       // 55: flotilla.internal.v1.StoredTotalsResponse
-	(*SetMarkResponse)(nil),            // 56: flotilla.internal.v1.SetMarkResponse
-	(*RowHash)(nil),                    // 57: flotilla.internal.v1.RowHash
-	(*HaltResponse)(nil),               // 58: flotilla.internal.v1.HaltResponse
-	(*ReleaseNamespace)(nil),           // 59: flotilla.internal.v1.ReleaseNamespace
-	(*v1.Error)(nil),                   // 60: flotilla.v1.Error
-	(*v1.Event)(nil),                   // 61: flotilla.v1.Event
+	(*PeerParked)(nil),                 // 3: flotilla.internal.v1.PeerParked
+	(*AwaitResponse)(nil),              // 4: flotilla.internal.v1.AwaitResponse
+	(*ExchangeRequest)(nil),            // 5: flotilla.internal.v1.ExchangeRequest
+	(*PeerOperation)(nil),              // 6: flotilla.internal.v1.PeerOperation
+	(*PeerQueries)(nil),                // 7: flotilla.internal.v1.PeerQueries
+	(*PeerQuery)(nil),                  // 8: flotilla.internal.v1.PeerQuery
+	(*HistoryRequest)(nil),             // 9: flotilla.internal.v1.HistoryRequest
+	(*HistoryResponse)(nil),            // 10: flotilla.internal.v1.HistoryResponse
+	(*NamespaceStateRequest)(nil),      // 11: flotilla.internal.v1.NamespaceStateRequest
+	(*LeaseTTLsRequest)(nil),           // 12: flotilla.internal.v1.LeaseTTLsRequest
+	(*LeaseTTLsResponse)(nil),          // 13: flotilla.internal.v1.LeaseTTLsResponse
+	(*StoredUsageRequest)(nil),         // 14: flotilla.internal.v1.StoredUsageRequest
+	(*StoredUsageResponse)(nil),        // 15: flotilla.internal.v1.StoredUsageResponse
+	(*StoredUsageHour)(nil),            // 16: flotilla.internal.v1.StoredUsageHour
+	(*ExchangeResponse)(nil),           // 17: flotilla.internal.v1.ExchangeResponse
+	(*PeerAnswer)(nil),                 // 18: flotilla.internal.v1.PeerAnswer
+	(*PeerError)(nil),                  // 19: flotilla.internal.v1.PeerError
+	(*WatchRequest)(nil),               // 20: flotilla.internal.v1.WatchRequest
+	(*WatchOpen)(nil),                  // 21: flotilla.internal.v1.WatchOpen
+	(*WatchBegin)(nil),                 // 22: flotilla.internal.v1.WatchBegin
+	(*WatchResponse)(nil),              // 23: flotilla.internal.v1.WatchResponse
+	(*WatchAnswer)(nil),                // 24: flotilla.internal.v1.WatchAnswer
+	(*Call)(nil),                       // 25: flotilla.internal.v1.Call
+	(*v1.GetRequest)(nil),              // 26: flotilla.v1.GetRequest
+	(*v1.RangeRequest)(nil),            // 27: flotilla.v1.RangeRequest
+	(*v1.TxnRequest)(nil),              // 28: flotilla.v1.TxnRequest
+	(*v1.GetLeaseRequest)(nil),         // 29: flotilla.v1.GetLeaseRequest
+	(*v1.ListLeasesRequest)(nil),       // 30: flotilla.v1.ListLeasesRequest
+	(*ExportNamespace)(nil),            // 31: flotilla.internal.v1.ExportNamespace
+	(*ChangedRequest)(nil),             // 32: flotilla.internal.v1.ChangedRequest
+	(*ExportSmall)(nil),                // 33: flotilla.internal.v1.ExportSmall
+	(*StoredTotalsRequest)(nil),        // 34: flotilla.internal.v1.StoredTotalsRequest
+	(*RowSlice)(nil),                   // 35: flotilla.internal.v1.RowSlice
+	(*HaltRequest)(nil),                // 36: flotilla.internal.v1.HaltRequest
+	(*StoredRun)(nil),                  // 37: flotilla.internal.v1.StoredRun
+	(*v1.GetResponse)(nil),             // 38: flotilla.v1.GetResponse
+	(*v1.PutResponse)(nil),             // 39: flotilla.v1.PutResponse
+	(*v1.RangeResponse)(nil),           // 40: flotilla.v1.RangeResponse
+	(*v1.DeleteResponse)(nil),          // 41: flotilla.v1.DeleteResponse
+	(*v1.TxnResponse)(nil),             // 42: flotilla.v1.TxnResponse
+	(*v1.CompactResponse)(nil),         // 43: flotilla.v1.CompactResponse
+	(*v1.GrantLeaseResponse)(nil),      // 44: flotilla.v1.GrantLeaseResponse
+	(*v1.KeepAliveResponse)(nil),       // 45: flotilla.v1.KeepAliveResponse
+	(*v1.RevokeLeaseResponse)(nil),     // 46: flotilla.v1.RevokeLeaseResponse
+	(*v1.GetLeaseResponse)(nil),        // 47: flotilla.v1.GetLeaseResponse
+	(*v1.ListLeasesResponse)(nil),      // 48: flotilla.v1.ListLeasesResponse
+	(*NamespaceState)(nil),             // 49: flotilla.internal.v1.NamespaceState
+	(*DropNamespaceSliceResponse)(nil), // 50: flotilla.internal.v1.DropNamespaceSliceResponse
+	(*CallAnswer)(nil),                 // 51: flotilla.internal.v1.CallAnswer
+	(*ExportNamespaceResponse)(nil),    // 52: flotilla.internal.v1.ExportNamespaceResponse
+	(*MoveNamespaceResponse)(nil),      // 53: flotilla.internal.v1.MoveNamespaceResponse
+	(*ChangedResponse)(nil),            // 54: flotilla.internal.v1.ChangedResponse
+	(*ExportSmallResponse)(nil),        // 55: flotilla.internal.v1.ExportSmallResponse
+	(*StoredTotalsResponse)(nil),       // 56: flotilla.internal.v1.StoredTotalsResponse
+	(*SetMarkResponse)(nil),            // 57: flotilla.internal.v1.SetMarkResponse
+	(*RowHash)(nil),                    // 58: flotilla.internal.v1.RowHash
+	(*HaltResponse)(nil),               // 59: flotilla.internal.v1.HaltResponse
+	(*ReleaseNamespace)(nil),           // 60: flotilla.internal.v1.ReleaseNamespace
+	(*v1.Error)(nil),                   // 61: flotilla.v1.Error
+	(*v1.Event)(nil),                   // 62: flotilla.v1.Event
 }
 var file_flotilla_internal_v1_peer_proto_depIdxs = []int32{
 	2,  // 0: flotilla.internal.v1.AwaitRequest.waits:type_name -> flotilla.internal.v1.PeerWait
-	24, // 1: flotilla.internal.v1.PeerWait.call:type_name -> flotilla.internal.v1.Call
-	17, // 2: flotilla.internal.v1.AwaitResponse.answers:type_name -> flotilla.internal.v1.PeerAnswer
-	5,  // 3: flotilla.internal.v1.ExchangeRequest.operations:type_name -> flotilla.internal.v1.PeerOperation
-	6,  // 4: flotilla.internal.v1.PeerOperation.queries:type_name -> flotilla.internal.v1.PeerQueries
-	7,  // 5: flotilla.internal.v1.PeerQueries.queries:type_name -> flotilla.internal.v1.PeerQuery
-	25, // 6: flotilla.internal.v1.PeerQuery.get:type_name -> flotilla.v1.GetRequest
-	26, // 7: flotilla.internal.v1.PeerQuery.range:type_name -> flotilla.v1.RangeRequest
-	27, // 8: flotilla.internal.v1.PeerQuery.txn:type_name -> flotilla.v1.TxnRequest
-	28, // 9: flotilla.internal.v1.PeerQuery.get_lease:type_name -> flotilla.v1.GetLeaseRequest
-	29, // 10: flotilla.internal.v1.PeerQuery.list_leases:type_name -> flotilla.v1.ListLeasesRequest
-	10, // 11: flotilla.internal.v1.PeerQuery.state:type_name -> flotilla.internal.v1.NamespaceStateRequest
-	11, // 12: flotilla.internal.v1.PeerQuery.lease_ttls:type_name -> flotilla.internal.v1.LeaseTTLsRequest
-	13, // 13: flotilla.internal.v1.PeerQuery.stored_usage:type_name -> flotilla.internal.v1.StoredUsageRequest
-	8,  // 14: flotilla.internal.v1.PeerQuery.history:type_name -> flotilla.internal.v1.HistoryRequest
-	24, // 15: flotilla.internal.v1.PeerQuery.call:type_name -> flotilla.internal.v1.Call
-	30, // 16: flotilla.internal.v1.PeerQuery.export_namespace:type_name -> flotilla.internal.v1.ExportNamespace
-	31, // 17: flotilla.internal.v1.PeerQuery.changed:type_name -> flotilla.internal.v1.ChangedRequest
-	32, // 18: flotilla.internal.v1.PeerQuery.export_small:type_name -> flotilla.internal.v1.ExportSmall
-	33, // 19: flotilla.internal.v1.PeerQuery.stored_totals:type_name -> flotilla.internal.v1.StoredTotalsRequest
-	34, // 20: flotilla.internal.v1.PeerQuery.row_hash:type_name -> flotilla.internal.v1.RowSlice
-	35, // 21: flotilla.internal.v1.PeerQuery.halt:type_name -> flotilla.internal.v1.HaltRequest
-	15, // 22: flotilla.internal.v1.StoredUsageResponse.hours:type_name -> flotilla.internal.v1.StoredUsageHour
-	36, // 23: flotilla.internal.v1.StoredUsageResponse.runs:type_name -> flotilla.internal.v1.StoredRun
-	17, // 24: flotilla.internal.v1.ExchangeResponse.answers:type_name -> flotilla.internal.v1.PeerAnswer
-	18, // 25: flotilla.internal.v1.PeerAnswer.error:type_name -> flotilla.internal.v1.PeerError
-	37, // 26: flotilla.internal.v1.PeerAnswer.get:type_name -> flotilla.v1.GetResponse
-	38, // 27: flotilla.internal.v1.PeerAnswer.put:type_name -> flotilla.v1.PutResponse
-	39, // 28: flotilla.internal.v1.PeerAnswer.range:type_name -> flotilla.v1.RangeResponse
-	40, // 29: flotilla.internal.v1.PeerAnswer.delete:type_name -> flotilla.v1.DeleteResponse
-	41, // 30: flotilla.internal.v1.PeerAnswer.txn:type_name -> flotilla.v1.TxnResponse
-	42, // 31: flotilla.internal.v1.PeerAnswer.compact:type_name -> flotilla.v1.CompactResponse
-	43, // 32: flotilla.internal.v1.PeerAnswer.grant_lease:type_name -> flotilla.v1.GrantLeaseResponse
-	44, // 33: flotilla.internal.v1.PeerAnswer.keep_alive:type_name -> flotilla.v1.KeepAliveResponse
-	45, // 34: flotilla.internal.v1.PeerAnswer.revoke_lease:type_name -> flotilla.v1.RevokeLeaseResponse
-	46, // 35: flotilla.internal.v1.PeerAnswer.get_lease:type_name -> flotilla.v1.GetLeaseResponse
-	47, // 36: flotilla.internal.v1.PeerAnswer.list_leases:type_name -> flotilla.v1.ListLeasesResponse
-	48, // 37: flotilla.internal.v1.PeerAnswer.state:type_name -> flotilla.internal.v1.NamespaceState
-	12, // 38: flotilla.internal.v1.PeerAnswer.lease_ttls:type_name -> flotilla.internal.v1.LeaseTTLsResponse
-	18, // 39: flotilla.internal.v1.PeerAnswer.failed:type_name -> flotilla.internal.v1.PeerError
-	49, // 40: flotilla.internal.v1.PeerAnswer.drop_namespace_slice:type_name -> flotilla.internal.v1.DropNamespaceSliceResponse
-	14, // 41: flotilla.internal.v1.PeerAnswer.stored_usage:type_name -> flotilla.internal.v1.StoredUsageResponse
-	9,  // 42: flotilla.internal.v1.PeerAnswer.history:type_name -> flotilla.internal.v1.HistoryResponse
-	50, // 43: flotilla.internal.v1.PeerAnswer.call:type_name -> flotilla.internal.v1.CallAnswer
-	51, // 44: flotilla.internal.v1.PeerAnswer.export_namespace:type_name -> flotilla.internal.v1.ExportNamespaceResponse
-	52, // 45: flotilla.internal.v1.PeerAnswer.move_namespace:type_name -> flotilla.internal.v1.MoveNamespaceResponse
-	53, // 46: flotilla.internal.v1.PeerAnswer.changed:type_name -> flotilla.internal.v1.ChangedResponse
-	54, // 47: flotilla.internal.v1.PeerAnswer.export_small:type_name -> flotilla.internal.v1.ExportSmallResponse
-	55, // 48: flotilla.internal.v1.PeerAnswer.stored_totals:type_name -> flotilla.internal.v1.StoredTotalsResponse
-	56, // 49: flotilla.internal.v1.PeerAnswer.set_mark:type_name -> flotilla.internal.v1.SetMarkResponse
-	34, // 50: flotilla.internal.v1.PeerAnswer.hash_rows:type_name -> flotilla.internal.v1.RowSlice
-	57, // 51: flotilla.internal.v1.PeerAnswer.row_hash:type_name -> flotilla.internal.v1.RowHash
-	58, // 52: flotilla.internal.v1.PeerAnswer.halt:type_name -> flotilla.internal.v1.HaltResponse
-	59, // 53: flotilla.internal.v1.PeerAnswer.release_namespace:type_name -> flotilla.internal.v1.ReleaseNamespace
-	0,  // 54: flotilla.internal.v1.PeerError.kind:type_name -> flotilla.internal.v1.PeerErrorKind
-	60, // 55: flotilla.internal.v1.PeerError.refusal:type_name -> flotilla.v1.Error
-	20, // 56: flotilla.internal.v1.WatchRequest.open:type_name -> flotilla.internal.v1.WatchOpen
-	21, // 57: flotilla.internal.v1.WatchRequest.begin:type_name -> flotilla.internal.v1.WatchBegin
-	23, // 58: flotilla.internal.v1.WatchResponse.answers:type_name -> flotilla.internal.v1.WatchAnswer
-	18, // 59: flotilla.internal.v1.WatchAnswer.error:type_name -> flotilla.internal.v1.PeerError
-	61, // 60: flotilla.internal.v1.WatchAnswer.events:type_name -> flotilla.v1.Event
-	61, // [61:61] is the sub-list for method output_type
-	61, // [61:61] is the sub-list for method input_type
-	61, // [61:61] is the sub-list for extension type_name
-	61, // [61:61] is the sub-list for extension extendee
-	0,  // [0:61] is the sub-list for field type_name
+	25, // 1: flotilla.internal.v1.PeerWait.call:type_name -> flotilla.internal.v1.Call
+	3,  // 2: flotilla.internal.v1.PeerWait.parked:type_name -> flotilla.internal.v1.PeerParked
+	18, // 3: flotilla.internal.v1.AwaitResponse.answers:type_name -> flotilla.internal.v1.PeerAnswer
+	6,  // 4: flotilla.internal.v1.ExchangeRequest.operations:type_name -> flotilla.internal.v1.PeerOperation
+	7,  // 5: flotilla.internal.v1.PeerOperation.queries:type_name -> flotilla.internal.v1.PeerQueries
+	8,  // 6: flotilla.internal.v1.PeerQueries.queries:type_name -> flotilla.internal.v1.PeerQuery
+	26, // 7: flotilla.internal.v1.PeerQuery.get:type_name -> flotilla.v1.GetRequest
+	27, // 8: flotilla.internal.v1.PeerQuery.range:type_name -> flotilla.v1.RangeRequest
+	28, // 9: flotilla.internal.v1.PeerQuery.txn:type_name -> flotilla.v1.TxnRequest
+	29, // 10: flotilla.internal.v1.PeerQuery.get_lease:type_name -> flotilla.v1.GetLeaseRequest
+	30, // 11: flotilla.internal.v1.PeerQuery.list_leases:type_name -> flotilla.v1.ListLeasesRequest
+	11, // 12: flotilla.internal.v1.PeerQuery.state:type_name -> flotilla.internal.v1.NamespaceStateRequest
+	12, // 13: flotilla.internal.v1.PeerQuery.lease_ttls:type_name -> flotilla.internal.v1.LeaseTTLsRequest
+	14, // 14: flotilla.internal.v1.PeerQuery.stored_usage:type_name -> flotilla.internal.v1.StoredUsageRequest
+	9,  // 15: flotilla.internal.v1.PeerQuery.history:type_name -> flotilla.internal.v1.HistoryRequest
+	25, // 16: flotilla.internal.v1.PeerQuery.call:type_name -> flotilla.internal.v1.Call
+	31, // 17: flotilla.internal.v1.PeerQuery.export_namespace:type_name -> flotilla.internal.v1.ExportNamespace
+	32, // 18: flotilla.internal.v1.PeerQuery.changed:type_name -> flotilla.internal.v1.ChangedRequest
+	33, // 19: flotilla.internal.v1.PeerQuery.export_small:type_name -> flotilla.internal.v1.ExportSmall
+	34, // 20: flotilla.internal.v1.PeerQuery.stored_totals:type_name -> flotilla.internal.v1.StoredTotalsRequest
+	35, // 21: flotilla.internal.v1.PeerQuery.row_hash:type_name -> flotilla.internal.v1.RowSlice
+	36, // 22: flotilla.internal.v1.PeerQuery.halt:type_name -> flotilla.internal.v1.HaltRequest
+	16, // 23: flotilla.internal.v1.StoredUsageResponse.hours:type_name -> flotilla.internal.v1.StoredUsageHour
+	37, // 24: flotilla.internal.v1.StoredUsageResponse.runs:type_name -> flotilla.internal.v1.StoredRun
+	18, // 25: flotilla.internal.v1.ExchangeResponse.answers:type_name -> flotilla.internal.v1.PeerAnswer
+	19, // 26: flotilla.internal.v1.PeerAnswer.error:type_name -> flotilla.internal.v1.PeerError
+	38, // 27: flotilla.internal.v1.PeerAnswer.get:type_name -> flotilla.v1.GetResponse
+	39, // 28: flotilla.internal.v1.PeerAnswer.put:type_name -> flotilla.v1.PutResponse
+	40, // 29: flotilla.internal.v1.PeerAnswer.range:type_name -> flotilla.v1.RangeResponse
+	41, // 30: flotilla.internal.v1.PeerAnswer.delete:type_name -> flotilla.v1.DeleteResponse
+	42, // 31: flotilla.internal.v1.PeerAnswer.txn:type_name -> flotilla.v1.TxnResponse
+	43, // 32: flotilla.internal.v1.PeerAnswer.compact:type_name -> flotilla.v1.CompactResponse
+	44, // 33: flotilla.internal.v1.PeerAnswer.grant_lease:type_name -> flotilla.v1.GrantLeaseResponse
+	45, // 34: flotilla.internal.v1.PeerAnswer.keep_alive:type_name -> flotilla.v1.KeepAliveResponse
+	46, // 35: flotilla.internal.v1.PeerAnswer.revoke_lease:type_name -> flotilla.v1.RevokeLeaseResponse
+	47, // 36: flotilla.internal.v1.PeerAnswer.get_lease:type_name -> flotilla.v1.GetLeaseResponse
+	48, // 37: flotilla.internal.v1.PeerAnswer.list_leases:type_name -> flotilla.v1.ListLeasesResponse
+	49, // 38: flotilla.internal.v1.PeerAnswer.state:type_name -> flotilla.internal.v1.NamespaceState
+	13, // 39: flotilla.internal.v1.PeerAnswer.lease_ttls:type_name -> flotilla.internal.v1.LeaseTTLsResponse
+	19, // 40: flotilla.internal.v1.PeerAnswer.failed:type_name -> flotilla.internal.v1.PeerError
+	50, // 41: flotilla.internal.v1.PeerAnswer.drop_namespace_slice:type_name -> flotilla.internal.v1.DropNamespaceSliceResponse
+	15, // 42: flotilla.internal.v1.PeerAnswer.stored_usage:type_name -> flotilla.internal.v1.StoredUsageResponse
+	10, // 43: flotilla.internal.v1.PeerAnswer.history:type_name -> flotilla.internal.v1.HistoryResponse
+	51, // 44: flotilla.internal.v1.PeerAnswer.call:type_name -> flotilla.internal.v1.CallAnswer
+	52, // 45: flotilla.internal.v1.PeerAnswer.export_namespace:type_name -> flotilla.internal.v1.ExportNamespaceResponse
+	53, // 46: flotilla.internal.v1.PeerAnswer.move_namespace:type_name -> flotilla.internal.v1.MoveNamespaceResponse
+	54, // 47: flotilla.internal.v1.PeerAnswer.changed:type_name -> flotilla.internal.v1.ChangedResponse
+	55, // 48: flotilla.internal.v1.PeerAnswer.export_small:type_name -> flotilla.internal.v1.ExportSmallResponse
+	56, // 49: flotilla.internal.v1.PeerAnswer.stored_totals:type_name -> flotilla.internal.v1.StoredTotalsResponse
+	57, // 50: flotilla.internal.v1.PeerAnswer.set_mark:type_name -> flotilla.internal.v1.SetMarkResponse
+	35, // 51: flotilla.internal.v1.PeerAnswer.hash_rows:type_name -> flotilla.internal.v1.RowSlice
+	58, // 52: flotilla.internal.v1.PeerAnswer.row_hash:type_name -> flotilla.internal.v1.RowHash
+	59, // 53: flotilla.internal.v1.PeerAnswer.halt:type_name -> flotilla.internal.v1.HaltResponse
+	60, // 54: flotilla.internal.v1.PeerAnswer.release_namespace:type_name -> flotilla.internal.v1.ReleaseNamespace
+	0,  // 55: flotilla.internal.v1.PeerError.kind:type_name -> flotilla.internal.v1.PeerErrorKind
+	61, // 56: flotilla.internal.v1.PeerError.refusal:type_name -> flotilla.v1.Error
+	21, // 57: flotilla.internal.v1.WatchRequest.open:type_name -> flotilla.internal.v1.WatchOpen
+	22, // 58: flotilla.internal.v1.WatchRequest.begin:type_name -> flotilla.internal.v1.WatchBegin
+	24, // 59: flotilla.internal.v1.WatchResponse.answers:type_name -> flotilla.internal.v1.WatchAnswer
+	19, // 60: flotilla.internal.v1.WatchAnswer.error:type_name -> flotilla.internal.v1.PeerError
+	62, // 61: flotilla.internal.v1.WatchAnswer.events:type_name -> flotilla.v1.Event
+	62, // [62:62] is the sub-list for method output_type
+	62, // [62:62] is the sub-list for method input_type
+	62, // [62:62] is the sub-list for extension type_name
+	62, // [62:62] is the sub-list for extension extendee
+	0,  // [0:62] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_peer_proto_init() }
@@ -3221,7 +3303,7 @@ func file_flotilla_internal_v1_peer_proto_init() {
 	file_flotilla_internal_v1_quarantine_proto_init()
 	file_flotilla_internal_v1_record_proto_init()
 	file_flotilla_internal_v1_scrub_proto_init()
-	file_flotilla_internal_v1_peer_proto_msgTypes[6].OneofWrappers = []any{
+	file_flotilla_internal_v1_peer_proto_msgTypes[7].OneofWrappers = []any{
 		(*PeerQuery_Get)(nil),
 		(*PeerQuery_Range)(nil),
 		(*PeerQuery_Txn)(nil),
@@ -3239,7 +3321,7 @@ func file_flotilla_internal_v1_peer_proto_init() {
 		(*PeerQuery_RowHash)(nil),
 		(*PeerQuery_Halt)(nil),
 	}
-	file_flotilla_internal_v1_peer_proto_msgTypes[16].OneofWrappers = []any{
+	file_flotilla_internal_v1_peer_proto_msgTypes[17].OneofWrappers = []any{
 		(*PeerAnswer_Error)(nil),
 		(*PeerAnswer_Unread)(nil),
 		(*PeerAnswer_Get)(nil),
@@ -3271,7 +3353,7 @@ func file_flotilla_internal_v1_peer_proto_init() {
 		(*PeerAnswer_Halt)(nil),
 		(*PeerAnswer_ReleaseNamespace)(nil),
 	}
-	file_flotilla_internal_v1_peer_proto_msgTypes[18].OneofWrappers = []any{
+	file_flotilla_internal_v1_peer_proto_msgTypes[19].OneofWrappers = []any{
 		(*WatchRequest_Open)(nil),
 		(*WatchRequest_Begin)(nil),
 		(*WatchRequest_CancelId)(nil),
@@ -3284,7 +3366,7 @@ func file_flotilla_internal_v1_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_peer_proto_rawDesc), len(file_flotilla_internal_v1_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   23,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

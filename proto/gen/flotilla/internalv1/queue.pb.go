@@ -839,7 +839,9 @@ type QueueDelivery struct {
 	// The lease that the messages are attached to, or 0 for none.
 	Lease int64 `protobuf:"varint,2,opt,name=lease,proto3" json:"lease,omitempty"`
 	// When the timer fires on the shard clock, or 0 if none is set.
-	WakeMs        uint64 `protobuf:"varint,3,opt,name=wake_ms,json=wakeMs,proto3" json:"wake_ms,omitempty"`
+	WakeMs uint64 `protobuf:"varint,3,opt,name=wake_ms,json=wakeMs,proto3" json:"wake_ms,omitempty"`
+	// From feature level 13: true once a retry of the receive has returned the messages.
+	Retried       bool `protobuf:"varint,4,opt,name=retried,proto3" json:"retried,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -895,6 +897,13 @@ func (x *QueueDelivery) GetWakeMs() uint64 {
 	return 0
 }
 
+func (x *QueueDelivery) GetRetried() bool {
+	if x != nil {
+		return x.Retried
+	}
+	return false
+}
+
 // QueueDelivered is an in-flight message.
 type QueueDelivered struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -929,7 +938,9 @@ type QueueDelivered struct {
 	// True if the message was acknowledged, and the delivery's timer has yet to delete it.
 	Acked bool `protobuf:"varint,15,opt,name=acked,proto3" json:"acked,omitempty"`
 	// The message's ID, if it is tracked.
-	Job           uint64 `protobuf:"varint,16,opt,name=job,proto3" json:"job,omitempty"`
+	Job uint64 `protobuf:"varint,16,opt,name=job,proto3" json:"job,omitempty"`
+	// True if it was prefetched, so that its consumer may never have started it.
+	Prefetched    bool `protobuf:"varint,17,opt,name=prefetched,proto3" json:"prefetched,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1074,6 +1085,13 @@ func (x *QueueDelivered) GetJob() uint64 {
 		return x.Job
 	}
 	return 0
+}
+
+func (x *QueueDelivered) GetPrefetched() bool {
+	if x != nil {
+		return x.Prefetched
+	}
+	return false
 }
 
 // QueueDedup is the row of a deduplication ID or a unique key. A unique key uses only message_id and location.
@@ -1623,11 +1641,12 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\fthrottled_at\x18\f \x01(\x04R\vthrottledAt\x12;\n" +
 	"\aretries\x18\r \x01(\v2!.flotilla.internal.v1.PushRetriesR\aretries\x12\"\n" +
 	"\rfirst_sent_ms\x18\x0e \x01(\x04R\vfirstSentMs\x12\x19\n" +
-	"\bready_ms\x18\x0f \x01(\x04R\areadyMs\"\x80\x01\n" +
+	"\bready_ms\x18\x0f \x01(\x04R\areadyMs\"\x9a\x01\n" +
 	"\rQueueDelivery\x12@\n" +
 	"\bmessages\x18\x01 \x03(\v2$.flotilla.internal.v1.QueueDeliveredR\bmessages\x12\x14\n" +
 	"\x05lease\x18\x02 \x01(\x03R\x05lease\x12\x17\n" +
-	"\awake_ms\x18\x03 \x01(\x04R\x06wakeMs\"\x8e\x03\n" +
+	"\awake_ms\x18\x03 \x01(\x04R\x06wakeMs\x12\x18\n" +
+	"\aretried\x18\x04 \x01(\bR\aretried\"\xae\x03\n" +
 	"\x0eQueueDelivered\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x1a\n" +
 	"\bpriority\x18\x02 \x01(\rR\bpriority\x12\x14\n" +
@@ -1645,7 +1664,10 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\apushing\x18\r \x01(\bR\apushing\x12\x1c\n" +
 	"\tabandoned\x18\x0e \x01(\bR\tabandoned\x12\x14\n" +
 	"\x05acked\x18\x0f \x01(\bR\x05acked\x12\x10\n" +
-	"\x03job\x18\x10 \x01(\x04R\x03job\"\x92\x01\n" +
+	"\x03job\x18\x10 \x01(\x04R\x03job\x12\x1e\n" +
+	"\n" +
+	"prefetched\x18\x11 \x01(\bR\n" +
+	"prefetched\"\x92\x01\n" +
 	"\n" +
 	"QueueDedup\x12\x1d\n" +
 	"\n" +

@@ -904,8 +904,8 @@ type ReceiveMessagesRequest struct {
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// The name of the queue.
 	Queue string `protobuf:"bytes,3,opt,name=queue,proto3" json:"queue,omitempty"`
-	// The maximum number of messages to return. Defaults to 1, up to 100. The response may contain
-	// fewer messages than are available.
+	// The maximum number of messages to return, up to 100. Defaults to 1, or to 0 with `prefetch`. The
+	// response may contain fewer messages than are available.
 	Limit uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	// How long to wait for a message, up to 60 s. By default, the call does not wait.
 	Wait *durationpb.Duration `protobuf:"bytes,5,opt,name=wait,proto3" json:"wait,omitempty"`
@@ -926,7 +926,12 @@ type ReceiveMessagesRequest struct {
 	// Apply two rules of Amazon SQS to these deliveries. A message that has used up its deliveries stays in the queue
 	// until the next receive moves it to the dead-letter queue. With `runs`, a returned message can be received again
 	// while later messages of its run are still in flight.
-	SqsRules      bool `protobuf:"varint,12,opt,name=sqs_rules,json=sqsRules,proto3" json:"sqs_rules,omitempty"`
+	SqsRules bool `protobuf:"varint,12,opt,name=sqs_rules,json=sqsRules,proto3" json:"sqs_rules,omitempty"`
+	// How many messages to return after the first `limit`, for a consumer that may not start them at
+	// once. The sum is limited to 100. Only a message's first delivery is prefetched, and it is never
+	// dead-lettered because that delivery times out. See ReceiveMessagesResponse.may_prefetch.
+	// It is ignored before feature level 13.
+	Prefetch      uint32 `protobuf:"varint,13,opt,name=prefetch,proto3" json:"prefetch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1045,6 +1050,13 @@ func (x *ReceiveMessagesRequest) GetSqsRules() bool {
 	return false
 }
 
+func (x *ReceiveMessagesRequest) GetPrefetch() uint32 {
+	if x != nil {
+		return x.Prefetch
+	}
+	return 0
+}
+
 // ReceiveMessagesResponse is the response from ReceiveMessages.
 type ReceiveMessagesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1052,7 +1064,11 @@ type ReceiveMessagesResponse struct {
 	Messages []*Message `protobuf:"bytes,1,rep,name=messages,proto3" json:"messages,omitempty"`
 	// True if this is a retry, and all messages from the original response have since been settled or
 	// returned to the queue. Call again with a new request ID.
-	Over          bool `protobuf:"varint,2,opt,name=over,proto3" json:"over,omitempty"`
+	Over bool `protobuf:"varint,2,opt,name=over,proto3" json:"over,omitempty"`
+	// True if the next receive can use `prefetch`. It is false for a FIFO queue, for a queue with a
+	// concurrency limit, a rate limit or only one delivery attempt, and if this receive has stopped
+	// at a message that was delivered before.
+	MayPrefetch   bool `protobuf:"varint,3,opt,name=may_prefetch,json=mayPrefetch,proto3" json:"may_prefetch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1097,6 +1113,13 @@ func (x *ReceiveMessagesResponse) GetMessages() []*Message {
 func (x *ReceiveMessagesResponse) GetOver() bool {
 	if x != nil {
 		return x.Over
+	}
+	return false
+}
+
+func (x *ReceiveMessagesResponse) GetMayPrefetch() bool {
+	if x != nil {
+		return x.MayPrefetch
 	}
 	return false
 }
@@ -1419,7 +1442,10 @@ type NackMessagesRequest struct {
 	Reason string `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
 	// If true, dead-letters the messages immediately, regardless of their remaining attempts. If the
 	// queue has no dead_letter_queue, they go to QUEUE/dead.
-	DeadLetter    bool `protobuf:"varint,9,opt,name=dead_letter,json=deadLetter,proto3" json:"dead_letter,omitempty"`
+	DeadLetter bool `protobuf:"varint,9,opt,name=dead_letter,json=deadLetter,proto3" json:"dead_letter,omitempty"`
+	// For use by the server. If true, a receipt counts as stale if a retry of its receive has
+	// returned it. Requires feature level 13.
+	UnlessRetried bool `protobuf:"varint,10,opt,name=unless_retried,json=unlessRetried,proto3" json:"unless_retried,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1513,6 +1539,13 @@ func (x *NackMessagesRequest) GetReason() string {
 func (x *NackMessagesRequest) GetDeadLetter() bool {
 	if x != nil {
 		return x.DeadLetter
+	}
+	return false
+}
+
+func (x *NackMessagesRequest) GetUnlessRetried() bool {
+	if x != nil {
+		return x.UnlessRetried
 	}
 	return false
 }
@@ -3719,7 +3752,7 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x05cause\x18\x10 \x01(\x0e2\x17.flotilla.v1.QueueCauseR\x05cause\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x91\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xad\x03\n" +
 	"\x16ReceiveMessagesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
@@ -3737,10 +3770,12 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x04runs\x18\n" +
 	" \x01(\bR\x04runs\x12\x14\n" +
 	"\x05dated\x18\v \x01(\bR\x05dated\x12\x1b\n" +
-	"\tsqs_rules\x18\f \x01(\bR\bsqsRules\"_\n" +
+	"\tsqs_rules\x18\f \x01(\bR\bsqsRules\x12\x1a\n" +
+	"\bprefetch\x18\r \x01(\rR\bprefetch\"\x82\x01\n" +
 	"\x17ReceiveMessagesResponse\x120\n" +
 	"\bmessages\x18\x01 \x03(\v2\x14.flotilla.v1.MessageR\bmessages\x12\x12\n" +
-	"\x04over\x18\x02 \x01(\bR\x04over\"y\n" +
+	"\x04over\x18\x02 \x01(\bR\x04over\x12!\n" +
+	"\fmay_prefetch\x18\x03 \x01(\bR\vmayPrefetch\"y\n" +
 	"\x14AwaitMessagesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12-\n" +
@@ -3758,7 +3793,7 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x13AckMessagesResponse\x124\n" +
 	"\aresults\x18\x01 \x03(\v2\x1a.flotilla.v1.ReceiptResultR\aresults\"9\n" +
 	"\rReceiptResult\x12(\n" +
-	"\x05error\x18\x01 \x01(\v2\x12.flotilla.v1.ErrorR\x05error\"\xb2\x02\n" +
+	"\x05error\x18\x01 \x01(\v2\x12.flotilla.v1.ErrorR\x05error\"\xd9\x02\n" +
 	"\x13NackMessagesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
@@ -3770,7 +3805,9 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x05fence\x18\a \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\x16\n" +
 	"\x06reason\x18\b \x01(\tR\x06reason\x12\x1f\n" +
 	"\vdead_letter\x18\t \x01(\bR\n" +
-	"deadLetter\"L\n" +
+	"deadLetter\x12%\n" +
+	"\x0eunless_retried\x18\n" +
+	" \x01(\bR\runlessRetried\"L\n" +
 	"\x14NackMessagesResponse\x124\n" +
 	"\aresults\x18\x01 \x03(\v2\x1a.flotilla.v1.ReceiptResultR\aresults\"\x87\x02\n" +
 	"\x15ExtendMessagesRequest\x12\x1c\n" +

@@ -28,7 +28,8 @@ type AwaitRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The waits to start, up to 1,000 at a time.
 	Waits []*Wait `protobuf:"bytes,1,rep,name=waits,proto3" json:"waits,omitempty"`
-	// The IDs of the waits to cancel. A result that is already in transit may still arrive.
+	// The IDs of the waits to cancel. A result that is already in transit may still arrive. A wait
+	// for a ReceiveMessagesRequest always gets a result, so that its caller can return the messages.
 	CancelIds     []uint64 `protobuf:"varint,2,rep,packed,name=cancel_ids,json=cancelIds,proto3" json:"cancel_ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -86,6 +87,11 @@ type Wait struct {
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	// A request that supports waiting, such as an AwaitLockRequest, LeaderRequest,
 	// ResolveServiceRequest or FetchConfigsRequest. Its `wait` field is ignored.
+	//
+	// From feature level 13, it can be a ReceiveMessagesRequest with a request ID, which the server
+	// runs in the commit of the next send. A response without messages means that nothing was
+	// received, but that messages may be available. After `large`, an error or the end of the stream,
+	// call ReceiveMessages with the same request, because it may have been applied.
 	Request *anypb.Any `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
 	// The optional trace context, in the format of the W3C `traceparent` header.
 	TraceParent string `protobuf:"bytes,3,opt,name=trace_parent,json=traceParent,proto3" json:"trace_parent,omitempty"`

@@ -21,7 +21,7 @@ from ._errors import FlotillaError, InvalidError, UnavailableError, closed
 from ._http import Http, Settings
 from ._request_ids import RequestIds
 from ._streams import Followed, NoStream, Restart, Waits, Watches
-from ._tasks import Interrupted, Tasks, backoff, exponential, fire, log, until
+from ._tasks import Interrupted, Signal, Tasks, backoff, exponential, fire, log, until
 from ._tracing import Tracing, trace_parent
 from ._wire import Json, encode, to_duration
 
@@ -449,6 +449,11 @@ class Caller:
             if done(response):
                 return response
             await self._pause_between_reads(asked, idle or 0.5)
+
+    async def park(self, receive: Json, interrupt: Signal) -> Json | None:
+        """Let the server run a receive in the commit of the next send. See `Waits.park`."""
+        waits = self.link.waits[self.link.endpoints.serving(self.namespace)]
+        return await waits.park({"namespace": self.namespace, **receive}, trace_parent(self.tracing), interrupt)
 
     async def _wait_on_stream(
         self, server: int, rpc: str, request: Json, retries: RetryLoop, optional: Json | None, followed: Followed | None

@@ -6,17 +6,19 @@ import asyncio
 import contextlib
 import functools
 import time
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 
 from ._calls import REQUEST_ID_SECONDS, Caller, RetryLoop
 from ._delay import RetryAfter
 from ._errors import ClosedError, FlotillaError, LostError, PermanentError, find_error
-from ._gathering import Gathering
 from ._handles import AsyncRunning
 from ._jobs import InvalidResultError
 from ._message import AsyncMessage, nack_request
+from ._pace import HOLD_SECONDS, PREFETCH_VISIBILITY_MIN, HandlerPace
 from ._settler import ACK, UNTRIED, Settler
+from ._streams import NoStream
 from ._tasks import (
     Interrupted,
     Threaded,
@@ -86,11 +88,15 @@ class AsyncConsumer(AsyncRunning):
         self._visibility = to_duration(options.visibility, "visibility")
         self._jobs: dict[_Job, asyncio.Task[None]] = {}  # until their messages are settled
         self._handling = 0
+        # The messages that wait for a handler, each with the time of its receive and the time at which it is returned.
+        self._prefetched: deque[tuple[AsyncMessage, float, float]] = deque()
+        self._holding: asyncio.TimerHandle | None = None
+        self._ahead = 0  # how many messages to prefetch
         self._wanted: int | None = None  # the capacity that the next receive waits for
         self._capacity_freed = signal()
         self._renew_now = signal()
         self._grace_over = signal()
-        self._gathering = Gathering()
+        self._pace = HandlerPace()
         self._settler = Settler(caller, queue, self._grace_over)
         self._start(self._run())
 
@@ -112,15 +118,29 @@ class AsyncConsumer(AsyncRunning):
         # If a response is lost, repeat the same request, so that its messages arrive before their visibility timeout.
         request_id, asked = "", 0.0
         request: Json = {}
-        drained, received = False, 0
+        drained, may_prefetch, was_parked, received = False, False, False, 0
         try:
             while not self._stopping.done():
                 self._tasks.check()
+                prefetches = may_prefetch and not drained and self._options.visibility >= PREFETCH_VISIBILITY_MIN
+                self._ahead = self._pace.ahead(self._options.concurrency) if prefetches else 0
                 if not await self._await_capacity(0 if drained else received):
                     continue
+                waited, drained = drained, False
+                if waited:
+                    # An empty receive costs a commit, and a wait does not. A parked receive gets the next message in
+                    # the commit of its send. That counts as prefetching, because this process may be gone by then.
+                    request_id, request = self._link.request_id(), self._request(0, self._capacity())
+                    response = await self._await_messages(request if may_prefetch else None, request_id, retries)
+                    asked, was_parked = time.monotonic(), response is None
+                    if response is not None:
+                        request_id, drained = "", self._accept(response, request, asked) > 0
+                    if drained or self._stopping.done():
+                        continue
                 if not request_id or time.monotonic() - asked > REQUEST_ID_SECONDS:
-                    request_id, asked = self._link.request_id(), time.monotonic()
-                    request = {"queue": self._queue, "limit": self._capacity(), "visibility": self._visibility}
+                    request_id, asked, was_parked = self._link.request_id(), time.monotonic(), False
+                    free = min(self._capacity(), self._options.concurrency - self._handling)
+                    request = self._request(free, self._capacity() - free)
                 if self._settler.flush():
                     await asyncio.sleep(0)  # the receive then shares their request and their commit
                 try:
@@ -129,33 +149,42 @@ class AsyncConsumer(AsyncRunning):
                 except FlotillaError as error:
                     await until(retries.back_off(error), self._stopping)
                     continue
-                request_id, limit = "", request["limit"]
+                request_id, limit, may_prefetch = "", request["limit"], bool(response.get("mayPrefetch"))
                 retries.succeeded()
-                self._gathering.received(time.monotonic() - asked)
-                for message in response.get("messages", ()):
-                    self._begin(AsyncMessage(self._caller, self._queue, message, request), asked)
-                # An empty receive costs a commit, and a wait does not. A busy queue refills during the round trip, so a
-                # short response counts only after a wait.
-                received = len(response.get("messages", ()))
-                drained = received < (limit if drained else 1) and not response.get("over")
-                if drained:
-                    await until(wait_for_messages(self._caller, self._queue, retries), self._stopping)
+                self._pace.received(time.monotonic() - asked)
+                # A parked receive may have been applied at any time, so its visibility timeout may be almost over.
+                received = self._accept(response, request, asked, returns=was_parked)
+                # A busy queue refills during the round trip, so a short response counts only after a wait.
+                drained = received < (limit if waited else 1) and bool(limit or may_prefetch) and not response.get("over")
+                if was_parked:  # an ordinary wait handles whatever has made it fail
+                    drained, may_prefetch = True, False
         except Interrupted:
             pass
         finally:
             retries.stop()
 
+    def _request(self, limit: int, prefetch: int) -> Json:
+        return {"queue": self._queue, "limit": limit, "prefetch": prefetch or None, "visibility": self._visibility}
+
+    async def _await_messages(self, parked: Json | None, request_id: str, retries: RetryLoop) -> Json | None:
+        """Wait until a message may be available. Return the response to the parked receive, or None to repeat it."""
+        if parked is not None:
+            with contextlib.suppress(NoStream):
+                return await self._caller.park({**parked, "requestId": request_id}, self._stopping)
+        await until(wait_for_messages(self._caller, self._queue, retries), self._stopping)
+        return {}
+
     def _capacity(self) -> int:
         """Return how many messages to receive. Receives overlap with pending acks."""
-        concurrency = self._options.concurrency
-        return min(concurrency - self._handling, 2 * concurrency - len(self._jobs), RECEIVED_MAX)
+        most = self._options.concurrency + self._ahead
+        return min(min(most - self._handling, 2 * most - len(self._jobs)) - len(self._prefetched), RECEIVED_MAX)
 
     async def _await_capacity(self, received: int) -> bool:
         """Wait until a receive is worthwhile. Return False if the conditions must be checked again first."""
         # One large receive costs less than several small ones, so let quick handlers finish the last messages.
-        wanted = min(self._capacity() + received, self._options.concurrency, RECEIVED_MAX)
+        wanted = min(self._capacity() + received, max(self._options.concurrency, self._ahead), RECEIVED_MAX)
         await self._await_freed(1, None)
-        if gather := self._gathering.seconds:
+        if gather := self._pace.gather_seconds:
             await self._await_freed(wanted, gather)
         self._tasks.check()
         return self._capacity() > 0 and not self._stopping.done()
@@ -173,7 +202,40 @@ class AsyncConsumer(AsyncRunning):
         if self._receive_is_due():
             fire(self._capacity_freed)
 
-    def _begin(self, message: AsyncMessage, asked: float) -> None:
+    def _accept(self, response: Json, request: Json, asked: float, *, returns: bool = False) -> int:
+        """Start a handler for each message, or keep the message until one is free. Return their number."""
+        messages = [AsyncMessage(self._caller, self._queue, one, request) for one in response.get("messages", ())]
+        overdue = time.monotonic() + HOLD_SECONDS
+        for message in messages:
+            if returns:
+                self._begin(message, asked, returns=True)
+            elif self._handling < self._options.concurrency and not self._prefetched:
+                self._begin(message, asked)
+            else:
+                self._prefetched.append((message, asked, overdue))
+        self._start_prefetched()
+        return len(messages)
+
+    def _start_prefetched(self) -> None:
+        """Start the oldest prefetched messages. Return them all if one is overdue, or if the consumer is stopping."""
+        while self._prefetched:
+            left = self._prefetched[0][2] - time.monotonic()
+            if left <= 0 or self._stopping.done() or self._tasks.closing.done():
+                self._pace.reset()
+                self._ahead = 0
+                while self._prefetched:
+                    self._begin(*self._prefetched.popleft()[:2], returns=True)
+            elif self._handling < self._options.concurrency:
+                self._begin(*self._prefetched.popleft()[:2])
+            else:
+                self._holding = self._holding or self._tasks.loop.call_later(left, self._held)
+                return
+
+    def _held(self) -> None:
+        self._holding = None
+        self._start_prefetched()
+
+    def _begin(self, message: AsyncMessage, asked: float, *, returns: bool = False) -> None:
         job = _Job(message)
         message._consumed = True
         visibility = self._options.visibility
@@ -182,20 +244,21 @@ class AsyncConsumer(AsyncRunning):
             age = 0
             fire(self._renew_now)
         job.keep(visibility - age)
-        self._handling += 1
-        self._jobs[job] = self._tasks.spawn(self._work(job))
+        self._handling += not returns
+        self._jobs[job] = self._tasks.spawn(self._work(job, returns))
 
-    async def _work(self, job: _Job) -> None:
+    async def _work(self, job: _Job, returns: bool) -> None:
         try:
             try:
-                how = await self._handle(job)
+                how = UNTRIED if returns else await self._handle(job)
             finally:
-                self._handling -= 1
+                self._handling -= not returns
+                self._start_prefetched()
                 self._freed()
             if not job.message._settled and not (job.message._stale and how is not ACK):
                 if how is not UNTRIED:
                     await job.message._flush_progress()
-                settled = self._settler.add(job.message, how, self._gathering.seconds)
+                settled = self._settler.add(job.message, how, self._pace.gather_seconds)
                 if not self._handling and not self._receive_is_due():  # nothing is about to join it
                     self._settler.flush()
                 if (failure := await settled) is not None:
@@ -216,7 +279,7 @@ class AsyncConsumer(AsyncRunning):
             return UNTRIED
         began = time.monotonic()
         error = await self._invoke(job)
-        self._gathering.handled(time.monotonic() - began)
+        self._pace.finished(time.monotonic() - began)
         # A handler that noticed its cancellation may have stopped early, however it ends. A thread notices only if it
         # checks, so one that never saw the cancellation has run to its end.
         if message._saw_cancelled or job.interrupted:
@@ -307,6 +370,9 @@ class AsyncConsumer(AsyncRunning):
 
     async def _finish(self) -> None:
         fire(self._stopping)
+        if self._holding is not None:
+            self._holding.cancel()
+        self._held()
         if not self._jobs:
             return
         done = asyncio.gather(*self._jobs.values(), return_exceptions=True)

@@ -193,7 +193,8 @@ class AsyncQueue:
         """Start a consumer that calls `handler` for each message, and return it.
 
         A message is acknowledged when its handler returns. If the handler raises an exception, the message is retried
-        after a delay. A PermanentError sends it to the dead-letter queue instead.
+        after a delay. A PermanentError sends it to the dead-letter queue instead. While handlers finish within a round
+        trip, the consumer prefetches up to 100 messages, unless the queue is FIFO or has limits.
 
         :param concurrency: the maximum number of concurrent handlers.
         :param visibility: the visibility timeout, which the consumer extends while a handler runs.

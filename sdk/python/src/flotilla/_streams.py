@@ -18,6 +18,7 @@ from ._wire import Json, encode, error_of_result, int_of
 _START_SECONDS = 5
 _DOUBT_SECONDS = 0.75  # without a response by then, a proxy may be buffering the request
 _HEARTBEAT_SECONDS = 10
+_OUTCOME_SECONDS = 1  # how long a cancelled receive waits for the server to say whether it was too late
 _AVOID_SECONDS_MAX = 60
 _BLOCKED_FAILURES = 3  # fewer consecutive failures may be an outage
 _MESSAGE_WAITS_MAX = 500
@@ -36,27 +37,28 @@ class Restart(Exception):
 class _Inbox:
     """The unread messages of one wait or watch."""
 
-    def __init__(self) -> None:
+    def __init__(self, member: int) -> None:
+        self.member = member
         self.messages: deque[tuple[Json, int]] = deque()  # with their sizes
         self.bytes = 0
         self._error: Exception | None = None
-        self._changed = signal()
+        self.changed = signal()
 
     def put(self, message: Json, size: int = 0) -> None:
         self.messages.append((message, size))
         self.bytes += size
-        fire(self._changed)
+        fire(self.changed)
 
     def fail(self, error: Exception) -> None:
         self._error = copy_of(error) if isinstance(error, FlotillaError) else type(error)()
-        fire(self._changed)
+        fire(self.changed)
 
     async def get(self) -> Json:
         while not self.messages:
             if self._error is not None:
                 raise self._error
-            self._changed = signal()
-            await self._changed
+            self.changed = signal()
+            await self.changed
         message, size = self.messages.popleft()
         self.bytes -= size
         return message
@@ -107,7 +109,7 @@ class _SharedStream:
             raise NoStream
         member = next(self._ids)
         self._unsent[member] = encode(request(member))
-        inbox = self._members[member] = _Inbox()
+        inbox = self._members[member] = _Inbox(member)
         fire(self._open())
         try:
             yield inbox
@@ -256,6 +258,22 @@ class Waits(_SharedStream):
         if "error" in result:
             raise error_of_result(result["error"])
         return result.get("answer")
+
+    async def park(self, receive: Json, parent: str, interrupt: Signal) -> Json | None:
+        """Send a receive as a wait. `interrupt` makes the server respond at once.
+
+        Return None if the receive may have been applied, and must be repeated.
+        """
+        with self._join_with("QueueService/ReceiveMessages", receive, parent, None, False) as inbox:
+            await first(inbox.changed, interrupt)
+            if not inbox.changed.done() and inbox.member in self._unsent:
+                return {}
+            if not inbox.changed.done():
+                self._canceled.append(inbox.member)
+                fire(self._open())
+                await first(inbox.changed, timeout=_OUTCOME_SECONDS)
+            answer: Json | None = inbox.messages[0][0].get("answer") if inbox.messages else None
+            return answer
 
     def _join_with(
         self, rpc: str, request: Json, parent: str, optional: Json | None, follow: bool

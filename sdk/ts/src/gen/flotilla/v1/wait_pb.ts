@@ -31,7 +31,8 @@ export type AwaitRequest = Message<"flotilla.v1.AwaitRequest"> & {
   waits: Wait[];
 
   /**
-   * The IDs of the waits to cancel. A result that is already in transit may still arrive.
+   * The IDs of the waits to cancel. A result that is already in transit may still arrive. A wait
+   * for a ReceiveMessagesRequest always gets a result, so that its caller can return the messages.
    *
    * @generated from field: repeated uint64 cancel_ids = 2;
    */
@@ -62,6 +63,11 @@ export type Wait = Message<"flotilla.v1.Wait"> & {
   /**
    * A request that supports waiting, such as an AwaitLockRequest, LeaderRequest,
    * ResolveServiceRequest or FetchConfigsRequest. Its `wait` field is ignored.
+   *
+   * From feature level 13, it can be a ReceiveMessagesRequest with a request ID, which the server
+   * runs in the commit of the next send. A response without messages means that nothing was
+   * received, but that messages may be available. After `large`, an error or the end of the stream,
+   * call ReceiveMessages with the same request, because it may have been applied.
    *
    * @generated from field: google.protobuf.Any request = 2;
    */

@@ -1,0 +1,28 @@
+package queue
+
+import (
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+)
+
+// A consumer prefetches messages that it cannot start yet. If it crashes, nobody knows which of them had started, so they all
+// count as delivered. A message that crashes its consumers therefore gets no more attempts than deliveries_max allows. Two rules
+// keep the others from being dead-lettered before they have started: only a first delivery is prefetched (deliver), and its
+// timeout never dead-letters the message (redelivery.spared).
+
+// allowsPrefetch reports whether the queue's settings allow prefetching. A prefetched message would block its FIFO group, take
+// another consumer's share of a limit, or use up its only attempt.
+func (q *queue) allowsPrefetch() bool {
+	s := q.GetSettings()
+	return !predatesParking(q.tx) && !s.GetFifo() && s.GetDeliveriesMax() != 1 && q.bounds() == bounds{} && q.groupBounds() == bounds{}
+}
+
+// startedAtOnce returns how many messages a receive asks for that its caller starts immediately.
+func startedAtOnce(req *flotillav1.ReceiveMessagesRequest) int {
+	if req.GetLimit() == 0 && req.GetPrefetch() == 0 {
+		return 1
+	}
+	return int(req.GetLimit())
+}
+
+// takes returns how many messages a receive asks for in total.
+func takes(req *flotillav1.ReceiveMessagesRequest) int { return startedAtOnce(req) + int(req.GetPrefetch()) }
