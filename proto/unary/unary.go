@@ -11,14 +11,15 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"sync"
 	"unsafe"
 
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 )
 
-// A Client calls one procedure.
-type Client[Req, Res any] struct{ shared *sharedClient }
+// A Client calls one procedure. It is set up by its first call, because most programs call few of the procedures.
+type Client[Req, Res any] struct{ shared func() *sharedClient }
 
 type (
 	holder       struct{ proto.Message }
@@ -27,12 +28,12 @@ type (
 
 // NewClient is connect.NewClient. Pointers to Req and Res are messages.
 func NewClient[Req, Res any](httpClient connect.HTTPClient, url string, options ...connect.ClientOption) *Client[Req, Res] {
-	return &Client[Req, Res]{newShared((*connect.Request[Req])(nil), (*connect.Response[Res])(nil), httpClient, url, options)}
+	return &Client[Req, Res]{lazyShared((*connect.Request[Req])(nil), (*connect.Response[Res])(nil), httpClient, url, options)}
 }
 
 // Call sends a request, and returns its response.
 func (c *Client[Req, Res]) Call(ctx context.Context, request proto.Message) (*Res, error) {
-	message, err := call(ctx, c.shared, request)
+	message, err := call(ctx, c.shared(), request)
 	if err != nil {
 		return nil, err
 	}
@@ -67,6 +68,10 @@ func withMessage(envelope reflect.Value, message proto.Message) any {
 		field.Set(reflect.ValueOf(message))
 	}
 	return envelope.Interface()
+}
+
+func lazyShared(request connect.AnyRequest, response connect.AnyResponse, httpClient connect.HTTPClient, url string, options []connect.ClientOption) func() *sharedClient {
+	return sync.OnceValue(func() *sharedClient { return newShared(request, response, httpClient, url, options) })
 }
 
 // newShared uses only the types of request and response, which can be nil pointers.
