@@ -148,6 +148,15 @@ type Tx interface {
 	TimeMS() uint64
 }
 
+// NewVersion returns a number that identifies a state of which clients keep a copy. A token alone does not, because a cluster that
+// replaces a lost one counts its tokens from the start. Compare versions only for equality, since the time can be set back.
+func NewVersion(tx Tx) uint64 {
+	if predatesTimedVersions(tx) {
+		return tx.NextToken()
+	}
+	return tx.TimeMS()*1000 + tx.NextToken()
+}
+
 // FitsOptionalText reports whether the namespace has space for the given number of bytes of optional text from the caller, such as the
 // reason for a nack. It is meant for operations that are exempt from the storage limits (see Declaration.FreesSpace). If the text
 // does not fit, such an operation should succeed without storing the text.

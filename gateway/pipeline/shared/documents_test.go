@@ -184,3 +184,22 @@ func TestEachWatcherGetsWhatTheStateMachineServesIt(t *testing.T) {
 		require.Positive(t, clients[2].deltas)
 	})
 }
+
+func TestWatcherOfAReplacedClusterGetsTheWholeDocument(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		old, replacement := newShard(t, config.ID), newShard(t, config.ID)
+		old.do(publication("routes", 1, 100))
+		c := old.watchDocuments(newNode(), &fetchRequest{Names: []string{"routes"}, AcceptChanges: true})
+		settle()
+		replacement.ns.Time = old.ns.Time + 60_000
+		published := publication("routes", 1, 200)
+		replacement.do(published)
+		node := newNode()
+		require.Positive(t, c.receive(t, replacement, node))
+		settle()
+		c.receive(t, replacement, node)
+		require.Equal(t, string(published.GetBody()), string(c.documents["routes"].GetBody()))
+		c.Close()
+	})
+}

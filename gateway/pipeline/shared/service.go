@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"sort"
 	"strconv"
 	"strings"
 
@@ -110,7 +109,8 @@ func (s *service) bridge(read *internalv1.ReadServiceResponse, listed map[string
 		base, recent = recent[0].GetVersion(), recent[1:]
 	}
 	changes := []*internalv1.ServiceChange{{Version: base}}
-	// Version 0 means that the service does not exist. It can recur, so it has no position in the history.
+	// Version 0 means that the service does not exist. It can recur, so it has no position in the history. A base that is
+	// not higher may be in the history already.
 	if len(s.history) == 0 || s.version() == 0 || base <= s.version() {
 		*s = service{name: s.name, instances: make(map[string]*flotillav1.Instance, len(listed))}
 		for id, i := range listed {
@@ -164,11 +164,12 @@ func equalButForNote(a, b *flotillav1.Instance) bool {
 
 // since returns the changes after a version, and whether the copy has observed that version. ok is false if it is not in the history.
 func (s *service) since(version uint64) (changes []change, observed, ok bool) {
-	next := sort.Search(len(s.history), func(i int) bool { return s.history[i].version > version })
-	if next == 0 || s.history[next-1].version != version {
-		return nil, false, false
+	for i := len(s.history) - 1; i >= 0; i-- { // versions are not sorted, and most clients have a recent one
+		if c := &s.history[i]; c.version == version {
+			return s.history[i+1:], c.observed, true
+		}
 	}
-	return s.history[next:], s.history[next-1].observed, true
+	return nil, false, false
 }
 
 func (s *service) ready(w *Watcher) bool {

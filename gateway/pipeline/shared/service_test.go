@@ -341,3 +341,47 @@ func TestEveryListEqualsTheStateMachinesAtTheSameVersion(t *testing.T) {
 		})
 	}
 }
+
+func TestWatcherOfAReplacedClusterGetsTheWholeList(t *testing.T) {
+	t.Parallel()
+	for _, instances := range []int{40, 41} { // the new cluster has made as many changes as the old one, or more
+		synctest.Test(t, func(t *testing.T) {
+			old, version := serviceOf(t, 40)
+			replacement := newShard(t, registry.ID)
+			replacement.ns.Time = old.ns.Time + 60_000
+			for number := range instances {
+				replacement.do(registration(100+number, "a", 1))
+			}
+			c := replacement.join(newNode(), &resolveRequest{Service: "orders", KnownVersion: version, AcceptChanges: true}, true)
+			defer c.Close()
+			settle()
+			var got resolveResponse
+			require.NotNil(t, c.next(t, &got), "the watcher keeps the old cluster's list")
+			require.Nil(t, got.BaseVersion, "the watcher gets a difference from a list that it does not have")
+			require.Len(t, got.GetInstances(), instances)
+		})
+	}
+}
+
+func TestDifferencesContinueWhenTheClockIsSetBack(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := serviceOf(t, 40)
+		s.ns.Time += 3_600_000
+		s.do(registration(40, "a", 1))
+		node, version := newNode(), s.resolve(nil).GetVersion()
+		s.ns.Time -= 3_600_000
+		for number := 41; number < 50; number++ {
+			c := s.join(node, &resolveRequest{Service: "orders", KnownVersion: new(version), AcceptChanges: true}, true)
+			settle()
+			s.do(registration(number, "a", 1))
+			settle()
+			var got resolveResponse
+			require.NotNil(t, c.next(t, &got))
+			require.Equal(t, version, got.GetBaseVersion())
+			require.Len(t, got.GetInstances(), 1)
+			version = got.GetVersion()
+			c.Close()
+		}
+	})
+}

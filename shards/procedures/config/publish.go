@@ -129,7 +129,7 @@ func (d *doc) add(version *flotillav1.ConfigDocument, rollout *flotillav1.Rollou
 	}
 	d.skipTo(d.tx.LostUpTo())
 	d.Newest++
-	version.Serial, version.PublishTime = d.tx.NextToken(), procedure.Time(d.tx.TimeMS())
+	version.Serial, version.PublishTime = procedure.NewVersion(d.tx), procedure.Time(d.tx.TimeMS())
 	former := d.GetCurrent()
 	if replaced := d.GetRollout().GetRollout().GetVersion(); replaced != 0 {
 		d.noteAborted(replaced)

@@ -76,7 +76,7 @@ func (s *service) save(id string) {
 		return
 	}
 	previous := s.GetVersion()
-	s.Version = s.tx.NextToken()
+	s.Version = procedure.NewVersion(s.tx)
 	procedure.WriteRow(s.tx, serviceKey(s.name), s.ServiceState)
 	s.logChange(previous, id)
 }
