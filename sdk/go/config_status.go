@@ -23,7 +23,7 @@ type ConfigStatus struct {
 	Versions []ConfigVersionUse
 	// Rejections has up to 20 errors. Those of the newest version come first, and among them the most frequent.
 	Rejections []ConfigRejection
-	// MissingNodes has the nodes whose watchers are missing from the counts, with a reason by node name.
+	// MissingNodes has the nodes whose watchers are missing from the counts, numbered from 1, each with a reason.
 	MissingNodes map[string]string
 }
 

@@ -162,7 +162,7 @@ func TestATenantCannotUseAllTheMemory(t *testing.T) {
 		}
 		require.Less(t, tracker.bytes, 1<<20/3)
 		status := statusOf(t, tracker, d)
-		require.Equal(t, map[string]string{"n": "has too many watchers to count"}, status.GetMissingNodes())
+		require.Equal(t, map[string]string{"1": "has too many watchers to count"}, status.GetMissingNodes())
 		require.Len(t, status.GetRejections(), rejectionsMax)
 		require.Len(t, status.GetRejections()[0].GetSubjects(), subjectsMax)
 
@@ -214,7 +214,7 @@ func TestStatusGathersAllNodes(t *testing.T) {
 
 		requireCounts(t, counts{confirmed: 1, rejected: 2}, local, published(2))
 		status := statusOf(t, local, published(2))
-		require.Equal(t, map[string]string{"n3": "runs an older version", "n4": "did not respond"}, status.GetMissingNodes())
+		require.Equal(t, map[string]string{"1": "did not respond", "2": "runs an older version"}, status.GetMissingNodes(), "tenants see no node names")
 		require.Len(t, status.GetRejections(), 1)
 		require.Equal(t, []string{"a", "b"}, status.GetRejections()[0].GetSubjects())
 	})

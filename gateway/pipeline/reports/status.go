@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strconv"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -47,17 +48,17 @@ func (t *Tracker) Status(ctx context.Context, d Document) (status *flotillav1.Ge
 		nodes = t.cfg.Nodes()
 	}
 	results := append(fanout.Call(ctx, t.cfg.NodeID, nodes, t.cfg.ListWatchers, req),
-		&fanout.Result[*internalv1.ListWatchersResponse]{Node: cmp.Or(nodes[t.cfg.NodeID].GetName(), t.cfg.NodeID), Response: local})
+		&fanout.Result[*internalv1.ListWatchersResponse]{Response: local})
 	s := newSummary(d)
 	latest := map[uint64]listed{}
 	for _, result := range results {
 		switch {
 		case grpcstatus.Code(result.Err) == codes.Unimplemented:
-			s.MissingNodes[result.Node] = "runs an older version"
+			s.missing = append(s.missing, "runs an older version")
 		case result.Err != nil:
-			s.MissingNodes[result.Node] = "did not respond"
+			s.missing = append(s.missing, "did not respond")
 		case result.Response.GetIncomplete():
-			s.MissingNodes[result.Node] = "has too many watchers to count"
+			s.missing = append(s.missing, "has too many watchers to count")
 		}
 		examined += len(result.Response.GetWatchers())
 		for _, row := range result.Response.GetWatchers() {
@@ -100,6 +101,8 @@ type summary struct {
 	versionAge time.Duration
 	versions   map[uint64]uint32
 	rejections map[rejectionKey]*flotillav1.ConfigRejection
+	// missing has a reason for each node whose watchers are not counted.
+	missing []string
 }
 
 type rejectionKey struct {
@@ -176,6 +179,10 @@ func addSubject(subjects []string, w listed) []string {
 }
 
 func (s *summary) finish() *flotillav1.GetConfigStatusResponse {
+	slices.Sort(s.missing)
+	for i, reason := range s.missing { // only operators may see the names of nodes
+		s.MissingNodes[strconv.Itoa(i+1)] = reason
+	}
 	for _, version := range slices.Backward(slices.Sorted(maps.Keys(s.versions))) {
 		if len(s.GetVersions()) < versionsMax {
 			s.Versions = append(s.Versions, &flotillav1.ConfigVersionUse{Version: version, Watchers: s.versions[version]})

@@ -21,7 +21,7 @@ export interface ConfigStatus {
   readonly versions: ReadonlyMap<bigint, number>;
   /** Up to 20 errors, those of the newest version first. */
   readonly rejections: readonly ConfigRejection[];
-  /** The nodes whose watchers are missing from the counts, with a reason by node name. */
+  /** The nodes whose watchers are missing from the counts, numbered from 1, each with a reason. */
   readonly missingNodes: Readonly<Record<string, string>>;
 }
 

@@ -1341,7 +1341,7 @@ type GetConfigStatusResponse struct {
 	Versions []*ConfigVersionUse `protobuf:"bytes,11,rep,name=versions,proto3" json:"versions,omitempty"`
 	// Up to 20 errors. Those of the newest version come first, and among them the most frequent.
 	Rejections []*ConfigRejection `protobuf:"bytes,12,rep,name=rejections,proto3" json:"rejections,omitempty"`
-	// The nodes whose watchers are missing from the counts, with a reason by node name.
+	// The nodes whose watchers are missing from the counts, numbered from 1, each with a reason.
 	MissingNodes  map[string]string `protobuf:"bytes,13,rep,name=missing_nodes,json=missingNodes,proto3" json:"missing_nodes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

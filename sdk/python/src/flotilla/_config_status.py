@@ -40,7 +40,7 @@ class ConfigStatus:
     rejections: tuple[ConfigRejection, ...]
     """Up to 20 errors, those of the newest version first."""
     missing_nodes: Mapping[str, str] = field(hash=False)
-    """The nodes whose watchers are missing from the counts, with a reason by node name."""
+    """The nodes whose watchers are missing from the counts, numbered from 1, each with a reason."""
 
 
 def config_status(status: Json) -> ConfigStatus:

@@ -871,7 +871,7 @@ export type GetConfigStatusResponse = Message<"flotilla.v1.GetConfigStatusRespon
   rejections: ConfigRejection[];
 
   /**
-   * The nodes whose watchers are missing from the counts, with a reason by node name.
+   * The nodes whose watchers are missing from the counts, numbered from 1, each with a reason.
    *
    * @generated from field: map<string, string> missing_nodes = 13;
    */
