@@ -2,10 +2,6 @@ package flotilla
 
 import (
 	"context"
-	"maps"
-	"slices"
-	"strings"
-	"unique"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -16,12 +12,9 @@ import (
 type instanceList struct {
 	// version is nil while the watcher needs the whole list.
 	version *uint64
-	// sorted is sorted by ID.
-	sorted []*Instance
+	table   instanceTable
 	// changed is true if the application has not seen this version.
 	changed bool
-	// metadata is that of the last instance that was received.
-	metadata map[string]string
 }
 
 // followInstances calls visit with the whole list, initially and after each change. See follow.
@@ -39,7 +32,7 @@ func (r *Registry) followInstances(ctx context.Context, service string, visit fu
 				return false
 			}
 			if list.changed && !superseded {
-				list.changed, stopped = false, !visit(list.snapshot())
+				list.changed, stopped = false, !visit(list.table.list())
 			}
 			return !stopped
 		})
@@ -55,52 +48,18 @@ func (l *instanceList) apply(response *flotillav1.ResolveServiceResponse) bool {
 	case l.version != nil && *l.version == response.GetVersion():
 		return true
 	case response.BaseVersion == nil:
-		all := make([]Instance, len(response.GetInstances())) // one allocation, so that snapshot reads it in order
-		l.sorted = make([]*Instance, len(all))
-		for n, i := range response.GetInstances() {
-			all[n], l.sorted[n] = l.convert(i), &all[n]
-		}
+		l.table.fill(instancesOf(response.GetInstances()))
 	case l.version == nil || *l.version != response.GetBaseVersion():
 		l.version = nil
 		return false
 	default:
 		for _, id := range response.GetRemovedIds() {
-			if at, found := l.find(id); found {
-				l.sorted = slices.Delete(l.sorted, at, at+1)
-			}
+			l.table.remove(id)
 		}
 		for _, i := range response.GetInstances() {
-			if at, found := l.find(i.GetId()); found {
-				l.sorted[at] = new(l.convert(i))
-			} else {
-				l.sorted = slices.Insert(l.sorted, at, new(l.convert(i)))
-			}
+			l.table.put(instanceOf(i))
 		}
 	}
 	l.version, l.changed = new(response.GetVersion()), true
 	return true
-}
-
-// convert lets an instance share the values that most instances have in common. They would be two thirds of the list's memory.
-func (l *instanceList) convert(received *flotillav1.Instance) Instance {
-	i := instanceOf(received)
-	i.Service, i.Zone, i.Version = unique.Make(i.Service).Value(), unique.Make(i.Zone).Value(), unique.Make(i.Version).Value()
-	if maps.Equal(i.Metadata, l.metadata) {
-		i.Metadata = l.metadata
-	}
-	l.metadata = i.Metadata
-	return i
-}
-
-func (l *instanceList) find(id string) (int, bool) {
-	return slices.BinarySearchFunc(l.sorted, id, func(i *Instance, id string) int { return strings.Compare(i.ID, id) })
-}
-
-// snapshot returns a list that the application can keep, sort or filter.
-func (l *instanceList) snapshot() []Instance {
-	instances := make([]Instance, len(l.sorted))
-	for n, i := range l.sorted {
-		instances[n] = *i
-	}
-	return instances
 }
