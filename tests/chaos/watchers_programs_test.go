@@ -29,7 +29,7 @@ import (
 
 // A watcherPlan is the first line of a program's input. Each further line is "pause" or "resume", which applies to its slow watchers.
 // The program prints a JSON line with a name and a state for everything that a watcher yields. It prints the state "rejected" for a
-// client whose API key the server has rejected.
+// client whose credential the server has rejected.
 type watcherPlan struct {
 	URLs      []string        `json:"urls"`
 	Namespace string          `json:"namespace"`
@@ -77,11 +77,6 @@ func describeDocument(version uint64, body, asJSON []byte) string {
 	return fmt.Sprintf("%d %x %s", version, sha256.Sum256(body), describeValue(value))
 }
 
-// keyRejected reports whether an error is about a revoked API key. The server limits the attempts with such keys.
-func keyRejected(err error) bool {
-	return errors.Is(err, flotilla.ErrUnauthenticated) || err != nil && strings.Contains(err.Error(), "failed_logins")
-}
-
 // startGoWatchers runs the Go SDK's watchers in this process.
 func startGoWatchers(t *testing.T, plan watcherPlan, show func(name, state string)) (command func(string)) {
 	t.Helper()
@@ -94,7 +89,7 @@ func startGoWatchers(t *testing.T, plan watcherPlan, show func(name, state strin
 		t.Cleanup(func() { _ = client.Close() })
 		running.Go(func() {
 			for t.Context().Err() == nil {
-				if keyRejected(client.State().Err) {
+				if accessDenied(client.State().Err) {
 					show(one.Name, "rejected")
 					return
 				}

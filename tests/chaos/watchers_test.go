@@ -11,7 +11,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/tests/process"
 )
@@ -22,12 +21,10 @@ type watchedFleet struct {
 	client   *flotilla.Client
 	site     *site
 	programs []watcherProgram
-	// watchers are listed by SDK. Those in revocable are listed there too.
-	watchers     map[string][]*watcher
-	revocable    []*watcher
-	revocableKey flotilla.APIKeyInfo
-	secret       string
-	yields       yields
+	// watchers are listed by SDK. Those of the guests are listed there too.
+	watchers map[string][]*watcher
+	guests   []*guest
+	yields   yields
 }
 
 // TestWatchersOfAllSDKsAgreeWithTheServer makes random changes to services and a document during faults, and reads the server's state
@@ -52,8 +49,11 @@ func TestWatchersOfAllSDKsAgreeWithTheServer(t *testing.T) {
 	}
 	f.random.Shuffle(len(faults), func(i, j int) { faults[i], faults[j] = faults[j], faults[i] })
 	for i, fault := range faults {
-		if i == len(faults)-2 {
-			f.revoke()
+		switch len(faults) - i {
+		case 3:
+			f.deny()
+		case 1:
+			f.allow()
 		}
 		began := time.Now()
 		t.Log(fault.name)
@@ -77,12 +77,7 @@ func startWatchedFleet(t *testing.T) *watchedFleet {
 	f.site.name = c.Info.Tenant + "/" + fleetNamespace
 	f.fleet = &fleet{t: t, c: c, ns: f.client.Namespace(fleetNamespace), random: rand.New(rand.NewPCG(process.Seed(t), 0)), leases: map[string][]int64{}}
 	require.NoError(t, f.client.CreateNamespaces(f.patient(), fleetNamespace))
-	var err error
-	f.revocableKey, f.secret, err = f.client.CreateAPIKey(f.patient(), flotilla.APIKeySpec{
-		Permissions: []*flotilla.Permission{{Actions: []flotillav1.Action{flotilla.ActionServiceResolve, flotilla.ActionConfigRead}}},
-	})
-	require.NoError(t, err)
-	f.awaitKey(true)
+	f.createGuests()
 	f.leases[smallService] = []int64{f.grant()}
 	for range 10 {
 		f.leases[largeService] = append(f.leases[largeService], f.grant())
@@ -132,13 +127,16 @@ func (f *watchedFleet) plan(sdk string, urls []string) watcherPlan {
 		f.watchers[sdk] = append(f.watchers[sdk], watchers...)
 		return watchers
 	}
-	revocable := watch("revocable", false, f.views[:2])
-	f.revocable = append(f.revocable, revocable...)
-	return watcherPlan{URLs: urls, Namespace: fleetNamespace, Clients: []watcherClient{
+	plan := watcherPlan{URLs: urls, Namespace: fleetNamespace, Clients: []watcherClient{
 		{APIKey: f.c.Info.APIKey, Watchers: append(watch("streaming", false, f.views), watch("slow", true, f.views[:3])...)},
 		{APIKey: f.c.Info.APIKey, Serverless: true, Watchers: watch("serverless", false, f.views[:2])},
-		{APIKey: f.secret, Name: sdk, Watchers: revocable},
 	}}
+	for _, g := range f.guests {
+		watchers := watch(g.name, false, f.views[:2])
+		g.watchers = append(g.watchers, watchers...)
+		plan.Clients = append(plan.Clients, watcherClient{APIKey: g.secret, Name: g.clientName(sdk), Watchers: watchers})
+	}
+	return plan
 }
 
 func (f *watchedFleet) converge(withNotes bool) {
@@ -191,7 +189,7 @@ func (f *watchedFleet) checkTraffic() {
 
 // checkReports publishes a version that all typed watchers accept, and one that they reject. The other watchers send no reports.
 func (f *watchedFleet) checkReports() {
-	const typedPerSDK = 3
+	const typedPerSDK = 5 // two of them belong to guests
 	publish := func(body string, reported func(*flotilla.ConfigStatus) bool) {
 		opts := &flotilla.PublishOptions{ReplacesRollout: f.rollout()}
 		opts.Promote = opts.ReplacesRollout != 0
@@ -295,29 +293,4 @@ func (f *watchedFleet) empty() {
 	require.Empty(f.t, f.views[0].latest())
 	f.converge(false)
 	f.refill()
-}
-
-// revoke removes the permission of some watchers. Once every node and their clients know that, they must get no later write.
-func (f *watchedFleet) revoke() {
-	require.NoError(f.t, f.client.RevokeAPIKey(f.patient(), f.revocableKey.ID))
-	f.awaitKey(false)
-	for _, p := range f.programs {
-		require.True(f.t, poll(2*outageMax, func() bool { return slices.Contains(f.yields.take(p.sdk), "rejected") }), "%s is still connected", p.sdk)
-	}
-	for _, w := range f.revocable {
-		w.allowed = len(w.states)
-	}
-}
-
-// awaitKey waits until every node accepts, or rejects, the revocable API key.
-func (f *watchedFleet) awaitKey(valid bool) {
-	for _, url := range f.c.APIURLs(0) {
-		client, err := flotilla.New(flotilla.Config{URL: url, APIKey: f.secret, AttemptsMax: 1})
-		require.NoError(f.t, err)
-		require.True(f.t, poll(outageMax, func() bool {
-			_, err := client.Namespace(fleetNamespace).Registry.Resolve(f.patient(), smallService, nil)
-			return valid && err == nil || !valid && keyRejected(err)
-		}))
-		require.NoError(f.t, client.Close())
-	}
 }

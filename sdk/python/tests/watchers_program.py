@@ -9,6 +9,7 @@ import time
 
 import flotilla
 
+DENIALS = ("UNAUTHENTICATED", "PERMISSION_DENIED", "ADDRESS_NOT_ALLOWED")
 resumed, printing = threading.Event(), threading.Lock()
 
 
@@ -59,7 +60,7 @@ def watch(client, watcher):
 
 
 def await_rejection(client, name):
-    while not (error := client.state.error) or error.reason != "UNAUTHENTICATED" and "failed_logins" not in str(error):
+    while not (error := client.state.error) or error.reason not in DENIALS and "failed_logins" not in str(error):
         time.sleep(0.02)
     show(name, "rejected")
 

@@ -21,6 +21,7 @@ interface Plan {
 let resumed = Promise.resolve();
 let resume = () => {};
 
+const denials = ["UNAUTHENTICATED", "PERMISSION_DENIED", "ADDRESS_NOT_ALLOWED"];
 const print = (name: string, state: string) => console.log(JSON.stringify({ name, state }));
 const digest = (data: string | Uint8Array) => createHash("sha256").update(data).digest("hex");
 const describeValue = (value: unknown) =>
@@ -63,7 +64,7 @@ function start({ urls, namespace, clients }: Plan): void {
     const client = createClient({ url: urls, apiKey, namespace, serverless, timeoutMs: 60_000 });
     const timer = setInterval(() => {
       const { error } = client.state;
-      if (error?.reason === "UNAUTHENTICATED" || error?.message.includes("failed_logins")) {
+      if (denials.includes(error?.reason ?? "") || error?.message.includes("failed_logins")) {
         clearInterval(timer);
         print(name, "rejected");
       }
