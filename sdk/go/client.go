@@ -103,6 +103,9 @@ func New(cfg Config) (*Client, error) {
 	c.health.passive = cfg.Serverless
 	all.health, all.responds = c.health, c.streamsTo
 	all.spread = c.spread
+	if !cfg.Serverless { // it must leave no timer behind
+		all.unused = &disconnector{client: c}
+	}
 	all.spreadDue.Store(len(all.urls) > 1 && !cfg.KeepURLOrder && !cfg.Serverless)
 	c.budget.init()
 	for index := range all.urls {

@@ -91,7 +91,7 @@ func (c Config) withDefaults() Config {
 	if c.HTTPClient == nil {
 		client := newHTTPClient(c.TLS, len(c.endpoints()) > 1)
 		if c.DialContext != nil {
-			client.connections.dial = c.DialContext
+			client.connect = c.DialContext
 		}
 		c.HTTPClient = client
 	}

@@ -8,14 +8,14 @@ import (
 	"time"
 )
 
-// idleMax is how long after a client's last request its unused connections are closed.
+// idleMax is how long after the last request to a server its unused connections are closed.
 const idleMax = 90 * time.Second
 
 // A dialFunc opens a connection, as net.Dialer.DialContext does.
 type dialFunc func(ctx context.Context, network, address string) (net.Conn, error)
 
-// connections opens the connections of a client, and closes the idle ones once the client
-// makes no more requests.
+// connections opens a client's connections to one server, and closes the idle ones once the client
+// makes no more requests there.
 //
 // It replaces http.Transport.IdleConnTimeout. When an HTTP/2 connection breaks under a
 // request, net/http stops the connection's idle timer (clientConnReadLoop.cleanup) and then
@@ -29,7 +29,7 @@ type connections struct {
 	used atomic.Int64
 
 	mu    sync.Mutex
-	count int         // of open connections
+	count int         // of open connections, and of dials, which outlast a canceled request
 	timer *time.Timer // runs while count > 0, so that nothing refers to a client without any
 }
 
@@ -41,14 +41,15 @@ func (c *connections) use() time.Duration {
 
 // open is a dialFunc whose connections are counted until they are closed.
 func (c *connections) open(ctx context.Context, network, address string) (net.Conn, error) {
-	conn, err := c.dial(ctx, network, address)
-	if err != nil {
-		return nil, err
-	}
 	c.mu.Lock()
-	defer c.mu.Unlock()
 	if c.count++; c.count == 1 {
 		c.timer = time.AfterFunc(idleMax, c.sweep)
+	}
+	c.mu.Unlock()
+	conn, err := c.dial(ctx, network, address)
+	if err != nil {
+		c.closed()
+		return nil, err
 	}
 	return &countedConn{Conn: conn, closed: sync.OnceFunc(c.closed)}, nil
 }
@@ -60,6 +61,13 @@ func (c *connections) closed() {
 	if c.count--; c.count == 0 {
 		c.timer.Stop()
 	}
+}
+
+// any reports whether a connection is open, or is being opened.
+func (c *connections) any() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.count > 0
 }
 
 // sweep closes idle connections if no request has begun for idleMax. It runs again while any

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"runtime"
 	"strings"
 	"sync"
@@ -71,7 +72,7 @@ func newPipeNetwork(t *testing.T, handler http.HandlerFunc, serverTLS, clientTLS
 	}
 	go func() { _ = s.Serve(listener) }() // Serve returns when the server is closed
 	c := newHTTPClient(clientTLS, false)
-	c.connections.dial = n.dial
+	c.connect = n.dial
 	t.Cleanup(func() {
 		c.CloseIdleConnections()
 		require.NoError(t, s.Close())
@@ -139,8 +140,8 @@ func (n *pipeNetwork) Close() error   { close(n.closed); return nil }
 func (n *pipeNetwork) Addr() net.Addr { return &net.TCPAddr{} }
 
 // post sends a request and reads the response.
-func post(ctx context.Context, c *httpClient, url string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader("x"))
+func post(ctx context.Context, c *httpClient, address string) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, address, strings.NewReader("x"))
 	if err != nil {
 		return err
 	}
@@ -227,9 +228,7 @@ func TestDroppedConnectionsAreReplaced(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n, c := newPipeNetwork(t, func(http.ResponseWriter, *http.Request) { <-time.After(time.Second) }, nil, nil)
 				if tt.http1 {
-					s := new(server)
-					s.markHTTP1()
-					c.servers.Store("http://localhost", s)
+					c.serverAt(&url.URL{Scheme: "http", Host: "localhost"}).markHTTP1()
 				}
 				call := func() error {
 					ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)

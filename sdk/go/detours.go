@@ -50,7 +50,7 @@ func (e *endpoints) detour(namespace string, from, to int) {
 		known := *e.known.Load()
 		known.leaders, known.detours = maps.Clone(known.leaders), withRoutes(known.detours, map[string]int{namespace: to})
 		delete(known.leaders, namespace)
-		e.known.Store(&known)
+		e.reroute(&known)
 	}
 	for b := range e.bindings[namespace] {
 		if b.index == from {

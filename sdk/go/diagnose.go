@@ -130,7 +130,7 @@ func (c *httpClient) handshake(ctx context.Context, address string) error {
 
 // dial opens a diagnostic connection with the context's deadline.
 func (c *httpClient) dial(ctx context.Context, address string) (net.Conn, error) {
-	conn, err := c.connections.dial(ctx, "tcp", address)
+	conn, err := c.connect(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
 	}

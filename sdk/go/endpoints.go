@@ -48,6 +48,7 @@ type endpoints struct {
 	spread    func()
 	spreadDue atomic.Bool
 	movedFrom atomic.Pointer[int]
+	unused    *disconnector
 
 	mu           sync.Mutex                       // serializes updates to known
 	avoidUntil   []time.Time                      // per endpoint: ignore leader hints until this time
@@ -82,6 +83,12 @@ func newEndpoints(client connect.HTTPClient, addresses []string) *endpoints {
 	}
 	e.known.Store(&knownEndpoints{order: order})
 	return e
+}
+
+// reroute replaces the routing state. The caller must hold e.mu.
+func (e *endpoints) reroute(known *knownEndpoints) {
+	e.known.Store(known)
+	e.unused.plan()
 }
 
 // current returns the current endpoint.
@@ -138,11 +145,10 @@ func (e *endpoints) send(index int, req *http.Request) (*http.Response, error) {
 		req = req.WithContext(req.Context()) // a copy
 		req.Body = &wholeMessages{ReadCloser: req.Body}
 	}
-	if req.Context().Value(lastRequestKey{}) != nil {
-		req = req.WithContext(req.Context())
-		req.Close = true
-	}
 	response, err := e.client.Do(req)
+	if !e.known.Load().goesTo(index) {
+		e.unused.plan()
+	}
 	if err == nil {
 		err = e.checkResponse(index, req, response)
 	}
@@ -232,7 +238,7 @@ func (e *endpoints) moveOn(index int) bool {
 	failed := func(_ string, to int) bool { return to == index }
 	maps.DeleteFunc(known.leaders, failed)
 	maps.DeleteFunc(known.detours, failed)
-	e.known.Store(&known)
+	e.reroute(&known)
 	return true
 }
 
@@ -301,7 +307,7 @@ func (e *endpoints) learn(reported []*flotillav1.NamespaceLeader) {
 	}
 	known := *e.known.Load()
 	known.leaders = withRoutes(known.leaders, news)
-	e.known.Store(&known)
+	e.reroute(&known)
 }
 
 // withRoutes returns a copy of old with more routes, and at most leadersMax in total.

@@ -24,7 +24,7 @@ const (
 //	    for waiting is exempt: it protects nothing yet, and the server may keep it through an outage.
 //	H2: Each lease is renewed after a third of its TTL, so that two attempts can fail.
 type leaseRenewer struct {
-	open  func(context.Context) (renewalStream, error)
+	open  renewalOpener
 	renew renewCall
 
 	mu     sync.Mutex
@@ -88,7 +88,7 @@ func (k *renewalState) lostBy() time.Time {
 	return k.lostAt
 }
 
-func newLeaseRenewer(open func(context.Context) (renewalStream, error), renew renewCall) *leaseRenewer {
+func newLeaseRenewer(open renewalOpener, renew renewCall) *leaseRenewer {
 	return &leaseRenewer{open: open, renew: renew, changed: make(chan struct{}, 1), stop: func() {}}
 }
 

@@ -70,7 +70,7 @@ func (s *leaseServer) overdue() (n int) {
 	return n
 }
 
-func (s *leaseServer) open(ctx context.Context) (renewalStream, error) {
+func (s *leaseServer) open(ctx context.Context, _ [][]*Lease) (renewalStream, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.streams++

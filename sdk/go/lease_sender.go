@@ -36,6 +36,15 @@ func (s *endpointStream) ended(err error) {
 	s.tracker.ended(err)
 }
 
+// isLeft reports whether the client's watches and waits have moved to another endpoint. The renewals follow them, so that the client
+// needs only one connection.
+func (s *endpointStream) isLeft(messages [][]*Lease) bool {
+	if to, moved := s.tracker.all.detourOf(messages); moved {
+		return to != s.tracker.index
+	}
+	return s.tracker.all.hasLeft(s.tracker.index)
+}
+
 // renewalCalls emulates a stream for one round, with a unary call per message.
 type renewalCalls struct {
 	keepAlive func(context.Context, *flotillav1.KeepAliveRequest) (*flotillav1.KeepAliveResponse, error)
@@ -72,11 +81,31 @@ func (c *Client) streamsTo(index int) bool {
 	return false
 }
 
-// openRenewals opens a stream to the current endpoint. Until streams are known to work, it uses unary calls, so
-// that a blocked stream cannot cost a lease.
-func (c *Client) openRenewals(ctx context.Context) (renewalStream, error) {
+// A renewalOpener opens a stream for a round of renewals.
+type renewalOpener func(ctx context.Context, messages [][]*Lease) (renewalStream, error)
+
+// detourOf returns the endpoint to which the namespaces of all messages have been moved, if there is one.
+func (e *endpoints) detourOf(messages [][]*Lease) (index int, ok bool) {
+	detours := e.known.Load().detours
+	for n, message := range messages {
+		to, moved := detours[cmp.Or(message[0].leases.namespace, defaultNamespace)]
+		if !moved || n > 0 && to != index {
+			return 0, false
+		}
+		index = to
+	}
+	return index, len(messages) > 0
+}
+
+// openRenewals is a renewalOpener. It uses the current endpoint, unless all leases have the same detour. Until streams are known to work,
+// it uses unary calls, so that a blocked stream cannot cost a lease.
+func (c *Client) openRenewals(ctx context.Context, messages [][]*Lease) (renewalStream, error) {
 	to := attemptTracker{all: c.endpoints}
-	to.start(c.endpoints.current())
+	index, moved := c.endpoints.detourOf(messages)
+	if !moved {
+		index = c.endpoints.current()
+	}
+	to.start(index)
 	ctx = withEndpoint(ctx, to.index)
 	if !c.streamsTo(to.index) {
 		return &renewalCalls{keepAlive: c.leases.KeepAlive, ctx: ctx, tracker: to}, nil
@@ -94,7 +123,7 @@ const (
 
 // A renewalSender sends renewals in rounds. It reuses one stream, and reopens it after a failure.
 type renewalSender struct {
-	open  func(context.Context) (renewalStream, error)
+	open  renewalOpener
 	begin chan []*Lease  // the leases for a round
 	end   chan []renewal // the round's results
 
@@ -114,7 +143,7 @@ type renewal struct {
 
 const notAsked time.Duration = -1
 
-func newRenewalSender(open func(context.Context) (renewalStream, error)) *renewalSender {
+func newRenewalSender(open renewalOpener) *renewalSender {
 	return &renewalSender{open: open, begin: make(chan []*Lease, 1), end: make(chan []renewal, 1)}
 }
 
@@ -148,7 +177,7 @@ func (r *renewalSender) round(ctx context.Context, leases []*Lease) []renewal {
 		case *renewalCalls:
 			r.closeStream() // the next round may be able to use a stream
 		case *endpointStream:
-			if s.tracker.all.hasLeft(s.tracker.index) {
+			if s.isLeft(messages) {
 				r.closeStream()
 			}
 		}
@@ -210,7 +239,7 @@ func keepAliveOf(message []*Lease) *flotillav1.KeepAliveRequest {
 func (r *renewalSender) send(ctx context.Context, messages [][]*Lease) error {
 	if r.stream == nil {
 		ctx, cancel := context.WithCancel(ctx)
-		stream, err := r.open(ctx)
+		stream, err := r.open(ctx, messages)
 		if err != nil {
 			cancel()
 			return fromConnect(err)

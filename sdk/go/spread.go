@@ -15,6 +15,8 @@ import (
 const (
 	// spreadAfter is the delay between the first response and the move. A short-lived client has exited by then.
 	spreadAfter = time.Second
+	// spreadAgainAfter is the pause before a node that has reported no location is asked again.
+	spreadAgainAfter = 30 * time.Second
 	// regionTimeout limits the request for a node's region.
 	regionTimeout = 2 * time.Second
 )
@@ -28,32 +30,23 @@ func (c *Client) spread() {
 	}
 	from := c.endpoints.current()
 	own, err := c.locationOf(ctx, from)
-	if own == nil { // a server before 0.6.0 reports none, and its other nodes may be far away
+	if own == nil {
+		// A node reports none while it is cut off. So does a server before 0.6.0, whose other nodes may be far away.
 		_, again := retryable(err)
-		c.endpoints.spreadDue.Store(again || ctx.Err() == nil && OutcomeUnknown(err))
+		c.endpoints.spreadDue.Store(again || ctx.Err() == nil && OutcomeUnknown(err) || err == nil && pacing.Sleep(ctx, spreadAgainAfter))
 		return
 	}
-	var nearby, used []int
+	var nearby []int
 	for _, index := range rand.Perm(len(c.endpoints.urls)) { //nolint:gosec // it only spreads the load
-		if own.GetRegion() == "" && len(nearby) > 0 { // without regions, one working node is all that has to be found
-			nearby = append(nearby, index)
-			continue
-		}
-		if index == from {
+		if index == from || own.GetRegion() == "" && len(nearby) > 0 { // without regions, one working node is all that has to be found
 			nearby = append(nearby, index)
 		} else if !c.endpoints.hasFailed(index) {
-			if other, _ := c.locationOf(ctx, index); other != nil {
-				used = append(used, index)
-				if other.GetRegion() == own.GetRegion() {
-					nearby = append(nearby, index)
-				}
+			if other, _ := c.locationOf(ctx, index); other != nil && other.GetRegion() == own.GetRegion() {
+				nearby = append(nearby, index)
 			}
 		}
 	}
 	c.endpoints.prefer(nearby, from)
-	for _, index := range append(used, from) {
-		c.disconnect(ctx, index)
-	}
 }
 
 // locationOf returns the location of an endpoint, or nil if the node does not report it.
@@ -65,20 +58,6 @@ func (c *Client) locationOf(ctx context.Context, index int) (*flotillav1.NodeLoc
 		return nil, fromConnect(err)
 	}
 	return response.GetLocation(), nil
-}
-
-// lastRequestKey marks the context of a request after which its connection is not reused.
-type lastRequestKey struct{}
-
-// disconnect closes the connection to an unused endpoint once its calls have ended, because it counts toward connections_max.
-func (c *Client) disconnect(ctx context.Context, index int) {
-	if c.endpoints.known.Load().goesTo(index) {
-		return
-	}
-	c.pipelines[index].closeIfIdle()
-	c.waits.closeWhenIdle(index)
-	// net/http has no other way to close the connection to a single host.
-	_, _ = c.locationOf(context.WithValue(ctx, lastRequestKey{}, true), index)
 }
 
 // prefer puts the nearby endpoints first in the failover order. Unless the client has already left the endpoint from, it moves to the
@@ -93,7 +72,7 @@ func (e *endpoints) prefer(nearby []int, from int) {
 	if moves {
 		known.current = nearby[0]
 	}
-	e.known.Store(&known)
+	e.reroute(&known)
 	if !moves {
 		return
 	}

@@ -25,13 +25,13 @@ type regionNode struct {
 
 	index             int
 	region            *string
-	full              atomic.Bool
+	full, cutOff      atomic.Bool
 	requests, watches atomic.Int64
 }
 
 func (n *regionNode) Batch(context.Context, *flotillav1.BatchRequest) (*flotillav1.BatchResponse, error) {
 	n.requests.Add(1)
-	if n.region == nil {
+	if n.region == nil || n.cutOff.Load() {
 		return &flotillav1.BatchResponse{}, nil
 	}
 	return &flotillav1.BatchResponse{Location: &flotillav1.NodeLocation{Region: *n.region}}, nil
@@ -106,6 +106,24 @@ func TestClientsSpreadInTheFirstRegion(t *testing.T) {
 		}
 		require.Equal(t, c.want, homes, name)
 	}
+}
+
+func TestClientsSpreadOnceTheirNodeReportsItsRegionAgain(t *testing.T) {
+	t.Parallel()
+	homes := make(map[int]bool)
+	for range 40 {
+		synctest.Test(t, func(t *testing.T) {
+			_, all, servedBy := inRegions(t, flotilla.Config{}, new(""), new(""))
+			all[0].cutOff.Store(true)
+			servedBy()
+			<-time.After(time.Minute)
+			all[0].cutOff.Store(false)
+			require.Zero(t, servedBy())
+			<-time.After(2 * time.Second)
+			homes[servedBy()] = true
+		})
+	}
+	require.Len(t, homes, 2)
 }
 
 func TestWatchMovesWithItsClient(t *testing.T) {

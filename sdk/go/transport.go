@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/url"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,15 +17,20 @@ import (
 // proxies that require it. It diagnoses dropped connections to distinguish misconfiguration from outages.
 type httpClient struct {
 	tls *tls.Config
+	// connect opens a connection.
+	connect dialFunc
+	http2   http.HTTP2Config
+	servers sync.Map // *server, by scheme and host; as many as the client has URLs
+}
+
+// server is the client's state for one host. It has its own pools, because net/http cannot close the connections to a single host.
+type server struct {
 	// unencrypted uses only HTTP/2, because there is no negotiation without TLS. negotiating uses ALPN with TLS,
 	// and HTTP/1.1 without it.
 	unencrypted, negotiating *http.Client
-	servers                  sync.Map // *server, by scheme and host; as many as the client has URLs
 	connections              connections
-}
-
-// server is the client's state for one host.
-type server struct {
+	// awaited counts the requests that have no response yet.
+	awaited atomic.Int64
 	// responded is true if the last request got a response.
 	responded atomic.Bool
 	// diagnosis is the one in progress, or nil.
@@ -53,25 +59,42 @@ func newHTTPClient(tlsConfig *tls.Config, others bool) *httpClient {
 		dialer.Timeout = dialTimeout
 		quiet, unanswered = 2*time.Second, 2*time.Second
 	}
-	c := &httpClient{tls: tlsConfig}
-	c.connections.dial, c.connections.closeIdle = dialer.DialContext, c.CloseIdleConnections
+	return &httpClient{tls: tlsConfig, connect: dialer.DialContext, http2: http.HTTP2Config{
+		SendPingTimeout:           quiet,
+		PingTimeout:               unanswered,
+		MaxReceiveBufferPerStream: 4 << 20,
+		MaxReadFrameSize:          256 << 10,
+	}}
+}
+
+// serverAt returns the state for the host of a URL.
+func (c *httpClient) serverAt(u *url.URL) *server {
+	key := serverKey(u)
+	known, ok := c.servers.Load(key)
+	if !ok {
+		known, _ = c.servers.LoadOrStore(key, c.newServer())
+	}
+	s, _ := known.(*server)
+	return s
+}
+
+func serverKey(u *url.URL) string { return u.Scheme + "://" + u.Host }
+
+func (c *httpClient) newServer() *server {
+	s := new(server)
+	s.connections.dial, s.connections.closeIdle = c.connect, s.closeIdle
 	client := func(protocols *http.Protocols) *http.Client {
 		return &http.Client{
 			Transport: &http.Transport{
 				Proxy: http.ProxyFromEnvironment,
 				// There is no IdleConnTimeout: see connections.
-				DialContext: c.connections.open,
+				DialContext: s.connections.open,
 				// Cloned, because the transport modifies NextProtos.
-				TLSClientConfig:     tlsConfig.Clone(),
+				TLSClientConfig:     c.tls.Clone(),
 				TLSHandshakeTimeout: 10 * time.Second,
 				MaxIdleConnsPerHost: callsMax,
 				Protocols:           protocols,
-				HTTP2: &http.HTTP2Config{
-					SendPingTimeout:           quiet,
-					PingTimeout:               unanswered,
-					MaxReceiveBufferPerStream: 4 << 20,
-					MaxReadFrameSize:          256 << 10,
-				},
+				HTTP2:               &c.http2,
 			},
 			// A redirected call would become a GET or lose its credential.
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
@@ -81,8 +104,8 @@ func newHTTPClient(tlsConfig *tls.Config, others bool) *httpClient {
 	unencrypted.SetUnencryptedHTTP2(true)
 	negotiating.SetHTTP1(true)
 	negotiating.SetHTTP2(true)
-	c.unencrypted, c.negotiating = client(unencrypted), client(negotiating)
-	return c
+	s.unencrypted, s.negotiating = client(unencrypted), client(negotiating)
+	return s
 }
 
 // errSpeaksHTTP1 means that the server does not support HTTP/2.
@@ -90,8 +113,7 @@ var errSpeaksHTTP1 = errors.New("the server supports only HTTP/1.1")
 
 // Do implements connect.HTTPClient.
 func (c *httpClient) Do(req *http.Request) (*http.Response, error) {
-	known, _ := c.servers.LoadOrStore(req.URL.Scheme+"://"+req.URL.Host, new(server))
-	s, _ := known.(*server)
+	s := c.serverAt(req.URL)
 	old := c.speaksHTTP1(req, s)
 	if old && isBidiStream(req) {
 		_ = req.Body.Close()
@@ -101,14 +123,16 @@ func (c *httpClient) Do(req *http.Request) (*http.Response, error) {
 		closeBody(req)
 		return nil, err
 	}
-	client := c.negotiating
+	client := s.negotiating
 	if req.URL.Scheme == "http" && !old {
-		client = c.unencrypted
+		client = s.unencrypted
 	}
-	if unused := c.connections.use(); old && unused > http1IdleMax {
+	if unused := s.connections.use(); old && unused > http1IdleMax {
 		client.CloseIdleConnections()
 	}
+	s.awaited.Add(1)
 	response, err := client.Do(req)
+	s.awaited.Add(-1)
 	if err == nil {
 		s.responded.Store(true)
 		s.outage.end()
@@ -162,7 +186,7 @@ func (c *httpClient) speaksHTTP1(req *http.Request, s *server) bool {
 	}
 	if req.URL.Scheme == "https" {
 		if s.http1Until.CompareAndSwap(until, 0) {
-			c.negotiating.CloseIdleConnections() // renegotiate on a new connection
+			s.negotiating.CloseIdleConnections() // renegotiate on a new connection
 		}
 		return false
 	}
@@ -181,8 +205,29 @@ func (c *httpClient) speaksHTTP1(req *http.Request, s *server) bool {
 
 // CloseIdleConnections closes idle connections.
 func (c *httpClient) CloseIdleConnections() {
-	c.unencrypted.CloseIdleConnections()
-	c.negotiating.CloseIdleConnections()
+	for _, known := range c.servers.Range {
+		s, _ := known.(*server)
+		s.closeIdle()
+	}
+}
+
+// disconnect closes the idle connections to the host of a URL, and reports whether others are still open.
+func (c *httpClient) disconnect(u *url.URL) (open bool) {
+	known, _ := c.servers.Load(serverKey(u))
+	s, ok := known.(*server)
+	if !ok {
+		return false
+	}
+	if s.awaited.Load() > 0 { // a new connection is idle until its request has started, which would then dial again
+		return true
+	}
+	s.closeIdle()
+	return s.connections.any()
+}
+
+func (s *server) closeIdle() {
+	s.unencrypted.CloseIdleConnections()
+	s.negotiating.CloseIdleConnections()
 }
 
 // neverConnected reports whether err is a dial error, which means that the request was not sent.

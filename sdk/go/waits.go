@@ -197,8 +197,8 @@ func (w *waits) session(index int) (*waitSession, error) {
 	return s, nil
 }
 
-// closeWhenIdle makes an endpoint's session end as soon as it has no waits.
-func (w *waits) closeWhenIdle(index int) {
+// closeIfIdle ends an endpoint's session early, unless it has waits.
+func (w *waits) closeIfIdle(index int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if s := w.sessions[index]; s != nil {
@@ -221,7 +221,7 @@ func (w *waits) close() {
 type waitSession struct {
 	stream   *waitStream
 	cancel   context.CancelFunc
-	unneeded atomic.Bool // see closeWhenIdle
+	unneeded atomic.Bool // see closeIfIdle
 
 	mu      sync.Mutex
 	lastID  uint64
@@ -351,7 +351,7 @@ func (s *waitSession) send(ctx context.Context, received chan error) error {
 		select {
 		case <-s.changed:
 			quiet = 0
-			if s.unneeded.Load() && s.idle() {
+			if s.unneeded.Swap(false) && s.idle() {
 				return errWaitsIdle
 			}
 		case <-sign.C:

@@ -3,13 +3,17 @@ package e2e
 import (
 	"context"
 	"net"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"connectrpc.com/connect"
 	"github.com/stretchr/testify/require"
 
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
@@ -66,5 +70,26 @@ func TestClientsSpreadInTheirRegionAndLeaveFullNodes(t *testing.T) {
 			require.NoError(t, register(limited))
 		}
 		require.ErrorIs(t, register(limited), flotilla.ErrQuotaExceeded)
+	})
+}
+
+func TestClientsDoNotSpreadToANodeThatIsCutOff(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		requireFakeClock(t)
+		c := process.NewCluster(t, 1, "--data-shards", "1")
+		c.Add(t, "--roles", "gateway")
+		gateway := flotillav1connect.NewKVServiceClient(&http.Client{Transport: &http.Transport{DialContext: process.Dial, DisableKeepAlives: true}},
+			c.APIURLs(1)[0], connect.WithInterceptors(process.Bearer(c.Info.APIKey)))
+		offersItself := func(want bool) func() bool {
+			return func() bool {
+				response, err := gateway.Batch(t.Context(), &flotillav1.BatchRequest{})
+				return err == nil && (response.GetLocation() != nil) == want
+			}
+		}
+		require.Eventually(t, offersItself(true), time.Minute, time.Second)
+		c.Nodes[0].Kill(t)
+		require.Eventually(t, offersItself(false), time.Minute, time.Second)
+		c.Nodes[0].Start(t)
+		require.Eventually(t, offersItself(true), time.Minute, time.Second)
 	})
 }

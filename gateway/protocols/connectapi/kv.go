@@ -57,6 +57,9 @@ func (h *kvHandler) RangeStream(ctx context.Context, req *flotillav1.RangeStream
 // Batch implements KVService.
 func (h *kvHandler) Batch(ctx context.Context, req *flotillav1.BatchRequest) (*flotillav1.BatchResponse, error) {
 	if len(req.GetOperations()) == 0 {
+		if h.Catalog.Unreachable() { // clients must not move to a node that is cut off
+			return &flotillav1.BatchResponse{}, nil
+		}
 		return &flotillav1.BatchResponse{Location: &flotillav1.NodeLocation{Region: h.Region}}, nil
 	}
 	principal := principalOf(ctx)

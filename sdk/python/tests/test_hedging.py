@@ -108,6 +108,20 @@ class Hedging(unittest.TestCase):
             self.against(servers, work, **options)
             self.assertEqual(servers[0]["calls"], 2)
 
+    def test_clients_move_once_the_first_server_reports_its_region_again(self):
+        servers = [{}, {"region": ""}]
+
+        async def work(client):
+            await put(client)
+            await asyncio.sleep(2)
+            servers[0]["region"] = ""
+            await asyncio.sleep(40)
+            await put(client)
+
+        with mock.patch("random.sample", lambda order, _: order[::-1]):
+            self.against(servers, work)
+        self.assertEqual([server["calls"] for server in servers], [1, 1])
+
     def test_each_namespace_tracks_unresponsive_servers_separately(self):
         async def work(client):
             return [await put(client, namespace) for namespace in "abab"]

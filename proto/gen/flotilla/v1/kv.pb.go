@@ -3255,7 +3255,7 @@ type BatchResponse struct {
 	// One result per operation, in request order.
 	Results []*OperationResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
 	// The location of the node that responded. It is set only if the request has no operations.
-	// Clients use it to choose among the nodes of one region.
+	// Clients use it to choose among the nodes of one region, so a node that is cut off omits it.
 	Location      *NodeLocation `protobuf:"bytes,2,opt,name=location,proto3" json:"location,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -37,6 +37,7 @@ _KNOWN_OUTAGE_SECONDS = 1
 _FIX_SECONDS = 5 * 60
 _QUOTA_LOG_SECONDS = 60
 _SPREAD_AFTER_SECONDS = 1  # a short-lived client has exited before it would move to a random server
+_SPREAD_AGAIN_SECONDS = 30  # the pause before a server that has reported no region is asked again
 _REGION_SECONDS = 2
 _QUIET_SECONDS = 1  # shorter outages, such as restarts and leader changes, are not reported
 # The budget allows one retry per ten calls, plus ten per second. Further retries are delayed.
@@ -166,7 +167,9 @@ class Link:
 
         try:
             await self.tasks.sleep(_SPREAD_AFTER_SECONDS)
-            for server in await self.endpoints.spread(region_of):
+            while (unused := await self.endpoints.spread(region_of)) is None:
+                await self.tasks.sleep(_SPREAD_AGAIN_SECONDS)
+            for server in unused:
                 self.servers[server].close_idle()  # they count toward connections_max
         except FlotillaError as error:
             self._spread_due = isinstance(error, UnavailableError)

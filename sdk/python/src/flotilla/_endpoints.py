@@ -73,12 +73,15 @@ class Endpoints:
             recovered = (to for to in self._nearby if now - self._failed_at.get(to, -math.inf) > _RETURN_SECONDS)
             self._current = next(recovered, self._after(server, 1))
 
-    async def spread(self, region_of: Callable[[int], Awaitable[str | None]]) -> list[int]:
-        """Move to a random server in the region of the current one, and return the servers that are now unused."""
+    async def spread(self, region_of: Callable[[int], Awaitable[str | None]]) -> list[int] | None:
+        """Move to a random server in the region of the current one, and return the servers that are now unused.
+
+        Return None if the server reports no region. It is then cut off, or older than 0.6.0.
+        """
         own = self._current
         region = await region_of(own)
-        if region is None:  # a server before 0.6.0, whose other nodes may be far away
-            return []
+        if region is None:  # the other servers may be far away
+            return None
         nearby: list[int] = []
         for server in random.sample(self._order, self._count):
             if server == own or (nearby and not region):  # without regions, one working server is enough

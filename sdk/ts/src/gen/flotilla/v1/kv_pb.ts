@@ -1765,7 +1765,7 @@ export type BatchResponse = Message<"flotilla.v1.BatchResponse"> & {
 
   /**
    * The location of the node that responded. It is set only if the request has no operations.
-   * Clients use it to choose among the nodes of one region.
+   * Clients use it to choose among the nodes of one region, so a node that is cut off omits it.
    *
    * @generated from field: flotilla.v1.NodeLocation location = 2;
    */
