@@ -61,8 +61,7 @@ var levels = [Level + 1]struct {
 	12: {lastField: 33, migrate: (*Machine).startLimitingWork},
 	// 0.6.0 (unreleased): tenants' turns and totals, the timer index, evicted request IDs, holders that survive a rewind, the backlogs
 	// of triggers, merged settings, time zone updates, the join secret, rows that are stored in the order of their keys, the change
-	// logs and health overrides of services, and prefetched and parked receives.
-	// Also the versions of services and documents that include the time.
+	// logs and health overrides of services, prefetched and parked receives, and versions that include the time.
 	13: {lastField: 38, migrate: (*Machine).startIndexingTimers},
 }
 
