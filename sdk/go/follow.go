@@ -71,7 +71,7 @@ func followPushed[Req, Res any, ReqPtr message[Req], ResPtr message[Res]](
 		return err
 	}
 	for visit(reply, false) {
-		reply = nil //nolint:wastedassign // a whole list must not stay in memory while its differences arrive
+		reply = nil // a whole list must not stay in memory while its differences arrive
 		packed, err := c.waits.awaitPushed(ctx, namespace, func() (*anypb.Any, error) { return anypb.New(ReqPtr(request(nil))) }, pushed)
 		switch {
 		case errors.Is(err, errEnough):
