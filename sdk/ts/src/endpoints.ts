@@ -17,6 +17,8 @@ const hedgeForMs = 60_000;
 const routesMax = 1024;
 /** The delay between the first response and the move to a random node. A short-lived client has exited by then. */
 const spreadAfterMs = 1000;
+/** The pause before a node that has reported no region is asked again. */
+const spreadAgainAfterMs = 30_000;
 /** How long a node that has rejected a connection is assumed to be full. */
 const fullForMs = 5000;
 /** How long after its failure a nearby node is preferred to those in other regions again. */
@@ -97,6 +99,7 @@ export class Endpoints {
     let timer: ReturnType<typeof setTimeout> | undefined;
     let unknown = false;
     let last = first;
+    let hedged = false;
     return new Promise<T>((resolve, reject) => {
       let settle: () => void;
       const ended = (node: number, responded: boolean, conclusive: boolean, outcome: () => void) => {
@@ -144,6 +147,7 @@ export class Endpoints {
         const node = [serving, ...order].find((one) => !running.includes(one));
         if (node !== undefined && (node === serving || this.#afford())) {
           last = node;
+          hedged = true;
           void send(node, Math.ceil(leftMs - passedMs));
         }
       };
@@ -159,6 +163,9 @@ export class Endpoints {
       leaves.forEach((leave) => void leave());
       if (running.length > 0) {
         done.abort();
+      }
+      if (hedged) {
+        this.#disconnectUnused();
       }
     });
   }
@@ -239,6 +246,7 @@ export class Endpoints {
       const recovered = (other: number) => now - (this.#failedAt[other] ?? -Infinity) > returnAfterMs;
       this.#current = this.#nearby.find(recovered) ?? this.#after(node, 1);
     }
+    this.#disconnectUnused();
   }
 
   /** Fails over if a node has rejected the connection. The limit applies per node, so the error is retryable unless all are full. */
@@ -275,7 +283,9 @@ export class Endpoints {
     const from = this.#current;
     const region = await regionOf(from);
     if (region === undefined) {
-      return; // a server before 0.6.0, whose other nodes may be far away
+      // A node reports none while it is cut off. So does a server before 0.6.0, whose other nodes may be far away.
+      background(() => (this.#regionOf = regionOf), spreadAgainAfterMs);
+      return;
     }
     // A node that has failed may still respond while it is cut off.
     this.#nearby = await nodesIn(region, from, this.#count, async (node) => (node in this.#failedAt ? undefined : regionOf(node)));
@@ -285,8 +295,14 @@ export class Endpoints {
       this.#current = to;
       this.#overtake(from, moved);
     }
+    this.#disconnectUnused();
+  }
+
+  /** Closes the connections to the nodes that nothing is routed to, once they are idle. They count toward `connections_max`. */
+  #disconnectUnused(): void {
+    const used = new Set(this.#routes.values()).add(this.#current);
     for (const transports of this.#transports) {
-      transports.forEach((transport, node) => void (node === this.#current || transport.disconnect?.()));
+      transports.forEach((transport, node) => void (used.has(node) || transport.disconnect?.()));
     }
   }
 

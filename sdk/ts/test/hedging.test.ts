@@ -76,6 +76,8 @@ function cluster(t: TestContext, ...nodes: SlowNode[]) {
       });
     });
   });
+  const disconnected = new Set<number>();
+  transports.forEach((transport, i) => void Object.assign(transport, { disconnect: () => disconnected.add(i + 1) }));
   const connection = new Connection(transports, 10_000, { spread: true, onQuotaWait: () => {} });
   t.after(() => connection.close());
   /** Advances the clock until a promise has settled, and returns the whole seconds that it took. */
@@ -87,7 +89,8 @@ function cluster(t: TestContext, ...nodes: SlowNode[]) {
     }
     return Math.floor((Date.now() - began) / 1000);
   };
-  return { connection, random, requestIds, seconds, put: (namespace = "a") => new Keys(connection, namespace).put("k", "") };
+  const put = (namespace = "a") => new Keys(connection, namespace).put("k", "");
+  return { connection, disconnected, random, requestIds, seconds, put };
 }
 
 it("moves to a random node in the first node's region, and leaves full nodes for other regions last", async (t) => {
@@ -117,6 +120,30 @@ it("stays at the first node if that reports no region", async (t) => {
   await seconds(new Promise((resolve) => setTimeout(resolve, 2000)));
   await seconds(put().then(({ revision }) => assert.equal(Number(revision), 1)));
 });
+
+it("moves once the first node reports its region again", async (t) => {
+  const first: SlowNode = {};
+  const { seconds, put, random } = cluster(t, first, { region: "" });
+  random.mock.mockImplementation(() => 0.99);
+  await seconds(put());
+  await seconds(new Promise((resolve) => setTimeout(resolve, 40_000)));
+  first.region = "";
+  await seconds(put());
+  await seconds(new Promise((resolve) => setTimeout(resolve, 2000)));
+  await seconds(put().then(({ revision }) => assert.equal(Number(revision), 2)));
+});
+
+for (const [name, nodes, unused] of [
+  ["a hedged request has lost", [{ a: 3000 }, { a: 3000 }, { a: 3000 }], [2, 3]],
+  ["a hedged request has won", [{ a: hangs }, {}], [1]],
+  ["a failover", [{ full: true }, {}], [1]],
+] as const) {
+  it(`disconnects from the other nodes after ${name}`, async (t) => {
+    const { seconds, put, disconnected } = cluster(t, ...nodes);
+    await seconds(put());
+    assert.deepEqual([...disconnected].sort(), unused);
+  });
+}
 
 it("moves a watch without reporting an interruption", async (t) => {
   const { connection, seconds, random } = cluster(t, { region: "" }, { region: "" });
