@@ -26,7 +26,7 @@ from ._direct import this_thread
 from ._errors import ClosedError
 from ._handles import AsyncHeld, AsyncRunning, AsyncStream
 from ._lock import LEAVE_SECONDS, Candidate
-from ._tasks import Scope, Signal, Slots, Threaded, fire, first, ignore_exception, signal
+from ._tasks import Scope, Signal, Slots, Threaded, fire, first, ignore_exception
 
 T = TypeVar("T")
 
@@ -306,6 +306,16 @@ def _checked_result(function: object, result: T) -> T:
     return result
 
 
+class _ThreadDone(asyncio.Future[None]):
+    """A thread cannot be cancelled, and its message or partition must not be released while it runs.
+
+    A task that awaits this future therefore notices its cancellation only once the future is done.
+    """
+
+    def cancel(self, msg: object = None) -> bool:
+        return False
+
+
 class _Threads(Threaded):
     """A thread pool for one callback. It grows to the peak concurrency, and stops when it is garbage collected."""
 
@@ -327,7 +337,7 @@ class _Threads(Threaded):
 
     async def within(self, scope: Scope, *args: Any) -> Any:
         loop = cast(_Loop, asyncio.get_running_loop())
-        done = signal()
+        done = _ThreadDone(loop=loop)
         outcome: list[Any] = [None, None]
         function = self._function
 
@@ -342,12 +352,10 @@ class _Threads(Threaded):
         worker = self._idle.pop() if self._idle else _Worker(self._threads)
         worker.give(call)
         cancelled = False
-        while not done.done():
-            # A thread cannot be cancelled, and its message or partition must not be released while it runs.
-            try:
-                await first(done)
-            except asyncio.CancelledError:
-                cancelled = True
+        try:
+            await done
+        except asyncio.CancelledError:
+            cancelled = True
         self._idle.append(worker)
         result, error = outcome
         if cancelled and not any(hasattr(type(arg), "cancelled") for arg in args):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import math
 import time
 from collections import deque
 from collections.abc import Callable
@@ -52,21 +53,13 @@ class ConsumerOptions:
     on_error: Callable[[Exception, AsyncMessage], object] | None
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, slots=True)
 class _Job:
     message: AsyncMessage
     handling: asyncio.Task[object] | None = None
-    expiry: asyncio.TimerHandle | None = None
+    expires: float = math.inf  # when its handler is cancelled, on the clock of the event loop
     stale: bool = False  # the server has rejected its receipt
     interrupted: bool = False  # its handler's task was running when it was cancelled
-
-    def keep(self, seconds: float) -> None:
-        self.forget()
-        self.expiry = asyncio.get_running_loop().call_later(seconds, self.cancel)
-
-    def forget(self) -> None:
-        if self.expiry is not None:
-            self.expiry.cancel()
 
     def cancel(self) -> None:
         if not self.message._cancelled and not self.message._settled:
@@ -91,6 +84,7 @@ class AsyncConsumer(AsyncRunning):
         # The messages that wait for a handler, each with the time of its receive and the time at which it is returned.
         self._prefetched: deque[tuple[AsyncMessage, float, float]] = deque()
         self._holding: asyncio.TimerHandle | None = None
+        self._expiry: asyncio.TimerHandle | None = None  # no later than the first job expires
         self._ahead = 0  # how many messages to prefetch
         self._wanted: int | None = None  # the capacity that the next receive waits for
         self._capacity_freed = signal()
@@ -112,6 +106,8 @@ class AsyncConsumer(AsyncRunning):
                 await self._finish()
             finally:
                 renewing.cancel()
+                if self._expiry is not None:
+                    self._expiry.cancel()
 
     async def _receive(self) -> None:
         retries = RetryLoop(self._link)
@@ -243,9 +239,28 @@ class AsyncConsumer(AsyncRunning):
         if age > visibility / 3:  # after an outage only the server knows how much time is left
             age = 0
             fire(self._renew_now)
-        job.keep(visibility - age)
+        self._keep(job, visibility - age)
         self._handling += not returns
         self._jobs[job] = self._tasks.spawn(self._work(job, returns))
+
+    def _keep(self, job: _Job, seconds: float) -> None:
+        """Cancel the job's handler after this time. One timer serves all jobs, because most finish long before."""
+        job.expires = self._tasks.loop.time() + seconds
+        self._expire_at(job.expires)
+
+    def _expire_at(self, when: float) -> None:
+        if when < (math.inf if self._expiry is None else self._expiry.when()):
+            if self._expiry is not None:
+                self._expiry.cancel()
+            self._expiry = self._tasks.loop.call_at(when, self._expire)
+
+    def _expire(self) -> None:
+        self._expiry, now = None, self._tasks.loop.time()
+        for job in self._jobs:
+            if job.expires <= now:
+                job.expires = math.inf
+                job.cancel()
+        self._expire_at(min((job.expires for job in self._jobs), default=math.inf))
 
     async def _work(self, job: _Job, returns: bool) -> None:
         try:
@@ -268,7 +283,6 @@ class AsyncConsumer(AsyncRunning):
         except FlotillaError as error:
             await self._report(error, job.message)
         finally:
-            job.forget()
             del self._jobs[job]
             self._freed()
 
@@ -344,7 +358,7 @@ class AsyncConsumer(AsyncRunning):
             else:
                 jobs = [job for job in jobs if job.message.tracked]
             for at in range(0, len(jobs), RECEIVED_MAX):
-                with contextlib.suppress(Exception):  # each job has its own expiry timer
+                with contextlib.suppress(Exception):  # the expiry timer cancels their handlers
                     await self._extend(jobs[at:at + RECEIVED_MAX], interval)
 
     async def _extend(self, jobs: list[_Job], timeout: float) -> None:
@@ -361,12 +375,12 @@ class AsyncConsumer(AsyncRunning):
             if job not in self._jobs:
                 continue
             if "error" not in result:
-                job.keep(asked + self._options.visibility - time.monotonic())
+                self._keep(job, asked + self._options.visibility - time.monotonic())
             elif isinstance(error_of_result(result["error"]), LostError):
                 # The handler may have acknowledged the message itself, and may still be waiting for the response.
                 job.stale = True
                 job.message._stale = job.message.tracked
-                job.keep(min(timeout, 1))
+                self._keep(job, min(timeout, 1))
 
     async def _finish(self) -> None:
         fire(self._stopping)
