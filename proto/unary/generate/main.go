@@ -1,5 +1,5 @@
-// Command generate is protoc-gen-connect-go with one change: the clients that it writes make their unary calls through package
-// unary. buf runs it in the root of the repository.
+// Command generate is protoc-gen-connect-go with two changes: the clients that it writes make their unary calls through package
+// unary, and they are set up on first use. buf runs it in the root of the repository.
 package main
 
 import (
@@ -56,6 +56,18 @@ var unaryMethod = regexp.MustCompile(`\(\*([\w.]+), error\) \{
 `)
 
 func rewrite(code string) (string, error) {
+	code, err := shareUnary(code)
+	if err == nil {
+		code, err = setUpOnUse(code)
+	}
+	if err != nil {
+		return "", err
+	}
+	formatted, err := format.Source([]byte(code))
+	return string(formatted), err
+}
+
+func shareUnary(code string) (string, error) {
 	methods := unaryMethod.FindAllStringSubmatch(code, -1)
 	if len(methods) != strings.Count(code, ".CallUnary(") {
 		return "", fmt.Errorf("this version of the plugin writes its methods otherwise than %s", unaryMethod)
@@ -67,6 +79,39 @@ func rewrite(code string) (string, error) {
 	for _, method := range methods { // what these miss does not compile
 		code = regexp.MustCompile(`(\t`+method[2]+`(?: +\*|: ))connect(\.(?:New)?Client\[)`).ReplaceAllString(code, "${1}unary$2")
 	}
-	formatted, err := format.Source([]byte(strings.Replace(code, "import (\n", "import (\nunary \"github.com/flotillakv/flotilla/proto/unary\"\n", 1)))
-	return string(formatted), err
+	return withImport(code, "unary", "github.com/flotillakv/flotilla/proto/unary"), nil
+}
+
+// constructor matches a client's constructor and the start of its type. The groups are the end of the signature, the statements
+// before the literal, the type's name without "Client", the fields of the literal, and the type's comment.
+var constructor = regexp.MustCompile(`(?s)(opts \.\.\.connect\.ClientOption\) \w+Client \{\n)(.*?)\treturn &(\w+)Client\{\n(.*?)\n\t\}\n\}\n\n(//[^\n]*\n)type \w+Client struct \{`)
+
+// procedureCall matches a client's method up to the field of its procedure.
+var procedureCall = regexp.MustCompile(`(?m)^(\s*return c\.)(\w+\.Call)`)
+
+// setUpOnUse moves the work of each client's constructor to its first call. That work decodes the descriptor of the service and sets
+// up every procedure. The SDK has a client for each service, of which a short-lived program uses one.
+func setUpOnUse(code string) (string, error) {
+	if len(constructor.FindAllString(code, -1)) != strings.Count(code, "opts ...connect.ClientOption") {
+		return "", fmt.Errorf("this version of the plugin writes constructors that do not match %s", constructor)
+	}
+	code = constructor.ReplaceAllString(code, `${1}opts = slices.Clone(opts)
+		return &${3}Client{sync.OnceValue(func() *${3}Procedures {
+			${2}return &${3}Procedures{
+				${4}
+			}
+		})}
+	}
+
+	${5}type ${3}Client struct {
+		procedures func() *${3}Procedures
+	}
+
+	type ${3}Procedures struct {`)
+	code = procedureCall.ReplaceAllString(code, "${1}procedures().$2")
+	return withImport(withImport(code, "slices", "slices"), "sync", "sync"), nil
+}
+
+func withImport(code, name, path string) string {
+	return strings.Replace(code, "import (\n", fmt.Sprintf("import (\n%s %q\n", name, path), 1)
 }

@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -60,39 +62,46 @@ type AuthServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewAuthServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) AuthServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	authServiceMethods := v1.File_flotilla_v1_auth_proto.Services().ByName("AuthService").Methods()
-	return &authServiceClient{
-		exchangeToken: unary.NewClient[v1.ExchangeTokenRequest, v1.ExchangeTokenResponse](
-			httpClient,
-			baseURL+AuthServiceExchangeTokenProcedure,
-			connect.WithSchema(authServiceMethods.ByName("ExchangeToken")),
-			connect.WithClientOptions(opts...),
-		),
-		whoAmI: unary.NewClient[v1.WhoAmIRequest, v1.WhoAmIResponse](
-			httpClient,
-			baseURL+AuthServiceWhoAmIProcedure,
-			connect.WithSchema(authServiceMethods.ByName("WhoAmI")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &authServiceClient{sync.OnceValue(func() *authServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		authServiceMethods := v1.File_flotilla_v1_auth_proto.Services().ByName("AuthService").Methods()
+		return &authServiceProcedures{
+			exchangeToken: unary.NewClient[v1.ExchangeTokenRequest, v1.ExchangeTokenResponse](
+				httpClient,
+				baseURL+AuthServiceExchangeTokenProcedure,
+				connect.WithSchema(authServiceMethods.ByName("ExchangeToken")),
+				connect.WithClientOptions(opts...),
+			),
+			whoAmI: unary.NewClient[v1.WhoAmIRequest, v1.WhoAmIResponse](
+				httpClient,
+				baseURL+AuthServiceWhoAmIProcedure,
+				connect.WithSchema(authServiceMethods.ByName("WhoAmI")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // authServiceClient implements AuthServiceClient.
 type authServiceClient struct {
+	procedures func() *authServiceProcedures
+}
+
+type authServiceProcedures struct {
 	exchangeToken *unary.Client[v1.ExchangeTokenRequest, v1.ExchangeTokenResponse]
 	whoAmI        *unary.Client[v1.WhoAmIRequest, v1.WhoAmIResponse]
 }
 
 // ExchangeToken calls flotilla.v1.AuthService.ExchangeToken.
 func (c *authServiceClient) ExchangeToken(ctx context.Context, req *v1.ExchangeTokenRequest) (*v1.ExchangeTokenResponse, error) {
-	return c.exchangeToken.Call(ctx, req)
+	return c.procedures().exchangeToken.Call(ctx, req)
 }
 
 // WhoAmI calls flotilla.v1.AuthService.WhoAmI.
 func (c *authServiceClient) WhoAmI(ctx context.Context, req *v1.WhoAmIRequest) (*v1.WhoAmIResponse, error) {
-	return c.whoAmI.Call(ctx, req)
+	return c.procedures().whoAmI.Call(ctx, req)
 }
 
 // AuthServiceHandler is an implementation of the flotilla.v1.AuthService service.

@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -112,92 +114,99 @@ type ConfigServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewConfigServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) ConfigServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	configServiceMethods := v1.File_flotilla_v1_config_proto.Services().ByName("ConfigService").Methods()
-	return &configServiceClient{
-		publishConfig: unary.NewClient[v1.PublishConfigRequest, v1.PublishConfigResponse](
-			httpClient,
-			baseURL+ConfigServicePublishConfigProcedure,
-			connect.WithSchema(configServiceMethods.ByName("PublishConfig")),
-			connect.WithClientOptions(opts...),
-		),
-		getConfig: unary.NewClient[v1.GetConfigRequest, v1.GetConfigResponse](
-			httpClient,
-			baseURL+ConfigServiceGetConfigProcedure,
-			connect.WithSchema(configServiceMethods.ByName("GetConfig")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		fetchConfigs: unary.NewClient[v1.FetchConfigsRequest, v1.FetchConfigsResponse](
-			httpClient,
-			baseURL+ConfigServiceFetchConfigsProcedure,
-			connect.WithSchema(configServiceMethods.ByName("FetchConfigs")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		observeConfigs: connect.NewClient[v1.ObserveConfigsRequest, v1.ObserveConfigsResponse](
-			httpClient,
-			baseURL+ConfigServiceObserveConfigsProcedure,
-			connect.WithSchema(configServiceMethods.ByName("ObserveConfigs")),
-			connect.WithClientOptions(opts...),
-		),
-		getConfigStatus: unary.NewClient[v1.GetConfigStatusRequest, v1.GetConfigStatusResponse](
-			httpClient,
-			baseURL+ConfigServiceGetConfigStatusProcedure,
-			connect.WithSchema(configServiceMethods.ByName("GetConfigStatus")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		listConfigs: unary.NewClient[v1.ListConfigsRequest, v1.ListConfigsResponse](
-			httpClient,
-			baseURL+ConfigServiceListConfigsProcedure,
-			connect.WithSchema(configServiceMethods.ByName("ListConfigs")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		listConfigVersions: unary.NewClient[v1.ListConfigVersionsRequest, v1.ListConfigVersionsResponse](
-			httpClient,
-			baseURL+ConfigServiceListConfigVersionsProcedure,
-			connect.WithSchema(configServiceMethods.ByName("ListConfigVersions")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		diffConfig: unary.NewClient[v1.DiffConfigRequest, v1.DiffConfigResponse](
-			httpClient,
-			baseURL+ConfigServiceDiffConfigProcedure,
-			connect.WithSchema(configServiceMethods.ByName("DiffConfig")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		rollbackConfig: unary.NewClient[v1.RollbackConfigRequest, v1.RollbackConfigResponse](
-			httpClient,
-			baseURL+ConfigServiceRollbackConfigProcedure,
-			connect.WithSchema(configServiceMethods.ByName("RollbackConfig")),
-			connect.WithClientOptions(opts...),
-		),
-		setRollout: unary.NewClient[v1.SetRolloutRequest, v1.SetRolloutResponse](
-			httpClient,
-			baseURL+ConfigServiceSetRolloutProcedure,
-			connect.WithSchema(configServiceMethods.ByName("SetRollout")),
-			connect.WithClientOptions(opts...),
-		),
-		endRollout: unary.NewClient[v1.EndRolloutRequest, v1.EndRolloutResponse](
-			httpClient,
-			baseURL+ConfigServiceEndRolloutProcedure,
-			connect.WithSchema(configServiceMethods.ByName("EndRollout")),
-			connect.WithClientOptions(opts...),
-		),
-		deleteConfig: unary.NewClient[v1.DeleteConfigRequest, v1.DeleteConfigResponse](
-			httpClient,
-			baseURL+ConfigServiceDeleteConfigProcedure,
-			connect.WithSchema(configServiceMethods.ByName("DeleteConfig")),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &configServiceClient{sync.OnceValue(func() *configServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		configServiceMethods := v1.File_flotilla_v1_config_proto.Services().ByName("ConfigService").Methods()
+		return &configServiceProcedures{
+			publishConfig: unary.NewClient[v1.PublishConfigRequest, v1.PublishConfigResponse](
+				httpClient,
+				baseURL+ConfigServicePublishConfigProcedure,
+				connect.WithSchema(configServiceMethods.ByName("PublishConfig")),
+				connect.WithClientOptions(opts...),
+			),
+			getConfig: unary.NewClient[v1.GetConfigRequest, v1.GetConfigResponse](
+				httpClient,
+				baseURL+ConfigServiceGetConfigProcedure,
+				connect.WithSchema(configServiceMethods.ByName("GetConfig")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			fetchConfigs: unary.NewClient[v1.FetchConfigsRequest, v1.FetchConfigsResponse](
+				httpClient,
+				baseURL+ConfigServiceFetchConfigsProcedure,
+				connect.WithSchema(configServiceMethods.ByName("FetchConfigs")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			observeConfigs: connect.NewClient[v1.ObserveConfigsRequest, v1.ObserveConfigsResponse](
+				httpClient,
+				baseURL+ConfigServiceObserveConfigsProcedure,
+				connect.WithSchema(configServiceMethods.ByName("ObserveConfigs")),
+				connect.WithClientOptions(opts...),
+			),
+			getConfigStatus: unary.NewClient[v1.GetConfigStatusRequest, v1.GetConfigStatusResponse](
+				httpClient,
+				baseURL+ConfigServiceGetConfigStatusProcedure,
+				connect.WithSchema(configServiceMethods.ByName("GetConfigStatus")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			listConfigs: unary.NewClient[v1.ListConfigsRequest, v1.ListConfigsResponse](
+				httpClient,
+				baseURL+ConfigServiceListConfigsProcedure,
+				connect.WithSchema(configServiceMethods.ByName("ListConfigs")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			listConfigVersions: unary.NewClient[v1.ListConfigVersionsRequest, v1.ListConfigVersionsResponse](
+				httpClient,
+				baseURL+ConfigServiceListConfigVersionsProcedure,
+				connect.WithSchema(configServiceMethods.ByName("ListConfigVersions")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			diffConfig: unary.NewClient[v1.DiffConfigRequest, v1.DiffConfigResponse](
+				httpClient,
+				baseURL+ConfigServiceDiffConfigProcedure,
+				connect.WithSchema(configServiceMethods.ByName("DiffConfig")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			rollbackConfig: unary.NewClient[v1.RollbackConfigRequest, v1.RollbackConfigResponse](
+				httpClient,
+				baseURL+ConfigServiceRollbackConfigProcedure,
+				connect.WithSchema(configServiceMethods.ByName("RollbackConfig")),
+				connect.WithClientOptions(opts...),
+			),
+			setRollout: unary.NewClient[v1.SetRolloutRequest, v1.SetRolloutResponse](
+				httpClient,
+				baseURL+ConfigServiceSetRolloutProcedure,
+				connect.WithSchema(configServiceMethods.ByName("SetRollout")),
+				connect.WithClientOptions(opts...),
+			),
+			endRollout: unary.NewClient[v1.EndRolloutRequest, v1.EndRolloutResponse](
+				httpClient,
+				baseURL+ConfigServiceEndRolloutProcedure,
+				connect.WithSchema(configServiceMethods.ByName("EndRollout")),
+				connect.WithClientOptions(opts...),
+			),
+			deleteConfig: unary.NewClient[v1.DeleteConfigRequest, v1.DeleteConfigResponse](
+				httpClient,
+				baseURL+ConfigServiceDeleteConfigProcedure,
+				connect.WithSchema(configServiceMethods.ByName("DeleteConfig")),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // configServiceClient implements ConfigServiceClient.
 type configServiceClient struct {
+	procedures func() *configServiceProcedures
+}
+
+type configServiceProcedures struct {
 	publishConfig      *unary.Client[v1.PublishConfigRequest, v1.PublishConfigResponse]
 	getConfig          *unary.Client[v1.GetConfigRequest, v1.GetConfigResponse]
 	fetchConfigs       *unary.Client[v1.FetchConfigsRequest, v1.FetchConfigsResponse]
@@ -214,62 +223,62 @@ type configServiceClient struct {
 
 // PublishConfig calls flotilla.v1.ConfigService.PublishConfig.
 func (c *configServiceClient) PublishConfig(ctx context.Context, req *v1.PublishConfigRequest) (*v1.PublishConfigResponse, error) {
-	return c.publishConfig.Call(ctx, req)
+	return c.procedures().publishConfig.Call(ctx, req)
 }
 
 // GetConfig calls flotilla.v1.ConfigService.GetConfig.
 func (c *configServiceClient) GetConfig(ctx context.Context, req *v1.GetConfigRequest) (*v1.GetConfigResponse, error) {
-	return c.getConfig.Call(ctx, req)
+	return c.procedures().getConfig.Call(ctx, req)
 }
 
 // FetchConfigs calls flotilla.v1.ConfigService.FetchConfigs.
 func (c *configServiceClient) FetchConfigs(ctx context.Context, req *v1.FetchConfigsRequest) (*v1.FetchConfigsResponse, error) {
-	return c.fetchConfigs.Call(ctx, req)
+	return c.procedures().fetchConfigs.Call(ctx, req)
 }
 
 // ObserveConfigs calls flotilla.v1.ConfigService.ObserveConfigs.
 func (c *configServiceClient) ObserveConfigs(ctx context.Context, req *v1.ObserveConfigsRequest) (*connect.ServerStreamForClient[v1.ObserveConfigsResponse], error) {
-	return c.observeConfigs.CallServerStream(ctx, connect.NewRequest(req))
+	return c.procedures().observeConfigs.CallServerStream(ctx, connect.NewRequest(req))
 }
 
 // GetConfigStatus calls flotilla.v1.ConfigService.GetConfigStatus.
 func (c *configServiceClient) GetConfigStatus(ctx context.Context, req *v1.GetConfigStatusRequest) (*v1.GetConfigStatusResponse, error) {
-	return c.getConfigStatus.Call(ctx, req)
+	return c.procedures().getConfigStatus.Call(ctx, req)
 }
 
 // ListConfigs calls flotilla.v1.ConfigService.ListConfigs.
 func (c *configServiceClient) ListConfigs(ctx context.Context, req *v1.ListConfigsRequest) (*v1.ListConfigsResponse, error) {
-	return c.listConfigs.Call(ctx, req)
+	return c.procedures().listConfigs.Call(ctx, req)
 }
 
 // ListConfigVersions calls flotilla.v1.ConfigService.ListConfigVersions.
 func (c *configServiceClient) ListConfigVersions(ctx context.Context, req *v1.ListConfigVersionsRequest) (*v1.ListConfigVersionsResponse, error) {
-	return c.listConfigVersions.Call(ctx, req)
+	return c.procedures().listConfigVersions.Call(ctx, req)
 }
 
 // DiffConfig calls flotilla.v1.ConfigService.DiffConfig.
 func (c *configServiceClient) DiffConfig(ctx context.Context, req *v1.DiffConfigRequest) (*v1.DiffConfigResponse, error) {
-	return c.diffConfig.Call(ctx, req)
+	return c.procedures().diffConfig.Call(ctx, req)
 }
 
 // RollbackConfig calls flotilla.v1.ConfigService.RollbackConfig.
 func (c *configServiceClient) RollbackConfig(ctx context.Context, req *v1.RollbackConfigRequest) (*v1.RollbackConfigResponse, error) {
-	return c.rollbackConfig.Call(ctx, req)
+	return c.procedures().rollbackConfig.Call(ctx, req)
 }
 
 // SetRollout calls flotilla.v1.ConfigService.SetRollout.
 func (c *configServiceClient) SetRollout(ctx context.Context, req *v1.SetRolloutRequest) (*v1.SetRolloutResponse, error) {
-	return c.setRollout.Call(ctx, req)
+	return c.procedures().setRollout.Call(ctx, req)
 }
 
 // EndRollout calls flotilla.v1.ConfigService.EndRollout.
 func (c *configServiceClient) EndRollout(ctx context.Context, req *v1.EndRolloutRequest) (*v1.EndRolloutResponse, error) {
-	return c.endRollout.Call(ctx, req)
+	return c.procedures().endRollout.Call(ctx, req)
 }
 
 // DeleteConfig calls flotilla.v1.ConfigService.DeleteConfig.
 func (c *configServiceClient) DeleteConfig(ctx context.Context, req *v1.DeleteConfigRequest) (*v1.DeleteConfigResponse, error) {
-	return c.deleteConfig.Call(ctx, req)
+	return c.procedures().deleteConfig.Call(ctx, req)
 }
 
 // ConfigServiceHandler is an implementation of the flotilla.v1.ConfigService service.

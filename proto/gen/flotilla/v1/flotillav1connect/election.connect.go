@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -77,52 +79,59 @@ type ElectionServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewElectionServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) ElectionServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	electionServiceMethods := v1.File_flotilla_v1_election_proto.Services().ByName("ElectionService").Methods()
-	return &electionServiceClient{
-		campaign: unary.NewClient[v1.CampaignRequest, v1.CampaignResponse](
-			httpClient,
-			baseURL+ElectionServiceCampaignProcedure,
-			connect.WithSchema(electionServiceMethods.ByName("Campaign")),
-			connect.WithClientOptions(opts...),
-		),
-		awaitLeadership: unary.NewClient[v1.AwaitLeadershipRequest, v1.AwaitLeadershipResponse](
-			httpClient,
-			baseURL+ElectionServiceAwaitLeadershipProcedure,
-			connect.WithSchema(electionServiceMethods.ByName("AwaitLeadership")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		proclaim: unary.NewClient[v1.ProclaimRequest, v1.ProclaimResponse](
-			httpClient,
-			baseURL+ElectionServiceProclaimProcedure,
-			connect.WithSchema(electionServiceMethods.ByName("Proclaim")),
-			connect.WithClientOptions(opts...),
-		),
-		resign: unary.NewClient[v1.ResignRequest, v1.ResignResponse](
-			httpClient,
-			baseURL+ElectionServiceResignProcedure,
-			connect.WithSchema(electionServiceMethods.ByName("Resign")),
-			connect.WithClientOptions(opts...),
-		),
-		leader: unary.NewClient[v1.LeaderRequest, v1.LeaderResponse](
-			httpClient,
-			baseURL+ElectionServiceLeaderProcedure,
-			connect.WithSchema(electionServiceMethods.ByName("Leader")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		observe: connect.NewClient[v1.ObserveRequest, v1.ObserveResponse](
-			httpClient,
-			baseURL+ElectionServiceObserveProcedure,
-			connect.WithSchema(electionServiceMethods.ByName("Observe")),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &electionServiceClient{sync.OnceValue(func() *electionServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		electionServiceMethods := v1.File_flotilla_v1_election_proto.Services().ByName("ElectionService").Methods()
+		return &electionServiceProcedures{
+			campaign: unary.NewClient[v1.CampaignRequest, v1.CampaignResponse](
+				httpClient,
+				baseURL+ElectionServiceCampaignProcedure,
+				connect.WithSchema(electionServiceMethods.ByName("Campaign")),
+				connect.WithClientOptions(opts...),
+			),
+			awaitLeadership: unary.NewClient[v1.AwaitLeadershipRequest, v1.AwaitLeadershipResponse](
+				httpClient,
+				baseURL+ElectionServiceAwaitLeadershipProcedure,
+				connect.WithSchema(electionServiceMethods.ByName("AwaitLeadership")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			proclaim: unary.NewClient[v1.ProclaimRequest, v1.ProclaimResponse](
+				httpClient,
+				baseURL+ElectionServiceProclaimProcedure,
+				connect.WithSchema(electionServiceMethods.ByName("Proclaim")),
+				connect.WithClientOptions(opts...),
+			),
+			resign: unary.NewClient[v1.ResignRequest, v1.ResignResponse](
+				httpClient,
+				baseURL+ElectionServiceResignProcedure,
+				connect.WithSchema(electionServiceMethods.ByName("Resign")),
+				connect.WithClientOptions(opts...),
+			),
+			leader: unary.NewClient[v1.LeaderRequest, v1.LeaderResponse](
+				httpClient,
+				baseURL+ElectionServiceLeaderProcedure,
+				connect.WithSchema(electionServiceMethods.ByName("Leader")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			observe: connect.NewClient[v1.ObserveRequest, v1.ObserveResponse](
+				httpClient,
+				baseURL+ElectionServiceObserveProcedure,
+				connect.WithSchema(electionServiceMethods.ByName("Observe")),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // electionServiceClient implements ElectionServiceClient.
 type electionServiceClient struct {
+	procedures func() *electionServiceProcedures
+}
+
+type electionServiceProcedures struct {
 	campaign        *unary.Client[v1.CampaignRequest, v1.CampaignResponse]
 	awaitLeadership *unary.Client[v1.AwaitLeadershipRequest, v1.AwaitLeadershipResponse]
 	proclaim        *unary.Client[v1.ProclaimRequest, v1.ProclaimResponse]
@@ -133,32 +142,32 @@ type electionServiceClient struct {
 
 // Campaign calls flotilla.v1.ElectionService.Campaign.
 func (c *electionServiceClient) Campaign(ctx context.Context, req *v1.CampaignRequest) (*v1.CampaignResponse, error) {
-	return c.campaign.Call(ctx, req)
+	return c.procedures().campaign.Call(ctx, req)
 }
 
 // AwaitLeadership calls flotilla.v1.ElectionService.AwaitLeadership.
 func (c *electionServiceClient) AwaitLeadership(ctx context.Context, req *v1.AwaitLeadershipRequest) (*v1.AwaitLeadershipResponse, error) {
-	return c.awaitLeadership.Call(ctx, req)
+	return c.procedures().awaitLeadership.Call(ctx, req)
 }
 
 // Proclaim calls flotilla.v1.ElectionService.Proclaim.
 func (c *electionServiceClient) Proclaim(ctx context.Context, req *v1.ProclaimRequest) (*v1.ProclaimResponse, error) {
-	return c.proclaim.Call(ctx, req)
+	return c.procedures().proclaim.Call(ctx, req)
 }
 
 // Resign calls flotilla.v1.ElectionService.Resign.
 func (c *electionServiceClient) Resign(ctx context.Context, req *v1.ResignRequest) (*v1.ResignResponse, error) {
-	return c.resign.Call(ctx, req)
+	return c.procedures().resign.Call(ctx, req)
 }
 
 // Leader calls flotilla.v1.ElectionService.Leader.
 func (c *electionServiceClient) Leader(ctx context.Context, req *v1.LeaderRequest) (*v1.LeaderResponse, error) {
-	return c.leader.Call(ctx, req)
+	return c.procedures().leader.Call(ctx, req)
 }
 
 // Observe calls flotilla.v1.ElectionService.Observe.
 func (c *electionServiceClient) Observe(ctx context.Context, req *v1.ObserveRequest) (*connect.ServerStreamForClient[v1.ObserveResponse], error) {
-	return c.observe.CallServerStream(ctx, connect.NewRequest(req))
+	return c.procedures().observe.CallServerStream(ctx, connect.NewRequest(req))
 }
 
 // ElectionServiceHandler is an implementation of the flotilla.v1.ElectionService service.

@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -57,40 +59,47 @@ type JobServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewJobServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) JobServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	jobServiceMethods := v1.File_flotilla_v1_job_proto.Services().ByName("JobService").Methods()
-	return &jobServiceClient{
-		getJob: unary.NewClient[v1.GetJobRequest, v1.GetJobResponse](
-			httpClient,
-			baseURL+JobServiceGetJobProcedure,
-			connect.WithSchema(jobServiceMethods.ByName("GetJob")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		listJobs: unary.NewClient[v1.ListJobsRequest, v1.ListJobsResponse](
-			httpClient,
-			baseURL+JobServiceListJobsProcedure,
-			connect.WithSchema(jobServiceMethods.ByName("ListJobs")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &jobServiceClient{sync.OnceValue(func() *jobServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		jobServiceMethods := v1.File_flotilla_v1_job_proto.Services().ByName("JobService").Methods()
+		return &jobServiceProcedures{
+			getJob: unary.NewClient[v1.GetJobRequest, v1.GetJobResponse](
+				httpClient,
+				baseURL+JobServiceGetJobProcedure,
+				connect.WithSchema(jobServiceMethods.ByName("GetJob")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			listJobs: unary.NewClient[v1.ListJobsRequest, v1.ListJobsResponse](
+				httpClient,
+				baseURL+JobServiceListJobsProcedure,
+				connect.WithSchema(jobServiceMethods.ByName("ListJobs")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // jobServiceClient implements JobServiceClient.
 type jobServiceClient struct {
+	procedures func() *jobServiceProcedures
+}
+
+type jobServiceProcedures struct {
 	getJob   *unary.Client[v1.GetJobRequest, v1.GetJobResponse]
 	listJobs *unary.Client[v1.ListJobsRequest, v1.ListJobsResponse]
 }
 
 // GetJob calls flotilla.v1.JobService.GetJob.
 func (c *jobServiceClient) GetJob(ctx context.Context, req *v1.GetJobRequest) (*v1.GetJobResponse, error) {
-	return c.getJob.Call(ctx, req)
+	return c.procedures().getJob.Call(ctx, req)
 }
 
 // ListJobs calls flotilla.v1.JobService.ListJobs.
 func (c *jobServiceClient) ListJobs(ctx context.Context, req *v1.ListJobsRequest) (*v1.ListJobsResponse, error) {
-	return c.listJobs.Call(ctx, req)
+	return c.procedures().listJobs.Call(ctx, req)
 }
 
 // JobServiceHandler is an implementation of the flotilla.v1.JobService service.

@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -108,89 +110,96 @@ type KVServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewKVServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) KVServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	kVServiceMethods := v1.File_flotilla_v1_kv_proto.Services().ByName("KVService").Methods()
-	return &kVServiceClient{
-		get: unary.NewClient[v1.GetRequest, v1.GetResponse](
-			httpClient,
-			baseURL+KVServiceGetProcedure,
-			connect.WithSchema(kVServiceMethods.ByName("Get")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		getWithTTL: unary.NewClient[v1.GetWithTTLRequest, v1.GetWithTTLResponse](
-			httpClient,
-			baseURL+KVServiceGetWithTTLProcedure,
-			connect.WithSchema(kVServiceMethods.ByName("GetWithTTL")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		extendTTL: unary.NewClient[v1.ExtendTTLRequest, v1.ExtendTTLResponse](
-			httpClient,
-			baseURL+KVServiceExtendTTLProcedure,
-			connect.WithSchema(kVServiceMethods.ByName("ExtendTTL")),
-			connect.WithClientOptions(opts...),
-		),
-		put: unary.NewClient[v1.PutRequest, v1.PutResponse](
-			httpClient,
-			baseURL+KVServicePutProcedure,
-			connect.WithSchema(kVServiceMethods.ByName("Put")),
-			connect.WithClientOptions(opts...),
-		),
-		add: unary.NewClient[v1.AddRequest, v1.AddResponse](
-			httpClient,
-			baseURL+KVServiceAddProcedure,
-			connect.WithSchema(kVServiceMethods.ByName("Add")),
-			connect.WithClientOptions(opts...),
-		),
-		delete: unary.NewClient[v1.DeleteRequest, v1.DeleteResponse](
-			httpClient,
-			baseURL+KVServiceDeleteProcedure,
-			connect.WithSchema(kVServiceMethods.ByName("Delete")),
-			connect.WithClientOptions(opts...),
-		),
-		_range: unary.NewClient[v1.RangeRequest, v1.RangeResponse](
-			httpClient,
-			baseURL+KVServiceRangeProcedure,
-			connect.WithSchema(kVServiceMethods.ByName("Range")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		rangeStream: connect.NewClient[v1.RangeStreamRequest, v1.RangeStreamResponse](
-			httpClient,
-			baseURL+KVServiceRangeStreamProcedure,
-			connect.WithSchema(kVServiceMethods.ByName("RangeStream")),
-			connect.WithClientOptions(opts...),
-		),
-		txn: unary.NewClient[v1.TxnRequest, v1.TxnResponse](
-			httpClient,
-			baseURL+KVServiceTxnProcedure,
-			connect.WithSchema(kVServiceMethods.ByName("Txn")),
-			connect.WithClientOptions(opts...),
-		),
-		compact: unary.NewClient[v1.CompactRequest, v1.CompactResponse](
-			httpClient,
-			baseURL+KVServiceCompactProcedure,
-			connect.WithSchema(kVServiceMethods.ByName("Compact")),
-			connect.WithClientOptions(opts...),
-		),
-		batch: unary.NewClient[v1.BatchRequest, v1.BatchResponse](
-			httpClient,
-			baseURL+KVServiceBatchProcedure,
-			connect.WithSchema(kVServiceMethods.ByName("Batch")),
-			connect.WithClientOptions(opts...),
-		),
-		pipeline: connect.NewClient[v1.PipelineRequest, v1.PipelineResponse](
-			httpClient,
-			baseURL+KVServicePipelineProcedure,
-			connect.WithSchema(kVServiceMethods.ByName("Pipeline")),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &kVServiceClient{sync.OnceValue(func() *kVServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		kVServiceMethods := v1.File_flotilla_v1_kv_proto.Services().ByName("KVService").Methods()
+		return &kVServiceProcedures{
+			get: unary.NewClient[v1.GetRequest, v1.GetResponse](
+				httpClient,
+				baseURL+KVServiceGetProcedure,
+				connect.WithSchema(kVServiceMethods.ByName("Get")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			getWithTTL: unary.NewClient[v1.GetWithTTLRequest, v1.GetWithTTLResponse](
+				httpClient,
+				baseURL+KVServiceGetWithTTLProcedure,
+				connect.WithSchema(kVServiceMethods.ByName("GetWithTTL")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			extendTTL: unary.NewClient[v1.ExtendTTLRequest, v1.ExtendTTLResponse](
+				httpClient,
+				baseURL+KVServiceExtendTTLProcedure,
+				connect.WithSchema(kVServiceMethods.ByName("ExtendTTL")),
+				connect.WithClientOptions(opts...),
+			),
+			put: unary.NewClient[v1.PutRequest, v1.PutResponse](
+				httpClient,
+				baseURL+KVServicePutProcedure,
+				connect.WithSchema(kVServiceMethods.ByName("Put")),
+				connect.WithClientOptions(opts...),
+			),
+			add: unary.NewClient[v1.AddRequest, v1.AddResponse](
+				httpClient,
+				baseURL+KVServiceAddProcedure,
+				connect.WithSchema(kVServiceMethods.ByName("Add")),
+				connect.WithClientOptions(opts...),
+			),
+			delete: unary.NewClient[v1.DeleteRequest, v1.DeleteResponse](
+				httpClient,
+				baseURL+KVServiceDeleteProcedure,
+				connect.WithSchema(kVServiceMethods.ByName("Delete")),
+				connect.WithClientOptions(opts...),
+			),
+			_range: unary.NewClient[v1.RangeRequest, v1.RangeResponse](
+				httpClient,
+				baseURL+KVServiceRangeProcedure,
+				connect.WithSchema(kVServiceMethods.ByName("Range")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			rangeStream: connect.NewClient[v1.RangeStreamRequest, v1.RangeStreamResponse](
+				httpClient,
+				baseURL+KVServiceRangeStreamProcedure,
+				connect.WithSchema(kVServiceMethods.ByName("RangeStream")),
+				connect.WithClientOptions(opts...),
+			),
+			txn: unary.NewClient[v1.TxnRequest, v1.TxnResponse](
+				httpClient,
+				baseURL+KVServiceTxnProcedure,
+				connect.WithSchema(kVServiceMethods.ByName("Txn")),
+				connect.WithClientOptions(opts...),
+			),
+			compact: unary.NewClient[v1.CompactRequest, v1.CompactResponse](
+				httpClient,
+				baseURL+KVServiceCompactProcedure,
+				connect.WithSchema(kVServiceMethods.ByName("Compact")),
+				connect.WithClientOptions(opts...),
+			),
+			batch: unary.NewClient[v1.BatchRequest, v1.BatchResponse](
+				httpClient,
+				baseURL+KVServiceBatchProcedure,
+				connect.WithSchema(kVServiceMethods.ByName("Batch")),
+				connect.WithClientOptions(opts...),
+			),
+			pipeline: connect.NewClient[v1.PipelineRequest, v1.PipelineResponse](
+				httpClient,
+				baseURL+KVServicePipelineProcedure,
+				connect.WithSchema(kVServiceMethods.ByName("Pipeline")),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // kVServiceClient implements KVServiceClient.
 type kVServiceClient struct {
+	procedures func() *kVServiceProcedures
+}
+
+type kVServiceProcedures struct {
 	get         *unary.Client[v1.GetRequest, v1.GetResponse]
 	getWithTTL  *unary.Client[v1.GetWithTTLRequest, v1.GetWithTTLResponse]
 	extendTTL   *unary.Client[v1.ExtendTTLRequest, v1.ExtendTTLResponse]
@@ -207,62 +216,62 @@ type kVServiceClient struct {
 
 // Get calls flotilla.v1.KVService.Get.
 func (c *kVServiceClient) Get(ctx context.Context, req *v1.GetRequest) (*v1.GetResponse, error) {
-	return c.get.Call(ctx, req)
+	return c.procedures().get.Call(ctx, req)
 }
 
 // GetWithTTL calls flotilla.v1.KVService.GetWithTTL.
 func (c *kVServiceClient) GetWithTTL(ctx context.Context, req *v1.GetWithTTLRequest) (*v1.GetWithTTLResponse, error) {
-	return c.getWithTTL.Call(ctx, req)
+	return c.procedures().getWithTTL.Call(ctx, req)
 }
 
 // ExtendTTL calls flotilla.v1.KVService.ExtendTTL.
 func (c *kVServiceClient) ExtendTTL(ctx context.Context, req *v1.ExtendTTLRequest) (*v1.ExtendTTLResponse, error) {
-	return c.extendTTL.Call(ctx, req)
+	return c.procedures().extendTTL.Call(ctx, req)
 }
 
 // Put calls flotilla.v1.KVService.Put.
 func (c *kVServiceClient) Put(ctx context.Context, req *v1.PutRequest) (*v1.PutResponse, error) {
-	return c.put.Call(ctx, req)
+	return c.procedures().put.Call(ctx, req)
 }
 
 // Add calls flotilla.v1.KVService.Add.
 func (c *kVServiceClient) Add(ctx context.Context, req *v1.AddRequest) (*v1.AddResponse, error) {
-	return c.add.Call(ctx, req)
+	return c.procedures().add.Call(ctx, req)
 }
 
 // Delete calls flotilla.v1.KVService.Delete.
 func (c *kVServiceClient) Delete(ctx context.Context, req *v1.DeleteRequest) (*v1.DeleteResponse, error) {
-	return c.delete.Call(ctx, req)
+	return c.procedures().delete.Call(ctx, req)
 }
 
 // Range calls flotilla.v1.KVService.Range.
 func (c *kVServiceClient) Range(ctx context.Context, req *v1.RangeRequest) (*v1.RangeResponse, error) {
-	return c._range.Call(ctx, req)
+	return c.procedures()._range.Call(ctx, req)
 }
 
 // RangeStream calls flotilla.v1.KVService.RangeStream.
 func (c *kVServiceClient) RangeStream(ctx context.Context, req *v1.RangeStreamRequest) (*connect.ServerStreamForClient[v1.RangeStreamResponse], error) {
-	return c.rangeStream.CallServerStream(ctx, connect.NewRequest(req))
+	return c.procedures().rangeStream.CallServerStream(ctx, connect.NewRequest(req))
 }
 
 // Txn calls flotilla.v1.KVService.Txn.
 func (c *kVServiceClient) Txn(ctx context.Context, req *v1.TxnRequest) (*v1.TxnResponse, error) {
-	return c.txn.Call(ctx, req)
+	return c.procedures().txn.Call(ctx, req)
 }
 
 // Compact calls flotilla.v1.KVService.Compact.
 func (c *kVServiceClient) Compact(ctx context.Context, req *v1.CompactRequest) (*v1.CompactResponse, error) {
-	return c.compact.Call(ctx, req)
+	return c.procedures().compact.Call(ctx, req)
 }
 
 // Batch calls flotilla.v1.KVService.Batch.
 func (c *kVServiceClient) Batch(ctx context.Context, req *v1.BatchRequest) (*v1.BatchResponse, error) {
-	return c.batch.Call(ctx, req)
+	return c.procedures().batch.Call(ctx, req)
 }
 
 // Pipeline calls flotilla.v1.KVService.Pipeline.
 func (c *kVServiceClient) Pipeline(ctx context.Context) (*connect.BidiStreamForClientSimple[v1.PipelineRequest, v1.PipelineResponse], error) {
-	return c.pipeline.CallBidiStreamSimple(ctx)
+	return c.procedures().pipeline.CallBidiStreamSimple(ctx)
 }
 
 // KVServiceHandler is an implementation of the flotilla.v1.KVService service.

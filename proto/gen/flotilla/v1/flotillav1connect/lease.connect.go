@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -75,52 +77,59 @@ type LeaseServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewLeaseServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) LeaseServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	leaseServiceMethods := v1.File_flotilla_v1_lease_proto.Services().ByName("LeaseService").Methods()
-	return &leaseServiceClient{
-		grantLease: unary.NewClient[v1.GrantLeaseRequest, v1.GrantLeaseResponse](
-			httpClient,
-			baseURL+LeaseServiceGrantLeaseProcedure,
-			connect.WithSchema(leaseServiceMethods.ByName("GrantLease")),
-			connect.WithClientOptions(opts...),
-		),
-		keepAlive: unary.NewClient[v1.KeepAliveRequest, v1.KeepAliveResponse](
-			httpClient,
-			baseURL+LeaseServiceKeepAliveProcedure,
-			connect.WithSchema(leaseServiceMethods.ByName("KeepAlive")),
-			connect.WithClientOptions(opts...),
-		),
-		keepAliveStream: connect.NewClient[v1.KeepAliveStreamRequest, v1.KeepAliveStreamResponse](
-			httpClient,
-			baseURL+LeaseServiceKeepAliveStreamProcedure,
-			connect.WithSchema(leaseServiceMethods.ByName("KeepAliveStream")),
-			connect.WithClientOptions(opts...),
-		),
-		revokeLease: unary.NewClient[v1.RevokeLeaseRequest, v1.RevokeLeaseResponse](
-			httpClient,
-			baseURL+LeaseServiceRevokeLeaseProcedure,
-			connect.WithSchema(leaseServiceMethods.ByName("RevokeLease")),
-			connect.WithClientOptions(opts...),
-		),
-		getLease: unary.NewClient[v1.GetLeaseRequest, v1.GetLeaseResponse](
-			httpClient,
-			baseURL+LeaseServiceGetLeaseProcedure,
-			connect.WithSchema(leaseServiceMethods.ByName("GetLease")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		listLeases: unary.NewClient[v1.ListLeasesRequest, v1.ListLeasesResponse](
-			httpClient,
-			baseURL+LeaseServiceListLeasesProcedure,
-			connect.WithSchema(leaseServiceMethods.ByName("ListLeases")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &leaseServiceClient{sync.OnceValue(func() *leaseServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		leaseServiceMethods := v1.File_flotilla_v1_lease_proto.Services().ByName("LeaseService").Methods()
+		return &leaseServiceProcedures{
+			grantLease: unary.NewClient[v1.GrantLeaseRequest, v1.GrantLeaseResponse](
+				httpClient,
+				baseURL+LeaseServiceGrantLeaseProcedure,
+				connect.WithSchema(leaseServiceMethods.ByName("GrantLease")),
+				connect.WithClientOptions(opts...),
+			),
+			keepAlive: unary.NewClient[v1.KeepAliveRequest, v1.KeepAliveResponse](
+				httpClient,
+				baseURL+LeaseServiceKeepAliveProcedure,
+				connect.WithSchema(leaseServiceMethods.ByName("KeepAlive")),
+				connect.WithClientOptions(opts...),
+			),
+			keepAliveStream: connect.NewClient[v1.KeepAliveStreamRequest, v1.KeepAliveStreamResponse](
+				httpClient,
+				baseURL+LeaseServiceKeepAliveStreamProcedure,
+				connect.WithSchema(leaseServiceMethods.ByName("KeepAliveStream")),
+				connect.WithClientOptions(opts...),
+			),
+			revokeLease: unary.NewClient[v1.RevokeLeaseRequest, v1.RevokeLeaseResponse](
+				httpClient,
+				baseURL+LeaseServiceRevokeLeaseProcedure,
+				connect.WithSchema(leaseServiceMethods.ByName("RevokeLease")),
+				connect.WithClientOptions(opts...),
+			),
+			getLease: unary.NewClient[v1.GetLeaseRequest, v1.GetLeaseResponse](
+				httpClient,
+				baseURL+LeaseServiceGetLeaseProcedure,
+				connect.WithSchema(leaseServiceMethods.ByName("GetLease")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			listLeases: unary.NewClient[v1.ListLeasesRequest, v1.ListLeasesResponse](
+				httpClient,
+				baseURL+LeaseServiceListLeasesProcedure,
+				connect.WithSchema(leaseServiceMethods.ByName("ListLeases")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // leaseServiceClient implements LeaseServiceClient.
 type leaseServiceClient struct {
+	procedures func() *leaseServiceProcedures
+}
+
+type leaseServiceProcedures struct {
 	grantLease      *unary.Client[v1.GrantLeaseRequest, v1.GrantLeaseResponse]
 	keepAlive       *unary.Client[v1.KeepAliveRequest, v1.KeepAliveResponse]
 	keepAliveStream *connect.Client[v1.KeepAliveStreamRequest, v1.KeepAliveStreamResponse]
@@ -131,32 +140,32 @@ type leaseServiceClient struct {
 
 // GrantLease calls flotilla.v1.LeaseService.GrantLease.
 func (c *leaseServiceClient) GrantLease(ctx context.Context, req *v1.GrantLeaseRequest) (*v1.GrantLeaseResponse, error) {
-	return c.grantLease.Call(ctx, req)
+	return c.procedures().grantLease.Call(ctx, req)
 }
 
 // KeepAlive calls flotilla.v1.LeaseService.KeepAlive.
 func (c *leaseServiceClient) KeepAlive(ctx context.Context, req *v1.KeepAliveRequest) (*v1.KeepAliveResponse, error) {
-	return c.keepAlive.Call(ctx, req)
+	return c.procedures().keepAlive.Call(ctx, req)
 }
 
 // KeepAliveStream calls flotilla.v1.LeaseService.KeepAliveStream.
 func (c *leaseServiceClient) KeepAliveStream(ctx context.Context) (*connect.BidiStreamForClientSimple[v1.KeepAliveStreamRequest, v1.KeepAliveStreamResponse], error) {
-	return c.keepAliveStream.CallBidiStreamSimple(ctx)
+	return c.procedures().keepAliveStream.CallBidiStreamSimple(ctx)
 }
 
 // RevokeLease calls flotilla.v1.LeaseService.RevokeLease.
 func (c *leaseServiceClient) RevokeLease(ctx context.Context, req *v1.RevokeLeaseRequest) (*v1.RevokeLeaseResponse, error) {
-	return c.revokeLease.Call(ctx, req)
+	return c.procedures().revokeLease.Call(ctx, req)
 }
 
 // GetLease calls flotilla.v1.LeaseService.GetLease.
 func (c *leaseServiceClient) GetLease(ctx context.Context, req *v1.GetLeaseRequest) (*v1.GetLeaseResponse, error) {
-	return c.getLease.Call(ctx, req)
+	return c.procedures().getLease.Call(ctx, req)
 }
 
 // ListLeases calls flotilla.v1.LeaseService.ListLeases.
 func (c *leaseServiceClient) ListLeases(ctx context.Context, req *v1.ListLeasesRequest) (*v1.ListLeasesResponse, error) {
-	return c.listLeases.Call(ctx, req)
+	return c.procedures().listLeases.Call(ctx, req)
 }
 
 // LeaseServiceHandler is an implementation of the flotilla.v1.LeaseService service.

@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -76,53 +78,60 @@ type LockServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewLockServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) LockServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	lockServiceMethods := v1.File_flotilla_v1_lock_proto.Services().ByName("LockService").Methods()
-	return &lockServiceClient{
-		acquireLock: unary.NewClient[v1.AcquireLockRequest, v1.AcquireLockResponse](
-			httpClient,
-			baseURL+LockServiceAcquireLockProcedure,
-			connect.WithSchema(lockServiceMethods.ByName("AcquireLock")),
-			connect.WithClientOptions(opts...),
-		),
-		awaitLock: unary.NewClient[v1.AwaitLockRequest, v1.AwaitLockResponse](
-			httpClient,
-			baseURL+LockServiceAwaitLockProcedure,
-			connect.WithSchema(lockServiceMethods.ByName("AwaitLock")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		releaseLock: unary.NewClient[v1.ReleaseLockRequest, v1.ReleaseLockResponse](
-			httpClient,
-			baseURL+LockServiceReleaseLockProcedure,
-			connect.WithSchema(lockServiceMethods.ByName("ReleaseLock")),
-			connect.WithClientOptions(opts...),
-		),
-		getLock: unary.NewClient[v1.GetLockRequest, v1.GetLockResponse](
-			httpClient,
-			baseURL+LockServiceGetLockProcedure,
-			connect.WithSchema(lockServiceMethods.ByName("GetLock")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		listLocks: unary.NewClient[v1.ListLocksRequest, v1.ListLocksResponse](
-			httpClient,
-			baseURL+LockServiceListLocksProcedure,
-			connect.WithSchema(lockServiceMethods.ByName("ListLocks")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		forceReleaseLock: unary.NewClient[v1.ForceReleaseLockRequest, v1.ForceReleaseLockResponse](
-			httpClient,
-			baseURL+LockServiceForceReleaseLockProcedure,
-			connect.WithSchema(lockServiceMethods.ByName("ForceReleaseLock")),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &lockServiceClient{sync.OnceValue(func() *lockServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		lockServiceMethods := v1.File_flotilla_v1_lock_proto.Services().ByName("LockService").Methods()
+		return &lockServiceProcedures{
+			acquireLock: unary.NewClient[v1.AcquireLockRequest, v1.AcquireLockResponse](
+				httpClient,
+				baseURL+LockServiceAcquireLockProcedure,
+				connect.WithSchema(lockServiceMethods.ByName("AcquireLock")),
+				connect.WithClientOptions(opts...),
+			),
+			awaitLock: unary.NewClient[v1.AwaitLockRequest, v1.AwaitLockResponse](
+				httpClient,
+				baseURL+LockServiceAwaitLockProcedure,
+				connect.WithSchema(lockServiceMethods.ByName("AwaitLock")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			releaseLock: unary.NewClient[v1.ReleaseLockRequest, v1.ReleaseLockResponse](
+				httpClient,
+				baseURL+LockServiceReleaseLockProcedure,
+				connect.WithSchema(lockServiceMethods.ByName("ReleaseLock")),
+				connect.WithClientOptions(opts...),
+			),
+			getLock: unary.NewClient[v1.GetLockRequest, v1.GetLockResponse](
+				httpClient,
+				baseURL+LockServiceGetLockProcedure,
+				connect.WithSchema(lockServiceMethods.ByName("GetLock")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			listLocks: unary.NewClient[v1.ListLocksRequest, v1.ListLocksResponse](
+				httpClient,
+				baseURL+LockServiceListLocksProcedure,
+				connect.WithSchema(lockServiceMethods.ByName("ListLocks")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			forceReleaseLock: unary.NewClient[v1.ForceReleaseLockRequest, v1.ForceReleaseLockResponse](
+				httpClient,
+				baseURL+LockServiceForceReleaseLockProcedure,
+				connect.WithSchema(lockServiceMethods.ByName("ForceReleaseLock")),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // lockServiceClient implements LockServiceClient.
 type lockServiceClient struct {
+	procedures func() *lockServiceProcedures
+}
+
+type lockServiceProcedures struct {
 	acquireLock      *unary.Client[v1.AcquireLockRequest, v1.AcquireLockResponse]
 	awaitLock        *unary.Client[v1.AwaitLockRequest, v1.AwaitLockResponse]
 	releaseLock      *unary.Client[v1.ReleaseLockRequest, v1.ReleaseLockResponse]
@@ -133,32 +142,32 @@ type lockServiceClient struct {
 
 // AcquireLock calls flotilla.v1.LockService.AcquireLock.
 func (c *lockServiceClient) AcquireLock(ctx context.Context, req *v1.AcquireLockRequest) (*v1.AcquireLockResponse, error) {
-	return c.acquireLock.Call(ctx, req)
+	return c.procedures().acquireLock.Call(ctx, req)
 }
 
 // AwaitLock calls flotilla.v1.LockService.AwaitLock.
 func (c *lockServiceClient) AwaitLock(ctx context.Context, req *v1.AwaitLockRequest) (*v1.AwaitLockResponse, error) {
-	return c.awaitLock.Call(ctx, req)
+	return c.procedures().awaitLock.Call(ctx, req)
 }
 
 // ReleaseLock calls flotilla.v1.LockService.ReleaseLock.
 func (c *lockServiceClient) ReleaseLock(ctx context.Context, req *v1.ReleaseLockRequest) (*v1.ReleaseLockResponse, error) {
-	return c.releaseLock.Call(ctx, req)
+	return c.procedures().releaseLock.Call(ctx, req)
 }
 
 // GetLock calls flotilla.v1.LockService.GetLock.
 func (c *lockServiceClient) GetLock(ctx context.Context, req *v1.GetLockRequest) (*v1.GetLockResponse, error) {
-	return c.getLock.Call(ctx, req)
+	return c.procedures().getLock.Call(ctx, req)
 }
 
 // ListLocks calls flotilla.v1.LockService.ListLocks.
 func (c *lockServiceClient) ListLocks(ctx context.Context, req *v1.ListLocksRequest) (*v1.ListLocksResponse, error) {
-	return c.listLocks.Call(ctx, req)
+	return c.procedures().listLocks.Call(ctx, req)
 }
 
 // ForceReleaseLock calls flotilla.v1.LockService.ForceReleaseLock.
 func (c *lockServiceClient) ForceReleaseLock(ctx context.Context, req *v1.ForceReleaseLockRequest) (*v1.ForceReleaseLockResponse, error) {
-	return c.forceReleaseLock.Call(ctx, req)
+	return c.procedures().forceReleaseLock.Call(ctx, req)
 }
 
 // LockServiceHandler is an implementation of the flotilla.v1.LockService service.

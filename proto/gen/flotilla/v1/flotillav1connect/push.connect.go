@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -94,64 +96,71 @@ type PushServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewPushServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) PushServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	pushServiceMethods := v1.File_flotilla_v1_push_proto.Services().ByName("PushService").Methods()
-	return &pushServiceClient{
-		setPushTarget: unary.NewClient[v1.SetPushTargetRequest, v1.SetPushTargetResponse](
-			httpClient,
-			baseURL+PushServiceSetPushTargetProcedure,
-			connect.WithSchema(pushServiceMethods.ByName("SetPushTarget")),
-			connect.WithClientOptions(opts...),
-		),
-		getPushTarget: unary.NewClient[v1.GetPushTargetRequest, v1.GetPushTargetResponse](
-			httpClient,
-			baseURL+PushServiceGetPushTargetProcedure,
-			connect.WithSchema(pushServiceMethods.ByName("GetPushTarget")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		listPushTargets: unary.NewClient[v1.ListPushTargetsRequest, v1.ListPushTargetsResponse](
-			httpClient,
-			baseURL+PushServiceListPushTargetsProcedure,
-			connect.WithSchema(pushServiceMethods.ByName("ListPushTargets")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		deletePushTarget: unary.NewClient[v1.DeletePushTargetRequest, v1.DeletePushTargetResponse](
-			httpClient,
-			baseURL+PushServiceDeletePushTargetProcedure,
-			connect.WithSchema(pushServiceMethods.ByName("DeletePushTarget")),
-			connect.WithClientOptions(opts...),
-		),
-		pausePushTarget: unary.NewClient[v1.PausePushTargetRequest, v1.PausePushTargetResponse](
-			httpClient,
-			baseURL+PushServicePausePushTargetProcedure,
-			connect.WithSchema(pushServiceMethods.ByName("PausePushTarget")),
-			connect.WithClientOptions(opts...),
-		),
-		resumePushTarget: unary.NewClient[v1.ResumePushTargetRequest, v1.ResumePushTargetResponse](
-			httpClient,
-			baseURL+PushServiceResumePushTargetProcedure,
-			connect.WithSchema(pushServiceMethods.ByName("ResumePushTarget")),
-			connect.WithClientOptions(opts...),
-		),
-		rotatePushSecret: unary.NewClient[v1.RotatePushSecretRequest, v1.RotatePushSecretResponse](
-			httpClient,
-			baseURL+PushServiceRotatePushSecretProcedure,
-			connect.WithSchema(pushServiceMethods.ByName("RotatePushSecret")),
-			connect.WithClientOptions(opts...),
-		),
-		testPushTarget: unary.NewClient[v1.TestPushTargetRequest, v1.TestPushTargetResponse](
-			httpClient,
-			baseURL+PushServiceTestPushTargetProcedure,
-			connect.WithSchema(pushServiceMethods.ByName("TestPushTarget")),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &pushServiceClient{sync.OnceValue(func() *pushServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		pushServiceMethods := v1.File_flotilla_v1_push_proto.Services().ByName("PushService").Methods()
+		return &pushServiceProcedures{
+			setPushTarget: unary.NewClient[v1.SetPushTargetRequest, v1.SetPushTargetResponse](
+				httpClient,
+				baseURL+PushServiceSetPushTargetProcedure,
+				connect.WithSchema(pushServiceMethods.ByName("SetPushTarget")),
+				connect.WithClientOptions(opts...),
+			),
+			getPushTarget: unary.NewClient[v1.GetPushTargetRequest, v1.GetPushTargetResponse](
+				httpClient,
+				baseURL+PushServiceGetPushTargetProcedure,
+				connect.WithSchema(pushServiceMethods.ByName("GetPushTarget")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			listPushTargets: unary.NewClient[v1.ListPushTargetsRequest, v1.ListPushTargetsResponse](
+				httpClient,
+				baseURL+PushServiceListPushTargetsProcedure,
+				connect.WithSchema(pushServiceMethods.ByName("ListPushTargets")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			deletePushTarget: unary.NewClient[v1.DeletePushTargetRequest, v1.DeletePushTargetResponse](
+				httpClient,
+				baseURL+PushServiceDeletePushTargetProcedure,
+				connect.WithSchema(pushServiceMethods.ByName("DeletePushTarget")),
+				connect.WithClientOptions(opts...),
+			),
+			pausePushTarget: unary.NewClient[v1.PausePushTargetRequest, v1.PausePushTargetResponse](
+				httpClient,
+				baseURL+PushServicePausePushTargetProcedure,
+				connect.WithSchema(pushServiceMethods.ByName("PausePushTarget")),
+				connect.WithClientOptions(opts...),
+			),
+			resumePushTarget: unary.NewClient[v1.ResumePushTargetRequest, v1.ResumePushTargetResponse](
+				httpClient,
+				baseURL+PushServiceResumePushTargetProcedure,
+				connect.WithSchema(pushServiceMethods.ByName("ResumePushTarget")),
+				connect.WithClientOptions(opts...),
+			),
+			rotatePushSecret: unary.NewClient[v1.RotatePushSecretRequest, v1.RotatePushSecretResponse](
+				httpClient,
+				baseURL+PushServiceRotatePushSecretProcedure,
+				connect.WithSchema(pushServiceMethods.ByName("RotatePushSecret")),
+				connect.WithClientOptions(opts...),
+			),
+			testPushTarget: unary.NewClient[v1.TestPushTargetRequest, v1.TestPushTargetResponse](
+				httpClient,
+				baseURL+PushServiceTestPushTargetProcedure,
+				connect.WithSchema(pushServiceMethods.ByName("TestPushTarget")),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // pushServiceClient implements PushServiceClient.
 type pushServiceClient struct {
+	procedures func() *pushServiceProcedures
+}
+
+type pushServiceProcedures struct {
 	setPushTarget    *unary.Client[v1.SetPushTargetRequest, v1.SetPushTargetResponse]
 	getPushTarget    *unary.Client[v1.GetPushTargetRequest, v1.GetPushTargetResponse]
 	listPushTargets  *unary.Client[v1.ListPushTargetsRequest, v1.ListPushTargetsResponse]
@@ -164,42 +173,42 @@ type pushServiceClient struct {
 
 // SetPushTarget calls flotilla.v1.PushService.SetPushTarget.
 func (c *pushServiceClient) SetPushTarget(ctx context.Context, req *v1.SetPushTargetRequest) (*v1.SetPushTargetResponse, error) {
-	return c.setPushTarget.Call(ctx, req)
+	return c.procedures().setPushTarget.Call(ctx, req)
 }
 
 // GetPushTarget calls flotilla.v1.PushService.GetPushTarget.
 func (c *pushServiceClient) GetPushTarget(ctx context.Context, req *v1.GetPushTargetRequest) (*v1.GetPushTargetResponse, error) {
-	return c.getPushTarget.Call(ctx, req)
+	return c.procedures().getPushTarget.Call(ctx, req)
 }
 
 // ListPushTargets calls flotilla.v1.PushService.ListPushTargets.
 func (c *pushServiceClient) ListPushTargets(ctx context.Context, req *v1.ListPushTargetsRequest) (*v1.ListPushTargetsResponse, error) {
-	return c.listPushTargets.Call(ctx, req)
+	return c.procedures().listPushTargets.Call(ctx, req)
 }
 
 // DeletePushTarget calls flotilla.v1.PushService.DeletePushTarget.
 func (c *pushServiceClient) DeletePushTarget(ctx context.Context, req *v1.DeletePushTargetRequest) (*v1.DeletePushTargetResponse, error) {
-	return c.deletePushTarget.Call(ctx, req)
+	return c.procedures().deletePushTarget.Call(ctx, req)
 }
 
 // PausePushTarget calls flotilla.v1.PushService.PausePushTarget.
 func (c *pushServiceClient) PausePushTarget(ctx context.Context, req *v1.PausePushTargetRequest) (*v1.PausePushTargetResponse, error) {
-	return c.pausePushTarget.Call(ctx, req)
+	return c.procedures().pausePushTarget.Call(ctx, req)
 }
 
 // ResumePushTarget calls flotilla.v1.PushService.ResumePushTarget.
 func (c *pushServiceClient) ResumePushTarget(ctx context.Context, req *v1.ResumePushTargetRequest) (*v1.ResumePushTargetResponse, error) {
-	return c.resumePushTarget.Call(ctx, req)
+	return c.procedures().resumePushTarget.Call(ctx, req)
 }
 
 // RotatePushSecret calls flotilla.v1.PushService.RotatePushSecret.
 func (c *pushServiceClient) RotatePushSecret(ctx context.Context, req *v1.RotatePushSecretRequest) (*v1.RotatePushSecretResponse, error) {
-	return c.rotatePushSecret.Call(ctx, req)
+	return c.procedures().rotatePushSecret.Call(ctx, req)
 }
 
 // TestPushTarget calls flotilla.v1.PushService.TestPushTarget.
 func (c *pushServiceClient) TestPushTarget(ctx context.Context, req *v1.TestPushTargetRequest) (*v1.TestPushTargetResponse, error) {
-	return c.testPushTarget.Call(ctx, req)
+	return c.procedures().testPushTarget.Call(ctx, req)
 }
 
 // PushServiceHandler is an implementation of the flotilla.v1.PushService service.

@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -134,121 +136,128 @@ type QueueServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewQueueServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) QueueServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	queueServiceMethods := v1.File_flotilla_v1_queue_proto.Services().ByName("QueueService").Methods()
-	return &queueServiceClient{
-		sendMessages: unary.NewClient[v1.SendMessagesRequest, v1.SendMessagesResponse](
-			httpClient,
-			baseURL+QueueServiceSendMessagesProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("SendMessages")),
-			connect.WithClientOptions(opts...),
-		),
-		receiveMessages: unary.NewClient[v1.ReceiveMessagesRequest, v1.ReceiveMessagesResponse](
-			httpClient,
-			baseURL+QueueServiceReceiveMessagesProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("ReceiveMessages")),
-			connect.WithClientOptions(opts...),
-		),
-		awaitMessages: unary.NewClient[v1.AwaitMessagesRequest, v1.AwaitMessagesResponse](
-			httpClient,
-			baseURL+QueueServiceAwaitMessagesProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("AwaitMessages")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		ackMessages: unary.NewClient[v1.AckMessagesRequest, v1.AckMessagesResponse](
-			httpClient,
-			baseURL+QueueServiceAckMessagesProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("AckMessages")),
-			connect.WithClientOptions(opts...),
-		),
-		nackMessages: unary.NewClient[v1.NackMessagesRequest, v1.NackMessagesResponse](
-			httpClient,
-			baseURL+QueueServiceNackMessagesProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("NackMessages")),
-			connect.WithClientOptions(opts...),
-		),
-		extendMessages: unary.NewClient[v1.ExtendMessagesRequest, v1.ExtendMessagesResponse](
-			httpClient,
-			baseURL+QueueServiceExtendMessagesProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("ExtendMessages")),
-			connect.WithClientOptions(opts...),
-		),
-		setQueue: unary.NewClient[v1.SetQueueRequest, v1.SetQueueResponse](
-			httpClient,
-			baseURL+QueueServiceSetQueueProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("SetQueue")),
-			connect.WithClientOptions(opts...),
-		),
-		getQueue: unary.NewClient[v1.GetQueueRequest, v1.GetQueueResponse](
-			httpClient,
-			baseURL+QueueServiceGetQueueProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("GetQueue")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		listQueues: unary.NewClient[v1.ListQueuesRequest, v1.ListQueuesResponse](
-			httpClient,
-			baseURL+QueueServiceListQueuesProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("ListQueues")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		peekMessages: unary.NewClient[v1.PeekMessagesRequest, v1.PeekMessagesResponse](
-			httpClient,
-			baseURL+QueueServicePeekMessagesProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("PeekMessages")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		purgeQueue: unary.NewClient[v1.PurgeQueueRequest, v1.PurgeQueueResponse](
-			httpClient,
-			baseURL+QueueServicePurgeQueueProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("PurgeQueue")),
-			connect.WithClientOptions(opts...),
-		),
-		redriveMessages: unary.NewClient[v1.RedriveMessagesRequest, v1.RedriveMessagesResponse](
-			httpClient,
-			baseURL+QueueServiceRedriveMessagesProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("RedriveMessages")),
-			connect.WithClientOptions(opts...),
-		),
-		resumeGroup: unary.NewClient[v1.ResumeGroupRequest, v1.ResumeGroupResponse](
-			httpClient,
-			baseURL+QueueServiceResumeGroupProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("ResumeGroup")),
-			connect.WithClientOptions(opts...),
-		),
-		getMessage: unary.NewClient[v1.GetMessageRequest, v1.GetMessageResponse](
-			httpClient,
-			baseURL+QueueServiceGetMessageProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("GetMessage")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		cancelMessage: unary.NewClient[v1.CancelMessageRequest, v1.CancelMessageResponse](
-			httpClient,
-			baseURL+QueueServiceCancelMessageProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("CancelMessage")),
-			connect.WithClientOptions(opts...),
-		),
-		rescheduleMessage: unary.NewClient[v1.RescheduleMessageRequest, v1.RescheduleMessageResponse](
-			httpClient,
-			baseURL+QueueServiceRescheduleMessageProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("RescheduleMessage")),
-			connect.WithClientOptions(opts...),
-		),
-		redriveMessage: unary.NewClient[v1.RedriveMessageRequest, v1.RedriveMessageResponse](
-			httpClient,
-			baseURL+QueueServiceRedriveMessageProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("RedriveMessage")),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &queueServiceClient{sync.OnceValue(func() *queueServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		queueServiceMethods := v1.File_flotilla_v1_queue_proto.Services().ByName("QueueService").Methods()
+		return &queueServiceProcedures{
+			sendMessages: unary.NewClient[v1.SendMessagesRequest, v1.SendMessagesResponse](
+				httpClient,
+				baseURL+QueueServiceSendMessagesProcedure,
+				connect.WithSchema(queueServiceMethods.ByName("SendMessages")),
+				connect.WithClientOptions(opts...),
+			),
+			receiveMessages: unary.NewClient[v1.ReceiveMessagesRequest, v1.ReceiveMessagesResponse](
+				httpClient,
+				baseURL+QueueServiceReceiveMessagesProcedure,
+				connect.WithSchema(queueServiceMethods.ByName("ReceiveMessages")),
+				connect.WithClientOptions(opts...),
+			),
+			awaitMessages: unary.NewClient[v1.AwaitMessagesRequest, v1.AwaitMessagesResponse](
+				httpClient,
+				baseURL+QueueServiceAwaitMessagesProcedure,
+				connect.WithSchema(queueServiceMethods.ByName("AwaitMessages")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			ackMessages: unary.NewClient[v1.AckMessagesRequest, v1.AckMessagesResponse](
+				httpClient,
+				baseURL+QueueServiceAckMessagesProcedure,
+				connect.WithSchema(queueServiceMethods.ByName("AckMessages")),
+				connect.WithClientOptions(opts...),
+			),
+			nackMessages: unary.NewClient[v1.NackMessagesRequest, v1.NackMessagesResponse](
+				httpClient,
+				baseURL+QueueServiceNackMessagesProcedure,
+				connect.WithSchema(queueServiceMethods.ByName("NackMessages")),
+				connect.WithClientOptions(opts...),
+			),
+			extendMessages: unary.NewClient[v1.ExtendMessagesRequest, v1.ExtendMessagesResponse](
+				httpClient,
+				baseURL+QueueServiceExtendMessagesProcedure,
+				connect.WithSchema(queueServiceMethods.ByName("ExtendMessages")),
+				connect.WithClientOptions(opts...),
+			),
+			setQueue: unary.NewClient[v1.SetQueueRequest, v1.SetQueueResponse](
+				httpClient,
+				baseURL+QueueServiceSetQueueProcedure,
+				connect.WithSchema(queueServiceMethods.ByName("SetQueue")),
+				connect.WithClientOptions(opts...),
+			),
+			getQueue: unary.NewClient[v1.GetQueueRequest, v1.GetQueueResponse](
+				httpClient,
+				baseURL+QueueServiceGetQueueProcedure,
+				connect.WithSchema(queueServiceMethods.ByName("GetQueue")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			listQueues: unary.NewClient[v1.ListQueuesRequest, v1.ListQueuesResponse](
+				httpClient,
+				baseURL+QueueServiceListQueuesProcedure,
+				connect.WithSchema(queueServiceMethods.ByName("ListQueues")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			peekMessages: unary.NewClient[v1.PeekMessagesRequest, v1.PeekMessagesResponse](
+				httpClient,
+				baseURL+QueueServicePeekMessagesProcedure,
+				connect.WithSchema(queueServiceMethods.ByName("PeekMessages")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			purgeQueue: unary.NewClient[v1.PurgeQueueRequest, v1.PurgeQueueResponse](
+				httpClient,
+				baseURL+QueueServicePurgeQueueProcedure,
+				connect.WithSchema(queueServiceMethods.ByName("PurgeQueue")),
+				connect.WithClientOptions(opts...),
+			),
+			redriveMessages: unary.NewClient[v1.RedriveMessagesRequest, v1.RedriveMessagesResponse](
+				httpClient,
+				baseURL+QueueServiceRedriveMessagesProcedure,
+				connect.WithSchema(queueServiceMethods.ByName("RedriveMessages")),
+				connect.WithClientOptions(opts...),
+			),
+			resumeGroup: unary.NewClient[v1.ResumeGroupRequest, v1.ResumeGroupResponse](
+				httpClient,
+				baseURL+QueueServiceResumeGroupProcedure,
+				connect.WithSchema(queueServiceMethods.ByName("ResumeGroup")),
+				connect.WithClientOptions(opts...),
+			),
+			getMessage: unary.NewClient[v1.GetMessageRequest, v1.GetMessageResponse](
+				httpClient,
+				baseURL+QueueServiceGetMessageProcedure,
+				connect.WithSchema(queueServiceMethods.ByName("GetMessage")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			cancelMessage: unary.NewClient[v1.CancelMessageRequest, v1.CancelMessageResponse](
+				httpClient,
+				baseURL+QueueServiceCancelMessageProcedure,
+				connect.WithSchema(queueServiceMethods.ByName("CancelMessage")),
+				connect.WithClientOptions(opts...),
+			),
+			rescheduleMessage: unary.NewClient[v1.RescheduleMessageRequest, v1.RescheduleMessageResponse](
+				httpClient,
+				baseURL+QueueServiceRescheduleMessageProcedure,
+				connect.WithSchema(queueServiceMethods.ByName("RescheduleMessage")),
+				connect.WithClientOptions(opts...),
+			),
+			redriveMessage: unary.NewClient[v1.RedriveMessageRequest, v1.RedriveMessageResponse](
+				httpClient,
+				baseURL+QueueServiceRedriveMessageProcedure,
+				connect.WithSchema(queueServiceMethods.ByName("RedriveMessage")),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // queueServiceClient implements QueueServiceClient.
 type queueServiceClient struct {
+	procedures func() *queueServiceProcedures
+}
+
+type queueServiceProcedures struct {
 	sendMessages      *unary.Client[v1.SendMessagesRequest, v1.SendMessagesResponse]
 	receiveMessages   *unary.Client[v1.ReceiveMessagesRequest, v1.ReceiveMessagesResponse]
 	awaitMessages     *unary.Client[v1.AwaitMessagesRequest, v1.AwaitMessagesResponse]
@@ -270,87 +279,87 @@ type queueServiceClient struct {
 
 // SendMessages calls flotilla.v1.QueueService.SendMessages.
 func (c *queueServiceClient) SendMessages(ctx context.Context, req *v1.SendMessagesRequest) (*v1.SendMessagesResponse, error) {
-	return c.sendMessages.Call(ctx, req)
+	return c.procedures().sendMessages.Call(ctx, req)
 }
 
 // ReceiveMessages calls flotilla.v1.QueueService.ReceiveMessages.
 func (c *queueServiceClient) ReceiveMessages(ctx context.Context, req *v1.ReceiveMessagesRequest) (*v1.ReceiveMessagesResponse, error) {
-	return c.receiveMessages.Call(ctx, req)
+	return c.procedures().receiveMessages.Call(ctx, req)
 }
 
 // AwaitMessages calls flotilla.v1.QueueService.AwaitMessages.
 func (c *queueServiceClient) AwaitMessages(ctx context.Context, req *v1.AwaitMessagesRequest) (*v1.AwaitMessagesResponse, error) {
-	return c.awaitMessages.Call(ctx, req)
+	return c.procedures().awaitMessages.Call(ctx, req)
 }
 
 // AckMessages calls flotilla.v1.QueueService.AckMessages.
 func (c *queueServiceClient) AckMessages(ctx context.Context, req *v1.AckMessagesRequest) (*v1.AckMessagesResponse, error) {
-	return c.ackMessages.Call(ctx, req)
+	return c.procedures().ackMessages.Call(ctx, req)
 }
 
 // NackMessages calls flotilla.v1.QueueService.NackMessages.
 func (c *queueServiceClient) NackMessages(ctx context.Context, req *v1.NackMessagesRequest) (*v1.NackMessagesResponse, error) {
-	return c.nackMessages.Call(ctx, req)
+	return c.procedures().nackMessages.Call(ctx, req)
 }
 
 // ExtendMessages calls flotilla.v1.QueueService.ExtendMessages.
 func (c *queueServiceClient) ExtendMessages(ctx context.Context, req *v1.ExtendMessagesRequest) (*v1.ExtendMessagesResponse, error) {
-	return c.extendMessages.Call(ctx, req)
+	return c.procedures().extendMessages.Call(ctx, req)
 }
 
 // SetQueue calls flotilla.v1.QueueService.SetQueue.
 func (c *queueServiceClient) SetQueue(ctx context.Context, req *v1.SetQueueRequest) (*v1.SetQueueResponse, error) {
-	return c.setQueue.Call(ctx, req)
+	return c.procedures().setQueue.Call(ctx, req)
 }
 
 // GetQueue calls flotilla.v1.QueueService.GetQueue.
 func (c *queueServiceClient) GetQueue(ctx context.Context, req *v1.GetQueueRequest) (*v1.GetQueueResponse, error) {
-	return c.getQueue.Call(ctx, req)
+	return c.procedures().getQueue.Call(ctx, req)
 }
 
 // ListQueues calls flotilla.v1.QueueService.ListQueues.
 func (c *queueServiceClient) ListQueues(ctx context.Context, req *v1.ListQueuesRequest) (*v1.ListQueuesResponse, error) {
-	return c.listQueues.Call(ctx, req)
+	return c.procedures().listQueues.Call(ctx, req)
 }
 
 // PeekMessages calls flotilla.v1.QueueService.PeekMessages.
 func (c *queueServiceClient) PeekMessages(ctx context.Context, req *v1.PeekMessagesRequest) (*v1.PeekMessagesResponse, error) {
-	return c.peekMessages.Call(ctx, req)
+	return c.procedures().peekMessages.Call(ctx, req)
 }
 
 // PurgeQueue calls flotilla.v1.QueueService.PurgeQueue.
 func (c *queueServiceClient) PurgeQueue(ctx context.Context, req *v1.PurgeQueueRequest) (*v1.PurgeQueueResponse, error) {
-	return c.purgeQueue.Call(ctx, req)
+	return c.procedures().purgeQueue.Call(ctx, req)
 }
 
 // RedriveMessages calls flotilla.v1.QueueService.RedriveMessages.
 func (c *queueServiceClient) RedriveMessages(ctx context.Context, req *v1.RedriveMessagesRequest) (*v1.RedriveMessagesResponse, error) {
-	return c.redriveMessages.Call(ctx, req)
+	return c.procedures().redriveMessages.Call(ctx, req)
 }
 
 // ResumeGroup calls flotilla.v1.QueueService.ResumeGroup.
 func (c *queueServiceClient) ResumeGroup(ctx context.Context, req *v1.ResumeGroupRequest) (*v1.ResumeGroupResponse, error) {
-	return c.resumeGroup.Call(ctx, req)
+	return c.procedures().resumeGroup.Call(ctx, req)
 }
 
 // GetMessage calls flotilla.v1.QueueService.GetMessage.
 func (c *queueServiceClient) GetMessage(ctx context.Context, req *v1.GetMessageRequest) (*v1.GetMessageResponse, error) {
-	return c.getMessage.Call(ctx, req)
+	return c.procedures().getMessage.Call(ctx, req)
 }
 
 // CancelMessage calls flotilla.v1.QueueService.CancelMessage.
 func (c *queueServiceClient) CancelMessage(ctx context.Context, req *v1.CancelMessageRequest) (*v1.CancelMessageResponse, error) {
-	return c.cancelMessage.Call(ctx, req)
+	return c.procedures().cancelMessage.Call(ctx, req)
 }
 
 // RescheduleMessage calls flotilla.v1.QueueService.RescheduleMessage.
 func (c *queueServiceClient) RescheduleMessage(ctx context.Context, req *v1.RescheduleMessageRequest) (*v1.RescheduleMessageResponse, error) {
-	return c.rescheduleMessage.Call(ctx, req)
+	return c.procedures().rescheduleMessage.Call(ctx, req)
 }
 
 // RedriveMessage calls flotilla.v1.QueueService.RedriveMessage.
 func (c *queueServiceClient) RedriveMessage(ctx context.Context, req *v1.RedriveMessageRequest) (*v1.RedriveMessageResponse, error) {
-	return c.redriveMessage.Call(ctx, req)
+	return c.procedures().redriveMessage.Call(ctx, req)
 }
 
 // QueueServiceHandler is an implementation of the flotilla.v1.QueueService service.

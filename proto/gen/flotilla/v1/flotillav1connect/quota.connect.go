@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -55,27 +57,34 @@ type QuotaServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewQuotaServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) QuotaServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	quotaServiceMethods := v1.File_flotilla_v1_quota_proto.Services().ByName("QuotaService").Methods()
-	return &quotaServiceClient{
-		getQuotaUsage: unary.NewClient[v1.GetQuotaUsageRequest, v1.GetQuotaUsageResponse](
-			httpClient,
-			baseURL+QuotaServiceGetQuotaUsageProcedure,
-			connect.WithSchema(quotaServiceMethods.ByName("GetQuotaUsage")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &quotaServiceClient{sync.OnceValue(func() *quotaServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		quotaServiceMethods := v1.File_flotilla_v1_quota_proto.Services().ByName("QuotaService").Methods()
+		return &quotaServiceProcedures{
+			getQuotaUsage: unary.NewClient[v1.GetQuotaUsageRequest, v1.GetQuotaUsageResponse](
+				httpClient,
+				baseURL+QuotaServiceGetQuotaUsageProcedure,
+				connect.WithSchema(quotaServiceMethods.ByName("GetQuotaUsage")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // quotaServiceClient implements QuotaServiceClient.
 type quotaServiceClient struct {
+	procedures func() *quotaServiceProcedures
+}
+
+type quotaServiceProcedures struct {
 	getQuotaUsage *unary.Client[v1.GetQuotaUsageRequest, v1.GetQuotaUsageResponse]
 }
 
 // GetQuotaUsage calls flotilla.v1.QuotaService.GetQuotaUsage.
 func (c *quotaServiceClient) GetQuotaUsage(ctx context.Context, req *v1.GetQuotaUsageRequest) (*v1.GetQuotaUsageResponse, error) {
-	return c.getQuotaUsage.Call(ctx, req)
+	return c.procedures().getQuotaUsage.Call(ctx, req)
 }
 
 // QuotaServiceHandler is an implementation of the flotilla.v1.QuotaService service.

@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -72,39 +74,46 @@ type RateLimitServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewRateLimitServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) RateLimitServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	rateLimitServiceMethods := v1.File_flotilla_v1_ratelimit_proto.Services().ByName("RateLimitService").Methods()
-	return &rateLimitServiceClient{
-		checkRateLimit: unary.NewClient[v1.CheckRateLimitRequest, v1.CheckRateLimitResponse](
-			httpClient,
-			baseURL+RateLimitServiceCheckRateLimitProcedure,
-			connect.WithSchema(rateLimitServiceMethods.ByName("CheckRateLimit")),
-			connect.WithClientOptions(opts...),
-		),
-		getRateLimit: unary.NewClient[v1.GetRateLimitRequest, v1.GetRateLimitResponse](
-			httpClient,
-			baseURL+RateLimitServiceGetRateLimitProcedure,
-			connect.WithSchema(rateLimitServiceMethods.ByName("GetRateLimit")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		refundRateLimit: unary.NewClient[v1.RefundRateLimitRequest, v1.RefundRateLimitResponse](
-			httpClient,
-			baseURL+RateLimitServiceRefundRateLimitProcedure,
-			connect.WithSchema(rateLimitServiceMethods.ByName("RefundRateLimit")),
-			connect.WithClientOptions(opts...),
-		),
-		resetRateLimit: unary.NewClient[v1.ResetRateLimitRequest, v1.ResetRateLimitResponse](
-			httpClient,
-			baseURL+RateLimitServiceResetRateLimitProcedure,
-			connect.WithSchema(rateLimitServiceMethods.ByName("ResetRateLimit")),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &rateLimitServiceClient{sync.OnceValue(func() *rateLimitServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		rateLimitServiceMethods := v1.File_flotilla_v1_ratelimit_proto.Services().ByName("RateLimitService").Methods()
+		return &rateLimitServiceProcedures{
+			checkRateLimit: unary.NewClient[v1.CheckRateLimitRequest, v1.CheckRateLimitResponse](
+				httpClient,
+				baseURL+RateLimitServiceCheckRateLimitProcedure,
+				connect.WithSchema(rateLimitServiceMethods.ByName("CheckRateLimit")),
+				connect.WithClientOptions(opts...),
+			),
+			getRateLimit: unary.NewClient[v1.GetRateLimitRequest, v1.GetRateLimitResponse](
+				httpClient,
+				baseURL+RateLimitServiceGetRateLimitProcedure,
+				connect.WithSchema(rateLimitServiceMethods.ByName("GetRateLimit")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			refundRateLimit: unary.NewClient[v1.RefundRateLimitRequest, v1.RefundRateLimitResponse](
+				httpClient,
+				baseURL+RateLimitServiceRefundRateLimitProcedure,
+				connect.WithSchema(rateLimitServiceMethods.ByName("RefundRateLimit")),
+				connect.WithClientOptions(opts...),
+			),
+			resetRateLimit: unary.NewClient[v1.ResetRateLimitRequest, v1.ResetRateLimitResponse](
+				httpClient,
+				baseURL+RateLimitServiceResetRateLimitProcedure,
+				connect.WithSchema(rateLimitServiceMethods.ByName("ResetRateLimit")),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // rateLimitServiceClient implements RateLimitServiceClient.
 type rateLimitServiceClient struct {
+	procedures func() *rateLimitServiceProcedures
+}
+
+type rateLimitServiceProcedures struct {
 	checkRateLimit  *unary.Client[v1.CheckRateLimitRequest, v1.CheckRateLimitResponse]
 	getRateLimit    *unary.Client[v1.GetRateLimitRequest, v1.GetRateLimitResponse]
 	refundRateLimit *unary.Client[v1.RefundRateLimitRequest, v1.RefundRateLimitResponse]
@@ -113,22 +122,22 @@ type rateLimitServiceClient struct {
 
 // CheckRateLimit calls flotilla.v1.RateLimitService.CheckRateLimit.
 func (c *rateLimitServiceClient) CheckRateLimit(ctx context.Context, req *v1.CheckRateLimitRequest) (*v1.CheckRateLimitResponse, error) {
-	return c.checkRateLimit.Call(ctx, req)
+	return c.procedures().checkRateLimit.Call(ctx, req)
 }
 
 // GetRateLimit calls flotilla.v1.RateLimitService.GetRateLimit.
 func (c *rateLimitServiceClient) GetRateLimit(ctx context.Context, req *v1.GetRateLimitRequest) (*v1.GetRateLimitResponse, error) {
-	return c.getRateLimit.Call(ctx, req)
+	return c.procedures().getRateLimit.Call(ctx, req)
 }
 
 // RefundRateLimit calls flotilla.v1.RateLimitService.RefundRateLimit.
 func (c *rateLimitServiceClient) RefundRateLimit(ctx context.Context, req *v1.RefundRateLimitRequest) (*v1.RefundRateLimitResponse, error) {
-	return c.refundRateLimit.Call(ctx, req)
+	return c.procedures().refundRateLimit.Call(ctx, req)
 }
 
 // ResetRateLimit calls flotilla.v1.RateLimitService.ResetRateLimit.
 func (c *rateLimitServiceClient) ResetRateLimit(ctx context.Context, req *v1.ResetRateLimitRequest) (*v1.ResetRateLimitResponse, error) {
-	return c.resetRateLimit.Call(ctx, req)
+	return c.procedures().resetRateLimit.Call(ctx, req)
 }
 
 // RateLimitServiceHandler is an implementation of the flotilla.v1.RateLimitService service.

@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -90,65 +92,72 @@ type RegistryServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewRegistryServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) RegistryServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	registryServiceMethods := v1.File_flotilla_v1_registry_proto.Services().ByName("RegistryService").Methods()
-	return &registryServiceClient{
-		registerInstance: unary.NewClient[v1.RegisterInstanceRequest, v1.RegisterInstanceResponse](
-			httpClient,
-			baseURL+RegistryServiceRegisterInstanceProcedure,
-			connect.WithSchema(registryServiceMethods.ByName("RegisterInstance")),
-			connect.WithClientOptions(opts...),
-		),
-		setHealth: unary.NewClient[v1.SetHealthRequest, v1.SetHealthResponse](
-			httpClient,
-			baseURL+RegistryServiceSetHealthProcedure,
-			connect.WithSchema(registryServiceMethods.ByName("SetHealth")),
-			connect.WithClientOptions(opts...),
-		),
-		deregisterInstance: unary.NewClient[v1.DeregisterInstanceRequest, v1.DeregisterInstanceResponse](
-			httpClient,
-			baseURL+RegistryServiceDeregisterInstanceProcedure,
-			connect.WithSchema(registryServiceMethods.ByName("DeregisterInstance")),
-			connect.WithClientOptions(opts...),
-		),
-		awaitInstance: unary.NewClient[v1.AwaitInstanceRequest, v1.AwaitInstanceResponse](
-			httpClient,
-			baseURL+RegistryServiceAwaitInstanceProcedure,
-			connect.WithSchema(registryServiceMethods.ByName("AwaitInstance")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		resolveService: unary.NewClient[v1.ResolveServiceRequest, v1.ResolveServiceResponse](
-			httpClient,
-			baseURL+RegistryServiceResolveServiceProcedure,
-			connect.WithSchema(registryServiceMethods.ByName("ResolveService")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		observeService: connect.NewClient[v1.ObserveServiceRequest, v1.ObserveServiceResponse](
-			httpClient,
-			baseURL+RegistryServiceObserveServiceProcedure,
-			connect.WithSchema(registryServiceMethods.ByName("ObserveService")),
-			connect.WithClientOptions(opts...),
-		),
-		listServices: unary.NewClient[v1.ListServicesRequest, v1.ListServicesResponse](
-			httpClient,
-			baseURL+RegistryServiceListServicesProcedure,
-			connect.WithSchema(registryServiceMethods.ByName("ListServices")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		setService: unary.NewClient[v1.SetServiceRequest, v1.SetServiceResponse](
-			httpClient,
-			baseURL+RegistryServiceSetServiceProcedure,
-			connect.WithSchema(registryServiceMethods.ByName("SetService")),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &registryServiceClient{sync.OnceValue(func() *registryServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		registryServiceMethods := v1.File_flotilla_v1_registry_proto.Services().ByName("RegistryService").Methods()
+		return &registryServiceProcedures{
+			registerInstance: unary.NewClient[v1.RegisterInstanceRequest, v1.RegisterInstanceResponse](
+				httpClient,
+				baseURL+RegistryServiceRegisterInstanceProcedure,
+				connect.WithSchema(registryServiceMethods.ByName("RegisterInstance")),
+				connect.WithClientOptions(opts...),
+			),
+			setHealth: unary.NewClient[v1.SetHealthRequest, v1.SetHealthResponse](
+				httpClient,
+				baseURL+RegistryServiceSetHealthProcedure,
+				connect.WithSchema(registryServiceMethods.ByName("SetHealth")),
+				connect.WithClientOptions(opts...),
+			),
+			deregisterInstance: unary.NewClient[v1.DeregisterInstanceRequest, v1.DeregisterInstanceResponse](
+				httpClient,
+				baseURL+RegistryServiceDeregisterInstanceProcedure,
+				connect.WithSchema(registryServiceMethods.ByName("DeregisterInstance")),
+				connect.WithClientOptions(opts...),
+			),
+			awaitInstance: unary.NewClient[v1.AwaitInstanceRequest, v1.AwaitInstanceResponse](
+				httpClient,
+				baseURL+RegistryServiceAwaitInstanceProcedure,
+				connect.WithSchema(registryServiceMethods.ByName("AwaitInstance")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			resolveService: unary.NewClient[v1.ResolveServiceRequest, v1.ResolveServiceResponse](
+				httpClient,
+				baseURL+RegistryServiceResolveServiceProcedure,
+				connect.WithSchema(registryServiceMethods.ByName("ResolveService")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			observeService: connect.NewClient[v1.ObserveServiceRequest, v1.ObserveServiceResponse](
+				httpClient,
+				baseURL+RegistryServiceObserveServiceProcedure,
+				connect.WithSchema(registryServiceMethods.ByName("ObserveService")),
+				connect.WithClientOptions(opts...),
+			),
+			listServices: unary.NewClient[v1.ListServicesRequest, v1.ListServicesResponse](
+				httpClient,
+				baseURL+RegistryServiceListServicesProcedure,
+				connect.WithSchema(registryServiceMethods.ByName("ListServices")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			setService: unary.NewClient[v1.SetServiceRequest, v1.SetServiceResponse](
+				httpClient,
+				baseURL+RegistryServiceSetServiceProcedure,
+				connect.WithSchema(registryServiceMethods.ByName("SetService")),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // registryServiceClient implements RegistryServiceClient.
 type registryServiceClient struct {
+	procedures func() *registryServiceProcedures
+}
+
+type registryServiceProcedures struct {
 	registerInstance   *unary.Client[v1.RegisterInstanceRequest, v1.RegisterInstanceResponse]
 	setHealth          *unary.Client[v1.SetHealthRequest, v1.SetHealthResponse]
 	deregisterInstance *unary.Client[v1.DeregisterInstanceRequest, v1.DeregisterInstanceResponse]
@@ -161,42 +170,42 @@ type registryServiceClient struct {
 
 // RegisterInstance calls flotilla.v1.RegistryService.RegisterInstance.
 func (c *registryServiceClient) RegisterInstance(ctx context.Context, req *v1.RegisterInstanceRequest) (*v1.RegisterInstanceResponse, error) {
-	return c.registerInstance.Call(ctx, req)
+	return c.procedures().registerInstance.Call(ctx, req)
 }
 
 // SetHealth calls flotilla.v1.RegistryService.SetHealth.
 func (c *registryServiceClient) SetHealth(ctx context.Context, req *v1.SetHealthRequest) (*v1.SetHealthResponse, error) {
-	return c.setHealth.Call(ctx, req)
+	return c.procedures().setHealth.Call(ctx, req)
 }
 
 // DeregisterInstance calls flotilla.v1.RegistryService.DeregisterInstance.
 func (c *registryServiceClient) DeregisterInstance(ctx context.Context, req *v1.DeregisterInstanceRequest) (*v1.DeregisterInstanceResponse, error) {
-	return c.deregisterInstance.Call(ctx, req)
+	return c.procedures().deregisterInstance.Call(ctx, req)
 }
 
 // AwaitInstance calls flotilla.v1.RegistryService.AwaitInstance.
 func (c *registryServiceClient) AwaitInstance(ctx context.Context, req *v1.AwaitInstanceRequest) (*v1.AwaitInstanceResponse, error) {
-	return c.awaitInstance.Call(ctx, req)
+	return c.procedures().awaitInstance.Call(ctx, req)
 }
 
 // ResolveService calls flotilla.v1.RegistryService.ResolveService.
 func (c *registryServiceClient) ResolveService(ctx context.Context, req *v1.ResolveServiceRequest) (*v1.ResolveServiceResponse, error) {
-	return c.resolveService.Call(ctx, req)
+	return c.procedures().resolveService.Call(ctx, req)
 }
 
 // ObserveService calls flotilla.v1.RegistryService.ObserveService.
 func (c *registryServiceClient) ObserveService(ctx context.Context, req *v1.ObserveServiceRequest) (*connect.ServerStreamForClient[v1.ObserveServiceResponse], error) {
-	return c.observeService.CallServerStream(ctx, connect.NewRequest(req))
+	return c.procedures().observeService.CallServerStream(ctx, connect.NewRequest(req))
 }
 
 // ListServices calls flotilla.v1.RegistryService.ListServices.
 func (c *registryServiceClient) ListServices(ctx context.Context, req *v1.ListServicesRequest) (*v1.ListServicesResponse, error) {
-	return c.listServices.Call(ctx, req)
+	return c.procedures().listServices.Call(ctx, req)
 }
 
 // SetService calls flotilla.v1.RegistryService.SetService.
 func (c *registryServiceClient) SetService(ctx context.Context, req *v1.SetServiceRequest) (*v1.SetServiceResponse, error) {
-	return c.setService.Call(ctx, req)
+	return c.procedures().setService.Call(ctx, req)
 }
 
 // RegistryServiceHandler is an implementation of the flotilla.v1.RegistryService service.

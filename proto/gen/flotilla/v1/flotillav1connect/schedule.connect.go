@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -86,59 +88,66 @@ type ScheduleServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewScheduleServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) ScheduleServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	scheduleServiceMethods := v1.File_flotilla_v1_schedule_proto.Services().ByName("ScheduleService").Methods()
-	return &scheduleServiceClient{
-		putSchedule: unary.NewClient[v1.PutScheduleRequest, v1.PutScheduleResponse](
-			httpClient,
-			baseURL+ScheduleServicePutScheduleProcedure,
-			connect.WithSchema(scheduleServiceMethods.ByName("PutSchedule")),
-			connect.WithClientOptions(opts...),
-		),
-		getSchedule: unary.NewClient[v1.GetScheduleRequest, v1.GetScheduleResponse](
-			httpClient,
-			baseURL+ScheduleServiceGetScheduleProcedure,
-			connect.WithSchema(scheduleServiceMethods.ByName("GetSchedule")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		listSchedules: unary.NewClient[v1.ListSchedulesRequest, v1.ListSchedulesResponse](
-			httpClient,
-			baseURL+ScheduleServiceListSchedulesProcedure,
-			connect.WithSchema(scheduleServiceMethods.ByName("ListSchedules")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		listRuns: unary.NewClient[v1.ListRunsRequest, v1.ListRunsResponse](
-			httpClient,
-			baseURL+ScheduleServiceListRunsProcedure,
-			connect.WithSchema(scheduleServiceMethods.ByName("ListRuns")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		pauseSchedule: unary.NewClient[v1.PauseScheduleRequest, v1.PauseScheduleResponse](
-			httpClient,
-			baseURL+ScheduleServicePauseScheduleProcedure,
-			connect.WithSchema(scheduleServiceMethods.ByName("PauseSchedule")),
-			connect.WithClientOptions(opts...),
-		),
-		runSchedule: unary.NewClient[v1.RunScheduleRequest, v1.RunScheduleResponse](
-			httpClient,
-			baseURL+ScheduleServiceRunScheduleProcedure,
-			connect.WithSchema(scheduleServiceMethods.ByName("RunSchedule")),
-			connect.WithClientOptions(opts...),
-		),
-		deleteSchedule: unary.NewClient[v1.DeleteScheduleRequest, v1.DeleteScheduleResponse](
-			httpClient,
-			baseURL+ScheduleServiceDeleteScheduleProcedure,
-			connect.WithSchema(scheduleServiceMethods.ByName("DeleteSchedule")),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &scheduleServiceClient{sync.OnceValue(func() *scheduleServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		scheduleServiceMethods := v1.File_flotilla_v1_schedule_proto.Services().ByName("ScheduleService").Methods()
+		return &scheduleServiceProcedures{
+			putSchedule: unary.NewClient[v1.PutScheduleRequest, v1.PutScheduleResponse](
+				httpClient,
+				baseURL+ScheduleServicePutScheduleProcedure,
+				connect.WithSchema(scheduleServiceMethods.ByName("PutSchedule")),
+				connect.WithClientOptions(opts...),
+			),
+			getSchedule: unary.NewClient[v1.GetScheduleRequest, v1.GetScheduleResponse](
+				httpClient,
+				baseURL+ScheduleServiceGetScheduleProcedure,
+				connect.WithSchema(scheduleServiceMethods.ByName("GetSchedule")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			listSchedules: unary.NewClient[v1.ListSchedulesRequest, v1.ListSchedulesResponse](
+				httpClient,
+				baseURL+ScheduleServiceListSchedulesProcedure,
+				connect.WithSchema(scheduleServiceMethods.ByName("ListSchedules")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			listRuns: unary.NewClient[v1.ListRunsRequest, v1.ListRunsResponse](
+				httpClient,
+				baseURL+ScheduleServiceListRunsProcedure,
+				connect.WithSchema(scheduleServiceMethods.ByName("ListRuns")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			pauseSchedule: unary.NewClient[v1.PauseScheduleRequest, v1.PauseScheduleResponse](
+				httpClient,
+				baseURL+ScheduleServicePauseScheduleProcedure,
+				connect.WithSchema(scheduleServiceMethods.ByName("PauseSchedule")),
+				connect.WithClientOptions(opts...),
+			),
+			runSchedule: unary.NewClient[v1.RunScheduleRequest, v1.RunScheduleResponse](
+				httpClient,
+				baseURL+ScheduleServiceRunScheduleProcedure,
+				connect.WithSchema(scheduleServiceMethods.ByName("RunSchedule")),
+				connect.WithClientOptions(opts...),
+			),
+			deleteSchedule: unary.NewClient[v1.DeleteScheduleRequest, v1.DeleteScheduleResponse](
+				httpClient,
+				baseURL+ScheduleServiceDeleteScheduleProcedure,
+				connect.WithSchema(scheduleServiceMethods.ByName("DeleteSchedule")),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // scheduleServiceClient implements ScheduleServiceClient.
 type scheduleServiceClient struct {
+	procedures func() *scheduleServiceProcedures
+}
+
+type scheduleServiceProcedures struct {
 	putSchedule    *unary.Client[v1.PutScheduleRequest, v1.PutScheduleResponse]
 	getSchedule    *unary.Client[v1.GetScheduleRequest, v1.GetScheduleResponse]
 	listSchedules  *unary.Client[v1.ListSchedulesRequest, v1.ListSchedulesResponse]
@@ -150,37 +159,37 @@ type scheduleServiceClient struct {
 
 // PutSchedule calls flotilla.v1.ScheduleService.PutSchedule.
 func (c *scheduleServiceClient) PutSchedule(ctx context.Context, req *v1.PutScheduleRequest) (*v1.PutScheduleResponse, error) {
-	return c.putSchedule.Call(ctx, req)
+	return c.procedures().putSchedule.Call(ctx, req)
 }
 
 // GetSchedule calls flotilla.v1.ScheduleService.GetSchedule.
 func (c *scheduleServiceClient) GetSchedule(ctx context.Context, req *v1.GetScheduleRequest) (*v1.GetScheduleResponse, error) {
-	return c.getSchedule.Call(ctx, req)
+	return c.procedures().getSchedule.Call(ctx, req)
 }
 
 // ListSchedules calls flotilla.v1.ScheduleService.ListSchedules.
 func (c *scheduleServiceClient) ListSchedules(ctx context.Context, req *v1.ListSchedulesRequest) (*v1.ListSchedulesResponse, error) {
-	return c.listSchedules.Call(ctx, req)
+	return c.procedures().listSchedules.Call(ctx, req)
 }
 
 // ListRuns calls flotilla.v1.ScheduleService.ListRuns.
 func (c *scheduleServiceClient) ListRuns(ctx context.Context, req *v1.ListRunsRequest) (*v1.ListRunsResponse, error) {
-	return c.listRuns.Call(ctx, req)
+	return c.procedures().listRuns.Call(ctx, req)
 }
 
 // PauseSchedule calls flotilla.v1.ScheduleService.PauseSchedule.
 func (c *scheduleServiceClient) PauseSchedule(ctx context.Context, req *v1.PauseScheduleRequest) (*v1.PauseScheduleResponse, error) {
-	return c.pauseSchedule.Call(ctx, req)
+	return c.procedures().pauseSchedule.Call(ctx, req)
 }
 
 // RunSchedule calls flotilla.v1.ScheduleService.RunSchedule.
 func (c *scheduleServiceClient) RunSchedule(ctx context.Context, req *v1.RunScheduleRequest) (*v1.RunScheduleResponse, error) {
-	return c.runSchedule.Call(ctx, req)
+	return c.procedures().runSchedule.Call(ctx, req)
 }
 
 // DeleteSchedule calls flotilla.v1.ScheduleService.DeleteSchedule.
 func (c *scheduleServiceClient) DeleteSchedule(ctx context.Context, req *v1.DeleteScheduleRequest) (*v1.DeleteScheduleResponse, error) {
-	return c.deleteSchedule.Call(ctx, req)
+	return c.procedures().deleteSchedule.Call(ctx, req)
 }
 
 // ScheduleServiceHandler is an implementation of the flotilla.v1.ScheduleService service.

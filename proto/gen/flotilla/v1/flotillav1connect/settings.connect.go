@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -84,59 +86,66 @@ type SettingsServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewSettingsServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) SettingsServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	settingsServiceMethods := v1.File_flotilla_v1_settings_proto.Services().ByName("SettingsService").Methods()
-	return &settingsServiceClient{
-		getTenant: unary.NewClient[v1.GetTenantRequest, v1.GetTenantResponse](
-			httpClient,
-			baseURL+SettingsServiceGetTenantProcedure,
-			connect.WithSchema(settingsServiceMethods.ByName("GetTenant")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		updateTenant: unary.NewClient[v1.UpdateTenantRequest, v1.UpdateTenantResponse](
-			httpClient,
-			baseURL+SettingsServiceUpdateTenantProcedure,
-			connect.WithSchema(settingsServiceMethods.ByName("UpdateTenant")),
-			connect.WithClientOptions(opts...),
-		),
-		updateNamespace: unary.NewClient[v1.UpdateNamespaceRequest, v1.UpdateNamespaceResponse](
-			httpClient,
-			baseURL+SettingsServiceUpdateNamespaceProcedure,
-			connect.WithSchema(settingsServiceMethods.ByName("UpdateNamespace")),
-			connect.WithClientOptions(opts...),
-		),
-		updateAPIKey: unary.NewClient[v1.UpdateAPIKeyRequest, v1.UpdateAPIKeyResponse](
-			httpClient,
-			baseURL+SettingsServiceUpdateAPIKeyProcedure,
-			connect.WithSchema(settingsServiceMethods.ByName("UpdateAPIKey")),
-			connect.WithClientOptions(opts...),
-		),
-		getAllowList: unary.NewClient[v1.GetAllowListRequest, v1.GetAllowListResponse](
-			httpClient,
-			baseURL+SettingsServiceGetAllowListProcedure,
-			connect.WithSchema(settingsServiceMethods.ByName("GetAllowList")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		setAllowList: unary.NewClient[v1.SetAllowListRequest, v1.SetAllowListResponse](
-			httpClient,
-			baseURL+SettingsServiceSetAllowListProcedure,
-			connect.WithSchema(settingsServiceMethods.ByName("SetAllowList")),
-			connect.WithClientOptions(opts...),
-		),
-		listAudit: unary.NewClient[v1.ListAuditRequest, v1.ListAuditResponse](
-			httpClient,
-			baseURL+SettingsServiceListAuditProcedure,
-			connect.WithSchema(settingsServiceMethods.ByName("ListAudit")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &settingsServiceClient{sync.OnceValue(func() *settingsServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		settingsServiceMethods := v1.File_flotilla_v1_settings_proto.Services().ByName("SettingsService").Methods()
+		return &settingsServiceProcedures{
+			getTenant: unary.NewClient[v1.GetTenantRequest, v1.GetTenantResponse](
+				httpClient,
+				baseURL+SettingsServiceGetTenantProcedure,
+				connect.WithSchema(settingsServiceMethods.ByName("GetTenant")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			updateTenant: unary.NewClient[v1.UpdateTenantRequest, v1.UpdateTenantResponse](
+				httpClient,
+				baseURL+SettingsServiceUpdateTenantProcedure,
+				connect.WithSchema(settingsServiceMethods.ByName("UpdateTenant")),
+				connect.WithClientOptions(opts...),
+			),
+			updateNamespace: unary.NewClient[v1.UpdateNamespaceRequest, v1.UpdateNamespaceResponse](
+				httpClient,
+				baseURL+SettingsServiceUpdateNamespaceProcedure,
+				connect.WithSchema(settingsServiceMethods.ByName("UpdateNamespace")),
+				connect.WithClientOptions(opts...),
+			),
+			updateAPIKey: unary.NewClient[v1.UpdateAPIKeyRequest, v1.UpdateAPIKeyResponse](
+				httpClient,
+				baseURL+SettingsServiceUpdateAPIKeyProcedure,
+				connect.WithSchema(settingsServiceMethods.ByName("UpdateAPIKey")),
+				connect.WithClientOptions(opts...),
+			),
+			getAllowList: unary.NewClient[v1.GetAllowListRequest, v1.GetAllowListResponse](
+				httpClient,
+				baseURL+SettingsServiceGetAllowListProcedure,
+				connect.WithSchema(settingsServiceMethods.ByName("GetAllowList")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			setAllowList: unary.NewClient[v1.SetAllowListRequest, v1.SetAllowListResponse](
+				httpClient,
+				baseURL+SettingsServiceSetAllowListProcedure,
+				connect.WithSchema(settingsServiceMethods.ByName("SetAllowList")),
+				connect.WithClientOptions(opts...),
+			),
+			listAudit: unary.NewClient[v1.ListAuditRequest, v1.ListAuditResponse](
+				httpClient,
+				baseURL+SettingsServiceListAuditProcedure,
+				connect.WithSchema(settingsServiceMethods.ByName("ListAudit")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // settingsServiceClient implements SettingsServiceClient.
 type settingsServiceClient struct {
+	procedures func() *settingsServiceProcedures
+}
+
+type settingsServiceProcedures struct {
 	getTenant       *unary.Client[v1.GetTenantRequest, v1.GetTenantResponse]
 	updateTenant    *unary.Client[v1.UpdateTenantRequest, v1.UpdateTenantResponse]
 	updateNamespace *unary.Client[v1.UpdateNamespaceRequest, v1.UpdateNamespaceResponse]
@@ -148,37 +157,37 @@ type settingsServiceClient struct {
 
 // GetTenant calls flotilla.v1.SettingsService.GetTenant.
 func (c *settingsServiceClient) GetTenant(ctx context.Context, req *v1.GetTenantRequest) (*v1.GetTenantResponse, error) {
-	return c.getTenant.Call(ctx, req)
+	return c.procedures().getTenant.Call(ctx, req)
 }
 
 // UpdateTenant calls flotilla.v1.SettingsService.UpdateTenant.
 func (c *settingsServiceClient) UpdateTenant(ctx context.Context, req *v1.UpdateTenantRequest) (*v1.UpdateTenantResponse, error) {
-	return c.updateTenant.Call(ctx, req)
+	return c.procedures().updateTenant.Call(ctx, req)
 }
 
 // UpdateNamespace calls flotilla.v1.SettingsService.UpdateNamespace.
 func (c *settingsServiceClient) UpdateNamespace(ctx context.Context, req *v1.UpdateNamespaceRequest) (*v1.UpdateNamespaceResponse, error) {
-	return c.updateNamespace.Call(ctx, req)
+	return c.procedures().updateNamespace.Call(ctx, req)
 }
 
 // UpdateAPIKey calls flotilla.v1.SettingsService.UpdateAPIKey.
 func (c *settingsServiceClient) UpdateAPIKey(ctx context.Context, req *v1.UpdateAPIKeyRequest) (*v1.UpdateAPIKeyResponse, error) {
-	return c.updateAPIKey.Call(ctx, req)
+	return c.procedures().updateAPIKey.Call(ctx, req)
 }
 
 // GetAllowList calls flotilla.v1.SettingsService.GetAllowList.
 func (c *settingsServiceClient) GetAllowList(ctx context.Context, req *v1.GetAllowListRequest) (*v1.GetAllowListResponse, error) {
-	return c.getAllowList.Call(ctx, req)
+	return c.procedures().getAllowList.Call(ctx, req)
 }
 
 // SetAllowList calls flotilla.v1.SettingsService.SetAllowList.
 func (c *settingsServiceClient) SetAllowList(ctx context.Context, req *v1.SetAllowListRequest) (*v1.SetAllowListResponse, error) {
-	return c.setAllowList.Call(ctx, req)
+	return c.procedures().setAllowList.Call(ctx, req)
 }
 
 // ListAudit calls flotilla.v1.SettingsService.ListAudit.
 func (c *settingsServiceClient) ListAudit(ctx context.Context, req *v1.ListAuditRequest) (*v1.ListAuditResponse, error) {
-	return c.listAudit.Call(ctx, req)
+	return c.procedures().listAudit.Call(ctx, req)
 }
 
 // SettingsServiceHandler is an implementation of the flotilla.v1.SettingsService service.

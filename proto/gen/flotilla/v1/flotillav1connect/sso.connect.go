@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -88,59 +90,66 @@ type SSOServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewSSOServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) SSOServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	sSOServiceMethods := v1.File_flotilla_v1_sso_proto.Services().ByName("SSOService").Methods()
-	return &sSOServiceClient{
-		getSSOProvider: unary.NewClient[v1.GetSSOProviderRequest, v1.GetSSOProviderResponse](
-			httpClient,
-			baseURL+SSOServiceGetSSOProviderProcedure,
-			connect.WithSchema(sSOServiceMethods.ByName("GetSSOProvider")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		setSSOProvider: unary.NewClient[v1.SetSSOProviderRequest, v1.SetSSOProviderResponse](
-			httpClient,
-			baseURL+SSOServiceSetSSOProviderProcedure,
-			connect.WithSchema(sSOServiceMethods.ByName("SetSSOProvider")),
-			connect.WithClientOptions(opts...),
-		),
-		deleteSSOProvider: unary.NewClient[v1.DeleteSSOProviderRequest, v1.DeleteSSOProviderResponse](
-			httpClient,
-			baseURL+SSOServiceDeleteSSOProviderProcedure,
-			connect.WithSchema(sSOServiceMethods.ByName("DeleteSSOProvider")),
-			connect.WithClientOptions(opts...),
-		),
-		listSSOSessions: unary.NewClient[v1.ListSSOSessionsRequest, v1.ListSSOSessionsResponse](
-			httpClient,
-			baseURL+SSOServiceListSSOSessionsProcedure,
-			connect.WithSchema(sSOServiceMethods.ByName("ListSSOSessions")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		revokeSSOSessions: unary.NewClient[v1.RevokeSSOSessionsRequest, v1.RevokeSSOSessionsResponse](
-			httpClient,
-			baseURL+SSOServiceRevokeSSOSessionsProcedure,
-			connect.WithSchema(sSOServiceMethods.ByName("RevokeSSOSessions")),
-			connect.WithClientOptions(opts...),
-		),
-		offboardPerson: unary.NewClient[v1.OffboardPersonRequest, v1.OffboardPersonResponse](
-			httpClient,
-			baseURL+SSOServiceOffboardPersonProcedure,
-			connect.WithSchema(sSOServiceMethods.ByName("OffboardPerson")),
-			connect.WithClientOptions(opts...),
-		),
-		getSSOSession: unary.NewClient[v1.GetSSOSessionRequest, v1.GetSSOSessionResponse](
-			httpClient,
-			baseURL+SSOServiceGetSSOSessionProcedure,
-			connect.WithSchema(sSOServiceMethods.ByName("GetSSOSession")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &sSOServiceClient{sync.OnceValue(func() *sSOServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		sSOServiceMethods := v1.File_flotilla_v1_sso_proto.Services().ByName("SSOService").Methods()
+		return &sSOServiceProcedures{
+			getSSOProvider: unary.NewClient[v1.GetSSOProviderRequest, v1.GetSSOProviderResponse](
+				httpClient,
+				baseURL+SSOServiceGetSSOProviderProcedure,
+				connect.WithSchema(sSOServiceMethods.ByName("GetSSOProvider")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			setSSOProvider: unary.NewClient[v1.SetSSOProviderRequest, v1.SetSSOProviderResponse](
+				httpClient,
+				baseURL+SSOServiceSetSSOProviderProcedure,
+				connect.WithSchema(sSOServiceMethods.ByName("SetSSOProvider")),
+				connect.WithClientOptions(opts...),
+			),
+			deleteSSOProvider: unary.NewClient[v1.DeleteSSOProviderRequest, v1.DeleteSSOProviderResponse](
+				httpClient,
+				baseURL+SSOServiceDeleteSSOProviderProcedure,
+				connect.WithSchema(sSOServiceMethods.ByName("DeleteSSOProvider")),
+				connect.WithClientOptions(opts...),
+			),
+			listSSOSessions: unary.NewClient[v1.ListSSOSessionsRequest, v1.ListSSOSessionsResponse](
+				httpClient,
+				baseURL+SSOServiceListSSOSessionsProcedure,
+				connect.WithSchema(sSOServiceMethods.ByName("ListSSOSessions")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			revokeSSOSessions: unary.NewClient[v1.RevokeSSOSessionsRequest, v1.RevokeSSOSessionsResponse](
+				httpClient,
+				baseURL+SSOServiceRevokeSSOSessionsProcedure,
+				connect.WithSchema(sSOServiceMethods.ByName("RevokeSSOSessions")),
+				connect.WithClientOptions(opts...),
+			),
+			offboardPerson: unary.NewClient[v1.OffboardPersonRequest, v1.OffboardPersonResponse](
+				httpClient,
+				baseURL+SSOServiceOffboardPersonProcedure,
+				connect.WithSchema(sSOServiceMethods.ByName("OffboardPerson")),
+				connect.WithClientOptions(opts...),
+			),
+			getSSOSession: unary.NewClient[v1.GetSSOSessionRequest, v1.GetSSOSessionResponse](
+				httpClient,
+				baseURL+SSOServiceGetSSOSessionProcedure,
+				connect.WithSchema(sSOServiceMethods.ByName("GetSSOSession")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // sSOServiceClient implements SSOServiceClient.
 type sSOServiceClient struct {
+	procedures func() *sSOServiceProcedures
+}
+
+type sSOServiceProcedures struct {
 	getSSOProvider    *unary.Client[v1.GetSSOProviderRequest, v1.GetSSOProviderResponse]
 	setSSOProvider    *unary.Client[v1.SetSSOProviderRequest, v1.SetSSOProviderResponse]
 	deleteSSOProvider *unary.Client[v1.DeleteSSOProviderRequest, v1.DeleteSSOProviderResponse]
@@ -152,37 +161,37 @@ type sSOServiceClient struct {
 
 // GetSSOProvider calls flotilla.v1.SSOService.GetSSOProvider.
 func (c *sSOServiceClient) GetSSOProvider(ctx context.Context, req *v1.GetSSOProviderRequest) (*v1.GetSSOProviderResponse, error) {
-	return c.getSSOProvider.Call(ctx, req)
+	return c.procedures().getSSOProvider.Call(ctx, req)
 }
 
 // SetSSOProvider calls flotilla.v1.SSOService.SetSSOProvider.
 func (c *sSOServiceClient) SetSSOProvider(ctx context.Context, req *v1.SetSSOProviderRequest) (*v1.SetSSOProviderResponse, error) {
-	return c.setSSOProvider.Call(ctx, req)
+	return c.procedures().setSSOProvider.Call(ctx, req)
 }
 
 // DeleteSSOProvider calls flotilla.v1.SSOService.DeleteSSOProvider.
 func (c *sSOServiceClient) DeleteSSOProvider(ctx context.Context, req *v1.DeleteSSOProviderRequest) (*v1.DeleteSSOProviderResponse, error) {
-	return c.deleteSSOProvider.Call(ctx, req)
+	return c.procedures().deleteSSOProvider.Call(ctx, req)
 }
 
 // ListSSOSessions calls flotilla.v1.SSOService.ListSSOSessions.
 func (c *sSOServiceClient) ListSSOSessions(ctx context.Context, req *v1.ListSSOSessionsRequest) (*v1.ListSSOSessionsResponse, error) {
-	return c.listSSOSessions.Call(ctx, req)
+	return c.procedures().listSSOSessions.Call(ctx, req)
 }
 
 // RevokeSSOSessions calls flotilla.v1.SSOService.RevokeSSOSessions.
 func (c *sSOServiceClient) RevokeSSOSessions(ctx context.Context, req *v1.RevokeSSOSessionsRequest) (*v1.RevokeSSOSessionsResponse, error) {
-	return c.revokeSSOSessions.Call(ctx, req)
+	return c.procedures().revokeSSOSessions.Call(ctx, req)
 }
 
 // OffboardPerson calls flotilla.v1.SSOService.OffboardPerson.
 func (c *sSOServiceClient) OffboardPerson(ctx context.Context, req *v1.OffboardPersonRequest) (*v1.OffboardPersonResponse, error) {
-	return c.offboardPerson.Call(ctx, req)
+	return c.procedures().offboardPerson.Call(ctx, req)
 }
 
 // GetSSOSession calls flotilla.v1.SSOService.GetSSOSession.
 func (c *sSOServiceClient) GetSSOSession(ctx context.Context, req *v1.GetSSOSessionRequest) (*v1.GetSSOSessionResponse, error) {
-	return c.getSSOSession.Call(ctx, req)
+	return c.procedures().getSSOSession.Call(ctx, req)
 }
 
 // SSOServiceHandler is an implementation of the flotilla.v1.SSOService service.

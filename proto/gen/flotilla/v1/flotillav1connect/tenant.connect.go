@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -121,104 +123,111 @@ type TenantServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewTenantServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) TenantServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	tenantServiceMethods := v1.File_flotilla_v1_tenant_proto.Services().ByName("TenantService").Methods()
-	return &tenantServiceClient{
-		getLimits: unary.NewClient[v1.GetLimitsRequest, v1.GetLimitsResponse](
-			httpClient,
-			baseURL+TenantServiceGetLimitsProcedure,
-			connect.WithSchema(tenantServiceMethods.ByName("GetLimits")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		getUsage: unary.NewClient[v1.GetUsageRequest, v1.GetUsageResponse](
-			httpClient,
-			baseURL+TenantServiceGetUsageProcedure,
-			connect.WithSchema(tenantServiceMethods.ByName("GetUsage")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		createNamespaces: unary.NewClient[v1.CreateNamespacesRequest, v1.CreateNamespacesResponse](
-			httpClient,
-			baseURL+TenantServiceCreateNamespacesProcedure,
-			connect.WithSchema(tenantServiceMethods.ByName("CreateNamespaces")),
-			connect.WithClientOptions(opts...),
-		),
-		listNamespaces: unary.NewClient[v1.ListNamespacesRequest, v1.ListNamespacesResponse](
-			httpClient,
-			baseURL+TenantServiceListNamespacesProcedure,
-			connect.WithSchema(tenantServiceMethods.ByName("ListNamespaces")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		deleteNamespaces: unary.NewClient[v1.DeleteNamespacesRequest, v1.DeleteNamespacesResponse](
-			httpClient,
-			baseURL+TenantServiceDeleteNamespacesProcedure,
-			connect.WithSchema(tenantServiceMethods.ByName("DeleteNamespaces")),
-			connect.WithClientOptions(opts...),
-		),
-		createAPIKey: unary.NewClient[v1.CreateAPIKeyRequest, v1.CreateAPIKeyResponse](
-			httpClient,
-			baseURL+TenantServiceCreateAPIKeyProcedure,
-			connect.WithSchema(tenantServiceMethods.ByName("CreateAPIKey")),
-			connect.WithClientOptions(opts...),
-		),
-		listAPIKeys: unary.NewClient[v1.ListAPIKeysRequest, v1.ListAPIKeysResponse](
-			httpClient,
-			baseURL+TenantServiceListAPIKeysProcedure,
-			connect.WithSchema(tenantServiceMethods.ByName("ListAPIKeys")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		rotateAPIKey: unary.NewClient[v1.RotateAPIKeyRequest, v1.RotateAPIKeyResponse](
-			httpClient,
-			baseURL+TenantServiceRotateAPIKeyProcedure,
-			connect.WithSchema(tenantServiceMethods.ByName("RotateAPIKey")),
-			connect.WithClientOptions(opts...),
-		),
-		revokeAPIKey: unary.NewClient[v1.RevokeAPIKeyRequest, v1.RevokeAPIKeyResponse](
-			httpClient,
-			baseURL+TenantServiceRevokeAPIKeyProcedure,
-			connect.WithSchema(tenantServiceMethods.ByName("RevokeAPIKey")),
-			connect.WithClientOptions(opts...),
-		),
-		setIssuer: unary.NewClient[v1.SetIssuerRequest, v1.SetIssuerResponse](
-			httpClient,
-			baseURL+TenantServiceSetIssuerProcedure,
-			connect.WithSchema(tenantServiceMethods.ByName("SetIssuer")),
-			connect.WithClientOptions(opts...),
-		),
-		listIssuers: unary.NewClient[v1.ListIssuersRequest, v1.ListIssuersResponse](
-			httpClient,
-			baseURL+TenantServiceListIssuersProcedure,
-			connect.WithSchema(tenantServiceMethods.ByName("ListIssuers")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		deleteIssuer: unary.NewClient[v1.DeleteIssuerRequest, v1.DeleteIssuerResponse](
-			httpClient,
-			baseURL+TenantServiceDeleteIssuerProcedure,
-			connect.WithSchema(tenantServiceMethods.ByName("DeleteIssuer")),
-			connect.WithClientOptions(opts...),
-		),
-		setOrigins: unary.NewClient[v1.SetOriginsRequest, v1.SetOriginsResponse](
-			httpClient,
-			baseURL+TenantServiceSetOriginsProcedure,
-			connect.WithSchema(tenantServiceMethods.ByName("SetOrigins")),
-			connect.WithClientOptions(opts...),
-		),
-		listOrigins: unary.NewClient[v1.ListOriginsRequest, v1.ListOriginsResponse](
-			httpClient,
-			baseURL+TenantServiceListOriginsProcedure,
-			connect.WithSchema(tenantServiceMethods.ByName("ListOrigins")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &tenantServiceClient{sync.OnceValue(func() *tenantServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		tenantServiceMethods := v1.File_flotilla_v1_tenant_proto.Services().ByName("TenantService").Methods()
+		return &tenantServiceProcedures{
+			getLimits: unary.NewClient[v1.GetLimitsRequest, v1.GetLimitsResponse](
+				httpClient,
+				baseURL+TenantServiceGetLimitsProcedure,
+				connect.WithSchema(tenantServiceMethods.ByName("GetLimits")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			getUsage: unary.NewClient[v1.GetUsageRequest, v1.GetUsageResponse](
+				httpClient,
+				baseURL+TenantServiceGetUsageProcedure,
+				connect.WithSchema(tenantServiceMethods.ByName("GetUsage")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			createNamespaces: unary.NewClient[v1.CreateNamespacesRequest, v1.CreateNamespacesResponse](
+				httpClient,
+				baseURL+TenantServiceCreateNamespacesProcedure,
+				connect.WithSchema(tenantServiceMethods.ByName("CreateNamespaces")),
+				connect.WithClientOptions(opts...),
+			),
+			listNamespaces: unary.NewClient[v1.ListNamespacesRequest, v1.ListNamespacesResponse](
+				httpClient,
+				baseURL+TenantServiceListNamespacesProcedure,
+				connect.WithSchema(tenantServiceMethods.ByName("ListNamespaces")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			deleteNamespaces: unary.NewClient[v1.DeleteNamespacesRequest, v1.DeleteNamespacesResponse](
+				httpClient,
+				baseURL+TenantServiceDeleteNamespacesProcedure,
+				connect.WithSchema(tenantServiceMethods.ByName("DeleteNamespaces")),
+				connect.WithClientOptions(opts...),
+			),
+			createAPIKey: unary.NewClient[v1.CreateAPIKeyRequest, v1.CreateAPIKeyResponse](
+				httpClient,
+				baseURL+TenantServiceCreateAPIKeyProcedure,
+				connect.WithSchema(tenantServiceMethods.ByName("CreateAPIKey")),
+				connect.WithClientOptions(opts...),
+			),
+			listAPIKeys: unary.NewClient[v1.ListAPIKeysRequest, v1.ListAPIKeysResponse](
+				httpClient,
+				baseURL+TenantServiceListAPIKeysProcedure,
+				connect.WithSchema(tenantServiceMethods.ByName("ListAPIKeys")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			rotateAPIKey: unary.NewClient[v1.RotateAPIKeyRequest, v1.RotateAPIKeyResponse](
+				httpClient,
+				baseURL+TenantServiceRotateAPIKeyProcedure,
+				connect.WithSchema(tenantServiceMethods.ByName("RotateAPIKey")),
+				connect.WithClientOptions(opts...),
+			),
+			revokeAPIKey: unary.NewClient[v1.RevokeAPIKeyRequest, v1.RevokeAPIKeyResponse](
+				httpClient,
+				baseURL+TenantServiceRevokeAPIKeyProcedure,
+				connect.WithSchema(tenantServiceMethods.ByName("RevokeAPIKey")),
+				connect.WithClientOptions(opts...),
+			),
+			setIssuer: unary.NewClient[v1.SetIssuerRequest, v1.SetIssuerResponse](
+				httpClient,
+				baseURL+TenantServiceSetIssuerProcedure,
+				connect.WithSchema(tenantServiceMethods.ByName("SetIssuer")),
+				connect.WithClientOptions(opts...),
+			),
+			listIssuers: unary.NewClient[v1.ListIssuersRequest, v1.ListIssuersResponse](
+				httpClient,
+				baseURL+TenantServiceListIssuersProcedure,
+				connect.WithSchema(tenantServiceMethods.ByName("ListIssuers")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			deleteIssuer: unary.NewClient[v1.DeleteIssuerRequest, v1.DeleteIssuerResponse](
+				httpClient,
+				baseURL+TenantServiceDeleteIssuerProcedure,
+				connect.WithSchema(tenantServiceMethods.ByName("DeleteIssuer")),
+				connect.WithClientOptions(opts...),
+			),
+			setOrigins: unary.NewClient[v1.SetOriginsRequest, v1.SetOriginsResponse](
+				httpClient,
+				baseURL+TenantServiceSetOriginsProcedure,
+				connect.WithSchema(tenantServiceMethods.ByName("SetOrigins")),
+				connect.WithClientOptions(opts...),
+			),
+			listOrigins: unary.NewClient[v1.ListOriginsRequest, v1.ListOriginsResponse](
+				httpClient,
+				baseURL+TenantServiceListOriginsProcedure,
+				connect.WithSchema(tenantServiceMethods.ByName("ListOrigins")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // tenantServiceClient implements TenantServiceClient.
 type tenantServiceClient struct {
+	procedures func() *tenantServiceProcedures
+}
+
+type tenantServiceProcedures struct {
 	getLimits        *unary.Client[v1.GetLimitsRequest, v1.GetLimitsResponse]
 	getUsage         *unary.Client[v1.GetUsageRequest, v1.GetUsageResponse]
 	createNamespaces *unary.Client[v1.CreateNamespacesRequest, v1.CreateNamespacesResponse]
@@ -237,72 +246,72 @@ type tenantServiceClient struct {
 
 // GetLimits calls flotilla.v1.TenantService.GetLimits.
 func (c *tenantServiceClient) GetLimits(ctx context.Context, req *v1.GetLimitsRequest) (*v1.GetLimitsResponse, error) {
-	return c.getLimits.Call(ctx, req)
+	return c.procedures().getLimits.Call(ctx, req)
 }
 
 // GetUsage calls flotilla.v1.TenantService.GetUsage.
 func (c *tenantServiceClient) GetUsage(ctx context.Context, req *v1.GetUsageRequest) (*v1.GetUsageResponse, error) {
-	return c.getUsage.Call(ctx, req)
+	return c.procedures().getUsage.Call(ctx, req)
 }
 
 // CreateNamespaces calls flotilla.v1.TenantService.CreateNamespaces.
 func (c *tenantServiceClient) CreateNamespaces(ctx context.Context, req *v1.CreateNamespacesRequest) (*v1.CreateNamespacesResponse, error) {
-	return c.createNamespaces.Call(ctx, req)
+	return c.procedures().createNamespaces.Call(ctx, req)
 }
 
 // ListNamespaces calls flotilla.v1.TenantService.ListNamespaces.
 func (c *tenantServiceClient) ListNamespaces(ctx context.Context, req *v1.ListNamespacesRequest) (*v1.ListNamespacesResponse, error) {
-	return c.listNamespaces.Call(ctx, req)
+	return c.procedures().listNamespaces.Call(ctx, req)
 }
 
 // DeleteNamespaces calls flotilla.v1.TenantService.DeleteNamespaces.
 func (c *tenantServiceClient) DeleteNamespaces(ctx context.Context, req *v1.DeleteNamespacesRequest) (*v1.DeleteNamespacesResponse, error) {
-	return c.deleteNamespaces.Call(ctx, req)
+	return c.procedures().deleteNamespaces.Call(ctx, req)
 }
 
 // CreateAPIKey calls flotilla.v1.TenantService.CreateAPIKey.
 func (c *tenantServiceClient) CreateAPIKey(ctx context.Context, req *v1.CreateAPIKeyRequest) (*v1.CreateAPIKeyResponse, error) {
-	return c.createAPIKey.Call(ctx, req)
+	return c.procedures().createAPIKey.Call(ctx, req)
 }
 
 // ListAPIKeys calls flotilla.v1.TenantService.ListAPIKeys.
 func (c *tenantServiceClient) ListAPIKeys(ctx context.Context, req *v1.ListAPIKeysRequest) (*v1.ListAPIKeysResponse, error) {
-	return c.listAPIKeys.Call(ctx, req)
+	return c.procedures().listAPIKeys.Call(ctx, req)
 }
 
 // RotateAPIKey calls flotilla.v1.TenantService.RotateAPIKey.
 func (c *tenantServiceClient) RotateAPIKey(ctx context.Context, req *v1.RotateAPIKeyRequest) (*v1.RotateAPIKeyResponse, error) {
-	return c.rotateAPIKey.Call(ctx, req)
+	return c.procedures().rotateAPIKey.Call(ctx, req)
 }
 
 // RevokeAPIKey calls flotilla.v1.TenantService.RevokeAPIKey.
 func (c *tenantServiceClient) RevokeAPIKey(ctx context.Context, req *v1.RevokeAPIKeyRequest) (*v1.RevokeAPIKeyResponse, error) {
-	return c.revokeAPIKey.Call(ctx, req)
+	return c.procedures().revokeAPIKey.Call(ctx, req)
 }
 
 // SetIssuer calls flotilla.v1.TenantService.SetIssuer.
 func (c *tenantServiceClient) SetIssuer(ctx context.Context, req *v1.SetIssuerRequest) (*v1.SetIssuerResponse, error) {
-	return c.setIssuer.Call(ctx, req)
+	return c.procedures().setIssuer.Call(ctx, req)
 }
 
 // ListIssuers calls flotilla.v1.TenantService.ListIssuers.
 func (c *tenantServiceClient) ListIssuers(ctx context.Context, req *v1.ListIssuersRequest) (*v1.ListIssuersResponse, error) {
-	return c.listIssuers.Call(ctx, req)
+	return c.procedures().listIssuers.Call(ctx, req)
 }
 
 // DeleteIssuer calls flotilla.v1.TenantService.DeleteIssuer.
 func (c *tenantServiceClient) DeleteIssuer(ctx context.Context, req *v1.DeleteIssuerRequest) (*v1.DeleteIssuerResponse, error) {
-	return c.deleteIssuer.Call(ctx, req)
+	return c.procedures().deleteIssuer.Call(ctx, req)
 }
 
 // SetOrigins calls flotilla.v1.TenantService.SetOrigins.
 func (c *tenantServiceClient) SetOrigins(ctx context.Context, req *v1.SetOriginsRequest) (*v1.SetOriginsResponse, error) {
-	return c.setOrigins.Call(ctx, req)
+	return c.procedures().setOrigins.Call(ctx, req)
 }
 
 // ListOrigins calls flotilla.v1.TenantService.ListOrigins.
 func (c *tenantServiceClient) ListOrigins(ctx context.Context, req *v1.ListOriginsRequest) (*v1.ListOriginsResponse, error) {
-	return c.listOrigins.Call(ctx, req)
+	return c.procedures().listOrigins.Call(ctx, req)
 }
 
 // TenantServiceHandler is an implementation of the flotilla.v1.TenantService service.

@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -57,27 +59,34 @@ type TopServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewTopServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) TopServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	topServiceMethods := v1.File_flotilla_v1_top_proto.Services().ByName("TopService").Methods()
-	return &topServiceClient{
-		getTop: unary.NewClient[v1.GetTopRequest, v1.GetTopResponse](
-			httpClient,
-			baseURL+TopServiceGetTopProcedure,
-			connect.WithSchema(topServiceMethods.ByName("GetTop")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &topServiceClient{sync.OnceValue(func() *topServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		topServiceMethods := v1.File_flotilla_v1_top_proto.Services().ByName("TopService").Methods()
+		return &topServiceProcedures{
+			getTop: unary.NewClient[v1.GetTopRequest, v1.GetTopResponse](
+				httpClient,
+				baseURL+TopServiceGetTopProcedure,
+				connect.WithSchema(topServiceMethods.ByName("GetTop")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // topServiceClient implements TopServiceClient.
 type topServiceClient struct {
+	procedures func() *topServiceProcedures
+}
+
+type topServiceProcedures struct {
 	getTop *unary.Client[v1.GetTopRequest, v1.GetTopResponse]
 }
 
 // GetTop calls flotilla.v1.TopService.GetTop.
 func (c *topServiceClient) GetTop(ctx context.Context, req *v1.GetTopRequest) (*v1.GetTopResponse, error) {
-	return c.getTop.Call(ctx, req)
+	return c.procedures().getTop.Call(ctx, req)
 }
 
 // TopServiceHandler is an implementation of the flotilla.v1.TopService service.

@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -82,52 +84,59 @@ type TriggerServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewTriggerServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) TriggerServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	triggerServiceMethods := v1.File_flotilla_v1_trigger_proto.Services().ByName("TriggerService").Methods()
-	return &triggerServiceClient{
-		setTrigger: unary.NewClient[v1.SetTriggerRequest, v1.SetTriggerResponse](
-			httpClient,
-			baseURL+TriggerServiceSetTriggerProcedure,
-			connect.WithSchema(triggerServiceMethods.ByName("SetTrigger")),
-			connect.WithClientOptions(opts...),
-		),
-		getTrigger: unary.NewClient[v1.GetTriggerRequest, v1.GetTriggerResponse](
-			httpClient,
-			baseURL+TriggerServiceGetTriggerProcedure,
-			connect.WithSchema(triggerServiceMethods.ByName("GetTrigger")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		listTriggers: unary.NewClient[v1.ListTriggersRequest, v1.ListTriggersResponse](
-			httpClient,
-			baseURL+TriggerServiceListTriggersProcedure,
-			connect.WithSchema(triggerServiceMethods.ByName("ListTriggers")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		deleteTrigger: unary.NewClient[v1.DeleteTriggerRequest, v1.DeleteTriggerResponse](
-			httpClient,
-			baseURL+TriggerServiceDeleteTriggerProcedure,
-			connect.WithSchema(triggerServiceMethods.ByName("DeleteTrigger")),
-			connect.WithClientOptions(opts...),
-		),
-		pauseTrigger: unary.NewClient[v1.PauseTriggerRequest, v1.PauseTriggerResponse](
-			httpClient,
-			baseURL+TriggerServicePauseTriggerProcedure,
-			connect.WithSchema(triggerServiceMethods.ByName("PauseTrigger")),
-			connect.WithClientOptions(opts...),
-		),
-		resumeTrigger: unary.NewClient[v1.ResumeTriggerRequest, v1.ResumeTriggerResponse](
-			httpClient,
-			baseURL+TriggerServiceResumeTriggerProcedure,
-			connect.WithSchema(triggerServiceMethods.ByName("ResumeTrigger")),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &triggerServiceClient{sync.OnceValue(func() *triggerServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		triggerServiceMethods := v1.File_flotilla_v1_trigger_proto.Services().ByName("TriggerService").Methods()
+		return &triggerServiceProcedures{
+			setTrigger: unary.NewClient[v1.SetTriggerRequest, v1.SetTriggerResponse](
+				httpClient,
+				baseURL+TriggerServiceSetTriggerProcedure,
+				connect.WithSchema(triggerServiceMethods.ByName("SetTrigger")),
+				connect.WithClientOptions(opts...),
+			),
+			getTrigger: unary.NewClient[v1.GetTriggerRequest, v1.GetTriggerResponse](
+				httpClient,
+				baseURL+TriggerServiceGetTriggerProcedure,
+				connect.WithSchema(triggerServiceMethods.ByName("GetTrigger")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			listTriggers: unary.NewClient[v1.ListTriggersRequest, v1.ListTriggersResponse](
+				httpClient,
+				baseURL+TriggerServiceListTriggersProcedure,
+				connect.WithSchema(triggerServiceMethods.ByName("ListTriggers")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			deleteTrigger: unary.NewClient[v1.DeleteTriggerRequest, v1.DeleteTriggerResponse](
+				httpClient,
+				baseURL+TriggerServiceDeleteTriggerProcedure,
+				connect.WithSchema(triggerServiceMethods.ByName("DeleteTrigger")),
+				connect.WithClientOptions(opts...),
+			),
+			pauseTrigger: unary.NewClient[v1.PauseTriggerRequest, v1.PauseTriggerResponse](
+				httpClient,
+				baseURL+TriggerServicePauseTriggerProcedure,
+				connect.WithSchema(triggerServiceMethods.ByName("PauseTrigger")),
+				connect.WithClientOptions(opts...),
+			),
+			resumeTrigger: unary.NewClient[v1.ResumeTriggerRequest, v1.ResumeTriggerResponse](
+				httpClient,
+				baseURL+TriggerServiceResumeTriggerProcedure,
+				connect.WithSchema(triggerServiceMethods.ByName("ResumeTrigger")),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // triggerServiceClient implements TriggerServiceClient.
 type triggerServiceClient struct {
+	procedures func() *triggerServiceProcedures
+}
+
+type triggerServiceProcedures struct {
 	setTrigger    *unary.Client[v1.SetTriggerRequest, v1.SetTriggerResponse]
 	getTrigger    *unary.Client[v1.GetTriggerRequest, v1.GetTriggerResponse]
 	listTriggers  *unary.Client[v1.ListTriggersRequest, v1.ListTriggersResponse]
@@ -138,32 +147,32 @@ type triggerServiceClient struct {
 
 // SetTrigger calls flotilla.v1.TriggerService.SetTrigger.
 func (c *triggerServiceClient) SetTrigger(ctx context.Context, req *v1.SetTriggerRequest) (*v1.SetTriggerResponse, error) {
-	return c.setTrigger.Call(ctx, req)
+	return c.procedures().setTrigger.Call(ctx, req)
 }
 
 // GetTrigger calls flotilla.v1.TriggerService.GetTrigger.
 func (c *triggerServiceClient) GetTrigger(ctx context.Context, req *v1.GetTriggerRequest) (*v1.GetTriggerResponse, error) {
-	return c.getTrigger.Call(ctx, req)
+	return c.procedures().getTrigger.Call(ctx, req)
 }
 
 // ListTriggers calls flotilla.v1.TriggerService.ListTriggers.
 func (c *triggerServiceClient) ListTriggers(ctx context.Context, req *v1.ListTriggersRequest) (*v1.ListTriggersResponse, error) {
-	return c.listTriggers.Call(ctx, req)
+	return c.procedures().listTriggers.Call(ctx, req)
 }
 
 // DeleteTrigger calls flotilla.v1.TriggerService.DeleteTrigger.
 func (c *triggerServiceClient) DeleteTrigger(ctx context.Context, req *v1.DeleteTriggerRequest) (*v1.DeleteTriggerResponse, error) {
-	return c.deleteTrigger.Call(ctx, req)
+	return c.procedures().deleteTrigger.Call(ctx, req)
 }
 
 // PauseTrigger calls flotilla.v1.TriggerService.PauseTrigger.
 func (c *triggerServiceClient) PauseTrigger(ctx context.Context, req *v1.PauseTriggerRequest) (*v1.PauseTriggerResponse, error) {
-	return c.pauseTrigger.Call(ctx, req)
+	return c.procedures().pauseTrigger.Call(ctx, req)
 }
 
 // ResumeTrigger calls flotilla.v1.TriggerService.ResumeTrigger.
 func (c *triggerServiceClient) ResumeTrigger(ctx context.Context, req *v1.ResumeTriggerRequest) (*v1.ResumeTriggerResponse, error) {
-	return c.resumeTrigger.Call(ctx, req)
+	return c.procedures().resumeTrigger.Call(ctx, req)
 }
 
 // TriggerServiceHandler is an implementation of the flotilla.v1.TriggerService service.

@@ -10,7 +10,9 @@ import (
 	errors "errors"
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -52,26 +54,33 @@ type WaitServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewWaitServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) WaitServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	waitServiceMethods := v1.File_flotilla_v1_wait_proto.Services().ByName("WaitService").Methods()
-	return &waitServiceClient{
-		await: connect.NewClient[v1.AwaitRequest, v1.AwaitResponse](
-			httpClient,
-			baseURL+WaitServiceAwaitProcedure,
-			connect.WithSchema(waitServiceMethods.ByName("Await")),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &waitServiceClient{sync.OnceValue(func() *waitServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		waitServiceMethods := v1.File_flotilla_v1_wait_proto.Services().ByName("WaitService").Methods()
+		return &waitServiceProcedures{
+			await: connect.NewClient[v1.AwaitRequest, v1.AwaitResponse](
+				httpClient,
+				baseURL+WaitServiceAwaitProcedure,
+				connect.WithSchema(waitServiceMethods.ByName("Await")),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // waitServiceClient implements WaitServiceClient.
 type waitServiceClient struct {
+	procedures func() *waitServiceProcedures
+}
+
+type waitServiceProcedures struct {
 	await *connect.Client[v1.AwaitRequest, v1.AwaitResponse]
 }
 
 // Await calls flotilla.v1.WaitService.Await.
 func (c *waitServiceClient) Await(ctx context.Context) (*connect.BidiStreamForClientSimple[v1.AwaitRequest, v1.AwaitResponse], error) {
-	return c.await.CallBidiStreamSimple(ctx)
+	return c.procedures().await.CallBidiStreamSimple(ctx)
 }
 
 // WaitServiceHandler is an implementation of the flotilla.v1.WaitService service.

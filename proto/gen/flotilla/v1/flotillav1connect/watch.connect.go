@@ -10,7 +10,9 @@ import (
 	errors "errors"
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -62,32 +64,39 @@ type WatchServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewWatchServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) WatchServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	watchServiceMethods := v1.File_flotilla_v1_watch_proto.Services().ByName("WatchService").Methods()
-	return &watchServiceClient{
-		watch: connect.NewClient[v1.WatchRequest, v1.WatchResponse](
-			httpClient,
-			baseURL+WatchServiceWatchProcedure,
-			connect.WithSchema(watchServiceMethods.ByName("Watch")),
-			connect.WithClientOptions(opts...),
-		),
-		watchOne: connect.NewClient[v1.WatchOneRequest, v1.WatchOneResponse](
-			httpClient,
-			baseURL+WatchServiceWatchOneProcedure,
-			connect.WithSchema(watchServiceMethods.ByName("WatchOne")),
-			connect.WithClientOptions(opts...),
-		),
-		watchMany: connect.NewClient[v1.WatchManyRequest, v1.WatchManyResponse](
-			httpClient,
-			baseURL+WatchServiceWatchManyProcedure,
-			connect.WithSchema(watchServiceMethods.ByName("WatchMany")),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &watchServiceClient{sync.OnceValue(func() *watchServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		watchServiceMethods := v1.File_flotilla_v1_watch_proto.Services().ByName("WatchService").Methods()
+		return &watchServiceProcedures{
+			watch: connect.NewClient[v1.WatchRequest, v1.WatchResponse](
+				httpClient,
+				baseURL+WatchServiceWatchProcedure,
+				connect.WithSchema(watchServiceMethods.ByName("Watch")),
+				connect.WithClientOptions(opts...),
+			),
+			watchOne: connect.NewClient[v1.WatchOneRequest, v1.WatchOneResponse](
+				httpClient,
+				baseURL+WatchServiceWatchOneProcedure,
+				connect.WithSchema(watchServiceMethods.ByName("WatchOne")),
+				connect.WithClientOptions(opts...),
+			),
+			watchMany: connect.NewClient[v1.WatchManyRequest, v1.WatchManyResponse](
+				httpClient,
+				baseURL+WatchServiceWatchManyProcedure,
+				connect.WithSchema(watchServiceMethods.ByName("WatchMany")),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // watchServiceClient implements WatchServiceClient.
 type watchServiceClient struct {
+	procedures func() *watchServiceProcedures
+}
+
+type watchServiceProcedures struct {
 	watch     *connect.Client[v1.WatchRequest, v1.WatchResponse]
 	watchOne  *connect.Client[v1.WatchOneRequest, v1.WatchOneResponse]
 	watchMany *connect.Client[v1.WatchManyRequest, v1.WatchManyResponse]
@@ -95,17 +104,17 @@ type watchServiceClient struct {
 
 // Watch calls flotilla.v1.WatchService.Watch.
 func (c *watchServiceClient) Watch(ctx context.Context) (*connect.BidiStreamForClientSimple[v1.WatchRequest, v1.WatchResponse], error) {
-	return c.watch.CallBidiStreamSimple(ctx)
+	return c.procedures().watch.CallBidiStreamSimple(ctx)
 }
 
 // WatchOne calls flotilla.v1.WatchService.WatchOne.
 func (c *watchServiceClient) WatchOne(ctx context.Context, req *v1.WatchOneRequest) (*connect.ServerStreamForClient[v1.WatchOneResponse], error) {
-	return c.watchOne.CallServerStream(ctx, connect.NewRequest(req))
+	return c.procedures().watchOne.CallServerStream(ctx, connect.NewRequest(req))
 }
 
 // WatchMany calls flotilla.v1.WatchService.WatchMany.
 func (c *watchServiceClient) WatchMany(ctx context.Context, req *v1.WatchManyRequest) (*connect.ServerStreamForClient[v1.WatchManyResponse], error) {
-	return c.watchMany.CallServerStream(ctx, connect.NewRequest(req))
+	return c.procedures().watchMany.CallServerStream(ctx, connect.NewRequest(req))
 }
 
 // WatchServiceHandler is an implementation of the flotilla.v1.WatchService service.

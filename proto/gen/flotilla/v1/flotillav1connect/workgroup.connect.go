@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -99,77 +101,84 @@ type WorkGroupServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewWorkGroupServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) WorkGroupServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	workGroupServiceMethods := v1.File_flotilla_v1_workgroup_proto.Services().ByName("WorkGroupService").Methods()
-	return &workGroupServiceClient{
-		setWorkGroup: unary.NewClient[v1.SetWorkGroupRequest, v1.SetWorkGroupResponse](
-			httpClient,
-			baseURL+WorkGroupServiceSetWorkGroupProcedure,
-			connect.WithSchema(workGroupServiceMethods.ByName("SetWorkGroup")),
-			connect.WithClientOptions(opts...),
-		),
-		joinWorkGroup: unary.NewClient[v1.JoinWorkGroupRequest, v1.JoinWorkGroupResponse](
-			httpClient,
-			baseURL+WorkGroupServiceJoinWorkGroupProcedure,
-			connect.WithSchema(workGroupServiceMethods.ByName("JoinWorkGroup")),
-			connect.WithClientOptions(opts...),
-		),
-		awaitAssignment: unary.NewClient[v1.AwaitAssignmentRequest, v1.AwaitAssignmentResponse](
-			httpClient,
-			baseURL+WorkGroupServiceAwaitAssignmentProcedure,
-			connect.WithSchema(workGroupServiceMethods.ByName("AwaitAssignment")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		observeAssignment: connect.NewClient[v1.ObserveAssignmentRequest, v1.ObserveAssignmentResponse](
-			httpClient,
-			baseURL+WorkGroupServiceObserveAssignmentProcedure,
-			connect.WithSchema(workGroupServiceMethods.ByName("ObserveAssignment")),
-			connect.WithClientOptions(opts...),
-		),
-		releasePartitions: unary.NewClient[v1.ReleasePartitionsRequest, v1.ReleasePartitionsResponse](
-			httpClient,
-			baseURL+WorkGroupServiceReleasePartitionsProcedure,
-			connect.WithSchema(workGroupServiceMethods.ByName("ReleasePartitions")),
-			connect.WithClientOptions(opts...),
-		),
-		reportProgress: unary.NewClient[v1.ReportProgressRequest, v1.ReportProgressResponse](
-			httpClient,
-			baseURL+WorkGroupServiceReportProgressProcedure,
-			connect.WithSchema(workGroupServiceMethods.ByName("ReportProgress")),
-			connect.WithClientOptions(opts...),
-		),
-		leaveWorkGroup: unary.NewClient[v1.LeaveWorkGroupRequest, v1.LeaveWorkGroupResponse](
-			httpClient,
-			baseURL+WorkGroupServiceLeaveWorkGroupProcedure,
-			connect.WithSchema(workGroupServiceMethods.ByName("LeaveWorkGroup")),
-			connect.WithClientOptions(opts...),
-		),
-		getWorkGroup: unary.NewClient[v1.GetWorkGroupRequest, v1.GetWorkGroupResponse](
-			httpClient,
-			baseURL+WorkGroupServiceGetWorkGroupProcedure,
-			connect.WithSchema(workGroupServiceMethods.ByName("GetWorkGroup")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		listWorkGroups: unary.NewClient[v1.ListWorkGroupsRequest, v1.ListWorkGroupsResponse](
-			httpClient,
-			baseURL+WorkGroupServiceListWorkGroupsProcedure,
-			connect.WithSchema(workGroupServiceMethods.ByName("ListWorkGroups")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		deleteWorkGroup: unary.NewClient[v1.DeleteWorkGroupRequest, v1.DeleteWorkGroupResponse](
-			httpClient,
-			baseURL+WorkGroupServiceDeleteWorkGroupProcedure,
-			connect.WithSchema(workGroupServiceMethods.ByName("DeleteWorkGroup")),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &workGroupServiceClient{sync.OnceValue(func() *workGroupServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		workGroupServiceMethods := v1.File_flotilla_v1_workgroup_proto.Services().ByName("WorkGroupService").Methods()
+		return &workGroupServiceProcedures{
+			setWorkGroup: unary.NewClient[v1.SetWorkGroupRequest, v1.SetWorkGroupResponse](
+				httpClient,
+				baseURL+WorkGroupServiceSetWorkGroupProcedure,
+				connect.WithSchema(workGroupServiceMethods.ByName("SetWorkGroup")),
+				connect.WithClientOptions(opts...),
+			),
+			joinWorkGroup: unary.NewClient[v1.JoinWorkGroupRequest, v1.JoinWorkGroupResponse](
+				httpClient,
+				baseURL+WorkGroupServiceJoinWorkGroupProcedure,
+				connect.WithSchema(workGroupServiceMethods.ByName("JoinWorkGroup")),
+				connect.WithClientOptions(opts...),
+			),
+			awaitAssignment: unary.NewClient[v1.AwaitAssignmentRequest, v1.AwaitAssignmentResponse](
+				httpClient,
+				baseURL+WorkGroupServiceAwaitAssignmentProcedure,
+				connect.WithSchema(workGroupServiceMethods.ByName("AwaitAssignment")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			observeAssignment: connect.NewClient[v1.ObserveAssignmentRequest, v1.ObserveAssignmentResponse](
+				httpClient,
+				baseURL+WorkGroupServiceObserveAssignmentProcedure,
+				connect.WithSchema(workGroupServiceMethods.ByName("ObserveAssignment")),
+				connect.WithClientOptions(opts...),
+			),
+			releasePartitions: unary.NewClient[v1.ReleasePartitionsRequest, v1.ReleasePartitionsResponse](
+				httpClient,
+				baseURL+WorkGroupServiceReleasePartitionsProcedure,
+				connect.WithSchema(workGroupServiceMethods.ByName("ReleasePartitions")),
+				connect.WithClientOptions(opts...),
+			),
+			reportProgress: unary.NewClient[v1.ReportProgressRequest, v1.ReportProgressResponse](
+				httpClient,
+				baseURL+WorkGroupServiceReportProgressProcedure,
+				connect.WithSchema(workGroupServiceMethods.ByName("ReportProgress")),
+				connect.WithClientOptions(opts...),
+			),
+			leaveWorkGroup: unary.NewClient[v1.LeaveWorkGroupRequest, v1.LeaveWorkGroupResponse](
+				httpClient,
+				baseURL+WorkGroupServiceLeaveWorkGroupProcedure,
+				connect.WithSchema(workGroupServiceMethods.ByName("LeaveWorkGroup")),
+				connect.WithClientOptions(opts...),
+			),
+			getWorkGroup: unary.NewClient[v1.GetWorkGroupRequest, v1.GetWorkGroupResponse](
+				httpClient,
+				baseURL+WorkGroupServiceGetWorkGroupProcedure,
+				connect.WithSchema(workGroupServiceMethods.ByName("GetWorkGroup")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			listWorkGroups: unary.NewClient[v1.ListWorkGroupsRequest, v1.ListWorkGroupsResponse](
+				httpClient,
+				baseURL+WorkGroupServiceListWorkGroupsProcedure,
+				connect.WithSchema(workGroupServiceMethods.ByName("ListWorkGroups")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			deleteWorkGroup: unary.NewClient[v1.DeleteWorkGroupRequest, v1.DeleteWorkGroupResponse](
+				httpClient,
+				baseURL+WorkGroupServiceDeleteWorkGroupProcedure,
+				connect.WithSchema(workGroupServiceMethods.ByName("DeleteWorkGroup")),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // workGroupServiceClient implements WorkGroupServiceClient.
 type workGroupServiceClient struct {
+	procedures func() *workGroupServiceProcedures
+}
+
+type workGroupServiceProcedures struct {
 	setWorkGroup      *unary.Client[v1.SetWorkGroupRequest, v1.SetWorkGroupResponse]
 	joinWorkGroup     *unary.Client[v1.JoinWorkGroupRequest, v1.JoinWorkGroupResponse]
 	awaitAssignment   *unary.Client[v1.AwaitAssignmentRequest, v1.AwaitAssignmentResponse]
@@ -184,52 +193,52 @@ type workGroupServiceClient struct {
 
 // SetWorkGroup calls flotilla.v1.WorkGroupService.SetWorkGroup.
 func (c *workGroupServiceClient) SetWorkGroup(ctx context.Context, req *v1.SetWorkGroupRequest) (*v1.SetWorkGroupResponse, error) {
-	return c.setWorkGroup.Call(ctx, req)
+	return c.procedures().setWorkGroup.Call(ctx, req)
 }
 
 // JoinWorkGroup calls flotilla.v1.WorkGroupService.JoinWorkGroup.
 func (c *workGroupServiceClient) JoinWorkGroup(ctx context.Context, req *v1.JoinWorkGroupRequest) (*v1.JoinWorkGroupResponse, error) {
-	return c.joinWorkGroup.Call(ctx, req)
+	return c.procedures().joinWorkGroup.Call(ctx, req)
 }
 
 // AwaitAssignment calls flotilla.v1.WorkGroupService.AwaitAssignment.
 func (c *workGroupServiceClient) AwaitAssignment(ctx context.Context, req *v1.AwaitAssignmentRequest) (*v1.AwaitAssignmentResponse, error) {
-	return c.awaitAssignment.Call(ctx, req)
+	return c.procedures().awaitAssignment.Call(ctx, req)
 }
 
 // ObserveAssignment calls flotilla.v1.WorkGroupService.ObserveAssignment.
 func (c *workGroupServiceClient) ObserveAssignment(ctx context.Context, req *v1.ObserveAssignmentRequest) (*connect.ServerStreamForClient[v1.ObserveAssignmentResponse], error) {
-	return c.observeAssignment.CallServerStream(ctx, connect.NewRequest(req))
+	return c.procedures().observeAssignment.CallServerStream(ctx, connect.NewRequest(req))
 }
 
 // ReleasePartitions calls flotilla.v1.WorkGroupService.ReleasePartitions.
 func (c *workGroupServiceClient) ReleasePartitions(ctx context.Context, req *v1.ReleasePartitionsRequest) (*v1.ReleasePartitionsResponse, error) {
-	return c.releasePartitions.Call(ctx, req)
+	return c.procedures().releasePartitions.Call(ctx, req)
 }
 
 // ReportProgress calls flotilla.v1.WorkGroupService.ReportProgress.
 func (c *workGroupServiceClient) ReportProgress(ctx context.Context, req *v1.ReportProgressRequest) (*v1.ReportProgressResponse, error) {
-	return c.reportProgress.Call(ctx, req)
+	return c.procedures().reportProgress.Call(ctx, req)
 }
 
 // LeaveWorkGroup calls flotilla.v1.WorkGroupService.LeaveWorkGroup.
 func (c *workGroupServiceClient) LeaveWorkGroup(ctx context.Context, req *v1.LeaveWorkGroupRequest) (*v1.LeaveWorkGroupResponse, error) {
-	return c.leaveWorkGroup.Call(ctx, req)
+	return c.procedures().leaveWorkGroup.Call(ctx, req)
 }
 
 // GetWorkGroup calls flotilla.v1.WorkGroupService.GetWorkGroup.
 func (c *workGroupServiceClient) GetWorkGroup(ctx context.Context, req *v1.GetWorkGroupRequest) (*v1.GetWorkGroupResponse, error) {
-	return c.getWorkGroup.Call(ctx, req)
+	return c.procedures().getWorkGroup.Call(ctx, req)
 }
 
 // ListWorkGroups calls flotilla.v1.WorkGroupService.ListWorkGroups.
 func (c *workGroupServiceClient) ListWorkGroups(ctx context.Context, req *v1.ListWorkGroupsRequest) (*v1.ListWorkGroupsResponse, error) {
-	return c.listWorkGroups.Call(ctx, req)
+	return c.procedures().listWorkGroups.Call(ctx, req)
 }
 
 // DeleteWorkGroup calls flotilla.v1.WorkGroupService.DeleteWorkGroup.
 func (c *workGroupServiceClient) DeleteWorkGroup(ctx context.Context, req *v1.DeleteWorkGroupRequest) (*v1.DeleteWorkGroupResponse, error) {
-	return c.deleteWorkGroup.Call(ctx, req)
+	return c.procedures().deleteWorkGroup.Call(ctx, req)
 }
 
 // WorkGroupServiceHandler is an implementation of the flotilla.v1.WorkGroupService service.

@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -422,443 +424,450 @@ type AdminServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewAdminServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) AdminServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	adminServiceMethods := v1.File_flotilla_admin_v1_admin_proto.Services().ByName("AdminService").Methods()
-	return &adminServiceClient{
-		createTenants: unary.NewClient[v1.CreateTenantsRequest, v1.CreateTenantsResponse](
-			httpClient,
-			baseURL+AdminServiceCreateTenantsProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("CreateTenants")),
-			connect.WithClientOptions(opts...),
-		),
-		listTenants: unary.NewClient[v1.ListTenantsRequest, v1.ListTenantsResponse](
-			httpClient,
-			baseURL+AdminServiceListTenantsProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("ListTenants")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		getTenant: unary.NewClient[v1.GetTenantRequest, v1.GetTenantResponse](
-			httpClient,
-			baseURL+AdminServiceGetTenantProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("GetTenant")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		setTenantLimits: unary.NewClient[v1.SetTenantLimitsRequest, v1.SetTenantLimitsResponse](
-			httpClient,
-			baseURL+AdminServiceSetTenantLimitsProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("SetTenantLimits")),
-			connect.WithClientOptions(opts...),
-		),
-		suspendTenant: unary.NewClient[v1.SuspendTenantRequest, v1.SuspendTenantResponse](
-			httpClient,
-			baseURL+AdminServiceSuspendTenantProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("SuspendTenant")),
-			connect.WithClientOptions(opts...),
-		),
-		resumeTenant: unary.NewClient[v1.ResumeTenantRequest, v1.ResumeTenantResponse](
-			httpClient,
-			baseURL+AdminServiceResumeTenantProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("ResumeTenant")),
-			connect.WithClientOptions(opts...),
-		),
-		deleteTenant: unary.NewClient[v1.DeleteTenantRequest, v1.DeleteTenantResponse](
-			httpClient,
-			baseURL+AdminServiceDeleteTenantProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("DeleteTenant")),
-			connect.WithClientOptions(opts...),
-		),
-		deleteTenants: unary.NewClient[v1.DeleteTenantsRequest, v1.DeleteTenantsResponse](
-			httpClient,
-			baseURL+AdminServiceDeleteTenantsProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("DeleteTenants")),
-			connect.WithClientOptions(opts...),
-		),
-		createNamespaces: unary.NewClient[v1.CreateNamespacesRequest, v1.CreateNamespacesResponse](
-			httpClient,
-			baseURL+AdminServiceCreateNamespacesProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("CreateNamespaces")),
-			connect.WithClientOptions(opts...),
-		),
-		listNamespaces: unary.NewClient[v1.ListNamespacesRequest, v1.ListNamespacesResponse](
-			httpClient,
-			baseURL+AdminServiceListNamespacesProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("ListNamespaces")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		deleteNamespaces: unary.NewClient[v1.DeleteNamespacesRequest, v1.DeleteNamespacesResponse](
-			httpClient,
-			baseURL+AdminServiceDeleteNamespacesProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("DeleteNamespaces")),
-			connect.WithClientOptions(opts...),
-		),
-		createAPIKey: unary.NewClient[v1.CreateAPIKeyRequest, v1.CreateAPIKeyResponse](
-			httpClient,
-			baseURL+AdminServiceCreateAPIKeyProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("CreateAPIKey")),
-			connect.WithClientOptions(opts...),
-		),
-		listAPIKeys: unary.NewClient[v1.ListAPIKeysRequest, v1.ListAPIKeysResponse](
-			httpClient,
-			baseURL+AdminServiceListAPIKeysProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("ListAPIKeys")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		rotateAPIKey: unary.NewClient[v1.RotateAPIKeyRequest, v1.RotateAPIKeyResponse](
-			httpClient,
-			baseURL+AdminServiceRotateAPIKeyProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("RotateAPIKey")),
-			connect.WithClientOptions(opts...),
-		),
-		revokeAPIKey: unary.NewClient[v1.RevokeAPIKeyRequest, v1.RevokeAPIKeyResponse](
-			httpClient,
-			baseURL+AdminServiceRevokeAPIKeyProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("RevokeAPIKey")),
-			connect.WithClientOptions(opts...),
-		),
-		getUsage: unary.NewClient[v1.GetUsageRequest, v1.GetUsageResponse](
-			httpClient,
-			baseURL+AdminServiceGetUsageProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("GetUsage")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		listUsage: unary.NewClient[v1.ListUsageRequest, v1.ListUsageResponse](
-			httpClient,
-			baseURL+AdminServiceListUsageProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("ListUsage")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		listRemovedTenants: unary.NewClient[v1.ListRemovedTenantsRequest, v1.ListRemovedTenantsResponse](
-			httpClient,
-			baseURL+AdminServiceListRemovedTenantsProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("ListRemovedTenants")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		listAudit: unary.NewClient[v1.ListAuditRequest, v1.ListAuditResponse](
-			httpClient,
-			baseURL+AdminServiceListAuditProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("ListAudit")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		createOperator: unary.NewClient[v1.CreateOperatorRequest, v1.CreateOperatorResponse](
-			httpClient,
-			baseURL+AdminServiceCreateOperatorProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("CreateOperator")),
-			connect.WithClientOptions(opts...),
-		),
-		listOperators: unary.NewClient[v1.ListOperatorsRequest, v1.ListOperatorsResponse](
-			httpClient,
-			baseURL+AdminServiceListOperatorsProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("ListOperators")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		deleteOperator: unary.NewClient[v1.DeleteOperatorRequest, v1.DeleteOperatorResponse](
-			httpClient,
-			baseURL+AdminServiceDeleteOperatorProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("DeleteOperator")),
-			connect.WithClientOptions(opts...),
-		),
-		exchangeToken: unary.NewClient[v1.ExchangeTokenRequest, v1.ExchangeTokenResponse](
-			httpClient,
-			baseURL+AdminServiceExchangeTokenProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("ExchangeToken")),
-			connect.WithClientOptions(opts...),
-		),
-		removeNode: unary.NewClient[v1.RemoveNodeRequest, v1.RemoveNodeResponse](
-			httpClient,
-			baseURL+AdminServiceRemoveNodeProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("RemoveNode")),
-			connect.WithClientOptions(opts...),
-		),
-		getUpgrade: unary.NewClient[v1.GetUpgradeRequest, v1.GetUpgradeResponse](
-			httpClient,
-			baseURL+AdminServiceGetUpgradeProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("GetUpgrade")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		holdUpgrade: unary.NewClient[v1.HoldUpgradeRequest, v1.HoldUpgradeResponse](
-			httpClient,
-			baseURL+AdminServiceHoldUpgradeProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("HoldUpgrade")),
-			connect.WithClientOptions(opts...),
-		),
-		finalizeUpgrade: unary.NewClient[v1.FinalizeUpgradeRequest, v1.FinalizeUpgradeResponse](
-			httpClient,
-			baseURL+AdminServiceFinalizeUpgradeProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("FinalizeUpgrade")),
-			connect.WithClientOptions(opts...),
-		),
-		getPlacement: unary.NewClient[v1.GetPlacementRequest, v1.GetPlacementResponse](
-			httpClient,
-			baseURL+AdminServiceGetPlacementProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("GetPlacement")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		planPlacement: unary.NewClient[v1.PlanPlacementRequest, v1.PlanPlacementResponse](
-			httpClient,
-			baseURL+AdminServicePlanPlacementProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("PlanPlacement")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		listPlacementSteps: unary.NewClient[v1.ListPlacementStepsRequest, v1.ListPlacementStepsResponse](
-			httpClient,
-			baseURL+AdminServiceListPlacementStepsProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("ListPlacementSteps")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		pausePlacement: unary.NewClient[v1.PausePlacementRequest, v1.PausePlacementResponse](
-			httpClient,
-			baseURL+AdminServicePausePlacementProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("PausePlacement")),
-			connect.WithClientOptions(opts...),
-		),
-		applyPlacement: unary.NewClient[v1.ApplyPlacementRequest, v1.ApplyPlacementResponse](
-			httpClient,
-			baseURL+AdminServiceApplyPlacementProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("ApplyPlacement")),
-			connect.WithClientOptions(opts...),
-		),
-		resumePlacement: unary.NewClient[v1.ResumePlacementRequest, v1.ResumePlacementResponse](
-			httpClient,
-			baseURL+AdminServiceResumePlacementProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("ResumePlacement")),
-			connect.WithClientOptions(opts...),
-		),
-		drainNode: unary.NewClient[v1.DrainNodeRequest, v1.DrainNodeResponse](
-			httpClient,
-			baseURL+AdminServiceDrainNodeProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("DrainNode")),
-			connect.WithClientOptions(opts...),
-		),
-		undrainNode: unary.NewClient[v1.UndrainNodeRequest, v1.UndrainNodeResponse](
-			httpClient,
-			baseURL+AdminServiceUndrainNodeProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("UndrainNode")),
-			connect.WithClientOptions(opts...),
-		),
-		moveReplica: unary.NewClient[v1.MoveReplicaRequest, v1.MoveReplicaResponse](
-			httpClient,
-			baseURL+AdminServiceMoveReplicaProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("MoveReplica")),
-			connect.WithClientOptions(opts...),
-		),
-		setShardReplicas: unary.NewClient[v1.SetShardReplicasRequest, v1.SetShardReplicasResponse](
-			httpClient,
-			baseURL+AdminServiceSetShardReplicasProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("SetShardReplicas")),
-			connect.WithClientOptions(opts...),
-		),
-		transferLeader: unary.NewClient[v1.TransferLeaderRequest, v1.TransferLeaderResponse](
-			httpClient,
-			baseURL+AdminServiceTransferLeaderProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("TransferLeader")),
-			connect.WithClientOptions(opts...),
-		),
-		preferRegions: unary.NewClient[v1.PreferRegionsRequest, v1.PreferRegionsResponse](
-			httpClient,
-			baseURL+AdminServicePreferRegionsProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("PreferRegions")),
-			connect.WithClientOptions(opts...),
-		),
-		moveNamespace: unary.NewClient[v1.MoveNamespaceRequest, v1.MoveNamespaceResponse](
-			httpClient,
-			baseURL+AdminServiceMoveNamespaceProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("MoveNamespace")),
-			connect.WithClientOptions(opts...),
-		),
-		addShards: unary.NewClient[v1.AddShardsRequest, v1.AddShardsResponse](
-			httpClient,
-			baseURL+AdminServiceAddShardsProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("AddShards")),
-			connect.WithClientOptions(opts...),
-		),
-		removeShard: unary.NewClient[v1.RemoveShardRequest, v1.RemoveShardResponse](
-			httpClient,
-			baseURL+AdminServiceRemoveShardProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("RemoveShard")),
-			connect.WithClientOptions(opts...),
-		),
-		keepShard: unary.NewClient[v1.KeepShardRequest, v1.KeepShardResponse](
-			httpClient,
-			baseURL+AdminServiceKeepShardProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("KeepShard")),
-			connect.WithClientOptions(opts...),
-		),
-		cancelNamespaceMove: unary.NewClient[v1.CancelNamespaceMoveRequest, v1.CancelNamespaceMoveResponse](
-			httpClient,
-			baseURL+AdminServiceCancelNamespaceMoveProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("CancelNamespaceMove")),
-			connect.WithClientOptions(opts...),
-		),
-		snapshotShard: unary.NewClient[v1.SnapshotShardRequest, v1.SnapshotShardResponse](
-			httpClient,
-			baseURL+AdminServiceSnapshotShardProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("SnapshotShard")),
-			connect.WithClientOptions(opts...),
-		),
-		inspectNode: unary.NewClient[v1.InspectNodeRequest, v1.InspectNodeResponse](
-			httpClient,
-			baseURL+AdminServiceInspectNodeProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("InspectNode")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		checkNode: unary.NewClient[v1.CheckNodeRequest, v1.CheckNodeResponse](
-			httpClient,
-			baseURL+AdminServiceCheckNodeProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("CheckNode")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		beginBackup: unary.NewClient[v1.BeginBackupRequest, v1.BeginBackupResponse](
-			httpClient,
-			baseURL+AdminServiceBeginBackupProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("BeginBackup")),
-			connect.WithClientOptions(opts...),
-		),
-		readBackup: unary.NewClient[v1.ReadBackupRequest, v1.ReadBackupResponse](
-			httpClient,
-			baseURL+AdminServiceReadBackupProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("ReadBackup")),
-			connect.WithClientOptions(opts...),
-		),
-		endBackup: unary.NewClient[v1.EndBackupRequest, v1.EndBackupResponse](
-			httpClient,
-			baseURL+AdminServiceEndBackupProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("EndBackup")),
-			connect.WithClientOptions(opts...),
-		),
-		beginRestore: unary.NewClient[v1.BeginRestoreRequest, v1.BeginRestoreResponse](
-			httpClient,
-			baseURL+AdminServiceBeginRestoreProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("BeginRestore")),
-			connect.WithClientOptions(opts...),
-		),
-		writeRestore: unary.NewClient[v1.WriteRestoreRequest, v1.WriteRestoreResponse](
-			httpClient,
-			baseURL+AdminServiceWriteRestoreProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("WriteRestore")),
-			connect.WithClientOptions(opts...),
-		),
-		completeRestore: unary.NewClient[v1.CompleteRestoreRequest, v1.CompleteRestoreResponse](
-			httpClient,
-			baseURL+AdminServiceCompleteRestoreProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("CompleteRestore")),
-			connect.WithClientOptions(opts...),
-		),
-		alignRestore: unary.NewClient[v1.AlignRestoreRequest, v1.AlignRestoreResponse](
-			httpClient,
-			baseURL+AdminServiceAlignRestoreProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("AlignRestore")),
-			connect.WithClientOptions(opts...),
-		),
-		endRestore: unary.NewClient[v1.EndRestoreRequest, v1.EndRestoreResponse](
-			httpClient,
-			baseURL+AdminServiceEndRestoreProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("EndRestore")),
-			connect.WithClientOptions(opts...),
-		),
-		replaceNamespace: unary.NewClient[v1.ReplaceNamespaceRequest, v1.ReplaceNamespaceResponse](
-			httpClient,
-			baseURL+AdminServiceReplaceNamespaceProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("ReplaceNamespace")),
-			connect.WithClientOptions(opts...),
-		),
-		sendNamespace: unary.NewClient[v1.SendNamespaceRequest, v1.SendNamespaceResponse](
-			httpClient,
-			baseURL+AdminServiceSendNamespaceProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("SendNamespace")),
-			connect.WithClientOptions(opts...),
-		),
-		receiveNamespace: unary.NewClient[v1.ReceiveNamespaceRequest, v1.ReceiveNamespaceResponse](
-			httpClient,
-			baseURL+AdminServiceReceiveNamespaceProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("ReceiveNamespace")),
-			connect.WithClientOptions(opts...),
-		),
-		sleepNamespace: unary.NewClient[v1.SleepNamespaceRequest, v1.SleepNamespaceResponse](
-			httpClient,
-			baseURL+AdminServiceSleepNamespaceProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("SleepNamespace")),
-			connect.WithClientOptions(opts...),
-		),
-		wakeNamespace: unary.NewClient[v1.WakeNamespaceRequest, v1.WakeNamespaceResponse](
-			httpClient,
-			baseURL+AdminServiceWakeNamespaceProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("WakeNamespace")),
-			connect.WithClientOptions(opts...),
-		),
-		markCluster: unary.NewClient[v1.MarkClusterRequest, v1.MarkClusterResponse](
-			httpClient,
-			baseURL+AdminServiceMarkClusterProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("MarkCluster")),
-			connect.WithClientOptions(opts...),
-		),
-		listChanged: unary.NewClient[v1.ListChangedRequest, v1.ListChangedResponse](
-			httpClient,
-			baseURL+AdminServiceListChangedProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("ListChanged")),
-			connect.WithClientOptions(opts...),
-		),
-		readPacked: unary.NewClient[v1.ReadPackedRequest, v1.ReadPackedResponse](
-			httpClient,
-			baseURL+AdminServiceReadPackedProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("ReadPacked")),
-			connect.WithClientOptions(opts...),
-		),
-		exportTenant: unary.NewClient[v1.ExportTenantRequest, v1.ExportTenantResponse](
-			httpClient,
-			baseURL+AdminServiceExportTenantProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("ExportTenant")),
-			connect.WithClientOptions(opts...),
-		),
-		beginTenantRestore: unary.NewClient[v1.BeginTenantRestoreRequest, v1.BeginTenantRestoreResponse](
-			httpClient,
-			baseURL+AdminServiceBeginTenantRestoreProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("BeginTenantRestore")),
-			connect.WithClientOptions(opts...),
-		),
-		endTenantRestore: unary.NewClient[v1.EndTenantRestoreRequest, v1.EndTenantRestoreResponse](
-			httpClient,
-			baseURL+AdminServiceEndTenantRestoreProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("EndTenantRestore")),
-			connect.WithClientOptions(opts...),
-		),
-		restoreTenants: unary.NewClient[v1.RestoreTenantsRequest, v1.RestoreTenantsResponse](
-			httpClient,
-			baseURL+AdminServiceRestoreTenantsProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("RestoreTenants")),
-			connect.WithClientOptions(opts...),
-		),
-		exportOperators: unary.NewClient[v1.ExportOperatorsRequest, v1.ExportOperatorsResponse](
-			httpClient,
-			baseURL+AdminServiceExportOperatorsProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("ExportOperators")),
-			connect.WithClientOptions(opts...),
-		),
-		restoreOperators: unary.NewClient[v1.RestoreOperatorsRequest, v1.RestoreOperatorsResponse](
-			httpClient,
-			baseURL+AdminServiceRestoreOperatorsProcedure,
-			connect.WithSchema(adminServiceMethods.ByName("RestoreOperators")),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &adminServiceClient{sync.OnceValue(func() *adminServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		adminServiceMethods := v1.File_flotilla_admin_v1_admin_proto.Services().ByName("AdminService").Methods()
+		return &adminServiceProcedures{
+			createTenants: unary.NewClient[v1.CreateTenantsRequest, v1.CreateTenantsResponse](
+				httpClient,
+				baseURL+AdminServiceCreateTenantsProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("CreateTenants")),
+				connect.WithClientOptions(opts...),
+			),
+			listTenants: unary.NewClient[v1.ListTenantsRequest, v1.ListTenantsResponse](
+				httpClient,
+				baseURL+AdminServiceListTenantsProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("ListTenants")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			getTenant: unary.NewClient[v1.GetTenantRequest, v1.GetTenantResponse](
+				httpClient,
+				baseURL+AdminServiceGetTenantProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("GetTenant")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			setTenantLimits: unary.NewClient[v1.SetTenantLimitsRequest, v1.SetTenantLimitsResponse](
+				httpClient,
+				baseURL+AdminServiceSetTenantLimitsProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("SetTenantLimits")),
+				connect.WithClientOptions(opts...),
+			),
+			suspendTenant: unary.NewClient[v1.SuspendTenantRequest, v1.SuspendTenantResponse](
+				httpClient,
+				baseURL+AdminServiceSuspendTenantProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("SuspendTenant")),
+				connect.WithClientOptions(opts...),
+			),
+			resumeTenant: unary.NewClient[v1.ResumeTenantRequest, v1.ResumeTenantResponse](
+				httpClient,
+				baseURL+AdminServiceResumeTenantProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("ResumeTenant")),
+				connect.WithClientOptions(opts...),
+			),
+			deleteTenant: unary.NewClient[v1.DeleteTenantRequest, v1.DeleteTenantResponse](
+				httpClient,
+				baseURL+AdminServiceDeleteTenantProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("DeleteTenant")),
+				connect.WithClientOptions(opts...),
+			),
+			deleteTenants: unary.NewClient[v1.DeleteTenantsRequest, v1.DeleteTenantsResponse](
+				httpClient,
+				baseURL+AdminServiceDeleteTenantsProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("DeleteTenants")),
+				connect.WithClientOptions(opts...),
+			),
+			createNamespaces: unary.NewClient[v1.CreateNamespacesRequest, v1.CreateNamespacesResponse](
+				httpClient,
+				baseURL+AdminServiceCreateNamespacesProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("CreateNamespaces")),
+				connect.WithClientOptions(opts...),
+			),
+			listNamespaces: unary.NewClient[v1.ListNamespacesRequest, v1.ListNamespacesResponse](
+				httpClient,
+				baseURL+AdminServiceListNamespacesProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("ListNamespaces")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			deleteNamespaces: unary.NewClient[v1.DeleteNamespacesRequest, v1.DeleteNamespacesResponse](
+				httpClient,
+				baseURL+AdminServiceDeleteNamespacesProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("DeleteNamespaces")),
+				connect.WithClientOptions(opts...),
+			),
+			createAPIKey: unary.NewClient[v1.CreateAPIKeyRequest, v1.CreateAPIKeyResponse](
+				httpClient,
+				baseURL+AdminServiceCreateAPIKeyProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("CreateAPIKey")),
+				connect.WithClientOptions(opts...),
+			),
+			listAPIKeys: unary.NewClient[v1.ListAPIKeysRequest, v1.ListAPIKeysResponse](
+				httpClient,
+				baseURL+AdminServiceListAPIKeysProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("ListAPIKeys")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			rotateAPIKey: unary.NewClient[v1.RotateAPIKeyRequest, v1.RotateAPIKeyResponse](
+				httpClient,
+				baseURL+AdminServiceRotateAPIKeyProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("RotateAPIKey")),
+				connect.WithClientOptions(opts...),
+			),
+			revokeAPIKey: unary.NewClient[v1.RevokeAPIKeyRequest, v1.RevokeAPIKeyResponse](
+				httpClient,
+				baseURL+AdminServiceRevokeAPIKeyProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("RevokeAPIKey")),
+				connect.WithClientOptions(opts...),
+			),
+			getUsage: unary.NewClient[v1.GetUsageRequest, v1.GetUsageResponse](
+				httpClient,
+				baseURL+AdminServiceGetUsageProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("GetUsage")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			listUsage: unary.NewClient[v1.ListUsageRequest, v1.ListUsageResponse](
+				httpClient,
+				baseURL+AdminServiceListUsageProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("ListUsage")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			listRemovedTenants: unary.NewClient[v1.ListRemovedTenantsRequest, v1.ListRemovedTenantsResponse](
+				httpClient,
+				baseURL+AdminServiceListRemovedTenantsProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("ListRemovedTenants")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			listAudit: unary.NewClient[v1.ListAuditRequest, v1.ListAuditResponse](
+				httpClient,
+				baseURL+AdminServiceListAuditProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("ListAudit")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			createOperator: unary.NewClient[v1.CreateOperatorRequest, v1.CreateOperatorResponse](
+				httpClient,
+				baseURL+AdminServiceCreateOperatorProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("CreateOperator")),
+				connect.WithClientOptions(opts...),
+			),
+			listOperators: unary.NewClient[v1.ListOperatorsRequest, v1.ListOperatorsResponse](
+				httpClient,
+				baseURL+AdminServiceListOperatorsProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("ListOperators")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			deleteOperator: unary.NewClient[v1.DeleteOperatorRequest, v1.DeleteOperatorResponse](
+				httpClient,
+				baseURL+AdminServiceDeleteOperatorProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("DeleteOperator")),
+				connect.WithClientOptions(opts...),
+			),
+			exchangeToken: unary.NewClient[v1.ExchangeTokenRequest, v1.ExchangeTokenResponse](
+				httpClient,
+				baseURL+AdminServiceExchangeTokenProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("ExchangeToken")),
+				connect.WithClientOptions(opts...),
+			),
+			removeNode: unary.NewClient[v1.RemoveNodeRequest, v1.RemoveNodeResponse](
+				httpClient,
+				baseURL+AdminServiceRemoveNodeProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("RemoveNode")),
+				connect.WithClientOptions(opts...),
+			),
+			getUpgrade: unary.NewClient[v1.GetUpgradeRequest, v1.GetUpgradeResponse](
+				httpClient,
+				baseURL+AdminServiceGetUpgradeProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("GetUpgrade")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			holdUpgrade: unary.NewClient[v1.HoldUpgradeRequest, v1.HoldUpgradeResponse](
+				httpClient,
+				baseURL+AdminServiceHoldUpgradeProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("HoldUpgrade")),
+				connect.WithClientOptions(opts...),
+			),
+			finalizeUpgrade: unary.NewClient[v1.FinalizeUpgradeRequest, v1.FinalizeUpgradeResponse](
+				httpClient,
+				baseURL+AdminServiceFinalizeUpgradeProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("FinalizeUpgrade")),
+				connect.WithClientOptions(opts...),
+			),
+			getPlacement: unary.NewClient[v1.GetPlacementRequest, v1.GetPlacementResponse](
+				httpClient,
+				baseURL+AdminServiceGetPlacementProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("GetPlacement")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			planPlacement: unary.NewClient[v1.PlanPlacementRequest, v1.PlanPlacementResponse](
+				httpClient,
+				baseURL+AdminServicePlanPlacementProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("PlanPlacement")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			listPlacementSteps: unary.NewClient[v1.ListPlacementStepsRequest, v1.ListPlacementStepsResponse](
+				httpClient,
+				baseURL+AdminServiceListPlacementStepsProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("ListPlacementSteps")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			pausePlacement: unary.NewClient[v1.PausePlacementRequest, v1.PausePlacementResponse](
+				httpClient,
+				baseURL+AdminServicePausePlacementProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("PausePlacement")),
+				connect.WithClientOptions(opts...),
+			),
+			applyPlacement: unary.NewClient[v1.ApplyPlacementRequest, v1.ApplyPlacementResponse](
+				httpClient,
+				baseURL+AdminServiceApplyPlacementProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("ApplyPlacement")),
+				connect.WithClientOptions(opts...),
+			),
+			resumePlacement: unary.NewClient[v1.ResumePlacementRequest, v1.ResumePlacementResponse](
+				httpClient,
+				baseURL+AdminServiceResumePlacementProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("ResumePlacement")),
+				connect.WithClientOptions(opts...),
+			),
+			drainNode: unary.NewClient[v1.DrainNodeRequest, v1.DrainNodeResponse](
+				httpClient,
+				baseURL+AdminServiceDrainNodeProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("DrainNode")),
+				connect.WithClientOptions(opts...),
+			),
+			undrainNode: unary.NewClient[v1.UndrainNodeRequest, v1.UndrainNodeResponse](
+				httpClient,
+				baseURL+AdminServiceUndrainNodeProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("UndrainNode")),
+				connect.WithClientOptions(opts...),
+			),
+			moveReplica: unary.NewClient[v1.MoveReplicaRequest, v1.MoveReplicaResponse](
+				httpClient,
+				baseURL+AdminServiceMoveReplicaProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("MoveReplica")),
+				connect.WithClientOptions(opts...),
+			),
+			setShardReplicas: unary.NewClient[v1.SetShardReplicasRequest, v1.SetShardReplicasResponse](
+				httpClient,
+				baseURL+AdminServiceSetShardReplicasProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("SetShardReplicas")),
+				connect.WithClientOptions(opts...),
+			),
+			transferLeader: unary.NewClient[v1.TransferLeaderRequest, v1.TransferLeaderResponse](
+				httpClient,
+				baseURL+AdminServiceTransferLeaderProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("TransferLeader")),
+				connect.WithClientOptions(opts...),
+			),
+			preferRegions: unary.NewClient[v1.PreferRegionsRequest, v1.PreferRegionsResponse](
+				httpClient,
+				baseURL+AdminServicePreferRegionsProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("PreferRegions")),
+				connect.WithClientOptions(opts...),
+			),
+			moveNamespace: unary.NewClient[v1.MoveNamespaceRequest, v1.MoveNamespaceResponse](
+				httpClient,
+				baseURL+AdminServiceMoveNamespaceProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("MoveNamespace")),
+				connect.WithClientOptions(opts...),
+			),
+			addShards: unary.NewClient[v1.AddShardsRequest, v1.AddShardsResponse](
+				httpClient,
+				baseURL+AdminServiceAddShardsProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("AddShards")),
+				connect.WithClientOptions(opts...),
+			),
+			removeShard: unary.NewClient[v1.RemoveShardRequest, v1.RemoveShardResponse](
+				httpClient,
+				baseURL+AdminServiceRemoveShardProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("RemoveShard")),
+				connect.WithClientOptions(opts...),
+			),
+			keepShard: unary.NewClient[v1.KeepShardRequest, v1.KeepShardResponse](
+				httpClient,
+				baseURL+AdminServiceKeepShardProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("KeepShard")),
+				connect.WithClientOptions(opts...),
+			),
+			cancelNamespaceMove: unary.NewClient[v1.CancelNamespaceMoveRequest, v1.CancelNamespaceMoveResponse](
+				httpClient,
+				baseURL+AdminServiceCancelNamespaceMoveProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("CancelNamespaceMove")),
+				connect.WithClientOptions(opts...),
+			),
+			snapshotShard: unary.NewClient[v1.SnapshotShardRequest, v1.SnapshotShardResponse](
+				httpClient,
+				baseURL+AdminServiceSnapshotShardProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("SnapshotShard")),
+				connect.WithClientOptions(opts...),
+			),
+			inspectNode: unary.NewClient[v1.InspectNodeRequest, v1.InspectNodeResponse](
+				httpClient,
+				baseURL+AdminServiceInspectNodeProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("InspectNode")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			checkNode: unary.NewClient[v1.CheckNodeRequest, v1.CheckNodeResponse](
+				httpClient,
+				baseURL+AdminServiceCheckNodeProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("CheckNode")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			beginBackup: unary.NewClient[v1.BeginBackupRequest, v1.BeginBackupResponse](
+				httpClient,
+				baseURL+AdminServiceBeginBackupProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("BeginBackup")),
+				connect.WithClientOptions(opts...),
+			),
+			readBackup: unary.NewClient[v1.ReadBackupRequest, v1.ReadBackupResponse](
+				httpClient,
+				baseURL+AdminServiceReadBackupProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("ReadBackup")),
+				connect.WithClientOptions(opts...),
+			),
+			endBackup: unary.NewClient[v1.EndBackupRequest, v1.EndBackupResponse](
+				httpClient,
+				baseURL+AdminServiceEndBackupProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("EndBackup")),
+				connect.WithClientOptions(opts...),
+			),
+			beginRestore: unary.NewClient[v1.BeginRestoreRequest, v1.BeginRestoreResponse](
+				httpClient,
+				baseURL+AdminServiceBeginRestoreProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("BeginRestore")),
+				connect.WithClientOptions(opts...),
+			),
+			writeRestore: unary.NewClient[v1.WriteRestoreRequest, v1.WriteRestoreResponse](
+				httpClient,
+				baseURL+AdminServiceWriteRestoreProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("WriteRestore")),
+				connect.WithClientOptions(opts...),
+			),
+			completeRestore: unary.NewClient[v1.CompleteRestoreRequest, v1.CompleteRestoreResponse](
+				httpClient,
+				baseURL+AdminServiceCompleteRestoreProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("CompleteRestore")),
+				connect.WithClientOptions(opts...),
+			),
+			alignRestore: unary.NewClient[v1.AlignRestoreRequest, v1.AlignRestoreResponse](
+				httpClient,
+				baseURL+AdminServiceAlignRestoreProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("AlignRestore")),
+				connect.WithClientOptions(opts...),
+			),
+			endRestore: unary.NewClient[v1.EndRestoreRequest, v1.EndRestoreResponse](
+				httpClient,
+				baseURL+AdminServiceEndRestoreProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("EndRestore")),
+				connect.WithClientOptions(opts...),
+			),
+			replaceNamespace: unary.NewClient[v1.ReplaceNamespaceRequest, v1.ReplaceNamespaceResponse](
+				httpClient,
+				baseURL+AdminServiceReplaceNamespaceProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("ReplaceNamespace")),
+				connect.WithClientOptions(opts...),
+			),
+			sendNamespace: unary.NewClient[v1.SendNamespaceRequest, v1.SendNamespaceResponse](
+				httpClient,
+				baseURL+AdminServiceSendNamespaceProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("SendNamespace")),
+				connect.WithClientOptions(opts...),
+			),
+			receiveNamespace: unary.NewClient[v1.ReceiveNamespaceRequest, v1.ReceiveNamespaceResponse](
+				httpClient,
+				baseURL+AdminServiceReceiveNamespaceProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("ReceiveNamespace")),
+				connect.WithClientOptions(opts...),
+			),
+			sleepNamespace: unary.NewClient[v1.SleepNamespaceRequest, v1.SleepNamespaceResponse](
+				httpClient,
+				baseURL+AdminServiceSleepNamespaceProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("SleepNamespace")),
+				connect.WithClientOptions(opts...),
+			),
+			wakeNamespace: unary.NewClient[v1.WakeNamespaceRequest, v1.WakeNamespaceResponse](
+				httpClient,
+				baseURL+AdminServiceWakeNamespaceProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("WakeNamespace")),
+				connect.WithClientOptions(opts...),
+			),
+			markCluster: unary.NewClient[v1.MarkClusterRequest, v1.MarkClusterResponse](
+				httpClient,
+				baseURL+AdminServiceMarkClusterProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("MarkCluster")),
+				connect.WithClientOptions(opts...),
+			),
+			listChanged: unary.NewClient[v1.ListChangedRequest, v1.ListChangedResponse](
+				httpClient,
+				baseURL+AdminServiceListChangedProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("ListChanged")),
+				connect.WithClientOptions(opts...),
+			),
+			readPacked: unary.NewClient[v1.ReadPackedRequest, v1.ReadPackedResponse](
+				httpClient,
+				baseURL+AdminServiceReadPackedProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("ReadPacked")),
+				connect.WithClientOptions(opts...),
+			),
+			exportTenant: unary.NewClient[v1.ExportTenantRequest, v1.ExportTenantResponse](
+				httpClient,
+				baseURL+AdminServiceExportTenantProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("ExportTenant")),
+				connect.WithClientOptions(opts...),
+			),
+			beginTenantRestore: unary.NewClient[v1.BeginTenantRestoreRequest, v1.BeginTenantRestoreResponse](
+				httpClient,
+				baseURL+AdminServiceBeginTenantRestoreProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("BeginTenantRestore")),
+				connect.WithClientOptions(opts...),
+			),
+			endTenantRestore: unary.NewClient[v1.EndTenantRestoreRequest, v1.EndTenantRestoreResponse](
+				httpClient,
+				baseURL+AdminServiceEndTenantRestoreProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("EndTenantRestore")),
+				connect.WithClientOptions(opts...),
+			),
+			restoreTenants: unary.NewClient[v1.RestoreTenantsRequest, v1.RestoreTenantsResponse](
+				httpClient,
+				baseURL+AdminServiceRestoreTenantsProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("RestoreTenants")),
+				connect.WithClientOptions(opts...),
+			),
+			exportOperators: unary.NewClient[v1.ExportOperatorsRequest, v1.ExportOperatorsResponse](
+				httpClient,
+				baseURL+AdminServiceExportOperatorsProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("ExportOperators")),
+				connect.WithClientOptions(opts...),
+			),
+			restoreOperators: unary.NewClient[v1.RestoreOperatorsRequest, v1.RestoreOperatorsResponse](
+				httpClient,
+				baseURL+AdminServiceRestoreOperatorsProcedure,
+				connect.WithSchema(adminServiceMethods.ByName("RestoreOperators")),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // adminServiceClient implements AdminServiceClient.
 type adminServiceClient struct {
+	procedures func() *adminServiceProcedures
+}
+
+type adminServiceProcedures struct {
 	createTenants       *unary.Client[v1.CreateTenantsRequest, v1.CreateTenantsResponse]
 	listTenants         *unary.Client[v1.ListTenantsRequest, v1.ListTenantsResponse]
 	getTenant           *unary.Client[v1.GetTenantRequest, v1.GetTenantResponse]
@@ -932,347 +941,347 @@ type adminServiceClient struct {
 
 // CreateTenants calls flotilla.admin.v1.AdminService.CreateTenants.
 func (c *adminServiceClient) CreateTenants(ctx context.Context, req *v1.CreateTenantsRequest) (*v1.CreateTenantsResponse, error) {
-	return c.createTenants.Call(ctx, req)
+	return c.procedures().createTenants.Call(ctx, req)
 }
 
 // ListTenants calls flotilla.admin.v1.AdminService.ListTenants.
 func (c *adminServiceClient) ListTenants(ctx context.Context, req *v1.ListTenantsRequest) (*v1.ListTenantsResponse, error) {
-	return c.listTenants.Call(ctx, req)
+	return c.procedures().listTenants.Call(ctx, req)
 }
 
 // GetTenant calls flotilla.admin.v1.AdminService.GetTenant.
 func (c *adminServiceClient) GetTenant(ctx context.Context, req *v1.GetTenantRequest) (*v1.GetTenantResponse, error) {
-	return c.getTenant.Call(ctx, req)
+	return c.procedures().getTenant.Call(ctx, req)
 }
 
 // SetTenantLimits calls flotilla.admin.v1.AdminService.SetTenantLimits.
 func (c *adminServiceClient) SetTenantLimits(ctx context.Context, req *v1.SetTenantLimitsRequest) (*v1.SetTenantLimitsResponse, error) {
-	return c.setTenantLimits.Call(ctx, req)
+	return c.procedures().setTenantLimits.Call(ctx, req)
 }
 
 // SuspendTenant calls flotilla.admin.v1.AdminService.SuspendTenant.
 func (c *adminServiceClient) SuspendTenant(ctx context.Context, req *v1.SuspendTenantRequest) (*v1.SuspendTenantResponse, error) {
-	return c.suspendTenant.Call(ctx, req)
+	return c.procedures().suspendTenant.Call(ctx, req)
 }
 
 // ResumeTenant calls flotilla.admin.v1.AdminService.ResumeTenant.
 func (c *adminServiceClient) ResumeTenant(ctx context.Context, req *v1.ResumeTenantRequest) (*v1.ResumeTenantResponse, error) {
-	return c.resumeTenant.Call(ctx, req)
+	return c.procedures().resumeTenant.Call(ctx, req)
 }
 
 // DeleteTenant calls flotilla.admin.v1.AdminService.DeleteTenant.
 func (c *adminServiceClient) DeleteTenant(ctx context.Context, req *v1.DeleteTenantRequest) (*v1.DeleteTenantResponse, error) {
-	return c.deleteTenant.Call(ctx, req)
+	return c.procedures().deleteTenant.Call(ctx, req)
 }
 
 // DeleteTenants calls flotilla.admin.v1.AdminService.DeleteTenants.
 func (c *adminServiceClient) DeleteTenants(ctx context.Context, req *v1.DeleteTenantsRequest) (*v1.DeleteTenantsResponse, error) {
-	return c.deleteTenants.Call(ctx, req)
+	return c.procedures().deleteTenants.Call(ctx, req)
 }
 
 // CreateNamespaces calls flotilla.admin.v1.AdminService.CreateNamespaces.
 func (c *adminServiceClient) CreateNamespaces(ctx context.Context, req *v1.CreateNamespacesRequest) (*v1.CreateNamespacesResponse, error) {
-	return c.createNamespaces.Call(ctx, req)
+	return c.procedures().createNamespaces.Call(ctx, req)
 }
 
 // ListNamespaces calls flotilla.admin.v1.AdminService.ListNamespaces.
 func (c *adminServiceClient) ListNamespaces(ctx context.Context, req *v1.ListNamespacesRequest) (*v1.ListNamespacesResponse, error) {
-	return c.listNamespaces.Call(ctx, req)
+	return c.procedures().listNamespaces.Call(ctx, req)
 }
 
 // DeleteNamespaces calls flotilla.admin.v1.AdminService.DeleteNamespaces.
 func (c *adminServiceClient) DeleteNamespaces(ctx context.Context, req *v1.DeleteNamespacesRequest) (*v1.DeleteNamespacesResponse, error) {
-	return c.deleteNamespaces.Call(ctx, req)
+	return c.procedures().deleteNamespaces.Call(ctx, req)
 }
 
 // CreateAPIKey calls flotilla.admin.v1.AdminService.CreateAPIKey.
 func (c *adminServiceClient) CreateAPIKey(ctx context.Context, req *v1.CreateAPIKeyRequest) (*v1.CreateAPIKeyResponse, error) {
-	return c.createAPIKey.Call(ctx, req)
+	return c.procedures().createAPIKey.Call(ctx, req)
 }
 
 // ListAPIKeys calls flotilla.admin.v1.AdminService.ListAPIKeys.
 func (c *adminServiceClient) ListAPIKeys(ctx context.Context, req *v1.ListAPIKeysRequest) (*v1.ListAPIKeysResponse, error) {
-	return c.listAPIKeys.Call(ctx, req)
+	return c.procedures().listAPIKeys.Call(ctx, req)
 }
 
 // RotateAPIKey calls flotilla.admin.v1.AdminService.RotateAPIKey.
 func (c *adminServiceClient) RotateAPIKey(ctx context.Context, req *v1.RotateAPIKeyRequest) (*v1.RotateAPIKeyResponse, error) {
-	return c.rotateAPIKey.Call(ctx, req)
+	return c.procedures().rotateAPIKey.Call(ctx, req)
 }
 
 // RevokeAPIKey calls flotilla.admin.v1.AdminService.RevokeAPIKey.
 func (c *adminServiceClient) RevokeAPIKey(ctx context.Context, req *v1.RevokeAPIKeyRequest) (*v1.RevokeAPIKeyResponse, error) {
-	return c.revokeAPIKey.Call(ctx, req)
+	return c.procedures().revokeAPIKey.Call(ctx, req)
 }
 
 // GetUsage calls flotilla.admin.v1.AdminService.GetUsage.
 func (c *adminServiceClient) GetUsage(ctx context.Context, req *v1.GetUsageRequest) (*v1.GetUsageResponse, error) {
-	return c.getUsage.Call(ctx, req)
+	return c.procedures().getUsage.Call(ctx, req)
 }
 
 // ListUsage calls flotilla.admin.v1.AdminService.ListUsage.
 func (c *adminServiceClient) ListUsage(ctx context.Context, req *v1.ListUsageRequest) (*v1.ListUsageResponse, error) {
-	return c.listUsage.Call(ctx, req)
+	return c.procedures().listUsage.Call(ctx, req)
 }
 
 // ListRemovedTenants calls flotilla.admin.v1.AdminService.ListRemovedTenants.
 func (c *adminServiceClient) ListRemovedTenants(ctx context.Context, req *v1.ListRemovedTenantsRequest) (*v1.ListRemovedTenantsResponse, error) {
-	return c.listRemovedTenants.Call(ctx, req)
+	return c.procedures().listRemovedTenants.Call(ctx, req)
 }
 
 // ListAudit calls flotilla.admin.v1.AdminService.ListAudit.
 func (c *adminServiceClient) ListAudit(ctx context.Context, req *v1.ListAuditRequest) (*v1.ListAuditResponse, error) {
-	return c.listAudit.Call(ctx, req)
+	return c.procedures().listAudit.Call(ctx, req)
 }
 
 // CreateOperator calls flotilla.admin.v1.AdminService.CreateOperator.
 func (c *adminServiceClient) CreateOperator(ctx context.Context, req *v1.CreateOperatorRequest) (*v1.CreateOperatorResponse, error) {
-	return c.createOperator.Call(ctx, req)
+	return c.procedures().createOperator.Call(ctx, req)
 }
 
 // ListOperators calls flotilla.admin.v1.AdminService.ListOperators.
 func (c *adminServiceClient) ListOperators(ctx context.Context, req *v1.ListOperatorsRequest) (*v1.ListOperatorsResponse, error) {
-	return c.listOperators.Call(ctx, req)
+	return c.procedures().listOperators.Call(ctx, req)
 }
 
 // DeleteOperator calls flotilla.admin.v1.AdminService.DeleteOperator.
 func (c *adminServiceClient) DeleteOperator(ctx context.Context, req *v1.DeleteOperatorRequest) (*v1.DeleteOperatorResponse, error) {
-	return c.deleteOperator.Call(ctx, req)
+	return c.procedures().deleteOperator.Call(ctx, req)
 }
 
 // ExchangeToken calls flotilla.admin.v1.AdminService.ExchangeToken.
 func (c *adminServiceClient) ExchangeToken(ctx context.Context, req *v1.ExchangeTokenRequest) (*v1.ExchangeTokenResponse, error) {
-	return c.exchangeToken.Call(ctx, req)
+	return c.procedures().exchangeToken.Call(ctx, req)
 }
 
 // RemoveNode calls flotilla.admin.v1.AdminService.RemoveNode.
 func (c *adminServiceClient) RemoveNode(ctx context.Context, req *v1.RemoveNodeRequest) (*v1.RemoveNodeResponse, error) {
-	return c.removeNode.Call(ctx, req)
+	return c.procedures().removeNode.Call(ctx, req)
 }
 
 // GetUpgrade calls flotilla.admin.v1.AdminService.GetUpgrade.
 func (c *adminServiceClient) GetUpgrade(ctx context.Context, req *v1.GetUpgradeRequest) (*v1.GetUpgradeResponse, error) {
-	return c.getUpgrade.Call(ctx, req)
+	return c.procedures().getUpgrade.Call(ctx, req)
 }
 
 // HoldUpgrade calls flotilla.admin.v1.AdminService.HoldUpgrade.
 func (c *adminServiceClient) HoldUpgrade(ctx context.Context, req *v1.HoldUpgradeRequest) (*v1.HoldUpgradeResponse, error) {
-	return c.holdUpgrade.Call(ctx, req)
+	return c.procedures().holdUpgrade.Call(ctx, req)
 }
 
 // FinalizeUpgrade calls flotilla.admin.v1.AdminService.FinalizeUpgrade.
 func (c *adminServiceClient) FinalizeUpgrade(ctx context.Context, req *v1.FinalizeUpgradeRequest) (*v1.FinalizeUpgradeResponse, error) {
-	return c.finalizeUpgrade.Call(ctx, req)
+	return c.procedures().finalizeUpgrade.Call(ctx, req)
 }
 
 // GetPlacement calls flotilla.admin.v1.AdminService.GetPlacement.
 func (c *adminServiceClient) GetPlacement(ctx context.Context, req *v1.GetPlacementRequest) (*v1.GetPlacementResponse, error) {
-	return c.getPlacement.Call(ctx, req)
+	return c.procedures().getPlacement.Call(ctx, req)
 }
 
 // PlanPlacement calls flotilla.admin.v1.AdminService.PlanPlacement.
 func (c *adminServiceClient) PlanPlacement(ctx context.Context, req *v1.PlanPlacementRequest) (*v1.PlanPlacementResponse, error) {
-	return c.planPlacement.Call(ctx, req)
+	return c.procedures().planPlacement.Call(ctx, req)
 }
 
 // ListPlacementSteps calls flotilla.admin.v1.AdminService.ListPlacementSteps.
 func (c *adminServiceClient) ListPlacementSteps(ctx context.Context, req *v1.ListPlacementStepsRequest) (*v1.ListPlacementStepsResponse, error) {
-	return c.listPlacementSteps.Call(ctx, req)
+	return c.procedures().listPlacementSteps.Call(ctx, req)
 }
 
 // PausePlacement calls flotilla.admin.v1.AdminService.PausePlacement.
 func (c *adminServiceClient) PausePlacement(ctx context.Context, req *v1.PausePlacementRequest) (*v1.PausePlacementResponse, error) {
-	return c.pausePlacement.Call(ctx, req)
+	return c.procedures().pausePlacement.Call(ctx, req)
 }
 
 // ApplyPlacement calls flotilla.admin.v1.AdminService.ApplyPlacement.
 func (c *adminServiceClient) ApplyPlacement(ctx context.Context, req *v1.ApplyPlacementRequest) (*v1.ApplyPlacementResponse, error) {
-	return c.applyPlacement.Call(ctx, req)
+	return c.procedures().applyPlacement.Call(ctx, req)
 }
 
 // ResumePlacement calls flotilla.admin.v1.AdminService.ResumePlacement.
 func (c *adminServiceClient) ResumePlacement(ctx context.Context, req *v1.ResumePlacementRequest) (*v1.ResumePlacementResponse, error) {
-	return c.resumePlacement.Call(ctx, req)
+	return c.procedures().resumePlacement.Call(ctx, req)
 }
 
 // DrainNode calls flotilla.admin.v1.AdminService.DrainNode.
 func (c *adminServiceClient) DrainNode(ctx context.Context, req *v1.DrainNodeRequest) (*v1.DrainNodeResponse, error) {
-	return c.drainNode.Call(ctx, req)
+	return c.procedures().drainNode.Call(ctx, req)
 }
 
 // UndrainNode calls flotilla.admin.v1.AdminService.UndrainNode.
 func (c *adminServiceClient) UndrainNode(ctx context.Context, req *v1.UndrainNodeRequest) (*v1.UndrainNodeResponse, error) {
-	return c.undrainNode.Call(ctx, req)
+	return c.procedures().undrainNode.Call(ctx, req)
 }
 
 // MoveReplica calls flotilla.admin.v1.AdminService.MoveReplica.
 func (c *adminServiceClient) MoveReplica(ctx context.Context, req *v1.MoveReplicaRequest) (*v1.MoveReplicaResponse, error) {
-	return c.moveReplica.Call(ctx, req)
+	return c.procedures().moveReplica.Call(ctx, req)
 }
 
 // SetShardReplicas calls flotilla.admin.v1.AdminService.SetShardReplicas.
 func (c *adminServiceClient) SetShardReplicas(ctx context.Context, req *v1.SetShardReplicasRequest) (*v1.SetShardReplicasResponse, error) {
-	return c.setShardReplicas.Call(ctx, req)
+	return c.procedures().setShardReplicas.Call(ctx, req)
 }
 
 // TransferLeader calls flotilla.admin.v1.AdminService.TransferLeader.
 func (c *adminServiceClient) TransferLeader(ctx context.Context, req *v1.TransferLeaderRequest) (*v1.TransferLeaderResponse, error) {
-	return c.transferLeader.Call(ctx, req)
+	return c.procedures().transferLeader.Call(ctx, req)
 }
 
 // PreferRegions calls flotilla.admin.v1.AdminService.PreferRegions.
 func (c *adminServiceClient) PreferRegions(ctx context.Context, req *v1.PreferRegionsRequest) (*v1.PreferRegionsResponse, error) {
-	return c.preferRegions.Call(ctx, req)
+	return c.procedures().preferRegions.Call(ctx, req)
 }
 
 // MoveNamespace calls flotilla.admin.v1.AdminService.MoveNamespace.
 func (c *adminServiceClient) MoveNamespace(ctx context.Context, req *v1.MoveNamespaceRequest) (*v1.MoveNamespaceResponse, error) {
-	return c.moveNamespace.Call(ctx, req)
+	return c.procedures().moveNamespace.Call(ctx, req)
 }
 
 // AddShards calls flotilla.admin.v1.AdminService.AddShards.
 func (c *adminServiceClient) AddShards(ctx context.Context, req *v1.AddShardsRequest) (*v1.AddShardsResponse, error) {
-	return c.addShards.Call(ctx, req)
+	return c.procedures().addShards.Call(ctx, req)
 }
 
 // RemoveShard calls flotilla.admin.v1.AdminService.RemoveShard.
 func (c *adminServiceClient) RemoveShard(ctx context.Context, req *v1.RemoveShardRequest) (*v1.RemoveShardResponse, error) {
-	return c.removeShard.Call(ctx, req)
+	return c.procedures().removeShard.Call(ctx, req)
 }
 
 // KeepShard calls flotilla.admin.v1.AdminService.KeepShard.
 func (c *adminServiceClient) KeepShard(ctx context.Context, req *v1.KeepShardRequest) (*v1.KeepShardResponse, error) {
-	return c.keepShard.Call(ctx, req)
+	return c.procedures().keepShard.Call(ctx, req)
 }
 
 // CancelNamespaceMove calls flotilla.admin.v1.AdminService.CancelNamespaceMove.
 func (c *adminServiceClient) CancelNamespaceMove(ctx context.Context, req *v1.CancelNamespaceMoveRequest) (*v1.CancelNamespaceMoveResponse, error) {
-	return c.cancelNamespaceMove.Call(ctx, req)
+	return c.procedures().cancelNamespaceMove.Call(ctx, req)
 }
 
 // SnapshotShard calls flotilla.admin.v1.AdminService.SnapshotShard.
 func (c *adminServiceClient) SnapshotShard(ctx context.Context, req *v1.SnapshotShardRequest) (*v1.SnapshotShardResponse, error) {
-	return c.snapshotShard.Call(ctx, req)
+	return c.procedures().snapshotShard.Call(ctx, req)
 }
 
 // InspectNode calls flotilla.admin.v1.AdminService.InspectNode.
 func (c *adminServiceClient) InspectNode(ctx context.Context, req *v1.InspectNodeRequest) (*v1.InspectNodeResponse, error) {
-	return c.inspectNode.Call(ctx, req)
+	return c.procedures().inspectNode.Call(ctx, req)
 }
 
 // CheckNode calls flotilla.admin.v1.AdminService.CheckNode.
 func (c *adminServiceClient) CheckNode(ctx context.Context, req *v1.CheckNodeRequest) (*v1.CheckNodeResponse, error) {
-	return c.checkNode.Call(ctx, req)
+	return c.procedures().checkNode.Call(ctx, req)
 }
 
 // BeginBackup calls flotilla.admin.v1.AdminService.BeginBackup.
 func (c *adminServiceClient) BeginBackup(ctx context.Context, req *v1.BeginBackupRequest) (*v1.BeginBackupResponse, error) {
-	return c.beginBackup.Call(ctx, req)
+	return c.procedures().beginBackup.Call(ctx, req)
 }
 
 // ReadBackup calls flotilla.admin.v1.AdminService.ReadBackup.
 func (c *adminServiceClient) ReadBackup(ctx context.Context, req *v1.ReadBackupRequest) (*v1.ReadBackupResponse, error) {
-	return c.readBackup.Call(ctx, req)
+	return c.procedures().readBackup.Call(ctx, req)
 }
 
 // EndBackup calls flotilla.admin.v1.AdminService.EndBackup.
 func (c *adminServiceClient) EndBackup(ctx context.Context, req *v1.EndBackupRequest) (*v1.EndBackupResponse, error) {
-	return c.endBackup.Call(ctx, req)
+	return c.procedures().endBackup.Call(ctx, req)
 }
 
 // BeginRestore calls flotilla.admin.v1.AdminService.BeginRestore.
 func (c *adminServiceClient) BeginRestore(ctx context.Context, req *v1.BeginRestoreRequest) (*v1.BeginRestoreResponse, error) {
-	return c.beginRestore.Call(ctx, req)
+	return c.procedures().beginRestore.Call(ctx, req)
 }
 
 // WriteRestore calls flotilla.admin.v1.AdminService.WriteRestore.
 func (c *adminServiceClient) WriteRestore(ctx context.Context, req *v1.WriteRestoreRequest) (*v1.WriteRestoreResponse, error) {
-	return c.writeRestore.Call(ctx, req)
+	return c.procedures().writeRestore.Call(ctx, req)
 }
 
 // CompleteRestore calls flotilla.admin.v1.AdminService.CompleteRestore.
 func (c *adminServiceClient) CompleteRestore(ctx context.Context, req *v1.CompleteRestoreRequest) (*v1.CompleteRestoreResponse, error) {
-	return c.completeRestore.Call(ctx, req)
+	return c.procedures().completeRestore.Call(ctx, req)
 }
 
 // AlignRestore calls flotilla.admin.v1.AdminService.AlignRestore.
 func (c *adminServiceClient) AlignRestore(ctx context.Context, req *v1.AlignRestoreRequest) (*v1.AlignRestoreResponse, error) {
-	return c.alignRestore.Call(ctx, req)
+	return c.procedures().alignRestore.Call(ctx, req)
 }
 
 // EndRestore calls flotilla.admin.v1.AdminService.EndRestore.
 func (c *adminServiceClient) EndRestore(ctx context.Context, req *v1.EndRestoreRequest) (*v1.EndRestoreResponse, error) {
-	return c.endRestore.Call(ctx, req)
+	return c.procedures().endRestore.Call(ctx, req)
 }
 
 // ReplaceNamespace calls flotilla.admin.v1.AdminService.ReplaceNamespace.
 func (c *adminServiceClient) ReplaceNamespace(ctx context.Context, req *v1.ReplaceNamespaceRequest) (*v1.ReplaceNamespaceResponse, error) {
-	return c.replaceNamespace.Call(ctx, req)
+	return c.procedures().replaceNamespace.Call(ctx, req)
 }
 
 // SendNamespace calls flotilla.admin.v1.AdminService.SendNamespace.
 func (c *adminServiceClient) SendNamespace(ctx context.Context, req *v1.SendNamespaceRequest) (*v1.SendNamespaceResponse, error) {
-	return c.sendNamespace.Call(ctx, req)
+	return c.procedures().sendNamespace.Call(ctx, req)
 }
 
 // ReceiveNamespace calls flotilla.admin.v1.AdminService.ReceiveNamespace.
 func (c *adminServiceClient) ReceiveNamespace(ctx context.Context, req *v1.ReceiveNamespaceRequest) (*v1.ReceiveNamespaceResponse, error) {
-	return c.receiveNamespace.Call(ctx, req)
+	return c.procedures().receiveNamespace.Call(ctx, req)
 }
 
 // SleepNamespace calls flotilla.admin.v1.AdminService.SleepNamespace.
 func (c *adminServiceClient) SleepNamespace(ctx context.Context, req *v1.SleepNamespaceRequest) (*v1.SleepNamespaceResponse, error) {
-	return c.sleepNamespace.Call(ctx, req)
+	return c.procedures().sleepNamespace.Call(ctx, req)
 }
 
 // WakeNamespace calls flotilla.admin.v1.AdminService.WakeNamespace.
 func (c *adminServiceClient) WakeNamespace(ctx context.Context, req *v1.WakeNamespaceRequest) (*v1.WakeNamespaceResponse, error) {
-	return c.wakeNamespace.Call(ctx, req)
+	return c.procedures().wakeNamespace.Call(ctx, req)
 }
 
 // MarkCluster calls flotilla.admin.v1.AdminService.MarkCluster.
 func (c *adminServiceClient) MarkCluster(ctx context.Context, req *v1.MarkClusterRequest) (*v1.MarkClusterResponse, error) {
-	return c.markCluster.Call(ctx, req)
+	return c.procedures().markCluster.Call(ctx, req)
 }
 
 // ListChanged calls flotilla.admin.v1.AdminService.ListChanged.
 func (c *adminServiceClient) ListChanged(ctx context.Context, req *v1.ListChangedRequest) (*v1.ListChangedResponse, error) {
-	return c.listChanged.Call(ctx, req)
+	return c.procedures().listChanged.Call(ctx, req)
 }
 
 // ReadPacked calls flotilla.admin.v1.AdminService.ReadPacked.
 func (c *adminServiceClient) ReadPacked(ctx context.Context, req *v1.ReadPackedRequest) (*v1.ReadPackedResponse, error) {
-	return c.readPacked.Call(ctx, req)
+	return c.procedures().readPacked.Call(ctx, req)
 }
 
 // ExportTenant calls flotilla.admin.v1.AdminService.ExportTenant.
 func (c *adminServiceClient) ExportTenant(ctx context.Context, req *v1.ExportTenantRequest) (*v1.ExportTenantResponse, error) {
-	return c.exportTenant.Call(ctx, req)
+	return c.procedures().exportTenant.Call(ctx, req)
 }
 
 // BeginTenantRestore calls flotilla.admin.v1.AdminService.BeginTenantRestore.
 func (c *adminServiceClient) BeginTenantRestore(ctx context.Context, req *v1.BeginTenantRestoreRequest) (*v1.BeginTenantRestoreResponse, error) {
-	return c.beginTenantRestore.Call(ctx, req)
+	return c.procedures().beginTenantRestore.Call(ctx, req)
 }
 
 // EndTenantRestore calls flotilla.admin.v1.AdminService.EndTenantRestore.
 func (c *adminServiceClient) EndTenantRestore(ctx context.Context, req *v1.EndTenantRestoreRequest) (*v1.EndTenantRestoreResponse, error) {
-	return c.endTenantRestore.Call(ctx, req)
+	return c.procedures().endTenantRestore.Call(ctx, req)
 }
 
 // RestoreTenants calls flotilla.admin.v1.AdminService.RestoreTenants.
 func (c *adminServiceClient) RestoreTenants(ctx context.Context, req *v1.RestoreTenantsRequest) (*v1.RestoreTenantsResponse, error) {
-	return c.restoreTenants.Call(ctx, req)
+	return c.procedures().restoreTenants.Call(ctx, req)
 }
 
 // ExportOperators calls flotilla.admin.v1.AdminService.ExportOperators.
 func (c *adminServiceClient) ExportOperators(ctx context.Context, req *v1.ExportOperatorsRequest) (*v1.ExportOperatorsResponse, error) {
-	return c.exportOperators.Call(ctx, req)
+	return c.procedures().exportOperators.Call(ctx, req)
 }
 
 // RestoreOperators calls flotilla.admin.v1.AdminService.RestoreOperators.
 func (c *adminServiceClient) RestoreOperators(ctx context.Context, req *v1.RestoreOperatorsRequest) (*v1.RestoreOperatorsResponse, error) {
-	return c.restoreOperators.Call(ctx, req)
+	return c.procedures().restoreOperators.Call(ctx, req)
 }
 
 // AdminServiceHandler is an implementation of the flotilla.admin.v1.AdminService service.

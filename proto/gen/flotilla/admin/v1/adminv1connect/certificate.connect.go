@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -65,33 +67,40 @@ type CertificateServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewCertificateServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) CertificateServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	certificateServiceMethods := v1.File_flotilla_admin_v1_certificate_proto.Services().ByName("CertificateService").Methods()
-	return &certificateServiceClient{
-		listCertificates: unary.NewClient[v1.ListCertificatesRequest, v1.ListCertificatesResponse](
-			httpClient,
-			baseURL+CertificateServiceListCertificatesProcedure,
-			connect.WithSchema(certificateServiceMethods.ByName("ListCertificates")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		revokeCertificate: unary.NewClient[v1.RevokeCertificateRequest, v1.RevokeCertificateResponse](
-			httpClient,
-			baseURL+CertificateServiceRevokeCertificateProcedure,
-			connect.WithSchema(certificateServiceMethods.ByName("RevokeCertificate")),
-			connect.WithClientOptions(opts...),
-		),
-		unrevokeCertificate: unary.NewClient[v1.UnrevokeCertificateRequest, v1.UnrevokeCertificateResponse](
-			httpClient,
-			baseURL+CertificateServiceUnrevokeCertificateProcedure,
-			connect.WithSchema(certificateServiceMethods.ByName("UnrevokeCertificate")),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &certificateServiceClient{sync.OnceValue(func() *certificateServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		certificateServiceMethods := v1.File_flotilla_admin_v1_certificate_proto.Services().ByName("CertificateService").Methods()
+		return &certificateServiceProcedures{
+			listCertificates: unary.NewClient[v1.ListCertificatesRequest, v1.ListCertificatesResponse](
+				httpClient,
+				baseURL+CertificateServiceListCertificatesProcedure,
+				connect.WithSchema(certificateServiceMethods.ByName("ListCertificates")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			revokeCertificate: unary.NewClient[v1.RevokeCertificateRequest, v1.RevokeCertificateResponse](
+				httpClient,
+				baseURL+CertificateServiceRevokeCertificateProcedure,
+				connect.WithSchema(certificateServiceMethods.ByName("RevokeCertificate")),
+				connect.WithClientOptions(opts...),
+			),
+			unrevokeCertificate: unary.NewClient[v1.UnrevokeCertificateRequest, v1.UnrevokeCertificateResponse](
+				httpClient,
+				baseURL+CertificateServiceUnrevokeCertificateProcedure,
+				connect.WithSchema(certificateServiceMethods.ByName("UnrevokeCertificate")),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // certificateServiceClient implements CertificateServiceClient.
 type certificateServiceClient struct {
+	procedures func() *certificateServiceProcedures
+}
+
+type certificateServiceProcedures struct {
 	listCertificates    *unary.Client[v1.ListCertificatesRequest, v1.ListCertificatesResponse]
 	revokeCertificate   *unary.Client[v1.RevokeCertificateRequest, v1.RevokeCertificateResponse]
 	unrevokeCertificate *unary.Client[v1.UnrevokeCertificateRequest, v1.UnrevokeCertificateResponse]
@@ -99,17 +108,17 @@ type certificateServiceClient struct {
 
 // ListCertificates calls flotilla.admin.v1.CertificateService.ListCertificates.
 func (c *certificateServiceClient) ListCertificates(ctx context.Context, req *v1.ListCertificatesRequest) (*v1.ListCertificatesResponse, error) {
-	return c.listCertificates.Call(ctx, req)
+	return c.procedures().listCertificates.Call(ctx, req)
 }
 
 // RevokeCertificate calls flotilla.admin.v1.CertificateService.RevokeCertificate.
 func (c *certificateServiceClient) RevokeCertificate(ctx context.Context, req *v1.RevokeCertificateRequest) (*v1.RevokeCertificateResponse, error) {
-	return c.revokeCertificate.Call(ctx, req)
+	return c.procedures().revokeCertificate.Call(ctx, req)
 }
 
 // UnrevokeCertificate calls flotilla.admin.v1.CertificateService.UnrevokeCertificate.
 func (c *certificateServiceClient) UnrevokeCertificate(ctx context.Context, req *v1.UnrevokeCertificateRequest) (*v1.UnrevokeCertificateResponse, error) {
-	return c.unrevokeCertificate.Call(ctx, req)
+	return c.procedures().unrevokeCertificate.Call(ctx, req)
 }
 
 // CertificateServiceHandler is an implementation of the flotilla.admin.v1.CertificateService

@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -79,44 +81,51 @@ type ClusterBackupServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewClusterBackupServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) ClusterBackupServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	clusterBackupServiceMethods := v1.File_flotilla_admin_v1_cluster_backup_proto.Services().ByName("ClusterBackupService").Methods()
-	return &clusterBackupServiceClient{
-		readRecords: unary.NewClient[v1.ReadRecordsRequest, v1.ReadRecordsResponse](
-			httpClient,
-			baseURL+ClusterBackupServiceReadRecordsProcedure,
-			connect.WithSchema(clusterBackupServiceMethods.ByName("ReadRecords")),
-			connect.WithClientOptions(opts...),
-		),
-		exportCluster: unary.NewClient[v1.ExportClusterRequest, v1.ExportClusterResponse](
-			httpClient,
-			baseURL+ClusterBackupServiceExportClusterProcedure,
-			connect.WithSchema(clusterBackupServiceMethods.ByName("ExportCluster")),
-			connect.WithClientOptions(opts...),
-		),
-		beginClusterRestore: unary.NewClient[v1.BeginClusterRestoreRequest, v1.BeginClusterRestoreResponse](
-			httpClient,
-			baseURL+ClusterBackupServiceBeginClusterRestoreProcedure,
-			connect.WithSchema(clusterBackupServiceMethods.ByName("BeginClusterRestore")),
-			connect.WithClientOptions(opts...),
-		),
-		writeRecords: unary.NewClient[v1.WriteRecordsRequest, v1.WriteRecordsResponse](
-			httpClient,
-			baseURL+ClusterBackupServiceWriteRecordsProcedure,
-			connect.WithSchema(clusterBackupServiceMethods.ByName("WriteRecords")),
-			connect.WithClientOptions(opts...),
-		),
-		resumePushTargets: unary.NewClient[v1.ResumePushTargetsRequest, v1.ResumePushTargetsResponse](
-			httpClient,
-			baseURL+ClusterBackupServiceResumePushTargetsProcedure,
-			connect.WithSchema(clusterBackupServiceMethods.ByName("ResumePushTargets")),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &clusterBackupServiceClient{sync.OnceValue(func() *clusterBackupServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		clusterBackupServiceMethods := v1.File_flotilla_admin_v1_cluster_backup_proto.Services().ByName("ClusterBackupService").Methods()
+		return &clusterBackupServiceProcedures{
+			readRecords: unary.NewClient[v1.ReadRecordsRequest, v1.ReadRecordsResponse](
+				httpClient,
+				baseURL+ClusterBackupServiceReadRecordsProcedure,
+				connect.WithSchema(clusterBackupServiceMethods.ByName("ReadRecords")),
+				connect.WithClientOptions(opts...),
+			),
+			exportCluster: unary.NewClient[v1.ExportClusterRequest, v1.ExportClusterResponse](
+				httpClient,
+				baseURL+ClusterBackupServiceExportClusterProcedure,
+				connect.WithSchema(clusterBackupServiceMethods.ByName("ExportCluster")),
+				connect.WithClientOptions(opts...),
+			),
+			beginClusterRestore: unary.NewClient[v1.BeginClusterRestoreRequest, v1.BeginClusterRestoreResponse](
+				httpClient,
+				baseURL+ClusterBackupServiceBeginClusterRestoreProcedure,
+				connect.WithSchema(clusterBackupServiceMethods.ByName("BeginClusterRestore")),
+				connect.WithClientOptions(opts...),
+			),
+			writeRecords: unary.NewClient[v1.WriteRecordsRequest, v1.WriteRecordsResponse](
+				httpClient,
+				baseURL+ClusterBackupServiceWriteRecordsProcedure,
+				connect.WithSchema(clusterBackupServiceMethods.ByName("WriteRecords")),
+				connect.WithClientOptions(opts...),
+			),
+			resumePushTargets: unary.NewClient[v1.ResumePushTargetsRequest, v1.ResumePushTargetsResponse](
+				httpClient,
+				baseURL+ClusterBackupServiceResumePushTargetsProcedure,
+				connect.WithSchema(clusterBackupServiceMethods.ByName("ResumePushTargets")),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // clusterBackupServiceClient implements ClusterBackupServiceClient.
 type clusterBackupServiceClient struct {
+	procedures func() *clusterBackupServiceProcedures
+}
+
+type clusterBackupServiceProcedures struct {
 	readRecords         *unary.Client[v1.ReadRecordsRequest, v1.ReadRecordsResponse]
 	exportCluster       *unary.Client[v1.ExportClusterRequest, v1.ExportClusterResponse]
 	beginClusterRestore *unary.Client[v1.BeginClusterRestoreRequest, v1.BeginClusterRestoreResponse]
@@ -126,27 +135,27 @@ type clusterBackupServiceClient struct {
 
 // ReadRecords calls flotilla.admin.v1.ClusterBackupService.ReadRecords.
 func (c *clusterBackupServiceClient) ReadRecords(ctx context.Context, req *v1.ReadRecordsRequest) (*v1.ReadRecordsResponse, error) {
-	return c.readRecords.Call(ctx, req)
+	return c.procedures().readRecords.Call(ctx, req)
 }
 
 // ExportCluster calls flotilla.admin.v1.ClusterBackupService.ExportCluster.
 func (c *clusterBackupServiceClient) ExportCluster(ctx context.Context, req *v1.ExportClusterRequest) (*v1.ExportClusterResponse, error) {
-	return c.exportCluster.Call(ctx, req)
+	return c.procedures().exportCluster.Call(ctx, req)
 }
 
 // BeginClusterRestore calls flotilla.admin.v1.ClusterBackupService.BeginClusterRestore.
 func (c *clusterBackupServiceClient) BeginClusterRestore(ctx context.Context, req *v1.BeginClusterRestoreRequest) (*v1.BeginClusterRestoreResponse, error) {
-	return c.beginClusterRestore.Call(ctx, req)
+	return c.procedures().beginClusterRestore.Call(ctx, req)
 }
 
 // WriteRecords calls flotilla.admin.v1.ClusterBackupService.WriteRecords.
 func (c *clusterBackupServiceClient) WriteRecords(ctx context.Context, req *v1.WriteRecordsRequest) (*v1.WriteRecordsResponse, error) {
-	return c.writeRecords.Call(ctx, req)
+	return c.procedures().writeRecords.Call(ctx, req)
 }
 
 // ResumePushTargets calls flotilla.admin.v1.ClusterBackupService.ResumePushTargets.
 func (c *clusterBackupServiceClient) ResumePushTargets(ctx context.Context, req *v1.ResumePushTargetsRequest) (*v1.ResumePushTargetsResponse, error) {
-	return c.resumePushTargets.Call(ctx, req)
+	return c.procedures().resumePushTargets.Call(ctx, req)
 }
 
 // ClusterBackupServiceHandler is an implementation of the flotilla.admin.v1.ClusterBackupService

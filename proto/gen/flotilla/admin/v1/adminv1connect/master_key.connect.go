@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -71,39 +73,46 @@ type MasterKeyServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewMasterKeyServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) MasterKeyServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	masterKeyServiceMethods := v1.File_flotilla_admin_v1_master_key_proto.Services().ByName("MasterKeyService").Methods()
-	return &masterKeyServiceClient{
-		listMasterKeys: unary.NewClient[v1.ListMasterKeysRequest, v1.ListMasterKeysResponse](
-			httpClient,
-			baseURL+MasterKeyServiceListMasterKeysProcedure,
-			connect.WithSchema(masterKeyServiceMethods.ByName("ListMasterKeys")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		rotateMasterKeys: unary.NewClient[v1.RotateMasterKeysRequest, v1.RotateMasterKeysResponse](
-			httpClient,
-			baseURL+MasterKeyServiceRotateMasterKeysProcedure,
-			connect.WithSchema(masterKeyServiceMethods.ByName("RotateMasterKeys")),
-			connect.WithClientOptions(opts...),
-		),
-		scanDependents: unary.NewClient[v1.ScanDependentsRequest, v1.ScanDependentsResponse](
-			httpClient,
-			baseURL+MasterKeyServiceScanDependentsProcedure,
-			connect.WithSchema(masterKeyServiceMethods.ByName("ScanDependents")),
-			connect.WithClientOptions(opts...),
-		),
-		retireMasterKey: unary.NewClient[v1.RetireMasterKeyRequest, v1.RetireMasterKeyResponse](
-			httpClient,
-			baseURL+MasterKeyServiceRetireMasterKeyProcedure,
-			connect.WithSchema(masterKeyServiceMethods.ByName("RetireMasterKey")),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &masterKeyServiceClient{sync.OnceValue(func() *masterKeyServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		masterKeyServiceMethods := v1.File_flotilla_admin_v1_master_key_proto.Services().ByName("MasterKeyService").Methods()
+		return &masterKeyServiceProcedures{
+			listMasterKeys: unary.NewClient[v1.ListMasterKeysRequest, v1.ListMasterKeysResponse](
+				httpClient,
+				baseURL+MasterKeyServiceListMasterKeysProcedure,
+				connect.WithSchema(masterKeyServiceMethods.ByName("ListMasterKeys")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			rotateMasterKeys: unary.NewClient[v1.RotateMasterKeysRequest, v1.RotateMasterKeysResponse](
+				httpClient,
+				baseURL+MasterKeyServiceRotateMasterKeysProcedure,
+				connect.WithSchema(masterKeyServiceMethods.ByName("RotateMasterKeys")),
+				connect.WithClientOptions(opts...),
+			),
+			scanDependents: unary.NewClient[v1.ScanDependentsRequest, v1.ScanDependentsResponse](
+				httpClient,
+				baseURL+MasterKeyServiceScanDependentsProcedure,
+				connect.WithSchema(masterKeyServiceMethods.ByName("ScanDependents")),
+				connect.WithClientOptions(opts...),
+			),
+			retireMasterKey: unary.NewClient[v1.RetireMasterKeyRequest, v1.RetireMasterKeyResponse](
+				httpClient,
+				baseURL+MasterKeyServiceRetireMasterKeyProcedure,
+				connect.WithSchema(masterKeyServiceMethods.ByName("RetireMasterKey")),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // masterKeyServiceClient implements MasterKeyServiceClient.
 type masterKeyServiceClient struct {
+	procedures func() *masterKeyServiceProcedures
+}
+
+type masterKeyServiceProcedures struct {
 	listMasterKeys   *unary.Client[v1.ListMasterKeysRequest, v1.ListMasterKeysResponse]
 	rotateMasterKeys *unary.Client[v1.RotateMasterKeysRequest, v1.RotateMasterKeysResponse]
 	scanDependents   *unary.Client[v1.ScanDependentsRequest, v1.ScanDependentsResponse]
@@ -112,22 +121,22 @@ type masterKeyServiceClient struct {
 
 // ListMasterKeys calls flotilla.admin.v1.MasterKeyService.ListMasterKeys.
 func (c *masterKeyServiceClient) ListMasterKeys(ctx context.Context, req *v1.ListMasterKeysRequest) (*v1.ListMasterKeysResponse, error) {
-	return c.listMasterKeys.Call(ctx, req)
+	return c.procedures().listMasterKeys.Call(ctx, req)
 }
 
 // RotateMasterKeys calls flotilla.admin.v1.MasterKeyService.RotateMasterKeys.
 func (c *masterKeyServiceClient) RotateMasterKeys(ctx context.Context, req *v1.RotateMasterKeysRequest) (*v1.RotateMasterKeysResponse, error) {
-	return c.rotateMasterKeys.Call(ctx, req)
+	return c.procedures().rotateMasterKeys.Call(ctx, req)
 }
 
 // ScanDependents calls flotilla.admin.v1.MasterKeyService.ScanDependents.
 func (c *masterKeyServiceClient) ScanDependents(ctx context.Context, req *v1.ScanDependentsRequest) (*v1.ScanDependentsResponse, error) {
-	return c.scanDependents.Call(ctx, req)
+	return c.procedures().scanDependents.Call(ctx, req)
 }
 
 // RetireMasterKey calls flotilla.admin.v1.MasterKeyService.RetireMasterKey.
 func (c *masterKeyServiceClient) RetireMasterKey(ctx context.Context, req *v1.RetireMasterKeyRequest) (*v1.RetireMasterKeyResponse, error) {
-	return c.retireMasterKey.Call(ctx, req)
+	return c.procedures().retireMasterKey.Call(ctx, req)
 }
 
 // MasterKeyServiceHandler is an implementation of the flotilla.admin.v1.MasterKeyService service.

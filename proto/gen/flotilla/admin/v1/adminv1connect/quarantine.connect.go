@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -71,39 +73,46 @@ type QuarantineServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewQuarantineServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) QuarantineServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	quarantineServiceMethods := v1.File_flotilla_admin_v1_quarantine_proto.Services().ByName("QuarantineService").Methods()
-	return &quarantineServiceClient{
-		listHalts: unary.NewClient[v1.ListHaltsRequest, v1.ListHaltsResponse](
-			httpClient,
-			baseURL+QuarantineServiceListHaltsProcedure,
-			connect.WithSchema(quarantineServiceMethods.ByName("ListHalts")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		quarantineNamespace: unary.NewClient[v1.QuarantineNamespaceRequest, v1.QuarantineNamespaceResponse](
-			httpClient,
-			baseURL+QuarantineServiceQuarantineNamespaceProcedure,
-			connect.WithSchema(quarantineServiceMethods.ByName("QuarantineNamespace")),
-			connect.WithClientOptions(opts...),
-		),
-		getQuarantinedEntry: unary.NewClient[v1.GetQuarantinedEntryRequest, v1.GetQuarantinedEntryResponse](
-			httpClient,
-			baseURL+QuarantineServiceGetQuarantinedEntryProcedure,
-			connect.WithSchema(quarantineServiceMethods.ByName("GetQuarantinedEntry")),
-			connect.WithClientOptions(opts...),
-		),
-		releaseNamespace: unary.NewClient[v1.ReleaseNamespaceRequest, v1.ReleaseNamespaceResponse](
-			httpClient,
-			baseURL+QuarantineServiceReleaseNamespaceProcedure,
-			connect.WithSchema(quarantineServiceMethods.ByName("ReleaseNamespace")),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &quarantineServiceClient{sync.OnceValue(func() *quarantineServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		quarantineServiceMethods := v1.File_flotilla_admin_v1_quarantine_proto.Services().ByName("QuarantineService").Methods()
+		return &quarantineServiceProcedures{
+			listHalts: unary.NewClient[v1.ListHaltsRequest, v1.ListHaltsResponse](
+				httpClient,
+				baseURL+QuarantineServiceListHaltsProcedure,
+				connect.WithSchema(quarantineServiceMethods.ByName("ListHalts")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			quarantineNamespace: unary.NewClient[v1.QuarantineNamespaceRequest, v1.QuarantineNamespaceResponse](
+				httpClient,
+				baseURL+QuarantineServiceQuarantineNamespaceProcedure,
+				connect.WithSchema(quarantineServiceMethods.ByName("QuarantineNamespace")),
+				connect.WithClientOptions(opts...),
+			),
+			getQuarantinedEntry: unary.NewClient[v1.GetQuarantinedEntryRequest, v1.GetQuarantinedEntryResponse](
+				httpClient,
+				baseURL+QuarantineServiceGetQuarantinedEntryProcedure,
+				connect.WithSchema(quarantineServiceMethods.ByName("GetQuarantinedEntry")),
+				connect.WithClientOptions(opts...),
+			),
+			releaseNamespace: unary.NewClient[v1.ReleaseNamespaceRequest, v1.ReleaseNamespaceResponse](
+				httpClient,
+				baseURL+QuarantineServiceReleaseNamespaceProcedure,
+				connect.WithSchema(quarantineServiceMethods.ByName("ReleaseNamespace")),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // quarantineServiceClient implements QuarantineServiceClient.
 type quarantineServiceClient struct {
+	procedures func() *quarantineServiceProcedures
+}
+
+type quarantineServiceProcedures struct {
 	listHalts           *unary.Client[v1.ListHaltsRequest, v1.ListHaltsResponse]
 	quarantineNamespace *unary.Client[v1.QuarantineNamespaceRequest, v1.QuarantineNamespaceResponse]
 	getQuarantinedEntry *unary.Client[v1.GetQuarantinedEntryRequest, v1.GetQuarantinedEntryResponse]
@@ -112,22 +121,22 @@ type quarantineServiceClient struct {
 
 // ListHalts calls flotilla.admin.v1.QuarantineService.ListHalts.
 func (c *quarantineServiceClient) ListHalts(ctx context.Context, req *v1.ListHaltsRequest) (*v1.ListHaltsResponse, error) {
-	return c.listHalts.Call(ctx, req)
+	return c.procedures().listHalts.Call(ctx, req)
 }
 
 // QuarantineNamespace calls flotilla.admin.v1.QuarantineService.QuarantineNamespace.
 func (c *quarantineServiceClient) QuarantineNamespace(ctx context.Context, req *v1.QuarantineNamespaceRequest) (*v1.QuarantineNamespaceResponse, error) {
-	return c.quarantineNamespace.Call(ctx, req)
+	return c.procedures().quarantineNamespace.Call(ctx, req)
 }
 
 // GetQuarantinedEntry calls flotilla.admin.v1.QuarantineService.GetQuarantinedEntry.
 func (c *quarantineServiceClient) GetQuarantinedEntry(ctx context.Context, req *v1.GetQuarantinedEntryRequest) (*v1.GetQuarantinedEntryResponse, error) {
-	return c.getQuarantinedEntry.Call(ctx, req)
+	return c.procedures().getQuarantinedEntry.Call(ctx, req)
 }
 
 // ReleaseNamespace calls flotilla.admin.v1.QuarantineService.ReleaseNamespace.
 func (c *quarantineServiceClient) ReleaseNamespace(ctx context.Context, req *v1.ReleaseNamespaceRequest) (*v1.ReleaseNamespaceResponse, error) {
-	return c.releaseNamespace.Call(ctx, req)
+	return c.procedures().releaseNamespace.Call(ctx, req)
 }
 
 // QuarantineServiceHandler is an implementation of the flotilla.admin.v1.QuarantineService service.

@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -75,45 +77,52 @@ type SettingsAdminServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewSettingsAdminServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) SettingsAdminServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	settingsAdminServiceMethods := v1.File_flotilla_admin_v1_settings_proto.Services().ByName("SettingsAdminService").Methods()
-	return &settingsAdminServiceClient{
-		updateTenant: unary.NewClient[v1.UpdateTenantRequest, v1.UpdateTenantResponse](
-			httpClient,
-			baseURL+SettingsAdminServiceUpdateTenantProcedure,
-			connect.WithSchema(settingsAdminServiceMethods.ByName("UpdateTenant")),
-			connect.WithClientOptions(opts...),
-		),
-		updateNamespace: unary.NewClient[v1.UpdateNamespaceRequest, v1.UpdateNamespaceResponse](
-			httpClient,
-			baseURL+SettingsAdminServiceUpdateNamespaceProcedure,
-			connect.WithSchema(settingsAdminServiceMethods.ByName("UpdateNamespace")),
-			connect.WithClientOptions(opts...),
-		),
-		updateAPIKey: unary.NewClient[v1.UpdateAPIKeyRequest, v1.UpdateAPIKeyResponse](
-			httpClient,
-			baseURL+SettingsAdminServiceUpdateAPIKeyProcedure,
-			connect.WithSchema(settingsAdminServiceMethods.ByName("UpdateAPIKey")),
-			connect.WithClientOptions(opts...),
-		),
-		getAllowList: unary.NewClient[v1.GetAllowListRequest, v1.GetAllowListResponse](
-			httpClient,
-			baseURL+SettingsAdminServiceGetAllowListProcedure,
-			connect.WithSchema(settingsAdminServiceMethods.ByName("GetAllowList")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-		setAllowList: unary.NewClient[v1.SetAllowListRequest, v1.SetAllowListResponse](
-			httpClient,
-			baseURL+SettingsAdminServiceSetAllowListProcedure,
-			connect.WithSchema(settingsAdminServiceMethods.ByName("SetAllowList")),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &settingsAdminServiceClient{sync.OnceValue(func() *settingsAdminServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		settingsAdminServiceMethods := v1.File_flotilla_admin_v1_settings_proto.Services().ByName("SettingsAdminService").Methods()
+		return &settingsAdminServiceProcedures{
+			updateTenant: unary.NewClient[v1.UpdateTenantRequest, v1.UpdateTenantResponse](
+				httpClient,
+				baseURL+SettingsAdminServiceUpdateTenantProcedure,
+				connect.WithSchema(settingsAdminServiceMethods.ByName("UpdateTenant")),
+				connect.WithClientOptions(opts...),
+			),
+			updateNamespace: unary.NewClient[v1.UpdateNamespaceRequest, v1.UpdateNamespaceResponse](
+				httpClient,
+				baseURL+SettingsAdminServiceUpdateNamespaceProcedure,
+				connect.WithSchema(settingsAdminServiceMethods.ByName("UpdateNamespace")),
+				connect.WithClientOptions(opts...),
+			),
+			updateAPIKey: unary.NewClient[v1.UpdateAPIKeyRequest, v1.UpdateAPIKeyResponse](
+				httpClient,
+				baseURL+SettingsAdminServiceUpdateAPIKeyProcedure,
+				connect.WithSchema(settingsAdminServiceMethods.ByName("UpdateAPIKey")),
+				connect.WithClientOptions(opts...),
+			),
+			getAllowList: unary.NewClient[v1.GetAllowListRequest, v1.GetAllowListResponse](
+				httpClient,
+				baseURL+SettingsAdminServiceGetAllowListProcedure,
+				connect.WithSchema(settingsAdminServiceMethods.ByName("GetAllowList")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+			setAllowList: unary.NewClient[v1.SetAllowListRequest, v1.SetAllowListResponse](
+				httpClient,
+				baseURL+SettingsAdminServiceSetAllowListProcedure,
+				connect.WithSchema(settingsAdminServiceMethods.ByName("SetAllowList")),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // settingsAdminServiceClient implements SettingsAdminServiceClient.
 type settingsAdminServiceClient struct {
+	procedures func() *settingsAdminServiceProcedures
+}
+
+type settingsAdminServiceProcedures struct {
 	updateTenant    *unary.Client[v1.UpdateTenantRequest, v1.UpdateTenantResponse]
 	updateNamespace *unary.Client[v1.UpdateNamespaceRequest, v1.UpdateNamespaceResponse]
 	updateAPIKey    *unary.Client[v1.UpdateAPIKeyRequest, v1.UpdateAPIKeyResponse]
@@ -123,27 +132,27 @@ type settingsAdminServiceClient struct {
 
 // UpdateTenant calls flotilla.admin.v1.SettingsAdminService.UpdateTenant.
 func (c *settingsAdminServiceClient) UpdateTenant(ctx context.Context, req *v1.UpdateTenantRequest) (*v1.UpdateTenantResponse, error) {
-	return c.updateTenant.Call(ctx, req)
+	return c.procedures().updateTenant.Call(ctx, req)
 }
 
 // UpdateNamespace calls flotilla.admin.v1.SettingsAdminService.UpdateNamespace.
 func (c *settingsAdminServiceClient) UpdateNamespace(ctx context.Context, req *v1.UpdateNamespaceRequest) (*v1.UpdateNamespaceResponse, error) {
-	return c.updateNamespace.Call(ctx, req)
+	return c.procedures().updateNamespace.Call(ctx, req)
 }
 
 // UpdateAPIKey calls flotilla.admin.v1.SettingsAdminService.UpdateAPIKey.
 func (c *settingsAdminServiceClient) UpdateAPIKey(ctx context.Context, req *v1.UpdateAPIKeyRequest) (*v1.UpdateAPIKeyResponse, error) {
-	return c.updateAPIKey.Call(ctx, req)
+	return c.procedures().updateAPIKey.Call(ctx, req)
 }
 
 // GetAllowList calls flotilla.admin.v1.SettingsAdminService.GetAllowList.
 func (c *settingsAdminServiceClient) GetAllowList(ctx context.Context, req *v1.GetAllowListRequest) (*v1.GetAllowListResponse, error) {
-	return c.getAllowList.Call(ctx, req)
+	return c.procedures().getAllowList.Call(ctx, req)
 }
 
 // SetAllowList calls flotilla.admin.v1.SettingsAdminService.SetAllowList.
 func (c *settingsAdminServiceClient) SetAllowList(ctx context.Context, req *v1.SetAllowListRequest) (*v1.SetAllowListResponse, error) {
-	return c.setAllowList.Call(ctx, req)
+	return c.procedures().setAllowList.Call(ctx, req)
 }
 
 // SettingsAdminServiceHandler is an implementation of the flotilla.admin.v1.SettingsAdminService

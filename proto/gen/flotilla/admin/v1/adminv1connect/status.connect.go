@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -54,27 +56,34 @@ type StatusServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewStatusServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) StatusServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	statusServiceMethods := v1.File_flotilla_admin_v1_status_proto.Services().ByName("StatusService").Methods()
-	return &statusServiceClient{
-		getStatus: unary.NewClient[v1.GetStatusRequest, v1.GetStatusResponse](
-			httpClient,
-			baseURL+StatusServiceGetStatusProcedure,
-			connect.WithSchema(statusServiceMethods.ByName("GetStatus")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &statusServiceClient{sync.OnceValue(func() *statusServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		statusServiceMethods := v1.File_flotilla_admin_v1_status_proto.Services().ByName("StatusService").Methods()
+		return &statusServiceProcedures{
+			getStatus: unary.NewClient[v1.GetStatusRequest, v1.GetStatusResponse](
+				httpClient,
+				baseURL+StatusServiceGetStatusProcedure,
+				connect.WithSchema(statusServiceMethods.ByName("GetStatus")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // statusServiceClient implements StatusServiceClient.
 type statusServiceClient struct {
+	procedures func() *statusServiceProcedures
+}
+
+type statusServiceProcedures struct {
 	getStatus *unary.Client[v1.GetStatusRequest, v1.GetStatusResponse]
 }
 
 // GetStatus calls flotilla.admin.v1.StatusService.GetStatus.
 func (c *statusServiceClient) GetStatus(ctx context.Context, req *v1.GetStatusRequest) (*v1.GetStatusResponse, error) {
-	return c.getStatus.Call(ctx, req)
+	return c.procedures().getStatus.Call(ctx, req)
 }
 
 // StatusServiceHandler is an implementation of the flotilla.admin.v1.StatusService service.

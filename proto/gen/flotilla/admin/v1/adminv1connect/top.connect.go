@@ -11,7 +11,9 @@ import (
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
+	slices "slices"
 	strings "strings"
+	sync "sync"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -53,27 +55,34 @@ type TopAdminServiceClient interface {
 // The URL supplied here should be the base URL for the Connect or gRPC server (for example,
 // http://api.acme.com or https://acme.com/grpc).
 func NewTopAdminServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) TopAdminServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	topAdminServiceMethods := v1.File_flotilla_admin_v1_top_proto.Services().ByName("TopAdminService").Methods()
-	return &topAdminServiceClient{
-		getTop: unary.NewClient[v1.GetTopRequest, v1.GetTopResponse](
-			httpClient,
-			baseURL+TopAdminServiceGetTopProcedure,
-			connect.WithSchema(topAdminServiceMethods.ByName("GetTop")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
-	}
+	opts = slices.Clone(opts)
+	return &topAdminServiceClient{sync.OnceValue(func() *topAdminServiceProcedures {
+		baseURL = strings.TrimRight(baseURL, "/")
+		topAdminServiceMethods := v1.File_flotilla_admin_v1_top_proto.Services().ByName("TopAdminService").Methods()
+		return &topAdminServiceProcedures{
+			getTop: unary.NewClient[v1.GetTopRequest, v1.GetTopResponse](
+				httpClient,
+				baseURL+TopAdminServiceGetTopProcedure,
+				connect.WithSchema(topAdminServiceMethods.ByName("GetTop")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
+		}
+	})}
 }
 
 // topAdminServiceClient implements TopAdminServiceClient.
 type topAdminServiceClient struct {
+	procedures func() *topAdminServiceProcedures
+}
+
+type topAdminServiceProcedures struct {
 	getTop *unary.Client[v1.GetTopRequest, v1.GetTopResponse]
 }
 
 // GetTop calls flotilla.admin.v1.TopAdminService.GetTop.
 func (c *topAdminServiceClient) GetTop(ctx context.Context, req *v1.GetTopRequest) (*v1.GetTopResponse, error) {
-	return c.getTop.Call(ctx, req)
+	return c.procedures().getTop.Call(ctx, req)
 }
 
 // TopAdminServiceHandler is an implementation of the flotilla.admin.v1.TopAdminService service.
