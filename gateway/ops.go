@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 
-	"connectrpc.com/grpcreflect"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
@@ -107,9 +106,7 @@ func OpsHandler(health Health, metrics prometheus.Gatherer, admin http.Handler, 
 	console.Mount(mux, console.Operators)
 	services := connectapi.Services("flotilla.admin.v1", "flotilla.v1")
 	mux.Handle(connectapi.HealthHandler(health.Ready, services))
-	reflector := grpcreflect.NewStaticReflector(services...)
-	mux.Handle(grpcreflect.NewHandlerV1(reflector))
-	mux.Handle(grpcreflect.NewHandlerV1Alpha(reflector))
+	connectapi.MountReflection(mux, services)
 	return proxies.Handler(mux)
 }
 
