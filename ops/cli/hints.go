@@ -78,8 +78,10 @@ func warnUnknownVariables(env *Env, running *cobra.Command) {
 			unknown[name] = true
 		}
 	}
-	delete(unknown, target.APIKeyVariable)
-	delete(unknown, api.OperatorTokenVariable)
+	// A shell often has the connection settings of both tenants and operators, and most commands have only one kind.
+	for _, name := range []string{target.APIKeyVariable, api.OperatorTokenVariable, config.EnvName("api-url"), config.EnvName("ops-url"), config.EnvName("namespace"), config.EnvName("tenant")} {
+		delete(unknown, name)
+	}
 	forget := func(f *pflag.Flag) { delete(unknown, config.EnvName(f.Name)) }
 	if running.Flags().VisitAll(forget); len(unknown) == 0 {
 		return // without building the other commands

@@ -208,7 +208,10 @@ func (c Config) WithDefaults() Config {
 	return c
 }
 
-var validName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
+// validName compiles its pattern on use, because a counted repetition is slow to compile and every command would wait for it.
+func validName(name string) bool {
+	return regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`).MatchString(name)
+}
 
 // Validate reports every invalid field, by the name of its flag.
 func (c Config) Validate() error {
@@ -216,13 +219,13 @@ func (c Config) Validate() error {
 	if c.DataDir == "" {
 		errs = append(errs, errors.New("--data-dir is missing"))
 	}
-	if !validName.MatchString(c.Name) {
+	if !validName(c.Name) {
 		errs = append(errs, fmt.Errorf("--node-name is %q, but must be up to 63 letters, digits, dots, dashes and underscores", c.Name))
 	}
-	if c.Zone != "" && !validName.MatchString(c.Zone) {
+	if c.Zone != "" && !validName(c.Zone) {
 		errs = append(errs, fmt.Errorf("--zone is %q, but must be up to 63 letters, digits, dots, dashes and underscores", c.Zone))
 	}
-	if c.Region != "" && !validName.MatchString(c.Region) {
+	if c.Region != "" && !validName(c.Region) {
 		errs = append(errs, fmt.Errorf("--region is %q, but must be up to 63 letters, digits, dots, dashes and underscores", c.Region))
 	}
 	if c.DataShards < 0 || c.DataShards > DataShardsMax {

@@ -86,7 +86,7 @@ func newSQSServer(n *Node, p *port) (server, error) {
 }
 
 func (c Config) checkSQS() error {
-	if !validName.MatchString(c.SQSRegion) {
+	if !validName(c.SQSRegion) {
 		return fmt.Errorf("--sqs-region is %q, but must be a region name such as eu-west-1", c.SQSRegion)
 	}
 	return nil

@@ -112,7 +112,7 @@ func (a *Authority) node(name string, hosts []string, valid time.Duration) (*x50
 			template.IPAddresses = append(template.IPAddresses, ip)
 			continue
 		}
-		if !validHost.MatchString(host) {
+		if !regexp.MustCompile(validHost).MatchString(host) {
 			return nil, fmt.Errorf("%q is neither an IP address nor a DNS name", host)
 		}
 		template.DNSNames = append(template.DNSNames, host)
@@ -139,15 +139,16 @@ func (a *Authority) Client(keyID, user string, valid time.Duration) (Files, erro
 	return write(filesOf(a.dir, clientPrefix+keyID), template, a)
 }
 
-var (
-	validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`)
-	validHost = regexp.MustCompile(`^(\*\.)?[A-Za-z0-9]([A-Za-z0-9-]{0,62})(\.[A-Za-z0-9]([A-Za-z0-9-]{0,62}))*$`)
+// These patterns are compiled on use, because counted repetitions are slow to compile and every command would wait for them.
+const (
+	validName = `^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`
+	validHost = `^(\*\.)?[A-Za-z0-9]([A-Za-z0-9-]{0,62})(\.[A-Za-z0-9]([A-Za-z0-9-]{0,62}))*$`
 )
 
 // template begins a certificate that the authority vouches for, for as long as
 // it may.
 func (a *Authority) template(name string, valid time.Duration) (*x509.Certificate, error) {
-	if !validName.MatchString(name) {
+	if !regexp.MustCompile(validName).MatchString(name) {
 		return nil, fmt.Errorf("invalid certificate name %q: use up to 63 letters, digits, dots, dashes and underscores", name)
 	}
 	template, err := newTemplate(pkix.Name{CommonName: name}, valid, a.now)

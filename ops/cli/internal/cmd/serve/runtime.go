@@ -6,6 +6,7 @@ import (
 	"runtime/debug"
 	"sync"
 
+	"github.com/flotillakv/flotilla/ops/cli/internal/firstgc"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	"github.com/flotillakv/flotilla/ops/node"
 	"github.com/flotillakv/flotilla/ops/node/memory"
@@ -38,6 +39,7 @@ func TuneRuntime(env *term.Env, embedded *node.System, cfg *node.Config, nodes i
 	var tuning sync.WaitGroup
 	stop := make(chan struct{})
 	if _, chosen := env.LookupEnv("GOGC"); !chosen {
+		firstgc.Restore()
 		debug.SetGCPercent(gcPercent)
 		ballast = make([]byte, ballastBytes)
 		tuning.Go(func() { trimIdleHeap(stop, readHeap, debug.FreeOSMemory) })
