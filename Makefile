@@ -540,9 +540,9 @@ picture-demo: ## Record flotilla demo to docs/pictures/demo.svg; takes a minute
 	$(GO) run ./ops/generate/recorddemo docs/pictures/demo.svg
 
 .PHONY: bench-clients
-bench-clients: $(TS_MODULES) ## Benchmark the TypeScript SDK, the Python SDK and the CLI against the clients of etcd and Redis; CASES selects cases by a regular expression
+bench-clients: $(TS_MODULES) ## Benchmark each SDK, each protocol and the CLI against the clients of etcd and Redis; CASES selects cases by a regular expression
 	@$(call need,redis-server,redis-server)
 	@$(call need,etcdctl,etcd-client)
 	@$(call need-modules,httpx etcd3 redis hiredis,python3-httpx python3-etcd3 python3-redis python3-hiredis)
 	cd $(TS) && npm run build && npm ci --prefix bench --no-audit --no-fund
-	cd tests/bench && $(GO) run . -workloads none -python $(PYTHON) -clients '$(or $(CASES),.)' $(BENCH_FLAGS)
+	cd tests/bench && $(GO) run . -workloads none -python $(PYTHON) -clients '$(or $(CASES),.)' -slice 300ms -warm-up 200ms $(BENCH_FLAGS)

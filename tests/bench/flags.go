@@ -83,7 +83,7 @@ func parseOptions(args []string, usage io.Writer) (harness.Options, error) {
 		o.WatchersSteps = strings.Split(list, ",")
 		return nil
 	})
-	f.Func("clients", "also compare the TypeScript SDK, the Python SDK and the CLI with their peers, in the cases that match this `regexp`; . selects all", func(text string) (err error) {
+	f.Func("clients", "also compare each SDK, each protocol and the CLI with their peers, in the cases that match this `regexp`; . selects all", func(text string) (err error) {
 		o.Clients, err = regexp.Compile(text)
 		return err
 	})

@@ -32,6 +32,7 @@ import flotilla
 TIMEOUT = 60
 PRELOAD_BYTES = 256 << 10  # per request
 GROUP = "workers"
+TOKEN_SECONDS, BURST = 3600, 2**32 - 1  # the buckets never run out, so each check is a durable write
 
 Outcome = tuple[int, float]  # the operations and the seconds
 Operation = Callable[[], object]
@@ -99,6 +100,26 @@ async def closed_loop_of_tasks(
     return sum(await asyncio.gather(*map(repeat, keys))), time.perf_counter() - start
 
 
+def repeat_swaps(load: Slice, swap: Callable[[str, int], int]) -> Outcome:
+    """`swap` writes a key if it has a revision, and returns its new revision, or else 0."""
+
+    def prepare(key: str) -> Operation:
+        key, revision = f"{load.name}/{key}", 0
+
+        def operation() -> None:
+            nonlocal revision
+            expect(revision := swap(key, revision))
+
+        return operation
+
+    return closed_loop(load, prepare)
+
+
+def repeat_changes(load: Slice, put: Operation, value: bytes, watches: list[Callable[[], bytes]]) -> Outcome:
+    """Write a key, and wait until each watch has returned the value."""
+    return closed_loop(load, lambda _: lambda: expect(put() and all(receive() == value for receive in watches)))
+
+
 def time_wakes(load: Slice, send: Operation, starts: queue.SimpleQueue[float]) -> Outcome:
     """Add up the times from a send to the start of its handler, which reports that time in `starts`."""
     seconds = 0.0
@@ -130,8 +151,8 @@ class Side:
 class Flotilla(Side):
     def __init__(self) -> None:
         super().__init__()
-        self.client = flotilla.Client(os.environ["FLOTILLA_URL"], timeout=TIMEOUT)
-        self.async_client = flotilla.AsyncClient(os.environ["FLOTILLA_URL"], timeout=TIMEOUT)
+        self.client = flotilla.Client(os.environ["FLOTILLA_API_URL"], timeout=TIMEOUT)
+        self.async_client = flotilla.AsyncClient(os.environ["FLOTILLA_API_URL"], timeout=TIMEOUT)
 
     def get(self, load: Slice, value: bytes) -> Outcome:
         kv = self.client.kv
@@ -159,6 +180,30 @@ class Flotilla(Side):
 
     def lock(self, load: Slice, value: bytes) -> Outcome:
         return closed_loop(load, lambda name: lambda: self.client.locks.acquire(name).release())
+
+    def txn(self, load: Slice, value: bytes) -> Outcome:
+        def swap(key: str, revision: int) -> int:
+            unchanged = flotilla.txn.Key(key).revision == revision
+            result = self.client.transaction([flotilla.txn.put(key, value)], when=[unchanged])
+            return result.revision if result else 0
+
+        return repeat_swaps(load, swap)
+
+    def watch(self, load: Slice, value: bytes) -> Outcome:
+        kv = self.client.kv
+        with contextlib.ExitStack() as stack:
+
+            def start() -> Callable[[], bytes]:
+                changes = stack.enter_context(kv.watch(load.name))
+                return lambda: entry.value if (entry := next(changes).entry) else b""
+
+            watches = [start() for _ in range(load.size)]
+            outcome = repeat_changes(load, lambda: kv.put(load.name, value), value, watches)
+        return outcome
+
+    def ratelimit(self, load: Slice, value: bytes) -> Outcome:
+        limiter = self.client.rate_limiter(rate=1, period=TOKEN_SECONDS, burst=BURST)
+        return closed_loop(load, lambda name: lambda: expect(limiter.check(name).allowed))
 
     def send(self, load: Slice, value: bytes) -> Outcome:
         with self._queue(load) as jobs:
@@ -204,7 +249,7 @@ class Flotilla(Side):
 
 
 class Peer(Side):
-    """python-etcd3 for keys and locks, and redis-py for queues and asyncio."""
+    """python-etcd3 for keys and locks, and redis-py for rate limits, queues and asyncio."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -241,6 +286,32 @@ class Peer(Side):
             return lambda: expect(lock.acquire() and lock.release())
 
         return closed_loop(load, prepare)
+
+    def txn(self, load: Slice, value: bytes) -> Outcome:
+        steps = self.etcd.transactions
+
+        def swap(key: str, revision: int) -> int:
+            succeeded, results = self.etcd.transaction([steps.mod(key) == revision], [steps.put(key, value)], [])
+            return int(results[0].response_put.header.revision) if succeeded else 0
+
+        return repeat_swaps(load, swap)
+
+    def watch(self, load: Slice, value: bytes) -> Outcome:
+        etcd = self.etcd
+        with contextlib.ExitStack() as stack:
+
+            def start() -> Callable[[], bytes]:
+                events, cancel = etcd.watch(load.name)
+                stack.callback(cancel)
+                return lambda: bytes(next(events).value)
+
+            watches = [start() for _ in range(load.size)]
+            outcome = repeat_changes(load, lambda: etcd.put(load.name, value), value, watches)
+        return outcome
+
+    def ratelimit(self, load: Slice, value: bytes) -> Outcome:
+        take = self.redis.register_script(os.environ["BUCKET_LUA"])
+        return closed_loop(load, lambda name: lambda: expect(take([f"limit/{name}"], [TOKEN_SECONDS * 1000, BURST])[0]))
 
     def send(self, load: Slice, value: bytes) -> Outcome:
         with self._stream(load) as stream:
@@ -336,7 +407,7 @@ class Bare(Side):
         return outcome
 
     def _connect(self) -> Callable[[str, dict[str, Any]], Any]:
-        connection = http.client.HTTPConnection(urlsplit(os.environ["FLOTILLA_URL"]).netloc)
+        connection = http.client.HTTPConnection(urlsplit(os.environ["FLOTILLA_API_URL"]).netloc)
         self.connections.callback(connection.close)
         connection.connect()
 

@@ -8,7 +8,7 @@ import { flotilla } from "./flotilla.js";
 export function bare() {
   const setup = flotilla();
   const agent = new Agent({ keepAlive: true });
-  const { hostname, port } = new URL(process.env.FLOTILLA_URL);
+  const { hostname, port } = new URL(process.env.FLOTILLA_API_URL);
   const headers = { authorization: `Bearer ${process.env.FLOTILLA_API_KEY}` };
   /** @type {(method: string, path: string, body?: string | Buffer) => Promise<Buffer>} */
   const call = (method, path, body) =>

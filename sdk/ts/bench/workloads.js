@@ -12,6 +12,11 @@ import { setTimeout } from "node:timers/promises";
  * @property {(key: string, value: Buffer) => Promise<unknown>} put
  * @property {(prefix: string) => Promise<Uint8Array[]>} [range]
  * @property {(name: string) => Promise<void>} [lock] Acquires and releases a lock.
+ * @property {(key: string, value: Buffer, revision: number) => Promise<number | undefined>} [swap]
+ *   Writes a key in a transaction if it has the revision, and returns its new revision.
+ * @property {(key: string, changed: (value: Uint8Array) => void) => Promise<() => Promise<void>>} [watch]
+ *   Starts a watch, and returns a function that stops it.
+ * @property {(name: string) => Promise<boolean>} [check] Takes a token from a bucket of `rateLimit`.
  * @property {(name: string) => Promise<Queue>} queue Creates a queue that tracks jobs.
  * @property {() => unknown} close
  *
@@ -27,6 +32,9 @@ import { setTimeout } from "node:timers/promises";
 /** How long a worker is left alone, so that it is idle when the next message is sent. */
 const idleMs = 3;
 const preloadBatch = 500;
+
+/** Its buckets never run out, so each check is a durable write. */
+export const rateLimit = { rate: 1, periodMs: 3_600_000, burst: 2 ** 32 - 1 };
 
 /** @type {Record<string, (side: Side, slice: Slice) => Promise<Outcome>>} */
 export const workloads = {
@@ -58,6 +66,37 @@ export const workloads = {
   },
 
   lock: (side, slice) => closedLoop(slice, (caller) => side.lock(`lock-${caller}`)),
+
+  txn(side, slice) {
+    const [prefix, value, revisions] = [randomUUID(), Buffer.alloc(slice.bytes, "v"), Array(slice.callers).fill(0)];
+    return closedLoop(slice, async (caller) => {
+      revisions[caller] = await side.swap(`${prefix}/${caller}`, value, revisions[caller]);
+      assert.ok(revisions[caller], "the condition failed");
+    });
+  },
+
+  async watch(side, slice) {
+    const [key, value] = [randomUUID(), Buffer.alloc(slice.bytes, "v")];
+    let received, left;
+    const stops = await times(slice.size, () =>
+      side.watch(key, (got) => {
+        if (--left === 0) {
+          received.resolve(got);
+        }
+      }),
+    );
+    try {
+      return await closedLoop(slice, async () => {
+        [received, left] = [Promise.withResolvers(), slice.size];
+        const [got] = await Promise.all([received.promise, side.put(key, value)]);
+        assert.equal(got.length, slice.bytes);
+      });
+    } finally {
+      await Promise.all(stops.map((stop) => stop()));
+    }
+  },
+
+  ratelimit: (side, slice) => closedLoop(slice, async (caller) => assert.ok(await side.check(`bucket-${caller}`))),
 
   send: withQueue(async (queue, body, slice) => {
     const outcome = await closedLoop(slice, () => queue.send(body));

@@ -7,10 +7,17 @@ import (
 
 // The clients that are measured.
 const (
+	goSDK       = "go"
 	typeScript  = "typescript"
 	python      = "python"
+	plainHTTP   = "http"
+	etcdPort    = "etcd-port"
+	sqsPort     = "sqs-port"
 	commandLine = "cli"
 )
+
+// The sizes of values and messages.
+const small, large = 256, 1_000_000
 
 // A load describes the work of one slice. README.md explains the workloads.
 type load struct {
@@ -18,15 +25,17 @@ type load struct {
 	Callers  int    `json:"callers"`
 	// Bytes is the size of each value or message.
 	Bytes int `json:"bytes"`
-	// Size is the number of keys or messages, for the workloads that have a fixed amount of work.
+	// Size is the number of keys, messages or watches, for the workloads that need one.
 	Size int `json:"size"`
+	// Clients is the number of clients that the callers share. 0 means one. Only the drivers in Go support more.
+	Clients int `json:"clients,omitzero"`
 }
 
 // A benchCase is one row of the table.
 type benchCase struct {
 	client, peer string
 	load
-	// bare is set if the standard library's HTTP client is measured too, which shows how fast any SDK could be.
+	// bare is set if a minimal HTTP client is measured too, which shows how fast any client could be.
 	bare bool
 }
 
@@ -36,38 +45,81 @@ func (c benchCase) name() string {
 	if c.Size > 0 {
 		parts = append(parts, fmt.Sprintf("size=%d", c.Size))
 	}
+	if c.Clients > 0 {
+		parts = append(parts, fmt.Sprintf("clients=%d", c.Clients))
+	}
 	return strings.Join(parts, " ")
 }
 
-// allCases lists the cases, grouped by client.
-func allCases() []benchCase {
-	const small, large = 256, 1_000_000
-	var cases []benchCase
-	for _, sdk := range []struct {
-		client, keysPeer, queuePeer string
-		many                        int
-	}{{typeScript, "etcd3", "BullMQ", 64}, {python, "python-etcd3", "redis-py", 16}} {
-		for _, workload := range []string{"get", "put"} {
-			cases = append(cases,
-				benchCase{sdk.client, sdk.keysPeer, load{workload, 1, small, 0}, true},
-				benchCase{sdk.client, sdk.keysPeer, load{workload, sdk.many, small, 0}, true},
-				benchCase{sdk.client, sdk.keysPeer, load{workload, 1, large, 0}, true})
+// allCases lists the cases, grouped by client. With a slow disk, the cases that sync for each message have fewer messages.
+func allCases(slowDisk bool) (cases []benchCase) {
+	add := func(client, peer string, bare bool, loads ...[]load) {
+		for _, group := range loads {
+			for _, l := range group {
+				cases = append(cases, benchCase{client, peer, l, bare})
+			}
 		}
-		cases = append(cases,
-			benchCase{sdk.client, sdk.keysPeer, load{"range", 1, small, 100}, false},
-			benchCase{sdk.client, sdk.keysPeer, load{"range", 1, small, 10_000}, false},
-			benchCase{sdk.client, sdk.keysPeer, load{"lock", 1, small, 0}, false},
-			benchCase{sdk.client, sdk.keysPeer, load{"lock", sdk.many, small, 0}, false},
-			benchCase{sdk.client, sdk.queuePeer, load{"send", 1, small, 0}, true},
-			benchCase{sdk.client, sdk.queuePeer, load{"send", sdk.many, small, 0}, true},
-			benchCase{sdk.client, sdk.queuePeer, load{"drain", 1, small, 1000}, false},
-			benchCase{sdk.client, sdk.queuePeer, load{"drain", 10, small, 4000}, false},
-			benchCase{sdk.client, sdk.queuePeer, load{"drain", 64, small, 8000}, false},
-			benchCase{sdk.client, sdk.queuePeer, load{"wake", 1, small, 100}, false})
 	}
-	return append(cases,
-		benchCase{python, "redis-py", load{"get-async", 64, small, 0}, false},
-		benchCase{python, "redis-py", load{"put-async", 64, small, 0}, false},
-		benchCase{commandLine, "etcdctl", load{"get", 1, small, 0}, false},
-		benchCase{commandLine, "etcdctl", load{"put", 1, small, 0}, false})
+	const many = 64
+	add(goSDK, "clientv3", false, keyLoads(many), rangeLoads(), each(many, "txn", "lock"), watchLoads(),
+		[]load{{Workload: "lock-one", Callers: many, Bytes: small}})
+	add(goSDK, "go-redis", false, each(many, "ratelimit", "pairs"),
+		[]load{{Workload: "pairs", Callers: many, Bytes: small, Size: 200_000}}, wakeLoad())
+	add(goSDK, "clientv3", false, []load{
+		{Workload: "get", Callers: 256, Bytes: small, Clients: 256}, {Workload: "put", Callers: 256, Bytes: small, Clients: 256},
+	})
+
+	for _, sdk := range []struct {
+		client, etcdPeer, redisPeer, queuePeer string
+		many                                   int
+	}{{typeScript, "etcd3", "ioredis", "BullMQ", many}, {python, "python-etcd3", "redis-py", "redis-py", 16}} {
+		add(sdk.client, sdk.etcdPeer, true, keyLoads(sdk.many))
+		add(sdk.client, sdk.etcdPeer, false, rangeLoads(), each(sdk.many, "txn", "lock"), watchLoads())
+		add(sdk.client, sdk.redisPeer, false, each(sdk.many, "ratelimit"))
+		add(sdk.client, sdk.queuePeer, true, each(sdk.many, "send"))
+		add(sdk.client, sdk.queuePeer, false, drainLoads(slowDisk), wakeLoad())
+	}
+	add(python, "redis-py", false, []load{{Workload: "get-async", Callers: many, Bytes: small}, {Workload: "put-async", Callers: many, Bytes: small}})
+
+	add(plainHTTP, "etcd gateway", false, keyLoads(many), rangeLoads(), each(many, "txn", "lock"))
+	add(etcdPort, "clientv3", false, keyLoads(many), rangeLoads(), each(many, "txn", "lock"), watchLoads())
+	add(sqsPort, "go-redis", true, []load{
+		{Workload: "batches", Callers: 1, Bytes: small, Size: 1}, {Workload: "batches", Callers: many, Bytes: small, Size: 10},
+	})
+	add(commandLine, "etcdctl", true, []load{{Workload: "get", Callers: 1, Bytes: small}, {Workload: "put", Callers: 1, Bytes: small}})
+	return cases
 }
+
+// each returns the workloads with one caller and with many.
+func each(many int, workloads ...string) (loads []load) {
+	for _, workload := range workloads {
+		loads = append(loads, load{Workload: workload, Callers: 1, Bytes: small}, load{Workload: workload, Callers: many, Bytes: small})
+	}
+	return loads
+}
+
+func keyLoads(many int) []load {
+	return append(each(many, "get", "put"), load{Workload: "get", Callers: 1, Bytes: large}, load{Workload: "put", Callers: 1, Bytes: large})
+}
+
+func rangeLoads() []load {
+	return []load{{Workload: "range", Callers: 1, Bytes: small, Size: 100}, {Workload: "range", Callers: 1, Bytes: small, Size: 10_000}}
+}
+
+func watchLoads() []load {
+	return []load{{Workload: "watch", Callers: 1, Bytes: small, Size: 1}, {Workload: "watch", Callers: 1, Bytes: small, Size: 50}}
+}
+
+func drainLoads(slowDisk bool) []load {
+	loads := []load{
+		{Workload: "drain", Callers: 1, Bytes: small, Size: 1000},
+		{Workload: "drain", Callers: 10, Bytes: small, Size: 4000},
+		{Workload: "drain", Callers: 64, Bytes: small, Size: 8000},
+	}
+	if slowDisk {
+		loads[0].Size, loads[1].Size, loads[2].Size = 100, 1000, 4000
+	}
+	return loads
+}
+
+func wakeLoad() []load { return []load{{Workload: "wake", Callers: 1, Bytes: small, Size: 50}} }

@@ -9,9 +9,11 @@ import (
 	"time"
 )
 
+const bareCLIPackage = "github.com/flotillakv/flotilla/tests/bench/internal/clients/barecli"
+
 // A cliDriver starts a process for each operation, as a shell script does.
 type cliDriver struct {
-	// commands has the start of the command line for each side. Both tools continue it with "get KEY" or "put KEY VALUE".
+	// commands has the start of the command line for each side. All tools continue it with "get KEY" or "put KEY VALUE".
 	commands map[string][]string
 	env      []string
 }

@@ -1,10 +1,9 @@
-// Package clients compares the TypeScript SDK, the Python SDK and the CLI with the clients of etcd and Redis: -clients.
+// Package clients compares each SDK, each protocol and the CLI with the clients of etcd and Redis: -clients.
 package clients
 
 import (
 	"context"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -36,8 +35,9 @@ func New(b *harness.Bench) *Scenario {
 
 // Measure runs the cases that -clients selects, and prints one table.
 func (b *Scenario) Measure(ctx context.Context) error {
-	for _, client := range []string{typeScript, python, commandLine} {
-		cases := slices.DeleteFunc(allCases(), func(c benchCase) bool { return c.client != client || !b.Opts.Clients.MatchString(c.name()) })
+	all := allCases(b.Opts.SyncDelay > 0)
+	for _, client := range []string{goSDK, typeScript, python, plainHTTP, etcdPort, sqsPort, commandLine} {
+		cases := slices.DeleteFunc(slices.Clone(all), func(c benchCase) bool { return c.client != client || !b.Opts.Clients.MatchString(c.name()) })
 		if len(cases) == 0 {
 			continue
 		}
@@ -46,39 +46,21 @@ func (b *Scenario) Measure(ctx context.Context) error {
 		}
 	}
 	if len(b.report.Clients) == 0 {
-		return fmt.Errorf("-clients %q matches no case: their names look like %q", b.Opts.Clients, allCases()[0].name())
+		return fmt.Errorf("-clients %q matches no case: their names look like %q", b.Opts.Clients, all[0].name())
 	}
-	fmt.Fprintln(b.Out, "\nClients: operations per second")
+	fmt.Fprintf(b.Out, "\nClients: operations per second, with a sync delay of %s\n", b.Opts.SyncDelay)
 	table(b.report.Clients).Print(b.Out)
 	return nil
 }
 
 // measureClient runs one client's cases on new servers.
 func (b *Scenario) measureClient(ctx context.Context, client string, cases []benchCase) error {
-	ours, sdk, info, err := b.RunFlotilla(ctx, "clients-flotilla")
-	if err != nil {
+	var s servers
+	defer s.stop()
+	if err := s.start(ctx, b.Bench); err != nil {
 		return err
 	}
-	defer ours.Discard()
-	defer sdk.Close()
-	etcd, err := b.MakeOther("clients-etcd")
-	if err != nil {
-		return err
-	}
-	defer etcd.Discard()
-	if _, err := etcd.Server.Start(ctx); err != nil {
-		return err
-	}
-	redis, redisClient, err := b.StartRedis(ctx, 1)
-	if err != nil {
-		return fmt.Errorf("start redis-server: %w", err)
-	}
-	defer redis.Discard()
-	defer func() { _ = redisClient.Close() }()
-
-	d, err := b.newDriver(ctx, client, "http://"+etcd.EtcdAddress, append(os.Environ(),
-		"FLOTILLA_URL="+info.APIURL, "FLOTILLA_API_URL="+info.APIURL, "FLOTILLA_API_KEY="+info.APIKey, "XDG_CONFIG_HOME="+b.Dir,
-		"ETCD_URL=http://"+etcd.EtcdAddress, "REDIS_URL=redis://"+redisClient.Options().Addr))
+	d, err := b.newDriver(ctx, client, &s)
 	if err != nil {
 		return err
 	}
@@ -94,12 +76,21 @@ func (b *Scenario) measureClient(ctx context.Context, client string, cases []ben
 	return nil
 }
 
-func (b *Scenario) newDriver(ctx context.Context, client, etcdURL string, env []string) (driver, error) {
-	if client == commandLine {
-		return &cliDriver{env: env, commands: map[string][]string{
-			sideFlotilla: {b.Opts.FlotillaPath, "kv"}, sidePeer: {"etcdctl", "--endpoints", etcdURL},
-		}}, nil
+func (b *Scenario) newDriver(ctx context.Context, client string, s *servers) (driver, error) {
+	switch client {
+	case typeScript, python:
+		return b.startSDKDriver(ctx, client, s.env())
+	case commandLine:
+		bare, err := b.BuildProgram(ctx, "barecli", bareCLIPackage)
+		return &cliDriver{env: s.env(), commands: map[string][]string{
+			sideFlotilla: {b.Opts.FlotillaPath, "kv"}, sidePeer: {"etcdctl", "--endpoints", s.etcdURL()}, sideBare: {bare},
+		}}, err
+	default:
+		return &inProcessDriver{servers: s, bench: b.Bench, client: client, loaded: make(map[string]int)}, nil
 	}
+}
+
+func (b *Scenario) startSDKDriver(ctx context.Context, client string, env []string) (driver, error) {
 	root, err := harness.SourceDir(ctx)
 	if err != nil {
 		return nil, err

@@ -64,11 +64,11 @@ func (b *Bench) Build(ctx context.Context) error {
 		b.Opts.BeforePath = b.Opts.FlotillaPath
 	}
 	if b.Opts.EtcdPath == "" && b.Opts.BeforePath == "" && (b.Opts.Compares() || b.Opts.Idle > 0 || b.Opts.Kubernetes > 0 || b.Opts.PlotsDir != "" || b.Opts.Regions > 0 || b.Opts.Watchers > 0 || b.Opts.Clients != nil) {
-		b.Progress.Say("build etcd")
-		b.Opts.EtcdPath = filepath.Join(b.Dir, "etcd-server")
-		if _, err := command(ctx, "", "go", "build", "-o", b.Opts.EtcdPath, etcdPackage); err != nil {
+		path, err := b.BuildProgram(ctx, "etcd-server", etcdPackage)
+		if err != nil {
 			return err
 		}
+		b.Opts.EtcdPath = path
 	}
 	if err := b.absolutePaths(); err != nil {
 		return err
@@ -80,6 +80,14 @@ func (b *Bench) Build(ctx context.Context) error {
 	version, err := command(ctx, "", b.Opts.EtcdPath, "--version")
 	b.Header.Beside = etcdName(version)
 	return err
+}
+
+// BuildProgram builds a package of this module or its dependencies, and returns the path of the binary.
+func (b *Bench) BuildProgram(ctx context.Context, name, pkg string) (path string, err error) {
+	b.Progress.Say("build %s", name)
+	path = filepath.Join(b.Dir, name)
+	_, err = command(ctx, "", "go", "build", "-o", path, pkg)
+	return path, err
 }
 
 // SourceDir returns the root of the repository.

@@ -123,7 +123,7 @@ func (t *EtcdTarget) Get(ctx context.Context, key string, serializable bool) (Fo
 	if len(got.Kvs) != 1 {
 		return Found{}, fmt.Errorf("key %s does not exist", key)
 	}
-	return Found{Revision: uint64(got.Kvs[0].ModRevision), bytes: len(got.Kvs[0].Value)}, nil
+	return Found{Revision: uint64(got.Kvs[0].ModRevision), Bytes: len(got.Kvs[0].Value)}, nil
 }
 
 // Range implements Target.
@@ -158,6 +158,19 @@ func (t *EtcdTarget) Fill(ctx context.Context, pairs []Pair) error {
 	}
 	_, err := t.Client.Txn(ctx).Then(ops...).Commit()
 	return err
+}
+
+// Watch implements Target.
+func (t *EtcdTarget) Watch(ctx context.Context, key string, from uint64, changed func(revision uint64)) error {
+	for response := range t.Client.Watch(ctx, key, clientv3.WithRev(int64(from))) {
+		if err := response.Err(); err != nil {
+			return err
+		}
+		for _, event := range response.Events {
+			changed(uint64(event.Kv.ModRevision))
+		}
+	}
+	return ctx.Err()
 }
 
 // Close implements Target.

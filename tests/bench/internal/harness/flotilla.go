@@ -86,12 +86,13 @@ func ConnectFlotilla(readInfo func() (DevInfo, error)) (*flotilla.Client, DevInf
 	return client, info, err
 }
 
-// RunFlotilla starts a dedicated Flotilla server and a client. The caller must close both.
-func (b *Bench) RunFlotilla(ctx context.Context, name string) (*Side, *flotilla.Client, DevInfo, error) {
+// RunFlotilla starts a dedicated Flotilla server with additional flags, and a client. The caller must close both.
+func (b *Bench) RunFlotilla(ctx context.Context, name string, flags ...string) (*Side, *flotilla.Client, DevInfo, error) {
 	s, err := b.MakeSide(name, b.Opts.FlotillaPath, NewFlotillaSide)
 	if err != nil {
 		return nil, nil, DevInfo{}, err
 	}
+	s.Server.Args = append(s.Server.Args, flags...)
 	if _, err = s.Server.Start(ctx); err != nil {
 		s.Close()
 		return nil, nil, DevInfo{}, err
@@ -155,7 +156,7 @@ func (t *FlotillaTarget) Get(ctx context.Context, key string, serializable bool)
 	if err != nil {
 		return Found{}, err
 	}
-	return Found{Revision: kv.ModRevision, bytes: len(kv.Value)}, nil
+	return Found{Revision: kv.ModRevision, Bytes: len(kv.Value)}, nil
 }
 
 // Range implements Target.
@@ -196,6 +197,17 @@ func (t *FlotillaTarget) Fill(ctx context.Context, pairs []Pair) error {
 	}
 	_, err := t.KV.Txn(ctx, flotilla.Txn{Then: ops})
 	return err
+}
+
+// Watch implements Target.
+func (t *FlotillaTarget) Watch(ctx context.Context, key string, from uint64, changed func(revision uint64)) error {
+	for event, err := range t.KV.Watch(ctx, flotilla.OneKey(key), &flotilla.WatchOptions{From: from}) {
+		if err != nil {
+			return err
+		}
+		changed(event.KV.ModRevision)
+	}
+	return ctx.Err()
 }
 
 // Close implements Target.

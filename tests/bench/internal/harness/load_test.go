@@ -15,6 +15,8 @@ import (
 
 // fakeTarget keeps keys in memory, and can be made to return wrong responses.
 type fakeTarget struct {
+	Target // nil: no workload of this package watches
+
 	mu       sync.Mutex
 	revision uint64
 	kvs      map[string]Found
@@ -42,7 +44,7 @@ func (f *fakeTarget) Get(_ context.Context, key string, _ bool) (Found, error) {
 		return Found{}, fmt.Errorf("no key %s", key)
 	}
 	if f.shortValues {
-		got.bytes--
+		got.Bytes--
 	}
 	if f.staleReads {
 		got.Revision--

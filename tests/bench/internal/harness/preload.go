@@ -14,6 +14,8 @@ import (
 const (
 	// FillKeys is the maximum number of keys per Fill, which is the default etcd limit for a transaction.
 	FillKeys = 128
+	// fillBytes keeps a Fill of large values within the default request limit of etcd.
+	fillBytes = 1 << 20
 	// Fillers is the number of concurrent Fill calls while keys are preloaded.
 	Fillers = 8
 )
@@ -21,10 +23,11 @@ const (
 // Preload writes all keys.
 func Preload(ctx context.Context, s *Side, d Data, p *Progress) error {
 	p.Begin("preload "+s.Name, d.Keys, "keys")
-	err := InParallel(ctx, Fillers, (d.Keys+FillKeys-1)/FillKeys, func(ctx context.Context, batch int) error {
+	each := max(1, min(FillKeys, fillBytes/max(d.ValueBytes, 1)))
+	err := InParallel(ctx, Fillers, (d.Keys+each-1)/each, func(ctx context.Context, batch int) error {
 		rng := rand.New(rand.NewPCG(0, uint64(batch)))
-		first := batch * FillKeys
-		pairs := make([]Pair, min(FillKeys, d.Keys-first))
+		first := batch * each
+		pairs := make([]Pair, min(each, d.Keys-first))
 		for i := range pairs {
 			pairs[i] = Pair{KeyName(first + i), d.value(rng)}
 		}

@@ -43,9 +43,9 @@ func (b *Bench) StartRedis(ctx context.Context, connections int) (*Side, *redis.
 	return s, client, nil
 }
 
-// bucketScript takes a token from a token bucket. Its arguments are the milliseconds per token and the burst size. It returns the
+// BucketLua takes a token from a token bucket. Its arguments are the milliseconds per token and the burst size. It returns the
 // fields of a RateLimitResult. The key holds the time at which the bucket is full, and expires then.
-const bucketScript = `
+const BucketLua = `
 local every, burst = tonumber(ARGV[1]), tonumber(ARGV[2])
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
@@ -60,24 +60,17 @@ return {1, math.floor(spare / every), 0, reset}`
 
 // RedisLimiter is a token bucket in Redis.
 type RedisLimiter struct {
-	Side    *Side
-	client  *redis.Client
 	script  string // the script's hash
 	batcher *RedisBatcher
 }
 
-// NewRedisLimiter starts a Redis server that checks rate limits.
-func NewRedisLimiter(ctx context.Context, b *Bench) (_ *RedisLimiter, err error) {
-	l := &RedisLimiter{}
-	if l.Side, l.client, err = b.StartRedis(ctx, BatchesInFlight); err != nil {
+// NewRedisLimiter checks rate limits on a client's server.
+func NewRedisLimiter(ctx context.Context, client *redis.Client) (*RedisLimiter, error) {
+	script, err := client.ScriptLoad(ctx, BucketLua).Result()
+	if err != nil {
 		return nil, err
 	}
-	if l.script, err = l.client.ScriptLoad(ctx, bucketScript).Result(); err != nil {
-		l.Close()
-		return nil, err
-	}
-	l.batcher = NewRedisBatcher(ctx, l.client)
-	return l, nil
+	return &RedisLimiter{script, NewRedisBatcher(ctx, client)}, nil
 }
 
 // Check reports whether the rate limit allows a call.
@@ -87,14 +80,8 @@ func (l *RedisLimiter) Check(ctx context.Context, name string, limit flotilla.Ra
 	return len(command.Val()) > 0 && command.Val()[0] == 1, err
 }
 
-// Close disconnects and stops the server.
-func (l *RedisLimiter) Close() {
-	if l.batcher != nil {
-		l.batcher.Close()
-	}
-	_ = l.client.Close()
-	l.Side.Discard()
-}
+// Close stops the limiter, but leaves its client open.
+func (l *RedisLimiter) Close() { l.batcher.Close() }
 
 // RedisBatcher sends concurrent calls in one pipeline, which Redis syncs together.
 type RedisBatcher struct{ *CallBatcher[[]redis.Cmder] }

@@ -18,6 +18,8 @@ type Target interface {
 	Swap(ctx context.Context, key string, value []byte, known uint64) (revision uint64, err error)
 	// Fill writes up to FillKeys keys in one transaction.
 	Fill(ctx context.Context, pairs []Pair) error
+	// Watch calls changed with the revision of each change to a key from a revision on, until it fails or ctx is done.
+	Watch(ctx context.Context, key string, from uint64, changed func(revision uint64)) error
 	// HoldLease grants a lease for a caller's locks, and keeps it alive.
 	HoldLease(ctx context.Context) (HeldLease, error)
 	// Close ends the connections.
@@ -37,7 +39,7 @@ type HeldLease interface {
 // Found is the result of Get: the key's mod revision and the size of its value.
 type Found struct {
 	Revision uint64
-	bytes    int
+	Bytes    int
 }
 
 // Pair is a key and the value to write to it.

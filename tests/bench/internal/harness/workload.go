@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// RangeKeys is how many keys the range workload reads at once.
+	// RangeKeys is how many keys the range workload reads at once by default.
 	RangeKeys = 100
 	// swapKeys bounds the keys that a caller of the txn workload writes.
 	swapKeys = 16
@@ -132,8 +132,8 @@ func get(ctx context.Context, c *Caller, serializable bool) error {
 	if err != nil {
 		return err
 	}
-	if got.bytes != c.data.ValueBytes {
-		return fmt.Errorf("key %s has a value of %d bytes, not %d", key, got.bytes, c.data.ValueBytes)
+	if got.Bytes != c.data.ValueBytes {
+		return fmt.Errorf("key %s has a value of %d bytes, not %d", key, got.Bytes, c.data.ValueBytes)
 	}
 	return nil
 }
@@ -156,13 +156,13 @@ func putGetOp(ctx context.Context, c *Caller) error {
 }
 
 func rangeOp(ctx context.Context, c *Caller) error {
-	first := c.oneOf(c.keysThere() - RangeKeys + 1)
-	n, err := c.target.Range(ctx, KeyName(first), KeyName(first+RangeKeys))
+	first := c.oneOf(c.keysThere() - c.data.RangeKeys + 1)
+	n, err := c.target.Range(ctx, KeyName(first), KeyName(first+c.data.RangeKeys))
 	if err != nil {
 		return err
 	}
-	if n != RangeKeys {
-		return fmt.Errorf("the range from %s has %d keys, not %d", KeyName(first), n, RangeKeys)
+	if n != c.data.RangeKeys {
+		return fmt.Errorf("the range from %s has %d keys, not %d", KeyName(first), n, c.data.RangeKeys)
 	}
 	return nil
 }
@@ -218,6 +218,8 @@ type Data struct {
 	ValueBytes int
 	Pool       []byte
 	Spread     Spread
+	// RangeKeys is how many keys the range workload reads at once.
+	RangeKeys int
 }
 
 // NewData describes the keys and values of a load.
@@ -225,7 +227,7 @@ func NewData(keys, valueBytes int) Data {
 	pool := make([]byte, ValuePoolBytes+valueBytes)
 	rng := rand.NewChaCha8([32]byte{})
 	_, _ = rng.Read(pool) // never fails
-	return Data{Keys: keys, ValueBytes: valueBytes, Pool: pool, Spread: SpreadEven}
+	return Data{Keys: keys, ValueBytes: valueBytes, Pool: pool, Spread: SpreadEven, RangeKeys: RangeKeys}
 }
 
 // value returns a random value, which must not be modified.

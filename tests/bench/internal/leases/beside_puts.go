@@ -49,14 +49,20 @@ func (b *Scenario) MeasureBesidePuts(ctx context.Context) error {
 		return err == nil && result.Allowed, err
 	})...)
 
-	switch theirs, err := harness.NewRedisLimiter(ctx, b.Bench); {
+	switch redis, redisClient, err := b.StartRedis(ctx, harness.BatchesInFlight); {
 	case errors.Is(err, harness.ErrNoServer):
 		b.Progress.Say("redis is left out: %v", err)
 	case err != nil:
 		return err
 	default:
+		defer redis.Discard()
+		defer func() { _ = redisClient.Close() }()
+		theirs, err := harness.NewRedisLimiter(ctx, redisClient)
+		if err != nil {
+			return err
+		}
 		defer theirs.Close()
-		contenders = append(contenders, checkContenders("redis", theirs.Side, theirs.Check)...)
+		contenders = append(contenders, checkContenders("redis", redis, theirs.Check)...)
 	}
 
 	fmt.Fprintf(b.Out, "\n%-12s %8s %12s %8s %10s %10s\n", "workload", "callers", "per second", "of puts", "p50 ms", "p99 ms")

@@ -180,34 +180,34 @@ func (q *natsQueue) close() {
 
 func (q *natsQueue) server() *harness.Server { return q.side.Server }
 
-// redisQueue is a Redis stream with a consumer group.
-type redisQueue struct {
-	side    *harness.Side
+// A Stream implements Queue with a Redis stream and a consumer group.
+type Stream struct {
+	name    string
 	client  *redis.Client
 	batcher *harness.RedisBatcher
 }
 
-func newRedisQueue(ctx context.Context, b *Scenario) (queuePeer, error) {
-	s, client, err := b.StartRedis(ctx, queueCallers+harness.BatchesInFlight)
-	if err != nil {
+// OnRedis creates a stream on a running server. The client needs a connection for each consumer.
+func OnRedis(ctx context.Context, client *redis.Client, name string) (*Stream, error) {
+	if err := client.XGroupCreateMkStream(ctx, name, "bench", "0").Err(); err != nil {
 		return nil, err
 	}
-	return &redisQueue{s, client, harness.NewRedisBatcher(ctx, client)}, client.XGroupCreateMkStream(ctx, "bench", "bench", "0").Err()
+	return &Stream{name, client, harness.NewRedisBatcher(ctx, client)}, nil
 }
 
-func (q *redisQueue) send(ctx context.Context, body []byte) error {
-	return q.batcher.Do(redis.NewStringCmd(ctx, "xadd", "bench", "*", "body", body))
+func (q *Stream) send(ctx context.Context, body []byte) error {
+	return q.batcher.Do(redis.NewStringCmd(ctx, "xadd", q.name, "*", "body", body))
 }
 
 // consume acknowledges each batch of messages in the same pipeline as the next read. It blocks only if the stream is empty.
-func (q *redisQueue) consume(ctx context.Context, atATime int, handle func()) error {
+func (q *Stream) consume(ctx context.Context, atATime int, handle func()) error {
 	var acks []redis.Cmder
 	for ctx.Err() == nil {
-		read := redis.NewXStreamSliceCmd(ctx, "xreadgroup", "group", "bench", "bench", "count", atATime, "streams", "bench", ">")
+		read := redis.NewXStreamSliceCmd(ctx, "xreadgroup", "group", "bench", "bench", "count", atATime, "streams", q.name, ">")
 		err := q.batcher.Do(append(acks, read)...)
 		for acks = nil; errors.Is(err, redis.Nil); err = read.Err() {
 			read = q.client.XReadGroup(ctx, &redis.XReadGroupArgs{
-				Group: "bench", Consumer: "bench", Streams: []string{"bench", ">"}, Count: int64(atATime), Block: 200 * time.Millisecond,
+				Group: "bench", Consumer: "bench", Streams: []string{q.name, ">"}, Count: int64(atATime), Block: 200 * time.Millisecond,
 			})
 		}
 		if errors.Is(err, context.Canceled) {
@@ -216,7 +216,7 @@ func (q *redisQueue) consume(ctx context.Context, atATime int, handle func()) er
 		if err != nil {
 			return err
 		}
-		ack, remove := []any{"xack", "bench", "bench"}, []any{"xdel", "bench"}
+		ack, remove := []any{"xack", q.name, "bench"}, []any{"xdel", q.name}
 		for _, m := range read.Val()[0].Messages {
 			handle()
 			ack, remove = append(ack, m.ID), append(remove, m.ID)
@@ -226,8 +226,25 @@ func (q *redisQueue) consume(ctx context.Context, atATime int, handle func()) er
 	return q.batcher.Do(acks...)
 }
 
+// Close stops the stream's batches, but leaves its client open.
+func (q *Stream) Close() { q.batcher.Close() }
+
+type redisQueue struct {
+	*Stream
+	side *harness.Side
+}
+
+func newRedisQueue(ctx context.Context, b *Scenario) (queuePeer, error) {
+	s, client, err := b.StartRedis(ctx, queueCallers+harness.BatchesInFlight)
+	if err != nil {
+		return nil, err
+	}
+	stream, err := OnRedis(ctx, client, "bench")
+	return &redisQueue{stream, s}, err
+}
+
 func (q *redisQueue) close() {
-	q.batcher.Close()
+	q.Close()
 	_ = q.client.Close()
 	q.side.Discard()
 }

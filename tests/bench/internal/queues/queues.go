@@ -23,15 +23,37 @@ const (
 	queueSlice      = 5 * time.Second
 )
 
-// A queuePeer is one of the queue systems under comparison. Each syncs a message to disk before send returns.
-type queuePeer interface {
+// backlogMax returns how many messages the producers may be ahead, given the number that they send at once. In an interval of
+// less than a second, they would not reach queueBacklogMax, and would take more than their share of the CPU throughout.
+func backlogMax(sending int, slice time.Duration) int {
+	if slice < time.Second {
+		return 3 * sending
+	}
+	return queueBacklogMax
+}
+
+// A Queue is a client of one queue. Its server syncs a message to disk before send returns.
+type Queue interface {
 	send(ctx context.Context, body []byte) error
 	// consume handles up to atATime messages at once until ctx is done. It waits for each acknowledgement to be confirmed, and may
 	// handle up to atATime further messages meanwhile.
 	consume(ctx context.Context, atATime int, handle func()) error
+}
+
+// A queuePeer is one of the queue systems under comparison, with a server of its own.
+type queuePeer interface {
+	Queue
 	server() *harness.Server
 	close()
 }
+
+// Passed counts the messages that were sent, received and acknowledged in an interval.
+type Passed struct {
+	Messages int
+	During   time.Duration
+}
+
+func (p Passed) perSecond() float64 { return harness.PerSecond(p.Messages, p.During) }
 
 // queuesResult holds one queue's measurements. A message is counted once it is sent, received and acknowledged.
 type queuesResult struct {
@@ -85,7 +107,7 @@ func (b *Scenario) Measure(ctx context.Context) error {
 		}
 		defer peer.close()
 		peers, results = append(peers, peer), append(results, result)
-		times, err := timeHandlers(ctx, peer, 300)
+		times, err := TimeHandlers(ctx, peer, 300)
 		if err != nil {
 			return fmt.Errorf("time the handlers of %s: %w", kind.name, err)
 		}
@@ -150,7 +172,7 @@ func (b *Scenario) countQueueSyncs(ctx context.Context, kind queueKind) (*queues
 	const idleMessages = 50
 	one, oneErr := passMessages(ctx, peer, 1, 1, time.Second)
 	before := peer.server().Syncs()
-	_, idleErr := timeHandlers(ctx, peer, idleMessages)
+	_, idleErr := TimeHandlers(ctx, peer, idleMessages)
 	idle := float64(peer.server().Syncs()-before) / idleMessages
 	many, manyErr := passMessages(ctx, peer, queueCallers, queueUnderWay, time.Second)
 	return &queuesResult{Name: kind.name, ManySyncs: many.syncs, OneSyncs: one.syncs, IdleSyncs: idle}, errors.Join(oneErr, idleErr, manyErr)
@@ -164,8 +186,8 @@ func (b *Scenario) profileQueue(ctx context.Context, name string, q *flotillaQue
 	})
 }
 
-// timeHandlers sends messages to an idle consumer, and returns the sorted times until their handlers started.
-func timeHandlers(ctx context.Context, peer queuePeer, messages int) (times []time.Duration, err error) {
+// TimeHandlers sends messages to an idle consumer, and returns the sorted times until their handlers started.
+func TimeHandlers(ctx context.Context, peer Queue, messages int) (times []time.Duration, err error) {
 	const idleFor = 5 * time.Millisecond
 	ctx, stop := context.WithCancel(ctx)
 	handled, ended := make(chan time.Time, messages), make(chan error, 1)
@@ -208,15 +230,27 @@ type queueRate struct {
 func passMessages(ctx context.Context, peer queuePeer, callers, underWay int, slice time.Duration) (queueRate, error) {
 	syncs := peer.server().Syncs()
 	before, beforeErr := peer.server().Usage()
-	rate, total, err := loadQueue(ctx, peer, callers, underWay, slice)
+	passed, total, err := loadQueue(ctx, peer, callers, underWay, slice)
 	after, afterErr := peer.server().Usage()
 	total = max(total, 1)
 	return queueRate{
-		perSecond: rate, syncs: float64(peer.server().Syncs()-syncs) / float64(total), cpu: (after.CPU - before.CPU) / time.Duration(total),
+		perSecond: passed.perSecond(), syncs: float64(peer.server().Syncs()-syncs) / float64(total), cpu: (after.CPU - before.CPU) / time.Duration(total),
 	}, errors.Join(err, beforeErr, afterErr)
 }
 
-func loadQueue(ctx context.Context, peer queuePeer, callers, underWay int, slice time.Duration) (rate float64, total int64, _ error) {
+// Fill sends messages that stay in the queue. PassPairs then keeps its depth.
+func Fill(ctx context.Context, q Queue, messages int) error {
+	body := harness.RandomBytes(harness.QueueValueBytes)
+	return harness.InParallel(ctx, queueCallers*queueUnderWay, messages, func(ctx context.Context, _ int) error { return q.send(ctx, body) })
+}
+
+// PassPairs runs pairs of a producer and a consumer for one interval. A single pair handles one message at a time.
+func PassPairs(ctx context.Context, q Queue, pairs int, slice time.Duration) (Passed, error) {
+	passed, _, err := loadQueue(ctx, q, pairs, min(pairs, queueUnderWay), slice)
+	return passed, err
+}
+
+func loadQueue(ctx context.Context, peer Queue, callers, underWay int, slice time.Duration) (measured Passed, total int64, _ error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	consuming, stop := context.WithCancel(ctx)
@@ -238,7 +272,7 @@ func loadQueue(ctx context.Context, peer queuePeer, callers, underWay int, slice
 		}
 	}
 	var producers, consumers sync.WaitGroup
-	backlog := make(chan struct{}, queueBacklogMax)
+	backlog := make(chan struct{}, backlogMax(callers*underWay, slice))
 	for range callers * underWay {
 		producers.Go(func() {
 			body := harness.RandomBytes(harness.QueueValueBytes)
@@ -256,32 +290,41 @@ func loadQueue(ctx context.Context, peer queuePeer, callers, underWay int, slice
 	for range callers {
 		consumers.Go(func() {
 			fail(peer.consume(consuming, underWay, func() {
-				<-backlog
-				passed.Add(1)
-				stopAfterAll()
+				select {
+				case <-backlog:
+					passed.Add(1)
+					stopAfterAll()
+				case <-consuming.Done(): // a queue that was filled has more messages than this interval has sent
+				}
 			}))
 		})
 	}
 	fail(harness.Wait(ctx, slice/5)) // warm-up
 	before, began := passed.Load(), time.Now()
 	fail(harness.Wait(ctx, slice))
-	rate = harness.PerSecond(int(passed.Load()-before), time.Since(began))
+	measured = Passed{int(passed.Load() - before), time.Since(began)}
 	over.Store(true)
 	producers.Wait()
 	all.Store(true)
 	stopAfterAll()
 	consumers.Wait()
 	if err := failed.Load(); err != nil {
-		return 0, 0, *err
+		return Passed{}, 0, *err
 	}
-	return rate, passed.Load(), nil
+	return measured, passed.Load(), nil
 }
 
+// sdkQueue implements Queue with the Go SDK.
+type sdkQueue struct{ queue *flotilla.Queue }
+
+// OnFlotilla returns a Queue on a running server.
+func OnFlotilla(queue *flotilla.Queue) Queue { return sdkQueue{queue} }
+
 type flotillaQueue struct {
+	sdkQueue
 	side      *harness.Side
 	client    *flotilla.Client
 	namespace *flotilla.Namespace
-	queue     *flotilla.Queue
 }
 
 // queueLimit is the InFlightMax of the "limited" queue. It is high enough that the benchmark measures the overhead of enforcing a limit,
@@ -320,15 +363,15 @@ func startFlotillaQueue(ctx context.Context, b *Scenario, name, path string) (*f
 		return nil, err
 	}
 	ns := client.Namespace(info.Namespace)
-	return &flotillaQueue{side: s, client: client, namespace: ns, queue: ns.Queue("bench")}, nil
+	return &flotillaQueue{side: s, client: client, namespace: ns, sdkQueue: sdkQueue{ns.Queue("bench")}}, nil
 }
 
-func (q *flotillaQueue) send(ctx context.Context, body []byte) error {
+func (q sdkQueue) send(ctx context.Context, body []byte) error {
 	_, err := q.queue.Send(ctx, body, nil)
 	return err
 }
 
-func (q *flotillaQueue) consume(ctx context.Context, atATime int, handle func()) error {
+func (q sdkQueue) consume(ctx context.Context, atATime int, handle func()) error {
 	var failed atomic.Pointer[error]
 	err := q.queue.Consume(ctx, func(context.Context, *flotilla.Message) error {
 		handle()

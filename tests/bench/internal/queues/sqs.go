@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
@@ -18,6 +17,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	sqstypes "github.com/aws/aws-sdk-go-v2/service/sqs/types"
+	"github.com/redis/go-redis/v9"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -27,8 +27,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// A batcher sends and receives batches of messages on its own queue.
-type batcher struct {
+// A Batcher sends and receives batches of messages on its own queue.
+type Batcher struct {
 	name string
 	send func(ctx context.Context, body string, count int) error
 	// pass receives and acknowledges up to count messages. It waits briefly for the first.
@@ -48,36 +48,28 @@ func (b *Scenario) MeasureSQS(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s, err := b.MakeSide("sqs", b.Opts.FlotillaPath, harness.NewFlotillaSide)
+	s, client, info, err := b.RunFlotilla(ctx, "sqs", "--listen-sqs", address)
 	if err != nil {
 		return err
 	}
 	defer s.Close()
-	s.Server.Args = append(s.Server.Args, "--listen-sqs", address)
-	if _, err := s.Server.Start(ctx); err != nil {
-		return err
-	}
-	client, info, err := harness.ConnectFlotilla(func() (harness.DevInfo, error) { return harness.ReadDevInfo(filepath.Join(s.Server.Dir, "data")) })
-	if err != nil {
-		return err
-	}
 	defer client.Close()
-	viaAWS, err := awsBatcher(ctx, info, "http://"+address)
+	viaAWS, err := AWSBatcher(ctx, info, "http://"+address, "aws")
 	if err != nil {
 		return err
 	}
-	batchers := []batcher{viaAWS, rpcBatcher(info), sdkBatcher(client.Namespace(info.Namespace).Queue("sdk"))}
+	batchers := []Batcher{viaAWS, RPCBatcher(info, "rpc"), sdkBatcher(client.Namespace(info.Namespace).Queue("sdk"))}
 	fmt.Fprintf(b.Out, "\nSQS's protocol: messages a second of %d producers and as many consumers\n%-22s %6s %10s %14s\n", queueCallers, "", "batch", "messages", "SQS beside it")
 	for _, batch := range []int{10, 1} {
 		rates := make([]float64, len(batchers))
 		for range b.Opts.Rounds {
 			for i, through := range batchers {
 				b.Progress.Say("batches of %d through %s", batch, through.name)
-				rate, err := passBatches(ctx, through, batch)
+				passed, err := PassBatches(ctx, through, queueCallers, batch, queueSlice)
 				if err != nil {
 					return fmt.Errorf("%s: %w", through.name, err)
 				}
-				rates[i] += rate / float64(b.Opts.Rounds)
+				rates[i] += passed.perSecond() / float64(b.Opts.Rounds)
 			}
 		}
 		for i, through := range batchers {
@@ -88,17 +80,25 @@ func (b *Scenario) MeasureSQS(ctx context.Context) error {
 	return nil
 }
 
-// passBatches sends and receives batches for a while, and returns the messages per second. It leaves the queue empty.
-func passBatches(ctx context.Context, through batcher, batch int) (float64, error) {
+// PassBatches sends and receives batches for one interval, with pairs of a producer and a consumer. It leaves the queue empty.
+func PassBatches(ctx context.Context, through Batcher, pairs, batch int, slice time.Duration) (Passed, error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	var passed atomic.Int64
 	var producers, consumers sync.WaitGroup
 	sending, stopSending := context.WithCancel(ctx)
 	defer stopSending()
-	backlog, body := make(chan struct{}, queueBacklogMax), strings.Repeat("m", harness.QueueValueBytes)
+	backlog, body := make(chan struct{}, backlogMax(pairs*batch, slice)), strings.Repeat("m", harness.QueueValueBytes)
+	// The last acknowledgement cancels the long polls of the other consumers.
+	consuming, stopConsuming := context.WithCancel(ctx)
+	defer stopConsuming()
 	var allSent atomic.Bool
-	for range queueCallers {
+	stopAfterAll := func() {
+		if allSent.Load() && len(backlog) == 0 {
+			stopConsuming()
+		}
+	}
+	for range pairs {
 		producers.Go(func() {
 			for sending.Err() == nil {
 				for range batch {
@@ -113,10 +113,12 @@ func passBatches(ctx context.Context, through batcher, batch int) (float64, erro
 			}
 		})
 		consumers.Go(func() {
-			for ctx.Err() == nil && (!allSent.Load() || len(backlog) > 0) {
-				count, err := through.pass(ctx, batch)
+			for ; consuming.Err() == nil; stopAfterAll() {
+				count, err := through.pass(consuming, batch)
 				if err != nil {
-					fail(err)
+					if consuming.Err() == nil {
+						fail(err)
+					}
 					return
 				}
 				for range count {
@@ -126,15 +128,16 @@ func passBatches(ctx context.Context, through batcher, batch int) (float64, erro
 			}
 		})
 	}
-	warm := harness.Wait(ctx, queueSlice/5)
+	warm := harness.Wait(ctx, slice/5)
 	before, began := passed.Load(), time.Now()
-	measured := harness.Wait(ctx, queueSlice)
-	rate := harness.PerSecond(int(passed.Load()-before), time.Since(began))
+	measured := harness.Wait(ctx, slice)
+	result := Passed{int(passed.Load() - before), time.Since(began)}
 	stopSending()
 	producers.Wait()
 	allSent.Store(true)
+	stopAfterAll()
 	consumers.Wait()
-	return rate, cmp.Or(context.Cause(ctx), warm, measured)
+	return result, cmp.Or(context.Cause(ctx), warm, measured)
 }
 
 // keepingConnections returns an HTTP client that keeps a connection open for each caller.
@@ -144,10 +147,11 @@ func keepingConnections() *http.Client {
 
 var errMemberRefused = errors.New("a member of a batch was refused")
 
-func awsBatcher(ctx context.Context, info harness.DevInfo, endpoint string) (batcher, error) {
+// AWSBatcher sends and receives through the SQS port, with the AWS SDK.
+func AWSBatcher(ctx context.Context, info harness.DevInfo, endpoint, name string) (Batcher, error) {
 	key, err := flotillav1connect.NewTenantServiceClient(http.DefaultClient, info.APIURL, connect.WithInterceptors(process.Bearer(info.APIKey))).CreateAPIKey(ctx, &flotillav1.CreateAPIKeyRequest{Aws: true})
 	if err != nil {
-		return batcher{}, err
+		return Batcher{}, err
 	}
 	client := sqs.New(sqs.Options{
 		BaseEndpoint: &endpoint, Region: "us-east-1", HTTPClient: keepingConnections(),
@@ -155,11 +159,11 @@ func awsBatcher(ctx context.Context, info harness.DevInfo, endpoint string) (bat
 			return aws.Credentials{AccessKeyID: key.GetAws().GetAccessKeyId(), SecretAccessKey: key.GetAws().GetSecretAccessKey()}, nil
 		}),
 	})
-	queue, err := client.CreateQueue(ctx, &sqs.CreateQueueInput{QueueName: new("aws")})
+	queue, err := client.CreateQueue(ctx, &sqs.CreateQueueInput{QueueName: &name})
 	if err != nil {
-		return batcher{}, err
+		return Batcher{}, err
 	}
-	return batcher{
+	return Batcher{
 		name: "AWS's SDK for Go",
 		send: func(ctx context.Context, body string, count int) error {
 			in := &sqs.SendMessageBatchInput{QueueUrl: queue.QueueUrl}
@@ -190,13 +194,13 @@ func awsBatcher(ctx context.Context, info harness.DevInfo, endpoint string) (bat
 	}, nil
 }
 
-// rpcBatcher sends and receives directly through QueueService, with one request for each batch.
-func rpcBatcher(info harness.DevInfo) batcher {
+// RPCBatcher sends and receives directly through QueueService, with one request for each batch.
+func RPCBatcher(info harness.DevInfo, queue string) Batcher {
 	client := flotillav1connect.NewQueueServiceClient(keepingConnections(), info.APIURL, connect.WithInterceptors(process.Bearer(info.APIKey)))
-	return batcher{
+	return Batcher{
 		name: "the API, call by call",
 		send: func(ctx context.Context, body string, count int) error {
-			req := &flotillav1.SendMessagesRequest{Queue: "rpc", RequestId: rand.Text()}
+			req := &flotillav1.SendMessagesRequest{Queue: queue, RequestId: rand.Text()}
 			for range count {
 				req.Messages = append(req.Messages, &flotillav1.NewMessage{Body: []byte(body)})
 			}
@@ -204,11 +208,11 @@ func rpcBatcher(info harness.DevInfo) batcher {
 			return err
 		},
 		pass: func(ctx context.Context, count int) (int, error) {
-			got, err := client.ReceiveMessages(ctx, &flotillav1.ReceiveMessagesRequest{Queue: "rpc", RequestId: rand.Text(), Limit: uint32(count), Wait: durationpb.New(time.Second)})
+			got, err := client.ReceiveMessages(ctx, &flotillav1.ReceiveMessagesRequest{Queue: queue, RequestId: rand.Text(), Limit: uint32(count), Wait: durationpb.New(time.Second)})
 			if len(got.GetMessages()) == 0 {
 				return 0, err
 			}
-			req := &flotillav1.AckMessagesRequest{Queue: "rpc"}
+			req := &flotillav1.AckMessagesRequest{Queue: queue}
 			for _, m := range got.GetMessages() {
 				req.Receipts = append(req.Receipts, m.GetReceipt())
 			}
@@ -218,9 +222,45 @@ func rpcBatcher(info harness.DevInfo) batcher {
 	}
 }
 
+// RedisBatcher sends and receives through a Redis stream, with one round trip for each batch.
+func RedisBatcher(ctx context.Context, client *redis.Client, stream string) (Batcher, error) {
+	const group = "bench"
+	return Batcher{
+		name: "go-redis",
+		send: func(ctx context.Context, body string, count int) error {
+			pipeline := client.Pipeline()
+			for range count {
+				pipeline.XAdd(ctx, &redis.XAddArgs{Stream: stream, Values: []string{"body", body}})
+			}
+			_, err := pipeline.Exec(ctx)
+			return err
+		},
+		pass: func(ctx context.Context, count int) (int, error) {
+			got, err := client.XReadGroup(ctx, &redis.XReadGroupArgs{
+				Group: group, Consumer: group, Streams: []string{stream, ">"}, Count: int64(count), Block: 100 * time.Millisecond,
+			}).Result()
+			if errors.Is(err, redis.Nil) {
+				return 0, nil
+			}
+			if err != nil {
+				return 0, err
+			}
+			var ids []string
+			for _, m := range got[0].Messages {
+				ids = append(ids, m.ID)
+			}
+			pipeline := client.Pipeline()
+			pipeline.XAck(ctx, stream, group, ids...)
+			pipeline.XDel(ctx, stream, ids...)
+			_, err = pipeline.Exec(ctx)
+			return len(ids), err
+		},
+	}, client.XGroupCreateMkStream(ctx, stream, group, "0").Err()
+}
+
 // sdkBatcher sends and receives through the Go SDK, which batches concurrent calls.
-func sdkBatcher(queue *flotilla.Queue) batcher {
-	return batcher{
+func sdkBatcher(queue *flotilla.Queue) Batcher {
+	return Batcher{
 		name: "the Go SDK",
 		send: func(ctx context.Context, body string, count int) error {
 			messages := make([]flotilla.NewMessage, count)
