@@ -15,6 +15,11 @@ const sliceBytes = 8 << 10
 // Marshal is like options.Marshal, but calls pause after about every sliceBytes of a list of messages. It does not
 // check required fields, which proto3 does not have.
 func Marshal(options protojson.MarshalOptions, m proto.Message, pause func()) ([]byte, error) {
+	if options == (protojson.MarshalOptions{}) {
+		if encoded, ok := marshalKeys(m, pause); ok {
+			return encoded, nil
+		}
+	}
 	options.AllowPartial = true // the check only accepts the library's own implementations of protoreflect.Message
 	if wire.Size(m) > sliceBytes {
 		m = slicedMessage{m.ProtoReflect(), &slicer{pause: pause}}

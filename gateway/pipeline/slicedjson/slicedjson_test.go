@@ -34,7 +34,7 @@ func TestChunkedJSONEncodingMatchesProtojson(t *testing.T) {
 		"Any":    {message: packed},
 		"Struct": {message: document},
 	} {
-		for _, options := range []protojson.MarshalOptions{{}, {UseProtoNames: true, EmitUnpopulated: true}} {
+		for _, options := range []protojson.MarshalOptions{{UseEnumNumbers: true}, {UseProtoNames: true, EmitUnpopulated: true}} {
 			want, err := options.Marshal(tt.message)
 			require.NoError(t, err, name)
 			pauses := 0
