@@ -82,12 +82,12 @@ def method(node: Function, lines: list[str], target: str) -> Iterator[str]:
     elif node.name == "__init__":
         yield call("self._inner = AsyncClient(", list(arguments(node, convert=False)), ")")
     else:
-        if isinstance(node, ast.FunctionDef):
+        if any(isinstance(part, ast.Yield) for part in ast.walk(node)):
+            driver = f"iterate({target}._caller, "
+        elif isinstance(node, ast.FunctionDef):
             driver = "wrap("
         elif node.name in CLEANUP_METHODS:
             driver = "clean_up("
-        elif any(isinstance(part, ast.Yield) for part in ast.walk(node)):
-            driver = f"iterate({target}._caller, "
         else:
             driver = f"start_here({target}._caller, " if "any_thread" in decorators else "run("
         result = "" if node.returns is not None and ast.unparse(node.returns) == "None" else "return "

@@ -100,7 +100,7 @@ class Asyncio(Case):
             gc.collect()
             kinds = (type(thing) for thing in gc.get_objects())
             names = (kind.__name__ for kind in kinds if kind.__module__.startswith("flotilla.") or kind is asyncio.Task)
-            return Counter(name for name in names if name not in ("Connection", "_Stream"))  # some stay open for reuse
+            return Counter(name for name in names if name != "Connection")  # some stay open for reuse
 
         await client.kv.get("a")
         before = census()

@@ -79,12 +79,16 @@ class DirectCalls(DirectCase):
             self.assertEqual(message.id, sent.id)
             message.ack()
             self.assertTrue(self.busy.transaction([flotilla.txn.put("a", "")]).succeeded)
+            self.assertTrue(self.busy.rate_limiter(1, 3600).check("a"))
 
     def test_calls_that_need_the_event_loop_move_there(self) -> None:
         self.assertEqual(self.busy.queue("jobs").receive(wait=0.2), [])
         lock = self.busy.locks.acquire("reports", ttl=3600)
         self.busy.transaction([flotilla.txn.release(lock)])
         self.assertEqual((lock.held, lock.lost), (False, None))
+        limiter = self.busy.rate_limiter(1, 3600)
+        self.assertEqual([limiter.check("a").allowed for _ in range(3)], [True, False, False])
+        self.assertEqual(len(self.busy._inner._caller.shared._link.denials._denials), 1)
 
     def test_waiting_threads_share_a_request_but_fail_independently(self) -> None:
         kv = self.busy.kv

@@ -16,7 +16,7 @@ from ._wire import Json
 
 _REQUESTS_MAX = 32  # in flight, excluding waits, lease renewals and urgent calls
 _BATCHES_MAX = 4  # batches in flight per namespace
-_SPLIT_CALLS = 32
+_SPLIT_CALLS = 32  # without splitting, 64 tasks make a quarter fewer calls
 _EXPIRY_SECONDS = 0.005  # calls that time out within this time do so together
 
 # These calls never queue behind others, because a delay could lose a message, a lock or a partition.

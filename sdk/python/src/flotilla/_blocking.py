@@ -1189,11 +1189,11 @@ class RateLimiter(Facade, of=AsyncRateLimiter):
         The client caches a denial for up to a second, for the same limit and an equal or higher cost. A cost above the
         burst raises InvalidError. A check with a `fence` never fails open.
         """
-        return run(self._inner.check(name, cost, fence=fence, request_id=request_id))
+        return start_here(self._inner._caller, self._inner.check(name, cost, fence=fence, request_id=request_id))
 
     def get(self, name: str, cost: int = 1) -> RateLimitResult:
         """Read a bucket without taking tokens. The result says whether `cost` would be allowed."""
-        return run(self._inner.get(name, cost))
+        return start_here(self._inner._caller, self._inner.get(name, cost))
 
     def refund(
         self, name: str, cost: int = 1, *, fence: Fence | None = None, request_id: str | None = None

@@ -24,7 +24,7 @@ from . import _host
 from ._calls import Caller
 from ._direct import this_thread
 from ._errors import ClosedError
-from ._handles import AsyncHeld, AsyncRunning, AsyncStream
+from ._handles import AsyncHeld, AsyncRunning, AsyncStream, Paged
 from ._lock import LEAVE_SECONDS, Candidate
 from ._tasks import Scope, Signal, Slots, Threaded, fire, first, ignore_exception
 
@@ -96,8 +96,6 @@ class _Loop(asyncio.SelectorEventLoop):
 
     def serve(self) -> None:
         self.thread_id = _host.thread_id()
-        with contextlib.suppress(Exception):  # the first call then reports it
-            _host.import_executor()
         while True:
             with contextlib.suppress(SystemExit, KeyboardInterrupt):  # these have reached their task's caller too
                 self.run_forever()
@@ -284,6 +282,10 @@ def step(iterator: AsyncIterator[T]) -> Any:
 
 def iterate(caller: Caller, iterator: AsyncIterator[T]) -> Iterator[T]:
     """Iterate over a paginated list. Its generator must meet the conditions of `any_thread`."""
+    if isinstance(iterator, Paged):  # a step costs as much as decoding an item
+        for page in iterate(caller, iterator.pages):
+            yield from page
+        return
     while items := start_here(caller, _advance(iterator)):
         yield items[0]
 

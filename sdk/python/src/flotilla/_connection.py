@@ -1,18 +1,18 @@
 """Connections on the event loop.
 
-httpcore, the transport of httpx, speaks HTTP over them. The layers above it and its anyio sockets would double the cost
-of a request.
+h11, the HTTP/1.1 implementation of httpx, encodes the requests and parses the responses. The layers of httpx above it
+would more than double the cost of a request.
 """
 
 from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import AsyncIterator, Awaitable, Mapping
+from collections.abc import Awaitable, Mapping
 from dataclasses import dataclass
-from typing import Any, TypeVar, cast
+from typing import Any, TypeVar
 
-import httpcore
+import h11
 import httpx
 
 from . import _host
@@ -24,6 +24,8 @@ T = TypeVar("T")
 CONNECT_SECONDS = 3
 _NEXT_ADDRESS_SECONDS = 0.25  # RFC 8305
 _RESPONSE_BYTES_MAX = 128 << 20
+_HEAD_BYTES_MAX = 100 << 10
+_READ_BYTES = 256 << 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,50 +66,26 @@ async def connect(address: Address, tls: ssl.SSLContext) -> tuple[asyncio.Stream
     return reader, transport
 
 
-class _Stream:
-    """The network stream for httpcore. It sends a request's head and body together, once the response is awaited."""
-
-    def __init__(self, reader: asyncio.StreamReader, transport: asyncio.Transport) -> None:
-        self.reader = reader
-        self.transport = transport
-        self._unsent: list[bytes] = []
-
-    async def write(self, buffer: bytes, timeout: float | None = None) -> None:
-        self._unsent.append(buffer)
-
-    async def read(self, max_bytes: int, timeout: float | None = None) -> bytes:
-        if self._unsent and not self.transport.is_closing():
-            self.transport.write(b"".join(self._unsent))
-            self._unsent.clear()
-        return await self.reader.read(max_bytes)
-
-    async def aclose(self) -> None:
-        self.transport.abort()
-
-
 class Connection:
     """One connection, used by one request at a time. It cannot be used again after an error or a cancellation."""
 
     def __init__(self, address: Address) -> None:
         self.idle_since = 0.0
         self._address = address
-        self._scheme, self._host = b"https" if address.secure else b"http", address.host.encode()
-        self._stream: _Stream | None = None
-        self._http: httpcore.AsyncHTTP11Connection | None = None
+        self._http = h11.Connection(h11.CLIENT, _HEAD_BYTES_MAX)
+        self._stream: tuple[asyncio.StreamReader, asyncio.Transport] | None = None
         self._failure: FlotillaError | None = None
 
     @property
     def usable(self) -> bool:
         """Whether the last response was complete, and neither side has closed the connection."""
-        if self._stream is None or self._http is None or self._stream.transport.is_closing():
+        if self._stream is None or self._http.our_state is not h11.IDLE or (transport := self._stream[1]).is_closing():
             return False
-        return self._http.is_available() and not _host.readable(self._stream.transport.get_extra_info("socket"), 0)
+        return not _host.readable(transport.get_extra_info("socket"), 0)
 
     async def open(self, tls: ssl.SSLContext, timeout: float, *ends: Signal) -> None:
         async def opening() -> None:
-            self._stream = _Stream(*await connect(self._address, tls))
-            origin = httpcore.Origin(self._scheme, self._host, self._address.port)
-            self._http = httpcore.AsyncHTTP11Connection(origin, cast(Any, self._stream))
+            self._stream = await connect(self._address, tls)
 
         try:
             await until(opening(), *ends, timeout=timeout)
@@ -128,19 +106,40 @@ class Connection:
         finally:
             timer.cancel()
 
-    async def send(self, rpc: str, headers: Mapping[str, str], body: bytes) -> httpcore.Response:
+    async def send(self, rpc: str, headers: Mapping[str, str], body: bytes) -> h11.Response:
         """Send a request, and return once the head of its response has arrived."""
-        assert self._http is not None
-        target = self._address.target(rpc).encode()
-        url = httpcore.URL(scheme=self._scheme, host=self._host, port=self._address.port, target=target)
-        fields = [(name.encode(), value.encode()) for name, value in headers.items()]
-        fields.append((b"content-length", b"%d" % len(body)))
-        return await self._http.handle_async_request(httpcore.Request(b"POST", url, headers=fields, content=body))
+        assert self._stream is not None
+        fields = [*headers.items(), ("content-length", str(len(body)))]
+        head = h11.Request(method="POST", target=self._address.target(rpc), headers=fields)
+        parts = [self._http.send(event) or b"" for event in (head, h11.Data(data=body), h11.EndOfMessage())]
+        if not (transport := self._stream[1]).is_closing():
+            transport.write(b"".join(parts))
+        while not isinstance(response := await self._next_event(), h11.Response):
+            pass  # an informational response
+        return response
+
+    async def chunk(self) -> bytes:
+        """Return the next part of the response's body, or b"" at its end."""
+        if isinstance(event := await self._next_event(), h11.Data):
+            return event.data
+        if self._http.our_state is h11.DONE and self._http.their_state is h11.DONE:
+            self._http.start_next_cycle()
+        else:
+            self.close()
+        return b""
+
+    async def content(self) -> bytearray:
+        """Return the whole body of the response."""
+        content = bytearray()
+        while chunk := await self.chunk():
+            content += chunk
+            check_size(len(content))
+        return content
 
     async def exchange(self, rpc: str, headers: Mapping[str, str], body: bytes) -> tuple[int, bytearray]:
         """Send a request, and return the status and body of its response."""
         response = await self.send(rpc, headers, body)
-        return response.status, await content_of(response)
+        return response.status_code, await self.content()
 
     def time_out(self, _: object = None) -> None:
         self.close(timed_out(sent=True))
@@ -149,21 +148,18 @@ class Connection:
         """Close the connection. A request in progress raises `failure`."""
         self._failure = self._failure or failure
         if self._stream is not None:
-            self._stream.reader.set_exception(ConnectionAbortedError())  # an EOF could pass for the end of a body
-            self._stream.transport.abort()
+            reader, transport = self._stream
+            reader.set_exception(ConnectionAbortedError())  # an EOF could pass for the end of a body
+            transport.abort()
 
-
-def chunks_of(response: httpcore.Response) -> AsyncIterator[bytes]:
-    return aiter(cast(AsyncIterator[bytes], response.stream))
-
-
-async def content_of(response: httpcore.Response) -> bytearray:
-    content = bytearray()
-    async for chunk in chunks_of(response):
-        content += chunk
-        check_size(len(content))
-    await response.aclose()
-    return content
+    async def _next_event(self) -> object:
+        assert self._stream is not None
+        while (event := self._http.next_event()) is h11.NEED_DATA:
+            data = await self._stream[0].read(_READ_BYTES)
+            if not data and self._http.their_state is h11.SEND_RESPONSE:
+                raise ConnectionResetError("the server closed the connection without a response")
+            self._http.receive_data(data)
+        return event
 
 
 def check_size(size: int) -> None:

@@ -9,6 +9,7 @@ from datetime import timedelta
 from math import inf
 from time import monotonic
 
+from ._direct import to_loop
 from ._rate_limit import Limit, RateLimitResult
 
 _CAPACITY = 10_000
@@ -31,7 +32,10 @@ class _Denial:
 
 
 class Denials:
-    """The latest denial of each bucket. A bucket is identified by its namespace and name."""
+    """The latest denial of each bucket. A bucket is identified by its namespace and name.
+
+    Any thread may read the denials, but only the event loop changes them.
+    """
 
     def __init__(self) -> None:
         self._denials: OrderedDict[tuple[str, str], _Denial] = OrderedDict()
@@ -45,6 +49,9 @@ class Denials:
         if (cached := self.pending(bucket, limit, cost, _LIFETIME_SECONDS_MAX)) is not None:
             return cached
         result = await send()
+        if result.allowed and bucket not in self._denials:
+            return result
+        await to_loop()
         if bucket in self._denials and (not result.allowed or self._denials[bucket].limit.seconds == limit.seconds):
             del self._denials[bucket]
         if not result.allowed and generation == self._generation:

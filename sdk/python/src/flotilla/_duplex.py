@@ -1,6 +1,6 @@
 """A bidirectional Connect stream over HTTP/1.1.
 
-httpcore sends the whole request before it reads the response, so this module writes to the socket itself.
+httpx sends the whole request before it reads the response, so this module writes to the socket itself.
 """
 
 from __future__ import annotations

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import json
+from binascii import a2b_base64
 from dataclasses import dataclass, fields
 from datetime import timedelta
 from typing import Any
 
-from ._wire import Json, bytes_of, int_of, key_of, timedelta_of
+from ._wire import Json, key_of, timedelta_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,13 +42,15 @@ class EntryWithTTL(Entry):
 
 
 def entry_of(kv: Json) -> Entry:
+    # A range calls this for each key. Keyword arguments and the helpers of _wire.py would add to its cost.
+    get = kv.get
     return Entry(
-        key=key_of(kv["key"]),
-        value=bytes_of(kv, "value"),
-        revision=int_of(kv, "modRevision"),
-        create_revision=int_of(kv, "createRevision"),
-        version=int_of(kv, "version"),
-        lease=int_of(kv, "lease") or None,
+        key_of(kv["key"]),
+        a2b_base64(get("value", "")),
+        int(get("modRevision", 0)),
+        int(get("createRevision", 0)),
+        int(get("version", 0)),
+        int(get("lease", 0)) or None,
     )
 
 

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import functools
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Generator, Iterable
 from types import TracebackType
 from typing import Any, Generic, ParamSpec, TypeVar
 
@@ -58,6 +58,24 @@ def opens(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Opening[T]
         return Opening(method(*args, **kwargs))
 
     return opening
+
+
+class Paged(AsyncIterator[T]):
+    """Iterates over the items of pages. The blocking client takes a whole page at a time instead."""
+
+    def __init__(self, pages: AsyncGenerator[Iterable[T], None]) -> None:
+        self.pages = pages
+        self._items = iter(list[T]())
+
+    async def __anext__(self) -> T:
+        while True:
+            for item in self._items:
+                return item
+            self._items = iter(await anext(self.pages))
+
+    async def aclose(self) -> None:
+        self._items = iter(())
+        await self.pages.aclose()
 
 
 def inherited() -> ClosedError:

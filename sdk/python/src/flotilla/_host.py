@@ -53,23 +53,6 @@ def check_threads() -> None:
         raise RuntimeError("flotilla.Client needs a background thread: start uWSGI with --enable-threads")
 
 
-def import_executor() -> None:
-    """Import the thread pool executor, which anyio, a dependency of httpcore, imports for the first connection.
-
-    The module registers a shutdown function, and that fails once the main thread has returned. The function is then
-    called at once. Importing the module earlier would give it locks that gevent has not patched yet.
-    """
-    try:
-        importlib.import_module("concurrent.futures.thread")
-    except RuntimeError:
-        members = vars(threading)
-        register, members["_register_atexit"] = members["_register_atexit"], lambda function: function()
-        try:
-            importlib.import_module("concurrent.futures.thread")
-        finally:
-            members["_register_atexit"] = register
-
-
 class Latch:
     """Wakes one waiting thread from any other thread. Each `set` ends one `wait`."""
 

@@ -1,6 +1,6 @@
 """HTTP requests, with connection pooling and error mapping.
 
-The client has its own pool. The httpcore pool scans all connections for each request, and older versions can leak a
+The client has its own pool. The pool of httpx scans all connections for each request, and older versions can leak a
 connection when a request is cancelled. This pool closes the connection of any request that fails or is cancelled.
 """
 
@@ -16,7 +16,7 @@ from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 
-from ._connection import CONNECT_SECONDS, Address, Connection, check_size, chunks_of, content_of
+from ._connection import CONNECT_SECONDS, Address, Connection, check_size
 from ._errors import AccessError, FlotillaError, UnavailableError, closed, invalid
 from ._tasks import Signal, Tasks, fire, signal
 from ._tracing import Tracing, trace_parent
@@ -124,13 +124,13 @@ class Http:
         end.add_done_callback(connection.time_out)
         try:
             response = await connection.run(connection.send(rpc, headers, envelope(body)), timeout)
-            if response.status != 200:
-                raise error_of_call(response.status, _parse(await connection.run(content_of(response), timeout)))
-            kinds = (value for name, value in response.headers if name.lower() == b"content-type")
+            if response.status_code != 200:
+                raise error_of_call(response.status_code, _parse(await connection.run(connection.content(), timeout)))
+            kinds = (value for name, value in response.headers if name == b"content-type")
             if not next(kinds, b"").startswith(STREAM_TYPE.encode()):
                 raise wrong_server("the response is not a stream")
-            buffer, chunks = bytearray(), chunks_of(response)
-            while chunk := await connection.run(anext(chunks, b""), timeout):
+            buffer = bytearray()
+            while chunk := await connection.run(connection.chunk(), timeout):
                 timeout = _SILENCE_SECONDS
                 buffer += chunk
                 for decoded in messages_in(buffer):

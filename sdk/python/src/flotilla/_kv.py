@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable
 from dataclasses import dataclass
 
 from ._calls import Caller
 from ._direct import any_thread
 from ._entry import Entry, EntryWithTTL, entry_in, entry_of, entry_with_ttl
 from ._errors import invalid
-from ._handles import AsyncStream, open_stream, opens
+from ._handles import AsyncStream, Paged, open_stream, opens
 from ._lease import AsyncLease
 from ._live import AsyncLiveKeys
 from ._ttl import ttl_field
@@ -173,7 +173,7 @@ class AsyncKV:
         request = {"range": named_range(prefix, start, end), "fence": fence}
         return int_of(await self._caller.write("KVService/Delete", request, request_id), "deleted")
 
-    async def range(
+    def range(
         self,
         prefix: Data | None = None,
         *,
@@ -185,12 +185,15 @@ class AsyncKV:
         revision: int | None = None,
     ) -> AsyncIterator[Entry]:
         """Iterate over a range. It is paginated automatically, and all pages are read at the same revision."""
-        if limit is not None and limit < 0:
-            raise invalid("limit", "must not be negative")
-        request = {"descending": descending, "keysOnly": keys_only, "revision": revision}
-        async for page in self._pages(key_range(prefix, start, end), request, limit):
-            for kv in page.get("kvs", ()):
-                yield entry_of(kv)
+
+        async def pages() -> AsyncGenerator[Iterable[Entry], None]:
+            if limit is not None and limit < 0:
+                raise invalid("limit", "must not be negative")
+            request = {"descending": descending, "keysOnly": keys_only, "revision": revision}
+            async for page in self._pages(key_range(prefix, start, end), request, limit):
+                yield map(entry_of, page.get("kvs", ()))
+
+        return Paged(pages())
 
     @any_thread
     async def snapshot(

@@ -7,6 +7,7 @@ from dataclasses import replace
 from datetime import timedelta
 
 from ._calls import Caller
+from ._direct import any_thread
 from ._errors import FlotillaError, QuotaError, UnavailableError
 from ._rate_limit import Limit, RateLimitResult, rate_limit_result
 from ._txn_types import Condition
@@ -27,6 +28,7 @@ class AsyncRateLimiter:
         self._limit = limit
         self._fail_open = fail_open
 
+    @any_thread
     async def check(
         self, name: str, cost: int = 1, *, fence: Fence | None = None, request_id: str | None = None
     ) -> RateLimitResult:
@@ -54,6 +56,7 @@ class AsyncRateLimiter:
                 return self._decide_locally(name, cost, error, started_at)
             raise
 
+    @any_thread
     async def get(self, name: str, cost: int = 1) -> RateLimitResult:
         """Read a bucket without taking tokens. The result says whether `cost` would be allowed."""
         request = {"limit": self._limit.encode(name, cost)}
