@@ -151,7 +151,8 @@ class AsyncConsumer(AsyncRunning):
                 # A parked receive may have been applied at any time, so its visibility timeout may be almost over.
                 received = self._accept(response, request, asked, returns=was_parked)
                 # A busy queue refills during the round trip, so a short response counts only after a wait.
-                drained = received < (limit if waited else 1) and bool(limit or may_prefetch) and not response.get("over")
+                short = received < (limit if waited else 1)
+                drained = short and bool(limit or may_prefetch) and not response.get("over")
                 if was_parked:  # an ordinary wait handles whatever has made it fail
                     drained, may_prefetch = True, False
         except Interrupted:

@@ -1,4 +1,4 @@
-"""Decides how many messages a consumer prefetches, and how long it waits so that one request covers several handlers."""
+"""Decides how many messages a consumer prefetches, and how long a request waits for running handlers."""
 
 from __future__ import annotations
 
