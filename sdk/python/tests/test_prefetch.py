@@ -1,5 +1,6 @@
 """Consumers prefetch while their handlers are quick, and park a receive while they are idle."""
 
+import asyncio
 import threading
 import unittest
 from collections import Counter
@@ -74,6 +75,15 @@ class Consumers(Case):
         # A send may come before the receive is parked.
         eventually(lambda: self.counts() == (0, 0) and (parked or not self.jobs.send("job")))
         self.assertEqual(set(self.handled), {("job", 1)})
+
+    def test_timers_need_not_report_when_they_are_due(self) -> None:
+        # For a delay below half a millisecond, uvloop returns a Handle instead of a TimerHandle.
+        self.enterContext(mock.patch.object(asyncio.TimerHandle, "when", side_effect=AttributeError("when")))
+        self.jobs.send_all(["a", "b", "c"])
+        self.steps.release(1000)
+        consumer = self.start()
+        eventually(lambda: consumer.wait(0) or self.counts() == (0, 0))
+        self.assertEqual(self.handled, [("a", 1), ("b", 1), ("c", 1)])
 
 
 class Estimate(unittest.TestCase):

@@ -84,7 +84,8 @@ class AsyncConsumer(AsyncRunning):
         # The messages that wait for a handler, each with the time of its receive and the time at which it is returned.
         self._prefetched: deque[tuple[AsyncMessage, float, float]] = deque()
         self._holding: asyncio.TimerHandle | None = None
-        self._expiry: asyncio.TimerHandle | None = None  # no later than the first job expires
+        self._expiry: asyncio.Handle | None = None  # no later than the first job expires
+        self._expiry_due = math.inf  # with uvloop, the handle of a very short timer has no `when`
         self._ahead = 0  # how many messages to prefetch
         self._wanted: int | None = None  # the capacity that the next receive waits for
         self._capacity_freed = signal()
@@ -250,13 +251,13 @@ class AsyncConsumer(AsyncRunning):
         self._expire_at(job.expires)
 
     def _expire_at(self, when: float) -> None:
-        if when < (math.inf if self._expiry is None else self._expiry.when()):
+        if when < self._expiry_due:
             if self._expiry is not None:
                 self._expiry.cancel()
-            self._expiry = self._tasks.loop.call_at(when, self._expire)
+            self._expiry, self._expiry_due = self._tasks.loop.call_at(when, self._expire), when
 
     def _expire(self) -> None:
-        self._expiry, now = None, self._tasks.loop.time()
+        self._expiry, self._expiry_due, now = None, math.inf, self._tasks.loop.time()
         for job in self._jobs:
             if job.expires <= now:
                 job.expires = math.inf
