@@ -109,13 +109,17 @@ func (c *consumer) awaitMessages(ctx context.Context, hint queueHint, free int) 
 		if err := packed.UnmarshalTo(response); err != nil {
 			return false, err
 		}
-		c.accept(ctx, response, time.Now())
-		return len(response.GetMessages()) > 0, nil
+		// An old message means that this process was frozen, or that the response was held up.
+		if all := response.GetMessages(); len(all) == 0 || time.Since(all[0].GetSentAt().AsTime()) < c.visibility()/3 {
+			c.accept(ctx, response, time.Now())
+			return len(all) > 0, nil
+		}
+	default: // the receive may have been applied at any time
+		if response, err = c.queue.receive(ctx, req); err != nil {
+			return false, err
+		}
 	}
-	// The receive may have been applied at any time. Its messages are returned, because their visibility timeout may be almost over.
-	if response, err = c.queue.receive(ctx, req); err != nil {
-		return false, err
-	}
+	// The messages are returned, because their visibility timeout may be over, or almost over.
 	messages := c.queue.messages(response, time.Now(), c.visibility())
 	c.mu.Lock()
 	c.unsettled += len(messages)

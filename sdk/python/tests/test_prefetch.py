@@ -85,6 +85,22 @@ class Consumers(Case):
         eventually(lambda: consumer.wait(0) or self.counts() == (0, 0))
         self.assertEqual(self.handled, [("a", 1), ("b", 1), ("c", 1)])
 
+    def test_a_parked_receive_that_is_read_too_late_is_returned(self) -> None:
+        aged, park = [], Waits.park
+
+        async def late(*args):
+            response = await park(*args)
+            for message in (response or {}).get("messages", ()):
+                aged.append(message["receipt"])
+                message["sentAt"] = "2020-01-01T00:00:00Z"
+            return response
+
+        self.enterContext(mock.patch.object(Waits, "park", late))
+        started = []
+        self.closing(self.jobs.consume(lambda message: started.append((message.receipt, message.deliveries))))
+        eventually(lambda: self.counts() == (0, 0) and (aged or not self.jobs.send("job")))
+        self.assertEqual([(receipt, n) for receipt, n in started if receipt in aged or n > 1], [])
+
 
 class Estimate(unittest.TestCase):
     def test_one_round_trip_of_work_is_prefetched_while_handlers_are_quicker_than_that(self) -> None:

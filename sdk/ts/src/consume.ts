@@ -194,7 +194,11 @@ class Consumer {
           } else if (outcome === false) {
             await this.#awaitMessages(end, retryLoop);
           } else if (outcome.messages.length > 0) {
-            this.#accept(outcome.messages, performance.now(), end);
+            if (Date.now() - Number(outcome.messages[0]?.sentAt) < this.#visibilityMs / 3) {
+              this.#accept(outcome.messages, performance.now(), end);
+            } else {
+              this.#return(outcome.messages); // this process was frozen, so another consumer may have them by now
+            }
             retryLoop.succeeded();
             drained = true;
             continue;

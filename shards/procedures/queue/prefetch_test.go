@@ -53,13 +53,13 @@ func TestCrashesDoNotDeadLetterPrefetchedMessages(t *testing.T) {
 	n.send(text("poison", "a", "b")...)
 	require.Equal(t, "poison a b", bodies(n.prefetch(0, 10).GetMessages()))
 	n.pass(time.Minute)
-	again := n.prefetch(1, 10)
-	require.Equal(t, "poison", bodies(again.GetMessages()), "a second delivery is never prefetched")
+	again := n.prefetch(10, 10)
+	require.Equal(t, "poison", bodies(again.GetMessages()), "a last attempt is alone")
 	require.False(t, again.GetMayPrefetch())
-	require.Empty(t, n.prefetch(0, 10).GetMessages())
+	require.Empty(t, n.prefetch(0, 10).GetMessages(), "a second delivery is never prefetched")
 	n.pass(time.Minute)
 	require.Equal(t, "poison", bodies(n.receive("dead", 10)))
-	require.Equal(t, "a b", bodies(n.receive("q", 10)))
+	require.Equal(t, "a b", bodies(append(n.receive("q", 10), n.receive("q", 10)...)))
 }
 
 func TestLoweredAttemptsDoNotDeadLetterPrefetchedMessages(t *testing.T) {

@@ -82,6 +82,8 @@ func receive(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest) (*flotilla
 		how.sqs = req.GetSqsRules() && !predatesSQSRules(tx)
 	}
 
+	how.isolates = response.GetMayPrefetch() && !how.sqs
+
 	var l *lane
 	run := 0 // the number of messages from lane l in this delivery
 	for looked := 0; len(d.GetMessages()) < limit && bytes < answerBytesMax && !q.receiveDone(looked, limit); looked++ {
@@ -92,15 +94,15 @@ func receive(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest) (*flotilla
 			break
 		}
 		how.prefetched = len(d.GetMessages()) >= started
-		m, deliveredBefore := q.deliver(l, d, how)
-		if deliveredBefore {
-			response.MayPrefetch = false
-			break
-		}
+		m, last := q.deliver(l, d, how)
 		if m != nil {
 			run++
 			response.Messages = append(response.Messages, m)
 			bytes += wire.Size(m)
+		}
+		if last {
+			response.MayPrefetch = false
+			break
 		}
 	}
 
@@ -114,12 +116,12 @@ func receive(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest) (*flotilla
 }
 
 // A manner holds the options of a receive. See ReceiveMessagesRequest.
-type manner struct{ runs, dated, sqs, prefetched bool }
+type manner struct{ runs, dated, sqs, prefetched, isolates bool }
 
 // deliver adds the first message of a lane to a delivery. If that message has expired or has used up its deliveries, deliver
-// removes it from the lane and returns nil. It also returns nil if the lane's group is at its limit, or if the message cannot be
-// prefetched because it was delivered before.
-func (q *queue) deliver(l *lane, d *delivery, how manner) (_ *flotillav1.Message, deliveredBefore bool) {
+// removes it from the lane and returns nil. It also returns nil if the lane's group is at its limit. last is true if the delivery
+// must end before or with this message (see prefetch.go).
+func (q *queue) deliver(l *lane, d *delivery, how manner) (_ *flotillav1.Message, last bool) {
 	if q.leftFor(l) == 0 { // the group's limit was set or reached after the lane was added to its ring
 		q.change()
 		q.settle(l)
@@ -144,7 +146,8 @@ func (q *queue) deliver(l *lane, d *delivery, how manner) (_ *flotillav1.Message
 		return nil, false
 	}
 
-	if how.prefetched && m.GetMessage().GetDeliveries() > 0 {
+	alone := how.isolates && q.lastAttemptAfterCrash(m)
+	if how.prefetched && m.GetMessage().GetDeliveries() > 0 || alone && len(d.GetMessages()) > 0 {
 		return nil, true
 	}
 
@@ -179,7 +182,7 @@ func (q *queue) deliver(l *lane, d *delivery, how manner) (_ *flotillav1.Message
 	}
 	d.Messages = append(d.Messages, given)
 	q.served(l)
-	return deliveredMessage(m, d.number, given), false
+	return deliveredMessage(m, d.number, given), alone
 }
 
 // deliveredMessage returns a message as its receiver sees it, with the receipt and the delivery count.

@@ -35,7 +35,7 @@ from ._tasks import (
     until,
 )
 from ._tracing import handler_scope
-from ._wire import Duration, Json, error_of_result, to_duration, to_seconds
+from ._wire import Duration, Json, datetime_of, error_of_result, to_duration, to_seconds
 
 RECEIVED_MAX = 100
 _JOB_HEARTBEAT_SECONDS = 10  # extensions of a tracked message detect its cancellation
@@ -131,7 +131,8 @@ class AsyncConsumer(AsyncRunning):
                     response = await self._await_messages(request if may_prefetch else None, request_id, retries)
                     asked, was_parked = time.monotonic(), response is None
                     if response is not None:
-                        request_id, drained = "", self._accept(response, request, asked) > 0
+                        accepted = self._accept(response, request, asked, returns=self._is_old(response))
+                        request_id, drained = "", accepted > 0
                     if drained or self._stopping.done():
                         continue
                 if not request_id or time.monotonic() - asked > REQUEST_ID_SECONDS:
@@ -171,6 +172,11 @@ class AsyncConsumer(AsyncRunning):
                 return await self._caller.park({**parked, "requestId": request_id}, self._stopping)
         await until(wait_for_messages(self._caller, self._queue, retries), self._stopping)
         return {}
+
+    def _is_old(self, parked: Json) -> bool:
+        """Whether this process was frozen after a parked receive, so that another consumer may have its messages."""
+        oldest = time.time() - self._options.visibility / 3
+        return any(datetime_of(one["sentAt"]).timestamp() < oldest for one in parked.get("messages", ()))
 
     def _capacity(self) -> int:
         """Return how many messages to receive. Receives overlap with pending acks."""
