@@ -250,3 +250,25 @@ func TestDroppedConnectionsAreReplaced(t *testing.T) {
 		})
 	}
 }
+
+func TestFirstRequestsShareOneConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, c := newPipeNetwork(t, func(http.ResponseWriter, *http.Request) { <-time.After(time.Second) }, nil, nil)
+		c.connect = func(ctx context.Context, network, address string) (net.Conn, error) {
+			<-time.After(100 * time.Millisecond)
+			return n.dial(ctx, network, address)
+		}
+		var calls sync.WaitGroup
+		for range 10 {
+			calls.Go(func() {
+				if err := post(t.Context(), c, "http://localhost"); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		calls.Wait()
+		<-time.After(time.Second)
+		dialed, _ := n.dialed()
+		require.Equal(t, 1, dialed)
+	})
+}

@@ -29,6 +29,7 @@ type server struct {
 	// and HTTP/1.1 without it.
 	unencrypted, negotiating *http.Client
 	connections              connections
+	first                    firstRequest
 	// awaited counts the requests that have no response yet.
 	awaited atomic.Int64
 	// responded is true if the last request got a response.
@@ -81,7 +82,7 @@ func (c *httpClient) serverAt(u *url.URL) *server {
 func serverKey(u *url.URL) string { return u.Scheme + "://" + u.Host }
 
 func (c *httpClient) newServer() *server {
-	s := new(server)
+	s := &server{first: firstRequest{sent: make(chan struct{})}}
 	s.connections.dial, s.connections.closeIdle = c.connect, s.closeIdle
 	client := func(protocols *http.Protocols) *http.Client {
 		return &http.Client{
@@ -131,7 +132,7 @@ func (c *httpClient) Do(req *http.Request) (*http.Response, error) {
 		client.CloseIdleConnections()
 	}
 	s.awaited.Add(1)
-	response, err := client.Do(req)
+	response, err := s.first.do(client, req)
 	s.awaited.Add(-1)
 	if err == nil {
 		s.responded.Store(true)
