@@ -60,7 +60,7 @@ type openWait struct {
 	// Waits.mu guards the remaining fields.
 	// parked is set instead of atShard for a polling write. See waits_parked.go.
 	atShard, parked *awaiting
-	watcher *shared.Watcher
+	watcher         *shared.Watcher
 	// serving is set while a result is being delivered or is delayed, and wokenAgain if the copy has changed since that began.
 	serving, wokenAgain bool
 	delayed             *list.Element

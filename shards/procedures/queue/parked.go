@@ -23,7 +23,7 @@ func Supplied(send []byte) (signal []byte, messages int) {
 		if size < 0 {
 			return nil, 0
 		}
-		switch number {
+		switch int(number) {
 		case sendQueueField:
 			name, _ := protowire.ConsumeBytes(send[protowire.SizeTag(number):])
 			signal = stateKey(string(name))

@@ -27,7 +27,9 @@ func startedAtOnce(req *flotillav1.ReceiveMessagesRequest) int {
 }
 
 // takes returns how many messages a receive asks for in total.
-func takes(req *flotillav1.ReceiveMessagesRequest) int { return startedAtOnce(req) + int(req.GetPrefetch()) }
+func takes(req *flotillav1.ReceiveMessagesRequest) int {
+	return startedAtOnce(req) + int(req.GetPrefetch())
+}
 
 // lastAttemptAfterCrash reports whether a message has one attempt left, and its last consumer has not settled it.
 func (q *queue) lastAttemptAfterCrash(m *internalv1.QueueMessage) bool {
