@@ -135,7 +135,7 @@ export const readers: Readonly<Record<string, Reader>> = {
   "docs/use/triggers.md": {
     finds: `
       await client.kv.put("users/42", "Ada");
-      assert.match((await client.queue("reindex").receive())[0]?.text() ?? "", /"key":"users.42"/);
+      assert.match((await client.queue("reindex").receive({ waitMs: 60_000 }))[0]?.text() ?? "", /"key":"users.42"/);
       await client.triggers.delete("index");`,
   },
   "docs/use/services.md": {
