@@ -115,7 +115,7 @@ func TestConfigRolloutWaitsForTheWatchersOfAllNodes(t *testing.T) {
 
 		c.Nodes[2].Kill(t)
 		awaitWatchers(t, nodes[0], watcherCounts{confirmed: 20}) // the reports follow the watchers to another node
-		requireResult(t, publishApp(t, home, "8", "--wait"), 1, "node n3 did not respond")
+		requireResult(t, publishApp(t, home, "8", "--wait"), 1, "node 1 did not respond")
 
 		watchers[0].Close()
 		awaitWatchers(t, nodes[0], watcherCounts{confirmed: 19})
