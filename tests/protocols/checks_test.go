@@ -65,8 +65,7 @@ var checks = []struct {
 		defer func() { require.Zero(f.t, f.stored(), "an etcd candidate's key is deleted") }()
 		return f.interrupt(connect(), func() { require.NoError(f.t, f.catalog.RevokeAPIKey(f.t.Context(), f.tenant, f.keyID)) })
 	}, unauthenticated},
-	// A waiting receive call rechecks its API key only once per second, so it still returns the message just after the key is revoked. An
-	// etcd client waits with a watch, which rechecks the API key before each event, so the etcd call fails.
+	// A parked receive rechecks its API key before it returns a message, as a watch does before each event.
 	{"revocation just before a wait succeeds", func(f *fixture, connect func() client) string {
 		return f.interrupt(connect(), func() {
 			require.NoError(f.t, f.catalog.RevokeAPIKey(f.t.Context(), f.tenant, f.keyID))
@@ -78,7 +77,7 @@ var checks = []struct {
 				require.NoError(f.t, err)
 			}
 		})
-	}, unauthenticated.except("native", ok).except("SQS", ok).except("pipeline", "UNAUTHENTICATED")},
+	}, unauthenticated},
 	{"suspension during a wait", func(f *fixture, connect func() client) string {
 		return f.interrupt(connect(), func() {
 			_, err := f.catalog.SuspendTenant(f.t.Context(), f.tenant)
