@@ -59,7 +59,7 @@ func (e *Executor) handOver(ctx context.Context, a *admitted, encoded *internalv
 		return nil, err
 	}
 	now := shards.Now()
-	a.timing.came = now // the wait is no latency
+	a.timing.came = now // the time spent waiting does not count as latency
 	return e.finish(ctx, a, encoded, nil, now)
 }
 
