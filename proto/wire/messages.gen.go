@@ -2111,6 +2111,9 @@ func sizeMessage(m *v1.Message) int {
 		return 0
 	}
 	n := len(unknownOfMessage.get(m))
+	if m.AttemptTimeout != nil {
+		n += 2 + protowire.SizeBytes(sizeDuration(m.AttemptTimeout))
+	}
 	if m.Cause != 0 {
 		n += 2 + protowire.SizeVarint(uint64(m.Cause))
 	}
@@ -2167,6 +2170,11 @@ func encodeMessage(e *encoder, m *v1.Message) {
 		return
 	}
 	e.raw(unknownOfMessage.get(m))
+	if m.AttemptTimeout != nil {
+		end := e.start
+		encodeDuration(e, m.AttemptTimeout)
+		e.prefix(138, end)
+	}
 	if m.Cause != 0 {
 		e.varintField(128, uint64(m.Cause))
 	}
@@ -2291,6 +2299,13 @@ func decodeMessage(b []byte, m *v1.Message, depth int, borrow bool) bool {
 			m.Tracked = number != 0
 		case 128:
 			m.Cause = v1.QueueCause(number)
+		case 138:
+			if m.AttemptTimeout == nil {
+				m.AttemptTimeout = new(durationpb.Duration)
+			}
+			if !decodeDuration(body, m.AttemptTimeout, depth+1, borrow) {
+				return false
+			}
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false
@@ -2307,6 +2322,9 @@ func unknownMessage(found []protoreflect.Message, m *v1.Message) []protoreflect.
 	}
 	if len(unknownOfMessage.get(m)) > 0 {
 		found = append(found, m.ProtoReflect())
+	}
+	if m.AttemptTimeout != nil {
+		found = unknownDuration(found, m.AttemptTimeout)
 	}
 	if m.DueAt != nil {
 		found = unknownTimestamp(found, m.DueAt)

@@ -32,6 +32,9 @@ func (d *document) addProtos(dir string) error {
 			return err
 		}
 		d.comments.read(string(source))
+	}
+	// A service can use the messages of a later file, so all comments are read first.
+	for _, file := range files {
 		d.addTypes(file.Messages(), file.Enums())
 		for i := range file.Services().Len() {
 			d.addService(file.Services().Get(i))

@@ -38,6 +38,8 @@ const (
 	QueueCause_QUEUE_CAUSE_PURGED QueueCause = 4
 	// A newer message replaced it.
 	QueueCause_QUEUE_CAUSE_REPLACED QueueCause = 5
+	// The attempt exceeded the queue's time limit.
+	QueueCause_QUEUE_CAUSE_ATTEMPT_TIMED_OUT QueueCause = 6
 )
 
 // Enum value maps for QueueCause.
@@ -49,14 +51,16 @@ var (
 		3: "QUEUE_CAUSE_NACKED",
 		4: "QUEUE_CAUSE_PURGED",
 		5: "QUEUE_CAUSE_REPLACED",
+		6: "QUEUE_CAUSE_ATTEMPT_TIMED_OUT",
 	}
 	QueueCause_value = map[string]int32{
-		"QUEUE_CAUSE_UNSPECIFIED": 0,
-		"QUEUE_CAUSE_LEASE_ENDED": 1,
-		"QUEUE_CAUSE_TIMED_OUT":   2,
-		"QUEUE_CAUSE_NACKED":      3,
-		"QUEUE_CAUSE_PURGED":      4,
-		"QUEUE_CAUSE_REPLACED":    5,
+		"QUEUE_CAUSE_UNSPECIFIED":       0,
+		"QUEUE_CAUSE_LEASE_ENDED":       1,
+		"QUEUE_CAUSE_TIMED_OUT":         2,
+		"QUEUE_CAUSE_NACKED":            3,
+		"QUEUE_CAUSE_PURGED":            4,
+		"QUEUE_CAUSE_REPLACED":          5,
+		"QUEUE_CAUSE_ATTEMPT_TIMED_OUT": 6,
 	}
 )
 
@@ -91,7 +95,7 @@ var File_flotilla_v1_cause_proto protoreflect.FileDescriptor
 
 const file_flotilla_v1_cause_proto_rawDesc = "" +
 	"\n" +
-	"\x17flotilla/v1/cause.proto\x12\vflotilla.v1*\xab\x01\n" +
+	"\x17flotilla/v1/cause.proto\x12\vflotilla.v1*\xce\x01\n" +
 	"\n" +
 	"QueueCause\x12\x1b\n" +
 	"\x17QUEUE_CAUSE_UNSPECIFIED\x10\x00\x12\x1b\n" +
@@ -99,7 +103,8 @@ const file_flotilla_v1_cause_proto_rawDesc = "" +
 	"\x15QUEUE_CAUSE_TIMED_OUT\x10\x02\x12\x16\n" +
 	"\x12QUEUE_CAUSE_NACKED\x10\x03\x12\x16\n" +
 	"\x12QUEUE_CAUSE_PURGED\x10\x04\x12\x18\n" +
-	"\x14QUEUE_CAUSE_REPLACED\x10\x05B\xab\x01\n" +
+	"\x14QUEUE_CAUSE_REPLACED\x10\x05\x12!\n" +
+	"\x1dQUEUE_CAUSE_ATTEMPT_TIMED_OUT\x10\x06B\xab\x01\n" +
 	"\x0fcom.flotilla.v1B\n" +
 	"CauseProtoP\x01Z?github.com/flotillakv/flotilla/proto/gen/flotilla/v1;flotillav1\xa2\x02\x03FXX\xaa\x02\vFlotilla.V1\xca\x02\vFlotilla\\V1\xe2\x02\x17Flotilla\\V1\\GPBMetadata\xea\x02\fFlotilla::V1b\x06proto3"
 

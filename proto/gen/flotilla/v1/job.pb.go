@@ -129,7 +129,9 @@ type Job struct {
 	// The ID of the message that replaced the job, or 0. See NewMessage.replace.
 	ReplacedBy uint64 `protobuf:"varint,14,opt,name=replaced_by,json=replacedBy,proto3" json:"replaced_by,omitempty"`
 	// For use by the server. Never set in a response, which has `reason` instead.
-	Cause         QueueCause `protobuf:"varint,15,opt,name=cause,proto3,enum=flotilla.v1.QueueCause" json:"cause,omitempty"`
+	Cause QueueCause `protobuf:"varint,15,opt,name=cause,proto3,enum=flotilla.v1.QueueCause" json:"cause,omitempty"`
+	// What the job was sent with. Unset unless the caller may read the queue's messages.
+	Summary       *JobSummary `protobuf:"bytes,16,opt,name=summary,proto3" json:"summary,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -269,6 +271,86 @@ func (x *Job) GetCause() QueueCause {
 	return QueueCause_QUEUE_CAUSE_UNSPECIFIED
 }
 
+func (x *Job) GetSummary() *JobSummary {
+	if x != nil {
+		return x.Summary
+	}
+	return nil
+}
+
+// JobSummary identifies what a job was sent with, even after its message has been deleted.
+type JobSummary struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The job's kind, if it was sent as a typed job.
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The message group ID.
+	Group string `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
+	// The first 256 bytes of the message body.
+	Arguments []byte `protobuf:"bytes,3,opt,name=arguments,proto3" json:"arguments,omitempty"`
+	// The size of the whole body in bytes.
+	ArgumentsSize uint32 `protobuf:"varint,4,opt,name=arguments_size,json=argumentsSize,proto3" json:"arguments_size,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobSummary) Reset() {
+	*x = JobSummary{}
+	mi := &file_flotilla_v1_job_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobSummary) ProtoMessage() {}
+
+func (x *JobSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_v1_job_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobSummary.ProtoReflect.Descriptor instead.
+func (*JobSummary) Descriptor() ([]byte, []int) {
+	return file_flotilla_v1_job_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *JobSummary) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *JobSummary) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *JobSummary) GetArguments() []byte {
+	if x != nil {
+		return x.Arguments
+	}
+	return nil
+}
+
+func (x *JobSummary) GetArgumentsSize() uint32 {
+	if x != nil {
+		return x.ArgumentsSize
+	}
+	return 0
+}
+
 // JobFailure describes a failed attempt.
 type JobFailure struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -278,7 +360,8 @@ type JobFailure struct {
 	StartedAt *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=started_at,json=startedAt,proto3" json:"started_at,omitempty"`
 	// When the attempt failed.
 	FailedAt *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=failed_at,json=failedAt,proto3" json:"failed_at,omitempty"`
-	// The first 512 bytes of the reason that was passed to NackMessages, or a description of a timeout.
+	// The reason that was passed to NackMessages, or a description of a timeout. A reason above 512
+	// bytes keeps its beginning and its end.
 	Error string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
 	// For use by the server. Never set in a response, which has `error` instead.
 	Cause         QueueCause `protobuf:"varint,5,opt,name=cause,proto3,enum=flotilla.v1.QueueCause" json:"cause,omitempty"`
@@ -288,7 +371,7 @@ type JobFailure struct {
 
 func (x *JobFailure) Reset() {
 	*x = JobFailure{}
-	mi := &file_flotilla_v1_job_proto_msgTypes[1]
+	mi := &file_flotilla_v1_job_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -300,7 +383,7 @@ func (x *JobFailure) String() string {
 func (*JobFailure) ProtoMessage() {}
 
 func (x *JobFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_job_proto_msgTypes[1]
+	mi := &file_flotilla_v1_job_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -313,7 +396,7 @@ func (x *JobFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailure.ProtoReflect.Descriptor instead.
 func (*JobFailure) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_job_proto_rawDescGZIP(), []int{1}
+	return file_flotilla_v1_job_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *JobFailure) GetAttempt() uint32 {
@@ -371,7 +454,7 @@ type GetJobRequest struct {
 
 func (x *GetJobRequest) Reset() {
 	*x = GetJobRequest{}
-	mi := &file_flotilla_v1_job_proto_msgTypes[2]
+	mi := &file_flotilla_v1_job_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -383,7 +466,7 @@ func (x *GetJobRequest) String() string {
 func (*GetJobRequest) ProtoMessage() {}
 
 func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_job_proto_msgTypes[2]
+	mi := &file_flotilla_v1_job_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -396,7 +479,7 @@ func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobRequest.ProtoReflect.Descriptor instead.
 func (*GetJobRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_job_proto_rawDescGZIP(), []int{2}
+	return file_flotilla_v1_job_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *GetJobRequest) GetNamespace() string {
@@ -445,7 +528,7 @@ type GetJobResponse struct {
 
 func (x *GetJobResponse) Reset() {
 	*x = GetJobResponse{}
-	mi := &file_flotilla_v1_job_proto_msgTypes[3]
+	mi := &file_flotilla_v1_job_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -457,7 +540,7 @@ func (x *GetJobResponse) String() string {
 func (*GetJobResponse) ProtoMessage() {}
 
 func (x *GetJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_job_proto_msgTypes[3]
+	mi := &file_flotilla_v1_job_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -470,7 +553,7 @@ func (x *GetJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobResponse.ProtoReflect.Descriptor instead.
 func (*GetJobResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_job_proto_rawDescGZIP(), []int{3}
+	return file_flotilla_v1_job_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *GetJobResponse) GetJob() *Job {
@@ -499,7 +582,7 @@ type ListJobsRequest struct {
 
 func (x *ListJobsRequest) Reset() {
 	*x = ListJobsRequest{}
-	mi := &file_flotilla_v1_job_proto_msgTypes[4]
+	mi := &file_flotilla_v1_job_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -511,7 +594,7 @@ func (x *ListJobsRequest) String() string {
 func (*ListJobsRequest) ProtoMessage() {}
 
 func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_job_proto_msgTypes[4]
+	mi := &file_flotilla_v1_job_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -524,7 +607,7 @@ func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsRequest.ProtoReflect.Descriptor instead.
 func (*ListJobsRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_job_proto_rawDescGZIP(), []int{4}
+	return file_flotilla_v1_job_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ListJobsRequest) GetNamespace() string {
@@ -576,7 +659,7 @@ type ListJobsResponse struct {
 
 func (x *ListJobsResponse) Reset() {
 	*x = ListJobsResponse{}
-	mi := &file_flotilla_v1_job_proto_msgTypes[5]
+	mi := &file_flotilla_v1_job_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -588,7 +671,7 @@ func (x *ListJobsResponse) String() string {
 func (*ListJobsResponse) ProtoMessage() {}
 
 func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_job_proto_msgTypes[5]
+	mi := &file_flotilla_v1_job_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -601,7 +684,7 @@ func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsResponse.ProtoReflect.Descriptor instead.
 func (*ListJobsResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_job_proto_rawDescGZIP(), []int{5}
+	return file_flotilla_v1_job_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListJobsResponse) GetJobs() []*Job {
@@ -622,7 +705,7 @@ var File_flotilla_v1_job_proto protoreflect.FileDescriptor
 
 const file_flotilla_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x15flotilla/v1/job.proto\x12\vflotilla.v1\x1a\x17flotilla/v1/cause.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xca\x04\n" +
+	"\x15flotilla/v1/job.proto\x12\vflotilla.v1\x1a\x17flotilla/v1/cause.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xfd\x04\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12+\n" +
@@ -642,7 +725,14 @@ const file_flotilla_v1_job_proto_rawDesc = "" +
 	"\x06reason\x18\r \x01(\tR\x06reason\x12\x1f\n" +
 	"\vreplaced_by\x18\x0e \x01(\x04R\n" +
 	"replacedBy\x12-\n" +
-	"\x05cause\x18\x0f \x01(\x0e2\x17.flotilla.v1.QueueCauseR\x05cause\"\xdf\x01\n" +
+	"\x05cause\x18\x0f \x01(\x0e2\x17.flotilla.v1.QueueCauseR\x05cause\x121\n" +
+	"\asummary\x18\x10 \x01(\v2\x17.flotilla.v1.JobSummaryR\asummary\"{\n" +
+	"\n" +
+	"JobSummary\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x14\n" +
+	"\x05group\x18\x02 \x01(\tR\x05group\x12\x1c\n" +
+	"\targuments\x18\x03 \x01(\fR\targuments\x12%\n" +
+	"\x0earguments_size\x18\x04 \x01(\rR\rargumentsSize\"\xdf\x01\n" +
 	"\n" +
 	"JobFailure\x12\x18\n" +
 	"\aattempt\x18\x01 \x01(\rR\aattempt\x129\n" +
@@ -697,43 +787,45 @@ func file_flotilla_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_flotilla_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_flotilla_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_flotilla_v1_job_proto_goTypes = []any{
 	(JobState)(0),                 // 0: flotilla.v1.JobState
 	(*Job)(nil),                   // 1: flotilla.v1.Job
-	(*JobFailure)(nil),            // 2: flotilla.v1.JobFailure
-	(*GetJobRequest)(nil),         // 3: flotilla.v1.GetJobRequest
-	(*GetJobResponse)(nil),        // 4: flotilla.v1.GetJobResponse
-	(*ListJobsRequest)(nil),       // 5: flotilla.v1.ListJobsRequest
-	(*ListJobsResponse)(nil),      // 6: flotilla.v1.ListJobsResponse
-	(*timestamppb.Timestamp)(nil), // 7: google.protobuf.Timestamp
-	(QueueCause)(0),               // 8: flotilla.v1.QueueCause
-	(*durationpb.Duration)(nil),   // 9: google.protobuf.Duration
+	(*JobSummary)(nil),            // 2: flotilla.v1.JobSummary
+	(*JobFailure)(nil),            // 3: flotilla.v1.JobFailure
+	(*GetJobRequest)(nil),         // 4: flotilla.v1.GetJobRequest
+	(*GetJobResponse)(nil),        // 5: flotilla.v1.GetJobResponse
+	(*ListJobsRequest)(nil),       // 6: flotilla.v1.ListJobsRequest
+	(*ListJobsResponse)(nil),      // 7: flotilla.v1.ListJobsResponse
+	(*timestamppb.Timestamp)(nil), // 8: google.protobuf.Timestamp
+	(QueueCause)(0),               // 9: flotilla.v1.QueueCause
+	(*durationpb.Duration)(nil),   // 10: google.protobuf.Duration
 }
 var file_flotilla_v1_job_proto_depIdxs = []int32{
 	0,  // 0: flotilla.v1.Job.state:type_name -> flotilla.v1.JobState
-	7,  // 1: flotilla.v1.Job.sent_at:type_name -> google.protobuf.Timestamp
-	7,  // 2: flotilla.v1.Job.due_at:type_name -> google.protobuf.Timestamp
-	7,  // 3: flotilla.v1.Job.started_at:type_name -> google.protobuf.Timestamp
-	7,  // 4: flotilla.v1.Job.finished_at:type_name -> google.protobuf.Timestamp
-	2,  // 5: flotilla.v1.Job.failures:type_name -> flotilla.v1.JobFailure
-	8,  // 6: flotilla.v1.Job.cause:type_name -> flotilla.v1.QueueCause
-	7,  // 7: flotilla.v1.JobFailure.started_at:type_name -> google.protobuf.Timestamp
-	7,  // 8: flotilla.v1.JobFailure.failed_at:type_name -> google.protobuf.Timestamp
-	8,  // 9: flotilla.v1.JobFailure.cause:type_name -> flotilla.v1.QueueCause
-	9,  // 10: flotilla.v1.GetJobRequest.wait:type_name -> google.protobuf.Duration
-	1,  // 11: flotilla.v1.GetJobResponse.job:type_name -> flotilla.v1.Job
-	0,  // 12: flotilla.v1.ListJobsRequest.state:type_name -> flotilla.v1.JobState
-	1,  // 13: flotilla.v1.ListJobsResponse.jobs:type_name -> flotilla.v1.Job
-	3,  // 14: flotilla.v1.JobService.GetJob:input_type -> flotilla.v1.GetJobRequest
-	5,  // 15: flotilla.v1.JobService.ListJobs:input_type -> flotilla.v1.ListJobsRequest
-	4,  // 16: flotilla.v1.JobService.GetJob:output_type -> flotilla.v1.GetJobResponse
-	6,  // 17: flotilla.v1.JobService.ListJobs:output_type -> flotilla.v1.ListJobsResponse
-	16, // [16:18] is the sub-list for method output_type
-	14, // [14:16] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	8,  // 1: flotilla.v1.Job.sent_at:type_name -> google.protobuf.Timestamp
+	8,  // 2: flotilla.v1.Job.due_at:type_name -> google.protobuf.Timestamp
+	8,  // 3: flotilla.v1.Job.started_at:type_name -> google.protobuf.Timestamp
+	8,  // 4: flotilla.v1.Job.finished_at:type_name -> google.protobuf.Timestamp
+	3,  // 5: flotilla.v1.Job.failures:type_name -> flotilla.v1.JobFailure
+	9,  // 6: flotilla.v1.Job.cause:type_name -> flotilla.v1.QueueCause
+	2,  // 7: flotilla.v1.Job.summary:type_name -> flotilla.v1.JobSummary
+	8,  // 8: flotilla.v1.JobFailure.started_at:type_name -> google.protobuf.Timestamp
+	8,  // 9: flotilla.v1.JobFailure.failed_at:type_name -> google.protobuf.Timestamp
+	9,  // 10: flotilla.v1.JobFailure.cause:type_name -> flotilla.v1.QueueCause
+	10, // 11: flotilla.v1.GetJobRequest.wait:type_name -> google.protobuf.Duration
+	1,  // 12: flotilla.v1.GetJobResponse.job:type_name -> flotilla.v1.Job
+	0,  // 13: flotilla.v1.ListJobsRequest.state:type_name -> flotilla.v1.JobState
+	1,  // 14: flotilla.v1.ListJobsResponse.jobs:type_name -> flotilla.v1.Job
+	4,  // 15: flotilla.v1.JobService.GetJob:input_type -> flotilla.v1.GetJobRequest
+	6,  // 16: flotilla.v1.JobService.ListJobs:input_type -> flotilla.v1.ListJobsRequest
+	5,  // 17: flotilla.v1.JobService.GetJob:output_type -> flotilla.v1.GetJobResponse
+	7,  // 18: flotilla.v1.JobService.ListJobs:output_type -> flotilla.v1.ListJobsResponse
+	17, // [17:19] is the sub-list for method output_type
+	15, // [15:17] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_v1_job_proto_init() }
@@ -748,7 +840,7 @@ func file_flotilla_v1_job_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_v1_job_proto_rawDesc), len(file_flotilla_v1_job_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   6,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -178,9 +178,13 @@ type QueueSettings struct {
 	GroupDeliveriesPerSecond float64 `protobuf:"fixed64,13,opt,name=group_deliveries_per_second,json=groupDeliveriesPerSecond,proto3" json:"group_deliveries_per_second,omitempty"`
 	// If set, new messages are tracked as jobs (see JobService), and a finished job is kept for this
 	// long, from 1 min to 30 d. The timer pauses during outages.
-	JobRetention  *durationpb.Duration `protobuf:"bytes,14,opt,name=job_retention,json=jobRetention,proto3" json:"job_retention,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	JobRetention *durationpb.Duration `protobuf:"bytes,14,opt,name=job_retention,json=jobRetention,proto3" json:"job_retention,omitempty"`
+	// The time limit per attempt, from 1 s to 7 d. Defaults to no limit. An attempt that runs longer
+	// fails, even if its consumer extends the visibility timeout. A change applies to later
+	// deliveries. The timer pauses during outages.
+	AttemptTimeout *durationpb.Duration `protobuf:"bytes,15,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *QueueSettings) Reset() {
@@ -307,6 +311,13 @@ func (x *QueueSettings) GetGroupDeliveriesPerSecond() float64 {
 func (x *QueueSettings) GetJobRetention() *durationpb.Duration {
 	if x != nil {
 		return x.JobRetention
+	}
+	return nil
+}
+
+func (x *QueueSettings) GetAttemptTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.AttemptTimeout
 	}
 	return nil
 }
@@ -746,9 +757,11 @@ type Message struct {
 	// True if the message is tracked as a job, so that it can have progress and a result.
 	Tracked bool `protobuf:"varint,15,opt,name=tracked,proto3" json:"tracked,omitempty"`
 	// For use by the server. Never set in a response, which has `reason` instead.
-	Cause         QueueCause `protobuf:"varint,16,opt,name=cause,proto3,enum=flotilla.v1.QueueCause" json:"cause,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Cause QueueCause `protobuf:"varint,16,opt,name=cause,proto3,enum=flotilla.v1.QueueCause" json:"cause,omitempty"`
+	// The time limit of this delivery, if it has one. See QueueSettings.attempt_timeout.
+	AttemptTimeout *durationpb.Duration `protobuf:"bytes,17,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Message) Reset() {
@@ -891,6 +904,13 @@ func (x *Message) GetCause() QueueCause {
 		return x.Cause
 	}
 	return QueueCause_QUEUE_CAUSE_UNSPECIFIED
+}
+
+func (x *Message) GetAttemptTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.AttemptTimeout
+	}
+	return nil
 }
 
 // ReceiveMessagesRequest is the request for ReceiveMessages.
@@ -1066,7 +1086,7 @@ type ReceiveMessagesResponse struct {
 	// returned to the queue. Call again with a new request ID.
 	Over bool `protobuf:"varint,2,opt,name=over,proto3" json:"over,omitempty"`
 	// True if the next receive can use `prefetch`. It is false for a FIFO queue, for a queue with a
-	// concurrency limit, a rate limit or only one delivery attempt, and if this receive has stopped
+	// concurrency limit, a rate limit, a time limit or only one delivery attempt, and if this receive has stopped
 	// at a message that was delivered before.
 	MayPrefetch   bool `protobuf:"varint,3,opt,name=may_prefetch,json=mayPrefetch,proto3" json:"may_prefetch,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1980,6 +2000,10 @@ type Queue struct {
 	AtLimit bool `protobuf:"varint,10,opt,name=at_limit,json=atLimit,proto3" json:"at_limit,omitempty"`
 	// True if the queue has a push target. See PushService.
 	HasPushTarget bool `protobuf:"varint,11,opt,name=has_push_target,json=hasPushTarget,proto3" json:"has_push_target,omitempty"`
+	// Set if the whole queue is paused. See PauseQueue.
+	Pause *QueuePause `protobuf:"bytes,12,opt,name=pause,proto3" json:"pause,omitempty"`
+	// The number of paused groups.
+	PausedGroups  uint64 `protobuf:"varint,13,opt,name=paused_groups,json=pausedGroups,proto3" json:"paused_groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2089,6 +2113,20 @@ func (x *Queue) GetHasPushTarget() bool {
 		return x.HasPushTarget
 	}
 	return false
+}
+
+func (x *Queue) GetPause() *QueuePause {
+	if x != nil {
+		return x.Pause
+	}
+	return nil
+}
+
+func (x *Queue) GetPausedGroups() uint64 {
+	if x != nil {
+		return x.PausedGroups
+	}
+	return 0
 }
 
 // QueueCounts contains a queue's cumulative counters.
@@ -2743,7 +2781,12 @@ type RedriveMessagesRequest struct {
 	Fence *Fence `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
 	// If true, stops at a message whose destination queue does not exist, instead of creating the
 	// queue. Fails with WRONG_STATE if that is the first message.
-	Existing      bool `protobuf:"varint,7,opt,name=existing,proto3" json:"existing,omitempty"`
+	Existing bool `protobuf:"varint,7,opt,name=existing,proto3" json:"existing,omitempty"`
+	// If set, moves only the dead letters that came from this queue. Without `to`, it requires the
+	// `queue-send` permission only on this queue.
+	Source string `protobuf:"bytes,8,opt,name=source,proto3" json:"source,omitempty"`
+	// With `source`, the previous response's next_page_token.
+	PageToken     string `protobuf:"bytes,9,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2827,13 +2870,30 @@ func (x *RedriveMessagesRequest) GetExisting() bool {
 	return false
 }
 
+func (x *RedriveMessagesRequest) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *RedriveMessagesRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
 // RedriveMessagesResponse is the response from RedriveMessages.
 type RedriveMessagesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of messages moved. Their delivery counts are reset.
 	Moved uint32 `protobuf:"varint,1,opt,name=moved,proto3" json:"moved,omitempty"`
 	// True if more messages remain. Call again to move them.
-	More          bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
+	More bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
+	// Set with `more` if the request has a `source`. A call examines a limited number of messages, so
+	// it may move none.
+	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2880,6 +2940,13 @@ func (x *RedriveMessagesResponse) GetMore() bool {
 		return x.More
 	}
 	return false
+}
+
+func (x *RedriveMessagesResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
 }
 
 // ResumeGroupRequest is the request for ResumeGroup.
@@ -3667,7 +3734,7 @@ var File_flotilla_v1_queue_proto protoreflect.FileDescriptor
 
 const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\n" +
-	"\x17flotilla/v1/queue.proto\x12\vflotilla.v1\x1a\x17flotilla/v1/cause.proto\x1a\x17flotilla/v1/error.proto\x1a\x17flotilla/v1/fence.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x98\x05\n" +
+	"\x17flotilla/v1/queue.proto\x12\vflotilla.v1\x1a\x17flotilla/v1/cause.proto\x1a\x17flotilla/v1/error.proto\x1a\x17flotilla/v1/fence.proto\x1a\x1fflotilla/v1/queue_control.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xdc\x05\n" +
 	"\rQueueSettings\x129\n" +
 	"\n" +
 	"visibility\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\n" +
@@ -3685,7 +3752,8 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x15deliveries_per_second\x18\v \x01(\x01R\x13deliveriesPerSecond\x12-\n" +
 	"\x13group_in_flight_max\x18\f \x01(\rR\x10groupInFlightMax\x12=\n" +
 	"\x1bgroup_deliveries_per_second\x18\r \x01(\x01R\x18groupDeliveriesPerSecond\x12>\n" +
-	"\rjob_retention\x18\x0e \x01(\v2\x19.google.protobuf.DurationR\fjobRetention\"\xc7\x04\n" +
+	"\rjob_retention\x18\x0e \x01(\v2\x19.google.protobuf.DurationR\fjobRetention\x12B\n" +
+	"\x0fattempt_timeout\x18\x0f \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\"\xc7\x04\n" +
 	"\n" +
 	"NewMessage\x12\x12\n" +
 	"\x04body\x18\x01 \x01(\fR\x04body\x12G\n" +
@@ -3727,7 +3795,7 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\tduplicate\x18\x02 \x01(\bR\tduplicate\x12(\n" +
 	"\x05error\x18\x03 \x01(\v2\x12.flotilla.v1.ErrorR\x05error\x12\x18\n" +
 	"\areceipt\x18\x04 \x01(\tR\areceipt\x12\x16\n" +
-	"\x06handle\x18\x05 \x01(\tR\x06handle\"\xa8\x05\n" +
+	"\x06handle\x18\x05 \x01(\tR\x06handle\"\xec\x05\n" +
 	"\aMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04body\x18\x02 \x01(\fR\x04body\x12D\n" +
@@ -3749,7 +3817,8 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x06due_at\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\x05dueAt\x12/\n" +
 	"\x13schedule_unverified\x18\x0e \x01(\bR\x12scheduleUnverified\x12\x18\n" +
 	"\atracked\x18\x0f \x01(\bR\atracked\x12-\n" +
-	"\x05cause\x18\x10 \x01(\x0e2\x17.flotilla.v1.QueueCauseR\x05cause\x1a=\n" +
+	"\x05cause\x18\x10 \x01(\x0e2\x17.flotilla.v1.QueueCauseR\x05cause\x12B\n" +
+	"\x0fattempt_timeout\x18\x11 \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xad\x03\n" +
@@ -3844,7 +3913,7 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"NotesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x12\n" +
-	"\x10SetQueueResponse\"\xfc\x02\n" +
+	"\x10SetQueueResponse\"\xd0\x03\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x126\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1a.flotilla.v1.QueueSettingsR\bsettings\x12\x14\n" +
@@ -3857,7 +3926,9 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x06counts\x18\t \x01(\v2\x18.flotilla.v1.QueueCountsR\x06counts\x12\x19\n" +
 	"\bat_limit\x18\n" +
 	" \x01(\bR\aatLimit\x12&\n" +
-	"\x0fhas_push_target\x18\v \x01(\bR\rhasPushTarget\"\xbb\x01\n" +
+	"\x0fhas_push_target\x18\v \x01(\bR\rhasPushTarget\x12-\n" +
+	"\x05pause\x18\f \x01(\v2\x17.flotilla.v1.QueuePauseR\x05pause\x12#\n" +
+	"\rpaused_groups\x18\r \x01(\x04R\fpausedGroups\"\xbb\x01\n" +
 	"\vQueueCounts\x12\x12\n" +
 	"\x04sent\x18\x01 \x01(\x04R\x04sent\x12\x1c\n" +
 	"\tdelivered\x18\x02 \x01(\x04R\tdelivered\x12\x14\n" +
@@ -3901,7 +3972,7 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x05fence\x18\x05 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\x19\n" +
 	"\bif_empty\x18\x06 \x01(\bR\aifEmpty\"0\n" +
 	"\x12PurgeQueueResponse\x12\x1a\n" +
-	"\bmessages\x18\x01 \x01(\x04R\bmessages\"\xd7\x01\n" +
+	"\bmessages\x18\x01 \x01(\x04R\bmessages\"\x8e\x02\n" +
 	"\x16RedriveMessagesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
@@ -3910,10 +3981,14 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x02to\x18\x04 \x01(\tR\x02to\x12\x14\n" +
 	"\x05limit\x18\x05 \x01(\rR\x05limit\x12(\n" +
 	"\x05fence\x18\x06 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\x1a\n" +
-	"\bexisting\x18\a \x01(\bR\bexisting\"C\n" +
+	"\bexisting\x18\a \x01(\bR\bexisting\x12\x16\n" +
+	"\x06source\x18\b \x01(\tR\x06source\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\t \x01(\tR\tpageToken\"k\n" +
 	"\x17RedriveMessagesResponse\x12\x14\n" +
 	"\x05moved\x18\x01 \x01(\rR\x05moved\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"\xbb\x01\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\x12&\n" +
+	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"\xbb\x01\n" +
 	"\x12ResumeGroupRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
@@ -3978,7 +4053,7 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x19MESSAGE_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13MESSAGE_STATE_READY\x10\x01\x12\x19\n" +
 	"\x15MESSAGE_STATE_DELAYED\x10\x02\x12\x1b\n" +
-	"\x17MESSAGE_STATE_IN_FLIGHT\x10\x032\xcf\v\n" +
+	"\x17MESSAGE_STATE_IN_FLIGHT\x10\x032\xa2\x0e\n" +
 	"\fQueueService\x12S\n" +
 	"\fSendMessages\x12 .flotilla.v1.SendMessagesRequest\x1a!.flotilla.v1.SendMessagesResponse\x12\\\n" +
 	"\x0fReceiveMessages\x12#.flotilla.v1.ReceiveMessagesRequest\x1a$.flotilla.v1.ReceiveMessagesResponse\x12[\n" +
@@ -3994,7 +4069,13 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\n" +
 	"PurgeQueue\x12\x1e.flotilla.v1.PurgeQueueRequest\x1a\x1f.flotilla.v1.PurgeQueueResponse\x12\\\n" +
 	"\x0fRedriveMessages\x12#.flotilla.v1.RedriveMessagesRequest\x1a$.flotilla.v1.RedriveMessagesResponse\x12P\n" +
-	"\vResumeGroup\x12\x1f.flotilla.v1.ResumeGroupRequest\x1a .flotilla.v1.ResumeGroupResponse\x12R\n" +
+	"\vResumeGroup\x12\x1f.flotilla.v1.ResumeGroupRequest\x1a .flotilla.v1.ResumeGroupResponse\x12M\n" +
+	"\n" +
+	"PauseQueue\x12\x1e.flotilla.v1.PauseQueueRequest\x1a\x1f.flotilla.v1.PauseQueueResponse\x12S\n" +
+	"\fUnpauseQueue\x12 .flotilla.v1.UnpauseQueueRequest\x1a!.flotilla.v1.UnpauseQueueResponse\x12Y\n" +
+	"\x0eSetGroupLimits\x12\".flotilla.v1.SetGroupLimitsRequest\x1a#.flotilla.v1.SetGroupLimitsResponse\x12R\n" +
+	"\n" +
+	"ListGroups\x12\x1e.flotilla.v1.ListGroupsRequest\x1a\x1f.flotilla.v1.ListGroupsResponse\"\x03\x90\x02\x01\x12R\n" +
 	"\n" +
 	"GetMessage\x12\x1e.flotilla.v1.GetMessageRequest\x1a\x1f.flotilla.v1.GetMessageResponse\"\x03\x90\x02\x01\x12V\n" +
 	"\rCancelMessage\x12!.flotilla.v1.CancelMessageRequest\x1a\".flotilla.v1.CancelMessageResponse\x12b\n" +
@@ -4071,6 +4152,15 @@ var file_flotilla_v1_queue_proto_goTypes = []any{
 	(*Fence)(nil),                     // 50: flotilla.v1.Fence
 	(*Error)(nil),                     // 51: flotilla.v1.Error
 	(QueueCause)(0),                   // 52: flotilla.v1.QueueCause
+	(*QueuePause)(nil),                // 53: flotilla.v1.QueuePause
+	(*PauseQueueRequest)(nil),         // 54: flotilla.v1.PauseQueueRequest
+	(*UnpauseQueueRequest)(nil),       // 55: flotilla.v1.UnpauseQueueRequest
+	(*SetGroupLimitsRequest)(nil),     // 56: flotilla.v1.SetGroupLimitsRequest
+	(*ListGroupsRequest)(nil),         // 57: flotilla.v1.ListGroupsRequest
+	(*PauseQueueResponse)(nil),        // 58: flotilla.v1.PauseQueueResponse
+	(*UnpauseQueueResponse)(nil),      // 59: flotilla.v1.UnpauseQueueResponse
+	(*SetGroupLimitsResponse)(nil),    // 60: flotilla.v1.SetGroupLimitsResponse
+	(*ListGroupsResponse)(nil),        // 61: flotilla.v1.ListGroupsResponse
 }
 var file_flotilla_v1_queue_proto_depIdxs = []int32{
 	48, // 0: flotilla.v1.QueueSettings.visibility:type_name -> google.protobuf.Duration
@@ -4078,98 +4168,109 @@ var file_flotilla_v1_queue_proto_depIdxs = []int32{
 	48, // 2: flotilla.v1.QueueSettings.delay:type_name -> google.protobuf.Duration
 	48, // 3: flotilla.v1.QueueSettings.dedup_window:type_name -> google.protobuf.Duration
 	48, // 4: flotilla.v1.QueueSettings.job_retention:type_name -> google.protobuf.Duration
-	45, // 5: flotilla.v1.NewMessage.attributes:type_name -> flotilla.v1.NewMessage.AttributesEntry
-	48, // 6: flotilla.v1.NewMessage.delay:type_name -> google.protobuf.Duration
-	49, // 7: flotilla.v1.NewMessage.at:type_name -> google.protobuf.Timestamp
-	0,  // 8: flotilla.v1.NewMessage.unique_until:type_name -> flotilla.v1.UniqueUntil
-	48, // 9: flotilla.v1.NewMessage.max_wait:type_name -> google.protobuf.Duration
-	3,  // 10: flotilla.v1.SendMessagesRequest.messages:type_name -> flotilla.v1.NewMessage
-	50, // 11: flotilla.v1.SendMessagesRequest.fence:type_name -> flotilla.v1.Fence
-	6,  // 12: flotilla.v1.SendMessagesResponse.results:type_name -> flotilla.v1.SendResult
-	51, // 13: flotilla.v1.SendResult.error:type_name -> flotilla.v1.Error
-	46, // 14: flotilla.v1.Message.attributes:type_name -> flotilla.v1.Message.AttributesEntry
-	49, // 15: flotilla.v1.Message.sent_at:type_name -> google.protobuf.Timestamp
-	49, // 16: flotilla.v1.Message.first_delivered_at:type_name -> google.protobuf.Timestamp
-	49, // 17: flotilla.v1.Message.due_at:type_name -> google.protobuf.Timestamp
-	52, // 18: flotilla.v1.Message.cause:type_name -> flotilla.v1.QueueCause
-	48, // 19: flotilla.v1.ReceiveMessagesRequest.wait:type_name -> google.protobuf.Duration
-	48, // 20: flotilla.v1.ReceiveMessagesRequest.visibility:type_name -> google.protobuf.Duration
-	50, // 21: flotilla.v1.ReceiveMessagesRequest.fence:type_name -> flotilla.v1.Fence
-	7,  // 22: flotilla.v1.ReceiveMessagesResponse.messages:type_name -> flotilla.v1.Message
-	48, // 23: flotilla.v1.AwaitMessagesRequest.wait:type_name -> google.protobuf.Duration
-	50, // 24: flotilla.v1.AckMessagesRequest.fence:type_name -> flotilla.v1.Fence
-	14, // 25: flotilla.v1.AckMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
-	51, // 26: flotilla.v1.ReceiptResult.error:type_name -> flotilla.v1.Error
-	48, // 27: flotilla.v1.NackMessagesRequest.delay:type_name -> google.protobuf.Duration
-	50, // 28: flotilla.v1.NackMessagesRequest.fence:type_name -> flotilla.v1.Fence
-	14, // 29: flotilla.v1.NackMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
-	48, // 30: flotilla.v1.ExtendMessagesRequest.visibility:type_name -> google.protobuf.Duration
-	50, // 31: flotilla.v1.ExtendMessagesRequest.fence:type_name -> flotilla.v1.Fence
-	14, // 32: flotilla.v1.ExtendMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
-	2,  // 33: flotilla.v1.SetQueueRequest.settings:type_name -> flotilla.v1.QueueSettings
-	50, // 34: flotilla.v1.SetQueueRequest.fence:type_name -> flotilla.v1.Fence
-	20, // 35: flotilla.v1.SetQueueRequest.notes:type_name -> flotilla.v1.QueueNotes
-	47, // 36: flotilla.v1.QueueNotes.notes:type_name -> flotilla.v1.QueueNotes.NotesEntry
-	2,  // 37: flotilla.v1.Queue.settings:type_name -> flotilla.v1.QueueSettings
-	49, // 38: flotilla.v1.Queue.oldest_at:type_name -> google.protobuf.Timestamp
-	23, // 39: flotilla.v1.Queue.counts:type_name -> flotilla.v1.QueueCounts
-	22, // 40: flotilla.v1.GetQueueResponse.queue:type_name -> flotilla.v1.Queue
-	20, // 41: flotilla.v1.GetQueueResponse.notes:type_name -> flotilla.v1.QueueNotes
-	22, // 42: flotilla.v1.ListQueuesResponse.queues:type_name -> flotilla.v1.Queue
-	7,  // 43: flotilla.v1.PeekMessagesResponse.messages:type_name -> flotilla.v1.Message
-	50, // 44: flotilla.v1.PurgeQueueRequest.fence:type_name -> flotilla.v1.Fence
-	50, // 45: flotilla.v1.RedriveMessagesRequest.fence:type_name -> flotilla.v1.Fence
-	50, // 46: flotilla.v1.ResumeGroupRequest.fence:type_name -> flotilla.v1.Fence
-	37, // 47: flotilla.v1.GetMessageRequest.came_back:type_name -> flotilla.v1.CameBack
-	7,  // 48: flotilla.v1.GetMessageResponse.message:type_name -> flotilla.v1.Message
-	1,  // 49: flotilla.v1.GetMessageResponse.state:type_name -> flotilla.v1.MessageState
-	49, // 50: flotilla.v1.GetMessageResponse.due_at:type_name -> google.protobuf.Timestamp
-	50, // 51: flotilla.v1.CancelMessageRequest.fence:type_name -> flotilla.v1.Fence
-	37, // 52: flotilla.v1.CancelMessageRequest.came_back:type_name -> flotilla.v1.CameBack
-	48, // 53: flotilla.v1.RescheduleMessageRequest.delay:type_name -> google.protobuf.Duration
-	49, // 54: flotilla.v1.RescheduleMessageRequest.at:type_name -> google.protobuf.Timestamp
-	50, // 55: flotilla.v1.RescheduleMessageRequest.fence:type_name -> flotilla.v1.Fence
-	37, // 56: flotilla.v1.RescheduleMessageRequest.came_back:type_name -> flotilla.v1.CameBack
-	50, // 57: flotilla.v1.RedriveMessageRequest.fence:type_name -> flotilla.v1.Fence
-	4,  // 58: flotilla.v1.QueueService.SendMessages:input_type -> flotilla.v1.SendMessagesRequest
-	8,  // 59: flotilla.v1.QueueService.ReceiveMessages:input_type -> flotilla.v1.ReceiveMessagesRequest
-	10, // 60: flotilla.v1.QueueService.AwaitMessages:input_type -> flotilla.v1.AwaitMessagesRequest
-	12, // 61: flotilla.v1.QueueService.AckMessages:input_type -> flotilla.v1.AckMessagesRequest
-	15, // 62: flotilla.v1.QueueService.NackMessages:input_type -> flotilla.v1.NackMessagesRequest
-	17, // 63: flotilla.v1.QueueService.ExtendMessages:input_type -> flotilla.v1.ExtendMessagesRequest
-	19, // 64: flotilla.v1.QueueService.SetQueue:input_type -> flotilla.v1.SetQueueRequest
-	24, // 65: flotilla.v1.QueueService.GetQueue:input_type -> flotilla.v1.GetQueueRequest
-	26, // 66: flotilla.v1.QueueService.ListQueues:input_type -> flotilla.v1.ListQueuesRequest
-	28, // 67: flotilla.v1.QueueService.PeekMessages:input_type -> flotilla.v1.PeekMessagesRequest
-	30, // 68: flotilla.v1.QueueService.PurgeQueue:input_type -> flotilla.v1.PurgeQueueRequest
-	32, // 69: flotilla.v1.QueueService.RedriveMessages:input_type -> flotilla.v1.RedriveMessagesRequest
-	34, // 70: flotilla.v1.QueueService.ResumeGroup:input_type -> flotilla.v1.ResumeGroupRequest
-	36, // 71: flotilla.v1.QueueService.GetMessage:input_type -> flotilla.v1.GetMessageRequest
-	39, // 72: flotilla.v1.QueueService.CancelMessage:input_type -> flotilla.v1.CancelMessageRequest
-	41, // 73: flotilla.v1.QueueService.RescheduleMessage:input_type -> flotilla.v1.RescheduleMessageRequest
-	43, // 74: flotilla.v1.QueueService.RedriveMessage:input_type -> flotilla.v1.RedriveMessageRequest
-	5,  // 75: flotilla.v1.QueueService.SendMessages:output_type -> flotilla.v1.SendMessagesResponse
-	9,  // 76: flotilla.v1.QueueService.ReceiveMessages:output_type -> flotilla.v1.ReceiveMessagesResponse
-	11, // 77: flotilla.v1.QueueService.AwaitMessages:output_type -> flotilla.v1.AwaitMessagesResponse
-	13, // 78: flotilla.v1.QueueService.AckMessages:output_type -> flotilla.v1.AckMessagesResponse
-	16, // 79: flotilla.v1.QueueService.NackMessages:output_type -> flotilla.v1.NackMessagesResponse
-	18, // 80: flotilla.v1.QueueService.ExtendMessages:output_type -> flotilla.v1.ExtendMessagesResponse
-	21, // 81: flotilla.v1.QueueService.SetQueue:output_type -> flotilla.v1.SetQueueResponse
-	25, // 82: flotilla.v1.QueueService.GetQueue:output_type -> flotilla.v1.GetQueueResponse
-	27, // 83: flotilla.v1.QueueService.ListQueues:output_type -> flotilla.v1.ListQueuesResponse
-	29, // 84: flotilla.v1.QueueService.PeekMessages:output_type -> flotilla.v1.PeekMessagesResponse
-	31, // 85: flotilla.v1.QueueService.PurgeQueue:output_type -> flotilla.v1.PurgeQueueResponse
-	33, // 86: flotilla.v1.QueueService.RedriveMessages:output_type -> flotilla.v1.RedriveMessagesResponse
-	35, // 87: flotilla.v1.QueueService.ResumeGroup:output_type -> flotilla.v1.ResumeGroupResponse
-	38, // 88: flotilla.v1.QueueService.GetMessage:output_type -> flotilla.v1.GetMessageResponse
-	40, // 89: flotilla.v1.QueueService.CancelMessage:output_type -> flotilla.v1.CancelMessageResponse
-	42, // 90: flotilla.v1.QueueService.RescheduleMessage:output_type -> flotilla.v1.RescheduleMessageResponse
-	44, // 91: flotilla.v1.QueueService.RedriveMessage:output_type -> flotilla.v1.RedriveMessageResponse
-	75, // [75:92] is the sub-list for method output_type
-	58, // [58:75] is the sub-list for method input_type
-	58, // [58:58] is the sub-list for extension type_name
-	58, // [58:58] is the sub-list for extension extendee
-	0,  // [0:58] is the sub-list for field type_name
+	48, // 5: flotilla.v1.QueueSettings.attempt_timeout:type_name -> google.protobuf.Duration
+	45, // 6: flotilla.v1.NewMessage.attributes:type_name -> flotilla.v1.NewMessage.AttributesEntry
+	48, // 7: flotilla.v1.NewMessage.delay:type_name -> google.protobuf.Duration
+	49, // 8: flotilla.v1.NewMessage.at:type_name -> google.protobuf.Timestamp
+	0,  // 9: flotilla.v1.NewMessage.unique_until:type_name -> flotilla.v1.UniqueUntil
+	48, // 10: flotilla.v1.NewMessage.max_wait:type_name -> google.protobuf.Duration
+	3,  // 11: flotilla.v1.SendMessagesRequest.messages:type_name -> flotilla.v1.NewMessage
+	50, // 12: flotilla.v1.SendMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	6,  // 13: flotilla.v1.SendMessagesResponse.results:type_name -> flotilla.v1.SendResult
+	51, // 14: flotilla.v1.SendResult.error:type_name -> flotilla.v1.Error
+	46, // 15: flotilla.v1.Message.attributes:type_name -> flotilla.v1.Message.AttributesEntry
+	49, // 16: flotilla.v1.Message.sent_at:type_name -> google.protobuf.Timestamp
+	49, // 17: flotilla.v1.Message.first_delivered_at:type_name -> google.protobuf.Timestamp
+	49, // 18: flotilla.v1.Message.due_at:type_name -> google.protobuf.Timestamp
+	52, // 19: flotilla.v1.Message.cause:type_name -> flotilla.v1.QueueCause
+	48, // 20: flotilla.v1.Message.attempt_timeout:type_name -> google.protobuf.Duration
+	48, // 21: flotilla.v1.ReceiveMessagesRequest.wait:type_name -> google.protobuf.Duration
+	48, // 22: flotilla.v1.ReceiveMessagesRequest.visibility:type_name -> google.protobuf.Duration
+	50, // 23: flotilla.v1.ReceiveMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	7,  // 24: flotilla.v1.ReceiveMessagesResponse.messages:type_name -> flotilla.v1.Message
+	48, // 25: flotilla.v1.AwaitMessagesRequest.wait:type_name -> google.protobuf.Duration
+	50, // 26: flotilla.v1.AckMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	14, // 27: flotilla.v1.AckMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
+	51, // 28: flotilla.v1.ReceiptResult.error:type_name -> flotilla.v1.Error
+	48, // 29: flotilla.v1.NackMessagesRequest.delay:type_name -> google.protobuf.Duration
+	50, // 30: flotilla.v1.NackMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	14, // 31: flotilla.v1.NackMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
+	48, // 32: flotilla.v1.ExtendMessagesRequest.visibility:type_name -> google.protobuf.Duration
+	50, // 33: flotilla.v1.ExtendMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	14, // 34: flotilla.v1.ExtendMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
+	2,  // 35: flotilla.v1.SetQueueRequest.settings:type_name -> flotilla.v1.QueueSettings
+	50, // 36: flotilla.v1.SetQueueRequest.fence:type_name -> flotilla.v1.Fence
+	20, // 37: flotilla.v1.SetQueueRequest.notes:type_name -> flotilla.v1.QueueNotes
+	47, // 38: flotilla.v1.QueueNotes.notes:type_name -> flotilla.v1.QueueNotes.NotesEntry
+	2,  // 39: flotilla.v1.Queue.settings:type_name -> flotilla.v1.QueueSettings
+	49, // 40: flotilla.v1.Queue.oldest_at:type_name -> google.protobuf.Timestamp
+	23, // 41: flotilla.v1.Queue.counts:type_name -> flotilla.v1.QueueCounts
+	53, // 42: flotilla.v1.Queue.pause:type_name -> flotilla.v1.QueuePause
+	22, // 43: flotilla.v1.GetQueueResponse.queue:type_name -> flotilla.v1.Queue
+	20, // 44: flotilla.v1.GetQueueResponse.notes:type_name -> flotilla.v1.QueueNotes
+	22, // 45: flotilla.v1.ListQueuesResponse.queues:type_name -> flotilla.v1.Queue
+	7,  // 46: flotilla.v1.PeekMessagesResponse.messages:type_name -> flotilla.v1.Message
+	50, // 47: flotilla.v1.PurgeQueueRequest.fence:type_name -> flotilla.v1.Fence
+	50, // 48: flotilla.v1.RedriveMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	50, // 49: flotilla.v1.ResumeGroupRequest.fence:type_name -> flotilla.v1.Fence
+	37, // 50: flotilla.v1.GetMessageRequest.came_back:type_name -> flotilla.v1.CameBack
+	7,  // 51: flotilla.v1.GetMessageResponse.message:type_name -> flotilla.v1.Message
+	1,  // 52: flotilla.v1.GetMessageResponse.state:type_name -> flotilla.v1.MessageState
+	49, // 53: flotilla.v1.GetMessageResponse.due_at:type_name -> google.protobuf.Timestamp
+	50, // 54: flotilla.v1.CancelMessageRequest.fence:type_name -> flotilla.v1.Fence
+	37, // 55: flotilla.v1.CancelMessageRequest.came_back:type_name -> flotilla.v1.CameBack
+	48, // 56: flotilla.v1.RescheduleMessageRequest.delay:type_name -> google.protobuf.Duration
+	49, // 57: flotilla.v1.RescheduleMessageRequest.at:type_name -> google.protobuf.Timestamp
+	50, // 58: flotilla.v1.RescheduleMessageRequest.fence:type_name -> flotilla.v1.Fence
+	37, // 59: flotilla.v1.RescheduleMessageRequest.came_back:type_name -> flotilla.v1.CameBack
+	50, // 60: flotilla.v1.RedriveMessageRequest.fence:type_name -> flotilla.v1.Fence
+	4,  // 61: flotilla.v1.QueueService.SendMessages:input_type -> flotilla.v1.SendMessagesRequest
+	8,  // 62: flotilla.v1.QueueService.ReceiveMessages:input_type -> flotilla.v1.ReceiveMessagesRequest
+	10, // 63: flotilla.v1.QueueService.AwaitMessages:input_type -> flotilla.v1.AwaitMessagesRequest
+	12, // 64: flotilla.v1.QueueService.AckMessages:input_type -> flotilla.v1.AckMessagesRequest
+	15, // 65: flotilla.v1.QueueService.NackMessages:input_type -> flotilla.v1.NackMessagesRequest
+	17, // 66: flotilla.v1.QueueService.ExtendMessages:input_type -> flotilla.v1.ExtendMessagesRequest
+	19, // 67: flotilla.v1.QueueService.SetQueue:input_type -> flotilla.v1.SetQueueRequest
+	24, // 68: flotilla.v1.QueueService.GetQueue:input_type -> flotilla.v1.GetQueueRequest
+	26, // 69: flotilla.v1.QueueService.ListQueues:input_type -> flotilla.v1.ListQueuesRequest
+	28, // 70: flotilla.v1.QueueService.PeekMessages:input_type -> flotilla.v1.PeekMessagesRequest
+	30, // 71: flotilla.v1.QueueService.PurgeQueue:input_type -> flotilla.v1.PurgeQueueRequest
+	32, // 72: flotilla.v1.QueueService.RedriveMessages:input_type -> flotilla.v1.RedriveMessagesRequest
+	34, // 73: flotilla.v1.QueueService.ResumeGroup:input_type -> flotilla.v1.ResumeGroupRequest
+	54, // 74: flotilla.v1.QueueService.PauseQueue:input_type -> flotilla.v1.PauseQueueRequest
+	55, // 75: flotilla.v1.QueueService.UnpauseQueue:input_type -> flotilla.v1.UnpauseQueueRequest
+	56, // 76: flotilla.v1.QueueService.SetGroupLimits:input_type -> flotilla.v1.SetGroupLimitsRequest
+	57, // 77: flotilla.v1.QueueService.ListGroups:input_type -> flotilla.v1.ListGroupsRequest
+	36, // 78: flotilla.v1.QueueService.GetMessage:input_type -> flotilla.v1.GetMessageRequest
+	39, // 79: flotilla.v1.QueueService.CancelMessage:input_type -> flotilla.v1.CancelMessageRequest
+	41, // 80: flotilla.v1.QueueService.RescheduleMessage:input_type -> flotilla.v1.RescheduleMessageRequest
+	43, // 81: flotilla.v1.QueueService.RedriveMessage:input_type -> flotilla.v1.RedriveMessageRequest
+	5,  // 82: flotilla.v1.QueueService.SendMessages:output_type -> flotilla.v1.SendMessagesResponse
+	9,  // 83: flotilla.v1.QueueService.ReceiveMessages:output_type -> flotilla.v1.ReceiveMessagesResponse
+	11, // 84: flotilla.v1.QueueService.AwaitMessages:output_type -> flotilla.v1.AwaitMessagesResponse
+	13, // 85: flotilla.v1.QueueService.AckMessages:output_type -> flotilla.v1.AckMessagesResponse
+	16, // 86: flotilla.v1.QueueService.NackMessages:output_type -> flotilla.v1.NackMessagesResponse
+	18, // 87: flotilla.v1.QueueService.ExtendMessages:output_type -> flotilla.v1.ExtendMessagesResponse
+	21, // 88: flotilla.v1.QueueService.SetQueue:output_type -> flotilla.v1.SetQueueResponse
+	25, // 89: flotilla.v1.QueueService.GetQueue:output_type -> flotilla.v1.GetQueueResponse
+	27, // 90: flotilla.v1.QueueService.ListQueues:output_type -> flotilla.v1.ListQueuesResponse
+	29, // 91: flotilla.v1.QueueService.PeekMessages:output_type -> flotilla.v1.PeekMessagesResponse
+	31, // 92: flotilla.v1.QueueService.PurgeQueue:output_type -> flotilla.v1.PurgeQueueResponse
+	33, // 93: flotilla.v1.QueueService.RedriveMessages:output_type -> flotilla.v1.RedriveMessagesResponse
+	35, // 94: flotilla.v1.QueueService.ResumeGroup:output_type -> flotilla.v1.ResumeGroupResponse
+	58, // 95: flotilla.v1.QueueService.PauseQueue:output_type -> flotilla.v1.PauseQueueResponse
+	59, // 96: flotilla.v1.QueueService.UnpauseQueue:output_type -> flotilla.v1.UnpauseQueueResponse
+	60, // 97: flotilla.v1.QueueService.SetGroupLimits:output_type -> flotilla.v1.SetGroupLimitsResponse
+	61, // 98: flotilla.v1.QueueService.ListGroups:output_type -> flotilla.v1.ListGroupsResponse
+	38, // 99: flotilla.v1.QueueService.GetMessage:output_type -> flotilla.v1.GetMessageResponse
+	40, // 100: flotilla.v1.QueueService.CancelMessage:output_type -> flotilla.v1.CancelMessageResponse
+	42, // 101: flotilla.v1.QueueService.RescheduleMessage:output_type -> flotilla.v1.RescheduleMessageResponse
+	44, // 102: flotilla.v1.QueueService.RedriveMessage:output_type -> flotilla.v1.RedriveMessageResponse
+	82, // [82:103] is the sub-list for method output_type
+	61, // [61:82] is the sub-list for method input_type
+	61, // [61:61] is the sub-list for extension type_name
+	61, // [61:61] is the sub-list for extension extendee
+	0,  // [0:61] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_v1_queue_proto_init() }
@@ -4180,6 +4281,7 @@ func file_flotilla_v1_queue_proto_init() {
 	file_flotilla_v1_cause_proto_init()
 	file_flotilla_v1_error_proto_init()
 	file_flotilla_v1_fence_proto_init()
+	file_flotilla_v1_queue_control_proto_init()
 	file_flotilla_v1_queue_proto_msgTypes[17].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -71,6 +71,16 @@ const (
 	// QueueServiceResumeGroupProcedure is the fully-qualified name of the QueueService's ResumeGroup
 	// RPC.
 	QueueServiceResumeGroupProcedure = "/flotilla.v1.QueueService/ResumeGroup"
+	// QueueServicePauseQueueProcedure is the fully-qualified name of the QueueService's PauseQueue RPC.
+	QueueServicePauseQueueProcedure = "/flotilla.v1.QueueService/PauseQueue"
+	// QueueServiceUnpauseQueueProcedure is the fully-qualified name of the QueueService's UnpauseQueue
+	// RPC.
+	QueueServiceUnpauseQueueProcedure = "/flotilla.v1.QueueService/UnpauseQueue"
+	// QueueServiceSetGroupLimitsProcedure is the fully-qualified name of the QueueService's
+	// SetGroupLimits RPC.
+	QueueServiceSetGroupLimitsProcedure = "/flotilla.v1.QueueService/SetGroupLimits"
+	// QueueServiceListGroupsProcedure is the fully-qualified name of the QueueService's ListGroups RPC.
+	QueueServiceListGroupsProcedure = "/flotilla.v1.QueueService/ListGroups"
 	// QueueServiceGetMessageProcedure is the fully-qualified name of the QueueService's GetMessage RPC.
 	QueueServiceGetMessageProcedure = "/flotilla.v1.QueueService/GetMessage"
 	// QueueServiceCancelMessageProcedure is the fully-qualified name of the QueueService's
@@ -112,8 +122,18 @@ type QueueServiceClient interface {
 	PurgeQueue(context.Context, *v1.PurgeQueueRequest) (*v1.PurgeQueueResponse, error)
 	// RedriveMessages moves dead letters back to their source queues, or to another queue.
 	RedriveMessages(context.Context, *v1.RedriveMessagesRequest) (*v1.RedriveMessagesResponse, error)
-	// ResumeGroup resumes a stopped message group. See QueueSettings.stops.
+	// ResumeGroup resumes a stopped message group. See QueueSettings.stops. It does not end a pause.
 	ResumeGroup(context.Context, *v1.ResumeGroupRequest) (*v1.ResumeGroupResponse, error)
+	// PauseQueue stops the deliveries of a queue, or of one of its groups, to all consumers. Sends
+	// continue, in-flight messages can still be settled, and paused messages do not expire.
+	PauseQueue(context.Context, *v1.PauseQueueRequest) (*v1.PauseQueueResponse, error)
+	// UnpauseQueue ends a pause. It never resumes a stopped FIFO group.
+	UnpauseQueue(context.Context, *v1.UnpauseQueueRequest) (*v1.UnpauseQueueResponse, error)
+	// SetGroupLimits overrides the concurrency limit and the rate limit of one message group.
+	SetGroupLimits(context.Context, *v1.SetGroupLimitsRequest) (*v1.SetGroupLimitsResponse, error)
+	// ListGroups lists a queue's message groups by backlog. Its cost does not depend on the number of
+	// messages or groups.
+	ListGroups(context.Context, *v1.ListGroupsRequest) (*v1.ListGroupsResponse, error)
 	// GetMessage returns a message by ID. Like CancelMessage, RescheduleMessage and RedriveMessage,
 	// it scans the queue unless the message is tracked, so it is slower on long queues.
 	GetMessage(context.Context, *v1.GetMessageRequest) (*v1.GetMessageResponse, error)
@@ -223,6 +243,31 @@ func NewQueueServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 				connect.WithSchema(queueServiceMethods.ByName("ResumeGroup")),
 				connect.WithClientOptions(opts...),
 			),
+			pauseQueue: unary.NewClient[v1.PauseQueueRequest, v1.PauseQueueResponse](
+				httpClient,
+				baseURL+QueueServicePauseQueueProcedure,
+				connect.WithSchema(queueServiceMethods.ByName("PauseQueue")),
+				connect.WithClientOptions(opts...),
+			),
+			unpauseQueue: unary.NewClient[v1.UnpauseQueueRequest, v1.UnpauseQueueResponse](
+				httpClient,
+				baseURL+QueueServiceUnpauseQueueProcedure,
+				connect.WithSchema(queueServiceMethods.ByName("UnpauseQueue")),
+				connect.WithClientOptions(opts...),
+			),
+			setGroupLimits: unary.NewClient[v1.SetGroupLimitsRequest, v1.SetGroupLimitsResponse](
+				httpClient,
+				baseURL+QueueServiceSetGroupLimitsProcedure,
+				connect.WithSchema(queueServiceMethods.ByName("SetGroupLimits")),
+				connect.WithClientOptions(opts...),
+			),
+			listGroups: unary.NewClient[v1.ListGroupsRequest, v1.ListGroupsResponse](
+				httpClient,
+				baseURL+QueueServiceListGroupsProcedure,
+				connect.WithSchema(queueServiceMethods.ByName("ListGroups")),
+				connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+				connect.WithClientOptions(opts...),
+			),
 			getMessage: unary.NewClient[v1.GetMessageRequest, v1.GetMessageResponse](
 				httpClient,
 				baseURL+QueueServiceGetMessageProcedure,
@@ -271,6 +316,10 @@ type queueServiceProcedures struct {
 	purgeQueue        *unary.Client[v1.PurgeQueueRequest, v1.PurgeQueueResponse]
 	redriveMessages   *unary.Client[v1.RedriveMessagesRequest, v1.RedriveMessagesResponse]
 	resumeGroup       *unary.Client[v1.ResumeGroupRequest, v1.ResumeGroupResponse]
+	pauseQueue        *unary.Client[v1.PauseQueueRequest, v1.PauseQueueResponse]
+	unpauseQueue      *unary.Client[v1.UnpauseQueueRequest, v1.UnpauseQueueResponse]
+	setGroupLimits    *unary.Client[v1.SetGroupLimitsRequest, v1.SetGroupLimitsResponse]
+	listGroups        *unary.Client[v1.ListGroupsRequest, v1.ListGroupsResponse]
 	getMessage        *unary.Client[v1.GetMessageRequest, v1.GetMessageResponse]
 	cancelMessage     *unary.Client[v1.CancelMessageRequest, v1.CancelMessageResponse]
 	rescheduleMessage *unary.Client[v1.RescheduleMessageRequest, v1.RescheduleMessageResponse]
@@ -342,6 +391,26 @@ func (c *queueServiceClient) ResumeGroup(ctx context.Context, req *v1.ResumeGrou
 	return c.procedures().resumeGroup.Call(ctx, req)
 }
 
+// PauseQueue calls flotilla.v1.QueueService.PauseQueue.
+func (c *queueServiceClient) PauseQueue(ctx context.Context, req *v1.PauseQueueRequest) (*v1.PauseQueueResponse, error) {
+	return c.procedures().pauseQueue.Call(ctx, req)
+}
+
+// UnpauseQueue calls flotilla.v1.QueueService.UnpauseQueue.
+func (c *queueServiceClient) UnpauseQueue(ctx context.Context, req *v1.UnpauseQueueRequest) (*v1.UnpauseQueueResponse, error) {
+	return c.procedures().unpauseQueue.Call(ctx, req)
+}
+
+// SetGroupLimits calls flotilla.v1.QueueService.SetGroupLimits.
+func (c *queueServiceClient) SetGroupLimits(ctx context.Context, req *v1.SetGroupLimitsRequest) (*v1.SetGroupLimitsResponse, error) {
+	return c.procedures().setGroupLimits.Call(ctx, req)
+}
+
+// ListGroups calls flotilla.v1.QueueService.ListGroups.
+func (c *queueServiceClient) ListGroups(ctx context.Context, req *v1.ListGroupsRequest) (*v1.ListGroupsResponse, error) {
+	return c.procedures().listGroups.Call(ctx, req)
+}
+
 // GetMessage calls flotilla.v1.QueueService.GetMessage.
 func (c *queueServiceClient) GetMessage(ctx context.Context, req *v1.GetMessageRequest) (*v1.GetMessageResponse, error) {
 	return c.procedures().getMessage.Call(ctx, req)
@@ -390,8 +459,18 @@ type QueueServiceHandler interface {
 	PurgeQueue(context.Context, *v1.PurgeQueueRequest) (*v1.PurgeQueueResponse, error)
 	// RedriveMessages moves dead letters back to their source queues, or to another queue.
 	RedriveMessages(context.Context, *v1.RedriveMessagesRequest) (*v1.RedriveMessagesResponse, error)
-	// ResumeGroup resumes a stopped message group. See QueueSettings.stops.
+	// ResumeGroup resumes a stopped message group. See QueueSettings.stops. It does not end a pause.
 	ResumeGroup(context.Context, *v1.ResumeGroupRequest) (*v1.ResumeGroupResponse, error)
+	// PauseQueue stops the deliveries of a queue, or of one of its groups, to all consumers. Sends
+	// continue, in-flight messages can still be settled, and paused messages do not expire.
+	PauseQueue(context.Context, *v1.PauseQueueRequest) (*v1.PauseQueueResponse, error)
+	// UnpauseQueue ends a pause. It never resumes a stopped FIFO group.
+	UnpauseQueue(context.Context, *v1.UnpauseQueueRequest) (*v1.UnpauseQueueResponse, error)
+	// SetGroupLimits overrides the concurrency limit and the rate limit of one message group.
+	SetGroupLimits(context.Context, *v1.SetGroupLimitsRequest) (*v1.SetGroupLimitsResponse, error)
+	// ListGroups lists a queue's message groups by backlog. Its cost does not depend on the number of
+	// messages or groups.
+	ListGroups(context.Context, *v1.ListGroupsRequest) (*v1.ListGroupsResponse, error)
 	// GetMessage returns a message by ID. Like CancelMessage, RescheduleMessage and RedriveMessage,
 	// it scans the queue unless the message is tracked, so it is slower on long queues.
 	GetMessage(context.Context, *v1.GetMessageRequest) (*v1.GetMessageResponse, error)
@@ -495,6 +574,31 @@ func NewQueueServiceHandler(svc QueueServiceHandler, opts ...connect.HandlerOpti
 		connect.WithSchema(queueServiceMethods.ByName("ResumeGroup")),
 		connect.WithHandlerOptions(opts...),
 	)
+	queueServicePauseQueueHandler := connect.NewUnaryHandlerSimple(
+		QueueServicePauseQueueProcedure,
+		svc.PauseQueue,
+		connect.WithSchema(queueServiceMethods.ByName("PauseQueue")),
+		connect.WithHandlerOptions(opts...),
+	)
+	queueServiceUnpauseQueueHandler := connect.NewUnaryHandlerSimple(
+		QueueServiceUnpauseQueueProcedure,
+		svc.UnpauseQueue,
+		connect.WithSchema(queueServiceMethods.ByName("UnpauseQueue")),
+		connect.WithHandlerOptions(opts...),
+	)
+	queueServiceSetGroupLimitsHandler := connect.NewUnaryHandlerSimple(
+		QueueServiceSetGroupLimitsProcedure,
+		svc.SetGroupLimits,
+		connect.WithSchema(queueServiceMethods.ByName("SetGroupLimits")),
+		connect.WithHandlerOptions(opts...),
+	)
+	queueServiceListGroupsHandler := connect.NewUnaryHandlerSimple(
+		QueueServiceListGroupsProcedure,
+		svc.ListGroups,
+		connect.WithSchema(queueServiceMethods.ByName("ListGroups")),
+		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+		connect.WithHandlerOptions(opts...),
+	)
 	queueServiceGetMessageHandler := connect.NewUnaryHandlerSimple(
 		QueueServiceGetMessageProcedure,
 		svc.GetMessage,
@@ -548,6 +652,14 @@ func NewQueueServiceHandler(svc QueueServiceHandler, opts ...connect.HandlerOpti
 			queueServiceRedriveMessagesHandler.ServeHTTP(w, r)
 		case QueueServiceResumeGroupProcedure:
 			queueServiceResumeGroupHandler.ServeHTTP(w, r)
+		case QueueServicePauseQueueProcedure:
+			queueServicePauseQueueHandler.ServeHTTP(w, r)
+		case QueueServiceUnpauseQueueProcedure:
+			queueServiceUnpauseQueueHandler.ServeHTTP(w, r)
+		case QueueServiceSetGroupLimitsProcedure:
+			queueServiceSetGroupLimitsHandler.ServeHTTP(w, r)
+		case QueueServiceListGroupsProcedure:
+			queueServiceListGroupsHandler.ServeHTTP(w, r)
 		case QueueServiceGetMessageProcedure:
 			queueServiceGetMessageHandler.ServeHTTP(w, r)
 		case QueueServiceCancelMessageProcedure:
@@ -615,6 +727,22 @@ func (UnimplementedQueueServiceHandler) RedriveMessages(context.Context, *v1.Red
 
 func (UnimplementedQueueServiceHandler) ResumeGroup(context.Context, *v1.ResumeGroupRequest) (*v1.ResumeGroupResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.v1.QueueService.ResumeGroup is not implemented"))
+}
+
+func (UnimplementedQueueServiceHandler) PauseQueue(context.Context, *v1.PauseQueueRequest) (*v1.PauseQueueResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.v1.QueueService.PauseQueue is not implemented"))
+}
+
+func (UnimplementedQueueServiceHandler) UnpauseQueue(context.Context, *v1.UnpauseQueueRequest) (*v1.UnpauseQueueResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.v1.QueueService.UnpauseQueue is not implemented"))
+}
+
+func (UnimplementedQueueServiceHandler) SetGroupLimits(context.Context, *v1.SetGroupLimitsRequest) (*v1.SetGroupLimitsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.v1.QueueService.SetGroupLimits is not implemented"))
+}
+
+func (UnimplementedQueueServiceHandler) ListGroups(context.Context, *v1.ListGroupsRequest) (*v1.ListGroupsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.v1.QueueService.ListGroups is not implemented"))
 }
 
 func (UnimplementedQueueServiceHandler) GetMessage(context.Context, *v1.GetMessageRequest) (*v1.GetMessageResponse, error) {

@@ -9,7 +9,7 @@ import { enumDesc, fileDesc } from "@bufbuild/protobuf/codegenv2";
  * Describes the file flotilla/v1/cause.proto.
  */
 export const file_flotilla_v1_cause: GenFile = /*@__PURE__*/
-  fileDesc("ChdmbG90aWxsYS92MS9jYXVzZS5wcm90bxILZmxvdGlsbGEudjEqqwEKClF1ZXVlQ2F1c2USGwoXUVVFVUVfQ0FVU0VfVU5TUEVDSUZJRUQQABIbChdRVUVVRV9DQVVTRV9MRUFTRV9FTkRFRBABEhkKFVFVRVVFX0NBVVNFX1RJTUVEX09VVBACEhYKElFVRVVFX0NBVVNFX05BQ0tFRBADEhYKElFVRVVFX0NBVVNFX1BVUkdFRBAEEhgKFFFVRVVFX0NBVVNFX1JFUExBQ0VEEAViBnByb3RvMw");
+  fileDesc("ChdmbG90aWxsYS92MS9jYXVzZS5wcm90bxILZmxvdGlsbGEudjEqzgEKClF1ZXVlQ2F1c2USGwoXUVVFVUVfQ0FVU0VfVU5TUEVDSUZJRUQQABIbChdRVUVVRV9DQVVTRV9MRUFTRV9FTkRFRBABEhkKFVFVRVVFX0NBVVNFX1RJTUVEX09VVBACEhYKElFVRVVFX0NBVVNFX05BQ0tFRBADEhYKElFVRVVFX0NBVVNFX1BVUkdFRBAEEhgKFFFVRVVFX0NBVVNFX1JFUExBQ0VEEAUSIQodUVVFVUVfQ0FVU0VfQVRURU1QVF9USU1FRF9PVVQQBmIGcHJvdG8z");
 
 /**
  * QueueCause is how the server stores its own reasons for returning a message or canceling a job.
@@ -59,6 +59,13 @@ export enum QueueCause {
    * @generated from enum value: QUEUE_CAUSE_REPLACED = 5;
    */
   REPLACED = 5,
+
+  /**
+   * The attempt exceeded the queue's time limit.
+   *
+   * @generated from enum value: QUEUE_CAUSE_ATTEMPT_TIMED_OUT = 6;
+   */
+  ATTEMPT_TIMED_OUT = 6,
 }
 
 /**

@@ -14,7 +14,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file flotilla/v1/job.proto.
  */
 export const file_flotilla_v1_job: GenFile = /*@__PURE__*/
-  fileDesc("ChVmbG90aWxsYS92MS9qb2IucHJvdG8SC2Zsb3RpbGxhLnYxIsMDCgNKb2ISCgoCaWQYASABKAQSDQoFcXVldWUYAiABKAkSJAoFc3RhdGUYAyABKA4yFS5mbG90aWxsYS52MS5Kb2JTdGF0ZRIVCg1jdXJyZW50X3F1ZXVlGAQgASgJEisKB3NlbnRfYXQYBSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEioKBmR1ZV9hdBgGIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLgoKc3RhcnRlZF9hdBgHIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLwoLZmluaXNoZWRfYXQYCCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhAKCGF0dGVtcHRzGAkgASgNEikKCGZhaWx1cmVzGAogAygLMhcuZmxvdGlsbGEudjEuSm9iRmFpbHVyZRIQCghwcm9ncmVzcxgLIAEoDBIOCgZyZXN1bHQYDCABKAwSDgoGcmVhc29uGA0gASgJEhMKC3JlcGxhY2VkX2J5GA4gASgEEiYKBWNhdXNlGA8gASgOMhcuZmxvdGlsbGEudjEuUXVldWVDYXVzZSKzAQoKSm9iRmFpbHVyZRIPCgdhdHRlbXB0GAEgASgNEi4KCnN0YXJ0ZWRfYXQYAiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi0KCWZhaWxlZF9hdBgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDQoFZXJyb3IYBCABKAkSJgoFY2F1c2UYBSABKA4yFy5mbG90aWxsYS52MS5RdWV1ZUNhdXNlInYKDUdldEpvYlJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEg0KBXF1ZXVlGAIgASgJEgoKAmlkGAMgASgEEg4KBmhhbmRsZRgEIAEoCRInCgR3YWl0GAUgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uIi8KDkdldEpvYlJlc3BvbnNlEh0KA2pvYhgBIAEoCzIQLmZsb3RpbGxhLnYxLkpvYiJ8Cg9MaXN0Sm9ic1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEg0KBXF1ZXVlGAIgASgJEiQKBXN0YXRlGAMgASgOMhUuZmxvdGlsbGEudjEuSm9iU3RhdGUSDQoFbGltaXQYBCABKA0SEgoKcGFnZV90b2tlbhgFIAEoCSJLChBMaXN0Sm9ic1Jlc3BvbnNlEh4KBGpvYnMYASADKAsyEC5mbG90aWxsYS52MS5Kb2ISFwoPbmV4dF9wYWdlX3Rva2VuGAIgASgJKr8BCghKb2JTdGF0ZRIZChVKT0JfU1RBVEVfVU5TUEVDSUZJRUQQABIVChFKT0JfU1RBVEVfREVMQVlFRBABEhMKD0pPQl9TVEFURV9SRUFEWRACEhUKEUpPQl9TVEFURV9SVU5OSU5HEAMSEgoOSk9CX1NUQVRFX0RPTkUQBBISCg5KT0JfU1RBVEVfREVBRBAFEhYKEkpPQl9TVEFURV9DQU5DRUxFRBAGEhUKEUpPQl9TVEFURV9FWFBJUkVEEAcyogEKCkpvYlNlcnZpY2USRgoGR2V0Sm9iEhouZmxvdGlsbGEudjEuR2V0Sm9iUmVxdWVzdBobLmZsb3RpbGxhLnYxLkdldEpvYlJlc3BvbnNlIgOQAgESTAoITGlzdEpvYnMSHC5mbG90aWxsYS52MS5MaXN0Sm9ic1JlcXVlc3QaHS5mbG90aWxsYS52MS5MaXN0Sm9ic1Jlc3BvbnNlIgOQAgFiBnByb3RvMw", [file_flotilla_v1_cause, file_google_protobuf_duration, file_google_protobuf_timestamp]);
+  fileDesc("ChVmbG90aWxsYS92MS9qb2IucHJvdG8SC2Zsb3RpbGxhLnYxIu0DCgNKb2ISCgoCaWQYASABKAQSDQoFcXVldWUYAiABKAkSJAoFc3RhdGUYAyABKA4yFS5mbG90aWxsYS52MS5Kb2JTdGF0ZRIVCg1jdXJyZW50X3F1ZXVlGAQgASgJEisKB3NlbnRfYXQYBSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEioKBmR1ZV9hdBgGIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLgoKc3RhcnRlZF9hdBgHIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLwoLZmluaXNoZWRfYXQYCCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhAKCGF0dGVtcHRzGAkgASgNEikKCGZhaWx1cmVzGAogAygLMhcuZmxvdGlsbGEudjEuSm9iRmFpbHVyZRIQCghwcm9ncmVzcxgLIAEoDBIOCgZyZXN1bHQYDCABKAwSDgoGcmVhc29uGA0gASgJEhMKC3JlcGxhY2VkX2J5GA4gASgEEiYKBWNhdXNlGA8gASgOMhcuZmxvdGlsbGEudjEuUXVldWVDYXVzZRIoCgdzdW1tYXJ5GBAgASgLMhcuZmxvdGlsbGEudjEuSm9iU3VtbWFyeSJUCgpKb2JTdW1tYXJ5EgwKBGtpbmQYASABKAkSDQoFZ3JvdXAYAiABKAkSEQoJYXJndW1lbnRzGAMgASgMEhYKDmFyZ3VtZW50c19zaXplGAQgASgNIrMBCgpKb2JGYWlsdXJlEg8KB2F0dGVtcHQYASABKA0SLgoKc3RhcnRlZF9hdBgCIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLQoJZmFpbGVkX2F0GAMgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBINCgVlcnJvchgEIAEoCRImCgVjYXVzZRgFIAEoDjIXLmZsb3RpbGxhLnYxLlF1ZXVlQ2F1c2UidgoNR2V0Sm9iUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSDQoFcXVldWUYAiABKAkSCgoCaWQYAyABKAQSDgoGaGFuZGxlGAQgASgJEicKBHdhaXQYBSABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24iLwoOR2V0Sm9iUmVzcG9uc2USHQoDam9iGAEgASgLMhAuZmxvdGlsbGEudjEuSm9iInwKD0xpc3RKb2JzUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSDQoFcXVldWUYAiABKAkSJAoFc3RhdGUYAyABKA4yFS5mbG90aWxsYS52MS5Kb2JTdGF0ZRINCgVsaW1pdBgEIAEoDRISCgpwYWdlX3Rva2VuGAUgASgJIksKEExpc3RKb2JzUmVzcG9uc2USHgoEam9icxgBIAMoCzIQLmZsb3RpbGxhLnYxLkpvYhIXCg9uZXh0X3BhZ2VfdG9rZW4YAiABKAkqvwEKCEpvYlN0YXRlEhkKFUpPQl9TVEFURV9VTlNQRUNJRklFRBAAEhUKEUpPQl9TVEFURV9ERUxBWUVEEAESEwoPSk9CX1NUQVRFX1JFQURZEAISFQoRSk9CX1NUQVRFX1JVTk5JTkcQAxISCg5KT0JfU1RBVEVfRE9ORRAEEhIKDkpPQl9TVEFURV9ERUFEEAUSFgoSSk9CX1NUQVRFX0NBTkNFTEVEEAYSFQoRSk9CX1NUQVRFX0VYUElSRUQQBzKiAQoKSm9iU2VydmljZRJGCgZHZXRKb2ISGi5mbG90aWxsYS52MS5HZXRKb2JSZXF1ZXN0GhsuZmxvdGlsbGEudjEuR2V0Sm9iUmVzcG9uc2UiA5ACARJMCghMaXN0Sm9icxIcLmZsb3RpbGxhLnYxLkxpc3RKb2JzUmVxdWVzdBodLmZsb3RpbGxhLnYxLkxpc3RKb2JzUmVzcG9uc2UiA5ACAWIGcHJvdG8z", [file_flotilla_v1_cause, file_google_protobuf_duration, file_google_protobuf_timestamp]);
 
 /**
  * Job is the status of a tracked message.
@@ -127,6 +127,13 @@ export type Job = Message<"flotilla.v1.Job"> & {
    * @generated from field: flotilla.v1.QueueCause cause = 15;
    */
   cause: QueueCause;
+
+  /**
+   * What the job was sent with. Unset unless the caller may read the queue's messages.
+   *
+   * @generated from field: flotilla.v1.JobSummary summary = 16;
+   */
+  summary?: JobSummary | undefined;
 };
 
 /**
@@ -135,6 +142,48 @@ export type Job = Message<"flotilla.v1.Job"> & {
  */
 export const JobSchema: GenMessage<Job> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_job, 0);
+
+/**
+ * JobSummary identifies what a job was sent with, even after its message has been deleted.
+ *
+ * @generated from message flotilla.v1.JobSummary
+ */
+export type JobSummary = Message<"flotilla.v1.JobSummary"> & {
+  /**
+   * The job's kind, if it was sent as a typed job.
+   *
+   * @generated from field: string kind = 1;
+   */
+  kind: string;
+
+  /**
+   * The message group ID.
+   *
+   * @generated from field: string group = 2;
+   */
+  group: string;
+
+  /**
+   * The first 256 bytes of the message body.
+   *
+   * @generated from field: bytes arguments = 3;
+   */
+  arguments: Uint8Array;
+
+  /**
+   * The size of the whole body in bytes.
+   *
+   * @generated from field: uint32 arguments_size = 4;
+   */
+  argumentsSize: number;
+};
+
+/**
+ * Describes the message flotilla.v1.JobSummary.
+ * Use `create(JobSummarySchema)` to create a new message.
+ */
+export const JobSummarySchema: GenMessage<JobSummary> = /*@__PURE__*/
+  messageDesc(file_flotilla_v1_job, 1);
 
 /**
  * JobFailure describes a failed attempt.
@@ -164,7 +213,8 @@ export type JobFailure = Message<"flotilla.v1.JobFailure"> & {
   failedAt?: Timestamp | undefined;
 
   /**
-   * The first 512 bytes of the reason that was passed to NackMessages, or a description of a timeout.
+   * The reason that was passed to NackMessages, or a description of a timeout. A reason above 512
+   * bytes keeps its beginning and its end.
    *
    * @generated from field: string error = 4;
    */
@@ -183,7 +233,7 @@ export type JobFailure = Message<"flotilla.v1.JobFailure"> & {
  * Use `create(JobFailureSchema)` to create a new message.
  */
 export const JobFailureSchema: GenMessage<JobFailure> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_job, 1);
+  messageDesc(file_flotilla_v1_job, 2);
 
 /**
  * GetJobRequest identifies a job by either its ID or its handle.
@@ -233,7 +283,7 @@ export type GetJobRequest = Message<"flotilla.v1.GetJobRequest"> & {
  * Use `create(GetJobRequestSchema)` to create a new message.
  */
 export const GetJobRequestSchema: GenMessage<GetJobRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_job, 2);
+  messageDesc(file_flotilla_v1_job, 3);
 
 /**
  * GetJobResponse is the response from GetJob.
@@ -254,7 +304,7 @@ export type GetJobResponse = Message<"flotilla.v1.GetJobResponse"> & {
  * Use `create(GetJobResponseSchema)` to create a new message.
  */
 export const GetJobResponseSchema: GenMessage<GetJobResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_job, 3);
+  messageDesc(file_flotilla_v1_job, 4);
 
 /**
  * ListJobsRequest is the request for ListJobs. It requires the `queue-receive` or `inspect` permission.
@@ -303,7 +353,7 @@ export type ListJobsRequest = Message<"flotilla.v1.ListJobsRequest"> & {
  * Use `create(ListJobsRequestSchema)` to create a new message.
  */
 export const ListJobsRequestSchema: GenMessage<ListJobsRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_job, 4);
+  messageDesc(file_flotilla_v1_job, 5);
 
 /**
  * ListJobsResponse is the response from ListJobs.
@@ -332,7 +382,7 @@ export type ListJobsResponse = Message<"flotilla.v1.ListJobsResponse"> & {
  * Use `create(ListJobsResponseSchema)` to create a new message.
  */
 export const ListJobsResponseSchema: GenMessage<ListJobsResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_job, 5);
+  messageDesc(file_flotilla_v1_job, 6);
 
 /**
  * JobState is the state of a job. Done, dead, canceled and expired jobs are finished.
